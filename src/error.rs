@@ -11,6 +11,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use crate::disk;
 use crate::position::{InvalidPosition, Misfit, Position};
 
 /// The result of a call that can fail with a Stonelog [`Error`].
@@ -22,6 +23,9 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 pub enum Error {
     /// The operating system returned an error. The message shows that error, and tells the user
     /// what to do.
+    ///
+    /// If the kind of `source` is `ResourceBusy`, another program has the file open and does not
+    /// share it. The call changed nothing, and you can repeat it.
     Io {
         /// The failed operation, such as "reading".
         action: &'static str,
@@ -295,6 +299,9 @@ impl Error {
     /// Wraps an `io::Error`. For an operation that needs space on the disk, use
     /// [`Error::io_or_no_space`].
     pub(crate) fn io(action: &'static str, path: &Path, position: Option<u64>, source: io::Error) -> Error {
+        // The systems have several codes for a busy file. A program should need to know only one.
+        let needs_kind = disk::is_busy(&source) && source.kind() != io::ErrorKind::ResourceBusy;
+        let source = if needs_kind { io::Error::new(io::ErrorKind::ResourceBusy, source) } else { source };
         Error::Io { action, path: path.to_path_buf(), position, source: Arc::new(source) }
     }
 
@@ -317,6 +324,21 @@ impl Error {
     /// the disk or quota is full.
     pub(crate) fn is_failed_sync(&self) -> bool {
         matches!(self, Error::Io { action, source, .. } if *action == SYNCING && !is_full(source))
+    }
+
+    /// Whether the system refused the call. See [`disk::is_refusal`].
+    pub(crate) fn is_refusal(&self) -> bool {
+        matches!(self, Error::Io { source, .. } if disk::is_refusal(source))
+    }
+
+    /// Whether another program had the file. See [`disk::is_busy`].
+    pub(crate) fn is_busy_file(&self) -> bool {
+        matches!(self, Error::Io { source, .. } if disk::is_busy(source))
+    }
+
+    /// Whether a file or a directory does not exist.
+    pub(crate) fn is_not_found(&self) -> bool {
+        matches!(self, Error::Io { source, .. } if source.kind() == io::ErrorKind::NotFound)
     }
 
     /// Whether the call failed because the disk or the quota is full. The same call succeeds when

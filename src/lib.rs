@@ -30,6 +30,7 @@
 //! - [`Backups`] saves, ships, verifies and restores copies of a log.
 //! - [`Error`] says what happened and what to do next.
 //! - [`repair`] finds and repairs damage. The command line tool `log-repair` uses this module.
+//!   With [`Options::auto_repair`], opening a log repairs it.
 //!
 //! # Features
 //!
@@ -92,6 +93,7 @@ pub use support::mutant;
 /// release.
 #[cfg(feature = "internals")]
 pub mod internals {
+    pub use crate::disk::refusal::is_busy;
     pub use crate::format::{frame, names, scan};
     pub use crate::repair::salvage::{Imported, Importer};
     pub use crate::repair::search::{carve, identify::uuid_of_stores};
@@ -131,12 +133,13 @@ pub use object_store;
 pub use objects::ObjectBackups;
 pub use options::retention::{Held, Retention};
 pub use options::{
-    DamagePolicy, Durability, MAX_BATCH_BYTES, MAX_OFFSET, MAX_SEGMENT_BYTES, MIN_SEGMENT_BYTES, Options,
-    ReadMode,
+    AutoRepair, DamagePolicy, Durability, MAX_BATCH_BYTES, MAX_OFFSET, MAX_SEGMENT_BYTES, MIN_SEGMENT_BYTES,
+    Options, ReadMode,
 };
 pub use position::{InvalidPosition, Misfit, Position};
 pub use recovery::verdict::Verdict;
 pub use recovery::{CutTail, Recovery};
+pub use repair::automatic::Repaired;
 
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]

@@ -150,6 +150,7 @@ pub(crate) fn look(directory: &Path, search: &Search, progress: bool) -> Result<
         }
     }
     progress.end();
+    disk.refuse_busy()?;
     Ok(Report { bytes_read, ..report })
 }
 
@@ -195,12 +196,22 @@ fn look_once(
         manifest::snapshots::listed(state).iter().any(|entry| Some(names::file(entry.id)) == finding.file)
     };
     list.extend(snapshots.into_iter().filter(is_listed));
+    if changed {
+        list.retain(|finding| !is_work_of_a_writer(finding, &second));
+    }
     list.sort_by_key(|finding| finding.code.severity());
     let lost = findings::unreadable(&list);
     let records =
         intact(&findings).saturating_add(orphans.iter().filter_map(|l| l.scan.as_ref()).map(in_runs).sum());
     let outlook = None;
     Ok(Report { opening, holder, changed, list, lost, records, bytes_read: 0, orphans, outlook, findings })
+}
+
+/// Whether a store only seemed to be missing, because a writer created or dropped it during the check.
+fn is_work_of_a_writer(finding: &Finding, later: &Findings) -> bool {
+    let is_still_missing =
+        |segment: &SegmentFindings| Some(segment.id) == finding.segment && segment.store.length().is_none();
+    finding.code == Code::SegmentMissing && !later.segments.iter().any(is_still_missing)
 }
 
 /// Handles a directory that has no MANIFEST and no stores. Searches the directory recursively for
@@ -273,8 +284,7 @@ fn is_no_log(findings: &Findings) -> bool {
     let listing = &findings.listing;
     let lock = OsDisk.exists(&findings.directory.join(names::LOCK)).unwrap_or(false);
     matches!(findings.manifest, Reading::Absent)
-        && listing.stores.is_empty()
-        && listing.indexes.is_empty()
+        && listing.proof_of_a_log().is_none()
         && listing.temporary.is_empty()
         && listing.quarantined.is_empty()
         && !lock

@@ -10,13 +10,13 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use stonelog::disk::{self, DirectoryEntry, Disk, DiskFile, Entered, Map, OpenMode, OsDisk, wrap};
 use stonelog::internals::recovery::StoreFindings;
 use stonelog::internals::scan::Source;
-use stonelog::internals::{names, store, uuid_of_stores};
+use stonelog::internals::{is_busy, manifest, names, store, uuid_of_stores};
 
 /// A callback that receives the size of each read, in bytes.
 pub(crate) type OnRead = Arc<dyn Fn(u64) + Send + Sync>;
@@ -30,6 +30,8 @@ pub(crate) struct ReadOnlyDisk {
     log: Option<Arc<Entered>>,
     bytes_read: Arc<AtomicU64>,
     on_read: Option<OnRead>,
+    /// The error for the first file of the log that another program did not share.
+    busy: Arc<OnceLock<stonelog::Error>>,
 }
 
 impl ReadOnlyDisk {
@@ -49,6 +51,22 @@ impl ReadOnlyDisk {
     /// Bytes read so far.
     pub(crate) fn bytes_read(&self) -> u64 {
         self.bytes_read.load(Ordering::Relaxed)
+    }
+
+    /// Fails if another program has kept a file of the log from being opened. A command that goes on
+    /// after unreadable files must call this before it reports any.
+    pub(crate) fn refuse_busy(&self) -> stonelog::Result<()> {
+        self.busy.get().cloned().map_or(Ok(()), Err)
+    }
+
+    fn note_if_busy(&self, path: &Path, error: &io::Error) {
+        let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+        let id = names::id_of_store(name).or(names::id_of_index(name)).or(names::id_of_snapshot(name));
+        if is_busy(error) && (id.is_some() || name == manifest::FILE_NAME) {
+            let source = Arc::new(io::Error::new(io::ErrorKind::ResourceBusy, error.to_string()));
+            let path = path.to_path_buf();
+            self.busy.get_or_init(|| stonelog::Error::Io { action: "opening", path, position: None, source });
+        }
     }
 
     /// Calls `read` with the disk that handles `path`. Paths inside the log's directory go through
@@ -84,6 +102,7 @@ impl wrap::DiskHooks for ReadOnlyDisk {
         let disk = ReadOnlyDisk {
             bytes_read: self.bytes_read.clone(),
             on_read: self.on_read.clone(),
+            busy: self.busy.clone(),
             ..ReadOnlyDisk::of(directory)
         };
         Ok(Some(Entered { disk: Arc::new(disk), directory: directory.to_path_buf() }))
@@ -109,7 +128,8 @@ impl wrap::DiskHooks for ReadOnlyDisk {
         if mode != OpenMode::Read {
             return refused();
         }
-        let file = self.at(path, |disk, path| disk.open(path, OpenMode::Read))?;
+        let file = self.at(path, |disk, path| disk.open(path, OpenMode::Read));
+        let file = file.inspect_err(|error| self.note_if_busy(path, error))?;
         Ok(Arc::new(ReadOnlyFile {
             file,
             bytes_read: self.bytes_read.clone(),

@@ -16,7 +16,7 @@ use stonelog::internals::manifest::outside::Outside;
 use stonelog::internals::manifest::{self, Reading, State, snapshots};
 use stonelog::internals::names;
 use stonelog::internals::recovery::verdict::{Assessment, Verdict};
-use stonelog::internals::recovery::{Depth, Findings, SegmentFindings, StoreFindings, inspect};
+use stonelog::internals::recovery::{Findings, SegmentFindings, StoreFindings, inspect_beside_writer};
 use stonelog::internals::store::{FIRST_FRAME, Origin};
 
 use crate::arguments::Directory;
@@ -42,7 +42,7 @@ pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
     let directory = &arguments.directory.path;
     let disk = ReadOnlyDisk::of(directory);
     repair::refuse_unfinished(&disk, directory)?;
-    let findings = inspect(&disk, directory, Depth::Opening)?;
+    let findings = inspect_beside_writer(&disk, directory)?.findings;
     let shown = names::shell(directory);
     if !findings.listing.exists {
         return Err(Failure::Said(format!(
@@ -95,6 +95,7 @@ pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
         unlisted: findings.unnamed.iter().map(|store| names::store(store.id)).collect(),
         segments,
     };
+    disk.refuse_busy()?;
     if arguments.json {
         output.document(&json)?;
     } else {

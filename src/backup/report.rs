@@ -68,6 +68,7 @@ pub struct BackupInfo {
 /// The result of [`Backups::verify`](crate::Backups::verify).
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
+#[must_use = "a damaged backup is no error, so check that `damage` is empty"]
 pub struct Verified {
     /// The number of backups that were read.
     pub backups: u64,

@@ -85,13 +85,21 @@ impl Pool {
 pub struct Closing {
     disk: Arc<dyn Disk>,
     pool: Arc<Pool>,
+    /// Whether files that are open for writing stay out of the pool.
+    keeps_writable: bool,
 }
 
 impl Closing {
     /// Wraps `disk`. If [`identity`](DiskFile::identity) returns `None` for a file, the pool never
     /// closes that file.
     pub fn new(disk: Arc<dyn Disk>, pool: Arc<Pool>) -> Closing {
-        Closing { disk, pool }
+        Closing { disk, pool, keeps_writable: false }
+    }
+
+    /// Like [`Closing::new`], but closes only files that are open for reading.
+    #[cfg(windows)]
+    pub(super) fn for_reading(disk: Arc<dyn Disk>, pool: Arc<Pool>) -> Closing {
+        Closing { disk, pool, keeps_writable: true }
     }
 }
 
@@ -106,7 +114,8 @@ impl wrap::DiskHooks for Closing {
 
     fn like(&self, path: &Path) -> io::Result<Option<Arc<dyn Disk>>> {
         let like = self.pool.with_room(|| self.disk.like(path))?;
-        Ok(like.map(|disk| Arc::new(Closing::new(disk, self.pool.clone())) as Arc<dyn Disk>))
+        let closing = |disk| Closing { disk, pool: self.pool.clone(), keeps_writable: self.keeps_writable };
+        Ok(like.map(|disk| Arc::new(closing(disk)) as Arc<dyn Disk>))
     }
 
     fn close_deleted(&self) {
@@ -121,6 +130,9 @@ impl wrap::DiskHooks for Closing {
 
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let handle = self.pool.with_room(|| self.disk.open(path, mode))?;
+        if self.keeps_writable && mode != OpenMode::Read {
+            return Ok(handle);
+        }
         let Some(identity) = handle.identity()? else { return Ok(handle) };
         let file = Arc::new_cyclic(|itself| ClosingFile {
             itself: itself.clone(),
@@ -325,7 +337,7 @@ impl DiskFile for ClosingFile {
     }
 }
 
-#[cfg(all(test, unix))]
+#[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "tests: they fail by panic")]
 mod tests {
     use super::*;

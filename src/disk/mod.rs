@@ -9,6 +9,7 @@ mod map;
 pub(crate) mod map_limit;
 mod os;
 mod raw;
+pub(crate) mod refusal;
 #[cfg(feature = "sim")]
 pub mod sim;
 #[doc(hidden)]
@@ -24,6 +25,7 @@ pub use handles::{Closing, Pool};
 pub use map::Map;
 pub(crate) use map::MapSlice;
 pub use os::OsDisk;
+pub(crate) use refusal::{is_busy, is_out_of_handles, is_passing, is_refusal};
 #[cfg(feature = "sim")]
 pub use sim::SimDisk;
 
@@ -105,6 +107,9 @@ pub trait DiskLock: Send + Sync + fmt::Debug {}
 /// All methods return plain [`io::Error`]s. The caller adds context to the error: the file name,
 /// and advice for the user. Any method may return `ErrorKind::Interrupted`. In that case, the
 /// caller retries.
+///
+/// `ErrorKind::ResourceBusy` means that another program has the file, and that the call changed
+/// nothing. The log never takes that for damage.
 pub trait Disk: Send + Sync + fmt::Debug {
     /// Opens an existing log directory. Returns a new `Disk`, which can access only this directory.
     ///
@@ -342,20 +347,6 @@ impl Drop for Hold {
     }
 }
 
-/// Whether a call failed for lack of file handles, memory, or permissions. The failed call changed
-/// nothing. The same call can succeed later.
-pub(crate) fn is_refusal(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::OutOfMemory | io::ErrorKind::PermissionDenied)
-        || is_out_of_handles(error)
-}
-
-/// Whether the process (`EMFILE`) or the system (`ENFILE`) has run out of file handles.
-pub(crate) fn is_out_of_handles(error: &io::Error) -> bool {
-    const ENFILE: i32 = 23;
-    const EMFILE: i32 = 24;
-    cfg!(unix) && matches!(error.raw_os_error(), Some(ENFILE | EMFILE))
-}
-
 /// Reads exactly `buffer.len()` bytes at `position`. Repeats interrupted and short reads.
 ///
 /// # Errors
@@ -468,6 +459,13 @@ pub fn sync_dir(disk: &dyn Disk, path: &Path) -> io::Result<()> {
 
 fn confirm(disk: &dyn Disk) -> io::Result<()> {
     if mutant::on(Mutant::SyncUnconfirmed) { Ok(()) } else { retry_interrupted(|| disk.confirm_sync()) }
+}
+
+/// Returns the uuid for a new log.
+pub(crate) fn random_uuid(disk: &dyn Disk) -> [u8; 16] {
+    let low = u128::from(disk.random());
+    let high = u128::from(disk.random());
+    (high << 64 | low).to_le_bytes()
 }
 
 /// Deletes a file if it exists.

@@ -19,6 +19,11 @@ use crate::manifest::{self, Close, Seal, State, snapshots};
 use crate::segment::{Place, SealedEnd, Segment};
 use crate::support::mutant::{self, Mutant};
 
+/// An attempt fails if the writer creates and deletes a store in the time that reading the MANIFEST
+/// takes. That needs a disk without the cost of syncs, and ends when the writer begins a new, short
+/// MANIFEST.
+const MOST_ATTEMPTS: usize = 4096;
+
 /// See the module's documentation.
 #[derive(Debug)]
 pub(crate) struct Capture {
@@ -77,17 +82,22 @@ pub(super) fn of_writer(shared: &Shared, upkeep: &Upkeep) -> Result<Capture> {
 /// may already have acknowledged them. Also, a named value in the capture may refer to their
 /// records. Like crash recovery, this function ignores an incomplete batch at the end.
 pub(super) fn beside_writer(shared: &Shared, reads: &Reads) -> Result<Capture> {
-    reads.refresh()?;
-    let files = reads.files();
-    let Some(files) = files.as_deref().and_then(Option::as_ref) else {
-        return Err(Error::Busy { path: shared.place.directory.clone() });
-    };
-    if !mutant::on(Mutant::BackupSealUnsynced) {
-        settle_manifest(&shared.place)?;
+    for _ in 0..MOST_ATTEMPTS {
+        reads.refresh()?;
+        let files = reads.files();
+        // A capture needs the records before its named values, so it needs every store.
+        let Some(files) = files.as_deref().and_then(Option::as_ref).filter(|files| !files.lacks_a_store)
+        else {
+            continue;
+        };
+        if !mutant::on(Mutant::BackupSealUnsynced) {
+            settle_manifest(&shared.place)?;
+        }
+        let durable_end = files.durable_end();
+        let (tails, written_end) = tails_of(files, durable_end);
+        return Ok(Capture::new(files.state.clone(), tails, written_end.max(durable_end), durable_end));
     }
-    let durable_end = files.durable_end();
-    let (tails, written_end) = tails_of(files, durable_end);
-    Ok(Capture::new(files.state.clone(), tails, written_end.max(durable_end), durable_end))
+    Err(Error::Busy { path: shared.place.directory.clone() })
 }
 
 /// Syncs the MANIFEST, because the writer may not have synced its latest edits yet. A power

@@ -37,7 +37,8 @@ impl fmt::Display for Error {
             Error::Damaged(inner) => fmt::Display::fmt(inner, f),
             Error::Lost { offset } => write!(
                 f,
-                "record {offset} is lost: a repair could not recover this record. Continue with the next offset"
+                "record {offset} is lost: a repair could not recover this record. Continue with the next \
+                 readable offset, which Log::readable_from gives"
             ),
             Error::NoSnapshot { offsets } => write!(
                 f,
@@ -53,7 +54,8 @@ impl fmt::Display for Error {
             ),
             Error::OutOfRange { offset, offsets } => write!(
                 f,
-                "there is no record at offset {offset}: the log contains offsets {}..{}",
+                "there is no record at offset {offset}: the log contains offsets {0}..{1}. To go on without the \
+                 earlier records, continue at offset {0}",
                 offsets.start, offsets.end
             ),
             Error::PositionMismatch { position, why } => {
@@ -266,6 +268,10 @@ fn advice(error: &io::Error) -> &'static str {
         }
         (Kind::StaleNetworkFileHandle, _) => {
             "The file server replaced or removed the file. First mount the filesystem again. Then open the log again"
+        }
+        (Kind::ResourceBusy, _) => {
+            "Another program, such as a virus scanner, has the file open and does not share it. That does no \
+             harm to the file. Try again in a moment"
         }
         (Kind::NotADirectory, _) => "Check the path. A log is a directory, not a single file",
         (Kind::NotFound, _) => "Check the path. Find out whether somebody moved or removed files",

@@ -69,7 +69,7 @@ impl Reader {
     /// Turns this reader into a follower. The follower begins at the reader's position. At the end
     /// of the log, the follower waits for new records.
     pub fn follow(self) -> Follower {
-        self.core().iter().for_each(|core| core.reads.follower_began());
+        self.core().iter().for_each(|core| core.shared.metrics.follower_began());
         Follower {
             reader: self,
             place: None,
@@ -193,9 +193,9 @@ impl Follower {
             Poll::Ready(next) => next,
             Poll::Pending => return Poll::Pending,
         };
-        // If `poll` has skipped a bad record, the stream continues. Any other error ends the
-        // stream.
-        self.ended = next.is_err() && self.offset() == before;
+        // The stream continues after a bad record, which `poll` has skipped, and after a busy file.
+        // Any other error ends it.
+        self.ended = next.as_ref().is_err_and(|error| !error.is_busy_file()) && self.offset() == before;
         match next {
             Err(Error::Closed) => Poll::Ready(None),
             next => Poll::Ready(Some(next)),
@@ -239,7 +239,7 @@ impl Follower {
 impl Drop for Follower {
     fn drop(&mut self) {
         self.leave();
-        self.reader.core().iter().for_each(|core| core.reads.follower_ended());
+        self.reader.core().iter().for_each(|core| core.shared.metrics.follower_ended());
     }
 }
 

@@ -7,6 +7,7 @@ mod append;
 mod consumer;
 mod consumer_file;
 mod follower;
+mod open;
 mod prefetch;
 mod reader;
 mod scrub;
@@ -32,15 +33,13 @@ use std::sync::{Arc, Weak};
 
 use crate::change::Change;
 use crate::disk::{Disk, DiskLock, map_limit};
-use crate::engine::open::{self, Opened};
+use crate::engine::open::Opened;
 use crate::engine::{Core, CoreRef, Delays, Work};
 use crate::error::{Error, Result};
 use crate::manifest::ConsumerInfo;
 use crate::options::Options;
 use crate::position::Position;
 use crate::recovery::Recovery;
-use crate::recovery::verdict::Verdict;
-use crate::support::metrics::Timer;
 use crate::support::sync::{Mutex, lock};
 
 /// An open log. Cloning a `Log` is cheap, and all clones use the same log. Several threads can use
@@ -139,9 +138,14 @@ impl Log {
             let owner: Weak<Core> = Arc::downgrade(&core);
             map_limit::add_owner(owner);
         }
+        let mut recovery = opened.recovery;
+        if opened.needs_refresh {
+            core.reads.refresh()?;
+            recovery.refreshed(core.shared.durable_end());
+        }
         let handle = Handle {
             core: CoreRef::new(core),
-            recovery: opened.recovery,
+            recovery,
             lock: Mutex::new(opened.lock),
             closed: Mutex::new(None),
             disk,
@@ -320,6 +324,15 @@ impl Log {
         // is missing from the view.
         let end = self.handle.core.shared.visible_end();
         self.handle.core.shared.view().readable_from(offset, end)
+    }
+
+    /// Like [`Log::readable_from`], but for reading backwards. Returns the offset after the last
+    /// readable record below `end`, or the start of the log if there is none. So after an error at
+    /// `offset`, go on with `log.records(..log.readable_before(offset)).rev()`.
+    pub fn readable_before(&self, end: u64) -> u64 {
+        // See `readable_from` for the order.
+        let end = end.min(self.handle.core.shared.visible_end());
+        self.handle.core.shared.view().readable_before(end)
     }
 
     /// Removes the records below `offset`. The change is durable when this call returns. If a
@@ -542,46 +555,5 @@ impl Log {
         let handle = self.handle.clone();
         let group = self.core()?.queue_turn(Delays::Everything, move |_| handle.close().map(|()| None));
         Ok(Ticket::new(self.handle.core.clone(), group, Work::Turn, ()))
-    }
-}
-
-impl Options {
-    /// Opens the log in `directory` for reading and writing. Creates a new log if the directory
-    /// contains none, unless you turn off [`Options::create_if_missing`].
-    ///
-    /// # Errors
-    /// Returns [`Error::InvalidOption`] if a new log would overwrite another program's `LOCK` or
-    /// `MANIFEST.next`. Also returns [`Error::NoLog`],
-    /// [`Error::Locked`], [`Error::Damaged`] (see [`DamagePolicy`](crate::DamagePolicy)),
-    /// [`Error::NoSpace`], [`Error::InvalidOption`], [`Error::UnsupportedVersion`], or
-    /// [`Error::Io`].
-    pub fn open(self, directory: impl AsRef<Path>) -> Result<Log> {
-        self.check()?;
-        let opening = Timer::start();
-        let log = Log::serve(open::open(&self, directory.as_ref())?, self.disk_to_use())?;
-        let recovery = log.recovery();
-        log.handle.core.shared.metrics.opened(&opening, !recovery.clean && !recovery.begun);
-        if self.retention.held.any() && !self.retention.usual.any() {
-            tracing::warn!(directory = %directory.as_ref().display(),
-                "max_held_bytes and max_held_age have no effect without another limit. Also set max_bytes, \
-                 max_age or max_records");
-        }
-        // A file with damage or with an unfinished write stays where the report says that it is.
-        if recovery.verdict == Verdict::Clean && recovery.cut.is_empty() && recovery.damaged.is_empty() {
-            log.core()?.reclaim()?;
-        }
-        Ok(log)
-    }
-
-    /// Opens the log in `directory` for reading only. This call takes no lock, so another process
-    /// can write to the log while you read it. The call writes nothing, so it works on read-only
-    /// media. Readers see only records that are known to be durable.
-    ///
-    /// # Errors
-    /// Returns [`Error::NoLog`], [`Error::Damaged`], [`Error::Busy`],
-    /// [`Error::UnsupportedVersion`], or [`Error::Io`].
-    pub fn open_read_only(self, directory: impl AsRef<Path>) -> Result<Log> {
-        self.check()?;
-        Log::serve(open::open_read_only(&self, directory.as_ref())?, self.disk_to_use())
     }
 }

@@ -7,7 +7,6 @@
 use std::ops::{Deref, Range};
 use std::sync::Arc;
 
-use crate::disk;
 use crate::engine::{Core, CoreRef};
 use crate::error::{Error, Result};
 use crate::position::Position;
@@ -139,7 +138,8 @@ impl Reader {
     /// Returns [`Error::Damaged`] or [`Error::Lost`] for an unreadable record. The next call skips
     /// that record. Returns [`Error::Truncated`] if `truncate_back` removed records before the
     /// reader's position. Returns [`Error::OutOfRange`] if `truncate_front` removed the next
-    /// record. Another possible error is [`Error::Io`].
+    /// record. After [`Error::Io`] for a file that another program has open, the next call tries the
+    /// same record again.
     ///
     /// `Reader` cannot implement `Iterator`, because each record borrows from the reader. If you
     /// need an iterator, use `Log::records`.
@@ -227,7 +227,7 @@ impl Reader {
             match found {
                 Ok((segment, payload, position)) => break (view, segment, payload, position),
                 Err(error) => {
-                    let is_outdated = self.core.reads.is_outdated(&view, &error);
+                    let is_outdated = self.core.reads.is_outdated(&view, &error)?;
                     // Check for a truncation, because it may have caused the error.
                     if self.is_behind_a_truncation() {
                         self.look_for_truncation()?;
@@ -238,8 +238,7 @@ impl Reader {
                     }
                     // Skip the record, unless the OS refused the read (for example, "too many open
                     // files"). A refused read may succeed when the caller retries.
-                    let refused = matches!(&error, Error::Io { source, .. } if disk::is_refusal(source));
-                    self.next += u64::from(!refused);
+                    self.next += u64::from(!error.is_refusal());
                     return Err(self.core.reads.truncated_or(offset, error));
                 }
             }
@@ -358,7 +357,8 @@ impl Iterator for Records {
 }
 
 /// Each step is one [`Log::read`](crate::Log::read). The first step from the back fixes the end, so
-/// later appends do not appear.
+/// later appends do not appear. Each lost record gives an error: to pass a long gap in one step, see
+/// [`Log::readable_before`](crate::Log::readable_before).
 impl DoubleEndedIterator for Records {
     fn next_back(&mut self) -> Option<Result<Record>> {
         if self.failed {
@@ -368,7 +368,7 @@ impl DoubleEndedIterator for Records {
         // As from the front, the iteration goes on only after an error about one record.
         self.failed = match &last {
             Ok(_) | Err(Error::Damaged(_) | Error::Lost { .. }) => false,
-            Err(Error::Io { source, .. }) => disk::is_refusal(source),
+            Err(error @ Error::Io { .. }) => error.is_refusal(),
             Err(_) => true,
         };
         last.transpose()

@@ -27,6 +27,7 @@ const DEFAULT_RATE: u64 = 32 << 20;
 
 /// Reads every segment once, and returns any damage. See [`Log::scrub`](crate::Log::scrub).
 #[derive(Debug)]
+#[must_use = "a scrub reads nothing until it is asked for damage"]
 pub struct Scrub {
     core: CoreRef,
     /// The scrub has read all records below this offset.
@@ -58,14 +59,12 @@ impl Scrub {
 
     /// Starts the scrub at this offset. To continue an earlier scrub, pass the offset that
     /// [`Scrub::offset`] returned.
-    #[must_use]
     pub fn starting_at(mut self, offset: u64) -> Scrub {
         self.next = offset;
         self
     }
 
     /// Ends the scrub after the segment that contains the record before `offset`.
-    #[must_use]
     pub fn ending_at(mut self, offset: u64) -> Scrub {
         self.end = offset;
         self
@@ -73,7 +72,6 @@ impl Scrub {
 
     /// Sets the maximum number of bytes that are read per second. The default is 32 MiB. Pass 0 to
     /// remove the limit.
-    #[must_use]
     pub fn max_rate(mut self, bytes_per_second: u64) -> Scrub {
         self.rate = bytes_per_second;
         self
@@ -107,7 +105,7 @@ impl Scrub {
         if let Some(damage) = found.first() {
             // The writer of a read-only log may have removed the segment, and then this call loads a
             // new view. If the MANIFEST cannot tell, the damage stands.
-            core.reads.is_outdated(&view, &damage.clone().into());
+            core.reads.is_outdated(&view, &damage.clone().into())?;
         }
         self.has_caught_up = segment.sealed.is_none() && end == durable_end;
 

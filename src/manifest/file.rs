@@ -1,4 +1,4 @@
-//! Reads and writes the MANIFEST file.
+//! Writes the MANIFEST file.
 //!
 //! Invariants: only the process that created a MANIFEST appends to it. A new MANIFEST is durable
 //! before it is used. Each change is synced. After a crash, the MANIFEST contains either all edits
@@ -10,29 +10,17 @@
 //! The file `MANIFEST.next` reserves disk space for the next MANIFEST. This space is called the
 //! *ballast*. With the ballast, the next MANIFEST can be written even if the disk is full.
 
-use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::edit::Edit;
-use super::head::{HEAD_BYTES, Head, SECTOR};
+use super::head::Head;
+use super::reading::{FILE_NAME, FORMAT_VERSION, MAX_FILE_BYTES, NEXT_NAME, damage, ending_in};
 use super::state::State;
 use crate::disk::{self, Disk, DiskFile, Hold, OpenMode, SECTOR_BYTES};
-use crate::error::{Damage, Error, Result};
+use crate::error::{Error, Result};
 use crate::format::frame::{self, Header, Kind, Lag, Seed};
-use crate::format::scan::{self, Extent, Frame};
 use crate::support::mutant::{self, Mutant};
-
-/// The file name of the manifest.
-pub const FILE_NAME: &str = "MANIFEST";
-/// The temporary file name of a new MANIFEST. Between MANIFEST rewrites, the file `MANIFEST.next`
-/// only reserves disk space.
-pub const NEXT_NAME: &str = "MANIFEST.next";
-/// The format version that this build writes and reads.
-pub(crate) const FORMAT_VERSION: u32 = 1;
-/// The maximum size of a MANIFEST. Larger files are rejected, because Stonelog reads the whole file
-/// into memory.
-pub(crate) const MAX_FILE_BYTES: u64 = 64 << 20;
 
 /// A new manifest has at least this many free bytes for later edits.
 const ROOM_BYTES: u64 = 32 << 10;
@@ -40,276 +28,6 @@ const ROOM_BYTES: u64 = 32 << 10;
 /// space makes rewrites less frequent. Stonelog pads the new file with zeros, up to a file size of
 /// at most `BUSY_BYTES`.
 const BUSY_BYTES: u64 = 256 << 10;
-
-/// The bytes after the last complete batch of edits.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Tail {
-    /// There are no bytes, or only zeros.
-    Clean,
-    /// An unfinished edit, which was never acknowledged.
-    Torn(Range<u64>),
-}
-
-/// The result of reading a MANIFEST.
-#[derive(Debug, Clone)]
-pub enum Reading {
-    /// There is no MANIFEST.
-    Absent,
-    /// The MANIFEST is intact, except that its last edit may be unfinished.
-    Whole {
-        /// The state of the log after all edits.
-        state: State,
-        /// The generation of the MANIFEST.
-        generation: u64,
-        /// The bytes after the last edit.
-        tail: Tail,
-        /// The position after the last edit.
-        length: u64,
-        /// The number of edits in the MANIFEST.
-        edits: u32,
-    },
-    /// The MANIFEST is damaged.
-    Damaged(Damage),
-}
-
-/// Reads the MANIFEST in `directory`.
-///
-/// # Errors
-/// Returns an error if the file cannot be read, or comes from a newer Stonelog version. For a
-/// damaged file, the call succeeds and returns [`Reading::Damaged`].
-pub fn read(disk: &dyn Disk, directory: &Path) -> Result<Reading> {
-    read_from(disk, directory, FILE_NAME)
-}
-
-/// Like [`read`], but for a MANIFEST with another name. `name` is relative to `directory`.
-///
-/// # Errors
-/// The same errors as [`read`].
-pub(crate) fn read_from(disk: &dyn Disk, directory: &Path, name: &str) -> Result<Reading> {
-    let path = directory.join(name);
-    let file = match disk::retry_interrupted(|| disk.open(&path, OpenMode::Read)) {
-        Ok(file) => file,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Reading::Absent),
-        Err(error) => return Err(Error::io("opening", &path, None, error)),
-    };
-    let length = disk::retry_interrupted(|| file.length())
-        .map_err(|error| Error::io("measuring", &path, None, error))?;
-    let Some(length) = usize::try_from(length).ok().filter(|_| length <= MAX_FILE_BYTES) else {
-        let what = format!("it is longer than {MAX_FILE_BYTES} bytes, the maximum length of a MANIFEST");
-        return Ok(Reading::Damaged(damage(directory, None, what, None)));
-    };
-    let bytes = match load(file.as_ref(), length) {
-        Ok(bytes) => bytes,
-        Err(error) if disk::is_refusal(&error) => return Err(Error::io("reading", &path, None, error)),
-        Err(error) => {
-            return Ok(Reading::Damaged(damage(
-                directory,
-                None,
-                format!("it cannot be read: {error}"),
-                None,
-            )));
-        }
-    };
-    interpret(directory, &bytes)
-}
-
-/// Returns the last bytes of the edits, if the MANIFEST is unchanged since the caller last read it.
-/// `uuid`, `generation` and `length` must come from that `Reading`. The check reads only two small
-/// parts of the file.
-///
-/// A restore can put another MANIFEST with the same generation in place. Only the returned bytes
-/// tell the two apart.
-///
-/// # Errors
-/// Returns an error if the file cannot be read.
-pub(crate) fn ending_if_unchanged(
-    disk: &dyn Disk,
-    directory: &Path,
-    (uuid, generation): ([u8; 16], u64),
-    length: u64,
-) -> Result<Option<Ending>> {
-    let path = directory.join(FILE_NAME);
-    let looked = disk::retry_interrupted(|| disk.open(&path, OpenMode::Read)).and_then(|file| {
-        let (mut head, mut around) = ([0; HEAD_BYTES], [0; ENDING_BYTES + frame::HEADER_LENGTH]);
-        disk::read_up_to(file.as_ref(), &mut head, 0)?;
-        disk::read_up_to(file.as_ref(), &mut around, length.saturating_sub(ENDING_BYTES as u64))?;
-        let is_same =
-            Head::parse(&head).is_some_and(|head| (head.uuid, head.generation) == (uuid, generation));
-        let ending = around.split_first_chunk().filter(|(_, next)| is_same && **next == [0; 16]);
-        Ok(ending.map(|(ending, _)| *ending))
-    });
-    looked.map_err(|error| Error::io("reading", &path, None, error))
-}
-
-const ENDING_BYTES: usize = 128;
-/// See [`ending_if_unchanged`].
-pub(crate) type Ending = [u8; ENDING_BYTES];
-
-/// The intact parts of a damaged MANIFEST.
-#[derive(Debug, Clone, Default)]
-pub struct Remains {
-    /// The log's uuid, if the start of the file is intact.
-    pub uuid: Option<[u8; 16]>,
-    /// The generation, if the start of the file is intact.
-    pub generation: Option<u64>,
-    /// All intact edits, in order.
-    pub edits: Vec<Edit>,
-}
-
-/// Reads all intact edits of the MANIFEST in `directory`.
-///
-/// # Errors
-/// Returns an error if the file cannot be opened, or its length cannot be read. If the file does
-/// not exist, the call succeeds with an empty result.
-pub fn remains(disk: &dyn Disk, directory: &Path) -> Result<Remains> {
-    remains_of(disk, directory, FILE_NAME)
-}
-
-/// Like [`remains`], but for a MANIFEST with another name.
-///
-/// # Errors
-/// The same errors as [`remains`].
-pub(crate) fn remains_of(disk: &dyn Disk, directory: &Path, name: &str) -> Result<Remains> {
-    let path = directory.join(name);
-    let file = match disk::retry_interrupted(|| disk.open(&path, OpenMode::Read)) {
-        Ok(file) => file,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Remains::default()),
-        Err(error) => return Err(Error::io("opening", &path, None, error)),
-    };
-    let length = disk::retry_interrupted(|| file.length())
-        .map_err(|error| Error::io("measuring", &path, None, error))?;
-    let mut bytes = vec![0; usize::try_from(length.min(MAX_FILE_BYTES)).unwrap_or(0)];
-    for (piece, at) in bytes.chunks_mut(SECTOR).zip((0u64..).step_by(SECTOR)) {
-        // Unreadable bytes stay zero in the buffer, and zeros never decode as an edit.
-        if let Some(error) = disk::read_up_to(file.as_ref(), piece, at).err().filter(disk::is_refusal) {
-            return Err(Error::io("reading", &path, Some(at), error));
-        }
-    }
-    let Some(head) = Head::parse(&bytes).filter(|head| head.version == FORMAT_VERSION) else {
-        return Ok(Remains::default());
-    };
-    let extent = Extent {
-        seed: Seed::of_manifest(&head.uuid, head.generation),
-        start: SECTOR_BYTES,
-        end: bytes.len() as u64,
-        base: Some(0),
-        ordinal_end: None,
-    };
-    let mut edits = Vec::new();
-    scan::scan(bytes.as_slice(), &extent, |frame| {
-        let payload = usize::try_from(frame.position + frame::HEADER_BYTES)
-            .ok()
-            .and_then(|start| bytes.get(start..start.checked_add(frame.header.length as usize)?));
-        edits.extend(payload.and_then(|payload| Edit::decode(payload).ok()));
-    });
-    Ok(Remains { uuid: Some(head.uuid), generation: Some(head.generation), edits })
-}
-
-/// Reads the log's uuid from the first bytes of a MANIFEST. Returns `None` if the header is
-/// invalid.
-pub(crate) fn uuid_of(bytes: &[u8]) -> Option<[u8; 16]> {
-    Head::parse(bytes).map(|head| head.uuid)
-}
-
-fn load(file: &dyn DiskFile, length: usize) -> std::io::Result<Vec<u8>> {
-    let mut bytes = vec![0; length];
-    let got = disk::read_up_to(file, &mut bytes, 0)?;
-    bytes.truncate(got);
-    Ok(bytes)
-}
-
-fn damage(directory: &Path, position: Option<u64>, what: String, proof: Option<String>) -> Damage {
-    Damage {
-        directory: directory.to_path_buf(),
-        file: directory.join(FILE_NAME),
-        position,
-        offsets: None,
-        what,
-        proof,
-    }
-}
-
-/// Checks the bytes of a MANIFEST.
-///
-/// # Errors
-/// Returns [`Error::UnsupportedVersion`] if a newer version of Stonelog wrote the file.
-pub(crate) fn interpret(directory: &Path, bytes: &[u8]) -> Result<Reading> {
-    let damaged = |position, what: &str, proof| {
-        Ok(Reading::Damaged(damage(directory, position, what.to_string(), proof)))
-    };
-    let Some(head) = Head::parse(bytes) else {
-        return damaged(Some(0), "its header is damaged", None);
-    };
-    if head.version != FORMAT_VERSION {
-        return Err(Error::UnsupportedVersion {
-            path: directory.join(FILE_NAME),
-            version: head.version,
-            supported: FORMAT_VERSION,
-        });
-    }
-    if (bytes.len() as u64) < head.length {
-        let what = format!("it has only {} bytes, but its header says {}", bytes.len(), head.length);
-        return damaged(Some(bytes.len() as u64), &what, None);
-    }
-    let extent = Extent {
-        seed: Seed::of_manifest(&head.uuid, head.generation),
-        start: SECTOR_BYTES,
-        end: bytes.len() as u64,
-        base: Some(0),
-        ordinal_end: None,
-    };
-    let mut frames = Vec::new();
-    let outcome = scan::scan(bytes, &extent, |frame| frames.push(frame));
-    let (whole, length) =
-        outcome.chain().map_or((0, SECTOR_BYTES), |run| (run.whole_ordinal, run.whole_position));
-    // If a MANIFEST has no intact edit, it counts as damaged. A crash cannot destroy the first
-    // edits, because they are synced before the file is renamed to MANIFEST.
-    let proven = outcome.watermark.map_or(1, |mark| mark.relative.max(1));
-    if i64::from(whole) < proven {
-        let proof = outcome.watermark.filter(|mark| mark.relative > 0).map(|mark| {
-            format!(
-                "the entry at byte {} says that {} entries were durable, but the number of usable entries is {whole}",
-                mark.position, mark.relative
-            )
-        });
-        return damaged(Some(length), "an entry was damaged after it became durable", proof);
-    }
-    let edits = match decode_edits(bytes, frames.iter().take_while(|frame| frame.position < length)) {
-        Ok(edits) => edits,
-        Err((position, why)) => return damaged(Some(position), &why, None),
-    };
-    let state = match State::fold(edits) {
-        Ok(state) if state.uuid == head.uuid => state,
-        Ok(_) => {
-            return damaged(Some(SECTOR_BYTES), "its header and first entry belong to different logs", None);
-        }
-        Err(contradiction) => {
-            return damaged(
-                Some(SECTOR_BYTES),
-                &format!("its entries contradict each other: {contradiction}"),
-                None,
-            );
-        }
-    };
-    let tail = outcome.tail.map_or(Tail::Clean, Tail::Torn);
-    Ok(Reading::Whole { state, generation: head.generation, tail, length, edits: whole })
-}
-
-/// Decodes the edits in these frames. For an invalid edit, the error contains the frame's position
-/// and the reason.
-fn decode_edits<'a>(
-    bytes: &[u8],
-    frames: impl Iterator<Item = &'a Frame>,
-) -> std::result::Result<Vec<Edit>, (u64, String)> {
-    let decode = |frame: &Frame| {
-        let payload = usize::try_from(frame.position + frame::HEADER_BYTES)
-            .ok()
-            .and_then(|start| bytes.get(start..start.checked_add(frame.header.length as usize)?));
-        let payload = payload.ok_or("an entry is longer than the rest of the file")?;
-        Edit::decode(payload).map_err(|defect| format!("an entry cannot be read: {defect}"))
-    };
-    frames.map(|frame| decode(frame).map_err(|why: String| (frame.position, why))).collect()
-}
 
 /// Encodes edits as one batch of frames.
 fn encode_batch(edits: &[Edit], first_ordinal: u32, seed: Seed) -> Vec<u8> {
@@ -417,7 +135,8 @@ pub(crate) struct ManifestFile {
     disk: Arc<dyn Disk>,
     directory: PathBuf,
     path: PathBuf,
-    file: Arc<dyn DiskFile>,
+    /// `None` after a failed checkpoint, until the next edit.
+    file: Option<Arc<dyn DiskFile>>,
     state: State,
     generation: u64,
     seed: Seed,
@@ -485,9 +204,7 @@ impl ManifestFile {
             }
         };
         let path = directory.join(FILE_NAME);
-        disk::retry_interrupted(|| disk.rename(&next, &path))
-            .map_err(|error| Failure::Unknown(Error::io("renaming to", &path, None, error)))?;
-        file.renamed(&path);
+        put_in_place(disk.as_ref(), file.as_ref(), &next, &path)?;
         if !mutant::on(Mutant::ManifestNameUnsynced) && !mutant::on(Mutant::ManifestUnsynced) {
             disk::sync_dir(disk.as_ref(), directory)
                 .map_err(|error| Failure::Unknown(Error::failed_sync(directory, error)))?;
@@ -498,7 +215,7 @@ impl ManifestFile {
             disk,
             directory,
             path,
-            file,
+            file: Some(file),
             state,
             generation,
             seed,
@@ -595,15 +312,15 @@ impl ManifestFile {
     fn write(&mut self, bytes: &[u8], edits: u32) -> Result<(), Failure> {
         // Make sure that the file is open before the write starts. If no file descriptor is
         // available, the call fails here, before the MANIFEST changes.
-        let _hold = self.hold()?;
-        disk::write_all_at(self.file.as_ref(), bytes, self.position).map_err(|error| {
+        let (file, _hold) = self.hold()?;
+        disk::write_all_at(file.as_ref(), bytes, self.position).map_err(|error| {
             Failure::Unknown(Error::io("writing", &self.path, Some(self.position), error))
         })?;
         if !mutant::on(Mutant::EditUnsynced) {
-            disk::sync_file(self.disk.as_ref(), self.file.as_ref())
+            disk::sync_file(self.disk.as_ref(), file.as_ref())
                 .map_err(|error| Failure::Unknown(Error::failed_sync(&self.path, error)))?;
         }
-        disk::check_named(self.disk.as_ref(), self.file.as_ref(), &self.path)
+        disk::check_named(self.disk.as_ref(), file.as_ref(), &self.path)
             .map_err(|error| Failure::Unknown(Error::io("committing to", &self.path, None, error)))?;
         self.position += bytes.len() as u64;
         self.ordinal = self.ordinal.saturating_add(edits);
@@ -616,6 +333,11 @@ impl ManifestFile {
         // This MANIFEST became full, so edits are probably frequent. Give the next MANIFEST more
         // free space than usual.
         let padded = self.ballast.min(BUSY_BYTES);
+        // FAT, and NTFS before Windows 10, cannot rename over an open file. All edits are synced, so
+        // closing it loses nothing.
+        if !mutant::on(Mutant::ManifestKeptOpen) {
+            self.file = None;
+        }
         let fresh =
             ManifestFile::create_padded(self.disk.clone(), &self.directory, state, generation, padded);
         *self = fresh.inspect_err(|_| {
@@ -635,11 +357,33 @@ impl ManifestFile {
         if self.position + bytes > self.reserved {
             self.checkpoint(self.state.clone())?;
         }
-        self.hold()
+        self.hold().map(|(_, hold)| hold)
     }
 
-    fn hold(&self) -> Result<Hold, Failure> {
-        Hold::on(&self.file).map_err(|error| Failure::Refused(Error::io("opening", &self.path, None, error)))
+    fn hold(&mut self) -> Result<(Arc<dyn DiskFile>, Hold), Failure> {
+        let file = match &self.file {
+            Some(file) => file.clone(),
+            None => self.open_again()?,
+        };
+        let hold = Hold::on(&file).map_err(|error| self.unopened(error))?;
+        self.file = Some(file.clone());
+        Ok((file, hold))
+    }
+
+    /// Opens the file that a failed checkpoint has left in place.
+    fn open_again(&self) -> Result<Arc<dyn DiskFile>, Failure> {
+        let file = disk::retry_interrupted(|| self.disk.open(&self.path, OpenMode::ReadWrite));
+        let file = file.map_err(|error| self.unopened(error))?;
+        let ending = ending_in(file.as_ref(), (self.state.uuid, self.generation), self.position);
+        if ending.map_err(|error| self.unopened(error))?.is_none() {
+            let replaced = std::io::Error::new(std::io::ErrorKind::NotFound, "another file has replaced it");
+            return Err(Failure::Unknown(Error::io("opening", &self.path, None, replaced)));
+        }
+        Ok(file)
+    }
+
+    fn unopened(&self, error: std::io::Error) -> Failure {
+        Failure::Refused(Error::io("opening", &self.path, None, error))
     }
 
     /// Tries to reserve disk space for the next manifest, in `MANIFEST.next`. The reserved space
@@ -673,6 +417,23 @@ impl ManifestFile {
             }
         }
     }
+}
+
+/// Renames the new manifest `file` from `next` to `path`.
+fn put_in_place(disk: &dyn Disk, file: &dyn DiskFile, next: &Path, path: &Path) -> Result<(), Failure> {
+    let Err(error) = disk::retry_interrupted(|| disk.rename(next, path)) else {
+        file.renamed(path);
+        return Ok(());
+    };
+    let error = Error::io("renaming to", path, None, error);
+    if !error.is_busy_file() || mutant::on(Mutant::BusyPoisons) {
+        return Err(Failure::Unknown(error));
+    }
+    // The file has edits that the log now refuses, so no repair may find them. Another program may
+    // keep it from being deleted, but not from being emptied through this handle.
+    disk::retry_interrupted(|| file.set_length(0))
+        .map_err(|error| Failure::Unknown(Error::io("emptying", next, None, error)))?;
+    Err(Failure::Refused(error))
 }
 
 /// Rejects an edit if an id or an offset is too large. `Edit::decode` cannot read such large

@@ -6,8 +6,9 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
-use super::file::{self, FILE_NAME, NEXT_NAME, Reading};
+use super::file;
 use super::head::{HEAD_BYTES, MAGIC, SECTOR};
+use super::reading::{self, FILE_NAME, NEXT_NAME, Reading};
 use super::state::State;
 use crate::disk::{self, DirectoryEntry, Disk, OpenMode};
 use crate::error::{Error, Result};
@@ -35,7 +36,7 @@ pub(crate) fn refuse_foreign(disk: &dyn Disk, directory: &Path) -> Result<()> {
         // the head is certain without the lock, because a writer may be adding an edit.
         let has_copies =
             entries.iter().any(|entry| [names::REPAIR, names::HISTORY].contains(&entry.name.as_str()));
-        return match file::read(disk, directory)? {
+        return match reading::read(disk, directory)? {
             Reading::Damaged(damage) if damage.position.unwrap_or(0) == 0 && !has_copies => {
                 Err(damage.into())
             }
@@ -57,10 +58,19 @@ pub(crate) fn refuse_foreign(disk: &dyn Disk, directory: &Path) -> Result<()> {
     Ok(())
 }
 
+/// Whether the unreadable MANIFEST in `directory` was Stonelog's, if no other file can tell.
+pub(crate) fn was_our_manifest(disk: &dyn Disk, directory: &Path) -> Result<bool> {
+    let next = directory.join(NEXT_NAME);
+    let has_ballast = disk::retry_interrupted(|| disk.exists(&next))
+        .map_err(|error| Error::io("looking for", &next, None, error))?;
+    Ok(has_ballast || is_part_of_a_head(&first_sector(disk, &directory.join(FILE_NAME))?))
+}
+
 /// Whether only Stonelog creates a file of this name.
 fn is_only_ours(entry: &DirectoryEntry) -> bool {
     let markers = [names::UNFINISHED_BACKUP, names::UNFINISHED_IMPORT];
-    names::id_of_store(&entry.name).is_some() || markers.contains(&entry.name.as_str())
+    let id = names::id_of_store(&entry.name).or(names::id_of_snapshot(&entry.name));
+    id.is_some() || markers.contains(&entry.name.as_str())
 }
 
 /// A power cut can leave zeros or stale bytes in place of a process id, but hardly a word. The stale

@@ -64,6 +64,8 @@ pub(crate) fn durable_directory(disk: &dyn Disk, directory: &Path) -> Result<()>
             // Skip an ancestor that this process cannot read, because a sync needs read permission.
             // For example, the ancestor may belong to another user.
             Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {}
+            // On Windows, another program can keep an ancestor to itself. It is hardly new then.
+            Err(error) if disk::is_busy(&error) => {}
             // The root directory of macOS is on a read-only volume, which has nothing to sync.
             Err(error) if error.kind() == std::io::ErrorKind::ReadOnlyFilesystem => {}
             synced => synced.map_err(|error| Error::failed_sync(ancestor, error))?,

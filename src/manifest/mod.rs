@@ -1,7 +1,8 @@
 //! The manifest: a file that lists the segments of the log. The file contains a sequence of edits.
 //! Each edit is one change.
 //!
-//! [`edit`] encodes one edit, [`state`] applies edits, and [`file`] reads and writes the MANIFEST.
+//! [`edit`] encodes one edit, [`state`] applies edits, [`reading`] reads the MANIFEST, and [`file`]
+//! writes it.
 //! Invariant: a change takes effect when its edit is durable. For example, Stonelog deletes a
 //! segment's files only after the `Drop` edit is durable.
 
@@ -14,13 +15,18 @@ mod head;
 mod history;
 pub(crate) mod log_directory;
 pub mod outside;
+mod reading;
 pub mod snapshot_file;
 pub mod snapshots;
 pub mod state;
 
 pub use consumers::{ConsumerInfo, consumers_in};
 pub use edit::{Born, Close, Edit, Seal};
-pub(crate) use file::{Ending, MAX_FILE_BYTES, ending_if_unchanged, read_from, remains_of, uuid_of};
-pub use file::{FILE_NAME, NEXT_NAME, Reading, Remains, Tail, read, remains};
+pub(crate) use foreign::was_our_manifest;
 pub use history::{Epoch, History};
+pub(crate) use reading::{
+    Ending, MAX_FILE_BYTES, ending_if_unchanged, interpret, read_beside_writer, read_from, remains_of,
+    uuid_of,
+};
+pub use reading::{FILE_NAME, NEXT_NAME, Reading, Remains, Tail, read, remains};
 pub use state::{OffsetRanges, SegmentState, State};

@@ -16,6 +16,7 @@ use crate::support::mutant::{self, Mutant};
 const MAGIC: &[u8; 8] = b"STONESNP";
 const VERSION: u32 = 1;
 const HEAD_BYTES: usize = 512;
+const UUID_POSITION: usize = 16;
 /// The number of the program's bytes in each block but the last.
 const BLOCK_BYTES: usize = 256 << 10;
 const CHECKSUM_BYTES: usize = 4;
@@ -117,6 +118,14 @@ pub(crate) fn describe(stored: &dyn Stored, uuid: &[u8; 16]) -> Result<Option<En
     let mut head = Vec::new();
     stored.fetch(0, HEAD_BYTES, &mut head)?;
     decode_head(stored.path(), uuid, &head)
+}
+
+/// Returns the uuid of the log that a snapshot belongs to, if its head is intact.
+pub(crate) fn uuid_of(stored: &dyn Stored) -> Result<Option<[u8; 16]>> {
+    let mut head = Vec::new();
+    stored.fetch(0, HEAD_BYTES, &mut head)?;
+    let Some(uuid) = head.get(UUID_POSITION..).and_then(<[u8]>::first_chunk) else { return Ok(None) };
+    Ok(decode_head(stored.path(), uuid, &head)?.map(|_| *uuid))
 }
 
 /// Puts the program's bytes of block `number` into `buffer`. After the last block, there are none.

@@ -60,6 +60,23 @@ impl OffsetRanges {
         self.0.range(..=offset).next_back().map(|(_, end)| *end).filter(|end| *end > offset)
     }
 
+    /// Returns the start of the range that contains `offset`.
+    pub(crate) fn start_of(&self, offset: u64) -> Option<u64> {
+        self.0.range(..=offset).next_back().filter(|(_, end)| **end > offset).map(|(start, _)| *start)
+    }
+
+    /// Returns the lowest offset from which `count` offsets below `end` are outside the set.
+    pub(crate) fn count_back(&self, end: u64, count: u64) -> u64 {
+        let mut first = end.saturating_sub(count);
+        for (start, stop) in self.0.range(..end).rev() {
+            if *stop <= first {
+                break;
+            }
+            first = first.saturating_sub((*stop).min(end) - start);
+        }
+        first
+    }
+
     /// Whether the set contains every offset in `range`.
     pub fn covers(&self, range: &Range<u64>) -> bool {
         range.is_empty() || self.0.range(..=range.start).next_back().is_some_and(|(_, end)| *end >= range.end)

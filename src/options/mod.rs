@@ -66,6 +66,20 @@ pub enum DamagePolicy {
     Serve,
 }
 
+/// Which repairs [`Options::open`] may make by itself, if it could not write to the log otherwise. See
+/// [`Options::auto_repair`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum AutoRepair {
+    /// None. This is the default.
+    Never,
+    /// Only a repair that loses no record and no named value. It mends a flipped bit, or the damaged
+    /// header of a store. It cannot replace a lost MANIFEST, because that file holds the named values.
+    Lossless,
+    /// Any repair. The log keeps every intact record whose offset is known, and gives up the rest.
+    AcceptLoss,
+}
+
 /// The options for opening a log. `Options` is a builder, so you can chain its methods.
 ///
 /// ```
@@ -94,6 +108,8 @@ pub struct Options {
     pub(crate) read_mode: ReadMode,
     pub(crate) readers_see_appended: bool,
     pub(crate) on_damage: DamagePolicy,
+    pub(crate) auto_repair: AutoRepair,
+    pub(crate) lock_timeout: Duration,
     pub(crate) first_offset: Option<u64>,
     pub(crate) file_mode: Option<u32>,
     pub(crate) retention: Retention,
@@ -122,6 +138,8 @@ impl Options {
             read_mode: ReadMode::Mapped,
             readers_see_appended: false,
             on_damage: DamagePolicy::Refuse,
+            auto_repair: AutoRepair::Never,
+            lock_timeout: Duration::ZERO,
             first_offset: None,
             file_mode: None,
             retention: Retention::new(),
@@ -168,7 +186,8 @@ impl Options {
     /// records, a recovery copies more, and the log reserves more disk space for that copy.
     ///
     /// Appends also wait if four full segments are unsynced. So for a value above 256 MiB, set
-    /// [`Options::segment_bytes`] to a quarter of it.
+    /// [`Options::segment_bytes`] to a quarter of it. With [`Retention::max_bytes`], they wait at a
+    /// 64th of that limit.
     pub fn max_unsynced_bytes(mut self, bytes: u64) -> Options {
         self.max_unsynced_bytes = bytes;
         self
@@ -202,6 +221,40 @@ impl Options {
     /// Sets what to do if the log is damaged.
     pub fn on_damage(mut self, policy: DamagePolicy) -> Options {
         self.on_damage = policy;
+        self
+    }
+
+    /// Lets [`open`](Options::open) repair a log, as `log-repair` would, where nobody can run that tool.
+    /// It does so only if it would otherwise return [`Error::Damaged`], or a read-only log.
+    ///
+    /// [`Log::repaired`](crate::Log::repaired) then says what was lost. A repair reads the whole log. It
+    /// moves the files that it replaces to `repair/`, and keeps those of the last four automatic repairs.
+    /// Above 64 MiB, it keeps fewer, but always those of the last one. If the disk is too full for the
+    /// new files, `open` returns [`Error::NoSpace`], and the log is unchanged.
+    ///
+    /// ```
+    /// # fn main() -> stonelog::Result<()> {
+    /// # let directory = tempfile::tempdir().unwrap();
+    /// use stonelog::{AutoRepair, Options};
+    ///
+    /// let log = Options::new().auto_repair(AutoRepair::AcceptLoss).open(directory.path())?;
+    /// if let Some(repaired) = log.repaired()? {
+    ///     eprintln!("{repaired}");
+    ///     log.acknowledge_repair()?;
+    /// }
+    /// # log.close()
+    /// # }
+    /// ```
+    pub fn auto_repair(mut self, repair: AutoRepair) -> Options {
+        self.auto_repair = repair;
+        self
+    }
+
+    /// Sets how long [`open`](Options::open) waits while another writer has the log, before it returns
+    /// [`Error::Locked`]. The default is not to wait. It also waits for a file that another program, such
+    /// as a virus scanner, has open. Waiting writers do not get the log in any fixed order.
+    pub fn lock_timeout(mut self, timeout: Duration) -> Options {
+        self.lock_timeout = timeout;
         self
     }
 
@@ -252,7 +305,10 @@ impl Options {
     /// The number of unsynced bytes at which a sync starts in the background. A raised bound does
     /// not delay it beyond one segment, so that the sync can end before four segments are full.
     pub(crate) fn sync_every_bytes(&self) -> u64 {
-        (self.max_unsynced_bytes / 4).min(self.segment_bytes.max(UNSYNCED_BYTES / 4))
+        let by_bound = (self.max_unsynced_bytes / 4).min(self.segment_bytes.max(UNSYNCED_BYTES / 4));
+        // With `max_bytes`, appends would otherwise always find that no commit has begun.
+        let by_retention = self.retention.share_bytes().map(|share| retention::most_uncommitted(share) / 2);
+        by_bound.min(by_retention.unwrap_or(u64::MAX))
     }
 
     /// Returns an error if an option has an invalid value.

@@ -7,6 +7,18 @@ use std::time::Duration;
 
 use crate::error::{Error, Result};
 
+/// A log with `max_bytes` has about this many segments.
+const SHARES: u64 = 24;
+/// A size limit makes no segment smaller than this, because each new segment costs several syncs.
+const SMALLEST_SHARE: u64 = 256 << 10;
+
+/// The most bytes that a log accepts between the starts of two commits, if a store may have `share`
+/// bytes. A recovery copies the records of two commits into one store, which also needs room for the
+/// next batch.
+pub(crate) fn most_uncommitted(share: u64) -> u64 {
+    share / 8 * 3
+}
+
 /// Limits how many records a log keeps, and for how long. When the log exceeds a limit, it deletes
 /// its oldest records. Without a limit, the log keeps all records.
 ///
@@ -66,7 +78,12 @@ impl Retention {
     }
 
     /// Sets the maximum total size of all segments, in bytes. The newest records stay, and always the
-    /// last one. A segment then has at most a quarter of this size, or 1 MiB if that is more.
+    /// last one.
+    ///
+    /// The directory stays below 1.25 times this size plus 2 MiB, with all reserved space. For that,
+    /// appends wait while syncs or deletions are behind, in every durability mode. A limit below 1 MiB
+    /// counts as 1 MiB here. Held records, snapshots, named values and very large batches come on top:
+    /// see "Disk space" in docs/library/GUARANTEES.md.
     #[must_use]
     pub fn max_bytes(mut self, bytes: u64) -> Retention {
         self.usual.bytes = Some(bytes);
@@ -81,7 +98,7 @@ impl Retention {
         self
     }
 
-    /// Sets the maximum number of records.
+    /// Sets the maximum number of records. Those that a repair has given up do not count.
     #[must_use]
     pub fn max_records(mut self, records: u64) -> Retention {
         self.usual.records = Some(records);
@@ -115,6 +132,11 @@ impl Retention {
     pub fn keep_after_snapshot(mut self) -> Retention {
         self.keeps_after_snapshot = true;
         self
+    }
+
+    /// The most space that one store may take, so that the directory keeps the bound of `max_bytes`.
+    pub(crate) fn share_bytes(&self) -> Option<u64> {
+        self.usual.bytes.map(|most| (most / SHARES).max(SMALLEST_SHARE))
     }
 
     /// Returns an error if a limit in `held` is lower than the corresponding limit in `usual`.

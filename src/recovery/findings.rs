@@ -10,6 +10,7 @@ use crate::format::names;
 use crate::format::scan::Outcome;
 use crate::manifest::{Reading, SegmentState};
 use crate::segment::store::{self, Head};
+use crate::support::mutant::{self, Mutant};
 
 /// The names of the files in a log directory.
 #[derive(Debug, Clone, Default)]
@@ -35,6 +36,15 @@ pub struct Listing {
 }
 
 impl Listing {
+    /// Names a file that Stonelog writes only after a log's first MANIFEST is durable.
+    pub fn proof_of_a_log(&self) -> Option<String> {
+        let stores = self.stores.keys().map(|id| names::store(*id));
+        let indexes = self.indexes.keys().map(|id| names::index(*id));
+        let snapshots = self.snapshots.keys().map(|id| names::file(*id));
+        let snapshots = snapshots.filter(|_| !mutant::on(Mutant::SnapshotProvesNoLog));
+        stores.chain(indexes).chain(snapshots).next()
+    }
+
     /// Whether the first backup into this directory is unfinished. In that case, the directory has
     /// no MANIFEST yet.
     pub fn is_unfinished_backup(&self) -> bool {

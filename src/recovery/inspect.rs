@@ -337,7 +337,10 @@ impl Inspector<'_> {
             }
         })?;
         let bytes = scanned(&outcome, &extent);
-        Ok(Some(Scanned { outcome, bytes, index_defect: index.and_then(IndexCheck::defect) }))
+        let index_defect = index.map_or(Ok(None), IndexCheck::defect).map_err(|error| {
+            Error::io("reading", &self.directory.join(names::index(segment.id)), None, error)
+        })?;
+        Ok(Some(Scanned { outcome, bytes, index_defect }))
     }
 
     fn wants_scan(&self, segment: &SegmentFindings, trust_the_close: bool) -> bool {

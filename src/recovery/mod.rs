@@ -11,6 +11,7 @@
 
 pub(crate) mod apply;
 mod assessment;
+mod beside_writer;
 mod damage;
 mod findings;
 mod inspect;
@@ -22,6 +23,7 @@ mod reserved;
 pub mod unfinished;
 pub mod verdict;
 
+pub use beside_writer::{Inspected, inspect_beside_writer};
 pub use findings::{Findings, Listing, SegmentFindings, StoreFindings, UnnamedStore};
 pub use inspect::{Depth, inspect};
 pub use plan::{Copy, CopyPiece, Moved, Plan, Planned, plan};

@@ -169,9 +169,7 @@ fn begin(findings: &Findings) -> Result<Planned> {
     if findings.listing.is_unfinished_backup() {
         return Err(Error::BackupUnfinished { directory: findings.directory.clone() });
     }
-    let stores = findings.listing.stores.keys().map(|id| names::store(*id));
-    let indexes = findings.listing.indexes.keys().map(|id| names::index(*id));
-    let Some(file) = stores.chain(indexes).next() else { return Ok(Planned::Begin) };
+    let Some(file) = findings.listing.proof_of_a_log() else { return Ok(Planned::Begin) };
     Err(Damage {
         directory: findings.directory.clone(),
         file: findings.directory.join(manifest::FILE_NAME),

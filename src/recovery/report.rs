@@ -55,6 +55,18 @@ pub struct Recovery {
     pub damaged: Vec<Range<u64>>,
 }
 
+impl Recovery {
+    /// Replaces the ends that a writer has outdated, after a refresh has found that the log ends at `end`.
+    pub(crate) fn refreshed(&mut self, end: u64) {
+        self.proven_end = end;
+        self.proof =
+            format!("the running writer has proven that all records below offset {end} were durable");
+        self.valid_end = end;
+        self.next_offset = end;
+        self.copied = end..end;
+    }
+}
+
 impl fmt::Display for Recovery {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.begun {

@@ -12,6 +12,7 @@
 
 mod action;
 mod apply;
+pub(crate) mod automatic;
 mod cause;
 mod files;
 mod offsets;

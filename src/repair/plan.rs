@@ -25,7 +25,7 @@ use crate::format::scan::Run;
 use crate::manifest::{self, Close, OffsetRanges, Reading, Seal, State, Tail};
 use crate::options::DamagePolicy;
 use crate::recovery::verdict::Verdict;
-use crate::recovery::{self, Copy, Findings, Planned, SegmentFindings, StoreFindings, Thrift};
+use crate::recovery::{self, Copy, Findings, Listing, Planned, SegmentFindings, StoreFindings, Thrift};
 use crate::segment::store::FIRST_FRAME;
 use crate::support::mutant::{self, Mutant};
 
@@ -60,9 +60,42 @@ pub struct Plan {
     pub(super) take_out: Vec<String>,
     pub(super) arranged: Arrangement,
     pub(super) snapshots: Vec<SnapshotCopy>,
+    /// The content of the file `report`, which only an automatic repair has.
+    pub(super) report: Option<String>,
 }
 
 impl Plan {
+    /// Plans to move the log's files aside, and to begin the empty log `state`.
+    pub(super) fn of_new_log(listing: &Listing, mut state: State) -> Plan {
+        let next_offset = state.front;
+        state.closed = Some(Close { length: 0, next_offset });
+        let stores_and_snapshots = listing.stores.keys().chain(listing.snapshots.keys());
+        let mut take_out: Vec<String> = stores_and_snapshots.map(|id| names::file(*id)).collect();
+        take_out.extend(listing.indexes.keys().map(|id| names::index(*id)));
+        if listing.manifest {
+            take_out.push(manifest::FILE_NAME.to_string());
+        }
+        Plan {
+            actions: vec![Action::WriteManifest { generation: 1, next_offset }],
+            loss: Loss::default(),
+            unknown: Vec::new(),
+            offsets: next_offset..next_offset,
+            recovered: Vec::new(),
+            causes: Vec::new(),
+            beyond: Vec::new(),
+            has_unplaced: false,
+            state,
+            generation: 1,
+            copy: None,
+            mends: Vec::new(),
+            indexes: Vec::new(),
+            take_out,
+            arranged: Arrangement::default(),
+            snapshots: Vec::new(),
+            report: None,
+        }
+    }
+
     /// Whether no repair is needed.
     pub fn is_nothing(&self) -> bool {
         self.actions.is_empty()
@@ -255,6 +288,7 @@ impl Planner<'_> {
             take_out,
             arranged: self.survey.arranged.clone(),
             snapshots: self.survey.snapshots.clone(),
+            report: None,
         };
         plan.unknown.extend(substitutes(
             &self.findings.directory,

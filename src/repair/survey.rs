@@ -172,6 +172,11 @@ pub struct Survey {
 }
 
 impl Survey {
+    /// Whether files are missing that can have had any number of records after the known ones.
+    pub(super) fn lacks_its_end(&self) -> bool {
+        self.open_end || self.findings.assessment.as_ref().is_some_and(|it| !it.loss_is_bounded)
+    }
+
     fn damaged_segments(&self) -> BTreeSet<u64> {
         let damage = self.findings.assessment.iter().flat_map(|assessment| &assessment.damage);
         self.mends.iter().map(|mend| mend.id).chain(damage.map(|damage| damage.id)).collect()
@@ -342,8 +347,9 @@ fn survey_in(reach: Reach<'_>, basis: Basis, seen: &[SegmentFindings]) -> Result
     if matches!(known.reading, Reading::Absent)
         && findings.listing.stores.is_empty()
         && restored.patched.is_empty()
+        && survey.state().is_none_or(|state| manifest::snapshots::listed(state).is_empty())
     {
-        // No store was found. The repair must not build an empty log from the uuid alone. So repeat
+        // No store and no snapshot was found. The repair must not build an empty log from the uuid alone. So repeat
         // the survey with `uuid: None`.
         return survey_as_named(&view, directory, &Known { uuid: None, ..known }, basis, &before);
     }
@@ -470,7 +476,10 @@ fn rebuild(
     if !hints.knows_origin() && !listing.snapshots.is_empty() && !state.segments.contains_key(&1) {
         state.first_offset = 0;
     }
-    let unknown = rebuild::unknown(&hints, &settled);
+    let mut unknown = rebuild::unknown(&hints, &settled);
+    if seen.segments.iter().all(is_unused) {
+        unknown.extend(snapshots::begin_at_newest(disk, &directory, &listing, &mut state)?);
+    }
     let findings = inspect_as(disk, &directory, listing, reading(state), Depth::Everything)?;
     let mut survey = mended(disk, findings, Some(Rebuilt { why, found_in: None, unknown }))?;
     let reach = survey.findings.assessment.as_ref().map_or(0, |found| found.proven_end.max(found.valid_end));
@@ -480,6 +489,12 @@ fn rebuild(
     // log is unknown.
     survey.open_end |= settled.unplaced_behind() || known_end.is_some_and(|end| end > reach);
     Ok(survey)
+}
+
+/// Whether a segment is a spare one, which has never had a record.
+fn is_unused(segment: &SegmentFindings) -> bool {
+    let is_empty = segment.scan.as_ref().is_some_and(|scan| scan.runs.is_empty());
+    is_empty && matches!(segment.store, StoreFindings::Present { head: Some(_), base: None, .. })
 }
 
 /// Returns the value for `Seal::length`: the position after the store's last intact record. Ignores

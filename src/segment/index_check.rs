@@ -8,7 +8,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use super::open_index;
+use super::{Unusable, open_index};
 use crate::disk::{self, Disk, DiskFile};
 use crate::segment::index::{IndexHeader, NO_FRAME};
 
@@ -18,7 +18,7 @@ const PIECE_RECORDS: u32 = 1024;
 
 /// An index file that is being compared with a store.
 pub(crate) struct IndexCheck {
-    state: Result<Open, String>,
+    state: Result<Open, Unusable>,
 }
 
 struct Open {
@@ -41,7 +41,7 @@ impl IndexCheck {
     ) -> IndexCheck {
         let opened = open_index(disk, directory, uuid, id, count, store_length, false);
         let state = opened.map(|(header, file)| Open { header, file, start: 0, positions: Vec::new() });
-        IndexCheck { state: state.map_err(|unusable| unusable.to_string()) }
+        IndexCheck { state }
     }
 
     /// Checks that the index maps record `ordinal` to `position`.
@@ -55,15 +55,20 @@ impl IndexCheck {
         };
         let defect = match found {
             Ok(found) if found == position => return,
-            Ok(_) => format!("its entry for record {ordinal} is wrong"),
-            Err(error) => error.to_string(),
+            Ok(_) => Unusable::Defect(format!("its entry for record {ordinal} is wrong")),
+            Err(error) => error.into(),
         };
         self.state = Err(defect);
     }
 
-    /// Returns the defect of the index, or `None` if the index is correct.
-    pub(crate) fn defect(self) -> Option<String> {
-        self.state.err()
+    /// Returns the defect of the index, or `None` if the index is correct. Fails if the file could
+    /// not be read for a passing reason.
+    pub(crate) fn defect(self) -> std::io::Result<Option<String>> {
+        match self.state {
+            Ok(_) => Ok(None),
+            Err(Unusable::Refused(error)) if disk::is_passing(&error) => Err(error),
+            Err(unusable) => Ok(Some(unusable.to_string())),
+        }
     }
 }
 

@@ -8,7 +8,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use super::{Place, SealedEnd, record_count};
+use super::{Place, SealedEnd, record_count, unless_refused};
 use crate::disk::{self, Disk, DiskFile, Map, OpenMode, map_limit};
 use crate::error::{Error, Result};
 use crate::format::frame::Seed;
@@ -158,7 +158,7 @@ pub(crate) fn reopen_active_index(
     base: u64,
     count: u32,
     length: u64,
-) -> MemoryIndex {
+) -> Result<MemoryIndex> {
     let loaded = FileIndex::load(place, store.id(), count, length, false).and_then(|file| {
         let memory = MemoryIndex::new();
         for ordinal in 0..count {
@@ -167,10 +167,10 @@ pub(crate) fn reopen_active_index(
         }
         Ok(memory)
     });
-    loaded.unwrap_or_else(|defect| {
+    loaded.or_else(|defect| {
         tracing::info!(segment = store.id(), %defect,
             "the index cannot be used, so the log builds a new index from the store");
-        scan_index(store, base, count, length).index
+        Ok(scan_index(store, base, count, length)?.index)
     })
 }
 
@@ -182,8 +182,9 @@ pub(crate) struct Scanned {
     pub(crate) unreadable: Option<u64>,
 }
 
-/// Scans a store to find the positions of its first `count` records.
-pub(crate) fn scan_index(store: &Store, base: u64, count: u32, length: u64) -> Scanned {
+/// Scans a store to find the positions of its first `count` records. Fails if the system refuses a
+/// read, because the index would then lack intact records.
+pub(crate) fn scan_index(store: &Store, base: u64, count: u32, length: u64) -> Result<Scanned> {
     let extent = Extent {
         seed: store.seed(),
         start: FIRST_FRAME,
@@ -191,8 +192,9 @@ pub(crate) fn scan_index(store: &Store, base: u64, count: u32, length: u64) -> S
         base: Some(base),
         ordinal_end: Some(count),
     };
-    let (index, outcome) = index_frames(store, &extent);
-    Scanned { index, unreadable: outcome.unreadable.first().map(|range| range.start) }
+    let (index, outcome) = unless_refused(store, |source| index_frames(source, &extent))
+        .map_err(|error| Error::io("reading", store.path(), None, error))?;
+    Ok(Scanned { index, unreadable: outcome.unreadable.first().map(|range| range.start) })
 }
 
 /// Scans `source`, and indexes the records below `extent.ordinal_end`.

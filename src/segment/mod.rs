@@ -62,22 +62,35 @@ impl Place {
         Error::internal(&self.directory, "a position does not fit into the index")
     }
 
-    /// Deletes the files of dropped segments. If a deletion fails, the next `Log::open` deletes
-    /// that file. Returns the number of failures.
-    pub(crate) fn remove_files(&self, ids: &[u64]) -> u64 {
-        let mut failures = 0;
+    /// Deletes the files of dropped segments. The next `Log::open` deletes those that stay.
+    pub(crate) fn remove_files(&self, ids: &[u64]) -> NotRemoved {
+        let mut left = NotRemoved::default();
         for id in ids {
             for name in [names::store(*id), names::index(*id)] {
                 let path = self.path(&name);
-                if let Err(error) = disk::remove_if_present(self.disk.as_ref(), &path) {
-                    tracing::warn!(file = %path.display(), %error,
-                        "an old segment file could not be deleted. It will be deleted when the log is reopened");
-                    failures += 1;
+                match disk::remove_if_present(self.disk.as_ref(), &path) {
+                    Ok(()) => {}
+                    Err(error) if disk::is_busy(&error) => left.busy.push(*id),
+                    Err(error) => {
+                        tracing::warn!(file = %path.display(), %error,
+                            "an old segment file could not be deleted. It will be deleted when the log is reopened");
+                        left.failures += 1;
+                    }
                 }
             }
         }
-        failures
+        left.busy.dedup();
+        left
     }
+}
+
+/// The files that [`Place::remove_files`] could not delete.
+#[derive(Debug, Default)]
+pub(crate) struct NotRemoved {
+    /// The segments of which another program has a file.
+    pub(crate) busy: Vec<u64>,
+    /// The number of files that stay for another reason.
+    pub(crate) failures: u64,
 }
 
 /// The end of a sealed segment, both as an offset and as a byte position in the store.
@@ -193,6 +206,12 @@ impl Segment {
         }
     }
 
+    /// Like [`Segment::bytes`], but with the largest index file that a sealed segment can have.
+    pub(crate) fn bytes_with_index(&self) -> u64 {
+        const LARGEST_ENTRY: u64 = 4;
+        self.bytes().saturating_add(u64::from(self.count()) * LARGEST_ENTRY)
+    }
+
     /// Returns the in-memory index of an active segment.
     pub(crate) fn memory_index(&self) -> Option<&MemoryIndex> {
         match &self.index {
@@ -267,7 +286,14 @@ impl Segment {
                     Some(index) => index,
                     None => self.load_index()?,
                 };
-                index.lookup(ordinal).map_err(|error| {
+                let position = match index.lookup(ordinal) {
+                    // The file was closed, and then replaced, as by a truncation that has failed later.
+                    Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+                        self.rebuild_index(rebuilt)?.lookup(ordinal)
+                    }
+                    position => position,
+                };
+                position.map_err(|error| {
                     Error::io("reading", &self.place.path(&names::index(self.id)), None, error)
                 })
             }
@@ -301,6 +327,9 @@ impl Segment {
         let Some(position) = position else { return self.read_again(store, offset, ordinal, None, verify) };
         match store.read(position, ordinal, verify, self.place.use_maps) {
             Ok((payload, header)) => Ok((payload, header.positions(position))),
+            Err(ReadFailure::Io(error)) if disk::is_refusal(&error) => {
+                Err(Error::io("reading", store.path(), Some(position), error))
+            }
             Err(failure) => self.read_again(store, offset, ordinal, Some((position, failure)), verify),
         }
     }
@@ -340,10 +369,10 @@ impl Segment {
             if error.kind() != std::io::ErrorKind::UnexpectedEof);
         let mut unreadable = None;
         if !disk_failed && self.may_be_elsewhere() {
-            let found = self.search(store, ordinal);
-            unreadable = found.err();
+            let found = self.search(store, ordinal)?;
+            unreadable = found.unreadable;
             let known = failed.as_ref().map(|(position, _)| *position);
-            if let Some(position) = found.ok().flatten().filter(|at| Some(*at) != known)
+            if let Some(position) = found.position.filter(|at| Some(*at) != known)
                 && let Ok((payload, header)) = store.read(position, ordinal, verify, self.place.use_maps)
             {
                 return Ok((payload, header.positions(position)));
@@ -375,30 +404,27 @@ impl Segment {
     }
 
     /// Scans the whole store for a record. Caches the scan result if the whole store was readable.
-    /// `Err` means that the scan did not find the record, and that some bytes were unreadable. The
-    /// `Err` value is the first unreadable position.
-    fn search(&self, store: &Store, ordinal: u32) -> std::result::Result<Option<u64>, u64> {
-        if let Some(index) = self.scanned.get() {
-            return Ok(index.get(ordinal));
+    fn search(&self, store: &Store, ordinal: u32) -> Result<Searched> {
+        let cached = || Some(Searched { position: self.scanned.get()?.get(ordinal), unreadable: None });
+        if let Some(searched) = cached() {
+            return Ok(searched);
         }
         let _guard = self.opening.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(index) = self.scanned.get() {
-            return Ok(index.get(ordinal));
+        if let Some(searched) = cached() {
+            return Ok(searched);
         }
         let length = self.sealed.map_or(store.published(), |sealed| sealed.length.min(store.published()));
         let count = match (self.memory_index(), self.sealed) {
             (Some(index), _) => index.len(),
             (None, sealed) => record_count(self.base, sealed.map_or(0, |sealed| sealed.next_offset), length),
         };
-        let Scanned { index, unreadable } = scan_index(store, self.base, count, length);
-        match (index.get(ordinal), unreadable) {
-            (found, None) => {
-                let _ = self.scanned.set(index);
-                Ok(found)
-            }
-            (Some(position), Some(_)) => Ok(Some(position)),
-            (None, Some(unreadable)) => Err(unreadable),
+        let Scanned { index, unreadable } = scan_index(store, self.base, count, length)?;
+        let position = index.get(ordinal);
+        if unreadable.is_none() {
+            // The lock above keeps other threads from filling the cache first.
+            let _ = self.scanned.set(index);
         }
+        Ok(Searched { position, unreadable: unreadable.filter(|_| position.is_none()) })
     }
 
     /// Returns the end position of record `offset - 1`. The log can be truncated at this position.
@@ -485,7 +511,7 @@ impl Segment {
         // that fit in the file.
         let end = self.sealed.map_or(0, |sealed| sealed.next_offset);
         let count = record_count(self.base, end, length.min(store.published()));
-        let scanned = scan_index(store, self.base, count, length);
+        let scanned = scan_index(store, self.base, count, length)?;
         let bytes = encode_index(&self.place.uuid, self.id, length, &scanned.index, count);
         // Do not save an incomplete index. The scan may have missed records because of a temporary
         // I/O error, and the next scan may find them.
@@ -502,6 +528,13 @@ impl Segment {
         };
         Ok(rebuilt.get_or_init(|| index))
     }
+}
+
+/// The result of scanning a store for one record.
+struct Searched {
+    position: Option<u64>,
+    /// The first position that the disk cannot read, if the record was not found.
+    unreadable: Option<u64>,
 }
 
 /// Returns the I/O error for the unreadable bytes at `position`.

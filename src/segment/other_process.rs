@@ -75,15 +75,15 @@ impl Growing {
         store: Arc<Store>,
         base: u64,
         known: Option<(u64, u64)>,
-    ) -> Growing {
+    ) -> Result<Growing> {
         let (durable_end, position) = known.unwrap_or((base, FIRST_FRAME));
         let count = record_count(base, durable_end, position);
         store.publish(position);
         let index = match count {
             0 => MemoryIndex::new(),
-            _ => reopen_active_index(place, &store, base, count, position),
+            _ => reopen_active_index(place, &store, base, count, position)?,
         };
-        Growing {
+        Ok(Growing {
             segment: Arc::new(Segment::with_memory_index(place.clone(), base, store.clone(), index, None)),
             store,
             position,
@@ -92,7 +92,7 @@ impl Growing {
             last: None,
             stall: None,
             durable_end,
-        }
+        })
     }
 
     /// Returns the offset after the last record found so far, even if that record is not durable

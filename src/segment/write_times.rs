@@ -90,10 +90,13 @@ impl Segment {
         let mut found = self.position(ordinal)?.map(at);
         // The index entry may be wrong. If so, `read` rebuilds the index, and the lookup can be
         // repeated.
-        if !matches!(found, Some(Ok(_)))
-            && self.read(self.base.saturating_add(u64::from(ordinal)), verify).is_ok()
-        {
-            found = self.position(ordinal)?.map(at);
+        if !matches!(found, Some(Ok(_))) {
+            match self.read(self.base.saturating_add(u64::from(ordinal)), verify) {
+                Ok(_) => found = self.position(ordinal)?.map(at),
+                Err(error) if error.is_refusal() => return Err(error),
+                // The first lookup has the more exact result.
+                Err(_) => {}
+            }
         }
         match found {
             Some(Ok(Some(nanos))) => Ok(InFrame::Time(nanos)),

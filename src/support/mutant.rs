@@ -157,6 +157,12 @@ mutants! {
     RetainPastOlderSnapshot "retain-past-older-snapshot" "retention deletes the records that the older snapshot needs",
     RepairRefusalIgnored "repair-refusal-ignored" "a repair or a salvage takes a refused read for damage",
     RepairSnapshotUnchecked "repair-snapshot-unchecked" "a repair takes a copy of a snapshot without reading it",
+    BusyPoisons "busy-poisons" "a rename that another program has prevented poisons the log",
+    BusyForgotten "busy-forgotten" "the log does not try again to delete a file that was busy",
+    ManifestKeptOpen "manifest-kept-open" "the old MANIFEST stays open while the new one replaces it",
+    LimitUnawaited "limit-unawaited" "a log with max_bytes begins a segment although retention is behind",
+    SnapshotProvesNoLog "snapshot-proves-no-log" "a new log begins beside the snapshot of an earlier one",
+    RepairUnreported "repair-unreported" "an automatic repair stores no report",
     ImportUnmarked "repair-import-unmarked" "an import writes stores without the marker that makes a repair refuse them",
 }
 

@@ -4,9 +4,12 @@ mod bulk;
 mod following;
 #[path = "../layering/main.rs"]
 mod layering;
+mod lock_timeout;
 mod model;
 mod os_disk;
 mod panicked_write;
 mod sim_devices;
 mod sim_disk;
 mod waiting;
+#[cfg(windows)]
+mod windows;

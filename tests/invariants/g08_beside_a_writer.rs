@@ -6,17 +6,19 @@
 //! - the writer changes the log while the reader opens it, and the reader computes wrong offsets
 //!   for a store;
 //! - the reader uses an index that no longer fits its store;
-//! - the reader reports intact records as damaged.
+//! - the reader reports intact records as damaged;
+//! - the reader waits for the writer to pause.
 
 use std::io;
 use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use stonelog::disk::sim::SimDisk;
 use stonelog::disk::{Disk, DiskFile, wrap};
 use stonelog::{Error, Log};
 
-use testkit::common::{DIRECTORY, options};
+use testkit::common::{self, DIRECTORY, options};
 
 /// An action of another process, and the number of disk calls before this action.
 type Deed = Arc<Mutex<Option<(u64, Box<dyn FnOnce() + Send>)>>>;
@@ -122,6 +124,114 @@ fn a_reader_tolerates_writes_between_any_two_reads() {
                 match looking.read(offset) {
                     Ok(record) => assert_eq!(*record, payload(offset), "{what}: {offset}"),
                     Err(Error::OutOfRange { .. }) if offset < front => {}
+                    Err(error) => panic!("{what}: {offset}: {error}"),
+                }
+            }
+        }
+    }
+}
+
+/// A disk on which the writer acts before every call of the reader.
+struct Restless<F> {
+    inner: SimDisk,
+    act: Arc<F>,
+}
+
+impl<F> std::fmt::Debug for Restless<F> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.inner.fmt(f)
+    }
+}
+
+impl<F: Fn() + Send + Sync + 'static> wrap::DiskHooks for Restless<F> {
+    fn inner(&self) -> &dyn Disk {
+        &self.inner
+    }
+
+    fn around<T>(&self, _: wrap::Call, run: impl Fn() -> io::Result<T>) -> io::Result<T> {
+        (self.act)();
+        run()
+    }
+
+    fn wrap_file(&self, file: Arc<dyn DiskFile>, _: &Path) -> Arc<dyn DiskFile> {
+        Arc::new(RestlessFile { file, disk: Restless { inner: self.inner.clone(), act: self.act.clone() } })
+    }
+}
+
+struct RestlessFile<F> {
+    file: Arc<dyn DiskFile>,
+    disk: Restless<F>,
+}
+
+impl<F> std::fmt::Debug for RestlessFile<F> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.file.fmt(f)
+    }
+}
+
+impl<F: Fn() + Send + Sync + 'static> wrap::FileHooks for RestlessFile<F> {
+    fn inner(&self) -> &dyn DiskFile {
+        &*self.file
+    }
+
+    fn around<T>(&self, _: wrap::Call, run: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+        (self.disk.act)();
+        run()
+    }
+}
+
+/// What the writer does again and again. The number counts its turns.
+type Habit = (&'static str, fn(&Log, u64));
+
+const HABITS: [Habit; 5] = [
+    ("commits", |log, turn| log.put_meta("position", turn.to_le_bytes()).unwrap()),
+    ("writes new MANIFESTs", |log, turn| log.put_meta("large", [turn as u8; 30_000]).unwrap()),
+    ("seals", |log, _| {
+        common::append(log, 1);
+        log.seal().unwrap();
+    }),
+    ("truncates the front", |log, _| {
+        common::append(log, 3);
+        log.truncate_front(log.offsets().start + 3).unwrap();
+    }),
+    ("truncates the back", |log, _| {
+        common::append(log, 2);
+        log.truncate_back(log.offsets().end - 1).unwrap();
+    }),
+];
+
+/// Returns a writer with `RECORDS` records, and the options of a reader beside its `habit`.
+fn beside(habit: fn(&Log, u64), every: u64) -> (Log, stonelog::Options) {
+    const RECORDS: u64 = 600;
+    let disk = SimDisk::new(every);
+    let log = common::open(&disk);
+    common::append(&log, RECORDS);
+    let (writer, calls) = (log.clone(), AtomicU64::new(0));
+    let act = move || {
+        let call = calls.fetch_add(1, Ordering::Relaxed);
+        assert!(call < 100_000, "the reader does not come to an end");
+        if call % every == 0 {
+            habit(&writer, call);
+        }
+    };
+    let options = options(&disk).disk(Arc::new(Restless { inner: disk.clone(), act: Arc::new(act) }));
+    (log, options)
+}
+
+#[test]
+fn a_log_opens_beside_a_writer_that_never_pauses() {
+    for (name, habit) in HABITS {
+        for every in [1, 2, 3, 5, 11] {
+            let what = format!("the writer {name} at one call in {every}");
+            let (writer, options) = beside(habit, every);
+            let durable = writer.durable_end();
+            let log = options.open_read_only(DIRECTORY).unwrap_or_else(|error| panic!("{what}: {error}"));
+            assert_eq!(log.recovery().damaged, [], "{what}");
+            assert!(log.offsets().end >= durable, "{what}: {:?}", log.offsets());
+            for offset in [durable - 1, durable - 50] {
+                match log.read(offset) {
+                    Ok(record) => assert_eq!(*record, common::content(offset), "{what}"),
+                    Err(Error::OutOfRange { .. }) if offset < writer.offsets().start => {}
                     Err(error) => panic!("{what}: {offset}: {error}"),
                 }
             }

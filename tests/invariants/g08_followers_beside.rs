@@ -170,3 +170,17 @@ fn followers_do_not_see_written_records_before_the_fsync() {
         assert_eq!(follower.wait(Duration::ZERO).unwrap().unwrap().offset(), offset);
     }
 }
+
+/// After a seal, the MANIFEST gives the base of the next segment. A truncation changes that base.
+#[test]
+fn a_truncation_moves_an_empty_segment_that_the_follower_knows() {
+    let pair = Pair::new(1, Durability::Always);
+    pair.log.append_batch(["one", "two"]).unwrap();
+    pair.log.seal().unwrap();
+    pair.beside.refresh().unwrap();
+    pair.log.truncate_back(1).unwrap();
+    pair.log.append("three").unwrap();
+    pair.beside.refresh().unwrap();
+    assert_eq!(pair.beside.offsets(), 0..2);
+    assert_eq!(&*pair.beside.read(1).unwrap(), b"three");
+}

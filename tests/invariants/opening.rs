@@ -367,3 +367,21 @@ fn an_awaited_ticket_never_sleeps_for_ever() {
         assert!(woken, "seed {seed}: pending, and nobody was ever going to wake the task");
     }
 }
+
+#[test]
+fn a_snapshot_proves_that_there_was_a_log() {
+    use testkit::common::{append, damage, files, open, options, path, save, stores};
+
+    let disk = SimDisk::new(1);
+    let log = open(&disk);
+    append(&log, 50);
+    save(&log, 50, true).unwrap();
+    log.close().unwrap();
+    open(&disk).close().unwrap();
+    assert_eq!(stores(&disk), [] as [String; 0]);
+    disk.remove_file(path("MANIFEST")).unwrap();
+    let before = files(&disk);
+    damage(options(&disk).open(testkit::DIRECTORY));
+    damage(options(&disk).open_read_only(testkit::DIRECTORY));
+    assert_eq!(files(&disk).into_keys().collect::<Vec<_>>(), before.into_keys().collect::<Vec<_>>());
+}

@@ -92,6 +92,7 @@ pub(super) const RESERVED: &[(&str, &[&str])] = &[
     ("std::fs", &["disk/os/"]),
     ("fs2", &["disk/os/"]),
     ("rustix", &["disk/os/"]),
+    ("winapi_util", &["disk/os/"]),
     ("std::process", &["disk/os/"]),
     ("std::net", &["disk/os/"]),
     ("RandomState", &["disk/os/"]),

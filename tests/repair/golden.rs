@@ -12,7 +12,7 @@ use testkit::common::path;
 
 const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/golden");
 
-fn names() -> Vec<String> {
+pub fn names() -> Vec<String> {
     let entries = fs::read_dir(GOLDEN).unwrap().map(|entry| entry.unwrap());
     let mut names: Vec<String> =
         entries.filter(|e| e.path().is_dir()).map(|e| e.file_name().into_string().unwrap()).collect();
@@ -22,7 +22,7 @@ fn names() -> Vec<String> {
 
 /// These logs cannot be repaired. Some logs have a newer format version, and one log was never
 /// completely created.
-const REFUSED: &[&str] = &["manifest-later-version", "store-of-a-later-version", "unfinished-beginning"];
+pub const REFUSED: &[&str] = &["manifest-later-version", "store-of-a-later-version", "unfinished-beginning"];
 
 pub fn load(name: &str) -> SimDisk {
     let disk = SimDisk::new(1);

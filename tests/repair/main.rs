@@ -3,10 +3,13 @@
 //! An undo restores every byte.
 #![allow(clippy::single_range_in_vec_init, reason = "a list of ranges can have one range")]
 
+mod automatic;
+mod busy;
 mod carve;
 mod crash;
 mod fragments;
 mod full_disk;
+mod gaps;
 mod golden;
 mod importer;
 mod inspect;
@@ -14,6 +17,7 @@ mod life;
 mod mended;
 mod misnamed;
 mod mutants;
+mod only_a_snapshot;
 mod random;
 mod refused;
 mod review;

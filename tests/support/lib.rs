@@ -17,6 +17,7 @@ pub mod neighbour;
 pub mod op;
 pub mod property;
 pub mod run;
+pub mod sharing;
 mod skip;
 pub mod snapshots;
 pub mod waits;

@@ -65,9 +65,11 @@ pub enum FaultKind {
     Interrupted,
     /// A write into reserved space returns `ENOSPC`.
     Full,
+    /// Another program has a file, so opening, creating, renaming and removing it fail.
+    Busy,
 }
 
-const FAULTS: [(FaultKind, &str); 9] = [
+const FAULTS: [(FaultKind, &str); 10] = [
     (FaultKind::Read, "read"),
     (FaultKind::Write, "write"),
     (FaultKind::ShortWrite, "short"),
@@ -77,6 +79,7 @@ const FAULTS: [(FaultKind, &str); 9] = [
     (FaultKind::Rename, "rename"),
     (FaultKind::Interrupted, "eintr"),
     (FaultKind::Full, "enospc"),
+    (FaultKind::Busy, "busy"),
 ];
 
 impl fmt::Display for Op {

@@ -1,6 +1,7 @@
 //! Runs operations on a log on a simulated disk. Reports the expected state of the log after each
 //! step.
 
+mod second_process;
 mod steps;
 
 use std::ops::Range;
@@ -13,6 +14,7 @@ use stonelog::{
     Change, DamagePolicy, Durability, Error, Follower, Log, Options, ReadMode, Retention, Ticket,
 };
 
+use self::second_process::SecondProcess;
 use super::model::Model;
 use super::op::{FaultKind, Op};
 use super::{BACKUP, DIRECTORY};
@@ -110,10 +112,12 @@ pub fn observe(
         disk,
         follower: log.follow(0),
         log,
+        second_process: None,
         tickets: Vec::new(),
         faulty: false,
         full: false,
         was_faulty: false,
+        may_be_poisoned: false,
         expiries: 0,
     };
     for (index, op) in ops.iter().enumerate() {
@@ -137,7 +141,10 @@ pub fn observe(
                 // A fault may have happened in the background, and the log reports it only now.
                 // `is_poisoned` does not work on a closed log, so also check for `Error::Poisoned`.
                 let poisoned = matches!(error, Error::Poisoned { .. }) || run.is_poisoned();
-                if run.was_faulty && poisoned {
+                if poisoned && !run.may_be_poisoned {
+                    return Err(format!("G6: {op} poisoned the log, although no write has failed: {error}"));
+                }
+                if poisoned {
                     observer(model, vec![last_moment(disk)])?;
                     return Ok(Ended::Poisoned);
                 }
@@ -151,6 +158,7 @@ pub fn observe(
         if disk.has_crashed() {
             return Ok(Ended::Crashed);
         }
+        run.check_second_process(model).map_err(|why| format!("after {op}, in a second process: {why}"))?;
     }
     observer(model, vec![last_moment(disk)])?;
     Ok(Ended::Done(run.log))
@@ -188,6 +196,8 @@ struct Running<'a> {
     /// This follower reads every record once, as soon as the record is durable.
     follower: Follower,
     log: Log,
+    /// It starts after the first operation, and again after each power cut.
+    second_process: Option<SecondProcess>,
     tickets: Vec<Ticket>,
     /// Whether operations may fail now. This is true if there was a fault or a full disk after the
     /// last `Heal`.
@@ -195,6 +205,8 @@ struct Running<'a> {
     full: bool,
     /// Whether there was a fault or a full disk after the log was opened.
     was_faulty: bool,
+    /// Like `was_faulty`, but a busy file does not count.
+    may_be_poisoned: bool,
     /// How many times all records have expired.
     expiries: u64,
 }
@@ -358,14 +370,17 @@ impl Running<'_> {
             }
             Op::PowerCut(seed) => {
                 self.disk.power_loss(Loss::Seeded(u64::from(seed)));
+                self.second_process = None;
                 self.reopen(model, observer)?;
             }
             Op::Fault(kind, nth) => {
                 (self.faulty, self.was_faulty) = (true, true);
-                self.disk.inject(fault(kind, u64::from(nth)));
+                self.may_be_poisoned |= kind != FaultKind::Busy;
+                inject(self.disk, kind, u64::from(nth));
             }
             Op::Fill(pages) => {
                 (self.faulty, self.full, self.was_faulty) = (true, true, true);
+                self.may_be_poisoned = true;
                 self.disk.set_capacity(Some(self.disk.used_bytes() + u64::from(pages) * 4096));
             }
             Op::Heal => self.heal(),
@@ -433,6 +448,7 @@ impl Running<'_> {
         // check.
         self.disk.clear_faults();
         (self.faulty, self.was_faulty) = (self.full, self.full);
+        self.may_be_poisoned = self.full;
         model.check(&self.log)?;
         model.adopt(&self.log);
         Ok(())
@@ -507,6 +523,18 @@ impl Running<'_> {
         }
     }
 
+    fn check_second_process(&mut self, model: &Model) -> Result<(), String> {
+        // The files of a poisoned log may have a change that the model lacks.
+        if self.may_be_poisoned && self.is_poisoned() {
+            return Ok(());
+        }
+        let second = match &mut self.second_process {
+            Some(second) => second,
+            none => none.insert(SecondProcess::start(self.disk)?),
+        };
+        second.check(self.disk, model, self.log.durable_end())
+    }
+
     /// Checks everything that must be true for an open log at any time.
     fn check(&self, model: &Model) -> Result<(), String> {
         let offsets = self.log.offsets();
@@ -553,8 +581,9 @@ fn share(range: Range<u64>, eighths: u8) -> u64 {
     range.start + (range.end - range.start) * u64::from(eighths) / 8
 }
 
-fn fault(kind: FaultKind, nth: u64) -> Fault {
-    match kind {
+fn inject(disk: &SimDisk, kind: FaultKind, nth: u64) {
+    let busy = |operation| Fault::Error { operation, nth, error: FaultError::Busy };
+    let fault = match kind {
         FaultKind::Read => Fault::read_error(nth),
         FaultKind::Write => Fault::write_error(nth),
         FaultKind::ShortWrite => Fault::ShortWrite { nth },
@@ -564,5 +593,12 @@ fn fault(kind: FaultKind, nth: u64) -> Fault {
         FaultKind::Rename => Fault::Error { operation: Operation::Rename, nth, error: FaultError::Io },
         FaultKind::Interrupted => Fault::interrupted(Operation::Sync, nth),
         FaultKind::Full => Fault::storage_full(Operation::Write, nth),
-    }
+        FaultKind::Busy => {
+            for operation in [Operation::Create, Operation::Rename, Operation::Remove] {
+                disk.inject(busy(operation));
+            }
+            busy(Operation::Open)
+        }
+    };
+    disk.inject(fault);
 }

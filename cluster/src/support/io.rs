@@ -75,8 +75,8 @@ pub(crate) fn is_damage(error: &io::Error) -> bool {
     }
 }
 
-/// Whether the OS lacked file handles, memory, permissions, or its connection to the filesystem. That
-/// says nothing about the file.
+/// Whether the OS lacked file handles, memory, permissions, or its connection to the filesystem, or
+/// another program had the file. That says nothing about the file.
 pub(crate) fn is_refusal(error: &io::Error) -> bool {
     use io::ErrorKind::{
         NotConnected, OutOfMemory, PermissionDenied, StaleNetworkFileHandle, TimedOut, WouldBlock,
@@ -87,6 +87,7 @@ pub(crate) fn is_refusal(error: &io::Error) -> bool {
         error.kind(),
         OutOfMemory | PermissionDenied | WouldBlock | TimedOut | NotConnected | StaleNetworkFileHandle
     ) || (cfg!(unix) && matches!(error.raw_os_error(), Some(ENFILE | EMFILE)))
+        || stonelog::internals::is_busy(error)
 }
 
 #[derive(Debug, thiserror::Error)]

@@ -5,12 +5,13 @@
 
 use std::time::Duration;
 
+use stonelog::internals::is_busy;
 use stonelog::{Error, Follower, Log};
 
-use super::Printer;
 use super::bookmark::Bookmark;
 use super::selection::Selection;
 use super::times::Times;
+use super::{Printer, truncation};
 use crate::exit::Failure;
 use crate::time;
 
@@ -18,6 +19,8 @@ use crate::time;
 const LONGEST_WAIT: Duration = Duration::from_secs(3600);
 /// A record gets its time before its fsync. So wait this long after `--until` for the last records.
 const GRACE: Duration = Duration::from_secs(1);
+/// The pause before the next attempt to read a file that another program has open.
+const BUSY_PAUSE: Duration = Duration::from_millis(100);
 /// A consumer saves its position before it waits, and after this many records.
 const SAVE_EVERY: u64 = 10_000;
 
@@ -81,23 +84,17 @@ impl Printer<'_> {
         offset: u64,
         end: u64,
     ) -> Result<Follower, Failure> {
+        if let Some((what, next)) = truncation(&error, offset) {
+            self.times = Times::default();
+            self.tell_trouble()?;
+            self.output.remark(&format!("{what}. Printing continues at offset {next}"));
+            return Ok(log.follow(next));
+        }
         match error {
-            Error::Truncated { end, .. } => {
-                self.times = Times::default();
-                self.tell_trouble()?;
-                self.output.remark(&format!(
-                    "the log was truncated to offset {end}. Printing continues at that offset"
-                ));
-                Ok(log.follow(end))
-            }
-            Error::OutOfRange { offsets, .. } if offset < offsets.start => {
-                self.tell_trouble()?;
-                let start = offsets.start;
-                self.output.remark(&format!(
-                    "records {offset}..{start} were deleted before this command printed them. \
-                     Printing continues at offset {start}"
-                ));
-                Ok(log.follow(start))
+            // This command runs for days, so it outlasts a virus scanner.
+            Error::Io { source, .. } if is_busy(&source) => {
+                std::thread::sleep(BUSY_PAUSE);
+                Ok(follower)
             }
             // The follower did not advance, so the error affects the whole log, not just one
             // record. Stop here.

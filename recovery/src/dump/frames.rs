@@ -52,6 +52,7 @@ pub(super) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
             break;
         }
         let looked = Looked::at(&disk, directory, id, state.as_ref(), uuid);
+        disk.refuse_busy()?;
         if looked.lies_outside(arguments) {
             continue;
         }

@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use serde::Serialize;
-use stonelog::internals::names;
+use stonelog::internals::{is_busy, names};
 use stonelog::{DamagePolicy, Error, Log, Options, ReadMode};
 
 use crate::arguments::Directory;
@@ -151,6 +151,7 @@ fn open(directory: &Path) -> Result<Log, Failure> {
             names::shell(directory)
         )),
         Error::Damaged(damage) => Failure::Damaged(damage.to_string()),
+        Error::Io { ref source, .. } if is_busy(source) => error.into(),
         error => Failure::Said(format!(
             "{error}. To see what the stores contain, run: log-repair dump {} --frames",
             names::shell(directory)
@@ -186,6 +187,18 @@ fn remark_on_what_is_in_flight(log: &Log, arguments: &Arguments, output: &mut Ou
     }
 }
 
+/// If `error` means that the writer has removed the record at `offset`, describes that. Also returns the
+/// offset at which the log goes on.
+fn truncation(error: &Error, offset: u64) -> Option<(String, u64)> {
+    match error {
+        Error::OutOfRange { offsets: Range { start, .. }, .. } if offset < *start => {
+            Some((format!("records {offset}..{start} were deleted before this command printed them"), *start))
+        }
+        Error::Truncated { end, .. } => Some((format!("the log was truncated to offset {end}"), *end)),
+        _ => None,
+    }
+}
+
 /// A range of unreadable records that all have the same error.
 struct Trouble {
     offsets: Range<u64>,
@@ -209,6 +222,8 @@ impl Printer<'_> {
     fn all(&mut self, log: &Log, at: &mut Range<u64>, limit: u64) -> Result<u64, Failure> {
         // Skip truncated records.
         at.start = at.start.max(log.offsets().start);
+        // A truncation makes the log show newer records too. Printing those might never end.
+        at.end = at.end.min(log.offsets().end);
         let mut reader = log.reader(at.start);
         let mut shown = 0u64;
         while shown < limit && reader.offset() < at.end {
@@ -224,6 +239,18 @@ impl Printer<'_> {
                 }
                 Err(error) => error,
             };
+            if let Some((what, next)) = truncation(&error, offset) {
+                self.tell_trouble()?;
+                // After `truncate_back`, the offsets from `next` on belong to newer records.
+                if next <= offset || next >= at.end {
+                    self.output.remark(&what);
+                    break;
+                }
+                self.output.remark(&format!("{what}. Printing continues at offset {next}"));
+                reader = log.reader(next);
+                at.start = next;
+                continue;
+            }
             if reader.offset() == offset {
                 // The reader did not advance, so the error affects the whole log, not just one
                 // record. Stop here.

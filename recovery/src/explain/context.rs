@@ -11,7 +11,7 @@ use stonelog::internals::frame::{Kind, Seed};
 use stonelog::internals::manifest::{Reading, SegmentState, State};
 use stonelog::internals::names;
 use stonelog::internals::recovery::verdict::{self, Assessment};
-use stonelog::internals::recovery::{Depth, Findings, StoreFindings, inspect};
+use stonelog::internals::recovery::{Findings, StoreFindings, inspect_beside_writer};
 use stonelog::internals::scan::{self, Extent, Frame, Outcome, Source};
 use stonelog::internals::store::FIRST_FRAME;
 
@@ -33,7 +33,7 @@ pub(super) struct Context {
 impl Context {
     pub(super) fn of(directory: &Path) -> Result<Context, Failure> {
         let disk = ReadOnlyDisk::of(directory);
-        let findings = inspect(&disk, directory, Depth::Opening)?;
+        let findings = inspect_beside_writer(&disk, directory)?.findings;
         if !findings.listing.exists {
             return Err(Failure::Said(format!(
                 "the directory {} does not exist. Choose the directory that contains MANIFEST",

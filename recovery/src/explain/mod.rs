@@ -100,10 +100,12 @@ fn parse(place: &str) -> Result<Place, Failure> {
 pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Failure> {
     let place = parse(&arguments.place)?;
     let mut context = Context::of(&arguments.directory.path)?;
-    let mut told = match place {
-        Place::Offset(offset) => of_offset(&mut context, offset, arguments.bytes)?,
-        Place::File(file, position) => of_file(&mut context, &file, position, arguments.bytes)?,
+    let told = match place {
+        Place::Offset(offset) => of_offset(&mut context, offset, arguments.bytes),
+        Place::File(file, position) => of_file(&mut context, &file, position, arguments.bytes),
     };
+    context.disk.refuse_busy()?;
+    let mut told = told?;
     told.findings = context.list().into_iter().filter(|finding| is_about(finding, &told)).collect();
     if context.is_live() {
         told.fact("in use", "a program has the log open for writing, so this result may already be outdated");

@@ -149,8 +149,7 @@ impl<'a> Lister<'a> {
 
     fn missing_manifest(&mut self) {
         let listing = &self.seen.findings.listing;
-        let stores = listing.stores.keys().map(|id| names::store(*id));
-        let evidence = stores.chain(listing.indexes.keys().map(|id| names::index(*id)));
+        let evidence = listing.proof_of_a_log().into_iter();
         let evidence = evidence.chain(listing.quarantined.iter().map(|name| format!("quarantine/{name}")));
         let evidence = evidence.chain(self.seen.strays.iter().map(|stray| stray.path.clone()));
         match evidence.into_iter().next() {

@@ -77,6 +77,7 @@ pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
     let report = check::look(directory, &arguments.search, output.wants_progress())?;
     let disk = ReadOnlyDisk::of(directory);
     let extra = Extra::of(&disk, &report.findings);
+    disk.refuse_busy()?;
     let bars = bars::bars(&report, &extra);
     let map = Map { report: &report, bars: &bars };
     let exit = Exit::of(report.worst() == Some(Severity::Damage));

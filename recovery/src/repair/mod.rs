@@ -201,6 +201,7 @@ impl<'a> Task<'a> {
         }
         let in_use = lock::holder(self.directory());
         let planned = self.planned(&disk, &survey?)?;
+        disk.refuse_busy()?;
         progress.end();
         let exit = Exit::of(planned.has_damage || !planned.unsearched.is_empty());
         if self.choices.json {
@@ -249,8 +250,9 @@ impl<'a> Task<'a> {
             Some(pending @ Pending::Undo { .. }) => return Err(interrupted(self.directory(), pending)),
             None => {}
         }
-        let planned =
-            self.planned(&progress.read_only_disk(self.directory()), &session.survey(self.basis())?)?;
+        let reading = progress.read_only_disk(self.directory());
+        let planned = self.planned(&reading, &session.survey(self.basis())?)?;
+        reading.refuse_busy()?;
         progress.end();
         if let Some(path) = wanted {
             check_fresh(&planned, path, self.directory())?;

@@ -1,6 +1,7 @@
 //! Tests the commands of `log-repair`, as an operator runs them.
 
 mod backup;
+mod beside_a_writer;
 mod browser;
 mod check;
 mod demo;
@@ -28,3 +29,5 @@ mod stat_and_dump;
 mod support;
 mod untouched;
 mod walkthroughs;
+#[cfg(windows)]
+mod windows;

@@ -14,9 +14,7 @@ use std::os::windows::fs::FileExt;
 #[cfg(target_os = "linux")]
 use super::direct::Direct;
 use super::{flush, reserve};
-#[cfg(unix)]
-use crate::disk::FileIdentity;
-use crate::disk::{DiskFile, Map};
+use crate::disk::{DiskFile, FileIdentity, Map};
 
 #[derive(Debug)]
 pub(super) struct OsFile {
@@ -160,5 +158,21 @@ impl DiskFile for OsFile {
     fn is_linked(&self) -> io::Result<bool> {
         use std::os::unix::fs::MetadataExt;
         Ok(self.file.metadata()?.nlink() > 1)
+    }
+
+    #[cfg(windows)]
+    fn is_deleted(&self) -> io::Result<bool> {
+        Ok(winapi_util::file::information(&self.file)?.number_of_links() == 0)
+    }
+
+    #[cfg(windows)]
+    fn identity(&self) -> io::Result<Option<FileIdentity>> {
+        let information = winapi_util::file::information(&self.file)?;
+        Ok(Some(FileIdentity { device: information.volume_serial_number(), inode: information.file_index() }))
+    }
+
+    #[cfg(windows)]
+    fn is_linked(&self) -> io::Result<bool> {
+        Ok(winapi_util::file::information(&self.file)?.number_of_links() > 1)
     }
 }

@@ -101,7 +101,9 @@ impl Disk for OsDisk {
         if !fs::metadata(directory)?.is_dir() {
             return Err(io::ErrorKind::NotADirectory.into());
         }
-        Ok(Some(Entered { disk: Arc::new(*self), directory: std::path::absolute(directory)? }))
+        // A file that the log writes stays open. Otherwise, another program could take it for itself.
+        let disk = super::Closing::for_reading(Arc::new(*self), limits::open_files());
+        Ok(Some(Entered { disk: Arc::new(disk), directory: std::path::absolute(directory)? }))
     }
 
     fn with_file_mode(&self, mode: u32) -> Option<Arc<dyn Disk>> {

@@ -112,6 +112,9 @@ pub enum FaultError {
     Interrupted,
     /// `ENOMEM` (`ErrorKind::OutOfMemory`). The file itself is intact.
     OutOfMemory,
+    /// Another program has the file open, and does not share it (`ErrorKind::ResourceBusy`). This
+    /// happens on Windows, when a file is opened, renamed or removed.
+    Busy,
 }
 
 impl FaultError {
@@ -121,6 +124,7 @@ impl FaultError {
             Self::StorageFull => io::Error::new(io::ErrorKind::StorageFull, "simulated full disk (ENOSPC)"),
             Self::Interrupted => io::ErrorKind::Interrupted.into(),
             Self::OutOfMemory => io::ErrorKind::OutOfMemory.into(),
+            Self::Busy => io::Error::new(io::ErrorKind::ResourceBusy, "simulated sharing violation"),
         }
     }
 }

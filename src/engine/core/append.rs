@@ -92,6 +92,12 @@ impl Core {
                 reserved => self.or_remove_files(reserved, before),
             },
             Obstacle::NoSpares(needed) => self.or_remove_files(self.upkeep.keep(Some(needed)), before),
+            Obstacle::Uncommitted => self.writer.commit_now(),
+            Obstacle::Unretained => {
+                let sealed = self.upkeep.seal_rolled(&mut *self.upkeep.changing()?);
+                self.delete_expired();
+                self.or_remove_files(sealed, before)
+            }
         }
     }
 

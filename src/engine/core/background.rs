@@ -94,12 +94,7 @@ fn keep(core: &Core) {
     if let Err(error) = core.upkeep.keep(None) {
         core.shared.upkeep_failed("sealing and preparing segments", &error);
     }
-    if core.upkeep.may_expire()
-        && let Err(error) = core.retain()
-    {
-        core.shared.upkeep_failed("deleting expired records", &error);
-    }
-    core.upkeep.remove_files();
+    core.delete_expired();
 }
 
 fn write(core: &Core) {
@@ -121,6 +116,7 @@ impl Core {
         });
         let has_work = core.upkeep.has_work();
         core.upkeep.report_consumers();
+        core.reads.start_sweeping();
         if has_work {
             core.shared.tasks.keep.demand();
         }

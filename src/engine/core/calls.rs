@@ -215,6 +215,21 @@ impl Core {
         self.upkeep.retain(Space::Available, || self.changes.demand_values())
     }
 
+    /// Runs retention if it is due, and deletes the files of dropped segments. A failure is only logged,
+    /// because a log that cannot shrink should still take records.
+    pub(super) fn delete_expired(&self) {
+        let seals = self.writer.tail().unretained_seals();
+        if (seals.is_some() || self.upkeep.may_expire())
+            && let Err(error) = self.retain()
+        {
+            self.shared.upkeep_failed("deleting expired records", &error);
+        }
+        self.upkeep.remove_files();
+        if let Some(seals) = seals {
+            self.writer.tail().note_retained(seals);
+        }
+    }
+
     /// See [`Log::close`](crate::Log::close). Afterwards, no thread changes the log's files, even
     /// if closing has failed.
     pub(crate) fn close(&self) -> Result<()> {

@@ -20,7 +20,7 @@ use crate::error::{Error, Result};
 use crate::manifest::Reading;
 use crate::options::Durability;
 use crate::segment::store::Payload;
-use crate::support::sync::atomic::{AtomicBool, AtomicU64};
+use crate::support::sync::atomic::AtomicBool;
 use crate::support::sync::{Mutex, MutexGuard, OnceLock, lock};
 
 use other_process::Files;
@@ -50,9 +50,7 @@ struct Live {
     is_watched: AtomicBool,
     /// The error to report to followers. It is set after `refresh` has failed several times.
     trouble: Mutex<Option<Error>>,
-    /// The number of followers, whether they wait or not.
-    followers: AtomicU64,
-    /// Closes deleted files while the log has followers. Created for the first follower.
+    /// Closes deleted files.
     sweeper: OnceLock<Arc<Task>>,
 }
 
@@ -102,7 +100,7 @@ impl Reads {
                 Ok(payload) => return Ok(payload),
                 // The view changed during the read, so the outdated view may have caused the error.
                 // Try again with the new view.
-                Err(error) if self.is_outdated(&view, &error) => {}
+                Err(error) if self.is_outdated(&view, &error)? => {}
                 Err(error) => return Err(self.truncated_or(offset, error)),
             }
         }
@@ -141,8 +139,10 @@ impl Reads {
     pub(crate) fn truncated_or(&self, offset: u64, error: Error) -> Error {
         let mut offsets = self.shared.view().front..self.shared.visible_end();
         if !self.shared.is_writer
-            && let Ok(Reading::Whole { state, .. }) =
-                crate::manifest::read(self.shared.place.disk.as_ref(), &self.shared.place.directory)
+            && let Ok(Reading::Whole { state, .. }) = crate::manifest::read_beside_writer(
+                self.shared.place.disk.as_ref(),
+                &self.shared.place.directory,
+            )
         {
             // Another process may have truncated the log.
             let kept = state.history.holds_to(self.shared.view().history.current().id);

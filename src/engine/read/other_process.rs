@@ -13,7 +13,7 @@
 use std::sync::Arc;
 
 use crate::error::{Error, Result};
-use crate::manifest::{self, Close, Ending, Reading, Seal, State};
+use crate::manifest::{self, Born, Close, Ending, Reading, Seal, State};
 use crate::segment::other_process::{self, Growing};
 use crate::segment::store::Store;
 use crate::segment::{Place, SealedEnd, Segment};
@@ -26,6 +26,9 @@ pub(crate) struct Files {
     length: u64,
     /// `None` if the MANIFEST changed again while it was read.
     ending: Option<Ending>,
+    /// Whether a store of `state` was deleted before this process could open it. The named values can
+    /// then be newer than the records.
+    pub(crate) lacks_a_store: bool,
     /// The unsealed segments that have records, in order.
     growing: Vec<Growing>,
     /// The next segment, which has no records yet.
@@ -42,29 +45,34 @@ impl Files {
     /// read twice.
     pub(crate) fn read(place: &Place, before: Option<Files>) -> Result<Files> {
         let failed = |source| Error::io("following", &place.directory, None, source);
-        let (state, generation, length) = match manifest::read(place.disk.as_ref(), &place.directory)? {
-            Reading::Whole { state, generation, length, .. } => (state, generation, length),
-            Reading::Damaged(damage) => return Err(damage.into()),
-            Reading::Absent => return Err(failed(std::io::ErrorKind::NotFound.into())),
-        };
+        let (state, generation, length) =
+            match manifest::read_beside_writer(place.disk.as_ref(), &place.directory)? {
+                Reading::Whole { state, generation, length, .. } => (state, generation, length),
+                Reading::Damaged(damage) => return Err(damage.into()),
+                Reading::Absent => return Err(failed(std::io::ErrorKind::NotFound.into())),
+            };
         if state.uuid != place.uuid {
             return Err(Error::Replaced { directory: place.directory.clone() });
         }
         let ending = ending(place, generation, length)?;
-        // After a restore into this directory, the same ids name other files.
-        let before = before.filter(|before| !state.history.is_restored_since(&before.state.history));
+        // A new epoch gives an unused segment another base. After a restore into this directory, the same
+        // ids even name other files.
+        let before = before.filter(|before| before.state.history == state.history);
         let mut growing = before.map_or_else(Vec::new, |files| files.growing);
         // In a closed log, no segment grows.
         let grows = |id: u64| {
             state.closed.is_none() && state.segments.get(&id).is_some_and(|segment| segment.seal.is_none())
         };
         growing.retain(|growing| grows(growing.segment.id));
-        Ok(Files { state, generation, length, ending, growing, spare: None })
+        Ok(Files { state, generation, length, ending, lacks_a_store: false, growing, spare: None })
     }
 
     /// Reads new frames from all unsealed segments. Returns `true` if it added a segment to
     /// `growing`.
-    pub(crate) fn read_records(&mut self, place: &Arc<Place>) -> Result<bool> {
+    ///
+    /// A segment above `last_id` has only records that the caller has not asked for. If its store is
+    /// gone already, reading ends there. A new attempt could lose the same race for ever.
+    pub(crate) fn read_records(&mut self, place: &Arc<Place>, last_id: u64) -> Result<bool> {
         if self.state.closed.is_some() {
             return Ok(false);
         }
@@ -73,34 +81,62 @@ impl Files {
             growing.read_more()?;
         }
         let last = self.growing.last().map_or(0, |last| last.segment.id);
-        let unsealed = self.state.unsealed().filter(|(id, _)| *id > last);
-        for (id, segment) in unsealed {
-            let store = match self.spare.take().filter(|spare| spare.id() == id) {
-                Some(store) => store,
-                None => other_process::open_store(place, id)?,
-            };
-            let base = match segment.base {
-                Some(base) => Some(base),
-                // A segment normally begins where the previous segment ends. A different start
-                // offset means that the log was truncated. In that case, ignore the segment until
-                // its first offset appears in the MANIFEST.
-                None => {
-                    let end = read_end(&self.growing, &self.state);
-                    // If all earlier segments are sealed, the MANIFEST says where this one begins.
-                    let if_damaged = self.growing.is_empty().then_some(end);
-                    other_process::base_of(&store, if_damaged)?.filter(|base| *base == end)
+        let unsealed: Vec<u64> = self.state.unsealed().map(|(id, _)| id).filter(|id| *id > last).collect();
+        for id in unsealed {
+            match self.begin_reading(place, id) {
+                Ok(true) => {}
+                Ok(false) => break,
+                Err(error) if error.is_not_found() && id > last_id => {
+                    self.do_without(id);
+                    break;
                 }
-            };
-            let Some(base) = base else {
-                self.spare = Some(store);
-                break;
-            };
-            let known = segment.born.map(|born| (born.durable_end, born.length));
-            let mut growing = Growing::new(place, store, base, known);
-            growing.read_more()?;
-            self.growing.push(growing);
+                Err(error) => return Err(error),
+            }
         }
         Ok(self.growing.len() > known)
+    }
+
+    /// Adds segment `id` to `growing`. Returns `false` if the segment has no records yet.
+    fn begin_reading(&mut self, place: &Arc<Place>, id: u64) -> Result<bool> {
+        let segment = self.state.segments.get(&id).cloned().unwrap_or_default();
+        let store = match self.spare.take().filter(|spare| spare.id() == id) {
+            Some(store) => store,
+            None => other_process::open_store(place, id)?,
+        };
+        let base = match segment.base {
+            Some(base) => Some(base),
+            // A segment normally begins where the previous segment ends. A different start
+            // offset means that the log was truncated. In that case, ignore the segment until
+            // its first offset appears in the MANIFEST.
+            None => {
+                let end = read_end(&self.growing, &self.state);
+                // If all earlier segments are sealed, the MANIFEST says where this one begins.
+                let if_damaged = self.growing.is_empty().then_some(end);
+                other_process::base_of(&store, if_damaged)?.filter(|base| *base == end)
+            }
+        };
+        let Some(base) = base else {
+            self.spare = Some(store);
+            return Ok(false);
+        };
+        let known = segment.born.map(|born| (born.durable_end, born.length));
+        let mut growing = Growing::new(place, store, base, known)?;
+        growing.read_more()?;
+        self.growing.push(growing);
+        Ok(true)
+    }
+
+    /// Goes on without the store of segment `id`, until the next refresh reads the MANIFEST again.
+    fn do_without(&mut self, id: u64) {
+        self.ending = None;
+        self.lacks_a_store = true;
+        // A copy can hold records that readers know already, and these must not seem truncated. A read
+        // of one finds the store missing, and then refreshes.
+        if let Some(copy) = self.state.segments.get_mut(&id)
+            && let Some(Born { durable_end, length }) = copy.born
+        {
+            copy.seal = Some(Seal { next_offset: durable_end, length, first_millis: 0, last_millis: 0 });
+        }
     }
 
     /// According to the files, all records below this offset are durable.

@@ -18,7 +18,8 @@ use crate::support::mutant::{self, Mutant};
 use crate::support::sync::{lock, thread};
 
 /// The maximum number of attempts in `refresh`. If another process deletes a file during an
-/// attempt, `refresh` tries again.
+/// attempt, `refresh` tries again. Only the unsealed stores of the first attempt count, so a writer
+/// cannot use up the attempts.
 const MOST_ATTEMPTS: usize = 64;
 
 impl Reads {
@@ -26,19 +27,16 @@ impl Reads {
     /// opened for writing.
     pub(crate) fn refresh(&self) -> Result<()> {
         let Some(live) = &self.live else { return Ok(()) };
+        let mut last_id = None;
         let mut attempt = 0;
         loop {
             let mut wakes = self.shared.wakes();
-            let looked = self.look(&mut lock(&live.files), &mut wakes);
+            let looked = self.look(&mut lock(&live.files), &mut last_id, &mut wakes);
             attempt += 1;
             match looked {
                 // The writer deleted the file after this process read the MANIFEST. Retry with the
                 // new MANIFEST, which no longer lists the file.
-                Err(Error::Io { source, .. })
-                    if source.kind() == std::io::ErrorKind::NotFound && attempt < MOST_ATTEMPTS =>
-                {
-                    thread::yield_now();
-                }
+                Err(error) if error.is_not_found() && attempt < MOST_ATTEMPTS => thread::yield_now(),
                 looked => return looked,
             }
         }
@@ -87,7 +85,8 @@ impl Reads {
         {
             return Ok(());
         }
-        let Reading::Whole { state, generation, length, .. } = manifest::read(disk, directory)? else {
+        let Reading::Whole { state, generation, length, .. } = manifest::read_beside_writer(disk, directory)?
+        else {
             return self.refresh();
         };
         if is_truncated(&self.shared.view(), &state) {
@@ -99,33 +98,46 @@ impl Reads {
 
     /// Whether a read from `view` may have failed only because the log has changed. If so, the log
     /// has a newer view now, and the caller must try again.
+    ///
+    /// # Errors
+    /// Fails if the system refuses to read the files that could tell. The caller must then report no
+    /// damage, and skip no record.
     #[cold]
-    pub(crate) fn is_outdated(&self, view: &Arc<View>, error: &Error) -> bool {
-        if self.live.is_some() && matches!(error, Error::Damaged(_) | Error::Io { .. }) && self.was_cut(view)
-        {
-            // Ignore an error from `refresh`. The caller already has its own error to report, with
-            // more details.
-            let _ = self.refresh();
+    pub(crate) fn is_outdated(&self, view: &Arc<View>, error: &Error) -> Result<bool> {
+        if self.live.is_some() && matches!(error, Error::Damaged(_) | Error::Io { .. }) {
+            match self.refresh_if_cut(view) {
+                Err(refusal) if refusal.is_refusal() => return Err(refusal),
+                // After any other failure, the caller's own error has more details.
+                Ok(()) | Err(_) => {}
+            }
         }
-        !Arc::ptr_eq(view, &self.shared.view())
+        Ok(!Arc::ptr_eq(view, &self.shared.view()))
     }
 
-    /// Whether another process has removed records or segments of `view`.
-    fn was_cut(&self, view: &View) -> bool {
-        let reading = manifest::read(self.shared.place.disk.as_ref(), &self.shared.place.directory);
-        let Ok(Reading::Whole { state, .. }) = reading else { return false };
-        is_truncated(view, &state)
-            || view.segments.iter().any(|segment| !state.segments.contains_key(&segment.id))
+    /// Refreshes the log if another process has removed records or segments of `view`.
+    fn refresh_if_cut(&self, view: &View) -> Result<()> {
+        let reading =
+            manifest::read_beside_writer(self.shared.place.disk.as_ref(), &self.shared.place.directory)?;
+        let Reading::Whole { state, .. } = reading else { return Ok(()) };
+        let lacks_a_segment = view.segments.iter().any(|segment| !state.segments.contains_key(&segment.id));
+        if is_truncated(view, &state) || lacks_a_segment { self.refresh() } else { Ok(()) }
     }
 
-    fn look(&self, known: &mut Option<Files>, wakes: &mut Wakes<'_>) -> Result<()> {
+    /// `last_id` is the newest segment that existed when the refresh began. The first look sets it.
+    fn look(
+        &self,
+        known: &mut Option<Files>,
+        last_id: &mut Option<u64>,
+        wakes: &mut Wakes<'_>,
+    ) -> Result<()> {
         let is_current = known.as_ref().map_or(Ok(false), |files| files.is_current(&self.shared.place))?;
         // If the last refresh failed, read all files again.
         let mut files = match known.take() {
             Some(files) if is_current => files,
             before => Files::read(&self.shared.place, before)?,
         };
-        let has_grown = files.read_records(&self.shared.place)?;
+        let last_id = *last_id.get_or_insert(files.state.last_id);
+        let has_grown = files.read_records(&self.shared.place, last_id)?;
         files.prove(files.durable_end())?;
         self.publish(&files, has_grown || !is_current, wakes);
         *known = Some(files);

@@ -46,7 +46,7 @@ impl Reads {
         loop {
             let view = self.shared.view_to_keep();
             match look(&view) {
-                Err(error) if self.is_outdated(&view, &error) => {}
+                Err(error) if self.is_outdated(&view, &error)? => {}
                 outcome => return outcome,
             }
         }

@@ -7,8 +7,8 @@
 //! Polling is necessary, because OS file notifications do not work on every filesystem. One poll
 //! takes only a few microseconds.
 //!
-//! A follower that has stopped reading causes no polls. Its open files would keep the space of
-//! deleted stores in use. So while a log has followers, a background task closes such files.
+//! A log that nobody reads causes no polls. Its open files would keep the space of deleted stores in
+//! use. So a background task closes such files, for as long as the log exists.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::engine::pool::threads::{self, Task};
 use crate::engine::read::{Live, Reads};
 use crate::error::{Error, Result};
 use crate::support::sync::atomic::Ordering;
-use crate::support::sync::{lock, thread};
+use crate::support::sync::{EXPLORED, lock, thread};
 
 /// The shortest polling interval. The interval doubles each time a poll finds no change. When a
 /// poll finds a change, the interval is reset to `SHORTEST`.
@@ -32,15 +32,14 @@ const LOOKS_ALONE: u32 = 250;
 /// failure is normal, because the writer may change a file during a poll.
 const MOST_FAILURES: u32 = 100;
 /// The time between two checks for deleted files.
-const SWEEP_EVERY: Duration = Duration::from_millis(250);
+const SWEEP_EVERY: Duration = Duration::from_secs(1);
 
 impl Reads {
-    /// Counts a new follower.
-    pub(crate) fn follower_began(self: &Arc<Reads>) {
-        self.shared.metrics.follower_began();
+    /// Starts the task that closes the files which another process has deleted.
+    pub(crate) fn start_sweeping(self: &Arc<Reads>) {
         let Some(live) = &self.live else { return };
-        live.followers.fetch_add(1, Ordering::AcqRel);
-        if self.shared.background == Background::Inline {
+        // Under shuttle, every deadline has passed, so the task would never rest.
+        if self.shared.background == Background::Inline || EXPLORED {
             return;
         }
         match threads::of_process() {
@@ -53,17 +52,9 @@ impl Reads {
         }
     }
 
-    pub(crate) fn follower_ended(&self) {
-        self.shared.metrics.follower_ended();
-        if let Some(live) = &self.live {
-            live.followers.fetch_sub(1, Ordering::AcqRel);
-        }
-    }
-
     fn sweep(&self) {
         self.shared.place.disk.close_deleted();
-        let live = self.live.as_ref().filter(|live| live.followers.load(Ordering::Acquire) > 0);
-        if let Some(sweeper) = live.and_then(|live| live.sweeper.get()) {
+        if let Some(sweeper) = self.live.as_ref().and_then(|live| live.sweeper.get()) {
             sweeper.demand_within(SWEEP_EVERY);
         }
     }

@@ -134,6 +134,24 @@ impl View {
         end.max(self.front)
     }
 
+    /// Like [`View::readable_from`], but backwards. Returns the offset after the last record below
+    /// `end`, or the front if no record remains.
+    pub(crate) fn readable_before(&self, mut end: u64) -> u64 {
+        while end > self.front {
+            let last = end - 1;
+            if let Some(start) = self.damaged.start_of(last).or_else(|| self.lost.start_of(last)) {
+                end = start;
+                continue;
+            }
+            let held_end = self.segment_of(last).map_or(self.front, |segment| segment.readable_end());
+            if last < held_end {
+                return end;
+            }
+            end = held_end;
+        }
+        self.front
+    }
+
     /// Returns an error if the record at `offset` is known to be damaged or lost.
     #[inline]
     pub(crate) fn check_served(&self, place: &Place, offset: u64) -> Result<()> {

@@ -69,6 +69,7 @@ impl Tail {
             .min(end.saturating_sub(start))
             .min(MOST_PENDING_BYTES.saturating_sub(self.pending_bytes))
             .min(spare.reserved().saturating_sub(self.bytes_to_copy()))
+            .min(self.bytes_until_commit())
     }
 
     /// Returns the chunk for the active store, if its index has room for the batch.

@@ -112,6 +112,10 @@ pub(crate) enum Room {
     NeedsRelief(u64),
     /// The batch needs more preallocated space in a store.
     NeedsSpace(Space),
+    /// The log has `max_bytes`, and must commit its records first.
+    NeedsCommit,
+    /// The log has `max_bytes`, and must seal its full segments and delete expired ones first.
+    NeedsRetention,
 }
 
 /// The space that must be reserved in a store.
@@ -134,6 +138,10 @@ pub(crate) struct Tail {
     active: Option<Active>,
     spares: VecDeque<Arc<Store>>,
     rolled: VecDeque<Rolled>,
+    /// The number of sealed segments. Opening the log counts as one, because a recovery seals too.
+    seals: u64,
+    /// The value of `seals` when the last finished retention began.
+    retained_seals: u64,
     chunks: Vec<Chunk>,
     /// These guards keep each chunk's store open. So the log can write the chunks even if the
     /// process runs out of file handles.
@@ -171,6 +179,8 @@ impl Tail {
             active: None,
             spares: VecDeque::new(),
             rolled: VecDeque::new(),
+            seals: 1,
+            retained_seals: 0,
             chunks: Vec::new(),
             holds: Vec::new(),
             is_held: false,
@@ -264,6 +274,7 @@ impl Tail {
     /// Forgets the oldest full segment, which is now sealed.
     pub(crate) fn pop_rolled(&mut self) {
         self.rolled.pop_front();
+        self.seals += 1;
     }
 
     pub(crate) fn set_ballast(&mut self, has_ballast: bool) {
@@ -319,11 +330,18 @@ impl Tail {
         &mut self,
         bytes: u64,
         records: usize,
-        mut on_roll: impl FnMut(&Arc<Segment>),
+        on_roll: impl FnMut(&Arc<Segment>),
     ) -> Result<Room> {
         let bytes = bytes + most_time_bytes(records);
         if self.is_full(bytes) {
             return Ok(Room::NeedsRelief(bytes));
+        }
+        if self.needs_commit(bytes) {
+            return Ok(Room::NeedsCommit);
+        }
+        // A program that is killed before it fills a segment must not outgrow its limit either.
+        if self.spares.is_empty() && self.awaits_retention() {
+            return Ok(Room::NeedsRetention);
         }
         if let Some(active) = &self.active {
             let end = active.position + bytes + room_for_mark();
@@ -354,6 +372,11 @@ impl Tail {
                 return Ok(Room::ReserveAhead);
             }
         }
+        self.make_room_in_next(bytes, on_roll)
+    }
+
+    /// Activates the next segment for a batch of `bytes`, or says what the log must do first.
+    fn make_room_in_next(&mut self, bytes: u64, mut on_roll: impl FnMut(&Arc<Segment>)) -> Result<Room> {
         self.grows |= self.active.is_some();
         // Check that the offsets in the new segment cannot overflow. A segment has fewer than
         // `u32::MAX` records.
@@ -365,6 +388,9 @@ impl Tail {
                     self.next_offset
                 ),
             });
+        }
+        if self.awaits_retention() {
+            return Ok(Room::NeedsRetention);
         }
         if self.rolled.len() >= MOST_ROLLED || self.spares.len() < 2 || !self.has_ballast {
             return Ok(Room::NeedsSpares(2));

@@ -1,11 +1,16 @@
 //! Decides how much disk space the log reserves before it needs it.
 //!
 //! Invariant: the last spare segment stays large enough for the copy that a recovery makes.
+//!
+//! With `max_bytes`, each store has at most a *share* of that limit (see `Retention::share_bytes`).
+//! Beyond the limit, the directory has at most five shares: a full segment that retention has not seen
+//! yet, the active one, two spare ones, and the copy of a recovery. Their indexes are less than a sixth.
 
 use std::sync::Arc;
 
 use super::{Space, Tail};
 use crate::options::Options;
+use crate::options::retention::most_uncommitted;
 use crate::segment::store::{FIRST_FRAME, FIRST_RESERVE, Store};
 use crate::support::mutant::{self, Mutant};
 
@@ -19,8 +24,7 @@ const FIRST_SPARES: usize = 1;
 /// The maximum number of bytes to preallocate per spare segment. The log uses this value after it
 /// has filled a quarter of a segment.
 const SPARE_RESERVE: u64 = 16 << 20;
-/// Neither a small disk nor a size limit makes segments smaller than this, because each new segment
-/// costs several syncs.
+/// A small disk makes no segment smaller than this, because each new segment costs several syncs.
 const SMALL_SEGMENT: u64 = 1 << 20;
 
 /// The size of segments, and of the space that is reserved in them.
@@ -33,16 +37,22 @@ pub(crate) struct Sizes {
     by_disk: u64,
     /// See [`Options::save_space`].
     saves_space: bool,
+    /// The most space for one store, if the log has `max_bytes`.
+    share: Option<u64>,
 }
 
 impl Sizes {
     pub(crate) fn of(options: &Options) -> Sizes {
-        // Retention runs when a segment is sealed, and frees whole segments.
-        let by_retention =
-            options.retention.usual.bytes.map_or(u64::MAX, |most| (most / 4).max(SMALL_SEGMENT));
-        let by_options = options.segment_bytes.min(by_retention);
-        let (by_program, by_disk) = (u64::MAX, u64::MAX);
-        Sizes { segment_bytes: by_options, by_options, by_program, by_disk, saves_space: options.saves_space }
+        let share = options.retention.share_bytes();
+        let by_options = options.segment_bytes.min(share.unwrap_or(u64::MAX));
+        Sizes {
+            segment_bytes: by_options,
+            by_options,
+            by_program: u64::MAX,
+            by_disk: u64::MAX,
+            saves_space: options.saves_space,
+            share,
+        }
     }
 
     /// Returns how much space must be reserved after `position`. The amount grows with the store's
@@ -101,6 +111,9 @@ impl Tail {
         let saves_space = self.sizes.saves_space || self.sizes.by_disk < self.sizes.by_options;
         let (spares, reserve) = match (self.grows, saves_space) {
             (false, _) => (FIRST_SPARES, FIRST_RESERVE.min(self.sizes.segment_bytes)),
+            (true, false) if self.sizes.share.is_some() => {
+                (SPARES_TO_ROLL, SPARE_RESERVE.min(self.sizes.segment_bytes))
+            }
             (true, false) => (MOST_SPARES, SPARE_RESERVE.min(self.sizes.segment_bytes)),
             (true, true) => (SPARES_TO_ROLL, self.least_spare()),
         };
@@ -123,7 +136,33 @@ impl Tail {
         // Reserve more than the needed space, so that the log rarely has to reserve again.
         const LEAST_STEP: u64 = 256 << 10;
         let most = needed + (if self.sizes.saves_space { needed / 8 } else { needed }).max(LEAST_STEP);
+        let most = most.min(self.sizes.share.unwrap_or(u64::MAX)).max(needed);
         Some(Space { store: spare.clone(), end: needed, most, or_commit: self.appended })
+    }
+
+    /// Whether a commit must begin before a batch of `bytes`, so that a recovery's copy fits into a share.
+    pub(super) fn needs_commit(&self, bytes: u64) -> bool {
+        self.appended && bytes > self.bytes_until_commit()
+    }
+
+    pub(super) fn bytes_until_commit(&self) -> u64 {
+        self.sizes.share.map_or(u64::MAX, |share| most_uncommitted(share).saturating_sub(self.exposed_bytes))
+    }
+
+    /// Whether a log with `max_bytes` has a full segment that retention has not seen yet.
+    pub(super) fn awaits_retention(&self) -> bool {
+        let is_behind = !self.rolled.is_empty() || self.retained_seals < self.seals;
+        self.sizes.share.is_some() && is_behind && !mutant::on(Mutant::LimitUnawaited)
+    }
+
+    /// The number of seals so far, if the log has `max_bytes`, and retention has not seen them all.
+    pub(crate) fn unretained_seals(&self) -> Option<u64> {
+        Some(self.seals).filter(|seals| self.sizes.share.is_some() && self.retained_seals < *seals)
+    }
+
+    /// Notes that retention has run after this many seals, and that its files are deleted.
+    pub(crate) fn note_retained(&mut self, seals: u64) {
+        self.retained_seals = self.retained_seals.max(seals);
     }
 
     /// The size of the store that a recovery would need now for its copy of the newest records.

@@ -16,6 +16,7 @@ mod snapshots;
 mod truncate;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::disk::DiskFile;
 use crate::engine::shared::Shared;
@@ -31,6 +32,9 @@ use crate::support::sync::{Mutex, lock};
 use removal::Removal;
 pub(super) use retain::Space;
 pub(crate) use snapshots::Replaces;
+
+/// The pause before the log tries again to delete a file that another program has open.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 type Guard<'a> = ManifestGuard<'a>;
 
@@ -88,6 +92,9 @@ impl Upkeep {
     pub(crate) fn remove_files(&self) {
         self.removal.remove_all(&self.shared.place);
         self.shared.metrics.upkeep_failed(self.removal.take_failures());
+        if self.removal.is_waiting() {
+            self.shared.tasks.keep.demand_within(RETRY_AFTER);
+        }
     }
 
     /// See [`Removal::finished`].

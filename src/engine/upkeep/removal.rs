@@ -3,12 +3,13 @@
 //! Deleting is slow (about 10 ms for a 64 MiB file), so a background task does it. Invariants: a
 //! file enters the queue only when the durable MANIFEST no longer lists it. After a crash, the next
 //! `Log::open` deletes any leftover files. On a full disk, the log deletes all queued files before
-//! it returns an error.
+//! it returns an error. A file that another program has open stays in the queue.
 
 use std::sync::Arc;
 
 use crate::disk::DiskFile;
 use crate::segment::Place;
+use crate::support::mutant::{self, Mutant};
 use crate::support::sync::atomic::{AtomicU64, Ordering};
 use crate::support::sync::{Mutex, PoisonError, TryLockError};
 
@@ -42,7 +43,7 @@ impl Removal {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner).unlinked.extend(files);
     }
 
-    /// Deletes and closes all queued files. Returns `true` if any file was queued, or if the call
+    /// Deletes and closes all queued files. Returns `true` if any file is gone, or if the call
     /// waited for another thread's deletion. In both cases, more disk space may now be free.
     pub(crate) fn remove_all(&self, place: &Place) -> bool {
         let (waited, _removing) = match self.removing.try_lock() {
@@ -54,8 +55,13 @@ impl Removal {
         };
         let Waiting { ids, unlinked } =
             std::mem::take(&mut *self.waiting.lock().unwrap_or_else(PoisonError::into_inner));
-        self.failures.fetch_add(place.remove_files(&ids), Ordering::Relaxed);
-        let any = !ids.is_empty() || !unlinked.is_empty();
+        let left = place.remove_files(&ids);
+        self.failures.fetch_add(left.failures, Ordering::Relaxed);
+        if !left.busy.is_empty() && !mutant::on(Mutant::BusyForgotten) {
+            self.add(&left.busy);
+        }
+        // A busy file is no progress. Otherwise, an append on a full disk would try for ever.
+        let any = ids.len() > left.busy.len() || !unlinked.is_empty();
         // Close the files now to free their disk space. The caller expects that space to be
         // available.
         drop(unlinked);

@@ -105,7 +105,8 @@ impl Upkeep {
     /// Returns the offset of the oldest record that is still within `limits`.
     fn first_to_keep(&self, limits: &Limits, space: Space, errors: &mut Vec<Error>) -> u64 {
         let end = self.shared.durable_end();
-        let by_records = limits.records.map_or(0, |most| end.saturating_sub(most));
+        // A repair can give up a billion offsets that never had a record. They must not displace any.
+        let by_records = limits.records.map_or(0, |most| self.shared.view().lost.count_back(end, most));
         let by_age = limits.age.map_or(0, |age| self.older_than(age, errors));
         let by_bytes = limits.bytes.map_or(0, |most| self.first_within(most, space));
         by_records.max(by_age).max(by_bytes).min(end)
@@ -115,12 +116,13 @@ impl Upkeep {
     /// unless that would leave less than half of the limit.
     fn first_within(&self, most: u64, space: Space) -> u64 {
         let (end, view) = (self.shared.durable_end(), self.shared.view_to_keep());
-        let (mut bytes, mut first) = (view.bytes(), view.front);
+        let mut bytes = view.segments.iter().map(|it| it.bytes_with_index()).fold(0, u64::saturating_add);
+        let mut first = view.front;
         for segment in &view.segments {
             if bytes <= most {
                 break;
             }
-            bytes = bytes.saturating_sub(segment.bytes());
+            bytes = bytes.saturating_sub(segment.bytes_with_index());
             let leaves_enough = bytes >= most / 2 || mutant::on(Mutant::NewestExpired);
             match segment.sealed.filter(|sealed| sealed.next_offset < self.shared.ends.next()) {
                 // A full disk has no room for a copy, so only a whole segment frees space.

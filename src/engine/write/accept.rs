@@ -35,6 +35,10 @@ pub(crate) enum Obstacle {
     NoSpaceReserved(Space),
     /// The log needs spare segments. The `usize` says how many.
     NoSpares(usize),
+    /// A recovery's copy of the uncommitted records would exceed `max_bytes`.
+    Uncommitted,
+    /// Another segment would exceed `max_bytes`, because retention is behind.
+    Unretained,
 }
 
 impl Writer {
@@ -91,6 +95,8 @@ impl Writer {
             Room::NeedsRelief(bytes) => Some(Obstacle::Unwritten(bytes)),
             Room::NeedsSpace(space) => Some(Obstacle::NoSpaceReserved(space)),
             Room::NeedsSpares(needed) => Some(Obstacle::NoSpares(needed)),
+            Room::NeedsCommit => Some(Obstacle::Uncommitted),
+            Room::NeedsRetention => Some(Obstacle::Unretained),
         })
     }
 

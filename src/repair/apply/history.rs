@@ -8,6 +8,8 @@
 //! repair/1/journal   what is moved, during the repair. Afterwards it is renamed to
 //! repair/1/undo      and, during an undo, to
 //! repair/1/undoing
+//! repair/1/report    what an automatic repair has lost. When the program knows, it is renamed to
+//! repair/1/reported
 //! ```
 
 use std::collections::BTreeSet;
@@ -24,6 +26,8 @@ use crate::support::mutant::{self, Mutant};
 pub(crate) const NEW: &str = "new";
 pub(crate) const OLD: &str = "old";
 pub(crate) const JOURNAL_NEXT: &str = "journal.next";
+pub(crate) const REPORT: &str = "report";
+pub(crate) const REPORTED: &str = "reported";
 
 /// Returns the id of the last finished repair.
 pub(crate) fn last_done(disk: &dyn Disk, directory: &Path) -> Result<u64> {
@@ -35,17 +39,19 @@ pub(crate) fn last_done(disk: &dyn Disk, directory: &Path) -> Result<u64> {
     Err(Error::RepairRefused { why: format!("there is no repair to undo in {}", names::shell(directory)) })
 }
 
+/// Reads a journal or a report.
+pub(crate) fn read_text(disk: &dyn Disk, path: &Path) -> Result<Vec<u8>> {
+    let failed = |action| move |error| Error::io(action, path, None, error);
+    let file = disk::retry_interrupted(|| disk.open(path, OpenMode::Read)).map_err(failed("opening"))?;
+    let length = disk::retry_interrupted(|| file.length()).map_err(failed("measuring"))?;
+    let mut bytes = vec![0; usize::try_from(length.min(journal::MAX_BYTES)).unwrap_or(0)];
+    disk::read_exact_at(file.as_ref(), &mut bytes, 0).map_err(failed("reading"))?;
+    Ok(bytes)
+}
+
 pub(crate) fn read_journal(disk: &dyn Disk, directory: &Path, number: u64, name: &str) -> Result<Journal> {
     let path = place_of(directory, number).join(name);
-    let io = |action: &'static str| move |error| (action, error);
-    let read = || -> std::result::Result<Vec<u8>, (&'static str, std::io::Error)> {
-        let file = disk::retry_interrupted(|| disk.open(&path, OpenMode::Read)).map_err(io("opening"))?;
-        let length = disk::retry_interrupted(|| file.length()).map_err(io("measuring"))?;
-        let mut bytes = vec![0; usize::try_from(length.min(journal::MAX_BYTES)).unwrap_or(0)];
-        disk::read_exact_at(file.as_ref(), &mut bytes, 0).map_err(io("reading"))?;
-        Ok(bytes)
-    };
-    let bytes = read().map_err(|(action, error)| Error::io(action, &path, None, error))?;
+    let bytes = read_text(disk, &path)?;
     Journal::parse(&bytes).map_err(|what| Error::RepairRefused {
         why: format!(
             "{} is damaged ({what}), so no file was moved. The old files are in {}. To copy the intact records into a \
@@ -101,11 +107,14 @@ pub(crate) fn check_untouched(
     Ok(())
 }
 
-/// Whether `file` is unchanged since the repair. Returns `None` if the file cannot be opened.
+/// Whether `file` is unchanged since the repair. Returns `None` if the file is missing or unreadable.
 fn is_as_left(disk: &dyn Disk, directory: &Path, file: &PutIn) -> Result<Option<bool>> {
     let path = directory.join(&file.name);
-    let open = disk::retry_interrupted(|| disk.open(&path, OpenMode::Read));
-    let Ok(open) = open else { return Ok(None) };
+    let open = match disk::retry_interrupted(|| disk.open(&path, OpenMode::Read)) {
+        Ok(open) => open,
+        Err(error) if disk::is_refusal(&error) => return Err(Error::io("opening", &path, None, error)),
+        Err(_) => return Ok(None),
+    };
     let length = disk::retry_interrupted(|| open.length())
         .map_err(|error| Error::io("measuring", &path, None, error))?;
     let mut same = length == file.length;

@@ -92,25 +92,12 @@ impl Journal {
         if let Some(lock) = &self.lock {
             text += &format!("lock {}\n", lock.encode());
         }
-        let checksum = crc32fast::hash(text.as_bytes());
-        text + &format!("end {checksum:08x}\n")
+        with_checksum(text)
     }
 
     /// Parses a journal. If the journal is invalid, the error says why.
     pub(crate) fn parse(bytes: &[u8]) -> Result<Journal, String> {
-        let text = str::from_utf8(bytes).map_err(|_| "it is not text".to_string())?;
-        let (body, end) = text
-            .strip_suffix('\n')
-            .and_then(|text| text.rfind('\n').and_then(|at| text.split_at_checked(at + 1)))
-            .ok_or("it is cut short")?;
-        let checksum = end.strip_prefix("end ").and_then(|hex| u32::from_str_radix(hex, 16).ok());
-        if checksum != Some(crc32fast::hash(body.as_bytes())) {
-            return Err("checksum mismatch".to_string());
-        }
-        let mut lines = body.lines();
-        if lines.next() != Some(TITLE) {
-            return Err("it has another version".to_string());
-        }
+        let lines = checked_lines(bytes, TITLE)?;
         let mut journal = Journal::default();
         let (mut outs, mut ins) = (BTreeSet::new(), BTreeSet::new());
         for line in lines {
@@ -142,6 +129,30 @@ impl Journal {
         }
         Ok(journal)
     }
+}
+
+/// Adds the last line, which has the CRC-32 of all others.
+pub(crate) fn with_checksum(text: String) -> String {
+    let checksum = crc32fast::hash(text.as_bytes());
+    text + &format!("end {checksum:08x}\n")
+}
+
+/// Returns the lines between `title` and the checksum. If either is wrong, the error says why.
+pub(crate) fn checked_lines<'a>(bytes: &'a [u8], title: &str) -> Result<std::str::Lines<'a>, String> {
+    let text = str::from_utf8(bytes).map_err(|_| "it is not text".to_string())?;
+    let (body, end) = text
+        .strip_suffix('\n')
+        .and_then(|text| text.rfind('\n').and_then(|at| text.split_at_checked(at + 1)))
+        .ok_or("it is cut short")?;
+    let checksum = end.strip_prefix("end ").and_then(|hex| u32::from_str_radix(hex, 16).ok());
+    if checksum != Some(crc32fast::hash(body.as_bytes())) {
+        return Err("checksum mismatch".to_string());
+    }
+    let mut lines = body.lines();
+    if lines.next() != Some(title) {
+        return Err("it has another version".to_string());
+    }
+    Ok(lines)
 }
 
 /// Whether a repair may move a file with this name.

@@ -9,7 +9,9 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::history::{JOURNAL_NEXT, NEW, OLD, check_kept, check_untouched, last_done, read_journal};
+use super::history::{
+    JOURNAL_NEXT, NEW, OLD, REPORT, REPORTED, check_kept, check_untouched, last_done, read_journal,
+};
 use super::journal::{self, Journal, MOST_LOCK_BYTES, OldLock};
 use super::stage::{Room, stage, sync_dir, write_file};
 use crate::disk::{self, Disk, DiskLock, Entered, LockAttempt, OpenMode};
@@ -158,7 +160,8 @@ impl Session {
             [] => traces(disk.as_ref(), &directory, &places).uuid().is_some(),
             strays => strays.iter().any(|stray| !stray.is_in_log),
         };
-        if !listing.manifest && listing.stores.is_empty() && listing.repairs.is_empty() && !is_elsewhere() {
+        let has_data = listing.manifest || listing.proof_of_a_log().is_some() || !listing.repairs.is_empty();
+        if !has_data && !is_elsewhere() {
             return Err(Error::RepairRefused {
                 why: format!(
                     "{} contains no log. Choose the directory that contains MANIFEST",
@@ -174,6 +177,11 @@ impl Session {
             LockAttempt::Acquired(lock) => Ok(Session { disk, directory, places, old_lock, _lock: lock }),
             LockAttempt::Held { pid } => Err(Error::Locked { path, pid }),
         }
+    }
+
+    /// The log's directory, and the disk that reaches its files.
+    pub(crate) fn directory(&self) -> (&dyn Disk, &Path) {
+        (self.disk.as_ref(), &self.directory)
     }
 
     /// Returns the unfinished repair or the unfinished undo, if there is one.
@@ -326,6 +334,9 @@ impl Session {
                 limit: journal::MAX_BYTES,
             });
         }
+        if let Some(report) = &plan.report {
+            write_file(disk, &place.join(REPORT), report.as_bytes(), report.len() as u64)?;
+        }
         write_file(disk, &place.join(JOURNAL_NEXT), text.as_bytes(), text.len() as u64)?;
         for path in [&place, &above, &self.directory] {
             sync_dir(disk, path)?;
@@ -457,7 +468,12 @@ impl Session {
         self.restore_lock(journal.lock.as_ref());
         manifest::file::remove_if_present(disk, &place.join(UNDOING))?;
         sync_dir(disk, &place)?;
-        self.clear(number)?;
+        match self.clear(number) {
+            // The undo is done. The next repair deletes what is left.
+            Err(error) if error.is_busy_file() => tracing::warn!(%error, "a file of the undone repair stays"),
+            Err(error) => return Err(error),
+            Ok(_) => {}
+        }
         // `MANIFEST.next` needs disk space. So recreate it only after `self.clear` has deleted the
         // repair's files.
         self.lay_ballast(journal.ballast);
@@ -516,7 +532,11 @@ impl Session {
             manifest::file::remove_if_present(disk, &new.join(&entry.name))?;
         }
         manifest::file::remove_if_present(disk, &place.join(JOURNAL_NEXT))?;
+        manifest::file::remove_if_present(disk, &place.join(REPORT))?;
         let clear = list(&old).is_empty();
+        if clear {
+            manifest::file::remove_if_present(disk, &place.join(REPORTED))?;
+        }
         // Remove the directories if they are empty.
         for path in [&new, &old, &place, &self.directory.join(names::REPAIR)] {
             let _ = disk.remove_dir(path);

@@ -1,8 +1,10 @@
-//! A disk that remembers the first read that the system refuses, for lack of handles, memory or
-//! permission. The scanner and the search take every failed read for damage, and go on.
+//! A disk that remembers the first read that the system refuses: for lack of handles, memory or
+//! permission, or because another program has the file. The scanner and the search take every failed
+//! read for damage, and go on.
 //!
 //! Invariant: whoever reads through this disk asks [`Refusal::check`] before it trusts the result.
 
+use std::ffi::OsStr;
 use std::fmt;
 use std::io;
 use std::ops::Deref;
@@ -27,9 +29,6 @@ pub(crate) enum Needed {
 
 impl Needed {
     fn has(&self, path: &Path) -> bool {
-        let is_data = |name: &str| {
-            name == manifest::FILE_NAME || names::id_of_store(name).or(names::id_of_snapshot(name)).is_some()
-        };
         match self {
             Needed::All => true,
             Needed::Log(directory) => {
@@ -38,6 +37,11 @@ impl Needed {
             Needed::None => false,
         }
     }
+}
+
+/// Whether this is the name of a MANIFEST, a store or a snapshot.
+fn is_data(name: &str) -> bool {
+    name == manifest::FILE_NAME || names::id_of_store(name).or(names::id_of_snapshot(name)).is_some()
 }
 
 /// The first refused read of one or more disks.
@@ -77,11 +81,18 @@ pub(crate) struct Watched<D> {
 impl<D> Watched<D> {
     fn note<T>(&self, action: &'static str, path: &Path, outcome: io::Result<T>) -> io::Result<T> {
         match outcome {
-            Err(error) if error.kind() == io::ErrorKind::PermissionDenied && !self.needed.has(path) => {
-                Err(error)
-            }
+            Err(error) if self.may_skip(path, &error) => Err(error),
             outcome => self.refusal.note(action, path, outcome),
         }
+    }
+
+    /// Whether a search may go on without this file, and list it for the operator.
+    fn may_skip(&self, path: &Path, error: &io::Error) -> bool {
+        // Another program may keep a file of its own for ever. A file of a log is worth the wait.
+        let is_of_a_log = path.file_name().and_then(OsStr::to_str).is_some_and(is_data);
+        let may_last =
+            error.kind() == io::ErrorKind::PermissionDenied || (disk::is_busy(error) && !is_of_a_log);
+        may_last && !self.needed.has(path)
     }
 }
 

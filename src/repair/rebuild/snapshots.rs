@@ -1,21 +1,56 @@
 //! Lists the snapshots of a log again, after its MANIFEST was lost.
 //!
 //! Invariant: a snapshot is listed only if the rebuilt log has the records that it describes. A file
-//! alone proves nothing, because a truncation leaves the files of withdrawn snapshots behind.
+//! alone proves nothing, because a truncation leaves the files of withdrawn snapshots behind. Only
+//! a log without any record has nothing else to go by.
 
 use std::ops::Range;
+use std::path::Path;
 
+use crate::disk::Disk;
 use crate::error::Result;
 use crate::format::names;
 use crate::manifest::snapshot_file::{self, File};
 use crate::manifest::snapshots::{self, Entry};
-use crate::manifest::{Reading, State};
-use crate::recovery::Findings;
+use crate::manifest::{Epoch, Reading, State};
+use crate::options::MAX_OFFSET;
+use crate::recovery::{Findings, Listing};
 use crate::repair::files::places::Reach;
 use crate::repair::search::snapshots::find;
 
 /// The offsets of a store, and its epoch if that is known.
 type Span = (Range<u64>, Option<u64>);
+
+/// Moves a log without any record forward to its newest snapshot, which has replaced those records.
+/// Returns a message if it does.
+pub(crate) fn begin_at_newest(
+    disk: &dyn Disk,
+    directory: &Path,
+    listing: &Listing,
+    state: &mut State,
+) -> Result<Option<String>> {
+    let mut heads = Vec::new();
+    for id in listing.snapshots.keys() {
+        let head = snapshot_file::describe(&File::open(disk, directory, *id)?, &state.uuid)?;
+        heads.extend(head.filter(|head| head.id == *id));
+    }
+    let newest = heads.into_iter().max_by_key(|head| head.offset);
+    let Some(newest) = newest.filter(|head| (state.front..=MAX_OFFSET).contains(&head.offset)) else {
+        return Ok(None);
+    };
+    state.front = newest.offset;
+    state.segments.clear();
+    state.lost.remove(0..newest.offset);
+    if state.history.current().id != newest.epoch {
+        state.history.push(Epoch { id: newest.epoch, start: newest.offset });
+    }
+    snapshots::set(&mut state.meta, &[newest]);
+    Ok(Some(format!(
+        "no store has a record, so the log begins with its snapshot at offset {}. If the program had gone back \
+         with reset_to or truncate_back, that snapshot is outdated",
+        newest.offset
+    )))
+}
 
 /// Replaces the list of snapshots in the rebuilt state. The log ends at `end`. Returns a message for
 /// each file that is left out.

@@ -55,7 +55,7 @@ impl StoreFile {
 pub(super) fn directory(disk: &dyn Disk, directory: &Path, wanted: Option<[u8; 16]>) -> Result<Found> {
     let listing = recovery::list(disk, directory)?;
     let (manifest, reading) = read_manifest(disk, directory);
-    if listing.stores.is_empty() && matches!(reading, Some(Reading::Absent)) {
+    if listing.stores.is_empty() && listing.snapshots.is_empty() && matches!(reading, Some(Reading::Absent)) {
         let shown = names::shell(directory);
         return Err(Error::RepairRefused {
             why: format!(

@@ -149,11 +149,7 @@ impl Importer {
         if !mutant::on(Mutant::ImportUnmarked) {
             mark(disk.as_ref(), &directory)?;
         }
-        let (low, high) = (disk.random().to_le_bytes(), disk.random().to_le_bytes());
-        let mut uuid = [0; 16];
-        for (byte, random) in uuid.iter_mut().zip(low.into_iter().chain(high)) {
-            *byte = random;
-        }
+        let uuid = disk::random_uuid(disk.as_ref());
         let state = State { front, ..State::begin(uuid, disk.now_millis(), first_offset) };
         Ok(Importer {
             place: Place { disk: disk.clone(), directory, uuid, writable: true, use_maps: false },

@@ -64,7 +64,16 @@ impl Salvage {
         let mut found = find(disk, source, wishes.uuid)?;
         let snapshots =
             if wishes.carve { Snapshots::default() } else { Snapshots::of(disk, source, &mut found)? };
-        let salvage = Salvage { placement: place(&found, wishes), found, snapshots };
+        let mut placement = place(&found, wishes);
+        if let Some(offset) = snapshots.newest_offset()
+            && placement.placed.is_empty()
+            && found.manifest.state().is_none()
+        {
+            // The snapshot has replaced all records, so only it shows where the log goes on.
+            placement.offsets = offset..offset;
+            placement.proven_end = offset;
+        }
+        let salvage = Salvage { placement, found, snapshots };
         if !salvage.has_log() && salvage.placement.unplaced.is_empty() {
             let advice = if wishes.carve { "" } else { ". To search every byte of its files, add --carve" };
             let why = format!("{} contains no intact record{advice}", names::shell(source));
@@ -75,7 +84,9 @@ impl Salvage {
 
     /// Whether there is anything to write into the salvaged log.
     pub fn has_log(&self) -> bool {
-        !self.placement.placed.is_empty() || self.found.manifest.state().is_some()
+        !self.placement.placed.is_empty()
+            || self.found.manifest.state().is_some()
+            || self.snapshots.newest_offset().is_some()
     }
 
     /// The number of records to read for both new logs.

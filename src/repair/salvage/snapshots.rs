@@ -27,7 +27,10 @@ impl Snapshots {
     pub(super) fn of(disk: &dyn Disk, directory: &Path, found: &mut Found) -> Result<Snapshots> {
         let mut state = found.manifest.state().cloned();
         if state.is_none() && !recovery::list(disk, directory)?.snapshots.is_empty() {
-            let rebuilt = survey(disk, directory, Basis::Manifest).ok();
+            let rebuilt = match survey(disk, directory, Basis::Manifest) {
+                Err(error) if error.is_busy_file() => return Err(error),
+                rebuilt => rebuilt.ok(),
+            };
             state = rebuilt.and_then(|it| it.state().cloned()).filter(|it| Some(it.uuid) == found.uuid);
             if state.as_ref().is_none_or(|state| snapshots::listed(state).is_empty()) {
                 found.unknown.push("no snapshot is copied, because none is known to fit the records".into());
@@ -35,6 +38,10 @@ impl Snapshots {
         }
         let (uuid, entries) = state.map(|it| (it.uuid, snapshots::listed(&it))).unwrap_or_default();
         Ok(Snapshots { directory: directory.to_path_buf(), uuid, entries })
+    }
+
+    pub(super) fn newest_offset(&self) -> Option<u64> {
+        self.entries.last().map(|newest| newest.offset)
     }
 
     /// Copies the snapshots that lie within `offsets`. Returns a message for each damaged one.

@@ -13,7 +13,7 @@ use super::uuid::Traces;
 use crate::disk::{Disk, OpenMode};
 use crate::error::{Damage, Error, Result};
 use crate::format::names;
-use crate::manifest::{self, Reading, State};
+use crate::manifest::{self, Reading, State, snapshot_file};
 use crate::recovery::{Listing, sectors};
 use crate::repair::files::converted::{Conversion, first_bytes};
 use crate::repair::files::corrected_view::Misnamed;
@@ -152,6 +152,9 @@ impl Looker<'_> {
                 return Ok(known.with(names));
             }
         }
+        if known.uuid.is_none() {
+            known.uuid = self.uuid_of_snapshots()?;
+        }
         let Some(uuid) = known.uuid else { return Ok(known) };
         let names = self.arrange(strays, &uuid, None)?;
         if at_its_place.uuid.is_some() && self.is_foreign(&uuid, &names)? {
@@ -214,6 +217,16 @@ impl Looker<'_> {
 
     fn identity(&self, strays: &Strays) -> Result<Option<[u8; 16]>> {
         identity(self.disk, self.directory, self.listing, strays)
+    }
+
+    /// A snapshot can have replaced every store. Chooses no uuid if the snapshots disagree.
+    fn uuid_of_snapshots(&self) -> Result<Option<[u8; 16]>> {
+        let mut uuids = BTreeSet::new();
+        for id in self.listing.snapshots.keys() {
+            let file = snapshot_file::File::open(self.disk, self.directory, *id)?;
+            uuids.extend(snapshot_file::uuid_of(&file)?);
+        }
+        Ok(uuids.first().copied().filter(|_| uuids.len() == 1))
     }
 
     fn damage(&self, what: &str) -> Damage {

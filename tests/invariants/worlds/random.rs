@@ -29,6 +29,8 @@ fn fault_kind() -> impl Strategy<Value = FaultKind> {
         FaultKind::Rename,
         FaultKind::Interrupted,
         FaultKind::Full,
+        FaultKind::Busy,
+        FaultKind::Busy,
     ])
 }
 

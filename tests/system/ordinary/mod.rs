@@ -17,6 +17,7 @@ mod filesystem;
 mod forked;
 mod full_disk;
 mod hung_disk;
+mod idle_reader;
 mod killed_often;
 mod locked;
 mod many_logs;

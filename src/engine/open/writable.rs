@@ -1,0 +1,185 @@
+//! Opens a log for writing. After a crash, this module also recovers the log.
+//!
+//! The module `recovery` decides how to recover a log. Invariant: after a recovery, appends and reads
+//! start only when the new MANIFEST is durable.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use super::parts::{Opened, check_first_offset, enter, place, sealed_view};
+use super::read_only::as_inspected;
+use crate::disk::{Disk, OpenMode, random_uuid};
+use crate::engine::core::Parts;
+use crate::engine::shared::view::View;
+use crate::engine::tail::{Active, Gate, Sizes, Tail};
+use crate::error::{Error, Result};
+use crate::manifest::file::ManifestFile;
+use crate::manifest::log_directory::{self, durable_directory};
+use crate::manifest::{Epoch, Reading, State};
+use crate::options::Options;
+use crate::recovery::apply::{Applied, apply, make_room};
+use crate::recovery::verdict::Verdict;
+use crate::recovery::{self, Depth, Findings, Plan, Planned, Recovery, Thrift, refuse_unfinished};
+use crate::segment::store::Store;
+use crate::segment::{self, Segment};
+use crate::support::mutant::{self, Mutant};
+
+/// Opens a log for reading and writing.
+pub(crate) fn open(options: &Options, directory: &Path) -> Result<Opened> {
+    let no_log = || Error::NoLog { directory: directory.to_path_buf() };
+    if options.creates {
+        durable_directory(options.disk_to_use().as_ref(), directory)?;
+    } else if !recovery::unfinished::exists(options.disk.as_ref(), directory)? {
+        return Err(no_log());
+    }
+    let (options, directory) = &enter(options, directory)?;
+    let disk = options.disk.as_ref();
+    if !options.creates && is_without_log(disk, directory)? {
+        return Err(no_log());
+    }
+    let held = log_directory::lock(disk, directory)?;
+    if !mutant::on(Mutant::RepairOpenUnrefused) {
+        refuse_unfinished(disk, directory)?;
+    }
+    let findings = recovery::inspect(disk, directory, Depth::Opening)?;
+    let (parts, recovery) = match recovery::plan(&findings, options.on_damage)? {
+        Planned::Begin if !options.creates => return Err(no_log()),
+        Planned::Begin => begin(options, directory)?,
+        Planned::Proceed(plan) => recover(options, directory, &findings, *plan)?,
+        Planned::ReadsOnly(damage) => {
+            tracing::error!(%damage, "the number of lost records is unknown, so the log is read-only");
+            let why = "acknowledged records are missing, and their number is unknown. To copy the intact records, \
+                       use log-repair salvage";
+            as_inspected(options, directory, &findings, why)?
+        }
+    };
+    tracing::info!(directory = %directory.display(), %recovery, "opened");
+    Ok(Opened { parts, recovery, lock: Some(held), needs_refresh: false })
+}
+
+/// Whether `directory` has no trace of a log. Call this before taking the lock, which writes a file.
+fn is_without_log(disk: &dyn Disk, directory: &Path) -> Result<bool> {
+    let listing = recovery::list(disk, directory)?;
+    let has_no_data = listing.proof_of_a_log().is_none() && listing.repairs.is_empty();
+    Ok(has_no_data && !listing.manifest && !listing.is_unfinished_backup())
+}
+
+/// Creates a new log. Creates the first store only after the first manifest edit is durable.
+fn begin(options: &Options, directory: &Path) -> Result<(Parts, Recovery)> {
+    let disk = &options.disk;
+    let uuid = random_uuid(disk.as_ref());
+    let first = options.first_offset.unwrap_or(0);
+    let state = State::begin(uuid, disk.now_millis(), first);
+    let manifest =
+        ManifestFile::create(disk.clone(), directory, state, 1).map_err(|failure| failure.into_error())?;
+    let place = place(options, directory, uuid, true);
+    let history = manifest.state().history.clone();
+    let tail = Tail::new(place.clone(), Sizes::of(options), first, history.current().id, Gate::Open);
+    let view = View::empty(first, &history);
+    let parts = Parts {
+        place,
+        options: options.clone(),
+        manifest: Some(manifest),
+        tail,
+        view,
+        values: BTreeMap::new(),
+        unlinked: Vec::new(),
+        is_live: false,
+    };
+    let recovery = Recovery {
+        begun: true,
+        clean: true,
+        verdict: Verdict::Clean,
+        proven_end: first,
+        proof: format!("the log starts at offset {first}"),
+        valid_end: first,
+        next_offset: first,
+        scanned_bytes: 0,
+        copied: first..first,
+        cut: Vec::new(),
+        removed: Vec::new(),
+        quarantined: Vec::new(),
+        damaged: Vec::new(),
+    };
+    Ok((parts, recovery))
+}
+
+/// Recovers a log, and creates the engine for this log.
+fn recover(
+    options: &Options,
+    directory: &Path,
+    findings: &Findings,
+    mut plan: Plan,
+) -> Result<(Parts, Recovery)> {
+    let Reading::Whole { state: old, .. } = &findings.manifest else {
+        return Err(Error::io("opening", directory, None, std::io::ErrorKind::NotFound.into()));
+    };
+    check_first_offset(options, old)?;
+    begin_epoch_of_copy(options, &mut plan);
+    let applied = match apply(&options.disk, directory, &mut plan, old) {
+        Err(error) if error.is_no_space() => {
+            tracing::warn!(%error, "the disk is full, so the recovery uses as little space as possible");
+            let spare = recovery::plan_with(findings, options.on_damage, Thrift::Sparing)?;
+            let Planned::Proceed(sparing) = spare else { return Err(error) };
+            plan = *sparing;
+            begin_epoch_of_copy(options, &mut plan);
+            make_room(&options.disk, directory, &mut plan, old)?;
+            apply(&options.disk, directory, &mut plan, old)?
+        }
+        applied => applied?,
+    };
+    let Applied { manifest, copied, unlinked } = applied;
+    let state = manifest.state();
+    let place = place(options, directory, state.uuid, true);
+    let mut view = sealed_view(&place, state);
+    let next_offset = plan.recovery.next_offset;
+    let epoch = state.history.current().id;
+    let mut tail = Tail::new(place.clone(), Sizes::of(options), next_offset, epoch, Gate::Open);
+
+    if let Some((id, length)) = plan.active {
+        let base =
+            state.segments.get(&id).and_then(|segment| segment.base).unwrap_or_else(|| state.sealed_end());
+        let count = segment::record_count(base, next_offset, length);
+        let (store, index) = match copied {
+            Some(copied) => (copied.store.with_map_bytes(options.segment_bytes), copied.index),
+            None => {
+                let (disk, map_bytes) = (options.disk.as_ref(), options.segment_bytes);
+                let mode = OpenMode::ReadWrite;
+                let store = Store::open(disk, directory, &state.uuid, id, mode, length, map_bytes)?;
+                let index = segment::reopen_active_index(&place, &store, base, count, length)?;
+                (store, index)
+            }
+        };
+        let store = Arc::new(store);
+        let active = Segment::with_memory_index(place.clone(), base, store.clone(), index, None);
+        let active = Arc::new(active);
+        view.segments.push(active.clone());
+        let held = active.memory_index().map_or(0, |index| index.len());
+        let end = base.saturating_add(u64::from(held));
+        tail.reopen(Active { segment: active, store, position: length }, end);
+    }
+    let values = state.meta.clone();
+    let parts = Parts {
+        place,
+        options: options.clone(),
+        manifest: Some(manifest),
+        tail,
+        view,
+        values,
+        unlinked,
+        is_live: false,
+    };
+    Ok((parts, plan.recovery))
+}
+
+/// Starts a new epoch if the log is a backup. The epoch marks the offset where the backup may start
+/// to differ from the original log.
+fn begin_epoch_of_copy(options: &Options, plan: &mut Plan) {
+    if let Some(end) = plan.state.copied.take()
+        && !mutant::on(Mutant::BackupEpochKept)
+    {
+        let epoch = Epoch::of_restored(options.disk.random(), end.min(plan.recovery.next_offset));
+        plan.state.history.push(epoch);
+    }
+}

@@ -1,0 +1,121 @@
+//! Opens a log as its options say: waits for the lock, repairs, and keeps the report of a repair.
+//!
+//! Invariant: each attempt releases the lock when it fails, and leaves files that the next attempt, or
+//! any other process, can go on with.
+
+use std::path::Path;
+use std::time::Duration;
+
+use crate::engine::open::{self, Opened};
+use crate::error::{Error, Result};
+use crate::log::Log;
+use crate::options::{AutoRepair, Options};
+use crate::recovery::verdict::Verdict;
+use crate::repair::automatic::{self, Repaired, reports};
+use crate::support::metrics::Timer;
+use crate::support::sync::deadline::Deadline;
+use crate::support::sync::thread;
+
+/// The pause between two attempts doubles from the first value to the second. The system has no call that
+/// waits for a lock only up to a time.
+const SHORTEST_PAUSE: Duration = Duration::from_millis(1);
+const LONGEST_PAUSE: Duration = Duration::from_millis(8);
+
+impl Options {
+    /// Opens the log in `directory` for reading and writing. Creates a new log if the directory
+    /// contains none, unless you turn off [`Options::create_if_missing`].
+    ///
+    /// # Errors
+    /// Returns [`Error::InvalidOption`] if a new log would overwrite another program's `LOCK` or
+    /// `MANIFEST.next`. Also returns [`Error::NoLog`],
+    /// [`Error::Locked`] (see [`Options::lock_timeout`]), [`Error::Damaged`] (see
+    /// [`DamagePolicy`](crate::DamagePolicy) and [`Options::auto_repair`]),
+    /// [`Error::NoSpace`], [`Error::InvalidOption`], [`Error::UnsupportedVersion`], or
+    /// [`Error::Io`].
+    pub fn open(self, directory: impl AsRef<Path>) -> Result<Log> {
+        self.check()?;
+        let opening = Timer::start();
+        let log = Log::serve(self.open_when_free(directory.as_ref())?, self.disk_to_use())?;
+        let recovery = log.recovery();
+        log.handle.core.shared.metrics.opened(&opening, !recovery.clean && !recovery.begun);
+        if self.retention.held.any() && !self.retention.usual.any() {
+            tracing::warn!(directory = %directory.as_ref().display(),
+                "max_held_bytes and max_held_age have no effect without another limit. Also set max_bytes, \
+                 max_age or max_records");
+        }
+        // A file with damage or with an unfinished write stays where the report says that it is.
+        if recovery.verdict == Verdict::Clean && recovery.cut.is_empty() && recovery.damaged.is_empty() {
+            log.core()?.reclaim()?;
+        }
+        Ok(log)
+    }
+
+    /// Opens the log in `directory` for reading only. This call takes no lock, so another process
+    /// can write to the log while you read it. The call writes nothing, so it works on read-only
+    /// media. Readers see only records that are known to be durable.
+    ///
+    /// # Errors
+    /// Returns [`Error::NoLog`], [`Error::Damaged`], [`Error::UnsupportedVersion`], or [`Error::Io`].
+    pub fn open_read_only(self, directory: impl AsRef<Path>) -> Result<Log> {
+        self.check()?;
+        Log::serve(open::open_read_only(&self, directory.as_ref())?, self.disk_to_use())
+    }
+
+    fn open_when_free(&self, directory: &Path) -> Result<Opened> {
+        let deadline = Deadline::after(self.lock_timeout);
+        let is_taken = |error: &Error| matches!(error, Error::Locked { .. }) || error.is_busy_file();
+        let mut pause = SHORTEST_PAUSE;
+        loop {
+            match self.open_or_repair(directory) {
+                Err(error) if is_taken(&error) && !deadline.left().is_zero() => {
+                    thread::sleep(pause.min(deadline.left()));
+                    pause = LONGEST_PAUSE.min(pause * 2);
+                }
+                opened => return opened,
+            }
+        }
+    }
+
+    fn open_or_repair(&self, directory: &Path) -> Result<Opened> {
+        let opened = open::open(self, directory);
+        let needs_repair = match &opened {
+            Ok(opened) => opened.is_read_only(),
+            Err(error) => matches!(error, Error::Damaged(_) | Error::RepairUnfinished { .. }),
+        };
+        if !needs_repair || self.auto_repair == AutoRepair::Never {
+            return opened;
+        }
+        // A log that damage has made read-only holds the lock, which the repair needs.
+        drop(opened);
+        automatic::repair(self, directory)?;
+        // If no repair was allowed, this gives the first result again.
+        open::open(self, directory)
+    }
+}
+
+impl Log {
+    /// Says what the [automatic repairs](Options::auto_repair) of this log have lost. Returns `None` if
+    /// there was no such repair since the last [`Log::acknowledge_repair`].
+    ///
+    /// The report is on the disk before the repair changes a file. So a program that crashes right after
+    /// a repair gets the report at its next start.
+    ///
+    /// # Errors
+    /// [`Error::Io`].
+    pub fn repaired(&self) -> Result<Option<Repaired>> {
+        let place = &self.core()?.shared.place;
+        reports::unacknowledged(place.disk.as_ref(), &place.directory)
+    }
+
+    /// Tells the log that the program has acted on the report of [`Log::repaired`], which then returns
+    /// `None`. The change is durable when this call returns.
+    ///
+    /// # Errors
+    /// [`Error::Io`], [`Error::Poisoned`], [`Error::Closed`] and [`Error::ReadOnly`].
+    pub fn acknowledge_repair(&self) -> Result<()> {
+        let core = self.core()?;
+        core.check_writable()?;
+        let place = &core.shared.place;
+        reports::acknowledge(place.disk.as_ref(), &place.directory)
+    }
+}

@@ -1,0 +1,133 @@
+//! The repair that opening a log makes by itself. It takes the decisions that `log-repair` leaves to a
+//! person.
+//!
+//! Invariants: the report is a part of the repair's own files, so no crash separates the two. With
+//! `AutoRepair::Lossless`, a repair that could lose anything changes no file.
+
+mod repaired;
+pub(crate) mod reports;
+
+use std::path::Path;
+
+pub use repaired::Repaired;
+
+use super::apply::session::Session;
+use super::plan::{Plan, plan};
+use super::survey::{Basis, Survey};
+use crate::disk::{self, Disk};
+use crate::error::{Error, Result};
+use crate::format::frame::HEADER_BYTES;
+use crate::manifest::{self, State};
+use crate::options::{AutoRepair, MAX_OFFSET, Options};
+use crate::recovery::{self, unfinished::Pending};
+use crate::support::mutant::{self, Mutant};
+
+/// A log has at most this many segments of which the MANIFEST does not know the end.
+const MOST_UNSEALED: u64 = 8;
+
+/// Repairs the log in `directory`, if `options` allow the repair that it needs.
+pub(crate) fn repair(options: &Options, directory: &Path) -> Result<()> {
+    let session = Session::lock(options.disk_to_use(), directory)?;
+    let (disk, directory) = session.directory();
+    match session.pending()? {
+        Some(Pending::Repair { number }) if reports::is_automatic(disk, directory, number)? => {
+            session.resume()?;
+        }
+        // A person has begun this, and must finish it.
+        Some(_) => return Ok(()),
+        None => {
+            let Some((mut plan, repaired)) = allowed_plan(options, &session)? else { return Ok(()) };
+            // Only the newest report counts, so it includes what the program has not acknowledged yet.
+            let report = repaired.clone().after(reports::unacknowledged(disk, directory)?);
+            plan.report = Some(report.encode());
+            if mutant::on(Mutant::RepairUnreported) {
+                plan.report = None;
+            }
+            session.apply(&plan, &plan.to_accept())?;
+            tracing::warn!(directory = %directory.display(), "{repaired}");
+        }
+    }
+    if let Err(error) = reports::delete_oldest(disk, directory) {
+        tracing::warn!(%error, "the files of earlier repairs could not be deleted. The next repair tries again");
+    }
+    Ok(())
+}
+
+/// Returns `None` if the log needs no repair, or one that `options` do not allow.
+fn allowed_plan(options: &Options, session: &Session) -> Result<Option<(Plan, Repaired)>> {
+    let (disk, directory) = session.directory();
+    let planned = match plan_from(options, session, Basis::Manifest) {
+        // The MANIFEST contradicts the stores, or no file names the log.
+        Err(Error::Damaged(_)) => plan_from(options, session, Basis::Stores),
+        planned => planned,
+    };
+    let planned = match planned {
+        Ok(None) | Err(Error::Damaged(_)) => plan_new_log(options, disk, directory)?,
+        planned => planned?,
+    };
+    let Some((plan, repaired)) = planned.filter(|(plan, _)| !plan.is_nothing()) else { return Ok(None) };
+    if options.auto_repair == AutoRepair::Lossless && !repaired.is_lossless() {
+        tracing::warn!(directory = %directory.display(), lost = ?repaired.lost, lost_values = repaired.lost_values,
+            "the log is not repaired, because that could lose records or named values. Run log-repair plan, or \
+             choose AutoRepair::AcceptLoss");
+        return Ok(None);
+    }
+    Ok(Some((plan, repaired)))
+}
+
+/// Returns `None` if the directory has neither a MANIFEST, nor a store, nor a snapshot.
+fn plan_from(options: &Options, session: &Session, basis: Basis) -> Result<Option<(Plan, Repaired)>> {
+    let survey = session.survey(basis)?;
+    let Some(state) = survey.state() else { return Ok(None) };
+    let mut planned = plan(&survey, None)?;
+    if let Some(known_end) = planned.loss.open_from {
+        let last_intact = planned.beyond.last().map_or(known_end, |beyond| beyond.end);
+        let end =
+            if survey.lacks_its_end() { unused_offset(options, state, last_intact) } else { last_intact };
+        planned = plan(&survey, Some(end))?;
+    }
+    // A new MANIFEST must guess the offset at which the log began. A wrong guess would make `open` refuse
+    // the program's option for ever.
+    if let Some(first) = options.first_offset.filter(|first| *first <= planned.state.front)
+        && survey.rebuilt.is_some()
+    {
+        planned.state.first_offset = first;
+    }
+    let repaired = report_of(&planned, &survey);
+    Ok(Some((planned, repaired)))
+}
+
+/// Returns an offset that the log has not reached, although its stores after `known_end` are lost. Unused
+/// offsets do no harm, but a reused one would.
+fn unused_offset(options: &Options, state: &State, known_end: u64) -> u64 {
+    let most_records = MOST_UNSEALED * (options.segment_bytes / HEADER_BYTES);
+    let consumers = manifest::consumers_in(&state.meta);
+    let committed = consumers.iter().filter_map(|consumer| Some(consumer.position?.offset));
+    let used_end = committed.filter(|offset| *offset <= MAX_OFFSET).fold(known_end, u64::max);
+    used_end.saturating_add(most_records)
+}
+
+fn report_of(plan: &Plan, survey: &Survey) -> Repaired {
+    // Without its MANIFEST, or with records left out, nothing shows where the log ended.
+    let may_lack_more = survey.rebuilt.is_some() || plan.has_unplaced || !plan.beyond.is_empty();
+    Repaired {
+        lost: plan.to_accept().into_iter().filter(|offsets| !offsets.is_empty()).collect(),
+        uncertain_from: plan.loss.open_from.or(may_lack_more.then_some(plan.offsets.end)),
+        lost_values: survey.rebuilt.is_some(),
+        notes: plan.unknown.clone(),
+    }
+}
+
+/// Plans to move all files aside, because none of them says which log this was.
+fn plan_new_log(options: &Options, disk: &dyn Disk, directory: &Path) -> Result<Option<(Plan, Repaired)>> {
+    let listing = recovery::list(disk, directory)?;
+    if listing.proof_of_a_log().is_none() && !manifest::was_our_manifest(disk, directory)? {
+        return Ok(None);
+    }
+    let first = options.first_offset.unwrap_or(0);
+    let state = State::begin(disk::random_uuid(disk), disk.now_millis(), first);
+    let note = format!("no file showed which records the log had, so a new log begins at offset {first}");
+    let repaired =
+        Repaired { lost: Vec::new(), uncertain_from: Some(first), lost_values: true, notes: vec![note] };
+    Ok(Some((Plan::of_new_log(&listing, state), repaired)))
+}
