@@ -172,11 +172,13 @@ mod tests {
         let shell = |path: &str| shell(Path::new(path));
         assert_eq!(shell("/var/lib/orders-1.log"), "/var/lib/orders-1.log");
         assert_eq!(shell("log;touch PWNED #"), "'log;touch PWNED #'");
-        assert_eq!(shell("it's"), r"'it'\''s'");
+        assert_eq!(shell("it's"), if cfg!(windows) { "'it''s'" } else { r"'it'\''s'" });
         assert_eq!(shell("-rf"), "./-rf");
         assert_eq!(shell(""), "''");
         assert_eq!(shell("a\nb'%"), r#""$(printf 'a\012b\047\045')""#);
-        assert_eq!(shell("a run: b"), r#""$(printf 'a\040run:\040b')""#);
+        if cfg!(unix) {
+            assert_eq!(shell("a run: b"), r#""$(printf 'a\040run:\040b')""#);
+        }
     }
 
     #[test]

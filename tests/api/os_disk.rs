@@ -182,7 +182,8 @@ fn a_held_lock_names_its_holder() {
         panic!("the lock was given back")
     };
 
-    // The text in the file LOCK does not affect the lock.
+    // The text in the file LOCK does not affect the lock. On Windows, nobody can change that text.
+    #[cfg(unix)]
     for text in ["", "stone", "0\n", "-1", "99999999999999999999"] {
         fs::write(&path, text).unwrap();
         assert!(matches!(OsDisk.lock(&path).unwrap(), LockAttempt::Held { pid: None }), "{text:?}");

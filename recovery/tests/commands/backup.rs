@@ -52,7 +52,7 @@ fn a_log_is_restored_from_its_backup() {
     log.close().unwrap();
     let again = bench.run("backup", &[to]);
     ok(&again);
-    assert!(again.stdout.contains("350 records, offsets 0..350"), "{again:?}");
+    assert!(again.stdout.replace('\n', " ").contains("350 records, offsets 0..350"), "{again:?}");
     assert!(again.stdout.contains("kept"), "{again:?}");
     holds(&backup, 350);
 

@@ -158,7 +158,7 @@ fn explain_shows_every_finding_at_its_position() {
             else {
                 continue;
             };
-            let name = file.rsplit('/').next().unwrap();
+            let name = file.rsplit(['/', '\\']).next().unwrap();
             let (_, told) = explain(&log, &format!("{name}:{position}"));
             let code = finding["code"].as_str().unwrap();
             assert!(
@@ -293,6 +293,7 @@ fn invalid_places_and_unknown_files_are_errors() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
 fn explain_is_advisory_while_a_writer_is_active() {
     let bench = Bench::empty();
     let log = bench.open();

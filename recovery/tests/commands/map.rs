@@ -37,7 +37,7 @@ fn json(arguments: &[&str]) -> (i32, Option<Value>) {
 }
 
 fn name(path: &str) -> &str {
-    path.rsplit('/').next().unwrap()
+    path.rsplit(['/', '\\']).next().unwrap()
 }
 
 fn number(value: &Value) -> u64 {
@@ -232,7 +232,9 @@ fn the_html_page_shows_the_frames_around_damage() {
     assert!(offsets.contains(&41) && offsets.contains(&43) && !offsets.contains(&42), "{offsets:?}");
 }
 
+/// Windows allows no such name.
 #[test]
+#[cfg(unix)]
 fn file_names_are_escaped_in_the_html_page() {
     let bench = Bench::closed(30);
     let evil = "<script>alert(1)<!--\u{2028}&lt;";

@@ -1,12 +1,11 @@
 //! What the backup commands say about the program's state: snapshots, gaps, consumers and holds.
 
-use std::io::{BufRead, BufReader, Write};
-use std::process::Stdio;
+use std::io::Write;
 
 use serde_json::{Value, json};
 use stonelog::Log;
 
-use crate::support::{Bench, Ran, command, flip, payload, run};
+use crate::support::{Bench, Ran, flip, payload, run};
 
 fn grow(log: &Log, end: u64) {
     log.append_batch((log.offsets().end..end).map(payload)).unwrap();
@@ -104,6 +103,11 @@ fn restore_prints_what_resume_does() {
 #[cfg(unix)]
 #[test]
 fn shipping_holds_records_and_sends_the_last_ones_after_a_signal() {
+    use std::io::{BufRead, BufReader};
+    use std::process::Stdio;
+
+    use crate::support::command;
+
     let bench = Bench::closed(10);
     let (log, backup) = (bench.open(), beside(&bench, "backup"));
     let directory = bench.directory.to_str().unwrap();

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use stonelog::{Error, Log};
 
-use crate::support::{Bench, Ran, command, payload, picture, ran, run};
+use crate::support::{Bench, Ran, command, payload, picture, run};
 
 fn dumped(bench: &Bench, format: &str) -> Vec<u8> {
     let output = command(&["dump", bench.directory.to_str().unwrap(), "--format", format]).output().unwrap();
@@ -300,7 +300,7 @@ fn a_time_without_a_zone_gets_a_remark_outside_utc() {
     ] {
         let mut dump = command(&["dump", bench.directory.to_str().unwrap(), "--since", time]);
         dump.env("TZ", zone);
-        let ran = ran(dump);
+        let ran = crate::support::ran(dump);
         assert_eq!(offsets(&ran), [0]);
         assert!(said(&ran).contains(remark) && remark.is_empty() == ran.stderr.is_empty(), "{time}: {ran:?}");
     }

@@ -112,6 +112,9 @@ impl Content {
     }
 }
 
+/// The kinds of storage for backups: directories, and then object storage if the tool has it.
+const KINDS: usize = if cfg!(feature = "object-store") { 2 } else { 1 };
+
 fn url(path: &Path) -> String {
     format!("file:///{}", path.to_str().unwrap().replace('\\', "/").trim_start_matches('/'))
 }
@@ -145,7 +148,8 @@ fn the_tool_shows_every_log_and_backs_it_up_to_both_kinds_of_storage() {
         run(home, "stat killed", 0);
         run(home, "map killed", 0);
         fs::create_dir(home.join("objects")).unwrap();
-        for (place, restored) in [("directory".to_string(), "one"), (url(&home.join("objects")), "two")] {
+        let places = [("directory".to_string(), "one"), (url(&home.join("objects")), "two")];
+        for (place, restored) in places.into_iter().take(KINDS) {
             run(home, &format!("backup closed {place}"), 0);
             run(home, &format!("verify {place}"), 0);
             run(home, &format!("restore {place} {restored}"), 0);
@@ -251,7 +255,7 @@ fn a_repair_takes_damaged_snapshots_from_every_backup() {
     for release in since("f9fe43e2") {
         let backups = unpack(release, "backups");
         let directory = backups.path().join("directory").to_str().unwrap().to_string();
-        for place in [directory, url(&backups.path().join("objects"))] {
+        for place in [directory, url(&backups.path().join("objects"))].into_iter().take(KINDS) {
             let home = unpack(release, "logs");
             let (home, log) = (home.path(), home.path().join("consumed"));
             let files = fs::read_dir(&log).unwrap().map(|entry| entry.unwrap().path());
@@ -272,7 +276,7 @@ fn a_repair_takes_damaged_snapshots_from_every_backup() {
 #[test]
 fn every_backup_can_be_verified_restored_and_continued() {
     for release in since("fb34738d") {
-        for kind in ["directory", "objects"] {
+        for kind in ["directory", "objects"].into_iter().take(KINDS) {
             eprintln!("{release}: {kind}");
             let (home, backups) = (unpack(release, "logs"), unpack(release, "backups"));
             let (home, path) = (home.path(), backups.path().join(kind));

@@ -33,8 +33,8 @@ fn lookup_by_reads(header: &IndexHeader, file: &[u8], ordinal: u32) -> Option<u6
     let mut reads = 0;
     let found = header.lookup_with(ordinal, |buffer, at| {
         reads += 1;
-        let at = usize::try_from(at).unwrap();
-        let bytes = file.get(at..at + buffer.len()).ok_or(())?;
+        let at = usize::try_from(at).map_err(drop)?;
+        let bytes = file.get(at..).and_then(|rest| rest.get(..buffer.len())).ok_or(())?;
         buffer.copy_from_slice(bytes);
         Ok::<(), ()>(())
     });
