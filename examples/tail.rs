@@ -6,12 +6,12 @@
 //! The example can run while the other process writes, crashes, and starts again. When you start
 //! the example again, it continues after the last printed record. Retention keeps the records until
 //! then. To end that, run `log-repair forget LOG_DIRECTORY NAME`.
+//! It stops at a lost record. The consumer in docs/library/GUIDE.md shows how to go on instead.
 
 use std::error::Error;
 use std::io::Write;
 use std::time::Duration;
 
-use stonelog::Error::{Lost, OutOfRange};
 use stonelog::Log;
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -23,25 +23,14 @@ fn main() -> Result<(), Box<dyn Error>> {
     let consumer = log.outside_consumer(name)?;
     consumer.hold(true)?;
     let mut done = consumer.position()?;
-    let mut follower = match done.map(|position| log.resume(position)) {
+    let mut follower = match done {
+        Some(position) => log.resume(position)?.follow(),
         None => log.follow(log.offsets().start),
-        Some(Err(OutOfRange { offset, .. })) => log.follow(offset),
-        Some(reader) => reader?.follow(),
     };
     loop {
-        match follower.wait(Duration::from_secs(3600)) {
-            Ok(Some(record)) => {
-                println!("{}\t{}", record.offset(), String::from_utf8_lossy(&record).escape_debug());
-                std::io::stdout().flush()?;
-            }
-            Ok(None) => continue,
-            // A repair has given up the record, or the writer has deleted it.
-            Err(Lost { offset } | OutOfRange { offset, .. }) => {
-                follower = log.follow(log.readable_from(offset));
-                eprintln!("skipping the records {offset}..{}", follower.offset());
-            }
-            Err(error) => return Err(error.into()),
-        }
+        let Some(record) = follower.wait(Duration::from_secs(3600))? else { continue };
+        println!("{}\t{}", record.offset(), String::from_utf8_lossy(&record).escape_debug());
+        std::io::stdout().flush()?;
         consumer.commit(done, follower.position())?;
         done = Some(follower.position());
     }
