@@ -19,7 +19,7 @@ fn run(home: &Path, line: &str) -> Option<String> {
 /// The golden data gets older every day, and must not expire.
 fn start(home: &Path, data: &str, more: &[&str]) -> Server {
     let data = home.join(data).display().to_string();
-    let flags = ["--data", &data, "--offsets-retention-days", "1000000", "--archive-days", "100000"];
+    let flags = ["--data", &data, "--offsets-retention-days", "1000000"];
     let mut server = Server::new(1, &[&flags, more].concat());
     server.start();
     server.answers("/health?strict", 200);
@@ -49,7 +49,8 @@ async fn every_archive_goes_on_and_gives_back_a_deleted_topic() {
     for release in since("e2ee60d3") {
         let home = unpack(&format!("{release}-archive"), "server");
         let archive = home.path().join("archive").display().to_string();
-        let mut server = start(home.path(), "data", &["--archive", &archive, "--archive-interval-ms", "300"]);
+        let flags = ["--archive", &archive, "--archive-days", "100000", "--archive-interval-ms", "300"];
+        let mut server = start(home.path(), "data", &flags);
         let orders = partition(&server, "orders").await;
         let sixth = Record { value: Some(record(5).into()), ..read(&orders, 0..1).await.remove(0).1 };
         orders.produce(vec![sixth], Compression::NoCompression).await.unwrap();

@@ -133,7 +133,7 @@ fn has_routes_and_commands(home: &Home<'_>, client: &str) {
     home.prints(&format!("delete-logs none-0 --server {client}"), 1, &["no such log"]);
     home.prints(&format!("restore-topic orders copy --server {client}"), 0, &["copy"]);
     home.prints(&format!("restore-topic orders old --time 2020-01-01T00:00:00Z --server {client}"), 1, &[]);
-    home.prints(&format!("restore-topic orders other --cluster zz --server {client}"), 1, &[]);
+    home.prints(&format!("restore-topic orders other --cluster ab --server {client}"), 1, &[]);
 }
 
 fn has_offline_commands(home: &Home<'_>) {
