@@ -1,7 +1,7 @@
 //! The manifest: a file that lists the segments of the log. The file contains a sequence of edits.
 //! Each edit is one change.
 //!
-//! [`edit`] encodes one edit, [`state`] applies edits, [`reading`] reads the MANIFEST, and [`file`]
+//! [`edit`] encodes one edit, [`state`] applies edits, `reading` reads the MANIFEST, and [`file`]
 //! writes it.
 //! Invariant: a change takes effect when its edit is durable. For example, Stonelog deletes a
 //! segment's files only after the `Drop` edit is durable.
