@@ -68,6 +68,7 @@ pub(super) fn sealed_view(place: &Arc<Place>, state: &State) -> View {
         ));
         predecessor_end = seal.next_offset;
     }
-    let (damaged, lost) = (state.damaged.clone(), state.lost.clone());
+    let damaged = state.damaged.clone();
+    let lost = state.lost.clone();
     View { segments, front: state.front, damaged, lost, history: Arc::new(state.history.clone()) }
 }

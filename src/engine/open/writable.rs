@@ -144,7 +144,8 @@ fn recover(
         let (store, index) = match copied {
             Some(copied) => (copied.store.with_map_bytes(options.segment_bytes), copied.index),
             None => {
-                let (disk, map_bytes) = (options.disk.as_ref(), options.segment_bytes);
+                let disk = options.disk.as_ref();
+                let map_bytes = options.segment_bytes;
                 let mode = OpenMode::ReadWrite;
                 let store = Store::open(disk, directory, &state.uuid, id, mode, length, map_bytes)?;
                 let index = segment::reopen_active_index(&place, &store, base, count, length)?;
