@@ -651,3 +651,24 @@ struct Summary {
     warnings: usize,
     notes: usize,
 }
+
+#[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "the test removes a real file")]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_store_is_missing_only_if_a_later_look_misses_it_too() {
+        let home = tempfile::tempdir().unwrap();
+        let log = stonelog::Log::open(home.path()).unwrap();
+        log.append("record").unwrap();
+        log.close().unwrap();
+        let look = || look(home.path(), &Search::default(), false).ok().unwrap();
+        let with_store = look();
+        std::fs::remove_file(home.path().join("0000000000000001.store")).unwrap();
+        let without_store = look();
+        let missing = without_store.list.iter().find(|finding| finding.code == Code::SegmentMissing).unwrap();
+        assert!(is_work_of_a_writer(missing, &with_store.findings));
+        assert!(!is_work_of_a_writer(missing, &without_store.findings));
+    }
+}

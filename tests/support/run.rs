@@ -294,6 +294,10 @@ impl Running<'_> {
                 let removed = self.log.retain();
                 self.disk.set_now_millis(EARLY_MILLIS);
                 self.tell(model, observer)?;
+                // Retention also runs by itself after a seal. That can succeed right after the call has failed.
+                if removed.is_err() && self.log.offsets().start == offsets.end {
+                    model.front = offsets.end;
+                }
                 same("retain", removed?, offsets.clone())?;
                 model.front_under_way = None;
                 model.front = offsets.end;

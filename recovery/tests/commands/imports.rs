@@ -43,6 +43,21 @@ fn an_import_warns_about_times_in_the_future() {
 }
 
 #[test]
+fn a_snapshot_without_its_manifest_is_damage() {
+    let bench = Bench::closed(10);
+    let log = bench.open();
+    log.save_snapshot(10).unwrap().commit_and_truncate().unwrap();
+    log.close().unwrap();
+    bench.open().close().unwrap();
+    std::fs::remove_file(bench.path("MANIFEST")).unwrap();
+    for store in bench.stores() {
+        std::fs::remove_file(store).unwrap();
+    }
+    let ran = bench.check();
+    assert_eq!(ran.code, 4, "{ran:?}");
+}
+
+#[test]
 fn a_dump_says_that_it_omits_a_snapshot() {
     let bench = Bench::closed(10);
     assert_eq!(bench.run("dump", &[]).stderr, "");

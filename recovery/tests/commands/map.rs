@@ -282,7 +282,8 @@ fn the_map_of_a_log_in_use_is_advisory_and_shows_no_torn_write() {
     }
     let (code, map) = json(&["map", bench.directory.to_str().unwrap(), "--json"]);
     let map = map.unwrap();
-    assert_eq!((code, &map["advisory"]), (0, &true.into()), "{map:#}");
+    // Only Linux shows the lock of an idle writer.
+    assert_eq!((code, &map["advisory"]), (0, &cfg!(target_os = "linux").into()), "{map:#}");
     let totals: Vec<_> =
         map["totals"].as_array().unwrap().iter().map(|total| total["state"].clone()).collect();
     assert!(totals.iter().all(|state| state == "clean" || state == "preallocated"), "{map:#}");

@@ -28,7 +28,13 @@ fn no_command_takes_a_held_file_for_damage() {
             let ran = bench.run(verb, arguments);
             let words: Vec<&str> = ran.stderr.split_whitespace().collect();
             let is_told = ran.code == 8 && words.join(" ").contains("Another program");
-            assert!(is_told || (ran.code == 0 && verb != "check"), "{}: {verb}: {ran:?}", file.display());
+            // Only these two can do without a store, and most commands can do without an index.
+            let may_skip_file = match file.extension().and_then(|extension| extension.to_str()) {
+                Some("index") => verb != "check",
+                Some("store") => ["stat", "explain"].contains(&verb),
+                _ => false,
+            };
+            assert!(is_told || (ran.code == 0 && may_skip_file), "{}: {verb}: {ran:?}", file.display());
             assert!(!ran.stdout.contains("--accept-loss"), "{}: {verb}: {ran:?}", file.display());
         }
         drop(held);

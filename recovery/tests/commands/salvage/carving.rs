@@ -77,12 +77,13 @@ fn uuid_of(bench: &Bench) -> String {
 
 /// The image is an ext4 filesystem that contains a log.
 #[test]
+#[cfg(target_os = "linux")]
 fn an_image_of_a_filesystem() {
     let bench = Bench::closed(3000);
     let image = bench.directory.with_file_name("ext4");
     fs::write(&image, []).unwrap();
     fs::OpenOptions::new().write(true).open(&image).unwrap().set_len(16 << 20).unwrap();
-    let made = Command::new("mkfs.ext4")
+    let made = std::process::Command::new("mkfs.ext4")
         .args(["-q", "-F", "-d", bench.directory.to_str().unwrap(), image.to_str().unwrap()])
         .output();
     match made {

@@ -9,7 +9,6 @@ mod carving;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use crate::support::{Bench, copy, payload, picture};
 use serde_json::Value;
