@@ -2,9 +2,9 @@ use std::fs;
 use std::hash::{BuildHasher, RandomState};
 use std::path::{Path, PathBuf};
 
-use crate::{find, git};
+use crate::{LIBRARY, find, git};
 
-#[path = "../tests/support/skip.rs"]
+#[path = "../../tests/support/skip.rs"]
 #[allow(dead_code, reason = "other tests use the rest")]
 mod skip;
 
@@ -42,7 +42,7 @@ fn repository(files: &[&str]) -> Option<TempDir> {
         return None;
     }
     for file in files.iter().map(|file| home.path().join(file)) {
-        fs::create_dir_all(file.parent().unwrap()).and_then(|()| fs::write(&file, "")).unwrap();
+        fs::create_dir_all(file.parent().unwrap()).and_then(|()| fs::write(&file, LIBRARY)).unwrap();
     }
     for line in ["init", "add .", "commit -m first"] {
         run(home.path(), line);
@@ -52,7 +52,7 @@ fn repository(files: &[&str]) -> Option<TempDir> {
 
 #[test]
 fn each_commit_changes_the_name_and_a_watched_file() {
-    let Some(home) = repository(&["commit/lib.rs"]) else { return };
+    let Some(home) = repository(&["Cargo.toml"]) else { return };
     let steps =
         [("status", "."), ("pack-refs --all", "."), ("checkout --detach", "."), ("worktree add b", "b")];
     for (line, directory) in steps {
@@ -65,14 +65,28 @@ fn each_commit_changes_the_name_and_a_watched_file() {
         assert_ne!(contents(), before, "{line}");
         assert_eq!(find(&root).unwrap().name, run(&root, "rev-parse HEAD")[..8], "{line}");
     }
-    fs::write(home.path().join("commit/lib.rs"), "changed").unwrap();
+    fs::write(home.path().join("Cargo.toml"), "changed").unwrap();
     assert!(find(home.path()).unwrap().name.ends_with("-modified"));
 }
 
 #[test]
 fn a_copy_has_no_commit() {
-    let Some(outer) = repository(&["commit/lib.rs", "copy/commit/lib.rs"]) else { return };
+    let Some(outer) = repository(&["Cargo.toml", "copy/Cargo.toml"]) else { return };
     assert!(find(&outer.path().join("copy")).is_none());
     assert!(find(repository(&["log-repair/Cargo.toml"]).unwrap().path()).is_none());
     assert!(find(TempDir::new().path()).is_none());
+}
+
+#[test]
+fn the_real_workspace_is_recognised() {
+    let own = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let root = own.ancestors().find(|folder| folder.join("Cargo.lock").exists()).unwrap();
+    let Some(home) = repository(&["Cargo.toml"]) else { return };
+    let commit_manifest = |text: &str| {
+        fs::write(home.path().join("Cargo.toml"), text).unwrap();
+        run(home.path(), "commit -am next");
+        find(home.path())
+    };
+    assert!(commit_manifest(&fs::read_to_string(root.join("Cargo.toml")).unwrap()).is_some());
+    assert!(commit_manifest(r#"name = "other""#).is_none());
 }

@@ -24,6 +24,9 @@ pub fn commit(_: TokenStream) -> TokenStream {
     code.parse().expect("the code has only escaped strings")
 }
 
+/// This line of its top `Cargo.toml` shows that a repository is Stonelog's.
+const LIBRARY: &str = r#"name = "stonelog""#;
+
 struct Commit {
     name: String,
     /// One of these files changes whenever HEAD moves.
@@ -45,7 +48,10 @@ fn git(root: &Path, arguments: &[&str]) -> Option<String> {
 fn find(root: &Path) -> Option<Commit> {
     // A copy of the workspace, or of one package, can lie in another project's repository.
     git(root, &["rev-parse", "--show-prefix"]).filter(String::is_empty)?;
-    git(root, &["cat-file", "-e", "HEAD:commit/lib.rs"])?;
+    let manifest = git(root, &["cat-file", "-p", "HEAD:Cargo.toml"])?;
+    if !manifest.lines().any(|line| line == LIBRARY) {
+        return None;
+    }
 
     let file = |name: &str| {
         let path = root.join(git(root, &["rev-parse", "--git-path", name])?);
