@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use stonelog::disk::{Disk, OsDisk};
-use stonelog_cluster::offline::tool::{self, Done, Mode, Plain, RestoreOptions};
+use stonelog_cluster::offline::tool::{self, Done, Mode, Output, Plain, RestoreOptions};
 use stonelog_cluster::offline::{self, RepairOptions};
 
 const HELP: &str = "\
@@ -28,6 +28,7 @@ stonelog-cluster start-alone DIR    makes a stopped node the only member of a ne
 stonelog-cluster repair DIR         checks all logs of a stopped node, and shows a plan. Options:
     --apply                         repairs the directory
     --accept-loss                   gives up what cannot be found
+    --drop-old-values               gives up compacted records that only an earlier pass has
     --search BACKUP                 also looks there. You can repeat this
     --next-offset LOG=N             names the next offset of a log whose end is lost
     --start-alone                   also begins a new cluster. A log with other copies needs this
@@ -35,12 +36,18 @@ stonelog-cluster repair DIR         checks all logs of a stopped node, and shows
     --undo                          takes the last repair back
 stonelog-cluster --version          shows the version, the commit and the format level
 
-DIR is the data directory of a node. LOG is a log's name.
+DIR is the data directory of a node. LOG is a log's name. With --json, restore, start-alone and
+repair print their report as JSON.
 ";
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
+    let mut words: Vec<&str> = arguments.iter().map(String::as_str).collect();
+    let is_recovery = matches!(words.first(), Some(&("restore" | "start-alone" | "repair")));
+    let mut output = Output::new(is_recovery && words.contains(&"--json"));
+    if is_recovery {
+        words.retain(|word| *word != "--json");
+    }
     let disk: Arc<dyn Disk> = Arc::new(OsDisk);
     let done = match words.as_slice() {
         ["dump", directory, log] => dump(disk, directory, log),
@@ -53,12 +60,12 @@ fn main() -> ExitCode {
         }
         ["history", backups] => tool::history(&disk, backups.as_ref()),
         ["restore", words @ ..] => match restore_options(words) {
-            Some(options) => tool::restore(&disk, &options, &Plain),
+            Some(options) => tool::restore(&disk, &options, &Plain, &mut output),
             None => return usage(),
         },
         ["start-alone", words @ ..] => match split_lost(words) {
             (rest, lost) if rest.len() == 1 => {
-                tool::start_alone(&disk, rest.concat().as_ref(), &lost, &Plain)
+                tool::start_alone(&disk, rest.concat().as_ref(), &lost, &Plain, &mut output)
             }
             _ => return usage(),
         },
@@ -66,12 +73,14 @@ fn main() -> ExitCode {
             writeln!(io::stdout(), "{HELP}\n{}", tool::EXIT_CODES).map_err(Into::into)
         }
         ["--version" | "-V"] => version(),
-        ["repair", words @ ..] => return repair(&disk, words).into(),
+        ["repair", words @ ..] => return repair(&disk, words, output).into(),
         _ => return usage(),
     };
-    match done {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
+    let error = done.err().map(|error| error.to_string());
+    output.finish(words.first().unwrap_or(&""), error.is_some().into(), error.as_deref());
+    match error {
+        None => ExitCode::SUCCESS,
+        Some(error) => {
             let _ = writeln!(io::stderr(), "stonelog-cluster: {error}");
             ExitCode::FAILURE
         }
@@ -136,6 +145,7 @@ fn repair_options(words: &[&str]) -> Option<RepairOptions> {
             "--next-offset" => options.next_offset.push(tool::next_offset(words.next()?).ok()?),
             "--apply" => options.apply = true,
             "--accept-loss" => options.accept_loss = true,
+            "--drop-old-values" => options.drop_old_values = true,
             "--start-alone" => options.start_alone = true,
             "--undo" => options.undo = true,
             _ if word.starts_with('-') => return None,
@@ -147,12 +157,12 @@ fn repair_options(words: &[&str]) -> Option<RepairOptions> {
     Some(options)
 }
 
-fn repair(disk: &Arc<dyn Disk>, words: &[&str]) -> u8 {
+fn repair(disk: &Arc<dyn Disk>, words: &[&str], output: Output) -> u8 {
     let Some(options) = repair_options(words) else {
         let _ = writeln!(io::stderr(), "{HELP}\n{}", tool::EXIT_CODES);
         return tool::USAGE;
     };
-    tool::repair_command(disk, &options, &Plain)
+    tool::repair_command(disk, &options, &Plain, output)
 }
 
 fn dump(disk: Arc<dyn Disk>, directory: &str, log: &str) -> Done {

@@ -10,12 +10,14 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use stonelog::disk::{Disk, OsDisk};
-use stonelog_cluster::offline::tool::{self, RestoreOptions, Terms};
+use stonelog_cluster::offline::tool::{self, RecoveryReport, RestoreOptions, Terms};
 use stonelog_cluster::offline::{self, RepairOptions};
 use stonelog_cluster::{Change, Config, Copies, Error, Health, Node, ReplicatedLog};
 
 /// The time limit of everything that must succeed. It only prevents a hang.
 const PATIENCE: Duration = Duration::from_secs(60);
+
+const MOVES_WARNING: &str = "warning: these logs move, or have just moved";
 
 fn disk() -> Arc<dyn Disk> {
     Arc::new(OsDisk)
@@ -122,18 +124,34 @@ impl Home {
     }
 
     fn back_up(&self, ids: impl IntoIterator<Item = u64>) {
-        ids.into_iter().for_each(|id| self.run(&format!("backup n{id} b{id} --share"), 0, ""));
+        for id in ids {
+            self.run(&format!("backup n{id} b{id} --share"), 0, "");
+        }
     }
 
-    /// Runs the tool. Checks its exit code, and that it prints `part`.
-    #[track_caller]
-    fn run(&self, line: &str, code: i32, part: &str) {
+    /// Runs the tool. Returns its exit code, and all that it prints.
+    fn output(&self, line: &str) -> (Option<i32>, String) {
         let mut tool = Command::new(env!("CARGO_BIN_EXE_stonelog-cluster"));
         let output = tool.args(line.split(' ')).current_dir(self.directory.path()).output().unwrap();
-        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        let is_right = output.status.code() == Some(code) && text.replace('\n', " ").contains(part);
-        assert!(is_right, "{line}: {}\n{text}", output.status);
+        (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+    }
+
+    /// Runs the tool. Checks its exit code, and that it prints `part`. Returns what it prints.
+    #[track_caller]
+    fn run(&self, line: &str, code: i32, part: &str) -> String {
+        let (status, text) = self.output(line);
+        let is_right = status == Some(code) && text.replace('\n', " ").contains(part);
+        assert!(is_right, "{line}: {status:?}\n{text}");
         assert!(!text.contains("no whole copy") || text.lines().all(|line| line.len() <= 100), "{text}");
+        text
+    }
+
+    /// Runs a command with `--json`, which must succeed. Returns its report.
+    fn report(&self, line: &str) -> RecoveryReport {
+        let json: serde_json::Value =
+            serde_json::from_str(&self.run(&format!("{line} --json"), 0, "")).unwrap();
+        assert_eq!((&json["exit_code"], &json["is_changed"]), (&0.into(), &true.into()), "{json}");
+        serde_json::from_value(json["report"].clone()).unwrap()
     }
 }
 
@@ -152,16 +170,13 @@ async fn five_nodes_are_restored_as_one_that_grows_again() {
     settle(&nodes).await;
     home.run("backup n1 b1", 1, "Run `backup --share` on every node");
     assert!(!home.path("b1").exists());
-    // The balancer may still move logs, and a round of backups within a move can lack that log.
-    let places = || Vec::from_iter(nodes[0].placements().into_iter().map(|it| (it.nodes, it.is_moving)));
-    let back_up_at_rest = async || {
-        let before = places();
-        settle(&nodes).await;
-        home.back_up(1..=5);
-        settle(&nodes).await;
-        before.iter().all(|(_, is_moving)| !is_moving) && before == places()
-    };
-    until(back_up_at_rest).await;
+    // The balancer may still move logs. Then the operator does what the warning of a backup says.
+    until(async || {
+        let warns = |id| home.run(&format!("backup n{id} b{id} --share"), 0, "").contains(MOVES_WARNING);
+        let warnings = (1..=5).filter(|id| warns(*id)).count();
+        warnings == 0 || home.output("restore b1 b2 b3 b4 b5 --to new --dry-run").0 == Some(0)
+    })
+    .await;
     stop(nodes).await;
 
     home.run("restore b1 new", 1, "by-hand");
@@ -230,7 +245,7 @@ async fn records_are_the_newest_and_positions_are_never_ahead_of_them() {
 
     let from = ["b1", "b2", "b3"].map(|name| (home.path(name), None)).into();
     let options = RestoreOptions { from, to: home.path("new"), ..RestoreOptions::default() };
-    tool::restore(&disk(), &options, &Positions).unwrap();
+    tool::restore(&disk(), &options, &Positions, &mut tool::Output::default()).unwrap();
     let node = home.alone("new", 1).await;
     assert_eq!([count(&node, "input").await, count(&node, "output").await], [8, 7]);
     assert_eq!(count(&node, "again").await, 5);
@@ -240,7 +255,7 @@ async fn records_are_the_newest_and_positions_are_never_ahead_of_them() {
         positions.values("").unwrap(),
         [("again".to_string(), vec![0]), ("input".to_string(), vec![7])]
     );
-    assert!(tool::recovered(&node).unwrap().unwrap().contains_key("positions"));
+    assert!(tool::recovered(&node).unwrap().unwrap().state_in_doubt("positions").is_some());
     node.shutdown().await.unwrap();
 }
 
@@ -453,7 +468,7 @@ async fn a_node_leaves_without_a_log_only_if_the_operator_names_it() {
     for (id, expected) in [(1, [5, 0, 0, 5]), (3, [0, 0, 5, 5])] {
         let node = Node::start(home.config(&format!("n{id}"), id)).await.unwrap();
         assert_eq!(join_all(["first", "second", "third", "last"].map(|it| count(&node, it))).await, expected);
-        assert!(tool::recovered(&node).unwrap().unwrap().contains_key("second"));
+        assert!(tool::recovered(&node).unwrap().unwrap().state_in_doubt("second").is_some());
         node.shutdown().await.unwrap();
     }
 }
@@ -489,4 +504,54 @@ async fn the_only_copy_of_a_log_is_repaired_in_its_cluster() {
     let moved = nodes[1].existing_log("sole").await.unwrap();
     assert_eq!(moved.read_latest(3).await.unwrap().bytes, record("sole", 3));
     stop(nodes).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_warns_of_a_log_that_has_moved_past_the_round() {
+    let home = Home::new(2);
+    let nodes = home.start().await;
+    let log = pinned(&nodes[0], "restless", &[2]).await;
+    settle(&nodes).await;
+    assert_eq!(home.run("backup n1 b1 --share", 0, ""), "");
+    move_to(&log, 1).await;
+    until(async || !home.path("n2/logs/restless").exists()).await;
+    let warning = home.run("backup n2 b2 --share", 0, MOVES_WARNING);
+    assert!(warning.contains("restless") && warning.contains("--dry-run"), "{warning}");
+    home.run("restore b1 b2 --to new --dry-run", 1, "restless");
+    home.back_up(1..=2);
+    home.run("restore b1 b2 --to new --dry-run", 0, "can be restored");
+    stop(nodes).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn without_the_catalogue_a_restore_names_each_log_that_may_have_been_deleted() {
+    let home = Home::new(2);
+    let nodes = home.start().await;
+    pinned(&nodes[0], "deleted", &[1]).await;
+    settle(&nodes).await;
+    home.back_up([1]);
+    nodes[0].delete_log("deleted").await.unwrap();
+    settle(&nodes).await;
+    home.back_up([2]);
+    stop(nodes).await;
+    assert!(!home.report("restore b1 b2 --to whole").logs.contains_key("deleted"));
+
+    // Only the second backup knows of the deletion.
+    home.run("restore b1 --to told --lost _catalogue", 0, "may have been deleted:");
+    let report = home.report("restore b1 --to new --lost _catalogue");
+    assert!(report.logs["deleted"].may_have_been_deleted, "{report:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_report_of_start_alone_reaches_the_first_start() {
+    let home = Home::new(2);
+    let nodes = home.start().await;
+    pinned(&nodes[0], "orders", &[1, 2]).await;
+    settle(&nodes).await;
+    stop(nodes).await;
+    let printed = home.report("start-alone n1");
+    assert_eq!((printed.is_new_cluster, printed.logs["orders"].missing_from), (true, Some(5)));
+    let node = Node::start(home.config("n1", 1)).await.unwrap();
+    assert!(tool::recovered(&node).unwrap().unwrap().is_new_cluster);
+    node.shutdown().await.unwrap();
 }

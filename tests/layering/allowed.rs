@@ -60,7 +60,7 @@ pub(super) const CLUSTER_FOLDERS: &[(&str, &[&[&str]])] = &[
             &["router"],
             &["leading"],
             &["logs"],
-            &["tasks"],
+            &["tasks", "inbox"],
         ],
     ),
     ("archive", &[&["writing"], &["reading"], &["head"], &["journal"], &["bucket"]]),

@@ -27,7 +27,7 @@ use crate::replica::group::Shared;
 use crate::replica::retention::holds::Holds;
 use crate::replica::storage::recent::Budget;
 use crate::support::error::{Error, Result};
-use crate::support::io::Io;
+use crate::support::io::{Io, with_path_if_denied};
 
 /// A cluster node that runs inside your process.
 ///
@@ -277,7 +277,8 @@ fn prepare(config: &Config, run: u64) -> io::Result<Prepared> {
     for name in ["logs", "state"] {
         create(&**disk, &config.directory.join(name))?;
     }
-    let lock = match retry_interrupted(|| disk.lock(&config.directory.join("LOCK")))? {
+    let path = config.directory.join("LOCK");
+    let lock = match retry_interrupted(|| disk.lock(&path)).map_err(with_path_if_denied(&path))? {
         LockAttempt::Acquired(lock) => lock,
         LockAttempt::Held { pid } => {
             let holder = pid.map_or("another process".to_string(), |pid| format!("process {pid}"));

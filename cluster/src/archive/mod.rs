@@ -22,6 +22,6 @@ mod writing;
 pub use bucket::{Bucket, Listed, WHOLE, clusters};
 pub use reading::index::{Archive, Damage};
 pub use reading::timeline::{Choice, Gap, Point, Timeline};
-pub use writing::archiver::{Archiver, Lag, Settings};
+pub use writing::archiver::{Archiver, Lag, LastCommit, Settings};
 #[cfg(feature = "_sim")]
 pub use writing::pruning::prune_as_rival;

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bytes::Bytes;
 use stonelog::disk::{Disk, OpenMode, read_exact_at, retry_interrupted, sync_dir, sync_file, write_all_at};
 
-use crate::support::io::{damage, is_damage, is_refusal};
+use crate::support::io::{damage, is_damage, is_refusal, with_path_if_denied};
 
 const MAGIC: &[u8; 8] = b"STONSTAT";
 const HEADER_BYTES: usize = 12;
@@ -97,7 +97,8 @@ impl Sidecar {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
-        let file = retry_interrupted(|| self.disk.open(&new, OpenMode::CreateNew))?;
+        let file = retry_interrupted(|| self.disk.open(&new, OpenMode::CreateNew));
+        let file = file.map_err(with_path_if_denied(&new))?;
         let mut bytes = MAGIC.to_vec();
         bytes.extend_from_slice(&crc32fast::hash(contents).to_le_bytes());
         bytes.extend_from_slice(contents);
@@ -120,7 +121,7 @@ impl Sidecar {
     fn read(&self, path: PathBuf) -> io::Result<Option<Bytes>> {
         let file = match retry_interrupted(|| self.disk.open(&path, OpenMode::Read)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            file => file?,
+            file => file.map_err(with_path_if_denied(&path))?,
         };
         let length = retry_interrupted(|| file.length())?;
         let wrong = || damage(format!("{}: checksum mismatch", path.display()));

@@ -15,5 +15,6 @@ pub(crate) mod operation;
 pub(crate) mod outcome;
 pub(crate) mod parts;
 pub(crate) mod payloads;
+pub(crate) mod recovery;
 pub(crate) mod state;
 pub(crate) mod types;

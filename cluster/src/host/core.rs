@@ -13,6 +13,7 @@ use crate::format::state::CATALOGUE;
 use crate::heal::monitors::announce_generations;
 use crate::host::catalogue::LogNames;
 use crate::host::deletion::Deleter;
+use crate::host::inbox::ArchiveInbox;
 use crate::host::lifecycle::Runner;
 use crate::host::logs::{AT_A_TIME, Logs};
 use crate::host::members::in_sync::InSync;
@@ -44,6 +45,7 @@ pub(crate) struct Host {
     pub(crate) voters: Arc<Voters>,
     pub(crate) in_sync: Arc<InSync>,
     pub(crate) requests: Arc<Requests>,
+    pub(crate) archive_inbox: Arc<ArchiveInbox>,
     joining: Arc<Joining>,
     parking: Arc<Parking>,
     supervisor: Arc<Supervisor>,
@@ -80,8 +82,15 @@ impl Host {
             parking.clone(),
             runner,
         );
-        let requests =
-            Requests::new(shared.clone(), logs.clone(), joining.clone(), in_sync.clone(), placer.clone());
+        let archive_inbox = Arc::<ArchiveInbox>::default();
+        let requests = Requests::new(
+            shared.clone(),
+            logs.clone(),
+            joining.clone(),
+            in_sync.clone(),
+            placer.clone(),
+            archive_inbox.clone(),
+        );
         Host {
             shared,
             tasks,
@@ -94,6 +103,7 @@ impl Host {
             voters,
             in_sync,
             requests,
+            archive_inbox,
             joining,
             parking,
             supervisor,

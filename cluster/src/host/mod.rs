@@ -8,6 +8,7 @@
 pub(crate) mod catalogue;
 pub(crate) mod core;
 pub(crate) mod deletion;
+pub(crate) mod inbox;
 pub(crate) mod leading;
 pub(crate) mod lifecycle;
 pub(crate) mod logs;

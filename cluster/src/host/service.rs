@@ -10,6 +10,7 @@ use crate::format::messages::inquiry::{Inquiry, Wire};
 use crate::format::messages::wire::{Hello, Reply, Request};
 use crate::format::state::CATALOGUE;
 use crate::heal::answers::answer;
+use crate::host::inbox::ArchiveInbox;
 use crate::host::logs::{Logs, Serving};
 use crate::host::members::in_sync::InSync;
 use crate::host::members::joining::Joining;
@@ -24,6 +25,7 @@ pub(crate) struct Requests {
     joining: Arc<Joining>,
     in_sync: Arc<InSync>,
     placer: Arc<Placer>,
+    archive_inbox: Arc<ArchiveInbox>,
 }
 
 impl Requests {
@@ -33,8 +35,9 @@ impl Requests {
         joining: Arc<Joining>,
         in_sync: Arc<InSync>,
         placer: Arc<Placer>,
+        archive_inbox: Arc<ArchiveInbox>,
     ) -> Arc<Requests> {
-        Arc::new(Requests { shared, logs, joining, in_sync, placer })
+        Arc::new(Requests { shared, logs, joining, in_sync, placer, archive_inbox })
     }
 
     /// A request for a log reaches it in the first poll, so that the log gets its requests in order.
@@ -58,10 +61,7 @@ impl Requests {
             }
             _ if was_cut_off => Reply::Failed("this node was disconnected from the network".to_string()),
             Request::Inquire { inquiry: Inquiry::Archive(kind, message), .. } => {
-                match self.shared.holds.responder() {
-                    Some(archive) => archive.answer(kind, message).await.map_or_else(failed, Reply::Found),
-                    None => Reply::Failed("this node has no archive".to_string()),
-                }
+                self.archive_inbox.ask(kind, message).await.map_or_else(failed, Reply::Found)
             }
             Request::Ask { log, question } => {
                 Box::pin(self.tell(&peer, &log, question)).await.map_or_else(failed, Reply::Told)

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 
 use bytes::Bytes;
 use openraft::EntryPayload;
@@ -19,25 +20,36 @@ use crate::replica::storage::store::saved_base;
 
 /// The state after all intact entries, and the place where the entries begin. Skips an entry that
 /// it cannot apply, like a damaged one.
-pub(super) fn newest(log: &Log, snapshot: State, checkpoint: State) -> (State, Floor) {
-    let purged = saved_base(log).ok().flatten().map(|(id, offset)| (id.index().saturating_add(1), offset));
-    let floor = purged.unwrap_or_default().max((snapshot.end(), snapshot.next_offset));
+pub(super) fn replay_intact(log: &Log, snapshot: State, checkpoint: State) -> (State, Floor) {
+    let mut floor = (snapshot.end(), snapshot.next_offset);
+    // If the log's own note is damaged, the snapshot is the best that is known.
+    if let Ok(Some((purged, next_offset))) = saved_base(log) {
+        floor = floor.max((purged.index().saturating_add(1), next_offset));
+    }
     let mut state = State::newer(snapshot, checkpoint);
-    let (mut index, end) = (state.end().max(log.offsets().start), log.offsets().end);
+    let mut index = state.end().max(log.offsets().start);
+    let end = log.offsets().end;
     while index < end {
-        for record in log.records(index..end).map_while(Result::ok) {
-            let Ok(entry) = Entry::decode(index, Bytes::from_owner(record)) else { break };
-            if index > state.end() {
-                state.skip(LogId::new(*entry.log_id.committed_leader_id(), index - 1), entry.first_offset);
-            }
-            if state.apply(&entry).is_err() {
-                break;
-            }
-            index += 1;
-        }
-        index = log.readable_from(index.saturating_add(1)).max(index.saturating_add(1));
+        let after_failure = apply_until_failure(log, index..end, &mut state).saturating_add(1);
+        index = log.readable_from(after_failure).max(after_failure);
     }
     (state, floor)
+}
+
+/// Returns the index of the first entry that was not applied.
+fn apply_until_failure(log: &Log, indexes: Range<u64>, state: &mut State) -> u64 {
+    let mut index = indexes.start;
+    for record in log.records(indexes).map_while(Result::ok) {
+        let Ok(entry) = Entry::decode(index, Bytes::from_owner(record)) else { break };
+        if index > state.end() {
+            state.skip(LogId::new(*entry.log_id.committed_leader_id(), index - 1), entry.first_offset);
+        }
+        if state.apply(&entry).is_err() {
+            break;
+        }
+        index += 1;
+    }
+    index
 }
 
 /// Whether the log has dropped entries, but has not yet got the pass that replaces them.
@@ -46,16 +58,25 @@ pub(super) fn is_partial(
     checkpoint: Option<Bytes>,
     open: impl FnOnce() -> io::Result<Log>,
 ) -> io::Result<bool> {
+    // A state that cannot be decoded shows nothing. A restore reports it.
     let decode = |bytes: Option<Bytes>| bytes.and_then(|bytes| State::decode(bytes).ok()).unwrap_or_default();
     let snapshot = decode(snapshot);
-    Ok(snapshot.kept.floor.is_some() && newest(&open()?, snapshot, decode(checkpoint)).0.kept.floor.is_some())
+    if snapshot.kept.floor.is_none() {
+        return Ok(false);
+    }
+    let (state, _) = replay_intact(&open()?, snapshot, decode(checkpoint));
+    Ok(state.kept.floor.is_some())
 }
 
 /// The piece of compaction in an entry, with the entry's index.
 pub(super) fn piece_in(entry: &Entry) -> Option<Keep> {
-    let (true, EntryPayload::Normal(payload)) = (entry.is_keep(), &entry.payload) else { return None };
-    let Operation::Keep(keep) = payload.operations().ok()?.pop()? else { return None };
-    Some(Keep { piece: Piece { index: Some(entry.log_id.index()), ..keep.piece }, ..*keep })
+    if !entry.is_keep() {
+        return None;
+    }
+    let EntryPayload::Normal(payload) = &entry.payload else { return None };
+    let Operation::Keep(mut keep) = payload.operations().ok()?.pop()? else { return None };
+    keep.piece.index = Some(entry.log_id.index());
+    Some(*keep)
 }
 
 /// Fills the lost ones of `pieces` from the `intact` ones, of which the oldest comes first.
@@ -66,29 +87,44 @@ pub(super) fn refilled(pieces: &[Piece], intact: &[Keep]) -> Vec<Piece> {
     let mut filled: Vec<Piece> = Vec::new();
     for piece in pieces {
         while end_of(&filled) < piece.end {
-            let next = end_of(&filled);
-            filled.push(piece.index.map(|_| *piece).unwrap_or_else(|| {
-                let newest = intact.iter().rev().find(|keep| (keep.from..keep.piece.end).contains(&next));
-                let starts = intact.iter().map(|keep| keep.from).filter(|from| *from > next);
-                newest.map_or(Piece { end: starts.fold(piece.end, u64::min), ..*piece }, |keep| keep.piece)
-            }));
+            let next = match piece.index {
+                Some(_) => *piece,
+                None => substitute(piece, end_of(&filled), intact),
+            };
+            debug_assert!(next.end > end_of(&filled), "each piece must cover more offsets");
+            filled.push(next);
         }
     }
     filled
 }
 
-/// The end of the last of `pieces` that comes from an earlier pass than one after it.
+/// What stands for a `lost` piece from the offset `from` on.
+fn substitute(lost: &Piece, from: u64, intact: &[Keep]) -> Piece {
+    let newest = intact.iter().rev().find(|keep| (keep.from..keep.piece.end).contains(&from));
+    if let Some(keep) = newest {
+        return keep.piece;
+    }
+    // The offsets stay lost, up to the next intact piece.
+    let later_starts = intact.iter().map(|keep| keep.from).filter(|start| *start > from);
+    Piece { end: later_starts.fold(lost.end, u64::min), ..*lost }
+}
+
+/// Those of `pieces` that come from an earlier pass than one after them. The last one comes first.
 ///
 /// Such a piece can have a record that the later pass has dropped, together with its tombstone. And no pass
 /// drops it again, because passes compare survivors only with new records.
-pub(super) fn outdated_end(pieces: &[Piece], intact: &[Keep]) -> Option<u64> {
+pub(super) fn of_earlier_passes(pieces: &[Piece], intact: &[Keep]) -> Vec<Piece> {
     let passes = BTreeMap::from_iter(intact.iter().map(|keep| (keep.piece.index, keep.pass)));
-    let mut newest = 0;
-    pieces.iter().rev().find_map(|piece| {
-        let pass = *passes.get(&piece.index)?;
-        newest = newest.max(pass);
-        (pass < newest).then_some(piece.end)
-    })
+    let mut newest_pass = 0;
+    let mut outdated = Vec::new();
+    for piece in pieces.iter().rev() {
+        let Some(pass) = passes.get(&piece.index).copied() else { continue };
+        if pass < newest_pass {
+            outdated.push(*piece);
+        }
+        newest_pass = newest_pass.max(pass);
+    }
+    outdated
 }
 
 #[cfg(test)]
@@ -106,7 +142,8 @@ mod tests {
             let mut intact = all.to_vec();
             intact.retain(|keep| lost.iter().all(|index| keep.piece.index != Some(*index)));
             let pieces = refilled(&[Piece { end: 30, ..Piece::default() }], &intact);
-            assert_eq!(outdated_end(&pieces, &intact), expected, "without {lost:?}");
+            let outdated = of_earlier_passes(&pieces, &intact);
+            assert_eq!(outdated.first().map(|piece| piece.end), expected, "without {lost:?}");
         }
     }
 }

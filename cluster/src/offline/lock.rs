@@ -16,7 +16,7 @@ use crate::support::io::shell;
 pub(super) struct Stopped {
     disk: Arc<dyn Disk>,
     /// The file `LOCK` and its old text, if the directory must stay as it was.
-    restore: Option<(PathBuf, Vec<u8>)>,
+    old_text: Option<(PathBuf, Vec<u8>)>,
     _lock: Option<Box<dyn DiskLock>>,
 }
 
@@ -29,7 +29,7 @@ impl Stopped {
     pub(super) fn lock(disk: &Arc<dyn Disk>, directory: &Path) -> io::Result<Stopped> {
         match retry_interrupted(|| disk.lock(&directory.join("LOCK")))? {
             LockAttempt::Acquired(lock) => {
-                Ok(Stopped { disk: disk.clone(), restore: None, _lock: Some(lock) })
+                Ok(Stopped { disk: disk.clone(), old_text: None, _lock: Some(lock) })
             }
             LockAttempt::Held { .. } => {
                 Err(refused(format!("a node is running in {}. Stop the node first", directory.display())))
@@ -43,46 +43,67 @@ impl Stopped {
         directory: &Path,
         will_write: bool,
     ) -> io::Result<Stopped> {
-        let has = |name: &str| match retry_interrupted(|| disk.exists(&directory.join(name))) {
-            Err(error) if error.kind() == io::ErrorKind::NotADirectory => Ok(false),
-            found => found.map_err(|error| io::Error::other(format!("{}: {error}", shell(directory)))),
-        };
-        if !(has("node")? || has("node.copy")? || has("logs/_catalogue")?)
-            && repairs(&**disk, directory).unwrap_or_default().is_empty()
-            || has("MANIFEST")?
-        {
-            return Err(refused(format!("{} does not contain the data of a node", shell(directory))));
-        }
-        if has("history")? && !has("LOCK")? {
-            return Err(refused(format!(
-                "{} is a backup. Restore it to a new directory, or name it with --search",
-                shell(directory)
-            )));
-        }
-        let path = directory.join("LOCK");
-        let (mut text, unlocked) = (vec![0; 64], Stopped { disk: disk.clone(), restore: None, _lock: None });
-        let read = disk.open(&path, OpenMode::Read).and_then(|file| read_up_to(&*file, &mut text, 0));
-        if !will_write && !has("LOCK")? {
+        check_is_node(disk, directory)?;
+        let unlocked = Stopped { disk: disk.clone(), old_text: None, _lock: None };
+        if !will_write && !has(disk, directory, "LOCK")? {
             return Ok(unlocked);
         }
+        let path = directory.join("LOCK");
+        // Taking the lock replaces the text, so this comes first. A missing file has nothing to keep.
+        let old_text = read_text(&**disk, &path).ok();
         let mut stopped = match Stopped::lock(disk, directory) {
-            Err(error) if !will_write && error.kind() == io::ErrorKind::ReadOnlyFilesystem => {
+            Ok(stopped) => stopped,
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput => return Err(error),
+            Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem && !will_write => {
                 return Ok(unlocked);
             }
-            Err(error) if error.kind() != io::ErrorKind::InvalidInput => {
+            Err(error) => {
                 return Err(io::Error::other(format!("{} cannot be locked: {error}", shell(&path))));
             }
-            stopped => stopped?,
         };
-        stopped.restore = read.ok().map(|length| (path, text.into_iter().take(length).collect()));
+        stopped.old_text = old_text.map(|text| (path, text));
         Ok(stopped)
     }
+}
+
+fn has(disk: &Arc<dyn Disk>, directory: &Path, name: &str) -> io::Result<bool> {
+    match retry_interrupted(|| disk.exists(&directory.join(name))) {
+        Ok(exists) => Ok(exists),
+        Err(error) if error.kind() == io::ErrorKind::NotADirectory => Ok(false),
+        Err(error) => Err(io::Error::other(format!("{}: {error}", shell(directory)))),
+    }
+}
+
+fn check_is_node(disk: &Arc<dyn Disk>, directory: &Path) -> io::Result<()> {
+    let has = |name| has(disk, directory, name);
+    // An interrupted repair may have moved all other files away.
+    let has_repair = repairs(&**disk, directory).is_ok_and(|numbers| !numbers.is_empty());
+    let has_traces = has("node")? || has("node.copy")? || has("logs/_catalogue")? || has_repair;
+    let is_single_log = has("MANIFEST")?;
+    if !has_traces || is_single_log {
+        return Err(refused(format!("{} does not contain the data of a node", shell(directory))));
+    }
+    if has("history")? && !has("LOCK")? {
+        return Err(refused(format!(
+            "{} is a backup. Restore it to a new directory, or name it with --search",
+            shell(directory)
+        )));
+    }
+    Ok(())
+}
+
+fn read_text(disk: &dyn Disk, path: &Path) -> io::Result<Vec<u8>> {
+    let file = disk.open(path, OpenMode::Read)?;
+    let mut text = vec![0; 64];
+    let length = read_up_to(&*file, &mut text, 0)?;
+    text.truncate(length);
+    Ok(text)
 }
 
 impl Drop for Stopped {
     fn drop(&mut self) {
         // The text is only a process id for messages, so a failure does no harm.
-        if let Some((path, text)) = &self.restore
+        if let Some((path, text)) = &self.old_text
             && let Ok(file) = self.disk.open(path, OpenMode::ReadWrite)
         {
             let _ = write_all_at(&*file, text, 0).and_then(|()| file.set_length(text.len() as u64));

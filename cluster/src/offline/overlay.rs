@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use stonelog::disk::{
     Background, DirectoryEntry, Disk, DiskFile, DiskLock, LockAttempt, Map, OpenMode, read_exact_at,
@@ -17,16 +17,13 @@ use stonelog::disk::{
 
 use crate::offline::progress::Progress;
 use crate::support::io::is_refusal;
+use crate::support::lock;
 
 pub(super) const SCRATCH: &str = "scratch";
 const PAGE_BYTES: usize = 64 << 10;
 const PAGE: u64 = PAGE_BYTES as u64;
 /// This many changed pages stay in memory: 256 MiB.
 const MOST_PAGES: u64 = if cfg!(test) { 8 } else { 4096 };
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 #[derive(Debug)]
 pub(super) struct Overlay {
@@ -51,8 +48,14 @@ struct Real {
     open: Mutex<Option<(PathBuf, Arc<dyn DiskFile>)>>,
     refusal: OnceLock<String>,
     scratch_path: PathBuf,
-    /// The number of changed pages, and the file for those beyond `MOST_PAGES`.
-    scratch: Mutex<(u64, Option<Arc<dyn DiskFile>>)>,
+    scratch: Mutex<Scratch>,
+}
+
+#[derive(Debug, Default)]
+struct Scratch {
+    changed_pages: u64,
+    /// Takes the pages beyond `MOST_PAGES`.
+    file: Option<Arc<dyn DiskFile>>,
 }
 
 #[derive(Debug)]
@@ -135,42 +138,54 @@ impl Overlay {
 
 impl Real {
     fn with<T>(&self, path: &Path, read: impl FnOnce(&dyn DiskFile) -> io::Result<T>) -> io::Result<T> {
-        let file = || {
-            let mut open = lock(&self.open);
-            if let Some((_, file)) = open.as_ref().filter(|(known, _)| known == path) {
-                return Ok(file.clone());
-            }
-            let file = retry_interrupted(|| self.disk.open(path, OpenMode::Read))?;
-            Ok(open.insert((path.to_path_buf(), file)).1.clone())
-        };
-        file().and_then(|file| read(&*file)).inspect_err(|error| self.note(path, error))
+        let result = self.open(path).and_then(|file| read(&*file));
+        result.inspect_err(|error| self.note(path, error))
     }
 
+    fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        let mut open = lock(&self.open);
+        if let Some((known, file)) = &*open
+            && known == path
+        {
+            return Ok(file.clone());
+        }
+        let file = retry_interrupted(|| self.disk.open(path, OpenMode::Read))?;
+        *open = Some((path.to_path_buf(), file.clone()));
+        Ok(file)
+    }
+
+    /// Remembers the first refusal.
     fn note(&self, path: &Path, error: &io::Error) {
         if is_refusal(error) {
-            let _ = self.refusal.set(format!("the system refuses to read {}: {error}", path.display()));
+            self.refusal.get_or_init(|| format!("the system refuses to read {}: {error}", path.display()));
         }
     }
 
     fn keep(&self, bytes: Vec<u8>) -> io::Result<Page> {
-        let (count, scratch) = &mut *lock(&self.scratch);
-        *count += 1;
-        let Some(number) = (*count - 1).checked_sub(MOST_PAGES) else { return Ok(Page::Memory(bytes)) };
-        let file = match scratch {
+        let mut scratch = lock(&self.scratch);
+        let earlier_pages = scratch.changed_pages;
+        scratch.changed_pages += 1;
+        let Some(number) = earlier_pages.checked_sub(MOST_PAGES) else { return Ok(Page::Memory(bytes)) };
+        let file = match scratch.file.clone() {
             Some(file) => file,
-            None => {
-                let _ = self.disk.remove(&self.scratch_path);
-                scratch.insert(retry_interrupted(|| self.disk.open(&self.scratch_path, OpenMode::CreateNew))?)
-            }
+            None => self.create_scratch()?,
         };
-        write_all_at(&**file, &bytes, number * PAGE)?;
-        Ok(Page::Scratch(file.clone(), number * PAGE))
+        scratch.file = Some(file.clone());
+        write_all_at(&*file, &bytes, number * PAGE)?;
+        Ok(Page::Scratch(file, number * PAGE))
+    }
+
+    fn create_scratch(&self) -> io::Result<Arc<dyn DiskFile>> {
+        // A killed command may have left one. If that stays, the next line reports it.
+        let _ = self.disk.remove(&self.scratch_path);
+        retry_interrupted(|| self.disk.open(&self.scratch_path, OpenMode::CreateNew))
     }
 }
 
 impl Drop for Real {
     fn drop(&mut self) {
-        if lock(&self.scratch).1.take().is_some() {
+        if lock(&self.scratch).file.take().is_some() {
+            // The next repair removes a file that stays.
             let _ = self.disk.remove(&self.scratch_path);
         }
     }
@@ -332,7 +347,8 @@ impl DiskFile for File {
     fn write_at(&self, bytes: &[u8], position: u64) -> io::Result<usize> {
         let mut content = lock(&self.content);
         let count = self.write(&mut content, bytes, position)?;
-        (content.length, content.is_changed) = (content.length.max(position + count as u64), true);
+        content.length = content.length.max(position + count as u64);
+        content.is_changed = true;
         Ok(count)
     }
 
@@ -345,9 +361,11 @@ impl DiskFile for File {
         if length < content.length {
             content.kept = content.kept.min(length);
             content.pages.split_off(&length.div_ceil(PAGE));
+            // The rest of the last page must read as zeros if the file grows again.
             self.write(&mut content, &vec![0; PAGE_BYTES], length)?;
         }
-        content.is_changed |= std::mem::replace(&mut content.length, length) != length;
+        content.is_changed |= content.length != length;
+        content.length = length;
         Ok(())
     }
 

@@ -32,16 +32,19 @@ impl Progress {
 
     /// Runs `work`, and prints a line about it every few seconds.
     pub(super) fn show<T>(work: impl FnOnce(&Arc<Progress>) -> T) -> T {
-        let (progress, (running, ended)) = (&Arc::<Progress>::default(), channel::<()>());
+        let progress = &Arc::<Progress>::default();
+        let (running, ended) = channel::<()>();
         let pause = if std::io::stderr().is_terminal() { 2 } else { 10 };
         std::thread::scope(|scope| {
             scope.spawn(move || {
                 let mut seconds = 0;
                 while ended.recv_timeout(Duration::from_secs(pause)) == Err(RecvTimeoutError::Timeout) {
                     seconds += pause;
+                    // A closed pipe must not end the work.
                     let _ = writeln!(std::io::stderr(), "{}", progress.line(seconds));
                 }
             });
+            // Dropping this ends the thread, also after a panic.
             let _running = running;
             work(progress)
         })

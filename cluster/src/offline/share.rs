@@ -12,12 +12,11 @@ use stonelog::disk::{Disk, retry_interrupted};
 use stonelog::{DamagePolicy, Log, Options, ReadMode};
 
 use crate::files::ledger::{Ledger, Standing};
-use crate::files::sidecar::Sidecar;
 use crate::files::unfinished;
 use crate::format::names;
 use crate::format::parts::placement::Placement;
 use crate::format::state::{CATALOGUE, Catalogue, State};
-use crate::offline::kept::newest;
+use crate::offline::kept::replay_intact;
 use crate::replica::storage::machine::{Files, load};
 use crate::replica::storage::store::read;
 use crate::support::io::is_damage;
@@ -29,27 +28,38 @@ pub(crate) fn open_entries(disk: &Arc<dyn Disk>, path: &Path) -> stonelog::Resul
     options.on_damage(DamagePolicy::Serve).open_read_only(path)
 }
 
-/// The state of a node's catalogue after all intact entries. The node may be running. `known` is an
-/// earlier result, or the empty state.
-pub(super) fn read_catalogue(disk: &Arc<dyn Disk>, directory: &Path, known: State) -> io::Result<State> {
-    read_state(disk, directory, CATALOGUE, known)
+/// A node's catalogue after all intact entries. The node may be running.
+pub(super) fn read_catalogue(disk: &Arc<dyn Disk>, directory: &Path) -> io::Result<Catalogue> {
+    Ok(read_state(disk, directory, CATALOGUE)?.catalogue)
 }
 
-fn read_state(disk: &Arc<dyn Disk>, directory: &Path, key: &str, known: State) -> io::Result<State> {
+/// The state of a log after all intact entries. A damaged file counts as a missing one.
+pub(super) fn read_state(disk: &Arc<dyn Disk>, directory: &Path, key: &str) -> io::Result<State> {
+    update_state(disk, directory, key, State::default())
+}
+
+/// Like [`read_state`], but applies only the entries after `known`, if the log continues that state.
+pub(super) fn update_state(
+    disk: &Arc<dyn Disk>,
+    directory: &Path,
+    key: &str,
+    known: State,
+) -> io::Result<State> {
     let entries = match open_entries(disk, &directory.join("logs").join(key)) {
         Err(stonelog::Error::NoLog { .. }) => None,
         opened => unless_damaged(opened.map_err(io::Error::from))?,
     };
-    if let (Some(entries), Some(id)) = (&entries, known.applied)
-        && read(entries, id.index()).is_ok_and(|entry| entry.log_id == id)
+    if let Some(entries) = &entries
+        && let Some(last) = known.applied
+        && read(entries, last.index()).is_ok_and(|entry| entry.log_id == last)
     {
-        return Ok(newest(entries, State::default(), known).0);
+        return Ok(replay_intact(entries, State::default(), known).0);
     }
     let files = Files::new(disk, &directory.join("state"), key);
-    let saved = |file: &Sidecar| unless_damaged(load(file)).map(Option::unwrap_or_default);
-    let (snapshot, checkpoint) = (saved(&files.snapshot)?, saved(&files.checkpoint)?);
+    let snapshot = unless_damaged(load(&files.snapshot))?.unwrap_or_default();
+    let checkpoint = unless_damaged(load(&files.checkpoint))?.unwrap_or_default();
     Ok(match &entries {
-        Some(entries) => newest(entries, snapshot, checkpoint).0,
+        Some(entries) => replay_intact(entries, snapshot, checkpoint).0,
         None => State::newer(snapshot, checkpoint),
     })
 }
@@ -68,7 +78,10 @@ pub(super) fn is_in_share(catalogue: &Catalogue, key: &str, raft: u64) -> bool {
 
 /// The placement of a log, if it moves.
 pub(super) fn moving<'a>(catalogue: &'a Catalogue, key: &str) -> Option<&'a Placement> {
-    let placement = catalogue.placements.get(key).filter(|_| !broken(Rule::VotersHoldShares))?;
+    if broken(Rule::VotersHoldShares) {
+        return None;
+    }
+    let placement = catalogue.placements.get(key)?;
     placement.before.is_some().then_some(placement)
 }
 
@@ -89,12 +102,13 @@ pub(super) fn has_current(
     key: &str,
     raft: u64,
 ) -> io::Result<bool> {
-    match moving(catalogue, key) {
-        Some(placement) if has_files(disk, directory, key)? => {
-            Ok(is_current(placement, &read_state(disk, directory, key, State::default())?, raft))
-        }
-        _ => Ok(is_in_share(catalogue, key, raft)),
+    if let Some(placement) = moving(catalogue, key)
+        && has_files(disk, directory, key)?
+    {
+        let state = read_state(disk, directory, key)?;
+        return Ok(is_current(placement, &state, raft));
     }
+    Ok(is_in_share(catalogue, key, raft))
 }
 
 /// Whether the node `raft` has joined after this unplaced log began, and has not caught up with it yet.
@@ -112,10 +126,13 @@ pub(super) fn is_joining(
     if key == CATALOGUE {
         return Ok(!catalogue.is_member(raft));
     }
+    let is_voter = |state: State| state.membership.voter_ids().any(|voter| voter == raft);
     // The checkpoint spares most replays.
-    let votes = |state: State| state.membership.voter_ids().any(|voter| voter == raft);
-    let saved = unless_damaged(load(&Files::new(disk, &directory.join("state"), key).checkpoint))?;
-    Ok(!saved.is_some_and(votes) && !votes(read_state(disk, directory, key, State::default())?))
+    let files = Files::new(disk, &directory.join("state"), key);
+    if unless_damaged(load(&files.checkpoint))?.is_some_and(is_voter) {
+        return Ok(false);
+    }
+    Ok(!is_voter(read_state(disk, directory, key)?))
 }
 
 pub(super) fn has_files(disk: &Arc<dyn Disk>, directory: &Path, key: &str) -> io::Result<bool> {
@@ -139,19 +156,26 @@ pub(super) fn lacking(
     if catalogue.placements.is_empty() || unfinished::start_alone(disk, directory).is_whole() {
         return Ok(keys);
     }
-    let ledger = Some(Ledger::load(disk, directory, 0, false)?).filter(Ledger::is_whole);
+    let ledger = Ledger::load(disk, directory, 0, false)?;
     for (key, placement) in catalogue.placements.iter() {
-        // The only copy of a log is the best one, even after a loss.
-        let is_trusted = |ledger: &Ledger| {
-            ledger.lists(key) && (placement.holders.len() == 1 || ledger.standing(key) == Standing::default())
-        };
-        let is_whole =
-            has_current(disk, directory, catalogue, key, raft)? && ledger.as_ref().is_none_or(is_trusted);
-        if !(is_whole && has_files(disk, directory, key)?) {
+        let is_whole = has_current(disk, directory, catalogue, key, raft)?
+            && is_trusted(&ledger, key, placement)
+            && has_files(disk, directory, key)?;
+        if !is_whole {
             keys.insert(key.clone());
         }
     }
     Ok(keys)
+}
+
+/// Whether the ledger knows of nothing that speaks against the node's copy.
+fn is_trusted(ledger: &Ledger, key: &str, placement: &Placement) -> bool {
+    if !ledger.is_whole() {
+        return true;
+    }
+    // The only copy of a log is the best one, even after a loss.
+    let is_only_copy = placement.holders.len() == 1;
+    ledger.lists(key) && (is_only_copy || ledger.standing(key) == Standing::default())
 }
 
 /// Whether the operator has named the log `key` as lost.

@@ -29,6 +29,7 @@ use crate::replica::storage::store::read;
 pub use crate::support::rules::break_rule;
 pub use crate::support::runtime::Tasks;
 use crate::support::runtime::{current, print_error};
+pub use crate::support::seed::Stream;
 pub use network::Network;
 
 /// Runs a future with a simulated clock, and with random numbers from a seed. Fails if any task
@@ -65,6 +66,7 @@ fn kind_of(entry: &Entry) -> String {
     let EntryPayload::Normal(payload) = &entry.payload else { return "Raft".to_string() };
     match payload.operations().unwrap_or_default().pop() {
         Some(Operation::Keep(keep)) if keep.piece.end == keep.goal => "LastKeep".to_string(),
+        Some(Operation::Keep(keep)) if keep.from == 0 => "FirstKeep".to_string(),
         last => last
             .iter()
             .flat_map(|last| format!("{last:?}").split([' ', '(']).next().map(String::from))

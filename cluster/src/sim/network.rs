@@ -14,6 +14,7 @@ use tokio::sync::mpsc;
 use crate::net::socket::Socket;
 use crate::net::transport::{Listener, Transport};
 use crate::support::runtime::random;
+use crate::support::seed::Stream;
 
 /// The maximum delay of a message while the network has no faults.
 const LATENCY: Duration = Duration::from_millis(2);
@@ -27,6 +28,11 @@ pub struct Network {
     state: Mutex<State>,
     /// Whether one end learns that the other has closed. Otherwise, only its timeouts tell it.
     passes_closes: bool,
+    /// With this, each direction between two nodes has its own random numbers.
+    seed: Option<u64>,
+    numbers: Mutex<BTreeMap<(usize, usize), Stream>>,
+    /// For each node, the nodes that it has tried to reach.
+    dialled: Mutex<BTreeMap<usize, BTreeSet<usize>>>,
 }
 
 #[derive(Debug, Default)]
@@ -49,8 +55,20 @@ struct State {
 }
 
 impl Network {
-    pub fn passing_closes() -> Network {
-        Network { passes_closes: true, ..Network::default() }
+    /// The network of whole servers.
+    pub fn of_servers(seed: u64) -> Network {
+        Network { passes_closes: true, seed: Some(seed), ..Network::default() }
+    }
+
+    /// The nodes that `from` has tried to reach since the last call.
+    pub fn take_dialled(&self, from: usize) -> BTreeSet<usize> {
+        self.dialled.lock().unwrap().remove(&from).unwrap_or_default()
+    }
+
+    fn random(&self, from: usize, to: usize) -> u64 {
+        let Some(seed) = self.seed else { return random() };
+        let mut all = self.numbers.lock().unwrap();
+        all.entry((from, to)).or_insert_with(|| Stream::new(seed, &format!("link {from} {to}"))).draw()
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -71,7 +89,7 @@ impl Network {
 
     /// Waits until `bytes` have passed a link that all connections between two nodes share.
     async fn pass(&self, from: usize, to: usize, bytes: usize) {
-        let Some(rate) = self.state().rate else { return tokio::time::sleep(self.delay()).await };
+        let Some(rate) = self.state().rate else { return tokio::time::sleep(self.delay(from, to)).await };
         let now = tokio::time::Instant::now();
         let time = Duration::from_micros(bytes as u64 * 1_000_000 / rate);
         let passed = *self
@@ -115,14 +133,14 @@ impl Network {
         self.state().blocked.contains(&(from, to))
     }
 
-    fn is_lost(&self) -> bool {
+    fn is_lost(&self, from: usize, to: usize) -> bool {
         let loss = self.state().loss;
-        loss > 0 && random() % 1000 < loss
+        loss > 0 && self.random(from, to) % 1000 < loss
     }
 
-    fn delay(&self) -> Duration {
+    fn delay(&self, from: usize, to: usize) -> Duration {
         let most = self.state().latency.unwrap_or(LATENCY).as_micros() as u64;
-        self.state().distance + Duration::from_micros(random() % most)
+        self.state().distance + Duration::from_micros(self.random(from, to) % most)
     }
 
     /// Transfers bytes in one direction. While that direction is blocked, the bytes are delayed but
@@ -138,12 +156,12 @@ impl Network {
         while let Ok(count @ 1..) = source.read(&mut buffer).await {
             self.pass(from, to, count).await;
             while self.is_blocked(from, to) {
-                if random().is_multiple_of(20) {
+                if self.random(from, to).is_multiple_of(20) {
                     return;
                 }
                 tokio::time::sleep(PAUSE).await;
             }
-            if self.is_lost() || target.write_all(&buffer[..count]).await.is_err() {
+            if self.is_lost(from, to) || target.write_all(&buffer[..count]).await.is_err() {
                 return;
             }
         }
@@ -167,7 +185,8 @@ impl Transport for Cable {
             // An address is the number of a node, or `127.0.0.NUMBER:PORT`.
             let number = address.trim_start_matches("127.0.0.").split(':').next().unwrap_or_default();
             let (from, to) = (self.node, number.parse::<usize>().map_err(io::Error::other)?);
-            tokio::time::sleep(self.network.delay()).await;
+            self.network.dialled.lock().unwrap().entry(from).or_default().insert(to);
+            tokio::time::sleep(self.network.delay(from, to)).await;
             while self.network.is_blocked(from, to) || self.network.is_blocked(to, from) {
                 tokio::time::sleep(PAUSE).await;
             }

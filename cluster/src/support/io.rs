@@ -90,6 +90,16 @@ pub(crate) fn is_refusal(error: &io::Error) -> bool {
         || stonelog::internals::is_busy(error)
 }
 
+/// The system names no file in its error. Other errors stay as they are, because callers read their codes.
+pub(crate) fn with_path_if_denied(path: &Path) -> impl Fn(io::Error) -> io::Error {
+    move |error| match error.kind() {
+        io::ErrorKind::PermissionDenied => {
+            io::Error::new(error.kind(), format!("{}: {error}. Check its owner", path.display()))
+        }
+        _ => error,
+    }
+}
+
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 struct Broken(String);

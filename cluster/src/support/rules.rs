@@ -72,6 +72,10 @@ pub enum Rule {
     RoomForCopy,
     /// A snapshot calls only those records truncated that are, not those that a pass has replaced.
     SurvivorsOutliveSnapshot,
+    /// Retention deletes no record that is younger than its limit.
+    RetentionWaitsForAge,
+    /// Retention keeps as many bytes as its limit says.
+    RetentionKeepsSize,
     /// Survivors expire by the time of their first append.
     SurvivorsExpire,
     /// A move ends only when every new voter has the whole log.
@@ -96,6 +100,8 @@ pub enum Rule {
     PartialCopiesSaved,
     /// A repair keeps the intact pieces of a pass whose end is lost.
     IntactPiecesStay,
+    /// A repair says so if it lists a piece of an earlier pass.
+    OldValuesNamed,
     /// A read gives a survivor once, even if a repair has kept it in two pieces.
     SurvivorsReadOnce,
     /// The survivors of compaction still show where a term ends.
@@ -104,6 +110,8 @@ pub enum Rule {
     LostEndsNamed,
     /// They also say that the ACLs of `stonelogd` may be older.
     OlderRulesNamed,
+    /// The node of a new cluster dials no node of the old one.
+    OldPeersForgotten,
     /// A new cluster of `stonelogd` forgets the old addresses before it serves.
     OldBrokersForgotten,
     /// After a recovery, it compares the limits of each partition with those of its topic.

@@ -22,7 +22,7 @@ use stonelog::disk::{Disk, OsDisk};
 use tokio::task::{AbortHandle, JoinHandle, JoinSet};
 
 use crate::support::channel::BoxedChannel;
-use crate::support::seed;
+use crate::support::seed::{self, Stream};
 #[cfg(any(test, feature = "_sim"))]
 pub use crate::support::watch;
 #[cfg(not(any(test, feature = "_sim")))]
@@ -42,6 +42,8 @@ pub struct Tasks {
     output: Mutex<String>,
     /// See [`older_level`].
     level: Option<u32>,
+    /// Without this, the process shares the random numbers of its thread.
+    numbers: Option<Stream>,
 }
 
 tokio::task_local! {
@@ -55,8 +57,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Tasks {
     /// A process on the machine with this disk. With a `level`, it stands for an older release.
     #[cfg(any(test, feature = "_sim"))]
-    pub fn on(disk: Arc<dyn Disk>, level: Option<u32>) -> Arc<Tasks> {
-        Arc::new(Tasks { disk: Some(disk), level, ..Tasks::default() })
+    pub fn on(disk: Arc<dyn Disk>, level: Option<u32>, numbers: Stream) -> Arc<Tasks> {
+        Arc::new(Tasks { disk: Some(disk), level, numbers: Some(numbers), ..Tasks::default() })
     }
 
     /// What the process has printed since the last call.
@@ -194,6 +196,11 @@ impl rand::TryRng for Random {
     }
 
     fn try_next_u64(&mut self) -> Result<u64, Infallible> {
+        if seed::is_simulated()
+            && let Ok(Some(number)) = TASKS.try_with(|tasks| tasks.numbers.as_ref().map(Stream::draw))
+        {
+            return Ok(number);
+        }
         seed::next().map_or_else(|| rand::rng().try_next_u64(), Ok)
     }
 

@@ -45,3 +45,30 @@ async fn the_tool_gives_up_only_the_damaged_record_and_can_undo_that() {
     assert_eq!(log.read(3).await.unwrap().bytes, record(3));
     assert_eq!(log.append("next").await.unwrap(), 5);
 }
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn root_leaves_all_files_to_the_user_of_the_node() {
+    use std::os::unix::fs::MetadataExt;
+    const USER: &str = "12345";
+
+    let home = tempfile::tempdir().unwrap();
+    if std::fs::metadata(home.path()).unwrap().uid() != 0 {
+        return testkit::skip("root", "only root can give files away");
+    }
+    let output = |program: &str, line: &str| {
+        let output = Command::new(program).args(line.split(' ')).current_dir(home.path()).output().unwrap();
+        assert!(output.status.success(), "{line}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    let node = Node::start(Config::new(home.path().join("node"))).await.unwrap();
+    node.log("orders").await.unwrap().append("a record").await.unwrap();
+    node.shutdown().await.unwrap();
+    std::fs::create_dir(home.path().join("new")).unwrap();
+    output("chown", &format!("-R {USER} node new"));
+
+    for line in ["backup node copy", "start-alone node", "restore copy new", "start-alone new"] {
+        output(env!("CARGO_BIN_EXE_stonelog-cluster"), line);
+        assert_eq!(output("find", &format!("node new ! -uid {USER}")), "", "after {line}");
+    }
+}

@@ -10,7 +10,7 @@ use super::Caller;
 use crate::broker::Broker;
 use crate::protocol::codes::{self, Answer, Refusal, code_of, message_of};
 use crate::protocol::messages::*;
-use crate::registry::{Address, soon};
+use crate::registry::{Address, with_timeout};
 use crate::security::rights::Operation;
 use crate::support::system::spawn_blocking;
 
@@ -132,7 +132,8 @@ async fn sizes(
     for (name, topic) in broker.topics.all()?.into_iter().filter(|(name, _)| caller.rights.sees(name)) {
         let mut partitions = Vec::new();
         for partition_index in (0..).take_while(|index| topic.has(*index)) {
-            let size = async { soon(broker.topics.partition(&name, partition_index).await?.bytes()).await };
+            let size =
+                async { with_timeout(broker.topics.partition(&name, partition_index).await?.bytes()).await };
             if wanted.is_none_or(|wanted| wanted.contains(&(name.as_str(), partition_index)))
                 && let Ok(size) = size.await
             {

@@ -11,7 +11,7 @@ use super::{Caller, distinct};
 use crate::broker::{Broker, NO_EPOCH, epoch_of, term_of};
 use crate::protocol::codes::{self, Answer, Code, Refusal, code_of};
 use crate::protocol::messages::*;
-use crate::registry::soon;
+use crate::registry::with_timeout;
 use crate::security::rights::Operation;
 
 pub async fn epoch_ends(
@@ -45,7 +45,7 @@ async fn end_of(
     if wanted.leader_epoch == NO_EPOCH {
         return Ok(None);
     }
-    let end = soon(log.end_of_term(term_of(wanted.leader_epoch))).await?;
+    let end = with_timeout(log.end_of_term(term_of(wanted.leader_epoch))).await?;
     Ok(end.map(|(term, end)| (epoch_of(term).min(wanted.leader_epoch), end.cast_signed())))
 }
 
@@ -62,7 +62,7 @@ pub async fn check_lead(broker: &Broker, log: &ReplicatedLog, believed: i32) -> 
     if order.is_gt() {
         // After `UNKNOWN_LEADER_EPOCH`, a client asks the same node again. An idle leader that has
         // missed an election finds that out here.
-        soon(log.latest()).await?;
+        with_timeout(log.latest()).await?;
         order = compare()?;
     }
     match order {

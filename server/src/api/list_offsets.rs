@@ -12,7 +12,7 @@ use super::epoch_ends::{check_lead, read_code};
 use crate::broker::NO_EPOCH;
 use crate::protocol::codes::{self, Answer, Refusal};
 use crate::protocol::messages::*;
-use crate::registry::soon;
+use crate::registry::with_timeout;
 use crate::security::rights::Operation;
 use crate::topics::allowed_time;
 
@@ -46,8 +46,8 @@ impl Search {
     async fn run(self, log: &ReplicatedLog) -> Answer<Option<(i64, u64)>> {
         let place = |record: Record| (record.timestamp().unwrap_or(NO_TIMESTAMP), record.offset);
         Ok(match self {
-            Search::Earliest => Some((NO_TIMESTAMP, soon(log.latest()).await?.start)),
-            Search::Latest => Some((NO_TIMESTAMP, soon(log.latest()).await?.end)),
+            Search::Earliest => Some((NO_TIMESTAMP, with_timeout(log.latest()).await?.start)),
+            Search::Latest => Some((NO_TIMESTAMP, with_timeout(log.latest()).await?.end)),
             Search::Newest => log.find_newest().await?.map(place),
             Search::From(time) => log.find_by_time(time).await?.map(place),
             Search::Tiered => None,
@@ -100,14 +100,14 @@ async fn find(
     let is_record = matches!(search, Search::Newest | Search::From(_));
     let Some((timestamp, mut offset)) = search.run(&log).await? else { return Ok(Default::default()) };
     if request.isolation_level == READ_COMMITTED {
-        let (_, stable) = soon(log.stable_offsets()).await?;
+        let (_, stable) = with_timeout(log.stable_offsets()).await?;
         if is_record && offset >= stable {
             return Ok(Default::default());
         }
         offset = offset.min(stable);
     }
     let leader_epoch = match caller.header.version {
-        EPOCH_VERSION.. => broker.epoch(soon(log.term_at(offset)).await?),
+        EPOCH_VERSION.. => broker.epoch(with_timeout(log.term_at(offset)).await?),
         _ => NO_EPOCH,
     };
     Ok(ListOffsetsPartitionResponse {

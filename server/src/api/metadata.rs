@@ -50,7 +50,7 @@ pub async fn metadata(caller: &Caller<'_>, request: MetadataRequest) -> Answer<M
     };
     let all: Vec<_> =
         found.iter().map(|(name, topic)| (name.as_str(), 0..topic.map_or(0, |it| it.partitions))).collect();
-    let mut partitions = partitions(broker, &nodes, &all, begun).await?.into_iter();
+    let mut partitions = partitions(caller, &nodes, &all, begun).await?.into_iter();
     let unknown = without_names.into_iter().map(|(topic_id, error_code)| MetadataResponseTopic {
         error_code,
         topic_id,

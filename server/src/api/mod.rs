@@ -24,6 +24,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tokio::time::Instant;
 
 use crate::broker::Broker;
 use crate::protocol::codes::{Answer, Code};
@@ -42,6 +43,8 @@ pub struct Caller<'a> {
     pub listener: Arc<str>,
     /// Those of its connection.
     pub sessions: fetch::Sessions,
+    /// When the request was read. It can wait long for its turn.
+    pub arrived: Instant,
 }
 
 impl Caller<'_> {

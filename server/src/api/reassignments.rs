@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout_at};
 use super::Caller;
 use crate::protocol::codes::{self, Answer, Refusal, code_of, message_of};
 use crate::protocol::messages::*;
-use crate::registry::soon;
+use crate::registry::with_timeout;
 use crate::security::rights::Operation;
 use crate::topics::layout::{check_lists, on};
 use crate::topics::placement::{AT_ONCE, ids, replicas};
@@ -27,7 +27,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 async fn begin(caller: &Caller<'_>, operation: Operation) -> Answer<()> {
     caller.on_cluster(operation)?;
     caller.broker.registry.catch_up().await?;
-    soon(caller.broker.node.logs()).await.map(drop)
+    with_timeout(caller.broker.node.logs()).await.map(drop)
 }
 
 /// What all partitions of one request share.

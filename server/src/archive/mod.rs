@@ -11,12 +11,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stonelog_cluster::Node;
-use stonelog_cluster::archive::{Archiver, Lag, Settings};
+use stonelog_cluster::archive::{Archiver, Lag, LastCommit, Settings};
 use tokio::time::{sleep, timeout};
 
 use crate::registry;
 use crate::settings::archive::Archived;
-use crate::transactions::stored::COMMITS;
+use crate::transactions::stored::{COMMITS, decode_last_commit};
 
 /// A node that stops waits this long for its last upload.
 const LAST_UPLOAD: Duration = Duration::from_secs(3);
@@ -46,11 +46,9 @@ impl Standing {
 impl Archiving {
     pub fn new(node: &Node, settings: Archived) -> Arc<Archiving> {
         let Archived { interval, keep, .. } = settings;
-        let archiver = Archiver::new(
-            node,
-            settings.bucket.clone(),
-            Settings { registry: registry::NAME, commits: COMMITS, interval, keep },
-        );
+        let last_commit: LastCommit = |value| decode_last_commit(value(COMMITS).as_deref());
+        let of_archiver = Settings { registry: registry::NAME, last_commit, interval, keep };
+        let archiver = Archiver::new(node, settings.bucket.clone(), of_archiver);
         Arc::new(Archiving { settings, cluster: node.status().cluster.unwrap_or_default(), archiver })
     }
 

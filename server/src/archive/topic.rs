@@ -26,7 +26,7 @@ use crate::topics::configs::{Configs, Edit};
 use crate::topics::layout::Layout;
 use crate::topics::topic::{Stored, check_name, log_prefix};
 use crate::topics::{TOPIC, Topics};
-use crate::transactions::doubts::{Evidence, Logs};
+use crate::transactions::assessment::{KnownDecisions, Partitions};
 
 /// Older releases never read these values, so they need no format level.
 const RESTORED: &str = "restored/";
@@ -260,8 +260,8 @@ impl Job {
             is_done: false,
         });
         self.store(earlier.as_ref(), &run).await?;
-        let evidence = Evidence::gather(&values, &Logs::new())?;
-        let is_committed = |producer, serial| evidence.outcome(producer, serial) == Some(true);
+        let decisions = KnownDecisions::gather(&values, &Partitions::new())?;
+        let is_committed = |producer, serial| decisions.is_committed(producer, serial);
         let copied =
             archive.copy_records(point, (logs, topic.cast_unsigned()), &is_committed, &self.copied).await;
         if copied.is_ok() {

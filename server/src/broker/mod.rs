@@ -158,7 +158,7 @@ impl Broker {
         let leftovers = async {
             for round in 1_u64.. {
                 sleep(Duration::from_secs(5)).await;
-                let _ = self.transactions.end_forgotten().await;
+                let _ = self.transactions.recovery().end_forgotten().await;
                 if round % 12 == 0 {
                     let _ = self.transactions.expire().await;
                 }

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use stonelog_cluster::offline::tool;
+use stonelog_cluster::offline::tool::{self, RecoveryReport};
 use stonelog_cluster::{Change, Health};
 use tokio::time::sleep;
 
@@ -18,7 +18,6 @@ use crate::registry;
 use crate::registry::permissions::RULES_KEY;
 use crate::support::system::{Rule, broken};
 use crate::topics::TOPIC;
-use crate::topics::recovered::Doubtful;
 
 /// After a restore or `start-alone`, nothing shows which changes are missing.
 pub const OLDER_ACLS: &str =
@@ -36,17 +35,22 @@ pub fn describe(name: &str) -> Option<String> {
 }
 
 pub async fn before_serving(broker: &Broker) {
-    let doubtful = match tool::recovered(&broker.node) {
-        Ok(Some(doubtful)) => doubtful,
+    let report = match tool::recovered(&broker.node) {
+        Ok(Some(report)) => report,
         Ok(None) => return,
         Err(error) => return tracing::warn!(%error, "the file `recovered` cannot be read"),
     };
-    for what in doubtful.get(registry::NAME).into_iter().flatten().filter_map(|name| describe(name)) {
+    for what in report
+        .state_in_doubt(registry::NAME)
+        .iter()
+        .flat_map(|it| &it.values)
+        .filter_map(|name| describe(name))
+    {
         tracing::warn!(what, "after the repair, this may be older than it was");
     }
-    let mut must_warn = doubtful.contains_key(tool::BEHIND);
+    let mut must_warn = report.is_new_cluster;
     let why = loop {
-        let reconciled = reconcile(broker, &doubtful).await;
+        let reconciled = reconcile(broker, &report).await;
         // The rules show only after the registry has caught up.
         if must_warn && (broker.permissions.are_on() || broker.permissions.has_rules()) {
             tracing::warn!("after the recovery, the {OLDER_ACLS}");
@@ -92,7 +96,7 @@ fn all_offsets(broker: &Broker) -> Answer<Vec<(Committed, String)>> {
     Ok(offsets)
 }
 
-async fn reconcile(broker: &Broker, doubtful: &Doubtful) -> Answer<()> {
+async fn reconcile(broker: &Broker, report: &RecoveryReport) -> Answer<()> {
     broker.registry.catch_up().await?;
     // The old cluster may still run, and a client would write to it.
     if !broken(Rule::OldBrokersForgotten) {
@@ -101,9 +105,9 @@ async fn reconcile(broker: &Broker, doubtful: &Doubtful) -> Answer<()> {
     }
     let offsets = all_offsets(broker)?;
     let ids = offsets.iter().filter_map(|(committed, key)| Some((parse_offset_key(key)?.1, committed.topic)));
-    broker.topics.reconcile(doubtful, &ids.collect()).await?;
+    broker.topics.reconcile(report, &ids.collect()).await?;
     // This can publish offsets, so those are read again.
-    let transactions = broker.transactions.recover(doubtful).await;
+    let transactions = broker.transactions.recovery().run(report).await;
     let offsets = all_offsets(broker)?;
     // One stopped partition must not keep the others from being checked.
     let (mut failures, mut outcome) = (BTreeMap::<_, Refusal>::new(), transactions);
@@ -127,8 +131,9 @@ async fn move_into_partition(broker: &Broker, key: &str, committed: &Committed) 
         broker.topics.stored(name)?.filter(|it| it.topic.id == committed.topic && it.topic.has(partition));
     let (Some(stored), Ok(old)) = (current, u64::try_from(committed.offset)) else { return Ok(()) };
     let log =
-        registry::soon(broker.topics.create_log(name, &stored.layout, partition.cast_unsigned())).await?;
-    let offsets = registry::soon(log.latest()).await?;
+        registry::with_timeout(broker.topics.create_log(name, &stored.layout, partition.cast_unsigned()))
+            .await?;
+    let offsets = registry::with_timeout(log.latest()).await?;
     let new =
         if broken(Rule::OffsetsStayBehind) { offsets.end } else { old.clamp(offsets.start, offsets.end) };
     let moved = Committed { offset: new.cast_signed(), epoch: -1, ..committed.clone() };

@@ -33,7 +33,7 @@ pub fn is_known(broker: &Broker, id: u64) -> bool {
 
 async fn member(broker: &Broker, id: u64) -> Option<MemberStatus> {
     // A node that has left gets no more news.
-    let _ = crate::registry::soon(broker.node.logs()).await;
+    let _ = crate::registry::with_timeout(broker.node.logs()).await;
     broker.node.members().into_iter().find(|member| member.id == id)
 }
 

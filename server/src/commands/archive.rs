@@ -10,7 +10,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use stonelog_arguments::time::{parse_at, zone_remark};
 use stonelog_cluster::archive::{Archive, Bucket, Choice, Point};
-use stonelog_cluster::offline::tool::{RestoreOptions, check_local, wrap};
+use stonelog_cluster::offline::tool::{Output, RecoveryReport, RestoreOptions, check_local, wrap};
 use tokio::time::{Instant, timeout};
 
 use crate::archive::{choosing, text};
@@ -72,7 +72,7 @@ pub fn readable(why: &str) -> String {
     String::from_iter(lines).replacen("stonelogd: ", "", 1).trim_end().to_string()
 }
 
-/// A closed pipe must not end a restore.
+/// A closed pipe must not end a verification.
 fn say(indent: &str, lines: impl IntoIterator<Item = String>) {
     let _ = print(&String::from_iter(lines.into_iter().map(|line| wrap(indent, &line))));
 }
@@ -139,6 +139,7 @@ pub async fn restore(
     moment: &Moment,
     topics: &[String],
     options: &RestoreOptions,
+    output: &mut Output,
 ) -> Result<(), String> {
     check_local(&options.to)?;
     topics.iter().try_for_each(|topic| {
@@ -165,10 +166,11 @@ pub async fn restore(
         let chosen = with_progress(&archive, "reading the journal", choosing::point(&archive, choice)).await;
         let ((point, notes), damage) = (chosen.map_err(refused)?, archive.damage());
         match write(&archive, &point, topics, options).await {
-            Ok(result) => {
-                let lost =
-                    point.lost.iter().map(|log| format!("{log}: lost. It keeps its older records, if any."));
-                say("", notes.into_iter().chain(lost).chain([result]));
+            Ok(report) => {
+                for sentence in notes.into_iter().chain(conclusion(&report)) {
+                    output.say(&wrap("", &sentence));
+                }
+                output.add(report, !options.is_dry_run);
                 return Ok(());
             }
             // Damage in a bundle shows only now. The next choice refuses, or avoids it because of --lost.
@@ -184,12 +186,23 @@ pub async fn restore(
     }
 }
 
+fn conclusion(report: &RecoveryReport) -> Vec<String> {
+    let lost = report.logs.iter().filter(|(_, log)| log.is_given_up);
+    let mut sentences: Vec<_> =
+        lost.map(|(name, _)| format!("{name}: lost. It keeps its older records, if any.")).collect();
+    sentences.push(match report.node_id {
+        Some(id) => format!("The restored node has the id {id}."),
+        None => "It can be restored. Its records were not checked. Nothing was written.".to_string(),
+    });
+    sentences
+}
+
 async fn write(
     archive: &Archive,
     point: &Point,
     topics: &[String],
     options: &RestoreOptions,
-) -> io::Result<String> {
+) -> io::Result<RecoveryReport> {
     if let Some(topic) =
         topics.iter().find(|topic| !point.logs().any(choosing::is_of(std::slice::from_ref(topic))))
     {
@@ -199,13 +212,11 @@ async fn write(
         )));
     }
     if options.is_dry_run {
-        return Ok("It can be restored. Its records were not checked. Nothing was written.".to_string());
+        return Ok(point.report());
     }
     let drops = |value: &str| {
         let topic = value.strip_prefix(TOPIC).or(parse_offset_key(value).map(|(_, topic, _)| topic));
         topic.is_some_and(|topic| !topics.is_empty() && topics.iter().all(|wanted| wanted != topic))
     };
-    let id =
-        with_progress(archive, "restoring", archive.restore(point, (&disk(), &options.to), &drops)).await?;
-    Ok(format!("The restored node has the id {id}."))
+    with_progress(archive, "restoring", archive.restore(point, (&disk(), &options.to), &drops)).await
 }

@@ -6,16 +6,19 @@
 use std::path::{Path, PathBuf};
 
 use stonelog_cluster::offline::RepairOptions;
-use stonelog_cluster::offline::tool::{self, Contents, Done, Mode, RestoreOptions, Terms};
+use stonelog_cluster::offline::tool::{
+    self, Contents, Done, Mode, Output, RecoveryReport, RestoreOptions, Terms,
+};
 
 use super::archive::{self, Cluster, Moment, is_archive, readable};
 use crate::broker::recovery::{OLDER_ACLS, describe};
 use crate::groups::{Committed, parse_offset_key};
 use crate::registry;
-use crate::support::system::{Rule, broken, disk, print};
-use crate::topics::recovered::split_log;
+use crate::registry::permissions::RULES_KEY;
+use crate::support::system::{Rule, broken, disk};
+use crate::topics::recovered::{configs_in_doubt, split_log};
 use crate::topics::topic::log_prefix;
-use crate::transactions::doubts::Doubts;
+use crate::transactions::assessment;
 
 #[derive(clap::Args)]
 pub struct Data {
@@ -32,6 +35,13 @@ pub struct Lost {
 }
 
 #[derive(clap::Args)]
+pub struct Format {
+    /// Prints the report as JSON
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(clap::Args)]
 #[command(after_help = tool::EXIT_CODES)]
 pub struct Repair {
     #[command(flatten)]
@@ -45,6 +55,9 @@ pub struct Repair {
     /// Gives up what cannot be found
     #[arg(long)]
     accept_loss: bool,
+    /// Gives up compacted records that only an earlier pass has. They can have older values
+    #[arg(long)]
+    drop_old_values: bool,
     /// The next offset of a partition whose end is lost, for example orders-0=1000
     #[arg(long, value_name = "LOG=N", value_parser = tool::next_offset)]
     next_offset: Vec<(String, u64)>,
@@ -56,6 +69,30 @@ pub struct Repair {
     /// Takes the last repair back. This works until the node starts again
     #[arg(long)]
     undo: bool,
+    #[command(flatten)]
+    format: Format,
+}
+
+#[derive(clap::Args)]
+pub struct Restore {
+    #[command(flatten)]
+    data: Data,
+    /// The URL of the archive, or the directories with the backups, one for each node. After a directory,
+    /// you can add a number that `history` shows [default: the newest]
+    #[arg(required = true, value_name = "BACKUP [NUMBER]")]
+    backups: Vec<PathBuf>,
+    #[command(flatten)]
+    moment: Moment,
+    /// Restores only these topics of the archive, with commas
+    #[arg(long, value_name = "LIST", value_delimiter = ',')]
+    topics: Vec<String>,
+    #[command(flatten)]
+    lost: Lost,
+    /// Only checks that the backups have every partition
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    format: Format,
 }
 
 #[derive(clap::Subcommand)]
@@ -89,48 +126,65 @@ pub enum Command {
         of: Cluster,
     },
     /// Copies an archive or backups to a new data directory, as the only member of a new cluster
-    Restore {
-        #[command(flatten)]
-        data: Data,
-        /// The URL of the archive, or the directories with the backups, one for each node. After a directory,
-        /// you can add a number that `history` shows [default: the newest]
-        #[arg(required = true, value_name = "BACKUP [NUMBER]")]
-        backups: Vec<PathBuf>,
-        #[command(flatten)]
-        moment: Moment,
-        /// Restores only these topics of the archive, with commas
-        #[arg(long, value_name = "LIST", value_delimiter = ',')]
-        topics: Vec<String>,
-        #[command(flatten)]
-        lost: Lost,
-        /// Only checks that the backups have every partition
-        #[arg(long)]
-        dry_run: bool,
-    },
+    Restore(Restore),
     /// Makes a stopped node the only member of a new cluster, if a majority is lost for good
     StartAlone {
         #[command(flatten)]
         data: Data,
         #[command(flatten)]
         lost: Lost,
+        #[command(flatten)]
+        format: Format,
     },
 }
-
-const REPAIRED: u8 = 1;
 
 impl Repair {
     /// Returns the exit code.
     pub fn run(self) -> u8 {
         let mut options = RepairOptions::new(self.data.data);
-        (options.search, options.next_offset) = (self.search, self.next_offset);
-        (options.apply, options.accept_loss) = (self.apply, self.accept_loss);
-        (options.start_alone, options.undo, options.lost) = (self.start_alone, self.undo, self.lost.lost);
-        let code = tool::repair_command(&disk(), &options, &Kafka);
-        if code <= REPAIRED && options.apply && !options.undo {
-            tell_doubts(&options.directory);
-        }
-        code
+        options.search = self.search;
+        options.next_offset = self.next_offset;
+        options.apply = self.apply;
+        options.accept_loss = self.accept_loss;
+        options.drop_old_values = self.drop_old_values;
+        options.start_alone = self.start_alone;
+        options.undo = self.undo;
+        options.lost = self.lost.lost;
+        tool::repair_command(&disk(), &options, &Kafka, Output::new(self.format.json))
     }
+}
+
+impl Restore {
+    async fn run(self, output: &mut Output) -> Result<(), String> {
+        let options = RestoreOptions {
+            from: tool::sources(self.backups.clone()),
+            to: self.data.data,
+            lost: self.lost.lost,
+            is_dry_run: self.dry_run,
+        };
+        match only_archive(&self.backups, self.moment.is_set() || !self.topics.is_empty())? {
+            Some(place) => {
+                // All logs are open at once, as in a node.
+                super::serve::share_handles(None);
+                let restored = archive::restore(place, &self.moment, &self.topics, &options, output).await;
+                restored.map_err(|why| readable(&why))?;
+            }
+            None => in_words(tool::restore(&disk(), &options, &Kafka, output))?,
+        }
+        if self.dry_run {
+            return Ok(());
+        }
+        in_words(tool::start_alone(&disk(), &options.to, &[], &Kafka, output))
+    }
+}
+
+fn in_words(done: Done) -> Result<(), String> {
+    done.map_err(|error| error.to_string())
+}
+
+fn finish(output: Output, verb: &str, outcome: Result<(), String>) -> Result<(), String> {
+    output.finish(verb, outcome.is_err().into(), outcome.as_ref().err().map(String::as_str));
+    outcome
 }
 
 /// The archive, if `places` names one. `has_options` says whether an option needs one.
@@ -163,48 +217,39 @@ impl Command {
                 Some(place) => return archive::show(place, &of, true).await.map_err(|why| readable(&why)),
                 None => tool::verify(&disk(), &backups, &Kafka),
             },
-            Command::Restore { data, backups, moment, topics, lost: Lost { lost }, dry_run } => {
-                let options = RestoreOptions {
-                    from: tool::sources(backups.clone()),
-                    to: data.data,
-                    lost,
-                    is_dry_run: dry_run,
-                };
-                match only_archive(&backups, moment.is_set() || !topics.is_empty())? {
-                    Some(place) => {
-                        // All logs are open at once, as in a node.
-                        super::serve::share_handles(None);
-                        archive::restore(place, &moment, &topics, &options)
-                            .await
-                            .map_err(|why| readable(&why))?;
-                    }
-                    None => tool::restore(&disk(), &options, &Kafka).map_err(|error| error.to_string())?,
-                }
-                if dry_run { Ok(()) } else { start_alone(&options.to, &[]) }
+            Command::Restore(restore) => {
+                let mut output = Output::new(restore.format.json);
+                let outcome = restore.run(&mut output).await;
+                return finish(output, "restore", outcome);
             }
-            Command::StartAlone { data, lost } => start_alone(&data.data, &lost.lost),
+            Command::StartAlone { data, lost, format } => {
+                let mut output = Output::new(format.json);
+                let done = tool::start_alone(&disk(), &data.data, &lost.lost, &Kafka, &mut output);
+                return finish(output, "start-alone", in_words(done));
+            }
         };
-        done.map_err(|error| error.to_string())
+        in_words(done)
     }
 }
 
-fn start_alone(data: &Path, lost: &[String]) -> Done {
-    tool::start_alone(&disk(), data, lost, &Kafka).map(|()| tell_doubts(data))
+/// Adds what the first start will find. That also follows from earlier recoveries that it has not seen.
+fn assess_contents(directory: &Path, report: &mut RecoveryReport) -> Result<(), String> {
+    let contents = Contents::read(&disk(), directory, registry::NAME).map_err(|error| error.to_string())?;
+    let Some(Contents { report: all, values, transactions }) = contents else { return Ok(()) };
+    report.configs_in_doubt = configs_in_doubt(&all, transactions.keys());
+    report.transactions =
+        assessment::assess(&values, &transactions, &all).map_err(|refusal| refusal.message)?;
+    Ok(())
 }
 
-/// Says where transactions may not be exact. The recovery has succeeded, so nothing here fails it.
-fn tell_doubts(data: &Path) {
-    let found =
-        Contents::read(&disk(), data, registry::NAME).map_err(|error| error.to_string()).and_then(|all| {
-            Doubts::find(&all.values, &all.transactions, &all.doubtful).map_err(|refusal| refusal.message)
-        });
-    let sentences = match found {
-        Ok(doubts) => doubts.sentences(|log| Kafka.log(log)),
-        Err(why) => {
-            vec![format!("The last transactions may be partial, because they cannot be checked: {why}")]
-        }
-    };
-    let _ = print(&sentences.iter().map(|sentence| tool::wrap("", sentence)).collect::<String>());
+fn are_acls_in_doubt(report: &RecoveryReport) -> bool {
+    if broken(Rule::OlderRulesNamed) {
+        return false;
+    }
+    let names_rules = report.state_in_doubt(registry::NAME).is_some_and(|doubt| {
+        [&doubt.values, &doubt.assumed, &doubt.failed].iter().any(|names| names.contains(RULES_KEY))
+    });
+    report.is_new_cluster || names_rules
 }
 
 struct Kafka;
@@ -246,11 +291,27 @@ impl Terms for Kafka {
         Some(Committed { offset: 0, epoch: -1, ..old }.encode())
     }
 
-    fn after_start_alone(&self) -> Option<String> {
-        let rules =
-            (!broken(Rule::OlderRulesNamed)).then(|| format!("If you use --admins, the {OLDER_ACLS}. "));
+    fn assess(&self, directory: &Path, report: &mut RecoveryReport) {
+        report.acls_in_doubt = are_acls_in_doubt(report);
+        // The recovery has succeeded, so nothing here fails it.
+        if let Err(why) = assess_contents(directory, report) {
+            report.transactions.unchecked = Some(why);
+        }
+        if broken(Rule::LostEndsNamed) {
+            report.logs.values_mut().for_each(|log| log.missing_from = None);
+        }
+    }
+
+    fn after_start_alone(&self, report: &RecoveryReport) -> Option<String> {
         let others = "A partition that is not in the list above has lost all its records.";
-        Some(rules.unwrap_or_default() + if broken(Rule::LostEndsNamed) { "" } else { others })
+        Some(match report.acls_in_doubt {
+            true => format!("If you use --admins, the {OLDER_ACLS}. {others}"),
+            false => others.to_string(),
+        })
+    }
+
+    fn conclusion(&self, report: &RecoveryReport) -> Vec<String> {
+        assessment::sentences(&report.transactions, |log| self.log(log))
     }
 
     fn after_doubt(&self) -> &str {

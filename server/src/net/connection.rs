@@ -99,11 +99,13 @@ async fn read_requests<'a>(
             rights: broker.permissions.rights(&client),
             listener: listener.clone(),
             sessions: sessions.clone(),
+            arrived: Instant::now(),
         };
         let is_waiting = matches!(request, Request::Fetch(_) | Request::JoinGroup(_) | Request::SyncGroup(_));
         let work = match request {
             Request::Produce(request) => {
-                let (begun, answer) = (Instant::now(), produce::begin(&caller, &retries, request).await);
+                let begun = caller.arrived;
+                let answer = produce::begin(&caller, &retries, request).await;
                 let answer = answer.inspect(move |_| broker.produce_seconds.record(begun.elapsed()));
                 Work::Produce(
                     async move { Ok(answer.await?.map(|answer| caller.header.frame(&answer))) }.boxed(),

@@ -29,7 +29,7 @@ const CHECKS: &str = "checks/";
 const PATIENCE: Duration = Duration::from_secs(3);
 
 /// Waits for a call to the cluster that a client waits for.
-pub async fn soon<T, E: Into<Refusal>>(call: impl Future<Output = Result<T, E>>) -> Answer<T> {
+pub async fn with_timeout<T, E: Into<Refusal>>(call: impl Future<Output = Result<T, E>>) -> Answer<T> {
     let late = || Refusal::new(REQUEST_TIMED_OUT, "this node reaches no majority of the nodes");
     tokio::time::timeout(PATIENCE, call).await.map_err(|_| late())?.map_err(Into::into)
 }
@@ -74,7 +74,7 @@ pub struct Registry {
 impl Registry {
     /// Waits until this node has every change that any node has acknowledged.
     pub async fn catch_up(&self) -> Answer<()> {
-        soon(self.log.latest()).await.map(drop)
+        with_timeout(self.log.latest()).await.map(drop)
     }
 
     /// The term in which this node leads `log`, if it does.

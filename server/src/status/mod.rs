@@ -165,7 +165,7 @@ fn trouble(status: &Status, log: &LogStatus) -> Option<String> {
     let why = log
         .failure
         .as_deref()
-        .map(|why| format!("\n    {}", crate::settings::in_flags(why)))
+        .map(|why| format!("\n    {}", crate::settings::in_flags(&problems::without_last_resort(why))))
         .unwrap_or_default();
     match log.health {
         // One line says it for all logs.

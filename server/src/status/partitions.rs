@@ -65,6 +65,8 @@ pub struct Partition {
     /// Why its compaction cannot go on.
     pub blocked: Option<String>,
     pub copies: Vec<Replica>,
+    /// The node with the only copy, if there is just one.
+    pub sole_node: Option<u64>,
 }
 
 impl Partition {
@@ -189,8 +191,23 @@ impl<'a> Evidence<'a> {
             lacks_majority: self.lacks_majority(log) || leader.is_none() && is_short,
             lacks_copies: placement.is_some_and(|it| it.lacks_copies),
             blocked: led.and_then(|copy| copy.blocked.clone()),
+            sole_node: self.sole_node(log, &holders),
             copies,
         }
+    }
+
+    fn sole_node(&self, log: &str, holders: &[u64]) -> Option<u64> {
+        if let [only] = holders {
+            return Some(*only);
+        }
+        // A damaged log cannot end its cancelled move. So its placement lists nodes that have got nothing.
+        let placement = self.placements.get(log).filter(|it| it.adding.is_empty() && it.copies == 1)?;
+        let [staying] = placement.nodes[..] else { return None };
+        let has_nothing = |node: &u64| {
+            let offsets = self.copies.get(&(log, *node)).and_then(|copy| copy.offsets);
+            self.reports.contains_key(node) && offsets.is_none_or(|(_, next)| next == 0)
+        };
+        placement.removing.iter().all(has_nothing).then_some(staying)
     }
 }
 

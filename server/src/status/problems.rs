@@ -56,6 +56,17 @@ pub struct Problem<'a> {
     /// The number of places that are left out.
     pub more: usize,
     pub steps: Vec<Step>,
+    #[serde(skip)]
+    last_resort: Option<NewCluster>,
+}
+
+/// The advice to begin a new cluster.
+#[derive(Clone, Copy)]
+struct NewCluster {
+    /// When it is right.
+    condition: &'static str,
+    /// The command for a sole survivor.
+    alone: &'static str,
 }
 
 /// Who asks.
@@ -75,7 +86,15 @@ const OLD_SECONDS: u64 = 60;
 
 impl<'a> Problem<'a> {
     fn new(severity: Severity, title: String) -> Problem<'a> {
-        Problem { severity, title, cause: None, places: Vec::new(), more: 0, steps: Vec::new() }
+        Problem {
+            severity,
+            title,
+            cause: None,
+            places: Vec::new(),
+            more: 0,
+            steps: Vec::new(),
+            last_resort: None,
+        }
     }
 
     /// The title is the number of `places`, and then the words for one or for many.
@@ -99,12 +118,19 @@ impl<'a> Problem<'a> {
         self
     }
 
+    fn or_else(self, last_resort: NewCluster) -> Self {
+        Problem { last_resort: Some(last_resort), ..self }
+    }
+
     fn because(self, cause: impl Fn(&Partition) -> Option<String>) -> Self {
         Problem { cause: self.places.iter().find_map(|place| cause(place.state)), ..self }
     }
 }
 
-const LOST: &str = "If the majority is lost for good";
+const MAJORITY_LOST: NewCluster =
+    NewCluster { condition: "If the majority is lost for good", alone: "start-alone" };
+const NO_GOOD_COPY: NewCluster =
+    NewCluster { condition: "If none has a copy", alone: "repair --start-alone" };
 const IS: [&str; 2] = ["is", "are"];
 const HAS: [&str; 2] = ["has", "have"];
 
@@ -146,7 +172,18 @@ pub fn find<'a>(now: &'a Snapshot, viewer: &Viewer<'_>) -> Vec<Problem<'a>> {
         }
     }
     all.sort_by_key(|problem| problem.severity);
+    // One new cluster ends all of these problems, so only the worst one says how.
+    if let Some(worst) = all.iter_mut().find(|problem| problem.last_resort.is_some()) {
+        worst.steps.extend(worst.last_resort.into_iter().flat_map(|advice| examiner.steps_of(advice)));
+    }
     all
+}
+
+/// A node words its failure for a program that has no other advice. The problem's steps replace that part.
+pub(super) fn without_last_resort(failure: &str) -> String {
+    let sentences: Vec<&str> =
+        failure.split(". ").filter(|sentence| !sentence.contains("start-alone")).collect();
+    sentences.join(". ")
 }
 
 fn of_archive<'a>(archive: &Standing) -> Option<Problem<'a>> {
@@ -185,13 +222,13 @@ fn of_transactions<'a>(now: &'a Snapshot, viewer: &Viewer<'_>) -> Vec<Problem<'a
                 problem = problem.say(format!("A new member of group {group:?} waits for its offsets."));
             }
         }
-        let Some(head) = transaction.head.filter(|_| transaction.is_open()) else {
+        let Some(metadata) = transaction.metadata.filter(|_| transaction.is_open()) else {
             return problem.say("It is decided. It ends when its partitions and the registry have leaders.");
         };
         let [server, id] = [viewer.address, &format!("={}", transaction.id)].map(|word| shell(Path::new(word)));
         let server = format!("{server}{}", if viewer.login.is_empty() { "" } else { " --command-config FILE" });
         Problem { severity: Severity::Note, ..problem }.run(
-            format!("Its timeout of {} s will abort it. To abort it now:", head.timeout_millis / 1000),
+            format!("Its timeout of {} s will abort it. To abort it now:", metadata.timeout_millis / 1000),
             format!("kafka-transactions --bootstrap-server {server} forceTerminateTransaction --transactionalId{id}"),
         )
     });
@@ -209,20 +246,21 @@ impl<'a> Examiner<'a> {
         self.places.iter().filter(|place| is_so(place.state)).copied().collect()
     }
 
-    /// Adds the steps that begin a new cluster, if `condition` holds. Each survivor can have the newest copy
-    /// of another log. So only a sole survivor runs the command `alone`.
-    fn begin_anew(&self, problem: Problem<'a>, condition: &str, alone: &str) -> Problem<'a> {
+    /// Each survivor can have the newest copy of another log. So only a sole survivor runs the command `alone`.
+    fn steps_of(&self, NewCluster { condition, alone }: NewCluster) -> Vec<Step> {
         let Snapshot { status, members, .. } = self.now;
         let data = data(members.iter().find(|member| member.id == status.id));
+        let step = |words: String, command: String| Step { words, command: Some(command) };
         if members.iter().all(|member| member.id == status.id || status.down.contains(&member.id)) {
             let words = format!("{condition}, stop all nodes. Then run on node {}:", status.id);
-            return problem.run(words, format!("stonelogd {alone} {data}"));
+            return vec![step(words, format!("stonelogd {alone} {data}"))];
         }
-        let words = format!("{condition}, stop all nodes. Back up each to a new directory:");
-        problem.run(words, format!("stonelogd backup {data} BACKUP --share")).run(
-            "Then restore those backups together, as a new cluster:",
-            "stonelogd restore --data NEW BACKUP...".to_string(),
-        )
+        let back_up = format!("{condition}, stop all nodes. Back up each to a new directory:");
+        let restore = "Then restore those backups together, as a new cluster:".to_string();
+        vec![
+            step(back_up, format!("stonelogd backup {data} BACKUP --share")),
+            step(restore, "stonelogd restore --data NEW BACKUP...".to_string()),
+        ]
     }
 
     fn of_majority(&self) -> Option<Problem<'a>> {
@@ -233,7 +271,7 @@ impl<'a> Examiner<'a> {
                     true => "Too many of the voters were replaced.".to_string(),
                     false => format!("Start {}, or repair the network.", nodes(&status.down)),
                 });
-            self.begin_anew(problem, LOST, "start-alone")
+            problem.or_else(MAJORITY_LOST)
         })
     }
 
@@ -272,19 +310,17 @@ impl<'a> Examiner<'a> {
         let find = |severity, state: State, is_sole: bool, what: &str| {
             // A sole copy has nobody to ask, so its fence never ends.
             let judged = |partition: &Partition| match partition.on(id)?.state {
-                State::Fenced if partition.copies.len() == 1 => Some(State::Damaged),
+                State::Fenced if partition.sole_node == Some(id) => Some(State::Damaged),
                 state => Some(state),
             };
             let is_so = |partition: &Partition| judged(partition) == Some(state);
-            let places =
-                self.all(|it| is_so(it) && (state != State::Damaged || is_sole == (it.copies.len() == 1)));
+            let places = self
+                .all(|it| is_so(it) && (state != State::Damaged || is_sole == (it.sole_node == Some(id))));
             let problem = Problem::at(severity, places, IS, &format!("{what} on node {id}"))?;
-            Some(problem.because(|it| it.on(id)?.failure.clone()))
+            Some(problem.because(|it| it.on(id)?.failure.as_deref().map(without_last_resort)))
         };
-        let wait = |problem: Problem<'a>| {
-            let problem = problem.say("Wait while the node asks the others.");
-            self.begin_anew(problem, "If none has a copy", "repair --start-alone")
-        };
+        let wait =
+            |problem: Problem<'a>| problem.say("Wait while the node asks the others.").or_else(NO_GOOD_COPY);
         let watch = |problem: Problem<'a>, words: &str| {
             problem.run(words, format!("stonelogd status --all {}", self.server))
         };
@@ -314,7 +350,7 @@ impl<'a> Examiner<'a> {
         // A damaged sole copy needs only a repair.
         let is_short = |state: &Partition| {
             state.lacks_majority
-                && (state.copies.len() > 1 || !state.has(State::Damaged) && !state.has(State::Fenced))
+                && (state.sole_node.is_none() || !state.has(State::Damaged) && !state.has(State::Fenced))
         };
         let may_be_lost =
             stopped.iter().any(|place| is_short(place.state)) && !broken(Rule::AdviceCoversLostMajority);
@@ -330,9 +366,7 @@ impl<'a> Examiner<'a> {
         let is_moving = |it: &Partition| it.has(State::Arriving) || it.has(State::Leaving);
         let lacking = self.all(|it| it.lacks_copies && !it.has(State::Down) && !is_moving(it));
         [
-            stopped.map(
-                |problem| if may_be_lost { self.begin_anew(problem, LOST, "start-alone") } else { problem },
-            ),
+            stopped.map(|problem| if may_be_lost { problem.or_else(MAJORITY_LOST) } else { problem }),
             Problem::at(Severity::Warning, lacking, HAS, "too few copies")
                 .map(|it| it.run("Add a node, or make room on one. To see their shares:", list.clone())),
             Problem::at(

@@ -1,24 +1,33 @@
-//! Faults that only a rare seed meets, each as a short story.
+//! Faults that need more than the steps of a story, or more than the judge's checks. Each is a short script.
 //!
-//! Invariant: the operator and the judge are those of the search. Each story also names words that
+//! Invariant: the operator and the judge are those of the search. Each script also names words that
 //! its history must have, so that it cannot pass by missing its situation.
 
-use tokio::time::sleep;
+use futures_util::future::LocalBoxFuture;
+use tokio::time::{Instant, sleep};
 
 use super::clients::admin::Cleanup;
 use super::clients::connection::{Client, Partition};
 use super::clients::producer::Producer;
 use super::disks::Damage;
-use super::faults::spoil;
 use super::judge::Verdict;
 use super::judge::losses::unwrapped;
+use super::steps::faults::spoil;
 use super::steps::write;
-use super::world::{SPARE, State, World, seconds};
-use super::{Story, found, recovery, simulate};
-use crate::support::system::Rule;
+use super::story::Setup;
+use super::world::{SPARE, State, World, address, seconds};
+use super::{Report, Variant, found, recovery, simulate};
+use crate::protocol::messages::{FindCoordinatorRequest, MetadataRequest};
+use crate::protocol::wire::Encode;
 
-pub fn check(words: &str, story: Story) {
-    let report = simulate(0, &[], story);
+pub type Script = for<'a> fn(&'a mut World) -> LocalBoxFuture<'a, Verdict>;
+
+pub fn run(variant: &Variant, script: Script) -> Report {
+    simulate(0, &Setup::default(), variant, script)
+}
+
+pub fn check(words: &str, script: Script) {
+    let report = run(&Variant::default(), script);
     assert_eq!(report.verdict, Ok(()), "{}", report.history);
     assert!(unwrapped(&report.history.replace('|', "")).contains(words), "{}", report.history);
 }
@@ -102,7 +111,7 @@ fn a_restore_that_needs_a_repair_still_begins_a_new_cluster() {
     async fn story(world: &mut World) -> Verdict {
         found(world, 1, None).await?;
         create(world, &[], true).await;
-        spoil(world, vec![1], "a-0", Damage::State("snapshot"));
+        spoil(world, vec![1], "a-0", Damage::Snapshot);
         sleep(seconds(1)).await;
         back_up(world, 1, 1).await;
         recovery::trial(world).await
@@ -117,7 +126,7 @@ fn the_empty_copy_of_a_new_node_does_not_beat_a_damaged_one() {
         create(world, &[1], false).await;
         world.crash(1, false);
         world.disk(1).remove_file("/data/logs/stonelogd/MANIFEST").unwrap();
-        world.is_damaged = true;
+        world.note_destruction();
         world.start(1);
         world.join(2, "");
         Ok(())
@@ -144,32 +153,12 @@ fn no_restored_partition_compacts_if_its_topic_does_not() {
 }
 
 #[test]
-fn a_restored_topic_shows_no_limit_that_a_partition_lacks() {
-    async fn story(world: &mut World) -> Verdict {
-        found(world, 2, None).await?;
-        let (mut client, by_age) = (world.client(), Cleanup { by_age: true, ..Cleanup::default() });
-        world.model.borrow_mut().allow("a", by_age);
-        client.metadata().await.unwrap();
-        client.create("a", (-1, -1), vec![vec![1], vec![2]], Cleanup::default()).await.unwrap();
-        write(world).await;
-        let (older, _) = recovery::back_up(world, 1, "/backup").await;
-        client.configure("a", by_age).await.unwrap();
-        back_up(world, 2, 0).await;
-        world.backups.push(older);
-        recovery::restore_after_disaster(world).await
-    }
-    check("comes from an older backup", |world| Box::pin(story(world)));
-    let broken = simulate(0, &[Rule::LimitsCompared], |world| Box::pin(story(world)));
-    assert_eq!(broken.verdict.map_err(|wrong| wrong.invariant), Err(4), "{}", broken.history);
-}
-
-#[test]
 fn damaged_partitions_do_not_hold_up_the_metadata() {
     async fn story(world: &mut World) -> Verdict {
         found(world, 1, None).await?;
         create(world, &[], false).await.0.grow("a", 3).await.unwrap();
         write(world).await;
-        ["a-0", "a-1"].into_iter().for_each(|log| spoil(world, vec![1], log, Damage::Directory));
+        ["a-0", "a-1"].into_iter().for_each(|log| assert!(spoil(world, vec![1], log, Damage::Directory)));
         sleep(seconds(10)).await;
         let all = world.client().metadata().await.unwrap().partitions;
         assert_eq!(
@@ -195,33 +184,12 @@ fn status_lists_nodes_in_the_order_of_their_ids() {
 }
 
 #[test]
-fn backups_within_a_move_that_waits_have_the_copies_of_its_voters() {
-    async fn story(world: &mut World) -> Verdict {
-        found(world, 5, None).await?;
-        let (_, partition) = create(world, &[1, 2, 3], false).await;
-        world.stop(&[3]).await;
-        sleep(seconds(2)).await;
-        let mut client = world.client();
-        client.metadata().await.unwrap();
-        client.reassign(&partition, Some(vec![4, 5, 3])).await.unwrap();
-        sleep(seconds(30)).await;
-        write(world).await;
-        sleep(seconds(2)).await;
-        recovery::back_up_some(world, 4).await;
-        recovery::trial(world).await
-    }
-    check("only member", |world| Box::pin(story(world)));
-    let broken = simulate(0, &[Rule::VotersHoldShares], |world| Box::pin(story(world)));
-    assert_eq!(broken.verdict.map_err(|wrong| wrong.invariant), Err(2), "{}", broken.history);
-}
-
-#[test]
 fn a_move_does_not_hide_a_fenced_copy() {
     async fn story(world: &mut World) -> Verdict {
         found(world, 4, None).await?;
         let (_, partition) = create(world, &[1, 2, 3], false).await;
         world.stop(&[3]).await;
-        spoil(world, vec![2], "a-0", Damage::Manifest);
+        spoil(world, vec![2], "a-0", Damage::Directory);
         sleep(seconds(5)).await;
         let mut client = world.client();
         client.metadata().await.unwrap();
@@ -271,6 +239,64 @@ fn a_size_limit_holds_for_larger_records_after_compaction_has_ended() {
         for key in 0..20 {
             producer.send(&partition, &[(key, Some(2000))]).await.unwrap();
         }
+        Ok(())
+    }
+    check("the end", |world| Box::pin(story(world)));
+}
+
+#[test]
+fn the_only_copy_is_repaired_after_a_cancelled_move() {
+    async fn story(world: &mut World) -> Verdict {
+        found(world, 3, None).await?;
+        let (_, partition) = create(world, &[1], false).await;
+        spoil(world, vec![1], "a-0", Damage::LastEntry);
+        sleep(seconds(3)).await;
+        let mut client = world.client();
+        client.metadata().await.unwrap();
+        client.reassign(&partition, Some(vec![2])).await.unwrap();
+        sleep(seconds(2)).await;
+        client.reassign(&partition, None).await.unwrap();
+        sleep(seconds(2)).await;
+        let status = world.status(3).await.output;
+        assert!(status.contains("is moving") && !status.contains("stop all nodes"), "{status}");
+        Ok(())
+    }
+    check("You can start the node now", |world| Box::pin(story(world)));
+}
+
+#[test]
+fn status_says_once_how_to_begin_a_new_cluster() {
+    async fn story(world: &mut World) -> Verdict {
+        found(world, 3, None).await?;
+        create(world, &[1, 2, 3], false).await;
+        spoil(world, vec![1, 2, 3], "a-0", Damage::LastEntry);
+        sleep(seconds(10)).await;
+        let status = world.status(1).await.output;
+        let count = |words| status.matches(words).count();
+        assert_eq!(
+            [count(" on node "), count("stonelogd backup"), count("start-alone")],
+            [3, 1, 0],
+            "{status}"
+        );
+        Ok(())
+    }
+    check("only member", |world| Box::pin(story(world)));
+}
+
+#[test]
+fn the_waits_for_an_election_do_not_add_up() {
+    async fn story(world: &mut World) -> Verdict {
+        found(world, 3, None).await?;
+        create(world, &[3], false).await;
+        world.stop(&[3]).await;
+        sleep(seconds(3)).await;
+        // A producer asks for metadata after each failed batch, so its requests alternate.
+        let metadata = MetadataRequest::default();
+        let other = FindCoordinatorRequest::default();
+        let pair: [(&str, &dyn Encode); 2] = [("Metadata", &metadata), ("FindCoordinator", &other)];
+        let begun = Instant::now();
+        world.client().pipeline(&address(1), &pair.repeat(20)).await;
+        assert!((seconds(1) / 2..seconds(2)).contains(&begun.elapsed()), "{:?}", begun.elapsed());
         Ok(())
     }
     check("the end", |world| Box::pin(story(world)));

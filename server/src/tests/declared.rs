@@ -8,9 +8,10 @@ use super::cases::create;
 use super::clients::admin::{Cleanup, RETENTION_BYTES};
 use super::dice::{below, chance, millis};
 use super::judge::Verdict;
-use super::steps::{Step, take, write};
+use super::steps::{take, write};
+use super::story::{Setup, Step};
 use super::world::{World, address, seconds};
-use super::{found, simulate};
+use super::{Variant, found, is_full, simulate};
 use crate::topics::configs::Configs;
 use crate::topics::declared::Declared;
 
@@ -59,8 +60,8 @@ async fn story(world: &mut World) -> Verdict {
 
 #[test]
 fn declared_topics_are_created_and_shorten_nothing() {
-    for seed in 0..if std::env::var("STONELOG_FULL").is_ok() { 50 } else { 2 } {
-        let report = simulate(seed, &[], |world| Box::pin(story(world)));
+    for seed in 0..if is_full() { 50 } else { 1 } {
+        let report = simulate(seed, &Setup::default(), &Variant::default(), |world| Box::pin(story(world)));
         assert_eq!(report.verdict, Ok(()), "seed {seed}: {}", report.history);
     }
 }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
 use stonelog::disk::sim::SimDisk;
 use stonelog::disk::{Disk, OpenMode};
 use stonelog_cluster::sim::{Intact, intact_entries};
@@ -26,7 +27,7 @@ pub struct Backup {
     pub promised: Numbers,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Damage {
     AnyEntry,
     /// Far from both ends of the log, whatever the seed is.
@@ -37,8 +38,11 @@ pub enum Damage {
     NewestOfKind(usize),
     /// The entry that ends the last pass. All survivors depend on it.
     LastSurvivors,
+    /// The entry that begins the last pass.
+    FirstSurvivors,
     Manifest,
-    State(&'static str),
+    Snapshot,
+    Checkpoint,
     Directory,
 }
 
@@ -106,6 +110,7 @@ fn spoil_newest(
     let newest: BTreeMap<_, _> = entries.values().map(|entry| (entry.kind.as_str(), &entry.bytes)).collect();
     let bytes = match damage {
         Damage::NewestOfKind(number) => newest.values().cycle().nth(number)?,
+        Damage::FirstSurvivors => newest.get("FirstKeep").or(newest.get("LastKeep"))?,
         _ => newest.get("LastKeep").or(newest.values().next())?,
     };
     stores.iter().rev().find_map(|store| {
@@ -114,46 +119,47 @@ fn spoil_newest(
     })
 }
 
-/// Returns the records of the entries that cannot be read any more.
-pub fn damage(disk: &SimDisk, log: &str, damage: Damage) -> Numbers {
-    let (states, own) =
-        (files(disk, Path::new("/data/state")), files(disk, &Path::new("/data/logs").join(log)));
+/// Those of `files` whose names have this `end`, and that use more than `least` bytes.
+fn ending(disk: &SimDisk, files: &[PathBuf], end: &str, least: usize) -> Vec<PathBuf> {
+    let fits = |file: &&PathBuf| file.to_string_lossy().ends_with(end) && used(disk, file) > least;
+    files.iter().filter(fits).cloned().collect()
+}
+
+fn spoil_file(disk: &SimDisk, file: &Path, damage: Damage) {
+    let end = used(disk, file) - 40;
+    let position = match damage {
+        Damage::LastEntry => end - 48,
+        Damage::MiddleEntry => end - end / 4,
+        Damage::RecentEntry => end - below(800),
+        _ => below(end),
+    };
+    disk.overwrite(file, position as u64, [0xa5; 40]).unwrap();
+}
+
+/// Returns the records of the entries that cannot be read any more. `None` if the log has nothing of that kind.
+pub fn damage(disk: &SimDisk, log: &str, damage: Damage) -> Option<Numbers> {
+    let states = files(disk, Path::new("/data/state"));
+    let own = files(disk, &Path::new("/data/logs").join(log));
     for file in states.iter().chain(&own) {
+        // A file whose sync has failed before stays as it is.
         let _ = disk.open(file, OpenMode::ReadWrite).and_then(|file| file.sync());
     }
-    let ending = |all: &[PathBuf], end: &str, least| {
-        Vec::from_iter(
-            all.iter()
-                .filter(|file| file.to_string_lossy().ends_with(end) && used(disk, file) > least)
-                .cloned(),
-        )
-    };
-    let (stores, mut lost) = (ending(&own, ".store", 1200), entries(disk, "/data", log));
-    let file = match damage {
-        Damage::AnyEntry => pick(&stores),
-        Damage::MiddleEntry => stores.get(stores.len() / 2).cloned(),
-        Damage::RecentEntry | Damage::LastEntry => stores.into_iter().max(),
-        Damage::NewestOfKind(_) | Damage::LastSurvivors => {
-            spoil_newest(disk, &ending(&own, ".store", 0), &lost, damage);
-            None
+    let stores = ending(disk, &own, ".store", 1200);
+    let state = |kind| ending(disk, &states, &format!("{log}.{kind}"), 40).pop();
+    let mut lost = entries(disk, "/data", log);
+    match damage {
+        Damage::AnyEntry => spoil_file(disk, &pick(&stores)?, damage),
+        Damage::MiddleEntry => spoil_file(disk, stores.get(stores.len() / 2)?, damage),
+        Damage::RecentEntry | Damage::LastEntry => spoil_file(disk, stores.iter().max()?, damage),
+        Damage::NewestOfKind(_) | Damage::LastSurvivors | Damage::FirstSurvivors => {
+            spoil_newest(disk, &ending(disk, &own, ".store", 0), &lost, damage)?;
         }
-        Damage::Manifest => ending(&own, "MANIFEST", 40).pop(),
-        Damage::State(kind) => ending(&states, &format!("{log}.{kind}"), 40).pop(),
-        Damage::Directory => {
-            own.iter().for_each(|file| disk.remove_file(file).unwrap());
-            None
-        }
-    };
-    if let Some((end, file)) = file.map(|file| (used(disk, &file) - 40, file)) {
-        let position = match damage {
-            Damage::LastEntry => end - 48,
-            Damage::MiddleEntry => end - end / 4,
-            Damage::RecentEntry => end - below(800),
-            _ => below(end),
-        };
-        disk.overwrite(file, position as u64, [0xa5; 40]).unwrap();
+        Damage::Manifest => spoil_file(disk, &ending(disk, &own, "MANIFEST", 40).pop()?, damage),
+        Damage::Snapshot => spoil_file(disk, &state("snapshot")?, damage),
+        Damage::Checkpoint => spoil_file(disk, &state("checkpoint")?, damage),
+        Damage::Directory => own.iter().for_each(|file| disk.remove_file(file).unwrap()),
     }
     let left = entries(disk, "/data", log);
     lost.retain(|index, _| !left.contains_key(index));
-    lost.into_values().flat_map(copies).map(|(number, _)| number).collect()
+    Some(lost.into_values().flat_map(copies).map(|(number, _)| number).collect())
 }

@@ -37,6 +37,7 @@ pub async fn heal(world: &mut World) -> Verdict {
     let (mut waited, mut last) = (0, String::new());
     for look in 0..LOOKS {
         sleep(seconds(1 + look.min(2) as u64)).await;
+        world.note_starts();
         world.warnings();
         for machine in world.running() {
             if let Some(why) = world.failure(machine) {

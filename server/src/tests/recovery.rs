@@ -1,25 +1,46 @@
 //! Backs up, restores and repairs, and does what each command then proposes.
 //!
-//! Invariant: the model learns of a loss only from the output of a command that has changed files.
+//! Invariant: the model learns of a loss only from the report of a command that has changed files.
 
+use serde::Deserialize;
 use stonelog::disk::sim::Loss;
+use stonelog_cluster::offline::tool::RecoveryReport;
 use tokio::time::{Instant, sleep};
 
 use super::clients::connection::Client;
-use super::dice::{below, chance, millis, shuffled};
+use super::dice::{below, chance, millis, random, shuffled};
 use super::disks::{Backup, copy_tree, intact};
-use super::judge::losses::{Numbers, Recovery, number_after, unwrapped};
+use super::judge::losses::{Numbers, Recovery, unwrapped};
 use super::judge::{Verdict, audit, violation};
 use super::operator::commands;
+use super::steps::overlaps::Action;
 use super::world::{Ended, MACHINES, SPARE, State, World, address, seconds};
-use crate::support::system::random;
 
-const ALONE: &str = "This node is now the only member";
+/// What a recovery prints with `--json`.
+#[derive(Deserialize)]
+struct Printed {
+    is_changed: bool,
+    /// The operator reads only this, and the judge only the report.
+    text: String,
+    report: RecoveryReport,
+}
+
+impl Printed {
+    /// Standard error comes after the JSON, and joins the text.
+    fn parse(output: &str) -> Printed {
+        let start = output.find("{\n").unwrap_or_else(|| panic!("no JSON in {output}"));
+        let mut values = serde_json::Deserializer::from_str(&output[start..]).into_iter::<Printed>();
+        let mut printed = values.next().unwrap().unwrap();
+        printed.text.push_str(&output[start + values.byte_offset()..]);
+        printed
+    }
+
+    fn is_new_cluster(&self) -> bool {
+        self.text.contains("This node is now the only member")
+    }
+}
 
 pub async fn back_up(world: &mut World, machine: usize, directory: &'static str) -> (Backup, Ended) {
-    if chance(if world.running().is_empty() { 4 } else { 24 }) {
-        interrupt_backup(world, machine, directory).await;
-    }
     let line = format!("stonelogd backup --data /data {directory} --share");
     let ended = world.run(machine, &line, seconds(60)).await;
     let promised = match world.machines[machine].is_live {
@@ -33,7 +54,7 @@ pub async fn back_up(world: &mut World, machine: usize, directory: &'static str)
 }
 
 /// Cuts the power within a backup. The next one must work.
-async fn interrupt_backup(world: &mut World, machine: usize, directory: &str) {
+pub async fn interrupt_backup(world: &mut World, machine: usize, directory: &str) {
     world.history.note(format!("machine {machine} loses its power within a backup"));
     let was_running = world.running().contains(&machine);
     world.crash(machine, false);
@@ -49,48 +70,59 @@ async fn interrupt_backup(world: &mut World, machine: usize, directory: &str) {
     }
 }
 
-/// Backs up at most this many running nodes: any, or those that have no backup yet.
-pub async fn back_up_some(world: &mut World, most: usize) {
-    let (mut machines, is_rest) = (shuffled(world.running()), chance(2));
-    machines.retain(|machine| !super::disks::logs(&world.disk(*machine)).is_empty());
-    machines.retain(|machine| !is_rest || world.backups.iter().all(|backup| backup.machine != *machine));
-    for machine in machines.into_iter().take(most) {
-        if let (backup, Ended { code: 0, .. }) = back_up(world, machine, "/backup").await {
+/// Backs up those of the machines that run. Returns whether any backup has succeeded.
+pub async fn back_up_all(world: &mut World, machines: &[usize]) -> bool {
+    let mut has_succeeded = false;
+    for machine in machines.iter().copied() {
+        if !world.running().contains(&machine) || super::disks::logs(&world.disk(machine)).is_empty() {
+            continue;
+        }
+        let (backup, ended) = back_up(world, machine, "/backup").await;
+        if ended.code == 0 {
             world.backups.retain(|older| older.machine != machine);
             world.backups.push(backup);
+            has_succeeded = true;
         }
         sleep(millis(0, 100)).await;
     }
+    has_succeeded
 }
 
-/// Runs a command that can lose data, and tells the model what it has said.
-async fn run(world: &mut World, machine: usize, line: &str, known: &Recovery) -> Ended {
+/// Runs a command that can lose data, and gives the model its report.
+async fn run(world: &mut World, machine: usize, line: &str, known: &Recovery) -> Printed {
     // A person needs a while, and the terms of a recovered log count on that.
     world.pass_time_of_day(seconds(60));
     let intact_here = intact(&world.disk(machine), "/data");
-    let ended = world.run(machine, line, seconds(60)).await;
-    if [ALONE, "Repaired.", "The restored node has"].iter().any(|words| ended.output.contains(words)) {
+    let ended = world.run_quietly(machine, &format!("{line} --json"), seconds(60)).await;
+    let printed = Printed::parse(&ended.output);
+    world.note_command(machine, line, &Ended { output: printed.text.clone(), ..ended });
+    if printed.is_changed {
         // The commands are those of this release, and a rebuilt catalogue has their level.
         world.machines[machine].level = None;
-        world.count_overlaps(line.split(' ').nth(1).unwrap());
-        let (intact_anywhere, promised) = (known.intact_anywhere.clone(), known.promised.clone());
-        let recovery = Recovery { intact_here, intact_anywhere, promised, ..Recovery::read(&ended.output) };
+        match line.split(' ').nth(1) {
+            Some("repair") => world.count_overlaps(Action::RepairCommand),
+            Some("restore") => world.count_overlaps(Action::RestoreCommand),
+            _ => {}
+        }
+        let recovery = Recovery {
+            intact_here,
+            intact_anywhere: known.intact_anywhere.clone(),
+            promised: known.promised.clone(),
+            ..Recovery::of(&printed.report)
+        };
         world.model.borrow_mut().recover(recovery);
     }
-    ended
+    printed
 }
 
 /// Runs a command, and each `repair` that it proposes. Returns the output of the last one.
-async fn run_all(world: &mut World, machine: usize, line: &str, known: &Recovery) -> String {
-    let (mut line, mut output) = (line.to_string(), String::new());
-    for _ in 0..4 {
-        output = run(world, machine, &line, known).await.output;
-        match proposed_repair(&output) {
-            Some(next) => line = next,
-            None => break,
-        }
+async fn run_all(world: &mut World, machine: usize, line: &str, known: &Recovery) -> Printed {
+    let mut printed = run(world, machine, line, known).await;
+    for _ in 0..3 {
+        let Some(next) = proposed_repair(&printed.text) else { break };
+        printed = run(world, machine, &next, known).await;
     }
-    unwrapped(&output)
+    printed
 }
 
 fn proposed_repair(output: &str) -> Option<String> {
@@ -112,11 +144,11 @@ pub async fn follow(world: &mut World, machine: usize, command: &str) -> Verdict
     if command.starts_with("stonelogd backup") {
         return merge_survivors(world).await;
     }
-    let output = run_all(world, machine, command, &on_survivors(world)).await;
-    if output.contains(ALONE) {
+    let printed = run_all(world, machine, command, &on_survivors(world)).await;
+    if printed.is_new_cluster() {
         return begin_cluster(world, machine).await;
     }
-    if output.contains("`backup --share` on each") {
+    if unwrapped(&printed.text).contains("`backup --share` on each") {
         return merge_survivors(world).await;
     }
     // An older backup has what the repair has given up, and the model has forgotten that.
@@ -129,6 +161,9 @@ async fn merge_survivors(world: &mut World) -> Verdict {
     world.stop(&world.running()).await;
     let (known, mut backups) = (on_survivors(world), Vec::new());
     for machine in world.survivors() {
+        if chance(4) {
+            interrupt_backup(world, machine, "/last").await;
+        }
         let (backup, ended) = back_up(world, machine, "/last").await;
         backups.extend((ended.code == 0 || unwrapped(&ended.output).contains("was made")).then_some(backup));
     }
@@ -145,15 +180,17 @@ async fn restore(world: &mut World, backups: &[Backup], known: &Recovery) -> Ver
         for Backup { machine, disk, directory, .. } in backups {
             copy_tree(disk, directory, &world.disk(SPARE), &format!("/backup{machine}"));
         }
-        let output = run(world, SPARE, &line, known).await.output;
-        let (mut text, id) =
-            (unwrapped(&output), number_after(&output, "has the id ").unwrap_or(backups[0].machine));
-        if let Some(repair) = proposed_repair(&output) {
-            text = run_all(world, SPARE, &repair, known).await;
+        let mut printed = run(world, SPARE, &line, known).await;
+        let id = printed.report.node_id;
+        if let Some(repair) = proposed_repair(&printed.text) {
+            printed = run_all(world, SPARE, &repair, known).await;
         }
+        if printed.is_new_cluster() {
+            return Ok(id.unwrap() as usize);
+        }
+        let text = unwrapped(&printed.text);
         let between = |start, end| Some(text.split_once(start)?.1.split_once(end)?.0.replace(' ', ""));
         match between("of these logs: ", ". ").or(between("Or add --lost ", " ")) {
-            _ if text.contains(ALONE) => return Ok(id),
             Some(logs) => line += &format!(" --lost {logs}"),
             None => break,
         }
@@ -175,8 +212,9 @@ async fn restore_backups(world: &mut World) -> Verdict<usize> {
 
 pub async fn restore_after_disaster(world: &mut World) -> Verdict {
     world.history.note("all machines are lost");
+    world.archive.may_lack_records = true;
     (1..=MACHINES).for_each(|machine| world.wipe(machine, State::Unused));
-    super::faults::end(world);
+    super::steps::faults::end(world);
     let id = restore_backups(world).await?;
     adopt_spare(world, id).await
 }
@@ -190,6 +228,7 @@ pub async fn trial(world: &mut World) -> Verdict {
     let id = restore_backups(world).await?;
     start_alone(world, SPARE, id).await?;
     audit::of_trial(world).await?;
+    check_dials_nobody(world, SPARE)?;
     super::archive::trials::note_trial(world);
     world.wipe(SPARE, State::Unused);
     world.model.replace(real);
@@ -207,12 +246,22 @@ async fn adopt_spare(world: &mut World, id: usize) -> Verdict {
 /// The very first answer of a new cluster must not send a client to the old one.
 pub async fn start_alone(world: &mut World, machine: usize, id: usize) -> Verdict {
     world.configure(machine, "", id, &[]);
+    world.network.take_dialled(machine);
     world.start(machine);
     match Client::new(vec![address(machine); 3]).metadata().await {
         Ok(known) if known.brokers.iter().any(|broker| *broker != address(machine)) => {
             violation(7, format!("the new cluster on machine {machine} lists {:?}", known.brokers))
         }
-        _ => Ok(()),
+        _ => check_dials_nobody(world, machine),
+    }
+}
+
+/// The old cluster may still run.
+fn check_dials_nobody(world: &World, machine: usize) -> Verdict {
+    let dialled = world.network.take_dialled(machine);
+    match dialled.is_empty() {
+        true => Ok(()),
+        false => violation(7, format!("the new cluster on machine {machine} dials the machines {dialled:?}")),
     }
 }
 

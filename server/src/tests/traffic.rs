@@ -4,61 +4,91 @@
 
 use std::sync::Arc;
 
-use tokio::sync::Mutex;
+use stonelog_cluster::sim::Stream;
+use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 
 use super::clients::connection::{Answered, Client};
 use super::clients::consumer::Consumer;
 use super::clients::producer::Producer;
-use super::clients::transactor::{NAMES, Transactor};
-use super::dice::{chance, millis};
+use super::clients::transactor::Transactor;
+use super::dice::{self, chance, millis};
 use super::judge::model::{Reader, Shared};
 
+/// A client with its own random numbers.
+struct Program<C> {
+    client: Arc<Mutex<C>>,
+    numbers: Arc<Stream>,
+}
+
+impl<C: 'static> Program<C> {
+    fn new(seed: u64, name: impl std::fmt::Display, client: C) -> Program<C> {
+        Program {
+            client: Arc::new(Mutex::new(client)),
+            numbers: Arc::new(Stream::new(seed, &format!("client {name}"))),
+        }
+    }
+
+    /// Begins a burst in the background, unless one is under way. The model learns what the client hears.
+    fn burst<F: Future<Output: 'static> + 'static>(&self, work: impl FnOnce(OwnedMutexGuard<C>) -> F) {
+        if let Ok(client) = self.client.clone().try_lock_owned() {
+            spawn_local(dice::scope(self.numbers.clone(), work(client)));
+        }
+    }
+
+    async fn idle(&self) {
+        drop(self.client.lock().await);
+    }
+}
+
 pub struct Traffic {
-    producers: [Arc<Mutex<Producer>>; 2],
-    transactors: Vec<Arc<Mutex<Transactor>>>,
-    consumers: [Arc<Mutex<Consumer>>; 3],
-    /// A consumer works in one of this many pauses.
-    laziness: usize,
+    producers: [Program<Producer>; 2],
+    transactors: Vec<Program<Transactor>>,
+    consumers: [Program<Consumer>; 3],
 }
 
 impl Traffic {
-    #[allow(clippy::arc_with_non_send_sync, reason = "an owned guard needs an Arc")]
-    pub fn new(model: &Shared) -> Traffic {
-        let producer = |name| Producer::new(name, Client::new(Vec::new()), model.clone());
-        let consumer = |reader| Consumer::new(reader, Client::new(Vec::new()), model.clone());
-        let transactor =
-            |name| Arc::new(Mutex::new(Transactor::new(name, Client::new(Vec::new()), model.clone())));
+    /// Each letter of `transactors` is the name of one.
+    pub fn new(seed: u64, transactors: &str, model: &Shared) -> Traffic {
+        let client = || Client::new(Vec::new());
+        let producer = |name| Program::new(seed, name, Producer::new(name, client(), model.clone()));
+        let transactor = |name| Program::new(seed, name, Transactor::new(name, client(), model.clone()));
+        let consumer =
+            |(name, reader)| Program::new(seed, name, Consumer::new(reader, client(), model.clone()));
         Traffic {
-            transactors: NAMES.into_iter().filter(|_| chance(2)).map(transactor).collect(),
-            laziness: if chance(2) { 2 } else { 6 },
-            producers: ['p', 'q'].map(|name| Arc::new(Mutex::new(producer(name)))),
-            consumers: [Reader::Alone, Reader::Group, Reader::Group]
-                .map(|reader| Arc::new(Mutex::new(consumer(reader)))),
+            producers: ['p', 'q'].map(producer),
+            transactors: transactors.chars().map(transactor).collect(),
+            consumers: [(0, Reader::Alone), (1, Reader::Group), (2, Reader::Group)].map(consumer),
         }
     }
 
     /// Lets the idle producers work in the background.
     pub fn produce(&self, bootstrap: &[String]) {
-        for mut producer in
-            self.producers.iter().filter_map(|producer| producer.clone().try_lock_owned().ok())
-        {
-            (producer.client.bootstrap, producer.client.is_lossy) = (bootstrap.to_vec(), chance(2));
-            spawn_local(async move { producer.work().await });
+        for program in &self.producers {
+            let bootstrap = bootstrap.to_vec();
+            program.burst(|mut producer| async move {
+                producer.client.bootstrap = bootstrap;
+                producer.client.is_lossy = chance(2);
+                producer.work().await
+            });
         }
-        for mut transactor in self.transactors.iter().filter_map(|it| it.clone().try_lock_owned().ok()) {
-            (transactor.client.bootstrap, transactor.client.is_lossy) = (bootstrap.to_vec(), chance(3));
-            spawn_local(async move { transactor.work().await });
+        for program in &self.transactors {
+            let bootstrap = bootstrap.to_vec();
+            program.burst(|mut transactor| async move {
+                transactor.client.bootstrap = bootstrap;
+                transactor.client.is_lossy = chance(3);
+                transactor.work().await
+            });
         }
     }
 
-    /// Lets some of the idle consumers work in the background.
-    pub fn consume(&self, bootstrap: &[String]) {
-        let idle = self.consumers.iter().filter_map(|consumer| consumer.clone().try_lock_owned().ok());
-        for mut consumer in idle.filter(|_| chance(self.laziness)) {
-            consumer.client.bootstrap = bootstrap.to_vec();
-            spawn_local(async move {
+    /// Lets one in `one_in` idle consumers work in the background.
+    pub fn consume(&self, bootstrap: &[String], one_in: usize) {
+        for program in self.consumers.iter().filter(|_| chance(one_in)) {
+            let bootstrap = bootstrap.to_vec();
+            program.burst(|mut consumer| async move {
+                consumer.client.bootstrap = bootstrap;
                 sleep(millis(0, 200)).await;
                 consumer.work().await
             });
@@ -67,19 +97,19 @@ impl Traffic {
 
     pub async fn idle(&self) {
         for producer in &self.producers {
-            drop(producer.lock().await);
+            producer.idle().await;
         }
         for transactor in &self.transactors {
-            drop(transactor.lock().await);
+            transactor.idle().await;
         }
         for consumer in &self.consumers {
-            drop(consumer.lock().await);
+            consumer.idle().await;
         }
     }
 
     /// See [`Consumer::work`].
     pub async fn catch_up(&self, reader: Reader, bootstrap: &[String]) -> Answered<bool> {
-        let mut consumer = self.consumers[reader as usize].lock().await;
+        let mut consumer = self.consumers[reader as usize].client.lock().await;
         consumer.client.bootstrap = bootstrap.to_vec();
         consumer.work().await
     }

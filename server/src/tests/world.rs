@@ -3,8 +3,8 @@
 //! Invariant: a program runs from its command line, as for a user. A killed one keeps a copy of the
 //! disk, so nothing that it does while it is dropped reaches the machine.
 
-use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
@@ -12,17 +12,19 @@ use std::time::Duration;
 use clap::Parser;
 use futures_util::FutureExt;
 use stonelog::disk::sim::{Loss, SimDisk};
-use stonelog_cluster::Node;
-use stonelog_cluster::sim::{Network, Tasks, connected};
+use stonelog_cluster::sim::{Network, Stream, Tasks, connected};
+use stonelog_cluster::{Node, kafka};
 use tokio::sync::Notify;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::archive::Archive;
 use super::clients::connection::Client;
-use super::dice::{chance, pick};
+use super::dice::{chance, random};
 use super::disks::Backup;
-use super::judge::model::Shared;
+use super::judge::model::{Model, Shared};
+use super::steps::overlaps::{Action, Overlap, Within};
+use super::story::{Setup, Step};
 use super::traffic::Traffic;
 use crate::commands::serve::serve;
 use crate::commands::{Arguments, Command, execute};
@@ -31,7 +33,7 @@ use crate::security::admins::Admins;
 use crate::support::limits::Handles;
 use crate::support::recorder::Recorder;
 use crate::support::sockets::ADMIN;
-use crate::support::system::random;
+use crate::support::system::spawn;
 use crate::topics::declared::Declared;
 
 /// The machines of the cluster have the numbers from 1 to this one.
@@ -39,7 +41,8 @@ pub const MACHINES: usize = 5;
 /// The machine for a restore. No client of the cluster knows it.
 pub const SPARE: usize = MACHINES + 1;
 pub const SEGMENT_BYTES: usize = 8 << 10;
-const TICK: Duration = Duration::from_millis(100);
+/// The time of day moves in steps of this size.
+pub const TICK: Duration = Duration::from_millis(100);
 
 pub fn seconds(count: u64) -> Duration {
     Duration::from_secs(count)
@@ -57,21 +60,6 @@ pub enum State {
     Stopped,
     /// Its disk is gone for good.
     Lost,
-}
-
-/// Something that goes on for a while.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Within {
-    Move,
-    Pass,
-    /// The logs may have no checkpoint yet with the last change of a config.
-    Change,
-    Outage,
-    /// An admin client has stopped waiting for its answer.
-    Request,
-    Upgrade,
-    /// Only some of the nodes have a backup.
-    Backups,
 }
 
 struct Process {
@@ -97,45 +85,70 @@ pub struct Machine {
     pub level: Option<u32>,
 }
 
+impl Machine {
+    pub fn is_staying_member(&self) -> bool {
+        self.has_joined && !self.is_leaving
+    }
+}
+
 /// What a command has printed, and its exit code.
 pub struct Ended {
     pub code: u8,
     pub output: String,
 }
 
+/// What has happened in a run.
+#[derive(Default)]
+pub struct Record {
+    pub lines: Vec<String>,
+    pub steps: Vec<Step>,
+    pub overlaps: BTreeSet<Overlap>,
+}
+
 #[derive(Clone)]
 pub struct History {
     begun: Instant,
-    lines: Rc<RefCell<Vec<String>>>,
+    record: Rc<RefCell<Record>>,
 }
 
 impl History {
     pub fn note(&self, line: impl std::fmt::Display) {
-        self.lines.borrow_mut().push(format!("{:6.1} s  {line}", self.begun.elapsed().as_secs_f64()));
+        self.record.borrow_mut().lines.push(format!("{:7.3} s  {line}", self.begun.elapsed().as_secs_f64()));
     }
 
     /// Notes what a program has printed.
     pub fn quote(&self, text: &str) {
-        self.lines
-            .borrow_mut()
-            .extend(text.lines().filter(|line| !line.is_empty()).map(|line| format!("        | {line}")));
+        let lines = text.lines().filter(|line| !line.is_empty());
+        self.record.borrow_mut().lines.extend(lines.map(|line| format!("         | {line}")));
+    }
+
+    pub fn add_step(&self, step: Step) {
+        self.record.borrow_mut().steps.push(step);
+    }
+
+    pub fn has_overlap(&self, overlap: Overlap) -> bool {
+        self.record.borrow().overlaps.contains(&overlap)
     }
 }
 
 /// The disks, which also tell the time of day.
 struct Disks {
     all: Vec<SimDisk>,
-    millis: u64,
+    millis: Rc<Cell<u64>>,
 }
 
 impl Disks {
     fn advance(&mut self, time: Duration) {
-        self.millis += time.as_millis() as u64;
-        self.all.iter().for_each(|disk| disk.set_now_millis(self.millis));
+        self.millis.set(self.millis.get() + time.as_millis() as u64);
+        self.all.iter().for_each(|disk| disk.set_now_millis(self.millis.get()));
     }
 }
 
 pub struct World {
+    seed: u64,
+    /// How often each name has got a stream of random numbers.
+    streams: RefCell<BTreeMap<String, u64>>,
+    has_extra_message: bool,
     pub history: History,
     pub model: Shared,
     pub network: Arc<Network>,
@@ -149,31 +162,48 @@ pub struct World {
     move_rate: u64,
     /// The newest good backup of each node of this cluster.
     pub backups: Vec<Backup>,
-    /// Whether data was destroyed since the last recovery. A node may find that late.
+    /// Whether data was destroyed in this run. A node may find that late.
     pub is_damaged: bool,
     /// Whether a change of a topic has failed since the cluster was last healthy.
     pub is_unsettled: bool,
-    /// Whether the last step may still be under way. The next one then follows at once.
-    pub is_hasty: bool,
-    /// Whether the last step has changed a config.
+    /// How long the admin client waits for its next answer, if it is impatient.
+    pub next_patience: Option<Duration>,
+    /// Whether the last request may still be under way.
+    pub is_request_open: bool,
+    /// Whether the last action has changed a config.
     pub is_reconfigured: bool,
-    /// What went on when the operator was last called.
+    /// Whether the last step has judged everything.
+    pub is_judged: bool,
+    /// What went on when the last action began.
     pub going_on: Vec<Within>,
-    /// Each step, with something that went on when it began.
-    pub overlaps: BTreeSet<(String, Within)>,
 }
 
-fn new_disk() -> SimDisk {
-    let disk = SimDisk::new(random());
+fn new_disk(numbers: &Stream) -> SimDisk {
+    let disk = SimDisk::new(numbers.draw());
     disk.set_tick_millis(0);
     disk
 }
 
+/// Asks all nodes for their reports, as soon as the node of this port runs.
+async fn send_extra_message(port: Arc<Port>) {
+    let mut stages = port.stage.subscribe();
+    let node = stages.wait_for(|stage| stage.node.is_some()).await.ok().and_then(|stage| stage.node.clone());
+    drop(port);
+    // A message to nobody would leave a single node as it is.
+    crate::support::system::random();
+    if let Some(node) = node {
+        kafka::survey(&node).await;
+    }
+}
+
 impl World {
-    pub fn new(lines: Rc<RefCell<Vec<String>>>) -> World {
-        let all = (0..=SPARE).map(|_| new_disk()).collect();
-        let (disks, model) =
-            (Rc::new(RefCell::new(Disks { all, millis: 1_800_000_000_000 })), Shared::default());
+    pub fn new(seed: u64, setup: &Setup, has_extra_message: bool, record: Rc<RefCell<Record>>) -> World {
+        let millis = Rc::new(Cell::new(1_800_000_000_000));
+        let model = Rc::new(RefCell::new(Model::new(millis.clone())));
+        let all = (0..=SPARE)
+            .map(|machine| new_disk(&Stream::new(seed, &format!("first disk {machine}"))))
+            .collect();
+        let disks = Rc::new(RefCell::new(Disks { all, millis }));
         let clock = disks.clone();
         spawn_local(async move {
             loop {
@@ -182,22 +212,53 @@ impl World {
             }
         });
         World {
-            history: History { begun: Instant::now(), lines },
-            traffic: Traffic::new(&model),
+            seed,
+            streams: RefCell::default(),
+            has_extra_message,
+            history: History { begun: Instant::now(), record },
+            traffic: Traffic::new(seed, &setup.transactors, &model),
             model,
             archive: Archive::default(),
             declared: Vec::new(),
-            network: Arc::new(Network::passing_closes()),
+            network: Arc::new(Network::of_servers(seed)),
             machines: (0..=SPARE).map(|_| Machine::default()).collect(),
             disks,
-            move_rate: pick(&[2 << 10, 64 << 20]).unwrap(),
+            move_rate: if setup.has_slow_moves { 2 << 10 } else { 64 << 20 },
             backups: Vec::new(),
             is_damaged: false,
             is_unsettled: false,
-            is_hasty: false,
+            next_patience: None,
+            is_request_open: false,
             is_reconfigured: false,
+            is_judged: false,
             going_on: Vec::new(),
-            overlaps: BTreeSet::new(),
+        }
+    }
+
+    /// New random numbers, which depend only on the seed, the name, and how often the name has got some.
+    fn numbers(&self, name: &str) -> Stream {
+        let mut streams = self.streams.borrow_mut();
+        let count = streams.entry(name.to_string()).or_default();
+        *count += 1;
+        Stream::new(self.seed, &format!("{name} {count}"))
+    }
+
+    /// For [`dice::scope`](super::dice::scope).
+    pub fn stream(&self, name: &str) -> Arc<Stream> {
+        Arc::new(self.numbers(name))
+    }
+
+    pub fn note_destruction(&mut self) {
+        self.is_damaged = true;
+        self.archive.may_lack_records = true;
+    }
+
+    /// Tells the model where the partitions begin, as their leaders see it.
+    pub fn note_starts(&self) {
+        for status in self.nodes().iter().map(|node| node.status()) {
+            for log in status.logs.iter().filter(|log| log.leader == Some(status.id)) {
+                self.model.borrow_mut().show_start(&log.name, log.first_offset as i64);
+            }
         }
     }
 
@@ -213,7 +274,7 @@ impl World {
     /// Tells the time of day, in milliseconds.
     pub fn clock(&self) -> impl Fn() -> u64 + use<> {
         let disks = self.disks.clone();
-        move || disks.borrow().millis
+        move || disks.borrow().millis.get()
     }
 
     pub fn pass_time_of_day(&self, time: Duration) {
@@ -253,7 +314,7 @@ impl World {
         self.machines[machine].process.as_ref().map(|process| &process.tasks)
     }
 
-    /// Only for aiming faults and counting overlaps. The judge and the operator never look here.
+    /// The operator never looks here. `docs/internals/TESTING.md` says where the judge does.
     pub fn nodes(&self) -> Vec<Arc<Node>> {
         let ports = self
             .machines
@@ -262,8 +323,12 @@ impl World {
         ports.filter_map(|port| port.stage.borrow().node.clone()).collect()
     }
 
-    pub fn count_overlaps(&mut self, step: &str) {
-        self.overlaps.extend(self.going_on.iter().map(|other| (step.to_string(), *other)));
+    pub fn count_overlaps(&self, action: Action) {
+        self.history
+            .record
+            .borrow_mut()
+            .overlaps
+            .extend(self.going_on.iter().map(|within| (action, *within)));
     }
 
     /// Sets the arguments of a node. `command` is `replace`, or empty.
@@ -290,13 +355,16 @@ impl World {
     pub fn start(&mut self, machine: usize) {
         self.history.note(format!("start node {machine}"));
         let arguments = Arguments::try_parse_from(self.machines[machine].line.split_whitespace()).unwrap();
-        let (disk, network) = (Arc::new(self.disk(machine)), self.network.clone());
-        let (tasks, stop, port) = (
-            Tasks::on(disk.clone(), self.machines[machine].level),
-            Arc::<Notify>::default(),
-            Arc::<Mutex<_>>::default(),
-        );
-        let (stopped, opened, declared) = (stop.clone(), port.clone(), self.declared.clone());
+        let disk = Arc::new(self.disk(machine));
+        let tasks =
+            Tasks::on(disk.clone(), self.machines[machine].level, self.numbers(&format!("node {machine}")));
+        let stop = Arc::<Notify>::default();
+        let port = Arc::<Mutex<_>>::default();
+        let stopped = stop.clone();
+        let opened = port.clone();
+        let network = self.network.clone();
+        let declared = self.declared.clone();
+        let has_extra_message = self.has_extra_message;
         let end = tasks.run(async move {
             let mut settings = match arguments.command {
                 Some(Command::Replace(flags)) => flags.check_replacement()?,
@@ -307,7 +375,12 @@ impl World {
             settings.admins = Some(Arc::new(Admins::parse(&[ADMIN.to_string()])?));
             settings.topics = declared;
             let metrics = Recorder::default();
-            let remember = |port: &Arc<Port>| *opened.lock().unwrap() = Arc::downgrade(port);
+            let remember = |port: &Arc<Port>| {
+                *opened.lock().unwrap() = Arc::downgrade(port);
+                if has_extra_message {
+                    spawn(send_extra_message(port.clone()));
+                }
+            };
             serve(settings, metrics, |_| Handles::share(4096, 1000), stopped.notified(), remember).await
         });
         self.machines[machine].process = Some(Process { tasks, end, stop, port });
@@ -336,6 +409,7 @@ impl World {
     /// Sends SIGTERM, and SIGKILL after a while.
     pub async fn stop(&mut self, machines: &[usize]) {
         self.history.note(format!("stop nodes {machines:?}"));
+        self.archive.may_hide_deletion = true;
         machines
             .iter()
             .flat_map(|machine| &self.machines[*machine].process)
@@ -350,7 +424,7 @@ impl World {
 
     pub fn wipe(&mut self, machine: usize, state: State) {
         self.crash(machine, false);
-        self.set_disk(machine, new_disk());
+        self.set_disk(machine, new_disk(&self.numbers(&format!("disk {machine}"))));
         self.machines[machine] = Machine { state, ..Machine::default() };
     }
 
@@ -376,7 +450,7 @@ impl World {
 
     /// Runs a command on a machine. After `patience`, the operator presses Ctrl-C.
     pub async fn run_quietly(&self, machine: usize, line: &str, patience: Duration) -> Ended {
-        let tasks = Tasks::on(Arc::new(self.disk(machine)), None);
+        let tasks = Tasks::on(Arc::new(self.disk(machine)), None, self.numbers(line));
         let arguments = Arguments::try_parse_from(line.split_whitespace()).unwrap();
         let code = timeout(patience, tasks.run(execute(arguments))).await.map_or(130, Result::unwrap);
         tasks.kill();
@@ -385,9 +459,13 @@ impl World {
 
     pub async fn run(&self, machine: usize, line: &str, patience: Duration) -> Ended {
         let ended = self.run_quietly(machine, line, patience).await;
+        self.note_command(machine, line, &ended);
+        ended
+    }
+
+    pub fn note_command(&self, machine: usize, line: &str, ended: &Ended) {
         self.history.note(format!("on machine {machine}: {line} (exit code {})", ended.code));
         self.history.quote(&ended.output);
-        ended
     }
 
     pub async fn status(&self, machine: usize) -> Ended {

@@ -14,7 +14,7 @@ use super::layout::Layout;
 use super::table::find;
 use super::topic::{Stored, log_prefix, partition_of};
 use crate::protocol::codes::{self, Answer, Refusal};
-use crate::registry::soon;
+use crate::registry::with_timeout;
 use crate::security::audit::Author;
 
 const RETRY: Duration = Duration::from_secs(2);
@@ -76,7 +76,7 @@ impl Topics {
         }
         self.learn_level().await;
         // The logs come first, so that those of a topic that another node creates meanwhile are no orphans.
-        let logs = soon(self.node.logs()).await?;
+        let logs = with_timeout(self.node.logs()).await?;
         self.registry.catch_up().await?;
         let (orphans, defaults) = (self.orphans(logs.iter().map(String::as_str))?, self.defaults());
         Ok(declared.iter().map(|topic| topic.wish(&orphans, defaults)).collect())

@@ -29,7 +29,7 @@ use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep};
 
 use crate::protocol::codes::{Answer, NOT_LEADER_OR_FOLLOWER, Refusal, UNKNOWN_TOPIC_OR_PARTITION};
-use crate::registry::{Registry, soon, unreadable};
+use crate::registry::{Registry, unreadable, with_timeout};
 use configs::{BatchRules, Defaults, Kept};
 use topic::{Stored, Topic, log_prefix};
 
@@ -136,7 +136,7 @@ impl Topics {
     /// cluster's level a moment after its catalogue has caught up, and clients never repeat a refused config.
     pub async fn learn_level(&self) {
         let is_low = || self.node.level() < PLACEMENT_LEVEL;
-        if is_low() && soon(self.node.logs()).await.is_ok() {
+        if is_low() && with_timeout(self.node.logs()).await.is_ok() {
             let deadline = Instant::now() + LEVEL_PATIENCE;
             while is_low() && Instant::now() < deadline {
                 sleep(LEVEL_PATIENCE / 50).await;
@@ -171,7 +171,8 @@ impl Topics {
             Some(opened) => opened,
             None => self.open(name, partition).await?,
         };
-        let open = async || soon(self.node.existing_log(&format!("{}{index}", log_prefix(name)))).await;
+        let open =
+            async || with_timeout(self.node.existing_log(&format!("{}{index}", log_prefix(name)))).await;
         logs.get(index).ok_or_else(unknown)?.get_or_try_init(open).await.cloned()
     }
 
@@ -180,7 +181,7 @@ impl Topics {
         let Stored { topic, configs, .. } =
             self.stored(name)?.filter(|it| it.topic.has(partition)).ok_or_else(unknown)?;
         // Afterwards, this node knows that the logs of an earlier topic of this name are deleted.
-        soon(self.node.logs()).await?;
+        with_timeout(self.node.logs()).await?;
         let logs = (0..topic.partitions).map(|_| OnceCell::new()).collect();
         let opened = Opened { id: topic.id, logs, rules: configs.batch_rules() };
         self.opened().insert(name.to_string(), opened.clone());

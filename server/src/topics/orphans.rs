@@ -10,7 +10,7 @@ use stonelog_cluster::Error;
 use super::Topics;
 use super::topic::{log_prefix, partition_of};
 use crate::protocol::codes::{Answer, POLICY_VIOLATION, Refusal, UNKNOWN_TOPIC_OR_PARTITION};
-use crate::registry::soon;
+use crate::registry::with_timeout;
 use crate::security::acl::Client;
 use crate::security::audit::{Author, audit};
 
@@ -29,7 +29,7 @@ impl Topics {
 
     pub async fn delete_orphan(&self, name: &str, client: &Client) -> Answer<()> {
         // The handle comes before the check, so that it cannot be that of a later topic's new log.
-        soon(self.node.logs()).await?;
+        with_timeout(self.node.logs()).await?;
         let log = match self.node.existing_log(name).await {
             Err(Error::NoSuchLog { .. } | Error::Config(_)) => {
                 let why = "there is no such log. `stonelogd status --all` lists the logs without a topic";

@@ -21,7 +21,7 @@ use super::placement::ids;
 use super::topic::{Phase, Stored, Topic, log_prefix, partition_of};
 use super::{Topics, swap, unknown};
 use crate::protocol::codes::{Answer, POLICY_VIOLATION, REQUEST_TIMED_OUT, Refusal, STORAGE_ERROR};
-use crate::registry::soon;
+use crate::registry::with_timeout;
 use crate::support::limits::NODE_PARTITIONS;
 use crate::support::system::{Rule, broken};
 
@@ -156,7 +156,7 @@ impl Topics {
         let prefixes: Vec<String> = going.map(|step| log_prefix(step.settling.name)).collect();
         try_join_all(prefixes.iter().map(|prefix| self.node.end_epoch(prefix))).await?;
         // See `Topics::open`.
-        let existing = BTreeSet::from_iter(soon(self.node.logs()).await?);
+        let existing = BTreeSet::from_iter(with_timeout(self.node.logs()).await?);
         let mut logs = Vec::new();
         for (index, step) in steps.iter().enumerate() {
             logs.extend(step.logs(&existing).into_iter().map(|log| (index, log)));
@@ -226,7 +226,7 @@ impl Topics {
             (rest, size) = (later, if begun.elapsed() < QUICK { MOST.min(size * 2) } else { FEWEST });
             // One stopped log must not hold up other topics. But without a majority, all would wait in vain.
             if has_failed {
-                soon(self.node.logs()).await?;
+                with_timeout(self.node.logs()).await?;
             }
         }
         Ok(failures)

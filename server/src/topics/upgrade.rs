@@ -9,7 +9,7 @@ use stonelog_cluster::kafka::{ActiveSegment, without_active_segment};
 use super::topic::{log_prefix, partition_of};
 use super::{Topics, unknown};
 use crate::protocol::codes::{Answer, Refusal};
-use crate::registry::soon;
+use crate::registry::with_timeout;
 
 impl Topics {
     /// The next call repeats what has failed.
@@ -24,7 +24,9 @@ impl Topics {
             let prefix = log_prefix(name);
             let is_own =
                 |log: &&String| partition_of(log, &prefix).is_some_and(|index| index < stored.topic.wanted);
-            work.extend(logs.iter().filter(is_own).map(|log| soon(self.add_active_segment(log, name))));
+            work.extend(
+                logs.iter().filter(is_own).map(|log| with_timeout(self.add_active_segment(log, name))),
+            );
         }
         join_all(work).await.into_iter().collect()
     }

@@ -1,16 +1,16 @@
 //! Adds partitions and groups to a transaction. Any node can do that.
 //!
-//! Invariant: an enlistment leaves the head as it is. So the leaders of several partitions can enlist at
-//! once, and none can after the decision.
+//! Invariant: an enlistment needs the metadata unchanged, and leaves it as it is. So the leaders of several
+//! partitions can enlist at once, and none can after the decision.
 
 use std::sync::Arc;
 
 use futures_util::TryFutureExt;
 use stonelog_cluster::Change;
 
-use super::head::Instance;
-use super::stored::{COMMITS, Enlistment, Target, Transaction, Values, head_key};
-use super::{ATTEMPTS, check_room, refuse, unknown};
+use super::metadata::ProducerIdAndEpoch;
+use super::refusals::{ATTEMPTS, ask_again, check_room, refuse};
+use super::stored::{COMMITS, Enlistment, Target, Transaction, Values, metadata_key, set_last_commit};
 use crate::groups::group::Claim;
 use crate::groups::stored::{pending_key, pending_prefix};
 use crate::groups::{Coordinator, Offset};
@@ -19,11 +19,18 @@ use crate::registry::Registry;
 use crate::support::limits::TRANSACTION_BYTES;
 use crate::support::system::now_millis;
 
+/// What the registry counts for a value, beside its name and its bytes.
+const OVERHEAD: usize = 32;
+
+fn size_of(values: &[(String, Vec<u8>)]) -> usize {
+    values.iter().map(|(key, value)| key.len() + value.len() + OVERHEAD).sum()
+}
+
 /// A producer that wants to write within its transaction.
 pub struct Writer<'a> {
     pub registry: &'a Registry,
     pub id: &'a str,
-    pub instance: Instance,
+    pub producer: ProducerIdAndEpoch,
     /// In the classic protocol, a write only checks what an earlier request has enlisted.
     pub may_add: bool,
 }
@@ -31,7 +38,8 @@ pub struct Writer<'a> {
 impl Writer<'_> {
     /// Returns the transaction, as it was at some moment during the call. Check it for each target.
     pub async fn enlist(&self, targets: &[Target]) -> Result<Transaction, Code> {
-        self.change(targets, &[], |change| Ok(self.registry.log.change(change).map_err(unknown))).await
+        let store = |change| Ok(self.registry.log.change(change).map_err(ask_again));
+        self.add(targets, &[], store).await
     }
 
     /// Stores offsets that count once the transaction commits. Call `Coordinator::enter` first.
@@ -41,87 +49,114 @@ impl Writer<'_> {
         claim: &Claim,
         offsets: &[Offset],
     ) -> Result<(), Code> {
-        let group = [Target::Group(claim.group.clone())];
-        let now = self.change(&group, offsets, |change| groups.commit_pending(claim, change)).await?;
-        group
-            .iter()
-            .all(|group| now.enlisted.contains_key(group))
-            .then_some(())
-            .ok_or(codes::TRANSACTION_ABORTABLE)
+        let group = Target::Group(claim.group.clone());
+        // The group's coordinator stores the change, because it must check the member in the same step.
+        let store = |change| groups.commit_pending(claim, change);
+        let transaction = self.add(std::slice::from_ref(&group), offsets, store).await?;
+        if !transaction.enlisted.contains_key(&group) {
+            return Err(codes::TRANSACTION_ABORTABLE);
+        }
+        Ok(())
     }
 
-    async fn change<F: Future<Output = Result<bool, Code>>>(
+    /// `store` queues a change. Its future says whether the conditions have held.
+    async fn add<F: Future<Output = Result<bool, Code>>>(
         &self,
         targets: &[Target],
         offsets: &[Offset],
         store: impl Fn(Change) -> Result<F, Code>,
     ) -> Result<Transaction, Code> {
         for attempt in 0..ATTEMPTS {
-            if attempt > 0 {
-                self.registry.catch_up().await.map_err(unknown)?;
+            // The first attempt saves this round trip. Its change fails if the copy was stale.
+            let is_current = attempt > 0;
+            if is_current {
+                self.registry.catch_up().await.map_err(ask_again)?;
             }
-            let mut now = self.registry.transaction(self.id).map_err(unknown)?;
-            match self.plan(&mut now, targets, offsets) {
-                Ok(Some(change)) => {
-                    if store(change)?.await? {
-                        return Ok(now);
-                    }
-                }
-                _ if attempt == 0 => {}
-                unchanged => return unchanged.map(|_| now),
+            let mut transaction = self.registry.transaction(self.id).map_err(ask_again)?;
+            let change = match self.plan(&mut transaction, targets, offsets) {
+                Ok(Some(change)) => change,
+                // No change would show that the copy is stale.
+                _ if !is_current => continue,
+                Ok(None) => return Ok(transaction),
+                Err(code) => return Err(code),
+            };
+            let is_stored = store(change)?.await?;
+            if is_stored {
+                return Ok(transaction);
             }
         }
         Err(codes::CONCURRENT_TRANSACTIONS)
     }
 
-    /// Adds the targets to `now`. Returns the change for that, if it needs one.
+    /// Adds the targets to `transaction`. Returns the change for that, if it needs one.
     fn plan(
         &self,
-        now: &mut Transaction,
+        transaction: &mut Transaction,
         targets: &[Target],
         offsets: &[Offset],
     ) -> Result<Option<Change>, Code> {
-        let head = now.head.ok_or(codes::INVALID_PRODUCER_ID_MAPPING)?;
-        head.check(self.instance)?;
-        if now.decision().is_some() {
+        let metadata = transaction.metadata.ok_or(codes::INVALID_PRODUCER_ID_MAPPING)?;
+        metadata.check(self.producer)?;
+        if transaction.decision().is_some() {
             return Err(codes::CONCURRENT_TRANSACTIONS);
         }
-        let millis = now.started_millis().unwrap_or_else(now_millis);
-        let (new, mut values) =
-            (Enlistment { instance: head.instance, serial: head.serial(), millis }, Vec::new());
+        let enlistment = Enlistment {
+            producer: metadata.producer,
+            serial: metadata.open_serial(),
+            started_millis: transaction.started_millis().unwrap_or_else(now_millis),
+        };
+        let mut values = Vec::new();
         for target in targets {
+            // New offsets write the enlistment again, so that they share its condition.
             let is_needed =
-                if now.enlisted.contains_key(target) { !offsets.is_empty() } else { self.may_add };
-            if !is_needed {
-                continue;
-            }
-            now.enlisted.insert(target.clone(), new);
-            values.push((target.enlisted_key(self.id), new.encode()));
-            if let Target::Group(group) = target {
-                let key = |offset: &Offset| pending_key(group, &offset.topic, offset.partition, &new.owner());
-                values.extend(offsets.iter().map(|offset| (key(offset), offset.committed.encode())));
+                if transaction.enlisted.contains_key(target) { !offsets.is_empty() } else { self.may_add };
+            if is_needed {
+                transaction.enlisted.insert(target.clone(), enlistment);
+                values.extend(self.values_for(target, &enlistment, offsets));
             }
         }
         if values.is_empty() {
             return Ok(None);
         }
-        self.check_size(now, &new.owner(), size(&values))?;
-        let mut change = Change::default().only_if(head_key(self.id), Some(head.encode()));
+        debug_assert!(transaction.is_open() && transaction.decision().is_none());
+        self.check_size(transaction, &enlistment.owner(), size_of(&values))?;
+
+        let mut change = Change::default().only_if(metadata_key(self.id), Some(metadata.encode()));
         // The first commit must find its counter, because it may not enlarge the registry.
-        if self.registry.value(COMMITS).map_err(unknown)?.is_none() {
-            change = change.only_if(COMMITS, None).set(COMMITS, Some(vec![0; 8]));
+        if self.registry.value(COMMITS).map_err(ask_again)?.is_none() {
+            change = set_last_commit(change.only_if(COMMITS, None), 0);
         }
-        Ok(Some(values.into_iter().fold(change, |change, (key, value)| change.set(key, Some(value)))))
+        for (key, value) in values {
+            change = change.set(key, Some(value));
+        }
+        Ok(Some(change))
     }
 
-    fn check_size(&self, now: &Transaction, owner: &str, more: usize) -> Result<(), Code> {
-        let mut bytes = more;
-        for target in now.enlisted.keys() {
+    fn values_for(
+        &self,
+        target: &Target,
+        enlistment: &Enlistment,
+        offsets: &[Offset],
+    ) -> Vec<(String, Vec<u8>)> {
+        let mut values = vec![(target.enlisted_key(self.id), enlistment.encode())];
+        if let Target::Group(group) = target {
+            for offset in offsets {
+                let key = pending_key(group, &offset.topic, offset.partition, &enlistment.owner());
+                values.push((key, offset.committed.encode()));
+            }
+        }
+        values
+    }
+
+    /// One change completes the whole transaction, so it must fit into one entry.
+    fn check_size(&self, transaction: &Transaction, owner: &str, more_bytes: usize) -> Result<(), Code> {
+        let mut bytes = more_bytes;
+        for target in transaction.enlisted.keys() {
             bytes += target.enlisted_key(self.id).len() + OVERHEAD;
             if let Target::Group(group) = target {
-                let mut pending = self.registry.values(&pending_prefix(group)).map_err(unknown)?;
+                let mut pending = self.registry.values(&pending_prefix(group)).map_err(ask_again)?;
                 pending.retain(|(key, _)| key.ends_with(owner));
-                bytes += size(&pending);
+                bytes += size_of(&pending);
             }
         }
         if bytes > TRANSACTION_BYTES {
@@ -129,13 +164,6 @@ impl Writer<'_> {
                 refuse(codes::POLICY_VIOLATION, "it has too many partitions and offsets. Split it").code
             );
         }
-        check_room(self.registry, more)
+        check_room(self.registry, more_bytes)
     }
-}
-
-/// What the registry counts for a value, beside its name and its bytes.
-const OVERHEAD: usize = 32;
-
-fn size(values: &[(String, Vec<u8>)]) -> usize {
-    values.iter().map(|(key, value)| key.len() + value.len() + OVERHEAD).sum()
 }

@@ -1,30 +1,47 @@
-//! The values of the registry beside the heads, and what they say together about a transaction.
+//! The values of transactions in the registry, and what they say together.
 //!
-//! Invariant: no head says whether its transaction is open. Only its *enlistments* do. Those with the head's
-//! serial number are undecided, and all others wait for their markers.
+//! Invariant: the metadata does not say whether a transaction is open. Only its *enlistments* do. Those with
+//! the metadata's open serial number are undecided, and all others wait for their markers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use stonelog_cluster::Change;
 use stonelog_cluster::kafka::{Decisions, End};
 
-use super::head::{Head, Instance};
+use super::metadata::{ProducerIdAndEpoch, TransactionMetadata};
 use crate::groups::stored::versioned;
 use crate::protocol::codec::{Decoded, Writer};
 use crate::protocol::codes::Answer;
 use crate::registry::{Registry, unreadable};
+use crate::topics::topic::log_prefix;
 
-pub const HEAD: &str = "transaction/";
-pub const ENLISTED: &str = "enlisted/";
-pub const MARKED: &str = "marked/";
+const METADATA: &str = "transaction/";
+const ENLISTED: &str = "enlisted/";
+const MARKERS_END: &str = "marked/";
 /// The number of the last commit.
 pub const COMMITS: &str = "transactions";
 
-pub fn head_key(id: &str) -> String {
-    format!("{HEAD}{id}")
+pub fn metadata_key(id: &str) -> String {
+    format!("{METADATA}{id}")
 }
 
+/// An id can have any characters, so its length comes first.
 fn enlisted_prefix(id: &str) -> String {
     format!("{ENLISTED}{}/{id}/", id.len())
+}
+
+fn id_in_enlisted_key(key: &str) -> Option<&str> {
+    let (length, rest) = key.strip_prefix(ENLISTED)?.split_once('/')?;
+    rest.get(..length.parse().ok()?)
+}
+
+/// Decodes the value [`COMMITS`]. Before the first transaction, there is none.
+pub fn decode_last_commit(value: Option<&[u8]>) -> u64 {
+    value.and_then(|bytes| bytes.try_into().ok()).map_or(0, u64::from_be_bytes)
+}
+
+pub fn set_last_commit(change: Change, number: u64) -> Change {
+    change.set(COMMITS, Some(number.to_be_bytes().to_vec()))
 }
 
 /// What a transaction writes to.
@@ -46,65 +63,81 @@ impl Target {
         self.key(&enlisted_prefix(id))
     }
 
-    pub fn marked_key(&self) -> String {
-        self.key(MARKED)
+    pub fn markers_end_key(&self) -> String {
+        self.key(MARKERS_END)
     }
 
     /// Reads what follows the prefix of a key.
-    pub fn parse(text: &str) -> Option<Target> {
+    fn parse(text: &str) -> Option<Target> {
         Some(match text.split_once('/')? {
             ("g", group) => Target::Group(group.to_string()),
             (partition, topic) => Target::Partition(topic.to_string(), partition.parse().ok()?),
         })
+    }
+
+    /// The name of its log. A group has none.
+    pub fn log(&self) -> Option<String> {
+        match self {
+            Target::Partition(topic, partition) => Some(format!("{}{partition}", log_prefix(topic))),
+            Target::Group(_) => None,
+        }
     }
 }
 
 /// Says that a target needs the outcome of a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Enlistment {
-    pub instance: Instance,
+    pub producer: ProducerIdAndEpoch,
     pub serial: u64,
-    pub millis: i64,
+    pub started_millis: i64,
 }
 
 impl Enlistment {
     pub fn encode(&self) -> Vec<u8> {
-        let (mut out, Instance { producer, epoch }) = (Writer::default(), self.instance);
-        out.i8(1).i64(producer).i16(epoch).i64(self.serial.cast_signed()).i64(self.millis);
+        let mut out = Writer::default();
+        out.i8(1);
+        self.producer.encode(&mut out);
+        out.i64(self.serial.cast_signed()).i64(self.started_millis);
         out.0
     }
 
     fn decode(bytes: &[u8]) -> Decoded<Enlistment> {
         let mut input = versioned(bytes)?;
-        let instance = Instance { producer: input.i64()?, epoch: input.i16()? };
-        Ok(Enlistment { instance, serial: input.i64()?.cast_unsigned(), millis: input.i64()? })
+        Ok(Enlistment {
+            producer: ProducerIdAndEpoch::decode(&mut input)?,
+            serial: input.i64()?.cast_unsigned(),
+            started_millis: input.i64()?,
+        })
     }
 
-    pub fn producer(&self) -> u64 {
-        self.instance.producer.cast_unsigned()
+    /// The producer's id, as a partition stores it.
+    pub fn producer_id(&self) -> u64 {
+        self.producer.id.cast_unsigned()
     }
 
     /// Ends the keys of the transaction's pending offsets.
     pub fn owner(&self) -> String {
-        format!("{:x}-{:x}", self.instance.producer, self.serial)
+        format!("{:x}-{:x}", self.producer.id, self.serial)
     }
 }
 
 /// Where the markers of complete commits end in a partition. A recovery checks that against the partition.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Marked {
-    pub topic: i64,
-    pub end: u64,
+pub struct MarkersEnd {
+    pub topic_id: i64,
+    pub offset: u64,
 }
 
-impl Marked {
+impl MarkersEnd {
     pub fn encode(&self) -> Vec<u8> {
-        Writer::default().i8(1).i64(self.topic).i64(self.end.cast_signed()).0.clone()
+        let mut out = Writer::default();
+        out.i8(1).i64(self.topic_id).i64(self.offset.cast_signed());
+        out.0
     }
 
-    pub fn decode(bytes: &[u8]) -> Decoded<Marked> {
+    pub fn decode(bytes: &[u8]) -> Decoded<MarkersEnd> {
         let mut input = versioned(bytes)?;
-        Ok(Marked { topic: input.i64()?, end: input.i64()?.cast_unsigned() })
+        Ok(MarkersEnd { topic_id: input.i64()?, offset: input.i64()?.cast_unsigned() })
     }
 }
 
@@ -116,42 +149,53 @@ pub trait Values {
 
     /// The values under `prefix`, each with the rest of its name.
     fn decoded<T>(&self, prefix: &str, decode: fn(&[u8]) -> Decoded<T>) -> Answer<Vec<(String, T)>> {
-        let decoded = |(mut key, bytes): (String, Vec<u8>)| {
+        let mut all = Vec::new();
+        for (mut key, bytes) in self.values(prefix)? {
             let value = decode(&bytes).map_err(|why| unreadable(&key, why))?;
-            Ok((key.split_off(prefix.len()), value))
-        };
-        self.values(prefix)?.into_iter().map(decoded).collect()
+            all.push((key.split_off(prefix.len()), value));
+        }
+        Ok(all)
     }
 
-    fn commits(&self) -> Answer<u64> {
-        Ok(self.value(COMMITS)?.and_then(|bytes| bytes.try_into().ok()).map_or(0, u64::from_be_bytes))
+    /// Like [`Values::decoded`], for names that end with a target. Leaves out a target of an unknown kind.
+    fn by_target<T>(&self, prefix: &str, decode: fn(&[u8]) -> Decoded<T>) -> Answer<BTreeMap<Target, T>> {
+        let all = self.decoded(prefix, decode)?.into_iter();
+        Ok(all.filter_map(|(rest, value)| Some((Target::parse(&rest)?, value))).collect())
+    }
+
+    fn last_commit(&self) -> Answer<u64> {
+        Ok(decode_last_commit(self.value(COMMITS)?.as_deref()))
+    }
+
+    /// Each with its transactional id.
+    fn all_metadata(&self) -> Answer<Vec<(String, TransactionMetadata)>> {
+        self.decoded(METADATA, TransactionMetadata::decode)
+    }
+
+    fn markers_ends(&self) -> Answer<BTreeMap<Target, MarkersEnd>> {
+        self.by_target(MARKERS_END, MarkersEnd::decode)
     }
 
     fn transaction(&self, id: &str) -> Answer<Transaction> {
-        let key = head_key(id);
+        let key = metadata_key(id);
         loop {
-            let (head, all) = (self.value(&key)?, self.decoded(&enlisted_prefix(id), Enlistment::decode)?);
-            // Beside an older head, an undecided enlistment would look like an aborted one.
-            if self.value(&key)? == head {
-                let head = head.map(|bytes| Head::decode(&bytes).map_err(|why| unreadable(&key, why)));
-                let all = all.into_iter().filter_map(|(rest, it)| Some((Target::parse(&rest)?, it)));
-                return Ok(Transaction {
-                    id: id.to_string(),
-                    head: head.transpose()?,
-                    enlisted: all.collect(),
-                });
+            let bytes = self.value(&key)?;
+            let enlisted = self.by_target(&enlisted_prefix(id), Enlistment::decode)?;
+            // Beside older metadata, an undecided enlistment would look like an aborted one.
+            if self.value(&key)? != bytes {
+                continue;
             }
+            let metadata = bytes.as_deref().map(TransactionMetadata::decode).transpose();
+            let metadata = metadata.map_err(|why| unreadable(&key, why))?;
+            return Ok(Transaction { id: id.to_string(), metadata, enlisted });
         }
     }
 
     /// The transactions that are open, or decided and not complete.
     fn unfinished(&self) -> Answer<Vec<Transaction>> {
-        let id = |(key, _): (String, _)| {
-            let (length, rest) = key.strip_prefix(ENLISTED)?.split_once('/')?;
-            rest.get(..length.parse().ok()?).map(String::from)
-        };
-        let ids: BTreeSet<String> = self.values(ENLISTED)?.into_iter().filter_map(id).collect();
-        ids.iter().map(|id| self.transaction(id)).collect()
+        let enlisted = self.values(ENLISTED)?;
+        let ids: BTreeSet<&str> = enlisted.iter().filter_map(|(key, _)| id_in_enlisted_key(key)).collect();
+        ids.into_iter().map(|id| self.transaction(id)).collect()
     }
 }
 
@@ -180,41 +224,63 @@ impl Values for BTreeMap<String, Vec<u8>> {
 #[derive(Debug, Clone)]
 pub struct Transaction {
     pub id: String,
-    pub head: Option<Head>,
+    pub metadata: Option<TransactionMetadata>,
     pub enlisted: BTreeMap<Target, Enlistment>,
+}
+
+/// The decisions up to the transaction `serial`. One that `all` does not know counts as aborted.
+fn decisions_until(all: Decisions, serial: u64) -> Decisions {
+    // The lowest bit belongs to the last transaction.
+    let later = all.serial.checked_sub(serial).and_then(|count| u32::try_from(count).ok());
+    let commits = later.and_then(|count| all.commits.checked_shr(count)).unwrap_or(0);
+    Decisions { serial, commits }
 }
 
 impl Transaction {
     /// The marker that an enlistment needs. `None` while it is undecided.
-    pub fn end_of(&self, enlistment: &Enlistment) -> Option<End> {
-        let (Enlistment { instance, serial, .. }, head) =
-            (*enlistment, self.head.unwrap_or(Head::new(-1, 0)));
-        if (head.instance, head.serial()) == (instance, serial) {
+    pub fn marker_for(&self, enlistment: &Enlistment) -> Option<End> {
+        // A repair can lose the metadata. Then nothing shows a commit.
+        let metadata = self.metadata.unwrap_or(TransactionMetadata::new(ProducerIdAndEpoch::NONE.id, 0));
+        if metadata.producer == enlistment.producer && metadata.open_serial() == enlistment.serial {
             return None;
         }
-        let age = head.decisions.serial.checked_sub(serial).and_then(|age| age.try_into().ok());
-        let commits = age.and_then(|age| head.decisions.commits.checked_shr(age)).unwrap_or(0);
-        let (decisions, is_same) =
-            (Decisions { serial, commits }, head.instance.producer == instance.producer);
+        let decisions = decisions_until(metadata.decisions, enlistment.serial);
+        // If the producer has got a new id, the highest epoch fences the old one for good.
+        let epoch =
+            if metadata.producer.id == enlistment.producer.id { metadata.producer.epoch } else { i16::MAX };
         Some(End {
-            producer: enlistment.producer(),
-            epoch: if is_same { head.instance.epoch } else { i16::MAX }.unsigned_abs().into(),
+            producer: enlistment.producer_id(),
+            epoch: epoch.unsigned_abs().into(),
             decisions,
-            commit_number: if decisions.is_commit() { head.commit_number } else { 0 },
+            commit_number: if decisions.is_commit() { metadata.commit_number } else { 0 },
         })
+    }
+
+    /// Adds to `change` that `next` replaces the metadata, if that is still the same.
+    pub fn replace_metadata(&self, change: Change, next: TransactionMetadata, now: i64) -> Change {
+        debug_assert!(
+            self.metadata.is_none_or(|old| next.decisions.serial == old.open_serial()),
+            "each change of the metadata decides one transaction"
+        );
+        let started_millis = if next.is_empty { -1 } else { self.started_millis().unwrap_or(now) };
+        let next = TransactionMetadata { started_millis, used_millis: now, ..next };
+        let key = metadata_key(&self.id);
+        let old = self.metadata.as_ref().map(TransactionMetadata::encode);
+        change.only_if(&key, old).set(key, Some(next.encode()))
     }
 
     /// The decision, until it is carried out. `true` is a commit.
     pub fn decision(&self) -> Option<bool> {
-        self.enlisted.values().find_map(|it| self.end_of(it)).map(|end| end.decisions.is_commit())
+        let marker = self.enlisted.values().find_map(|enlistment| self.marker_for(enlistment))?;
+        Some(marker.decisions.is_commit())
     }
 
     pub fn is_open(&self) -> bool {
-        self.enlisted.values().any(|enlistment| self.end_of(enlistment).is_none())
+        self.enlisted.values().any(|enlistment| self.marker_for(enlistment).is_none())
     }
 
     pub fn started_millis(&self) -> Option<i64> {
-        self.enlisted.values().map(|enlistment| enlistment.millis).min()
+        self.enlisted.values().map(|enlistment| enlistment.started_millis).min()
     }
 
     /// A start in the future counts too. Otherwise, one wrong clock could keep the transaction open.
@@ -223,19 +289,22 @@ impl Transaction {
     }
 
     pub fn has_expired(&self, now: i64) -> bool {
-        self.is_open()
-            && self.head.is_some_and(|head| self.age_millis(now) > head.timeout_millis.unsigned_abs().into())
+        let Some(metadata) = self.metadata else { return false };
+        self.is_open() && self.age_millis(now) > metadata.timeout_millis.unsigned_abs().into()
     }
 
     /// Kafka's name for its state.
     pub fn state(&self) -> &'static str {
-        match (self.decision(), self.head.filter(|head| !head.is_fresh)) {
-            (Some(true), _) => "PrepareCommit",
-            (Some(false), _) => "PrepareAbort",
-            _ if self.is_open() => "Ongoing",
-            (_, Some(head)) if head.decisions.is_commit() => "CompleteCommit",
-            (_, Some(_)) => "CompleteAbort",
-            (_, None) => "Empty",
+        if let Some(is_commit) = self.decision() {
+            return if is_commit { "PrepareCommit" } else { "PrepareAbort" };
+        }
+        if self.is_open() {
+            return "Ongoing";
+        }
+        match self.metadata.filter(|metadata| !metadata.is_empty) {
+            Some(metadata) if metadata.decisions.is_commit() => "CompleteCommit",
+            Some(_) => "CompleteAbort",
+            None => "Empty",
         }
     }
 

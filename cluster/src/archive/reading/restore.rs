@@ -15,17 +15,18 @@ use super::index::Archive;
 use super::timeline::Point;
 use crate::config::Config;
 use crate::files::identity::Identity;
-use crate::files::recovered::{EXACT, Recovered};
 use crate::files::tree::remove_tree;
-use crate::files::unfinished;
+use crate::files::{recovered, unfinished};
 use crate::format::entry::{Batch, Entry};
 use crate::format::ids::{LogId, Vote};
 use crate::format::names::split;
 use crate::format::operation::Operation;
 use crate::format::payloads::Payloads;
+use crate::format::recovery::RecoveryReport;
 use crate::format::state::{CATALOGUE, State};
 use crate::heal::inspect::{directory, options};
 use crate::offline::backup::{create, foreign_name};
+use crate::offline::owner::Owner;
 use crate::replica::storage::machine::Files;
 use crate::replica::storage::store::with_marks;
 use crate::support::io::damaged;
@@ -33,9 +34,22 @@ use crate::support::io::damaged;
 /// With more logs than this, none keeps its buffers between two writes.
 const FEW_LOGS: usize = 16;
 
+impl Point {
+    /// What a restore of this point costs.
+    pub fn report(&self) -> RecoveryReport {
+        let mut report = RecoveryReport { is_one_moment: true, ..RecoveryReport::of_new_cluster() };
+        for name in &self.lost {
+            let log = report.log_mut(name);
+            log.is_given_up = true;
+            log.doubt_state();
+        }
+        report
+    }
+}
+
 impl Archive {
-    /// Restores the point to the empty directory `to`, and returns the node's id. The node lacks the logs that
-    /// were not wanted, and the named values that `drops`. A failed call removes what it has written.
+    /// Restores the point to the empty directory `to`. The node lacks the logs that were not wanted, and the
+    /// named values that `drops`. A failed call removes what it has written.
     ///
     /// # Errors
     /// Fails if the bucket or the disk does, and at damage.
@@ -44,26 +58,26 @@ impl Archive {
         point: &Point,
         (disk, to): (&Arc<dyn Disk>, &Path),
         drops: &(dyn Fn(&str) -> bool + Sync),
-    ) -> io::Result<u64> {
+    ) -> io::Result<RecoveryReport> {
         if let Some(name) = foreign_name(disk, to, &[])? {
             return Err(io::Error::other(format!(
                 "{} contains {name:?}. Choose a new directory",
                 to.display()
             )));
         }
+        let owner = Owner::of(to);
         let written = self.write_logs(point, &Config::new(to).disk(disk.clone()), drops).await;
         let (member, raft) = written.inspect_err(|_| {
             ["logs", "state"].into_iter().for_each(|folder| _ = remove_tree(&**disk, &to.join(folder)));
             let _ = unfinished::start_alone(disk, to).remove();
         })?;
-        Recovered::add_behind(
-            disk,
-            to,
-            point.lost.iter().cloned().chain([EXACT.into()]).map(|it| (it, Vec::new())),
-        )?;
-        let (cluster, peers) = (Some(self.objects.cluster), BTreeMap::new());
-        let identity = Identity { cluster, member, raft, starts: 0, founding: 0, peers };
-        Identity::file(disk.clone(), to).save(&identity.encode()).map(|()| member)
+        let report = RecoveryReport { node_id: Some(member), ..point.report() };
+        recovered::add(disk, to, &report)?;
+        let cluster = Some(self.objects.cluster);
+        let identity = Identity { cluster, member, raft, starts: 0, founding: 0, peers: BTreeMap::new() };
+        Identity::file(disk.clone(), to).save(&identity.encode())?;
+        owner.give_back()?;
+        Ok(report)
     }
 
     /// Returns the id and the raft id of the first member.

@@ -1,4 +1,4 @@
-//! Runs the archive on one node, and says how far it is behind.
+//! Puts the jobs of the archive together, and runs them on one node. No job knows the node.
 //!
 //! Invariant: nothing that a client waits for ever waits for the bucket.
 
@@ -9,83 +9,94 @@ use futures_util::future::BoxFuture;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
-use super::coordinator::Coordinator;
-pub use super::coordinator::Settings;
-use super::member::Member;
+use super::coordinator::{Coordinator, Surroundings};
+pub use super::coordinator::{LastCommit, Settings};
+use super::copies::LocalCopies;
+use super::nodes::Nodes;
+use super::status::ArchiveStatus;
+pub use super::status::Lag;
+use super::uploader::Uploader;
+use super::worker::Worker;
 use crate::api::node::Node;
 use crate::archive::bucket::{Bucket, Objects};
 use crate::replica::group::Group;
 use crate::support::lock;
 
+/// The time between two looks at the leader of the registry.
 const LOOK: Duration = Duration::from_millis(250);
-/// A coordinator polls more often than this.
-const SILENCE: Duration = Duration::from_secs(30);
-
-/// How far the archive is behind.
-#[derive(Debug, Clone)]
-pub struct Lag {
-    /// The age of the newest restorable moment. Without one, the time since this node has started.
-    pub age: Duration,
-    /// Whether this node knows of such a moment.
-    pub has_moment: bool,
-    /// What fails at the moment.
-    pub trouble: Option<String>,
-}
+/// A caller that waits for the archive asks for a round this often.
+const HURRY: Duration = Duration::from_secs(1);
 
 /// The node needs [`Config::archived`](crate::Config::archived).
 pub struct Archiver {
-    member: Arc<Member>,
-    settings: Settings,
+    worker: Worker,
+    /// What a coordinator on this node gets.
+    surroundings: Surroundings,
+    /// Begins the coordinator's next round at once.
     hurry: Notify,
-    /// Why this node has not reached the bucket since its start.
-    unreached: Mutex<Option<String>>,
 }
 
 impl Archiver {
     /// Does nothing until it [runs](Archiver::run).
     pub fn new(node: &Node, bucket: Arc<dyn Bucket>, settings: Settings) -> Archiver {
+        let host = &node.host;
         let objects = Objects { bucket, cluster: node.status().cluster.unwrap_or_default() };
-        let member = Arc::new(Member::new(node.host.clone(), objects, settings.interval));
-        Archiver { member, settings, hurry: Notify::new(), unreached: Mutex::default() }
+        let status = Arc::new(Mutex::new(ArchiveStatus::new()));
+        let copies = LocalCopies {
+            config: host.shared.config.clone(),
+            logs: host.logs.clone(),
+            ledger: host.shared.peers.ledger.clone(),
+            holds: host.shared.holds.clone(),
+        };
+        let worker = Worker {
+            inbox: host.archive_inbox.clone(),
+            uploader: Uploader::new(copies.clone(), objects.clone(), settings.interval),
+            copies,
+            status: status.clone(),
+        };
+        let surroundings = Surroundings {
+            settings,
+            objects,
+            nodes: Nodes { peers: host.shared.peers.clone(), own_inbox: host.archive_inbox.clone() },
+            logs: host.logs.clone(),
+            clock: host.shared.config.disk.clone(),
+            status,
+        };
+        Archiver { worker, surroundings, hurry: Notify::new() }
     }
 
     /// Never returns.
     pub fn run(&self) -> BoxFuture<'_, ()> {
-        self.member.host.shared.holds.respond_with(&(self.member.clone() as _));
         Box::pin(async {
-            tokio::join!(self.reach(), self.coordinate());
+            // The worker comes first, so that the inbox is open for the first poll of this node.
+            tokio::join!(self.worker.run(), self.reach_bucket(), self.coordinate_while_leading());
         })
     }
 
-    async fn reach(&self) {
-        while let Err(error) = self.member.objects.announce().await {
-            *lock(&self.unreached) = Some(error.to_string());
-            sleep(self.settings.interval).await;
+    /// So a node with wrong keys says that at its start, and not when it first has to upload.
+    async fn reach_bucket(&self) {
+        let Surroundings { objects, status, settings, .. } = &self.surroundings;
+        while let Err(error) = objects.announce().await {
+            lock(status).unreached = Some(error.to_string());
+            sleep(settings.interval).await;
         }
-        *lock(&self.unreached) = None;
+        lock(status).unreached = None;
     }
 
     /// The registry, if this node leads it.
-    fn led(&self) -> Option<Arc<Group>> {
-        let host = &self.member.host;
-        host.logs
-            .running(self.settings.registry)
-            .ok()
-            .filter(|group| group.leader() == Some(host.shared.peers.raft()))
+    fn led_registry(&self) -> Option<Arc<Group>> {
+        let Surroundings { logs, settings, nodes, .. } = &self.surroundings;
+        let registry = logs.running(settings.registry).ok()?;
+        (registry.leader() == Some(nodes.own())).then_some(registry)
     }
 
-    async fn coordinate(&self) {
+    async fn coordinate_while_leading(&self) {
         loop {
-            if let Some(registry) = self.led() {
-                let coordinator = Coordinator::new(self.member.clone(), self.settings, registry.clone());
-                let deposed = async {
-                    while self.led().is_some_and(|now| Arc::ptr_eq(&now, &registry)) {
-                        sleep(LOOK).await;
-                    }
-                };
+            if let Some(registry) = self.led_registry() {
+                let coordinator = Coordinator::new(&self.surroundings, registry.clone());
                 tokio::select! {
                     biased;
-                    () = deposed => {}
+                    () = self.until_deposed(&registry) => {}
                     () = coordinator.run(&self.hurry) => {}
                 }
             }
@@ -93,31 +104,36 @@ impl Archiver {
         }
     }
 
+    /// A registry that has restarted is another group, so that ends the coordinator too.
+    async fn until_deposed(&self, registry: &Arc<Group>) {
+        while self.led_registry().is_some_and(|now| Arc::ptr_eq(&now, registry)) {
+            sleep(LOOK).await;
+        }
+    }
+
     /// As far as this node knows.
     pub fn lag(&self) -> Lag {
-        let heard = lock(&self.member.heard).clone();
-        let silence =
-            "the registry has no leader that this node reaches, or its leader runs without --archive";
-        let trouble =
-            if heard.polled.elapsed() > SILENCE { Some(silence.to_string()) } else { heard.trouble };
-        let (age, has_moment) = (heard.lag.0.elapsed().saturating_add(heard.lag.1), heard.has_moment);
-        Lag { age, has_moment, trouble: lock(&self.unreached).clone().or(trouble) }
+        lock(&self.surroundings.status).lag()
     }
 
     /// Whether this node writes the journal.
     pub fn is_coordinator(&self) -> bool {
-        self.led().is_some()
+        self.led_registry().is_some()
     }
 
     /// Waits until the archive has all that was acknowledged before this call. That may take for ever.
     pub async fn catch_up(&self) {
         let begun = Instant::now();
-        for look in 0_u64.. {
+        let mut next_hurry = begun;
+        loop {
             sleep(LOOK / 10).await;
-            match self.lag() {
-                Lag { age, has_moment: true, .. } if age < begun.elapsed() => return,
-                _ if look % 40 == 0 => self.hurry.notify_one(),
-                _ => {}
+            let lag = self.lag();
+            if lag.has_moment && lag.age < begun.elapsed() {
+                return;
+            }
+            if Instant::now() >= next_hurry {
+                self.hurry.notify_one();
+                next_hurry = Instant::now() + HURRY;
             }
         }
     }

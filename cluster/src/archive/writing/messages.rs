@@ -52,10 +52,11 @@ encoded! {
         journal: u64,
         /// The `Journal::writer` of the one before. A node with another bucket does not find it there.
         writer: u64,
-        orders: Vec<Order>,
+        tasks: Vec<UploadTask>,
     }
 
-    struct Order {
+    /// What one node does for one log.
+    struct UploadTask {
         key: String,
         tail: Option<Tail>,
         wants_base: bool,

@@ -12,42 +12,72 @@ use crate::support::seed::small_in_tests;
 
 /// The reports of all nodes that have answered, by their raft ids.
 #[derive(Debug, Default)]
-pub(super) struct Survey(pub(super) BTreeMap<u64, Reports>);
+pub(super) struct Survey(BTreeMap<u64, Reports>);
+
+/// A leader whose majority has confirmed it.
+pub(super) struct Leader<'a> {
+    pub(super) raft: u64,
+    pub(super) report: &'a Report,
+    leading: &'a Leading,
+}
 
 impl Survey {
+    pub(super) fn add(&mut self, raft: u64, reports: Reports) {
+        self.0.insert(raft, reports);
+    }
+
+    pub(super) fn has_answer_of(&self, raft: u64) -> bool {
+        self.0.contains_key(&raft)
+    }
+
     pub(super) fn copies(&self, key: &str) -> impl Iterator<Item = (u64, &Report)> {
         self.0.iter().filter_map(move |(raft, reports)| Some((*raft, reports.get(key)?)))
     }
 
-    pub(super) fn leader(&self, key: &str) -> Option<(u64, &Report, &Leading)> {
-        self.copies(key).find_map(|(raft, report)| {
-            let leading = report.leading.as_ref()?;
-            let follows = |voter: &&u64| {
-                self.0.get(*voter).and_then(|all| all.get(key)).is_some_and(|other| other.vote == report.vote)
-            };
-            let is_confirmed =
-                leading.voters.iter().all(|set| set.iter().filter(follows).count() * 2 > set.len());
-            is_confirmed.then_some((raft, report, leading))
-        })
+    pub(super) fn leader(&self, key: &str) -> Option<Leader<'_>> {
+        for (raft, report) in self.copies(key) {
+            let Some(leading) = &report.leading else { continue };
+            if leading.voters.iter().all(|voters| self.has_majority(key, voters, report.vote)) {
+                return Some(Leader { raft, report, leading });
+            }
+        }
+        None
     }
 
+    fn has_majority(&self, key: &str, voters: &[u64], vote: Option<(u64, u64)>) -> bool {
+        let followers = self.copies(key).filter(|(raft, copy)| voters.contains(raft) && copy.vote == vote);
+        followers.count() * 2 > voters.len()
+    }
+
+    /// `commits` is the registry's number after the poll. `before` is the log's mark in the last moment.
+    pub(super) fn mark(&self, key: &str, commits: u64, before: Option<&Mark>) -> Mark {
+        if let Some(end) = self.leader(key).and_then(|leader| leader.end_in_moment(commits)) {
+            return Mark { end, is_sure: true };
+        }
+        let known_ends = self.copies(key).map(|(_, report)| report.end).chain(before.map(|mark| mark.end));
+        Mark { end: known_ends.max().unwrap_or(0), is_sure: false }
+    }
+}
+
+impl Leader<'_> {
     /// A log ends before the first commit that the moment's registry lacks. All records of the earlier commits
     /// precede that marker, and whatever follows it is later than the moment.
-    ///
-    /// `commits` is the registry's number after the poll. Only a loss leaves a log with a higher one.
-    pub(super) fn mark(&self, key: &str, commits: u64, before: Option<&Mark>) -> Mark {
-        let sure = self.leader(key).and_then(|(_, report, leading)| {
-            let is_cut = leading.commits <= commits && !broken(Rule::MomentsEndBeforeLaterCommits);
-            if is_cut { leading.end_before } else { Some(report.end) }
-        });
-        let known = self.copies(key).map(|(_, report)| report.end).chain(before.map(|mark| mark.end)).max();
-        Mark { end: sure.or(known).unwrap_or(0), is_sure: sure.is_some() }
+    fn end_in_moment(&self, registry_commits: u64) -> Option<u64> {
+        if broken(Rule::MomentsEndBeforeLaterCommits) {
+            return Some(self.report.end);
+        }
+        // Only a loss leaves a log with a higher number. No later registry would ever reach its commits.
+        if self.leading.commits > registry_commits {
+            return Some(self.report.end);
+        }
+        self.leading.end_before
     }
 }
 
 /// The moments that no journal has yet. While the bucket is down, they get fewer, so that memory is bounded.
 #[derive(Debug, Default)]
 pub(super) struct Pending {
+    /// The marks before the first of `moments`.
     before: Marks,
     moments: Vec<Moment>,
     pub(super) newest: Marks,
@@ -56,12 +86,14 @@ pub(super) struct Pending {
 impl Pending {
     pub(super) fn push(&mut self, begun_millis: u64, millis: u64, marks: Marks) {
         let moment = Moment { begun_millis, millis, changes: changes(&self.newest, &marks) };
-        self.moments.pop_if(|last| last.changes.is_empty() && moment.changes.is_empty());
+        // Of several moments without a change, the last one says all.
+        if moment.changes.is_empty() && self.moments.last().is_some_and(|last| last.changes.is_empty()) {
+            self.moments.pop();
+        }
         self.moments.push(moment);
         self.newest = marks;
-        if self.moments.iter().map(|moment| moment.changes.len() + 8).sum::<usize>()
-            > small_in_tests(400, 200_000)
-        {
+        let size: usize = self.moments.iter().map(|moment| moment.changes.len() + 8).sum();
+        if size > small_in_tests(400, 200_000) {
             self.drop_every_second();
         }
     }
@@ -69,9 +101,11 @@ impl Pending {
     fn drop_every_second(&mut self) {
         let mut all = std::mem::take(&mut self.moments).into_iter();
         while let Some(mut moment) = all.next() {
-            if let Some(next) = all.next() {
-                moment.changes.extend(next.changes);
-                (moment.begun_millis, moment.millis) = (next.begun_millis, next.millis);
+            // The later one stays, with the changes of both.
+            if let Some(later) = all.next() {
+                moment.changes.extend(later.changes);
+                moment.begun_millis = later.begun_millis;
+                moment.millis = later.millis;
             }
             self.moments.push(moment);
         }
@@ -85,6 +119,7 @@ impl Pending {
     /// The moments, for a journal that follows `marks`.
     pub(super) fn take(&mut self, marks: &Marks) -> Vec<Moment> {
         let mut before = std::mem::replace(&mut self.before, self.newest.clone());
+        // The journal may end with other marks than `before`: those of another coordinator, or doubted ones.
         if let Some(first) = self.moments.first_mut() {
             first.apply_to(&mut before);
             first.changes = changes(marks, &before);

@@ -5,228 +5,257 @@
 
 use std::io;
 use std::ops::Range;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use openraft::EntryPayload;
 
-use super::messages::Order;
+use super::copies::{LocalCopies, LocalCopy, READ_BYTES};
+use super::messages::UploadTask;
 use crate::archive::journal::{Piece, Tail, bundle_bytes};
 use crate::format::codec::length;
 use crate::format::entry::Entry;
 use crate::format::operation::Operation;
-use crate::heal::inspect::directory;
-use crate::host::core::Host;
-use crate::offline::share::open_entries;
-use crate::replica::group::Group;
-use crate::replica::storage::machine::{Files, load};
-use crate::replica::storage::store::read;
 use crate::support::io::is_damage;
 use crate::support::rules::{Rule, broken};
 
-/// One read takes about this much.
-const READ_BYTES: usize = 256 << 10;
-
-enum Source {
-    Running(Arc<Group>),
-    /// The files of a deleted log, and the index after its committed entries.
-    Deleted(stonelog::Log, u64),
+/// How a copy relates to the end of its stream in the archive.
+#[derive(PartialEq, Eq)]
+enum Fit {
+    Continues,
+    /// It has not got that far yet.
+    Behind,
+    NeedsNewStream,
 }
 
-impl Source {
-    fn open(host: &Host, key: &str) -> io::Result<Source> {
-        let config = &host.shared.config;
-        Ok(match host.shared.holds.deleted().get(key) {
-            Some(kept) => Source::Deleted(open_entries(&config.disk, &directory(config, key))?, kept.end),
-            None => Source::Running(host.logs.running(key).map_err(io::Error::other)?),
-        })
+/// `is_newest` says that the copy must have all that the archive has.
+fn fit(copy: &LocalCopy, tail: &Tail, is_newest: bool) -> io::Result<Fit> {
+    let held = copy.indexes();
+    let has_hole = held.start > tail.end;
+    let has_gone_back = is_newest && held.end < tail.end;
+    if has_hole || has_gone_back {
+        return Ok(Fit::NeedsNewStream);
     }
+    if copy.committed().end < tail.end {
+        return Ok(Fit::Behind);
+    }
+    if broken(Rule::StreamsKeepOneHistory) {
+        return Ok(Fit::Continues);
+    }
+    // The last archived entry shows whether the history is the same, if both sides still have it.
+    let Some(checksum) = tail.last_checksum.filter(|_| held.start < tail.end) else {
+        return Ok(Fit::Continues);
+    };
+    match copy.read(tail.end - 1..tail.end) {
+        Ok(last) if last.iter().all(|entry| checksum_of(entry) == checksum) => Ok(Fit::Continues),
+        Ok(_) => Ok(Fit::NeedsNewStream),
+        // Damage is no sign of another history. A repair of it begins a new stream later.
+        Err(error) if is_damage(&error) => Ok(Fit::Continues),
+        Err(error) => Err(error),
+    }
+}
 
-    fn indexes(&self) -> Range<u64> {
-        match self {
-            Source::Running(group) => group.store.indexes(),
-            Source::Deleted(log, _) => log.offsets(),
-        }
-    }
-
-    /// The index after the committed entries, and whether the copy still lacks compacted records.
-    fn end(&self) -> (u64, bool) {
-        match self {
-            Source::Running(group) => {
-                let progress = *group.applied.progress().borrow();
-                (progress.end, progress.is_partial)
-            }
-            Source::Deleted(_, end) => (*end, false),
-        }
-    }
-
-    /// The first entries of `indexes`.
-    fn read(&self, indexes: Range<u64>) -> io::Result<Vec<Entry>> {
-        let entries = match self {
-            Source::Running(group) => group.store.entries(indexes.clone(), READ_BYTES)?,
-            Source::Deleted(log, _) => vec![read(log, indexes.start)?],
-        };
-        let is_there = entries.first().is_some_and(|first| first.log_id.index() == indexes.start);
-        is_there
-            .then_some(entries)
-            .ok_or_else(|| io::Error::other(format!("entry {} is gone", indexes.start)))
-    }
-
-    /// `None` if this copy is only behind.
-    fn continues(&self, tail: &Tail, is_newest: bool) -> io::Result<Option<bool>> {
-        let held = self.indexes();
-        Ok(match tail.last_checksum {
-            _ if held.start > tail.end || is_newest && held.end < tail.end => Some(false),
-            _ if self.end().0 < tail.end => None,
-            Some(checksum) if held.start < tail.end && !broken(Rule::StreamsKeepOneHistory) => {
-                match self.read(tail.end - 1..tail.end) {
-                    Err(error) if is_damage(&error) => Some(true),
-                    last => Some(last?.iter().all(|entry| crc32fast::hash(&entry.encoded()) == checksum)),
-                }
-            }
-            _ => Some(true),
-        })
-    }
+fn checksum_of(entry: &Entry) -> u32 {
+    crc32fast::hash(&entry.encoded())
 }
 
 /// The state after a repair fits only the repaired entries, and not the originals in the archive.
 fn is_repair(entry: &Entry) -> bool {
     let EntryPayload::Normal(payload) = &entry.payload else { return false };
-    let restates =
-        |all: Vec<Operation>| all.iter().any(|operation| matches!(operation, Operation::Restate { .. }));
-    payload.records == 0 && payload.operations().is_ok_and(restates)
+    let is_restate = |operation: &Operation| matches!(operation, Operation::Restate { .. });
+    payload.records == 0 && payload.operations().is_ok_and(|all| all.iter().any(is_restate))
 }
 
 /// A log that is being packed.
 struct Job {
     key: String,
-    source: Source,
+    copy: LocalCopy,
     stream: u64,
     /// The stream knows each repair below this index.
-    checked: u64,
+    checked_end: u64,
+    /// The indexes that are still to be packed.
     left: Range<u64>,
 }
 
 impl Job {
-    /// Whether a repair has written this entry since the stream began. A placeholder comes before the entry
-    /// that shows when that was.
-    fn is_repaired_at(&mut self, entry: &Entry) -> io::Result<bool> {
-        while entry.is_lost() && self.checked.max(self.left.start) < self.left.end {
-            for later in self.source.read(self.checked.max(self.left.start)..self.left.end)? {
-                if is_repair(&later) {
+    /// Whether a repair has written the next entry since the stream began.
+    fn is_repaired(&mut self, next: &Entry) -> io::Result<bool> {
+        if broken(Rule::StreamsKeepOneHistory) {
+            return Ok(false);
+        }
+        // A placeholder comes before the entry that shows when its repair was.
+        if next.is_lost() {
+            return self.has_repair_ahead();
+        }
+        Ok(self.left.start >= self.checked_end && is_repair(next))
+    }
+
+    fn has_repair_ahead(&mut self) -> io::Result<bool> {
+        loop {
+            let unchecked = self.checked_end.max(self.left.start)..self.left.end;
+            if unchecked.is_empty() {
+                return Ok(false);
+            }
+            for entry in self.copy.read(unchecked)? {
+                if is_repair(&entry) {
                     return Ok(true);
                 }
-                self.checked = later.log_id.index() + 1;
+                self.checked_end = entry.log_id.index() + 1;
             }
         }
-        Ok(self.left.start >= self.checked && is_repair(entry))
     }
 }
 
+/// One bundle.
+pub(super) struct Packed {
+    pub(super) pieces: Vec<Piece>,
+    pub(super) content: Bytes,
+    /// Why a log was skipped.
+    pub(super) failure: Option<String>,
+}
+
+/// Why the copying of entries has stopped.
+enum Stop {
+    /// The job is done, or the bundle is full.
+    AtLimit,
+    AtRepair,
+}
+
 pub(super) struct Packer {
-    host: Arc<Host>,
+    copies: LocalCopies,
+    /// The number of the next journal. It also names the streams that begin now.
     journal: u64,
-    orders: Vec<Order>,
+    tasks: Vec<UploadTask>,
     job: Option<Job>,
-    /// The last log of which entries were packed.
-    packed: String,
+    /// The key of the last log of which entries were packed.
+    last_packed: String,
     pieces: Vec<Piece>,
     content: Vec<u8>,
 }
 
-/// The pieces of a bundle, their bytes, and why a log was skipped.
-pub(super) type Packed = (Vec<Piece>, Bytes, Option<String>);
-
 impl Packer {
-    pub(super) fn new(host: Arc<Host>, journal: u64, orders: Vec<Order>) -> Packer {
+    pub(super) fn new(copies: LocalCopies, journal: u64, tasks: Vec<UploadTask>) -> Packer {
         Packer {
-            host,
+            copies,
             journal,
-            orders,
+            tasks,
             job: None,
-            packed: String::new(),
+            last_packed: String::new(),
             pieces: Vec::new(),
             content: Vec::new(),
         }
     }
 
     pub(super) fn is_done(&self) -> bool {
-        self.job.is_none() && self.orders.is_empty()
+        self.job.is_none() && self.tasks.is_empty()
+    }
+
+    fn is_full(&self) -> bool {
+        self.content.len() >= bundle_bytes()
     }
 
     pub(super) fn next_bundle(&mut self) -> Packed {
         let mut failure = None;
-        while self.content.len() < bundle_bytes() {
-            let (key, next) = match self.job.take() {
-                Some(job) => (job.key.clone(), self.add_entries(job)),
-                None => {
-                    let Some(order) = self.orders.pop() else { break };
-                    (order.key.clone(), self.begin(order))
-                }
+        while !self.is_full() {
+            let (key, outcome) = if let Some(job) = self.job.take() {
+                (job.key.clone(), self.add_entries(job))
+            } else if let Some(task) = self.tasks.pop() {
+                (task.key.clone(), self.begin(task))
+            } else {
+                break;
             };
-            let is_stuck = next.as_ref().map_or_else(is_damage, Option::is_none);
-            match next {
-                // Nothing heals a deleted log. Another copy may have the rest.
-                _ if is_stuck && self.packed != key && self.host.shared.holds.give_up(&key) => {}
-                Ok(job) => self.job = job.filter(|job| !job.left.is_empty()),
-                // A log can stop at any time. The next poll shows where it is then.
-                Err(_) if self.host.logs.running(&key).is_err() => {}
-                Err(error) => failure = Some(format!("log {key}: {error}")),
+            if let Err(error) = self.go_on(&key, outcome) {
+                failure = Some(format!("log {key}: {error}"));
             }
         }
-        (std::mem::take(&mut self.pieces), std::mem::take(&mut self.content).into(), failure)
+        let content = std::mem::take(&mut self.content).into();
+        Packed { pieces: std::mem::take(&mut self.pieces), content, failure }
     }
 
-    fn begin(&mut self, Order { key, tail, wants_base, is_newest }: Order) -> io::Result<Option<Job>> {
-        let source = Source::open(&self.host, &key)?;
-        let Some(continues) = tail.map_or(Ok(Some(false)), |tail| source.continues(&tail, is_newest))? else {
-            return Ok(None);
+    /// Takes the outcome of a step. `Ok(None)` means that this copy has nothing to give.
+    fn go_on(&mut self, key: &str, outcome: io::Result<Option<Job>>) -> io::Result<()> {
+        let is_stuck = match &outcome {
+            Ok(job) => job.is_none(),
+            Err(error) => is_damage(error),
         };
-        let Some(tail) = tail.filter(|_| continues) else { return self.begin_stream(key, source) };
-        if wants_base {
-            self.add_base(&key, &source, tail.stream, tail.base.0.saturating_add(1)..tail.end)?;
+        // Nothing heals a deleted log, so its files can go. But first, its packed entries must reach the bucket.
+        if is_stuck && self.last_packed != key {
+            let was_deleted = self.copies.holds.give_up(key);
+            if was_deleted {
+                return Ok(());
+            }
         }
-        Ok(Some(Job {
-            key,
-            stream: tail.stream,
-            checked: tail.begun,
-            left: tail.end..source.end().0,
-            source,
-        }))
+        match outcome {
+            Ok(job) => self.job = job.filter(|job| !job.left.is_empty()),
+            // A log can stop at any time. The next poll shows where it is then.
+            Err(_) if !self.copies.is_running(key) => {}
+            Err(error) => return Err(error),
+        }
+        Ok(())
     }
 
-    fn begin_stream(&mut self, key: String, source: Source) -> io::Result<Option<Job>> {
-        let left = self.add_base(&key, &source, self.journal, source.indexes().start..u64::MAX)?;
-        Ok(left.map(|left| Job { key, source, stream: self.journal, checked: left.end, left }))
+    fn begin(
+        &mut self,
+        UploadTask { key, tail, wants_base, is_newest }: UploadTask,
+    ) -> io::Result<Option<Job>> {
+        let copy = self.copies.open(&key)?;
+        let Some(tail) = tail else { return self.begin_stream(key, copy) };
+        match fit(&copy, &tail, is_newest)? {
+            Fit::Behind => return Ok(None),
+            Fit::NeedsNewStream => return self.begin_stream(key, copy),
+            Fit::Continues => {}
+        }
+        if wants_base {
+            // A further base must be later than the last one, and the stream must have its next entry.
+            self.add_base(&key, &copy, tail.stream, tail.base.0.saturating_add(1)..tail.end)?;
+        }
+        let left = tail.end..copy.committed().end;
+        Ok(Some(Job { key, copy, stream: tail.stream, checked_end: tail.begun, left }))
+    }
+
+    fn begin_stream(&mut self, key: String, copy: LocalCopy) -> io::Result<Option<Job>> {
+        let stream = self.journal;
+        let left = self.add_base(&key, &copy, stream, copy.indexes().start..u64::MAX)?;
+        Ok(left.map(|left| Job { key, copy, stream, checked_end: left.end, left }))
     }
 
     /// Adds the snapshot if its index is `useful`. Returns the committed entries after it.
     fn add_base(
         &mut self,
         key: &str,
-        source: &Source,
+        copy: &LocalCopy,
         stream: u64,
         useful: Range<u64>,
     ) -> io::Result<Option<Range<u64>>> {
-        let config = &self.host.shared.config;
-        let state = load(&Files::new(&config.disk, &config.directory.join("state"), key).snapshot)?;
+        let snapshot = self.copies.snapshot(key)?;
         // The end comes second, so that it covers each truncation that the snapshot knows.
-        let (first, (end, is_partial)) = (state.end(), source.end());
-        if is_partial || first > end || !useful.contains(&first) {
+        let committed = copy.committed();
+        let first = snapshot.end();
+        if committed.is_partial || first > committed.end || !useful.contains(&first) {
             return Ok(None);
         }
-        let encoded = state.encode();
-        let (key, bytes, checksum) = (key.to_string(), length(encoded.len()), crc32fast::hash(&encoded));
-        self.pieces.push(Piece { key, stream, is_base: true, first, end, bytes, checksum, last_checksum: 0 });
+        let encoded = snapshot.encode();
+        self.pieces.push(Piece {
+            key: key.to_string(),
+            stream,
+            is_base: true,
+            first,
+            end: committed.end,
+            bytes: length(encoded.len()),
+            checksum: crc32fast::hash(&encoded),
+            last_checksum: 0,
+        });
         self.content.extend(encoded);
-        Ok(Some(first..end))
+        Ok(Some(first..committed.end))
     }
 
     fn add_entries(&mut self, mut job: Job) -> io::Result<Option<Job>> {
-        let (start, first, mut last) = (self.content.len(), job.left.start, None);
-        let copied = self.copy(&mut job, &mut last);
-        if let (Some(last), Some(added)) = (last, self.content.get(start..)) {
-            self.packed.clone_from(&job.key);
+        let start = self.content.len();
+        let first = job.left.start;
+        let mut last = None;
+        let stopped = self.copy_entries(&mut job, &mut last);
+        // The entries before a failure count, so their piece comes before the error.
+        if let Some(last) = last {
+            let added = self.content.split_at(start).1;
             self.pieces.push(Piece {
                 key: job.key.clone(),
                 stream: job.stream,
@@ -235,26 +264,33 @@ impl Packer {
                 end: job.left.start,
                 bytes: length(added.len()),
                 checksum: crc32fast::hash(added),
-                last_checksum: crc32fast::hash(&last.encoded()),
+                last_checksum: checksum_of(&last),
             });
+            self.last_packed.clone_from(&job.key);
         }
-        if copied? { Ok(Some(job)) } else { self.begin_stream(job.key, job.source) }
+        match stopped? {
+            Stop::AtLimit => Ok(Some(job)),
+            Stop::AtRepair => self.begin_stream(job.key, job.copy),
+        }
     }
 
-    /// Copies entries until the bundle is full. Returns `false` at a repair.
-    fn copy(&mut self, job: &mut Job, last: &mut Option<Entry>) -> io::Result<bool> {
-        while !job.left.is_empty() && self.content.len() < bundle_bytes() {
+    /// `last` gets the last entry that was copied, also after an error.
+    fn copy_entries(&mut self, job: &mut Job, last: &mut Option<Entry>) -> io::Result<Stop> {
+        while !job.left.is_empty() && !self.is_full() {
+            // This bundle is no small one. By doubling, it would take up to twice its size.
             if self.content.len() > READ_BYTES {
                 self.content.reserve_exact(bundle_bytes() + bundle_bytes() / 4 - self.content.len());
             }
-            for entry in job.source.read(job.left.clone())? {
-                if job.is_repaired_at(&entry)? && !broken(Rule::StreamsKeepOneHistory) {
-                    return Ok(false);
+            for entry in job.copy.read(job.left.clone())? {
+                debug_assert_eq!(entry.log_id.index(), job.left.start, "a piece has no hole");
+                if job.is_repaired(&entry)? {
+                    return Ok(Stop::AtRepair);
                 }
                 entry.put(&mut self.content);
-                (job.left.start, *last) = (job.left.start + 1, Some(entry));
+                job.left.start += 1;
+                *last = Some(entry);
             }
         }
-        Ok(true)
+        Ok(Stop::AtLimit)
     }
 }

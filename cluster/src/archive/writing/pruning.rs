@@ -65,16 +65,20 @@ pub async fn prune_as_rival(archive: &Archive, keep: Duration) -> io::Result<()>
 }
 
 async fn delete_garbage(archive: &Archive, checkpoint: u64) -> io::Result<()> {
-    let (objects, first) = (&archive.objects, archive.checkpoint.journal);
+    let objects = &archive.objects;
+    let first = archive.checkpoint.journal;
     let mut needed: BTreeSet<Name> =
         archive.bundles(first).map_ok(|bundle| bundle.name).try_collect().await?;
     needed.extend(&archive.checkpoint.pages);
     refuse_damage(archive)?;
     for (folder, end) in [(Folder::Bundles, first), (Folder::Kept, checkpoint + 1), (Folder::Journal, first)]
     {
-        let (mut listed, mut garbage) = (objects.list(folder), Vec::new());
+        let mut listed = objects.list(folder);
+        let mut garbage = Vec::new();
         while let Some((name, _)) = listed.try_next().await? {
-            garbage.extend((name.number < end && !needed.contains(&name)).then(|| objects.path(name)));
+            if name.number < end && !needed.contains(&name) {
+                garbage.push(objects.path(name));
+            }
             if garbage.len() == DELETIONS {
                 objects.bucket.delete(std::mem::take(&mut garbage)).await?;
             }

@@ -10,7 +10,7 @@ use crate::format::parts::placement::Placement;
 
 /// The copy of a log in one backup.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Held {
+pub(super) struct LogCopy {
     /// The place of the backup in the operator's list.
     pub(super) source: usize,
     /// The node that had the copy.
@@ -33,38 +33,39 @@ pub(super) enum Kind {
     Partial,
 }
 
-fn ending_at(copies: &[Held], last: Option<LogId>) -> Vec<usize> {
+fn ending_at(copies: &[LogCopy], last: Option<LogId>) -> Vec<usize> {
     copies.iter().filter(|copy| copy.last == last).map(|copy| copy.source).collect()
 }
 
 /// The backups that have the newest copy.
-pub(super) fn newest(copies: &[Held]) -> Vec<usize> {
+pub(super) fn newest(copies: &[LogCopy]) -> Vec<usize> {
     ending_at(copies, copies.iter().filter_map(|copy| copy.last).max())
 }
 
 /// Drops the copies that lack compacted records, except one that is newer than the others and has the most
 /// offsets. Returns `Some` if records are lost either way, with the offsets that only a dropped copy has.
-pub(super) fn drop_lacking(copies: &mut Vec<Held>) -> Option<Range<u64>> {
+pub(super) fn drop_lacking(copies: &mut Vec<LogCopy>) -> Option<Range<u64>> {
     let whole = copies.iter().filter(|copy| copy.lacking.is_none()).max_by_key(|copy| copy.last).copied();
-    let is_newer = |copy: &Held| {
+    let is_newer = |copy: &LogCopy| {
         whole.is_none_or(|whole| copy.last > whole.last && copy.next_offset > whole.next_offset)
     };
-    let newer: Vec<Held> = copies.extract_if(.., |copy| copy.lacking.is_some()).filter(is_newer).collect();
+    let mut newer: Vec<LogCopy> = copies.iter().filter(|copy| copy.lacking.is_some()).copied().collect();
+    newer.retain(is_newer);
+    copies.retain(|copy| copy.lacking.is_none());
+
     let end = newer.iter().map(|copy| copy.next_offset).max()?;
-    let offsets = |copy: &Held| copy.next_offset.saturating_sub(copy.lacking.unwrap_or(0));
-    let best = newer.into_iter().chain(whole).max_by_key(offsets)?;
-    copies.extend(best.lacking.map(|_| best));
+    let offsets_it_has = |copy: &LogCopy| copy.next_offset.saturating_sub(copy.lacking.unwrap_or(0));
+    // The whole copy comes last, so that it wins a tie.
+    let best = newer.into_iter().chain(whole).max_by_key(offsets_it_has)?;
+    if best.lacking.is_some() {
+        copies.push(best);
+    }
     Some(best.next_offset..end)
 }
 
 /// Whether one of the copies can stand for the log. A node that the log has left counts only if its
 /// copy reaches the end of the last move.
-pub(super) fn has_whole(copies: &[Held], placement: Option<&Placement>) -> bool {
-    let counts = |copy: &Held, placement: &Placement| {
-        placement.is_complete_on(copy.raft)
-            || placement.holders.contains(&copy.raft) && placement.floor.is_none()
-            || placement.floor.is_some() && copy.last >= placement.floor
-    };
+pub(super) fn has_whole(copies: &[LogCopy], placement: Option<&Placement>) -> bool {
     // An outdated copy proves that the log went on without the nodes whose copies are older still.
     let left_at =
         copies.iter().filter(|copy| copy.kind == Kind::Outdated).map(|copy| copy.last).max().flatten();
@@ -72,15 +73,30 @@ pub(super) fn has_whole(copies: &[Held], placement: Option<&Placement>) -> bool 
     current.any(|copy| placement.is_none_or(|placement| counts(copy, placement)))
 }
 
+fn counts(copy: &LogCopy, placement: &Placement) -> bool {
+    if placement.is_complete_on(copy.raft) {
+        return true;
+    }
+    match placement.floor {
+        Some(floor) => copy.last >= Some(floor),
+        // No move has ended, so no node has dropped the log.
+        None => placement.holders.contains(&copy.raft),
+    }
+}
+
 /// The backups with the newest copy of `positions` that is ahead of no other log. `records` has, for
 /// each other log, the backups that have its newest copy.
-pub(super) fn not_ahead(positions: &[Held], records: &[&[usize]]) -> Vec<usize> {
+pub(super) fn not_ahead(positions: &[LogCopy], records: &[&[usize]]) -> Vec<usize> {
     let oldest = positions.iter().map(|copy| copy.last).min().flatten();
+    // The newest positions that were saved together with the chosen copy of another log.
     let limit = |sources: &&[usize]| {
         let beside = positions.iter().filter(|copy| sources.contains(&copy.source));
         beside.map(|copy| copy.last).max().unwrap_or(oldest)
     };
-    records.iter().map(limit).min().map_or_else(|| newest(positions), |last| ending_at(positions, last))
+    match records.iter().map(limit).min() {
+        Some(last) => ending_at(positions, last),
+        None => newest(positions),
+    }
 }
 
 #[cfg(test)]
@@ -94,8 +110,8 @@ mod tests {
     }
 
     /// The backup number N is that of the node N.
-    fn copies(ends: &[(u64, u64)]) -> Vec<Held> {
-        let held = |(raft, (term, index)): (u8, &(u64, u64))| Held {
+    fn copies(ends: &[(u64, u64)]) -> Vec<LogCopy> {
+        let copy = |(raft, (term, index)): (u8, &(u64, u64))| LogCopy {
             source: raft.into(),
             raft: raft.into(),
             last: id(*term, *index),
@@ -103,7 +119,7 @@ mod tests {
             next_offset: *index,
             lacking: None,
         };
-        (0..).zip(ends).map(held).collect()
+        (0..).zip(ends).map(copy).collect()
     }
 
     #[test]

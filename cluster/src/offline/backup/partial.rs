@@ -11,8 +11,7 @@ use std::sync::Arc;
 
 use stonelog::disk::{Disk, OpenMode, read_up_to, retry_interrupted, sync_dir, sync_file, write_all_at};
 
-use super::runs::{History, Saved};
-use super::state_file;
+use super::runs::{History, Saved, state_files};
 use crate::files::logs::logs;
 use crate::files::tree::{create_all, remove_tree};
 use crate::offline::lock::Stopped;
@@ -28,21 +27,22 @@ pub(super) fn save(
     keys: &[String],
     troubles: &mut Vec<String>,
 ) -> io::Result<()> {
-    let (disk, to) = (&**history.disk, history.partial(history.next()?));
+    let disk = &**history.disk;
+    let to = history.partial(history.next()?);
     // An interrupted run has had the same number.
     remove_tree(disk, &to)?;
-    let stopped = match (!keys.is_empty()).then(|| Stopped::for_repair(history.disk, from, false)) {
-        Some(Err(error)) if error.kind() == io::ErrorKind::InvalidInput => None,
-        locked => locked.transpose()?,
+    if keys.is_empty() {
+        return Ok(());
+    }
+    let _stopped = match Stopped::for_repair(history.disk, from, false) {
+        // A node that runs changes these files, and heals them.
+        Err(error) if error.kind() == io::ErrorKind::InvalidInput => return Ok(()),
+        locked => locked?,
     };
-    let Some(_stopped) = stopped else { return Ok(()) };
     // Each run copies all bytes again, so only the last set stays beside the new one.
-    history
-        .numbers()?
-        .into_iter()
-        .rev()
-        .skip(1)
-        .try_for_each(|older| remove_tree(disk, &history.partial(older)))?;
+    for older in history.numbers()?.into_iter().rev().skip(1) {
+        remove_tree(disk, &history.partial(older))?;
+    }
     create_all(disk, history.directory, to.strip_prefix(history.directory).map_err(io::Error::other)?)?;
     for key in keys {
         if let Err(error) = copy(disk, from, &to, key) {
@@ -58,35 +58,45 @@ pub(super) fn list(disk: &Arc<dyn Disk>, directory: &Path) -> io::Result<BTreeMa
     if !retry_interrupted(|| disk.exists(&directory.join("logs")))? {
         return Ok(BTreeMap::new());
     }
-    let describe = |key: String| {
-        let load = |kind| unless_damaged(state_file(disk, directory, &key, kind).load()).map(Option::flatten);
-        let saved = Saved { number: 0, snapshot: load("snapshot")?, checkpoint: load("checkpoint")? };
-        Ok((key, saved))
-    };
-    logs(disk, directory).map_err(io::Error::other)?.into_iter().map(describe).collect()
+    let mut all = BTreeMap::new();
+    for key in logs(disk, directory).map_err(io::Error::other)? {
+        let files = state_files(disk, directory, &key);
+        let snapshot = unless_damaged(files.snapshot.load())?.flatten();
+        let checkpoint = unless_damaged(files.checkpoint.load())?.flatten();
+        all.insert(key, Saved { number: 0, snapshot, checkpoint });
+    }
+    Ok(all)
 }
 
 /// Copies all files of a log from one data directory to another.
 pub(super) fn copy(disk: &dyn Disk, from: &Path, to: &Path, key: &str) -> io::Result<()> {
+    copy_folder(disk, from, to, &Path::new("logs").join(key), |_| true)?;
     let states = ["snapshot", "checkpoint", "witness"].map(|kind| format!("{key}.{kind}"));
-    for (inner, wanted) in [(Path::new("logs").join(key), None), ("state".into(), Some(states))] {
-        create_all(disk, to, &inner)?;
-        // A program that copies backups may leave an empty directory out.
-        if !retry_interrupted(|| disk.exists(&from.join(&inner)))? {
+    copy_folder(disk, from, to, Path::new("state"), |name| states.contains(name))
+}
+
+fn copy_folder(
+    disk: &dyn Disk,
+    from: &Path,
+    to: &Path,
+    folder: &Path,
+    is_wanted: impl Fn(&String) -> bool,
+) -> io::Result<()> {
+    create_all(disk, to, folder)?;
+    // A program that copies backups may leave an empty directory out.
+    if !retry_interrupted(|| disk.exists(&from.join(folder)))? {
+        return Ok(());
+    }
+    for file in retry_interrupted(|| disk.list(&from.join(folder)))? {
+        if file.is_directory || !is_wanted(&file.name) {
             continue;
         }
-        for file in retry_interrupted(|| disk.list(&from.join(&inner)))? {
-            if !file.is_directory && wanted.as_ref().is_none_or(|names| names.contains(&file.name)) {
-                let [source, target] = [from, to].map(|top| top.join(&inner).join(&file.name));
-                let named = |error: io::Error| {
-                    io::Error::new(error.kind(), format!("copying {}: {error}", source.display()))
-                };
-                copy_file(disk, &source, &target).map_err(named)?;
-            }
-        }
-        sync_dir(disk, &to.join(inner))?;
+        let source = from.join(folder).join(&file.name);
+        copy_file(disk, &source, &to.join(folder).join(&file.name)).map_err(|error| {
+            io::Error::new(error.kind(), format!("copying {}: {error}", source.display()))
+        })?;
     }
-    Ok(())
+    sync_dir(disk, &to.join(folder))
 }
 
 fn copy_file(disk: &dyn Disk, from: &Path, to: &Path) -> io::Result<()> {

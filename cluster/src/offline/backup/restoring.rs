@@ -3,29 +3,29 @@
 //! Invariants: every check comes before the first write, and the file `node` comes last. The result
 //! has every log of its catalogue, except those that the operator has named as lost.
 
-use std::collections::BTreeMap;
 use std::io;
-use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use stonelog::RestorePoint;
 use stonelog::disk::{Disk, retry_interrupted};
 
-use super::merge::{Held, Kind, drop_lacking, has_whole, newest, not_ahead};
-use super::runs::History;
+use super::partial;
+use super::plan::{RestorePlan, Sources};
+use super::runs::{History, Saved, save_or_remove, state_files};
 use super::source::Source;
-use super::{create, foreign_name, partial, put, state_file};
+use super::target::{create, foreign_name};
 use crate::config::Config;
 use crate::files::identity::Identity;
-use crate::files::recovered::Recovered;
 use crate::files::tree::remove_tree;
-use crate::files::unfinished;
+use crate::files::{recovered, unfinished};
 use crate::format::names;
-use crate::format::state::{CATALOGUE, Catalogue, State};
-use crate::offline::alone::change_values;
+use crate::format::recovery::RecoveryReport;
+use crate::format::state::CATALOGUE;
+use crate::offline::owner::Owner;
 use crate::offline::progress::Progress;
-use crate::offline::share::{is_current, is_named, moving, unnamed};
+use crate::offline::share::{is_named, unnamed};
+use crate::offline::takeover::change_values;
 use crate::support::error::{Error, Result};
 
 const ACTION: &str = "restoring a node";
@@ -93,19 +93,13 @@ pub(crate) struct Restored {
     pub(crate) member: u64,
     /// One for each of [`RestoreOptions::from`].
     pub(crate) origins: Vec<Origin>,
-    /// The keys of the logs with positions of which a newer copy was left out.
-    pub(crate) older: Vec<String>,
-    /// The keys of the logs of which no backup has a whole copy.
-    pub(crate) lost: Vec<String>,
-    /// Those of them with newer records in a worse copy, and the offsets of those records.
-    pub(crate) left_out: BTreeMap<String, Range<u64>>,
+    pub(crate) report: RecoveryReport,
 }
 
 #[derive(Debug)]
 pub(crate) struct Origin {
     pub(crate) member: u64,
-    /// 0 if the time is unknown.
-    pub(crate) made_millis: u64,
+    pub(crate) made_millis: Option<u64>,
 }
 
 /// With `leaves_cluster`, the restored node does not start until `start_alone` has run.
@@ -116,15 +110,13 @@ pub(crate) fn copy_back(
     leaves_cluster: bool,
     progress: &Progress,
 ) -> Result<Restored> {
-    let (failed, sources) = (Error::io(ACTION), load(disk, options)?);
-    let existed = retry_interrupted(|| disk.exists(&options.to)).map_err(&failed)?;
-    let partial = sources.iter().map(Source::partial).chain(sources.iter().map(Source::moved_away));
-    let partial: Vec<_> = partial.collect::<io::Result<_>>().map_err(&failed)?;
-    let merge =
-        Merge { disk, options, sources: sources.iter().chain(&partial).collect(), leaves_cluster, progress };
-    let plan = merge.plan();
-    // A look at an earlier backup creates the target, for a scratch file.
-    if !existed {
+    let failed = Error::io(ACTION);
+    let backups = load(disk, options)?;
+    let target_existed = retry_interrupted(|| disk.exists(&options.to)).map_err(&failed)?;
+    let sources = Sources::with_last_resorts(backups).map_err(&failed)?;
+    let plan = sources.plan(progress);
+    if !target_existed {
+        // A look at an earlier backup creates the target, for a scratch file. Mostly there is none to remove.
         let _ = disk.remove_dir(&options.to);
     }
     let plan = plan.map_err(&failed)?;
@@ -135,23 +127,33 @@ pub(crate) fn copy_back(
              have it. To give a log up, add --lost LOG. It then keeps the best copy, or begins empty"
         )));
     }
-    let is_member = |it: &&Source<'_>| plan.catalogue.members.contains_key(&it.identity.member);
-    let node = sources.iter().find(is_member).or(sources.first());
-    let node = node.ok_or_else(|| Error::Config("cannot restore: name at least one backup".to_string()))?;
+
+    let is_member = |source: &&Source<'_>| plan.catalogue.members.contains_key(&source.identity.member);
+    let Some(node) = sources.named().iter().find(is_member).or(sources.named().first()) else {
+        return Err(Error::Config("cannot restore: name at least one backup".to_string()));
+    };
+    let mut report = plan.report(&options.lost);
+    report.node_id = Some(node.identity.member);
     if !options.is_dry_run {
-        merge.write(&plan, node, rewind).map_err(|error| {
-            let advice = format!("Delete {} before you try again", options.to.display());
-            failed(io::Error::new(error.kind(), format!("{error}. {advice}")))
+        let writer =
+            Writer { disk, options, sources: &sources, plan: &plan, rewind, leaves_cluster, progress };
+        Owner::of(&options.to).keep(|| {
+            writer.write(node, &report).map_err(|error| {
+                let why = format!("{error}. Delete {} before you try again", options.to.display());
+                failed(io::Error::new(error.kind(), why))
+            })
         })?;
     }
-    let origin = |it: &Source<'_>| Origin { member: it.identity.member, made_millis: it.run.made_millis };
-    let (member, origins) = (node.identity.member, sources.iter().map(origin).collect());
-    Ok(Restored { member, origins, older: plan.older, lost: plan.lost, left_out: plan.left_out })
+    let origin =
+        |source: &Source<'_>| Origin { member: source.identity.member, made_millis: source.run.time() };
+    let origins = sources.named().iter().map(origin).collect();
+    Ok(Restored { member: node.identity.member, origins, report })
 }
 
 /// Loads the backups, and checks that they fit together and that the target is empty.
 fn load<'a>(disk: &'a Arc<dyn Disk>, options: &'a RestoreOptions) -> Result<Vec<Source<'a>>> {
-    let (failed, mut sources) = (Error::io(ACTION), Vec::<Source<'a>>::new());
+    let failed = Error::io(ACTION);
+    let mut sources: Vec<Source<'a>> = Vec::new();
     for (directory, number) in &options.from {
         let refused = |why: &str| Error::Config(format!("cannot restore: {} {why}", directory.display()));
         if options.from.len() > 1
@@ -180,160 +182,101 @@ fn load<'a>(disk: &'a Arc<dyn Disk>, options: &'a RestoreOptions) -> Result<Vec<
     Ok(sources)
 }
 
-struct Plan {
-    catalogue: Catalogue,
-    /// For each log, the sources that have the chosen copy.
-    picks: BTreeMap<String, Vec<usize>>,
-    /// See [`Restored`].
-    older: Vec<String>,
-    lost: Vec<String>,
-    left_out: BTreeMap<String, Range<u64>>,
-}
-
-/// The copies of one log.
-#[derive(Default)]
-struct Copies {
-    held: Vec<Held>,
-    has_records: bool,
-}
-
-struct Merge<'a> {
+struct Writer<'a> {
     disk: &'a Arc<dyn Disk>,
     options: &'a RestoreOptions,
-    /// The operator's backups, then the partial copies of each, and then the copies in their earlier runs.
-    sources: Vec<&'a Source<'a>>,
+    sources: &'a Sources<'a>,
+    plan: &'a RestorePlan,
+    rewind: Rewind<'a>,
     leaves_cluster: bool,
     progress: &'a Progress,
 }
 
-impl Merge<'_> {
-    fn copies(&self) -> io::Result<BTreeMap<String, Copies>> {
-        let mut all = BTreeMap::<String, Copies>::new();
-        let has_choice = self.sources.iter().filter(|source| !source.run.logs.is_empty()).count() > 1;
-        for (place, source) in self.sources.iter().enumerate() {
-            let (then, raft) = (source.state(CATALOGUE)?.catalogue, source.identity.raft);
-            for (done, key) in source.run.logs.keys().enumerate() {
-                self.progress.begin("comparing", key, done, source.run.logs.len());
-                let placement = moving(&then, key);
-                let kind = match placement {
-                    _ if source.is_last_resort => Kind::Partial,
-                    Some(placement) if !is_current(placement, &source.state(key)?, raft) => Kind::Outdated,
-                    _ => Kind::Current,
-                };
-                let lacking = if kind == Kind::Partial { source.lacking(key)? } else { None };
-                let end = if has_choice || placement.is_some() { source.end(key)? } else { None };
-                let (copies, last) = (all.entry(key.clone()).or_default(), end.map(|(id, _)| id));
-                let next_offset = end.map_or(0, |(_, next_offset)| next_offset);
-                copies.held.push(Held { source: place, raft, last, kind, next_offset, lacking });
-                copies.has_records |= next_offset > 0;
-            }
+impl Writer<'_> {
+    /// The new directory gets the identity of `node`.
+    fn write(&self, node: &Source<'_>, report: &RecoveryReport) -> io::Result<()> {
+        let to = &self.options.to;
+        create(self.disk, &to.join("state"))?;
+        for (done, (key, places)) in self.plan.picks.iter().enumerate() {
+            self.progress.begin("restoring", key, done, self.plan.picks.len());
+            self.copy_log(key, places)?;
         }
-        Ok(all)
+        for key in &self.plan.older {
+            self.rewind_positions(key)?;
+        }
+        recovered::add(self.disk, to, report)?;
+        if self.must_start_alone() {
+            unfinished::start_alone(self.disk, to).save(&[])?;
+        }
+        // Without this file, no node and no tool takes the directory for a whole one.
+        Identity::file(self.disk.clone(), to).save(&node.run.identity)
     }
 
-    /// The state of a log in the first of these sources.
-    fn state(&self, key: &str, sources: Option<&Vec<usize>>) -> io::Result<State> {
-        let source = sources.and_then(|sources| self.sources.get(*sources.first()?));
-        source.map_or(Ok(State::default()), |source| source.state(key))
+    /// Under its old identity, the node would drop the logs that it never held.
+    fn must_start_alone(&self) -> bool {
+        let plan = self.plan;
+        let uses_last_resort = plan.picks.values().any(|places| places.first() > Some(&0));
+        let is_merged = self.options.from.len() > 1 || uses_last_resort;
+        self.leaves_cluster || is_merged || !plan.catalogue.placements.is_empty() || !plan.lost.is_empty()
     }
 
-    fn plan(&self) -> io::Result<Plan> {
-        let mut all = self.copies()?;
-        let dropped = all.iter_mut().filter_map(|(key, it)| Some((key.clone(), drop_lacking(&mut it.held)?)));
-        let mut left_out: BTreeMap<_, _> = dropped.collect();
-        let mut picks: BTreeMap<_, _> = all.iter().map(|(key, it)| (key.clone(), newest(&it.held))).collect();
-        let catalogue = self.state(CATALOGUE, picks.get(CATALOGUE))?.catalogue;
-        let is_whole = |key: &String| {
-            let placement = catalogue.placements.get(key).map(Arc::as_ref);
-            all.get(key).is_some_and(|copies| has_whole(&copies.held, placement))
-        };
-        let keys = catalogue.logs.keys().cloned().chain([CATALOGUE.to_string()]);
-        let lost = keys.filter(|key| !is_whole(key) || left_out.contains_key(key)).collect();
-        left_out.retain(|key, offsets| catalogue.logs.contains_key(key) && !offsets.is_empty());
-        picks.retain(|key, _| !names::is_deleted(&catalogue.deletions, key));
-
-        let (mut positions, mut records) = (Vec::new(), Vec::new());
-        for (key, copies) in all.iter().filter(|(key, _)| catalogue.logs.contains_key(*key)) {
-            let may_be =
-                copies.held.len() > 1 && !copies.has_records && !catalogue.placements.contains_key(key);
-            if may_be && !self.state(key, picks.get(key))?.values.is_empty() {
-                positions.push((key, &copies.held));
-            } else {
-                records
-                    .push(newest(&copies.held).iter().map(|place| place % self.options.from.len()).collect());
-            }
+    /// A log that was created again has other records than the old positions in the log `key` mean.
+    fn rewind_positions(&self, key: &str) -> io::Result<()> {
+        let now = &self.plan.catalogue;
+        let then = self.sources.state(CATALOGUE, self.plan.picks.get(key))?.catalogue;
+        if then.deletions == now.deletions {
+            return Ok(());
         }
-        let (records, mut older): (Vec<&[usize]>, _) = (records.iter().map(Vec::as_slice).collect(), vec![]);
-        for (key, held) in positions {
-            let whole: Vec<Held> = held.iter().filter(|copy| copy.kind != Kind::Partial).copied().collect();
-            let sources = if whole.is_empty() { newest(held) } else { not_ahead(&whole, &records) };
-            older.extend((sources.first() != newest(held).first()).then(|| key.clone()));
-            picks.insert(key.clone(), sources);
-        }
-        Ok(Plan { catalogue, picks, older, lost, left_out })
+        let is_new = |name: &str| then.key(name) != now.key(name);
+        let config = Config::new(&self.options.to).disk(self.disk.clone());
+        change_values(&config, key, |name, value| (self.rewind)(name, value, &is_new))
     }
 
-    fn write(&self, plan: &Plan, node: &Source<'_>, rewind: Rewind<'_>) -> io::Result<()> {
-        let (disk, RestoreOptions { to, lost, .. }) = (self.disk, self.options);
-        create(disk, &to.join("state"))?;
-        for (done, (key, sources)) in plan.picks.iter().enumerate() {
-            self.progress.begin("restoring", key, done, plan.picks.len());
-            self.copy(key, sources)?;
-        }
-        // A log that was created again has other records than its old positions mean.
-        for key in &plan.older {
-            let then = self.state(CATALOGUE, plan.picks.get(key))?.catalogue;
-            let is_new = |name: &str| then.key(name) != plan.catalogue.key(name);
-            if then.deletions != plan.catalogue.deletions {
-                let config = Config::new(to).disk(disk.clone());
-                change_values(&config, key, |name, value| rewind(name, value, &is_new))?;
-            }
-        }
-        let doubtful = plan.older.iter().chain(plan.catalogue.logs.keys().filter(|key| is_named(lost, key)));
-        Recovered::add_behind(disk, to, doubtful.map(|key| (names::split(key).0.to_string(), Vec::new())))?;
-        // Under its old identity, the node would drop the logs that it never held.
-        let is_merged =
-            self.options.from.len() > 1 || plan.picks.values().any(|sources| sources.first() > Some(&0));
-        if self.leaves_cluster || is_merged || !plan.catalogue.placements.is_empty() || !plan.lost.is_empty()
-        {
-            unfinished::start_alone(disk, to).save(&[])?;
-        }
-        Identity::file(disk.clone(), to).save(&node.run.identity)
-    }
-
-    /// Restores a log from the first of `sources` that has no damage.
-    fn copy(&self, key: &str, sources: &[usize]) -> io::Result<()> {
-        let (disk, to) = (self.disk, &self.options.to);
+    /// Restores a log from the first of these sources that has no damage.
+    fn copy_log(&self, key: &str, places: &[usize]) -> io::Result<()> {
+        let to = &self.options.to;
         let path = to.join("logs").join(key);
-        let mut sources = sources.iter().filter_map(|place| self.sources.get(*place)).peekable();
+        let mut sources = self.sources.at(places).peekable();
         while let Some(source) = sources.next() {
             let Some(saved) = source.run.logs.get(key) else { continue };
             if let Some(directory) = &source.partial {
-                return partial::copy(&**disk, directory, to, key);
+                return partial::copy(&**self.disk, directory, to, key);
             }
             match source.history.of_log(key).restore(&path, RestorePoint::backup(saved.number)) {
+                Ok(_) => {}
                 Err(stonelog::Error::Damaged(_)) if sources.peek().is_some() => {
-                    remove_tree(&**disk, &path)?;
+                    remove_tree(&**self.disk, &path)?;
                     continue;
                 }
-                // The restore has gone to the end, and has copied all that is intact.
-                Err(error @ stonelog::Error::Damaged(_)) if disk.exists(&path.join("MANIFEST"))? => {
-                    if !is_named(&self.options.lost, key) {
-                        let (name, from) = (names::split(key).0, source.history.directory.display());
-                        return Err(io::Error::new(
-                            io::Error::from(error).kind(),
-                            format!(
-                                "log {name} is damaged in {from}. Choose another backup. Or add --lost \
-                                 {name} to keep its intact records, and run `repair` afterwards"
-                            ),
-                        ));
-                    }
-                }
-                restored => drop(restored?),
+                Err(error @ stonelog::Error::Damaged(_)) => self.accept_damage(key, source, error)?,
+                Err(error) => return Err(error.into()),
             }
-            put(&state_file(disk, to, key, "snapshot"), saved.snapshot.as_ref())?;
-            return put(&state_file(disk, to, key, "checkpoint"), saved.checkpoint.as_ref());
+            return self.copy_states(key, saved);
         }
         Ok(())
+    }
+
+    /// Fails unless the damaged copy is usable, and the operator has named the log as lost.
+    fn accept_damage(&self, key: &str, source: &Source<'_>, damage: stonelog::Error) -> io::Result<()> {
+        // The MANIFEST shows that the restore has gone to the end, and has copied all that is intact.
+        if !self.disk.exists(&self.options.to.join("logs").join(key).join("MANIFEST"))? {
+            return Err(damage.into());
+        }
+        if is_named(&self.options.lost, key) {
+            return Ok(());
+        }
+        let name = names::split(key).0;
+        let why = format!(
+            "log {name} is damaged in {}. Choose another backup. Or add --lost {name} to keep its intact \
+             records, and run `repair` afterwards",
+            source.history.directory.display()
+        );
+        Err(io::Error::new(io::Error::from(damage).kind(), why))
+    }
+
+    fn copy_states(&self, key: &str, saved: &Saved) -> io::Result<()> {
+        let files = state_files(self.disk, &self.options.to, key);
+        save_or_remove(&files.snapshot, saved.snapshot.as_ref())?;
+        save_or_remove(&files.checkpoint, saved.checkpoint.as_ref())
     }
 }

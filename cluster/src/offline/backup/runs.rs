@@ -13,11 +13,13 @@ use stonelog::disk::{Disk, retry_interrupted};
 use stonelog::{BackupInfo, Backups, Options};
 
 use crate::config::Config;
+use crate::files::identity::Identity;
 use crate::files::logs::logs;
 use crate::files::sidecar::Sidecar;
 use crate::files::tree::remove_tree;
 use crate::format::codec::{Malformed, Put, Reader, length};
 use crate::heal::inspect::discard_all;
+use crate::replica::storage::machine::Files;
 use crate::support::io::damaged;
 
 pub(super) const HISTORY: &str = "history";
@@ -33,9 +35,23 @@ pub(super) struct Saved {
     pub(super) checkpoint: Option<Bytes>,
 }
 
+/// The state files of a log, in the directory of a node or of a backup.
+pub(super) fn state_files(disk: &Arc<dyn Disk>, directory: &Path, key: &str) -> Files {
+    Files::new(disk, &directory.join("state"), key)
+}
+
+/// Gives `file` this content, or removes it.
+pub(super) fn save_or_remove(file: &Sidecar, content: Option<&Bytes>) -> io::Result<()> {
+    match content {
+        Some(bytes) => file.save(bytes),
+        None => file.remove(),
+    }
+}
+
 /// A finished run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Run {
+    /// 0 if an older release has made it.
     pub(super) made_millis: u64,
     /// The content of the file `node`.
     pub(super) identity: Bytes,
@@ -43,6 +59,10 @@ pub(super) struct Run {
 }
 
 impl Run {
+    pub(super) fn time(&self) -> Option<u64> {
+        (self.made_millis > 0).then_some(self.made_millis)
+    }
+
     fn encode(&self) -> Vec<u8> {
         let mut bytes = vec![1];
         bytes.put_u64(self.made_millis);
@@ -66,19 +86,29 @@ impl Run {
         }
         let mut run = Run { made_millis: reader.u64()?, identity: reader.bytes()?, logs: BTreeMap::new() };
         for _ in 0..reader.count(22)? {
-            let (name, number) = (reader.string()?, reader.u64()?);
+            let name = reader.string()?;
+            // The name becomes a path.
             if Path::new(&name).file_name().is_none_or(|file| *file != *name) {
                 return Err(Malformed("the name of a log in a backup"));
             }
-            let mut file =
-                || Ok((reader.flag()?, reader.bytes()?)).map(|(exists, bytes)| exists.then_some(bytes));
-            run.logs.insert(name, Saved { number, snapshot: file()?, checkpoint: file()? });
+            let number = reader.u64()?;
+            let snapshot = decode_file(&mut reader)?;
+            let checkpoint = decode_file(&mut reader)?;
+            run.logs.insert(name, Saved { number, snapshot, checkpoint });
         }
-        reader.end().map(|()| run)
+        reader.end()?;
+        Ok(run)
     }
 }
 
+fn decode_file(reader: &mut Reader) -> Result<Option<Bytes>, Malformed> {
+    let exists = reader.flag()?;
+    let bytes = reader.bytes()?;
+    Ok(exists.then_some(bytes))
+}
+
 /// The runs in a backup directory.
+#[derive(Clone, Copy)]
 pub(super) struct History<'a> {
     pub(super) disk: &'a Arc<dyn Disk>,
     pub(super) directory: &'a Path,
@@ -114,6 +144,26 @@ impl History<'_> {
         Ok(self.numbers()?.into_iter().rev().find_map(|number| self.load(number).ok().flatten()))
     }
 
+    /// Describes the top level of a backup that has no history, because an older release made it.
+    pub(super) fn top_level(&self) -> io::Result<Option<Run>> {
+        let Some(identity) = Identity::file(self.disk.clone(), self.directory).load()? else {
+            return Ok(None);
+        };
+        let mut run = Run { made_millis: 0, identity, logs: BTreeMap::new() };
+        for key in logs(self.disk, self.directory).map_err(io::Error::other)? {
+            let newest = match self.of_log(&key).list() {
+                Err(stonelog::Error::NoLog { .. } | stonelog::Error::BackupUnfinished { .. }) => None,
+                all => all?.pop(),
+            };
+            let Some(newest) = newest else { continue };
+            let files = state_files(self.disk, self.directory, &key);
+            let snapshot = files.snapshot.load()?;
+            let checkpoint = files.checkpoint.load()?;
+            run.logs.insert(key, Saved { number: newest.number, snapshot, checkpoint });
+        }
+        Ok(Some(run))
+    }
+
     /// The number of the next run.
     pub(super) fn next(&self) -> io::Result<u64> {
         Ok(self.numbers()?.last().map_or(1, |last| last.saturating_add(1)))
@@ -132,8 +182,10 @@ impl History<'_> {
     /// caller has the lock.
     pub(super) fn discard_unnamed(&self) -> io::Result<()> {
         let mut unnamed = logs(self.disk, self.directory).map_err(io::Error::other)?;
-        let mut numbers = self.numbers()?;
-        while let Some(number) = numbers.pop().filter(|_| !unnamed.is_empty()) {
+        for number in self.numbers()?.into_iter().rev() {
+            if unnamed.is_empty() {
+                break;
+            }
             let named = self.load(number)?.map(|run| run.logs).unwrap_or_default();
             unnamed.retain(|log| !named.contains_key(log));
         }
@@ -143,45 +195,52 @@ impl History<'_> {
 
     /// Deletes the runs that were replaced long ago, unless they name a pinned backup of a log.
     pub(super) fn expire(&self) -> io::Result<()> {
-        let (oldest, numbers) = (self.disk.now_millis().saturating_sub(KEEP_MILLIS), self.numbers()?);
-        let is_old =
-            |number: &u64| self.load(*number).ok().flatten().is_none_or(|run| run.made_millis < oldest);
-        let replacing = numbers.iter().skip(1).take_while(|number| is_old(number)).count();
-        if replacing == 0 {
+        let oldest_millis = self.disk.now_millis().saturating_sub(KEEP_MILLIS);
+        let numbers = self.numbers()?;
+        let is_old = |number: &&u64| {
+            self.load(**number).ok().flatten().is_none_or(|run| run.made_millis < oldest_millis)
+        };
+        // A run expires when its successor is old.
+        let expired_runs = numbers.iter().skip(1).take_while(is_old).count();
+        if expired_runs == 0 {
             return Ok(());
         }
-        let list = |log: String| Ok((self.of_log(&log).list()?, log)).map(|(all, log)| (log, all));
-        let names = logs(self.disk, self.directory).map_err(io::Error::other)?;
-        let mut unnamed: BTreeMap<String, Vec<BackupInfo>> =
-            names.into_iter().map(list).collect::<io::Result<_>>()?;
+
+        let mut backups: BTreeMap<String, Vec<BackupInfo>> = BTreeMap::new();
+        for key in logs(self.disk, self.directory).map_err(io::Error::other)? {
+            let all = self.of_log(&key).list()?;
+            backups.insert(key, all);
+        }
+        let mut named = BTreeSet::new();
         for (place, number) in numbers.into_iter().enumerate() {
             // A run that cannot be read stops the expiry, because it may need any backup.
             let Some(run) = self.load(number)? else { continue };
-            let is_pinned = |(log, saved): (&String, &Saved)| {
-                unnamed
-                    .get(log)
-                    .is_some_and(|all| all.iter().any(|it| it.number == saved.number && it.is_pinned))
-            };
-            if place < replacing && !run.logs.iter().any(is_pinned) {
+            if place < expired_runs && !names_pinned(&run, &backups) {
                 remove_tree(&**self.disk, &self.partial(number))?;
                 self.file(number).remove()?;
-                continue;
-            }
-            for (log, saved) in &run.logs {
-                unnamed
-                    .get_mut(log)
-                    .into_iter()
-                    .for_each(|all| all.retain(|it| it.number != saved.number || it.is_pinned));
+            } else {
+                named.extend(run.logs.into_iter().map(|(key, saved)| (key, saved.number)));
             }
         }
-        for (log, all) in unnamed {
-            let is_expired =
-                |it: &&BackupInfo| !it.is_pinned && it.replaced_millis.is_some_and(|millis| millis < oldest);
+
+        // The runs are gone, so their backups of logs can go too.
+        for (key, all) in backups {
+            let is_expired = |backup: &&BackupInfo| {
+                let is_needed = backup.is_pinned || named.contains(&(key.clone(), backup.number));
+                !is_needed && backup.replaced_millis.is_some_and(|millis| millis < oldest_millis)
+            };
             let expired: Vec<u64> = all.iter().filter(is_expired).map(|backup| backup.number).collect();
             if !expired.is_empty() {
-                self.of_log(&log).prune(&expired)?;
+                self.of_log(&key).prune(&expired)?;
             }
         }
         Ok(())
     }
+}
+
+fn names_pinned(run: &Run, backups: &BTreeMap<String, Vec<BackupInfo>>) -> bool {
+    run.logs.iter().any(|(key, saved)| {
+        let mut of_log = backups.get(key).into_iter().flatten();
+        of_log.any(|backup| backup.number == saved.number && backup.is_pinned)
+    })
 }

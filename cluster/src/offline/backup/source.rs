@@ -12,13 +12,14 @@ use stonelog::disk::Disk;
 use stonelog::repair::Places;
 use stonelog::{Log, RestorePoint};
 
+use super::partial;
 use super::runs::{History, Run, Saved};
-use super::{create, partial, top_level};
+use super::target::create;
 use crate::files::identity::Identity;
 use crate::format::ids::LogId;
 use crate::format::parts::kept::{Kept, Piece};
 use crate::format::state::{CATALOGUE, State};
-use crate::offline::kept::{newest, piece_in, refilled};
+use crate::offline::kept::{piece_in, refilled, replay_intact};
 use crate::offline::overlay::Overlay;
 use crate::offline::repair::frames::cure;
 use crate::offline::share::open_entries;
@@ -48,7 +49,7 @@ impl<'a> Source<'a> {
         let number = number.or(history.numbers()?.pop());
         let run = match number {
             Some(number) => history.load(number)?,
-            None => top_level(&history)?,
+            None => history.top_level()?,
         };
         let Some(run) = run else { return Ok(None) };
         let identity = Identity::decode(run.identity.clone()).map_err(damaged)?;
@@ -64,32 +65,36 @@ impl<'a> Source<'a> {
 
     /// The copies in earlier runs of the logs that have moved away since. Leaves out what it cannot read.
     pub(super) fn moved_away(&self) -> io::Result<Source<'a>> {
-        let (placements, mut logs) = (self.state(CATALOGUE)?.catalogue.placements, BTreeMap::new());
-        let is_gone = |key: &String| placements.contains_key(key) && !self.run.logs.contains_key(key);
+        let placements = self.state(CATALOGUE)?.catalogue.placements;
+        let mut logs = BTreeMap::new();
         for number in self.history.numbers()?.into_iter().filter(|number| Some(*number) < self.number) {
-            let earlier = self.history.load(number).into_iter().flatten().flat_map(|run| run.logs);
-            logs.extend(earlier.filter(|(key, _)| is_gone(key)));
+            let Ok(Some(earlier)) = self.history.load(number) else { continue };
+            for (key, saved) in earlier.logs {
+                if placements.contains_key(&key) && !self.run.logs.contains_key(&key) {
+                    logs.insert(key, saved);
+                }
+            }
         }
-        let all = self.last_resort(logs.clone());
-        logs.retain(|key, _| all.end(key).is_ok() && all.state(key).is_ok());
+        let candidates = self.last_resort(logs.clone());
+        logs.retain(|key, _| candidates.end(key).is_ok() && candidates.state(key).is_ok());
         Ok(self.last_resort(logs))
     }
 
     fn last_resort(&self, logs: BTreeMap<String, Saved>) -> Source<'a> {
         let run = Run { logs, identity: self.run.identity.clone(), ..self.run };
-        let (history, identity) = (History { ..self.history }, self.identity.clone());
-        Source { history, run, identity, is_last_resort: true, partial: None, ..*self }
+        Source { run, identity: self.identity.clone(), is_last_resort: true, partial: None, ..*self }
     }
 
     /// The number of offsets whose compacted records a copy lacks. `None` if it has its last pass.
     pub(super) fn lacking(&self, key: &str) -> io::Result<Option<u64>> {
-        let State { kept: Kept { floor: Some((_, end)), .. }, first_offset, .. } = self.state(key)? else {
-            return Ok(None);
-        };
+        let state = self.state(key)?;
+        let Some((_, end)) = state.kept.floor else { return Ok(None) };
         self.with(key, |entries, _| {
-            let intact = entries.offsets().filter_map(|index| piece_in(&read(entries, index).ok()?));
-            let pieces = refilled(&[Piece { end, ..Piece::default() }], &Vec::from_iter(intact)).into();
-            let lost = Kept { pieces, ..Kept::default() }.lost(first_offset);
+            let intact: Vec<_> =
+                entries.offsets().filter_map(|index| piece_in(&read(entries, index).ok()?)).collect();
+            let all_lost = Piece { end, ..Piece::default() };
+            let kept = Kept { pieces: refilled(&[all_lost], &intact).into(), ..Kept::default() };
+            let lost = kept.lost(state.first_offset);
             Ok(Some(lost.iter().map(|offsets| offsets.end.saturating_sub(offsets.start)).sum()))
         })
     }
@@ -97,31 +102,39 @@ impl<'a> Source<'a> {
     /// The last intact entry of a log, and the offset after it.
     pub(super) fn end(&self, key: &str) -> io::Result<Option<(LogId, u64)>> {
         self.with(key, |entries, saved| {
-            let last = entries.offsets().rev().find_map(|index| intact(read(entries, index)).transpose());
-            let last = last.transpose()?.map(|entry| (entry.log_id, entry.offsets().end));
+            let of_entries = last_intact(entries)?;
+            // A log whose entries are all deleted ends where they have.
             let snapshot = decode(saved.snapshot.as_ref())?;
-            Ok(last.max(saved_base(entries)?).max(snapshot.applied.map(|id| (id, snapshot.next_offset))))
+            let of_snapshot = snapshot.applied.map(|id| (id, snapshot.next_offset));
+            Ok(of_entries.max(saved_base(entries)?).max(of_snapshot))
         })
     }
 
     /// The state of a log after all intact entries. It is empty if the backup lacks the log.
     pub(super) fn state(&self, key: &str) -> io::Result<State> {
-        self.with(key, |entries, Saved { snapshot, checkpoint, .. }| {
-            Ok(newest(entries, decode(snapshot.as_ref())?, decode(checkpoint.as_ref())?).0)
+        self.with(key, |entries, saved| {
+            let snapshot = decode(saved.snapshot.as_ref())?;
+            let checkpoint = decode(saved.checkpoint.as_ref())?;
+            Ok(replay_intact(entries, snapshot, checkpoint).0)
         })
     }
 
+    /// Opens a log for `look`. A log that the backup lacks gives the default.
     fn with<T: Default>(&self, key: &str, look: impl FnOnce(&Log, &Saved) -> io::Result<T>) -> io::Result<T> {
         let Some(saved) = self.run.logs.get(key) else { return Ok(T::default()) };
         if let Some(directory) = &self.partial {
             let path = directory.join("logs").join(key);
-            let opened = open_entries(self.history.disk, &path).or_else(|_| self.open_cured(key, &path));
-            return opened.map_or(Ok(T::default()), |entries| look(&entries, saved));
+            return match open_entries(self.history.disk, &path).or_else(|_| self.open_cured(key, &path)) {
+                Ok(entries) => look(&entries, saved),
+                // Such a copy is only a last resort, so it must not stop the restore.
+                Err(_) => Ok(T::default()),
+            };
         }
         let found = self.open(key, saved.number).and_then(|entries| look(&entries, saved));
         found.map_err(|error| {
-            let (key, from) = (key.escape_debug(), self.history.directory.display());
-            io::Error::new(error.kind(), format!("log {key} in {from}: {error}. Choose another backup"))
+            let from = self.history.directory.display();
+            let why = format!("log {} in {from}: {error}. Choose another backup", key.escape_debug());
+            io::Error::new(error.kind(), why)
         })
     }
 
@@ -150,9 +163,19 @@ impl<'a> Source<'a> {
             return Ok(entries);
         }
         let overlay = self.overlay(key)?;
-        let (history, path) = (History { disk: &overlay, directory }, directory.join("unpacked"));
+        let history = History { disk: &overlay, directory };
+        let path = directory.join("unpacked");
         let restored = history.of_log(key).restore(&path, RestorePoint::backup(number));
         // Damage may concern only some entries. The real restore reports it.
         open_entries(&overlay, &path).map_err(|error| restored.err().unwrap_or(error).into())
     }
+}
+
+fn last_intact(entries: &Log) -> io::Result<Option<(LogId, u64)>> {
+    for index in entries.offsets().rev() {
+        if let Some(entry) = intact(read(entries, index))? {
+            return Ok(Some((entry.log_id, entry.offsets().end)));
+        }
+    }
+    Ok(None)
 }

@@ -7,64 +7,93 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use stonelog::disk::Disk;
 
 use super::runs::{History, Saved};
-use super::top_level;
 use crate::format::state::State;
 use crate::offline::progress::Progress;
 use crate::support::io::{damaged, is_damage};
 
-/// Returns the number of backups, their bytes, and a sentence for each fault.
-pub(crate) fn verify(
-    disk: &Arc<dyn Disk>,
-    directory: &Path,
-    progress: &Progress,
-) -> io::Result<(usize, u64, Vec<String>)> {
-    let (history, mut faults, mut keys, mut bytes) =
-        (History { disk, directory }, Vec::new(), BTreeSet::new(), 0);
-    let mut numbers: Vec<_> = history.numbers()?.into_iter().map(Some).collect();
-    numbers.extend(numbers.is_empty().then_some(None));
-    for number in &numbers {
-        let name = number.map_or("the backup".to_string(), |number| format!("backup {number}"));
-        match number.map_or_else(|| top_level(&history), |number| history.load(number)) {
-            Err(error) if is_damage(&error) => faults.push(format!("{name} cannot be restored: {error}")),
-            run => {
-                let none =
-                    || io::Error::other(format!("{} has no backup and no archive", directory.display()));
-                for (key, saved) in run?.ok_or_else(none)?.logs {
-                    faults.extend(
-                        check(&history, &key, saved).err().map(|why| format!("{name}, log {key}: {why}")),
-                    );
-                    keys.insert(key);
-                }
-            }
-        }
-    }
+#[derive(Debug, Default)]
+pub(crate) struct Verified {
+    pub(crate) backups: usize,
+    pub(crate) bytes: u64,
+    /// A sentence for each fault.
+    pub(crate) faults: Vec<String>,
+}
+
+pub(crate) fn verify(disk: &Arc<dyn Disk>, directory: &Path, progress: &Progress) -> io::Result<Verified> {
+    let history = History { disk, directory };
+    let mut verified = Verified::default();
+    let keys = verify_runs(&history, &mut verified)?;
     for (done, key) in keys.iter().enumerate() {
         progress.begin("reading", key, done, keys.len());
         match history.of_log(key).verify(None) {
-            Ok(verified) => {
-                bytes += verified.bytes;
-                faults.extend(verified.damage.iter().map(|damage| format!("log {key}: {damage}")));
+            Ok(of_log) => {
+                verified.bytes += of_log.bytes;
+                verified.faults.extend(of_log.damage.iter().map(|damage| format!("log {key}: {damage}")));
             }
-            Err(error) => faults.push(format!("log {key}: {error}")),
+            Err(error) => verified.faults.push(format!("log {key}: {error}")),
         }
     }
-    Ok((numbers.len(), bytes, faults))
+    Ok(verified)
+}
+
+/// Returns the keys of the logs that the runs name.
+fn verify_runs(history: &History<'_>, verified: &mut Verified) -> io::Result<BTreeSet<String>> {
+    let mut numbers: Vec<Option<u64>> = history.numbers()?.into_iter().map(Some).collect();
+    if numbers.is_empty() {
+        // An older release has left only the top level.
+        numbers.push(None);
+    }
+    verified.backups = numbers.len();
+    let mut keys = BTreeSet::new();
+    for number in numbers {
+        let (name, loaded) = match number {
+            Some(number) => (format!("backup {number}"), history.load(number)),
+            None => ("the backup".to_string(), history.top_level()),
+        };
+        let run = match loaded {
+            Ok(Some(run)) => run,
+            Ok(None) => {
+                let directory = history.directory.display();
+                return Err(io::Error::other(format!("{directory} has no backup and no archive")));
+            }
+            Err(error) if is_damage(&error) => {
+                verified.faults.push(format!("{name} cannot be restored: {error}"));
+                continue;
+            }
+            Err(error) => return Err(error),
+        };
+        for (key, saved) in run.logs {
+            if let Err(why) = check_states(history, &key, saved) {
+                verified.faults.push(format!("{name}, log {key}: {why}"));
+            }
+            keys.insert(key);
+        }
+    }
+    Ok(keys)
 }
 
 /// Checks that the entries of a log fit its saved states.
-fn check(history: &History<'_>, key: &str, Saved { number, snapshot, checkpoint }: Saved) -> io::Result<()> {
-    let [snapshot, checkpoint] =
-        [snapshot, checkpoint].map(|it| it.map_or(Ok(0), |it| State::decode(it).map(|state| state.end())));
-    let (snapshot, checkpoint) = (snapshot.map_err(damaged)?, checkpoint.map_err(damaged)?);
-    match history.of_log(key).list()?.into_iter().find(|backup| backup.number == number) {
-        None => Err(damaged("its entries are missing")),
-        Some(backup) if snapshot < backup.offsets.start => Err(damaged("its snapshot is missing")),
-        Some(backup) if checkpoint > backup.offsets.end.max(snapshot) => {
-            Err(damaged("its last entries are missing"))
-        }
-        Some(_) => Ok(()),
+fn check_states(history: &History<'_>, key: &str, saved: Saved) -> io::Result<()> {
+    let snapshot_end = end_of(saved.snapshot)?;
+    let checkpoint_end = end_of(saved.checkpoint)?;
+    let backups = history.of_log(key).list()?;
+    let Some(backup) = backups.iter().find(|backup| backup.number == saved.number) else {
+        return Err(damaged("its entries are missing"));
+    };
+    if snapshot_end < backup.offsets.start {
+        return Err(damaged("its snapshot is missing"));
     }
+    if checkpoint_end > backup.offsets.end.max(snapshot_end) {
+        return Err(damaged("its last entries are missing"));
+    }
+    Ok(())
+}
+
+fn end_of(state: Option<Bytes>) -> io::Result<u64> {
+    let Some(bytes) = state else { return Ok(0) };
+    Ok(State::decode(bytes).map_err(damaged)?.end())
 }

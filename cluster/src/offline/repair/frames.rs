@@ -21,7 +21,7 @@ pub(crate) struct Cure {
     /// The indexes of the entries that are intact again.
     pub(super) recovered: Vec<Range<u64>>,
     /// Whether the files do not show where the log ended.
-    pub(super) is_open: bool,
+    pub(super) is_end_unknown: bool,
 }
 
 /// Makes the log in `directory` fit to be opened. Other files prove that it had the entries below
@@ -40,13 +40,17 @@ pub(crate) fn cure(
     let has_store = files.iter().any(|file| file.name.ends_with(".store") && file.length > 0);
     let surveyed = Session::lock_with(disk.clone(), directory, places).and_then(|session| {
         let survey = session.survey(Basis::Manifest)?;
-        Ok((choose(&survey, known_end)?, survey, session))
+        let plan = choose(&survey, known_end)?;
+        Ok((plan, survey, session))
     });
     let (plan, survey, session) = match surveyed {
         Err(stonelog::Error::RepairRefused { .. } | stonelog::Error::Damaged(_)) if !has_store => {
-            files.iter().try_for_each(|file| disk.remove(&directory.join(&file.name)))?;
+            // No record is left to save, so the log begins anew.
+            for file in &files {
+                disk.remove(&directory.join(&file.name))?;
+            }
             let damage = vec!["Its files are missing.".to_string()];
-            return Ok(Cure { damage, recovered: Vec::new(), is_open: true });
+            return Ok(Cure { damage, recovered: Vec::new(), is_end_unknown: true });
         }
         Err(error @ (stonelog::Error::RepairRefused { .. } | stonelog::Error::Damaged(_))) => {
             return Err(io::Error::other(format!(
@@ -61,7 +65,7 @@ pub(crate) fn cure(
         session.apply(&plan, &plan.to_accept())?;
     }
     let recovered = plan.recovered.iter().map(|recovered| recovered.offsets.clone()).collect();
-    Ok(Cure { damage, recovered, is_open: plan.loss.open_from.is_some() })
+    Ok(Cure { damage, recovered, is_end_unknown: plan.loss.open_from.is_some() })
 }
 
 /// Renames a `LOCK` that has no process id in it. It may be a misnamed store, so the search must see it.

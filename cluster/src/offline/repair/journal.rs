@@ -47,8 +47,10 @@ pub(crate) struct Journal {
 
 /// Passes the parts of a file that are not all zeros to `take`. Returns a checksum of the file.
 fn each_chunk(file: &dyn DiskFile, mut take: impl FnMut(&[u8], u64) -> io::Result<()>) -> io::Result<u64> {
-    let (length, zeros) = (retry_interrupted(|| file.length())?, vec![0; CHUNK_BYTES]);
-    let (mut sum, mut buffer) = (crc32fast::Hasher::new(), zeros.clone());
+    let length = retry_interrupted(|| file.length())?;
+    let zeros = vec![0; CHUNK_BYTES];
+    let mut buffer = vec![0; CHUNK_BYTES];
+    let mut sum = crc32fast::Hasher::new();
     for position in (0..length).step_by(CHUNK_BYTES) {
         if retry_interrupted(|| file.next_data(position))? >= length.min(position + CHUNK_BYTES as u64) {
             continue;
@@ -67,17 +69,18 @@ fn each_chunk(file: &dyn DiskFile, mut take: impl FnMut(&[u8], u64) -> io::Resul
 impl Journal {
     /// Begins a repair. Removes what earlier ones have left before they wrote their journal.
     pub(crate) fn begin(disk: &Arc<dyn Disk>, directory: &Path) -> io::Result<Journal> {
-        let mut journal = Journal::at(disk, directory, 0);
-        let mut last = 0;
+        // Only a killed repair leaves this file. If it stays, it costs only space.
         let _ = disk.remove(&directory.join(SCRATCH));
+        let mut last_kept = 0;
         for number in repairs(&**disk, directory)? {
-            journal.number = number;
-            if phase(&**disk, directory, number)?.is_some() || !journal.discard()? {
-                last = number;
+            let has_journal = phase(&**disk, directory, number)?.is_some();
+            let is_discarded =
+                if has_journal { false } else { Journal::at(disk, directory, number).discard()? };
+            if !is_discarded {
+                last_kept = number;
             }
         }
-        journal.number = last.saturating_add(1);
-        Ok(journal)
+        Ok(Journal::at(disk, directory, last_kept.saturating_add(1)))
     }
 
     fn at(disk: &Arc<dyn Disk>, directory: &Path, number: u64) -> Journal {
@@ -130,32 +133,39 @@ impl Journal {
     }
 
     fn create_parent(&self, path: &Path) -> io::Result<()> {
-        match path.parent() {
-            Some(parent) if !self.exists(parent)? => self.as_owner(parent, create_all),
-            _ => Ok(()),
+        let Some(parent) = path.parent() else { return Ok(()) };
+        if self.exists(parent)? {
+            return Ok(());
         }
+        self.as_owner(parent, create_all)
     }
 
     /// Notes that the file `path` gets this content, or goes. Writes the content to `new/`.
     pub(crate) fn replace(&mut self, path: &Path, content: Option<&dyn DiskFile>) -> io::Result<()> {
         let has_old = self.exists(path)?;
         let relative = path.strip_prefix(&self.directory).map_err(io::Error::other)?;
-        let write = |content: &dyn DiskFile| {
-            let staged = self.staged().join(relative);
-            self.create_parent(&staged)?;
-            self.as_owner(&staged, |disk, top, inner| {
-                let file = retry_interrupted(|| disk.open(&top.join(inner), OpenMode::CreateNew))?;
-                let sum = each_chunk(content, |chunk, position| write_all_at(&*file, chunk, position))?;
-                retry_interrupted(|| file.set_length(content.length()?))?;
-                sync_file(disk, &*file).map(|()| sum)
-            })
+        let new = match content {
+            Some(content) => Some(self.stage(relative, content)?),
+            None => None,
         };
-        let new = content.map(write).transpose()?;
         if has_old || new.is_some() {
             let parts: Vec<_> = relative.iter().map(|part| part.to_string_lossy()).collect();
             self.moves.push(Move { path: parts.join("/"), has_old, new });
         }
         Ok(())
+    }
+
+    /// Returns the checksum of the new file.
+    fn stage(&self, relative: &Path, content: &dyn DiskFile) -> io::Result<u64> {
+        let staged = self.staged().join(relative);
+        self.create_parent(&staged)?;
+        self.as_owner(&staged, |disk, top, inner| {
+            let file = retry_interrupted(|| disk.open(&top.join(inner), OpenMode::CreateNew))?;
+            let checksum = each_chunk(content, |chunk, position| write_all_at(&*file, chunk, position))?;
+            retry_interrupted(|| file.set_length(content.length()?))?;
+            sync_file(disk, &*file)?;
+            Ok(checksum)
+        })
     }
 
     /// Removes the files of a repair that has no journal. Returns `false` if it holds old files.
@@ -164,6 +174,7 @@ impl Journal {
             return Ok(false);
         }
         remove_tree(&*self.disk, &self.place())?;
+        // This fails while the folder has earlier repairs.
         let _ = self.disk.remove_dir(&self.directory.join("repair"));
         Ok(true)
     }
@@ -171,14 +182,28 @@ impl Journal {
     /// Saves the journal, and moves the files. After an error, all files are in their old places,
     /// unless the journal is still there.
     pub(crate) fn commit(&self) -> io::Result<()> {
-        let saved = self.prepare().and_then(|()| self.file(Phase::Applying).save(&encode(&self.moves)));
-        saved.and_then(|()| self.finish()).inspect_err(|_| {
-            let _ = match phase(&*self.disk, &self.directory, self.number) {
-                Ok(Some(phase)) => self.undo(phase),
-                Ok(None) => self.discard().map(drop),
-                Err(error) => Err(error.into()),
-            };
-        })
+        let applied = self.apply();
+        if applied.is_err()
+            && let Err(error) = self.roll_back()
+        {
+            // The caller sees that the journal is still there, and says what to do.
+            tracing::debug!(%error, "a failed repair could not be taken back");
+        }
+        applied
+    }
+
+    fn apply(&self) -> io::Result<()> {
+        // The new files are durable before the journal names them.
+        self.prepare()?;
+        self.file(Phase::Applying).save(&encode(&self.moves))?;
+        self.finish()
+    }
+
+    fn roll_back(&self) -> io::Result<()> {
+        match phase(&*self.disk, &self.directory, self.number)? {
+            Some(phase) => self.undo(phase),
+            None => self.discard().map(drop),
+        }
     }
 
     /// Creates the directories for all moves, so that no move needs space.
@@ -194,6 +219,7 @@ impl Journal {
     /// Does the moves that are left.
     pub(crate) fn finish(&self) -> io::Result<()> {
         self.prepare()?;
+        // All old files go first. So a name that is taken afterwards has its new file.
         self.shift(&self.directory, &self.old(), |step| step.has_old)?;
         self.shift(&self.staged(), &self.directory, |step| step.new.is_some())?;
         self.enter(Phase::Applying, Phase::Done)
@@ -238,7 +264,8 @@ impl Journal {
     /// its source, if there is one, belongs to the other side.
     fn shift(&self, from: &Path, to: &Path, is_chosen: impl Fn(&Move) -> bool) -> io::Result<()> {
         for step in self.moves.iter().filter(|step| is_chosen(step)) {
-            let (from, to) = (from.join(&step.path), to.join(&step.path));
+            let from = from.join(&step.path);
+            let to = to.join(&step.path);
             if !self.exists(&to)? {
                 retry_interrupted(|| self.disk.rename(&from, &to)).map_err(|error| {
                     io::Error::new(error.kind(), format!("{} cannot be moved: {error}", from.display()))
@@ -274,7 +301,8 @@ fn encode(moves: &[Move]) -> Vec<u8> {
 }
 
 fn decode(bytes: Bytes) -> Result<Vec<Move>, Malformed> {
-    let (mut reader, mut moves) = (Reader::new(bytes), Vec::new());
+    let mut reader = Reader::new(bytes);
+    let mut moves = Vec::new();
     if reader.u8()? != 1 {
         return Err(Malformed(
             "journal of a repair: a newer version of Stonelog wrote it. Upgrade this tool",
@@ -288,5 +316,6 @@ fn decode(bytes: Bytes) -> Result<Vec<Move>, Malformed> {
         }
         moves.push(step);
     }
-    reader.end().map(|()| moves)
+    reader.end()?;
+    Ok(moves)
 }

@@ -13,11 +13,25 @@ use crate::format::entry::{Entry, Operations};
 use crate::format::ids::{LeaderId, LogId};
 use crate::format::operation::Operation;
 use crate::format::parts::kept::Keep;
+use crate::format::recovery::StateInDoubt;
 use crate::format::state::{Outcome, State};
 use crate::offline::kept::piece_in;
 
 /// The most placeholders for one gap. A larger number can only come from a forged file.
 const MOST_PLACEHOLDERS: u64 = 1 << 26;
+
+/// Where an entry begins.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Place {
+    pub(super) index: u64,
+    pub(super) offset: u64,
+}
+
+impl Place {
+    pub(super) fn after(state: &State) -> Place {
+        Place { index: state.end(), offset: state.next_offset }
+    }
+}
 
 /// Consecutive lost entries.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,15 +48,15 @@ impl Gap {
         if self.indexes.end - self.indexes.start > MOST_PLACEHOLDERS {
             return Err(format!("entries {:?} are missing, which is too many", self.indexes));
         }
-        let mut next = self.offsets.start;
-        let placeholder = |index| {
-            let (first_offset, records) = (next, u32::try_from(self.offsets.end - next).unwrap_or(u32::MAX));
-            next += u64::from(records);
+        let mut entries = Vec::new();
+        let mut first_offset = self.offsets.start;
+        for index in self.indexes.clone() {
+            let records = u32::try_from(self.offsets.end - first_offset).unwrap_or(u32::MAX);
             let payload = EntryPayload::Normal(Operations::lost(records));
-            Entry { log_id: LogId::new(self.leader, index), first_offset, payload }
-        };
-        let entries = self.indexes.clone().map(placeholder).collect();
-        if next < self.offsets.end {
+            entries.push(Entry { log_id: LogId::new(self.leader, index), first_offset, payload });
+            first_offset += u64::from(records);
+        }
+        if first_offset < self.offsets.end {
             return Err(format!("entries {:?} cannot hold the records {:?}", self.indexes, self.offsets));
         }
         Ok(entries)
@@ -51,27 +65,35 @@ impl Gap {
 
 /// What is known about a state after lost entries, whose changes are missing.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Doubt {
-    /// The values and the consumers that were set after the last gap.
-    values: BTreeSet<String>,
-    consumers: BTreeSet<String>,
-    /// The values with a later change whose condition needed a lost change. It was applied.
-    pub(crate) assumed: BTreeSet<String>,
-    /// The values with a later change whose condition does not hold. It may have failed before, too.
-    pub(crate) failed: BTreeSet<String>,
+pub(super) struct Doubt {
+    /// The values that were set after the last gap.
+    known_values: BTreeSet<String>,
+    known_consumers: BTreeSet<String>,
+    /// See [`StateInDoubt`].
+    assumed: BTreeSet<String>,
+    failed: BTreeSet<String>,
 }
 
 impl Doubt {
-    /// The names of the values that may be older than the newest acknowledged ones.
-    pub(crate) fn outdated_values(&self, state: &State) -> Vec<String> {
-        let names = state.values.starting_with("").map(|(name, _)| name);
-        names.filter(|name| !self.values.contains(*name) || self.failed.contains(*name)).cloned().collect()
+    /// What may be outdated in `state`.
+    pub(super) fn about(&self, state: &State) -> StateInDoubt {
+        let may_be_older = |name: &&String| !self.known_values.contains(*name) || self.failed.contains(*name);
+        let values = state.values.starting_with("").map(|(name, _)| name);
+        StateInDoubt {
+            values: values.filter(may_be_older).cloned().collect(),
+            consumers: state
+                .consumers
+                .keys()
+                .filter(|name| !self.known_consumers.contains(*name))
+                .cloned()
+                .collect(),
+            assumed: self.assumed.clone(),
+            failed: self.failed.clone(),
+        }
     }
 
-    pub(crate) fn outdated_consumers(&self, state: &State) -> Vec<String> {
-        state.consumers.keys().filter(|name| !self.consumers.contains(*name)).cloned().collect()
-    }
-
+    /// Call this before `operation` is applied.
+    ///
     /// A caller names a value in a condition because it has read that value. If nothing has set the
     /// value since the gap, the condition is newer than the state. Without this rule, one lost change
     /// would make all later conditional changes of that value fail.
@@ -79,15 +101,18 @@ impl Doubt {
         match operation {
             Operation::Put { conditions, changes } => {
                 for (name, value) in conditions {
-                    if !self.values.contains(name) && state.values.get(name) != value.as_ref() {
+                    if !self.known_values.contains(name) && state.values.get(name) != value.as_ref() {
                         state.values.change(vec![(name.clone(), value.clone())]);
                         self.assumed.insert(name.clone());
                     }
                 }
-                self.values.extend(changes.iter().map(|(name, _)| name.clone()));
+                self.known_values.extend(changes.iter().map(|(name, _)| name.clone()));
             }
-            Operation::Commit { consumer, position, .. } if self.consumers.insert(consumer.clone()) => {
-                state.consumers.insert(consumer.clone(), *position);
+            Operation::Commit { consumer, position, .. } => {
+                let is_first_since_gap = self.known_consumers.insert(consumer.clone());
+                if is_first_since_gap {
+                    state.consumers.insert(consumer.clone(), *position);
+                }
             }
             _ => {}
         }
@@ -96,8 +121,8 @@ impl Doubt {
 
 #[derive(Debug)]
 pub(super) struct Replay {
-    /// The index and the offset at which the next entry should begin.
-    pub(super) next: (u64, u64),
+    /// Where the next entry should begin.
+    pub(super) next: Place,
     /// The highest term of all entries.
     pub(super) term: u64,
     pub(super) gaps: Vec<Gap>,
@@ -110,60 +135,84 @@ pub(super) struct Replay {
 impl Replay {
     /// The walk begins after `base`. `state` is the newest saved state. It can be before or after that.
     pub(super) fn new(base: &State, state: State) -> Replay {
-        let terms =
-            [base.applied, state.applied].into_iter().flatten().map(|id| id.committed_leader_id().term);
-        let (next, term) = ((base.end(), base.next_offset), terms.max().unwrap_or(0));
-        Replay { next, term, gaps: Vec::new(), pieces: Vec::new(), state, doubt: None }
+        let term_of = |state: &State| state.applied.map_or(0, |id| id.committed_leader_id().term);
+        let term = term_of(base).max(term_of(&state));
+        Replay { next: Place::after(base), term, gaps: Vec::new(), pieces: Vec::new(), state, doubt: None }
     }
 
-    /// Moves on to the entry `index` of `leader`, which begins at `offset`. Entries before it that the
-    /// walk has not seen are lost.
-    pub(super) fn reach(&mut self, index: u64, offset: u64, leader: LeaderId) -> Result<(), String> {
-        let (indexes, offsets) = (self.next.0..index, self.next.1..offset);
-        if offset < offsets.start || (indexes.is_empty() && !offsets.is_empty()) {
+    /// Moves on to an entry of `leader`. Entries before it that the walk has not seen are lost.
+    pub(super) fn reach(&mut self, place: Place, leader: LeaderId) -> Result<(), String> {
+        let Place { index, offset } = place;
+        let indexes = self.next.index..index;
+        let offsets = self.next.offset..offset;
+        if offset < self.next.offset || (indexes.is_empty() && !offsets.is_empty()) {
+            let end = self.next.offset;
             return Err(format!(
-                "entry {index} begins at offset {offset}, but the entries before it end at {}",
-                offsets.start
+                "entry {index} begins at offset {offset}, but the entries before it end at {end}"
             ));
         }
         if !indexes.is_empty() {
             self.gaps.push(Gap { indexes, offsets, leader });
         }
-        (self.next, self.term) = ((index, offset), self.term.max(leader.term));
-        if index > self.state.end() {
-            if offset < self.state.next_offset {
-                return Err(format!("entry {index} begins at offset {offset}, before a saved state ends"));
-            }
-            self.state.skip(LogId::new(leader, index - 1), offset);
-            let doubt = self.doubt.get_or_insert_default();
-            (doubt.values, doubt.consumers) = Default::default();
+        self.next = place;
+        self.term = self.term.max(leader.term);
+
+        // A saved state has the changes of the lost entries before its end.
+        if index <= self.state.end() {
+            return Ok(());
         }
+        if offset < self.state.next_offset {
+            return Err(format!("entry {index} begins at offset {offset}, before a saved state ends"));
+        }
+        self.state.skip(LogId::new(leader, index - 1), offset);
+        let doubt = self.doubt.get_or_insert_default();
+        doubt.known_values.clear();
+        doubt.known_consumers.clear();
         Ok(())
     }
 
     /// Takes the next intact entry.
     pub(super) fn take(&mut self, entry: &Entry) -> Result<(), String> {
         let index = entry.log_id.index();
-        self.reach(index, entry.first_offset, *entry.log_id.committed_leader_id())?;
-        self.next = (index.saturating_add(1), entry.offsets().end);
-        self.pieces.extend(piece_in(entry));
+        self.reach(Place { index, offset: entry.first_offset }, *entry.log_id.committed_leader_id())?;
+        self.next = Place { index: index.saturating_add(1), offset: entry.offsets().end };
+        if let Some(piece) = piece_in(entry) {
+            self.pieces.push(piece);
+        }
         if index < self.state.end() {
             return Ok(());
         }
-        let (Some(doubt), EntryPayload::Normal(operations)) = (&mut self.doubt, &entry.payload) else {
-            return self.state.apply(entry).map(drop);
-        };
-        let operations = operations.operations().map_err(|error| error.to_string())?;
-        operations.iter().for_each(|operation| doubt.learn(&mut self.state, operation));
-        for (operation, outcome) in operations.iter().zip(self.state.apply(entry)?) {
-            if let (Operation::Put { changes, .. }, Outcome::Moved(_)) = (operation, outcome) {
-                doubt.failed.extend(changes.iter().map(|(name, _)| name.clone()));
+        match (&mut self.doubt, &entry.payload) {
+            (Some(doubt), EntryPayload::Normal(payload)) => {
+                let operations = payload.operations().map_err(|error| error.to_string())?;
+                apply_in_doubt(&mut self.state, doubt, entry, &operations)?;
+                // An earlier repair has left the whole state here.
+                if matches!(operations.last(), Some(Operation::Restate { .. })) {
+                    self.doubt = None;
+                }
+                Ok(())
             }
+            _ => self.state.apply(entry).map(drop),
         }
-        // An earlier repair has left the whole state here.
-        self.doubt.take_if(|_| matches!(operations.last(), Some(Operation::Restate { .. })));
-        Ok(())
     }
+}
+
+fn apply_in_doubt(
+    state: &mut State,
+    doubt: &mut Doubt,
+    entry: &Entry,
+    operations: &[Operation],
+) -> Result<(), String> {
+    for operation in operations {
+        doubt.learn(state, operation);
+    }
+    let outcomes = state.apply(entry)?;
+    for (operation, outcome) in operations.iter().zip(outcomes) {
+        if let (Operation::Put { changes, .. }, Outcome::Moved(_)) = (operation, outcome) {
+            doubt.failed.extend(changes.iter().map(|(name, _)| name.clone()));
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -197,15 +246,16 @@ mod tests {
             swap(5, "new", None, Some(4)),
         ];
         entries.iter().for_each(|entry| replay.take(entry).unwrap());
-        let doubt = replay.doubt.unwrap();
+        let doubt = replay.doubt.unwrap().about(&replay.state);
         assert_eq!(replay.state.values.get("topic"), Some(&vec![2]));
-        assert_eq!(doubt.outdated_values(&replay.state), ["other", "topic"]);
+        assert!(doubt.values.iter().eq(["other", "topic"]));
         assert!(doubt.assumed.iter().eq(["topic"]) && doubt.failed.iter().eq(["topic"]));
     }
 
     #[test]
     fn placeholders_own_exactly_the_offsets_of_their_gap() {
-        let (most, gap) = (u64::from(u32::MAX), |offsets| Gap { indexes: 4..7, offsets, leader: LEADER });
+        let most = u64::from(u32::MAX);
+        let gap = |offsets| Gap { indexes: 4..7, offsets, leader: LEADER };
         let owned: Vec<_> = gap(5..most + 7).placeholders().unwrap().iter().map(Entry::offsets).collect();
         assert_eq!(owned, [5..most + 5, most + 5..most + 7, most + 7..most + 7]);
         assert!(gap(0..3 * most + 1).placeholders().is_err());

@@ -1,10 +1,15 @@
 //! What a repair has found, and what it costs.
+//!
+//! Invariant: all that a finding costs is in its `loss`, so it also reaches the [`RecoveryReport`].
 
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use crate::format::names;
+use crate::format::recovery::{LogReport, LostEnd, RecoveryReport};
+
 #[derive(Debug, Default)]
-pub(crate) struct Report {
+pub(crate) struct Diagnosis {
     /// The number of logs that were read.
     pub(crate) logs: usize,
     /// The damaged logs.
@@ -15,8 +20,8 @@ pub(crate) struct Report {
     pub(crate) has_peers: bool,
     /// Whether some logs are only on other nodes.
     pub(crate) is_share: bool,
-    /// The keys of the damaged logs that stay as they are, because they heal from other nodes. A report
-    /// has these only if all its findings are logs without a second copy.
+    /// The keys of the damaged logs that stay as they are, because they heal from other nodes. There are
+    /// such logs only if all findings are logs without a second copy.
     pub(crate) left_to_heal: Vec<String>,
 }
 
@@ -28,55 +33,24 @@ pub(crate) struct Finding {
     pub(crate) damage: Vec<String>,
     /// The offsets of the damaged records that are intact again.
     pub(crate) recovered: Vec<Range<u64>>,
-    pub(crate) lost: Vec<Range<u64>>,
     pub(crate) is_compacted: bool,
-    /// Below this offset, the log has records again that compaction had dropped.
-    pub(crate) uncompacted: Option<u64>,
-    /// The log has dropped these offsets. Only the lost entries knew whether a pass had kept their records.
-    pub(crate) unexplained: Option<Range<u64>>,
-    /// Set if the last entries are lost, and may have had records.
-    pub(crate) end: Option<End>,
-    /// Set if lost entries may have changed more than records.
-    pub(crate) outdated: Option<Outdated>,
-}
-
-/// The offsets after the last intact record.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum End {
-    /// The lost records had some of these.
-    Skipped(Range<u64>),
-    /// The operator has named the end of these.
-    Named(Range<u64>),
-    /// Any number of records from this offset on may be lost. The operator must name the end.
-    Unknown(u64),
-}
-
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Outdated {
-    pub(crate) values: Vec<String>,
-    pub(crate) consumers: Vec<String>,
-    /// See `Doubt`.
-    pub(crate) assumed: Vec<String>,
-    pub(crate) failed: Vec<String>,
-    pub(crate) stops_retention: bool,
+    /// Whether the log can have records, and so limits.
+    pub(crate) has_records: bool,
+    pub(crate) loss: LogReport,
 }
 
 impl Finding {
-    /// The offsets that have no record after the repair.
-    pub(crate) fn given_up(&self) -> Vec<Range<u64>> {
-        let end = match &self.end {
-            Some(End::Skipped(offsets) | End::Named(offsets)) if !offsets.is_empty() => Some(offsets),
-            _ => None,
-        };
-        self.lost.iter().chain(end).cloned().collect()
+    pub(crate) fn name(&self) -> &str {
+        names::split(&self.key).0
     }
 
     pub(crate) fn loses(&self) -> bool {
-        !self.lost.is_empty() || self.end.is_some() || self.outdated.is_some() || self.uncompacted.is_some()
+        let LogReport { lost, lost_end, state_in_doubt, old_values_below, .. } = &self.loss;
+        !lost.is_empty() || lost_end.is_some() || state_in_doubt.is_some() || old_values_below.is_some()
     }
 }
 
-impl Report {
+impl Diagnosis {
     pub(crate) fn is_clean(&self) -> bool {
         self.findings.is_empty() && self.damage.is_empty()
     }
@@ -93,8 +67,17 @@ impl Report {
         self.has_peers = false;
     }
 
-    /// The keys of the logs whose next offset the operator must name.
-    pub(crate) fn endless(&self) -> impl Iterator<Item = &str> {
-        self.findings.iter().filter(|it| matches!(it.end, Some(End::Unknown(_)))).map(|it| it.key.as_str())
+    /// The names of the logs whose next offset the operator must name.
+    pub(crate) fn with_unknown_end(&self) -> Vec<&str> {
+        let is_unknown = |finding: &&Finding| matches!(finding.loss.lost_end, Some(LostEnd::Unknown(_)));
+        self.findings.iter().filter(is_unknown).map(Finding::name).collect()
+    }
+
+    pub(crate) fn report(&self) -> RecoveryReport {
+        let mut report = RecoveryReport::default();
+        for finding in self.findings.iter().filter(|finding| finding.loses()) {
+            *report.log_mut(finding.name()) = LogReport { has_gaps: true, ..finding.loss.clone() };
+        }
+        report
     }
 }

@@ -4,10 +4,11 @@
 
 mod contents;
 mod options;
+mod output;
 mod repairing;
+mod terms;
 mod text;
 
-use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,27 +16,32 @@ use std::sync::Arc;
 use stonelog::disk::Disk;
 
 use crate::api::node::Node;
-use crate::files::recovered::Recovered;
-pub use crate::files::recovered::{BEHIND, EXACT, GAPS};
+use crate::files::recovered;
 use crate::files::tree::remove_tree;
-use crate::offline::alone::{self, Position};
+pub use crate::format::recovery::{LogReport, LostEnd, RecoveryReport, StateInDoubt, TransactionReport};
+use crate::offline::alone::StartAlone;
 pub use crate::offline::backup::{Mode, RestoreOptions};
 use crate::offline::backup::{backups, copy_back, save};
+use crate::offline::positions::{self, Position};
 use crate::offline::progress::Progress;
 use crate::support::error::{Error, Result};
-use crate::support::runtime::print;
+use crate::support::runtime::{print, print_error};
 pub use contents::Contents;
 pub use options::{RepairOptions, RepairReport, check_local, next_offset, sources};
+pub use output::Output;
 pub use repairing::{EXIT_CODES, USAGE, repair, repair_command};
-pub use text::{Plain, Terms, wrap};
+pub use terms::{Plain, Terms};
+pub use text::wrap;
 
 /// The result of a command that prints.
 pub type Done = std::result::Result<(), Box<dyn std::error::Error>>;
 
 /// Breaks a refusal into lines. The program prints its name before the first one.
 fn readable(error: Error, terms: &dyn Terms) -> Error {
-    let (Error::Refused(why), name) = (&error, format!("{}: ", terms.program())) else { return error };
-    Error::Refused(text::wrap("", &format!("{name}{why}")).replacen(&name, "", 1).trim_end().to_string())
+    let Error::Refused(why) = &error else { return error };
+    let name = format!("{}: ", terms.program());
+    let lines = wrap("", &format!("{name}{why}"));
+    Error::Refused(lines.replacen(&name, "", 1).trim_end().to_string())
 }
 
 /// Like [`offline::backup`](crate::offline::backup()), with progress.
@@ -43,27 +49,41 @@ fn readable(error: Error, terms: &dyn Terms) -> Error {
 /// # Errors
 /// See there.
 pub fn backup(disk: &Arc<dyn Disk>, directory: &Path, to: &Path, mode: Mode, terms: &dyn Terms) -> Done {
-    [directory, to].into_iter().try_for_each(check_local)?;
+    check_local(directory)?;
+    check_local(to)?;
     let saved = Progress::show(|progress| save(disk, directory, to, mode, progress));
-    Ok(saved.map_err(|error| readable(error, terms))?)
+    let moved = saved.map_err(|error| readable(error, terms))?;
+    if !moved.is_empty() {
+        print_error(&text::moved(&moved, terms));
+    }
+    Ok(())
 }
 
-/// Like [`offline::restore_shares`](crate::offline::restore_shares), with progress. Prints what it has
+/// Like [`offline::restore_shares`](crate::offline::restore_shares), with progress. Says what it has
 /// chosen, if there was a choice.
 ///
 /// # Errors
 /// See there.
-pub fn restore(disk: &Arc<dyn Disk>, options: &RestoreOptions, terms: &dyn Terms) -> Done {
-    options.from.iter().try_for_each(|(backups, _)| check_local(backups))?;
+pub fn restore(
+    disk: &Arc<dyn Disk>,
+    options: &RestoreOptions,
+    terms: &dyn Terms,
+    output: &mut Output,
+) -> Done {
+    for (backups, _) in &options.from {
+        check_local(backups)?;
+    }
     check_local(&options.to)?;
     let rewind = |name: &str, value: &[u8], is_new: &dyn Fn(&str) -> bool| terms.rewind(name, value, is_new);
     let restored =
         Progress::show(|progress| copy_back(disk, options, &rewind, terms.restores_alone(), progress));
     let restored = restored.map_err(|error| readable(error, terms))?;
-    if options.from.len() > 1 || options.is_dry_run || !restored.lost.is_empty() {
-        // A closed pipe must not hide that the directory is restored.
-        let _ = print(&text::restored(options, &restored, disk.now_millis(), terms));
+
+    let is_news = |log: &LogReport| log.is_given_up || log.is_from_older_backup || log.may_have_been_deleted;
+    if options.from.len() > 1 || options.is_dry_run || restored.report.logs.values().any(is_news) {
+        output.say(&text::restored(options, &restored, disk.now_millis(), terms));
     }
+    output.add(restored.report, !options.is_dry_run);
     Ok(())
 }
 
@@ -75,43 +95,46 @@ pub fn verify(disk: &Arc<dyn Disk>, directories: &[PathBuf], terms: &dyn Terms) 
     let mut is_damaged = false;
     for directory in directories {
         check_local(directory)?;
+        let shown = directory.display();
         if disk.exists(&directory.join("LOCK"))? {
-            return Err(format!(
-                "{} is the data directory of a node. `repair` checks it",
-                directory.display()
-            )
-            .into());
+            return Err(format!("{shown} is the data directory of a node. `repair` checks it").into());
         }
-        let (count, bytes, faults) =
-            Progress::show(|progress| super::backup::verify(disk, directory, progress))?;
-        print(&wrap("", &format!("{}: read {bytes} bytes. Backups: {count}.", directory.display())))?;
-        print(&faults.iter().map(|fault| wrap("  ", fault)).collect::<String>())?;
-        is_damaged |= !faults.is_empty();
+        let verified = Progress::show(|progress| super::backup::verify(disk, directory, progress))?;
+        print(&wrap("", &format!("{shown}: read {} bytes. Backups: {}.", verified.bytes, verified.backups)))?;
+        for fault in &verified.faults {
+            print(&wrap("  ", fault))?;
+        }
+        is_damaged |= !verified.faults.is_empty();
     }
     if is_damaged {
         return Err("the backups are damaged. Back up again, to a new directory".into());
     }
+    check_merge(disk, directories).map_err(|error| readable(error, terms))?;
+    Ok(print("Nothing is damaged, and the newest backups have every log.\n")?)
+}
+
+fn check_merge(disk: &Arc<dyn Disk>, directories: &[PathBuf]) -> Result<()> {
     // A merge may need a scratch file.
     let to = std::env::temp_dir().join(format!("stonelog-verify-{:016x}", disk.random()));
     let from = directories.iter().map(|directory| (directory.clone(), None)).collect();
     let options = RestoreOptions { from, to, lost: Vec::new(), is_dry_run: true };
     let merged = Progress::show(|progress| copy_back(disk, &options, &|_, _, _| None, true, progress));
+    // An empty folder among the temporary files does no harm.
     let _ = remove_tree(&**disk, &options.to);
-    merged.map_err(|error| readable(error, terms))?;
-    Ok(print("Nothing is damaged, and the newest backups have every log.\n")?)
+    merged.map(drop)
 }
 
 /// Prints where each log of a stopped node ends, and which logs it lacks.
 ///
 /// # Errors
-/// See [`alone::positions`].
+/// See [`offline::positions`](crate::offline::positions()).
 pub fn positions(disk: &Arc<dyn Disk>, directory: &Path) -> Done {
     check_local(directory)?;
     let mut output = io::stdout().lock();
-    for Position { log, term, entry, next_offset, .. } in alone::positions(disk, directory)? {
+    for Position { log, term, entry, next_offset, .. } in positions::positions(disk, directory)? {
         writeln!(output, "{log}: term {term}, entry {entry}, next offset {next_offset}")?;
     }
-    for log in alone::absent(disk, directory)? {
+    for log in positions::absent(disk, directory)? {
         writeln!(output, "{}: no whole copy on this node", log.escape_debug())?;
     }
     Ok(())
@@ -130,35 +153,42 @@ pub fn history(disk: &Arc<dyn Disk>, directory: &Path) -> Done {
     Ok(())
 }
 
-/// Like [`alone::start_alone`], with progress. Prints what may be missing. `lost` names the logs
-/// that the operator gives up.
+/// Like [`offline::start_alone`](crate::offline::start_alone), with progress. Says what may be missing.
+/// `lost` names the logs that the operator gives up.
 ///
 /// # Errors
 /// See there.
-pub fn start_alone(disk: &Arc<dyn Disk>, directory: &Path, lost: &[String], terms: &dyn Terms) -> Done {
+pub fn start_alone(
+    disk: &Arc<dyn Disk>,
+    directory: &Path,
+    lost: &[String],
+    terms: &dyn Terms,
+    output: &mut Output,
+) -> Done {
     check_local(directory)?;
-    let positions = Progress::show(|progress| alone::run(disk, directory, lost, progress));
-    let positions = positions.map_err(|error| readable(error, terms))?;
-    Ok(print(&text::alone(&positions, terms))?)
+    let started = Progress::show(|progress| StartAlone { disk, directory, lost, progress }.run());
+    let mut report = started.map_err(|error| readable(error, terms))?.report;
+    terms.assess(directory, &mut report);
+    output.say(&text::new_cluster(&report, terms));
+    output.say(&text::conclusion(&report, terms));
+    output.add(report, true);
+    Ok(())
 }
 
-/// Returns `Some` if the node's directory was restored, repaired with a loss, or made a new cluster.
-/// The map has the logs whose limits and values may be outdated, each with the names of those values.
-/// After a restore or `start_alone`, it also has [`BEHIND`]. After a repair, it may have [`GAPS`].
+/// The report of all recoveries since the program has last [dealt with one](forget_recovered).
 ///
 /// # Errors
-/// Returns [`Error::Io`] if the note cannot be read.
-pub fn recovered(node: &Node) -> Result<Option<BTreeMap<String, Vec<String>>>> {
+/// Returns [`Error::Io`] if the file cannot be read.
+pub fn recovered(node: &Node) -> Result<Option<RecoveryReport>> {
     let config = &node.host.shared.config;
-    let note = Recovered::load(&config.disk, &config.directory).map_err(Error::io("reading a note"))?;
-    Ok(note.map(|note| note.0))
+    recovered::load(&config.disk, &config.directory).map_err(Error::io("reading a note"))
 }
 
-/// Makes [`recovered`] return `None`, after the program has dealt with it.
+/// Makes [`recovered()`] return `None`, after the program has dealt with it.
 ///
 /// # Errors
-/// Returns [`Error::Io`] if the note cannot be removed.
+/// Returns [`Error::Io`] if the file cannot be removed.
 pub fn forget_recovered(node: &Node) -> Result<()> {
     let config = &node.host.shared.config;
-    Recovered::remove(&config.disk, &config.directory).map_err(Error::io("removing a note"))
+    recovered::remove(&config.disk, &config.directory).map_err(Error::io("removing a note"))
 }

@@ -19,6 +19,9 @@ pub struct RepairOptions {
     pub apply: bool,
     /// Lets the repair give up what it cannot find.
     pub accept_loss: bool,
+    /// Gives up a lost piece of compaction, even if an earlier pass has its offsets. That pass can have
+    /// older values, even of deleted keys.
+    pub drop_old_values: bool,
     /// Also makes the node the only member of a new cluster. A log with other copies needs this.
     pub start_alone: bool,
     /// With `start_alone`: the names of the placed logs that the node may lack. They keep what the node

@@ -2,24 +2,31 @@
 //!
 //! Invariant: without `--apply`, and after every refusal, the directory is as it was.
 
-use std::io::{self, Write};
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
 use stonelog::disk::{Disk, retry_interrupted};
 
 use super::options::{RepairOptions, RepairReport, check_local};
-use super::text::{self, Plain, Terms};
+use super::output::Output;
+use super::terms::{Plain, Terms};
+use super::text;
+use crate::files::recovered;
 use crate::files::unfinished::{self, Phase};
-use crate::offline::alone;
+use crate::format::recovery::RecoveryReport;
+use crate::offline::alone::StartAlone;
 use crate::offline::lock::Stopped;
+use crate::offline::owner::Owner;
 use crate::offline::progress::Progress;
 use crate::offline::repair::Repair;
 use crate::offline::repair::journal::Journal;
-use crate::offline::repair::report::Report;
+use crate::offline::repair::report::Diagnosis;
 use crate::support::error::Error;
 use crate::support::io::shell;
-use crate::support::runtime::{print, print_error};
+use crate::support::runtime::print_error;
 use crate::support::seed::is_simulated;
 
 /// For the help text.
@@ -50,152 +57,252 @@ const CANCELLED: i32 = 32;
 /// Returns [`Error::Io`] if the node is running, if an option does not fit the directory, or if a
 /// file cannot be read or written.
 pub fn repair(disk: &Arc<dyn Disk>, options: &RepairOptions) -> Result<RepairReport, Error> {
-    let mut command = Command { disk, options, terms: &Plain, report: RepairReport::default() };
+    let mut command = Command::new(disk, options, &Plain);
     let code = command.run(&Arc::default()).map_err(Error::io("repairing a node"))?;
-    Ok(RepairReport { is_damaged: code == DAMAGE, is_changed: code == CORRECTED, ..command.report })
+    let Command { text, lost, .. } = command;
+    Ok(RepairReport { is_damaged: code == DAMAGE, is_changed: code == CORRECTED, lost, text })
 }
 
 fn end_at_ctrl_c() {
     std::thread::spawn(|| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build();
+        // Without this handler, Ctrl-C still ends the process, only with another exit code.
         if runtime.and_then(|runtime| runtime.block_on(tokio::signal::ctrl_c())).is_ok() {
-            let _ = writeln!(io::stderr(), "Cancelled. You can run the command again.");
+            print_error("Cancelled. You can run the command again.\n");
             std::process::exit(CANCELLED);
         }
     });
 }
 
 /// Runs [`repair`] as a command, and returns its exit code. Ctrl-C ends the process.
-pub fn repair_command(disk: &Arc<dyn Disk>, options: &RepairOptions, terms: &dyn Terms) -> u8 {
+pub fn repair_command(
+    disk: &Arc<dyn Disk>,
+    options: &RepairOptions,
+    terms: &dyn Terms,
+    mut output: Output,
+) -> u8 {
     if !is_simulated() {
         end_at_ctrl_c();
     }
-    let mut command = Command { disk, options, terms, report: RepairReport::default() };
-    let local = options.search.iter().chain([&options.directory]).try_for_each(|path| check_local(path));
-    let ended =
-        local.map_err(io::Error::other).and_then(|()| Progress::show(|progress| command.run(progress)));
-    // A closed pipe must not hide what has happened to the directory.
-    let _ = print(&command.report.text);
-    ended.unwrap_or_else(|error| {
-        print_error(&text::wrap("", &format!("{}: {error}", terms.program())));
-        FAILED
-    })
+    let mut command = Command::new(disk, options, terms);
+    let ended = check_paths(options).and_then(|()| Progress::show(|progress| command.run(progress)));
+    output.say(&command.text);
+    output.add(command.report, command.has_changed);
+    match ended {
+        Ok(code) => {
+            output.finish("repair", code, None);
+            code
+        }
+        Err(error) => {
+            output.finish("repair", FAILED, Some(&error.to_string()));
+            print_error(&text::wrap("", &format!("{}: {error}", terms.program())));
+            FAILED
+        }
+    }
 }
 
+fn check_paths(options: &RepairOptions) -> io::Result<()> {
+    for path in options.search.iter().chain([&options.directory]) {
+        check_local(path).map_err(io::Error::other)?;
+    }
+    Ok(())
+}
+
+/// Most functions return an exit code.
 struct Command<'a> {
     disk: &'a Arc<dyn Disk>,
     options: &'a RepairOptions,
     terms: &'a dyn Terms,
-    report: RepairReport,
+    text: String,
+    /// See [`RepairReport::lost`].
+    lost: BTreeMap<String, Vec<Range<u64>>>,
+    report: RecoveryReport,
+    has_changed: bool,
 }
 
 fn unchanged(error: io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{error}. Nothing was changed"))
 }
 
-impl Command<'_> {
-    fn directory(&self) -> &Path {
+impl<'a> Command<'a> {
+    fn new(disk: &'a Arc<dyn Disk>, options: &'a RepairOptions, terms: &'a dyn Terms) -> Command<'a> {
+        Command {
+            disk,
+            options,
+            terms,
+            text: String::new(),
+            lost: BTreeMap::new(),
+            report: RecoveryReport::default(),
+            has_changed: false,
+        }
+    }
+
+    fn directory(&self) -> &'a Path {
         &self.options.directory
     }
 
     fn say(&mut self, sentences: &str) {
-        self.report.text += &text::wrap("", sentences);
+        self.text += &text::wrap("", sentences);
     }
 
     /// Says `sentences`, and then the command with these options.
     fn advise(&mut self, sentences: &str, options: &RepairOptions) {
         self.say(sentences);
-        self.report.text += &format!("    {}\n", text::command(options, self.terms));
+        self.text += &format!("    {}\n", text::command(options, self.terms));
+    }
+
+    fn advise_undo(&mut self, sentences: &str) {
+        self.advise(
+            sentences,
+            &RepairOptions { undo: true, apply: true, ..RepairOptions::new(self.directory()) },
+        );
+    }
+
+    fn is_start_alone_due(&self) -> bool {
+        unfinished::start_alone(self.disk, self.directory()).is_whole()
     }
 
     fn run(&mut self, progress: &Arc<Progress>) -> io::Result<u8> {
-        let RepairOptions { directory, apply, undo, search, .. } = self.options;
-        if let Some(place) =
-            search.iter().find(|it| !retry_interrupted(|| self.disk.exists(it)).unwrap_or(false))
-        {
-            return Err(io::Error::other(format!("{} does not exist. Check --search", shell(place))));
+        for place in &self.options.search {
+            if !retry_interrupted(|| self.disk.exists(place)).unwrap_or(false) {
+                return Err(io::Error::other(format!("{} does not exist. Check --search", shell(place))));
+            }
         }
-        let stopped = Stopped::for_repair(self.disk, directory, *apply)?;
-        let newest = Journal::newest(self.disk, directory);
-        // The journal of a finished repair matters only to an undo.
-        let newest =
-            if *undo || unfinished::repair(&**self.disk, directory)?.is_some() { newest? } else { None };
-        let code = match newest {
-            newest if *undo => return self.undo(newest),
-            Some((_, Phase::Undoing)) => {
-                let undo = RepairOptions { undo: true, apply: true, ..RepairOptions::new(directory) };
-                self.advise("An undo was interrupted. To finish it, run:", &undo);
-                DAMAGE
-            }
-            Some((journal, _)) if *apply => {
-                journal.finish()?;
-                self.say("The interrupted repair is finished.");
-                self.repaired(&journal)
-            }
-            Some(_) => {
-                let finish = RepairOptions { apply: true, ..self.options.clone() };
-                self.advise(
-                    "A repair was interrupted. Add --undo to take it back. To finish it, run:",
-                    &finish,
-                );
-                DAMAGE
-            }
-            None => self.examine(progress)?,
-        };
-        let is_due = self.options.start_alone || unfinished::start_alone(self.disk, directory).is_whole();
-        if code != DAMAGE && *apply && is_due {
-            let positions = alone::run_locked(self.disk, directory, &stopped, &self.options.lost, progress)
-                .map_err(io::Error::other)?;
-            self.report.text += &format!("\n{}", text::alone(&positions, self.terms));
-            return Ok(CORRECTED);
-        }
+        let owner = Owner::of(self.directory());
+        let stopped = Stopped::for_repair(self.disk, self.directory(), self.options.apply)?;
+        let ended = self.run_locked(&stopped, progress);
+        // The journal keeps the owner of its files. But the lock and `start_alone` create some too.
+        let given_back = if self.options.apply { owner.give_back() } else { Ok(()) };
+        let code = ended?;
+        given_back?;
         Ok(code)
     }
 
+    fn run_locked(&mut self, stopped: &Stopped, progress: &Arc<Progress>) -> io::Result<u8> {
+        if self.options.undo {
+            return self.undo();
+        }
+        let code = match self.interrupted()? {
+            Some((journal, phase)) => self.resume(&journal, phase)?,
+            None => self.examine(progress)?,
+        };
+        if code == DAMAGE || !self.options.apply {
+            return Ok(code);
+        }
+        if self.options.start_alone || self.is_start_alone_due() {
+            self.start_alone(stopped, progress)?;
+            return Ok(CORRECTED);
+        }
+        self.terms.assess(self.directory(), &mut self.report);
+        self.text += &text::conclusion(&self.report, self.terms);
+        Ok(code)
+    }
+
+    /// The journal of a finished repair matters only to an undo, so it may be damaged.
+    fn interrupted(&self) -> io::Result<Option<(Journal, Phase)>> {
+        match unfinished::repair(&**self.disk, self.directory())? {
+            Some(_) => Journal::newest(self.disk, self.directory()),
+            None => Ok(None),
+        }
+    }
+
+    fn resume(&mut self, journal: &Journal, phase: Phase) -> io::Result<u8> {
+        if phase == Phase::Undoing {
+            self.advise_undo("An undo was interrupted. To finish it, run:");
+            return Ok(DAMAGE);
+        }
+        if !self.options.apply {
+            let finish = RepairOptions { apply: true, ..self.options.clone() };
+            self.advise("A repair was interrupted. Add --undo to take it back. To finish it, run:", &finish);
+            return Ok(DAMAGE);
+        }
+        journal.finish()?;
+        self.say("The interrupted repair is finished.");
+        let code = self.repaired(journal);
+        // The first run may have ended before it printed anything.
+        self.report = recovered::load(self.disk, self.directory())?.unwrap_or_default();
+        Ok(code)
+    }
+
+    fn start_alone(&mut self, stopped: &Stopped, progress: &Arc<Progress>) -> io::Result<()> {
+        let command =
+            StartAlone { disk: self.disk, directory: self.directory(), lost: &self.options.lost, progress };
+        let mut report = command.run_locked(stopped).map_err(io::Error::other)?.report;
+        self.has_changed = true;
+        self.terms.assess(self.directory(), &mut report);
+        self.text += "\n";
+        self.text += &text::new_cluster(&report, self.terms);
+        self.text += &text::conclusion(&report, self.terms);
+        self.report.merge(report);
+        Ok(())
+    }
+
+    /// Makes a plan, and applies it if the options allow that.
     fn examine(&mut self, progress: &Arc<Progress>) -> io::Result<u8> {
-        let (options, terms) = (self.options, self.terms);
+        let options = self.options;
+        let terms = self.terms;
         let repair = Repair {
             disk: self.disk,
             directory: &options.directory,
             search: &options.search,
             next_offsets: &options.next_offset.iter().cloned().collect(),
+            drops_old_values: options.drop_old_values,
             has_records: &|log| terms.has_records(log),
             leaves_cluster: options.start_alone,
             lost: &options.lost,
             progress,
         };
-        let mut journal = options.apply.then(|| Journal::begin(self.disk, self.directory())).transpose()?;
-        let report = repair.run(journal.as_mut());
-        let is_allowed = report.as_ref().is_ok_and(|report| !report.is_clean() && self.allows(report));
-        if let Some(refused) = journal.take_if(|_| !is_allowed) {
+        let mut journal = match options.apply {
+            true => Some(Journal::begin(self.disk, self.directory())?),
+            false => None,
+        };
+        let examined = repair.run(journal.as_mut());
+        let will_apply =
+            examined.as_ref().is_ok_and(|diagnosis| !diagnosis.is_clean() && self.allows(diagnosis));
+        if !will_apply && let Some(refused) = journal.take() {
+            // The next repair removes what stays. The node never reads it.
             let _ = refused.discard();
         }
-        let report = report.map_err(unchanged)?;
-        self.report.text += &text::report(&report, terms);
-        let lost =
-            report.findings.iter().map(|finding| (text::name(&finding.key).to_string(), finding.given_up()));
-        self.report.lost = lost.filter(|(_, offsets)| !offsets.is_empty()).collect();
-        let Some(journal) = journal else { return Ok(self.propose(&report)) };
-        journal.commit().map_err(|error| match unfinished::repair(&**self.disk, self.directory()) {
-            Ok(None) => unchanged(error),
-            _ => io::Error::other(format!("{error}. The repair is unfinished. Run the command again")),
-        })?;
-        Ok(self.repaired(&journal))
+        let diagnosis = examined.map_err(unchanged)?;
+        self.note(&diagnosis);
+        match journal {
+            Some(journal) => self.commit(&journal),
+            None => Ok(self.propose(&diagnosis)),
+        }
     }
 
-    fn allows(&self, report: &Report) -> bool {
-        (self.options.accept_loss || !report.loses())
-            && (self.options.start_alone || !report.has_peers)
-            && report.endless().next().is_none()
+    fn note(&mut self, diagnosis: &Diagnosis) {
+        self.text += &text::diagnosis(diagnosis, self.terms);
+        self.report = diagnosis.report();
+        for (name, log) in &self.report.logs {
+            let offsets = log.given_up();
+            if !offsets.is_empty() {
+                self.lost.insert(name.clone(), offsets);
+            }
+        }
+    }
+
+    fn allows(&self, diagnosis: &Diagnosis) -> bool {
+        (self.options.accept_loss || !diagnosis.loses())
+            && (self.options.start_alone || !diagnosis.has_peers)
+            && diagnosis.with_unknown_end().is_empty()
+    }
+
+    fn commit(&mut self, journal: &Journal) -> io::Result<u8> {
+        let Err(error) = journal.commit() else { return Ok(self.repaired(journal)) };
+        match unfinished::repair(&**self.disk, self.directory()) {
+            Ok(None) => Err(unchanged(error)),
+            _ => Err(io::Error::other(format!("{error}. The repair is unfinished. Run the command again"))),
+        }
     }
 
     /// Says which command would apply the plan.
-    fn propose(&mut self, report: &Report) -> u8 {
-        if report.is_clean() {
+    fn propose(&mut self, diagnosis: &Diagnosis) -> u8 {
+        if diagnosis.is_clean() {
             return CLEAN;
         }
         self.say("Nothing was changed.");
-        if report.has_peers && report.is_share && !self.options.start_alone {
+        if diagnosis.has_peers && diagnosis.is_share && !self.options.start_alone {
             self.say(
                 "This node holds only some logs of its cluster. Start all nodes, and it heals from their \
                  copies. Afterwards, this command can repair a log that is only on this node. If no node \
@@ -204,26 +311,28 @@ impl Command<'_> {
             );
             return DAMAGE;
         }
-        if report.has_peers && !self.options.start_alone {
+        if diagnosis.has_peers && !self.options.start_alone {
             self.say(
                 "This node has peers. Start them and this node, and it heals from their copies. Repair it \
                  only if no node has a copy. Then stop all nodes: this one becomes a new cluster, and the \
                  others join it with empty directories.",
             );
         }
-        if report.loses() && self.options.search.is_empty() {
+        if diagnosis.loses() && self.options.search.is_empty() {
             self.say("If you have a backup, add --search BACKUP. It may have what is lost.");
         }
-        let start_alone = self.options.start_alone || report.has_peers;
-        let next =
-            RepairOptions { apply: true, accept_loss: report.loses(), start_alone, ..self.options.clone() };
-        self.advise(
-            if report.loses() { "To repair, and accept the loss, run:" } else { "To repair, run:" },
-            &next,
-        );
-        if report.endless().next().is_some() {
-            let flags: Vec<_> =
-                report.endless().map(|key| format!("--next-offset {}=N", text::name(key))).collect();
+        let next = RepairOptions {
+            apply: true,
+            accept_loss: diagnosis.loses(),
+            start_alone: self.options.start_alone || diagnosis.has_peers,
+            ..self.options.clone()
+        };
+        let words =
+            if diagnosis.loses() { "To repair, and accept the loss, run:" } else { "To repair, run:" };
+        self.advise(words, &next);
+        let flags: Vec<_> =
+            diagnosis.with_unknown_end().iter().map(|log| format!("--next-offset {log}=N")).collect();
+        if !flags.is_empty() {
             self.say(&format!(
                 "Add {}. Choose an N above every offset that a client has seen.",
                 flags.join(" ")
@@ -233,18 +342,19 @@ impl Command<'_> {
     }
 
     fn repaired(&mut self, journal: &Journal) -> u8 {
+        self.has_changed = true;
         let old = shell(&journal.old());
         self.say(&format!("Repaired. The old files are in {old}. Delete them when you no longer need them."));
-        if !unfinished::start_alone(self.disk, self.directory()).is_whole() {
-            let undo = RepairOptions { undo: true, apply: true, ..RepairOptions::new(self.directory()) };
-            self.advise("You can start the node now. Until then, this command undoes the repair:", &undo);
+        if !self.is_start_alone_due() {
+            self.advise_undo("You can start the node now. Until then, this command undoes the repair:");
         }
         CORRECTED
     }
 
-    fn undo(&mut self, newest: Option<(Journal, Phase)>) -> io::Result<u8> {
-        let none = || io::Error::other(format!("{} has no repair to undo", shell(self.directory())));
-        let (journal, phase) = newest.ok_or_else(none)?;
+    fn undo(&mut self) -> io::Result<u8> {
+        let Some((journal, phase)) = Journal::newest(self.disk, self.directory())? else {
+            return Err(io::Error::other(format!("{} has no repair to undo", shell(self.directory()))));
+        };
         if phase == Phase::Done {
             journal.check_unused().map_err(unchanged)?;
         }
@@ -255,6 +365,7 @@ impl Command<'_> {
             return Ok(if phase == Phase::Done { CLEAN } else { DAMAGE });
         }
         journal.undo(phase)?;
+        self.has_changed = true;
         self.say("The repair is undone. All files are as they were before it.");
         Ok(CORRECTED)
     }

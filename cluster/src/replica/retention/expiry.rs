@@ -30,9 +30,13 @@ use crate::support::io::{Io, damaged, is_damage};
 use crate::support::retention::{Limits, Retention};
 use crate::support::rules::{Rule, broken};
 use crate::support::runtime::spawn_in;
+use crate::support::seed::small_in_tests;
 
 /// The pause between two retention checks.
-const PAUSE: Duration = if cfg!(test) { Duration::from_millis(100) } else { Duration::from_secs(5) };
+fn check_interval() -> Duration {
+    // Each audit of the server's simulation waits for one check.
+    Duration::from_millis(if cfg!(test) { 100 } else { small_in_tests(1000, 5000) })
+}
 
 /// The records that exceed the limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -109,7 +113,8 @@ fn first_to_keep(
         (Duration::from_nanos(config.disk.now_nanos()), from_offset(&kept.pieces, now.first_offset));
     let first = if config.keeps_max_bytes { first_keeping } else { first_within };
     let (mut index, mut offset) = (0, limits.records.map_or(0, |most| now.next_offset.saturating_sub(most)));
-    if let Some(most) = limits.bytes {
+    if let Some(mut most) = limits.bytes {
+        most = if broken(Rule::RetentionKeepsSize) { 1 } else { most };
         // The survivors are the oldest records, wherever their entries are.
         if !pieces.is_empty() {
             let piece = |piece: &Piece| Segment { end: piece.end, bytes: piece.bytes.into(), complete: true };
@@ -130,7 +135,9 @@ fn first_to_keep(
             };
         }
     }
-    if let Some(time) = limits.age.map(|age| clock.saturating_sub(age)) {
+    if let Some(mut age) = limits.age {
+        age = if broken(Rule::RetentionWaitsForAge) { age / 10 } else { age };
+        let time = clock.saturating_sub(age);
         index = index.max(store.written_since(time)?);
         offset = offset.max(first_written_since(store, pieces, millis(time))?);
     }
@@ -187,9 +194,13 @@ fn size_limit(state: &State, config: &Config) -> Option<u64> {
 /// Waits for the next check, and keeps the size of segments in step with the limits. New options of
 /// compaction end the wait, because whoever sets them often needs the space.
 async fn pause(config: &Config, applied: &Applied, store: &Store) {
-    let lag =
-        applied.state().kept.policy.map_or(PAUSE, |policy| Duration::from_millis(policy.max_lag_millis));
-    let (end, before) = (Instant::now() + lag.clamp(PAUSE / 10, PAUSE), store.growth.bytes());
+    let lag = applied
+        .state()
+        .kept
+        .policy
+        .map_or(check_interval(), |policy| Duration::from_millis(policy.max_lag_millis));
+    let (end, before) =
+        (Instant::now() + lag.clamp(check_interval() / 10, check_interval()), store.growth.bytes());
     loop {
         let segment = size_limit(&applied.state(), config).map_or(u64::MAX, segment_for);
         store.growth.limit_segments(segment);

@@ -6,11 +6,9 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::files::space::Space;
@@ -30,11 +28,6 @@ fn warn_of_loss(log: &str, why: &str) {
     tracing::warn!(log, why, "deleted records leave this node before the archive has them");
 }
 
-/// Answers `Inquiry::Archive`.
-pub(crate) trait Responder: Send + Sync {
-    fn answer(self: Arc<Self>, kind: u8, message: Bytes) -> BoxFuture<'static, io::Result<Bytes>>;
-}
-
 #[derive(Debug, Default)]
 struct Known {
     archived: ByLog,
@@ -45,7 +38,6 @@ struct Known {
     deleted: BTreeMap<String, (Range<u64>, Instant)>,
     /// Since when each deleted log has failed to open.
     unreadable: BTreeMap<String, Instant>,
-    responder: Option<Weak<dyn Responder>>,
 }
 
 /// All logs go by their keys.
@@ -63,14 +55,6 @@ impl Holds {
 
     pub(crate) fn is_on(&self) -> bool {
         self.is_on
-    }
-
-    pub(crate) fn respond_with(&self, responder: &Arc<dyn Responder>) {
-        lock(&self.known).responder = Some(Arc::downgrade(responder));
-    }
-
-    pub(crate) fn responder(&self) -> Option<Arc<dyn Responder>> {
-        lock(&self.known).responder.as_ref()?.upgrade()
     }
 
     /// Notes the index after the archived entries, for each log that the archive wants.

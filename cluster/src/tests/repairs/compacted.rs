@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::*;
 use crate::Compaction;
+use crate::files::recovered;
 use crate::format::parts::kept::Piece;
 use crate::support::rules::{Rule, break_rule};
 
@@ -150,4 +151,49 @@ async fn the_survivors_are_named_even_if_nothing_shows_the_compaction() {
         .for_each(|kind| sim.remove_file(format!("/node/state/orders.{kind}")).unwrap());
     let report = repair(&sim, &plan()).to_string();
     assert!(report.contains("if the log was compacted: the records at the offsets 0..41."), "{report}");
+}
+
+/// A stopped node whose second pass has dropped the key 0, and has then lost its first piece.
+async fn with_the_pieces_of_two_passes() -> SimDisk {
+    let sim = SimDisk::new(1);
+    // No archive ever gets the entries of the first pass, so they stay.
+    let node = Node::start(Config { is_archived: true, ..config(&sim) }).await.unwrap();
+    let log = orders(&node).await;
+    let group = log.group().await.unwrap();
+    for first in (0..40).step_by(BATCH as usize) {
+        let mut messages = Messages::default();
+        (first..first + BATCH).for_each(|at| messages.push(None, Some(&[at as u8]), Some(&record(at)), &[]));
+        log.send(messages).await.unwrap();
+    }
+    log.set_compaction(Some(Compaction::new().max_lag(Duration::ZERO))).await.unwrap();
+    until(async || group.applied.state().kept.end() == 40).await;
+    let mut newer = Messages::default();
+    newer.push(None, Some(&[0]), Some(&record(40)), &[]);
+    log.send(newer).await.unwrap();
+    until(async || group.applied.state().kept.end() == 41).await;
+    let first_piece = group.applied.state().kept.pieces[0];
+    let entry = group.store.peek(first_piece.index.unwrap()).unwrap().encode();
+    log.consumer("billing").commit(None, 0).await.unwrap();
+    node.shutdown().await.unwrap();
+    spoil(&sim, &entry[30..100]);
+    sim
+}
+
+#[tokio::test]
+async fn the_operator_chooses_between_old_values_and_a_gap() {
+    let kept = with_the_pieces_of_two_passes().await;
+    let dropped = kept.fork();
+    let noted =
+        |sim| recovered::load(&disk(sim), Path::new("/node")).unwrap().unwrap().logs["orders"].clone();
+
+    let text = repair(&kept, &accept()).to_string();
+    assert!(text.contains("--drop-old-values"), "{text}");
+    assert!(noted(&kept).old_values_below.is_some() && noted(&kept).lost.is_empty(), "{text}");
+    assert_eq!(dumped(&kept, "/node"), Vec::from_iter(0..41));
+
+    let text = repair(&dropped, &RepairOptions { drop_old_values: true, ..accept() }).to_string();
+    assert_eq!(noted(&dropped).old_values_below, None, "{text}");
+    let gap = noted(&dropped).lost[0].clone();
+    assert_eq!(gap.start, 0, "{text}");
+    assert_eq!(dumped(&dropped, "/node"), Vec::from_iter(gap.end..41));
 }

@@ -3,7 +3,7 @@
 use stonelog::disk::sim::{Fault, FaultError, Operation};
 
 use super::*;
-use crate::files::recovered::{GAPS, Recovered};
+use crate::files::recovered;
 use crate::format::kafka::tests::batch as kafka_batch;
 use crate::kafka::{Batch, Codec, Rules};
 use crate::tests::cluster::{Cluster, all_vote, stop_all};
@@ -23,9 +23,12 @@ async fn a_lost_batch_costs_only_its_records() {
         assert!(repair(&sim, &accept()).is_changed);
         assert!(!repair(&sim, &plan()).is_damaged);
         // `stonelogd` must learn of the loss even if the state is exact, or it overlooks partial transactions.
-        let noted = Recovered::load(&disk(&sim), Path::new("/node")).unwrap().unwrap().0;
-        let is_gap = noted.get(GAPS).is_some_and(|logs| logs == &["orders"]);
-        assert_eq!((noted.contains_key("orders"), is_gap), (is_killed, !is_killed), "{noted:?}");
+        let noted = recovered::load(&disk(&sim), Path::new("/node")).unwrap().unwrap();
+        assert!(
+            noted.has_lost_entries("orders") && noted.logs["orders"].lost.contains(&(180..190)),
+            "{noted:?}"
+        );
+        assert_eq!(noted.state_in_doubt("orders").is_some(), is_killed, "{noted:?}");
 
         let node = Node::start(config(&sim)).await.unwrap();
         let log = orders(&node).await;

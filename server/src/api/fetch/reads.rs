@@ -14,7 +14,7 @@ use crate::broker::{Broker, NO_EPOCH, epoch_of};
 use crate::protocol::codes::{self, Answer, Refusal};
 use crate::protocol::fetched;
 use crate::protocol::messages::{FetchPartition, FetchRequest, READ_COMMITTED};
-use crate::registry::soon;
+use crate::registry::with_timeout;
 use crate::support::limits::{FETCH_BYTES, MEMORY_PATIENCE, SMALL_ANSWER_BYTES};
 use crate::support::memory::Lease;
 
@@ -86,10 +86,10 @@ impl Source {
     }
 
     async fn look(&mut self, is_read_committed: bool) -> Answer<()> {
-        let (mut all, mut stable) = soon(self.log.stable_offsets()).await?;
+        let (mut all, mut stable) = with_timeout(self.log.stable_offsets()).await?;
         if self.next > all.end {
-            soon(self.log.latest()).await?;
-            (all, stable) = soon(self.log.stable_offsets()).await?;
+            with_timeout(self.log.latest()).await?;
+            (all, stable) = with_timeout(self.log.stable_offsets()).await?;
         }
         self.offsets = Offsets { start: all.start, stable, end: all.end };
         self.is_read_committed = is_read_committed;
@@ -269,7 +269,7 @@ async fn read(broker: &Broker, source: &Source, wanted: Wanted) -> Answer<Read> 
     let is_own = |name: &str| name == source.log.name();
     let has_no_copy =
         || broker.node.status().logs.iter().any(|it| is_own(&it.name) && it.health == Health::Damaged);
-    match soon(past_gaps(broker, source, wanted)).await {
+    match with_timeout(past_gaps(broker, source, wanted)).await {
         Err(Refusal { code: codes::STORAGE_ERROR | codes::REQUEST_TIMED_OUT, .. }) if has_no_copy() => {
             Err(corrupt())
         }

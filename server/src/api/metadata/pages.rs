@@ -51,7 +51,7 @@ pub async fn describe_topic_partitions(
     }
     let limit = request.response_partition_limit.clamp(1, MOST_PARTITIONS).cast_unsigned();
     let Page { ranges, next } = Page::of(&found, &cursor, limit);
-    let mut described = partitions(broker, &nodes, &ranges, Instant::now()).await?.into_iter().map(convert);
+    let mut described = partitions(caller, &nodes, &ranges, Instant::now()).await?.into_iter().map(convert);
     for ((name, topic), (_, range)) in found.iter().zip(ranges) {
         answer.topics.push(DescribeTopicPartitionsResponseTopic {
             topic_id: topic.as_ref().map(|topic| topic.uuid()).unwrap_or_default(),

@@ -10,6 +10,7 @@ use std::time::Duration;
 use stonelog_cluster::{Health, Placement, ReplicatedLog};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use crate::api::Caller;
 use crate::api::cluster::Nodes;
 use crate::broker::Broker;
 use crate::protocol::codes::{self, Answer};
@@ -24,15 +25,19 @@ const ELECTION: Duration = Duration::from_millis(500);
 
 /// These partitions of these topics, in their order.
 pub async fn partitions(
-    broker: &Broker,
+    caller: &Caller<'_>,
     nodes: &Nodes,
     topics: &[(&str, Range<u32>)],
     begun: Instant,
 ) -> Answer<Vec<MetadataResponsePartition>> {
+    let broker = caller.broker;
+    // The requests of a connection take turns. If each waited from its turn on, the waits would add up, and a
+    // client that keeps asking would get its other answers later and later.
+    let election_end = caller.arrived + ELECTION;
     let (mut all, mut damaged) = (Vec::new(), None);
     for (name, indexes) in topics {
         for index in indexes.clone().map(u32::cast_signed) {
-            let mut opening = pin!(elected(broker, name, index, begun + ELECTION));
+            let mut opening = pin!(elected(broker, name, index, election_end));
             let mut log = timeout_at(begun + ELECTION * 2, &mut opening).await;
             // A damaged log may never open, and must not keep clients from the others.
             let own = || format!("{}{index}", log_prefix(name));

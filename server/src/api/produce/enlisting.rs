@@ -13,7 +13,7 @@ use crate::protocol::codes::{self, Answer, Code, Refusal};
 use crate::protocol::messages::ProduceRequest;
 use crate::security::rights::{Operation, Resource};
 use crate::transactions::enlisting::Writer;
-use crate::transactions::head::Instance;
+use crate::transactions::metadata::ProducerIdAndEpoch;
 use crate::transactions::stored::Target;
 
 /// The first version of Produce that knows `TRANSACTION_ABORTABLE`, and the first that enlists by itself.
@@ -24,16 +24,17 @@ const KIP_890_VERSION: i16 = 12;
 #[derive(Default)]
 pub struct Enlistments(BTreeMap<Target, Answer<(ReplicatedLog, Enlisted)>>);
 
-fn instance_of(batch: &[u8]) -> Option<Instance> {
+fn instance_of(batch: &[u8]) -> Option<ProducerIdAndEpoch> {
     let (producer, epoch, _) = Claims::of(batch).ok().filter(|claims| claims.is_transactional)?.numbers?;
-    Some(Instance { producer: producer.cast_signed(), epoch: epoch.try_into().ok()? })
+    Some(ProducerIdAndEpoch { id: producer.cast_signed(), epoch: epoch.try_into().ok()? })
 }
 
 impl Enlistments {
     /// Enlists all partitions with one change. An error concerns the whole request.
     pub async fn of(caller: &Caller<'_>, id: &str, request: &ProduceRequest) -> Answer<Enlistments> {
         let batches = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
-        let instances: Vec<Instance> = batches.filter_map(|batch| instance_of(&batch.records)).collect();
+        let instances: Vec<ProducerIdAndEpoch> =
+            batches.filter_map(|batch| instance_of(&batch.records)).collect();
         let Some(instance) = instances.first().copied() else { return Ok(Enlistments::default()) };
         caller.rights.require(Operation::Write, Resource::Transaction(id))?;
         if instances.iter().any(|other| *other != instance) {
@@ -47,7 +48,9 @@ impl Enlistments {
             return Ok(all);
         }
         let (registry, version) = (&caller.broker.registry, caller.header.version);
-        let now = Writer { registry, id, instance, may_add: version >= KIP_890_VERSION }.enlist(&new).await;
+        let now = Writer { registry, id, producer: instance, may_add: version >= KIP_890_VERSION }
+            .enlist(&new)
+            .await;
         for target in new {
             let Some(Ok((log, Enlisted { since, .. }))) = all.0.remove(&target) else { continue };
             let found = now.as_ref().map_err(|code| *code).and_then(|now| {
@@ -62,7 +65,7 @@ impl Enlistments {
     /// Also returns the partitions in which the transaction is not open yet.
     async fn find(
         caller: &Caller<'_>,
-        instance: Instance,
+        instance: ProducerIdAndEpoch,
         request: &ProduceRequest,
     ) -> (Enlistments, Vec<Target>) {
         let (topics, mut all, mut new) = (&caller.broker.topics, BTreeMap::new(), Vec::new());
@@ -79,7 +82,7 @@ impl Enlistments {
                     continue;
                 }
                 let found = topics.led(&name, batch.index).await.and_then(|log| {
-                    let (open, since) = log.open_transaction(instance.producer.cast_unsigned())?;
+                    let (open, since) = log.open_transaction(instance.id.cast_unsigned())?;
                     let open = open.filter(|open| open.epoch.try_into() == Ok(instance.epoch));
                     new.extend(open.is_none().then(|| target.clone()));
                     Ok((log, Enlisted { serial: open.map_or(0, |open| open.serial), since }))

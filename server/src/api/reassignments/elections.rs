@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::api::Caller;
 use crate::protocol::codes::{self, Answer, Refusal, code_of, message_of};
 use crate::protocol::messages::*;
-use crate::registry::soon;
+use crate::registry::with_timeout;
 use crate::security::rights::Operation;
 use crate::topics::placement::AT_ONCE;
 use crate::topics::unknown;
@@ -61,7 +61,7 @@ async fn visible_partitions(caller: &Caller<'_>, kind: i8) -> Answer<Vec<TopicPa
     }
     caller.broker.registry.catch_up().await?;
     // A tool may have changed the order of the replicas just now, through another node.
-    soon(caller.broker.node.logs()).await?;
+    with_timeout(caller.broker.node.logs()).await?;
     let all = caller.broker.topics.all()?.into_iter();
     let visible = all.filter(|(name, topic)| topic.has(0) && caller.rights.sees(name));
     Ok(visible

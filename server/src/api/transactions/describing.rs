@@ -10,12 +10,12 @@ use crate::api::groups::code;
 use crate::api::{Caller, distinct};
 use crate::protocol::codes::{self, Answer, Code, code_of, message_of};
 use crate::protocol::messages::*;
-use crate::registry::soon;
+use crate::registry::with_timeout;
 use crate::security::rights::{Operation, Resource};
 use crate::support::system::now_millis;
 use crate::topics::topic::check_name;
-use crate::transactions::head::Head;
-use crate::transactions::stored::{HEAD, Transaction, Values};
+use crate::transactions::metadata::TransactionMetadata;
+use crate::transactions::stored::{Transaction, Values};
 
 const STATES: [&str; 8] = [
     "Empty",
@@ -45,17 +45,17 @@ pub async fn describe(
             .map_err(|refusal| refusal.code)?;
         if id.is_empty() { Err(codes::INVALID_REQUEST) } else { current }?;
         let now = caller.broker.registry.transaction(id).map_err(|_| codes::NOT_COORDINATOR)?;
-        let (head, mut topics) =
-            (now.head.ok_or(codes::TRANSACTIONAL_ID_NOT_FOUND)?, BTreeMap::<_, Vec<_>>::new());
+        let metadata = now.metadata.ok_or(codes::TRANSACTIONAL_ID_NOT_FOUND)?;
+        let mut topics = BTreeMap::<_, Vec<_>>::new();
         for (topic, partition) in now.partitions().filter(|(topic, _)| caller.rights.sees(topic)) {
             topics.entry(topic.to_string()).or_default().push(partition);
         }
         Ok(DescribedTransaction {
             transaction_state: now.state().to_string(),
-            transaction_timeout_ms: head.timeout_millis,
-            transaction_start_time_ms: now.started_millis().unwrap_or(head.started_millis),
-            producer_id: head.instance.producer,
-            producer_epoch: head.instance.epoch,
+            transaction_timeout_ms: metadata.timeout_millis,
+            transaction_start_time_ms: now.started_millis().unwrap_or(metadata.started_millis),
+            producer_id: metadata.producer.id,
+            producer_epoch: metadata.producer.epoch,
             topics: topics
                 .into_iter()
                 .map(|(topic, partitions)| DescribedTxnTopic { topic, partitions })
@@ -94,11 +94,14 @@ fn listed(caller: &Caller<'_>, request: &ListTransactionsRequest) -> Answer<Vec<
     let states: BTreeSet<&str> = request.state_filters.iter().map(String::as_str).collect();
     let mut unfinished: BTreeMap<_, _> =
         registry.unfinished()?.into_iter().map(|it| (it.id.clone(), it)).collect();
-    let list = |(id, head): (String, Head)| {
-        let now =
-            unfinished.remove(&id).unwrap_or(Transaction { id, head: Some(head), enlisted: BTreeMap::new() });
-        let (producer_id, state) = (head.instance.producer, now.state());
-        let age = millis.saturating_sub(now.started_millis().unwrap_or(head.started_millis));
+    let list = |(id, metadata): (String, TransactionMetadata)| {
+        let now = unfinished.remove(&id).unwrap_or(Transaction {
+            id,
+            metadata: Some(metadata),
+            enlisted: BTreeMap::new(),
+        });
+        let (producer_id, state) = (metadata.producer.id, now.state());
+        let age = millis.saturating_sub(now.started_millis().unwrap_or(metadata.started_millis));
         let is_wanted = (producers.is_empty() || producers.contains(&producer_id))
             && (states.is_empty() || states.contains(state))
             && (request.duration_filter < 0 || age > request.duration_filter)
@@ -109,7 +112,7 @@ fn listed(caller: &Caller<'_>, request: &ListTransactionsRequest) -> Answer<Vec<
             transaction_state: state.to_string(),
         })
     };
-    Ok(registry.decoded(HEAD, Head::decode)?.into_iter().filter_map(list).collect())
+    Ok(registry.all_metadata()?.into_iter().filter_map(list).collect())
 }
 
 pub async fn producers(caller: &Caller<'_>, request: DescribeProducersRequest) -> DescribeProducersResponse {
@@ -120,7 +123,7 @@ pub async fn producers(caller: &Caller<'_>, request: DescribeProducersRequest) -
             let found = async {
                 check_name(&name)?;
                 caller.on_topic(Operation::Read, &name)?;
-                soon(caller.broker.topics.partition(&name, partition_index).await?.producers()).await
+                with_timeout(caller.broker.topics.partition(&name, partition_index).await?.producers()).await
             }
             .await;
             let (error_code, error_message) = (code_of(&found), message_of(&found));

@@ -14,7 +14,7 @@ use crate::protocol::messages::*;
 use crate::registry::random_id;
 use crate::security::rights::{Operation, Resource};
 use crate::transactions::enlisting::Writer;
-use crate::transactions::head::Instance;
+use crate::transactions::metadata::ProducerIdAndEpoch;
 use crate::transactions::stored::Target;
 
 /// From this version on, EndTxn raises the epoch, and TxnOffsetCommit enlists its group.
@@ -38,21 +38,22 @@ fn known_code<T>(caller: &Caller<'_>, outcome: &Result<T, Code>, since: i16) -> 
 
 /// Without transactions, Kafka gives a new id also to a producer that names its old one.
 pub async fn init_producer_id(caller: &Caller<'_>, request: InitProducerIdRequest) -> InitProducerIdResponse {
-    let claimed = Instance { producer: request.producer_id, epoch: request.producer_epoch };
+    let claimed = ProducerIdAndEpoch { id: request.producer_id, epoch: request.producer_epoch };
     let outcome = async {
         match &request.transactional_id {
             Some(id) => may_write(caller, id).and(named(id))?,
             None => caller.rights.require_some_writing().map_err(|refusal| refusal.code)?,
         }
         match &request.transactional_id {
-            _ if (claimed.producer == -1) != (claimed.epoch == -1) => Err(codes::INVALID_REQUEST),
+            _ if (claimed.id == -1) != (claimed.epoch == -1) => Err(codes::INVALID_REQUEST),
             Some(id) => caller.broker.transactions.init(id, request.transaction_timeout_ms, claimed).await,
             // Among 2^63 ids, random ones need no coordination.
-            None => Ok(Instance { producer: random_id(), epoch: 0 }),
+            None => Ok(ProducerIdAndEpoch { id: random_id(), epoch: 0 }),
         }
     }
     .await;
-    let Instance { producer: producer_id, epoch: producer_epoch } = outcome.unwrap_or(Instance::NONE);
+    let ProducerIdAndEpoch { id: producer_id, epoch: producer_epoch } =
+        outcome.unwrap_or(ProducerIdAndEpoch::NONE);
     InitProducerIdResponse {
         throttle_time_ms: 0,
         error_code: known_code(caller, &outcome, 4),
@@ -61,10 +62,18 @@ pub async fn init_producer_id(caller: &Caller<'_>, request: InitProducerIdReques
     }
 }
 
-async fn enlist(caller: &Caller<'_>, id: &str, instance: Instance, targets: &[Target]) -> Result<(), Code> {
+async fn enlist(
+    caller: &Caller<'_>,
+    id: &str,
+    instance: ProducerIdAndEpoch,
+    targets: &[Target],
+) -> Result<(), Code> {
     named(id)?;
     caller.broker.transactions.term()?;
-    Writer { registry: &caller.broker.registry, id, instance, may_add: true }.enlist(targets).await.map(drop)
+    Writer { registry: &caller.broker.registry, id, producer: instance, may_add: true }
+        .enlist(targets)
+        .await
+        .map(drop)
 }
 
 /// Adds all partitions, or none.
@@ -88,7 +97,7 @@ pub async fn add_partitions(
         let partitions = super::distinct(partitions, |index| *index).into_iter().map(check).collect();
         topics.push(TxnTopicResult { name, topic_id: None, partitions });
     }
-    let instance = Instance { producer: request.producer_id, epoch: request.producer_epoch };
+    let instance = ProducerIdAndEpoch { id: request.producer_id, epoch: request.producer_epoch };
     let outcome = match are_all {
         true => enlist(caller, &request.transactional_id, instance, &targets).await,
         false => Err(codes::OPERATION_NOT_ATTEMPTED),
@@ -102,7 +111,7 @@ pub async fn add_partitions(
 }
 
 pub async fn add_offsets(caller: &Caller<'_>, request: AddOffsetsToTxnRequest) -> AddOffsetsToTxnResponse {
-    let instance = Instance { producer: request.producer_id, epoch: request.producer_epoch };
+    let instance = ProducerIdAndEpoch { id: request.producer_id, epoch: request.producer_epoch };
     let outcome = async {
         may_write(caller, &request.transactional_id)?;
         caller.on_group(Operation::Read, &request.group_id)?;
@@ -122,8 +131,9 @@ pub async fn commit_offsets(caller: &Caller<'_>, request: TxnOffsetCommitRequest
         instance: request.group_instance_id,
         protocol: None,
     };
-    let instance = Instance { producer: request.producer_id, epoch: request.producer_epoch };
-    let writer = Writer { registry: &broker.registry, id, instance, may_add: version >= KIP_890_VERSION };
+    let instance = ProducerIdAndEpoch { id: request.producer_id, epoch: request.producer_epoch };
+    let writer =
+        Writer { registry: &broker.registry, id, producer: instance, may_add: version >= KIP_890_VERSION };
     let stored = match wishes.has_partitions() {
         true => writer.add_offsets(&broker.groups, &claim, &wishes.offsets).await,
         false => Ok(()),
@@ -157,14 +167,15 @@ fn as_plain_commit(topic: TxnOffsetCommitRequestTopic) -> OffsetCommitRequestTop
 }
 
 pub async fn end(caller: &Caller<'_>, request: EndTxnRequest) -> EndTxnResponse {
-    let claimed = Instance { producer: request.producer_id, epoch: request.producer_epoch };
+    let claimed = ProducerIdAndEpoch { id: request.producer_id, epoch: request.producer_epoch };
     let (id, raises_epoch) = (&request.transactional_id, caller.header.version >= KIP_890_VERSION);
     let outcome = async {
         may_write(caller, id).and(named(id))?;
         caller.broker.transactions.end(id, claimed, request.committed, raises_epoch).await
     }
     .await;
-    let Instance { producer: producer_id, epoch: producer_epoch } = outcome.unwrap_or(Instance::NONE);
+    let ProducerIdAndEpoch { id: producer_id, epoch: producer_epoch } =
+        outcome.unwrap_or(ProducerIdAndEpoch::NONE);
     EndTxnResponse {
         throttle_time_ms: 0,
         error_code: known_code(caller, &outcome, 2),

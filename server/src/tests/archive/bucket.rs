@@ -11,12 +11,13 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt, StreamExt, TryFutureExt};
+use serde::{Deserialize, Serialize};
 use stonelog_cluster::archive::{Bucket, Listed};
 use tokio::time::sleep;
 
 use crate::tests::dice::{chance, millis, shuffled};
 
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Condition {
     #[default]
     Fine,

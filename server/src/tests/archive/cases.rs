@@ -1,6 +1,6 @@
-//! The bad days of the archive, each as a short story.
+//! The bad days of the archive, each as a short script.
 //!
-//! Invariant: a story that names a rule must fail without it.
+//! Invariant: a script that names a rule must fail without it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,23 +12,24 @@ use super::bucket::Condition;
 use super::trials::{restore, spans};
 use super::{URL, turn_on};
 use crate::support::system::Rule;
-use crate::tests::cases::{check, create};
+use crate::tests::cases::{Script, check, create, run};
 use crate::tests::clients::connection::{Client, Partition};
 use crate::tests::clients::producer::Producer;
 use crate::tests::clients::transactor::{NAMES, Transactor};
 use crate::tests::disks::Damage;
-use crate::tests::faults::{Fault, spoil};
 use crate::tests::judge::losses::unwrapped;
 use crate::tests::judge::{Verdict, violation};
-use crate::tests::steps::{Step, take, write};
+use crate::tests::steps::faults::spoil;
+use crate::tests::steps::{take, write};
+use crate::tests::story::Step;
 use crate::tests::world::{SPARE, State, World, address, seconds};
-use crate::tests::{Story, found, simulate};
+use crate::tests::{Variant, found};
 
 const HOUR_MILLIS: u64 = 3_600_000;
 
-fn check_rule(rule: Rule, words: &str, story: Story) {
+fn check_rule(rule: Rule, words: &str, story: Script) {
     check(words, story);
-    let broken = simulate(0, &[rule], story);
+    let broken = run(&Variant::breaking(rule), story);
     assert_eq!(broken.verdict.map_err(|wrong| wrong.invariant), Err(10), "{}", broken.history);
 }
 
@@ -98,7 +99,7 @@ fn what_is_deleted_during_an_outage_of_an_hour_can_be_restored() {
 fn a_small_disk_makes_a_gap_and_stops_no_producer() {
     async fn story(world: &mut World) -> Verdict {
         let (mut client, partition) = begin(world, 1, HOUR_MILLIS).await?;
-        world.archive.steps.push(Step::Fault(Fault::FullDisk));
+        world.archive.may_lack_records = true;
         world.archive.set(Condition::Down);
         world.disk(1).set_capacity(Some(world.disk(1).used_bytes() + (500 << 10)));
         let time = world.clock()() + 5000;
@@ -146,7 +147,7 @@ fn prunings_at_once_lose_nothing() {
         let archive = Archive::open(bucket.clone(), clusters(&*bucket).await.unwrap()[0].0).await.unwrap();
         // They keep different spans, so their checkpoints differ.
         let rival = async |keep| {
-            for _ in 0..100 {
+            for _ in 0..250 {
                 let _ = prune_as_rival(&archive, seconds(keep)).await;
                 sleep(Duration::from_millis(100)).await;
             }
@@ -199,7 +200,6 @@ fn a_repaired_log_is_uploaded_again() {
         // The damage must hit one of these, and no marker.
         produce(world, &partition, 200).await;
         sleep(seconds(3)).await;
-        world.archive.steps.push(Step::Fault(Fault::Damage));
         spoil(world, vec![1], "a-0", Damage::RecentEntry);
         take(world, Step::Heal).await?;
         write(world).await;
@@ -321,7 +321,6 @@ fn damage_keeps_no_deleted_log_on_the_disk() {
         client.delete(partition.id).await.unwrap();
         sleep(seconds(3)).await;
         spoil(world, vec![1], "a-0", Damage::AnyEntry);
-        world.archive.steps.push(Step::Fault(Fault::Damage));
         take(world, Step::Heal).await?;
         world.run(0, &format!("stonelogd restore-topic a a --server {}", address(1)), seconds(60)).await;
         let mut client = world.client();

@@ -1,6 +1,6 @@
 //! The archive of a run, and what clients had been told at each time.
 //!
-//! Invariant: a run without an archive draws no random number here, so its history stays the same.
+//! Invariant: the archive may have a gap only after a step that the manual names as a cause.
 
 pub mod bucket;
 mod cases;
@@ -15,10 +15,7 @@ use std::time::Duration;
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 
-use super::dice::{below, chance, pick};
-use super::faults::Fault;
 use super::judge::model::Model;
-use super::steps::Step;
 use super::world::World;
 use crate::support::bucket::SIMULATED;
 use bucket::{Condition, SimBucket};
@@ -40,7 +37,11 @@ pub struct Archive {
     trials: BTreeSet<String>,
     /// Each cluster with a moment that `history` has shown.
     shown: BTreeSet<(String, u64)>,
-    pub steps: Vec<Step>,
+    /// Whether records were destroyed, or had to leave a full disk.
+    pub may_lack_records: bool,
+    pub has_deletion: bool,
+    /// Whether a node was away, which may have had the last records of a deleted topic.
+    pub may_hide_deletion: bool,
 }
 
 impl Archive {
@@ -50,10 +51,7 @@ impl Archive {
 
     /// Whether the nodes could keep all records until the archive had them.
     fn is_complete(&self) -> bool {
-        let destroys = [Fault::Damage, Fault::LostMachine, Fault::FullDisk].map(Step::Fault);
-        let hides = |step: &Step| matches!(step, Step::Fault(_) | Step::Stop | Step::Remove);
-        let may_hide_deleted = self.steps.contains(&Step::Delete) && self.steps.iter().any(hides);
-        !may_hide_deleted && !self.steps.iter().any(|step| destroys.contains(step) || *step == Step::Restore)
+        !(self.may_lack_records || self.has_deletion && self.may_hide_deletion)
     }
 }
 
@@ -76,15 +74,4 @@ pub fn turn_on(world: &mut World, interval_millis: u64, keep_millis: u64) {
             sleep(Duration::from_millis(500)).await;
         }
     });
-}
-
-/// Gives a random run an archive, and adds its steps.
-pub fn join(world: &mut World, steps: &mut Vec<Step>) {
-    turn_on(world, pick(&[300, 1000, 1000, 3000]).unwrap(), pick(&[20_000, 20_000, 3_600_000]).unwrap());
-    let faults = [Condition::Down, Condition::Down, Condition::Slow, Condition::Unreliable].map(Step::Bucket);
-    let others = [Step::Write, Step::Write, Step::Trim, Step::Delete, Step::Create, Step::EndFaults];
-    for _ in 0..1 + below(5) {
-        steps.insert(below(steps.len() + 1), pick(if chance(2) { &faults } else { &others }).unwrap());
-    }
-    steps.extend([Step::Rewind, Step::Heal, Step::Rewind]);
 }

@@ -91,18 +91,20 @@ pub async fn restore(world: &mut World, cluster: &str, time: u64) -> Verdict {
         _ => return violation(10, "a moment that `verify` shows is not restored".to_string()),
     }
     sleep(seconds(1)).await;
+    let moment_millis = time_after(&text, "The moment is ");
     let then = {
         let past = world.archive.past.borrow();
         let (_, before) = past.range(..time_after(&text, "acknowledged before ")).next_back().unwrap();
-        Model::between(before, past.range(time_after(&text, "The moment is ") + 1..).next().unwrap().1)
+        Model::between(before, past.range(moment_millis + 1..).next().unwrap().1)
     };
     let real = Rc::new(world.model.replace(then.clone()));
     world.archive.real.set(Some(real.clone()));
+    world.history.note("a trial of the moment");
     let judged = async {
         start_alone(world, SPARE, number_after(&text, "has the id ").unwrap()).await?;
         audit::of_trial(world).await?;
         note_trial(world);
-        copy_topic(world, &moment, has_expired(world, time), (&then, &real)).await
+        copy_topic(world, &moment, has_expired(world, time), (&then.at(moment_millis), &real)).await
     };
     judged.await.map_err(|wrong| Violation {
         invariant: 10,

@@ -4,22 +4,30 @@
 
 use std::collections::BTreeSet;
 
+use serde::{Deserialize, Serialize};
+
 use super::connection::{Answered, Client, Partition, checked, with};
 use crate::protocol::messages::*;
 use crate::protocol::wire::{Decode, Encode, Uuid};
 use crate::tests::dice::chance;
+use crate::tests::story::is_default;
 
 const TOPIC: i8 = 2;
 const GROUP: i8 = 3;
 /// The user whom the rules concern. Each rule lets it describe one group.
 pub const GUEST: &str = "guest";
-pub const RETENTION_BYTES: usize = 2000;
+pub const RETENTION_BYTES: usize = 6000;
+pub const RETENTION_MILLIS: u64 = 1500;
 
 /// What a topic removes.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct Cleanup {
+    #[serde(skip_serializing_if = "is_default")]
     pub compacts: bool,
+    #[serde(skip_serializing_if = "is_default")]
     pub by_age: bool,
+    #[serde(skip_serializing_if = "is_default")]
     pub by_size: bool,
 }
 
@@ -36,16 +44,17 @@ impl Cleanup {
         self.by_age || self.by_size
     }
 
-    fn configs(self) -> impl Iterator<Item = (String, Option<String>)> {
+    pub fn configs(self) -> impl Iterator<Item = (String, Option<String>)> {
         let policy = match (self.compacts, self.expires()) {
             (false, _) => "delete",
             (true, false) => "compact",
             (true, true) => "compact,delete",
         };
         let bytes = RETENTION_BYTES.to_string();
+        let millis = RETENTION_MILLIS.to_string();
         let all = [
             ("cleanup.policy", policy),
-            ("retention.ms", if self.by_age { "3000" } else { "-1" }),
+            ("retention.ms", if self.by_age { &millis } else { "-1" }),
             ("retention.bytes", if self.by_size { &bytes } else { "-1" }),
             ("max.compaction.lag.ms", "1000"),
             ("delete.retention.ms", if chance(6) { "1500" } else { "2000" }),

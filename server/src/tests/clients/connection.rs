@@ -113,8 +113,8 @@ impl Client {
         Client { bootstrap, user: ADMIN, patience, is_lossy: false, is_classic: false, known, open }
     }
 
-    /// Uses the highest version of the API.
-    pub async fn call<A: Decode>(&mut self, to: &str, api: &str, request: &dyn Encode) -> Answered<A> {
+    /// Returns the version, and the request without its length. It has the highest version of the API.
+    fn encode(&self, api: &str, request: &dyn Encode) -> (i16, Vec<u8>) {
         let api = APIS.iter().find(|known| known.name == api).unwrap();
         let version = match api.name {
             "Produce" if self.is_classic => 11,
@@ -124,7 +124,24 @@ impl Client {
         let (mut head, mut body) = (Writer::default(), Output::new(version, true));
         request.encode(&mut body);
         head.i16(api.key).i16(version).i32(0).string("sim").i8(0).raw(&body.finish()[1..].concat());
-        let frame = self.exchange(to, &head.0).await.ok_or(SILENCE)?;
+        (version, head.0)
+    }
+
+    /// Sends all requests at once, and waits for all answers.
+    pub async fn pipeline(&self, to: &str, requests: &[(&str, &dyn Encode)]) {
+        let mut stream = TcpStream::connect_as(self.user, to).unwrap();
+        for (api, request) in requests {
+            stream.write_all(&Writer::default().bytes(&self.encode(api, *request).1).0).await.unwrap();
+        }
+        for _ in requests {
+            let mut answer = vec![0; stream.read_u32().await.unwrap() as usize];
+            stream.read_exact(&mut answer).await.unwrap();
+        }
+    }
+
+    pub async fn call<A: Decode>(&mut self, to: &str, api: &str, request: &dyn Encode) -> Answered<A> {
+        let (version, request) = self.encode(api, request);
+        let frame = self.exchange(to, &request).await.ok_or(SILENCE)?;
         let mut input =
             Input { reader: Reader::of_stored(&frame[5..]), frame: &frame, version, is_flexible: true };
         Ok(A::decode(&mut input).unwrap())

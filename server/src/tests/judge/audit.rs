@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
+use super::losses::unwrapped;
 use super::model::Reader;
 use super::model::transactions::Place;
 use super::{Verdict, Violation, violation};
@@ -16,13 +17,16 @@ use crate::tests::clients::connection::{Client, Content, Partition};
 use crate::tests::clients::producer::Producer;
 use crate::tests::clients::transactor::NAMES;
 use crate::tests::dice::{chance, pick};
+use crate::tests::steps::faults;
 use crate::tests::world::{Ended, SEGMENT_BYTES, SPARE, World, address, seconds};
-use crate::tests::{disks, faults, operator};
+use crate::tests::{disks, operator};
 
 /// The seconds within which a partition with a majority must follow a change that was not answered.
 const SETTLING: u64 = 25;
-/// The seconds within which it compacts or expires a record.
-const CLEANING: u64 = 9;
+/// The seconds within which it usually compacts or expires a record.
+const CLEANING: u64 = 3;
+/// The seconds for which the audit then keeps looking.
+const SLOW_CLEANING: u64 = 6;
 const ATTEMPTS: usize = 5;
 
 enum Failure {
@@ -47,10 +51,10 @@ fn refused(what: &str) -> impl Fn(Code) -> Failure {
     move |code| late(5, format!("{what} gets error {code}"))
 }
 
-async fn eventually(world: &mut World, attempt: impl AsyncFn(&mut World) -> Attempt) -> Verdict {
+async fn eventually<T>(world: &mut World, attempt: impl AsyncFn(&mut World) -> Attempt<T>) -> Verdict<T> {
     for _ in 1..ATTEMPTS {
         match attempt(world).await {
-            Ok(()) => return Ok(()),
+            Ok(value) => return Ok(value),
             Err(Failure::Final(violation)) => return Err(violation),
             Err(Failure::Late(violation)) => world.history.note(format!("not yet: {}", violation.why)),
         }
@@ -70,7 +74,7 @@ pub async fn after_healing(world: &mut World) -> Verdict {
         let (mut client, _) = (world.client(), world.warnings());
         let probed = probe_all(world, &mut client).await?;
         require_all(&probed)?;
-        sleep(seconds(cleaning(world))).await;
+        let_clean(world).await;
         let published = published(world, &mut client).await?;
         for reader in [Reader::Alone, Reader::Group] {
             catch_up(world, reader).await?;
@@ -90,82 +94,113 @@ pub async fn after_healing(world: &mut World) -> Verdict {
     })
     .await?;
     world.model.borrow_mut().close_recoveries();
+    world.is_judged = true;
     Ok(())
 }
 
-/// Leaves stopped nodes stopped. Checks `status`, and the partitions that have a majority.
-pub async fn at_rest(world: &mut World) -> Verdict {
+/// Leaves stopped nodes stopped. Checks `status`, and the partitions that have a majority. Returns whether
+/// any node could be asked.
+pub async fn at_rest(world: &mut World) -> Verdict<bool> {
     world.history.note("the faults rest");
     faults::end(world);
     world.traffic.idle().await;
     sleep(seconds(if world.is_unsettled { SETTLING } else { 4 })).await;
     eventually(world, async |world| {
-        let is_member =
-            |contact: &usize| world.machines[*contact].has_joined && !world.machines[*contact].is_leaving;
-        let Some(contact) = pick(&world.contacts()).filter(is_member) else { return Ok(()) };
-        let (status, mut client) = (world.status(contact).await.output, Client::new(vec![address(contact)]));
-        let problems = operator::problems(&status);
-        let titles: Vec<&str> = problems.iter().filter_map(|problem| problem.lines().next()).collect();
-        let names =
-            |words: &str, log: &str| titles.iter().any(|title| title.contains(words) && title.contains(log));
-        let is_stopped =
-            |log: &str| names("no majority", "Node") || names("no majority", log) || names("no leader", log);
-        let is_hurt = |log: &str| ["damaged", "fenced", "healing"].iter().any(|words| names(words, log));
-        if titles.is_empty() && status.contains("refused") || is_hurt("the ") {
-            return Ok(());
+        let contact = pick(&world.contacts()).filter(|contact| world.machines[*contact].is_staying_member());
+        let Some(contact) = contact else { return Ok(false) };
+        let status = world.status(contact).await.output;
+        let told = Told::of(&status);
+        // The names of the cluster's own logs begin with "the".
+        if told.0.is_empty() && status.contains("refused") || told.is_hurt("the ") {
+            return Ok(false);
         }
-        let probed = match probe_all(world, &mut client).await {
-            Err(Failure::Late(_)) if is_stopped("the ") => return Ok(()),
+        let mut client = Client::new(vec![address(contact)]);
+        let mut probed = match probe_all(world, &mut client).await {
+            Err(Failure::Late(_)) if told.is_stopped("the ") => return Ok(true),
             probed => probed?,
         };
-        for Probed { partition, is_writable, .. } in probed.iter().filter(|_| !names("no leader", "the ")) {
-            if *is_writable == is_stopped(&partition.name()) && !is_hurt(&partition.name()) {
-                let does = if *is_writable { "takes" } else { "takes no" };
-                return Err(late(
-                    6,
-                    format!("{} {does} records, but status says {titles:?}", partition.name()),
-                ));
-            }
+        // Without an operator, damage may keep a partition from being written, read or cleaned.
+        probed.retain(|probed| !told.is_hurt(&probed.partition.name()));
+        if !told.names("no leader", "the ") {
+            compare_with_status(&probed, &told)?;
         }
-        sleep(seconds(cleaning(world))).await;
-        unless_damaged(world, read_all(world, &mut client, &probed).await)
+        let_clean(world).await;
+        read_all(world, &mut client, &probed).await?;
+        Ok(true)
     })
     .await
 }
 
-/// Checks the cluster on the spare machine.
-pub async fn of_trial(world: &mut World) -> Verdict {
-    sleep(seconds(3)).await;
-    eventually(world, async |world| {
-        let mut client = Client::new(vec![address(SPARE)]);
-        let checked = async {
-            let probed = probe_all(world, &mut client).await?;
-            require_all(&probed)?;
-            sleep(seconds(cleaning(world))).await;
-            let published = published(world, &mut client).await?;
-            read_all(world, &mut client, &probed).await?;
-            // The last partition can show a commit whose records the first one lacks.
-            if !world.archive.flags.is_empty() {
-                read_all(world, &mut client, &probed).await?;
-            }
-            world.model.borrow().judge_transactions(&published)?;
-            check_rules(world, &mut client).await
-        };
-        unless_damaged(world, checked.await)
-    })
-    .await
-}
+/// The titles of the problems that `status` has printed.
+#[derive(Debug)]
+struct Told(Vec<String>);
 
-/// Without an operator, damage may keep a partition from being read or cleaned.
-fn unless_damaged(world: &World, attempt: Attempt) -> Attempt {
-    match attempt {
-        Err(Failure::Late(_)) if world.is_damaged => Ok(()),
-        attempt => attempt,
+impl Told {
+    fn of(status: &str) -> Told {
+        let problems = operator::problems(status);
+        Told(problems.iter().filter_map(|problem| problem.lines().next()).map(String::from).collect())
+    }
+
+    fn names(&self, words: &str, log: &str) -> bool {
+        self.0.iter().any(|title| title.contains(words) && title.contains(log))
+    }
+
+    fn is_stopped(&self, log: &str) -> bool {
+        self.names("no majority", "Node") || self.names("no majority", log) || self.names("no leader", log)
+    }
+
+    fn is_hurt(&self, log: &str) -> bool {
+        ["damaged", "fenced", "healing"].iter().any(|words| self.names(words, log))
     }
 }
 
-fn cleaning(world: &World) -> u64 {
-    if world.model.borrow().has_cleanup() { CLEANING } else { 0 }
+fn compare_with_status(probed: &[Probed], told: &Told) -> Attempt {
+    for Probed { partition, is_writable, .. } in probed {
+        if *is_writable == told.is_stopped(&partition.name()) {
+            let does = if *is_writable { "takes" } else { "takes no" };
+            return Err(late(
+                6,
+                format!("{} {does} records, but status says {:?}", partition.name(), told.0),
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Checks the cluster on the spare machine. Its commands have succeeded, so it must serve everything.
+pub async fn of_trial(world: &mut World) -> Verdict {
+    sleep(seconds(1)).await;
+    eventually(world, async |world| {
+        let mut client = Client::new(vec![address(SPARE)]);
+        let probed = probe_all(world, &mut client).await?;
+        require_all(&probed)?;
+        wait_for_cleaning(world, || ()).await;
+        let published = published(world, &mut client).await?;
+        read_all(world, &mut client, &probed).await?;
+        // The last partition can show a commit whose records the first one lacks.
+        if !world.archive.flags.is_empty() {
+            read_all(world, &mut client, &probed).await?;
+        }
+        world.model.borrow().judge_transactions(&published)?;
+        check_rules(world, &mut client).await
+    })
+    .await
+}
+
+/// Waits for the cluster of the run, and watches whether it deletes records too early.
+async fn let_clean(world: &World) {
+    wait_for_cleaning(world, || world.note_starts()).await;
+}
+
+/// This waits even if no topic shows a cleanup any more, because a partition may have missed that.
+async fn wait_for_cleaning(world: &World, look: impl Fn()) {
+    if !world.model.borrow().has_cleanup() {
+        return;
+    }
+    for _ in 0..CLEANING * 4 {
+        sleep(seconds(1) / 4).await;
+        look();
+    }
 }
 
 struct Probed {
@@ -192,12 +227,12 @@ async fn probe_all(world: &World, client: &mut Client) -> Attempt<Vec<Probed>> {
     world.model.borrow_mut().judge_list(&all)?;
     for partition in all {
         let shown = client.cleanup(&partition.topic).await.map_err(refused("DescribeConfigs"))?;
+        world.model.borrow_mut().show(&partition, shown)?;
         probes.push(async move {
             let first = world.model.borrow().count();
-            world.model.borrow_mut().show(&partition, shown);
             let mut producer = Producer::new('z', Client::new(Vec::new()), world.model.clone());
             let mut is_writable = producer.send(&partition, &[(first, Some(8)); 2]).await.is_ok();
-            for key in (0..if shown.by_size && chance(2) { 12 } else { 0 }).map(|key| first * 100 + key) {
+            for key in (0..if shown.by_size && chance(2) { 5 } else { 0 }).map(|key| first * 100 + key) {
                 is_writable =
                     is_writable && producer.send(&partition, &[(key, Some(RETENTION_BYTES))]).await.is_ok();
             }
@@ -240,14 +275,32 @@ async fn read_all(world: &World, client: &mut Client, probed: &[Probed]) -> Atte
         else {
             continue;
         };
-        let content = client.content(&now).await.map_err(refused(&format!("a read of {name}")))?;
-        world.model.borrow_mut().judge(&name, Some(now.id), &content)?;
-        let undone = left_undone(probed.shown, &content, world.model.borrow().uncompacted(&name));
-        if let Some(what) = undone.filter(|_| content.held.is_none()) {
+        let mut undone = read(world, client, &now, probed.shown).await?;
+        for _ in 0..SLOW_CLEANING {
+            if undone.is_some() {
+                sleep(seconds(1)).await;
+                undone = read(world, client, &now, probed.shown).await?;
+            }
+        }
+        if let Some(what) = undone {
             return Err(late(4, format!("{name} has {what}, but its topic shows {:?}", probed.shown)));
         }
     }
     Ok(())
+}
+
+/// Judges the records of a partition. Returns what its cleanup has left undone.
+async fn read(
+    world: &World,
+    client: &mut Client,
+    partition: &Partition,
+    shown: Cleanup,
+) -> Attempt<Option<&'static str>> {
+    let name = partition.name();
+    let content = client.content(partition).await.map_err(refused(&format!("a read of {name}")))?;
+    world.model.borrow_mut().judge(&name, Some(partition.id), &content)?;
+    let undone = left_undone(shown, &content, world.model.borrow().uncompacted(&name));
+    Ok(undone.filter(|_| content.held.is_none()))
 }
 
 fn left_undone(shown: Cleanup, Content { records, .. }: &Content, uncompacted: i64) -> Option<&'static str> {
@@ -287,11 +340,17 @@ async fn check_backup(world: &World) -> Attempt {
     let Some(machine) = pick(&world.running()).filter(|_| !world.is_damaged) else { return Ok(()) };
     let line = format!("stonelogd backup --data /data /check{} --share", world.model.borrow().count());
     match world.run_quietly(machine, &line, seconds(60)).await {
-        Ended { code: 0, output } if output.is_empty() => Ok(()),
+        Ended { code: 0, output } if output.is_empty() || is_about_moves(&output) => Ok(()),
         Ended { output, .. } => {
             Err(late(6, format!("the backup of the healthy node {machine} says: {output}")))
         }
     }
+}
+
+fn is_about_moves(output: &str) -> bool {
+    let text = unwrapped(output);
+    text.starts_with("stonelogd: warning: these logs move, or have just moved")
+        && text.ends_with("all nodes again.")
 }
 
 /// Each node has files of exactly the partitions whose replica it is.

@@ -1,9 +1,13 @@
-//! Reads from the output of a command what it has given up.
+//! Reads from the report of a command what it has given up.
 //!
-//! Invariant: a loss counts as named only if the text tells its partition and its offsets.
+//! Invariant: a loss counts as named only if the report has its partition and its offsets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+
+use stonelog_cluster::offline::tool::{LogReport, LostEnd, RecoveryReport};
+
+use crate::registry;
 
 /// The numbers of some records.
 pub type Numbers = BTreeSet<usize>;
@@ -56,53 +60,46 @@ pub fn number_after(text: &str, words: &str) -> Option<usize> {
     text.split_once(words)?.1.split(|letter: char| !letter.is_ascii_digit()).next()?.parse().ok()
 }
 
-fn range(word: &str) -> Option<Range<i64>> {
-    let (start, end) = word.trim_end_matches([',', '.']).split_once("..")?;
-    Some(start.parse().ok()?..end.parse().ok()?)
+fn signed(offsets: &Range<u64>) -> Range<i64> {
+    offsets.start as i64..offsets.end as i64
 }
 
-impl Recovery {
-    pub fn read(output: &str) -> Recovery {
-        let mut partitions = BTreeMap::<String, Named>::new();
-        for section in format!("\n{output}").split("\ntopic ").skip(1).map(unwrapped) {
-            let (topic, rest) = section.split_once(',').unwrap();
-            let named = partitions
-                .entry(format!("{topic}-{}", number_after(rest, "partition ").unwrap()))
-                .or_default();
-            for lost in rest.split("Lost").skip(1).filter_map(|lost| lost.split_once("the offsets ")) {
-                named.offsets.extend(lost.1.split(' ').map_while(range));
-            }
-            let from = number_after(rest, "from offset ").or(number_after(rest, "records with offset "));
-            named.from = named.from.into_iter().chain(from.map(|offset| offset as i64)).min();
-            named.aborted =
-                named.aborted.or(number_after(rest, "The first began at offset ").map(|it| it as i64));
-            let uncompacted = number_after(rest, "Some records below offset ");
-            named.uncompacted = named.uncompacted.max(uncompacted.map(|it| it as i64));
-            named.is_given_up |= rest.contains(": lost.");
+impl Named {
+    fn of(log: &LogReport) -> Named {
+        let mut offsets: Vec<_> = log.lost.iter().chain(&log.lost_if_compacted).map(signed).collect();
+        let mut starts = Vec::from_iter(log.missing_from);
+        match &log.lost_end {
+            Some(LostEnd::Named(end) | LostEnd::Skipped(end)) => offsets.push(signed(end)),
+            Some(LostEnd::Unknown(start)) => starts.push(*start),
+            None => {}
         }
-        let text = unwrapped(output);
-        let names_topics = text.contains("the newest changes") || text.contains("Lost: some changes");
-        let others = Named {
-            from: text.contains("not in the list above has lost all").then_some(0),
-            ..Named::default()
-        };
-        Recovery {
-            partitions,
-            others,
-            names_topics,
-            names_rules: text.contains("ACLs"),
-            names_transactions: text.contains("So the last transactions may be partial"),
-            ..Recovery::default()
+        Named {
+            offsets,
+            from: starts.into_iter().min().map(|offset| offset as i64),
+            aborted: None,
+            uncompacted: log.old_values_below.map(|offset| offset as i64),
+            is_given_up: log.is_given_up,
         }
     }
 }
 
-#[test]
-fn only_lost_offsets_count_as_named() {
-    let output = "topic a, partition 1 (logs/a-1):\n  Recovered: 2 records, at the offsets 1..3.\n  \
-                  Lost: 3 records, at the offsets 4..5,\n  7..9.\n\n\
-                  topic a, partition 1: any acknowledged records with offset 20 or higher\n  \
-                  Records 18..20 are kept\n";
-    let named = &Recovery::read(output).partitions["a-1"];
-    assert_eq!((&named.offsets[..], named.from, named.is_given_up), (&[4..5, 7..9][..], Some(20), false));
+impl Recovery {
+    pub fn of(report: &RecoveryReport) -> Recovery {
+        let mut partitions: BTreeMap<_, _> =
+            report.logs.iter().map(|(name, log)| (name.clone(), Named::of(log))).collect();
+        for (name, first) in &report.transactions.aborted_from {
+            partitions.entry(name.clone()).or_default().aborted = Some(*first as i64);
+        }
+        let has_lost_changes = |log| report.state_in_doubt(log).is_some();
+        Recovery {
+            partitions,
+            others: Named { from: report.lists_all_logs.then_some(0), ..Named::default() },
+            names_topics: report.is_new_cluster
+                || has_lost_changes(registry::NAME)
+                || has_lost_changes("_catalogue"),
+            names_rules: report.acls_in_doubt,
+            names_transactions: report.transactions.may_be_partial(),
+            ..Recovery::default()
+        }
+    }
 }

@@ -1,7 +1,7 @@
 //! Judges a run by the ten invariants of `docs/internals/TESTING.md`.
 //!
-//! Invariant: what must exist follows from what users were told, and from the bytes on the disks. No
-//! check asks a node for its inner state.
+//! Invariant: what must exist follows from what users were told, and from the bytes on the disks. That
+//! page lists each exemption, and the two places where the judge looks into a node.
 
 pub mod audit;
 pub mod losses;

@@ -4,9 +4,10 @@
 //! only once it is answered.
 
 mod moments;
+mod retention;
 pub mod transactions;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
@@ -18,6 +19,7 @@ use crate::protocol::wire::Uuid;
 use crate::tests::clients::admin::Cleanup;
 use crate::tests::clients::batch::Record;
 use crate::tests::clients::connection::{Content, Partition};
+use retention::Passed;
 use transactions::{Outcome, Transaction};
 
 pub type Shared = Rc<RefCell<Model>>;
@@ -50,8 +52,10 @@ struct Sent {
     cleanup: Cleanup,
     /// Whether it may have been absent for a time, so that consumers may have passed it.
     may_be_passed: bool,
-    /// Whether its partition has begun beyond it. A repair can lower the first offset again.
-    is_before_start: bool,
+    /// The time of day at which it was first sent.
+    sent_millis: u64,
+    /// Set once its partition has begun beyond it. A repair can lower the first offset again.
+    passed: Option<Passed>,
     /// When its producer has last repeated it, and when it has first met a recovery.
     repeated: Option<Instant>,
     recovered: Option<Instant>,
@@ -60,12 +64,16 @@ struct Sent {
 
 #[derive(Clone, Default)]
 pub struct Model {
+    /// The time of day, in milliseconds.
+    clock: Rc<Cell<u64>>,
     sent: Vec<Sent>,
     pub transactions: Vec<Transaction>,
     /// All that was ever asked of each topic. A recovery can bring any of it back.
     asked: BTreeMap<String, Cleanup>,
-    /// For the partitions that have had time to follow their topic: what they may do since.
-    shown: BTreeMap<(String, i32), Cleanup>,
+    /// For the partitions that have had time to follow their topic: its name, and what they may do since.
+    shown: BTreeMap<(Uuid, i32), (String, Cleanup)>,
+    /// What the settings have declared for each topic, with the id that the topic had then.
+    declared: Vec<(String, Cleanup, Option<Uuid>)>,
     /// The highest offset of DeleteRecords for each partition.
     trims: BTreeMap<String, i64>,
     /// The topics that a client wanted to delete, each with whether it must be gone.
@@ -85,6 +93,10 @@ pub struct Model {
 
 /// What clients do and hear.
 impl Model {
+    pub fn new(clock: Rc<Cell<u64>>) -> Model {
+        Model { clock, ..Model::default() }
+    }
+
     pub fn count(&self) -> usize {
         self.sent.len()
     }
@@ -96,14 +108,29 @@ impl Model {
     }
 
     pub fn has_cleanup(&self) -> bool {
-        self.asked.values().any(|cleanup| *cleanup != Cleanup::default())
+        let declared = self.declared.iter().map(|(_, cleanup, _)| cleanup);
+        self.asked.values().chain(declared).any(|cleanup| *cleanup != Cleanup::default())
+    }
+
+    /// The settings count only for a topic that a node creates, and never for the `existing` one.
+    pub fn declare(&mut self, topic: &str, cleanup: Cleanup, existing: Option<Uuid>) {
+        self.asked.entry(topic.to_string()).or_default();
+        self.declared.push((topic.to_string(), cleanup, existing));
+    }
+
+    /// All that a client or the settings have ever asked of this topic.
+    fn ever_asked(&self, topic: &str, id: Uuid) -> Cleanup {
+        let declared =
+            self.declared.iter().filter(|(name, _, existing)| name == topic && *existing != Some(id));
+        declared.fold(self.asked[topic], |all, (_, cleanup, _)| all.or(*cleanup))
     }
 
     pub fn send(&mut self, to: &Partition, key: String, length: Option<usize>) -> Record {
         let number = self.count();
         let value = length.map(|length| format!("{number:-<length$}").into_bytes());
         let record = Record { number, key: key.into_bytes(), value };
-        let cleanup = self.shown.get(&(to.topic.clone(), to.index)).unwrap_or(&self.asked[&to.topic]);
+        let shown = self.shown.get(&(to.id, to.index)).map(|(_, cleanup)| *cleanup);
+        let cleanup = shown.unwrap_or_else(|| self.ever_asked(&to.topic, to.id));
         self.sent.push(Sent {
             record: record.clone(),
             topic: to.topic.clone(),
@@ -112,9 +139,10 @@ impl Model {
             offset: None,
             fate: Fate::Unknown,
             transaction: None,
-            cleanup: *cleanup,
+            cleanup,
             may_be_passed: false,
-            is_before_start: false,
+            sent_millis: self.clock.get(),
+            passed: None,
             repeated: None,
             recovered: None,
             readers: BTreeSet::new(),
@@ -176,29 +204,44 @@ impl Model {
             _ => {}
         }
         let sent = &mut self.sent[record.number];
-        (sent.offset, sent.fate, sent.is_before_start) = (Some(offset), Fate::Stored(Instant::now()), false);
+        sent.offset = Some(offset);
+        sent.fate = Fate::Stored(Instant::now());
+        sent.passed = None;
         Ok(())
     }
 
     pub fn allow(&mut self, topic: &str, more: Cleanup) {
         let sent = self.sent.iter_mut().filter(|sent| sent.topic == topic).map(|sent| &mut sent.cleanup);
-        let shown = self.shown.iter_mut().filter(|((name, _), _)| name == topic).map(|(_, cleanup)| cleanup);
+        let shown = self.shown.values_mut().filter(|(name, _)| name == topic).map(|(_, cleanup)| cleanup);
         for cleanup in sent.chain(shown).chain([self.asked.entry(topic.to_string()).or_default()]) {
             *cleanup = cleanup.or(more);
         }
     }
 
     /// From now on, the partition may do to new records only what its topic shows.
-    pub fn show(&mut self, partition: &Partition, cleanup: Cleanup) {
-        self.allow(&partition.topic, cleanup);
-        self.shown.insert((partition.topic.clone(), partition.index), cleanup);
+    pub fn show(&mut self, partition: &Partition, cleanup: Cleanup) -> Verdict {
+        let Partition { topic, id, index, .. } = partition;
+        let asked = self.ever_asked(topic, *id);
+        if asked.or(cleanup) != asked {
+            return violation(
+                4,
+                format!("topic {topic} shows {cleanup:?}, but only {asked:?} was asked of it"),
+            );
+        }
+        // A recovery can bring an earlier config back, or give the topic another id.
+        for sent in self.sent.iter_mut().filter(|sent| sent.topic == *topic) {
+            sent.cleanup = sent.cleanup.or(cleanup);
+        }
+        self.shown.insert((*id, *index), (topic.clone(), cleanup));
+        Ok(())
     }
 
     /// The partition has no majority, so it may have missed a change.
     pub fn doubt(&mut self, partition: &Partition, from: usize) {
-        self.shown.remove(&(partition.topic.clone(), partition.index));
+        self.shown.remove(&(partition.id, partition.index));
+        let asked = self.ever_asked(&partition.topic, partition.id);
         for sent in self.sent[from..].iter_mut().filter(|sent| sent.partition == partition.name()) {
-            sent.cleanup = self.asked[&partition.topic];
+            sent.cleanup = asked;
         }
     }
 
@@ -213,13 +256,6 @@ impl Model {
             .filter(is_below)
             .filter(|sent| is_done && sent.id == partition.id)
             .for_each(|sent| sent.fate = Fate::Gone);
-    }
-
-    /// The status of its leader shows where a partition begins.
-    pub fn show_start(&mut self, partition: &str, start: i64) {
-        for sent in self.sent.iter_mut().filter(|sent| sent.partition == partition) {
-            sent.is_before_start |= sent.offset.is_some_and(|offset| offset < start);
-        }
     }
 
     pub fn delete(&mut self, id: Uuid, is_done: bool) {
@@ -297,6 +333,7 @@ impl Model {
             // A recovery can give a topic another id.
             self.sent[record.number].id = id.unwrap();
         }
+        self.show_start(partition, content.start);
         let is_missing = |sent: &&Sent| {
             sent.partition == partition
                 && matches!(sent.fate, Fate::Stored(_))
@@ -308,8 +345,8 @@ impl Model {
         for number in missing {
             let sent = &self.sent[number];
             let is_trimmed = sent.offset < self.trims.get(partition).copied();
-            let is_before_start = sent.is_before_start || sent.offset < Some(content.start);
-            let has_expired = is_before_start && (is_trimmed || sent.cleanup.expires());
+            let has_expired =
+                sent.passed.is_some_and(|passed| is_trimmed || passed.is_allowed_by(sent.cleanup));
             let is_deleted =
                 self.deletions.contains_key(&sent.id) && (id != Some(sent.id) || !self.recoveries.is_empty());
             if !(has_expired || is_deleted || sent.cleanup.compacts && self.is_replaced(sent, content)) {
@@ -338,8 +375,8 @@ impl Model {
 
     /// A record that is gone as an earlier config would have it breaks another invariant than a loss.
     fn explain(&self, sent: &Sent, content: &Content, lost: Violation) -> Violation {
-        let asked = self.asked[&sent.topic];
-        let fits = asked.expires() && sent.offset < Some(content.start)
+        let asked = self.ever_asked(&sent.topic, sent.id);
+        let fits = sent.passed.is_some_and(|passed| passed.is_allowed_by(asked))
             || asked.compacts && self.is_replaced(sent, content);
         match lost.invariant == 1 && fits {
             true => Violation {

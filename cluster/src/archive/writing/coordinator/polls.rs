@@ -20,82 +20,120 @@ const POLL_PATIENCE: Duration = Duration::from_secs(2);
 /// A node that starts may refuse polls for this long.
 const START: Duration = Duration::from_secs(10);
 
-impl Coordinator {
+/// The registry at one time.
+struct RegistryEnd {
+    end: u64,
+    last_commit: u64,
+}
+
+/// The catalogue at one time.
+struct CatalogueEnd {
+    end: u64,
+    /// Those of all logs, with its own.
+    keys: Vec<String>,
+}
+
+impl Coordinator<'_> {
     /// Never returns.
     pub(super) async fn keep_polling(&self) {
         loop {
+            // A moment that fails only leaves a longer time between two others.
             self.take_moment().await;
             let logs = lock(&self.known).logs.len() as u64;
-            let _ = timeout(Duration::from_millis((logs * 10).clamp(1000, 10_000)), self.written.notified())
-                .await;
+            let pause = Duration::from_millis((logs * 10).clamp(1000, 10_000));
+            // The pause ends at its time, or with a new journal.
+            let _ = timeout(pause, self.journal_written.notified()).await;
         }
     }
 
-    /// The end of the registry, and the number of its last commit.
-    fn read_registry(&self) -> (u64, u64) {
+    /// Returns the answers of the nodes, and when the moment began. `None` if the registry or the list of logs
+    /// is in doubt.
+    pub(super) async fn take_moment(&self) -> Option<(Survey, u64)> {
+        let _turn = self.polling.lock().await;
+        let begun_millis = self.now_millis();
+        let term = self.registry.applied.progress().borrow().leader?.term;
+        // The registry comes first. So each log has the records below its offsets, and those of its commits.
+        let registry = self.read_registry();
+        let catalogue = self.read_catalogue()?;
+        lock(&self.known).note_logs(catalogue.keys.iter().cloned());
+        let survey = self.poll(registry.last_commit).await;
+
+        // Both were read from this node's copies. Only the answers show that those were current.
+        let registry_key = self.registry.name.to_string();
+        let has_led_registry =
+            survey.leader(&registry_key)?.report.vote == Some((term, self.around.nodes.own()));
+        let is_catalogue_current = survey.leader(CATALOGUE)?.report.end == catalogue.end;
+        if !has_led_registry || !is_catalogue_current || !catalogue.keys.contains(&registry_key) {
+            return None;
+        }
+
+        let last_commit_now = self.read_registry().last_commit;
+        let pending = &mut lock(&self.known).pending;
+        let mut marks = Marks::new();
+        for key in catalogue.keys {
+            let mark = survey.mark(&key, last_commit_now, pending.newest.get(&key));
+            marks.insert(key, mark);
+        }
+        marks.insert(registry_key, Mark { end: registry.end, is_sure: true });
+        marks.insert(CATALOGUE.to_string(), Mark { end: catalogue.end, is_sure: true });
+        pending.push(begun_millis, self.now_millis(), marks);
+        Some((survey, begun_millis))
+    }
+
+    fn read_registry(&self) -> RegistryEnd {
         let state = self.registry.applied.state();
-        let commits = state.values.get(self.settings.commits).and_then(|bytes| bytes.first_chunk().copied());
-        (state.end(), commits.map_or(0, u64::from_be_bytes))
+        let last_commit = (self.around.settings.last_commit)(&|name| state.values.get(name).cloned());
+        RegistryEnd { end: state.end(), last_commit }
+    }
+
+    fn read_catalogue(&self) -> Option<CatalogueEnd> {
+        let group = self.around.logs.running(CATALOGUE).ok()?;
+        let state = group.applied.state();
+        let keys = state.catalogue.logs.keys().cloned().chain([CATALOGUE.to_string()]);
+        Some(CatalogueEnd { end: state.end(), keys: keys.collect() })
     }
 
     async fn poll(&self, commits: u64) -> Survey {
-        let message = {
-            let known = lock(&self.known);
-            let of_all = |ends: &ByLog| {
-                known.logs.keys().map(|key| (key.clone(), ends.get(key).copied().unwrap_or(0))).collect()
-            };
-            let lag_millis = known.whole_millis.map(|millis| self.now_millis().saturating_sub(millis));
-            let trouble = known.troubles.values().next().cloned();
-            Poll { commits, archived: known.archived.as_ref().map(of_all), lag_millis, trouble }.encoded()
-        };
-        let peers = &self.member.host.shared.peers;
-        let nodes: Vec<u64> = peers.addresses.others().into_iter().chain([peers.raft()]).collect();
-        let asking: Vec<_> =
-            nodes.iter().map(|raft| self.ask(*raft, POLL, message.clone(), POLL_PATIENCE)).collect();
-        let (mut survey, mut trouble) = (Survey::default(), None);
+        let message = self.poll_message(commits).encoded();
+        let nodes = self.around.nodes.all();
+        let asking: Vec<_> = nodes
+            .iter()
+            .map(|raft| self.around.nodes.ask(*raft, POLL, message.clone(), POLL_PATIENCE))
+            .collect();
+        let mut survey = Survey::default();
+        let mut refusing = None;
         for (raft, answer) in nodes.into_iter().zip(join_all(asking).await) {
             match answer {
-                Ok(reports) => _ = survey.0.insert(raft, reports),
-                Err(error) if error.kind() == io::ErrorKind::Unsupported => {
-                    trouble = Some(self.named(raft, "it runs without --archive, or its start hangs"));
-                }
+                Ok(reports) => survey.add(raft, reports),
+                Err(error) if error.kind() == io::ErrorKind::Unsupported => refusing = Some(raft),
                 // The status of the cluster shows a node that is down.
                 Err(_) => {}
             }
         }
-        let since = lock(&self.known).refused.unwrap_or_else(Instant::now);
-        lock(&self.known).refused = trouble.is_some().then_some(since);
-        self.note(Work::Poll, trouble.filter(|_| since.elapsed() > START));
+        self.note_refusal(refusing);
         survey
     }
 
-    /// Returns `None` if the registry or the list of logs is in doubt.
-    pub(super) async fn take_moment(&self) -> Option<(Survey, u64)> {
-        let (_turn, host) = (self.polling.lock().await, &self.member.host);
-        // The registry comes first. So each log has the records below its offsets, and those of its commits.
-        let (begun, leader) = (self.now_millis(), self.registry.applied.progress().borrow().leader?);
-        let (registry_end, commits) = self.read_registry();
-        let (catalogue_end, logs) = {
-            let catalogue = host.logs.running(CATALOGUE).ok()?;
-            let state = catalogue.applied.state();
-            (state.end(), state.catalogue.logs.clone())
+    fn poll_message(&self, commits: u64) -> Poll {
+        let lag_millis = self.lag_millis();
+        let known = lock(&self.known);
+        // A log that the bucket lacks gets the end 0, so that its nodes keep all its entries.
+        let for_all_logs = |ends: &ByLog| {
+            known.logs.keys().map(|key| (key.clone(), ends.get(key).copied().unwrap_or(0))).collect()
         };
-        let keys = || logs.keys().cloned().chain([CATALOGUE.to_string()]);
-        lock(&self.known).logs.extend(keys().map(|key| (key, Instant::now())));
-        let survey = self.poll(commits).await;
-        let is_current = survey.leader(&self.registry.name)?.1.vote
-            == Some((leader.term, host.shared.peers.raft()))
-            && survey.leader(CATALOGUE)?.1.end == catalogue_end;
-        if !is_current || !logs.contains_key(&*self.registry.name) {
-            return None;
+        let trouble = known.troubles.values().next().cloned();
+        Poll { commits, archived: known.archived.as_ref().map(for_all_logs), lag_millis, trouble }
+    }
+
+    fn note_refusal(&self, refusing: Option<u64>) {
+        let Some(raft) = refusing else {
+            lock(&self.known).refused_since = None;
+            return self.set_trouble(Work::Poll, None);
+        };
+        let since = *lock(&self.known).refused_since.get_or_insert_with(Instant::now);
+        if since.elapsed() > START {
+            let why = self.blame(raft, "it runs without --archive, or its start hangs");
+            self.set_trouble(Work::Poll, Some(why));
         }
-        let (commits, pending) = (self.read_registry().1, &mut lock(&self.known).pending);
-        let mark = |key: String| (key.clone(), survey.mark(&key, commits, pending.newest.get(&key)));
-        let mut marks: Marks = keys().map(mark).collect();
-        for (key, end) in [(&*self.registry.name, registry_end), (CATALOGUE, catalogue_end)] {
-            marks.insert(key.to_string(), Mark { end, is_sure: true });
-        }
-        pending.push(begun, self.now_millis(), marks);
-        Some((survey, begun))
     }
 }

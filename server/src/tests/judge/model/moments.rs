@@ -2,6 +2,9 @@
 //!
 //! Invariant: what clients were told before the moment is demanded. What they had sent by its end is allowed.
 
+use std::cell::Cell;
+use std::rc::Rc;
+
 use super::transactions::Outcome;
 use super::{Fate, Model, Sent};
 use crate::tests::clients::batch::Record;
@@ -35,8 +38,13 @@ impl Model {
         model
     }
 
-    /// Judges a copy of the partition, which has offsets of its own. A deleted topic is copied up to its
-    /// end, so only the model of `now` knows all that it may have.
+    /// This model, with a clock that stands at `millis`.
+    pub fn at(&self, millis: u64) -> Model {
+        Model { clock: Rc::new(Cell::new(millis)), ..self.clone() }
+    }
+
+    /// Judges a copy of the partition, which has offsets of its own. This is the model of its moment. A deleted
+    /// topic is copied up to its end, so only the model of `now` knows all that the copy may have.
     pub fn judge_copy(&self, partition: &str, records: &[(i64, Record)], now: &Model) -> Verdict {
         let (mut present, mut last) = (Numbers::new(), None);
         for (_, record) in records {
@@ -50,22 +58,11 @@ impl Model {
             }
             last = last.max(offset);
         }
-        let is_replaced = |sent: &Sent| {
-            let is_later =
-                |other: &Sent| other.record.number > sent.record.number || other.offset > sent.offset;
-            sent.record.value.is_none()
-                || now
-                    .sent
-                    .iter()
-                    .any(|it| it.partition == partition && it.record.key == sent.record.key && is_later(it))
-        };
+        // The copy of a topic that was deleted right after the moment shows its end. So that counts too.
+        let has_ended = |sent: &Sent| now.deletions.contains_key(&sent.id);
         let may_lack = |sent: &Sent| {
-            let cleanup = now.sent[sent.record.number].cleanup;
-            cleanup.expires()
-                || cleanup.compacts && is_replaced(sent)
-                || sent.offset < now.trims.get(partition).copied()
-                || sent.recovered.is_some()
-                || self.deletions.contains_key(&sent.id)
+            let end = if has_ended(sent) { now } else { self };
+            end.may_have_removed(&end.sent[sent.record.number]) || self.deletions.contains_key(&sent.id)
         };
         let mut stored = self
             .sent
@@ -74,4 +71,44 @@ impl Model {
         let lost = stored.find(|sent| !present.contains(&sent.record.number) && !may_lack(sent));
         lost.map_or(Ok(()), |sent| violation(10, format!("the copy lacks {sent}")))
     }
+
+    /// Whether the record may be gone at the time of this model.
+    fn may_have_removed(&self, sent: &Sent) -> bool {
+        let replaces = |other: &Sent| {
+            let is_later = other.record.number > sent.record.number || other.offset > sent.offset;
+            other.partition == sent.partition && other.record.key == sent.record.key && is_later
+        };
+        let is_replaced = sent.record.value.is_none() || self.sent.iter().any(replaces);
+        self.limits_reached(sent, self.clock.get()).is_allowed_by(sent.cleanup)
+            || sent.cleanup.compacts && is_replaced
+            || sent.offset < self.trims.get(&sent.partition).copied()
+            || sent.recovered.is_some()
+    }
+}
+
+#[test]
+fn a_copy_may_lack_only_what_had_expired_at_its_moment() {
+    use crate::tests::clients::admin::{Cleanup, RETENTION_MILLIS};
+    use crate::tests::clients::connection::Partition;
+
+    let by_age = Cleanup { by_age: true, ..Cleanup::default() };
+    let partition = Partition {
+        topic: "a".to_string(),
+        id: Default::default(),
+        index: 0,
+        leader: String::new(),
+        epoch: 0,
+        replicas: Vec::new(),
+    };
+    let mut plain = Model::default();
+    plain.allow("a", Cleanup::default());
+    plain.send(&partition, "key".to_string(), Some(8));
+    plain.acknowledge(0, 0);
+    let mut limited = plain.clone();
+    limited.allow("a", by_age);
+    let now = limited.at(10 * RETENTION_MILLIS);
+    let may_be_empty = |then: Model| then.judge_copy("a-0", &[], &now).is_ok();
+    assert!(may_be_empty(limited.at(RETENTION_MILLIS)));
+    assert!(!may_be_empty(limited.at(RETENTION_MILLIS / 2)));
+    assert!(!may_be_empty(plain.at(RETENTION_MILLIS)));
 }

@@ -1,0 +1,77 @@
+//! The saved stories in `server/tests/stories`. Each catches one broken rule, and has its name.
+//!
+//! Invariant: a rule counts as caught only if the same story, with the same seed, passes without it.
+
+use super::shrink::failing;
+use crate::support::system::Rule;
+use crate::tests::story::Story;
+use crate::tests::{Variant, is_full, replay};
+
+/// A change of the code changes the timing. So a story may need one of the seeds after its own.
+const SEEDS: u64 = 8;
+
+macro_rules! stories {
+    ($($test:ident: $rule:ident breaks $invariant:literal,)*) => {
+        pub const RULES: &[Rule] = &[$(Rule::$rule),*];
+        $(
+            #[test]
+            fn $test() {
+                check(Rule::$rule, $invariant);
+            }
+        )*
+    };
+}
+
+stories! {
+    lost_ends_named: LostEndsNamed breaks 1,
+    retention_keeps_size: RetentionKeepsSize breaks 1,
+    retention_waits_for_age: RetentionWaitsForAge breaks 1,
+    survivors_read_once: SurvivorsReadOnce breaks 1,
+    transactions_deduplicate: TransactionsDeduplicate breaks 1,
+    intact_pieces_stay: IntactPiecesStay breaks 2,
+    partial_copies_saved: PartialCopiesSaved breaks 2,
+    voters_hold_shares: VotersHoldShares breaks 2,
+    older_rules_named: OlderRulesNamed breaks 3,
+    limits_compared: LimitsCompared breaks 4,
+    old_values_named: OldValuesNamed breaks 4,
+    partitions_settle_alone: PartitionsSettleAlone breaks 4,
+    passes_yield: PassesYield breaks 4,
+    advice_covers_lost_majority: AdviceCoversLostMajority breaks 5,
+    timeouts_abort: TimeoutsAbort breaks 9,
+    voters_make_majority: VotersMakeMajority breaks 6,
+    old_brokers_forgotten: OldBrokersForgotten breaks 7,
+    old_peers_forgotten: OldPeersForgotten breaks 7,
+    survivors_end_terms: SurvivorsEndTerms breaks 7,
+    offsets_stay_behind: OffsetsStayBehind breaks 8,
+    abort_drops_offsets: AbortDropsOffsets breaks 9,
+    aborted_never_wins: AbortedNeverWins breaks 9,
+    aborts_listed: AbortsListed breaks 9,
+    all_partitions_commit: AllPartitionsCommit breaks 9,
+    open_is_unstable: OpenIsUnstable breaks 9,
+    torn_transactions_named: TornTransactionsNamed breaks 9,
+    zombies_fenced: ZombiesFenced breaks 9,
+    copies_skip_aborted: CopiesSkipAborted breaks 10,
+}
+
+pub fn load(rule: Rule) -> Story {
+    let path = format!("{}/tests/stories/{rule:?}.ron", env!("CARGO_MANIFEST_DIR"));
+    let text = std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{path}: {error}"));
+    Story::parse(&text).unwrap_or_else(|error| panic!("{path}: {error}"))
+}
+
+fn check(rule: Rule, invariant: u8) {
+    let story = load(rule);
+    for has_extra_message in [false, true].into_iter().filter(|is_changed| is_full() || !is_changed) {
+        let broken = Variant { has_extra_message, ..Variant::breaking(rule) };
+        let Some(Story { seed, .. }) = failing(&story, &broken, invariant, SEEDS) else {
+            let last = replay(&story, &broken);
+            panic!("the story no longer catches {broken:?}. It gives {:?}:\n{}", last.verdict, last.history);
+        };
+        if seed != story.seed && !has_extra_message {
+            println!("{rule:?} is caught sooner with the seed {seed}");
+        }
+        let sound =
+            replay(&Story { seed, ..story.clone() }, &Variant { has_extra_message, broken: Vec::new() });
+        assert_eq!(sound.verdict, Ok(()), "seed {seed}:\n{}", sound.history);
+    }
+}
