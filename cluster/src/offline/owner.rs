@@ -49,7 +49,8 @@ impl Owner {
 
 #[cfg(not(unix))]
 mod system {
-    use super::{Path, io};
+    use std::io;
+    use std::path::Path;
 
     pub(super) fn other_owner(_directory: &Path) -> Option<(u32, u32)> {
         None
@@ -63,12 +64,12 @@ mod system {
 #[cfg(unix)]
 mod system {
     use std::ffi::CStr;
+    use std::io;
     use std::os::fd::OwnedFd;
+    use std::path::Path;
 
     use rustix::fs::{Dir, FileType, Gid, Mode, OFlags, Uid, fchown, fstat, open, openat, stat};
     use rustix::io::Errno;
-
-    use super::{Path, io};
 
     /// The names of a node. An operator may keep other files there, such as keys.
     const NAMES: [&str; 8] =
