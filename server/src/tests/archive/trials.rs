@@ -92,11 +92,12 @@ pub async fn restore(world: &mut World, cluster: &str, time: u64) -> Verdict {
     }
     sleep(seconds(1)).await;
     let moment_millis = time_after(&text, "The moment is ");
-    let then = {
+    let mut then = {
         let past = world.archive.past.borrow();
         let (_, before) = past.range(..time_after(&text, "acknowledged before ")).next_back().unwrap();
         Model::between(before, past.range(moment_millis + 1..).next().unwrap().1)
     };
+    then.adopt_settings(&world.model.borrow());
     let real = Rc::new(world.model.replace(then.clone()));
     world.archive.real.set(Some(real.clone()));
     world.history.note("a trial of the moment");

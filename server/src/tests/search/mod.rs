@@ -168,3 +168,15 @@ fn a_random_failure_shrinks_to_a_few_steps() {
     assert!(short.steps.len() <= 8 && short.steps.len() < long.steps.len(), "{long}{short}");
     assert_eq!(replay(&short, &variant).verdict.map_err(|violation| violation.invariant), Err(1));
 }
+
+#[test]
+fn a_restored_moment_gets_the_topics_that_were_declared_after_it() {
+    let text = r#"(
+        seed: 1001,
+        setup: (nodes: 1, archive: Some((interval_millis: 1000, keep_millis: 20000))),
+        steps: [Declare(topic: "a", partitions: 2, cleanup: (compacts: true)), Rewind],
+    )"#;
+    let report = replay(&Story::parse(text).unwrap(), &Variant::default());
+    assert_eq!(report.verdict, Ok(()), "{}", report.history);
+    assert!(report.history.contains("a trial of the moment"), "{}", report.history);
+}

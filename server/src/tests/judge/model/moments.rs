@@ -38,6 +38,14 @@ impl Model {
         model
     }
 
+    /// A restored node starts with the settings of `now`. So it creates topics that were declared later.
+    pub fn adopt_settings(&mut self, now: &Model) {
+        for (topic, cleanup, existing) in &now.declared[self.declared.len()..] {
+            let at_the_moment = self.sent.iter().rfind(|sent| sent.topic == *topic).map(|sent| sent.id);
+            self.declare(topic, *cleanup, at_the_moment.or(*existing));
+        }
+    }
+
     /// This model, with a clock that stands at `millis`.
     pub fn at(&self, millis: u64) -> Model {
         Model { clock: Rc::new(Cell::new(millis)), ..self.clone() }
