@@ -100,7 +100,8 @@ fn listed(caller: &Caller<'_>, request: &ListTransactionsRequest) -> Answer<Vec<
             metadata: Some(metadata),
             enlisted: BTreeMap::new(),
         });
-        let (producer_id, state) = (metadata.producer.id, now.state());
+        let producer_id = metadata.producer.id;
+        let state = now.state();
         let age = millis.saturating_sub(now.started_millis().unwrap_or(metadata.started_millis));
         let is_wanted = (producers.is_empty() || producers.contains(&producer_id))
             && (states.is_empty() || states.contains(state))
