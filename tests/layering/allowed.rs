@@ -63,7 +63,7 @@ pub(super) const CLUSTER_FOLDERS: &[(&str, &[&[&str]])] = &[
             &["tasks", "inbox"],
         ],
     ),
-    ("archive", &[&["writing"], &["reading"], &["head"], &["journal"], &["bucket"]]),
+    ("archive", &[&["writing"], &["upkeep"], &["reading"], &["head"], &["journal"], &["bucket"], &["pace"]]),
 ];
 
 /// The layers of `server/src`.

@@ -23,6 +23,11 @@ pub(super) fn bundle_bytes() -> usize {
     small_in_tests(8 << 10, 8 << 20)
 }
 
+/// Each journal whose number is a multiple of the first has a head. Up to release 0.1.4, only the second held.
+pub(super) fn head_distances() -> [u64; 2] {
+    small_in_tests([4, 4], [16, 64])
+}
+
 /// Declares structs whose encoding is that of their fields, in order.
 macro_rules! encoded {
     ($($(#[$outer:meta])* struct $name:ident { $($(#[$inner:meta])* $field:ident: $type:ty,)* })*) => {$(
@@ -192,7 +197,7 @@ fn checksum(path: &str, bytes: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-/// The object at `path` with a journal or a checkpoint.
+/// The object at `path` with a journal, a checkpoint or an inventory.
 pub(super) fn seal(path: &str, value: &impl Wire) -> Bytes {
     let (body, mut bytes) = (value.encoded(), MAGIC.to_vec());
     bytes.put_u8(VERSION);

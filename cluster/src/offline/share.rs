@@ -135,7 +135,7 @@ pub(super) fn is_joining(
     Ok(!is_voter(read_state(disk, directory, key)?))
 }
 
-pub(super) fn has_files(disk: &Arc<dyn Disk>, directory: &Path, key: &str) -> io::Result<bool> {
+pub(crate) fn has_files(disk: &Arc<dyn Disk>, directory: &Path, key: &str) -> io::Result<bool> {
     match retry_interrupted(|| disk.list(&directory.join("logs").join(key))) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         files => Ok(files?.iter().any(|file| file.name == "MANIFEST" || file.name.ends_with(".store"))),

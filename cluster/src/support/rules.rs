@@ -152,6 +152,22 @@ pub enum Rule {
     PruningKeepsNeeded,
     /// A topic from the archive has no aborted record.
     CopiesSkipAborted,
+    /// The audit finds an object that has vanished.
+    MissingObjectsNoticed,
+    /// It also finds one whose content has changed.
+    RottenObjectsNoticed,
+    /// After a journal is lost, each log that it may have listed is uploaded again.
+    LostJournalsRestartLogs,
+    /// A restore does not take the times of the moments for their order.
+    MomentsGoByNumber,
+    /// A node that stops waits for the archive, or warns.
+    StopsAwaitArchive,
+    /// A pruning keeps the moments for the longest time that any node asks for.
+    LongestKeepHolds,
+    /// After an upload has timed out, the next one may take longer.
+    UploadsGetMoreTime,
+    /// A command does not call an object missing that a pruning has just deleted.
+    PrunedObjectsAreNoDamage,
 }
 
 /// Whether a test has broken the rule.

@@ -7,8 +7,23 @@ use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreScheme};
 use url::Url;
 
+/// What a client needs.
+#[derive(Clone)]
+pub struct Configuration {
+    pub url: Url,
+    pub scheme: ObjectStoreScheme,
+    /// Names and values. A later one overrides an earlier one. They include secrets.
+    pub settings: Vec<(String, String)>,
+}
+
 /// Returns the client and the prefix. This sends no request. The environment overrides `defaults`.
 pub fn connect(address: &str, defaults: &[(&str, &str)]) -> Result<(Box<dyn ObjectStore>, Path), String> {
+    let Configuration { url, settings, .. } = configure(address, defaults)?;
+    object_store::parse_url_opts(&url, settings).map_err(|error| error.to_string())
+}
+
+/// Like [`connect`], for a caller that builds the client itself.
+pub fn configure(address: &str, defaults: &[(&str, &str)]) -> Result<Configuration, String> {
     let url = Url::parse(address).map_err(|error| error.to_string())?;
     if let ("file", Some(host)) = (url.scheme(), url.host_str()) {
         return Err(format!(
@@ -33,7 +48,7 @@ pub fn connect(address: &str, defaults: &[(&str, &str)]) -> Result<(Box<dyn Obje
         .map(checked)
         .collect::<Result<_, _>>()?;
     let defaults = defaults.iter().map(|(name, value)| (name.to_string(), value.to_string()));
-    object_store::parse_url_opts(&url, defaults.chain(settings)).map_err(|error| error.to_string())
+    Ok(Configuration { url, scheme, settings: defaults.chain(settings).collect() })
 }
 
 /// The client panics at a value that does not fit into a URL or a header. A key from a file often ends with a

@@ -258,6 +258,9 @@ pub async fn delete(caller: &Caller<'_>, request: DeleteTopicsRequest) -> Delete
         responses.push(deleted(Some(name), id, &named_twice::<()>()));
     }
     let doomed: Vec<_> = unique.iter().map(|(name, topic)| (name.as_str(), topic.map(|it| it.id))).collect();
+    if let Some(archive) = caller.broker.archive.as_ref().filter(|_| !doomed.is_empty()) {
+        archive.before_deletion().await;
+    }
     let done = topics.delete(&doomed, request.timeout_ms, caller.author()).await;
     for ((name, topic), done) in unique.into_iter().zip(done) {
         let topic = done.as_ref().ok().map(|stored| stored.topic).or(topic);

@@ -5,13 +5,16 @@
 use std::io;
 use std::sync::Arc;
 
-use stonelog_cluster::archive::{Archive, Bucket, Choice, Gap, Point, Timeline, clusters};
+use stonelog_cluster::archive::{
+    Archive, Bucket, Choice, Chosen, Damage, Gap, Objection, Timeline, When, clusters,
+};
 
+use super::names::Names;
 use super::text;
 use crate::topics::topic::{log_prefix, partition_of};
 
-/// `--time now` works while the cluster runs, even if it is idle.
-const RECENT_MILLIS: u64 = 90_000;
+/// A refusal names this many damaged objects.
+const EXAMPLES: usize = 8;
 
 /// The clusters whose ids begin with `wanted`, each with the time of its first start.
 pub async fn matching(bucket: &dyn Bucket, wanted: Option<&str>) -> Result<Vec<(u128, u64)>, String> {
@@ -45,69 +48,65 @@ pub fn is_of(topics: &[String]) -> impl Fn(&str) -> bool + Sync + use<> {
     move |log| prefixes.is_empty() || prefixes.iter().any(|prefix| partition_of(log, prefix).is_some())
 }
 
-fn nearest(gap: &Gap) -> String {
-    let times =
-        [gap.after, gap.until].into_iter().flatten().map(|time| format!("\n  --time {}", text::time(time)));
-    match String::from_iter(times) {
-        none if none.is_empty() => format!("{} No moment works.", text::gap(gap)),
-        times => format!("{} The nearest moments that work:{times}", text::gap(gap)),
-    }
-}
-
-/// Why the timeline's point is not what the operator wants.
-fn objection(
-    timeline: &Timeline,
-    Choice { time, undeletes, .. }: Choice<'_>,
-    is_damaged: bool,
-) -> Option<String> {
-    let chosen = timeline.point.as_ref().map(|point| point.millis);
-    let is_in_the_way = |gap: &&Gap| match time {
-        Some(time) => gap.after < Some(time) && gap.until.is_none_or(|until| time < until),
-        // The last uploads of a lost cluster are often missing. The notes say so.
-        None => gap.after >= chosen && (is_damaged || chosen.is_none()),
-    };
-    if let Some(gap) = timeline.gaps.iter().rfind(is_in_the_way) {
-        return Some(format!("that moment cannot be restored. {}", nearest(gap)));
-    }
-    let Some((first, last)) = timeline.span else { return Some("no moment can be restored.".to_string()) };
-    let outside =
-        |which, nearest| Some(format!("the archive {which} that time. Try --time {}", text::time(nearest)));
-    match time {
-        Some(time) if time < first => outside("begins after", first),
-        Some(time) if time > last.saturating_add(RECENT_MILLIS) => outside("ends before", last),
-        _ => (undeletes && chosen.is_none())
-            .then(|| "the archive has no such topic until that time.".to_string()),
-    }
-}
-
-/// Returns the point, and what the operator must know about it.
-pub async fn point(archive: &Archive, choice: Choice<'_>) -> Result<(Point, Vec<String>), String> {
-    let timeline = archive.timeline(choice).await.map_err(|error| error.to_string())?;
-    let damage: Vec<String> = archive.damage().iter().take(8).map(text::damage).collect();
-    match (objection(&timeline, choice, !damage.is_empty()), timeline.point) {
-        (None, Some(point)) => {
-            let matters = |gap: &&Gap| match choice.time {
-                None if gap.after == Some(point.millis) => true,
-                _ => gap.after < Some(point.millis) && !gap.missing.is_empty(),
-            };
-            let mut notes = vec![text::point(&point)];
-            notes.extend(timeline.gaps.iter().filter(matters).map(text::gap));
-            if !choice.undeletes && timeline.gaps.iter().filter(matters).any(|gap| gap.until.is_none()) {
-                notes.push("For a later moment, name those partitions with --lost.".to_string());
-            }
-            Ok((point, notes))
+/// Reads as much of the archive as it takes to choose a moment, and until `is_enough` holds. Only the whole
+/// archive shows why there is none.
+pub async fn timeline(
+    archive: &mut Archive,
+    choice: Choice<'_>,
+    is_enough: impl Fn(&Timeline) -> bool,
+) -> io::Result<Timeline> {
+    loop {
+        let timeline = archive.timeline(choice).await?;
+        let is_clean = timeline.chosen.is_ok() && archive.damage().is_empty();
+        if is_clean && is_enough(&timeline) {
+            return Ok(timeline);
         }
-        (why, _) => Err(Vec::from_iter(why.into_iter().chain(damage)).join("\n")),
+        if archive.widen(choice).await? {
+            continue;
+        }
+        match archive.after_pruning().await? {
+            Some(fresh) => *archive = fresh,
+            None => return Ok(timeline),
+        }
     }
 }
 
-/// Damage in a bundle shows only when it is read. Then this names the nearest moment without it.
-pub async fn explain(archive: &Archive, choice: Choice<'_>, error: io::Error) -> String {
-    match error.kind() {
-        io::ErrorKind::InvalidData => match point(archive, choice).await {
-            Ok(_) => format!("{error}. Run `stonelogd verify`"),
-            Err(why) => why,
-        },
-        _ => error.to_string(),
+/// Why no moment is restored.
+pub struct Refused {
+    pub why: String,
+    /// The gap that is in the way.
+    pub gap: Option<Gap>,
+}
+
+/// The moment of the timeline. `accepts_loss` allows one that damage has cut off from the newest.
+pub fn moment(
+    archive: &Archive,
+    timeline: &Timeline,
+    (when, accepts_loss): (When, bool),
+    names: &Names,
+) -> Result<Chosen, Refused> {
+    let damage = archive.damage();
+    let objection = match timeline.chosen.clone() {
+        // The last uploads of a lost cluster are often missing, and a note says so. Damage is another matter.
+        Ok(Chosen { gap: Some(gap), .. }) if when == When::Newest && !damage.is_empty() && !accepts_loss => {
+            Objection::InGap(gap)
+        }
+        Ok(chosen) => return Ok(chosen),
+        Err(objection) => objection,
+    };
+    let mut lines = vec![text::objection(&objection, names)];
+    lines.extend(damage.iter().take(EXAMPLES).map(|damage| text::damage(damage, names)));
+    let gap = if let Objection::InGap(gap) = objection { Some(gap) } else { None };
+    Err(Refused { why: lines.join("\n"), gap })
+}
+
+/// Damage in a bundle shows only when it is read. If that has caused the error, this opens the whole archive, so
+/// that the next choice knows it. `known` is the damage before the failed call.
+pub async fn reopen_after(archive: &mut Archive, known: &[Damage], error: io::Error) -> io::Result<()> {
+    let may_be_outside = error.kind() == io::ErrorKind::InvalidData && !archive.is_entire();
+    if archive.damage() == known && !may_be_outside {
+        return Err(error);
     }
+    *archive = archive.reopen().await?;
+    Ok(())
 }

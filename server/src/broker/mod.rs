@@ -111,7 +111,10 @@ impl Broker {
                 topics.clone(),
                 timeout,
             ),
-            archive: settings.archive.clone().map(|archived| Archiving::new(&node, archived)),
+            archive: settings
+                .archive
+                .clone()
+                .map(|archived| Archiving::new(&node, registry.clone(), archived)),
             restores: Jobs::default(),
             permissions: Permissions::new(registry.clone(), settings.admins.clone()),
             salt_secret: SaltSecret::new(registry.clone()),

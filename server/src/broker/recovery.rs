@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use stonelog_cluster::archive::STATE_VALUE;
 use stonelog_cluster::offline::tool::{self, RecoveryReport};
 use stonelog_cluster::{Change, Health};
 use tokio::time::sleep;
@@ -98,6 +99,10 @@ fn all_offsets(broker: &Broker) -> Answer<Vec<(Committed, String)>> {
 
 async fn reconcile(broker: &Broker, report: &RecoveryReport) -> Answer<()> {
     broker.registry.catch_up().await?;
+    // The registry may have lost the last writer of the archive, which would then look like another cluster.
+    if broker.registry.log.value(STATE_VALUE)?.is_some() {
+        broker.registry.log.change(Change::default().set(STATE_VALUE, None)).await?;
+    }
     // The old cluster may still run, and a client would write to it.
     if !broken(Rule::OldBrokersForgotten) {
         broker.registry.forget_former(&broker.node).await?;

@@ -194,7 +194,7 @@ fn only_archive(places: &[PathBuf], has_options: bool) -> Result<Option<&Path>, 
         _ if places.iter().any(|place| is_archive(place)) => {
             Err("name the archive alone. --data chooses the new directory, and --time the moment".to_string())
         }
-        _ if has_options => Err("--time, --topics and --cluster need an archive. Check its path".to_string()),
+        _ if has_options => Err("--time, --topics and --cluster need an archive, and so do --moment and --accept-loss. Check its path".to_string()),
         _ => Ok(None),
     }
 }

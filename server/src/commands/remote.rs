@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use base64::Engine;
+use stonelog_cluster::archive::When;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::archive::Moment;
@@ -202,17 +203,29 @@ impl Target {
     pub async fn restore_topic(&self, topic: &str, new: &str, moment: &Moment) -> Result<(), String> {
         check_name(topic).and(check_name(new)).map_err(|refusal| refusal.message)?;
         let mut request = format!("PUT /topics/{new}/from/{topic}?");
-        request.extend(moment.millis()?.map(|millis| format!("time={millis}&")));
+        match moment.when()? {
+            When::Newest => {}
+            When::Time(millis) => request += &format!("time={millis}&"),
+            // An older release knows no number. It refuses this time, instead of taking its newest moment.
+            When::Number(number) => request += &format!("moment={number}&time=0&"),
+        }
+        if moment.accept_loss {
+            request += "accept-loss&";
+        }
         request.extend(moment.of.cluster.iter().map(|id| format!("cluster={id}&")));
         let mut query = "";
+        let mut has_begun = false;
         loop {
             match self.call(&self.server, &format!("{request}{query}"), 30).await {
-                Ok(progress) if progress.starts_with(RUNNING) => print(&progress)?,
+                Ok(progress) if progress.starts_with(RUNNING) => {
+                    has_begun |= !progress.starts_with(&format!("{RUNNING} 0 "));
+                    print(&progress)?;
+                }
                 Ok(answer) => return print(&answer),
                 Err(why) if why.contains(NO_SUCH_ROUTE) => {
                     return Err(format!("{} cannot restore topics. Upgrade it", self.server));
                 }
-                Err(why) if query.is_empty() => return Err(why.replace("\\n", "\n")),
+                Err(why) if !has_begun => return Err(why.replace("\\n", "\n")),
                 Err(why) => {
                     return Err(
                         why.replace("\\n", "\n") + "\nThe same command goes on where this one has ended"

@@ -118,7 +118,7 @@ pub async fn serve(
     acceptor.drain().await;
     drop(broker);
     if let Some(archive) = archive {
-        acceptor.during(archive.before_stop()).await;
+        acceptor.during(archive.before_stop(node.status().has_majority)).await;
     }
     drop(archiving);
     acceptor.during(shut_down(node)).await

@@ -48,7 +48,9 @@ pub async fn metrics(port: &Port, shown: &Shown) -> String {
     let is_healthy = broker.as_ref().is_some_and(|broker| status::health(broker, false).is_ok());
     metrics::gauge!("stonelogd_healthy").set(f64::from(is_healthy));
     if let Some(archive) = broker.as_ref().and_then(|broker| broker.archive.as_ref()) {
-        metrics::gauge!("stonelogd_archive_lag_seconds").set(archive.standing().lag.age.as_secs_f64());
+        let standing = archive.standing();
+        metrics::gauge!("stonelogd_archive_lag_seconds").set(standing.lag.age.as_secs_f64());
+        metrics::gauge!("stonelogd_archive_damaged").set(f64::from(standing.is_damaged()));
     }
     let open = broker.map(|broker| unfinished(&broker.registry)).unwrap_or_default();
     metrics::gauge!("stonelogd_open_transactions").set(open.len() as f64);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::StatusCode;
+use stonelog_cluster::archive::When;
 use stonelog_cluster::offline::tool::wrap;
 use tokio::time::timeout;
 
@@ -214,9 +215,15 @@ async fn restore_topic(broker: &Broker, call: &Call, rights: &Rights) -> Result<
     let (archive, query) =
         (broker.archive.clone().ok_or("this node runs without --archive")?, Query(&call.query));
     let (source, target) = (call.part(4).to_string(), call.part(2).to_string());
-    let request = Request { source, target, time: query.get("time")?, cluster: query.get("cluster")? };
-    let job =
-        Job::new(archive, broker.registry.clone(), broker.topics.clone(), request, rights.client.clone());
+    let when = query.get("moment")?.map(When::Number).or(query.get("time")?.map(When::Time));
+    let request = Request {
+        source,
+        target,
+        when: when.unwrap_or(When::Newest),
+        cluster: query.get("cluster")?,
+        accepts_loss: call.has("accept-loss"),
+    };
+    let job = Job::new(archive, broker.node.clone(), broker.topics.clone(), request, rights.client.clone());
     let answer = broker.restores.ask(job, call.has("repeated")).await;
     Ok(answer.map_or_else(refused, |lines| reply(Ok(lines.iter().map(|line| wrap("", line)).collect()))))
 }

@@ -11,6 +11,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use stonelog_cluster::archive::SETTINGS_VALUES;
 use stonelog_cluster::{Change, Node, ReplicatedLog};
 use tokio::time::Instant;
 
@@ -143,11 +144,14 @@ impl Registry {
 
     /// Removes the addresses of the nodes that have left the cluster.
     pub async fn forget_former(&self, node: &Node) -> Answer<()> {
-        let listed = [self.log.values(BROKER)?, self.log.values(LISTENERS)?, self.log.values(CHECKS)?];
+        let mut listed = Vec::new();
+        for prefix in [BROKER, LISTENERS, CHECKS, SETTINGS_VALUES] {
+            listed.extend(self.log.values(prefix)?);
+        }
         // This makes the members at least as new as `listed`.
         node.logs().await?;
         let members = node.status().members;
-        for (name, value) in listed.into_iter().flatten() {
+        for (name, value) in listed {
             if !members.is_empty() && members.iter().all(|(id, _)| !name.ends_with(&format!("/{id}"))) {
                 self.log.change(Change::default().only_if(&name, Some(value)).set(&name, None)).await?;
             }

@@ -23,6 +23,7 @@ const GAUGES: &[(&str, &str)] = &[
     ("stonelogd_connections", "Open connections."),
     ("stonelogd_unhealthy_partitions", "Partitions here that are damaged, healing, fenced or leaderless."),
     ("stonelogd_archive_lag_seconds", "The age of the newest moment that the archive can restore."),
+    ("stonelogd_archive_damaged", "1 from the loss of an object until new moments can be restored."),
     ("stonelogd_open_transactions", "Transactions of the whole cluster that are not complete."),
     ("stonelogd_oldest_transaction_seconds", "The age of the oldest transaction that is not complete."),
 ];

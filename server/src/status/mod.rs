@@ -100,7 +100,7 @@ pub fn health(broker: &Broker, is_strict: bool) -> Result<String, String> {
         Err("the disk is full".to_string())
     } else if is_strict && unhealthy > 0 {
         Err(format!("logs that are damaged, fenced or without a leader: {unhealthy}. Run `stonelogd status`"))
-    } else if let Some(archive) = archive.filter(|archive| is_strict && archive.is_too_far) {
+    } else if let Some(archive) = archive.filter(|archive| is_strict && archive.fails()) {
         Err(format!("the archive {}. Run `stonelogd status`", archive.words()))
     } else {
         Ok("ok\n".to_string())

@@ -3,6 +3,7 @@
 //! Invariant: only the topics that the viewer may see are named or counted. A command that can lose
 //! data comes after the harmless step, and says when it is right.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
 
@@ -12,7 +13,7 @@ use stonelog::internals::names::shell;
 use super::partitions::{Partition, State};
 use super::snapshot::{Member, Snapshot};
 use super::{Length, nodes};
-use crate::archive::Standing;
+use crate::archive::{Standing, text};
 use crate::security::rights::{Operation, Resource, Rights};
 use crate::support::system::{Rule, broken};
 use crate::transactions::stored::Target;
@@ -160,7 +161,13 @@ pub fn find<'a>(now: &'a Snapshot, viewer: &Viewer<'_>) -> Vec<Problem<'a>> {
     all.extend(examiner.of_partitions().into_iter().chain(examiner.of_this_node()).flatten());
     all.extend(examiner.of_orphans(others.filter(|place| now.orphans.contains(place.name)).collect()));
     all.extend(of_transactions(now, viewer));
-    all.extend(now.archive.as_ref().and_then(of_archive));
+    if let Some(archive) = &now.archive {
+        all.extend(
+            [of_archive_loss(archive), of_archive_lag(archive), of_archive_settings(archive)]
+                .into_iter()
+                .flatten(),
+        );
+    }
     for problem in &mut all {
         // Only the cause of a partition's trouble is sure to name no other topic.
         if !is_admin && problem.places.first().is_none_or(|place| place.partition.is_none()) {
@@ -186,8 +193,22 @@ pub(super) fn without_last_resort(failure: &str) -> String {
     sentences.join(". ")
 }
 
-fn of_archive<'a>(archive: &Standing) -> Option<Problem<'a>> {
-    let problem = match (archive.is_too_far, &archive.lag.trouble) {
+fn of_archive_loss<'a>(archive: &Standing) -> Option<Problem<'a>> {
+    let loss = archive.loss.as_ref()?;
+    let title = format!("The archive has lost objects, found at {}", text::time(loss.millis));
+    let (severity, state) = match loss.is_open {
+        true => (Severity::Failure, "The cluster uploads again what new moments need."),
+        false => (Severity::Note, "New moments can be restored again."),
+    };
+    let problem = Problem { cause: Some(loss.what.clone()), ..Problem::new(severity, title) };
+    Some(problem.say(format!(
+        "{state} `stonelogd verify` shows which earlier ones are gone. Find out what deletes or changes objects \
+         in the bucket."
+    )))
+}
+
+fn of_archive_lag<'a>(archive: &Standing) -> Option<Problem<'a>> {
+    let problem = match (archive.is_too_far && !archive.is_damaged(), &archive.lag.trouble) {
         (true, _) => Problem::new(Severity::Failure, format!("The archive {}", archive.words())),
         (false, Some(_)) => {
             Problem::new(Severity::Warning, format!("The archive fails, and {}", archive.words()))
@@ -195,9 +216,25 @@ fn of_archive<'a>(archive: &Standing) -> Option<Problem<'a>> {
         (false, None) => return None,
     };
     Some(Problem { cause: archive.lag.trouble.clone(), ..problem }.say(match archive.lag.trouble {
-        Some(_) => "Check --archive and the keys on each node. The archive then catches up by itself.",
+        Some(_) => "Once the cause is gone, the archive catches up by itself.",
         None => "It catches up if the bucket is fast enough, and each partition has a leader.",
     }))
+}
+
+fn of_archive_settings<'a>(archive: &Standing) -> Option<Problem<'a>> {
+    let mut by_flags = BTreeMap::<String, Vec<u64>>::new();
+    for (id, settings) in &archive.settings {
+        let days = (settings.keep.as_secs_f64() / 86_400.0 * 1e4).round() / 1e4;
+        let flags = format!("--archive-days {days} --archive-interval-ms {}", settings.interval.as_millis());
+        by_flags.entry(flags).or_default().push(*id);
+    }
+    if by_flags.len() < 2 {
+        return None;
+    }
+    let title = "The nodes have different settings for the archive".to_string();
+    let each = by_flags.iter().map(|(flags, ids)| format!("On {}: {flags}.", nodes(ids)));
+    let problem = each.fold(Problem::new(Severity::Warning, title), Problem::say);
+    Some(problem.say("The most days hold. Give all nodes the same flags."))
 }
 
 /// The oldest transactions, with the partitions that they hold back.

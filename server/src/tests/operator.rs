@@ -48,7 +48,9 @@ pub async fn heal(world: &mut World) -> Verdict {
             Some(contact) => world.status(contact).await,
             None => Ended { code: 1, output: String::new() },
         };
-        let problems = problems(&status.output);
+        let mut problems = problems(&status.output);
+        // This note stays for a day, and asks for nothing.
+        problems.retain(|problem| !problem.starts_with("NOTE: The archive has lost"));
         if status.code == 0
             && problems.is_empty()
             && !status.output.contains("joining")
@@ -118,6 +120,8 @@ async fn mend(world: &mut World, problems: &[String]) -> Verdict<bool> {
             if world.run(0, command, seconds(12)).await.code != 0 {
                 continue;
             }
+        } else if title.contains("different settings for the archive") {
+            use_usual_archive_flags(world).await;
         } else if let Some((_, logs)) = title.split_once("no topic: ") {
             let is_known = logs.split(", ").all(|log| world.model.borrow().leftovers.contains(log));
             if world.model.borrow().recoveries.is_empty() && !is_known {
@@ -130,6 +134,16 @@ async fn mend(world: &mut World, problems: &[String]) -> Verdict<bool> {
         return Ok(true);
     }
     Ok(false)
+}
+
+async fn use_usual_archive_flags(world: &mut World) {
+    for machine in world.running() {
+        if !world.has_usual_archive_flags(machine) {
+            world.set_archive_flags(machine, &world.archive.flags.clone());
+            world.stop(&[machine]).await;
+            world.start(machine);
+        }
+    }
 }
 
 /// Takes the first advice that stops nodes. Returns whether there was any.

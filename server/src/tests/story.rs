@@ -8,6 +8,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::archive::bucket::Condition;
+use super::archive::harm::Harm;
 use super::clients::admin::Cleanup;
 use super::disks::Damage;
 
@@ -96,8 +97,25 @@ pub enum Step {
     Restore,
     /// Restores a moment of the archive beside the cluster.
     Rewind,
+    RewindToNewest,
+    /// Runs only the command, for many moments.
+    RewindToEach,
+    /// Verifies the archive beside the uploads and the prunings, from a machine with a slow link.
+    Verify,
+    /// Waits until the archive has caught up, even over a slow link.
+    AwaitArchive,
+    /// Stops all nodes in this order, while the producers work. Then starts them again.
+    StopAll(Vec<usize>),
+    /// Starts the node again, with a lower `--archive-days`.
+    KeepLess(usize),
 
     Bucket(Condition),
+    Harm(Harm),
+    /// Sets the wall clock of a machine this far ahead.
+    Clock {
+        machine: usize,
+        hours: i64,
+    },
     Fault(Fault),
     EndFaults,
     /// Ends the faults, leaves stopped nodes stopped, and judges the cluster.

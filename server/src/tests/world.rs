@@ -41,6 +41,8 @@ pub const MACHINES: usize = 5;
 /// The machine for a restore. No client of the cluster knows it.
 pub const SPARE: usize = MACHINES + 1;
 pub const SEGMENT_BYTES: usize = 8 << 10;
+/// The time of day at which each run begins.
+pub const FIRST_MILLIS: u64 = 1_800_000_000_000;
 /// The time of day moves in steps of this size.
 pub const TICK: Duration = Duration::from_millis(100);
 
@@ -135,12 +137,16 @@ impl History {
 struct Disks {
     all: Vec<SimDisk>,
     millis: Rc<Cell<u64>>,
+    /// The milliseconds by which the clock of each machine is ahead.
+    errors: [i64; SPARE + 1],
 }
 
 impl Disks {
     fn advance(&mut self, time: Duration) {
         self.millis.set(self.millis.get() + time.as_millis() as u64);
-        self.all.iter().for_each(|disk| disk.set_now_millis(self.millis.get()));
+        for (disk, error) in self.all.iter().zip(self.errors) {
+            disk.set_now_millis(self.millis.get().saturating_add_signed(error));
+        }
     }
 }
 
@@ -198,12 +204,12 @@ async fn send_extra_message(port: Arc<Port>) {
 
 impl World {
     pub fn new(seed: u64, setup: &Setup, has_extra_message: bool, record: Rc<RefCell<Record>>) -> World {
-        let millis = Rc::new(Cell::new(1_800_000_000_000));
+        let millis = Rc::new(Cell::new(FIRST_MILLIS));
         let model = Rc::new(RefCell::new(Model::new(millis.clone())));
         let all = (0..=SPARE)
             .map(|machine| new_disk(&Stream::new(seed, &format!("first disk {machine}"))))
             .collect();
-        let disks = Rc::new(RefCell::new(Disks { all, millis }));
+        let disks = Rc::new(RefCell::new(Disks { all, millis, errors: Default::default() }));
         let clock = disks.clone();
         spawn_local(async move {
             loop {
@@ -277,6 +283,14 @@ impl World {
         move || disks.borrow().millis.get()
     }
 
+    /// Sets the wall clock of a machine this many milliseconds ahead.
+    pub fn set_clock(&self, machine: usize, error: i64) {
+        self.disks.borrow_mut().errors[machine] = error;
+        self.pass_time_of_day(Duration::ZERO);
+        let is_any_wrong = self.disks.borrow().errors.iter().any(|error| *error != 0);
+        self.archive.clocks.borrow_mut().note(self.clock()(), error, is_any_wrong);
+    }
+
     pub fn pass_time_of_day(&self, time: Duration) {
         self.disks.borrow_mut().advance(time);
     }
@@ -344,6 +358,17 @@ impl World {
         );
     }
 
+    /// Gives a node other flags for the archive, from its next start on.
+    pub fn set_archive_flags(&mut self, machine: usize, flags: &str) {
+        let line = &mut self.machines[machine].line;
+        line.truncate(line.find("--archive").unwrap());
+        line.push_str(flags);
+    }
+
+    pub fn has_usual_archive_flags(&self, machine: usize) -> bool {
+        self.machines[machine].line.ends_with(&self.archive.flags)
+    }
+
     /// Starts a node with an empty disk. The other machines are its peers.
     pub fn join(&mut self, machine: usize, command: &str) {
         self.wipe(machine, State::Unused);
@@ -406,20 +431,23 @@ impl World {
         (self.machines[machine].state, self.machines[machine].is_live) = (State::Stopped, false);
     }
 
-    /// Sends SIGTERM, and SIGKILL after a while.
-    pub async fn stop(&mut self, machines: &[usize]) {
+    /// Sends SIGTERM, and SIGKILL after a while. Returns the warnings of all nodes until then.
+    pub async fn stop(&mut self, machines: &[usize]) -> String {
         self.history.note(format!("stop nodes {machines:?}"));
         self.archive.may_hide_deletion = true;
         machines
             .iter()
             .flat_map(|machine| &self.machines[*machine].process)
             .for_each(|process| process.stop.notify_one());
+        let mut warnings = String::new();
         for machine in machines {
             if let Some(process) = &mut self.machines[*machine].process {
                 let _ = timeout(seconds(5), &mut process.end).await;
             }
+            warnings += &self.warnings();
             self.crash(*machine, false);
         }
+        warnings
     }
 
     pub fn wipe(&mut self, machine: usize, state: State) {

@@ -29,7 +29,7 @@ impl Base {
 
 /// How to restore one log.
 #[derive(Debug, Clone)]
-pub(super) struct Recipe {
+pub(super) struct RestorePlan {
     pub(super) base: Base,
     pub(super) end: u64,
 }
@@ -39,6 +39,8 @@ pub(super) struct Stream {
     bases: Vec<Base>,
     /// Only damage makes more than one.
     ranges: Vec<Range<u64>>,
+    /// The highest end of its pieces, with the lost ones.
+    listed_end: u64,
 }
 
 impl Stream {
@@ -53,12 +55,12 @@ impl Stream {
         newest.and_then(|place| self.bases.get(place)).is_some_and(|base| self.reach(base) >= end)
     }
 
-    /// The recipe that comes nearest to `end`.
-    pub(super) fn recipe(&self, end: u64) -> Option<Recipe> {
+    /// The plan that comes nearest to `end`.
+    pub(super) fn plan(&self, end: u64) -> Option<RestorePlan> {
         let all = self.bases.iter().map(|base| (base, self.reach(base).min(end)));
         let (base, end) =
             all.filter(|(base, end)| base.serves(*end) && *end > 0).max_by_key(|(_, end)| *end)?;
-        Some(Recipe { base: base.clone(), end })
+        Some(RestorePlan { base: base.clone(), end })
     }
 }
 
@@ -69,12 +71,30 @@ pub(super) struct Coverage(BTreeMap<String, BTreeMap<u64, Stream>>);
 impl Coverage {
     pub(super) fn add(&mut self, name: Name, piece: &Piece, place: Range<u64>, is_usable: bool) {
         let stream = self.0.entry(piece.key.clone()).or_default().entry(piece.stream).or_default();
+        stream.listed_end = stream.listed_end.max(piece.end);
         match stream.ranges.last_mut() {
             _ if !is_usable => {}
             _ if piece.is_base => stream.bases.push(Base { name, piece: piece.clone(), place }),
             Some(last) if last.end == piece.first => last.end = piece.end,
             _ => stream.ranges.push(piece.first..piece.end),
         }
+    }
+
+    /// Notes that the log may have had a stream of which nothing is known.
+    pub(super) fn add_unknown(&mut self, key: &str) {
+        self.0.entry(key.to_string()).or_default().entry(0).or_default();
+    }
+
+    /// For a log that is not whole: the plan that comes nearest to `end`, from any stream up to this journal.
+    pub(super) fn furthest(&self, key: &str, journal: u64, end: u64) -> Option<RestorePlan> {
+        let streams = self.0.get(key)?.range(..=journal).map(|(_, stream)| stream);
+        let streams = streams.chain(self.stream(key, journal));
+        streams.filter_map(|stream| stream.plan(end)).max_by_key(|plan| plan.end)
+    }
+
+    /// The index after the last entry that any journal lists for the newest stream of the log.
+    pub(super) fn highest(&self, key: &str) -> u64 {
+        self.stream(key, u64::MAX).map_or(0, |stream| stream.listed_end)
     }
 
     /// The stream that the moments of a journal mean.
@@ -93,10 +113,10 @@ impl Coverage {
     }
 
     /// For each stream, its first base with all entries that follow.
-    pub(super) fn longest(&self) -> Vec<Recipe> {
-        let recipe = |stream: &Stream| {
-            stream.bases.first().map(|base| Recipe { base: base.clone(), end: stream.reach(base) })
+    pub(super) fn longest(&self) -> Vec<RestorePlan> {
+        let plan = |stream: &Stream| {
+            stream.bases.first().map(|base| RestorePlan { base: base.clone(), end: stream.reach(base) })
         };
-        self.0.values().flat_map(BTreeMap::values).filter_map(recipe).collect()
+        self.0.values().flat_map(BTreeMap::values).filter_map(plan).collect()
     }
 }

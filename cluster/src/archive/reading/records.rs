@@ -1,7 +1,7 @@
-//! Copies the records of archived logs into the logs of a running cluster, without a temporary file.
+//! Copies the records of archived logs into the logs of a running cluster.
 //!
 //! Invariant: the n-th valid record gets the offset n, and the sequence number n. So a second run goes on
-//! where the first has ended, and two runs at once write nothing twice.
+//! where the first has ended, and two runs at once write nothing twice. It checks what the first has written.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -11,8 +11,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use futures_util::TryStreamExt;
 
 use super::index::Archive;
+use super::point::Point;
 use super::replay::{Stream, stream_of};
-use super::timeline::Point;
 use crate::api::log::ReplicatedLog;
 use crate::api::messages::Messages;
 use crate::api::reads::committed::Fate;
@@ -100,10 +100,39 @@ struct Target {
     written: u64,
     picked: u64,
     batch: Messages,
+    /// The offsets of an earlier run that are still to be read, and those of its records that are read.
+    unread: Range<u64>,
+    earlier: VecDeque<Record>,
 }
 
 impl Target {
+    async fn open(log: ReplicatedLog, producer: u64) -> io::Result<Target> {
+        let unread = log.latest().await.map_err(io::Error::other)?;
+        let batch = Messages::default();
+        Ok(Target { log, producer, written: unread.end, picked: 0, batch, unread, earlier: VecDeque::new() })
+    }
+
+    /// The archive can have more by now, and its records need not begin with those of the earlier run.
+    async fn compare(&mut self, record: &Record, batch_bytes: usize) -> io::Result<()> {
+        if self.earlier.is_empty() && self.unread.contains(&self.picked) {
+            self.earlier =
+                self.log.read_many(self.picked, batch_bytes).await.map_err(io::Error::other)?.into();
+            self.unread.start = self.earlier.back().map_or(self.unread.end, |last| last.offset + 1);
+        }
+        // Compaction may have removed this one from the copy.
+        let Some(copy) = self.earlier.front().filter(|copy| copy.offset == self.picked) else {
+            return Ok(());
+        };
+        let has_same_time = record.timestamp().is_none() || copy.timestamp() == record.timestamp();
+        if copy.key() != record.key() || copy.value() != record.value() || !has_same_time {
+            return Err(self.foreign());
+        }
+        self.earlier.pop_front();
+        Ok(())
+    }
+
     async fn push(&mut self, record: &Record, batch_bytes: usize) -> io::Result<()> {
+        self.compare(record, batch_bytes).await?;
         if self.batch.bytes() + record.size() > batch_bytes {
             self.flush().await?;
         }
@@ -135,13 +164,17 @@ impl Target {
     }
 
     fn foreign(&self) -> io::Error {
-        io::Error::other(format!("another producer has written to {}", self.log.name()))
+        let name = self.log.name();
+        io::Error::other(format!(
+            "{name} has other records: another producer has written to it, or the archive has changed since \
+             the first run. Delete that topic, and begin again"
+        ))
     }
 }
 
 impl Archive {
-    /// Copies each named log to its target, which must be empty or from an earlier call with the same point
-    /// and `producer`. `is_committed` gets the producer and the serial number of a transaction without a
+    /// Copies each named log to its target, which must be empty or from an earlier call with the same
+    /// `producer`. `is_committed` gets the producer and the serial number of a transaction without a
     /// marker. `copied` counts the records.
     ///
     /// # Errors
@@ -153,13 +186,12 @@ impl Archive {
         is_committed: &(dyn Fn(u64, u64) -> bool + Sync),
         copied: &AtomicU64,
     ) -> io::Result<()> {
-        let states = self.states(point, targets.keys().map(String::as_str).collect()).await?;
+        let mut states = self.states(point, targets.keys().map(String::as_str).collect()).await?;
         let mut copies = BTreeMap::new();
-        for ((name, state), log) in states.into_iter().zip(targets.into_values()) {
-            let Some(base) = point.logs.get(&name).map(|recipe| &recipe.base.piece) else { continue };
-            let written = log.latest().await.map_err(io::Error::other)?.end;
-            let target = Target { log, producer, written, picked: 0, batch: Messages::default() };
-            copies.insert(stream_of(base), (Picker::new(state, base.first, is_committed), target));
+        for (name, log) in targets {
+            let (Some(state), Some(plan)) = (states.remove(&name), point.logs.get(&name)) else { continue };
+            let picker = Picker::new(state, plan.base.piece.first, is_committed);
+            copies.insert(stream_of(&plan.base.piece), (picker, Target::open(log, producer).await?));
         }
         let mut before = None;
         while copies.values().any(|(picker, _)| !picker.due().is_empty()) {

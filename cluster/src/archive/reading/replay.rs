@@ -1,6 +1,6 @@
 //! Applies archived entries to their bases, as a node would.
 //!
-//! Invariant: a log gets each entry of its recipe once and in order, or the call fails.
+//! Invariant: a log gets each entry of its plan once and in order, or the call fails.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,10 +10,10 @@ use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
 
-use super::coverage::Recipe;
+use super::coverage::RestorePlan;
 use super::index::Archive;
 use super::pieces::{Download, Wanted};
-use super::timeline::Point;
+use super::point::Point;
 use crate::archive::bucket::Name;
 use crate::archive::journal::Piece;
 use crate::format::entry::Entry;
@@ -61,10 +61,9 @@ impl Archive {
     }
 
     /// Leaves out the streams whose bases are damaged.
-    pub(super) async fn load_bases(&self, recipes: &[Recipe]) -> io::Result<Replay> {
-        let ends: BTreeMap<_, _> =
-            recipes.iter().map(|recipe| (stream_of(&recipe.base.piece), recipe.end)).collect();
-        let wanted: Vec<_> = recipes.iter().map(|recipe| Ok(recipe.base.wanted())).collect();
+    pub(super) async fn load_bases(&self, plans: &[RestorePlan]) -> io::Result<Replay> {
+        let ends: BTreeMap<_, _> = plans.iter().map(|plan| (stream_of(&plan.base.piece), plan.end)).collect();
+        let wanted: Vec<_> = plans.iter().map(|plan| Ok(plan.base.wanted())).collect();
         let (mut replay, mut downloads) = (Replay::default(), self.download(stream::iter(wanted).boxed()));
         while let Some(download) = downloads.try_next().await? {
             for (piece, content) in download.pieces {
@@ -77,10 +76,10 @@ impl Archive {
     }
 
     /// Like [`Archive::load_bases`], but fails at damage.
-    pub(super) async fn begin(&self, recipes: &[Recipe]) -> io::Result<Replay> {
-        let replay = self.load_bases(recipes).await?;
-        let lost = recipes.iter().find(|recipe| !replay.0.contains_key(&stream_of(&recipe.base.piece)));
-        lost.map_or(Ok(replay), |recipe| Err(self.refusal(recipe.base.wanted().0)))
+    pub(super) async fn begin(&self, plans: &[RestorePlan]) -> io::Result<Replay> {
+        let replay = self.load_bases(plans).await?;
+        let lost = plans.iter().find(|plan| !replay.0.contains_key(&stream_of(&plan.base.piece)));
+        lost.map_or(Ok(replay), |plan| Err(self.refusal(plan.base.wanted().0)))
     }
 
     /// The pieces with entries in these ranges. Fails at damage.
@@ -118,17 +117,21 @@ impl Archive {
         }
     }
 
-    /// The states of these logs at the point, by their names.
+    /// The states of these logs at the point, by their names. A lost log may have none.
     pub(super) async fn states(
         &self,
         point: &Point,
         names: Vec<&str>,
     ) -> io::Result<BTreeMap<String, State>> {
-        let recipe = |name: &str| {
-            point.logs.get(name).cloned().ok_or_else(|| damaged(format!("the archive lacks log {name}")))
-        };
-        let recipes: Vec<Recipe> = names.into_iter().map(recipe).collect::<io::Result<_>>()?;
-        let mut replay = self.begin(&recipes).await?;
+        let mut plans = Vec::new();
+        for name in names {
+            match point.logs.get(name) {
+                Some(plan) => plans.push(plan.clone()),
+                None if point.lost.contains(name) || point.unsure.contains(name) => {}
+                None => return Err(damaged(format!("the archive lacks log {name}"))),
+            }
+        }
+        let mut replay = self.begin(&plans).await?;
         self.finish(&mut replay, &mut |_, _| Ok(())).await?;
         Ok(replay.0.into_iter().map(|((key, _), (state, _))| (split(&key).0.to_string(), state)).collect())
     }
@@ -141,6 +144,15 @@ impl Archive {
         let states = self.states(point, vec![log]).await?;
         let all = states.values().flat_map(|state| state.values.starting_with(""));
         Ok(all.map(|(name, value)| (name.clone(), value.clone())).collect())
+    }
+
+    /// Whether any of these logs has an offset at the point.
+    ///
+    /// # Errors
+    /// Fails if the bucket does, and at damage.
+    pub async fn has_records(&self, point: &Point, names: Vec<&str>) -> io::Result<bool> {
+        let states = self.states(point, names).await?;
+        Ok(states.values().any(|state| state.first_offset < state.next_offset))
     }
 
     /// Reads every piece, and applies each stream from its first base on. See [`Archive::damage`] afterwards.

@@ -12,7 +12,7 @@ use stonelog::disk::Disk;
 use stonelog::{Change, Durability, Log};
 
 use super::index::Archive;
-use super::timeline::Point;
+use super::point::Point;
 use crate::config::Config;
 use crate::files::identity::Identity;
 use crate::files::tree::remove_tree;
@@ -37,7 +37,8 @@ const FEW_LOGS: usize = 16;
 impl Point {
     /// What a restore of this point costs.
     pub fn report(&self) -> RecoveryReport {
-        let mut report = RecoveryReport { is_one_moment: true, ..RecoveryReport::of_new_cluster() };
+        let mut report =
+            RecoveryReport { is_one_moment: !self.has_older_index, ..RecoveryReport::of_new_cluster() };
         for name in &self.lost {
             let log = report.log_mut(name);
             log.is_given_up = true;
@@ -117,7 +118,9 @@ impl Archive {
                 first = state.catalogue.members.first_key_value().map(|(id, member)| (*id, member.raft));
             }
         }
-        first.ok_or_else(|| damaged("the archive lists no member"))
+        // Without a catalogue, `start_alone` makes one from the logs, and any ids will do.
+        let any = point.lost.contains(CATALOGUE).then_some((1, 1));
+        first.or(any).ok_or_else(|| damaged("the archive lists no member"))
     }
 }
 
@@ -146,7 +149,7 @@ fn begin_log(config: &Config, key: &str, base: &State) -> io::Result<Log> {
 
 /// The entry that removes the logs and the values that were not wanted, if the state has any.
 fn removal(state: &State, point: &Point, drops: &dyn Fn(&str) -> bool) -> Option<Entry> {
-    let stays = |name: &str| point.logs.contains_key(name) || point.lost.iter().any(|lost| lost == name);
+    let stays = |name: &str| point.logs.contains_key(name) || point.lost.contains(name);
     let logs = state.catalogue.logs.keys().filter(|key| !stays(split(key).0));
     let values = state.values.starting_with("").filter(|(name, _)| drops(name));
     let changes: Vec<_> = values.map(|(name, _)| (name.clone(), None)).collect();

@@ -1,254 +1,246 @@
-//! Works out which moments can be restored, and chooses one.
+//! Works out which moments can be restored.
 //!
-//! Invariant: a moment is *whole* only if each wanted log has a sure mark, and all entries up to it.
+//! Invariant: a moment is *whole* only if each wanted log has a sure mark, and all entries up to it. Only a
+//! log that the choice may lose needs neither.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 
 use futures_util::TryStreamExt;
 
-use super::coverage::{Coverage, Recipe};
+use super::choice::{Choice, Chosen, Gap, Interval, Label, MomentNumber, Objection, When, choose};
+use super::coverage::Coverage;
 use super::index::Archive;
-use crate::archive::journal::{Marks, Moment, changes};
+use super::lives::{Life, Lives};
+use crate::archive::journal::{Journal, Mark, Marks, Moment, changes};
 use crate::format::names::split;
-use crate::format::state::CATALOGUE;
 
 /// Two whole moments may be this far apart without a gap, for example because of an election.
-const NEAR_MILLIS: u64 = 30_000;
+pub(super) const NEAR_MILLIS: u64 = 30_000;
 
-/// What to restore. Logs go by their names.
-#[derive(Clone, Copy)]
-pub struct Choice<'a> {
-    /// The latest time, in milliseconds since the Unix epoch.
-    pub time: Option<u64>,
-    /// The name of the registry, which is always wanted.
-    pub registry: &'a str,
-    /// Which of the other logs are wanted.
-    pub wants: &'a (dyn Fn(&str) -> bool + Sync),
-    /// These take what there is.
-    pub lost: &'a [String],
-    /// Chooses only a moment with a wanted log. If those are deleted next, takes them up to their ends.
-    pub undeletes: bool,
-}
-
-/// A time without a whole moment.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Gap {
-    /// The whole moment before it.
-    pub after: Option<u64>,
-    /// The whole moment after it.
-    pub until: Option<u64>,
-    /// The logs whose entries are not in the archive.
-    pub missing: BTreeSet<String>,
-    /// The logs whose ends no majority has confirmed.
-    pub unsure: BTreeSet<String>,
-}
-
-/// A moment that can be restored.
-#[derive(Debug, Clone)]
-pub struct Point {
-    /// It has all that was acknowledged before this time.
-    pub begun_millis: u64,
-    /// It has nothing that was sent after this time.
-    pub millis: u64,
-    /// Those of [`Choice::lost`] that are not whole.
-    pub lost: Vec<String>,
-    /// By the names of the logs.
-    pub(super) logs: BTreeMap<String, Recipe>,
-}
-
-impl Point {
-    /// The names of its logs.
-    pub fn logs(&self) -> impl Iterator<Item = &str> {
-        self.logs.keys().chain(&self.lost).map(String::as_str)
-    }
-
-    /// Changes if the content of the point does.
-    pub fn fingerprint(&self) -> u32 {
-        crc32fast::hash(&Vec::from_iter(self.logs.values().flat_map(|recipe| recipe.end.to_le_bytes())))
-    }
+/// A part of the history.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Period {
+    /// From the first whole moment to the second. The times never go back within it.
+    Restorable(Label, Label),
+    /// Its times can go back.
+    Gap(Gap),
+    /// The second moment follows the first, but has an earlier time.
+    ClockBack(Label, Label),
 }
 
 /// What an archive has of the wanted logs.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Timeline {
-    /// The times of the first and the last whole moment.
-    pub span: Option<(u64, u64)>,
-    /// The time of the last moment, whole or not.
-    pub newest: Option<u64>,
     /// In their order.
-    pub gaps: Vec<Gap>,
-    /// Each deleted log, with the time of its last moment.
-    pub deleted: Vec<(u64, String)>,
-    /// The last whole moment that fits the choice.
-    pub point: Option<Point>,
+    pub periods: Vec<Period>,
+    /// Each deleted log, with its last moment.
+    pub deleted: Vec<(Label, String)>,
+    /// They make sense only if the wanted logs are one topic.
+    pub lives: Vec<Life>,
+    /// The moment of [`Choice::when`].
+    pub chosen: Result<Chosen, Objection>,
+    /// Whether the archive has later journals, which were not read.
+    pub is_cut: bool,
+    pub(super) coverage: Coverage,
 }
 
-/// The best moment so far.
-struct Candidate {
-    journal: u64,
-    /// Its changes lead from the current marks back to its own.
-    moment: Moment,
-    lost: Vec<String>,
-    /// How many logs were deleted until then.
-    deletions: usize,
-    /// Whether the next whole moment lacks a wanted log. `None` until there is one.
-    is_last: Option<bool>,
+/// Why a log is not whole.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Lack {
+    Entries,
+    Majority,
 }
 
-/// Goes through the moments in their order.
-struct Walk<'a> {
-    choice: Choice<'a>,
-    coverage: &'a Coverage,
-    /// Only those of the wanted logs.
-    marks: Marks,
-    /// The keys that are not whole, each with whether entries are missing.
-    lacking: BTreeMap<String, bool>,
-    /// What has happened since the last whole moment.
+/// `journal` is that of the moment with this mark.
+pub(super) fn lack(coverage: &Coverage, key: &str, mark: Mark, journal: u64) -> Option<Lack> {
+    if mark.end > 0 && !coverage.stream(key, journal).is_some_and(|stream| stream.has(mark.end)) {
+        return Some(Lack::Entries);
+    }
+    (!mark.is_sure).then_some(Lack::Majority)
+}
+
+/// What has happened since the last whole moment.
+#[derive(Default)]
+struct Since {
     gap: Gap,
     is_changed: bool,
     has_lost_journal: bool,
-    /// The keys of [`Timeline::deleted`].
-    deleted: Vec<String>,
-    first_millis: Option<u64>,
-    best: Option<Candidate>,
-    timeline: Timeline,
 }
 
-impl<'a> Walk<'a> {
-    fn new(choice: Choice<'a>, coverage: &'a Coverage) -> Walk<'a> {
-        let (marks, lacking, gap, is_changed, has_lost_journal, deleted, first_millis, best, timeline) =
-            Default::default();
-        Walk {
-            choice,
-            coverage,
-            marks,
-            lacking,
-            gap,
-            is_changed,
-            has_lost_journal,
-            deleted,
-            first_millis,
-            best,
-            timeline,
-        }
-    }
+#[derive(Default)]
+struct Walk {
+    /// Only those of the wanted logs.
+    marks: Marks,
+    /// The keys that have changed since the last moment, each with its mark there.
+    touched: BTreeMap<String, Option<Mark>>,
+    lacking: BTreeMap<String, Lack>,
+    /// After a lost journal, any mark may be outdated until the next head.
+    is_blind: bool,
+    since: Since,
+    first: Option<Label>,
+    last: Option<Label>,
+    last_whole: Option<Label>,
+    has_wanted_number: bool,
+    claims: Vec<Interval>,
+    periods: Vec<Period>,
+    deleted: Vec<(Label, String)>,
+    lives: Lives,
+}
 
-    fn is_internal(&self, key: &str) -> bool {
-        [CATALOGUE, self.choice.registry].contains(&key)
-    }
+/// Goes through the moments in their order.
+struct Walker<'a> {
+    choice: Choice<'a>,
+    coverage: &'a Coverage,
+    walk: Walk,
+}
 
+impl Walker<'_> {
     fn judge(&mut self, key: &str, journal: u64) {
-        let has = |end| end == 0 || self.coverage.stream(key, journal).is_some_and(|stream| stream.has(end));
-        match self.marks.get(key).map(|mark| (has(mark.end), mark.is_sure)) {
-            None | Some((true, true)) => self.lacking.remove(key),
-            Some((has, _)) => self.lacking.insert(key.to_string(), !has),
+        match self.walk.marks.get(key).and_then(|mark| lack(self.coverage, key, *mark, journal)) {
+            Some(lack) => self.walk.lacking.insert(key.to_string(), lack),
+            None => self.walk.lacking.remove(key),
         };
     }
 
-    fn change(&mut self, mut moment: Moment, journal: u64) -> Moment {
-        moment.changes.retain(|key, _| self.is_internal(key) || (self.choice.wants)(split(key).0));
-        for (key, new) in &moment.changes {
-            let old = self.marks.get(key).copied();
-            self.best.iter_mut().for_each(|best| _ = best.moment.changes.entry(key.clone()).or_insert(old));
-            if let (Some(_), None, Some(millis)) = (old, new, self.timeline.newest) {
-                self.timeline.deleted.push((millis, split(key).0.to_string()));
-                self.deleted.push(key.clone());
+    fn change(&mut self, changes: BTreeMap<String, Option<Mark>>, journal: u64) {
+        for (key, mark) in changes {
+            if !self.choice.needs(&key) {
+                continue;
+            }
+            let old = match mark {
+                Some(mark) => self.walk.marks.insert(key.clone(), mark),
+                None => self.walk.marks.remove(&key),
+            };
+            self.walk.since.is_changed = true;
+            self.judge(&key, journal);
+            self.walk.touched.entry(key).or_insert(old);
+        }
+    }
+
+    /// `restarted` has the keys of the logs that mean another stream from this journal on.
+    fn read(&mut self, number: u64, journal: Journal, restarted: &[&String]) {
+        // A head differs from the marks only after a lost journal. It is empty if the coordinator has begun anew.
+        if let Some(head) = journal.head {
+            self.change(changes(&self.walk.marks, &head.marks), number);
+            self.walk.is_blind = false;
+        }
+        restarted.iter().for_each(|key| self.judge(key, number));
+        for (index, moment) in (0..).zip(journal.moments) {
+            self.visit(MomentNumber { journal: number, index }, moment);
+        }
+    }
+
+    fn visit(&mut self, number: MomentNumber, mut moment: Moment) {
+        let label = Label { number, millis: moment.millis };
+        self.change(std::mem::take(&mut moment.changes), number.journal);
+        self.follow_topics(number, &moment);
+        self.walk.first.get_or_insert(label);
+        self.walk.last = Some(label);
+        self.walk.has_wanted_number |= self.choice.when == When::Number(number);
+        if self.examine_moment() {
+            self.walk.lives.note_whole(label);
+            self.end_interval(Some(label));
+        }
+    }
+
+    fn follow_topics(&mut self, number: MomentNumber, moment: &Moment) {
+        let Walk { touched, marks, last, deleted, lives, .. } = &mut self.walk;
+        let touched = std::mem::take(touched);
+        let mut changes = Vec::new();
+        for (key, old) in touched.iter().filter(|(key, _)| !self.choice.is_internal(key)) {
+            let new = marks.get(key).copied();
+            if let (Some(_), None, Some(last)) = (old, new, *last) {
+                deleted.push((last, split(key).0.to_string()));
+            }
+            if new != *old {
+                changes.push((key, new));
             }
         }
-        moment.apply_to(&mut self.marks);
-        self.is_changed |= !moment.changes.is_empty();
-        std::mem::take(&mut moment.changes).keys().for_each(|key| self.judge(key, journal));
-        moment
+        lives.follow(number, moment, &changes);
     }
 
-    /// A head differs from the marks only after a lost journal. It is empty if the coordinator has begun anew.
-    fn begin_at(&mut self, marks: &Marks, journal: u64) {
-        let deletions = self.deleted.len();
-        self.change(Moment { changes: changes(&self.marks, marks), ..Moment::default() }, journal);
-        self.deleted.truncate(deletions);
-        self.timeline.deleted.truncate(deletions);
-        marks.keys().for_each(|key| self.judge(key, journal));
+    /// Returns whether the marks are whole, and notes why not.
+    fn examine_moment(&mut self) -> bool {
+        let may_lose = |key: &String| (self.choice.may_lose)(split(key).0);
+        let Walk { marks, lacking, is_blind, since, .. } = &mut self.walk;
+        if *is_blind {
+            return !marks.is_empty() && marks.keys().all(may_lose);
+        }
+        let mut is_whole = true;
+        for (key, lack) in lacking.iter().filter(|(key, _)| !may_lose(key)) {
+            let names = if *lack == Lack::Entries { &mut since.gap.missing } else { &mut since.gap.unsure };
+            names.insert(split(key).0.to_string());
+            is_whole = false;
+        }
+        is_whole
     }
 
-    fn visit(&mut self, moment: Moment, journal: u64) {
-        let moment = self.change(moment, journal);
-        let (millis, mut lost) = (moment.millis, Vec::new());
-        (self.timeline.newest, self.first_millis) = (Some(millis), self.first_millis.or(Some(millis)));
-        for (key, is_missing) in &self.lacking {
-            let name = split(key).0.to_string();
-            match is_missing {
-                _ if self.choice.lost.contains(&name) && !self.is_internal(key) => lost.push(name),
-                true => _ = self.gap.missing.insert(name),
-                false => _ = self.gap.unsure.insert(name),
+    /// `end` is the next whole moment, or `None` after the last journal.
+    fn end_interval(&mut self, end: Option<Label>) {
+        let walk = &mut self.walk;
+        let start = walk.last_whole;
+        let Since { gap, is_changed, has_lost_journal } = std::mem::take(&mut walk.since);
+        let span =
+            start.or(walk.first).zip(walk.last).map(|(from, to)| to.millis.saturating_sub(from.millis));
+        let is_long = is_changed && span.is_some_and(|span| span > NEAR_MILLIS);
+        // The first upload comes after the first moments, and that is no gap.
+        let lacks_entries = !gap.missing.is_empty() && (start.is_some() || end.is_none());
+        let is_gap = is_long || has_lost_journal || lacks_entries;
+        let interval =
+            Interval { start, end, gap: is_gap.then_some(Gap { after: start, until: end, ..gap }) };
+
+        extend(&mut walk.periods, &interval);
+        if interval.claims(self.choice.when) {
+            walk.claims.push(interval);
+        }
+        walk.last_whole = end.or(start);
+    }
+
+    /// `is_cut` says that later journals exist.
+    fn choose(&self, is_cut: bool) -> Result<Chosen, Objection> {
+        let Walk { claims, has_wanted_number, last_whole, .. } = &self.walk;
+        match (self.choice.when, last_whole) {
+            (When::Number(number), _) if !has_wanted_number => Err(Objection::NoSuchNumber(number)),
+            (_, Some(last)) if is_cut && claims.iter().any(|claim| claim.end.is_none()) => {
+                Err(Objection::TooLate(*last))
             }
-        }
-        if lost.len() < self.lacking.len() {
-            return;
-        }
-        self.end_gap(Some(millis));
-        self.timeline.span = Some((self.timeline.span.map_or(millis, |(first, _)| first), millis));
-        let deletions = self.deleted.len();
-        self.best.iter_mut().for_each(|best| _ = best.is_last.get_or_insert(best.deletions < deletions));
-        let has_wanted = !self.choice.undeletes || self.marks.keys().any(|key| !self.is_internal(key));
-        if has_wanted && self.choice.time.is_none_or(|time| millis <= time) {
-            self.best = Some(Candidate { journal, moment, lost, deletions, is_last: None });
+            (when, _) => choose(claims, when),
         }
     }
+}
 
-    fn end_gap(&mut self, until: Option<u64>) {
-        let gap =
-            Gap { after: self.timeline.span.map(|(_, last)| last), until, ..std::mem::take(&mut self.gap) };
-        let times = gap.after.or(self.first_millis).zip(self.timeline.newest);
-        let is_long =
-            self.is_changed && times.is_some_and(|(start, end)| end.saturating_sub(start) > NEAR_MILLIS);
-        if is_long
-            || self.has_lost_journal
-            || (gap.after.is_some() || until.is_none()) && !gap.missing.is_empty()
-        {
-            self.timeline.gaps.push(gap);
+fn extend(periods: &mut Vec<Period>, Interval { start, end, gap }: &Interval) {
+    match (gap, start, end) {
+        (Some(gap), ..) => periods.push(Period::Gap(gap.clone())),
+        (None, Some(start), Some(end)) if end.millis < start.millis => {
+            periods.push(Period::ClockBack(*start, *end))
         }
-        (self.is_changed, self.has_lost_journal) = (false, false);
+        _ => {}
     }
-
-    fn finish(mut self) -> Timeline {
-        self.end_gap(None);
-        let Some(Candidate { journal, moment, lost, deletions, is_last }) = self.best else {
-            return self.timeline;
-        };
-        moment.apply_to(&mut self.marks);
-        let mut logs = BTreeMap::new();
-        let mut add = |key: &str, end| {
-            // In a gap, the stream before it has what is left of a lost log.
-            let journals = [journal, journal.saturating_sub(1)];
-            let recipe =
-                journals.into_iter().find_map(|number| self.coverage.stream(key, number)?.recipe(end));
-            logs.extend(recipe.map(|recipe| (split(key).0.to_string(), recipe)));
-        };
-        // The logs of a topic go one by one, so some may be gone already.
-        let (earlier, later) = self.deleted.split_at(deletions);
-        earlier.iter().filter(|_| self.choice.undeletes).for_each(|key| add(key, u64::MAX));
-        let ends = self.choice.undeletes && is_last.unwrap_or(true);
-        for (key, mark) in &self.marks {
-            add(key, if ends && later.contains(key) { u64::MAX } else { mark.end });
-        }
-        let point = Point { begun_millis: moment.begun_millis, millis: moment.millis, lost, logs };
-        Timeline { point: Some(point), ..self.timeline }
+    match (periods.last_mut(), end) {
+        (Some(Period::Restorable(_, last)), Some(end)) => *last = *end,
+        (_, Some(end)) => periods.push(Period::Restorable(*end, *end)),
+        (_, None) => {}
     }
 }
 
 impl Archive {
     pub(super) async fn coverage(&self) -> io::Result<Coverage> {
-        let (mut coverage, mut bundles) = (Coverage::default(), self.bundles(u64::MAX));
+        let mut coverage = Coverage::default();
+        let mut bundles = self.bundles(u64::MAX);
         while let Some(bundle) = bundles.try_next().await? {
             for (piece, place) in bundle.places() {
-                coverage.add(
-                    bundle.name,
-                    piece,
-                    place.clone(),
-                    self.is_usable(bundle.name, piece, place.end),
-                );
+                let is_usable = self.is_usable(bundle.name, piece, place.end);
+                coverage.add(bundle.name, piece, place, is_usable);
             }
+        }
+        // A log can have had a stream before the window. A later one must not stand in for that.
+        if !self.is_entire()
+            && let Some((_, head)) = self.head_up_to(self.scope.first).await?
+        {
+            let without_tail = head.marks.keys().filter(|key| !head.tails.contains_key(*key));
+            without_tail.for_each(|key| coverage.add_unknown(key));
         }
         Ok(coverage)
     }
@@ -258,22 +250,36 @@ impl Archive {
     /// # Errors
     /// Fails if the bucket does.
     pub async fn timeline(&self, choice: Choice<'_>) -> io::Result<Timeline> {
-        let (coverage, mut journals) = (self.coverage().await?, self.read_journals());
-        let (restarts, mut walk) = (coverage.restarts(), Walk::new(choice, &coverage));
-        let mut next = self.checkpoint.journal;
-        while let Some((number, journal)) = journals.try_next().await? {
-            walk.has_lost_journal |= number != next;
-            match journal.head {
-                Some(head) => walk.begin_at(&head.marks, number),
-                // After a lost journal, the marks are unknown until the next head.
-                None if number != next => continue,
-                None => {}
+        let coverage = self.coverage().await?;
+        let restarts = coverage.restarts();
+        let mut walker = Walker { choice, coverage: &coverage, walk: Walk::default() };
+        let mut journals = self.read_journals();
+        let mut next = self.scope.first;
+        while let Some((name, journal)) = journals.try_next().await? {
+            if name.number != next {
+                walker.walk.since.has_lost_journal = true;
+                walker.walk.is_blind = true;
             }
-            next = number + 1;
-            restarts.get(&number).into_iter().flatten().for_each(|key| walk.judge(key, number));
-            journal.moments.into_iter().for_each(|moment| walk.visit(moment, number));
+            // A lost journal may have begun a stream too.
+            let restarted = restarts.range(next..=name.number).flat_map(|(_, keys)| keys).copied();
+            walker.read(name.number, journal, &Vec::from_iter(restarted));
+            next = name.number + 1;
         }
-        walk.has_lost_journal |= self.journals.last().is_some_and(|(last, _)| *last >= next);
-        Ok(walk.finish())
+        walker.walk.since.has_lost_journal |= self.scope.journals.last().is_some_and(|last| *last >= next);
+        walker.end_interval(None);
+
+        let is_cut = self.scope.is_cut;
+        let chosen = walker.choose(is_cut);
+        let Walk { periods, deleted, lives, .. } = walker.walk;
+        Ok(Timeline { periods, deleted, lives: lives.all, chosen, is_cut, coverage })
+    }
+
+    /// Whether the oldest moment is within this life. Then the archive has no earlier one of its name.
+    ///
+    /// # Errors
+    /// Fails if the bucket does.
+    pub async fn begins_within(&self, life: &Life) -> io::Result<bool> {
+        let oldest = self.head_up_to(self.checkpoint.journal).await?;
+        Ok(oldest.is_some_and(|(_, head)| life.keys().any(|key| head.marks.contains_key(key))))
     }
 }

@@ -1,9 +1,10 @@
 //! The work of the registry's leader: it takes moments, has the nodes upload, and writes the journal.
 //!
-//! Invariant: only the bucket's answer to a conditional write moves the head. So two coordinators cannot both
-//! write a journal, and no node frees an entry that the archive lacks.
+//! Invariant: a round takes its moments before its uploads, which then cover them.
 
+mod journals;
 mod polls;
+mod upkeep;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -12,25 +13,26 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use stonelog::disk::Disk;
-use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::messages::{UPLOAD, Upload, Uploaded};
 use super::moments::{Pending, Survey};
 use super::nodes::Nodes;
+use super::notes::{NodeSettings, Notebook};
 use super::planning::{Planner, UploadPlan, doubt_restarts};
-use super::pruning::prune;
 use super::status::ArchiveStatus;
-use crate::archive::bucket::{Folder, Objects};
-use crate::archive::journal::{Bundle, Head, Journal, seal};
-use crate::archive::reading::index::back_to_head;
+use super::worker::Hurry;
+use crate::archive::bucket::Objects;
+use crate::archive::journal::{Bundle, Head, Journal};
+use crate::archive::upkeep::losses::{Handled, Loss};
 use crate::format::messages::inquiry::{ByLog, Wire};
 use crate::host::logs::Logs;
 use crate::replica::group::Group;
 use crate::support::lock;
-use crate::support::runtime::random;
 use crate::support::seed::small_in_tests;
+use journals::Position;
 
+/// The least time that a node gets for its uploads of one round.
 const UPLOAD_PATIENCE: Duration = Duration::from_secs(15 * 60);
 /// After a moment has failed, the next one is tried this much later.
 const RETRY: Duration = Duration::from_millis(250);
@@ -51,6 +53,8 @@ pub struct Settings {
     pub interval: Duration,
     /// How long a moment stays restorable.
     pub keep: Duration,
+    /// A checksum of the bucket's URL. An empty bucket is a loss only if that has not changed.
+    pub place: u32,
 }
 
 /// All that a coordinator needs of its node.
@@ -62,6 +66,15 @@ pub(super) struct Surroundings {
     pub(super) logs: Arc<Logs>,
     pub(super) clock: Arc<dyn Disk>,
     pub(super) status: Arc<Mutex<ArchiveStatus>>,
+    pub(super) notebook: Notebook,
+    pub(super) hurry: Arc<Hurry>,
+}
+
+impl Surroundings {
+    /// Those of each member, by its id.
+    pub(super) fn all_settings(&self) -> BTreeMap<u64, Option<NodeSettings>> {
+        self.notebook.settings(self.logs.catalogue().members.keys().copied())
+    }
 }
 
 /// What the tasks of a coordinator share.
@@ -72,11 +85,24 @@ struct Known {
     logs: BTreeMap<String, Instant>,
     /// The end of each log in the bucket.
     archived: Option<ByLog>,
-    /// The time of the newest moment that can be restored.
-    restorable_millis: Option<u64>,
+    /// When the newest moment began that can be restored. No jump of the wall clock changes its age.
+    restorable: Option<Instant>,
+    written: Arc<Written>,
+    /// What the upkeep has found, until the next round.
+    losses: Vec<Loss>,
     troubles: BTreeMap<Work, String>,
+    /// When a member has last failed to answer a poll.
+    last_silence: Option<Instant>,
     /// Since when some node refuses the polls.
     refused_since: Option<Instant>,
+}
+
+/// The end of the journal, for the upkeep.
+#[derive(Default)]
+struct Written {
+    next: u64,
+    head: Head,
+    handled: Handled,
 }
 
 /// The trouble of the first one is shown, because it can cause the others.
@@ -85,46 +111,34 @@ enum Work {
     Journal,
     Poll,
     Upload,
+    Audit,
+    Scrub,
     Pruning,
 }
 
-/// The end of the journal.
-struct Position {
-    next: u64,
-    head: Head,
-    written: Instant,
+/// What one round leaves for the next.
+struct Rounds {
+    /// The nodes whose last upload has failed.
+    failed: BTreeSet<u64>,
+    upload_patience: Duration,
 }
-
-/// Another coordinator has written the journal with this number.
-struct Overtaken;
 
 pub(super) struct Coordinator<'a> {
     around: &'a Surroundings,
     registry: Arc<Group>,
-    /// Names this coordinator in its journals.
-    writer: u64,
     known: Mutex<Known>,
     /// Keeps the moments in their order.
     polling: tokio::sync::Mutex<()>,
-    /// The next poll tells the nodes of a new journal, so it should not wait.
-    journal_written: Notify,
 }
 
 impl<'a> Coordinator<'a> {
     pub(super) fn new(around: &'a Surroundings, registry: Arc<Group>) -> Coordinator<'a> {
-        Coordinator {
-            around,
-            registry,
-            writer: random(),
-            known: Mutex::default(),
-            polling: tokio::sync::Mutex::default(),
-            journal_written: Notify::new(),
-        }
+        Coordinator { around, registry, known: Mutex::default(), polling: tokio::sync::Mutex::default() }
     }
 
-    /// Never returns. `hurry` begins the next round at once.
-    pub(super) async fn run(&self, hurry: &Notify) {
-        tokio::join!(self.keep_polling(), self.keep_writing(hurry), self.keep_pruning());
+    /// Never returns.
+    pub(super) async fn run(&self) {
+        tokio::join!(self.keep_polling(), self.keep_writing());
     }
 
     fn now_millis(&self) -> u64 {
@@ -148,11 +162,20 @@ impl<'a> Coordinator<'a> {
         }
     }
 
-    async fn keep_writing(&self, hurry: &Notify) {
+    async fn keep_writing(&self) {
         loop {
-            match self.find_end().await {
+            match self.take_over().await {
                 Ok(position) => {
-                    let Overtaken = self.write_journals(position, hurry).await;
+                    // Only the writer of the journal may judge the bucket, or delete anything in it.
+                    let audit = position.audit.clone();
+                    tokio::select! {
+                        biased;
+                        ended = self.write_journals(position) => {
+                            // The next attempt shows whether this is a trouble, or just a new leader.
+                            tracing::debug!(why = ?ended, "the coordinator of the archive begins again");
+                        }
+                        () = self.keep_up(&audit) => {}
+                    }
                 }
                 Err(error) => self.set_trouble(Work::Journal, Some(error.to_string())),
             }
@@ -160,66 +183,33 @@ impl<'a> Coordinator<'a> {
         }
     }
 
-    async fn find_end(&self) -> io::Result<Position> {
-        let objects = &self.around.objects;
-        objects.announce().await?;
-        let last = objects.numbers(Folder::Journal).await?.last().map(|(number, _)| *number);
-        let head = match last {
-            Some(last) => self.read_head(last).await?,
-            None => Head::default(),
-        };
-        // A log that was deleted meanwhile still needs the end of its stream.
-        let keys = head.tails.keys().chain(head.marks.keys());
-        lock(&self.known).note_logs(keys.cloned());
-        Ok(Position { next: last.map_or(0, |last| last + 1), head, written: Instant::now() })
-    }
-
-    /// The head after the journal `last`.
-    async fn read_head(&self, last: u64) -> io::Result<Head> {
-        let objects = &self.around.objects;
-        let mut head = Head::default();
-        match back_to_head(objects, last).await? {
-            Ok(newest_first) => {
-                for (number, mut journal) in newest_first.into_iter().rev() {
-                    head = journal.head.take().unwrap_or(head);
-                    head.apply(number, &journal);
-                }
-            }
-            Err(name) => tracing::error!(
-                object = objects.path(name),
-                "an object of the archive is damaged or missing, so all logs are uploaded again"
-            ),
-        }
-        Ok(head)
-    }
-
-    async fn write_journals(&self, mut position: Position, hurry: &Notify) -> Overtaken {
-        // This makes the next journal of an earlier coordinator fail.
-        let first = Journal { head: Some(position.head.clone()), ..Journal::default() };
-        if let Err(overtaken) = self.write(&mut position, first).await {
-            return overtaken;
-        }
-        let mut failed_nodes = BTreeSet::new();
+    /// Ends only if another coordinator has come in between, or the registry fails.
+    async fn write_journals(&self, mut position: Position) -> io::Result<()> {
+        let mut rounds = Rounds { failed: BTreeSet::new(), upload_patience: UPLOAD_PATIENCE };
         let mut next_round = Instant::now();
         loop {
-            // The round begins at its time, or when someone is in a hurry.
-            let _ = timeout_at(next_round, hurry.notified()).await;
-            let Some((survey, begun_millis)) = self.take_moment().await else {
+            let is_hurried = timeout_at(next_round, self.around.hurry.round.notified()).await.is_ok();
+            self.handle_losses(&mut position).await?;
+            self.update_alarm(&mut position).await?;
+            let Some((survey, begun)) = self.take_moment().await else {
                 next_round = Instant::now() + RETRY;
                 continue;
             };
             next_round = Instant::now() + self.around.settings.interval;
-            let Some((mut journal, plan)) = self.plan_round(&position, &survey, &failed_nodes) else {
-                // Nothing has changed, so the last moment in the bucket stands for this one.
-                if position.head.is_whole() {
-                    self.note_restorable(begun_millis);
-                }
-                continue;
-            };
-            (journal.bundles, failed_nodes) = self.upload(position.next, plan).await;
-            doubt_restarts(&mut journal, &position.head);
-            if let Err(overtaken) = self.write(&mut position, journal).await {
-                return overtaken;
+            let planned = self.plan_round(&position, &survey, &rounds.failed);
+            let has_news = planned.is_some() || is_hurried;
+            if let Some((mut journal, plan)) = planned {
+                journal.bundles = self.upload(&position, plan, &mut rounds).await;
+                doubt_restarts(&mut journal, &position.head, &position.dropped);
+                self.write(&mut position, journal).await?;
+            }
+            // Without a journal, nothing has changed. Then the last moment in the bucket stands for this one.
+            if position.head.is_whole() {
+                self.note_restorable(begun);
+            }
+            // The next poll tells the nodes how far the archive has come, so it should not wait.
+            if has_news {
+                self.around.hurry.moment.notify_one();
             }
         }
     }
@@ -231,110 +221,59 @@ impl<'a> Coordinator<'a> {
         survey: &Survey,
         failed: &BTreeSet<u64>,
     ) -> Option<(Journal, UploadPlan)> {
-        let Position { next, head, written } = position;
+        let Position { next, head, last_moment_written, .. } = position;
         let mut known = lock(&self.known);
         let plan = Planner { journal: *next, head, survey, failed }.plan(known.logs.keys());
         let is_idle = plan.is_empty() && failed.is_empty() && known.pending.is_idle(&head.marks);
-        if is_idle && written.elapsed() < self.around.settings.interval * IDLE_INTERVALS {
+        let idle_time = self.around.settings.interval * IDLE_INTERVALS;
+        if is_idle && last_moment_written.is_some_and(|written| written.elapsed() < idle_time) {
             return None;
         }
         // The moments are taken before the uploads, which then cover them.
         let mut journal = Journal { moments: known.pending.take(&head.marks), ..Journal::default() };
-        journal.ended = known.forget_deleted(survey);
-        // A reader goes back to the last journal with a head, so some must have one.
-        if next.is_multiple_of(small_in_tests(4, 64)) {
-            journal.head = Some(head.clone());
-        }
+        journal.ended = known.forget_deleted(survey, self.around.settings.keep);
         Some((journal, plan))
     }
 
-    /// Returns the bundles, and the nodes that have failed.
-    async fn upload(&self, journal: u64, plan: UploadPlan) -> (Vec<Bundle>, BTreeSet<u64>) {
+    async fn upload(&self, position: &Position, plan: UploadPlan, rounds: &mut Rounds) -> Vec<Bundle> {
+        let patience = rounds.upload_patience;
         let ask = |(raft, tasks)| async move {
-            let message = Upload { journal, writer: self.writer, tasks }.encoded();
-            (raft, self.around.nodes.ask::<Uploaded>(raft, UPLOAD, message, UPLOAD_PATIENCE).await)
+            let message = Upload { journal: position.next, writer: position.writer, tasks }.encoded();
+            (raft, self.around.nodes.ask::<Uploaded>(raft, UPLOAD, message, patience).await)
         };
+        let begun = Instant::now();
+        let answers = join_all(plan.into_iter().map(ask)).await;
+        // On a slow link, the next round may need as long as this one, or longer if this has timed out.
+        rounds.upload_patience = UPLOAD_PATIENCE.max(begun.elapsed() * 4);
+
+        rounds.failed.clear();
         let mut bundles = Vec::new();
-        let mut failed = BTreeSet::new();
         let mut trouble = None;
-        for (raft, answer) in join_all(plan.into_iter().map(ask)).await {
+        for (raft, answer) in answers {
             let Ok(uploaded) = answer else {
                 // The polls and the status of the cluster say why a node does not answer.
-                failed.insert(raft);
+                rounds.failed.insert(raft);
                 continue;
             };
             bundles.extend(uploaded.bundles);
             if let Some(why) = uploaded.failure {
-                failed.insert(raft);
+                rounds.failed.insert(raft);
                 trouble.get_or_insert_with(|| self.blame(raft, &why));
             }
         }
         self.set_trouble(Work::Upload, trouble);
-        (bundles, failed)
+        bundles
     }
 
-    async fn write(&self, position: &mut Position, journal: Journal) -> Result<(), Overtaken> {
-        let objects = &self.around.objects;
-        let name = Folder::Journal.name(position.next);
-        let journal = Journal { writer: self.writer, ..journal };
-        let content = seal(&objects.path(name), &journal);
-        // A failed write may have taken effect, so only the very same one may follow it.
-        loop {
-            match objects.create(name, content.clone()).await {
-                Ok(true) => break,
-                Ok(false) => return Err(Overtaken),
-                Err(error) => self.set_trouble(Work::Journal, Some(error.to_string())),
-            }
-            sleep(self.around.settings.interval).await;
-        }
-        self.set_trouble(Work::Journal, None);
-
-        // Only now may the nodes learn that the archive has these entries.
-        position.head.apply(position.next, &journal);
-        position.next += 1;
-        position.written = Instant::now();
-        let ends = position.head.tails.iter().map(|(key, tail)| (key.clone(), tail.end));
-        lock(&self.known).archived = Some(ends.collect());
-        if let Some(millis) = position.head.whole_millis {
-            self.note_restorable(millis);
-        }
-        self.journal_written.notify_one();
-        Ok(())
-    }
-
-    fn note_restorable(&self, millis: u64) {
-        lock(&self.known).restorable_millis = Some(millis);
+    fn note_restorable(&self, begun: Instant) {
+        lock(&self.known).restorable = Some(begun);
         // The other nodes learn this with the next poll. This one may be waiting for it in order to stop.
-        lock(&self.around.status).note_moment(self.now_millis().saturating_sub(millis));
+        lock(&self.around.status).note_moment(begun.elapsed());
     }
 
     /// The age of the newest moment that can be restored.
-    fn lag_millis(&self) -> Option<u64> {
-        let restorable_millis = lock(&self.known).restorable_millis?;
-        Some(self.now_millis().saturating_sub(restorable_millis))
-    }
-
-    async fn keep_pruning(&self) {
-        let Settings { interval, keep, .. } = self.around.settings;
-        let pause = (keep / 8).clamp(interval, Duration::from_secs(6 * 60 * 60));
-        loop {
-            sleep(interval * IDLE_INTERVALS).await;
-            // While the archive is behind, an expired moment may be the only one that can be restored.
-            let is_current = self.lag_millis().is_some_and(|lag| Duration::from_millis(lag) < keep / 2);
-            if !is_current {
-                continue;
-            }
-            match prune(&self.around.objects, keep, pause).await {
-                Ok(()) => {
-                    self.set_trouble(Work::Pruning, None);
-                    sleep(pause).await;
-                }
-                Err(error) => {
-                    self.set_trouble(Work::Pruning, Some(format!("old objects stay: {error}")));
-                    sleep(pause / 12).await;
-                }
-            }
-        }
+    fn lag(&self) -> Option<Duration> {
+        lock(&self.known).restorable.map(|begun| begun.elapsed())
     }
 }
 
@@ -346,13 +285,16 @@ impl Known {
     }
 
     /// Returns the deleted logs that no node has had for a minute. A node that restarts reports them late.
-    fn forget_deleted(&mut self, survey: &Survey) -> Vec<String> {
+    /// One that is down may have their last records, so then they wait until those would have expired.
+    fn forget_deleted(&mut self, survey: &Survey, keep: Duration) -> Vec<String> {
         for (key, last_seen) in &mut self.logs {
             if survey.copies(key).next().is_some() || self.pending.newest.contains_key(key) {
                 *last_seen = Instant::now();
             }
         }
-        let patience = Duration::from_secs(small_in_tests(10, 60));
+        let minute = Duration::from_secs(small_in_tests(10, 60));
+        let have_all_answered = self.last_silence.is_none_or(|silence| silence.elapsed() >= minute);
+        let patience = if have_all_answered { minute } else { keep.max(minute) };
         let gone = self.logs.iter().filter(|(_, last_seen)| last_seen.elapsed() >= patience);
         let gone: Vec<String> = gone.map(|(key, _)| key.clone()).collect();
         for key in &gone {

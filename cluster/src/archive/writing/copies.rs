@@ -16,11 +16,12 @@ use crate::format::entry::Entry;
 use crate::format::state::State;
 use crate::heal::inspect::directory;
 use crate::host::logs::Logs;
-use crate::offline::share::open_entries;
+use crate::offline::share::{has_files, open_entries};
 use crate::replica::group::Group;
 use crate::replica::retention::holds::Holds;
 use crate::replica::storage::machine::{Files, load};
 use crate::replica::storage::store::read;
+use crate::support::io::Io;
 
 /// One read takes about this much.
 pub(super) const READ_BYTES: usize = 256 << 10;
@@ -52,6 +53,23 @@ impl LocalCopies {
 
     pub(super) fn is_running(&self, key: &str) -> bool {
         self.logs.running(key).is_ok()
+    }
+
+    /// The keys that begin with `prefix`, of the logs that have files here.
+    pub(super) async fn with_files(&self, prefix: String) -> io::Result<Vec<String>> {
+        let keys = self.logs.on_disk().await?;
+        let config = self.config.clone();
+        let filter = move || {
+            let mut found = Vec::new();
+            // A deleted log can leave an empty directory.
+            for key in keys.into_iter().filter(|key| key.starts_with(&prefix)) {
+                if has_files(&config.disk, &config.directory, &key)? {
+                    found.push(key);
+                }
+            }
+            Ok(found)
+        };
+        Io::of(&*self.config.disk).run(filter).await
     }
 
     /// Blocks.
@@ -120,6 +138,13 @@ impl LocalCopy {
             }
             LocalCopy::Deleted { committed_end, .. } => Committed { end: *committed_end, is_partial: false },
         }
+    }
+
+    /// The current state, if the log has never had a record. Then that state is all that a restore needs.
+    pub(super) fn state_without_records(&self) -> Option<State> {
+        let LocalCopy::Running(group) = self else { return None };
+        let state = group.applied.state();
+        (state.next_offset == 0).then(|| state.clone())
     }
 
     /// The first entries of `indexes`, and at least one. Blocks.

@@ -1,6 +1,7 @@
 //! What the coordinator asks the nodes, and their answers.
 //!
-//! Invariant: nodes of different releases exchange these. A change needs a new protocol version.
+//! Invariant: nodes of different releases exchange these. A change needs a new protocol version, but a new
+//! kind does not: an older node refuses it, and its sender must cope with that.
 
 use std::collections::BTreeMap;
 
@@ -11,6 +12,10 @@ use crate::format::messages::inquiry::{ByLog, Wire};
 /// The kinds of `Inquiry::Archive`.
 pub(super) const POLL: u8 = 1;
 pub(super) const UPLOAD: u8 = 2;
+/// Any node asks the registry's leader for a moment and a round at once. The answer is a flag that says nothing.
+pub(super) const HURRY: u8 = 3;
+/// Any node asks another about its logs whose keys begin with some text. The answer is [`Files`].
+pub(super) const FILES: u8 = 4;
 
 /// The answer to a [`Poll`], by the keys of the logs.
 pub(super) type Reports = BTreeMap<String, Report>;
@@ -45,6 +50,13 @@ encoded! {
         commits: u64,
         /// The end before the first commit that is later than [`Poll::commits`], if that is known.
         end_before: Option<u64>,
+    }
+
+    struct Files {
+        /// The keys of those that have files.
+        present: Vec<String>,
+        /// See `Holds::abandoned`.
+        abandoned: Vec<(String, u64)>,
     }
 
     struct Upload {

@@ -4,7 +4,8 @@
 //! archiver            starts the worker, and the coordinator while this node leads the registry
 //!  ├ coordinator      takes moments (polls, moments), plans uploads (planning), and writes the journal
 //!  │  ├ nodes         sends its requests (messages) to the inbox of each node, also to its own
-//!  │  └ pruning       removes what has expired
+//!  │  ├ notes         keeps in the registry what must outlive the bucket
+//!  │  └ upkeep        runs the audit, the scrub and the pruning
 //!  └ worker           answers the requests in this node's inbox
 //!     └ uploader      uploads the bundles that the packer makes from this node's logs (copies)
 //! ```
@@ -17,9 +18,9 @@ mod copies;
 mod messages;
 mod moments;
 mod nodes;
+pub(super) mod notes;
 mod packer;
 mod planning;
-pub(super) mod pruning;
 mod status;
 mod uploader;
 mod worker;

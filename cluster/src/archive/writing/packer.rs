@@ -14,9 +14,12 @@ use super::messages::UploadTask;
 use crate::archive::journal::{Piece, Tail, bundle_bytes};
 use crate::format::codec::length;
 use crate::format::entry::Entry;
+use crate::format::names::split;
 use crate::format::operation::Operation;
+use crate::format::state::State;
 use crate::support::io::is_damage;
 use crate::support::rules::{Rule, broken};
+use crate::support::seed::small_in_tests;
 
 /// How a copy relates to the end of its stream in the archive.
 #[derive(PartialEq, Eq)]
@@ -54,6 +57,20 @@ fn fit(copy: &LocalCopy, tail: &Tail, is_newest: bool) -> io::Result<Fit> {
     }
 }
 
+/// The registry gets a piece in nearly each journal, and a restore needs all since the last base. So it gets
+/// bases often, but a large one only after more journals.
+fn due_base(copy: &LocalCopy, tail: &Tail, journal: u64) -> Option<State> {
+    const BYTES_PER_JOURNAL: u64 = 32 << 10;
+    let journals = journal.saturating_sub(tail.base_journal);
+    let is_last_base_in_use = tail.needed == tail.base.0;
+    if journals < small_in_tests(6, 32) || !is_last_base_in_use {
+        return None;
+    }
+    let state = copy.state_without_records()?;
+    let is_small = state.values.bytes() as u64 <= journals.saturating_mul(BYTES_PER_JOURNAL);
+    (is_small && state.end() > tail.end).then_some(state)
+}
+
 fn checksum_of(entry: &Entry) -> u32 {
     crc32fast::hash(&entry.encoded())
 }
@@ -74,6 +91,8 @@ struct Job {
     checked_end: u64,
     /// The indexes that are still to be packed.
     left: Range<u64>,
+    /// The state at the end of those, which follows them as a base.
+    last_base: Option<State>,
 }
 
 impl Job {
@@ -164,7 +183,7 @@ impl Packer {
                 break;
             };
             if let Err(error) = self.go_on(&key, outcome) {
-                failure = Some(format!("log {key}: {error}"));
+                failure = Some(format!("{}: {error}", split(&key).0));
             }
         }
         let content = std::mem::take(&mut self.content).into();
@@ -204,22 +223,23 @@ impl Packer {
             Fit::NeedsNewStream => return self.begin_stream(key, copy),
             Fit::Continues => {}
         }
-        if wants_base {
+        let last_base = due_base(&copy, &tail, self.journal);
+        if wants_base && last_base.is_none() {
             // A further base must be later than the last one, and the stream must have its next entry.
-            self.add_base(&key, &copy, tail.stream, tail.base.0.saturating_add(1)..tail.end)?;
+            self.add_snapshot(&key, &copy, tail.stream, tail.base.0.saturating_add(1)..tail.end)?;
         }
-        let left = tail.end..copy.committed().end;
-        Ok(Some(Job { key, copy, stream: tail.stream, checked_end: tail.begun, left }))
+        let left = tail.end..last_base.as_ref().map_or_else(|| copy.committed().end, State::end);
+        Ok(Some(Job { key, copy, stream: tail.stream, checked_end: tail.begun, left, last_base }))
     }
 
     fn begin_stream(&mut self, key: String, copy: LocalCopy) -> io::Result<Option<Job>> {
         let stream = self.journal;
-        let left = self.add_base(&key, &copy, stream, copy.indexes().start..u64::MAX)?;
-        Ok(left.map(|left| Job { key, copy, stream, checked_end: left.end, left }))
+        let left = self.add_snapshot(&key, &copy, stream, copy.indexes().start..u64::MAX)?;
+        Ok(left.map(|left| Job { key, copy, stream, checked_end: left.end, left, last_base: None }))
     }
 
     /// Adds the snapshot if its index is `useful`. Returns the committed entries after it.
-    fn add_base(
+    fn add_snapshot(
         &mut self,
         key: &str,
         copy: &LocalCopy,
@@ -233,19 +253,23 @@ impl Packer {
         if committed.is_partial || first > committed.end || !useful.contains(&first) {
             return Ok(None);
         }
-        let encoded = snapshot.encode();
+        self.add_base(key, stream, &snapshot, committed.end);
+        Ok(Some(first..committed.end))
+    }
+
+    fn add_base(&mut self, key: &str, stream: u64, state: &State, end: u64) {
+        let encoded = state.encode();
         self.pieces.push(Piece {
             key: key.to_string(),
             stream,
             is_base: true,
-            first,
-            end: committed.end,
+            first: state.end(),
+            end,
             bytes: length(encoded.len()),
             checksum: crc32fast::hash(&encoded),
             last_checksum: 0,
         });
         self.content.extend(encoded);
-        Ok(Some(first..committed.end))
     }
 
     fn add_entries(&mut self, mut job: Job) -> io::Result<Option<Job>> {
@@ -268,10 +292,14 @@ impl Packer {
             });
             self.last_packed.clone_from(&job.key);
         }
-        match stopped? {
-            Stop::AtLimit => Ok(Some(job)),
-            Stop::AtRepair => self.begin_stream(job.key, job.copy),
+        if let Stop::AtRepair = stopped? {
+            return self.begin_stream(job.key, job.copy);
         }
+        // The base comes after all its entries, so that a failure between two bundles leaves no hole.
+        if let Some(state) = job.last_base.take_if(|_| job.left.is_empty()) {
+            self.add_base(&job.key, job.stream, &state, state.end());
+        }
+        Ok(Some(job))
     }
 
     /// `last` gets the last entry that was copied, also after an error.

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::messages::{Report, UploadTask};
 use super::moments::Survey;
-use crate::archive::journal::{Head, Journal, Tail};
+use crate::archive::journal::{Head, Journal, Piece, Tail};
 use crate::support::seed::small_in_tests;
 
 /// The tasks of each node, by its raft id.
@@ -67,9 +67,11 @@ impl Planner<'_> {
 }
 
 /// Where a log begins a new stream, nothing shows which of the two the journal's moments mean.
-pub(super) fn doubt_restarts(journal: &mut Journal, head: &Head) {
-    let pieces = journal.bundles.iter().flat_map(|bundle| &bundle.pieces);
-    for piece in pieces.filter(|piece| piece.is_base && head.is_restart(piece)) {
+/// `dropped` has the keys of the logs whose streams a loss has ended.
+pub(super) fn doubt_restarts(journal: &mut Journal, head: &Head, dropped: &BTreeSet<String>) {
+    let is_restart =
+        |piece: &&Piece| piece.is_base && (head.is_restart(piece) || dropped.contains(&piece.key));
+    for piece in journal.bundles.iter().flat_map(|bundle| &bundle.pieces).filter(is_restart) {
         // A moment lists only changes. So the first one must repeat the mark that it would inherit.
         if let Some(first) = journal.moments.first_mut()
             && let Some(inherited) = head.marks.get(&piece.key)

@@ -71,8 +71,10 @@ impl Uploader {
             let checked = timeout(FIRST_READ, self.check_bucket(&upload)).await;
             checked.map_err(|_| io::Error::other("the storage does not answer"))??;
         }
-        // The time may not suffice for all, and no log must always come last.
-        upload.tasks.sort_by_cached_key(|_| random());
+        // The time may not suffice for all, and no log must always come last. But the logs of a topic stay
+        // side by side, so that its restore downloads no others.
+        let start = usize::try_from(random() % (upload.tasks.len() as u64 + 1)).unwrap_or(0);
+        upload.tasks.rotate_left(start);
         let journal = upload.journal;
         let bundles = self.pack(Packer::new(self.copies.clone(), journal, upload.tasks));
 

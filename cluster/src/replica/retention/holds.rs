@@ -2,7 +2,7 @@
 //!
 //! Invariant: they never take more space than is still free. So a dead bucket never fills the disk.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -21,6 +21,8 @@ use crate::support::rules::{Rule, broken};
 /// Unless the disk is full, a deleted log of any size may wait this long. It does not grow.
 const GRACE: Duration = Duration::from_secs(120);
 
+const MOST_ABANDONED: usize = 4096;
+
 const SHORT: &str = "the disk is short of space";
 const DAMAGED: &str = "this copy is damaged";
 
@@ -38,6 +40,18 @@ struct Known {
     deleted: BTreeMap<String, (Range<u64>, Instant)>,
     /// Since when each deleted log has failed to open.
     unreadable: BTreeMap<String, Instant>,
+    /// The last deleted logs that have gone before the archive had them, each with its committed end.
+    abandoned: VecDeque<(String, u64)>,
+}
+
+impl Known {
+    fn abandon(&mut self, key: &str, end: u64, why: &str) {
+        warn_of_loss(key, why);
+        if self.abandoned.len() == MOST_ABANDONED {
+            self.abandoned.pop_front();
+        }
+        self.abandoned.push_back((key.to_string(), end));
+    }
 }
 
 /// All logs go by their keys.
@@ -74,12 +88,16 @@ impl Holds {
 
     /// Lets the files of a deleted log go. Returns whether they were waiting.
     pub(crate) fn give_up(&self, key: &str) -> bool {
-        let was_waiting =
-            lock(&self.known).deleted.get_mut(key).map(|(entries, _)| *entries = 0..0).is_some();
-        if was_waiting {
-            warn_of_loss(key, DAMAGED);
-        }
-        was_waiting
+        let mut known = lock(&self.known);
+        let Some((entries, _)) = known.deleted.get_mut(key) else { return false };
+        let end = std::mem::replace(entries, 0..0).end;
+        known.abandon(key, end, DAMAGED);
+        true
+    }
+
+    /// The deleted logs that this node has given up since its start, each with its committed end.
+    pub(crate) fn abandoned(&self) -> Vec<(String, u64)> {
+        lock(&self.known).abandoned.iter().cloned().collect()
     }
 
     /// Whether a deleted log that cannot be read gets another try. A lack of handles, for example, passes.
@@ -109,15 +127,14 @@ impl Holds {
             known.held.insert(key.to_string(), bytes);
         }
         let (has_room, mut known) = (self.has_room(), lock(&self.known));
-        let stays = known.deleted.get(key).is_some_and(|(entries, since)| {
-            let is_wanted =
-                known.archived.get(key).map_or(known.learned <= Some(*since), |end| *end < entries.end);
-            let can_wait = has_room || since.elapsed() < GRACE && !self.space.is_full();
-            if is_wanted && !can_wait {
-                warn_of_loss(key, SHORT);
-            }
-            is_wanted && can_wait
-        });
+        let Some((entries, since)) = known.deleted.get(key).cloned() else { return false };
+        let is_wanted =
+            known.archived.get(key).map_or(known.learned <= Some(since), |end| *end < entries.end);
+        let can_wait = has_room || since.elapsed() < GRACE && !self.space.is_full();
+        if is_wanted && !can_wait {
+            known.abandon(key, entries.end, SHORT);
+        }
+        let stays = is_wanted && can_wait;
         if !stays {
             known.deleted.remove(key);
             known.held.remove(key);

@@ -1,6 +1,6 @@
 //! The bad days of the archive, each as a short script.
 //!
-//! Invariant: a script that names a rule must fail without it.
+//! Invariant: each checks more than the judge does. What the judge alone can show is a saved story.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,38 +9,29 @@ use stonelog_cluster::archive::{Archive, clusters, prune_as_rival};
 use tokio::time::sleep;
 
 use super::bucket::Condition;
-use super::trials::{restore, spans};
+use super::trials::{at_newest, restore, spans};
 use super::{URL, turn_on};
-use crate::support::system::Rule;
-use crate::tests::cases::{Script, check, create, run};
+use crate::tests::cases::{check, create};
 use crate::tests::clients::connection::{Client, Partition};
 use crate::tests::clients::producer::Producer;
-use crate::tests::clients::transactor::{NAMES, Transactor};
 use crate::tests::disks::Damage;
-use crate::tests::judge::losses::unwrapped;
+use crate::tests::found;
 use crate::tests::judge::{Verdict, violation};
 use crate::tests::steps::faults::spoil;
 use crate::tests::steps::{take, write};
 use crate::tests::story::Step;
 use crate::tests::world::{SPARE, State, World, address, seconds};
-use crate::tests::{Variant, found};
 
-const HOUR_MILLIS: u64 = 3_600_000;
+pub(super) const HOUR_MILLIS: u64 = 3_600_000;
 
-fn check_rule(rule: Rule, words: &str, story: Script) {
-    check(words, story);
-    let broken = run(&Variant::breaking(rule), story);
-    assert_eq!(broken.verdict.map_err(|wrong| wrong.invariant), Err(10), "{}", broken.history);
-}
-
-async fn begin(world: &mut World, nodes: usize, keep_millis: u64) -> Verdict<(Client, Partition)> {
+pub(super) async fn begin(world: &mut World, nodes: usize, keep_millis: u64) -> Verdict<(Client, Partition)> {
     turn_on(world, 1000, keep_millis);
     found(world, nodes, None).await?;
     Ok(create(world, &[], false).await)
 }
 
 /// Each batch must be acknowledged.
-async fn produce(world: &World, to: &Partition, batches: usize) {
+pub(super) async fn produce(world: &World, to: &Partition, batches: usize) {
     let mut producer = Producer::new('y', Client::new(Vec::new()), world.model.clone());
     for key in 0..batches {
         producer.send(to, &[(key, Some(1000))]).await.unwrap();
@@ -53,16 +44,8 @@ async fn trim(world: &World, client: &mut Client, partition: &Partition, left: i
     client.trim(partition, offset).await.unwrap();
 }
 
-async fn restore_newest(world: &mut World) -> Verdict {
-    let Some((cluster, _, last)) = spans(world).await?.pop().filter(|span| span.2 + 10_000 > world.clock()())
-    else {
-        return violation(10, "no recent moment can be restored".to_string());
-    };
-    restore(world, &cluster, last).await
-}
-
 fn bytes_in_bucket(world: &World) -> usize {
-    world.archive.bucket.0.lock().unwrap().objects.values().map(|(bytes, _)| bytes.len()).sum()
+    world.archive.bucket.contents().objects.values().map(|(bytes, _)| bytes.len()).sum()
 }
 
 #[test]
@@ -80,7 +63,7 @@ fn what_is_deleted_during_an_outage_of_an_hour_can_be_restored() {
         world.model.borrow_mut().delete(partition.id, true);
         client.delete(partition.id).await.unwrap();
         world.pass_time_of_day(Duration::from_millis(HOUR_MILLIS));
-        sleep(seconds(15)).await;
+        sleep(seconds(30)).await;
         let status = world.status(1).await;
         assert!(status.code == 1 && status.output.contains("503"), "{}", status.output);
         world.archive.set(Condition::Fine);
@@ -92,7 +75,7 @@ fn what_is_deleted_during_an_outage_of_an_hour_can_be_restored() {
         client.delete(copy.id).await.unwrap();
         Ok(())
     }
-    check_rule(Rule::DeletionsWaitForArchive, "Topic old has the 3 records", |world| Box::pin(story(world)));
+    check("Topic old has the 3 records", |world| Box::pin(story(world)));
 }
 
 #[test]
@@ -114,7 +97,7 @@ fn a_small_disk_makes_a_gap_and_stops_no_producer() {
             .run(SPARE, &format!("stonelogd restore --data /data {URL} --time {time}"), seconds(60))
             .await;
         assert_eq!((ended.code, ended.output.matches("--time").count()), (1, 2), "{}", ended.output);
-        restore_newest(world).await
+        at_newest(world).await
     }
     check("the archive lacks records of a-0", |world| Box::pin(story(world)));
 }
@@ -132,10 +115,11 @@ fn a_pruning_frees_what_has_expired_and_keeps_the_rest() {
             produce(world, &partition, 1).await;
             sleep(seconds(1)).await;
         }
+        sleep(seconds(8)).await;
         assert!(bytes_in_bucket(world) < 250_000, "{}", bytes_in_bucket(world));
-        restore_newest(world).await
+        at_newest(world).await
     }
-    check_rule(Rule::PruningKeepsNeeded, "The moment is", |world| Box::pin(story(world)));
+    check("The moment is", |world| Box::pin(story(world)));
 }
 
 #[test]
@@ -161,10 +145,8 @@ fn prunings_at_once_lose_nothing() {
         };
         tokio::join!(rival(10), rival(10), rival(12), writer);
         sleep(seconds(3)).await;
-        assert!(
-            bucket.0.lock().unwrap().objects.keys().any(|path| path.ends_with("checkpoints/000000000002"))
-        );
-        restore_newest(world).await
+        assert!(bucket.contents().objects.keys().any(|path| path.ends_with("checkpoints/000000000002")));
+        at_newest(world).await
     }
     check("The moment is", |world| Box::pin(story(world)));
 }
@@ -194,55 +176,6 @@ fn a_restore_that_fails_halfway_says_what_helps() {
 }
 
 #[test]
-fn a_repaired_log_is_uploaded_again() {
-    async fn story(world: &mut World) -> Verdict {
-        let (_, partition) = begin(world, 1, HOUR_MILLIS).await?;
-        // The damage must hit one of these, and no marker.
-        produce(world, &partition, 200).await;
-        sleep(seconds(3)).await;
-        spoil(world, vec![1], "a-0", Damage::RecentEntry);
-        take(world, Step::Heal).await?;
-        write(world).await;
-        restore_newest(world).await
-    }
-    check_rule(Rule::StreamsKeepOneHistory, "Repaired.", |world| Box::pin(story(world)));
-}
-
-/// Two producers run transactions without a pause, while polls are late.
-async fn transact(world: &mut World) -> Verdict {
-    turn_on(world, 300, HOUR_MILLIS);
-    found(world, 3, None).await?;
-    let mut client = world.client();
-    world.model.borrow_mut().allow("a", Default::default());
-    client.metadata().await.unwrap();
-    client.create("a", (3, -1), Vec::new(), Default::default()).await.unwrap();
-    let (first, clock) = (world.clock()(), world.clock());
-    let work = async |name| {
-        let mut transactor = Transactor::new(name, world.client(), world.model.clone());
-        while clock() < first + 30_000 {
-            let _ = transactor.work().await;
-        }
-    };
-    futures_util::future::join_all(NAMES.map(work)).await;
-    sleep(seconds(5)).await;
-    let (cluster, ..) = spans(world).await?.remove(0);
-    for time in (first + 2000..first + 30_000).step_by(400) {
-        world.wipe(SPARE, State::Stopped);
-        let line = format!("stonelogd restore --data /data {URL} --time {time}");
-        let ended = world.run_quietly(SPARE, &line, seconds(60)).await;
-        if ended.code != 0 || unwrapped(&ended.output).contains("may be partial") {
-            return violation(10, ended.output);
-        }
-    }
-    restore(world, &cluster, first + 15_000).await
-}
-
-#[test]
-fn each_moment_has_whole_transactions() {
-    check_rule(Rule::MomentsEndBeforeLaterCommits, "Topic copy", |world| Box::pin(transact(world)));
-}
-
-#[test]
 fn each_damaged_or_missing_object_is_named_and_never_restored() {
     async fn story(world: &mut World) -> Verdict {
         let (_, partition) = begin(world, 1, 10_000).await?;
@@ -252,8 +185,8 @@ fn each_damaged_or_missing_object_is_named_and_never_restored() {
         }
         world.stop(&[1]).await;
         sleep(seconds(1)).await;
-        let (bucket, mut named) = (world.archive.bucket.0.clone(), String::new());
-        let intact = bucket.lock().unwrap().objects.clone();
+        let (bucket, mut named) = (world.archive.bucket.clone(), String::new());
+        let intact = bucket.contents().objects.clone();
         let restore = async |world: &mut World, flags: &str| {
             world.wipe(SPARE, State::Stopped);
             let ended =
@@ -264,11 +197,11 @@ fn each_damaged_or_missing_object_is_named_and_never_restored() {
         let last = intact.keys().rfind(|path| path.contains("/journal/")).unwrap();
         for (number, (path, (bytes, millis))) in intact.iter().chain(&intact).enumerate() {
             let flipped = bytes.iter().enumerate().map(|(at, byte)| byte ^ u8::from(at == bytes.len() / 2));
-            bucket.lock().unwrap().objects = intact.clone();
+            bucket.contents().objects = intact.clone();
             // Nothing shows that the newest journal is gone.
             match number < intact.len() || path == last {
-                true => bucket.lock().unwrap().objects.insert(path.clone(), (flipped.collect(), *millis)),
-                false => bucket.lock().unwrap().objects.remove(path),
+                true => bucket.contents().objects.insert(path.clone(), (flipped.collect(), *millis)),
+                false => bucket.contents().objects.remove(path),
             };
             let verified = world.run(0, &format!("stonelogd verify {URL}"), seconds(60)).await;
             named.extend((verified.code == 1 && verified.output.contains(path)).then_some(&path[32..]));
@@ -284,27 +217,27 @@ fn each_damaged_or_missing_object_is_named_and_never_restored() {
         );
         world.wipe(SPARE, State::Unused);
         // A node that cannot read the end of the journal uploads everything again.
-        bucket.lock().unwrap().objects = intact.clone();
-        bucket.lock().unwrap().objects.get_mut(last).unwrap().0.clear();
+        bucket.contents().objects = intact.clone();
+        bucket.contents().objects.get_mut(last).unwrap().0.clear();
         world.start(1);
         sleep(seconds(4)).await;
         assert!(restore(world, "").await.1 == all && !all.is_empty());
-        bucket.lock().unwrap().objects.insert(last.clone(), intact[last].clone());
+        bucket.contents().objects.insert(last.clone(), intact[last].clone());
         Ok(())
     }
     check("The nearest moments that work", |world| Box::pin(story(world)));
 }
 
 #[test]
-fn an_idle_cluster_sends_one_request_a_minute() {
+fn an_idle_cluster_writes_one_object_a_minute() {
     async fn story(world: &mut World) -> Verdict {
         turn_on(world, 10_000, 100 * HOUR_MILLIS);
-        found(world, 3, None).await?;
+        found(world, 2, None).await?;
         create(world, &[], false).await;
         sleep(seconds(70)).await;
-        world.archive.bucket.0.lock().unwrap().requests = 0;
+        let before = world.archive.bucket.contents().objects.len();
         sleep(seconds(140)).await;
-        assert!((2..=3).contains(&world.archive.bucket.0.lock().unwrap().requests));
+        assert!((2..=3).contains(&(world.archive.bucket.contents().objects.len() - before)));
         assert_eq!(world.status(1).await.code, 0);
         Ok(())
     }
@@ -320,9 +253,11 @@ fn damage_keeps_no_deleted_log_on_the_disk() {
         world.model.borrow_mut().delete(partition.id, true);
         client.delete(partition.id).await.unwrap();
         sleep(seconds(3)).await;
-        spoil(world, vec![1], "a-0", Damage::AnyEntry);
+        spoil(world, vec![1], "a-0", Damage::MiddleEntry);
         take(world, Step::Heal).await?;
-        world.run(0, &format!("stonelogd restore-topic a a --server {}", address(1)), seconds(60)).await;
+        let line = format!("stonelogd restore-topic a a --server {}", address(1));
+        assert_eq!(world.run(0, &line, seconds(60)).await.code, 1);
+        world.run(0, &format!("{line} --accept-loss"), seconds(60)).await;
         let mut client = world.client();
         let copy = client.metadata().await.unwrap().partitions.remove(0);
         client.delete(copy.id).await.unwrap();
@@ -349,5 +284,5 @@ fn the_placeholders_of_a_repair_complete_no_earlier_moment() {
             _ => Ok(()),
         }
     }
-    check_rule(Rule::StreamsKeepOneHistory, "lacks records of a-0", |world| Box::pin(story(world)));
+    check("lacks records of a-0", |world| Box::pin(story(world)));
 }

@@ -4,6 +4,12 @@
 
 pub mod bucket;
 mod cases;
+mod clocks;
+pub mod harm;
+pub mod health;
+mod losses;
+pub mod steps;
+mod topics;
 pub mod trials;
 
 use std::cell::{Cell, RefCell};
@@ -19,6 +25,7 @@ use super::judge::model::Model;
 use super::world::World;
 use crate::support::bucket::SIMULATED;
 use bucket::{Condition, SimBucket};
+use clocks::Clocks;
 
 pub const URL: &str = "sim://bucket";
 const DAY_MILLIS: f64 = 86_400_000.0;
@@ -27,7 +34,13 @@ const DAY_MILLIS: f64 = 86_400_000.0;
 pub struct Archive {
     /// Empty if the run has no archive.
     pub flags: String,
+    interval_millis: u64,
+    /// For this long, the settings promise each moment.
     keep_millis: u64,
+    pub clocks: RefCell<Clocks>,
+    /// Whether an object has ever vanished or rotted, and whether the cluster may not know that yet.
+    is_harmed: bool,
+    has_fresh_harm: bool,
     bucket: SimBucket,
     /// The model at each time of day.
     past: Rc<RefCell<BTreeMap<u64, Rc<Model>>>>,
@@ -46,7 +59,7 @@ pub struct Archive {
 
 impl Archive {
     pub fn set(&self, condition: Condition) {
-        self.bucket.0.lock().unwrap().condition = condition;
+        self.bucket.contents().condition = condition;
     }
 
     /// Whether the nodes could keep all records until the archive had them.
@@ -55,11 +68,22 @@ impl Archive {
     }
 }
 
+fn flags(interval_millis: u64, keep_millis: u64) -> String {
+    let days = keep_millis as f64 / DAY_MILLIS;
+    format!("--archive {URL} --archive-interval-ms {interval_millis} --archive-days {days}")
+}
+
+/// The id of the cluster that the clients use, if a node runs.
+fn cluster_id(world: &World) -> Option<String> {
+    let id = world.nodes().iter().find_map(|node| node.status().cluster)?;
+    Some(format!("{id:032x}"))
+}
+
 /// Call this before the nodes are configured.
 pub fn turn_on(world: &mut World, interval_millis: u64, keep_millis: u64) {
     let (clock, model, archive) = (world.clock(), world.model.clone(), &mut world.archive);
-    let days = keep_millis as f64 / DAY_MILLIS;
-    archive.flags = format!("--archive {URL} --archive-interval-ms {interval_millis} --archive-days {days}");
+    archive.flags = flags(interval_millis, keep_millis);
+    archive.interval_millis = interval_millis;
     archive.keep_millis = keep_millis;
     archive.past.borrow_mut().insert(0, Rc::default());
     SIMULATED.set(Some(Arc::new(archive.bucket.clone())));
@@ -70,7 +94,7 @@ pub fn turn_on(world: &mut World, interval_millis: u64, keep_millis: u64) {
             past.borrow_mut()
                 .insert(clock(), frozen.clone().unwrap_or_else(|| model.borrow().clone().into()));
             real.set(frozen);
-            bucket.0.lock().unwrap().millis = clock();
+            bucket.contents().millis = clock();
             sleep(Duration::from_millis(500)).await;
         }
     });

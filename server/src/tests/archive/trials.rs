@@ -28,6 +28,29 @@ pub fn time_after(text: &str, words: &str) -> u64 {
     time.duration_since(Timestamp::UNIX_EPOCH).as_millis() as u64
 }
 
+/// When a clock has shown `label`.
+pub fn true_time(world: &World, label: u64) -> u64 {
+    world.archive.clocks.borrow().true_time(label, world.clock()())
+}
+
+/// `text` is what a command has printed.
+pub fn refuse_false_damage(world: &World, text: &str) -> Verdict {
+    let names_damage = [
+        "is damaged. It",
+        "is damaged. That",
+        "is missing",
+        "are missing",
+        "is too short",
+        "cannot be applied",
+    ];
+    match names_damage.iter().find(|words| text.contains(**words)) {
+        Some(words) if !world.archive.is_harmed => {
+            violation(10, format!("of a whole archive, it says {words:?}"))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// A trial runs with the same flags, so it has an archive of its own.
 pub fn note_trial(world: &mut World) {
     let cluster = world.nodes().last().and_then(|node| node.status().cluster);
@@ -44,10 +67,9 @@ pub async fn spans(world: &mut World) -> Verdict<Vec<Span>> {
         sleep(seconds(15)).await;
         text = unwrapped(&world.run(0, &verify, seconds(60)).await.output);
     }
-    let (now, archive, mut spans) = (world.clock()(), &mut world.archive, Vec::<Span>::new());
-    if text.contains("the archive is damaged") {
-        return violation(10, "the archive is damaged".to_string());
-    }
+    refuse_false_damage(world, &text)?;
+    let archive = &world.archive;
+    let mut spans = Vec::<Span>::new();
     for section in text.split("Cluster ").skip(1).filter(|section| !archive.trials.contains(&section[..32])) {
         if archive.is_complete() && section.contains(GAP) {
             return violation(10, "the archive has a gap without a cause".to_string());
@@ -55,12 +77,16 @@ pub async fn spans(world: &mut World) -> Verdict<Vec<Span>> {
         let span = |line| (section[..32].to_string(), time_after(line, "from "), time_after(line, " to "));
         spans.extend(section.split("Restorable").skip(1).map(span));
     }
-    for (cluster, time) in archive.shown.iter().filter(|(_, time)| time + archive.keep_millis > now + 1000) {
+    if spans.iter().any(|(_, first, last)| first > last) {
+        return violation(10, "`history` shows a range that runs backwards".to_string());
+    }
+    let is_promised = |label| true_time(world, label) + archive.keep_millis > world.clock()() + 1000;
+    for (cluster, time) in archive.shown.iter().filter(|(_, time)| is_promised(*time) && !archive.is_harmed) {
         if !spans.iter().any(|(other, first, last)| other == cluster && (first..=last).contains(&time)) {
             return violation(10, format!("the moment {time} has gone before its time"));
         }
     }
-    archive.shown.extend(spans.iter().map(|(cluster, _, last)| (cluster.clone(), *last)));
+    world.archive.shown.extend(spans.iter().map(|(cluster, _, last)| (cluster.clone(), *last)));
     Ok(spans)
 }
 
@@ -71,30 +97,79 @@ pub async fn at_random(world: &mut World) -> Verdict {
     let counts =
         Vec::from_iter(world.archive.past.borrow().range(first..=last).map(|(time, it)| (*time, it.count())));
     let busy = Vec::from_iter(counts.windows(2).filter(|pair| pair[0].1 < pair[1].1).map(|pair| pair[1].0));
-    let any = [first, last, first + below((last - first) as usize) as u64];
+    let mut any = vec![first, last];
+    // A span can bridge the jump of a clock, and no clock has shown the times in between.
+    if !world.archive.clocks.borrow().were_ever_wrong() {
+        any.push(first + below((last - first) as usize) as u64);
+    }
     restore(world, &cluster, pick(&busy).filter(|_| chance(2)).or(pick(&any)).unwrap()).await
 }
 
+pub async fn at_newest(world: &mut World) -> Verdict {
+    world.traffic.idle().await;
+    let newest = spans(world).await?.pop();
+    let Some((cluster, _, last)) = newest.filter(|span| span.2 + 10_000 > world.clock()()) else {
+        return violation(10, "no recent moment can be restored".to_string());
+    };
+    restore(world, &cluster, last).await
+}
+
+/// Each time that `history` shows must restore, with whole transactions, and with nothing later.
+pub async fn at_each(world: &mut World) -> Verdict {
+    world.traffic.idle().await;
+    for (cluster, first, last) in spans(world).await? {
+        let times: Vec<u64> =
+            world.archive.past.borrow().range(first..=last).map(|(time, _)| *time).collect();
+        for time in times {
+            let said = run_restore(world, &cluster, time).await?;
+            if let Some((_, text)) = said.filter(|(_, text)| text.contains("may be partial")) {
+                return violation(10, text);
+            }
+        }
+    }
+    world.wipe(SPARE, State::Unused);
+    Ok(())
+}
+
 fn has_expired(world: &World, time: u64) -> bool {
-    time + world.archive.keep_millis < world.clock()() + 30_000
+    true_time(world, time) + world.archive.keep_millis < world.clock()() + 30_000
+}
+
+/// Returns the flags that have chosen the moment, and what the command has said. `None` if it has expired.
+async fn run_restore(world: &mut World, cluster: &str, time: u64) -> Verdict<Option<(String, String)>> {
+    let mut flags = format!("--cluster {cluster} --time {time}");
+    let command = |flags: &str| format!("stonelogd restore --data /data {URL} {flags}");
+    world.wipe(SPARE, State::Stopped);
+    let mut ended = world.run(SPARE, &command(&flags), seconds(60)).await;
+    let offers: Vec<&str> = ended.output.lines().filter(|line| line.starts_with("  --moment ")).collect();
+    let were_clocks_wrong = world.archive.clocks.borrow().were_ever_wrong();
+    let offer = pick(&offers).filter(|_| ended.code == 1 && were_clocks_wrong).map(String::from);
+    if let Some(offer) = &offer {
+        flags = format!("--cluster {cluster} --moment {}", offer.split_whitespace().nth(1).unwrap());
+        ended = world.run(SPARE, &command(&flags), seconds(60)).await;
+    }
+    let text = unwrapped(&ended.output);
+    let may_have_gone = text.contains("begins after") || text.contains("has no moment") || were_clocks_wrong;
+    match ended.code {
+        0 if time_after(&text, "The moment is ") <= time => {}
+        1 if has_expired(world, time) && may_have_gone => return Ok(None),
+        _ => return violation(10, "a moment that `verify` shows is not restored".to_string()),
+    }
+    let is_label_true = true_time(world, time) == time && world.archive.clocks.borrow().were_right_near(time);
+    if offer.is_none() && is_label_true && true_time(world, time_after(&text, "The moment is ")) > time {
+        return violation(10, "a wrong clock makes the restore take a later moment".to_string());
+    }
+    Ok(Some((flags, text)))
 }
 
 pub async fn restore(world: &mut World, cluster: &str, time: u64) -> Verdict {
-    let moment = format!("--cluster {cluster} --time {time}");
-    world.wipe(SPARE, State::Stopped);
-    let ended =
-        world.run(SPARE, &format!("stonelogd restore --data /data {URL} {moment}"), seconds(60)).await;
-    let text = unwrapped(&ended.output);
-    match ended.code {
-        0 if time_after(&text, "The moment is ") <= time => {}
-        1 if has_expired(world, time) && text.contains("begins after") => return Ok(()),
-        _ => return violation(10, "a moment that `verify` shows is not restored".to_string()),
-    }
+    let Some((moment, text)) = run_restore(world, cluster, time).await? else { return Ok(()) };
     sleep(seconds(1)).await;
-    let moment_millis = time_after(&text, "The moment is ");
+    let moment_millis = true_time(world, time_after(&text, "The moment is "));
+    let begun_millis = true_time(world, time_after(&text, "acknowledged before "));
     let mut then = {
         let past = world.archive.past.borrow();
-        let (_, before) = past.range(..time_after(&text, "acknowledged before ")).next_back().unwrap();
+        let (_, before) = past.range(..begun_millis).next_back().unwrap();
         Model::between(before, past.range(moment_millis + 1..).next().unwrap().1)
     };
     then.adopt_settings(&world.model.borrow());
@@ -137,6 +212,7 @@ async fn copy_topic(
         0 => {}
         _ if says("no such topic") || says("was no topic") => return then.judge_copy("a-0", &[], now),
         _ if may_expire || says("has changed since") => return Ok(()),
+        _ if says("With --accept-loss") && !world.archive.is_complete() => return Ok(()),
         _ => return violation(10, "the topic is not restored".to_string()),
     }
     let mut client = Client::new(vec![address(SPARE)]);

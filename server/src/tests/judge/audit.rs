@@ -12,6 +12,7 @@ use super::model::Reader;
 use super::model::transactions::Place;
 use super::{Verdict, Violation, violation};
 use crate::protocol::codes::Code;
+use crate::tests::archive::health;
 use crate::tests::clients::admin::{Cleanup, GUEST, RETENTION_BYTES};
 use crate::tests::clients::connection::{Client, Content, Partition};
 use crate::tests::clients::producer::Producer;
@@ -67,6 +68,7 @@ async fn eventually<T>(world: &mut World, attempt: impl AsyncFn(&mut World) -> A
 pub async fn after_healing(world: &mut World) -> Verdict {
     world.history.note("the faults end, and the operator reads the status");
     faults::end(world);
+    health::give_time_to_notice(world).await?;
     eventually(world, async |world| {
         operator::heal(world).await?;
         world.traffic.idle().await;
@@ -93,6 +95,7 @@ pub async fn after_healing(world: &mut World) -> Verdict {
         check_rules(world, &mut client).await
     })
     .await?;
+    health::check_newest_moment(world).await?;
     world.model.borrow_mut().close_recoveries();
     world.is_judged = true;
     Ok(())

@@ -1,4 +1,4 @@
-//! Judges a run by the ten invariants of `docs/internals/TESTING.md`.
+//! Judges a run by the invariants of `docs/internals/TESTING.md`.
 //!
 //! Invariant: what must exist follows from what users were told, and from the bytes on the disks. That
 //! page lists each exemption, and the two places where the judge looks into a node.

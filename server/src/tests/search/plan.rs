@@ -10,6 +10,7 @@ use std::sync::Arc;
 use stonelog_cluster::sim::Stream;
 
 use crate::tests::archive::bucket::Condition;
+use crate::tests::archive::harm::Harm;
 use crate::tests::clients::admin::Cleanup;
 use crate::tests::clients::transactor::NAMES;
 use crate::tests::dice::{self, below, between, chance, pick, shuffled};
@@ -65,25 +66,46 @@ fn draw_actions(nodes: usize) -> Vec<Action> {
     actions
 }
 
+/// A story with an archive takes one of these.
+const ARCHIVE_THEMES: [&[Action]; 6] = {
+    use Action::*;
+    [
+        &[FailBucket],
+        &[FailBucket],
+        &[Harm, Harm, FailBucket],
+        &[Clock],
+        &[StopAll, KeepLess, Verify],
+        &[FailBucket, Verify, Harm, StopAll],
+    ]
+};
+
 fn add_archive(actions: &mut Vec<Action>) -> Archived {
     use Action::*;
+    let theme = pick(&ARCHIVE_THEMES).unwrap();
     for _ in 0..1 + below(5) {
-        let action = if chance(2) {
-            FailBucket
-        } else {
-            pick(&[Write, Write, Trim, Delete, Create, EndFaults]).unwrap()
-        };
-        actions.insert(below(actions.len() + 1), action);
+        let choice: &[Action] =
+            if chance(2) { theme } else { &[Write, Write, Trim, Delete, Create, EndFaults] };
+        actions.insert(below(actions.len() + 1), pick(choice).unwrap());
     }
     actions.extend([Rewind, Heal, Rewind]);
+    // After harm, the judge waits for many intervals.
+    let intervals: &[u64] = if actions.contains(&Harm) { &[300] } else { &[300, 1000, 1000, 3000] };
     Archived {
-        interval_millis: pick(&[300, 1000, 1000, 3000]).unwrap(),
+        interval_millis: pick(intervals).unwrap(),
         keep_millis: pick(&[20_000, 20_000, 3_600_000]).unwrap(),
     }
 }
 
-fn any_cleanup() -> Cleanup {
-    Cleanup { compacts: !chance(3), by_age: chance(5), by_size: chance(8) }
+fn any_harm() -> Option<Harm> {
+    let folders =
+        ["bundles", "bundles", "journal", "journal", "kept", "checkpoints", "inventories", "clusters"];
+    let folder = pick(&folders)?.to_string();
+    let percent = pick(&[0, 100, below(100), below(100)])?;
+    Some(match below(7) {
+        0 => Harm::EmptyBucket,
+        1 | 2 => Harm::Rot { folder, percent },
+        _ => Harm::Lose { folder, percent },
+    })
 }
 
 pub struct Planner {
@@ -99,6 +121,8 @@ pub struct Planner {
     laziness: usize,
     /// What was last asked of each topic.
     cleanups: BTreeMap<String, Cleanup>,
+    /// The judge knows when records expire, and transactions time out, only if this holds.
+    has_true_clocks: bool,
 }
 
 impl Planner {
@@ -108,12 +132,14 @@ impl Planner {
         dice::with(numbers.clone(), || {
             let nodes = pick(&[1, 1, 1, 3, 3, 4, 5, 5, 5]).unwrap();
             let mut actions = draw_actions(nodes);
+            let archive = (seed % 2 == 1).then(|| add_archive(&mut actions));
+            let has_true_clocks = !actions.contains(&Action::Clock);
             let setup = Setup {
                 nodes,
                 is_old: actions.contains(&Action::Upgrade),
                 has_slow_moves: chance(2),
-                transactors: NAMES.into_iter().filter(|_| chance(2)).collect(),
-                archive: (seed % 2 == 1).then(|| add_archive(&mut actions)),
+                transactors: NAMES.into_iter().filter(|_| chance(2) && has_true_clocks).collect(),
+                archive,
             };
             let planner = Planner {
                 numbers,
@@ -124,6 +150,7 @@ impl Planner {
                 extras: below(6),
                 laziness: if chance(2) { 2 } else { 6 },
                 cleanups: BTreeMap::new(),
+                has_true_clocks,
             };
             (setup, planner)
         })
@@ -158,6 +185,10 @@ impl Planner {
         Some(steps)
     }
 
+    fn any_cleanup(&self) -> Cleanup {
+        Cleanup { compacts: !chance(3), by_age: chance(5) && self.has_true_clocks, by_size: chance(8) }
+    }
+
     /// Lets the clients work for a moment.
     fn pause(&self, world: &World) -> Vec<Step> {
         let mut steps = vec![Step::Produce, Step::Consume(self.laziness)];
@@ -180,7 +211,8 @@ impl Planner {
             Action::Write => Step::Write,
             Action::Declare => {
                 let topic = pick(&["a", "b"])?.to_string();
-                let declare = Step::Declare { topic, partitions: pick(&[1, 2])?, cleanup: any_cleanup() };
+                let declare =
+                    Step::Declare { topic, partitions: pick(&[1, 2])?, cleanup: self.any_cleanup() };
                 let machine = pick(&running)?;
                 return Some(vec![declare, Step::Stop(machine), Step::Start(machine)]);
             }
@@ -198,11 +230,17 @@ impl Planner {
             Action::Trial => Step::Trial,
             Action::Restore => Step::Restore,
             Action::Rewind => Step::Rewind,
+            Action::Verify => Step::Verify,
+            Action::StopAll => Step::StopAll(shuffled(running)),
+            Action::KeepLess => Step::KeepLess(pick(&running)?),
+            Action::Harm => Step::Harm(any_harm()?),
+            Action::Clock => return wrong_clocks(running),
             Action::FailBucket => Step::Bucket(pick(&[
                 Condition::Down,
                 Condition::Down,
                 Condition::Slow,
                 Condition::Unreliable,
+                Condition::Narrow(2000),
             ])?),
             Action::EndFaults => Step::EndFaults,
             Action::Rest => Step::Rest,
@@ -249,7 +287,7 @@ impl Planner {
     fn creation(&mut self, world: &World, logs: &[String]) -> Option<Request> {
         let topic = ["a", "b"].into_iter().find(|name| !logs.contains(&format!("{name}-0")))?.to_string();
         let partitions = pick(&[1, 1, 2, 2, 3, 6])?;
-        let cleanup = any_cleanup();
+        let cleanup = self.any_cleanup();
         self.cleanups.insert(topic.clone(), cleanup);
         // Many partitions on all nodes would only cost time.
         if below(partitions as usize + 3) < 3 {
@@ -269,11 +307,12 @@ impl Planner {
             Action::Trim => Request::Trim { log, percent: below(101) as i64 },
             Action::Cancel => Request::CancelMove { log },
             Action::Configure => {
+                let other = self.any_cleanup();
                 let cleanup = self.cleanups.entry(topic.clone()).or_default();
                 match below(6) {
-                    0 => *cleanup = any_cleanup(),
+                    0 => *cleanup = other,
                     1 => cleanup.by_size ^= true,
-                    2 | 3 => cleanup.by_age ^= true,
+                    2 | 3 => cleanup.by_age ^= self.has_true_clocks,
                     _ => cleanup.compacts ^= true,
                 }
                 Request::Configure { topic, cleanup: *cleanup }
@@ -281,6 +320,18 @@ impl Planner {
             _ => Request::Move { to: new_replicas(world, &log), log },
         })
     }
+}
+
+/// The clocks of one machine or of all jump. Mostly they are soon corrected.
+fn wrong_clocks(running: Vec<usize>) -> Option<Vec<Step>> {
+    let machines = if chance(2) { vec![pick(&running)?] } else { running };
+    let set = |hours| machines.iter().map(move |machine| Step::Clock { machine: *machine, hours });
+    let mut steps: Vec<Step> = set(pick(&[-2, -1, 1, 2])?).collect();
+    if !chance(3) {
+        steps.extend([Step::Produce, Step::Wait(between(1000, 8000))]);
+        steps.extend(set(0));
+    }
+    Some(steps)
 }
 
 /// Some actions that should meet what goes on now.

@@ -37,6 +37,7 @@ stories! {
     partitions_settle_alone: PartitionsSettleAlone breaks 4,
     passes_yield: PassesYield breaks 4,
     advice_covers_lost_majority: AdviceCoversLostMajority breaks 5,
+    uploads_get_more_time: UploadsGetMoreTime breaks 5,
     timeouts_abort: TimeoutsAbort breaks 9,
     voters_make_majority: VotersMakeMajority breaks 6,
     old_brokers_forgotten: OldBrokersForgotten breaks 7,
@@ -51,6 +52,17 @@ stories! {
     torn_transactions_named: TornTransactionsNamed breaks 9,
     zombies_fenced: ZombiesFenced breaks 9,
     copies_skip_aborted: CopiesSkipAborted breaks 10,
+    deletions_wait_for_archive: DeletionsWaitForArchive breaks 10,
+    longest_keep_holds: LongestKeepHolds breaks 10,
+    moments_end_before_later_commits: MomentsEndBeforeLaterCommits breaks 10,
+    moments_go_by_number: MomentsGoByNumber breaks 10,
+    pruned_objects_are_no_damage: PrunedObjectsAreNoDamage breaks 10,
+    pruning_keeps_needed: PruningKeepsNeeded breaks 10,
+    lost_journals_restart_logs: LostJournalsRestartLogs breaks 11,
+    missing_objects_noticed: MissingObjectsNoticed breaks 11,
+    rotten_objects_noticed: RottenObjectsNoticed breaks 11,
+    stops_await_archive: StopsAwaitArchive breaks 11,
+    streams_keep_one_history: StreamsKeepOneHistory breaks 11,
 }
 
 pub fn load(rule: Rule) -> Story {

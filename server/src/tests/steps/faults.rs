@@ -105,6 +105,7 @@ pub fn end(world: &World) {
     world.network.heal();
     world.archive.set(Condition::Fine);
     for machine in 1..=MACHINES {
+        world.set_clock(machine, 0);
         world.disk(machine).clear_faults();
         world.disk(machine).set_capacity(None);
         if let Some(tasks) = world.tasks(machine) {

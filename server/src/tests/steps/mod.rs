@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::archive::trials;
+use super::archive;
 use super::clients::producer::Producer;
 use super::dice::{self, millis, pick};
 use super::judge::{Verdict, audit};
@@ -23,6 +23,7 @@ use overlaps::{Action, going_on, is_compacting};
 pub async fn take(world: &mut World, step: Step) -> Verdict {
     world.warnings();
     world.note_starts();
+    archive::steps::note_settings(world);
     world.history.add_step(step.clone());
     // A repair meets the files as the last fault has left them.
     let action = Action::of(&step).filter(|action| *action != Action::Heal);
@@ -68,12 +69,16 @@ async fn act(world: &mut World, step: Step) -> Verdict<bool> {
             recovery::restore_after_disaster(world).await?;
             audit::after_healing(world).await?;
         }
-        Step::Rewind if world.archive.flags.is_empty() => return Ok(false),
-        Step::Rewind => trials::at_random(world).await?,
-        Step::Bucket(condition) => {
-            world.history.note(format!("the bucket is {condition:?}"));
-            world.archive.set(condition);
-        }
+        Step::Rewind
+        | Step::RewindToNewest
+        | Step::RewindToEach
+        | Step::Verify
+        | Step::AwaitArchive
+        | Step::StopAll(_)
+        | Step::KeepLess(_)
+        | Step::Bucket(_)
+        | Step::Harm(_)
+        | Step::Clock { .. } => return archive::steps::take(world, step).await,
         Step::Fault(fault) => return Ok(faults::cause(world, fault).await),
         Step::EndFaults => {
             world.history.note("the faults end");
@@ -131,7 +136,7 @@ async fn on_machines(world: &mut World, step: Step) -> bool {
     match step {
         Step::Add(machine) if is_in(machine, State::Unused) => world.join(machine, ""),
         Step::Start(machine) if is_in(machine, State::Stopped) => world.start(machine),
-        Step::Stop(machine) if is_in(machine, State::Running) => world.stop(&[machine]).await,
+        Step::Stop(machine) if is_in(machine, State::Running) => drop(world.stop(&[machine]).await),
         Step::Upgrade(machine)
             if is_in(machine, State::Running) && world.machines[machine].level.is_some() =>
         {

@@ -14,6 +14,7 @@ use crate::archive::writing::messages::{POLL, Poll};
 use crate::archive::writing::moments::Survey;
 use crate::format::messages::inquiry::{ByLog, Wire};
 use crate::format::state::CATALOGUE;
+use crate::support::compaction::millis;
 use crate::support::lock;
 
 const POLL_PATIENCE: Duration = Duration::from_secs(2);
@@ -41,15 +42,16 @@ impl Coordinator<'_> {
             self.take_moment().await;
             let logs = lock(&self.known).logs.len() as u64;
             let pause = Duration::from_millis((logs * 10).clamp(1000, 10_000));
-            // The pause ends at its time, or with a new journal.
-            let _ = timeout(pause, self.journal_written.notified()).await;
+            // The pause ends at its time, or when someone is in a hurry.
+            let _ = timeout(pause, self.around.hurry.moment.notified()).await;
         }
     }
 
     /// Returns the answers of the nodes, and when the moment began. `None` if the registry or the list of logs
     /// is in doubt.
-    pub(super) async fn take_moment(&self) -> Option<(Survey, u64)> {
+    pub(super) async fn take_moment(&self) -> Option<(Survey, Instant)> {
         let _turn = self.polling.lock().await;
+        let begun = Instant::now();
         let begun_millis = self.now_millis();
         let term = self.registry.applied.progress().borrow().leader?.term;
         // The registry comes first. So each log has the records below its offsets, and those of its commits.
@@ -67,6 +69,12 @@ impl Coordinator<'_> {
             return None;
         }
 
+        // The clock has gone back, so the two times of this moment would contradict each other.
+        let millis = self.now_millis();
+        if millis < begun_millis {
+            return None;
+        }
+
         let last_commit_now = self.read_registry().last_commit;
         let pending = &mut lock(&self.known).pending;
         let mut marks = Marks::new();
@@ -76,8 +84,8 @@ impl Coordinator<'_> {
         }
         marks.insert(registry_key, Mark { end: registry.end, is_sure: true });
         marks.insert(CATALOGUE.to_string(), Mark { end: catalogue.end, is_sure: true });
-        pending.push(begun_millis, self.now_millis(), marks);
-        Some((survey, begun_millis))
+        pending.push(begun_millis, millis, marks);
+        Some((survey, begun))
     }
 
     fn read_registry(&self) -> RegistryEnd {
@@ -107,7 +115,7 @@ impl Coordinator<'_> {
                 Ok(reports) => survey.add(raft, reports),
                 Err(error) if error.kind() == io::ErrorKind::Unsupported => refusing = Some(raft),
                 // The status of the cluster shows a node that is down.
-                Err(_) => {}
+                Err(_) => lock(&self.known).last_silence = Some(Instant::now()),
             }
         }
         self.note_refusal(refusing);
@@ -115,7 +123,8 @@ impl Coordinator<'_> {
     }
 
     fn poll_message(&self, commits: u64) -> Poll {
-        let lag_millis = self.lag_millis();
+        // Rounding down would let a node take a moment for later than it is.
+        let lag_millis = self.lag().map(|lag| millis(lag) + 1);
         let known = lock(&self.known);
         // A log that the bucket lacks gets the end 0, so that its nodes keep all its entries.
         let for_all_logs = |ends: &ByLog| {

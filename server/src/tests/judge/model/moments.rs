@@ -5,6 +5,8 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
+use tokio::time::Instant;
+
 use super::transactions::Outcome;
 use super::{Fate, Model, Sent};
 use crate::tests::clients::batch::Record;
@@ -44,6 +46,15 @@ impl Model {
             let at_the_moment = self.sent.iter().rfind(|sent| sent.topic == *topic).map(|sent| sent.id);
             self.declare(topic, *cleanup, at_the_moment.or(*existing));
         }
+    }
+
+    /// When a client was last told that a record is stored.
+    pub fn last_acknowledged(&self) -> Option<Instant> {
+        let acknowledged = |sent: &Sent| match sent.fate {
+            Fate::Stored(at) if sent.transaction.is_none() => Some(at),
+            _ => None,
+        };
+        self.sent.iter().filter_map(acknowledged).max()
     }
 
     /// This model, with a clock that stands at `millis`.

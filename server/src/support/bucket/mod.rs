@@ -1,9 +1,10 @@
 //! Object storage or a directory, as the archive needs it.
 //!
-//! Invariant: an error is one line, and has no secret. The client's own errors quote URLs with tokens, and
-//! the server's answer, which can repeat the request's headers.
+//! Invariant: a request ends if the storage is silent, but never because the link is slow.
 
-use std::error::Error;
+mod errors;
+mod uploads;
+
 use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
@@ -15,14 +16,17 @@ use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
-use object_store::{ObjectStore, ObjectStoreExt, PutMode};
+use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt};
 use stonelog::disk::sync_dir;
 use stonelog_cluster::archive::{Bucket, Listed, WHOLE};
 
 use super::system::{disk, spawn_blocking};
+use errors::{failed, redacted, secrets};
+use uploads::Uploads;
 
-/// TLS guards a request, and each piece has a checksum. A hash for the signature would double the cost.
-const DEFAULTS: [(&str, &str); 2] = [("timeout", "2m"), ("aws_unsigned_payload", "true")];
+/// The client has no value for "never".
+const FOR_EVER: (&str, &str) = ("timeout", "30days");
+const READING: [(&str, &str); 2] = [FOR_EVER, ("read_timeout", "2m")];
 
 #[cfg(test)]
 thread_local! {
@@ -33,6 +37,7 @@ thread_local! {
 #[derive(Clone)]
 struct Storage {
     client: Arc<dyn ObjectStore>,
+    uploads: Arc<Uploads>,
     prefix: Path,
     directory: Option<PathBuf>,
 }
@@ -59,9 +64,10 @@ pub fn open(place: &str) -> Result<Arc<dyn Bucket>, String> {
             );
         }
         Some((scheme, _)) => {
-            let (client, prefix) = stonelog_arguments::storage::connect(place, &DEFAULTS).map_err(wrong)?;
+            let (client, prefix) = stonelog_arguments::storage::connect(place, &READING).map_err(wrong)?;
             if !scheme.eq_ignore_ascii_case("file") {
-                return Ok(Arc::new(Storage { client: client.into(), prefix, directory: None }));
+                let uploads = Arc::new(Uploads::connect(place, &[FOR_EVER]).map_err(wrong)?);
+                return Ok(Arc::new(Storage { client: client.into(), uploads, prefix, directory: None }));
             }
             prefix
         }
@@ -74,7 +80,9 @@ pub fn open(place: &str) -> Result<Arc<dyn Bucket>, String> {
     };
     let client = LocalFileSystem::new().with_fsync(true);
     let directory = Some(client.path_to_filesystem(&prefix).map_err(|error| wrong(error.to_string()))?);
-    Ok(Arc::new(Storage { client: Arc::new(client), prefix, directory }))
+    let client = Arc::new(client);
+    let uploads = Arc::new(Uploads::unchecked(client.clone()));
+    Ok(Arc::new(Storage { client, uploads, prefix, directory }))
 }
 
 /// The path without `..` and links, as far as it exists.
@@ -83,50 +91,6 @@ pub fn absolute(path: &std::path::Path) -> PathBuf {
     let resolved =
         |above: &std::path::Path| Some(above.canonicalize().ok()?.join(path.strip_prefix(above).ok()?));
     path.ancestors().find_map(resolved).unwrap_or(path)
-}
-
-fn secrets() -> Vec<String> {
-    let is_secret =
-        |name: &str| ["KEY", "SECRET", "TOKEN", "PASSWORD"].iter().any(|word| name.contains(word));
-    let all = std::env::vars_os().filter(|(name, _)| is_secret(&name.to_string_lossy().to_ascii_uppercase()));
-    all.filter_map(|(_, value)| value.into_string().ok()).filter(|value| value.len() >= 8).collect()
-}
-
-fn redacted(text: &str, secrets: &[String]) -> String {
-    let text = secrets.iter().fold(text.to_string(), |text, secret| text.replace(secret, "***"));
-    let words = text.split_whitespace().map(|word| if word.contains('@') { "***" } else { word });
-    let words: Vec<&str> = words.filter_map(|word| word.split('?').next()).collect();
-    words.join(" ").chars().filter(|letter| !letter.is_control()).take(240).collect()
-}
-
-/// The status and the code of a server's answer, with advice.
-fn answer(text: &str) -> Option<String> {
-    let status = text.split_once("status code: ")?.1.split(':').next()?;
-    let code = text.split_once("<Code>").and_then(|(_, rest)| rest.split('<').next()).unwrap_or_default();
-    let advice = match status.get(..3)? {
-        "401" | "403" => ". Check the keys, and their permissions",
-        "404" => ". Check the name of the bucket",
-        "400" => ". Check the region and the endpoint",
-        _ => "",
-    };
-    Some(format!("the storage answers {status}{}{code}{advice}", if code.is_empty() { "" } else { ", " }))
-}
-
-fn failed(error: object_store::Error) -> io::Error {
-    let (whole, causes) =
-        (error.to_string(), std::iter::successors(error.source(), |cause| (*cause).source()));
-    let cause = causes.last().map_or_else(|| whole.clone(), ToString::to_string);
-    let text = match answer(&whole) {
-        _ if whole.contains("/latest/api/token") => {
-            "there are no keys. Set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY".to_string()
-        }
-        Some(answer) => answer,
-        None if cause.contains("scheme is not allowed") => {
-            "the endpoint has no TLS. Set AWS_ALLOW_HTTP=true".into()
-        }
-        None => format!("the storage cannot be reached: {cause}"),
-    };
-    io::Error::other(redacted(&text, &secrets()))
 }
 
 /// Creates only the last part. A missing parent is more likely a disk that is not mounted.
@@ -141,6 +105,20 @@ fn create_directory(directory: &std::path::Path) -> io::Result<()> {
 impl Storage {
     fn path(&self, path: &str) -> Path {
         path.split('/').fold(self.prefix.clone(), Path::join)
+    }
+
+    fn list_after(&self, folder: Path, after: &str) -> BoxStream<'static, object_store::Result<ObjectMeta>> {
+        let client = self.client.clone();
+        let mut later = client.list_with_offset(Some(&folder), &folder.clone().join(after));
+        let begin = async move {
+            match later.next().await {
+                // The directory buckets of S3 know no offset. Any other error comes again.
+                Some(Err(_)) => client.list(Some(&folder)),
+                Some(first) => stream::iter([first]).chain(later).boxed(),
+                None => stream::empty().boxed(),
+            }
+        };
+        stream::once(begin).flatten().boxed()
     }
 
     async fn read(&self, path: &Path, range: Range<u64>) -> object_store::Result<Bytes> {
@@ -160,14 +138,15 @@ impl Storage {
 
 impl Bucket for Storage {
     fn create(&self, path: String, content: Bytes) -> BoxFuture<'static, io::Result<bool>> {
-        let (path, Storage { client, directory, .. }) = (self.path(&path), self.clone());
+        let path = self.path(&path);
+        let Storage { uploads, directory, .. } = self.clone();
         Box::pin(async move {
             if let Some(directory) = directory {
                 spawn_blocking(move || create_directory(&directory)).await??;
             }
-            match client.put_opts(&path, content.into(), PutMode::Create.into()).await {
+            match uploads.create(&path, content).await {
                 Err(object_store::Error::AlreadyExists { .. }) => Ok(false),
-                put => put.map(|_| true).map_err(failed),
+                put => put.map(|()| true).map_err(failed),
             }
         })
     }
@@ -186,9 +165,13 @@ impl Bucket for Storage {
         })
     }
 
-    fn list(&self, folder: String) -> BoxStream<'static, io::Result<Listed>> {
+    fn list(&self, folder: String, after: Option<String>) -> BoxStream<'static, io::Result<Listed>> {
         let folder = self.path(&folder);
-        let all = self.client.list(Some(&folder)).map_err(failed).map_ok(move |object| Listed {
+        let objects = match after {
+            Some(after) => self.list_after(folder.clone(), &after),
+            None => self.client.list(Some(&folder)),
+        };
+        let all = objects.map_err(failed).map_ok(move |object| Listed {
             name: object.location.as_ref().get(folder.as_ref().len() + 1..).unwrap_or_default().to_string(),
             bytes: object.size,
             millis: object.last_modified.timestamp_millis().try_into().unwrap_or(0),
@@ -211,13 +194,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_error_shows_a_secret() {
-        let body =
-            "PUT https://b/k?sig=1 - status code: 403 Forbidden: <Code>ExpiredToken</Code><Token>abc</Token>";
-        let said = "the storage answers 403 Forbidden, ExpiredToken. Check the keys, and their permissions";
-        assert_eq!(answer(body).unwrap(), said);
-        let text = "GET https://b/k?sig=1\nvia http://u:p@proxy with hunter22\x1b";
-        assert_eq!(redacted(text, &["hunter22".into()]), "GET https://b/k via *** with ***");
+    fn a_url_with_a_secret_is_refused_and_not_shown() {
         for place in ["s3://key:hunter22@bucket", "az://container?sig=hunter22"] {
             assert!(open(place).is_err_and(|why| !why.contains("hunter22")));
         }

@@ -1,0 +1,66 @@
+//! How long an upload may take. All is pure.
+//!
+//! Invariant: each timeout of a large object at least doubles its time. So a link of any speed gets through,
+//! and a small object still notices a dead connection soon.
+
+use std::time::Duration;
+
+use crate::support::rules::{Rule, broken};
+use crate::support::seed::small_in_tests;
+
+#[derive(Debug, Default)]
+pub(super) struct Pace {
+    /// What each byte adds to the time that any upload gets.
+    nanos_per_byte: u64,
+}
+
+/// The time of a smaller object says nothing about the speed of the link.
+fn nanos_per_byte(bytes: u64, time: Duration) -> Option<u64> {
+    let nanos = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
+    (bytes >= small_in_tests(2 << 10, 64 << 10)).then(|| nanos / bytes)
+}
+
+impl Pace {
+    pub(super) fn limit(&self, bytes: u64) -> Duration {
+        let least = Duration::from_secs(small_in_tests(10, 120));
+        least + Duration::from_nanos(self.nanos_per_byte.saturating_mul(bytes))
+    }
+
+    pub(super) fn note_timeout(&mut self, bytes: u64, limit: Duration) {
+        if broken(Rule::UploadsGetMoreTime) {
+            return;
+        }
+        if let Some(needed) = nanos_per_byte(bytes, limit.saturating_mul(2)) {
+            self.nanos_per_byte = self.nanos_per_byte.max(needed);
+        }
+    }
+
+    /// The next upload may share the link with more others, so it keeps a margin.
+    pub(super) fn note_success(&mut self, bytes: u64, time: Duration) {
+        if let Some(enough) = nanos_per_byte(bytes, time.saturating_mul(4)) {
+            self.nanos_per_byte = self.nanos_per_byte.min(enough);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_large_objects_get_more_time_and_only_while_they_need_it() {
+        let mut pace = Pace::default();
+        let usual = pace.limit(0);
+        let large = 8 << 20;
+        pace.note_timeout(100, usual);
+        assert_eq!(pace.limit(large), usual);
+        for _ in 0..5 {
+            let before = pace.limit(large);
+            pace.note_timeout(large, before);
+            assert!(pace.limit(large) >= before * 2);
+        }
+        assert!(pace.limit(100) < usual * 2);
+        pace.note_success(large, Duration::from_secs(1));
+        assert!(pace.limit(large) <= usual + Duration::from_secs(4));
+    }
+}
