@@ -36,6 +36,8 @@ tests:
         values: 0+0x9 2+0x10
       - series: stonelogd_archive_lag_seconds{instance="a"}
         values: 12+0x9 400+0x10
+      - series: stonelogd_archive_damaged{instance="a"}
+        values: 0+0x9 1+0x10
       - series: stonelogd_oldest_transaction_seconds{instance="a"}
         values: 60+0x9 1000+0x10
     alert_rule_test:
@@ -81,6 +83,13 @@ tests:
           - exp_labels: { severity: warning }
             exp_annotations:
               summary: "The archive is behind. Run stonelogd status."
+      - { alertname: StonelogdArchiveDamaged, eval_time: 9m }
+      - alertname: StonelogdArchiveDamaged
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { severity: critical }
+            exp_annotations:
+              summary: "The archive has lost objects. Run stonelogd status."
       - { alertname: StonelogdOldTransaction, eval_time: 10m }
       - alertname: StonelogdOldTransaction
         eval_time: 11m

@@ -49,6 +49,11 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The archive is behind. Run stonelogd status."
+      - alert: StonelogdArchiveDamaged
+        expr: max without (instance, pod) (stonelogd_archive_damaged) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "The archive has lost objects. Run stonelogd status."
       - alert: StonelogdOldTransaction
         expr: max without (instance, pod) (stonelogd_oldest_transaction_seconds) > 900
         for: 1m

@@ -46,6 +46,7 @@ tools              Kafka's own kafka-producer-perf-test and kafka-consumer-perf-
 pass, keys, updates
                    compaction: time and p99 of a pass; memory for many keys; disk space
 archive            stonelogd at 50 MB/s with and without an archive; a restore against a download
+history            the requests of a restore of ten records, after a short and a long history
 On three nodes of stonelogd only:
 requests           the requests and the size of an archive with 1,000 slowly written partitions
 catch-up           a follower copies what it has missed, against one consumer that reads it from the disk

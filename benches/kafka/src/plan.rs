@@ -4,7 +4,7 @@ use anyhow::{Context, Result, bail, ensure};
 
 pub const DEFAULT_ROWS: &str = "disk, idle, 100-one-1, 1k-one-10, 100-16k-1, 1k-16k-1-cold, 1k-16k-10, \
     1k-16k-100-cold, 1k-16k-10-zstd, 1k-1m-1, 100-1m-10, 1k-1m-100, 1k-1m-10-zstd, latency, wide, tools, \
-    txn-1, txn-64, pass, keys, updates, catch-up, busy, failover, archive, requests";
+    txn-1, txn-64, pass, keys, updates, catch-up, busy, failover, archive, history, requests";
 
 #[derive(Clone)]
 pub struct Row {
@@ -29,6 +29,7 @@ pub enum Kind {
     Busy,
     Failover,
     Archive,
+    History,
     Requests,
 }
 
@@ -47,6 +48,7 @@ impl Row {
             "updates" => Kind::Updates,
             "catch-up" => Kind::CatchUp,
             "archive" => Kind::Archive,
+            "history" => Kind::History,
             "requests" => Kind::Requests,
             "busy" => Kind::Busy,
             "failover" => Kind::Failover,
@@ -60,7 +62,7 @@ impl Row {
             Kind::Disk => false,
             Kind::Throughput(_) | Kind::Latency | Kind::Transactions(_) => true,
             Kind::Tools => nodes == 1,
-            Kind::Archive => nodes == 1 && server == "stonelogd",
+            Kind::Archive | Kind::History => nodes == 1 && server == "stonelogd",
             Kind::CatchUp | Kind::Busy | Kind::Failover | Kind::Requests => {
                 nodes == 3 && server == "stonelogd"
             }

@@ -94,6 +94,7 @@ impl Run<'_> {
                         | Kind::Busy
                         | Kind::Failover
                         | Kind::Archive
+                        | Kind::History
                         | Kind::Requests
                 );
             running.take_if(|cluster: &mut Cluster| alone || !cluster.runs());

@@ -31,7 +31,7 @@ pub struct Remote {
     #[command(flatten)]
     target: Target,
     /// Also fails if a node is unhealthy, ignores the ACLs, or has a partition in trouble, or if the archive
-    /// is far behind
+    /// is far behind or has lost objects
     #[arg(long)]
     strict: bool,
     /// Lists every log and every group, each on one line

@@ -13,6 +13,7 @@ from harness import PATIENCE, address, run, until
 
 KEYS = {"AWS_ACCESS_KEY_ID": "stonelog-key", "AWS_SECRET_ACCESS_KEY": "stonelog-secret"}
 CODES = {
+    "400": b"InvalidArgument",
     "404": b"NoSuchBucket",
     "409": b"ConditionalRequestConflict",
     "503": b"SlowDown",
@@ -29,6 +30,13 @@ class Forwarding(http.server.BaseHTTPRequestHandler):
         )
         s3.requests.append((self.command, self.path, len(body)))
         fault = s3.fault(self.command, self.path)
+        has_checksum = "content-md5" in self.headers.get("Authorization", "")
+        if fault == "knows no checksums" and has_checksum:
+            fault = "400"
+        if fault == "needs checksums" and not has_checksum:
+            fault = "400"
+        if fault == "flip":
+            body = body[:-1] + bytes([body[-1] ^ 1])
         if fault in CODES:
             return self.answer(
                 int(fault), [], b"<Error><Code>%s</Code></Error>" % CODES[fault]

@@ -267,6 +267,50 @@ class Directory(Archiving):
             (rest.values("a"), rest.values("b")), ([b"intact"], [b"later"])
         )
 
+    def test_a_lost_bundle_fails_the_strict_checks_and_is_uploaded_again(self):
+        self.cluster.start(1)
+        (node,) = self.cluster.nodes
+        self.cluster.produce("_odd", [b"victim"])
+        catch_up(node)
+        bundles = Path(self.url).glob("*/bundles/*")
+        next(it for it in bundles if b"victim" in it.read_bytes()).unlink()
+        until("the strict probe fails", lambda: not node.get("/health?strict"))
+        self.says(1, "_odd-0", "status", "--strict", "--server", node.address)
+        self.assertIn("stonelogd_archive_damaged 1", node.get("/metrics"))
+        until("it has healed", lambda: node.get("/health?strict"))
+        self.assertEqual(node.messages().count("the archive has lost objects"), 1)
+        self.says(0, "New moments can be", "status", "--strict", "--server", node.address)
+        self.says(1, "the newest moment needs none of them", "verify", self.url)
+        self.assertEqual(self.restored().values("_odd"), [b"victim"])
+
+    def test_a_long_name_comes_back_at_once_and_goes_by_itself(self):
+        os.environ["STONELOGD_ARCHIVE_INTERVAL_MS"] = "10000"
+        self.cluster.start(3)
+        name, server = "_" + "long" * 15, self.cluster.nodes[2].address
+        catch_up(self.cluster.nodes[0])
+        self.cluster.create(name, 8)
+        for partition in range(8):
+            self.cluster.produce(name, [b"kept"] * 10, partition=partition)
+        admin = self.cluster.admin()
+        self.assertIsNone(refusal(admin.delete_topics([name])[name]))
+        self.says(0, "has the 80 records", "restore-topic", name, "back", "--server", server)
+        self.says(0, f"Topic {name} was deleted", "history", self.url)
+
+    def test_nodes_that_stop_in_turn_leave_all_records_in_the_archive(self):
+        os.environ["STONELOGD_ARCHIVE_INTERVAL_MS"] = "60000"
+        self.cluster.start(3)
+        nodes = sorted(
+            self.cluster.nodes, key=lambda it: "leads stonelogd:" in it.get("/status")
+        )
+        values = []
+        for node in nodes:
+            if node is not nodes[-1]:
+                values += [b"%d" % node.id] * 300
+                self.assertEqual(self.cluster.produce("a", values[-300:]), [None] * 300)
+            self.assertEqual(node.stop(signal.SIGTERM), 0)
+        if not any("may lack its last records" in it.messages() for it in nodes[:2]):
+            self.assertEqual(self.restored().values("a"), values)
+
     def test_the_golden_archive_restores(self):
         golden = Path(__file__).parent.parent / "golden"
         shutil.copytree(golden / "archive-1", self.url)
@@ -458,6 +502,21 @@ class Bucket(InS3):
         self.assertLess(max(size for *_, size in self.s3.requests), 20 << 20)
         self.says(0, "Nothing is damaged", "verify", self.url)
         self.assertTrue(self.restored().values("a") == values)
+
+    def test_a_changed_upload_is_refused_and_a_server_may_lack_checksums(self):
+        self.s3.fault = lambda method, _: "needs checksums" * (method == "PUT")
+        self.cluster.start(1)
+        (node,) = self.cluster.nodes
+        catch_up(node)
+        self.s3.fault = lambda method, _: "flip" * (method == "PUT")
+        self.cluster.produce("a", [b"first"])
+        until("the status says why", lambda: "on their way" in " ".join(node.get("/status").split()))
+        self.s3.fault = lambda method, _: "knows no checksums" * (method == "PUT")
+        self.cluster.produce("a", [b"second"])
+        catch_up(node)
+        self.assertEqual(node.messages().count("takes no checksums"), 1)
+        self.says(0, "Nothing is damaged", "verify", self.url)
+        self.assertEqual(self.restored().values("a"), [b"first", b"second"])
 
     def test_log_repair_reaches_s3(self):
         tool, home = str(Path(STONELOGD).with_name("log-repair")), self.cluster.home

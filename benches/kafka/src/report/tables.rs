@@ -221,6 +221,8 @@ fn archive(results: &Results) -> String {
         line("the same: a producer's p99, ms", 1, "archive", &["plain p99 ms", "archived p99 ms"]),
         line("a plain download / a restore, MB/s", 1, "archive", &["download MB/s", "restore MB/s"]),
         line("a restore: private MiB", 1, "archive", &["restore MiB"]),
+        line("ten records: requests after 120 / 1,200 intervals", 1, "history", &["short", "long"]),
+        line("the same, with `--time`", 1, "history", &["short by time", "long by time"]),
         line("1,000 partitions: requests of a node in a minute", 3, "requests", &["requests /min"]),
         line("the same: bytes in the bucket ÷ bytes produced", 3, "requests", &["copies"]),
     ];

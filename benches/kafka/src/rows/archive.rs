@@ -28,8 +28,17 @@ fn batch(records: usize) -> Result<Body> {
 }
 
 fn restart_with(turn: &mut Turn, s3: &S3) -> Result<()> {
+    restart_with_interval(turn, s3, INTERVAL)
+}
+
+fn restart_with_interval(turn: &mut Turn, s3: &S3, interval: Duration) -> Result<()> {
     let (options, nodes) = (turn.options, turn.cluster.addresses.len());
-    *turn.cluster = Cluster::stonelogd(&options.directory, nodes, || s3.client(&options.stonelogd))?;
+    let program = || {
+        let mut command = s3.client(&options.stonelogd);
+        command.env("STONELOGD_ARCHIVE_INTERVAL_MS", interval.as_millis().to_string());
+        command
+    };
+    *turn.cluster = Cluster::stonelogd(&options.directory, nodes, program)?;
     eventually("starting the archive", || {
         ensure!(turn.cluster.last_messages().contains("the archive works"), "it does not work");
         sync_filesystem(&options.directory)
@@ -42,6 +51,10 @@ pub fn cost(turn: &mut Turn) -> Result<()> {
     s3.relay(true)?;
     restart_with(turn, &s3)?;
     load(turn, "archived")?;
+    ensure!(
+        !turn.cluster.last_messages().contains("has lost objects"),
+        "the audit has missed the discarded bundles, and uploaded them again. Lower --seconds"
+    );
     let s3 = S3::start(&turn.options.directory)?;
     restart_with(turn, &s3)?;
     let topic = turn.create(PARTITIONS, &[])?;
@@ -116,6 +129,45 @@ fn restore(turn: &mut Turn, s3: &S3, sent: usize) -> Result<()> {
         text.matches(&format!("offset {sent} or")).count() == PARTITIONS,
         "the restore lacks records: {text}"
     );
+    Ok(())
+}
+
+/// One topic has ten records. In each interval, another one gets a batch, and the registry changes.
+pub fn history(turn: &mut Turn) -> Result<()> {
+    let interval = Duration::from_millis(100);
+    let mut s3 = S3::start(&turn.options.directory)?;
+    restart_with_interval(turn, &s3, interval)?;
+    // The node keeps the direct address, so only the restores are counted.
+    let count = s3.relay(false)?;
+    let address = turn.cluster.addresses[0].clone();
+    let open = |name: &str| {
+        Topic::create(&address, name, 1, 1, &[])?;
+        Producer::open(&address, name, Identity::new(&address)?)
+    };
+    let body = batch(10)?;
+    let send =
+        |producer: &mut Producer| producer.send([(0, &body)].into_iter()).and_then(|()| producer.drain_to(0));
+    send(&mut open("small")?)?;
+    let mut busy = open("busy")?;
+
+    for (phase, intervals) in [("short", 120), ("long", 1080)] {
+        for _ in 0..intervals {
+            send(&mut busy)?;
+            Identity::named(&address, Some("changes-the-registry"))?;
+            sleep(interval);
+        }
+        catch_up(turn.cluster)?;
+        for (name, flags) in
+            [(phase.to_string(), &[][..]), (format!("{phase} by time"), &["--time", "5s ago"])]
+        {
+            let before = count.load(Relaxed);
+            let mut command = s3.client(&turn.options.stonelogd);
+            command.args(["restore", URL, "--topics", "small"]).args(flags);
+            let text = output(command.arg("--data").arg(s3.home.path().join(&name)))?;
+            ensure!(text.contains("topic small, partition 0"), "the restore lacks its topic: {text}");
+            turn.put(&name, (count.load(Relaxed) - before) as f64);
+        }
+    }
     Ok(())
 }
 

@@ -83,6 +83,7 @@ impl<'a> Turn<'a> {
             Kind::Busy => busy::measure(&mut self),
             Kind::Failover => failover::measure(&mut self),
             Kind::Archive => archive::cost(&mut self),
+            Kind::History => archive::history(&mut self),
             Kind::Requests => archive::requests(&mut self),
             Kind::Disk => Ok(()),
         };

@@ -47,7 +47,6 @@ fn answer(text: &str) -> Option<String> {
         (_, "InvalidObjectState" | "BlobArchived") => ". The object is in a cold storage class. Move it back",
         ("400", _) if is_mismatch(code) => ". The bytes have changed on their way there",
         ("400", "RequestTimeout" | "IncompleteBody") => ". The link is too slow, or has broken",
-        ("400", _) if text.contains("Object Lock") => ". Object Lock needs a checksum that it does not know",
         ("400", "ExpiredToken" | "InvalidToken") | ("401" | "403", _) => {
             ". Check the keys, and their permissions"
         }

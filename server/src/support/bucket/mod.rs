@@ -2,6 +2,7 @@
 //!
 //! Invariant: a request ends if the storage is silent, but never because the link is slow.
 
+mod checksums;
 mod errors;
 mod uploads;
 

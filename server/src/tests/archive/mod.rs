@@ -1,5 +1,11 @@
 //! The archive of a run, and what clients had been told at each time.
 //!
+//! | module | what it does |
+//! |---|---|
+//! | `steps`, `bucket`, `harm`, `clocks` | the steps of a story, and their faults |
+//! | `trials`, `health` | check the invariants 10 and 11 |
+//! | `cases`, `losses`, `topics` | scripts for outages, for losses, and for `restore-topic` |
+//!
 //! Invariant: the archive may have a gap only after a step that the manual names as a cause.
 
 pub mod bucket;

@@ -149,7 +149,8 @@ async fn run_restore(world: &mut World, cluster: &str, time: u64) -> Verdict<Opt
         ended = world.run(SPARE, &command(&flags), seconds(60)).await;
     }
     let text = unwrapped(&ended.output);
-    let may_have_gone = text.contains("begins after") || text.contains("has no moment") || were_clocks_wrong;
+    let may_have_gone =
+        ["begins after", "Gap from the start"].iter().any(|words| text.contains(words)) || were_clocks_wrong;
     match ended.code {
         0 if time_after(&text, "The moment is ") <= time => {}
         1 if has_expired(world, time) && may_have_gone => return Ok(None),

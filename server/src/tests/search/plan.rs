@@ -121,7 +121,7 @@ pub struct Planner {
     laziness: usize,
     /// What was last asked of each topic.
     cleanups: BTreeMap<String, Cleanup>,
-    /// The judge knows when records expire, and transactions time out, only if this holds.
+    /// Retention, compaction and the timeouts of transactions go by the wall clock. Their judges need true ones.
     has_true_clocks: bool,
 }
 
@@ -186,7 +186,8 @@ impl Planner {
     }
 
     fn any_cleanup(&self) -> Cleanup {
-        Cleanup { compacts: !chance(3), by_age: chance(5) && self.has_true_clocks, by_size: chance(8) }
+        let cleanup = Cleanup { compacts: !chance(3), by_age: chance(5), by_size: chance(8) };
+        if self.has_true_clocks { cleanup } else { Cleanup { compacts: false, by_age: false, ..cleanup } }
     }
 
     /// Lets the clients work for a moment.
@@ -313,7 +314,7 @@ impl Planner {
                     0 => *cleanup = other,
                     1 => cleanup.by_size ^= true,
                     2 | 3 => cleanup.by_age ^= self.has_true_clocks,
-                    _ => cleanup.compacts ^= true,
+                    _ => cleanup.compacts ^= self.has_true_clocks,
                 }
                 Request::Configure { topic, cleanup: *cleanup }
             }
