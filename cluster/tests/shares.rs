@@ -1,7 +1,6 @@
 //! Backs up, restores and repairs clusters whose nodes each hold only some of the logs.
 
-#[path = "processes/ports.rs"]
-mod ports;
+use nodekit::ports;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

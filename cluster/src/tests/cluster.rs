@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use super::ports::addresses;
 use crate::{Config, Error, Node, ReplicatedLog};
+use nodekit::ports::addresses;
 
 /// The time limit of everything that must succeed. It only prevents a hang.
 pub(super) const PATIENCE: Duration = Duration::from_secs(120);

@@ -14,8 +14,6 @@ mod cluster;
 mod mending;
 mod nodes;
 mod planning;
-#[path = "../../tests/processes/ports.rs"]
-mod ports;
 mod repairs;
 mod simulation;
 mod storage;

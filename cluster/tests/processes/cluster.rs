@@ -2,29 +2,28 @@
 //! end.
 
 use std::collections::{BTreeMap, HashSet};
-use std::io::{BufRead, BufReader, Write};
-use std::process::{Child, Command, Stdio};
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
 
+use nodekit::{PATIENCE, Process, Signal};
 use stonelog::disk::OsDisk;
 use stonelog_cluster::offline;
 use tempfile::TempDir;
 
 use crate::node;
 
-/// The time limit for each expected event.
-const PATIENCE: Duration = Duration::from_secs(120);
-
 /// Creates the command that runs a program in the network of a node.
 type Runner = Box<dyn Fn(usize) -> Command>;
 
 pub(crate) struct Cluster {
+    /// They come before the directory, so that they end before it goes.
+    children: BTreeMap<usize, Process>,
     directory: TempDir,
     addresses: Vec<String>,
     runner: Runner,
-    children: BTreeMap<usize, Child>,
     sender: Sender<(usize, String)>,
     messages: Receiver<(usize, String)>,
     /// Acknowledged records by offset.
@@ -34,15 +33,6 @@ pub(crate) struct Cluster {
     last: Instant,
     /// The longest time between two acknowledgements.
     pub(crate) silence: Duration,
-}
-
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        for child in self.children.values_mut() {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
-    }
 }
 
 impl Cluster {
@@ -81,8 +71,8 @@ impl Cluster {
             return;
         }
         let mut command = node::start((self.runner)(id), id, &self.directory(id), &self.addresses);
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        let output = BufReader::new(child.stdout.take().unwrap());
+        let mut child = Process::start(command.stdin(Stdio::piped()).stdout(Stdio::piped()));
+        let output = BufReader::new(child.take_output());
         let sender = self.sender.clone();
         std::thread::spawn(move || {
             for line in output.lines().map_while(Result::ok) {
@@ -97,24 +87,19 @@ impl Cluster {
     /// Kills a node with SIGKILL. Fails if the node has already ended by itself.
     pub(crate) fn kill(&mut self, id: usize) {
         let Some(mut child) = self.children.remove(&id) else { return };
-        if let Some(status) = child.try_wait().unwrap() {
-            panic!("node {id} ended by itself: {status}");
-        }
-        child.kill().unwrap();
-        child.wait().unwrap();
+        assert_eq!(child.outcome(), None, "node {id} ended by itself");
     }
 
     /// Sends a signal to a node.
-    pub(crate) fn signal(&mut self, id: usize, signal: &str) {
+    pub(crate) fn signal(&mut self, id: usize, signal: Signal) {
         if let Some(child) = self.children.get(&id) {
-            let sent = Command::new("kill").args([signal, &child.id().to_string()]).status();
-            assert!(sent.unwrap().success(), "node {id} ended by itself");
+            child.signal(signal);
         }
     }
 
     fn tell_all(&mut self, command: &str) {
         for (id, child) in &mut self.children {
-            let told = writeln!(child.stdin.as_mut().unwrap(), "{command}");
+            let told = child.tell(command);
             assert!(told.is_ok(), "node {id} ended by itself");
         }
     }
@@ -186,7 +171,7 @@ impl Cluster {
 
     /// Waits until a node that was just started has every acknowledged record in intact files.
     pub(crate) fn wait_until_whole(&mut self, id: usize) {
-        writeln!(self.children.get_mut(&id).unwrap().stdin.as_mut().unwrap(), "heal").unwrap();
+        self.children.get_mut(&id).unwrap().tell("heal").unwrap();
         self.wait_for(|from, message| from == id && message == "whole", "whole");
     }
 
@@ -213,7 +198,7 @@ impl Cluster {
         self.wait_for_all("end");
         self.tell_all("quit");
         for (id, child) in &mut self.children {
-            let status = child.wait().unwrap();
+            let status = nodekit::until("the node ends", || child.outcome());
             assert!(status.success(), "node {id}: {status}");
         }
         self.children.clear();

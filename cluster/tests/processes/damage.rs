@@ -28,7 +28,7 @@ fn destroy(log: &Path, kind: usize) {
 #[test]
 fn damaged_nodes_heal_and_lose_nothing() {
     let mut cluster = Cluster::start(
-        crate::ports::addresses(3),
+        nodekit::ports::addresses(3),
         Box::new(|_| Command::new(std::env::current_exe().unwrap())),
     );
     let end = Instant::now() + duration();
@@ -65,7 +65,7 @@ fn a_cluster_upgrades_node_by_node_under_load() {
     let count = upgraded.clone();
     let program = move |id| if id <= count.get() { std::env::current_exe().unwrap() } else { old.clone() };
     let mut cluster =
-        Cluster::start(crate::ports::addresses(3), Box::new(move |id| Command::new(program(id))));
+        Cluster::start(nodekit::ports::addresses(3), Box::new(move |id| Command::new(program(id))));
     for id in cluster.ids() {
         upgraded.set(id);
         // Restart every node, so that both versions get to lead.

@@ -8,7 +8,7 @@ use crate::{between, duration, tell};
 
 #[test]
 fn killed_nodes_lose_nothing() {
-    let addresses = crate::ports::addresses(3);
+    let addresses = nodekit::ports::addresses(3);
     let mut cluster = Cluster::start(addresses, Box::new(|_| Command::new(std::env::current_exe().unwrap())));
     cluster.wait_for_append(&[1, 2, 3]);
     let end = Instant::now() + duration();
@@ -24,9 +24,9 @@ fn killed_nodes_lose_nothing() {
                 kills += 3;
             }
             1 => {
-                cluster.signal(id, "-STOP");
+                cluster.signal(id, nodekit::Signal::STOP);
                 cluster.listen(between(50, 2000));
-                cluster.signal(id, "-CONT");
+                cluster.signal(id, nodekit::Signal::CONT);
                 pauses += 1;
             }
             _ => {

@@ -30,7 +30,6 @@ mod kills;
 mod network;
 mod node;
 mod partitions;
-mod ports;
 mod tool;
 
 use std::io::Write;

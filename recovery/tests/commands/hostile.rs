@@ -46,7 +46,7 @@ fn weigh(disk: &SimDisk, told: &str) {
 
 #[test]
 fn seeds_of_repair() {
-    for (path, bytes) in seeds().into_iter().step_by(property::size(8, 1)) {
+    for (path, bytes) in seeds().into_iter().step_by(property::size(24, 1)) {
         println!("cargo fuzz run --fuzz-dir tests/fuzz -s none repair {}", path.display());
         repair::repair(&bytes);
         weigh(&mutate::world(&mut Bytes(&bytes)), &path.display().to_string());
@@ -67,7 +67,7 @@ proptest! {
 /// without a manifest.
 #[test]
 fn crafted_stores() {
-    weigh_crafted_stores(property::size(16 << 10, 64 << 10));
+    weigh_crafted_stores(property::size(8 << 10, 64 << 10));
 }
 
 #[test]

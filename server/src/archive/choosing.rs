@@ -75,7 +75,7 @@ pub async fn timeline(
 pub struct Refused {
     pub why: String,
     /// The gap that is in the way.
-    pub gap: Option<Gap>,
+    pub gap: Option<Box<Gap>>,
 }
 
 /// The moment of the timeline. `accepts_loss` allows one that damage has cut off from the newest.
@@ -96,7 +96,7 @@ pub fn moment(
     };
     let mut lines = vec![text::objection(&objection, names)];
     lines.extend(damage.iter().take(EXAMPLES).map(|damage| text::damage(damage, names)));
-    let gap = if let Objection::InGap(gap) = objection { Some(gap) } else { None };
+    let gap = if let Objection::InGap(gap) = objection { Some(Box::new(gap)) } else { None };
     Err(Refused { why: lines.join("\n"), gap })
 }
 

@@ -15,6 +15,7 @@ use super::world::{Ended, State, World, seconds};
 const PATIENCE: usize = 6;
 /// A slow move can take minutes.
 const LOOKS: usize = 100;
+const IMPATIENT_LOOKS: usize = 20;
 
 /// Each problem that `status` has printed, with its advice.
 pub fn problems(status: &str) -> Vec<String> {
@@ -35,7 +36,7 @@ pub fn commands(text: &str) -> impl Iterator<Item = &str> {
 
 pub async fn heal(world: &mut World) -> Verdict {
     let (mut waited, mut last) = (0, String::new());
-    for look in 0..LOOKS {
+    for look in 0..if world.is_impatient { IMPATIENT_LOOKS } else { LOOKS } {
         sleep(seconds(1 + look.min(2) as u64)).await;
         world.note_starts();
         world.warnings();

@@ -29,6 +29,9 @@ pub struct Setup {
     pub is_old: bool,
     #[serde(skip_serializing_if = "is_default")]
     pub has_slow_moves: bool,
+    /// Whether the operator gives up after a minute. That shortens a story that must end so.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_impatient: bool,
     /// The names of the transactional producers.
     #[serde(skip_serializing_if = "is_default")]
     pub transactors: String,

@@ -166,6 +166,7 @@ pub struct World {
     pub machines: Vec<Machine>,
     disks: Rc<RefCell<Disks>>,
     move_rate: u64,
+    pub is_impatient: bool,
     /// The newest good backup of each node of this cluster.
     pub backups: Vec<Backup>,
     /// Whether data was destroyed in this run. A node may find that late.
@@ -230,6 +231,7 @@ impl World {
             machines: (0..=SPARE).map(|_| Machine::default()).collect(),
             disks,
             move_rate: if setup.has_slow_moves { 2 << 10 } else { 64 << 20 },
+            is_impatient: setup.is_impatient,
             backups: Vec::new(),
             is_damaged: false,
             is_unsettled: false,

@@ -6,8 +6,6 @@ mod groups;
 mod limits;
 mod members;
 mod monitoring;
-#[path = "../../../cluster/tests/processes/ports.rs"]
-mod ports;
 mod producing;
 mod raw;
 mod records;
@@ -16,3 +14,5 @@ mod repair;
 mod server;
 mod strangers;
 mod topics;
+
+use nodekit::ports;

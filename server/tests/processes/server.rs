@@ -3,28 +3,13 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::PathBuf;
-use std::process::{Child, Command, Output};
-use std::time::{Duration, Instant};
+use std::process::{Command, Output};
 
-use rustix::process::{Pid, Signal, kill_process};
+pub use nodekit::{PATIENCE, until};
+use nodekit::{Process, Signal};
 use tempfile::TempDir;
 
 use crate::ports::addresses;
-
-/// The time limit of everything that must succeed. It only prevents a hang.
-pub const PATIENCE: Duration = Duration::from_secs(120);
-
-pub fn until<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> T {
-    let begun = Instant::now();
-    loop {
-        if let Some(value) = attempt() {
-            return value;
-        }
-        assert!(begun.elapsed() < PATIENCE, "it never happened that {what}");
-        // Many attempts would slow a busy machine down further.
-        std::thread::sleep(Duration::from_millis(20) + begun.elapsed().min(Duration::from_secs(5)) / 5);
-    }
-}
 
 pub fn stonelogd() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_stonelogd"));
@@ -41,7 +26,7 @@ pub struct Server {
     /// The flags after the id and the two addresses.
     pub flags: Vec<String>,
     id: usize,
-    child: Option<Child>,
+    process: Option<Process>,
 }
 
 impl Server {
@@ -50,7 +35,7 @@ impl Server {
         let [address, peer] = addresses(2).try_into().unwrap();
         let (home, program) = (tempfile::tempdir().unwrap(), stonelogd().get_program().into());
         let flags = flags.iter().map(|flag| flag.to_string()).collect();
-        Server { address, peer, home, program, flags, id, child: None }
+        Server { address, peer, home, program, flags, id, process: None }
     }
 
     /// The servers of a cluster that is not started yet.
@@ -76,8 +61,8 @@ impl Server {
         let mut command = Command::new(&self.program);
         command.args(["--id", &self.id.to_string(), "--listen", &self.address, "--peer-listen", &self.peer]);
         let messages = std::fs::File::create(self.path("messages")).unwrap();
-        self.child =
-            Some(command.args(&self.flags).current_dir(&self.home).stderr(messages).spawn().unwrap());
+        self.process =
+            Some(Process::start(command.args(&self.flags).current_dir(&self.home).stderr(messages)));
     }
 
     pub fn path(&self, name: &str) -> PathBuf {
@@ -134,19 +119,17 @@ impl Server {
     }
 
     pub fn kill(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            child.kill().and_then(|()| child.wait()).unwrap();
-        }
+        self.process = None;
     }
 
     pub fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(self.child.as_ref().unwrap()), signal).unwrap();
+        self.process.as_ref().unwrap().signal(signal);
     }
 
     /// Whether the server has ended without an error. `None` while it runs.
     pub fn outcome(&mut self) -> Option<bool> {
-        let status = self.child.as_mut().unwrap().try_wait().unwrap()?;
-        self.child = None;
+        let status = self.process.as_mut().unwrap().outcome()?;
+        self.process = None;
         Some(status.success())
     }
 

@@ -176,7 +176,11 @@ impl Archive {
         let fresh = Archive::open(self.objects.bucket.clone(), self.objects.cluster).await?;
         let is_pruned = fresh.pruned != self.pruned;
         let mut faults = self.faults();
-        faults.retain(|_, fault| !fault.pieces.is_empty() && !(is_pruned && fault.is_absence()));
+        // The fresh archive reads each journal itself.
+        faults.retain(|_, fault| !fault.pieces.is_empty());
+        if is_pruned {
+            faults.retain(|_, fault| !fault.is_absence());
+        }
         lock(&fresh.faults).append(&mut faults);
         Ok(fresh)
     }

@@ -65,8 +65,8 @@ encoded! {
 
     #[derive(Default)]
     struct Notes {
-        /// The halves of the cluster's id. A restored cluster finds the value of another one.
-        cluster: (u64, u64),
+        /// Its id. A restored cluster finds the value of another one.
+        cluster: String,
         /// No writer has used this number of a journal, or a higher one.
         ceiling: u64,
         /// The newest comes last.
@@ -131,7 +131,7 @@ pub(super) struct Notebook {
 impl Notebook {
     /// Returns the notes as this node has them, and their bytes.
     fn read(&self) -> io::Result<(Notes, Option<Vec<u8>>)> {
-        let cluster = ((self.cluster >> 64) as u64, (self.cluster & u128::from(u64::MAX)) as u64);
+        let cluster = format!("{:032x}", self.cluster);
         let bytes = self.registry.value(STATE_VALUE).map_err(io::Error::other)?;
         let stored = bytes.as_ref().map(|bytes| decode::<Notes>(STATE_VALUE, bytes)).transpose()?;
         let own = stored.filter(|notes| notes.cluster == cluster);

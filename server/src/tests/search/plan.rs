@@ -138,6 +138,7 @@ impl Planner {
                 nodes,
                 is_old: actions.contains(&Action::Upgrade),
                 has_slow_moves: chance(2),
+                is_impatient: false,
                 transactors: NAMES.into_iter().filter(|_| chance(2) && has_true_clocks).collect(),
                 archive,
             };
