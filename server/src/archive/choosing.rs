@@ -100,8 +100,8 @@ pub fn moment(
     Err(Refused { why: lines.join("\n"), gap })
 }
 
-/// Damage in a bundle shows only when it is read. If that has caused the error, this opens the whole archive, so
-/// that the next choice knows it. `known` is the damage before the failed call.
+/// Damage in a bundle shows only when it is read. If that has caused the error, this opens the whole archive,
+/// so that the next choice knows it. `known` is the damage before the failed call.
 pub async fn reopen_after(archive: &mut Archive, known: &[Damage], error: io::Error) -> io::Result<()> {
     let may_be_outside = error.kind() == io::ErrorKind::InvalidData && !archive.is_entire();
     if archive.damage() == known && !may_be_outside {

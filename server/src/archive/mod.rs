@@ -154,7 +154,8 @@ impl Archiving {
         let _ = timeout(LAST_MOMENT, self.archiver.take_moment()).await;
     }
 
-    /// Any node may be the last one with a majority, so each waits. The archive must still [run](Archiving::run).
+    /// Any node may be the last one with a majority, so each waits. The archive must still
+    /// [run](Archiving::run).
     pub async fn before_stop(&self, has_majority: bool) {
         if broken(Rule::StopsAwaitArchive) {
             return;

@@ -286,6 +286,9 @@ class Archive(Archiving):
         self.assertEqual(self.cluster.produce("a", [b"mixed"]), [None])
         third.stop(signal.SIGTERM), third.start(), third.wait()
         catch_up(third)
+        # The older release must still read what this one has added.
+        if "--archive" in run(OLD, "--help").stdout:
+            self.assertIn("Nothing is damaged", run(OLD, "verify", self.url).stdout)
         self.assertEqual(self.restored().values("a"), [b"old", b"mixed"])
 
 

@@ -97,6 +97,10 @@ impl Coverage {
         self.stream(key, u64::MAX).map_or(0, |stream| stream.listed_end)
     }
 
+    pub(super) fn begins_stream(&self, key: &str, journal: u64) -> bool {
+        self.0.get(key).is_some_and(|streams| streams.contains_key(&journal))
+    }
+
     /// The stream that the moments of a journal mean.
     pub(super) fn stream(&self, key: &str, journal: u64) -> Option<&Stream> {
         let streams = self.0.get(key)?;

@@ -24,7 +24,8 @@ pub struct Point {
     pub begun_millis: u64,
     /// The names of the logs that are not whole.
     pub lost: BTreeSet<String>,
-    /// The names of the deleted logs whose last ends no majority has confirmed. A deletion alone can cause that.
+    /// The names of the deleted logs whose last ends no majority has confirmed. A deletion alone can cause
+    /// that.
     pub unsure: BTreeSet<String>,
     /// Whether the registry or the catalogue is older than the other logs.
     pub(super) has_older_index: bool,

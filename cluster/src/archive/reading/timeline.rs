@@ -50,6 +50,8 @@ pub struct Timeline {
 pub(super) enum Lack {
     Entries,
     Majority,
+    /// A new stream begins in this journal, so its coordinator has doubted the mark.
+    Continuity,
 }
 
 /// `journal` is that of the moment with this mark.
@@ -57,7 +59,8 @@ pub(super) fn lack(coverage: &Coverage, key: &str, mark: Mark, journal: u64) -> 
     if mark.end > 0 && !coverage.stream(key, journal).is_some_and(|stream| stream.has(mark.end)) {
         return Some(Lack::Entries);
     }
-    (!mark.is_sure).then_some(Lack::Majority)
+    let cause = || if coverage.begins_stream(key, journal) { Lack::Continuity } else { Lack::Majority };
+    (!mark.is_sure).then(cause)
 }
 
 /// What has happened since the last whole moment.
@@ -120,12 +123,18 @@ impl Walker<'_> {
 
     /// `restarted` has the keys of the logs that mean another stream from this journal on.
     fn read(&mut self, number: u64, journal: Journal, restarted: &[&String]) {
-        // A head differs from the marks only after a lost journal. It is empty if the coordinator has begun anew.
+        // A head differs from the marks only after a lost journal. It is empty if the coordinator has begun
+        // anew.
         if let Some(head) = journal.head {
             self.change(changes(&self.walk.marks, &head.marks), number);
             self.walk.is_blind = false;
         }
-        restarted.iter().for_each(|key| self.judge(key, number));
+        // A mark that stays unsure after the journal of its new stream has another cause.
+        let doubted = self.walk.lacking.iter().filter(|(_, lack)| **lack == Lack::Continuity);
+        let doubted: Vec<String> = doubted.map(|(key, _)| key.clone()).collect();
+        for key in restarted.iter().copied().chain(&doubted) {
+            self.judge(key, number);
+        }
         for (index, moment) in (0..).zip(journal.moments) {
             self.visit(MomentNumber { journal: number, index }, moment);
         }
@@ -169,8 +178,13 @@ impl Walker<'_> {
         }
         let mut is_whole = true;
         for (key, lack) in lacking.iter().filter(|(key, _)| !may_lose(key)) {
-            let names = if *lack == Lack::Entries { &mut since.gap.missing } else { &mut since.gap.unsure };
-            names.insert(split(key).0.to_string());
+            let name = split(key).0.to_string();
+            match lack {
+                Lack::Entries => since.gap.missing.insert(name),
+                Lack::Majority => since.gap.unsure.insert(name),
+                // That is the end of a gap, and not its cause.
+                Lack::Continuity => false,
+            };
             is_whole = false;
         }
         is_whole

@@ -186,8 +186,8 @@ impl Archiver {
         lock(&self.surroundings.status).has_all(&reports)
     }
 
-    /// Asks the coordinator for a moment and a round at once. Returns `false` if it does not answer, or is of an
-    /// older release. Then they come at their usual time.
+    /// Asks the coordinator for a moment and a round at once. Returns `false` if it does not answer, or is of
+    /// an older release. Then they come at their usual time.
     pub async fn hurry(&self) -> bool {
         let Surroundings { logs, settings, nodes, .. } = &self.surroundings;
         let Some(leader) = logs.running(settings.registry).ok().and_then(|group| group.leader()) else {
@@ -196,8 +196,8 @@ impl Archiver {
         nodes.ask::<bool>(leader, HURRY, true.encoded(), QUESTION_PATIENCE).await.is_ok()
     }
 
-    /// Waits until the coordinator has begun a moment after this call, if it can be asked for one. That may take
-    /// for ever, but it does not depend on the bucket.
+    /// Waits until the coordinator has begun a moment after this call, if it can be asked for one. That may
+    /// take for ever, but it does not depend on the bucket.
     pub async fn take_moment(&self) {
         let polls = || lock(&self.surroundings.status).polls;
         // The first poll may have begun before this call. The second is complete once a third comes.

@@ -12,7 +12,8 @@ use crate::format::messages::inquiry::{ByLog, Wire};
 /// The kinds of `Inquiry::Archive`.
 pub(super) const POLL: u8 = 1;
 pub(super) const UPLOAD: u8 = 2;
-/// Any node asks the registry's leader for a moment and a round at once. The answer is a flag that says nothing.
+/// Any node asks the registry's leader for a moment and a round at once. The answer is a flag that says
+/// nothing.
 pub(super) const HURRY: u8 = 3;
 /// Any node asks another about its logs whose keys begin with some text. The answer is [`Files`].
 pub(super) const FILES: u8 = 4;

@@ -26,7 +26,8 @@ pub const STATE_VALUE: &str = "archive/state";
 /// The id of a node follows this, in the name of the value with its settings.
 pub const SETTINGS_VALUES: &str = "archive/settings/";
 const VERSION: u8 = 1;
-/// The id of a writer that the registry lists begins with these bits. Up to release 0.1.4, all bits were random.
+/// The id of a writer that the registry lists begins with these bits. Up to release 0.1.4, all bits were
+/// random.
 const LISTED: u64 = 0x5354_4c00_0000_0000;
 const RANDOM_BITS: u64 = (1 << 40) - 1;
 const MOST_WRITERS: usize = 256;

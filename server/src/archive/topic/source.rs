@@ -50,6 +50,11 @@ fn lives_at(timeline: &Timeline, moment: Label) -> impl Iterator<Item = (&Life, 
     spans.filter(move |(_, first, _)| first.number <= moment.number)
 }
 
+/// A part of the archive can make records look lost. With this error, the caller opens all, and asks again.
+fn needs_whole_archive() -> io::Error {
+    io::ErrorKind::InvalidData.into()
+}
+
 fn with_advice(Refused { why, gap }: Refused) -> String {
     if gap.is_some() { format!("{why}\n{ACCEPT_LOSS}") } else { why }
 }
@@ -98,6 +103,7 @@ impl Search<'_> {
             return Ok(Err("the archive has no such topic until that time.".to_string()));
         };
 
+        // From its last moment on, a deleted topic is taken with all records, also those after that moment.
         let is_at_end = self.goes_to_end || last.number <= chosen.moment.number;
         let asked = if is_at_end { last } else { chosen.moment };
         let wants_end = self.goes_to_end || self.when == When::Newest || is_at_end && life.is_deleted;
@@ -117,18 +123,17 @@ impl Search<'_> {
             false => point.add_deleted(&timeline, life),
         }
         if !point.lost.is_empty() && !archive.is_entire() {
-            return Err(io::ErrorKind::InvalidData.into());
+            return Err(needs_whole_archive());
         }
 
         let mut notes = vec![text::point(&point)];
         notes.extend(text::other_moments(&chosen.others));
         if let Some((_, _, end)) = lives.next().filter(|_| self.when == When::Newest) {
-            let earlier = format!(
-                "An earlier topic {} was deleted. For it, use --time {}",
-                self.topic,
-                text::time(end.millis)
-            );
-            if !archive.has_records(&point, point.logs().filter(|log| wants(log)).collect()).await? {
+            let time = text::time(end.millis);
+            let earlier = format!("An earlier topic {} was deleted. For it, use --time {time}", self.topic);
+            // A client or the settings may have created the topic again, without anybody's wish.
+            let own_logs = point.logs().filter(|log| wants(log)).collect();
+            if !archive.has_records(&point, own_logs).await? {
                 return Ok(Err(format!("topic {} was created again, and is empty. {earlier}", self.topic)));
             }
             notes.push(earlier + ".");
@@ -137,7 +142,8 @@ impl Search<'_> {
         Ok(self.judge(archive, Source { point, notes, is_complete: true }, ending, &names))
     }
 
-    /// The moment `asked`, or one just before it, in which each partition is whole. `first` is the topic's first.
+    /// The moment `asked`, or one just before it, in which each partition is whole. `first` is the topic's
+    /// first.
     async fn whole_moment(
         &self,
         archive: &mut Archive,
@@ -152,7 +158,7 @@ impl Search<'_> {
             Ok(_) => format!("the archive has no whole moment of that topic yet.\n{ACCEPT_LOSS}"),
             Err(refused) => with_advice(refused),
         };
-        if archive.is_entire() { Ok(Err(refused)) } else { Err(io::ErrorKind::InvalidData.into()) }
+        if archive.is_entire() { Ok(Err(refused)) } else { Err(needs_whole_archive()) }
     }
 
     /// Refuses a source with a gap, or says what it lacks. `ending` is its life, if it goes to its deletion.

@@ -1,7 +1,7 @@
 //! Adds the header `Content-MD5` to uploads. The client cannot do that by itself.
 //!
-//! S3, Google Cloud and Azure all check this header. S3's newer checksums are faster, but some of its imitations
-//! accept them without a check.
+//! S3, Google Cloud and Azure all check this header. S3's newer checksums are faster, but some of its
+//! imitations accept them without a check.
 //!
 //! Invariant: a request that was signed is signed again, because S3 and Azure sign this header too.
 

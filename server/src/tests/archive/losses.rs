@@ -110,6 +110,20 @@ fn a_lost_journal_without_bundles_uploads_nothing_again() {
 }
 
 #[test]
+fn the_gap_of_an_emptied_bucket_blames_no_leader() {
+    async fn story(world: &mut World) -> Verdict {
+        begin(world, 1, HOUR_MILLIS).await?;
+        assert!(cause(world, &Harm::EmptyBucket));
+        await_status(world, 1, 1, "has lost objects").await;
+        sleep(seconds(3)).await;
+        let said = unwrapped(&world.run(0, &format!("stonelogd history {URL}"), seconds(60)).await.output);
+        assert!(said.contains("Gap from the start") && !said.contains("no leader"), "{said}");
+        Ok(())
+    }
+    check("Restorable from", |world| Box::pin(story(world)));
+}
+
+#[test]
 fn a_bucket_that_was_emptied_during_a_stop_is_reported_and_filled() {
     async fn story(world: &mut World) -> Verdict {
         begin(world, 1, HOUR_MILLIS).await?;

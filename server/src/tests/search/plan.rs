@@ -121,7 +121,8 @@ pub struct Planner {
     laziness: usize,
     /// What was last asked of each topic.
     cleanups: BTreeMap<String, Cleanup>,
-    /// Retention, compaction and the timeouts of transactions go by the wall clock. Their judges need true ones.
+    /// Retention, compaction and the timeouts of transactions go by the wall clock. Their judges need true
+    /// ones.
     has_true_clocks: bool,
 }
 

@@ -211,7 +211,8 @@ impl Coordinator<'_> {
             position.dropped.extend(victims.iter().cloned());
             // An emptied bucket lacks this object too.
             self.around.objects.announce().await?;
-            // The journal comes first. If the notes were first, a crash could leave a stream that nobody checks.
+            // The journal comes first. If the notes were first, a crash could leave a stream that nobody
+            // checks.
             self.write_head(position).await?;
 
             position.notes.handled = handled;
