@@ -76,6 +76,8 @@ pub enum Rule {
     RetentionWaitsForAge,
     /// Retention keeps as many bytes as its limit says.
     RetentionKeepsSize,
+    /// Retention does not take an estimate of the newer records for their size.
+    RetentionMeasuresRecords,
     /// Survivors expire by the time of their first append.
     SurvivorsExpire,
     /// A move ends only when every new voter has the whole log.

@@ -10,6 +10,7 @@ use std::io;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use stonelog::internals::store::FIRST_FRAME;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
@@ -101,6 +102,19 @@ fn first_keeping(least: u64, segments: &[Segment]) -> u64 {
     expired.last().map_or(0, |segment| segment.end)
 }
 
+/// The size of the entries from `index` on. The first segment begins at `start`. Of a segment that also has
+/// earlier entries, the least size counts nothing, and any other all.
+fn bytes_from(index: u64, mut start: u64, segments: &[Segment], is_least: bool) -> u64 {
+    let mut bytes = 0;
+    for segment in segments {
+        if start >= index || segment.end > index && !is_least {
+            bytes += segment.bytes.saturating_sub(FIRST_FRAME);
+        }
+        start = segment.end;
+    }
+    bytes
+}
+
 /// The offset of the oldest record that has not expired.
 fn first_to_keep(
     limits: &Limits,
@@ -118,7 +132,11 @@ fn first_to_keep(
         // The survivors are the oldest records, wherever their entries are.
         if !pieces.is_empty() {
             let piece = |piece: &Piece| Segment { end: piece.end, bytes: piece.bytes.into(), complete: true };
-            let stored = ordinary(store, kept).iter().map(|segment| segment.bytes).sum();
+            let unseen = store.find(now.front(), now.end)?;
+            let stored =
+                bytes_from(unseen, store.indexes().start, &ordinary(store, kept), config.keeps_max_bytes);
+            let stored = if broken(Rule::RetentionMeasuresRecords) { u64::MAX } else { stored };
+            // The estimate takes each record for an average one, so it can be far too high.
             let bytes = dirty_bytes(store, kept, now.next_offset - now.front()).min(stored);
             let all = pieces.iter().map(piece).chain([Segment { end: 0, bytes, complete: false }]);
             offset = offset.max(first(most, &all.collect::<Vec<_>>()));
@@ -299,6 +317,17 @@ mod tests {
             .map(|(end, bytes, complete)| Segment { end, bytes, complete });
         let firsts = [0, 65, 66, 129, 130].map(|least| first_keeping(least, &segments));
         assert_eq!(firsts, [20, 20, 10, 10, 0]);
+    }
+
+    #[test]
+    fn the_records_that_a_pass_has_seen_do_not_count_twice() {
+        let segments = [(10, 5000), (20, 300), (30, 20), (40, 1)].map(|(end, bytes)| Segment {
+            end,
+            bytes: FIRST_FRAME + bytes,
+            complete: true,
+        });
+        let sizes = |index| [true, false].map(|is_least| bytes_from(index, 0, &segments, is_least));
+        assert_eq!([sizes(0), sizes(15), sizes(20), sizes(40)], [[5321; 2], [21, 321], [21; 2], [0; 2]]);
     }
 
     #[test]

@@ -25,6 +25,7 @@ macro_rules! stories {
 stories! {
     lost_ends_named: LostEndsNamed breaks 1,
     retention_keeps_size: RetentionKeepsSize breaks 1,
+    retention_measures_records: RetentionMeasuresRecords breaks 1,
     retention_waits_for_age: RetentionWaitsForAge breaks 1,
     survivors_read_once: SurvivorsReadOnce breaks 1,
     transactions_deduplicate: TransactionsDeduplicate breaks 1,
