@@ -102,10 +102,11 @@ fn first_keeping(least: u64, segments: &[Segment]) -> u64 {
     expired.last().map_or(0, |segment| segment.end)
 }
 
-/// The size of the entries from `index` on. The first segment begins at `start`. Of a segment that also has
-/// earlier entries, the least size counts nothing, and any other all.
-fn bytes_from(index: u64, mut start: u64, segments: &[Segment], is_least: bool) -> u64 {
+/// The size of the entries from `index` on. Of a segment that may also have earlier entries, even purged ones,
+/// the least size counts nothing, and any other all.
+fn bytes_from(index: u64, segments: &[Segment], is_least: bool) -> u64 {
     let mut bytes = 0;
+    let mut start = 0;
     for segment in segments {
         if start >= index || segment.end > index && !is_least {
             bytes += segment.bytes.saturating_sub(FIRST_FRAME);
@@ -133,8 +134,7 @@ fn first_to_keep(
         if !pieces.is_empty() {
             let piece = |piece: &Piece| Segment { end: piece.end, bytes: piece.bytes.into(), complete: true };
             let unseen = store.find(now.front(), now.end)?;
-            let stored =
-                bytes_from(unseen, store.indexes().start, &ordinary(store, kept), config.keeps_max_bytes);
+            let stored = bytes_from(unseen, &ordinary(store, kept), config.keeps_max_bytes);
             let stored = if broken(Rule::RetentionMeasuresRecords) { u64::MAX } else { stored };
             // The estimate takes each record for an average one, so it can be far too high.
             let bytes = dirty_bytes(store, kept, now.next_offset - now.front()).min(stored);
@@ -326,7 +326,7 @@ mod tests {
             bytes: FIRST_FRAME + bytes,
             complete: true,
         });
-        let sizes = |index| [true, false].map(|is_least| bytes_from(index, 0, &segments, is_least));
+        let sizes = |index| [true, false].map(|is_least| bytes_from(index, &segments, is_least));
         assert_eq!([sizes(0), sizes(15), sizes(20), sizes(40)], [[5321; 2], [21, 321], [21; 2], [0; 2]]);
     }
 
