@@ -139,11 +139,16 @@ struct Disks {
     millis: Rc<Cell<u64>>,
     /// The milliseconds by which the clock of each machine is ahead.
     errors: [i64; SPARE + 1],
+    /// Whether the machines see no time pass.
+    are_stopped: bool,
 }
 
 impl Disks {
     fn advance(&mut self, time: Duration) {
         self.millis.set(self.millis.get() + time.as_millis() as u64);
+        if self.are_stopped {
+            return;
+        }
         for (disk, error) in self.all.iter().zip(self.errors) {
             disk.set_now_millis(self.millis.get().saturating_add_signed(error));
         }
@@ -210,7 +215,8 @@ impl World {
         let all = (0..=SPARE)
             .map(|machine| new_disk(&Stream::new(seed, &format!("first disk {machine}"))))
             .collect();
-        let disks = Rc::new(RefCell::new(Disks { all, millis, errors: Default::default() }));
+        let disks =
+            Rc::new(RefCell::new(Disks { all, millis, errors: Default::default(), are_stopped: false }));
         let clock = disks.clone();
         spawn_local(async move {
             loop {
@@ -291,6 +297,10 @@ impl World {
         self.pass_time_of_day(Duration::ZERO);
         let is_any_wrong = self.disks.borrow().errors.iter().any(|error| *error != 0);
         self.archive.clocks.borrow_mut().note(self.clock()(), error, is_any_wrong);
+    }
+
+    pub fn stop_clocks(&self, are_stopped: bool) {
+        self.disks.borrow_mut().are_stopped = are_stopped;
     }
 
     pub fn pass_time_of_day(&self, time: Duration) {

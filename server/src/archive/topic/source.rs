@@ -156,7 +156,13 @@ impl Search<'_> {
         let refused = match choosing::moment(archive, &timeline, (strict.when, false), names) {
             Ok(Chosen { moment, .. }) if first.number <= moment.number => return Ok(Ok(moment)),
             Ok(_) => format!("the archive has no whole moment of that topic yet.\n{ACCEPT_LOSS}"),
-            Err(refused) => with_advice(refused),
+            Err(refused) => match refused.gap.as_ref().and_then(|gap| gap.after) {
+                // The first moment of a gap can have the same time as the last one before it.
+                Some(before) if before.millis == asked.millis && first.number <= before.number => {
+                    return Ok(Ok(before));
+                }
+                _ => with_advice(refused),
+            },
         };
         if archive.is_entire() { Ok(Err(refused)) } else { Err(needs_whole_archive()) }
     }

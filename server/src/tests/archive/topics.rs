@@ -147,3 +147,25 @@ fn a_topic_is_downloaded_once() {
     }
     check("the end", |world| Box::pin(story(world)));
 }
+
+#[test]
+fn the_time_before_a_gap_works_although_the_gap_begins_with_it() {
+    async fn story(world: &mut World) -> Verdict {
+        turn_on(world, 1000, HOUR_MILLIS);
+        found(world, 3, None).await?;
+        produce(world, &create_on(world, vec![vec![3]]).await[0], 5).await;
+        let time = world.clock()();
+        world.stop_clocks(true);
+        sleep(seconds(3)).await;
+        world.crash(3, false);
+        sleep(seconds(8)).await;
+        world.stop_clocks(false);
+        sleep(seconds(35)).await;
+        world.start(3);
+        sleep(seconds(5)).await;
+        restore_topic(world, &format!("copy --time {time}"), 0, "has the 5 records").await;
+        delete(world, "copy").await;
+        Ok(())
+    }
+    check("the end", |world| Box::pin(story(world)));
+}
