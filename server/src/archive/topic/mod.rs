@@ -93,7 +93,8 @@ impl Jobs {
     pub async fn ask(&self, new: Job, is_waiting: bool) -> Answer<Vec<String>> {
         let job = self.start(new, is_waiting)?;
         let _ = timeout(Duration::from_secs(5), job.outcome.subscribe().wait_for(Option::is_some)).await;
-        let (outcome, copied) = (job.outcome.borrow().clone(), job.copied.load(Ordering::Relaxed));
+        let outcome = job.outcome.borrow().clone();
+        let copied = job.copied.load(Ordering::Relaxed);
         outcome.unwrap_or_else(|| Ok(vec![format!("{RUNNING} {copied} records so far.")]))
     }
 

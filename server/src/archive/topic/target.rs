@@ -27,8 +27,8 @@ impl Job {
         old: &Stored,
         earlier: Option<&Run>,
     ) -> Answer<(i64, BTreeMap<String, ReplicatedLog>)> {
-        let (Request { source, target: name, .. }, partitions) =
-            (&self.request, old.topic.partitions.cast_signed());
+        let Request { source, target: name, .. } = &self.request;
+        let partitions = old.topic.partitions.cast_signed();
         if self.topics.current(name).await?.is_none_or(|topic| topic.is_going()) {
             let configs = Ok(Configs(LIMITS.map(|limit| (limit.to_string(), "-1".to_string())).into()));
             let layout = Layout::of_factor(
@@ -53,7 +53,8 @@ impl Job {
                     && LIMITS.iter().all(|limit| new.configs.get(limit) == Some("-1"))
             }
         };
-        let (new, mut logs) = (self.topics.stored(name)?.filter(fits).ok_or_else(exists)?, BTreeMap::new());
+        let new = self.topics.stored(name)?.filter(fits).ok_or_else(exists)?;
+        let mut logs = BTreeMap::new();
         for partition in 0..partitions {
             let log = self.topics.partition(name, partition).await?.with_timeout(TIMEOUT);
             if earlier.is_none() && log.latest().await?.end > 0 {
