@@ -78,6 +78,8 @@ pub enum Rule {
     RetentionKeepsSize,
     /// Retention does not take an estimate of the newer records for their size.
     RetentionMeasuresRecords,
+    /// Retention cuts within a segment that a restore has made larger than the node's own.
+    RetentionSplitsRestoredSegments,
     /// Survivors expire by the time of their first append.
     SurvivorsExpire,
     /// A move ends only when every new voter has the whole log.

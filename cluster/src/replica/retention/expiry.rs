@@ -116,6 +116,15 @@ fn bytes_from(index: u64, segments: &[Segment], is_least: bool) -> u64 {
     bytes
 }
 
+/// The size of a segment that may go whole, in a log with a limit of `most` bytes.
+fn usual_segment(most: u64, config: &Config) -> u64 {
+    // One large entry makes a small segment coarse too. Only Kafka's rule keeps that entry in any case.
+    if config.keeps_max_bytes && !broken(Rule::RetentionSplitsRestoredSegments) {
+        return segment_for(most).min(config.segment_bytes);
+    }
+    segment_for(most)
+}
+
 /// The offset of the oldest record that has not expired.
 fn first_to_keep(
     limits: &Limits,
@@ -143,9 +152,9 @@ fn first_to_keep(
         }
         if offset.max(now.first_offset) >= now.compacted {
             let segments = ordinary(store, kept);
-            // A segment from before the limit can be far too large to go whole, or to stay. The size
-            // in the files is the right measure only if no entry belongs to compaction.
-            let is_coarse = segments.iter().any(|segment| segment.bytes / 2 > segment_for(most));
+            // A segment from before the limit, or from a restore, can be far too large to go whole, or to
+            // stay. The size in the files is the right measure only if no entry belongs to compaction.
+            let is_coarse = segments.iter().any(|segment| segment.bytes / 2 > usual_segment(most, config));
             index = if is_coarse && kept.pieces.is_empty() && kept.pending.is_empty() {
                 store.newest_within(most)?.saturating_sub(config.keeps_max_bytes.into())
             } else {

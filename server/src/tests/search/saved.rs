@@ -59,6 +59,7 @@ stories! {
     moments_go_by_number: MomentsGoByNumber breaks 10,
     pruned_objects_are_no_damage: PrunedObjectsAreNoDamage breaks 10,
     pruning_keeps_needed: PruningKeepsNeeded breaks 10,
+    retention_splits_restored_segments: RetentionSplitsRestoredSegments breaks 10,
     lost_journals_restart_logs: LostJournalsRestartLogs breaks 11,
     missing_objects_noticed: MissingObjectsNoticed breaks 11,
     rotten_objects_noticed: RottenObjectsNoticed breaks 11,
