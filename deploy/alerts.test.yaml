@@ -97,3 +97,61 @@ tests:
           - exp_labels: { severity: warning }
             exp_annotations:
               summary: "An open transaction holds back consumers. Run stonelogd status."
+  # What runs out slowly. One alert covers all shared limits, and only the coordinator knows most of them.
+  - interval: 1m
+    input_series:
+      - series: stonelogd_limit_used_ratio{limit="groups",instance="a"}
+        values: 0.69+0x9 0.7+0x9 1+0x20
+      - series: stonelogd_limit_refusing{limit="groups",instance="a"}
+        values: 0+0x19 1+0x9 2+0x10
+      - series: stonelogd_limit_used_ratio{limit="groups",instance="b"}
+        values: 0+0x40
+      - series: stonelogd_limit_refusing{limit="groups",instance="b"}
+        values: 0+0x40
+      - series: stonelogd_disk_used_ratio{instance="a"}
+        values: 0.79+0x9 0.8+0x10
+      - series: stonelogd_certificate_ends_soon{instance="a"}
+        values: 0+0x9 1+0x10
+      - series: stonelogd_clock_ahead_seconds{instance="a"}
+        values: 0+0x9 -90+0x10
+    alert_rule_test:
+      - { alertname: StonelogdLimit, eval_time: 10m }
+      - alertname: StonelogdLimit
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { severity: warning, limit: groups }
+            exp_annotations:
+              summary: "The limit groups is near. Run stonelogd status."
+      - alertname: StonelogdLimit
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { severity: warning, limit: groups }
+            exp_annotations:
+              summary: "The limit groups refuses newcomers. Run stonelogd status."
+      - alertname: StonelogdLimit
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: { severity: critical, limit: groups }
+            exp_annotations:
+              summary: "The limit groups refuses running programs. Run stonelogd status."
+      - { alertname: StonelogdDiskFills, eval_time: 14m }
+      - alertname: StonelogdDiskFills
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a }
+            exp_annotations:
+              summary: "The disk of a is 80 % full. Add space, or delete records."
+      - { alertname: StonelogdCertificateEnds, eval_time: 14m }
+      - alertname: StonelogdCertificateEnds
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a }
+            exp_annotations:
+              summary: "A certificate of a ends soon. Run stonelogd status."
+      - { alertname: StonelogdClockWrong, eval_time: 14m }
+      - alertname: StonelogdClockWrong
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a }
+            exp_annotations:
+              summary: "The clock of a disagrees with the other nodes. Check NTP."

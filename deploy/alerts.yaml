@@ -60,3 +60,34 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "An open transaction holds back consumers. Run stonelogd status."
+      # The label `limit` names it. The alert is critical while running programs are refused.
+      - alert: StonelogdLimit
+        expr: >-
+          max without (instance, pod) (stonelogd_limit_refusing)
+          and max without (instance, pod) (stonelogd_limit_refusing > 0 or stonelogd_limit_used_ratio >= 0.7)
+        for: 2m
+        labels:
+          severity: "{{ if eq $value 2.0 }}critical{{ else }}warning{{ end }}"
+        annotations:
+          summary: >-
+            The limit {{ $labels.limit }}
+            {{ if eq $value 0.0 }}is near{{ else if eq $value 1.0 }}refuses newcomers{{ else }}refuses running programs{{ end }}.
+            Run stonelogd status.
+      - alert: StonelogdDiskFills
+        expr: stonelogd_disk_used_ratio >= 0.8
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is 80 % full. Add space, or delete records."
+      - alert: StonelogdCertificateEnds
+        expr: stonelogd_certificate_ends_soon == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A certificate of {{ $labels.instance }} ends soon. Run stonelogd status."
+      - alert: StonelogdClockWrong
+        expr: stonelogd_clock_ahead_seconds != 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The clock of {{ $labels.instance }} disagrees with the other nodes. Check NTP."

@@ -239,7 +239,7 @@ impl Config {
         self
     }
 
-    /// The most logs that this node takes once logs are placed. It never takes more than 1,024, or than
+    /// The most logs that this node takes once logs are placed. It never takes more than 4,096, or than
     /// `ulimit -n` allows.
     pub fn max_logs(mut self, logs: u32) -> Config {
         self.max_logs = logs;

@@ -21,6 +21,7 @@ use crate::replica::storage::store::Store;
 use crate::support::compaction::{Compaction, WHOLE};
 use crate::support::error::Result;
 use crate::support::io::damaged;
+use crate::support::lock;
 
 pub use crate::api::reads::committed::{Fate, Stable};
 pub use crate::api::reports::survey::{CopyReport, NodeReport};
@@ -29,10 +30,13 @@ pub use crate::format::kafka::MOST_UNPACKED;
 pub use crate::format::kafka::check::{Invalid, Rules};
 pub use crate::format::kafka::codecs::Codec;
 pub use crate::format::parts::kept::COMPACTION_LEVEL;
+pub use crate::format::parts::page::Size;
 pub use crate::format::parts::placement::PLACEMENT_LEVEL;
+pub use crate::format::parts::senders::MOST_SENDERS;
 pub use crate::format::parts::transactions::{
     Aborted, Decisions, End, Enlisted, Open, Participant, TRANSACTIONS_LEVEL, Transactions,
 };
+pub use crate::format::parts::values::{LARGE_STATES_LEVEL, Values};
 pub use crate::net::tls::{ChainCheck, trim_pem};
 pub use crate::support::compaction::ActiveSegment;
 
@@ -58,6 +62,23 @@ pub fn without_active_segment(node: &Node) -> Vec<String> {
 /// The reports of all nodes that answer, by their ids. A node with an older protocol is never asked.
 pub async fn survey(node: &Node) -> BTreeMap<u64, NodeReport> {
     ask_all(&node.host).await
+}
+
+/// Sets [`NodeReport::note`].
+pub fn set_note(node: &Node, note: String) {
+    *lock(&node.host.note) = note;
+}
+
+/// The log that this node leads and that has had the most senders within the last hour, and their number.
+/// Logs with few are left out.
+pub fn most_recent_senders(node: &Node) -> Option<(String, usize)> {
+    let shared = &node.host.shared;
+    let now = shared.peers.clocks.agreed_millis(shared.config.disk.now_millis());
+    let groups = node.host.logs.groups();
+    let led = groups.iter().filter(|group| group.leader() == Some(shared.peers.raft()));
+    let counts = led.filter_map(|group| Some((group.applied.state().senders.count_recent(now)?, group)));
+    let (count, group) = counts.max_by_key(|(count, _)| *count)?;
+    Some((split(&group.name).0.to_string(), count))
 }
 
 /// Call this after [`Config::tls`]. Then each peer must also pass `check`.

@@ -16,6 +16,7 @@
 //! | `settings`, `groups` | the flags of a node; consumer groups and their offsets |
 //! | `topics` | topics, their configs, and the logs of their partitions |
 //! | `registry` | the log that stores groups, topics, ACLs and addresses |
+//! | `budgets` | the limits that programs share, and who takes the most |
 //! | `security` | passwords, certificates and the rules of ACLs |
 //! | `protocol` | the encodings of requests and answers |
 //! | `support` | limits, addresses, shared memory, and all that the simulation replaces |
@@ -29,6 +30,7 @@
 mod api;
 mod archive;
 mod broker;
+mod budgets;
 mod commands;
 mod groups;
 mod net;

@@ -214,6 +214,14 @@ pub trait Disk: Send + Sync + fmt::Debug {
         Ok(None)
     }
 
+    /// The number of bytes that all files on the filesystem of `directory` take, if the disk knows it.
+    /// This is for `stonelogd`, and any release may change it.
+    #[doc(hidden)]
+    fn used_space(&self, directory: &Path) -> io::Result<Option<u64>> {
+        let _ = directory;
+        Ok(None)
+    }
+
     /// Opens or creates a file.
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>>;
 

@@ -79,6 +79,7 @@ pub(super) const SERVER_LAYERS: &[&[&str]] = &[
     &["settings", "groups"],
     &["topics"],
     &["registry"],
+    &["budgets"],
     &["security"],
     &["protocol"],
     &["support"],

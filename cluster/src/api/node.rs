@@ -115,7 +115,7 @@ impl Node {
     ///
     /// # Errors
     /// Returns [`Error::Config`] if the name is invalid, or if `ulimit -n` is too low for one more
-    /// log. Returns [`Error::Refused`] if a member has 1,024 logs. The other possible errors are
+    /// log. Returns [`Error::Refused`] if a member has 4,096 logs. The other possible errors are
     /// [`Error::TimedOut`] and [`Error::Unavailable`].
     pub async fn log(&self, name: &str) -> Result<ReplicatedLog> {
         Ok(ReplicatedLog::new(self.host.clone(), &self.host.names.open_log(name, true).await?))

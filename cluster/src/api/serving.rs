@@ -12,6 +12,7 @@ use crate::api::log::ReplicatedLog;
 use crate::api::reads::remote::{ATTEMPT, is_about_records};
 use crate::api::reports::survey::report;
 use crate::format::messages::inquiry::{Inquiry, Query, Wire};
+use crate::format::messages::pulse::TELLS_TIME;
 use crate::format::messages::wire::{Answer, Hello, Reply, Request, STOPPING};
 use crate::host::core::Host;
 use crate::net::server::Service;
@@ -30,9 +31,14 @@ impl Service for Reads {
         };
         let (log, seen, query) = match request {
             Request::Survey if peer.cluster.is_some() => {
+                let reads_notes = peer.protocol >= TELLS_TIME;
                 return Box::pin(async move {
                     host.shared.peers.links.connected().await;
-                    Reply::Found(report(&host).await.encoded())
+                    let mut report = report(&host).await;
+                    if !reads_notes {
+                        report.note.clear();
+                    }
+                    Reply::Found(report.encoded())
                 });
             }
             Request::Inquire { log, inquiry: Inquiry::Read { seen, query } } if peer.cluster.is_some() => {

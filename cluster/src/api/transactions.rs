@@ -69,11 +69,17 @@ impl ReplicatedLog {
         Ok(state.senders.ids().chain(silent).map(describe).collect())
     }
 
-    /// The size of all named values, and whether a full disk keeps the log from taking records.
-    pub fn fullness(&self) -> Result<(usize, bool)> {
-        let (group, shared) = (self.host().logs.running(self.key())?, &self.host().shared);
-        let is_full = shared.space.is_full() || room(&group.raft, &shared.peers, true) == Room::Lacking;
-        Ok((group.applied.state().values.bytes(), is_full))
+    /// Whether a full disk keeps the log from taking records.
+    pub fn lacks_space(&self) -> Result<bool> {
+        let group = self.host().logs.running(self.key())?;
+        let shared = &self.host().shared;
+        Ok(shared.space.is_full() || room(&group.raft, &shared.peers, true) == Room::Lacking)
+    }
+
+    /// The time in milliseconds since the Unix epoch. If this node's clock disagrees with the others, theirs.
+    pub fn agreed_millis(&self) -> u64 {
+        let shared = &self.host().shared;
+        shared.peers.clocks.agreed_millis(shared.config.disk.now_millis())
     }
 }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::api::log::ReplicatedLog;
 use crate::format::messages::wire::Proposed;
 use crate::format::operation::Operation;
-use crate::format::parts::values::{MOST_BYTES, Pair};
+use crate::format::parts::values::{MOST_BYTES, Pair, Values};
 use crate::format::state::Outcome;
 use crate::host::router::unexpected;
 use crate::replica::group::Group;
@@ -83,7 +83,7 @@ impl ReplicatedLog {
     /// # Errors
     /// Returns [`Error::Unavailable`] if the log does not run on this node.
     pub fn value(&self, name: &str) -> Result<Option<Vec<u8>>> {
-        Ok(self.own_copy()?.applied.state().values.get(name).cloned())
+        Ok(self.own_copy()?.applied.state().values.get(name))
     }
 
     /// Like [`ReplicatedLog::value`], for all values whose names begin with `prefix`. They are sorted.
@@ -93,7 +93,29 @@ impl ReplicatedLog {
     pub fn values(&self, prefix: &str) -> Result<Vec<(String, Vec<u8>)>> {
         let group = self.own_copy()?;
         let state = group.applied.state();
-        Ok(state.values.starting_with(prefix).map(|(name, value)| (name.clone(), value.clone())).collect())
+        Ok(state.values.starting_with(prefix).collect())
+    }
+
+    /// All named values at this moment. A long search in them holds no lock. This is for `stonelogd`.
+    #[doc(hidden)]
+    pub fn all_values(&self) -> Result<Values> {
+        Ok(self.own_copy()?.applied.state().values.clone())
+    }
+
+    /// A short look at all named values. While a clone exists, the next change must copy the list of their
+    /// pages. This is for `stonelogd`.
+    #[doc(hidden)]
+    pub fn with_values<T>(&self, look: impl FnOnce(&Values) -> T) -> Result<T> {
+        Ok(look(&self.own_copy()?.applied.state().values))
+    }
+
+    /// Lets the named values grow without a limit, for ever. This is for `stonelogd`, which has its own.
+    #[doc(hidden)]
+    pub async fn lift_limit_of_values(&self) -> Result<()> {
+        match self.operate(Operation::LiftLimit, self.deadline()).await? {
+            Outcome::Done => Ok(()),
+            outcome => Err(unexpected(&outcome)),
+        }
     }
 
     /// The copy of a placed log counts only if it has what this handle has read on other nodes.

@@ -21,7 +21,7 @@ use crate::support::seed::small_in_tests;
 const CLUSTERS: &str = "clusters";
 const GREETING: &[u8] = b"This is an archive of stonelogd. `stonelogd history` shows what it has.\n";
 /// No object is larger.
-pub(super) const MOST_BYTES: u64 = 256 << 20;
+pub(super) const MOST_BYTES: u64 = 1 << 30;
 /// The range that asks for all bytes of an object.
 pub const WHOLE: Range<u64> = 0..MOST_BYTES;
 

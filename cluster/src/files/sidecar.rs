@@ -15,6 +15,7 @@ use crate::support::io::{damage, is_damage, is_refusal, with_path_if_denied};
 
 const MAGIC: &[u8; 8] = b"STONSTAT";
 const HEADER_BYTES: usize = 12;
+const FIRST_WRITE_BYTES: usize = 1 << 20;
 
 /// A small file that is replaced as a whole.
 #[derive(Debug, Clone)]
@@ -101,8 +102,13 @@ impl Sidecar {
         let file = file.map_err(with_path_if_denied(&new))?;
         let mut bytes = MAGIC.to_vec();
         bytes.extend_from_slice(&crc32fast::hash(contents).to_le_bytes());
-        bytes.extend_from_slice(contents);
+        // A small file takes one write, and a large one needs no copy.
+        let (start, rest) = contents.split_at(contents.len().min(FIRST_WRITE_BYTES));
+        bytes.extend_from_slice(start);
         write_all_at(&*file, &bytes, 0)?;
+        if !rest.is_empty() {
+            write_all_at(&*file, rest, bytes.len() as u64)?;
+        }
         sync_file(&*self.disk, &*file)?;
         drop(file);
         retry_interrupted(|| self.disk.rename(&new, &self.directory.join(name)))?;

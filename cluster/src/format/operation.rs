@@ -12,16 +12,17 @@ use crate::format::codec::{Malformed, Put, Reader};
 use crate::format::parts::ages::Ages;
 use crate::format::parts::kept::{COMPACTION_LEVEL, Keep, level_of, policy, put_policy};
 use crate::format::parts::placement::{PLACEMENT_LEVEL, Spread};
+use crate::format::parts::restating::Part;
 use crate::format::parts::senders::Sequence;
 use crate::format::parts::transactions::{Begin, End, TRANSACTIONS_LEVEL};
-use crate::format::parts::values::{Pair, pairs, put_pairs};
+use crate::format::parts::values::{LARGE_STATES_LEVEL, Pair, pairs, put_pairs};
 use crate::support::compaction::Compaction;
 use crate::support::retention::{Limits, Retention};
 
 /// The highest encoding level (format version) that this build can read. Raise the level when you
 /// add a kind of operation or change the entry format. The catalogue stores each member's level, so
 /// that leaders write only what all members can read.
-pub(crate) const LEVEL: u32 = TRANSACTIONS_LEVEL;
+pub(crate) const LEVEL: u32 = LARGE_STATES_LEVEL;
 
 /// An operation that changes the replicated state.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -81,6 +82,10 @@ pub(crate) enum Operation {
     Begin(Box<Begin>),
     /// Ends a transaction. The leader adds the marker, as the next operation.
     End(Box<End>),
+    /// From now on, the named values have no limit. Earlier entries still replay under the old one.
+    LiftLimit,
+    /// Like `Restate`, in several entries.
+    RestatePart(Box<Part>),
 }
 
 /// A policy, and perhaps the fields of a `RetainIf`. Then both change, or neither.
@@ -98,6 +103,8 @@ const AGES: u8 = 22;
 const COMPACT_WITH_ACTIVE: u8 = 23;
 const BEGIN: u8 = 24;
 const END: u8 = 25;
+const LIFT_LIMIT: u8 = 26;
+const RESTATE_PART: u8 = 27;
 
 const WRITE: u8 = 1;
 const REGISTER: u8 = 2;
@@ -156,6 +163,7 @@ impl Operation {
             Operation::Keep(_) => COMPACTION_LEVEL,
             Operation::Spread(_) | Operation::Ages(_) => PLACEMENT_LEVEL,
             Operation::Begin(_) | Operation::End(_) => TRANSACTIONS_LEVEL,
+            Operation::LiftLimit | Operation::RestatePart(_) => LARGE_STATES_LEVEL,
         }
     }
 
@@ -183,6 +191,7 @@ impl Operation {
                 | Operation::Compact(_)
                 | Operation::Ages(_)
                 | Operation::End(_)
+                | Operation::LiftLimit
         )
     }
 
@@ -251,10 +260,11 @@ impl Operation {
             Operation::End(end) => end.encode(tagged(bytes, END)),
             Operation::Put { conditions, changes } => {
                 bytes.put_u8(PUT);
-                for all in [conditions, changes] {
-                    put_pairs(bytes, all.iter().map(|(name, value)| (name, value.as_ref())));
-                }
+                put_pairs(bytes, conditions);
+                put_pairs(bytes, changes);
             }
+            Operation::LiftLimit => bytes.put_u8(LIFT_LIMIT),
+            Operation::RestatePart(part) => part.encode(tagged(bytes, RESTATE_PART)),
         }
     }
 
@@ -307,6 +317,8 @@ impl Operation {
             AGES => Operation::Ages(Ages::decode(reader)?),
             BEGIN => Operation::Begin(Box::new(Begin::decode(reader)?)),
             END => Operation::End(Box::new(End::decode(reader)?)),
+            LIFT_LIMIT => Operation::LiftLimit,
+            RESTATE_PART => Operation::RestatePart(Box::new(Part::decode(reader)?)),
             PUT => Operation::Put { conditions: pairs(reader)?, changes: pairs(reader)? },
             _ => return Err(Malformed("operation: a newer version of Stonelog wrote it. Upgrade this node")),
         })

@@ -4,22 +4,24 @@
 //! applied the same entries have the same state. To keep this invariant, the module uses no clock,
 //! no random numbers, and no disk.
 
+mod encoding;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use openraft::entry::RaftEntry;
 use openraft::{EntryPayload, StoredMembership as Stored};
 
 pub(crate) use crate::format::catalogue::{Catalogue, Member};
-use crate::format::codec::{Malformed, Put, Reader, length};
+use crate::format::codec::Malformed;
 use crate::format::entry::Entry;
-use crate::format::ids::{LogId, StoredMembership, log_id, membership, put_log_id, put_membership};
-use crate::format::operation::{Cleanup, Operation, put_retention, retention};
+use crate::format::ids::{LogId, StoredMembership};
+use crate::format::operation::{Cleanup, Operation};
 pub(crate) use crate::format::outcome::Outcome;
 use crate::format::parts::ages::Ages;
 use crate::format::parts::kept::{Floor, Kept};
+use crate::format::parts::restating::{Part, Restating};
 use crate::format::parts::senders::{Senders, Sequence};
 use crate::format::parts::transactions::{Outcomes, Transactions};
 use crate::format::parts::values::{self, Pair, Values};
@@ -34,12 +36,6 @@ pub(crate) const MAX_UNCONFIRMED: u64 = 1024;
 /// The name of the catalogue. The catalogue is a special log that lists the cluster's members and
 /// logs.
 pub(crate) const CATALOGUE: &str = "_catalogue";
-/// The newest format version of an encoded `State`. Version 2 appends the retention and the
-/// deletions, and version 3 the senders, the latest timestamp and the values. Version 4 appends the
-/// version of the limits, version 5 the times of the senders, version 6 the compaction, and version 7
-/// the placements and the ages. In version 8, the compaction can have an active segment. Version 9 appends
-/// the transactions. A state has the lowest version that fits, because older members must read its snapshot.
-const VERSION: u8 = 9;
 
 /// The replicated state of one producer. The leader uses this data to deduplicate retries.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -75,6 +71,7 @@ pub(crate) struct State {
     pub(crate) kept: Kept,
     pub(crate) ages: Ages,
     pub(crate) transactions: Transactions,
+    pub(crate) restating: Restating,
     next_producer: u64,
     producers: BTreeMap<u64, Producer>,
 }
@@ -119,6 +116,7 @@ impl State {
                 let operations = operations.operations().map_err(|error| error.to_string())?;
                 let perform = |operation| match operation {
                     Operation::Restate { state } => self.restate(state).map_err(|error| error.to_string()),
+                    Operation::RestatePart(part) => self.add_part(*part).map_err(|error| error.to_string()),
                     operation => Ok(self.perform(operation, entry.index())),
                 };
                 operations.into_iter().map(perform).collect::<Result<_, _>>()?
@@ -131,7 +129,7 @@ impl State {
             self.kept.count(entry.bytes(), entry.records());
         }
         self.begin_at(None);
-        self.transactions.trim(self.front());
+        self.transactions.aborted.trim(self.front());
         Ok(outcomes)
     }
 
@@ -211,6 +209,10 @@ impl State {
             Operation::Keep(keep) if self.kept.take(&keep, index, self.next_offset) => Outcome::Done,
             Operation::Keep(_) => Outcome::Moved(None),
             Operation::Put { conditions, changes } => self.put(&conditions, changes),
+            Operation::LiftLimit => {
+                self.values.lift_limit();
+                Outcome::Done
+            }
             operation => self.note(operation),
         }
     }
@@ -241,6 +243,10 @@ impl State {
         let kept = Kept { floor: self.kept.floor, ..new.kept };
         *self = State { membership, first_offset, next_offset: self.next_offset, kept, ..new };
         Ok(Outcome::Done)
+    }
+
+    fn add_part(&mut self, part: Part) -> Result<Outcome, Malformed> {
+        self.restating.add(part).map_or(Ok(Outcome::Done), |whole| self.restate(whole))
     }
 
     fn compact(&mut self, (policy, limits): Cleanup) -> Outcome {
@@ -285,7 +291,7 @@ impl State {
     }
 
     fn put(&mut self, conditions: &[Pair], changes: Vec<Pair>) -> Outcome {
-        if conditions.iter().any(|(name, value)| self.values.get(name) != value.as_ref()) {
+        if conditions.iter().any(|(name, value)| self.values.get(name) != *value) {
             Outcome::Moved(None)
         } else if self.values.change(changes) {
             Outcome::Done
@@ -319,142 +325,13 @@ impl State {
         }
     }
 
-    fn version(&self) -> u8 {
-        if !self.transactions.producers().is_empty() {
-            VERSION
-        } else if self.kept.policy.is_some_and(|policy| policy.active.is_some()) {
-            8
-        } else if self.catalogue.is_placing() || !self.ages.0.is_empty() {
-            7
-        } else if self.kept.is_used() {
-            6
-        } else if self.senders.has_times() {
-            5
-        } else if self.retention_version > 0 {
-            4
-        } else if !self.senders.is_empty() || self.latest.is_some() || !self.values.is_empty() {
-            3
-        } else {
-            1 + u8::from(self.retention.is_some() || !self.catalogue.deletions.is_empty())
-        }
+    /// About the size of the parts of the encoding that have no limit.
+    pub(crate) fn growing_bytes(&self) -> usize {
+        self.values.size().stored + self.transactions.aborted.stored_bytes()
     }
 
-    pub(crate) fn encode(&self) -> Vec<u8> {
-        let version = self.version();
-        let mut bytes = vec![version];
-        put_log_id(&mut bytes, self.applied.as_ref());
-        put_log_id(&mut bytes, self.membership.log_id().as_ref());
-        put_membership(&mut bytes, self.membership.membership());
-        bytes.put_u64(self.first_offset);
-        bytes.put_u64(self.next_offset);
-        bytes.put_u64(self.next_producer);
-        bytes.put_u32(length(self.producers.len()));
-        for (id, producer) in &self.producers {
-            bytes.put_u64(*id);
-            bytes.put_u64(producer.used);
-            bytes.put_u64(producer.confirmed);
-            bytes.put_u32(length(producer.answers.len()));
-            for (number, first) in &producer.answers {
-                bytes.put_u64(*number);
-                bytes.put_u64(*first);
-            }
-        }
-        bytes.put_u32(length(self.consumers.len()));
-        for (name, position) in &self.consumers {
-            bytes.put_bytes(name.as_bytes());
-            bytes.put_u64(*position);
-        }
-        self.catalogue.encode(&mut bytes);
-        if version > 1 {
-            put_retention(&mut bytes, self.retention);
-            bytes.put_u32(length(self.catalogue.deletions.len()));
-            for (name, count) in self.catalogue.deletions.iter() {
-                bytes.put_bytes(name.as_bytes());
-                bytes.put_u64(*count);
-            }
-        }
-        if version > 2 {
-            self.senders.encode(&mut bytes);
-            bytes.put_option(self.latest.map(i64::cast_unsigned));
-            self.values.encode(&mut bytes);
-        }
-        if version > 3 {
-            bytes.put_u64(self.retention_version);
-        }
-        if version > 5 {
-            self.kept.encode(&mut bytes);
-            bytes.put_u8(self.senders.has_times().into());
-        }
-        if self.senders.has_times() {
-            self.senders.encode_times(&mut bytes);
-        }
-        if version > 6 {
-            self.catalogue.encode_placements(&mut bytes);
-            self.ages.encode(&mut bytes);
-        }
-        if version > 8 {
-            self.transactions.encode(&mut bytes);
-        }
-        bytes
-    }
-
-    pub(crate) fn decode(bytes: Bytes) -> Result<State, Malformed> {
-        let mut reader = Reader::new(bytes);
-        let version = reader.u8()?;
-        if !(1..=VERSION).contains(&version) {
-            return Err(Malformed("state: a newer version of Stonelog wrote it. Upgrade this node"));
-        }
-        let applied = log_id(&mut reader)?;
-        let changed = log_id(&mut reader)?;
-        let mut state = State {
-            applied,
-            membership: Stored::new(changed, membership(&mut reader)?),
-            first_offset: reader.u64()?,
-            next_offset: reader.u64()?,
-            next_producer: reader.u64()?,
-            ..State::default()
-        };
-        for _ in 0..reader.count(28)? {
-            let id = reader.u64()?;
-            let mut producer =
-                Producer { used: reader.u64()?, confirmed: reader.u64()?, ..Producer::default() };
-            for _ in 0..reader.count(16)? {
-                producer.answers.insert(reader.u64()?, reader.u64()?);
-            }
-            state.producers.insert(id, producer);
-        }
-        for _ in 0..reader.count(12)? {
-            state.consumers.insert(reader.string()?, reader.u64()?);
-        }
-        state.catalogue = Catalogue::decode(&mut reader)?;
-        if version > 1 {
-            state.retention = retention(&mut reader)?;
-            for _ in 0..reader.count(12)? {
-                Arc::make_mut(&mut state.catalogue.deletions).insert(reader.string()?, reader.u64()?);
-            }
-        }
-        if version > 2 {
-            state.senders = Senders::decode(&mut reader)?;
-            state.latest = reader.option()?.map(u64::cast_signed);
-            state.values = Values::decode(&mut reader)?;
-        }
-        if version > 3 {
-            state.retention_version = reader.u64()?;
-        }
-        if version > 5 {
-            state.kept = Kept::decode(&mut reader)?;
-        }
-        if version == 5 || (version > 5 && reader.flag()?) {
-            state.senders.decode_times(&mut reader)?;
-        }
-        if version > 6 {
-            state.catalogue.decode_placements(&mut reader)?;
-            state.ages = Ages::decode(&mut reader)?;
-        }
-        if version > 8 {
-            state.transactions = Transactions::decode(&mut reader)?;
-        }
-        reader.end()?;
-        Ok(state)
+    /// Whether only members with the level of large states can read it.
+    pub(crate) fn is_large(&self) -> bool {
+        self.values.is_unlimited() || self.transactions.aborted.has_blocks() || !self.restating.is_empty()
     }
 }

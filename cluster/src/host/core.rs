@@ -46,6 +46,8 @@ pub(crate) struct Host {
     pub(crate) in_sync: Arc<InSync>,
     pub(crate) requests: Arc<Requests>,
     pub(crate) archive_inbox: Arc<ArchiveInbox>,
+    /// See `NodeReport::note`.
+    pub(crate) note: Mutex<String>,
     joining: Arc<Joining>,
     parking: Arc<Parking>,
     supervisor: Arc<Supervisor>,
@@ -104,6 +106,7 @@ impl Host {
             in_sync,
             requests,
             archive_inbox,
+            note: Mutex::default(),
             joining,
             parking,
             supervisor,

@@ -164,6 +164,7 @@ impl Parking {
             round_trip.min(before.round_trip + before.round_trip / 8 + Duration::from_micros(500));
         let (mark, leading, answered) = (Some(pulse.mark), pulse.leading, Some(Instant::now()));
         peers.pulses.hear(raft, Heard { mark, leading, round_trip, lag, answered, is_down: false });
+        peers.clocks.hear(raft, pulse.millis);
         if pulse.is_full || peers.pulses.is_full(raft) == Some(true) {
             peers.pulses.report_full(raft, pulse.is_full);
         }

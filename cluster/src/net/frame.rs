@@ -11,16 +11,24 @@ use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::format::messages::wire::CHECKED;
+use crate::format::parts::values::LARGE_STATES_LEVEL;
 use crate::support::io::damaged;
 
 /// The maximum size of a message in bytes. The limit is high enough for the largest possible Raft
 /// entry.
-pub(crate) const MAX_BYTES: usize = 64 << 20;
+const MAX_BYTES: usize = 64 << 20;
+/// The same between members that know large states, because a snapshot is one message.
+const MAX_LARGE_BYTES: usize = 1 << 30;
 /// The maximum size of a `Hello` in bytes. `Hello` is the first message that a peer sends.
 pub(crate) const MAX_HELLO_BYTES: usize = 4 << 10;
 /// The request id of a frame that answers no request. Its message is the id of the request that the
 /// server is receiving. A client of protocol 1 takes it for a sign of life.
 pub(crate) const PROGRESS: u64 = 0;
+
+/// The maximum size of a message from a peer with this format level.
+pub(crate) fn limit_for(level: u32) -> usize {
+    if level >= LARGE_STATES_LEVEL { MAX_LARGE_BYTES } else { MAX_BYTES }
+}
 
 /// Whether the frames of a connection have a checksum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -91,7 +99,8 @@ where
     while message.len() < length {
         if message.len() == message.capacity() {
             // Few large steps, because each of them copies the message.
-            message.reserve((length - message.len()).min(message.len() * 31));
+            let step = (message.len() * 31).min(message.len().max(MAX_BYTES));
+            message.reserve((length - message.len()).min(step));
         }
         match rest.read_buf(&mut message).await? {
             0 => return Err(io::ErrorKind::UnexpectedEof.into()),
@@ -128,7 +137,7 @@ where
     let bytes: usize = parts.iter().map(|part| part.as_ref().len()).sum();
     let length = u32::try_from(bytes + framing.trailer_bytes())
         .ok()
-        .filter(|_| bytes <= MAX_BYTES)
+        .filter(|_| bytes <= MAX_LARGE_BYTES)
         .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "a message is too long"))?;
     let sum = (framing == Framing::Checked).then(|| checksum(number, parts));
     let (length, number) = (length.to_le_bytes(), number.to_le_bytes());

@@ -16,7 +16,7 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use crate::format::messages::wire::{Hello, Reply, Request};
-use crate::net::frame::{self, Framing, MAX_BYTES, MAX_HELLO_BYTES, PROGRESS};
+use crate::net::frame::{self, Framing, MAX_HELLO_BYTES, PROGRESS};
 use crate::net::socket::Socket;
 use crate::support::io::damaged;
 
@@ -118,7 +118,7 @@ impl Link {
         let waiting: Waiting = Arc::new(Mutex::new(Some(Requests::default())));
         let writer =
             crate::support::runtime::spawn(write(writing, framing, queue, waiting.clone())).abort_handle();
-        let reader = crate::support::runtime::spawn(read(reading, framing, peer.member, waiting.clone()))
+        let reader = crate::support::runtime::spawn(read(reading, framing, peer.clone(), waiting.clone()))
             .abort_handle();
         Ok(Link { peer, frames, waiting, next: AtomicU64::new(1), tasks: [writer, reader] })
     }
@@ -186,7 +186,7 @@ async fn write(
     lock(&waiting).take();
 }
 
-async fn read(socket: ReadHalf<Socket>, framing: Framing, member: u64, waiting: Waiting) {
+async fn read(socket: ReadHalf<Socket>, framing: Framing, peer: Hello, waiting: Waiting) {
     let mut socket = BufReader::with_capacity(64 << 10, socket);
     // The requests from the id `first` on wait behind bytes that are moving.
     let moved = |first: u64| {
@@ -202,9 +202,10 @@ async fn read(socket: ReadHalf<Socket>, framing: Framing, member: u64, waiting: 
             moved(0)
         }
     };
-    let report = |error: &io::Error| report_damage(member, error);
+    let report = |error: &io::Error| report_damage(peer.member, error);
+    let limit = frame::limit_for(peer.level);
     while let Ok(Some((number, message))) =
-        frame::read_watched(&mut socket, framing, MAX_BYTES, arrived).await.inspect_err(report)
+        frame::read_watched(&mut socket, framing, limit, arrived).await.inspect_err(report)
     {
         if let (PROGRESS, Some(receiving)) = (number, message.first_chunk()) {
             moved(u64::from_le_bytes(*receiving));

@@ -2,9 +2,10 @@
 //!
 //! `transport` opens sockets (TCP, TLS, or a simulated network). `link` sends requests, and
 //! `server` answers the requests of other nodes. `peers` knows the address of each node. Messages
-//! are sent in frames of a limited length. `pulses` knows which nodes answer. `gate` keeps
-//! strangers out where there are no certificates, and `keys` is its handshake.
+//! are sent in frames of a limited length. `pulses` knows which nodes answer, and `clocks` their time.
+//! `gate` keeps strangers out where there are no certificates, and `keys` is its handshake.
 
+pub(crate) mod clocks;
 pub(crate) mod frame;
 pub(crate) mod gate;
 pub(crate) mod keys;

@@ -162,6 +162,12 @@ impl Pulses {
                 state.changed.iter().filter(|(_, last)| **last > seen).map(|(log, _)| log.clone()).collect()
             }
         };
-        Pulse { mark: Mark { run, changes: state.changes }, changed, leading: state.leading, is_full }
+        Pulse {
+            mark: Mark { run, changes: state.changes },
+            changed,
+            leading: state.leading,
+            is_full,
+            millis: None,
+        }
     }
 }

@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::format::messages::wire::{Hello, NO_CREDENTIAL, PROTOCOL, Reply, Request, UNKNOWN_REQUEST};
-use crate::net::frame::{self, Framing, MAX_BYTES, MAX_HELLO_BYTES, PROGRESS};
+use crate::net::frame::{self, Framing, MAX_HELLO_BYTES, PROGRESS};
 use crate::net::gate::End;
 use crate::net::keys::Credential;
 use crate::net::link::report_damage;
@@ -148,7 +148,7 @@ async fn converse(
     let mut tasks = JoinSet::new();
     crate::support::runtime::spawn_in(&mut tasks, write(writing, framing, queue));
     // A non-member may send only a short join request.
-    let limit = if peer.cluster.is_some() { MAX_BYTES } else { MAX_HELLO_BYTES };
+    let limit = if peer.cluster.is_some() { frame::limit_for(peer.level) } else { MAX_HELLO_BYTES };
     let (mut reported, mut received) = (Instant::now(), 0);
     let mut arrived = |number: u64, bytes: usize| {
         received += bytes;

@@ -7,6 +7,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use openraft::entry::RaftEntry;
 use openraft::{EmptyNode, EntryPayload, LogIdOptionExt};
 
@@ -18,6 +19,8 @@ use crate::format::ids::{LeaderId, LogId, Membership, Vote, unused_term};
 use crate::format::names;
 use crate::format::operation::{LEVEL, Operation};
 use crate::format::parts::placement::Spread;
+use crate::format::parts::restating::Part;
+use crate::format::parts::values::in_entries;
 use crate::format::payloads::Payloads;
 use crate::format::state::{CATALOGUE, Catalogue, State};
 use crate::heal::inspect::{Found, Need, Usable, accept_loss, inspect};
@@ -26,6 +29,7 @@ use crate::replica::storage::machine::Files;
 use crate::replica::storage::store::Store;
 use crate::support::io::{damage, damaged};
 use crate::support::rules::{Rule, broken};
+use crate::support::seed::small_in_tests;
 
 /// What [`take_over`] has found in a log.
 #[derive(Default)]
@@ -80,7 +84,7 @@ pub(super) fn take_over(
     if key == CATALOGUE {
         taken.unlisted = add_unlisted(config, &mut state.catalogue, identity.raft)?;
         if !taken.unlisted.is_empty() {
-            payloads.push(restate(&state));
+            payloads.extend(restate(&state));
         }
         payloads.push(found_cluster(&state.catalogue, identity));
         taken.catalogue = state.catalogue.clone();
@@ -89,7 +93,7 @@ pub(super) fn take_over(
         // The rest of the last pass will never come.
         state.kept.salvage(floor, config.disk.now_millis());
         taken.lost = state.kept.lost(state.first_offset);
-        payloads.push(restate(&state));
+        payloads.extend(restate(&state));
     }
 
     let term = unused_term(key, highest_term(&store, last_seen)?, config.disk.now_millis());
@@ -172,9 +176,14 @@ fn found_cluster(catalogue: &Catalogue, identity: &Identity) -> Payload {
     batch_of(&operations)
 }
 
-/// The content of an entry that sets `state`.
-pub(super) fn restate(state: &State) -> Payload {
-    batch_of(&[Operation::Restate { state: state.encode().into() }])
+/// The contents of the entries that set `state`.
+pub(super) fn restate(state: &State) -> Vec<Payload> {
+    let bytes = Bytes::from(state.encode());
+    if !state.is_large() {
+        return vec![batch_of(&[Operation::Restate { state: bytes }])];
+    }
+    let parts = Part::all_of(&bytes, small_in_tests(500, 4 << 20));
+    parts.into_iter().map(|part| batch_of(&[Operation::RestatePart(Box::new(part))])).collect()
 }
 
 fn batch_of(operations: &[Operation]) -> Payload {
@@ -185,26 +194,21 @@ fn batch_of(operations: &[Operation]) -> Payload {
     EntryPayload::Normal(batch.finish())
 }
 
-/// Appends an entry that gives each named value the result of `change`, if there is one.
+/// Appends entries that give each named value the result of `change`, if there is one.
 pub(super) fn change_values(
     config: &Config,
     key: &str,
     change: impl Fn(&str, &[u8]) -> Option<Vec<u8>>,
 ) -> io::Result<()> {
     let (store, state) = open_at_end(config, key)?;
-    let mut changes = Vec::new();
-    for (name, value) in state.values.starting_with("") {
-        if let Some(new) = change(name, value) {
-            changes.push((name.clone(), Some(new)));
-        }
-    }
-    if let Some(last) = state.applied
-        && !changes.is_empty()
-    {
-        let leader = *last.committed_leader_id();
-        let vote = store.vote()?.unwrap_or(Vote::new(leader.term, leader.node_id));
+    let Some(last) = state.applied else { return store.close() };
+    let leader = *last.committed_leader_id();
+    let vote = store.vote()?.unwrap_or(Vote::new(leader.term, leader.node_id));
+    let all = state.values.starting_with("");
+    let changes = all.filter_map(|(name, value)| change(&name, &value).map(|new| (name, Some(new))));
+    for (index, changes) in (state.end()..).zip(in_entries(changes)) {
         let payload = batch_of(&[Operation::Put { conditions: Vec::new(), changes }]);
-        store.add(vec![Entry::new(LogId::new(leader, state.end()), payload)], &vote)?;
+        store.add(vec![Entry::new(LogId::new(leader, index), payload)], &vote)?;
     }
     store.close()
 }

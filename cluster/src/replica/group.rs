@@ -499,6 +499,7 @@ fn start_tasks(
         applied,
         store,
         space,
+        peers: shared.peers.clone(),
         rest: rest.clone(),
         proposer: keeping,
         tally: Arc::default(),

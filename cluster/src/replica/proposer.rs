@@ -234,7 +234,8 @@ impl Proposer {
         let (full, low) = (self.disk_is_full(), self.space.is_low());
         let is_level_unknown = !self.peers.knows_level();
         let level = self.former.limit(self.peers.level(), &self.raft);
-        let (millis, place) = (self.space.disk().now_millis(), Some(self.place));
+        let millis = self.peers.clocks.agreed_millis(self.space.disk().now_millis());
+        let place = Some(self.place);
         let limits = Limits { full, low, level, is_level_unknown, term: leader.term, millis, place };
         if proposals.iter().any(|proposal| proposal.must_adapt(limits)) {
             let adapt = move || {
@@ -383,11 +384,7 @@ fn is_batch(proposal: &Proposal) -> bool {
 fn size(proposal: &Proposal) -> usize {
     let bytes = proposal.proposed.records.bytes();
     let more = match &proposal.proposed.operation {
-        Operation::Put { conditions, changes } => conditions
-            .iter()
-            .chain(changes)
-            .map(|(name, value)| name.len() + cost(name, value.as_ref()))
-            .sum(),
+        Operation::Put { conditions, changes } => conditions.iter().chain(changes).map(cost).sum(),
         Operation::Kafka { unpacked, .. } => (*unpacked as usize).saturating_sub(bytes),
         _ => 0,
     };

@@ -80,6 +80,8 @@ pub enum Rule {
     RetentionMeasuresRecords,
     /// Retention cuts within a segment that a restore has made larger than the node's own.
     RetentionSplitsRestoredSegments,
+    /// Retention does not count the copies that any pass has made among the newer records.
+    RetentionSkipsCopies,
     /// Survivors expire by the time of their first append.
     SurvivorsExpire,
     /// A move ends only when every new voter has the whole log.
@@ -172,6 +174,20 @@ pub enum Rule {
     UploadsGetMoreTime,
     /// A command does not call an object missing that a pruning has just deleted.
     PrunedObjectsAreNoDamage,
+    /// A leader whose clock disagrees with the other nodes deletes nothing by its age.
+    WrongClocksDeleteNothing,
+    /// A partition takes transactions, however many were aborted.
+    AbortsHaveNoLimit,
+    /// A limit refuses newcomers before the programs that are running.
+    RunningProgramsHaveReserve,
+    /// `status` names each limit that refuses clients.
+    RefusalsShown,
+    /// An eviction takes the transactional ids of the program that has the most.
+    QuietIdsStay,
+    /// The address with the most connections yields one to a newcomer.
+    AddressesShareConnections,
+    /// The decision of a commit publishes its offsets.
+    DecisionsPublishOffsets,
 }
 
 /// Whether a test has broken the rule.

@@ -11,6 +11,7 @@
 
 mod backups;
 mod cluster;
+mod large;
 mod mending;
 mod nodes;
 mod planning;

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 /// For each level since 7, the last number of the first version 0.1.x that has it. Only add rows.
-const FIRST_VERSIONS: &[(u32, u32)] = &[(7, 0), (8, 1), (9, 2)];
+const FIRST_VERSIONS: &[(u32, u32)] = &[(7, 0), (8, 1), (9, 2), (10, 5)];
 
 #[test]
 fn a_new_level_has_a_new_version() {

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::groups::{code, named};
 use super::{Caller, distinct};
 use crate::groups::group::Claim;
-use crate::groups::{Committed, Offset, now_millis, pending};
+use crate::groups::{Committed, Offset, pending};
 use crate::protocol::codes::{self, Answer, Code};
 use crate::protocol::messages::*;
 use crate::protocol::wire::Uuid;
@@ -72,6 +72,7 @@ impl Wishes {
             caller.broker.groups.enter().await
         };
         let (entered, mut offsets, mut topics) = (entered.await, Vec::new(), Vec::new());
+        let millis = caller.broker.registry.now_millis();
         for OffsetCommitRequestTopic { name, topic_id, partitions } in wanted {
             let found = async {
                 entered?;
@@ -84,7 +85,7 @@ impl Wishes {
                 let (name, topic) = with_partition(&found, partition)?;
                 let (offset, epoch) = (wish.committed_offset, wish.committed_leader_epoch.max(-1));
                 let fits = metadata.len() <= COMMIT_METADATA_BYTES;
-                let committed = Committed { topic, offset, millis: now_millis(), metadata, epoch };
+                let committed = Committed { topic, offset, millis, metadata, epoch };
                 fits.then(|| offsets.push(Offset { topic: name, partition, committed }))
                     .ok_or(codes::OFFSET_METADATA_TOO_LARGE)
             };

@@ -99,7 +99,8 @@ impl Names {
         let choice = Choice { when, registry: registry::NAME, wants: &|_| false, may_lose: &|_| true };
         let point = archive.point(timeline, choice, label).await?;
         let values = archive.values(&point, registry::NAME).await?;
-        self.0.append(&mut Names::of(values.keys().filter_map(|name| name.strip_prefix(TOPIC))).0);
+        let keys = Vec::from_iter(values.starting_with(TOPIC).map(|(key, _)| key));
+        self.0.append(&mut Names::of(keys.iter().filter_map(|key| key.strip_prefix(TOPIC))).0);
         Ok(())
     }
 }

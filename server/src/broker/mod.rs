@@ -3,6 +3,7 @@
 //! Invariant: a task holds at most one permit of each [`Budget`], and takes them in the order of the
 //! fields. So no two tasks wait for each other.
 
+mod offsets;
 pub mod recovery;
 pub mod removal;
 
@@ -19,6 +20,7 @@ use crate::archive::topic::Jobs;
 use crate::groups::Coordinator;
 use crate::registry::Registry;
 use crate::registry::permissions::Permissions;
+use crate::registry::room::Kind;
 use crate::registry::salt_secret::SaltSecret;
 use crate::settings::Settings;
 use crate::support::limits::{ANSWERS_BYTES, SESSIONS_BYTES, SHARED_BYTES};
@@ -53,6 +55,10 @@ impl Budget {
         Budget(Arc::new(Semaphore::new(bytes)))
     }
 
+    pub fn free(&self) -> usize {
+        self.0.available_permits()
+    }
+
     /// Waits until this many bytes are free. They must not exceed the whole budget.
     pub async fn take(&self, bytes: usize) -> Share {
         Share(self.0.clone().acquire_many_owned(bytes.try_into().unwrap_or(u32::MAX)).await.ok())
@@ -69,6 +75,8 @@ pub struct Broker {
     pub settings: Settings,
     pub node: Arc<Node>,
     pub cluster_id: String,
+    /// How many partitions this node has handles for.
+    pub most_partitions: u32,
     /// The address that clients use for this node.
     pub address: String,
     pub registry: Registry,
@@ -121,6 +129,7 @@ impl Broker {
             settings,
             node,
             cluster_id,
+            most_partitions,
             address,
             registry,
             topics,
@@ -154,7 +163,9 @@ impl Broker {
         };
         let transactions = async {
             loop {
-                sleep(Duration::from_millis(250)).await;
+                // A tick reads all open transactions. A flood of them must not take a whole core.
+                let open_kib = self.registry.fill(Kind::Transactions).map_or(0, |fill| fill.used >> 10);
+                sleep(Duration::from_millis((open_kib as u64).max(250))).await;
                 self.transactions.tick().await;
             }
         };
@@ -176,8 +187,8 @@ impl Broker {
                 if round % 10 == 1 && self.registry.term_in(&self.registry.log).is_some() {
                     let _ = self.registry.forget_former(&self.node).await;
                 }
-                if round % 60 == 59 {
-                    let _ = self.groups.expire(self.settings.offsets_retention).await;
+                if let Err(refusal) = self.registry.lift_limit(&self.node).await {
+                    tracing::debug!(why = refusal.message, "the registry keeps its limit for now");
                 }
                 // Otherwise, only further allocations would give free memory back to the system.
                 mimalloc::collect(false);
@@ -185,6 +196,15 @@ impl Broker {
             }
         };
         let declared = self.topics.create_declared(&self.settings.topics);
-        tokio::join!(groups, transactions, leftovers, others, declared, self.groups.publish_rebalances());
+        let expiry = self.groups.expire(self.settings.offsets_retention);
+        tokio::join!(
+            groups,
+            transactions,
+            leftovers,
+            others,
+            declared,
+            expiry,
+            self.groups.publish_rebalances()
+        );
     }
 }

@@ -4,7 +4,6 @@
 //! Invariant: this runs before the first client and the first housekeeping. So no group skips the new
 //! records, and no outdated deletion or limit removes any.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use stonelog_cluster::archive::STATE_VALUE;
@@ -12,9 +11,9 @@ use stonelog_cluster::offline::tool::{self, RecoveryReport};
 use stonelog_cluster::{Change, Health};
 use tokio::time::sleep;
 
-use crate::broker::Broker;
-use crate::groups::{Committed, OFFSET, parse_offset_key};
-use crate::protocol::codes::{Answer, NOT_LEADER_OR_FOLLOWER, REQUEST_TIMED_OUT, Refusal};
+use super::{Broker, offsets};
+use crate::groups::parse_offset_key;
+use crate::protocol::codes::{Answer, NOT_LEADER_OR_FOLLOWER, REQUEST_TIMED_OUT};
 use crate::registry;
 use crate::registry::permissions::RULES_KEY;
 use crate::support::system::{Rule, broken};
@@ -41,13 +40,13 @@ pub async fn before_serving(broker: &Broker) {
         Ok(None) => return,
         Err(error) => return tracing::warn!(%error, "the file `recovered` cannot be read"),
     };
-    for what in report
-        .state_in_doubt(registry::NAME)
-        .iter()
-        .flat_map(|it| &it.values)
-        .filter_map(|name| describe(name))
-    {
+    let in_doubt = report.state_in_doubt(registry::NAME).into_iter().flat_map(|doubt| &doubt.values);
+    let mut described = in_doubt.filter_map(|name| describe(name));
+    for what in described.by_ref().take(offsets::MOST_LINES) {
         tracing::warn!(what, "after the repair, this may be older than it was");
+    }
+    if let count @ 1.. = described.count() {
+        tracing::warn!(count, "after the repair, more values may be older than they were");
     }
     let mut must_warn = report.is_new_cluster;
     let why = loop {
@@ -87,16 +86,6 @@ async fn has_stayed_fenced(broker: &Broker) -> bool {
     true
 }
 
-/// Each with its key. The newest comes last.
-fn all_offsets(broker: &Broker) -> Answer<Vec<(Committed, String)>> {
-    let mut offsets = Vec::new();
-    for (key, bytes) in broker.registry.log.values(OFFSET)? {
-        offsets.push((Committed::decode(&bytes).map_err(|why| registry::unreadable(&key, why))?, key));
-    }
-    offsets.sort_by_key(|(committed, _)| committed.millis);
-    Ok(offsets)
-}
-
 async fn reconcile(broker: &Broker, report: &RecoveryReport) -> Answer<()> {
     broker.registry.catch_up().await?;
     // The registry may have lost the last writer of the archive, which would then look like another cluster.
@@ -108,53 +97,9 @@ async fn reconcile(broker: &Broker, report: &RecoveryReport) -> Answer<()> {
         broker.registry.forget_former(&broker.node).await?;
         broker.registry.announce(&broker.node, &broker.address).await?;
     }
-    let offsets = all_offsets(broker)?;
-    let ids = offsets.iter().filter_map(|(committed, key)| Some((parse_offset_key(key)?.1, committed.topic)));
-    broker.topics.reconcile(report, &ids.collect()).await?;
-    // This can publish offsets, so those are read again.
+    let ids = offsets::topic_ids(broker).await?;
+    broker.topics.reconcile(report, &ids.iter().map(|(name, id)| (name.as_str(), *id)).collect()).await?;
+    // This can publish offsets, so it comes first.
     let transactions = broker.transactions.recovery().run(report).await;
-    let offsets = all_offsets(broker)?;
-    // One stopped partition must not keep the others from being checked.
-    let (mut failures, mut outcome) = (BTreeMap::<_, Refusal>::new(), transactions);
-    for (committed, key) in &offsets {
-        let Some((_, topic, partition)) = parse_offset_key(key) else { continue };
-        if !failures.contains_key(&(topic, partition))
-            && let Err(refusal) = move_into_partition(broker, key, committed).await
-        {
-            outcome = Err(failures.entry((topic, partition)).or_insert(refusal).clone());
-        }
-    }
-    outcome
-}
-
-/// Moves an offset that its partition lacks to the nearest one. With an offset beyond the end, the
-/// group would skip the next records. With one before the start, it may skip all. The leader epoch goes,
-/// because the recovered log may never reach it, and clients would ignore its leader.
-async fn move_into_partition(broker: &Broker, key: &str, committed: &Committed) -> Answer<()> {
-    let Some((group, name, partition)) = parse_offset_key(key) else { return Ok(()) };
-    let current =
-        broker.topics.stored(name)?.filter(|it| it.topic.id == committed.topic && it.topic.has(partition));
-    let (Some(stored), Ok(old)) = (current, u64::try_from(committed.offset)) else { return Ok(()) };
-    let log =
-        registry::with_timeout(broker.topics.create_log(name, &stored.layout, partition.cast_unsigned()))
-            .await?;
-    let offsets = registry::with_timeout(log.latest()).await?;
-    let new =
-        if broken(Rule::OffsetsStayBehind) { offsets.end } else { old.clamp(offsets.start, offsets.end) };
-    let moved = Committed { offset: new.cast_signed(), epoch: -1, ..committed.clone() };
-    if moved != *committed {
-        let change = Change::default().only_if(key, Some(committed.encode())).set(key, Some(moved.encode()));
-        broker.registry.log.change(change).await?;
-    }
-    if new != old {
-        tracing::warn!(
-            group,
-            topic = name,
-            partition,
-            old,
-            new,
-            "an offset was outside its partition, and is moved"
-        );
-    }
-    Ok(())
+    offsets::move_into_partitions(broker).await.and(transactions)
 }

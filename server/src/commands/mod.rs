@@ -3,6 +3,8 @@
 //! Invariant: released flags, subcommands and exit codes keep their meaning.
 
 mod archive;
+mod client;
+mod group;
 mod offline;
 mod readiness;
 mod remote;
@@ -75,6 +77,9 @@ pub enum Command {
         #[command(flatten)]
         remote: remote::Target,
     },
+    /// Works on consumer groups
+    #[command(subcommand)]
+    Group(group::Command),
     /// Adds a user, or changes a password. Reads the password from standard input
     AddUser {
         /// The user's name
@@ -127,6 +132,7 @@ async fn run(arguments: Arguments) -> Result<u8, String> {
         Some(Command::RestoreTopic { topic, new, moment, remote }) => {
             remote.restore_topic(&topic, &new, &moment).await.map_err(|why| archive::readable(&why))
         }
+        Some(Command::Group(command)) => command.run().await,
         Some(Command::AddUser { name, users }) => edit::add(&users, &name, &password()?),
         Some(Command::RemoveUser { name, users }) => edit::remove(&users, &name),
         Some(Command::ListUsers { users }) => edit::list(&users),

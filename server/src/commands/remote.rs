@@ -20,10 +20,17 @@ use crate::topics::topic::check_name;
 
 /// How every release begins its answer for an unknown path.
 const NO_SUCH_ROUTE: &str = "try /health";
-const MOST_BYTES: u64 = 16 << 20;
+const MOST_BYTES: u64 = 64 << 20;
 /// After the moves, `remove` asks this often while the other logs change their members. The node answers
 /// every ten seconds.
 const REMOVAL_ATTEMPTS: usize = 30;
+
+pub(super) type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+pub(super) struct Login {
+    pub user: String,
+    pub password: String,
+}
 
 /// The arguments of `status`.
 #[derive(Debug, clap::Args)]
@@ -47,7 +54,7 @@ pub struct Remote {
 pub struct Target {
     /// The address for clients of any node
     #[arg(long, env = "STONELOGD_SERVER", value_name = "HOST:PORT", default_value = "127.0.0.1:9092")]
-    server: String,
+    pub(super) server: String,
     /// The authority of the node's certificate. It turns TLS on
     #[arg(long, env = "STONELOGD_CA", value_name = "FILE")]
     ca: Option<PathBuf>,
@@ -66,9 +73,18 @@ pub struct Target {
 }
 
 /// Prints text from a node. Control characters could change the terminal.
-fn print(text: &str) -> Result<(), String> {
+pub(super) fn print(text: &str) -> Result<(), String> {
     let text = text.replace(|it: char| it.is_control() && it != '\n', "?");
     system::print(&text).map_err(|error| format!("cannot print: {error}"))
+}
+
+pub(super) fn print_json(value: &serde_json::Value) -> Result<(), String> {
+    // JSON allows the controls above ASCII, which `print` would replace.
+    let escape = |letter: char| match letter {
+        '\x7f'..='\u{9f}' => format!("\\u{:04x}", u32::from(letter)),
+        _ => letter.to_string(),
+    };
+    print(&String::from_iter(format!("{value:#}\n").chars().map(escape)))
 }
 
 /// Whether a node's text lists a log in trouble. The oldest releases ignore `strict` in `/health`.
@@ -98,12 +114,7 @@ impl Remote {
             Err(why) => (serde_json::Map::new(), Err(why)),
         };
         fields.insert("error".to_string(), verdict.clone().err().into());
-        // JSON allows the controls above ASCII, which `print` would replace.
-        let escape = |letter: char| match letter {
-            '\x7f'..='\u{9f}' => format!("\\u{:04x}", u32::from(letter)),
-            _ => letter.to_string(),
-        };
-        print(&String::from_iter(format!("{:#}\n", serde_json::Value::from(fields)).chars().map(escape)))?;
+        print_json(&fields.into())?;
         verdict
     }
 
@@ -263,30 +274,31 @@ impl Target {
         }
     }
 
-    async fn exchange(
-        &self,
-        address: &str,
-        request: &str,
-    ) -> Result<Vec<u8>, Box<dyn std::error::Error + Send + Sync>> {
+    /// Also returns the user and the password, if the caller must log in.
+    pub(super) async fn connect(&self, address: &str) -> Result<(Socket, Option<Login>), Failure> {
         let stream = TcpStream::connect(address).await?;
-        let mut head = format!("{request} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n");
-        if let Some(user) = &self.user {
+        let mut login = None;
+        if let Some(user) = self.user.clone() {
             if self.ca.is_none() && !self.insecure && !stream.peer_addr()?.ip().is_loopback() {
                 return Err("the password would travel without TLS. Set --ca, or --insecure".into());
             }
             let password =
                 std::env::var("STONELOGD_PASSWORD").map_err(|_| "--user needs STONELOGD_PASSWORD")?;
+            login = Some(Login { user, password });
+        }
+        let Some(authority) = &self.ca else { return Ok((Box::new(stream), login)) };
+        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+        let connector = tls::connector(authority, self.cert.as_deref().zip(self.key.as_deref()))?;
+        Ok((Box::new(connector.connect(tls::server_name(host)?, stream).await?), login))
+    }
+
+    async fn exchange(&self, address: &str, request: &str) -> Result<Vec<u8>, Failure> {
+        let (mut socket, login) = self.connect(address).await?;
+        let mut head = format!("{request} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n");
+        if let Some(Login { user, password }) = login {
             let login = base64::engine::general_purpose::STANDARD.encode(format!("{user}:{password}"));
             head += &format!("Authorization: Basic {login}\r\n");
         }
-        let mut socket: Socket = match &self.ca {
-            Some(authority) => {
-                let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-                let connector = tls::connector(authority, self.cert.as_deref().zip(self.key.as_deref()))?;
-                Box::new(connector.connect(tls::server_name(host)?, stream).await?)
-            }
-            None => Box::new(stream),
-        };
         socket.write_all((head + "\r\n").as_bytes()).await?;
         socket.flush().await?;
         let mut answer = Vec::new();

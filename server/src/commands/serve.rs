@@ -106,6 +106,7 @@ pub async fn serve(
         () = acceptor.during(broker.keep_house()) => {}
         () = crate::page::remember(&port.page, &broker) => {}
         () = crate::status::prune_metrics(&broker) => {}
+        () = crate::status::monitor::watch(&broker, &port.connections) => {}
         () = finish_start(&broker) => {}
     }
     port.stage.send_modify(|stage| stage.is_stopping = true);
@@ -222,7 +223,9 @@ async fn start(settings: &Settings, address: &str, port: &Port) -> Result<(Arc<N
         sleep(Duration::from_secs(1)).await;
     };
     let (listeners, checks) = (Arc::new(settings.listeners.clone()), settings.admins.is_some());
-    let registry = Registry { log, own: settings.id, listeners, checks };
+    let refusals = port.connections.refusals.clone();
+    let registry =
+        Registry { log, own: settings.id, listeners, checks, refusals, measurements: Arc::default() };
     // Without a majority, the node starts anyway, and does this later.
     let _ = timeout(Duration::from_secs(1), registry.announce(&node, address)).await;
     Ok((node, registry))

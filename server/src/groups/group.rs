@@ -183,6 +183,11 @@ impl Group {
         members.sum::<usize>() + self.promised.len() * 256
     }
 
+    /// Whether time alone changes nothing in it.
+    pub fn is_idle(&self) -> bool {
+        self.phase == Phase::Empty && self.members.is_empty() && self.promised.is_empty() && !self.is_unstored
+    }
+
     fn holder(&self, instance: Option<&str>) -> Option<&String> {
         let holds = |member: &Member| instance.is_some() && member.profile.instance.as_deref() == instance;
         self.members.iter().find(|(_, member)| holds(member)).map(|(id, _)| id)

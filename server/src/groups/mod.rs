@@ -1,15 +1,17 @@
 //! The coordinator of all consumer groups. It runs on the leader of the registry.
 //!
-//! `group` has the rules of one group, `offsets` the commits, and `stored` and `consumers` the
-//! encodings. Invariant: a change is checked and queued under one lock, and only for the term in
+//! `group` has the rules of one group, `state` all groups, `offsets` the commits, and `expiry` their
+//! end. `stored` and `consumers` have the encodings. Invariant: a change is checked and queued under one lock, and only for the term in
 //! which the groups were loaded. So the registry gets the changes in the order of the checks, and
 //! never from an old leader.
 
 pub mod consumers;
+mod expiry;
 pub mod group;
 mod offsets;
 pub mod pending;
 pub mod rebalances;
+mod state;
 pub mod stored;
 #[cfg(test)]
 mod tests;
@@ -22,14 +24,16 @@ use stonelog_cluster::{Change, Error};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use crate::budgets::Portion;
+use crate::budgets::prefixes::{Tally, prefix_of};
 use crate::protocol::codes::{self, Code};
-use crate::registry::{Registry, random_id, unreadable};
-use crate::support::limits::{GROUPS, GROUPS_BYTES, NAME_BYTES};
-pub use crate::support::system::now_millis;
+use crate::registry::{Registry, unreadable};
+use crate::support::limits::NAME_BYTES;
 use crate::support::system::spawn;
 use crate::topics::Topics;
 use group::{Claim, Group, Join, Joined, Profile, Synced};
 pub use offsets::Offset;
+use state::CoordinatorState;
 pub use stored::{Committed, OFFSET, parse_offset_key};
 
 const SESSION_MILLIS: std::ops::RangeInclusive<i32> = 1000..=30 * 60 * 1000;
@@ -37,21 +41,11 @@ const MOST_PROTOCOLS: usize = 32;
 /// The coordinator looks for new partitions once in this many ticks.
 const WATCH_TICKS: u64 = 20;
 
-/// The groups, as this node has them in one term.
-#[derive(Default)]
-struct Seat {
-    term: Option<u64>,
-    groups: BTreeMap<String, Group>,
-    /// The number of member ids that this process has made.
-    ids: u64,
-    ticks: u64,
-}
-
 pub struct Coordinator {
     registry: Registry,
     topics: Arc<Topics>,
     initial_delay: Duration,
-    seat: Mutex<Seat>,
+    state: Mutex<CoordinatorState>,
     loading: tokio::sync::Mutex<()>,
 }
 
@@ -73,23 +67,23 @@ impl Coordinator {
             registry,
             topics,
             initial_delay,
-            seat: Mutex::default(),
+            state: Mutex::default(),
             loading: tokio::sync::Mutex::default(),
         }
     }
 
-    fn seat(&self) -> MutexGuard<'_, Seat> {
-        self.seat.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, CoordinatorState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Checks that this node is the coordinator, and loads the groups if it has just become that.
     pub async fn enter(&self) -> Result<(), Code> {
         let term = Some(self.registry.term_in(&self.registry.log).ok_or(codes::NOT_COORDINATOR)?);
-        if self.seat().term == term {
+        if self.state().term == term {
             return Ok(());
         }
         let _loading = self.loading.lock().await;
-        if self.seat().term < term {
+        if self.state().term < term {
             self.registry.catch_up().await.map_err(|_| codes::NOT_COORDINATOR)?;
             let mut groups = BTreeMap::new();
             for (key, bytes) in self.registry.log.values(stored::GROUP).map_err(unstored)? {
@@ -97,8 +91,7 @@ impl Coordinator {
                 let name = key.strip_prefix(stored::GROUP).unwrap_or_default().to_string();
                 groups.insert(name, group.map_err(|_| codes::COORDINATOR_NOT_AVAILABLE)?);
             }
-            let mut seat = self.seat();
-            (seat.term, seat.groups) = (term, groups);
+            self.state().load(term, groups);
         }
         Ok(())
     }
@@ -106,14 +99,17 @@ impl Coordinator {
     /// Runs `work` on a group, and stores the group if that is needed. `work` also gets the term.
     fn on_group<T>(
         self: &Arc<Self>,
-        seat: &mut Seat,
+        state: &mut CoordinatorState,
         name: &str,
         work: impl FnOnce(&mut Group, u64) -> T,
     ) -> Result<T, Code> {
-        let term = seat.term.ok_or(codes::NOT_COORDINATOR)?;
-        let group = seat.groups.get_mut(name).ok_or(codes::UNKNOWN_MEMBER_ID)?;
+        let term = state.term.ok_or(codes::NOT_COORDINATOR)?;
+        let group = state.groups.get_mut(name).ok_or(codes::UNKNOWN_MEMBER_ID)?;
         let result = work(group, term);
         self.store_if_needed(name, group, term);
+        if !group.is_idle() && !state.active.contains(name) {
+            state.active.insert(name.to_string());
+        }
         Ok(result)
     }
 
@@ -121,17 +117,17 @@ impl Coordinator {
         if !std::mem::take(&mut group.is_unstored) {
             return;
         }
-        group.used_millis = now_millis();
+        group.used_millis = self.registry.now_millis();
         let change = Change::default().set(stored::group_key(name), Some(stored::encode_group(group)));
         let storing = self.registry.log.change(change.as_leader(term));
         let (coordinator, name, generation) = (self.clone(), name.to_string(), group.generation);
         // The other members wait for this, even if the client that caused it is gone.
         spawn(async move {
             let outcome = storing.await.map(drop).map_err(unstored);
-            let mut seat = coordinator.seat();
-            if seat.term == Some(term) {
+            let mut state = coordinator.state();
+            if state.term == Some(term) {
                 let _ = coordinator
-                    .on_group(&mut seat, &name, |it, _| it.stored(generation, outcome, Instant::now()));
+                    .on_group(&mut state, &name, |it, _| it.stored(generation, outcome, Instant::now()));
             }
         });
     }
@@ -141,17 +137,19 @@ impl Coordinator {
         let begun = async {
             check_join(join, &profile)?;
             self.enter().await?;
-            let (mut seat, name) = (self.seat(), &join.group);
-            let own = seat.groups.get(name).and_then(|group| group.members.get(&join.member));
-            seat.check_room(profile.bytes().saturating_sub(own.map_or(0, |own| own.profile.bytes())))?;
+            let mut state = self.state();
+            let name = &join.group;
+            let own = state.groups.get(name).and_then(|group| group.members.get(&join.member));
+            let more = profile.bytes().saturating_sub(own.map_or(0, |own| own.profile.bytes()));
+            state.admit_members(&self.registry, name, more)?;
             if join.member.is_empty() {
-                seat.ensure(name)?;
+                state.ensure(&self.registry, name)?;
                 // Store a new group while it is empty. Without a delay, the join begins a generation, and
                 // a stored generation counts as one that has its assignments.
-                self.on_group(&mut seat, name, |_, _| ())?;
+                self.on_group(&mut state, name, |_, _| ())?;
             }
-            let fresh = seat.fresh_id(&profile)?;
-            self.on_group(&mut seat, name, |group, _| {
+            let fresh = state.fresh_id(&profile);
+            self.on_group(&mut state, name, |group, _| {
                 group.join(join, profile, fresh, answer, self.initial_delay, Instant::now())
             })
         };
@@ -166,13 +164,12 @@ impl Coordinator {
         self.enter().await?;
         let (answer, synced) = oneshot::channel();
         {
-            let mut seat = self.seat();
-            let old = seat.groups.get(&claim.group).into_iter().flat_map(|group| group.members.values());
+            let mut state = self.state();
+            let old = state.groups.get(&claim.group).into_iter().flat_map(|group| group.members.values());
             let old: usize = old.map(|member| member.assignment.len()).sum();
-            seat.check_room(
-                assignments.iter().map(|(_, bytes)| bytes.len()).sum::<usize>().saturating_sub(old),
-            )?;
-            self.on_group(&mut seat, &claim.group, |group, _| {
+            let new: usize = assignments.iter().map(|(_, bytes)| bytes.len()).sum();
+            state.admit_members(&self.registry, &claim.group, new.saturating_sub(old))?;
+            self.on_group(&mut state, &claim.group, |group, _| {
                 group.sync(claim, assignments, answer, Instant::now())
             })?;
         }
@@ -186,13 +183,13 @@ impl Coordinator {
         work: impl FnOnce(&mut Group, Instant) -> T,
     ) -> Result<T, Code> {
         self.enter().await?;
-        self.on_group(&mut self.seat(), name, |group, _| work(group, Instant::now()))
+        self.on_group(&mut self.state(), name, |group, _| work(group, Instant::now()))
     }
 
     /// Looks at each group.
     pub async fn each<T>(&self, look: impl Fn(&str, &Group) -> T) -> Result<Vec<T>, Code> {
         self.enter().await?;
-        Ok(self.seat().groups.iter().map(|(name, group)| look(name, group)).collect())
+        Ok(self.state().groups.iter().map(|(name, group)| look(name, group)).collect())
     }
 
     /// Ends sessions and rebalances whose time is up. Call this several times a second.
@@ -202,22 +199,40 @@ impl Coordinator {
         let partitions = |name: &str| {
             self.topics.known(name).ok().flatten().filter(|it| !it.is_going()).map_or(0, |it| it.partitions)
         };
-        let mut seat = self.seat();
-        seat.ticks += 1;
-        let watches = seat.ticks.is_multiple_of(WATCH_TICKS);
-        match (entered, seat.term) {
-            (Ok(()), Some(term)) => seat.groups.iter_mut().for_each(|(name, group)| {
+        let mut state = self.state();
+        state.ticks += 1;
+        let watches = state.ticks.is_multiple_of(WATCH_TICKS);
+        let CoordinatorState { term, groups, active, .. } = &mut *state;
+        match (entered, *term) {
+            (Ok(()), Some(term)) => active.retain(|name| {
+                let Some(group) = groups.get_mut(name) else { return false };
                 group.tick(Instant::now());
                 if watches {
                     group.watch_topics(partitions, Instant::now());
                 }
                 self.store_if_needed(name, group, term);
+                !group.is_idle()
             }),
             // Within a term, the registry may still get changes that a second load would miss. So the
             // groups stay until another term begins.
-            _ if !is_replaced => seat.groups.values_mut().for_each(Group::send_away),
-            _ => (seat.term, seat.groups) = Default::default(),
+            _ if !is_replaced => groups.values_mut().for_each(Group::send_away),
+            _ => state.load(None, BTreeMap::new()),
         }
+    }
+
+    /// The number of groups, and the size of their members.
+    pub fn counts(&self) -> (usize, usize) {
+        let state = self.state();
+        (state.groups.len(), state.members_bytes())
+    }
+
+    /// The prefix whose groups have the largest members.
+    pub fn largest_members(&self) -> Option<Portion> {
+        let mut tally = Tally::default();
+        for (name, group) in self.state().active_groups() {
+            tally.add(prefix_of(name), group.bytes());
+        }
+        tally.largest()
     }
 }
 
@@ -232,37 +247,5 @@ fn check_join(join: &Join, profile: &Profile) -> Result<(), Code> {
         Err(codes::INVALID_REQUEST)
     } else {
         Ok(())
-    }
-}
-
-impl Seat {
-    /// Creates the group if it is missing.
-    fn ensure(&mut self, name: &str) -> Result<(), Code> {
-        if name.len() > NAME_BYTES {
-            return Err(codes::INVALID_GROUP_ID);
-        }
-        if !self.groups.contains_key(name) {
-            if self.groups.len() >= GROUPS {
-                return Err(codes::POLICY_VIOLATION);
-            }
-            self.groups.insert(name.to_string(), Group { is_unstored: true, ..Group::default() });
-        }
-        Ok(())
-    }
-
-    fn check_room(&self, more: usize) -> Result<(), Code> {
-        let is_full = more > 0 && self.groups.values().map(Group::bytes).sum::<usize>() + more > GROUPS_BYTES;
-        if is_full { Err(codes::GROUP_MAX_SIZE_REACHED) } else { Ok(()) }
-    }
-
-    /// A new member id. The ids of one instance sort by age.
-    fn fresh_id(&mut self, profile: &Profile) -> Result<String, Code> {
-        let (term, random) = (self.term.unwrap_or(0), random_id());
-        self.ids += 1;
-        Ok(format!(
-            "{}-{term:08x}{:010x}-{random:x}",
-            profile.instance.as_ref().unwrap_or(&profile.client),
-            self.ids
-        ))
     }
 }

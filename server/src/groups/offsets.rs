@@ -1,11 +1,11 @@
-//! Commits, reads and removes the offsets of groups.
+//! Commits, reads and deletes the offsets of groups.
 //!
 //! Invariant: a commit is acknowledged only after a majority has it, and a read sees every commit
-//! that was acknowledged. Only a group without members loses its offsets.
+//! that was acknowledged. A group never loses an offset for a topic that its members read.
 
-use std::collections::BTreeSet;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::TryFutureExt;
 use futures_util::future::join_all;
@@ -13,13 +13,13 @@ use stonelog_cluster::Change;
 use tokio::time::Instant;
 
 use super::group::{Claim, Group};
-use super::stored::{Committed, group_key, offset_key, offsets_prefix, split_offset_key};
-use super::{Coordinator, consumers, now_millis, pending, unstored};
+use super::state::{CoordinatorState, has_offsets};
+use super::stored::{Committed, group_key, left_prefix, offset_key, offsets_prefix, parse_offset_key};
+use super::{Coordinator, consumers, pending, unstored};
+use crate::budgets::Claimant;
 use crate::protocol::codes::{self, Answer, Code};
+use crate::registry::room::Kind;
 use crate::registry::unreadable;
-
-/// An empty group without offsets stays this long. A commit may still be on its way.
-const GRACE: Duration = Duration::from_secs(60);
 
 /// This many groups are deleted at a time.
 const AT_A_TIME: usize = 64;
@@ -29,6 +29,14 @@ pub struct Offset {
     pub topic: String,
     pub partition: i32,
     pub committed: Committed,
+}
+
+/// Those of one group, without the topics that are being deleted.
+#[derive(Default)]
+pub(super) struct StoredOffsets {
+    pub current: Vec<Offset>,
+    /// Those for deleted topics.
+    pub stale: Vec<Offset>,
 }
 
 impl Coordinator {
@@ -44,16 +52,17 @@ impl Coordinator {
         let is_set =
             |topic: &str, partition| offsets.iter().any(|it| it.partition == partition && it.topic == topic);
         let change = self.without_pending(change, &claim.group, is_set)?;
-        Ok(self.queue(claim, change, Group::may_commit)?.map_ok(drop))
+        Ok(self.queue(claim, offsets, change, Group::may_commit)?.map_ok(drop))
     }
 
     /// Like [`Coordinator::commit`], for the change of a transaction. Gives `false` if its condition fails.
     pub fn commit_pending(
         self: &Arc<Self>,
         claim: &Claim,
+        offsets: &[Offset],
         change: Change,
     ) -> Result<impl Future<Output = Result<bool, Code>> + Send + use<>, Code> {
-        self.queue(claim, change, Group::may_commit_pending)
+        self.queue(claim, offsets, change, Group::may_commit_pending)
     }
 
     fn without_pending(
@@ -68,22 +77,42 @@ impl Coordinator {
     fn queue(
         self: &Arc<Self>,
         claim: &Claim,
+        offsets: &[Offset],
         change: Change,
         check: fn(&mut Group, &Claim, Instant) -> Result<(), Code>,
     ) -> Result<impl Future<Output = Result<bool, Code>> + Send + use<>, Code> {
-        let mut seat = self.seat();
-        match seat.term {
+        let mut state = self.state();
+        match state.term {
             None => return Err(codes::NOT_COORDINATOR),
-            Some(_) if claim.generation < 0 => seat.ensure(&claim.group)?,
-            Some(_) if !seat.groups.contains_key(&claim.group) => return Err(codes::GROUP_ID_NOT_FOUND),
+            Some(_) if claim.generation < 0 => state.ensure(&self.registry, &claim.group)?,
+            Some(_) if !state.groups.contains_key(&claim.group) => return Err(codes::GROUP_ID_NOT_FOUND),
             Some(_) => {}
         }
-        let storing = self.on_group(&mut seat, &claim.group, |group, term| {
+        self.admit_offsets(&state, &claim.group, offsets)?;
+        let storing = self.on_group(&mut state, &claim.group, |group, term| {
             check(group, claim, Instant::now())?;
-            group.used_millis = now_millis();
+            group.used_millis = self.registry.now_millis();
             Ok::<_, Code>(self.registry.log.change(change.as_leader(term)))
         })??;
         Ok(storing.map_err(unstored))
+    }
+
+    /// A commit that only replaces offsets is never refused.
+    fn admit_offsets(&self, state: &CoordinatorState, group: &str, offsets: &[Offset]) -> Result<(), Code> {
+        let needs_room = |new: &Offset| {
+            let old = self.registry.log.value(&offset_key(group, &new.topic, new.partition)).ok().flatten();
+            let old = old.and_then(|bytes| Committed::decode(&bytes).ok());
+            old.is_none_or(|old| old.metadata.len() < new.committed.metadata.len())
+        };
+        let claimant = || {
+            let has_members = state.groups.get(group).is_some_and(|group| !group.members.is_empty());
+            let is_running = has_members || has_offsets(&self.registry, group);
+            let claimant = if is_running { Claimant::Running } else { Claimant::Newcomer };
+            offsets.iter().any(needs_room).then_some(claimant)
+        };
+        // One large commit must not take the whole reserve.
+        let metadata_bytes = offsets.iter().map(|offset| offset.committed.metadata.len()).sum();
+        self.registry.admit(self.registry.fill(Kind::Offsets)?.plus(metadata_bytes), group, claimant)
     }
 
     /// Deletes the offsets for these partitions, unless the group reads their topic. Returns the
@@ -94,9 +123,9 @@ impl Coordinator {
         partitions: &[(String, i32)],
     ) -> Result<BTreeSet<String>, Code> {
         let (deleting, subscribed) = {
-            let seat = self.seat();
-            let term = seat.term.ok_or(codes::NOT_COORDINATOR)?;
-            let group = seat.groups.get(name).ok_or(codes::GROUP_ID_NOT_FOUND)?;
+            let state = self.state();
+            let term = state.term.ok_or(codes::NOT_COORDINATOR)?;
+            let group = state.groups.get(name).ok_or(codes::GROUP_ID_NOT_FOUND)?;
             let subscribed = match group.subscribed() {
                 Some(subscribed) => subscribed,
                 None if group.kind != consumers::KIND => return Err(codes::NON_EMPTY_GROUP),
@@ -114,19 +143,28 @@ impl Coordinator {
 
     /// The offsets of a group, as far as this node knows. They are sorted by topic.
     pub fn known_offsets(&self, group: &str) -> Answer<Vec<Offset>> {
-        let mut offsets = Vec::new();
-        for (key, bytes) in self.registry.log.values(&offsets_prefix(group))? {
-            let committed = Committed::decode(&bytes).map_err(|why| unreadable(&key, why))?;
-            if let Some((name, partition)) = split_offset_key(&key, group)
-                && self
-                    .topics
-                    .known(name)?
-                    .is_some_and(|topic| topic.id == committed.topic && !topic.is_going())
-            {
-                offsets.push(Offset { topic: name.to_string(), partition, committed });
+        Ok(self.stored_offsets(group)?.current)
+    }
+
+    pub(super) fn stored_offsets(&self, group: &str) -> Answer<StoredOffsets> {
+        let mut all = StoredOffsets::default();
+        let mut topics = BTreeMap::new();
+        for (key, bytes) in &self.registry.log.values(&offsets_prefix(group))? {
+            let committed = Committed::decode(bytes).map_err(|why| unreadable(key, why))?;
+            let Some((_, name, partition)) = parse_offset_key(key) else { continue };
+            let topic = match topics.entry(name) {
+                Entry::Occupied(known) => *known.get(),
+                Entry::Vacant(unknown) => *unknown.insert(self.topics.known(name)?),
+            };
+            let topic = topic.filter(|topic| topic.id == committed.topic);
+            let offset = Offset { topic: name.to_string(), partition, committed };
+            match topic {
+                None => all.stale.push(offset),
+                Some(topic) if topic.is_going() => {}
+                Some(_) => all.current.push(offset),
             }
         }
-        Ok(offsets)
+        Ok(all)
     }
 
     /// Checks that this node is the coordinator, and waits until it has every acknowledged commit.
@@ -149,65 +187,33 @@ impl Coordinator {
     }
 
     /// Removes the group, unless it was used after the time `unused_since`.
-    async fn remove(self: &Arc<Self>, name: &str, unused_since: i64) -> Result<(), Code> {
+    pub(super) async fn remove(self: &Arc<Self>, name: &str, unused_since: i64) -> Result<(), Code> {
         let (removing, generation) = {
-            let seat = self.seat();
-            let term = seat.term.ok_or(codes::NOT_COORDINATOR)?;
-            let group = seat.groups.get(name).ok_or(codes::GROUP_ID_NOT_FOUND)?;
+            let state = self.state();
+            let term = state.term.ok_or(codes::NOT_COORDINATOR)?;
+            let group = state.groups.get(name).ok_or(codes::GROUP_ID_NOT_FOUND)?;
             if !group.members.is_empty() || group.used_millis > unused_since {
                 return Err(codes::NON_EMPTY_GROUP);
             }
-            let keys = self.registry.log.values(&offsets_prefix(name)).map_err(unstored)?.into_iter();
-            let change =
-                keys.fold(Change::default().set(group_key(name), None), |all, (key, _)| all.set(key, None));
+            let mut change = Change::default().set(group_key(name), None);
+            for prefix in [offsets_prefix(name), left_prefix(name)] {
+                for (key, _) in self.registry.log.values(&prefix).map_err(unstored)? {
+                    change = change.set(key, None);
+                }
+            }
             let change = self.without_pending(change, name, |_, _| true)?;
             (self.registry.log.change(change.as_leader(term)), (group.generation, group.used_millis))
         };
         removing.await.map_err(unstored)?;
-        let mut seat = self.seat();
-        match seat.groups.get_mut(name) {
+        let mut state = self.state();
+        match state.groups.get_mut(name) {
             Some(group) if !group.members.is_empty() => {}
             // Somebody has used the group meanwhile.
-            Some(group) if (group.generation, group.used_millis) != generation => group.is_unstored = true,
-            _ => drop(seat.groups.remove(name)),
-        }
-        Ok(())
-    }
-
-    /// Removes the groups that have had no member and no commit for the time `retention`, and the
-    /// offsets for deleted topics.
-    pub async fn expire(self: &Arc<Self>, retention: Duration) -> Result<(), Code> {
-        let before =
-            |age: Duration| now_millis().saturating_sub(age.as_millis().try_into().unwrap_or(i64::MAX));
-        for name in self.each(|name, _| name.to_string()).await? {
-            if !pending::of_group(&self.registry, &name).is_ok_and(|all| all.is_empty()) {
-                continue;
+            Some(group) if (group.generation, group.used_millis) != generation => {
+                group.is_unstored = true;
+                state.active.insert(name.to_string());
             }
-            let offsets = self.known_offsets(&name).map_err(|_| codes::NOT_COORDINATOR)?;
-            let unused_since = before(if offsets.is_empty() { GRACE } else { retention });
-            let is_old = offsets.iter().all(|it| it.committed.millis <= unused_since);
-            if !is_old || self.remove(&name, unused_since).await.is_err() {
-                self.drop_stale(&name).await?;
-            }
-            tokio::task::yield_now().await;
-        }
-        Ok(())
-    }
-
-    async fn drop_stale(&self, group: &str) -> Result<(), Code> {
-        for (key, bytes) in self.registry.log.values(&offsets_prefix(group)).map_err(unstored)? {
-            let (Some((name, _)), Ok(committed)) = (split_offset_key(&key, group), Committed::decode(&bytes))
-            else {
-                continue;
-            };
-            if self
-                .topics
-                .known(name)
-                .is_ok_and(|topic| topic.is_none_or(|topic| topic.id != committed.topic))
-            {
-                let change = Change::default().only_if(&key, Some(bytes)).set(&key, None);
-                self.registry.log.change(change).await.map_err(unstored)?;
-            }
+            _ => drop(state.groups.remove(name)),
         }
         Ok(())
     }

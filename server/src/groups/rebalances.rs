@@ -55,9 +55,9 @@ impl Coordinator {
     }
 
     fn rebalancing(&self) -> Phases {
-        let seat = self.seat();
+        let state = self.state();
         let busy =
-            seat.groups.iter().filter(|(_, group)| !matches!(group.phase, Phase::Empty | Phase::Stable));
+            state.active_groups().filter(|(_, group)| !matches!(group.phase, Phase::Empty | Phase::Stable));
         busy.take(MOST_GROUPS).map(|(name, group)| (name.clone(), group.phase.name())).collect()
     }
 }

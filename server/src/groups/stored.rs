@@ -6,10 +6,9 @@ use tokio::time::Instant;
 
 use super::group::{Group, Member, Phase, Profile};
 use crate::protocol::codec::{Decoded, Malformed, Reader, Writer};
+pub use crate::registry::room::{GROUP, OFFSET, PENDING};
 
-pub const GROUP: &str = "group/";
-pub const OFFSET: &str = "offset/";
-pub const PENDING: &str = "pending/";
+const LEFT: &str = "left/";
 
 pub fn group_key(group: &str) -> String {
     format!("{GROUP}{group}")
@@ -23,25 +22,40 @@ pub fn offset_key(group: &str, topic: &str, partition: i32) -> String {
     format!("{}{topic}/{partition}", offsets_prefix(group))
 }
 
+/// A topic follows it. The value says since when the group has not read that topic.
+pub fn left_prefix(group: &str) -> String {
+    format!("{LEFT}{}/{group}/", group.len())
+}
+
+pub fn encode_left(millis: i64) -> Vec<u8> {
+    let mut out = Writer::default();
+    out.i8(1).i64(millis);
+    out.0
+}
+
+pub fn decode_left(bytes: &[u8]) -> Decoded<i64> {
+    versioned(bytes)?.i64()
+}
+
 pub fn pending_prefix(group: &str) -> String {
     format!("{PENDING}{}/{group}/", group.len())
+}
+
+pub fn group_in_pending_key(key: &str) -> Option<&str> {
+    let (length, rest) = key.strip_prefix(PENDING)?.split_once('/')?;
+    rest.get(..length.parse().ok()?)
 }
 
 pub fn pending_key(group: &str, topic: &str, partition: i32, owner: &str) -> String {
     format!("{}{topic}/{partition}/{owner}", pending_prefix(group))
 }
 
-/// The topic and the partition in a key of this group.
-pub fn split_offset_key<'a>(key: &'a str, group: &str) -> Option<(&'a str, i32)> {
-    let (topic, partition) = key.strip_prefix(&offsets_prefix(group))?.split_once('/')?;
-    Some((topic, partition.parse().ok()?))
-}
-
 /// The group, the topic and the partition in the key of any offset.
 pub fn parse_offset_key(key: &str) -> Option<(&str, &str, i32)> {
     let (length, rest) = key.strip_prefix(OFFSET)?.split_once('/')?;
-    let group = rest.get(..length.parse().ok()?)?;
-    split_offset_key(key, group).map(|(topic, partition)| (group, topic, partition))
+    let (group, rest) = rest.split_at_checked(length.parse().ok()?)?;
+    let (topic, partition) = rest.strip_prefix('/')?.split_once('/')?;
+    Some((group, topic, partition.parse().ok()?))
 }
 
 pub fn versioned(bytes: &[u8]) -> Decoded<Reader<'_>> {

@@ -11,7 +11,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use hyper::StatusCode;
 use hyper::http::request::Parts;
 
-use super::routes::{self, Call, FORBIDDEN, HEALTH, UNAVAILABLE, text};
+use super::routes::{self, Call, FORBIDDEN, HEALTH, text};
 use super::shared::Port;
 use crate::page::Response;
 use crate::security::acl::Client;
@@ -19,11 +19,10 @@ use crate::security::users::Users;
 
 pub const NO_CERTIFICATE: &str = "the client has shown no certificate, but needs one from --client-ca";
 
-/// How far a connection gets before any password is checked. All but the first get only `/health`.
+/// How far a connection gets before any password is checked. Without a certificate, it gets only `/health`.
 pub enum Access {
     As(Client),
     NoCertificate,
-    AboveLimit,
 }
 
 /// The parts of a request that matter.
@@ -110,7 +109,6 @@ pub async fn answer(
     }
     let client = match access {
         Access::As(client) => client.clone(),
-        Access::AboveLimit => return Err(text(UNAVAILABLE, "this node has too many connections")),
         Access::NoCertificate => {
             port.note_failed_login(from, "HTTP", NO_CERTIFICATE);
             return Err(text(FORBIDDEN, NO_CERTIFICATE));

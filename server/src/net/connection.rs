@@ -2,7 +2,7 @@
 //!
 //! A `Produce` begins as soon as it is read, so that many share one sync. Any other request begins
 //! when all earlier ones are answered, or together with its like: see `line`. Invariant: every
-//! `Produce` that was read is seen through, even if the client is gone. With `acks=0`, a client may
+//! `Produce` that was read is seen through, even if the client is gone, unless its place is needed. With `acks=0`, a client may
 //! leave at once.
 
 use std::net::SocketAddr;
@@ -20,6 +20,7 @@ use crate::api::fetch::Sessions;
 use crate::api::produce::{self, Retries};
 use crate::api::{self, Caller, Hangup, Reply, offsets};
 use crate::broker::{Broker, Budget, Share};
+use crate::budgets::connections::Ticket;
 use crate::protocol::messages::OffsetCommitRequest;
 use crate::protocol::requests::Request;
 use crate::security::acl::Client;
@@ -37,10 +38,11 @@ const SMALL_BYTES: usize = 16 << 10;
 const LINGER: Duration = Duration::from_millis(200);
 
 /// Where a connection comes from.
-pub struct Origin {
+pub struct Origin<'a> {
     pub from: SocketAddr,
     pub client: Arc<Client>,
     pub listener: Arc<str>,
+    pub ticket: &'a Ticket,
 }
 
 /// `start` is the beginning of the first request, if it has been read. No request is read after `end`.
@@ -48,7 +50,7 @@ pub async fn serve(
     broker: &Broker,
     socket: Socket,
     start: Option<[u8; 4]>,
-    origin: Origin,
+    origin: Origin<'_>,
     end: impl Future<Output = ()>,
 ) -> Result<(), Hangup> {
     let from = origin.from;
@@ -76,7 +78,7 @@ async fn read_requests<'a>(
     broker: &'a Broker,
     socket: &mut BufReader<ReadHalf<Socket>>,
     mut start: Option<[u8; 4]>,
-    Origin { from, client, listener }: Origin,
+    Origin { from, client, listener, ticket }: Origin<'_>,
     queue: &mpsc::UnboundedSender<Pending<Work<'a>>>,
 ) -> Result<(), Hangup> {
     let (open, retries, sessions) = (Budget::new(OPEN_BYTES), Retries::default(), Sessions::default());
@@ -85,6 +87,7 @@ async fn read_requests<'a>(
             Some(start) => start,
             None => frames::read_start(socket).await?,
         };
+        ticket.touch();
         let length =
             frames::length(start, REQUEST_BYTES).map_err(|Hangup(why)| frames::refuse(None, from, &why))?;
         // This also limits the number of requests, because a decoded one is larger than its bytes.

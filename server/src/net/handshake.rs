@@ -5,7 +5,6 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE;
@@ -19,6 +18,7 @@ use super::shared::Port;
 use super::{connection, http};
 use crate::api::{Hangup, Reply, session};
 use crate::broker::Broker;
+use crate::budgets::connections::{SILENCE, Ticket};
 use crate::protocol::codec::{Malformed, Writer};
 use crate::protocol::codes;
 use crate::protocol::messages::{SaslAuthenticateResponse, SaslHandshakeResponse};
@@ -31,20 +31,33 @@ use crate::security::{subject, tls};
 use crate::support::limits::{SLOW_CLIENT, STRANGER_BYTES, STRANGER_TIME};
 use crate::support::system::{TcpStream, user_of, watch};
 
-/// A connection above the limit has this long to ask for `/health`.
-const SPARE_TIME: Duration = Duration::from_secs(2);
-
-/// Serves a connection until it ends, or until `stopping` changes.
-pub async fn serve(port: Arc<Port>, stream: TcpStream, from: SocketAddr, stopping: watch::Receiver<()>) {
-    if let Err(Hangup(why)) = admit_and_serve(&port, stream, from, stopping).await {
+/// Serves a connection until it ends, until it loses its place, or until `stopping` changes.
+pub async fn serve(
+    port: Arc<Port>,
+    stream: TcpStream,
+    from: SocketAddr,
+    ticket: Ticket,
+    stopping: watch::Receiver<()>,
+) {
+    let ended = tokio::select! {
+        biased;
+        () = ticket.evicted() => Err(Hangup("another connection has got its place".to_string())),
+        ended = admit_and_serve(&port, stream, from, &ticket, stopping) => ended,
+    };
+    if let Err(Hangup(why)) = ended {
         tracing::debug!(%from, why, "a connection ended");
     }
+}
+
+fn count_refusal() {
+    metrics::counter!("stonelogd_refused_connections_total").increment(1);
 }
 
 async fn admit_and_serve(
     port: &Port,
     stream: TcpStream,
     from: SocketAddr,
+    ticket: &Ticket,
     mut stopping: watch::Receiver<()>,
 ) -> Result<(), Hangup> {
     let deadline = Instant::now() + STRANGER_TIME;
@@ -52,9 +65,13 @@ async fn admit_and_serve(
     let (mut socket, access) = timeout_at(deadline, secure(port, stream, from)).await.map_err(late)??;
     let first = frames::read_start(&mut socket);
     let start = match (&access, &port.users) {
+        _ if ticket.is_spare() => {
+            timeout(SILENCE, first).await.inspect_err(|_| count_refusal()).map_err(late)??
+        }
         (Access::As(_), None) => first.await?,
         _ => timeout_at(deadline, first).await.map_err(late)??,
     };
+    ticket.touch();
     if http::begins_with(start) {
         let end = async { stopping.changed().await.unwrap_or(()) };
         return http::serve(port, socket, start, from, access, end).await;
@@ -76,9 +93,15 @@ async fn admit_and_serve(
         let user = user.inspect_err(|Hangup(why)| port.note_failed_login(from, "SASL", why))?;
         client = Client::new(Some(&user), from.ip());
     }
-    let (broker, client) = (broker(port).await?, Arc::new(client));
+    // This comes after the login, so that no stranger takes the place of a user.
+    if !ticket.claim_place() {
+        count_refusal();
+        return Err(Hangup("this node has too many connections".to_string()));
+    }
+    let broker = broker(port).await?;
+    let client = Arc::new(client);
     broker.permissions.admit(&client).await.map_err(|refusal| Hangup(refusal.message))?;
-    let origin = Origin { from, client: client.clone(), listener: port.listener.as_str().into() };
+    let origin = Origin { from, client: client.clone(), listener: port.listener.as_str().into(), ticket };
     connection::serve(&broker, socket, start, origin, end(port, &client, stopping)).await
 }
 
@@ -104,20 +127,6 @@ fn unexpected_tls(port: &Port, from: SocketAddr) -> Hangup {
         tracing::warn!(%from, "{WHY}");
     }
     Hangup(WHY.to_string())
-}
-
-/// Serves a connection above the limit.
-pub async fn serve_health(port: Arc<Port>, stream: TcpStream, from: SocketAddr) {
-    let served = async {
-        let (mut socket, _) = secure(&port, stream, from).await?;
-        match frames::read_start(&mut socket).await? {
-            start if http::begins_with(start) => {
-                http::serve(&port, socket, start, from, Access::AboveLimit, std::future::pending()).await
-            }
-            _ => Ok(()),
-        }
-    };
-    let _ = timeout(SPARE_TIME, served).await;
 }
 
 /// Runs the handshake of TLS, if that is on.

@@ -1,6 +1,6 @@
 //! Accepts connections on all listeners, from the start of the process to its end.
 //!
-//! Invariant: `/health` gets an answer in every stage, and also when all connections are taken.
+//! Invariant: `/health` gets an answer in every stage. HTTP also works when all connections are taken.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,9 +12,9 @@ use tokio::time::{sleep, timeout};
 
 use super::handshake;
 use super::shared::{Port, Stage};
+use crate::budgets::connections::Connections;
 use crate::page::Page;
 use crate::settings::Settings;
-use crate::support::limits::SPARE_CONNECTIONS;
 use crate::support::listeners::Listeners;
 use crate::support::recorder::Recorder;
 use crate::support::system::{TcpListener, TcpStream, spawn_in, watch};
@@ -56,11 +56,7 @@ pub struct Acceptor {
     /// That of the first listener.
     pub port: Arc<Port>,
     sockets: Vec<(TcpListener, Arc<Port>)>,
-    most: usize,
-    connections: JoinSet<()>,
-    /// The connections above the limit. They may only ask for `/health`.
-    spare: JoinSet<()>,
-    is_full: bool,
+    tasks: JoinSet<()>,
     stopping: watch::Sender<()>,
 }
 
@@ -73,6 +69,7 @@ impl Acceptor {
             users: settings.users.clone(),
             admins: settings.admins.clone(),
             hosts: settings.listeners.iter().map(|it| it.host.clone()).collect(),
+            connections: Connections::new(most, Arc::default()),
             page: Arc::new(Page::new()),
             health_checks: Arc::new(tokio::sync::Semaphore::new(2)),
             metrics,
@@ -81,8 +78,7 @@ impl Acceptor {
         };
         let ports = settings.listeners.iter().map(|it| Port { listener: it.name.clone(), ..port.clone() });
         let sockets = sockets.into_iter().zip(ports.map(Arc::new)).collect();
-        let (connections, spare, stopping) = Default::default();
-        Acceptor { port: Arc::new(port), sockets, most, connections, spare, is_full: false, stopping }
+        Acceptor { port: Arc::new(port), sockets, tasks: JoinSet::new(), stopping: watch::Sender::default() }
     }
 
     /// Accepts connections until `work` is done.
@@ -98,30 +94,24 @@ impl Acceptor {
     }
 
     async fn accept(&mut self) {
-        metrics::gauge!("stonelogd_connections").set(self.connections.len() as f64);
+        metrics::gauge!("stonelogd_connections").set(self.port.connections.count() as f64);
         let accepted = tokio::select! {
             biased;
-            Some(_) = self.connections.join_next() => return,
-            Some(_) = self.spare.join_next() => return,
+            Some(_) = self.tasks.join_next() => return,
             accepted = next(&mut self.sockets) => accepted,
         };
-        let was_full = std::mem::replace(&mut self.is_full, self.connections.len() >= self.most);
         match accepted {
-            Ok((port, stream, from)) if self.is_full => {
-                metrics::counter!("stonelogd_refused_connections_total").increment(1);
-                if !was_full {
-                    let most = self.most;
-                    tracing::warn!(most, "connections are refused. Raise --max-connections and `ulimit -n`");
-                }
-                if self.spare.len() < SPARE_CONNECTIONS {
-                    spawn_in(&mut self.spare, handshake::serve_health(port, stream, from));
-                }
-            }
             Ok((port, stream, from)) => {
+                let ticket = port.connections.open(from.ip());
+                let is_spare = ticket.is_spare();
                 spawn_in(
-                    &mut self.connections,
-                    handshake::serve(port, stream, from, self.stopping.subscribe()),
+                    &mut self.tasks,
+                    handshake::serve(port, stream, from, ticket, self.stopping.subscribe()),
                 );
+                if is_spare {
+                    // An evicted connection must close before a flood of new ones takes all handles.
+                    tokio::task::yield_now().await;
+                }
             }
             Err(error) => {
                 tracing::warn!(%error, "a connection was not accepted");
@@ -131,7 +121,7 @@ impl Acceptor {
     }
 
     pub fn has_connections(&self) -> bool {
-        !self.connections.is_empty()
+        !self.tasks.is_empty()
     }
 
     /// Lets each connection answer what it has read, and then closes it. Afterwards, the port holds
@@ -139,7 +129,7 @@ impl Acceptor {
     pub async fn drain(&mut self) {
         self.port.stage.send_replace(Stage { is_stopping: true, ..Stage::default() });
         self.stopping.send_replace(());
-        let mut open = std::mem::take(&mut self.connections);
+        let mut open = std::mem::take(&mut self.tasks);
         let _ = self.during(timeout(DRAIN, async { while open.join_next().await.is_some() {} })).await;
         open.shutdown().await;
     }

@@ -10,9 +10,9 @@ use tokio::time::timeout;
 
 use super::shared::Port;
 use crate::broker::Broker;
-use crate::groups::stored::GROUP;
 use crate::registry::Address;
 use crate::security::rights::Rights;
+use crate::status::positions::has_groups;
 use crate::status::problems::{Viewer, find};
 use crate::status::snapshot::{Snapshot, Stores, unfinished};
 use crate::status::{self, Length, Shown};
@@ -33,7 +33,9 @@ pub async fn snapshot(port: &Port) -> Result<Arc<Snapshot>, String> {
 /// Asks the other nodes only if there are groups.
 async fn for_lag(port: &Port) -> Option<Arc<Snapshot>> {
     let broker = port.stage.borrow().broker.clone()?;
-    broker.registry.log.values(GROUP).ok()?.first()?;
+    if !has_groups(&broker.registry) {
+        return None;
+    }
     timeout(LAG_TIME, snapshot(port)).await.ok()?.ok()
 }
 

@@ -12,6 +12,7 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use crate::broker::Broker;
+use crate::budgets::connections::Connections;
 use crate::page::Page;
 use crate::security::acl::Client;
 use crate::security::admins::Admins;
@@ -54,6 +55,7 @@ pub struct Port {
     pub admins: Option<Arc<Admins>>,
     /// The names that clients are told to use.
     pub hosts: Vec<String>,
+    pub connections: Arc<Connections>,
     pub page: Arc<Page>,
     /// Limits the threads that `/health` can hold.
     pub health_checks: Arc<Semaphore>,

@@ -50,7 +50,9 @@ impl History {
         for old in self.0.iter_mut().filter(|sample| now.taken - sample.taken > RATE_TIME) {
             old.ends = HashMap::new();
         }
-        let pairs = now.groups.iter().flat_map(|(name, it)| it.positions.iter().map(move |it| (name, it)));
+        let mut groups = Vec::from_iter(&now.groups);
+        groups.sort_by_key(|(_, group)| group.rank);
+        let pairs = groups.into_iter().flat_map(|(name, it)| it.positions.iter().map(move |it| (name, it)));
         let lags = pairs.filter_map(|(group, (place, positions))| {
             let topic = now.topics.get(*place)?;
             let lag = positions.iter().try_fold(0, |sum: u64, it| Some(sum.saturating_add(topic.lag(it)?)));

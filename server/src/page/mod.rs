@@ -29,9 +29,9 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::broker::Broker;
-use crate::groups::stored::GROUP;
 use crate::protocol::codes::Refusal;
 use crate::security::rights::Rights;
+use crate::status::positions::has_groups;
 use crate::status::snapshot::{Snapshot, Stores};
 use crate::support::system::spawn_blocking;
 use history::History;
@@ -242,12 +242,11 @@ async fn describe(visit: &Visit<'_>) -> Result<Value, Failure> {
 /// Keeps the history while nobody looks, so that the plots show at once. This asks no other node, so it
 /// covers only the topics of which this node has all partitions. Never returns.
 pub async fn remember(page: &Page, broker: &Broker) {
-    let has_groups = || broker.registry.log.values(GROUP).is_ok_and(|groups| !groups.is_empty());
     loop {
         sleep(SAMPLE).await;
         let mut latest = page.latest.lock().await;
         latest.take_if(|it| it.taken.elapsed() >= SAMPLE / 2);
-        if latest.is_none() && page.history().is_due() && has_groups() {
+        if latest.is_none() && page.history().is_due() && has_groups(&broker.registry) {
             let (node, stores) = (broker.node.clone(), Ok(Stores::of(broker)));
             if let Ok(snapshot) = spawn_blocking(move || Snapshot::take(&node, stores, None)).await {
                 page.history().note(&snapshot);

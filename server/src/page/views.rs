@@ -20,8 +20,9 @@ use crate::protocol::codes::Answer;
 use crate::security::rights::{Operation, Resource, Rights};
 use crate::status::Length;
 use crate::status::partitions::{Partition, State};
+use crate::status::positions::{self, Group};
 use crate::status::problems::{self, Viewer};
-use crate::status::snapshot::{Group, Member, Snapshot, Topic};
+use crate::status::snapshot::{Member, Snapshot, Topic, locator};
 use crate::topics::configs::Defaults;
 
 /// The partitions in the map.
@@ -252,7 +253,11 @@ impl<'a> View<'a> {
 
     /// `None` if there is no such group.
     pub fn group(&self, name: &str) -> Option<Value> {
-        let ((_, group), topics) = (self.groups().find(|(it, _)| *it == name)?, self.visible());
+        let (_, group) = self.groups().find(|(it, _)| *it == name)?;
+        let broker = self.broker.filter(|_| group.is_unread);
+        let read = broker.and_then(|it| positions::of_one(&it.registry, name, &locator(&self.now.topics)));
+        let group = read.as_ref().unwrap_or(group);
+        let topics = self.visible();
         let mut positions = Vec::from_iter(self.now.positions(group, self.rights));
         let count = positions.len();
         if self.order("offsets").is_none() {

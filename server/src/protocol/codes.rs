@@ -108,9 +108,7 @@ impl From<Error> for Refusal {
         let code = match error {
             Error::NoSuchLog { .. } => UNKNOWN_TOPIC_OR_PARTITION,
             Error::NotLeader { .. } | Error::Unavailable { .. } | Error::Closed => NOT_LEADER_OR_FOLLOWER,
-            Error::Busy { .. } | Error::UnknownProducer { .. } | Error::TooManyProducers { .. } => {
-                NOT_ENOUGH_REPLICAS
-            }
+            Error::Busy { .. } | Error::UnknownProducer { .. } => NOT_ENOUGH_REPLICAS,
             Error::NoSpace { .. } => {
                 return Refusal::new(
                     STORAGE_ERROR,
@@ -122,7 +120,7 @@ impl From<Error> for Refusal {
             Error::OutOfRange { .. } => OFFSET_OUT_OF_RANGE,
             Error::OutOfOrder { .. } => OUT_OF_ORDER_SEQUENCE_NUMBER,
             Error::OldEpoch { .. } => INVALID_PRODUCER_EPOCH,
-            Error::Refused(_) | Error::Config(_) => POLICY_VIOLATION,
+            Error::Refused(_) | Error::Config(_) | Error::TooManyProducers { .. } => POLICY_VIOLATION,
             _ => REQUEST_TIMED_OUT,
         };
         Refusal::new(code, error.to_string())

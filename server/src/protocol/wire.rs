@@ -242,6 +242,19 @@ impl Decode for Bytes {
     }
 }
 
+impl Encode for Bytes {
+    fn encode(&self, out: &mut Output) {
+        out.length(Some(self.len()));
+        out.writer.raw(self);
+    }
+}
+
+impl Decode for Records {
+    fn decode(input: &mut Input<'_>) -> Decoded<Records> {
+        Bytes::decode(input).map(|bytes| Records(vec![bytes]))
+    }
+}
+
 impl Encode for Records {
     fn encode(&self, out: &mut Output) {
         out.length(Some(self.0.iter().map(Bytes::len).sum()));
@@ -334,12 +347,11 @@ macro_rules! encoder {
     };
 }
 
-/// Only the clients of the simulation encode a request, and decode an answer.
+/// Only the commands and the clients of the simulation encode a request, and decode an answer.
 macro_rules! request {
     ($(struct $name:ident { $($field:ident: $type:ty $([$versions:expr])? $(= $default:expr)?,)* })*) => {$(
         $crate::protocol::wire::message!($name { $($field: $type $(= $default)?,)* });
         $crate::protocol::wire::decoder!($name { $($field $([$versions])?,)* });
-        #[cfg(test)]
         $crate::protocol::wire::encoder!($name { $($field $([$versions])?,)* });
     )*};
 }
@@ -351,7 +363,6 @@ macro_rules! answer {
     )*) => {$(
         $crate::protocol::wire::message!($name { $($field: $type $(= $default)?,)* $($tagged: i16,)? });
         $crate::protocol::wire::encoder!($name { $($field $([$versions])?,)* } $($tag $tagged)?);
-        #[cfg(test)]
         $crate::protocol::wire::decoder!($name { $($field $([$versions])?,)* });
     )*};
 }

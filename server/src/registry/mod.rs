@@ -5,6 +5,7 @@
 //! Invariant: a node says that something does not exist only after [`Registry::catch_up`].
 
 pub mod permissions;
+pub mod room;
 pub mod salt_secret;
 
 use std::collections::HashMap;
@@ -15,10 +16,12 @@ use stonelog_cluster::archive::SETTINGS_VALUES;
 use stonelog_cluster::{Change, Node, ReplicatedLog};
 use tokio::time::Instant;
 
+use crate::budgets::refusals::Refusals;
 use crate::protocol::codec::Malformed;
 use crate::protocol::codes::{Answer, REQUEST_TIMED_OUT, Refusal, STORAGE_ERROR};
 use crate::support::listeners::Listeners;
 use crate::support::system::random;
+use room::Measurements;
 
 pub const NAME: &str = "stonelogd";
 const BROKER: &str = "broker/";
@@ -70,9 +73,16 @@ pub struct Registry {
     pub listeners: Arc<Listeners>,
     /// Whether this node checks permissions.
     pub checks: bool,
+    pub refusals: Arc<Refusals>,
+    pub measurements: Arc<Measurements>,
 }
 
 impl Registry {
+    /// The time for what the registry stores and expires. A node whose clock is wrong takes that of the others.
+    pub fn now_millis(&self) -> i64 {
+        self.log.agreed_millis().try_into().unwrap_or(i64::MAX)
+    }
+
     /// Waits until this node has every change that any node has acknowledged.
     pub async fn catch_up(&self) -> Answer<()> {
         with_timeout(self.log.latest()).await.map(drop)

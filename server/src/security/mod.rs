@@ -16,3 +16,4 @@ pub mod subject;
 pub mod text;
 pub mod tls;
 pub mod users;
+pub mod validity;

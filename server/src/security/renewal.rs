@@ -12,6 +12,7 @@ use tokio_rustls::TlsAcceptor;
 use super::authorities::Authorities;
 use super::log_limit::LogLimit;
 use super::tls::{self, Pem};
+use super::validity::Validity;
 
 /// Certificates expire without a change of their files. They are checked once in this many rounds.
 const CHECK_ROUNDS: u64 = 60;
@@ -52,6 +53,7 @@ struct Loaded {
     acceptor: TlsAcceptor,
     /// Only if both clients and peers have one.
     authorities: Option<Authorities>,
+    validities: Vec<Validity>,
 }
 
 impl Loaded {
@@ -64,6 +66,7 @@ impl Loaded {
         Ok(Arc::new(Loaded {
             acceptor: tls::acceptor(chain, key, client_ca.as_ref())?,
             authorities,
+            validities: Validity::deciding(chain, client_ca.iter().chain(peer_ca)),
             contents,
         }))
     }
@@ -85,6 +88,11 @@ impl Certificates {
 
     pub fn acceptor(&self) -> TlsAcceptor {
         self.loaded().acceptor.clone()
+    }
+
+    /// Those of the certificates that are in use.
+    pub fn validities(&self) -> Vec<Validity> {
+        self.loaded().validities.clone()
     }
 
     pub fn has_client_ca(&self) -> bool {

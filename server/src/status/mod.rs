@@ -1,7 +1,7 @@
 //! Describes a running node in text, for `/health`, `/status`, `/placement` and `/metrics`.
 //!
 //! `snapshot` gathers the state of all nodes, `partitions` and `problems` judge it, and the other files
-//! print it.
+//! print it. `monitor` watches what runs out on this node.
 //!
 //! Invariant: text from clients is escaped, because it ends up in terminals. `/health` is open to
 //! strangers, so its text names no topic.
@@ -11,12 +11,15 @@ mod groups;
 mod json;
 mod length;
 pub mod metrics;
+pub mod monitor;
 pub mod partitions;
 mod placement;
+pub mod positions;
 pub mod problems;
 mod series;
 mod shown;
 pub mod snapshot;
+mod vitals;
 
 use std::cmp::Reverse;
 use std::collections::HashMap;

@@ -12,6 +12,8 @@ use stonelog::internals::names::shell;
 
 use super::partitions::{Partition, State};
 use super::snapshot::{Member, Snapshot};
+use super::vitals::Vitals;
+use super::vitals::shortages::{self, Shortage};
 use super::{Length, nodes};
 use crate::archive::{Standing, text};
 use crate::security::rights::{Operation, Resource, Rights};
@@ -161,6 +163,7 @@ pub fn find<'a>(now: &'a Snapshot, viewer: &Viewer<'_>) -> Vec<Problem<'a>> {
     all.extend(examiner.of_partitions().into_iter().chain(examiner.of_this_node()).flatten());
     all.extend(examiner.of_orphans(others.filter(|place| now.orphans.contains(place.name)).collect()));
     all.extend(of_transactions(now, viewer));
+    all.extend(now.members.iter().flat_map(|member| examiner.of_shortages(member, is_admin)));
     if let Some(archive) = &now.archive {
         all.extend(
             [of_archive_loss(archive), of_archive_lag(archive), of_archive_settings(archive)]
@@ -298,6 +301,29 @@ impl<'a> Examiner<'a> {
             step(back_up, format!("stonelogd backup {data} BACKUP --share")),
             step(restore, "stonelogd restore --data NEW BACKUP...".to_string()),
         ]
+    }
+
+    fn of_shortages(&self, member: &Member, is_admin: bool) -> Vec<Problem<'a>> {
+        let Some(report) = member.report.as_ref().filter(|_| !broken(Rule::RefusalsShown)) else {
+            return Vec::new();
+        };
+        let mut vitals = Vitals::of_note(&report.note);
+        // A full disk is a problem of its own.
+        vitals.disk_percent.take_if(|_| report.is_disk_full);
+        let problem = |shortage: Shortage| {
+            let severity = if shortage.is_failure { Severity::Failure } else { Severity::Warning };
+            let problem = Problem { cause: shortage.cause, ..Problem::new(severity, shortage.title) };
+            // A name with a control character could not be copied from a terminal.
+            let Some(prefix) =
+                shortage.groups.filter(|prefix| is_admin && !prefix.contains(char::is_control))
+            else {
+                return problem.say(shortage.advice);
+            };
+            // With the equals sign, a prefix that begins with a dash stays as it is.
+            let value = shell(Path::new(&format!("={prefix}")));
+            problem.run(shortage.advice, format!("stonelogd group delete --prefix{value} {}", self.server))
+        };
+        shortages::of_node(member.id, &vitals).into_iter().map(problem).collect()
     }
 
     fn of_majority(&self) -> Option<Problem<'a>> {

@@ -3,7 +3,7 @@
 //! Invariant: a snapshot is made from what this node has in memory, and from the reports of the nodes.
 //! It opens no log and asks no leader, so it wakes nothing, and it works without a majority.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use stonelog_cluster::kafka::{CopyReport, NodeReport};
@@ -11,15 +11,13 @@ use stonelog_cluster::{MemberStatus, Node, Placement, Status};
 use tokio::time::Instant;
 
 use super::partitions::{Evidence, Partition};
+use super::positions::{self, Group, Locator, Position};
 use crate::archive::{Archiving, Standing};
 use crate::broker::Broker;
-use crate::groups::stored::{GROUP, decode_group, offsets_prefix, split_offset_key};
-use crate::groups::{Committed, consumers, rebalances};
 use crate::protocol::codes::Answer;
 use crate::registry::permissions::RULES_KEY;
 use crate::registry::{self, Registry};
 use crate::security::rights::Rights;
-use crate::support::system::now_millis;
 use crate::topics::Topics;
 use crate::topics::topic::log_prefix;
 use crate::transactions::stored::{Transaction, Values};
@@ -74,20 +72,6 @@ impl Topic {
     }
 }
 
-/// A partition that a group has committed, or has assigned to a member.
-pub struct Position {
-    pub partition: usize,
-    pub committed: Option<u64>,
-}
-
-pub struct Group {
-    pub members: usize,
-    /// In Kafka's words.
-    pub state: &'static str,
-    /// By the index of their topic in [`Snapshot::topics`].
-    pub positions: BTreeMap<usize, Vec<Position>>,
-}
-
 pub struct Snapshot {
     pub taken: Instant,
     /// Without its logs.
@@ -139,7 +123,10 @@ impl Snapshot {
     /// The sum of the lags that are known, and the number of the others.
     pub fn total_lag(&self, group: &Group, rights: &Rights) -> (u64, usize) {
         let lags = || self.positions(group, rights).map(|(topic, position)| topic.lag(position));
-        (lags().flatten().fold(0, u64::saturating_add), lags().filter(Option::is_none).count())
+        (
+            lags().flatten().fold(0, u64::saturating_add),
+            lags().filter(Option::is_none).count() + usize::from(group.is_unread),
+        )
     }
 
     /// Without `reports`, only the copies of this node are known. This looks at every log.
@@ -175,7 +162,9 @@ impl Snapshot {
         let archive = stores.iter().find_map(|it| it.archive.as_deref()).map(Archiving::standing);
         let read = stores.and_then(|stores| {
             let topics = topics(&stores.topics, &evidence).map_err(|refusal| refusal.message)?;
-            Ok((groups(&stores.registry, &topics).map_err(|refusal| refusal.message)?, topics))
+            let groups =
+                positions::of_all(&stores.registry, &locator(&topics)).map_err(|refusal| refusal.message)?;
+            Ok((groups, topics))
         });
         let unread = read.as_ref().err().cloned();
         let (groups, topics) = read.unwrap_or_default();
@@ -214,7 +203,8 @@ impl Snapshot {
 
 /// See [`Snapshot::transactions`].
 pub fn unfinished(registry: &Registry) -> Vec<(u64, Transaction)> {
-    let (mut all, now) = (registry.unfinished().unwrap_or_default(), now_millis());
+    let mut all = registry.unfinished().unwrap_or_default();
+    let now = registry.now_millis();
     all.sort_by_key(Transaction::started_millis);
     all.into_iter().map(|transaction| (transaction.age_millis(now) / 1000, transaction)).collect()
 }
@@ -229,35 +219,6 @@ fn topics(topics: &Topics, evidence: &Evidence<'_>) -> Answer<Vec<Topic>> {
     Ok(topics.collect())
 }
 
-/// Every node has the groups as the coordinator last stored them, which it does after each rebalance.
-fn groups(registry: &Registry, topics: &[Topic]) -> Answer<BTreeMap<String, Group>> {
-    let (mut groups, rebalancing) = (BTreeMap::new(), rebalances::current(registry));
-    let named: HashMap<&str, _> =
-        topics.iter().map(|topic| topic.name.as_str()).zip(topics.iter().enumerate()).collect();
-    let locate = |name: &str, partition: i32, id: Option<i64>| {
-        let (place, topic) = named.get(name).filter(|(_, topic)| id.is_none_or(|id| id == topic.id))?;
-        Some((*place, usize::try_from(partition).ok().filter(|index| *index < topic.partitions.len())?))
-    };
-    for (key, bytes) in registry.log.values(GROUP)? {
-        let (name, mut offsets) = (key.strip_prefix(GROUP).unwrap_or_default(), BTreeMap::new());
-        let stored = decode_group(&bytes, Instant::now()).unwrap_or_default();
-        let readers = stored.members.values().filter(|_| stored.kind == consumers::KIND);
-        for (topic, assigned) in
-            readers.filter_map(|member| consumers::assignment(&member.assignment)).flatten()
-        {
-            offsets
-                .extend(assigned.into_iter().filter_map(|index| Some((locate(&topic, index, None)?, None))));
-        }
-        offsets.extend(registry.log.values(&offsets_prefix(name))?.iter().filter_map(|(key, bytes)| {
-            let ((topic, index), commit) = (split_offset_key(key, name)?, Committed::decode(bytes).ok()?);
-            Some((locate(topic, index, Some(commit.topic))?, Some(u64::try_from(commit.offset).ok()?)))
-        }));
-        let state = rebalancing.get(name).copied().unwrap_or(stored.phase.name());
-        let mut group = Group { members: stored.members.len(), state, positions: BTreeMap::new() };
-        for ((place, partition), committed) in offsets {
-            group.positions.entry(place).or_default().push(Position { partition, committed });
-        }
-        groups.insert(name.to_string(), group);
-    }
-    Ok(groups)
+pub fn locator(topics: &[Topic]) -> Locator<'_> {
+    Locator::new(topics.iter().map(|topic| (topic.name.as_str(), topic.id, topic.partitions.len())))
 }

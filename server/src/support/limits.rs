@@ -2,6 +2,11 @@
 
 use std::time::Duration;
 
+/// The simulation takes the small number, so that its careless clients soon reach the limit.
+const fn small_in_tests(small: usize, usual: usize) -> usize {
+    if cfg!(test) { small } else { usual }
+}
+
 pub const REQUEST_BYTES: usize = 16 << 20;
 /// The elements of all arrays in one request.
 pub const REQUEST_ITEMS: usize = 16_384;
@@ -31,31 +36,41 @@ pub const STRANGER_BYTES: usize = 8 << 10;
 pub const STRANGER_TIME: Duration = Duration::from_secs(5);
 /// The head of an HTTP request. A browser adds the cookies of all other servers on `localhost`.
 pub const HTTP_BYTES: usize = 32 << 10;
-/// This many connections above the limit may ask for `/health`.
-pub const SPARE_CONNECTIONS: usize = 8;
+/// This many connections above the limit may speak HTTP.
+pub const SPARE_CONNECTIONS: usize = 32;
 /// A client must finish a request, and must take an answer, within this time.
 pub const SLOW_CLIENT: Duration = Duration::from_secs(30);
 pub const IDLE_CLIENT: Duration = Duration::from_secs(600);
 
-/// A node has 1,024 logs, and the registry is one of them.
-pub const NODE_PARTITIONS: u32 = 1023;
+/// A node has 4,096 logs, and the registry is one of them.
+pub const NODE_PARTITIONS: u32 = 4095;
+/// The same before the format level 10. Stored topics depend on it.
+pub const OLD_NODE_PARTITIONS: u32 = 1023;
 /// The partitions of all topics. One request can name them all.
 pub const PARTITIONS: u32 = 16_000;
-pub const GROUPS: usize = 10_000;
+pub const GROUPS: usize = small_in_tests(30, 100_000);
+/// The offsets of all groups, as the registry stores them. One takes about 15 bytes.
+pub const OFFSETS_BYTES: usize = small_in_tests(16 << 10, 128 << 20);
 /// The length of the id of a group, a member, an instance or a protocol.
 pub const NAME_BYTES: usize = 255;
 pub const GROUP_MEMBERS: usize = 1000;
-/// The subscriptions and assignments of all groups.
-pub const GROUPS_BYTES: usize = 16 << 20;
+/// The subscriptions and assignments of one group. One change stores them all.
+pub const GROUP_BYTES: usize = 16 << 20;
+/// Those of all groups.
+pub const MEMBERS_BYTES: usize = small_in_tests(96 << 10, 64 << 20);
 /// The metadata of one committed offset.
 pub const COMMIT_METADATA_BYTES: usize = 4096;
 pub const TRANSACTIONAL_ID_BYTES: usize = 1024;
 /// The share of all transactional ids in the registry.
-pub const TRANSACTIONAL_IDS_BYTES: usize = 8 << 20;
+pub const TRANSACTIONAL_IDS_BYTES: usize = small_in_tests(8 << 10, 64 << 20);
+/// The same while the registry has only 32 MiB.
+pub const OLD_TRANSACTIONAL_IDS_BYTES: usize = small_in_tests(8 << 10, 8 << 20);
 /// An unused transactional id expires after this time, as in Kafka.
 pub const TRANSACTIONAL_ID_LIFE: Duration = Duration::from_secs(7 * 24 * 60 * 60);
-/// Transactions do not enlarge the registry beyond this size. The rest of its 32 MiB is for topics and groups.
-pub const TRANSACTIONS_REGISTRY_BYTES: usize = 28 << 20;
+/// Until all nodes are upgraded, the registry has 32 MiB. Newcomers get this much of it.
+pub const OLD_REGISTRY_BYTES: usize = 28 << 20;
+/// The partitions and pending offsets of all transactions that are not complete.
+pub const TRANSACTIONS_BYTES: usize = small_in_tests(24 << 10, 28 << 20);
 /// The pending offsets of one transaction, with its partitions. One change must be able to complete it.
 pub const TRANSACTION_BYTES: usize = 4 << 20;
 /// The ACLs of a cluster. Each change writes them all.
@@ -86,10 +101,10 @@ mod tests {
 
     #[test]
     fn connections_and_partitions_share_the_handles() {
-        let shares = [1024, 4475, u64::MAX].map(|handles| Handles::share(handles, 1000));
+        let shares = [1024, 13_691, u64::MAX].map(|handles| Handles::share(handles, 1000));
         assert_eq!(
             shares.map(|share| (share.connections, share.partitions)),
-            [(256, 120), (1000, 1023), (1000, 1023)]
+            [(256, 120), (1000, 4095), (1000, 4095)]
         );
     }
 }

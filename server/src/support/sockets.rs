@@ -5,7 +5,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Mutex;
 use std::task::{Context, Poll};
@@ -34,13 +34,19 @@ impl TcpListener {
 
     pub fn poll_accept(&self, context: &mut Context<'_>) -> Poll<io::Result<(TcpStream, SocketAddr)>> {
         let next = self.1.lock().unwrap().poll_recv(context);
-        next.map(|stream| Ok((stream.ok_or(ErrorKind::ConnectionAborted)?, self.0)))
+        next.map(|stream| {
+            let stream: TcpStream = stream.ok_or(ErrorKind::ConnectionAborted)?;
+            let from = SocketAddr::new(stream.host, 0);
+            Ok((stream, from))
+        })
     }
 }
 
 pub struct TcpStream {
     pipe: DuplexStream,
     user: &'static str,
+    /// The address of the client.
+    host: IpAddr,
 }
 
 /// The simulation has no TLS. This stands for the subject of a client's certificate.
@@ -54,10 +60,14 @@ impl TcpStream {
     }
 
     pub fn connect_as(user: &'static str, address: &str) -> io::Result<TcpStream> {
+        TcpStream::connect_from([127, 0, 0, 1].into(), user, address)
+    }
+
+    pub fn connect_from(host: IpAddr, user: &'static str, address: &str) -> io::Result<TcpStream> {
         let (ours, theirs) = duplex(64 << 10);
-        let theirs = TcpStream { pipe: theirs, user };
+        let theirs = TcpStream { pipe: theirs, user, host };
         let sent = LISTENERS.with_borrow(|listeners| listeners.get(address)?.send(theirs).ok());
-        sent.map(|()| TcpStream { pipe: ours, user }).ok_or(ErrorKind::ConnectionRefused.into())
+        sent.map(|()| TcpStream { pipe: ours, user, host }).ok_or(ErrorKind::ConnectionRefused.into())
     }
 
     pub fn set_nodelay(&self, _: bool) -> io::Result<()> {

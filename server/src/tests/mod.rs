@@ -4,7 +4,7 @@
 //! | module | what it does |
 //! |---|---|
 //! | `search` | makes random stories, shrinks those that fail, and replays the saved ones |
-//! | `cases`, `declared` | scripts for what no story can say |
+//! | `cases`, `declared`, `years` | scripts for what no story can say |
 //! | `story`, `steps` | a run as text, and what each of its steps does |
 //! | `archive` | a faulty bucket, and restores of any moment |
 //! | `operator`, `recovery` | follow the printed advice |
@@ -28,6 +28,7 @@ mod steps;
 mod story;
 mod traffic;
 mod world;
+mod years;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

@@ -52,6 +52,8 @@ pub async fn heal(world: &mut World) -> Verdict {
         let mut problems = problems(&status.output);
         // This note stays for a day, and asks for nothing.
         problems.retain(|problem| !problem.starts_with("NOTE: The archive has lost"));
+        // So does this warning for an hour. The clock is right again.
+        problems.retain(|problem| !problem.lines().next().unwrap().contains("has jumped"));
         if status.code == 0
             && problems.is_empty()
             && !status.output.contains("joining")
@@ -121,6 +123,9 @@ async fn mend(world: &mut World, problems: &[String]) -> Verdict<bool> {
             if world.run(0, command, seconds(12)).await.code != 0 {
                 continue;
             }
+        } else if command.starts_with("stonelogd group delete") {
+            // A shell would remove the quotes.
+            world.run(0, &format!("{} --yes", command.replace('\'', "")), seconds(30)).await;
         } else if title.contains("different settings for the archive") {
             use_usual_archive_flags(world).await;
         } else if let Some((_, logs)) = title.split_once("no topic: ") {

@@ -11,6 +11,7 @@ use super::archive::bucket::Condition;
 use super::archive::harm::Harm;
 use super::clients::admin::Cleanup;
 use super::disks::Damage;
+use super::steps::floods::Excess;
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Story {
@@ -82,6 +83,9 @@ pub enum Step {
         partitions: u32,
         cleanup: Cleanup,
     },
+
+    /// A careless program takes this without end, beside a steady one.
+    Flood(Excess),
 
     SetFactor(u32),
     Add(usize),

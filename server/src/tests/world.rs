@@ -5,6 +5,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
@@ -41,6 +42,9 @@ pub const MACHINES: usize = 5;
 /// The machine for a restore. No client of the cluster knows it.
 pub const SPARE: usize = MACHINES + 1;
 pub const SEGMENT_BYTES: usize = 8 << 10;
+pub const CONNECTIONS: u32 = 100;
+/// That of a transaction.
+pub const LONGEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time of day at which each run begins.
 pub const FIRST_MILLIS: u64 = 1_800_000_000_000;
 /// The time of day moves in steps of this size.
@@ -141,6 +145,8 @@ struct Disks {
     errors: [i64; SPARE + 1],
     /// Whether the machines see no time pass.
     are_stopped: bool,
+    /// The spans of the time of day that a script has skipped.
+    skipped: Vec<Range<u64>>,
 }
 
 impl Disks {
@@ -176,6 +182,8 @@ pub struct World {
     pub backups: Vec<Backup>,
     /// Whether data was destroyed in this run. A node may find that late.
     pub is_damaged: bool,
+    /// Whether a fault, a wrong clock or a new node has come since the cluster was last healthy.
+    pub is_disturbed: bool,
     /// Whether a change of a topic has failed since the cluster was last healthy.
     pub is_unsettled: bool,
     /// How long the admin client waits for its next answer, if it is impatient.
@@ -215,8 +223,13 @@ impl World {
         let all = (0..=SPARE)
             .map(|machine| new_disk(&Stream::new(seed, &format!("first disk {machine}"))))
             .collect();
-        let disks =
-            Rc::new(RefCell::new(Disks { all, millis, errors: Default::default(), are_stopped: false }));
+        let disks = Rc::new(RefCell::new(Disks {
+            all,
+            millis,
+            errors: Default::default(),
+            are_stopped: false,
+            skipped: Vec::new(),
+        }));
         let clock = disks.clone();
         spawn_local(async move {
             loop {
@@ -240,6 +253,7 @@ impl World {
             is_impatient: setup.is_impatient,
             backups: Vec::new(),
             is_damaged: false,
+            is_disturbed: false,
             is_unsettled: false,
             next_patience: None,
             is_request_open: false,
@@ -304,7 +318,16 @@ impl World {
     }
 
     pub fn pass_time_of_day(&self, time: Duration) {
-        self.disks.borrow_mut().advance(time);
+        let mut disks = self.disks.borrow_mut();
+        let before = disks.millis.get();
+        disks.advance(time);
+        let span = before..disks.millis.get();
+        disks.skipped.push(span);
+    }
+
+    /// The milliseconds after the time of day `millis` that were skipped. No running node has lived through them.
+    pub fn skipped_since(&self, millis: u64) -> u64 {
+        self.disks.borrow().skipped.iter().map(|span| span.end.saturating_sub(span.start.max(millis))).sum()
     }
 
     /// The machines of the cluster that are in one of these states.
@@ -330,6 +353,13 @@ impl World {
             |machine: &usize| (!self.machines[*machine].has_joined, self.machines[*machine].is_leaving);
         let least = self.running().iter().map(doubt).min();
         self.running().into_iter().filter(|machine| Some(doubt(machine)) == least).collect()
+    }
+
+    /// Whether no fault, and no change of the members or of a topic, can make a request fail.
+    pub fn is_calm(&self) -> bool {
+        let is_well =
+            |machine: &usize| self.machines[*machine].is_live && !self.machines[*machine].is_leaving;
+        self.in_use().iter().all(is_well) && !self.is_disturbed && !self.is_unsettled && !self.is_damaged
     }
 
     pub fn client(&self) -> Client {
@@ -362,10 +392,12 @@ impl World {
         let peers: Vec<String> = peers.iter().map(|peer| format!("127.0.0.{peer}:10092")).collect();
         self.machines[machine].line = format!(
             "stonelogd {command} --data /data --id {id} --listen {} --peer-advertise 127.0.0.{machine}:10092 \
-             --peers={} --move-rate {} --auto-create false --group-initial-rebalance-delay-ms 100 {}",
+             --peers={} --move-rate {} --auto-create false --group-initial-rebalance-delay-ms 100 \
+             --transaction-max-timeout-ms {} {}",
             address(machine),
             peers.join(","),
             self.move_rate,
+            LONGEST_TIMEOUT.as_millis(),
             self.archive.flags,
         );
     }
@@ -418,7 +450,8 @@ impl World {
                     spawn(send_extra_message(port.clone()));
                 }
             };
-            serve(settings, metrics, |_| Handles::share(4096, 1000), stopped.notified(), remember).await
+            serve(settings, metrics, |_| Handles::share(4096, CONNECTIONS), stopped.notified(), remember)
+                .await
         });
         self.machines[machine].process = Some(Process { tasks, end, stop, port });
         self.machines[machine].state = State::Running;

@@ -71,7 +71,7 @@ impl Room {
     fn full(&self, count: u32) -> Refusal {
         let (most, left) = (self.lowest, self.free.values().min().unwrap_or(&0));
         let advice = match most < NODE_PARTITIONS {
-            true => "Raise `ulimit -n` on every node",
+            true => "Raise `ulimit -n` on every node, and upgrade them all",
             false => "Add nodes, and give topics a replication factor below their number",
         };
         let why = format!(
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     fn room(nodes: i32) -> Room {
-        Room::new((1..=nodes).map(|id| (id, NODE_PARTITIONS)).collect())
+        Room::new((1..=nodes).map(|id| (id, 1023)).collect())
     }
 
     #[test]

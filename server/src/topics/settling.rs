@@ -22,7 +22,7 @@ use super::topic::{Phase, Stored, Topic, log_prefix, partition_of};
 use super::{Topics, swap, unknown};
 use crate::protocol::codes::{Answer, POLICY_VIOLATION, REQUEST_TIMED_OUT, Refusal, STORAGE_ERROR};
 use crate::registry::with_timeout;
-use crate::support::limits::NODE_PARTITIONS;
+use crate::support::limits::OLD_NODE_PARTITIONS;
 use crate::support::system::{Rule, broken};
 
 /// The fewest and the most logs that are created or deleted in one round. On busy nodes, many elections at
@@ -280,7 +280,8 @@ impl Topics {
         };
         // A failed change leaves empty logs behind. A log with records belongs to some program, and so
         // does one like `orders-2024` on every node.
-        let is_foreign = partition >= Some(NODE_PARTITIONS) && log.placement().is_none();
+        let is_foreign =
+            partition >= Some(OLD_NODE_PARTITIONS.max(topic.wanted)) && log.placement().is_none();
         if !is_partition && (is_foreign || !matches!(log.latest().await, Ok(offsets) if offsets.end == 0)) {
             return Ok(());
         }

@@ -6,7 +6,7 @@ use super::configs::{Cleanup, Configs, Kept};
 use super::layout::Layout;
 use crate::protocol::codec::{Decoded, Malformed, Reader, Writer};
 use crate::protocol::codes::{Answer, INVALID_TOPIC, Refusal};
-use crate::support::limits::{NODE_PARTITIONS, PARTITIONS};
+use crate::support::limits::{OLD_NODE_PARTITIONS, PARTITIONS};
 
 /// A name that cannot be part of a log's name is replaced by this prefix and a hash.
 const HASHED: &str = "x.";
@@ -71,7 +71,7 @@ impl Stored {
     pub fn encode(&self) -> Vec<u8> {
         let (mut out, Stored { topic, configs: Configs(configs), layout }) = (Writer::default(), self);
         // Older releases would take a topic with more partitions for a smaller one.
-        let is_placed = !layout.is_everywhere() || topic.wanted > NODE_PARTITIONS;
+        let is_placed = !layout.is_everywhere() || topic.wanted > OLD_NODE_PARTITIONS;
         let version = if is_placed { 3 } else { 2 - i8::from(configs.is_empty()) };
         out.i8(version).i64(topic.id).i8(topic.phase as i8);
         out.i32(topic.partitions.cast_signed()).i32(topic.wanted.cast_signed());

@@ -1,4 +1,4 @@
-//! Carries decisions out: first the markers, and then one change that publishes the offsets.
+//! Carries decisions out: first the markers, and then one change that removes the enlistments.
 //!
 //! Invariant: each step may be repeated, by any coordinator. The last one never enlarges the registry.
 
@@ -133,7 +133,7 @@ impl Completer {
         Ok(Some(MarkersEnd { topic_id: topic.id, offset: offset + 1 }))
     }
 
-    /// Removes the enlistments, and settles the offsets. The lock keeps each [`MarkersEnd`] from going back.
+    /// Removes the enlistments, and settles the last offsets. The lock keeps each [`MarkersEnd`] from going back.
     fn queue_completion(
         &self,
         term: u64,
@@ -149,9 +149,8 @@ impl Completer {
             let key = target.enlisted_key(id);
             change = change.only_if(&key, Some(enlistment.encode())).set(key, None);
             if let Target::Group(group) = target {
-                let mut publishes = is_commit;
-                publishes |= broken(Rule::AbortDropsOffsets);
-                change = pending::settle(&self.registry, change, group, &enlistment.owner(), publishes)?;
+                // An older coordinator and a recovery leave all offsets to this step.
+                change = pending::settle(&self.registry, change, group, &enlistment.owner(), is_commit)?;
             }
             if is_commit && let Some(end) = end {
                 let highest = self.highest_end(target, end, queued_ends.get(*target))?;

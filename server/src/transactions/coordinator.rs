@@ -15,19 +15,20 @@ use super::completing::Completer;
 use super::ids::Ids;
 use super::metadata::{ProducerIdAndEpoch, Protocol, TransactionMetadata, Transition};
 use super::recovery::Recovery;
-use super::refusals::{ATTEMPTS, ask_again, check_room, refuse};
-use super::stored::{Transaction, Values, set_last_commit};
+use super::refusals::{ATTEMPTS, ask_again, check_disk, refuse};
+use super::stored::{Target, Transaction, Values, set_last_commit};
+use crate::groups::pending;
 use crate::protocol::codes::{self, Answer, Code, Refusal};
 use crate::registry::{Registry, random_id, with_timeout};
 use crate::support::limits::TRANSACTIONAL_ID_BYTES;
-use crate::support::system::{Rule, broken, now_millis};
+use crate::support::system::{Rule, broken};
 use crate::topics::Topics;
 
 pub struct Coordinator {
     node: Arc<Node>,
     registry: Registry,
     completer: Arc<Completer>,
-    ids: Ids,
+    pub ids: Ids,
     longest_timeout: Duration,
     /// The number of the last commit that this node has queued.
     last_commit: Mutex<u64>,
@@ -167,11 +168,10 @@ impl Coordinator {
                 return Err(codes::CONCURRENT_TRANSACTIONS);
             }
         }
-        let is_new_id = old.metadata.is_none();
         if !old.is_open() {
-            check_room(&self.registry, if is_new_id { old.id.len() } else { 0 })?;
+            check_disk(&self.registry)?;
         }
-        if is_new_id {
+        if old.metadata.is_none() {
             self.ids.admit(&old.id).await?;
         }
         Ok(())
@@ -192,6 +192,25 @@ impl Coordinator {
         Ok(is_stored)
     }
 
+    /// The change that publishes or drops the offsets of the open transaction. If they waited for the markers,
+    /// one partition without a leader would stop the group. The completion settles those that race this.
+    fn settle_offsets(&self, old: &Transaction, is_commit: bool) -> Result<Change, Code> {
+        let mut change = Change::default();
+        if broken(Rule::DecisionsPublishOffsets) {
+            return Ok(change);
+        }
+        let mut publishes = is_commit;
+        publishes |= broken(Rule::AbortDropsOffsets);
+        for (target, enlistment) in &old.enlisted {
+            let Target::Group(group) = target else { continue };
+            if old.marker_for(enlistment).is_none() {
+                let settled = pending::settle(&self.registry, change, group, &enlistment.owner(), publishes);
+                change = settled.map_err(ask_again)?;
+            }
+        }
+        Ok(change)
+    }
+
     /// Gives a commit its number, and queues the change under the same lock. That keeps their order.
     fn queue(
         &self,
@@ -199,15 +218,15 @@ impl Coordinator {
         old: &Transaction,
         mut next: TransactionMetadata,
     ) -> Result<impl Future<Output = stonelog_cluster::Result<bool>> + use<>, Code> {
+        let mut change = self.settle_offsets(old, next.decisions.is_commit())?.as_leader(term);
         let mut last_commit = self.last_commit.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut change = Change::default().as_leader(term);
         if next.decisions.is_commit() {
             let stored = self.registry.last_commit().map_err(ask_again)?;
             *last_commit = stored.max(*last_commit) + 1;
             next.commit_number = *last_commit;
             change = set_last_commit(change, *last_commit);
         }
-        Ok(self.registry.log.change(old.replace_metadata(change, next, now_millis())))
+        Ok(self.registry.log.change(old.replace_metadata(change, next, self.registry.now_millis())))
     }
 
     /// Aborts what has timed out, and goes on with what is decided. Call this a few times a second.
@@ -217,7 +236,7 @@ impl Coordinator {
         }
         // The next tick tries again.
         let Ok(unfinished) = self.registry.unfinished() else { return };
-        let now = now_millis();
+        let now = self.registry.now_millis();
         join_all(unfinished.iter().map(|transaction| self.advance(transaction, now))).await;
     }
 

@@ -9,15 +9,16 @@ use futures_util::TryFutureExt;
 use stonelog_cluster::Change;
 
 use super::metadata::ProducerIdAndEpoch;
-use super::refusals::{ATTEMPTS, ask_again, check_room, refuse};
+use super::refusals::{ATTEMPTS, ask_again, check_disk, refuse};
 use super::stored::{COMMITS, Enlistment, Target, Transaction, Values, metadata_key, set_last_commit};
+use crate::budgets::Claimant;
 use crate::groups::group::Claim;
 use crate::groups::stored::{pending_key, pending_prefix};
 use crate::groups::{Coordinator, Offset};
 use crate::protocol::codes::{self, Code};
 use crate::registry::Registry;
+use crate::registry::room::Kind;
 use crate::support::limits::TRANSACTION_BYTES;
-use crate::support::system::now_millis;
 
 /// What the registry counts for a value, beside its name and its bytes.
 const OVERHEAD: usize = 32;
@@ -51,7 +52,7 @@ impl Writer<'_> {
     ) -> Result<(), Code> {
         let group = Target::Group(claim.group.clone());
         // The group's coordinator stores the change, because it must check the member in the same step.
-        let store = |change| groups.commit_pending(claim, change);
+        let store = |change| groups.commit_pending(claim, offsets, change);
         let transaction = self.add(std::slice::from_ref(&group), offsets, store).await?;
         if !transaction.enlisted.contains_key(&group) {
             return Err(codes::TRANSACTION_ABORTABLE);
@@ -103,7 +104,7 @@ impl Writer<'_> {
         let enlistment = Enlistment {
             producer: metadata.producer,
             serial: metadata.open_serial(),
-            started_millis: transaction.started_millis().unwrap_or_else(now_millis),
+            started_millis: transaction.started_millis().unwrap_or_else(|| self.registry.now_millis()),
         };
         let mut values = Vec::new();
         for target in targets {
@@ -164,6 +165,10 @@ impl Writer<'_> {
                 refuse(codes::POLICY_VIOLATION, "it has too many partitions and offsets. Split it").code
             );
         }
-        check_room(self.registry, more_bytes)
+        check_disk(self.registry)?;
+        let has_committed = transaction.metadata.is_some_and(|metadata| metadata.commit_number > 0);
+        let claimant = if has_committed { Claimant::Running } else { Claimant::Newcomer };
+        let fill = self.registry.fill(Kind::Transactions)?;
+        self.registry.admit(fill.plus(more_bytes), self.id, || Some(claimant))
     }
 }

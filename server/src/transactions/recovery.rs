@@ -17,7 +17,6 @@ use super::stored::{MarkersEnd, Transaction, Values, set_last_commit};
 use crate::groups::stored::PENDING;
 use crate::protocol::codes::Answer;
 use crate::registry::{Registry, random_id, with_timeout};
-use crate::support::system::now_millis;
 
 const IDS_PER_CHANGE: usize = 1024;
 
@@ -131,7 +130,7 @@ impl Recovery<'_> {
             // If the condition fails, the coordinator on another node has decided first.
             self.registry
                 .log
-                .change(transaction.replace_metadata(Change::default(), next, now_millis()))
+                .change(transaction.replace_metadata(Change::default(), next, self.registry.now_millis()))
                 .await?;
         }
         Ok(())
@@ -245,8 +244,11 @@ impl Recovery<'_> {
         for (id, _) in ids {
             let transaction = self.registry.transaction(id)?;
             if let Some(metadata) = transaction.metadata {
-                change =
-                    transaction.replace_metadata(change, metadata.with_new_id(random_id()), now_millis());
+                change = transaction.replace_metadata(
+                    change,
+                    metadata.with_new_id(random_id()),
+                    self.registry.now_millis(),
+                );
             }
         }
         Ok(change)

@@ -8,7 +8,6 @@ use std::sync::LazyLock;
 use crate::protocol::codes::{self, Code, Refusal};
 use crate::registry::Registry;
 use crate::security::log_limit::LogLimit;
-use crate::support::limits::TRANSACTIONS_REGISTRY_BYTES;
 
 /// A request gives up after this many changes whose metadata was stale.
 pub const ATTEMPTS: usize = 5;
@@ -28,18 +27,11 @@ pub fn ask_again<E>(_: E) -> Code {
     codes::NOT_COORDINATOR
 }
 
-/// Fails unless the registry has room for `more_bytes`.
-pub fn check_room(registry: &Registry, more_bytes: usize) -> Result<(), Code> {
-    let (bytes, is_disk_full) = registry.log.fullness().map_err(ask_again)?;
-    if is_disk_full {
-        return Err(refuse(
-            codes::COORDINATOR_NOT_AVAILABLE,
-            "the disk is full. Delete records, or add space",
-        )
-        .code);
-    }
-    if more_bytes > 0 && bytes + more_bytes > TRANSACTIONS_REGISTRY_BYTES {
-        return Err(refuse(codes::POLICY_VIOLATION, "the registry is nearly full. Delete unused groups").code);
+/// Fails while a full disk keeps the registry from taking what begins something.
+pub fn check_disk(registry: &Registry) -> Result<(), Code> {
+    if registry.log.lacks_space().map_err(ask_again)? {
+        let why = "the disk is full. Delete records, or add space";
+        return Err(refuse(codes::COORDINATOR_NOT_AVAILABLE, why).code);
     }
     Ok(())
 }

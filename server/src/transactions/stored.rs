@@ -6,17 +6,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use stonelog_cluster::Change;
-use stonelog_cluster::kafka::{Decisions, End};
+use stonelog_cluster::kafka::{self, Decisions, End};
 
 use super::metadata::{ProducerIdAndEpoch, TransactionMetadata};
 use crate::groups::stored::versioned;
 use crate::protocol::codec::{Decoded, Writer};
 use crate::protocol::codes::Answer;
+use crate::registry::room::{ENLISTED, METADATA};
 use crate::registry::{Registry, unreadable};
 use crate::topics::topic::log_prefix;
 
-const METADATA: &str = "transaction/";
-const ENLISTED: &str = "enlisted/";
 const MARKERS_END: &str = "marked/";
 /// The number of the last commit.
 pub const COMMITS: &str = "transactions";
@@ -30,7 +29,7 @@ fn enlisted_prefix(id: &str) -> String {
     format!("{ENLISTED}{}/{id}/", id.len())
 }
 
-fn id_in_enlisted_key(key: &str) -> Option<&str> {
+pub fn id_in_enlisted_key(key: &str) -> Option<&str> {
     let (length, rest) = key.strip_prefix(ENLISTED)?.split_once('/')?;
     rest.get(..length.parse().ok()?)
 }
@@ -209,6 +208,17 @@ impl Values for Registry {
     }
 }
 
+impl Values for kafka::Values {
+    fn value(&self, name: &str) -> Answer<Option<Vec<u8>>> {
+        Ok(self.get(name))
+    }
+
+    fn values(&self, prefix: &str) -> Answer<Vec<(String, Vec<u8>)>> {
+        Ok(self.starting_with(prefix).collect())
+    }
+}
+
+#[cfg(test)]
 impl Values for BTreeMap<String, Vec<u8>> {
     fn value(&self, name: &str) -> Answer<Option<Vec<u8>>> {
         Ok(self.get(name).cloned())

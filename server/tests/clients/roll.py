@@ -1,6 +1,7 @@
 """Upgrades three nodes, one by one, under a producer and a consumer group. `.ci/roll` runs this."""
 
 import os
+import re
 import signal
 import threading
 import time
@@ -296,5 +297,6 @@ if __name__ == "__main__":
     # Release f9fe43e2 has no compaction, no placement and no ACLs.
     more = ["Features"] if "--admins" in run(OLD, "--help").stdout else ["Compaction", "Placement"]
     more = [] if "level 8" in run(OLD, "--version").stdout else more
-    more = [] if "level 9" in run(OLD, "--version").stdout else ["Transactions", *more]
+    has_transactions = re.search(r"level (9|\d\d)", run(OLD, "--version").stdout)
+    more = [] if has_transactions else ["Transactions", *more]
     unittest.main(defaultTest=["Roll.test_roll", "Archive", *more])

@@ -98,7 +98,7 @@ class OneNode(AdminCase):
             topics = [new(f"t{index}", size) for index, size in enumerate(sizes)]
             return list(self.admin.create(*topics, validateOnly=True).values())
 
-        most = next(size for size in range(1023, 0, -1) if fits(size) == [0])
+        most = next(size for size in range(4095, 0, -1) if fits(size) == [0])
         self.assertEqual(fits(most - 1, 2, 1), [0, 37, 0])
 
     def test_first_use_creates_no_internal_topic(self):

@@ -42,7 +42,7 @@ fn wrong_settings_get_an_error_that_names_the_cause() {
         ("--users good.toml", "line 1 of good.toml"),
         ("--config typo.toml", "unknown field `lissen`"),
         ("--config good.toml", "--partitions is 0"),
-        ("--config good.toml --partitions 2000", "--partitions is 2000"),
+        ("--config good.toml --partitions 5000", "--partitions is 5000"),
         ("--retention-ms -2", "--retention-ms is -2"),
         ("replace --id 2", "--peers"),
         ("add-user anna --users users", "the password is empty"),

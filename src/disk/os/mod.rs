@@ -200,6 +200,11 @@ impl Disk for OsDisk {
         fs2::available_space(directory).map(Some)
     }
 
+    fn used_space(&self, directory: &Path) -> io::Result<Option<u64>> {
+        let status = fs2::statvfs(directory)?;
+        Ok(Some(status.total_space().saturating_sub(status.free_space())))
+    }
+
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let file = OsFile::new(self.options(mode).open(path)?);
         #[cfg(windows)]

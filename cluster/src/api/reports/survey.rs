@@ -16,6 +16,7 @@ use crate::format::messages::wire::{Reply, Request};
 use crate::format::names::split;
 use crate::host::core::Host;
 use crate::net::peers::Lane;
+use crate::support::lock;
 
 const PATIENCE: Duration = Duration::from_millis(1500);
 /// A reason is cut after this many characters, so that the report of a node stays below a few MiB.
@@ -38,6 +39,8 @@ pub struct NodeReport {
     pub down: Vec<u64>,
     /// Its copies. The catalogue comes last.
     pub copies: Vec<CopyReport>,
+    /// What the program that runs the node has to add. It is empty if the node or the asking one is older.
+    pub note: String,
 }
 
 /// One node's copy of a log. [`LogStatus`] explains most fields.
@@ -112,6 +115,7 @@ pub(crate) async fn report(host: &Host) -> NodeReport {
         room: room.filter(|room| *room < u64::MAX / 2),
         copies: status.logs.iter().chain([&status.catalogue]).map(copy).collect(),
         down: status.down,
+        note: lock(&host.note).clone(),
     }
 }
 
@@ -175,6 +179,9 @@ impl Wire for NodeReport {
         self.room.put(bytes);
         self.down.put(bytes);
         self.copies.put(bytes);
+        if !self.note.is_empty() {
+            self.note.put(bytes);
+        }
     }
 
     fn take(reader: &mut Reader) -> Result<NodeReport, Malformed> {
@@ -185,6 +192,7 @@ impl Wire for NodeReport {
             room: reader.option()?,
             down: Wire::take(reader)?,
             copies: Wire::take(reader)?,
+            note: if reader.is_empty() { String::new() } else { reader.string()? },
         })
     }
 }
@@ -211,7 +219,9 @@ mod tests {
         let copies = HEALTHS.map(copy).to_vec();
         let report = NodeReport { is_disk_full: true, down: vec![3], copies, ..NodeReport::default() };
         let bytes = report.encoded();
-        assert_eq!(NodeReport::decoded(bytes.clone()), Ok(report));
+        assert_eq!(NodeReport::decoded(bytes.clone()), Ok(report.clone()));
+        let noted = NodeReport { note: "more".to_string(), ..report };
+        assert_eq!(NodeReport::decoded(noted.encoded()), Ok(noted));
         assert!((0..bytes.len()).all(|end| NodeReport::decoded(bytes.slice(..end)).is_err()));
     }
 }

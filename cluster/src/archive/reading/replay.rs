@@ -18,6 +18,7 @@ use crate::archive::bucket::Name;
 use crate::archive::journal::Piece;
 use crate::format::entry::Entry;
 use crate::format::names::split;
+use crate::format::parts::values::Values;
 use crate::format::state::State;
 use crate::support::io::damaged;
 
@@ -140,10 +141,9 @@ impl Archive {
     ///
     /// # Errors
     /// Fails if the bucket does, and at damage.
-    pub async fn values(&self, point: &Point, log: &str) -> io::Result<BTreeMap<String, Vec<u8>>> {
+    pub async fn values(&self, point: &Point, log: &str) -> io::Result<Values> {
         let states = self.states(point, vec![log]).await?;
-        let all = states.values().flat_map(|state| state.values.starting_with(""));
-        Ok(all.map(|(name, value)| (name.clone(), value.clone())).collect())
+        Ok(states.into_values().next().map(|state| state.values).unwrap_or_default())
     }
 
     /// Whether any of these logs has an offset at the point.

@@ -15,12 +15,13 @@ use super::index::Archive;
 use super::point::Point;
 use crate::config::Config;
 use crate::files::identity::Identity;
-use crate::files::tree::remove_tree;
+use crate::files::tree::{files_in, remove_tree};
 use crate::files::{recovered, unfinished};
 use crate::format::entry::{Batch, Entry};
 use crate::format::ids::{LogId, Vote};
 use crate::format::names::split;
 use crate::format::operation::Operation;
+use crate::format::parts::values::{Values, in_entries};
 use crate::format::payloads::Payloads;
 use crate::format::recovery::RecoveryReport;
 use crate::format::state::{CATALOGUE, State};
@@ -33,6 +34,7 @@ use crate::support::io::damaged;
 
 /// With more logs than this, none keeps its buffers between two writes.
 const FEW_LOGS: usize = 16;
+const FOLDERS: [&str; 2] = ["logs", "state"];
 
 impl Point {
     /// What a restore of this point costs.
@@ -60,7 +62,11 @@ impl Archive {
         (disk, to): (&Arc<dyn Disk>, &Path),
         drops: &(dyn Fn(&str) -> bool + Sync),
     ) -> io::Result<RecoveryReport> {
-        if let Some(name) = foreign_name(disk, to, &[])? {
+        // After a failed call, a disk that cannot remove directories still has the empty ones.
+        let is_empty =
+            |folder: &&str| files_in(&**disk, &to.join(folder)).is_ok_and(|files| files.is_empty());
+        let leftovers = Vec::from_iter(FOLDERS.into_iter().filter(is_empty));
+        if let Some(name) = foreign_name(disk, to, &leftovers)? {
             return Err(io::Error::other(format!(
                 "{} contains {name:?}. Choose a new directory",
                 to.display()
@@ -69,7 +75,7 @@ impl Archive {
         let owner = Owner::of(to);
         let written = self.write_logs(point, &Config::new(to).disk(disk.clone()), drops).await;
         let (member, raft) = written.inspect_err(|_| {
-            ["logs", "state"].into_iter().for_each(|folder| _ = remove_tree(&**disk, &to.join(folder)));
+            FOLDERS.into_iter().for_each(|folder| _ = remove_tree(&**disk, &to.join(folder)));
             let _ = unfinished::start_alone(disk, to).remove();
         })?;
         let report = RecoveryReport { node_id: Some(member), ..point.report() };
@@ -107,7 +113,9 @@ impl Archive {
         self.finish(&mut replay, &mut append).await?;
         let mut first = None;
         for (((key, _), (mut state, _)), log) in replay.0.into_iter().zip(logs.into_values()) {
-            if let Some(entry) = removal(&state, point, drops) {
+            let values = state.values.clone();
+            for batch in removals(&state, &values, point, drops) {
+                let entry = entry_after(&state, batch)?;
                 log.append(entry.encoded())?;
                 state.apply(&entry).map_err(damaged)?;
             }
@@ -147,17 +155,29 @@ fn begin_log(config: &Config, key: &str, base: &State) -> io::Result<Log> {
     Ok(log)
 }
 
-/// The entry that removes the logs and the values that were not wanted, if the state has any.
-fn removal(state: &State, point: &Point, drops: &dyn Fn(&str) -> bool) -> Option<Entry> {
+/// The contents of the entries that remove the logs of `state` and the `values` that were not wanted.
+fn removals<'a>(
+    state: &State,
+    values: &'a Values,
+    point: &Point,
+    drops: &'a dyn Fn(&str) -> bool,
+) -> impl Iterator<Item = Batch> + use<'a> {
     let stays = |name: &str| point.logs.contains_key(name) || point.lost.contains(name);
-    let logs = state.catalogue.logs.keys().filter(|key| !stays(split(key).0));
-    let values = state.values.starting_with("").filter(|(name, _)| drops(name));
-    let changes: Vec<_> = values.map(|(name, _)| (name.clone(), None)).collect();
-    let put = (!changes.is_empty()).then_some(Operation::Put { conditions: Vec::new(), changes });
-    let mut batch = None::<Batch>;
-    for operation in logs.map(|key| Operation::Delete { log: key.clone() }).chain(put) {
-        batch.get_or_insert_default().push(&operation, Payloads::default());
+    let mut deletions = None::<Batch>;
+    for key in state.catalogue.logs.keys().filter(|key| !stays(split(key).0)) {
+        deletions.get_or_insert_default().push(&Operation::Delete { log: key.clone() }, Payloads::default());
     }
-    let log_id = LogId::new(*state.applied?.committed_leader_id(), state.end());
-    Some(Entry { log_id, first_offset: state.next_offset, payload: EntryPayload::Normal(batch?.finish()) })
+    let dropped = values.starting_with("").filter(|(name, _)| drops(name)).map(|(name, _)| (name, None));
+    let puts = in_entries(dropped).map(|changes| {
+        let mut batch = Batch::default();
+        batch.push(&Operation::Put { conditions: Vec::new(), changes }, Payloads::default());
+        batch
+    });
+    deletions.into_iter().chain(puts)
+}
+
+fn entry_after(state: &State, batch: Batch) -> io::Result<Entry> {
+    let last = state.applied.ok_or_else(|| damaged("the archive has a state without an entry"))?;
+    let log_id = LogId::new(*last.committed_leader_id(), state.end());
+    Ok(Entry { log_id, first_offset: state.next_offset, payload: EntryPayload::Normal(batch.finish()) })
 }

@@ -67,7 +67,7 @@ fn due_base(copy: &LocalCopy, tail: &Tail, journal: u64) -> Option<State> {
         return None;
     }
     let state = copy.state_without_records()?;
-    let is_small = state.values.bytes() as u64 <= journals.saturating_mul(BYTES_PER_JOURNAL);
+    let is_small = state.values.encoded_bytes() as u64 <= journals.saturating_mul(BYTES_PER_JOURNAL);
     (is_small && state.end() > tail.end).then_some(state)
 }
 
@@ -78,7 +78,8 @@ fn checksum_of(entry: &Entry) -> u32 {
 /// The state after a repair fits only the repaired entries, and not the originals in the archive.
 fn is_repair(entry: &Entry) -> bool {
     let EntryPayload::Normal(payload) = &entry.payload else { return false };
-    let is_restate = |operation: &Operation| matches!(operation, Operation::Restate { .. });
+    let is_restate =
+        |operation: &Operation| matches!(operation, Operation::Restate { .. } | Operation::RestatePart(_));
     payload.records == 0 && payload.operations().is_ok_and(|all| all.iter().any(is_restate))
 }
 

@@ -25,7 +25,7 @@ use crate::format::types::Types;
 const MAGIC: u64 = u64::from_le_bytes(*b"STONECLU");
 /// The newest protocol version that this build supports. If two nodes support different versions,
 /// they use the lower version.
-pub(crate) const PROTOCOL: u32 = 7;
+pub(crate) const PROTOCOL: u32 = 8;
 /// The first protocol version in which each message has a checksum.
 pub(crate) const CHECKED: u32 = 3;
 /// The first protocol version in which a leader tells who is in sync.

@@ -8,11 +8,17 @@ use std::sync::Arc;
 
 use crate::format::codec::{Malformed, Put, Reader, length};
 use crate::format::ids::{LogId, log_id, put_log_id};
+use crate::format::parts::values::LARGE_STATES_LEVEL;
 
 /// The format level from which logs can be placed.
 pub const PLACEMENT_LEVEL: u32 = 7;
 /// The most logs that one node can hold.
-pub(crate) const MAX_LOGS: u32 = 1024;
+pub(crate) const MAX_LOGS: u32 = 4096;
+
+/// The most logs of a node with this format level, unless it has named its limit.
+pub(crate) fn most_logs_at(level: u32) -> u32 {
+    if level >= LARGE_STATES_LEVEL { MAX_LOGS } else { 1024 }
+}
 
 /// The placed logs, by their keys. All other logs are on every member.
 pub(crate) type Placements = Arc<BTreeMap<String, Arc<Placement>>>;

@@ -13,7 +13,7 @@ const KEPT_SENDERS: usize = 4096;
 /// But it forgets no sender that has written within this time.
 const KEPT_MILLIS: u64 = 60 * 60 * 1000;
 /// With this many, a log takes no new sender. Each needs at most 104 bytes in a checkpoint.
-pub(crate) const MOST_SENDERS: usize = 100_000;
+pub const MOST_SENDERS: usize = 100_000;
 /// A sender may repeat any of this many newest batches.
 const BATCHES: usize = 5;
 /// A log remembers this many [`Overtaken`] batches, of all senders together.
@@ -190,6 +190,12 @@ impl Senders {
     pub(crate) fn has_room(&self, new: usize, millis: u64, open: Option<u64>) -> bool {
         let excess = (self.all.len() + new).checked_sub(MOST_SENDERS);
         excess.is_none_or(|excess| self.expired(millis, open).nth(excess).is_some())
+    }
+
+    /// The senders that count for [`MOST_SENDERS`] at the time `millis`, unless they are few.
+    pub(crate) fn count_recent(&self, millis: u64) -> Option<usize> {
+        let count = self.all.len() - self.expired(millis, None).count();
+        (count > KEPT_SENDERS).then_some(count)
     }
 
     /// The oldest senders, while they may be forgotten. A time far in the future has expired too.

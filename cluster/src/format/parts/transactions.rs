@@ -3,18 +3,17 @@
 //! Invariant: an aborted transaction stays listed while a reader can meet its records. Invariant: every
 //! batch of a transaction has its own [`Begin`], so no lost entry can turn the others into plain records.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::sync::Arc;
 
 use crate::format::codec::{Malformed, Put, Reader, length};
+pub use crate::format::parts::aborted::Aborted;
+use crate::format::parts::aborted::AbortedList;
 use crate::support::rules::{Rule, broken};
 use crate::support::seed::small_in_tests;
 
 /// The format level from which a log takes transactions.
 pub const TRANSACTIONS_LEVEL: u32 = 9;
-/// With this many open and aborted transactions, a log begins no other. A state must fit into a message.
-pub(crate) const MOST_ABORTED: usize = 1 << 20;
 
 /// A log remembers the last markers of at least this many producers.
 fn kept_markers() -> usize {
@@ -121,19 +120,6 @@ impl Participant {
     }
 }
 
-/// The records of a producer between two offsets are aborted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Aborted {
-    /// The producer's id.
-    pub producer: u64,
-    /// The offset of the first record.
-    pub first: u64,
-    /// The offset of the marker.
-    pub last: u64,
-    /// `false` if the abort marker is lost. A Kafka client then cannot see where the transaction ends.
-    pub has_marker: bool,
-}
-
 /// How the transactions within some offsets have ended.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Outcomes {
@@ -162,8 +148,7 @@ pub struct Transactions {
     forgotten: u64,
     /// The highest [`End::commit_number`].
     commit_number: u64,
-    /// In the order of their markers. Clones share the list.
-    aborted: Arc<VecDeque<Aborted>>,
+    pub(crate) aborted: AbortedList,
     /// No aborted transaction has spanned more offsets. This limits a search.
     longest: u64,
 }
@@ -188,9 +173,10 @@ impl Transactions {
         offset >= self.forgotten
     }
 
-    /// Whether one more transaction may begin, after `new` others. Each reserves the place for its abort.
+    /// Whether older members can take one more transaction, after `new` others. Each reserves the place for
+    /// its abort.
     pub(crate) fn has_room(&self, new: usize) -> bool {
-        self.aborted.len() + self.firsts.len() + new < MOST_ABORTED
+        self.aborted.has_room(self.firsts.len() + new + 1)
     }
 
     pub(crate) fn begin(&mut self, begin: Begin, offset: u64) {
@@ -219,24 +205,15 @@ impl Transactions {
         self.firsts.remove(&open.first);
         if decisions.of(open.serial) != Some(true) && !broken(Rule::AbortsListed) {
             self.longest = self.longest.max(last.saturating_sub(open.first));
-            let aborted = Aborted { producer, first: open.first, last, has_marker };
-            Arc::make_mut(&mut self.aborted).push_back(aborted);
-        }
-    }
-
-    /// Forgets the aborted transactions whose records and markers are all below `front`.
-    pub(crate) fn trim(&mut self, front: u64) {
-        if let count @ 1.. = self.aborted.partition_point(|aborted| aborted.last < front) {
-            Arc::make_mut(&mut self.aborted).drain(..count);
+            self.aborted.push(Aborted { producer, first: open.first, last, has_marker });
         }
     }
 
     /// All transactions within `offsets` must have ended, and none may be trimmed.
     pub(crate) fn outcomes(&self, offsets: Range<u64>) -> Outcomes {
-        let later =
-            self.aborted.range(self.aborted.partition_point(|aborted| aborted.last < offsets.start)..);
+        let later = self.aborted.since(offsets.start);
         let near = later.take_while(|aborted| aborted.last < offsets.end.saturating_add(self.longest));
-        let mut aborted: Vec<Aborted> = near.filter(|aborted| aborted.first < offsets.end).copied().collect();
+        let mut aborted: Vec<Aborted> = near.filter(|aborted| aborted.first < offsets.end).collect();
         aborted.sort_unstable_by_key(|aborted| (aborted.producer, aborted.last));
         Outcomes { offsets, aborted }
     }
@@ -256,8 +233,7 @@ impl Transactions {
                 bytes.put_u64(open.serial);
             }
         }
-        bytes.put_u32(length(self.aborted.len()));
-        self.aborted.iter().for_each(|aborted| aborted.encode(bytes));
+        self.aborted.encode(bytes);
     }
 
     pub(crate) fn decode(reader: &mut Reader) -> Result<Transactions, Malformed> {
@@ -270,20 +246,8 @@ impl Transactions {
             producers.insert(producer, Participant { open: open.transpose()?, ended, marked });
         }
         let firsts = producers.values().filter_map(|known| Some(known.open?.first)).collect();
-        let aborted = (0..reader.count(25)?).map(|_| Aborted::decode(reader)).collect::<Result<_, _>>()?;
-        Ok(Transactions { producers, firsts, forgotten, commit_number, aborted: Arc::new(aborted), longest })
-    }
-}
-
-impl Aborted {
-    pub(crate) fn encode(&self, bytes: &mut Vec<u8>) {
-        [self.producer, self.first, self.last].into_iter().for_each(|number| bytes.put_u64(number));
-        bytes.put_u8(self.has_marker.into());
-    }
-
-    pub(crate) fn decode(reader: &mut Reader) -> Result<Aborted, Malformed> {
-        let (producer, first, last) = (reader.u64()?, reader.u64()?, reader.u64()?);
-        Ok(Aborted { producer, first, last, has_marker: reader.flag()? })
+        let aborted = AbortedList::decode(reader)?;
+        Ok(Transactions { producers, firsts, forgotten, commit_number, aborted, longest })
     }
 }
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::format::catalogue::Catalogue;
 use crate::format::operation::Operation;
-use crate::format::parts::placement::{MAX_LOGS, Site, Spread, Wish};
+use crate::format::parts::placement::{MAX_LOGS, Site, Spread, Wish, most_logs_at};
 
 /// One member, with the moves that have begun counted as done.
 #[derive(Debug, Clone, Default)]
@@ -22,7 +22,7 @@ pub(crate) struct Load {
 
 impl Load {
     pub(crate) fn has_room(&self) -> bool {
-        self.held < self.site.most_logs.min(MAX_LOGS)
+        self.held < self.site.most_logs
     }
 }
 
@@ -34,7 +34,8 @@ impl Layout {
     pub(crate) fn of(catalogue: &Catalogue) -> Layout {
         let held = u32::try_from(catalogue.unplaced()).unwrap_or(u32::MAX);
         let members = catalogue.members.iter().map(|(id, member)| {
-            let site = catalogue.sites.get(&member.raft).cloned().unwrap_or_default();
+            let mut site = catalogue.sites.get(&member.raft).cloned().unwrap_or_default();
+            site.most_logs = site.most_logs.min(most_logs_at(member.level));
             (member.raft, Load { id: *id, site, held, ..Load::default() })
         });
         let mut layout = Layout(members.collect());
@@ -116,7 +117,7 @@ impl Layout {
     }
 }
 
-const ADVICE: &str = "Delete a log, or add a node. Below 1,024 logs, raise `ulimit -n`";
+const ADVICE: &str = "Delete a log, or add a node. Below 4,096 logs, raise `ulimit -n`";
 
 impl Load {
     fn check_room(&self) -> Result<(), String> {

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use crate::files::ledger::Ledger;
 use crate::format::state::Catalogue;
+use crate::net::clocks::Clocks;
 use crate::net::gate::Gate;
 use crate::net::peers::addresses::Addresses;
 use crate::net::peers::admission::Admission;
@@ -28,6 +29,7 @@ pub(crate) struct Peers {
     pub(crate) admission: Arc<Admission>,
     pub(crate) links: Arc<Links>,
     pub(crate) pulses: Pulses,
+    pub(crate) clocks: Clocks,
     pub(crate) ledger: Arc<Ledger>,
 }
 
@@ -42,7 +44,15 @@ impl Peers {
         let addresses = Addresses::new(identity.clone());
         let admission = Arc::new(Admission::new(identity.clone(), addresses.clone(), gate));
         let links = Arc::new(Links::new(transport, identity.clone(), addresses.clone(), admission.clone()));
-        Peers { identity, addresses, admission, links, pulses: Pulses::default(), ledger }
+        Peers {
+            identity,
+            addresses,
+            admission,
+            links,
+            pulses: Pulses::default(),
+            clocks: Clocks::default(),
+            ledger,
+        }
     }
 
     pub(crate) fn raft(&self) -> u64 {
@@ -68,6 +78,7 @@ impl Peers {
         self.admission.forget(raft);
         self.ledger.forget(raft);
         self.pulses.forget_peer(raft);
+        self.clocks.hear(raft, None);
         self.links.forget(raft);
         self.addresses.forget(raft);
     }

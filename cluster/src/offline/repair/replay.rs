@@ -77,10 +77,10 @@ pub(super) struct Doubt {
 impl Doubt {
     /// What may be outdated in `state`.
     pub(super) fn about(&self, state: &State) -> StateInDoubt {
-        let may_be_older = |name: &&String| !self.known_values.contains(*name) || self.failed.contains(*name);
+        let may_be_older = |name: &String| !self.known_values.contains(name) || self.failed.contains(name);
         let values = state.values.starting_with("").map(|(name, _)| name);
         StateInDoubt {
-            values: values.filter(may_be_older).cloned().collect(),
+            values: values.filter(may_be_older).collect(),
             consumers: state
                 .consumers
                 .keys()
@@ -101,10 +101,14 @@ impl Doubt {
         match operation {
             Operation::Put { conditions, changes } => {
                 for (name, value) in conditions {
-                    if !self.known_values.contains(name) && state.values.get(name) != value.as_ref() {
+                    if !self.known_values.contains(name) && state.values.get(name) != *value {
                         state.values.change(vec![(name.clone(), value.clone())]);
                         self.assumed.insert(name.clone());
                     }
+                }
+                // The gap may have lifted the limit. A change that was acknowledged must not fail here.
+                if state.values.would_exceed_limit(changes) {
+                    state.values.lift_limit();
                 }
                 self.known_values.extend(changes.iter().map(|(name, _)| name.clone()));
             }
@@ -185,9 +189,13 @@ impl Replay {
         match (&mut self.doubt, &entry.payload) {
             (Some(doubt), EntryPayload::Normal(payload)) => {
                 let operations = payload.operations().map_err(|error| error.to_string())?;
-                apply_in_doubt(&mut self.state, doubt, entry, &operations)?;
                 // An earlier repair has left the whole state here.
-                if matches!(operations.last(), Some(Operation::Restate { .. })) {
+                let restates = match operations.last() {
+                    Some(Operation::RestatePart(part)) => self.state.restating.is_completed_by(part),
+                    last => matches!(last, Some(Operation::Restate { .. })),
+                };
+                apply_in_doubt(&mut self.state, doubt, entry, &operations)?;
+                if restates {
                     self.doubt = None;
                 }
                 Ok(())
@@ -247,7 +255,7 @@ mod tests {
         ];
         entries.iter().for_each(|entry| replay.take(entry).unwrap());
         let doubt = replay.doubt.unwrap().about(&replay.state);
-        assert_eq!(replay.state.values.get("topic"), Some(&vec![2]));
+        assert_eq!(replay.state.values.get("topic"), Some(vec![2]));
         assert!(doubt.values.iter().eq(["other", "topic"]));
         assert!(doubt.assumed.iter().eq(["topic"]) && doubt.failed.iter().eq(["topic"]));
     }

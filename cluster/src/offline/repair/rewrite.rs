@@ -1,6 +1,6 @@
 //! Writes a repaired log to its overlay. Placeholders take the places of the lost entries.
 //!
-//! Invariant: the last new entry holds the resulting state, so that every replay ends with the same state.
+//! Invariant: the last new entries hold the resulting state, so that every replay ends with the same state.
 
 use std::io;
 
@@ -40,8 +40,9 @@ pub(super) fn rewrite(mut examined: Examined, leader: LeaderId) -> io::Result<()
         placeholders(&replay.gaps)?.into_iter().partition(|entry| entry.log_id.index() < log.offsets().end);
     appended.push(next_entry(&mut state, leader, EntryPayload::Membership(membership))?);
     if differs_from_replay {
-        let payload = restate(&state);
-        appended.push(next_entry(&mut state, leader, payload)?);
+        for payload in restate(&state) {
+            appended.push(next_entry(&mut state, leader, payload)?);
+        }
     }
     append(&log, &appended)?;
 

@@ -14,6 +14,7 @@ use crate::files::logs::logs;
 use crate::files::recovered;
 use crate::format::names::{is_deleted, split};
 use crate::format::parts::transactions::Transactions;
+use crate::format::parts::values::Values;
 use crate::format::recovery::RecoveryReport;
 use crate::format::state::State;
 use crate::offline::kept::replay_intact;
@@ -26,7 +27,7 @@ pub struct Contents {
     /// What the next start will find in the file `recovered`.
     pub report: RecoveryReport,
     /// The named values of one log.
-    pub values: BTreeMap<String, Vec<u8>>,
+    pub values: Values,
     /// Those of each log that the node has.
     pub transactions: BTreeMap<String, Transactions>,
 }
@@ -47,8 +48,7 @@ impl Contents {
             let name = split(&key).0;
             let state = state_at_end(disk, directory, &key)?;
             if name == registry {
-                let values = state.values.starting_with("");
-                contents.values = values.map(|(name, value)| (name.clone(), value.clone())).collect();
+                contents.values = state.values;
             }
             contents.transactions.insert(name.to_string(), state.transactions);
         }

@@ -20,6 +20,7 @@ use crate::format::messages::wire::{Answer, Proposed};
 use crate::format::operation::Operation;
 use crate::format::parts::kept::{Kept, bytes_of};
 use crate::format::state::Outcome;
+use crate::net::peers::Peers;
 use crate::replica::compaction::pass::Pass;
 use crate::replica::compaction::schedule::{Due, IN_ACTIVE_SEGMENT, Schedule};
 use crate::replica::compaction::tally::Tally;
@@ -52,6 +53,7 @@ pub(crate) struct Compactor {
     pub(crate) applied: Arc<Applied>,
     pub(crate) store: Arc<Store>,
     pub(crate) space: Arc<Space>,
+    pub(crate) peers: Arc<Peers>,
     pub(crate) rest: Arc<Rest>,
     pub(crate) proposer: mpsc::Sender<Box<Proposal>>,
     pub(crate) tally: Arc<Mutex<Tally>>,
@@ -95,6 +97,11 @@ impl Compactor {
         }
     }
 
+    pub(crate) fn is_clock_agreed(&self) -> bool {
+        let own = self.config.disk.now_millis();
+        self.peers.clocks.agreed_millis(own) == own
+    }
+
     fn progress(&self) -> Progress {
         *self.applied.progress().borrow()
     }
@@ -105,6 +112,10 @@ impl Compactor {
 
     async fn look(&self) -> Result<(Due, Kept, Progress), Activity> {
         self.term()?;
+        // A pass ends the wait of records and tombstones by their ages, and stores its time.
+        if !self.is_clock_agreed() {
+            return Err(Activity::Waits("the leader's clock disagrees with the other nodes"));
+        }
         let (kept, now) = {
             let state = self.applied.state();
             (state.kept.clone(), Progress::of(&state))

@@ -177,7 +177,8 @@ impl Gathered {
         }
         if let (Operation::Kafka { sequence: Some(sequence), .. }, Some(_)) =
             (&proposed.operation, proposed.enlisted)
-            && let Ok(Some(begin)) = self.transactions.admit(&state.transactions, *sequence, &proposed)
+            && let Ok(Some(begin)) =
+                self.transactions.admit(&state.transactions, *sequence, &proposed, limits.level)
         {
             self.transactions.begin(&state.transactions, begin, self.next_offset(state));
             self.batch.push(&Operation::Begin(Box::new(begin)), Payloads::default());
@@ -210,7 +211,9 @@ impl Gathered {
             _ if proposed.operation.level() > limits.level => refused(
                 "a member runs an older version of Stonelog, which cannot read this data. Upgrade all members",
             ),
-            Operation::Lost { .. } | Operation::Restate { .. } => refused("only a repair may write this"),
+            Operation::Lost { .. } | Operation::Restate { .. } | Operation::RestatePart(_) => {
+                refused("only a repair may write this")
+            }
             Operation::Clock { .. } | Operation::Begin(_) => refused("only the leader may write this"),
             Operation::Keep(_) if proposed.term.is_none() => refused("only the leader may write this"),
             _ if proposed.operation.payloads() != proposed.records.count() => {
@@ -326,7 +329,7 @@ impl Gathered {
             }
             None => self
                 .transactions
-                .admit(&state.transactions, sequence, proposed)
+                .admit(&state.transactions, sequence, proposed, limits.level)
                 .map_or_else(Check::Hold, |_| Check::Append),
         }
     }
@@ -388,7 +391,7 @@ mod tests {
     #[test]
     fn a_log_above_the_limit_is_refused_even_within_one_entry() {
         let mut state = State::default();
-        state.catalogue.logs = Arc::new((1..1024).map(|log| (log.to_string(), Default::default())).collect());
+        state.catalogue.logs = Arc::new((1..4096).map(|log| (log.to_string(), Default::default())).collect());
         let mut entry = Gathered::default();
         let refused = ["last", "last", "1", "extra"].map(|log| {
             let mut create = Proposed::alone(Operation::Create { log: log.to_string() });

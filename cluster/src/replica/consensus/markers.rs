@@ -6,8 +6,11 @@ use std::collections::BTreeMap;
 
 use crate::format::messages::wire::{Answer, Proposed};
 use crate::format::outcome::Outcome;
+use crate::format::parts::aborted::most_aborted;
 use crate::format::parts::senders::{Misfit, Sequence};
-use crate::format::parts::transactions::{Begin, End, MOST_ABORTED, Participant, Transactions};
+use crate::format::parts::transactions::{Begin, End, Participant, Transactions};
+use crate::format::parts::values::LARGE_STATES_LEVEL;
+use crate::support::rules::{Rule, broken};
 
 /// The producers whose transactions the entry changes.
 #[derive(Debug, Default)]
@@ -25,7 +28,10 @@ impl Changed {
         applied: &Transactions,
         Sequence { sender: producer, epoch, .. }: Sequence,
         proposed: &Proposed,
+        level: u32,
     ) -> Result<Option<Begin>, Answer> {
+        let mut is_limited = level < LARGE_STATES_LEVEL;
+        is_limited |= broken(Rule::AbortsHaveNoLimit);
         let known = self.get(applied, producer);
         let refused = |why: String| Err(Answer::Outcome(Outcome::Refused(why)));
         let serial = match (known.open, proposed.enlisted) {
@@ -37,10 +43,15 @@ impl Changed {
             (None, Some(new)) if known.has_ended(new.serial) || !applied.remembers(new.since) => {
                 return Err(Answer::Busy);
             }
-            (None, Some(_)) if !applied.has_room(self.0.len()) => {
+            // A list with blocks shows that the level was high enough. This leader has just started.
+            (None, Some(_)) if level < LARGE_STATES_LEVEL && applied.aborted.has_blocks() => {
+                return Err(Answer::Busy);
+            }
+            (None, Some(_)) if is_limited && !applied.has_room(self.0.len()) => {
                 return refused(format!(
-                    "the partition has the records of {MOST_ABORTED} aborted transactions, which is the \
-                     limit. Delete its old records, or give its topic a retention limit"
+                    "the partition has the records of {} aborted transactions, which is the limit until all \
+                     nodes are upgraded. Upgrade them, or delete its old records",
+                    most_aborted()
                 ));
             }
             (None, Some(new)) => new.serial,

@@ -26,14 +26,15 @@ const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
 /// The pause while the entries wait for the archive.
 const ARCHIVE_PAUSE: Duration = Duration::from_secs(1);
 
-/// A log of named values without records drops its old entries after this many new ones.
-fn compact_entries() -> u64 {
-    small_in_tests(40, 4096)
+/// A log of named values without records drops its old entries after this many new ones. Each time, it writes
+/// all its values once, so a large one waits longer.
+fn compact_entries(state: &State) -> u64 {
+    (state.values.size().stored as u64 / 1024).max(small_in_tests(40, 4096))
 }
 
-/// It also drops them after this many bytes. Each time, it writes all its values once.
+/// It also drops them after this many bytes.
 pub(crate) fn compact_bytes(state: &State) -> u64 {
-    (state.values.bytes() as u64).max(8 << 20)
+    (state.values.encoded_bytes() as u64).max(8 << 20)
 }
 
 /// Writes new commit positions to the witness, and syncs it regularly.
@@ -81,8 +82,8 @@ pub(crate) async fn purge(raft: Raft, applied: Arc<Applied>, store: Arc<Store>, 
     let mut pause = SHORTEST_PAUSE;
     loop {
         let due_bytes = compacted_bytes + compact_bytes(&applied.state());
-        let is_large =
-            |now: &Progress| now.end >= compacted + compact_entries() || store.growth.bytes() >= due_bytes;
+        let due_end = compacted + compact_entries(&applied.state());
+        let is_large = |now: &Progress| now.end >= due_end || store.growth.bytes() >= due_bytes;
         let is_due = |now: &Progress| now.offsets().is_empty() && (goal.is_some() || is_large(now));
         let changed = progress.wait_for(|now| mark(now) > done || is_due(now) || now.stopped);
         let Some(mut now) = changed.await.ok().map(|now| *now).filter(|now| !now.stopped) else { return };

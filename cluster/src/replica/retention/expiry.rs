@@ -7,9 +7,11 @@
 //! limit that was committed before the truncation.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use stonelog::SegmentInfo;
 use stonelog::internals::store::FIRST_FRAME;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -22,6 +24,7 @@ use crate::format::state::State;
 use crate::replica::compaction::compactor::Compactor;
 use crate::replica::compaction::schedule::dirty_bytes;
 use crate::replica::compaction::view::entry_of;
+use crate::replica::retention::copies::Copies;
 use crate::replica::retention::duties::compact_bytes;
 use crate::replica::storage::growth::segment_for;
 use crate::replica::storage::machine::{Applied, Progress};
@@ -125,66 +128,95 @@ fn usual_segment(most: u64, config: &Config) -> u64 {
     segment_for(most)
 }
 
-/// The offset of the oldest record that has not expired.
-fn first_to_keep(
-    limits: &Limits,
-    store: &Store,
-    config: &Config,
-    kept: &Kept,
+/// One comparison of a log with its limits. Its functions block.
+struct Check {
+    store: Arc<Store>,
+    config: Arc<Config>,
+    kept: Kept,
     now: Progress,
-) -> io::Result<u64> {
-    let (clock, pieces) =
-        (Duration::from_nanos(config.disk.now_nanos()), from_offset(&kept.pieces, now.first_offset));
-    let first = if config.keeps_max_bytes { first_keeping } else { first_within };
-    let (mut index, mut offset) = (0, limits.records.map_or(0, |most| now.next_offset.saturating_sub(most)));
-    if let Some(mut most) = limits.bytes {
-        most = if broken(Rule::RetentionKeepsSize) { 1 } else { most };
-        // The survivors are the oldest records, wherever their entries are.
-        if !pieces.is_empty() {
-            let piece = |piece: &Piece| Segment { end: piece.end, bytes: piece.bytes.into(), complete: true };
-            let unseen = store.find(now.front(), now.end)?;
-            let stored = bytes_from(unseen, &ordinary(store, kept), config.keeps_max_bytes);
-            let stored = if broken(Rule::RetentionMeasuresRecords) { u64::MAX } else { stored };
-            // The estimate takes each record for an average one, so it can be far too high.
-            let bytes = dirty_bytes(store, kept, now.next_offset - now.front()).min(stored);
-            let all = pieces.iter().map(piece).chain([Segment { end: 0, bytes, complete: false }]);
-            offset = offset.max(first(most, &all.collect::<Vec<_>>()));
-        }
-        if offset.max(now.first_offset) >= now.compacted {
-            let segments = ordinary(store, kept);
-            // A segment from before the limit, or from a restore, can be far too large to go whole, or to
-            // stay. The size in the files is the right measure only if no entry belongs to compaction.
-            let is_coarse = segments.iter().any(|segment| segment.bytes / 2 > usual_segment(most, config));
-            index = if is_coarse && kept.pieces.is_empty() && kept.pending.is_empty() {
-                store.newest_within(most)?.saturating_sub(config.keeps_max_bytes.into())
-            } else {
-                first(most, &segments)
-            };
-        }
-    }
-    if let Some(mut age) = limits.age {
-        age = if broken(Rule::RetentionWaitsForAge) { age / 10 } else { age };
-        let time = clock.saturating_sub(age);
-        index = index.max(store.written_since(time)?);
-        offset = offset.max(first_written_since(store, pieces, millis(time))?);
-    }
-    // The records of a damaged entry stay, until the next intact entry expires too.
-    Ok(store.offset_at(index, now)?.max(offset))
+    /// Without a clock, no record is too old.
+    clock: Option<Duration>,
+    copies: Copies,
 }
 
-/// The segments, without the pieces of compaction.
-fn ordinary(store: &Store, kept: &Kept) -> Vec<Segment> {
-    let segment = |it: stonelog::SegmentInfo| Segment { end: it.end, bytes: it.length, complete: it.sealed };
-    let (mut segments, start): (Vec<_>, _) =
-        (store.segments().into_iter().map(segment).collect(), store.indexes().start);
-    for piece in kept.pieces.iter().chain(&kept.pending).filter(|piece| piece.index >= Some(start)) {
-        let place = segments.partition_point(|segment| Some(segment.end) <= piece.index);
-        segments
-            .get_mut(place)
-            .into_iter()
-            .for_each(|it| it.bytes = it.bytes.saturating_sub(piece.bytes.into()));
+impl Check {
+    fn pieces(&self) -> &[Piece] {
+        from_offset(&self.kept.pieces, self.now.first_offset)
     }
-    segments
+
+    /// The offset of the oldest record that has not expired.
+    fn first_to_keep(&mut self, limits: &Limits) -> io::Result<u64> {
+        let mut index = 0;
+        let mut offset = limits.records.map_or(0, |most| self.now.next_offset.saturating_sub(most));
+        if let Some(mut most) = limits.bytes {
+            most = if broken(Rule::RetentionKeepsSize) { 1 } else { most };
+            let (segments, has_copies) = self.without_copies(most)?;
+            // The survivors are the oldest records, wherever their entries are.
+            offset = offset.max(self.first_survivor(most, &segments)?);
+            if offset.max(self.now.first_offset) >= self.now.compacted {
+                index = self.first_entry(most, &segments, has_copies)?;
+            }
+        }
+        if let (Some(mut age), Some(clock)) = (limits.age, self.clock) {
+            age = if broken(Rule::RetentionWaitsForAge) { age / 10 } else { age };
+            let time = clock.saturating_sub(age);
+            index = index.max(self.store.written_since(time)?);
+            offset = offset.max(first_written_since(&self.store, self.pieces(), millis(time))?);
+        }
+        // The records of a damaged entry stay, until the next intact entry expires too.
+        Ok(self.store.offset_at(index, self.now)?.max(offset))
+    }
+
+    fn first(&self, most: u64, segments: &[Segment]) -> u64 {
+        if self.config.keeps_max_bytes { first_keeping(most, segments) } else { first_within(most, segments) }
+    }
+
+    /// The segments without the pieces of compaction, and whether they have any.
+    fn without_copies(&mut self, most: u64) -> io::Result<(Vec<Segment>, bool)> {
+        let all = self.store.segments();
+        // With a policy, the first pass may have begun since the state was read.
+        let mut may_have_copies = self.kept.policy.is_some() || self.kept.is_used();
+        may_have_copies &= !broken(Rule::RetentionSkipsCopies);
+        let is_near_limit = all.iter().map(|it| it.length).sum::<u64>() + bytes_of(self.pieces()) > most;
+        if may_have_copies && is_near_limit {
+            self.copies.count(&self.store, &all)?;
+        }
+        let segment = |it: &SegmentInfo| Segment {
+            end: it.end,
+            bytes: self.copies.other_bytes_in(it).unwrap_or(it.length),
+            complete: it.sealed,
+        };
+        Ok((all.iter().map(segment).collect(), all.iter().any(|it| self.copies.other_bytes_in(it).is_some())))
+    }
+
+    /// The offset of the first survivor that a limit of `most` bytes keeps.
+    fn first_survivor(&self, most: u64, segments: &[Segment]) -> io::Result<u64> {
+        if self.pieces().is_empty() {
+            return Ok(0);
+        }
+        let unseen = self.store.find(self.now.front(), self.now.end)?;
+        let stored = bytes_from(unseen, segments, self.config.keeps_max_bytes);
+        let stored = if broken(Rule::RetentionMeasuresRecords) { u64::MAX } else { stored };
+        // The estimate takes each record for an average one, so it can be far too high.
+        let bytes = dirty_bytes(&self.store, &self.kept, self.now.next_offset - self.now.front()).min(stored);
+        let piece = |piece: &Piece| Segment { end: piece.end, bytes: piece.bytes.into(), complete: true };
+        let all = self.pieces().iter().map(piece).chain([Segment { end: 0, bytes, complete: false }]);
+        Ok(self.first(most, &all.collect::<Vec<_>>()))
+    }
+
+    /// The index of the first ordinary entry that a limit of `most` bytes keeps.
+    fn first_entry(&self, most: u64, segments: &[Segment], has_copies: bool) -> io::Result<u64> {
+        // A segment from before the limit, or from a restore, can be far too large to go whole, or to
+        // stay. The size in the files is the right measure only if no entry belongs to compaction.
+        let is_coarse = segments.iter().any(|segment| segment.bytes / 2 > usual_segment(most, &self.config));
+        if is_coarse && !has_copies {
+            let index = self.store.newest_within(most)?.saturating_sub(self.config.keeps_max_bytes.into());
+            // A pass that has begun meanwhile is not counted yet. The next check does that.
+            let has_grown = self.store.indexes().end > segments.last().map_or(0, |last| last.end);
+            return Ok(if has_grown && self.kept.policy.is_some() { 0 } else { index });
+        }
+        Ok(self.first(most, segments))
+    }
 }
 
 /// The offset below which all survivors in `pieces` were first appended before `time`.
@@ -247,6 +279,7 @@ async fn pause(config: &Config, applied: &Applied, store: &Store) {
 pub(crate) async fn watch(compactor: Compactor, proposer: mpsc::Sender<Expired>) {
     let Compactor { config, raft, applied, store, .. } = &compactor;
     let (io, mut pass) = (Io::of(&*config.disk), JoinSet::new());
+    let mut counted = None::<(u64, Copies)>;
     loop {
         pause(config, applied, store).await;
         if !config.may_clean.load(Ordering::Acquire) {
@@ -261,19 +294,28 @@ pub(crate) async fn watch(compactor: Compactor, proposer: mpsc::Sender<Expired>)
             spawn_in(&mut pass, compactor.clone().tend());
         }
         let Retention { usual, held } = under.unwrap_or(config.retention);
-        if usual == Limits::default() || raft.as_leader().is_err() {
-            continue;
-        }
+        let leader = raft.as_leader().ok().map(|leader| *leader.leader_id());
+        let Some(leader) = leader.filter(|_| usual != Limits::default()) else { continue };
         let (now, kept) = {
             let state = applied.state();
-            (Progress::of(&state), Box::new(state.kept.clone()))
+            (Progress::of(&state), state.kept.clone())
         };
-        let (store, config) = (store.clone(), config.clone());
+        // The time is read first, so that a jump before the comparison cannot count.
+        let clock =
+            Some(Duration::from_nanos(config.disk.now_nanos())).filter(|_| compactor.is_clock_agreed());
+        let copies = counted.take().filter(|(term, _)| *term == leader.term).unwrap_or_default().1;
+        let mut check =
+            Box::new(Check { store: store.clone(), config: config.clone(), kept, now, clock, copies });
         let compared = io.run(move || {
-            let usual = first_to_keep(&usual, &store, &config, &kept, now)?;
-            Ok(Expired { usual, held: first_to_keep(&held, &store, &config, &kept, now)?, under })
+            let expired =
+                Expired { usual: check.first_to_keep(&usual)?, held: check.first_to_keep(&held)?, under };
+            Ok((expired, check.copies))
         });
-        match compared.await {
+        let compared = compared.await.map(|(expired, copies)| {
+            counted = Some((leader.term, copies));
+            expired
+        });
+        match compared {
             Ok(expired) if expired.usual > now.first_offset => {
                 if proposer.send(expired).await.is_err() {
                     return;

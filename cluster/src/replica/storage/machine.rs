@@ -203,6 +203,8 @@ pub(crate) struct Machine {
     /// The number of entries since the last checkpoint. `since_bytes` is the size of these entries.
     since: u64,
     since_bytes: usize,
+    /// See `State::growing_bytes`. It is from the last checkpoint.
+    state_bytes: usize,
 }
 
 /// The checkpoint and the snapshot of one log.
@@ -276,7 +278,7 @@ impl Machine {
     pub(crate) fn new(store: Arc<Store>, files: Files, applied: Arc<Applied>) -> Machine {
         let io = store.io;
         store.ages().clone_from(&applied.state().ages);
-        Machine { applied, store, files, io, since: 0, since_bytes: 0 }
+        Machine { applied, store, files, io, since: 0, since_bytes: 0, state_bytes: 0 }
     }
 
     /// Returns a [`Closer`], which can save the final checkpoint after the log is closed.
@@ -290,6 +292,11 @@ impl Machine {
         if self.since < checkpoint_entries() && self.since_bytes < CHECKPOINT_BYTES {
             return;
         }
+        // The log stands still meanwhile. So a large state waits for more entries.
+        if self.since < self.state_bytes as u64 / 1024 && self.since_bytes < CHECKPOINT_BYTES {
+            return;
+        }
+        self.state_bytes = self.applied.state().growing_bytes();
         let closer = self.closer();
         match self.io.run(move || closer.save()).await {
             Ok(true) => {}

@@ -148,6 +148,7 @@ fn decoders_do_not_panic_on_corrupt_input() {
         entry().encode(),
         newer_entry().encode(),
         state.encode(),
+        crate::tests::large::large_state().encode(),
         Request::Propose { log: log(), proposal }.encode(),
         Request::Append { log: log(), request }.encode(),
         Request::ReadIndex { log: log() }.encode(),

@@ -5,7 +5,7 @@ use std::ops::Range;
 use futures_util::StreamExt;
 
 use crate::format::kafka::Head;
-use crate::format::parts::transactions::{Begin, MOST_ABORTED};
+use crate::format::parts::aborted::most_aborted;
 use crate::format::state::State;
 use crate::kafka::{Batch, Codec, Decisions, End, Enlisted, Rules};
 use crate::tests::cluster::{Cluster, stop_all, until};
@@ -74,26 +74,20 @@ async fn no_transaction_begins_after_its_marker_even_a_forgotten_one() {
 }
 
 #[tokio::test]
-async fn a_million_aborts_fit_into_a_snapshot_and_then_wait_for_a_truncation() {
+async fn a_log_takes_transactions_beyond_the_old_limit_of_aborts() {
     let cluster = Cluster::new(1);
     let node = cluster.start(1).await;
     let log = led(&node).await;
-    log.append("plain").await.unwrap();
-    let group = log.group().await.unwrap();
-    let mut state = group.applied.state().clone();
-    for _ in 1..MOST_ABORTED {
-        state
-            .transactions
-            .begin(Begin { producer: 1, epoch: 0, serial: 1, earlier: Decisions::default() }, 0);
-        state.transactions.end(end(1, false), 0);
+    let count = 3 * most_aborted() as u64;
+    for producer in 0..count {
+        write(&log, producer.cast_signed(), producer * 2).await.unwrap();
+        log.end_transaction(end(producer, false)).await.unwrap();
     }
-    let saved = state.encode();
-    assert!(saved.len() < 26 << 20 && State::decode(saved.into()).unwrap() == state);
-    group.applied.state().transactions = state.transactions;
-    write(&log, 7, 0).await.unwrap();
-    assert!(matches!(write(&log, 8, 0).await, Err(Error::Refused(why)) if why.contains("retention")));
-    log.end_transaction(end(7, false)).await.unwrap();
-    log.truncate_front(1).await.unwrap();
-    assert_eq!(write(&log, 8, 0).await.unwrap(), 3..4);
+    let state = log.group().await.unwrap().applied.state().clone();
+    assert!(state.is_large());
+    let loaded = State::decode(state.encode().into()).unwrap();
+    assert_eq!(loaded, state);
+    let aborted = loaded.outcomes(3..u64::MAX).aborted;
+    assert!(aborted.iter().map(|it| (it.producer, it.first)).eq((1..count).map(|it| (it, it * 2))));
     node.shutdown().await.unwrap();
 }

@@ -343,8 +343,7 @@ impl World {
     /// Waits for one more pass, and then reads the whole log on every node.
     pub(super) async fn judge_compaction(&self) {
         // For a leader whose clock has jumped back, all records are too young.
-        let now = self.machines.iter().map(|machine| machine.disk.now_millis()).max().unwrap();
-        self.machines.iter().for_each(|machine| machine.disk.set_now_millis(now));
+        self.align_clocks();
         let passes = |id| self.group(id).map_or(0, |group| group.applied.state().kept.passes);
         let before = (1..=self.plan.nodes).map(passes).max().unwrap();
         for (log, id) in self.logs().await.iter().zip(1..) {

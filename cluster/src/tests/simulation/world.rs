@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use openraft::LogIdOptionExt;
+use stonelog::disk::Disk;
 use stonelog::disk::sim::{Loss, SimDisk};
 use tokio::time::sleep;
 
@@ -264,6 +265,12 @@ impl World {
                 self.boot(id);
             }
         }
+    }
+
+    /// A simulated clock advances with each reading. So that of a busy node runs ahead.
+    pub(super) fn align_clocks(&self) {
+        let now = self.machines.iter().map(|machine| machine.disk.now_millis()).max().unwrap();
+        self.machines.iter().for_each(|machine| machine.disk.set_now_millis(now));
     }
 
     /// The leader of the log that the clients use. `None` if there is no leader.

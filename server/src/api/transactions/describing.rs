@@ -12,7 +12,6 @@ use crate::protocol::codes::{self, Answer, Code, code_of, message_of};
 use crate::protocol::messages::*;
 use crate::registry::with_timeout;
 use crate::security::rights::{Operation, Resource};
-use crate::support::system::now_millis;
 use crate::topics::topic::check_name;
 use crate::transactions::metadata::TransactionMetadata;
 use crate::transactions::stored::{Transaction, Values};
@@ -89,7 +88,8 @@ pub async fn list(caller: &Caller<'_>, request: ListTransactionsRequest) -> List
 }
 
 fn listed(caller: &Caller<'_>, request: &ListTransactionsRequest) -> Answer<Vec<ListedTransaction>> {
-    let (registry, millis) = (&caller.broker.registry, now_millis());
+    let registry = &caller.broker.registry;
+    let millis = registry.now_millis();
     let producers: BTreeSet<&i64> = request.producer_id_filters.iter().collect();
     let states: BTreeSet<&str> = request.state_filters.iter().map(String::as_str).collect();
     let mut unfinished: BTreeMap<_, _> =

@@ -259,7 +259,7 @@ impl Job {
         let Source { point, mut notes, is_complete } = search.find(archive).await?.map_err(refused)?;
         let moment = text::time(point.label.millis);
         let values = archive.values(&point, registry::NAME).await?;
-        let old = values.get(&format!("{TOPIC}{source}")).and_then(|bytes| Stored::decode(bytes).ok());
+        let old = values.get(&format!("{TOPIC}{source}")).and_then(|bytes| Stored::decode(&bytes).ok());
         let old = old.filter(|old| old.topic.partitions > 0);
         let old = old.ok_or_else(|| refused(format!("there was no topic {source} at {moment}")))?;
 

@@ -174,3 +174,16 @@ impl Encode for Option<NextCursor> {
         self.iter().for_each(|cursor| cursor.encode(out));
     }
 }
+
+impl Encode for Option<Cursor> {
+    fn encode(&self, out: &mut Output) {
+        self.as_ref().map_or(-1_i8, |_| 1).encode(out);
+        self.iter().for_each(|cursor| cursor.encode(out));
+    }
+}
+
+impl Decode for Option<NextCursor> {
+    fn decode(input: &mut Input<'_>) -> Decoded<Option<NextCursor>> {
+        (i8::decode(input)? >= 0).then(|| NextCursor::decode(input)).transpose()
+    }
+}

@@ -27,8 +27,8 @@ pub async fn give_time_to_notice(world: &mut World) -> Verdict {
     Ok(())
 }
 
-/// Restores the newest moment. Returns the true time before which it has all, or what the command has said.
-pub async fn restore_newest(world: &mut World, cluster: &str) -> Result<u64, String> {
+/// Restores the newest moment. Returns the true time before which it has all, and what the command has said.
+pub async fn restore_newest(world: &mut World, cluster: &str) -> Result<(u64, String), String> {
     world.wipe(SPARE, State::Stopped);
     let line = format!("stonelogd restore --data /data {URL} --cluster {cluster}");
     let ended = world.run_quietly(SPARE, &line, seconds(60)).await;
@@ -37,7 +37,7 @@ pub async fn restore_newest(world: &mut World, cluster: &str) -> Result<u64, Str
     if ended.code != 0 {
         return Err(text);
     }
-    Ok(true_time(world, time_after(&text, "acknowledged before ")))
+    Ok((true_time(world, time_after(&text, "acknowledged before ")), text))
 }
 
 /// Call this while `status` warns of nothing.
@@ -45,9 +45,10 @@ pub async fn check_newest_moment(world: &mut World) -> Verdict {
     let Some(cluster) = cluster_id(world).filter(|_| !world.archive.flags.is_empty()) else { return Ok(()) };
     let most_lag = LEAST_LAG_MILLIS.max(LAG_INTERVALS * world.archive.interval_millis);
     let now = world.clock()();
+    let age = |world: &World, time: u64| now.saturating_sub(time + world.skipped_since(time));
     let why = match restore_newest(world, &cluster).await {
-        Ok(time) if time + most_lag >= now => return Ok(()),
-        Ok(time) => format!("its newest moment is {} ms old", now - time),
+        Ok((time, _)) if age(world, time) <= most_lag => return Ok(()),
+        Ok((time, _)) => format!("its newest moment is {} ms old", age(world, time)),
         Err(said) => format!("its restore says: {said}"),
     };
     // The cluster may have become unhealthy meanwhile, or may not be old enough for its first moment.

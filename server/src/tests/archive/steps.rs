@@ -10,7 +10,7 @@ use super::bucket::Condition;
 use super::{URL, cluster_id, flags, harm, health, trials};
 use crate::support::bucket::SIMULATED;
 use crate::tests::dice::millis;
-use crate::tests::judge::losses::unwrapped;
+use crate::tests::judge::losses::{number_after, unwrapped};
 use crate::tests::judge::{Verdict, violation};
 use crate::tests::story::Step;
 use crate::tests::world::{State, TICK, World, seconds};
@@ -23,7 +23,7 @@ const CATCH_UP_SECONDS: u64 = 240;
 
 /// Returns whether the step has done anything.
 pub async fn take(world: &mut World, step: Step) -> Verdict<bool> {
-    if world.archive.flags.is_empty() {
+    if world.archive.flags.is_empty() && !matches!(step, Step::Clock { .. }) {
         return Ok(false);
     }
     match step {
@@ -69,6 +69,22 @@ async fn await_archive(world: &World) -> Verdict {
     violation(5, "the archive never catches up".to_string())
 }
 
+/// A slow poll can see records that were acknowledged after its moment began. Then the ends of their partitions
+/// show that the moment has them.
+async fn has_all_acknowledged(world: &mut World, cluster: &str) -> bool {
+    let now = world.clock()();
+    let acknowledged = world.model.borrow().acknowledged();
+    let Ok((time, text)) = health::restore_newest(world, cluster).await else {
+        return acknowledged.is_empty();
+    };
+    acknowledged.into_iter().all(|(age, log, offset)| {
+        let (topic, partition) = log.split_once('-').unwrap();
+        let words = format!("topic {topic}, partition {partition}: any acknowledged records with offset ");
+        let is_earlier = now - (age + 2 * TICK).as_millis() as u64 <= time;
+        is_earlier || number_after(&text, &words).is_some_and(|end| offset < end as i64)
+    })
+}
+
 /// A stop either leaves all acknowledged records in the archive, or warns.
 async fn stop_all(world: &mut World, order: &[usize]) -> Verdict<bool> {
     let running = world.running();
@@ -83,10 +99,8 @@ async fn stop_all(world: &mut World, order: &[usize]) -> Verdict<bool> {
     }
     world.history.quote(&warnings);
     world.archive.set(Condition::Fine);
-    let acknowledged = world.model.borrow().last_acknowledged();
-    let needed = acknowledged.map(|at| world.clock()() - (at.elapsed() + 2 * TICK).as_millis() as u64);
     let is_excused = warnings.contains("archive") || world.archive.is_harmed;
-    if !is_excused && health::restore_newest(world, &cluster).await.ok() < needed {
+    if !is_excused && !has_all_acknowledged(world, &cluster).await {
         return violation(11, "the archive lacks acknowledged records, and no stop has warned".to_string());
     }
     running.into_iter().for_each(|machine| world.start(machine));

@@ -3,6 +3,7 @@
 //! Invariant: after any failure the connection ends, so that no late answer is taken for a new one.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,11 +11,11 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
 
 use super::batch::{self, Batch, Record};
-use crate::protocol::codec::{Decoded, Reader, Writer};
+use crate::protocol::codec::{Reader, Writer};
 use crate::protocol::codes::{self, Code};
 use crate::protocol::messages::*;
 use crate::protocol::requests::APIS;
-use crate::protocol::wire::{Decode, Encode, Input, Output, Records, Uuid};
+use crate::protocol::wire::{Decode, Encode, Input, Output, Uuid};
 use crate::support::sockets::{ADMIN, TcpStream};
 use crate::tests::dice::{chance, millis, shuffled};
 
@@ -29,31 +30,6 @@ macro_rules! with {
     };
 }
 pub(super) use with;
-
-impl Encode for Bytes {
-    fn encode(&self, out: &mut Output) {
-        self.to_vec().encode(out);
-    }
-}
-
-impl Decode for Records {
-    fn decode(input: &mut Input<'_>) -> Decoded<Records> {
-        Bytes::decode(input).map(|bytes| Records(vec![bytes]))
-    }
-}
-
-impl Encode for Option<Cursor> {
-    fn encode(&self, out: &mut Output) {
-        self.as_ref().map_or(-1_i8, |_| 1).encode(out);
-        self.iter().for_each(|cursor| cursor.encode(out));
-    }
-}
-
-impl Decode for Option<NextCursor> {
-    fn decode(input: &mut Input<'_>) -> Decoded<Self> {
-        (input.reader.i8()? >= 0).then(|| NextCursor::decode(input)).transpose()
-    }
-}
 
 pub fn checked(code: Code) -> Answered<()> {
     if code == codes::NONE { Ok(()) } else { Err(code) }
@@ -97,6 +73,7 @@ pub struct Content {
 pub struct Client {
     pub bootstrap: Vec<String>,
     pub user: &'static str,
+    pub host: IpAddr,
     pub patience: Duration,
     /// Whether answers sometimes get lost.
     pub is_lossy: bool,
@@ -110,7 +87,8 @@ pub struct Client {
 impl Client {
     pub fn new(bootstrap: Vec<String>) -> Client {
         let (patience, known, open) = (Duration::from_secs(4), String::new(), BTreeMap::new());
-        Client { bootstrap, user: ADMIN, patience, is_lossy: false, is_classic: false, known, open }
+        let host = [127, 0, 0, 1].into();
+        Client { bootstrap, user: ADMIN, host, patience, is_lossy: false, is_classic: false, known, open }
     }
 
     /// Returns the version, and the request without its length. It has the highest version of the API.
@@ -149,7 +127,8 @@ impl Client {
 
     async fn exchange(&mut self, to: &str, request: &[u8]) -> Option<Bytes> {
         sleep(millis(1, 4)).await;
-        let mut stream = self.open.remove(to).or_else(|| TcpStream::connect_as(self.user, to).ok())?;
+        let mut stream =
+            self.open.remove(to).or_else(|| TcpStream::connect_from(self.host, self.user, to).ok())?;
         let exchanged = async {
             stream.write_all(&Writer::default().bytes(request).0).await?;
             let mut answer = vec![0; stream.read_u32().await? as usize];

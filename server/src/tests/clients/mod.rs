@@ -5,4 +5,5 @@ pub mod batch;
 pub mod connection;
 pub mod consumer;
 pub mod producer;
+pub mod program;
 pub mod transactor;

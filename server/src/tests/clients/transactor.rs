@@ -79,6 +79,17 @@ impl Transactor {
         self.finish(own, !chance(3)).await
     }
 
+    /// Writes one transaction, and aborts it. The inner error is that of the write.
+    pub async fn abort_one(&mut self) -> Answered<Answered<()>> {
+        let all = self.client.metadata().await?.partitions;
+        self.coordinator = self.client.coordinator(1).await?;
+        let mut own = self.init().await?;
+        own.number = self.model.borrow_mut().begin();
+        let sent = self.send(&mut own, all.first().ok_or(SILENCE)?).await;
+        self.finish(own, false).await?;
+        Ok(sent)
+    }
+
     async fn init(&mut self) -> Answered<Instance> {
         let request = with!(InitProducerIdRequest {
             transactional_id: Some(self.name.into()),

@@ -98,6 +98,7 @@ pub async fn after_healing(world: &mut World) -> Verdict {
     health::check_newest_moment(world).await?;
     world.model.borrow_mut().close_recoveries();
     world.is_judged = true;
+    world.is_disturbed = false;
     Ok(())
 }
 

@@ -15,12 +15,13 @@ use crate::tests::clients::admin::Cleanup;
 use crate::tests::clients::transactor::NAMES;
 use crate::tests::dice::{self, below, between, chance, pick, shuffled};
 use crate::tests::disks::{self, Damage};
+use crate::tests::steps::floods::Excess;
 use crate::tests::steps::overlaps::{AIMED, Action, going_on};
 use crate::tests::story::{Archived, Fault, Request, Setup, Step};
 use crate::tests::world::{MACHINES, State, World};
 
 /// Each theme, and how many of 12 stories take it. A story takes only a few, so that rare steps meet often.
-const THEMES: [(usize, &[Action]); 12] = {
+const THEMES: [(usize, &[Action]); 13] = {
     use Action::*;
     [
         (3, &[Create, Create, Grow, Delete, Trim, Rule]),
@@ -35,6 +36,7 @@ const THEMES: [(usize, &[Action]); 12] = {
         (2, &[LostMachine, LostMachine, Heal]),
         (3, &[Damage, Damage, Heal]),
         (1, &[Upgrade]),
+        (2, &[Flood]),
     ]
 };
 
@@ -219,6 +221,7 @@ impl Planner {
                 let machine = pick(&running)?;
                 return Some(vec![declare, Step::Stop(machine), Step::Start(machine)]);
             }
+            Action::Flood => Step::Flood(pick(&Excess::ALL)?),
             Action::SetFactor => Step::SetFactor(pick(&[3, 4])?),
             Action::Add => Step::Add(pick(&world.those(&[State::Unused]))?),
             Action::Remove => match pick(&world.survivors())? {

@@ -23,12 +23,15 @@ macro_rules! stories {
 }
 
 stories! {
+    all_partitions_commit: AllPartitionsCommit breaks 1,
     lost_ends_named: LostEndsNamed breaks 1,
     retention_keeps_size: RetentionKeepsSize breaks 1,
     retention_measures_records: RetentionMeasuresRecords breaks 1,
+    retention_skips_copies: RetentionSkipsCopies breaks 1,
     retention_waits_for_age: RetentionWaitsForAge breaks 1,
     survivors_read_once: SurvivorsReadOnce breaks 1,
     transactions_deduplicate: TransactionsDeduplicate breaks 1,
+    wrong_clocks_delete_nothing: WrongClocksDeleteNothing breaks 1,
     intact_pieces_stay: IntactPiecesStay breaks 2,
     partial_copies_saved: PartialCopiesSaved breaks 2,
     voters_hold_shares: VotersHoldShares breaks 2,
@@ -48,7 +51,6 @@ stories! {
     abort_drops_offsets: AbortDropsOffsets breaks 9,
     aborted_never_wins: AbortedNeverWins breaks 9,
     aborts_listed: AbortsListed breaks 9,
-    all_partitions_commit: AllPartitionsCommit breaks 9,
     open_is_unstable: OpenIsUnstable breaks 9,
     torn_transactions_named: TornTransactionsNamed breaks 9,
     zombies_fenced: ZombiesFenced breaks 9,
@@ -65,6 +67,11 @@ stories! {
     rotten_objects_noticed: RottenObjectsNoticed breaks 11,
     stops_await_archive: StopsAwaitArchive breaks 11,
     streams_keep_one_history: StreamsKeepOneHistory breaks 11,
+    refusals_shown: RefusalsShown breaks 11,
+    aborts_have_no_limit: AbortsHaveNoLimit breaks 12,
+    addresses_share_connections: AddressesShareConnections breaks 12,
+    quiet_ids_stay: QuietIdsStay breaks 12,
+    running_programs_have_reserve: RunningProgramsHaveReserve breaks 12,
 }
 
 pub fn load(rule: Rule) -> Story {

@@ -4,6 +4,7 @@
 //! shorter story is still one whose failure counts.
 
 pub mod faults;
+pub mod floods;
 pub mod overlaps;
 mod requests;
 
@@ -33,6 +34,7 @@ pub async fn take(world: &mut World, step: Step) -> Verdict {
         world.is_reconfigured = false;
     }
     world.is_judged = false;
+    world.is_disturbed |= matches!(step, Step::Fault(_) | Step::Clock { .. } | Step::Add(_));
 
     let numbers = world.stream(&step.to_string());
     let has_acted = dice::scope(numbers, Box::pin(act(world, step))).await?;
@@ -79,6 +81,7 @@ async fn act(world: &mut World, step: Step) -> Verdict<bool> {
         | Step::Bucket(_)
         | Step::Harm(_)
         | Step::Clock { .. } => return archive::steps::take(world, step).await,
+        Step::Flood(excess) => return floods::flood(world, excess).await,
         Step::Fault(fault) => return Ok(faults::cause(world, fault).await),
         Step::EndFaults => {
             world.history.note("the faults end");

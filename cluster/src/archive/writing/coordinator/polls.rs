@@ -90,7 +90,7 @@ impl Coordinator<'_> {
 
     fn read_registry(&self) -> RegistryEnd {
         let state = self.registry.applied.state();
-        let last_commit = (self.around.settings.last_commit)(&|name| state.values.get(name).cloned());
+        let last_commit = (self.around.settings.last_commit)(&|name| state.values.get(name));
         RegistryEnd { end: state.end(), last_commit }
     }
 

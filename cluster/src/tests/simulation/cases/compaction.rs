@@ -141,6 +141,7 @@ impl Keyed {
     /// Checks that every node ends with these records, and has purged the originals.
     async fn finish(mut self, offsets: Vec<u64>) {
         self.scene.world.repair(true);
+        self.scene.world.align_clocks();
         self.scene.logs = self.scene.world.logs().await;
         for id in 1..=3 {
             self.until_compacted(id).await;

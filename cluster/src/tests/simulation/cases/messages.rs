@@ -157,6 +157,9 @@ fn readers_see_the_records_of_kafka_batches_like_any_others() {
         assert_eq!(reader.find_by_time(31).await.unwrap().unwrap(), all[13]);
 
         let set_clock = |millis| scene.world.machines[scene.ids[0] - 1].disk.set_now_millis(millis);
+        // The leader uses its own time only once it has heard that the others agree.
+        scene.world.machines.iter().for_each(|machine| machine.disk.set_now_millis(7000));
+        sleep(SECOND).await;
         set_clock(7000);
         let first = kafka(Codec::Lz4, Some((9, 0)), [1, 2, 99_000], true).await.unwrap();
         assert!(matches!(first.time, Some(7000..7500)), "{first:?}");

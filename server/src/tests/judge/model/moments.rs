@@ -4,8 +4,7 @@
 
 use std::cell::Cell;
 use std::rc::Rc;
-
-use tokio::time::Instant;
+use std::time::Duration;
 
 use super::transactions::Outcome;
 use super::{Fate, Model, Sent};
@@ -48,13 +47,15 @@ impl Model {
         }
     }
 
-    /// When a client was last told that a record is stored.
-    pub fn last_acknowledged(&self) -> Option<Instant> {
+    /// The records outside of transactions that are stored: since when a client knows that, and their places.
+    pub fn acknowledged(&self) -> Vec<(Duration, String, i64)> {
         let acknowledged = |sent: &Sent| match sent.fate {
-            Fate::Stored(at) if sent.transaction.is_none() => Some(at),
+            Fate::Stored(at) if sent.transaction.is_none() => {
+                Some((at.elapsed(), sent.partition.clone(), sent.offset?))
+            }
             _ => None,
         };
-        self.sent.iter().filter_map(acknowledged).max()
+        self.sent.iter().filter_map(acknowledged).collect()
     }
 
     /// This model, with a clock that stands at `millis`.
