@@ -47,6 +47,7 @@ pass, keys, updates
                    compaction: time and p99 of a pass; memory for many keys; disk space
 archive            stonelogd at 50 MB/s with and without an archive; a restore against a download
 history            the requests of a restore of ten records, after a short and a long history
+registry           50,000 groups, 5 million offsets and 300,000 transactional ids; or registry-tenth
 On three nodes of stonelogd only:
 requests           the requests and the size of an archive with 1,000 slowly written partitions
 catch-up           a follower copies what it has missed, against one consumer that reads it from the disk

@@ -4,7 +4,8 @@ use anyhow::{Context, Result, bail, ensure};
 
 pub const DEFAULT_ROWS: &str = "disk, idle, 100-one-1, 1k-one-10, 100-16k-1, 1k-16k-1-cold, 1k-16k-10, \
     1k-16k-100-cold, 1k-16k-10-zstd, 1k-1m-1, 100-1m-10, 1k-1m-100, 1k-1m-10-zstd, latency, wide, tools, \
-    txn-1, txn-64, pass, keys, updates, catch-up, busy, failover, archive, history, requests";
+    txn-1, txn-64, pass, keys, updates, catch-up, busy, failover, archive, history, requests, \
+    registry-tenth, registry";
 
 #[derive(Clone)]
 pub struct Row {
@@ -31,6 +32,8 @@ pub enum Kind {
     Archive,
     History,
     Requests,
+    /// With its full size divided by this.
+    Registry(usize),
 }
 
 impl Row {
@@ -50,6 +53,8 @@ impl Row {
             "archive" => Kind::Archive,
             "history" => Kind::History,
             "requests" => Kind::Requests,
+            "registry-tenth" => Kind::Registry(10),
+            "registry" => Kind::Registry(1),
             "busy" => Kind::Busy,
             "failover" => Kind::Failover,
             _ => Kind::Throughput(Shape::parse(name)?),
@@ -62,6 +67,7 @@ impl Row {
             Kind::Disk => false,
             Kind::Throughput(_) | Kind::Latency | Kind::Transactions(_) => true,
             Kind::Tools => nodes == 1,
+            Kind::Registry(_) => server == "stonelogd",
             Kind::Archive | Kind::History => nodes == 1 && server == "stonelogd",
             Kind::CatchUp | Kind::Busy | Kind::Failover | Kind::Requests => {
                 nodes == 3 && server == "stonelogd"

@@ -34,12 +34,15 @@ pub struct Cluster {
     peers: Vec<String>,
 }
 
+fn free_addresses(count: usize) -> Result<Vec<String>> {
+    let free = (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<Vec<_>, _>>()?;
+    free.iter().map(|listener| Ok(listener.local_addr()?.to_string())).collect()
+}
+
 impl Cluster {
     fn new(directory: &Path, nodes: usize) -> Result<Cluster> {
         let home = tempfile::Builder::new().prefix("kafka-bench-").tempdir_in(directory.canonicalize()?)?;
-        let free = (0..2 * nodes).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<Vec<_>, _>>()?;
-        let addresses = free.iter().map(|listener| Ok(listener.local_addr()?.to_string()));
-        let mut addresses = addresses.collect::<Result<Vec<_>>>()?;
+        let mut addresses = free_addresses(2 * nodes)?;
         let peers = addresses.split_off(nodes);
         Ok(Cluster { processes: Vec::new(), addresses, commands: Vec::new(), home, peers })
     }
@@ -55,6 +58,18 @@ impl Cluster {
             cluster.spawn(command)?;
         }
         cluster.ready()
+    }
+
+    /// Starts one more stonelogd. Returns its address for clients.
+    pub fn add(&mut self, mut command: Command) -> Result<String> {
+        let id = self.addresses.len().to_string();
+        let [address, peer] = free_addresses(2)?.try_into().ok().context("there are no two ports")?;
+        command.args(["--id", &id, "--listen", &address, "--peer-listen", &peer]);
+        command.args(["--peers", &self.peers.join(",")]).arg("--data").arg(self.data().join(id));
+        self.spawn(command)?;
+        self.addresses.push(address.clone());
+        self.peers.push(peer);
+        Ok(address)
     }
 
     pub fn kafka(options: &Options, nodes: usize) -> Result<Cluster> {

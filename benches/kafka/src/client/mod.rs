@@ -7,6 +7,6 @@ pub mod consumer;
 pub mod producer;
 pub mod topic;
 pub mod transactor;
-mod wire;
+pub mod wire;
 
 pub use wire::is_retriable;

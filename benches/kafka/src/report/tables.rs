@@ -11,6 +11,7 @@ pub fn all(results: &Results) -> Vec<(&'static str, String)> {
         ("other", other(results)),
         ("transactions", transactions(results)),
         ("replicas", replicas(results)),
+        ("registry", registry(results)),
         ("archive", archive(results)),
         ("bounds", bounds(results)),
     ]
@@ -208,6 +209,26 @@ fn replicas(results: &Results) -> String {
         ),
     ];
     table("figure | three nodes of stonelogd", lines.into_iter().flatten())
+}
+
+fn registry(results: &Results) -> String {
+    let line = |title: &str, names: &[&str]| {
+        let figures = |(nodes, row)| {
+            Vec::from_iter(names.iter().map(|name| cell(results.get(OWN, nodes, row, name)))).join(" / ")
+        };
+        let sizes = [(1, "registry-tenth"), (1, "registry"), (3, "registry-tenth"), (3, "registry")];
+        let is_measured = sizes.iter().any(|(nodes, row)| results.get(OWN, *nodes, row, names[0]).is_some());
+        is_measured.then(|| format!("{title} | {}", sizes.map(figures).join(" | ")))
+    };
+    let lines = [
+        line("private MiB of a node: afterwards / while it fills", &["full MiB", "fill MiB"]),
+        line("a commit's p99, ms: empty / filled", &["empty p99 ms", "full p99 ms"]),
+        line("a start after a kill, s", &["start s"]),
+        line("a new coordinator, s", &["coordinator s"]),
+        line("a new node's join, s", &["join s"]),
+        line("`stonelogd status`, s", &["status s"]),
+    ];
+    table("figure | 1 node: a tenth | all | 3 nodes: a tenth | all", lines.into_iter().flatten())
 }
 
 fn archive(results: &Results) -> String {

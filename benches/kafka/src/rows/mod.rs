@@ -9,6 +9,7 @@ pub mod disk;
 mod failover;
 mod idle;
 mod latency;
+mod registry;
 mod throughput;
 mod tools;
 mod transactions;
@@ -82,6 +83,7 @@ impl<'a> Turn<'a> {
             Kind::CatchUp => throughput::catch_up(&mut self),
             Kind::Busy => busy::measure(&mut self),
             Kind::Failover => failover::measure(&mut self),
+            Kind::Registry(divisor) => registry::measure(&mut self, divisor),
             Kind::Archive => archive::cost(&mut self),
             Kind::History => archive::history(&mut self),
             Kind::Requests => archive::requests(&mut self),
