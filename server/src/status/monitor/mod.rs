@@ -70,10 +70,12 @@ async fn disk_percent(broker: &Broker) -> Option<u64> {
 
 /// The first certificate that ends soon, with the seconds that it has left.
 fn ending_certificate(broker: &Broker) -> Option<(Validity, i64)> {
-    let mut all = broker.settings.tls.as_ref()?.validities();
+    let mut all = broker.settings.tls.as_ref().map(|tls| tls.validities()).unwrap_or_default();
     let now = now_millis() / 1000;
     all.sort_by_key(|validity| validity.end);
-    gauge!("stonelogd_certificate_left_seconds").set((all.first()?.end - now) as f64);
+    if let Some(first) = all.first() {
+        gauge!("stonelogd_certificate_left_seconds").set((first.end - now) as f64);
+    }
     let ending = all.into_iter().find(|validity| validity.ends_soon(now));
     gauge!("stonelogd_certificate_ends_soon").set(f64::from(ending.is_some()));
     ending.map(|validity| (validity.clone(), validity.end - now))
