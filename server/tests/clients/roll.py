@@ -1,7 +1,6 @@
 """Upgrades three nodes, one by one, under a producer and a consumer group. `.ci/roll` runs this."""
 
 import os
-import re
 import signal
 import threading
 import time
@@ -20,6 +19,8 @@ from placing import Mover, Placing, on_disk
 from test_admin import BROKER, SET, AdminCase, new
 from test_archive import Archiving, catch_up
 from test_chaos import PARTITIONS, TOPIC, History, thread
+from test_limits import Limits, noise
+from test_listeners import coordinator
 from test_transactions import Transacting
 
 OLD, NEW = os.environ["OLD_STONELOGD"], os.environ["STONELOGD"]
@@ -293,10 +294,44 @@ class Archive(Archiving):
         self.assertEqual(self.restored().values("a"), [b"old", b"mixed"])
 
 
+class FullRegistry(Limits):
+    def coordinator(self):
+        node, _ = until("a node coordinates", lambda: coordinator(self.node.address))
+        return self.cluster.nodes[node - 1]
+
+    def stored(self, group):
+        return until("the coordinator answers", lambda: self.offsets_of(self.coordinator(), group))
+
+    def newcomer_commits(self):
+        connection = Connection(self.coordinator().address)
+        self.addCleanup(connection.close)
+        return not self.commit(connection, "new", 50, noise)
+
+    def test_it_keeps_its_offsets_and_has_room_after_the_last_upgrade(self):
+        harness.STONELOGD = OLD
+        self.cluster.start(3)
+        self.cluster.create("t", 50)
+        connection = Connection(self.coordinator().address)
+        count = next(count for count in range(1000) if self.commit(connection, f"job-{count}", 50, noise))
+        connection.close()
+        self.assertGreater(count, 150)
+        groups = [f"job-{number}" for number in range(count)]
+        expected = [self.stored(group) for group in groups]
+
+        harness.STONELOGD = NEW
+        for node in self.cluster.nodes:
+            self.stored(groups[0])
+            self.assertFalse(self.newcomer_commits())
+            node.stop(), node.start(), node.wait()
+        until("a new group commits", self.newcomer_commits)
+        for node in self.cluster.nodes:
+            node.stop(), node.start(), node.wait()
+        self.assertEqual([self.stored(group) for group in groups], expected)
+
+
 if __name__ == "__main__":
     # Release f9fe43e2 has no compaction, no placement and no ACLs.
     more = ["Features"] if "--admins" in run(OLD, "--help").stdout else ["Compaction", "Placement"]
     more = [] if "level 8" in run(OLD, "--version").stdout else more
-    has_transactions = re.search(r"level (9|\d\d)", run(OLD, "--version").stdout)
-    more = [] if has_transactions else ["Transactions", *more]
+    more = ["FullRegistry"] if "level 9" in run(OLD, "--version").stdout else ["Transactions", *more]
     unittest.main(defaultTest=["Roll.test_roll", "Archive", *more])

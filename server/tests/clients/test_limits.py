@@ -56,6 +56,14 @@ class Limits(Case):
         answer = connection.ask("OffsetCommit", 7, GroupId=group, Topics=[{"Name": "t", "Partitions": offsets}])
         return answer["Topics"][0]["Partitions"][0]["ErrorCode"]
 
+    def offsets_of(self, node, group):
+        connection = Connection(node.address)
+        try:
+            answer = connection.ask("OffsetFetch", 5, GroupId=group, Topics=None)
+        finally:
+            connection.close()
+        return answer != CLOSED and not answer["ErrorCode"] and answer["Topics"]
+
 
 def noise():
     return base64.b64encode(os.urandom(3000)).decode()
@@ -121,14 +129,6 @@ class Registry(Limits):
         self.assertEqual(deleted.returncode, 0, deleted.stderr)
         self.assertRegex(deleted.stdout, f"Deleted ({count}|{count + 1}) groups")
         self.assertIsNone(self.first_poll("new").error())
-
-    def offsets_of(self, node, group):
-        connection = Connection(node.address)
-        try:
-            answer = connection.ask("OffsetFetch", 5, GroupId=group, Topics=None)
-        finally:
-            connection.close()
-        return answer != CLOSED and not answer["ErrorCode"] and answer["Topics"]
 
     @unittest.skipUnless(FULL, "it moves a registry of 128 MiB several times")
     def test_a_registry_beyond_one_entry_moves_and_is_restored(self):
