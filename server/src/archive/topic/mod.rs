@@ -266,10 +266,12 @@ impl Job {
         let earlier = stored.as_ref().map(|stored| stored.run.clone());
         let (topic, logs) = self.open_target(&old, earlier.as_ref()).await?;
         let asked = if let When::Time(time) = when { Some(*time) } else { None };
+        let asked_number = if let When::Number(number) = when { Some(*number) } else { None };
         let mut run = Run {
             topic,
             source: origin.to_string(),
             asked: earlier.as_ref().map_or(asked, |run| run.asked),
+            asked_number: earlier.as_ref().map_or(asked_number, |run| run.asked_number),
             moment_millis: point.label.millis,
             phase: earlier.map_or(Phase::Copying, |run| run.phase),
             moment_number: Some(point.label.number),

@@ -30,6 +30,8 @@ pub(super) struct Run {
     pub(super) phase: Phase,
     /// Releases up to 0.1.4 stored none.
     pub(super) moment_number: Option<MomentNumber>,
+    /// The moment that the operator has asked for. The topic's last whole moment can be an earlier one.
+    pub(super) asked_number: Option<MomentNumber>,
 }
 
 impl Run {
@@ -42,7 +44,7 @@ impl Run {
         match when {
             When::Newest => self.asked.is_none(),
             When::Time(time) => self.asked == Some(time) || self.moment_millis == time,
-            When::Number(number) => self.moment_number == Some(number),
+            When::Number(number) => self.asked_number == Some(number) || self.moment_number == Some(number),
         }
     }
 
@@ -50,7 +52,8 @@ impl Run {
         let mut out = Writer::default();
         out.i8(1).i64(self.topic).string(&self.source).i64(self.asked.map_or(-1, u64::cast_signed));
         out.i64(self.moment_millis.cast_signed()).i32(0).i8(self.phase as i8);
-        if let Some(number) = self.moment_number {
+        debug_assert!(self.moment_number.is_some() || self.asked_number.is_none());
+        for number in self.moment_number.iter().chain(&self.asked_number) {
             out.i64(number.journal.cast_signed()).i32(number.index.cast_signed());
         }
         out.0
@@ -69,9 +72,13 @@ impl Run {
             2 => Phase::Incomplete,
             _ => Phase::Copying,
         };
-        let journal = input.i64().ok().map(i64::cast_unsigned);
-        let index = input.i32().ok().map(i32::cast_unsigned);
-        let moment_number = journal.zip(index).map(|(journal, index)| MomentNumber { journal, index });
-        Ok(Run { topic, source, asked, moment_millis, phase, moment_number })
+        let mut next_number = || {
+            let journal = input.i64().ok()?.cast_unsigned();
+            let index = input.i32().ok()?.cast_unsigned();
+            Some(MomentNumber { journal, index })
+        };
+        let moment_number = next_number();
+        let asked_number = next_number();
+        Ok(Run { topic, source, asked, moment_millis, phase, moment_number, asked_number })
     }
 }

@@ -135,6 +135,30 @@ fn a_topic_that_was_created_again_does_not_hide_the_earlier_one() {
 }
 
 #[test]
+fn a_moment_after_the_deletion_can_be_repeated() {
+    async fn story(world: &mut World) -> Verdict {
+        turn_on(world, 300, HOUR_MILLIS);
+        found(world, 1, None).await?;
+        produce(world, &create_on(world, vec![vec![1]]).await[0], 7).await;
+        delete(world, "a").await;
+        sleep(seconds(40)).await;
+        // No command lists the numbers here, so this tries them from the newest down.
+        let mut journal = 60;
+        let line =
+            |journal| format!("stonelogd restore-topic a copy --moment {journal}.0 --server {}", address(1));
+        while world.run(0, &line(journal), seconds(120)).await.code != 0 {
+            journal -= 1;
+        }
+        assert_eq!(count(world, "copy").await, 7);
+        restore_topic(world, &format!("copy --moment {journal}.0"), 0, "restored already").await;
+        restore_topic(world, "copy --moment 1.0", 1, "comes from another restore").await;
+        delete(world, "copy").await;
+        Ok(())
+    }
+    check("the end", |world| Box::pin(story(world)));
+}
+
+#[test]
 fn a_topic_is_downloaded_once() {
     async fn story(world: &mut World) -> Verdict {
         let (_, partition) = begin(world, 1, HOUR_MILLIS).await?;
