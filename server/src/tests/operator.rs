@@ -125,7 +125,10 @@ async fn mend(world: &mut World, problems: &[String]) -> Verdict<bool> {
             }
         } else if command.starts_with("stonelogd group delete") {
             // A shell would remove the quotes.
-            world.run(0, &format!("{} --yes", command.replace('\'', "")), seconds(30)).await;
+            let command = format!("{} --yes", command.replace('\'', ""));
+            if world.run(0, &command, seconds(30)).await.code != 0 {
+                continue;
+            }
         } else if title.contains("different settings for the archive") {
             use_usual_archive_flags(world).await;
         } else if let Some((_, logs)) = title.split_once("no topic: ") {

@@ -209,8 +209,11 @@ async fn copy_topic(
     }
     let ended = world.run(0, &line, seconds(120)).await;
     let says = |words| unwrapped(&ended.output).contains(words);
+    let were_clocks_wrong = world.archive.clocks.borrow().were_ever_wrong();
     match ended.code {
         0 => {}
+        // Once a moment is pruned, its time can fall into the jump of a clock, and name another one.
+        _ if may_expire && were_clocks_wrong => return Ok(()),
         _ if says("no such topic") || says("was no topic") => return then.judge_copy("a-0", &[], now),
         _ if may_expire || says("has changed since") => return Ok(()),
         _ if says("With --accept-loss") && !world.archive.is_complete() => return Ok(()),
