@@ -51,7 +51,8 @@ pub struct LogReport {
     /// The old cluster may have acknowledged records from this offset on. New records get their offsets.
     #[serde(skip_serializing_if = "is_default")]
     pub missing_from: Option<u64>,
-    /// These records are kept, but may never have been acknowledged.
+    /// These records are kept, but may never have been acknowledged. A later leader may have given their
+    /// offsets to other records.
     #[serde(skip_serializing_if = "is_default")]
     pub unacknowledged: Option<Range<u64>>,
     /// Below this offset, records that compaction had dropped may be back.

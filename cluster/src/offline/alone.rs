@@ -36,7 +36,7 @@ const ACTION: &str = "making the node the only member";
 /// The new cluster contains only the records that this node has received. Any records from
 /// [`Position::next_offset`] onwards are lost, even if the old cluster acknowledged them. The new
 /// cluster may also contain records that were never acknowledged. Those records are at or after
-/// [`Position::committed_offset`].
+/// [`Position::committed_offset`]. A later leader may have acknowledged other records in their place.
 ///
 /// A log that is fenced, or whose end is damaged, continues after its last intact record.
 ///

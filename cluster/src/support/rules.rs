@@ -114,6 +114,8 @@ pub enum Rule {
     SurvivorsEndTerms,
     /// `start-alone` and a restore name each log whose end may be missing.
     LostEndsNamed,
+    /// They name the last records that a deposed leader may have written.
+    DeposedEndsNamed,
     /// They also say that the ACLs of `stonelogd` may be older.
     OlderRulesNamed,
     /// The node of a new cluster dials no node of the old one.

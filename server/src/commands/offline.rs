@@ -297,6 +297,9 @@ impl Terms for Kafka {
         if let Err(why) = assess_contents(directory, report) {
             report.transactions.unchecked = Some(why);
         }
+        if broken(Rule::DeposedEndsNamed) || broken(Rule::LostEndsNamed) {
+            report.logs.values_mut().for_each(|log| log.unacknowledged = None);
+        }
         if broken(Rule::LostEndsNamed) {
             report.logs.values_mut().for_each(|log| log.missing_from = None);
         }

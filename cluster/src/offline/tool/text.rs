@@ -257,6 +257,7 @@ fn missing_end(name: &str, log: &LogReport, terms: &dyn Terms) -> String {
     }
     if let Some(offsets) = &log.unacknowledged {
         text += &format!("  Records {offsets:?} are kept, but may never have been acknowledged\n");
+        text += "  If the leader has changed since, acknowledged records with those offsets may be missing\n";
     }
     text
 }

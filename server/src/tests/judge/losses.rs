@@ -68,6 +68,7 @@ impl Named {
     fn of(log: &LogReport) -> Named {
         let mut offsets: Vec<_> = log.lost.iter().chain(&log.lost_if_compacted).map(signed).collect();
         let mut starts = Vec::from_iter(log.missing_from);
+        starts.extend(log.unacknowledged.as_ref().map(|offsets| offsets.start));
         match &log.lost_end {
             Some(LostEnd::Named(end) | LostEnd::Skipped(end)) => offsets.push(signed(end)),
             Some(LostEnd::Unknown(start)) => starts.push(*start),
