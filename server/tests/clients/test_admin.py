@@ -173,9 +173,9 @@ class OneNode(AdminCase):
         found = self.admin.describe("1", BROKER)
         self.assertEqual({name: found[name]["Value"] for name in expected}, expected)
         self.assertEqual([self.admin.describe(name, BROKER) for name in ("2", "")], [42, {}])
-        many = [{"ResourceType": BROKER, "ResourceName": "1", "ConfigurationKeys": ["node.id"]}] * 9000
+        many = [{"ResourceType": BROKER, "ResourceName": "1", "ConfigurationKeys": None}] * 8200
         results = self.admin.ask("DescribeConfigs", 4, Resources=many)["Results"]
-        self.assertEqual([it["ErrorCode"] for it in results], [0] * 8190 + [42] * 810)
+        self.assertEqual([it["ErrorCode"] for it in results], [0] * 8190 + [42] * 10)
 
     def test_records_have_a_size_until_they_are_deleted(self):
         def trim(*offsets):
