@@ -543,6 +543,7 @@ fn endless_updates_need_only_a_few_times_the_live_data() {
         keyed.set(Compaction::new()).await;
         for round in 0..sized(60, 1000) {
             keyed.write((0..5).map(|key| (round * 5 + key) % 30), true).await;
+            keyed.scene.world.align_clocks();
             keyed.advance(SECOND / 20);
             sleep(SECOND / 20).await;
             let bytes = keyed.log().bytes().await.unwrap();
