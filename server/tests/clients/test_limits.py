@@ -215,10 +215,13 @@ class Warnings(Limits):
         node = self.cluster.add("--tls-cert", f"{own}.pem", "--tls-key", f"{own}.key")
         node.start()
         trust = ["--ca", f"{authority}.pem"]
+        curl = ["curl", "-sf", "--noproxy", "*", "--cacert", trust[1]]
+        # A node that still starts warns too, but it fails the strict check.
+        until("the node is healthy", lambda: run(*curl, f"https://{node.address}/health").returncode == 0)
         code, text = self.status_with("WARNING: A certificate of node 1 ends in 20 days", *trust)
         self.assertEqual(code, 0)
         self.assertIn(f"{own}.pem", text)
-        scrape = ["curl", "-s", "--noproxy", "*", "--cacert", trust[1], f"https://{node.address}/metrics"]
+        scrape = [*curl, f"https://{node.address}/metrics"]
         self.assertIn("stonelogd_certificate_ends_soon 1\n", run(*scrape).stdout)
 
         self.certificate_that_ends_in(22)
