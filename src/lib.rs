@@ -27,6 +27,7 @@
 //! - [`Retention`] decides which old records are deleted. [`Log::scrub`] finds damaged records
 //!   before you need them.
 //! - [`Consumer`] saves the position of a program that processes the records.
+//! - [`Journal`] lets many logs share their syncs.
 //! - [`Backups`] saves, ships, verifies and restores copies of a log.
 //! - [`Error`] says what happened and what to do next.
 //! - [`repair`] finds and repairs damage. The command line tool `log-repair` uses this module.
@@ -123,8 +124,8 @@ pub use change::Change;
 pub use compat::*;
 pub use error::{Damage, Error, Result};
 pub use log::{
-    Consumer, Follower, Log, Reader, Record, RecordRef, Records, Scrub, SegmentInfo, Snapshot, SnapshotInfo,
-    SnapshotWriter, Stats, Submit, Ticket,
+    Consumer, Follower, Journal, Log, Reader, Record, RecordRef, Records, Scrub, SegmentInfo, Snapshot,
+    SnapshotInfo, SnapshotWriter, Stats, Submit, Ticket,
 };
 pub use manifest::ConsumerInfo;
 #[cfg(feature = "object-store")]

@@ -1,10 +1,11 @@
 //! The configuration of a node.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use stonelog::Journal;
 use stonelog::disk::{Disk, OsDisk};
 
 use crate::net::gate::Secrets;
@@ -38,6 +39,9 @@ pub struct Config {
     pub(crate) rack: String,
     pub(crate) move_rate: u64,
     pub(crate) max_logs: u32,
+    pub(crate) shares_syncs: bool,
+    /// Only the configuration of a running node has one.
+    pub(crate) journal: OnceLock<Journal>,
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) transport: Option<Arc<dyn Transport>>,
 }
@@ -69,6 +73,8 @@ impl Config {
             rack: String::new(),
             move_rate: 64 << 20,
             max_logs: u32::MAX,
+            shares_syncs: false,
+            journal: OnceLock::new(),
             disk: Arc::new(OsDisk),
             transport: None,
         }
@@ -243,6 +249,13 @@ impl Config {
     /// `ulimit -n` allows.
     pub fn max_logs(mut self, logs: u32) -> Config {
         self.max_logs = logs;
+        self
+    }
+
+    /// Sets whether the node's logs share their syncs through a `stonelog::Journal` (off by default). That
+    /// makes small appends to many logs much faster. It begins once all members run 0.1.5 or later.
+    pub fn journal(mut self, is_on: bool) -> Config {
+        self.shares_syncs = is_on;
         self
     }
 

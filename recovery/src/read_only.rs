@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use stonelog::disk::{self, DirectoryEntry, Disk, DiskFile, Entered, Map, OpenMode, OsDisk, wrap};
-use stonelog::internals::recovery::StoreFindings;
+use stonelog::internals::recovery::{StoreFindings, through_journal};
 use stonelog::internals::scan::Source;
 use stonelog::internals::{is_busy, manifest, names, store, uuid_of_stores};
 
@@ -35,11 +35,13 @@ pub(crate) struct ReadOnlyDisk {
 }
 
 impl ReadOnlyDisk {
-    /// A disk for the log in `directory`.
+    /// A disk for the log in `directory`. It also shows the records that only a shared journal has.
     pub(crate) fn of(directory: &Path) -> ReadOnlyDisk {
         // Ignore an error here, because the next access to the directory will report the same
         // error.
-        let log = disk::retry_interrupted(|| OsDisk.enter(directory)).ok().flatten().map(Arc::new);
+        let log = disk::retry_interrupted(|| OsDisk.enter(directory)).ok().flatten();
+        // A journal that cannot be read stays in the log's MANIFEST, where each command reports it.
+        let log = log.map(|log| Arc::new(through_journal(&OsDisk, &log).unwrap_or(log)));
         ReadOnlyDisk { named: directory.to_path_buf(), log, ..ReadOnlyDisk::default() }
     }
 

@@ -22,6 +22,17 @@ pub enum Call {
     Sync,
 }
 
+/// Lets a wrapper own its disk or borrow it. A bound on `dyn Disk` itself would need a lifetime.
+pub(crate) trait AsDisk: Disk {
+    fn as_disk(&self) -> &dyn Disk;
+}
+
+impl AsDisk for dyn Disk + '_ {
+    fn as_disk(&self) -> &dyn Disk {
+        self
+    }
+}
+
 /// Declares each hook with its default, and makes the method of the same name call it.
 macro_rules! hooks {
     ($hooks:ident for $target:ident { $($own:tt)* }

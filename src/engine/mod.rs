@@ -21,7 +21,7 @@
 //! | [`changes`] | `Changes` | the lock `values_stage`; stores named values and truncations |
 //! | [`upkeep`] | `Upkeep` | the lock `manifest`; prepares, seals, truncates and deletes segments |
 //! | [`read`] | `Reads` | what a read-only log knows about another process |
-//! | [`mod@write`] | `Writer` | the locks `sync_stage`, `write_stage` and `tail`; commits |
+//! | [`mod@write`] | `Writer` | the locks `sync_stage`, `write_stage` and `tail`; commits, also through a shared journal |
 //! | [`values`] | `Values` | the durable named values, and the queue of changed ones |
 //! | [`tail`] | `Tail` | the next offset, the buffers, and the unsealed segments |
 //! | [`shared`] | `Shared` | settings, what readers see, and the first fatal error |
@@ -44,9 +44,11 @@ mod values;
 mod wait;
 mod write;
 
+pub(crate) use self::core::rounds::Rounds;
 pub(crate) use self::core::turns::Delays;
 pub(crate) use self::core::{Core, CoreRef};
 pub(crate) use capture::Capture;
+pub(crate) use pool::threads::{Task, of_process as pool_of_process};
 pub(crate) use shared::view::View;
 pub(crate) use tail::{Hashed, batch_bytes};
 pub(crate) use upkeep::Replaces;
@@ -54,3 +56,4 @@ pub(crate) use wait::followers::{Fetch, Place};
 pub(crate) use wait::group::{Group, Waiter, Work};
 pub(crate) use write::Counters;
 pub(crate) use write::accept::Accepted;
+pub(crate) use write::member::{Backlog, Handles, Membership, SharedJournal};

@@ -5,4 +5,5 @@
 
 pub mod frame;
 pub mod names;
+pub(crate) mod redo;
 pub mod scan;

@@ -12,6 +12,8 @@ pub const MAX_ID: u64 = 1 << 62;
 pub const LARGEST_END: u64 = 3 << 61;
 /// The name of the lock file. A program locks this file before it changes the log.
 pub const LOCK: &str = "LOCK";
+/// Names the shared journal of a log that is open, or was not closed. The MANIFEST names it too.
+pub const JOURNAL: &str = "JOURNAL";
 /// Recovery moves files into this directory when they are no longer part of the log.
 pub const QUARANTINE: &str = "quarantine";
 /// When a repair replaces a file, it moves the original into this directory.

@@ -7,6 +7,7 @@ mod append;
 mod consumer;
 mod consumer_file;
 mod follower;
+mod journal;
 mod open;
 mod prefetch;
 mod reader;
@@ -19,6 +20,7 @@ mod times;
 
 pub use consumer::Consumer;
 pub use follower::Follower;
+pub use journal::Journal;
 pub use reader::{Reader, Record, RecordRef, Records};
 pub use scrub::Scrub;
 pub use snapshot::{Snapshot, SnapshotInfo, SnapshotWriter};
@@ -132,8 +134,10 @@ impl Log {
         Options::new().open_read_only(directory)
     }
 
-    fn serve(opened: Opened, disk: Arc<dyn Disk>) -> Result<Log> {
-        let core = Core::serve(opened.parts)?;
+    fn serve(opened: Opened, disk: Arc<dyn Disk>, journal: Option<&Journal>) -> Result<Log> {
+        let journal = journal.filter(|_| !opened.is_read_only());
+        let membership = journal.map(|journal| journal.admit(opened.place())).transpose()?;
+        let core = Core::serve(opened.parts, membership, journal.and_then(Journal::rounds))?;
         if core.shared.place.use_maps {
             let owner: Weak<Core> = Arc::downgrade(&core);
             map_limit::add_owner(owner);

@@ -14,12 +14,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::edit::Edit;
-use super::head::Head;
-use super::reading::{FILE_NAME, FORMAT_VERSION, MAX_FILE_BYTES, NEXT_NAME, damage, ending_in};
+use super::head::{FORMAT_VERSION, Head, LINKED_VERSION};
+use super::link;
+use super::reading::{FILE_NAME, MAX_FILE_BYTES, NEXT_NAME, damage, ending_in};
 use super::state::State;
 use crate::disk::{self, Disk, DiskFile, Hold, OpenMode, SECTOR_BYTES};
 use crate::error::{Error, Result};
 use crate::format::frame::{self, Header, Kind, Lag, Seed};
+use crate::format::redo::Link;
 use crate::support::mutant::{self, Mutant};
 
 /// A new manifest has at least this many free bytes for later edits.
@@ -63,8 +65,12 @@ pub(crate) struct Encoded {
 impl Encoded {
     /// Returns the encoded header and edits. `reserved` is the file length to store in the header.
     pub(crate) fn bytes(&self, uuid: &[u8; 16], generation: u64, reserved: u64) -> Vec<u8> {
-        let head = Head { version: FORMAT_VERSION, uuid: *uuid, generation, length: reserved };
-        let mut bytes = head.encode();
+        self.linked_bytes(uuid, generation, reserved, None)
+    }
+
+    fn linked_bytes(&self, uuid: &[u8; 16], generation: u64, reserved: u64, link: Option<&Link>) -> Vec<u8> {
+        let version = if link.is_some() { LINKED_VERSION } else { FORMAT_VERSION };
+        let mut bytes = Head { version, uuid: *uuid, generation, length: reserved }.encode(link);
         bytes.extend_from_slice(&self.batch);
         bytes
     }
@@ -138,6 +144,8 @@ pub(crate) struct ManifestFile {
     /// `None` after a failed checkpoint, until the next edit.
     file: Option<Arc<dyn DiskFile>>,
     state: State,
+    /// The shared journal that the file names.
+    link: Option<Link>,
     generation: u64,
     seed: Seed,
     position: u64,
@@ -158,7 +166,7 @@ impl ManifestFile {
         state: State,
         generation: u64,
     ) -> Result<ManifestFile, Failure> {
-        ManifestFile::create_padded(disk, directory, state, generation, 0)
+        ManifestFile::create_padded(disk, directory, state, None, generation, 0)
     }
 
     /// Like [`ManifestFile::create`], but appends zeros until the file's length reaches `padded`.
@@ -168,6 +176,7 @@ impl ManifestFile {
         disk: Arc<dyn Disk>,
         directory: &Path,
         state: State,
+        link: Option<Link>,
         generation: u64,
         padded: u64,
     ) -> Result<ManifestFile, Failure> {
@@ -176,7 +185,7 @@ impl ManifestFile {
         let encoded = encode(directory, &state, generation).map_err(Failure::Refused)?;
         let Encoded { position, reserved, edits, .. } = encoded;
         let write = |reserved: u64| {
-            let mut bytes = encoded.bytes(&state.uuid, generation, reserved);
+            let mut bytes = encoded.linked_bytes(&state.uuid, generation, reserved, link.as_ref());
             bytes.resize(bytes.len().max(usize::try_from(padded.min(reserved)).unwrap_or(0)), 0);
             disk::remove_if_present(disk.as_ref(), &next)
                 .map_err(|error| Error::io("creating", &next, None, error))?;
@@ -217,6 +226,7 @@ impl ManifestFile {
             path,
             file: Some(file),
             state,
+            link,
             generation,
             seed,
             position,
@@ -289,16 +299,54 @@ impl ManifestFile {
                 .try_for_each(|edit| self.state.apply(edit))
                 .map_err(|why| self.contradicted(why));
         }
-        let mut state = self.state.clone();
-        for edit in edits {
-            state.apply(edit).map_err(|why| self.contradicted(why))?;
-        }
+        let state = self.state_after(edits)?;
         if !has_room {
             return self.checkpoint(state);
         }
         self.write(&bytes, count)?;
         self.state = state;
         Ok(())
+    }
+
+    fn state_after(&self, edits: Vec<Edit>) -> Result<State, Failure> {
+        let mut state = self.state.clone();
+        for edit in edits {
+            state.apply(edit).map_err(|why| self.contradicted(why))?;
+        }
+        Ok(state)
+    }
+
+    pub(crate) fn is_linked(&self) -> bool {
+        self.link.is_some()
+    }
+
+    /// Writes a new MANIFEST that names a shared journal.
+    pub(crate) fn link(&mut self, link: Link) -> Result<(), Failure> {
+        self.check_in_place()?;
+        link::write_copy(self.disk.as_ref(), &self.directory, &link).map_err(Failure::before_any_change)?;
+        let linked = self.replace(self.state.clone(), Some(link), 0);
+        if let Err(Failure::Refused(_)) = linked {
+            link::remove_copy(self.disk.as_ref(), &self.directory);
+        }
+        linked
+    }
+
+    /// Writes a new MANIFEST that has `edits`, and names no journal.
+    pub(crate) fn unlink(&mut self, edits: Vec<Edit>) -> Result<(), Failure> {
+        check_readable(&self.directory, &edits)?;
+        self.check_in_place()?;
+        self.replace(self.state_after(edits)?, None, 0)?;
+        link::remove_copy(self.disk.as_ref(), &self.directory);
+        Ok(())
+    }
+
+    /// Fails if the file is gone, as an appended edit would. A new one must not hide that.
+    fn check_in_place(&mut self) -> Result<(), Failure> {
+        let (file, _hold) = self.hold()?;
+        let alive = disk::retry_interrupted(|| file.length());
+        alive
+            .and_then(|_| disk::check_named(self.disk.as_ref(), file.as_ref(), &self.path))
+            .map_err(|error| Failure::Unknown(Error::io("committing to", &self.path, None, error)))
     }
 
     /// Builds the error for an edit that contradicts the manifest's state. Stonelog derives the
@@ -329,17 +377,20 @@ impl ManifestFile {
 
     /// Replaces this manifest with a new one that contains `state`.
     fn checkpoint(&mut self, state: State) -> Result<(), Failure> {
-        let generation = self.generation.saturating_add(1);
         // This MANIFEST became full, so edits are probably frequent. Give the next MANIFEST more
         // free space than usual.
-        let padded = self.ballast.min(BUSY_BYTES);
+        self.replace(state, self.link.clone(), self.ballast.min(BUSY_BYTES))
+    }
+
+    fn replace(&mut self, state: State, link: Option<Link>, padded: u64) -> Result<(), Failure> {
+        let generation = self.generation.saturating_add(1);
         // FAT, and NTFS before Windows 10, cannot rename over an open file. All edits are synced, so
         // closing it loses nothing.
         if !mutant::on(Mutant::ManifestKeptOpen) {
             self.file = None;
         }
         let fresh =
-            ManifestFile::create_padded(self.disk.clone(), &self.directory, state, generation, padded);
+            ManifestFile::create_padded(self.disk.clone(), &self.directory, state, link, generation, padded);
         *self = fresh.inspect_err(|_| {
             // `MANIFEST.next` reserves disk space. The failed call may have deleted that file, so
             // create it again.

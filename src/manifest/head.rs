@@ -2,6 +2,13 @@
 //!
 //! All functions are pure. Invariant: `Head::parse` rejects a header with a wrong checksum.
 
+use crate::format::redo::Link;
+
+/// The format version of a log without a shared journal.
+pub(super) const FORMAT_VERSION: u32 = 1;
+/// The version of a MANIFEST with a [`Link`]. Earlier releases refuse it, because they would miss records.
+/// Version 2 is not used: the golden files have it as their example of a later version.
+pub(super) const LINKED_VERSION: u32 = 3;
 pub(super) const MAGIC: [u8; 8] = *b"STONEMAN";
 pub(super) const HEAD_BYTES: usize = 52;
 pub(super) const SECTOR: usize = 512;
@@ -17,7 +24,9 @@ pub(super) struct Head {
 }
 
 impl Head {
-    pub(super) fn encode(&self) -> Vec<u8> {
+    /// Returns the whole sector.
+    pub(super) fn encode(&self, link: Option<&Link>) -> Vec<u8> {
+        debug_assert_eq!(link.is_some(), self.version == LINKED_VERSION);
         let mut bytes = Vec::with_capacity(SECTOR);
         bytes.extend(MAGIC);
         bytes.extend(self.version.to_le_bytes());
@@ -27,8 +36,15 @@ impl Head {
         bytes.extend(self.length.to_le_bytes());
         let checksum = crc32fast::hash(&bytes);
         bytes.extend(checksum.to_le_bytes());
+        bytes.extend(link.map(Link::encode).unwrap_or_default());
         bytes.resize(SECTOR, 0);
         bytes
+    }
+
+    /// Returns the link in a head sector, if both are intact.
+    pub(super) fn link_in(sector: &[u8]) -> Option<Link> {
+        let head = Head::parse(sector).filter(|head| head.version == LINKED_VERSION)?;
+        Link::decode(sector.get(HEAD_BYTES..)?).filter(|link| link.uuid == head.uuid)
     }
 
     pub(super) fn parse(bytes: &[u8]) -> Option<Head> {

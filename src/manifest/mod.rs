@@ -13,6 +13,7 @@ pub(crate) mod file;
 mod foreign;
 mod head;
 mod history;
+pub(crate) mod link;
 pub(crate) mod log_directory;
 pub mod outside;
 mod reading;
@@ -20,6 +21,7 @@ pub mod snapshot_file;
 pub mod snapshots;
 pub mod state;
 
+pub use crate::format::redo::Link;
 pub use consumers::{ConsumerInfo, consumers_in};
 pub use edit::{Born, Close, Edit, Seal};
 pub(crate) use foreign::was_our_manifest;

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::edit::Edit;
-use super::head::{HEAD_BYTES, Head, SECTOR};
+use super::head::{FORMAT_VERSION, HEAD_BYTES, Head, LINKED_VERSION, SECTOR};
 use super::state::State;
 use crate::disk::{self, Disk, DiskFile, OpenMode, SECTOR_BYTES};
 use crate::error::{Damage, Error, Result};
@@ -19,8 +19,6 @@ pub const FILE_NAME: &str = "MANIFEST";
 /// The temporary file name of a new MANIFEST. Between MANIFEST rewrites, the file `MANIFEST.next`
 /// only reserves disk space.
 pub const NEXT_NAME: &str = "MANIFEST.next";
-/// The format version that this build writes and reads.
-pub(crate) const FORMAT_VERSION: u32 = 1;
 /// The maximum size of a MANIFEST. Larger files are rejected, because Stonelog reads the whole file
 /// into memory.
 pub(crate) const MAX_FILE_BYTES: u64 = 64 << 20;
@@ -206,7 +204,9 @@ pub(crate) fn remains_of(disk: &dyn Disk, directory: &Path, name: &str) -> Resul
             return Err(Error::io("reading", &path, Some(at), error));
         }
     }
-    let Some(head) = Head::parse(&bytes).filter(|head| head.version == FORMAT_VERSION) else {
+    let Some(head) =
+        Head::parse(&bytes).filter(|head| [FORMAT_VERSION, LINKED_VERSION].contains(&head.version))
+    else {
         return Ok(Remains::default());
     };
     let extent = Extent {
@@ -261,7 +261,11 @@ pub(crate) fn interpret(directory: &Path, bytes: &[u8]) -> Result<Reading> {
     let Some(head) = Head::parse(bytes) else {
         return damaged(Some(0), "its header is damaged", None);
     };
-    if head.version != FORMAT_VERSION {
+    let journal = Head::link_in(bytes);
+    if head.version == LINKED_VERSION && journal.is_none() {
+        return damaged(Some(0), "its header is damaged", None);
+    }
+    if head.version != FORMAT_VERSION && journal.is_none() {
         return Err(Error::UnsupportedVersion {
             path: directory.join(FILE_NAME),
             version: head.version,
@@ -300,7 +304,7 @@ pub(crate) fn interpret(directory: &Path, bytes: &[u8]) -> Result<Reading> {
         Err((position, why)) => return damaged(Some(position), &why, None),
     };
     let state = match State::fold(edits) {
-        Ok(state) if state.uuid == head.uuid => state,
+        Ok(state) if state.uuid == head.uuid => State { journal, ..state },
         Ok(_) => {
             return damaged(Some(SECTOR_BYTES), "its header and first entry belong to different logs", None);
         }

@@ -10,6 +10,7 @@ use std::ops::Range;
 
 use super::edit::{Born, Close, Edit, Seal};
 use super::history::{Epoch, History};
+use crate::format::redo::Link;
 use crate::support::mutant::{self, Mutant};
 
 /// A set of offsets, stored as sorted ranges. The ranges never overlap or touch.
@@ -147,6 +148,9 @@ pub struct State {
     pub copied: Option<u64>,
     /// The `Close` edit at the end of the manifest. `None` if the last edit is not a `Close`.
     pub closed: Option<Close>,
+    /// A shared journal that may have records which the stores lack. The link is in the head of the
+    /// MANIFEST, and no edit has it. A log that is read through its journal shows none.
+    pub journal: Option<Link>,
 }
 
 /// An edit that contradicts the edits before it.
@@ -176,6 +180,7 @@ impl State {
             history: History::begin(&uuid, first_offset),
             copied: None,
             closed: None,
+            journal: None,
         }
     }
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod retention;
 
+use std::any::Any;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
@@ -114,6 +115,8 @@ pub struct Options {
     pub(crate) file_mode: Option<u32>,
     pub(crate) retention: Retention,
     pub(crate) disk: Arc<dyn Disk>,
+    /// A journal has a log, and a log has options. So only `log::journal` knows this type.
+    pub(crate) journal: Option<Arc<dyn Any + Send + Sync>>,
 }
 
 impl Default for Options {
@@ -144,6 +147,7 @@ impl Options {
             file_mode: None,
             retention: Retention::new(),
             disk: Arc::new(OsDisk),
+            journal: None,
         }
     }
 

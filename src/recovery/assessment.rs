@@ -157,6 +157,8 @@ pub enum DamageKind {
     NoStore,
     /// The disk cannot read the bytes.
     Unreadable,
+    /// The log was not closed, and its shared journal is missing or damaged.
+    Journal,
 }
 
 /// A damaged part of a log.

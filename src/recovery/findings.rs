@@ -19,6 +19,8 @@ pub struct Listing {
     pub exists: bool,
     /// Whether there is a MANIFEST.
     pub manifest: bool,
+    /// Whether there is a file `JOURNAL`.
+    pub journal: bool,
     /// The lengths of the stores in bytes, by segment id.
     pub stores: BTreeMap<u64, u64>,
     /// The lengths of the indexes in bytes, by segment id.

@@ -168,6 +168,8 @@ pub(crate) fn list(disk: &dyn Disk, directory: &Path) -> Result<Listing> {
             listing.strange.extend(strange.map(|file| format!("{name}/{}", file.name)));
         } else if name == manifest::FILE_NAME {
             listing.manifest = true;
+        } else if name == names::JOURNAL && manifest::link::is_copy(disk, directory, entry.length) {
+            listing.journal = true;
         } else if name != names::LOCK {
             listing.strange.push(entry.name);
         }

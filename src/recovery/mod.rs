@@ -17,6 +17,7 @@ mod findings;
 mod inspect;
 mod parallel;
 mod plan;
+pub(crate) mod redo;
 mod report;
 mod reserved;
 #[doc(hidden)]
@@ -27,6 +28,7 @@ pub use beside_writer::{Inspected, inspect_beside_writer};
 pub use findings::{Findings, Listing, SegmentFindings, StoreFindings, UnnamedStore};
 pub use inspect::{Depth, inspect};
 pub use plan::{Copy, CopyPiece, Moved, Plan, Planned, plan};
+pub use redo::{replay_journal, through_journal};
 pub use report::{CutTail, Recovery};
 pub use reserved::Shortened;
 

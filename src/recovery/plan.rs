@@ -11,7 +11,7 @@ use std::ops::Range;
 use super::findings::{Findings, SegmentFindings, StoreFindings, UnnamedStore};
 use super::report::{CutTail, Recovery};
 use super::reserved::{self, Shortened};
-use super::verdict::{Assessment, Placed, Verdict};
+use super::verdict::{Assessment, DamageFound, DamageKind, Placed, Verdict};
 use crate::error::{Damage, Error, Result};
 use crate::format::names::{self, LARGEST_END};
 use crate::manifest::{self, Born, Close, Reading, Seal, SegmentState, State};
@@ -220,12 +220,18 @@ pub(crate) fn lost_edit(findings: &Findings, state: &State) -> Option<Damage> {
 /// chooses that problem.
 pub(crate) fn standing_damage(findings: &Findings, state: &State, assessment: &Assessment) -> Option<Damage> {
     if assessment.verdict == Verdict::Damage {
-        let first =
-            assessment.damage.iter().find(|found| found.offsets.is_some()).or(assessment.damage.first());
+        // A lost journal explains the gaps in the stores, and the user may be able to put it back.
+        let of_journal = assessment.damage.iter().find(|found| found.kind == DamageKind::Journal);
+        let with_offsets = assessment.damage.iter().find(|found| found.offsets.is_some());
+        let first = of_journal.or(with_offsets).or(assessment.damage.first());
         let proof = Some(assessment.proof.describe(assessment.proven_end));
+        let file_of = |found: &DamageFound| match found.kind {
+            DamageKind::Journal => findings.directory.clone(),
+            _ => findings.store_path(found.id),
+        };
         return Some(Damage {
             directory: findings.directory.clone(),
-            file: first.map_or_else(|| findings.directory.clone(), |found| findings.store_path(found.id)),
+            file: first.map_or_else(|| findings.directory.clone(), file_of),
             position: first.and_then(|found| found.position),
             offsets: first.and_then(|found| found.offsets.clone()),
             what: first
@@ -566,6 +572,9 @@ impl Planner<'_> {
             .extend(self.findings.listing.indexes.keys().filter(|id| !keep(id)).map(|id| names::index(*id)));
         let temporary = self.findings.listing.temporary.iter().filter(|name| *name != manifest::NEXT_NAME);
         remove.extend(temporary.cloned());
+        if self.findings.listing.journal {
+            remove.push(names::JOURNAL.to_string());
+        }
         plan.recovery.removed = remove.clone();
         plan.remove = remove;
     }

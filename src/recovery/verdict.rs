@@ -10,10 +10,12 @@
 //! is the highest one. Second, a frame can serve as a proof only if its offset is known.
 
 use std::ops::Range;
+use std::path::Path;
 
 use super::damage::{describe_gap, describe_gaps};
 use super::findings::{SegmentFindings, StoreFindings, UnnamedStore};
 use crate::format::frame::HEADER_BYTES;
+use crate::format::names;
 use crate::format::scan::{Defect, Outcome};
 use crate::manifest::{Seal, State, snapshots};
 use crate::segment::store::{BASE_POSITION, FIRST_FRAME, Origin};
@@ -109,6 +111,9 @@ pub fn assess(state: &State, segments: &[SegmentFindings], unnamed: &[UnnamedSto
         damage.extend(describe_gaps(&placed, &unsealed, valid_end..proven_end, state));
     }
     damage.extend(unsealed.iter().filter_map(|segment| unreadable_bytes(segment)));
+    let lost_journal = check_journal(state);
+    let loss_is_bounded = walk.loss_is_bounded && lost_journal.is_none();
+    damage.extend(lost_journal);
     let verdicts = unsealed.iter().map(|segment| judge(store_file(state, segment), reach, rest_of(segment)));
     let nothing_is_wrong = damage.is_empty() && reach != Reach::Short;
     let verdict = if nothing_is_wrong { worst(verdicts) } else { Verdict::Damage };
@@ -123,7 +128,7 @@ pub fn assess(state: &State, segments: &[SegmentFindings], unnamed: &[UnnamedSto
         close_holds: trusted_close.is_some(),
         // A `Close` edit says where the log ended. So recovery can count the lost records even if
         // their stores are missing.
-        loss_is_bounded: state.closed.is_some() || walk.loss_is_bounded,
+        loss_is_bounded: state.closed.is_some() || loss_is_bounded,
         proven_position: None,
     }
 }
@@ -310,6 +315,17 @@ fn check_close(state: &State, unsealed: &[&SegmentFindings]) -> Vec<DamageFound>
     };
     let (kind, id, what) = (DamageKind::StoreShort, active.id, what.to_string());
     vec![DamageFound { kind, id, position: None, offsets: None, what }]
+}
+
+/// A link is visible only if its journal could not be read: see [`redo`](super::redo).
+fn check_journal(state: &State) -> Option<DamageFound> {
+    let link = state.journal.as_ref().filter(|_| state.closed.is_none())?;
+    let what = format!(
+        "the log was not closed, and its journal {} is missing, damaged or another one. So any number of its \
+         newest records can be missing. If the log or the journal was moved, put it back",
+        names::shell(Path::new(&link.path))
+    );
+    Some(DamageFound { kind: DamageKind::Journal, id: state.last_id, position: None, offsets: None, what })
 }
 
 /// Reports the first unreadable byte range of an unsealed store.

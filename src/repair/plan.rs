@@ -553,6 +553,9 @@ impl Planner<'_> {
         out.extend(listing.indexes.keys().filter(stale).map(|id| names::index(*id)));
         let unfinished = |name: &&String| names::id_of_unfinished_index(name).is_some();
         out.extend(listing.temporary.iter().filter(unfinished).cloned());
+        if listing.journal {
+            out.insert(names::JOURNAL.to_string());
+        }
         let mut out: Vec<String> = out.into_iter().collect();
         // Move the old MANIFEST last, so that it stays in the log's directory as long as possible.
         if listing.manifest {
@@ -622,6 +625,9 @@ impl Planner<'_> {
     }
 
     fn why_out(&self, plan: &Plan, name: &str, dropped: &[(u64, &'static str)]) -> &'static str {
+        if name == names::JOURNAL {
+            return "the repaired log needs no shared journal";
+        }
         let Some(id) = names::id_of_store(name) else { return "it belongs to no segment of the log" };
         if self.survey.shadowed.contains(&id) {
             return "another file is the correct store of this segment";

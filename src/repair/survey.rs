@@ -26,6 +26,7 @@ use crate::error::Result;
 use crate::format::names;
 use crate::format::scan::{Defect, Run};
 use crate::manifest::{self, OffsetRanges, Reading, Seal, State, Tail};
+use crate::recovery::redo::Redo;
 use crate::recovery::verdict::Verdict;
 use crate::recovery::{
     Before, find_positions, inspect_again, inspect_as, list, lost_edit, position_after, sectors, verdict,
@@ -142,6 +143,8 @@ pub struct Survey {
     /// Whether the survey found any damage, even damage that the repair can fix without loss. By
     /// default, a damaged log cannot be opened.
     pub was_damaged: bool,
+    /// Whether the log was not closed, and its shared [`Journal`](crate::Journal) is missing or damaged.
+    pub lacks_journal: bool,
     /// The files that could not be searched for missing records.
     pub skipped: Vec<Skipped>,
     /// Copies that have diverged from this log.
@@ -322,7 +325,33 @@ pub fn survey_seen(
     places: &Places,
     seen: &[SegmentFindings],
 ) -> Result<Survey> {
-    places.unless_refused(disk, directory, |reach| survey_in(reach, basis, seen))
+    survey_inside(disk, disk, directory, basis, places, seen)
+}
+
+/// Like [`survey_seen()`]. `inside` reaches the log's files, and `outside` its shared journal.
+pub(super) fn survey_inside(
+    outside: &dyn Disk,
+    inside: &dyn Disk,
+    directory: &Path,
+    basis: Basis,
+    places: &Places,
+    seen: &[SegmentFindings],
+) -> Result<Survey> {
+    let redo = Redo::find(outside, inside, directory, &|_| None)?;
+    let disk = redo.view(inside, directory);
+    let mut survey = places.unless_refused(&disk, directory, |reach| survey_in(reach, basis, seen))?;
+    // A rebuilt MANIFEST has no link, so its assessment knows nothing of the journal.
+    let had_link = redo.member().is_some() || (survey.rebuilt.is_some() && survey.findings.listing.journal);
+    if had_link && !redo.is_complete() {
+        survey.lacks_journal = true;
+        survey.open_end = true;
+        survey.was_damaged = true;
+        survey.notes.push(
+            "the log's shared journal is missing or damaged, so any number of its newest records can be missing"
+                .to_string(),
+        );
+    }
+    Ok(survey)
 }
 
 fn survey_in(reach: Reach<'_>, basis: Basis, seen: &[SegmentFindings]) -> Result<Survey> {
@@ -546,6 +575,7 @@ fn mended(disk: &dyn Disk, findings: Findings, rebuilt: Option<Rebuilt>) -> Resu
         rebuilt,
         open_end: false,
         was_damaged: false,
+        lacks_journal: false,
         skipped: Vec::new(),
         forks: Vec::new(),
         other_logs: BTreeMap::new(),

@@ -164,6 +164,17 @@ mutants! {
     SnapshotProvesNoLog "snapshot-proves-no-log" "a new log begins beside the snapshot of an earlier one",
     RepairUnreported "repair-unreported" "an automatic repair stores no report",
     ImportUnmarked "repair-import-unmarked" "an import writes stores without the marker that makes a repair refuse them",
+    JournalUnsynced "journal-unsynced" "a shared commit is acknowledged before the journal is fsynced",
+    SharedUnlinked "shared-unlinked" "a log shares a commit before its MANIFEST names the journal",
+    SharedInPart "shared-in-part" "a commit is shared although the journal gets only a part of its writes",
+    SealedBeforeSync "sealed-before-sync" "a segment is sealed although only the journal has its records on disk",
+    UnlinkedBeforeSync "unlinked-before-sync" "a log is closed although only the journal has its records on disk",
+    JournalCutUnsynced "journal-cut-unsynced" "the journal removes records before their stores are fsynced",
+    BacklogFailureForgotten "backlog-failure-forgotten" "after a failed fsync of a store, the journal trusts the next one",
+    PartNotCarried "part-not-carried" "the journal removes the records of a log that was not opened since a crash",
+    ReplayUnsynced "replay-unsynced" "a recovery does not fsync what it has replayed from the journal",
+    JournalLossIgnored "journal-loss-ignored" "a log looks whole although its journal is missing or damaged",
+    RepairUnreplayed "replay-left-out-by-repair" "a repair seals stores that lack the writes in the journal",
 }
 
 /// Whether this mutant is on.

@@ -8,8 +8,8 @@
 //! Without `--cfg shuttle`, this test binary is empty.
 //!
 //! `scheduler` chooses the next thread, and can repeat a failed run. `protocols` tests commit
-//! groups and the thread pool, without a log. `cases`, `ahead`, `order` and `syncing` contain small
-//! tests with a complete log. `worlds` contains larger tests with random operations. Each of these
+//! groups and the thread pool, without a log. `cases`, `ahead`, `journal`, `order` and `syncing`
+//! contain small tests with a complete log. `worlds` contains larger tests with random operations. Each of these
 //! tests ends with a crash.
 //!
 //! Most bugs need only one or two preemptions. So each small test first tries all schedules with
@@ -22,6 +22,7 @@ mod ahead;
 mod cases;
 #[path = "../support/dice.rs"]
 mod dice;
+mod journal;
 mod order;
 mod protocols;
 mod scheduler;

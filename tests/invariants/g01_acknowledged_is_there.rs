@@ -154,7 +154,7 @@ fn random_operations_on_other_devices() {
     let devices = devices().into_iter().filter(|device| device.sector_bytes > 1);
     for (seed, capabilities) in (0..).zip(devices) {
         let durability = if seed % 3 == 0 { Durability::Manual } else { Durability::Always };
-        let setup = Setup { seed, durability, segment_bytes: SEGMENT, capabilities };
+        let setup = Setup { seed, durability, segment_bytes: SEGMENT, capabilities, has_journal: false };
         let ops = Dice::new(seed).ops(16);
         let mut moments = Vec::new();
         observe(&setup, &setup.disk(), &ops, &mut Model::default(), 0, &mut |model, new| {

@@ -32,6 +32,8 @@ mod g09_hostile_bytes;
 mod g10_full_disk;
 mod g11_destroys_nothing;
 mod installing;
+mod journal;
+mod journal_faults;
 mod large_records;
 mod manual_writes_behind;
 mod metrics;

@@ -69,7 +69,7 @@ struct Job {
 /// Some jobs use a filesystem without `fallocate`. On such a filesystem, the log reserves space in
 /// several steps, and a crash can happen between two steps. The sequences of these jobs are one
 /// operation shorter.
-fn jobs(seed: u64, preludes: &[&[Op]], length: usize) -> Vec<Job> {
+fn jobs(seed: u64, has_journal: bool, preludes: &[&[Op]], length: usize) -> Vec<Job> {
     let mut slow_reservations = Capabilities::default();
     slow_reservations.fallocate = false;
     let mut devices = vec![(Capabilities::default(), length)];
@@ -77,7 +77,7 @@ fn jobs(seed: u64, preludes: &[&[Op]], length: usize) -> Vec<Job> {
     let mut jobs = Vec::new();
     for (capabilities, length) in devices {
         for durability in [Durability::Always, Durability::Manual] {
-            let setup = Setup { seed, durability, segment_bytes: 4096, capabilities };
+            let setup = Setup { seed, durability, segment_bytes: 4096, capabilities, has_journal };
             for prelude in preludes {
                 add_sequences(&mut jobs, setup, prelude, length);
             }
@@ -100,9 +100,15 @@ fn add_sequences(jobs: &mut Vec<Job>, setup: Setup, prelude: &[Op], length: usiz
 ///
 /// # Errors
 /// The error names the broken promise, and the command that repeats the failure.
-pub fn search(seed: u64, preludes: &[&[Op]], length: usize, reach: Reach) -> Result<(Search, usize), String> {
+pub fn search(
+    seed: u64,
+    has_journal: bool,
+    preludes: &[&[Op]],
+    length: usize,
+    reach: Reach,
+) -> Result<(Search, usize), String> {
     let search = Search::new(reach);
-    let jobs = jobs(seed, preludes, length);
+    let jobs = jobs(seed, has_journal, preludes, length);
     let next = AtomicUsize::new(0);
     let failed = Mutex::new(None);
     let threads = std::thread::available_parallelism().map_or(2, usize::from);

@@ -10,6 +10,7 @@ pub mod explore;
 #[path = "../fuzz/src/lib.rs"]
 pub mod fuzz;
 pub mod gated;
+pub mod members;
 pub mod model;
 pub mod mounted;
 pub mod mutants;
@@ -28,4 +29,5 @@ pub use skip::skip;
 pub use world::losses;
 
 pub const DIRECTORY: &str = "/log";
+pub const JOURNAL: &str = "/journal";
 pub const BACKUP: &str = "/backup";

@@ -11,13 +11,13 @@ use std::time::Duration;
 use stonelog::disk::sim::{Capabilities, Fault, FaultError, Loss, Moment, Operation, SimDisk};
 use stonelog::disk::{Closing, Disk, Pool};
 use stonelog::{
-    Change, DamagePolicy, Durability, Error, Follower, Log, Options, ReadMode, Retention, Ticket,
+    Change, DamagePolicy, Durability, Error, Follower, Journal, Log, Options, ReadMode, Retention, Ticket,
 };
 
 use self::second_process::SecondProcess;
 use super::model::Model;
 use super::op::{FaultKind, Op};
-use super::{BACKUP, DIRECTORY};
+use super::{BACKUP, DIRECTORY, JOURNAL};
 
 /// After each restart, the clock shows this time. The clock of a machine without a battery behaves
 /// in the same way.
@@ -32,7 +32,12 @@ pub struct Setup {
     pub durability: Durability,
     pub segment_bytes: u64,
     pub capabilities: Capabilities,
+    /// Whether the log shares all its small commits through a journal.
+    pub has_journal: bool,
 }
+
+/// An open log, and its journal if it has one.
+pub type Opened = (Log, Option<Journal>);
 
 impl Setup {
     pub fn options(&self, disk: &SimDisk) -> Options {
@@ -47,6 +52,19 @@ impl Setup {
             .retention(Retention::new().max_age(MAX_AGE))
             .read_mode(ReadMode::Buffered)
             .on_damage(DamagePolicy::Refuse)
+    }
+
+    /// Opens the log. `journal` is one that has survived since the last opening.
+    ///
+    /// # Errors
+    /// Those of the log, and of the journal.
+    pub fn open(&self, options: Options, journal: Option<Journal>) -> Result<Opened, Error> {
+        if !self.has_journal {
+            return Ok((options.open(DIRECTORY)?, None));
+        }
+        let journal = journal.map_or_else(|| options.clone().open_journal(JOURNAL), Ok)?;
+        journal.share_always();
+        Ok((options.journal(&journal).open(DIRECTORY)?, Some(journal)))
     }
 
     /// Creates a disk with a fixed clock. If two runs do the same operations, their disks are
@@ -100,10 +118,10 @@ pub fn observe(
     observer: &mut Observer<'_>,
 ) -> Result<Ended, String> {
     disk.record_moments(from == 0);
-    let opened = setup.options(disk).open(DIRECTORY);
+    let opened = setup.open(setup.options(disk), None);
     observer(model, disk.take_moments())?;
-    let log = match opened {
-        Ok(log) => log,
+    let (log, journal) = match opened {
+        Ok(opened) => opened,
         Err(_) if disk.has_crashed() => return Ok(Ended::Crashed),
         Err(error) => return Err(format!("opening failed: {error}")),
     };
@@ -112,6 +130,7 @@ pub fn observe(
         disk,
         follower: log.follow(0),
         log,
+        journal,
         second_process: None,
         tickets: Vec::new(),
         faulty: false,
@@ -196,6 +215,7 @@ struct Running<'a> {
     /// This follower reads every record once, as soon as the record is durable.
     follower: Follower,
     log: Log,
+    journal: Option<Journal>,
     /// It starts after the first operation, and again after each power cut.
     second_process: Option<SecondProcess>,
     tickets: Vec<Ticket>,
@@ -370,11 +390,13 @@ impl Running<'_> {
             }
             Op::Kill => {
                 self.disk.process_crash();
+                self.journal = None;
                 self.reopen(model, observer)?;
             }
             Op::PowerCut(seed) => {
                 self.disk.power_loss(Loss::Seeded(u64::from(seed)));
                 self.second_process = None;
+                self.journal = None;
                 self.reopen(model, observer)?;
             }
             Op::Fault(kind, nth) => {
@@ -439,14 +461,15 @@ impl Running<'_> {
     fn reopen(&mut self, model: &mut Model, observer: &mut Observer<'_>) -> Result<(), Trouble> {
         self.tickets.clear();
         self.disk.set_now_millis(EARLY_MILLIS);
-        let mut opened = self.setup.options(self.disk).create_if_missing(false).open(DIRECTORY);
+        let options = self.setup.options(self.disk);
+        let mut opened = self.setup.open(options.clone().create_if_missing(false), self.journal.clone());
         if opened.is_err() && self.faulty && !self.disk.has_crashed() {
             // A fault may have prevented the log from opening. Without faults, the log must open.
             self.heal();
-            opened = self.setup.options(self.disk).open(DIRECTORY);
+            opened = self.setup.open(options, self.journal.clone());
         }
         self.tell(model, observer)?;
-        self.log = opened?;
+        (self.log, self.journal) = opened?;
         self.follower = self.log.follow(self.follower.offset().min(self.log.offsets().end));
         // Remove all injected faults that have not happened yet. These faults must not disturb the
         // check.

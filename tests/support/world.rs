@@ -8,10 +8,10 @@ use std::str::FromStr;
 use stonelog::Durability;
 use stonelog::disk::sim::{Capabilities, Loss, Moment, SimDisk, UnwrittenBytes};
 
+use super::BACKUP;
 use super::model::{Found, Model};
 use super::op::Op;
 use super::run::{EARLY_MILLIS, Setup, observe};
-use super::{BACKUP, DIRECTORY};
 
 /// The kind of crash, which decides what survives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -132,8 +132,11 @@ pub fn recover_and_check(
     expected: Option<&Found>,
     with_moments: bool,
 ) -> Result<Recovered, String> {
+    // Each opening finds the journal by itself. So some runs recover without the option.
+    let setup = &Setup { has_journal: setup.has_journal && !setup.seed.is_multiple_of(3), ..*setup };
+    let open = || setup.open(setup.options(disk), None).map(|(log, _)| log);
     disk.record_moments(with_moments);
-    let log = setup.options(disk).open(DIRECTORY).map_err(|error| format!("G5: does not open: {error}"))?;
+    let log = open().map_err(|error| format!("G5: does not open: {error}"))?;
     let moments = disk.take_moments();
     disk.record_moments(false);
     model.check(&log)?;
@@ -147,8 +150,7 @@ pub fn recover_and_check(
     // (G6, G7).
     disk.power_loss(Loss::Nothing);
     drop(log);
-    let log =
-        setup.options(disk).open(DIRECTORY).map_err(|error| format!("G7: does not open again: {error}"))?;
+    let log = open().map_err(|error| format!("G7: does not open again: {error}"))?;
     after.check(&log).map_err(|why| format!("after a power cut behind the recovery: {why}"))?;
     for _ in 0..3 {
         let content = after.content(40);
@@ -159,10 +161,7 @@ pub fn recover_and_check(
     after.acknowledged = after.end();
     disk.power_loss(Loss::Nothing);
     drop(log);
-    let log = setup
-        .options(disk)
-        .open(DIRECTORY)
-        .map_err(|error| format!("G1: does not open at the end: {error}"))?;
+    let log = open().map_err(|error| format!("G1: does not open at the end: {error}"))?;
     after.check(&log).map_err(|why| format!("after appending behind the recovery: {why}"))?;
     if model.backup.is_some() || !model.backups_under_way.is_empty() {
         model.check_backup(setup.options(disk).open_read_only(BACKUP))?;
@@ -241,6 +240,9 @@ impl fmt::Display for World {
             _ => "interval",
         };
         write!(f, "seed={} durability={durability} segment={}", self.setup.seed, self.setup.segment_bytes)?;
+        if self.setup.has_journal {
+            f.write_str(" journal")?;
+        }
         let (device, usual) = (self.setup.capabilities, Capabilities::default());
         if device.sector_bytes != usual.sector_bytes {
             write!(f, " sector={}", device.sector_bytes)?;
@@ -272,6 +274,7 @@ impl FromStr for World {
             durability: Durability::Always,
             segment_bytes: 4096,
             capabilities: Capabilities::default(),
+            has_journal: false,
         };
         let (mut ops, mut crashes) = (Vec::new(), Vec::new());
         for word in text.split_whitespace() {
@@ -289,6 +292,7 @@ impl FromStr for World {
                 }
                 "segment" => setup.segment_bytes = number()?,
                 "sector" => setup.capabilities.sector_bytes = number()?,
+                "journal" => setup.has_journal = true,
                 "in-order" => setup.capabilities.directory_operations_in_order = true,
                 "sync-names" => setup.capabilities.file_sync_persists_entry = true,
                 "no-fallocate" => setup.capabilities.fallocate = false,

@@ -26,6 +26,7 @@ kafka-bench count [FLAGS]    counts the instructions of --stonelogd, for benches
 --clients N        the number of producers, and of consumers (default: 4)
 --rounds N         how often each row runs; the tables show the median (default: 1)
 --warm-up N        seconds of load before Kafka is measured, for each node (default: 60)
+--disk KIND        own, or cloud: each sync takes 1 ms more, and a node gets 3,000 a second (needs cc)
 --heap SIZE        the heap of each Kafka node (default: 1g, as in Kafka's start script)
 --jars DIR         Kafka's jars (default: target/bench-jars, fetched with mvn)
 --perf DIR         runs `perf record -g` on the servers, with one file for each measurement
@@ -37,6 +38,8 @@ RECORD-BATCH-PARTITIONS[-zstd][-cold]
                    produces and consumes: 1k-16k-10 has records of 1 KiB, batches of 16 KiB and 10
                    partitions; a batch of `one` has one record; `cold` also consumes from the disk
 latency            from producer to consumer, at 1,000 records a second
+spread-PARTITIONS  the wait of eight producers that send 5,000 small records a second, without lingering
+waiting            16 producers that each wait for one small record, in 8 partitions
 txn-1, txn-64      transactions of ten records in three partitions, from one producer and from 64
 disk               the speed of the disk alone
 On one node only:
@@ -69,6 +72,8 @@ pub struct Options {
     pub rounds: usize,
     pub warm_up: f64,
     pub heap: String,
+    /// The library that makes the syncs of the servers slow.
+    pub slow_syncs: Option<PathBuf>,
     jars: Option<PathBuf>,
     pub perf: Option<PathBuf>,
     pub results: Option<PathBuf>,
@@ -93,6 +98,7 @@ impl Options {
             rounds: 1,
             warm_up: 60.0,
             heap: "1g".into(),
+            slow_syncs: None,
             jars: None,
             perf: None,
             results: None,
@@ -119,6 +125,9 @@ impl Options {
             "--clients" => self.clients = positive(value)?,
             "--rounds" => self.rounds = positive(value)?,
             "--warm-up" => self.warm_up = seconds(value)?,
+            "--disk" if value == "own" => self.slow_syncs = None,
+            "--disk" if value == "cloud" => self.slow_syncs = Some(build_slow_syncs()?),
+            "--disk" => bail!("expected own or cloud"),
             "--heap" => self.heap = value.into(),
             "--jars" => self.jars = Some(value.into()),
             "--perf" => self.perf = Some(value.into()),
@@ -127,6 +136,13 @@ impl Options {
             _ => bail!("unknown flag; see --help"),
         }
         Ok(())
+    }
+
+    /// The command that starts a server.
+    pub fn server(&self, program: impl AsRef<Path>) -> Command {
+        let mut command = Command::new(program.as_ref());
+        command.envs(self.slow_syncs.iter().map(|library| ("LD_PRELOAD", library)));
+        command
     }
 
     /// The directory with Kafka's jars. By default they are those of the client tests, fetched once.
@@ -149,6 +165,14 @@ impl Options {
         }
         Ok(jars)
     }
+}
+
+fn build_slow_syncs() -> Result<PathBuf> {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let library = std::env::current_exe()?.with_file_name("slow_syncs.so");
+    let mut build = Command::new("cc");
+    output(build.args(["-shared", "-fPIC", "-O2", "-o"]).arg(&library).arg(folder.join("slow_syncs.c")))?;
+    Ok(library)
 }
 
 fn list<T>(text: &str, parse: impl Fn(&str) -> Result<T>) -> Result<Vec<T>> {

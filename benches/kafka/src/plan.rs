@@ -4,8 +4,12 @@ use anyhow::{Context, Result, bail, ensure};
 
 pub const DEFAULT_ROWS: &str = "disk, idle, 100-one-1, 1k-one-10, 100-16k-1, 1k-16k-1-cold, 1k-16k-10, \
     1k-16k-100-cold, 1k-16k-10-zstd, 1k-1m-1, 100-1m-10, 1k-1m-100, 1k-1m-10-zstd, latency, wide, tools, \
+    spread-1, spread-20, spread-200, spread-1000, waiting, \
     txn-1, txn-64, pass, keys, updates, catch-up, busy, failover, archive, history, requests, \
     registry-tenth, registry";
+
+/// Ends the name of a row that has run with `--disk cloud`.
+pub const ON_CLOUD: &str = "-cloud";
 
 #[derive(Clone)]
 pub struct Row {
@@ -17,6 +21,9 @@ pub struct Row {
 pub enum Kind {
     Throughput(Shape),
     Latency,
+    /// With this many partitions.
+    Spread(usize),
+    Waiting,
     /// With this many producers.
     Transactions(usize),
     Disk,
@@ -42,6 +49,7 @@ impl Row {
             "latency" => Kind::Latency,
             "txn-1" => Kind::Transactions(1),
             "txn-64" => Kind::Transactions(64),
+            "waiting" => Kind::Waiting,
             "disk" => Kind::Disk,
             "idle" => Kind::Idle,
             "wide" => Kind::Wide,
@@ -57,7 +65,10 @@ impl Row {
             "registry" => Kind::Registry(1),
             "busy" => Kind::Busy,
             "failover" => Kind::Failover,
-            _ => Kind::Throughput(Shape::parse(name)?),
+            _ => match name.strip_prefix("spread-") {
+                Some(partitions) => Kind::Spread(positive(partitions)?),
+                None => Kind::Throughput(Shape::parse(name)?),
+            },
         };
         Ok(Row { name: name.replace("-cold", ""), kind })
     }
@@ -66,6 +77,7 @@ impl Row {
         match self.kind {
             Kind::Disk => false,
             Kind::Throughput(_) | Kind::Latency | Kind::Transactions(_) => true,
+            Kind::Spread(_) | Kind::Waiting => true,
             Kind::Tools => nodes == 1,
             Kind::Registry(_) => server == "stonelogd",
             Kind::Archive | Kind::History => nodes == 1 && server == "stonelogd",

@@ -10,7 +10,7 @@ use anyhow::{Result, ensure};
 
 use crate::client::is_retriable;
 use crate::options::{Options, repository};
-use crate::plan::{Kind, Row};
+use crate::plan::{Kind, ON_CLOUD, Row};
 use crate::results::{Results, number};
 use crate::rows::{Figures, Turn, disk};
 use crate::servers::Cluster;
@@ -106,7 +106,7 @@ impl Run<'_> {
                     running.insert(Cluster::kafka(options, nodes)?)
                 }
                 None => running.insert(Cluster::stonelogd(&options.directory, nodes, || {
-                    Command::new(&options.stonelogd)
+                    options.server(&options.stonelogd)
                 })?),
             };
             if kafka && !warm && !matches!(row.kind, Kind::Idle) {
@@ -127,7 +127,8 @@ impl Run<'_> {
             if outcome.is_err() {
                 eprintln!("The last messages of the servers:\n{}", cluster.last_messages());
             }
-            self.record(server, nodes, &row.name, outcome)?;
+            let disk = if options.slow_syncs.is_some() { ON_CLOUD } else { "" };
+            self.record(server, nodes, &format!("{}{disk}", row.name), outcome)?;
             running.take_if(|_| alone);
             sync_filesystem(&options.directory)?;
         }

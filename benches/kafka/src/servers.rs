@@ -191,7 +191,7 @@ impl Cluster {
 
 /// The command that runs one of Kafka's classes.
 pub fn java(options: &Options, flags: &[&str], class: &str) -> Result<Command> {
-    let mut command = Command::new("java");
+    let mut command = options.server("java");
     command.args(flags).arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=warn");
     command.arg("-cp").arg(options.jars()?.join("*")).arg(class);
     Ok(command)

@@ -53,6 +53,23 @@ pub trait Kind: Sync {
 
     /// Opens or creates the log in this directory. Reads see all appended records.
     fn open(&self, directory: &Path, mode: Mode) -> Result<Box<dyn Subject>>;
+
+    /// Opens or creates `count` logs that share their syncs.
+    fn open_many(&self, _directory: &Path, _count: usize) -> Result<Box<dyn Logs>> {
+        Err(Unsupported.into())
+    }
+}
+
+/// Many open logs, which are numbered from 0.
+pub trait Logs: Send + Sync {
+    /// Appends the record `nth` of one log, and returns when it is durable.
+    fn append(&self, log: usize, nth: u64, payload: &[u8]) -> Result<()>;
+
+    /// Calls `visit` for every record, log by log. Returns the number of records.
+    fn scan(&self, visit: &mut dyn FnMut(&[u8])) -> Result<u64>;
+
+    /// Closes all logs cleanly.
+    fn close(self: Box<Self>) -> Result<()>;
 }
 
 /// An open log. Records are numbered from 0 in the order of their appends.

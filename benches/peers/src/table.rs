@@ -100,6 +100,14 @@ pub const GROUPS: &[Group] = &[
         ],
     },
     Group {
+        title: "Durable appends of 128 B from 50 threads, by number of logs (records/s)",
+        beside: Beside::Audit,
+        rows: &[
+            row("100 logs", "logs-100", "rate", Unit::Rate),
+            row("1,000", "logs-1000", "rate", Unit::Rate),
+        ],
+    },
+    Group {
         title: "Durable appends of 128 B with tickets, by number of open tickets (records/s)",
         beside: Beside::Audit,
         rows: &[

@@ -14,6 +14,7 @@ use crate::config::Config;
 use crate::files::identity::Identity;
 use crate::files::ledger::{Fence, Ledger};
 use crate::files::space::Space;
+use crate::files::{journal, witnesses};
 use crate::host::core::Host;
 use crate::host::placement::layout::admit;
 use crate::net::gate::{Gate, KEYS};
@@ -28,6 +29,7 @@ use crate::replica::retention::holds::Holds;
 use crate::replica::storage::recent::Budget;
 use crate::support::error::{Error, Result};
 use crate::support::io::{Io, with_path_if_denied};
+use crate::support::seed::small_in_tests;
 
 /// A cluster node that runs inside your process.
 ///
@@ -85,8 +87,10 @@ impl Node {
         let ledger = Arc::new(ledger);
         let identity = OwnIdentity::new(address, run, identity, file, ledger.clone(), io);
         let space = Arc::new(space);
+        let (witnesses, changed_witnesses) = tokio::sync::mpsc::unbounded_channel();
         let shared = Shared {
             raft,
+            witnesses,
             peers: Arc::new(Peers::new(transport, identity, ledger, gate)),
             holds: Arc::new(Holds::new(config.is_archived, space.clone())),
             space,
@@ -104,7 +108,12 @@ impl Node {
         let node = Node { host: host.clone() };
         host.tasks.spawn(serve(listener, host.shared.peers.clone(), Arc::new(Reads(Arc::downgrade(&host)))));
         host.tasks.spawn(crate::files::space::watch(host.shared.space.clone(), io));
+        host.tasks.spawn(witnesses::keep(changed_witnesses, host.shared.peers.ledger.clone(), io));
         host.start().await?;
+        if let Some(journal) = host.shared.config.journal.get() {
+            let peers = host.shared.peers.clone();
+            host.tasks.spawn(journal::allow_at_level(journal.clone(), move || peers.level()));
+        }
         host.tasks.spawn(crate::api::reports::status::report(Arc::downgrade(&host)));
         Ok(node)
     }
@@ -302,6 +311,14 @@ fn prepare(config: &Config, run: u64) -> io::Result<Prepared> {
     space.spend(|| ledger.save())?;
     let identity = space.spend(|| Identity::start(&file, config.id, &**disk))?;
     let gate = space.spend(|| open_gate(config))?;
+    if config.shares_syncs
+        && let Some(opened) = journal::open(disk, &config.directory, config.segment_bytes)
+    {
+        if small_in_tests(config.id % 2 == 1, false) {
+            opened.share_always();
+        }
+        config.journal.get_or_init(|| opened);
+    }
     Ok(Prepared { lock, identity, ledger, space, gate })
 }
 

@@ -1,11 +1,13 @@
 //! The files that a node keeps in addition to its logs.
 //!
 //! `sidecar` replaces a small file atomically. `identity` stores the node's identity in a sidecar
-//! file. `space` keeps a reserve of disk space. `logs` lists the node's logs. `witness` and
-//! `ledger` let a node notice that it has lost data. `unfinished` and `recovered` are what the tools
-//! tell the next start. `tree` handles whole directories.
+//! file. `space` keeps a reserve of disk space. `logs` lists the node's logs. `journal` lets them share
+//! their syncs. `witness` and `ledger` let a node notice that it has lost data, and `witnesses` saves the
+//! former. `unfinished` and `recovered` are what the tools tell the next start. `tree` handles whole
+//! directories.
 
 pub(crate) mod identity;
+pub(crate) mod journal;
 pub(crate) mod ledger;
 pub(crate) mod logs;
 pub(crate) mod recovered;
@@ -14,3 +16,4 @@ pub(crate) mod space;
 pub(crate) mod tree;
 pub(crate) mod unfinished;
 pub(crate) mod witness;
+pub(crate) mod witnesses;

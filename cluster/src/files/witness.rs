@@ -8,13 +8,13 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use bytes::Bytes;
 use stonelog::disk::{
     Disk, DiskFile, OpenMode, read_up_to, retry_interrupted, sync_dir, sync_file, write_all_at,
 };
-use tokio::sync::Notify;
+use tokio::sync::mpsc::UnboundedSender;
 
 use crate::format::codec::{Malformed, Put, Reader};
 use crate::format::ids::{LogId, Vote, log_id, put_log_id};
@@ -73,9 +73,16 @@ struct Memory {
     committed: Option<LogId>,
     /// How often the log was shortened. A flush that began before must not raise the witness.
     cuts: u64,
+    /// What the file has, and what the keeper has last found here.
+    written: Option<Seen>,
+    kept: Option<Seen>,
 }
 
 impl Memory {
+    fn of(seen: Seen) -> Memory {
+        Memory { seen, committed: seen.committed, ..Memory::default() }
+    }
+
     fn follow_commit(&mut self) {
         if self.committed <= self.seen.last {
             self.seen.committed = self.committed;
@@ -92,8 +99,16 @@ pub(crate) struct Witness {
     file: Mutex<Option<Arc<dyn DiskFile>>>,
     memory: Mutex<Memory>,
     unsynced: AtomicBool,
-    /// Signals a commit position that may not be written yet.
-    pub(crate) commits: Notify,
+    keeper: OnceLock<Keeper>,
+    is_with_keeper: AtomicBool,
+    is_waiting_for_sync: AtomicBool,
+}
+
+/// The way to the task in `witnesses`.
+#[derive(Debug)]
+struct Keeper {
+    changed: UnboundedSender<Arc<Witness>>,
+    witness: Weak<Witness>,
 }
 
 impl Witness {
@@ -118,10 +133,53 @@ impl Witness {
             disk: disk.clone(),
             path,
             file: Mutex::new(Some(file)),
-            memory: Mutex::new(Memory { seen, committed: seen.committed, cuts: 0 }),
+            memory: Mutex::new(Memory::of(seen)),
             unsynced: AtomicBool::new(false),
-            commits: Notify::new(),
+            keeper: OnceLock::new(),
+            is_with_keeper: AtomicBool::new(false),
+            is_waiting_for_sync: AtomicBool::new(false),
         })
+    }
+
+    /// From now on, the witness sends itself to `changed` when it needs a write or a sync.
+    pub(crate) fn keep_with(self: &Arc<Witness>, changed: UnboundedSender<Arc<Witness>>) {
+        self.keeper.get_or_init(|| Keeper { changed, witness: Arc::downgrade(self) });
+        self.tell_keeper();
+    }
+
+    fn tell_keeper(&self) {
+        if let Some(Keeper { changed, witness }) = self.keeper.get()
+            && !self.is_with_keeper.swap(true, Ordering::AcqRel)
+            && let Some(witness) = witness.upgrade()
+        {
+            // Only a node that stops has no keeper, and its logs then save their witnesses.
+            let _ = changed.send(witness);
+        }
+    }
+
+    /// For the keeper. Returns whether the witness has changed since its last call.
+    pub(crate) fn write_if_changed(&self) -> io::Result<bool> {
+        self.is_with_keeper.swap(false, Ordering::AcqRel);
+        let file = lock(&self.file);
+        let Some(file) = file.as_ref() else { return Ok(false) };
+        let mut memory = lock(&self.memory);
+        let seen = Some(memory.seen);
+        let is_written = memory.written == seen;
+        let is_new = std::mem::replace(&mut memory.kept, seen) != seen;
+        drop(memory);
+        if !is_written {
+            self.write_to(&**file)?;
+        }
+        Ok(is_new)
+    }
+
+    /// For the keeper. Returns `false` if the witness needs no sync, or is waiting already.
+    pub(crate) fn begin_waiting_for_sync(&self) -> bool {
+        self.is_unsynced() && !self.is_waiting_for_sync.swap(true, Ordering::AcqRel)
+    }
+
+    pub(crate) fn end_waiting_for_sync(&self) {
+        self.is_waiting_for_sync.store(false, Ordering::Release);
     }
 
     pub(crate) fn seen(&self) -> Seen {
@@ -142,7 +200,8 @@ impl Witness {
         let mut memory = lock(&self.memory);
         memory.committed = committed;
         memory.follow_commit();
-        self.commits.notify_one();
+        drop(memory);
+        self.tell_keeper();
     }
 
     /// Notes that the entries up to `last` are durable. `cuts` dates from their submission.
@@ -178,7 +237,7 @@ impl Witness {
 
     /// Durably replaces all that the witness says. Call this only while openraft is not running.
     pub(crate) fn reset(&self, seen: Seen) -> io::Result<()> {
-        *lock(&self.memory) = Memory { seen, committed: seen.committed, cuts: 0 };
+        *lock(&self.memory) = Memory::of(seen);
         self.write()?;
         self.sync()
     }
@@ -187,7 +246,16 @@ impl Witness {
     pub(crate) fn write(&self) -> io::Result<()> {
         let file = lock(&self.file);
         let file = file.as_ref().ok_or_else(|| io::Error::other("the log is closed"))?;
-        write_all_at(&**file, &self.seen().encode(), 0)?;
+        self.write_to(&**file)?;
+        self.tell_keeper();
+        Ok(())
+    }
+
+    /// The caller must hold the lock of the file.
+    fn write_to(&self, file: &dyn DiskFile) -> io::Result<()> {
+        let seen = self.seen();
+        write_all_at(file, &seen.encode(), 0)?;
+        lock(&self.memory).written = Some(seen);
         self.unsynced.store(true, Ordering::Release);
         Ok(())
     }

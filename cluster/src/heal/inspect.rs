@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex};
 
 use openraft::LogIdOptionExt;
 use stonelog::disk::{retry_interrupted, sync_dir};
+use stonelog::internals::recovery::replay_journal;
 use stonelog::{DamagePolicy, Options, ReadMode};
 
 use crate::config::Config;
@@ -19,7 +20,7 @@ use crate::files::tree::{create_all, files_in, remove_tree};
 use crate::files::witness::{Seen, Witness};
 use crate::format::entry::Entry;
 use crate::format::ids::{LogId, Vote, higher};
-use crate::format::state::State;
+use crate::format::state::{CATALOGUE, State};
 use crate::replica::storage::machine::{Applied, Files, load};
 use crate::replica::storage::store::{Store, intact};
 use crate::support::error::Error;
@@ -82,7 +83,12 @@ pub(crate) fn options(config: &Config) -> Options {
 }
 
 fn open_store(config: &Config, name: &str, witness: &Arc<Witness>, limit: u64) -> io::Result<Arc<Store>> {
-    let log = options(config).open(directory(config, name))?;
+    // A node needs its catalogue to heal the other logs, so that one depends on no journal.
+    let options = match config.journal.get().filter(|_| name != CATALOGUE) {
+        Some(journal) => options(config).journal(journal),
+        None => options(config),
+    };
+    let log = options.open(directory(config, name))?;
     // This removes nothing. It fails if the log has lost an unknown number of entries.
     match log.truncate_back(log.offsets().end) {
         Err(error @ stonelog::Error::ReadOnly { .. }) => {
@@ -281,6 +287,10 @@ fn set_aside(config: &Config, name: &str) -> io::Result<()> {
     let mut files = files_in(disk, &from)?;
     if files.is_empty() {
         return Ok(());
+    }
+    // The moved files will not find their journal.
+    if let Err(error) = replay_journal(disk, &from) {
+        tracing::warn!(log = name, %error, "the files that are set aside may lack their newest entries");
     }
     let inner = Path::new("damaged").join(name).join(format!("{:016x}", disk.random()));
     create_all(disk, &config.directory, &inner)?;

@@ -9,6 +9,7 @@ use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
 use stonelog::disk::DiskLock;
 
+use crate::files::journal;
 use crate::format::state::CATALOGUE;
 use crate::heal::monitors::announce_generations;
 use crate::host::catalogue::LogNames;
@@ -150,8 +151,10 @@ impl Host {
             stream::iter(closing).for_each_concurrent(AT_A_TIME, |closing| closing).await;
             self.tasks.finish().await;
             let (open, ledger) = (self.logs.take_files(), self.shared.peers.ledger.clone());
+            let config = self.shared.config.clone();
             let closed = Io::of(&*self.shared.config.disk).run(move || {
                 open.iter().for_each(|found| found.close());
+                config.journal.get().into_iter().for_each(journal::close);
                 if ledger.is_unsaved() { ledger.save().map(drop) } else { Ok(()) }
             });
             if let Err(error) = closed.await {
@@ -168,6 +171,16 @@ impl Host {
         self.logs.clear();
         self.shared.peers.links.close();
         self.shared.peers.ledger.close();
+        self.close_journal_soon();
         lock(&self.lock).take();
+    }
+
+    /// Handles of the node can outlive it. They must not keep the journal from the next node.
+    fn close_journal_soon(&self) {
+        let Some(open) = self.shared.config.journal.get().cloned() else { return };
+        match (Io::of(&*self.shared.config.disk), tokio::runtime::Handle::try_current()) {
+            (Io::Threads, Ok(runtime)) => drop(runtime.spawn_blocking(move || journal::close(&open))),
+            _ => journal::close(&open),
+        }
     }
 }

@@ -20,6 +20,7 @@ use tokio::time::Instant;
 
 use crate::config::Config;
 use crate::files::space::Space;
+use crate::files::witness::Witness;
 use crate::format::ids::{LogId, Vote};
 use crate::format::messages::appended::Appended;
 use crate::format::messages::wire::{Answer, Proposed, Reply, Request};
@@ -88,6 +89,8 @@ pub(crate) struct Group {
 pub(crate) struct Shared {
     pub(crate) config: Arc<Config>,
     pub(crate) raft: Arc<openraft::Config>,
+    /// Gets each witness that has changed.
+    pub(crate) witnesses: mpsc::UnboundedSender<Arc<Witness>>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) space: Arc<Space>,
     pub(crate) holds: Arc<Holds>,
@@ -489,9 +492,9 @@ fn start_tasks(
 ) -> JoinSet<()> {
     use crate::support::runtime::spawn_in;
     let (Proposer { raft, applied, rest, .. }, mut tasks) = (&proposer, JoinSet::new());
-    let (config, ledger) = (shared.config.clone(), shared.peers.ledger.clone());
+    let config = shared.config.clone();
     spawn_in(&mut tasks, duties::purge(raft.clone(), applied.clone(), store.clone(), Arc::new(hold)));
-    spawn_in(&mut tasks, duties::keep_witness(store.clone(), ledger, rest.clone()));
+    store.witness.keep_with(shared.witnesses.clone());
     let (raft, applied, store, space) = (raft.clone(), applied.clone(), store.clone(), shared.space.clone());
     let compactor = Compactor {
         config,

@@ -125,6 +125,9 @@ codes! {
     TailMoved "E-TAIL-MOVED" "the newest records were moved to another file or byte position"
         "the log would be opened without these records"
         Likely "it is also possible that these records were appended to a copy of this log",
+    Journal "E-JOURNAL" "the log was not closed, and its shared journal is missing or damaged"
+        "any number of the newest records can be missing"
+        Certain "the MANIFEST names the journal, and a crash cannot remove it",
     Unreadable "E-UNREADABLE" "the disk cannot read some bytes"
         "no known record is in these bytes"
         Likely "the read may succeed later, or on another machine",
@@ -158,6 +161,9 @@ codes! {
     Unclean "N-UNCLEAN" "the log was not closed"
         "none. Acknowledged records survive a crash"
         Certain "the MANIFEST does not end with a 'log closed' entry",
+    Linked "N-JOURNAL" "the log shares a journal with other logs"
+        "the check has read the newest records through that journal"
+        Certain "the file JOURNAL exists",
     InUse "N-IN-USE" "a program has the log open for writing"
         "this result may already be outdated"
         Likely "the program may have closed the log after the check",

@@ -240,6 +240,9 @@ impl<'a> Lister<'a> {
                 let finding = new(Code::Gap, self.see_the_plan()).proven(proven_end);
                 Finding { file: None, segment: None, ..finding }
             }
+            DamageKind::Journal => {
+                Finding::new(Code::Journal, &damage.what, self.see_the_plan()).in_file(manifest::FILE_NAME)
+            }
             DamageKind::Unreadable => return self.unreadable_ranges(id, damage, &proven_end),
             _ => new(Code::FrameHeader, self.see_the_plan()).proven(proven_end),
         };
@@ -532,6 +535,10 @@ impl<'a> Lister<'a> {
                 "the log changed during the check, so unfinished writes can look like damage",
                 "check again when no program writes to the log",
             ));
+        }
+        if self.seen.findings.listing.journal && state.closed.is_none() && state.journal.is_none() {
+            let next = "move or copy the log only together with its journal, until the log is closed";
+            self.found.push(Finding::new(Code::Linked, Code::Linked.meaning(), next).in_file(names::JOURNAL));
         }
         if state.closed.is_none() && !self.seen.is_live() {
             let beyond = assessment.valid_end.saturating_sub(assessment.proven_end);

@@ -295,7 +295,13 @@ fn repair_and_undo_output_follows_its_schema() {
             assert_eq!(code, 0, "log-repair undo {told}, after {options:?}: {shown:?}");
             let (code, undone) = judge.document("undo", &["undo", log, "--apply", "--json"]);
             assert_eq!(code, 1, "log-repair undo {told} --apply, after {options:?}: {undone:?}");
-            assert!(files(Path::new(log)) == before, "log-repair undo {told}, after {options:?}");
+            // The writes of a shared journal stay in the stores.
+            let is_replayed = told.ends_with("journal-power-cut");
+            assert_eq!(
+                files(Path::new(log)) != before,
+                is_replayed,
+                "log-repair undo {told}, after {options:?}"
+            );
         }
     }
     assert!(lost > 20 && judge.count("undo") > 80, "{lost} with losses, {:?}", judge.documents);

@@ -318,7 +318,8 @@ impl Terms for Kafka {
     }
 
     fn after_doubt(&self) -> &str {
-        "The lost entries may have changed the retention limits. The next start sets them again."
+        "The lost entries may have changed the retention limits. The next start sets them again. A batch \
+         that a producer still retries can be stored twice."
     }
 }
 

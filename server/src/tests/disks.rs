@@ -8,8 +8,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use stonelog::disk::sim::SimDisk;
-use stonelog::disk::{Disk, OpenMode};
+use stonelog::disk::sim::{Loss, SimDisk};
+use stonelog::disk::{Disk, Entered, OpenMode, read_up_to};
+use stonelog::internals::recovery::{replay_journal, through_journal};
 use stonelog_cluster::sim::{Intact, intact_entries};
 use tokio::time::Instant;
 
@@ -44,6 +45,8 @@ pub enum Damage {
     Snapshot,
     Checkpoint,
     Directory,
+    /// A power cut, after which the node's journal is gone. That hits all logs which have used it.
+    Journal,
 }
 
 fn files(disk: &SimDisk, directory: &Path) -> Vec<PathBuf> {
@@ -139,27 +142,66 @@ fn spoil_file(disk: &SimDisk, file: &Path, damage: Damage) {
 /// Returns the records of the entries that cannot be read any more. `None` if the log has nothing of that kind.
 pub fn damage(disk: &SimDisk, log: &str, damage: Damage) -> Option<Numbers> {
     let states = files(disk, Path::new("/data/state"));
-    let own = files(disk, &Path::new("/data/logs").join(log));
-    for file in states.iter().chain(&own) {
+    for file in states.iter().chain(&files(disk, &Path::new("/data/logs").join(log))) {
         // A file whose sync has failed before stays as it is.
         let _ = disk.open(file, OpenMode::ReadWrite).and_then(|file| file.sync());
     }
+    if damage == Damage::Journal {
+        return lose_journal(disk);
+    }
+    if !matches!(damage, Damage::AnyEntry | Damage::Manifest | Damage::Directory) {
+        unlink(disk, log);
+    }
+    let own = files(disk, &Path::new("/data/logs").join(log));
     let stores = ending(disk, &own, ".store", 1200);
     let state = |kind| ending(disk, &states, &format!("{log}.{kind}"), 40).pop();
-    let mut lost = entries(disk, "/data", log);
+    let before = entries(disk, "/data", log);
     match damage {
         Damage::AnyEntry => spoil_file(disk, &pick(&stores)?, damage),
         Damage::MiddleEntry => spoil_file(disk, stores.get(stores.len() / 2)?, damage),
         Damage::RecentEntry | Damage::LastEntry => spoil_file(disk, stores.iter().max()?, damage),
         Damage::NewestOfKind(_) | Damage::LastSurvivors | Damage::FirstSurvivors => {
-            spoil_newest(disk, &ending(disk, &own, ".store", 0), &lost, damage)?;
+            spoil_newest(disk, &ending(disk, &own, ".store", 0), &before, damage)?;
         }
         Damage::Manifest => spoil_file(disk, &ending(disk, &own, "MANIFEST", 40).pop()?, damage),
         Damage::Snapshot => spoil_file(disk, &state("snapshot")?, damage),
         Damage::Checkpoint => spoil_file(disk, &state("checkpoint")?, damage),
         Damage::Directory => own.iter().for_each(|file| disk.remove_file(file).unwrap()),
+        Damage::Journal => unreachable!(),
     }
+    Some(lost_since(disk, log, before))
+}
+
+fn lost_since(disk: &SimDisk, log: &str, mut before: BTreeMap<u64, Intact>) -> Numbers {
     let left = entries(disk, "/data", log);
-    lost.retain(|index, _| !left.contains_key(index));
-    Some(lost.into_values().flat_map(copies).map(|(number, _)| number).collect())
+    before.retain(|index, _| !left.contains_key(index));
+    before.into_values().flat_map(copies).map(|(number, _)| number).collect()
+}
+
+/// Makes a log look as if it had never used the journal, which would undo damage to its newest entries.
+fn unlink(disk: &SimDisk, log: &str) {
+    let directory = Path::new("/data/logs").join(log);
+    let link = directory.join("JOURNAL");
+    if disk.read_file(&link).is_none() || replay_journal(disk, &directory).is_err() {
+        return;
+    }
+    let manifest = directory.join("MANIFEST");
+    let view = through_journal(disk, &Entered { disk: Arc::new(disk.clone()), directory }).unwrap();
+    let Ok(file) = view.disk.open(&manifest, OpenMode::Read) else { return };
+    let mut head = [0; 512];
+    read_up_to(&*file, &mut head, 0).unwrap();
+    disk.overwrite(&manifest, 0, head).unwrap();
+    disk.remove_file(link).unwrap();
+}
+
+fn lose_journal(disk: &SimDisk) -> Option<Numbers> {
+    let is_linked = |log: &String| disk.read_file(format!("/data/logs/{log}/JOURNAL")).is_some();
+    let linked: Vec<String> = logs(disk).into_iter().filter(is_linked).collect();
+    if linked.is_empty() {
+        return None;
+    }
+    let before: Vec<_> = linked.iter().map(|log| entries(disk, "/data", log)).collect();
+    disk.power_loss(Loss::Nothing);
+    files(disk, Path::new("/data/journal")).iter().for_each(|file| disk.remove_file(file).unwrap());
+    Some(linked.iter().zip(before).flat_map(|(log, before)| lost_since(disk, log, before)).collect())
 }

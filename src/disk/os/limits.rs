@@ -37,6 +37,15 @@ impl OsDisk {
         allowed.map_or(4 * MOST_OPEN_FILES, |allowed| usize::try_from(allowed).unwrap_or(usize::MAX))
     }
 
+    /// The most stores that the logs of one journal leave unsynced. Each of them stays open.
+    pub(crate) fn most_unsynced_files() -> usize {
+        let pooled = match LIMIT.load(Ordering::Relaxed) {
+            NOT_SET => default_limit(),
+            limit => limit,
+        };
+        pooled.max(OsDisk::allowed_open_files() / 16)
+    }
+
     /// Sets the maximum number of open files for all logs of this process together. Above the
     /// limit, the logs close the least recently used files. The logs open these files again when
     /// they need them. The default is a quarter of `ulimit -n`, but at most 256.

@@ -144,7 +144,7 @@ impl Core {
             }
             // Normally, a waiting thread runs the commit, but the caller of `submit` does not wait.
             if self.shared.options.durability == Durability::Always {
-                self.shared.tasks.commit.demand();
+                self.writer.commit_in_background();
             }
             if self.shared.background == Background::Inline {
                 self.run_background();

@@ -13,17 +13,19 @@
 use std::sync::{Arc, Weak};
 
 use crate::disk::Background;
+use crate::engine::core::rounds::Rounds;
 use crate::engine::core::{Core, Parts};
 use crate::engine::pool::Tasks;
 use crate::engine::pool::busy_threads::Users;
 use crate::engine::pool::threads::{self, Pool, Task};
 use crate::engine::wait::group::Group;
+use crate::engine::write::member::Membership;
 use crate::error::{Error, Result};
 use crate::options::Durability;
 use crate::support::sync::OnceLock;
 
 /// Creates the tasks that run on the threads of `pool`.
-fn tasks_on(pool: &Arc<Pool>, this: &Weak<Core>) -> Tasks {
+fn tasks_on(pool: &Arc<Pool>, this: &Weak<Core>, rounds: Option<Arc<Rounds>>) -> Tasks {
     let users = Arc::<Users>::default();
     let task = |work: fn(&Core)| {
         let (core, users) = (this.clone(), users.clone());
@@ -39,8 +41,11 @@ fn tasks_on(pool: &Arc<Pool>, this: &Weak<Core>) -> Tasks {
         let _using = using.enter();
         queued.upgrade().iter().for_each(|core| core.run_turns());
     });
+    let sharing = this.clone();
+    let writer = move || sharing.upgrade().map(|core| core.writer.clone());
     Tasks {
         turns,
+        commit_together: rounds.map(|rounds| rounds.seat(writer, users.clone())),
         commit: task(commit),
         values: task(|core| core.changes.store_waiting_values()),
         keep: task(keep),
@@ -89,6 +94,9 @@ fn commit(core: &Core) {
 }
 
 fn keep(core: &Core) {
+    if let Err(error) = core.upkeep.link_if_wanted() {
+        core.shared.upkeep_failed("linking the log to its journal", &error);
+    }
     // Do not propagate the error. If the disk is full, a later append will fail when it needs a new
     // segment.
     if let Err(error) = core.upkeep.keep(None) {
@@ -107,12 +115,17 @@ impl Core {
     ///
     /// # Errors
     /// Returns an error if the operating system cannot start a thread.
-    pub(crate) fn serve(parts: Parts) -> Result<Arc<Core>> {
+    pub(crate) fn serve(
+        parts: Parts,
+        membership: Option<Membership>,
+        rounds: Option<Arc<Rounds>>,
+    ) -> Result<Arc<Core>> {
         let has_threads = parts.options.disk.background() == Background::Threads && parts.manifest.is_some();
         let failed = |error| Error::io("starting a thread for", &parts.place.directory, None, error);
         let pool = has_threads.then(threads::of_process).transpose().map_err(failed)?;
         let core = Arc::new_cyclic(|this| {
-            Core::new(parts, pool.map_or_else(Tasks::default, |pool| tasks_on(&pool, this)))
+            let tasks = pool.map_or_else(Tasks::default, |pool| tasks_on(&pool, this, rounds));
+            Core::new(parts, tasks, membership)
         });
         let has_work = core.upkeep.has_work();
         core.upkeep.report_consumers();
@@ -167,6 +180,9 @@ impl Core {
         if self.shared.tasks.keep.is_demanded() && comes(2) {
             self.shared.tasks.keep.take();
             keep(self);
+        }
+        if let Some(member) = self.writer.member() {
+            member.journal().run_background();
         }
     }
 }

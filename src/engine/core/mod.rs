@@ -7,6 +7,7 @@ mod append;
 mod background;
 mod calls;
 mod order;
+pub(super) mod rounds;
 pub(super) mod turns;
 
 use std::collections::BTreeMap;
@@ -25,6 +26,7 @@ use crate::engine::upkeep::Upkeep;
 use crate::engine::values::Values;
 use crate::engine::wait::group::Group;
 use crate::engine::write::Writer;
+use crate::engine::write::member::{Member, Membership};
 use crate::error::{Error, Result};
 use crate::manifest::file::ManifestFile;
 use crate::options::Options;
@@ -65,12 +67,13 @@ pub(crate) struct Core {
 }
 
 impl Core {
-    fn new(parts: Parts, tasks: Tasks) -> Core {
+    fn new(parts: Parts, tasks: Tasks, membership: Option<Membership>) -> Core {
         let Parts { place, options, manifest, tail, view, values, unlinked, is_live } = parts;
         let shared =
             Arc::new(Shared::new(place, options, manifest.is_some(), view, tail.next_offset(), tasks));
         let values = Arc::new(Values::new(&values));
-        let writer = Arc::new(Writer::new(&shared, &values, tail));
+        let member = membership.map(|membership| Member::new(membership, shared.place.disk.clone()));
+        let writer = Arc::new(Writer::new(&shared, &values, tail, member));
         let reads = Arc::new(Reads::new(&shared, &values, &writer, is_live));
         let upkeep = Arc::new(Upkeep::new(&shared, &values, &writer, manifest, unlinked));
         let changes = Changes::new(&shared, &values, &writer, &upkeep);

@@ -21,11 +21,17 @@ pub(crate) struct Opened {
     pub(crate) lock: Option<Box<dyn DiskLock>>,
     /// Whether the log shows no records until its first refresh, because a writer was at work.
     pub(crate) needs_refresh: bool,
+    /// The number that the log had in a shared journal, whose part it no longer needs.
+    pub(crate) replayed: Option<u64>,
 }
 
 impl Opened {
     pub(crate) fn is_read_only(&self) -> bool {
         self.parts.manifest.is_none()
+    }
+
+    pub(crate) fn place(&self) -> &Place {
+        &self.parts.place
     }
 }
 

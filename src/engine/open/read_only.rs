@@ -14,6 +14,7 @@ use crate::engine::tail::{Gate, Sizes, Tail};
 use crate::error::{Error, Result};
 use crate::manifest::{Reading, State};
 use crate::options::{DamagePolicy, Options};
+use crate::recovery::redo::{Cache, Redo};
 use crate::recovery::verdict::Assessment;
 use crate::recovery::{self, Findings, Inspected, Recovery, refuse_unfinished};
 use crate::segment::store::{FIRST_FRAME, Store};
@@ -23,12 +24,15 @@ use crate::support::mutant::{self, Mutant};
 const OPENED_READ_ONLY: &str = "it was opened read-only";
 
 /// Opens a log for reading only.
-pub(crate) fn open_read_only(options: &Options, directory: &Path) -> Result<Opened> {
+pub(crate) fn open_read_only(options: &Options, directory: &Path, cache: Cache<'_>) -> Result<Opened> {
     let no_log = || Error::NoLog { directory: directory.to_path_buf() };
+    let outside = options.disk.as_ref();
     let (options, directory) = &match enter(options, directory) {
         Err(error) if error.is_not_found() => return Err(no_log()),
         entered => entered?,
     };
+    let redo = Redo::find(outside, options.disk.as_ref(), directory, cache)?;
+    let options = &Options { disk: Arc::new(redo.view(options.disk.clone(), directory)), ..options.clone() };
     let inspected = recovery::inspect_beside_writer(options.disk.as_ref(), directory);
     // While this process was reading the files, a new repair may have moved them. So check for a
     // repair after reading, not before.
@@ -46,7 +50,7 @@ pub(crate) fn open_read_only(options: &Options, directory: &Path) -> Result<Open
         match as_inspected(options, directory, &findings, OPENED_READ_ONLY) {
             Ok((parts, recovery)) => {
                 let parts = Parts { is_live: true, ..parts };
-                return Ok(Opened { parts, recovery, lock: None, needs_refresh: false });
+                return Ok(Opened { parts, recovery, lock: None, needs_refresh: false, replayed: None });
             }
             // The writer has deleted a store since the inspection.
             Err(error) if error.is_not_found() => {}
@@ -59,7 +63,7 @@ pub(crate) fn open_read_only(options: &Options, directory: &Path) -> Result<Open
     let view = View { damaged: state.damaged.clone(), ..View::empty(state.front, &state.history) };
     let recovery = report(&findings, state, assessment, &view);
     let parts = Parts { is_live: true, ..parts(options, place, state, view, state.front, OPENED_READ_ONLY) };
-    Ok(Opened { parts, recovery, lock: None, needs_refresh: true })
+    Ok(Opened { parts, recovery, lock: None, needs_refresh: true, replayed: None })
 }
 
 fn refuse_damage(

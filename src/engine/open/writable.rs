@@ -19,6 +19,7 @@ use crate::manifest::log_directory::{self, durable_directory};
 use crate::manifest::{Epoch, Reading, State};
 use crate::options::Options;
 use crate::recovery::apply::{Applied, apply, make_room};
+use crate::recovery::redo::{Cache, Redo};
 use crate::recovery::verdict::Verdict;
 use crate::recovery::{self, Depth, Findings, Plan, Planned, Recovery, Thrift, refuse_unfinished};
 use crate::segment::store::Store;
@@ -26,13 +27,14 @@ use crate::segment::{self, Segment};
 use crate::support::mutant::{self, Mutant};
 
 /// Opens a log for reading and writing.
-pub(crate) fn open(options: &Options, directory: &Path) -> Result<Opened> {
+pub(crate) fn open(options: &Options, directory: &Path, cache: Cache<'_>) -> Result<Opened> {
     let no_log = || Error::NoLog { directory: directory.to_path_buf() };
     if options.creates {
         durable_directory(options.disk_to_use().as_ref(), directory)?;
     } else if !recovery::unfinished::exists(options.disk.as_ref(), directory)? {
         return Err(no_log());
     }
+    let outside = options.disk.as_ref();
     let (options, directory) = &enter(options, directory)?;
     let disk = options.disk.as_ref();
     if !options.creates && is_without_log(disk, directory)? {
@@ -42,20 +44,28 @@ pub(crate) fn open(options: &Options, directory: &Path) -> Result<Opened> {
     if !mutant::on(Mutant::RepairOpenUnrefused) {
         refuse_unfinished(disk, directory)?;
     }
-    let findings = recovery::inspect(disk, directory, Depth::Opening)?;
+    // The plan comes from a view, so that a log which is refused stays unchanged.
+    let redo = Redo::find(outside, disk, directory, cache)?;
+    let view = Arc::new(redo.view(options.disk.clone(), directory));
+    let findings = recovery::inspect(view.as_ref(), directory, Depth::Opening)?;
+    let mut replayed = None;
     let (parts, recovery) = match recovery::plan(&findings, options.on_damage)? {
         Planned::Begin if !options.creates => return Err(no_log()),
         Planned::Begin => begin(options, directory)?,
-        Planned::Proceed(plan) => recover(options, directory, &findings, *plan)?,
+        Planned::Proceed(plan) => {
+            redo.replay(disk, directory)?;
+            replayed = redo.member();
+            recover(options, directory, &findings, *plan)?
+        }
         Planned::ReadsOnly(damage) => {
             tracing::error!(%damage, "the number of lost records is unknown, so the log is read-only");
             let why = "acknowledged records are missing, and their number is unknown. To copy the intact records, \
                        use log-repair salvage";
-            as_inspected(options, directory, &findings, why)?
+            as_inspected(&Options { disk: view, ..options.clone() }, directory, &findings, why)?
         }
     };
     tracing::info!(directory = %directory.display(), %recovery, "opened");
-    Ok(Opened { parts, recovery, lock: Some(held), needs_refresh: false })
+    Ok(Opened { parts, recovery, lock: Some(held), needs_refresh: false, replayed })
 }
 
 /// Whether `directory` has no trace of a log. Call this before taking the lock, which writes a file.

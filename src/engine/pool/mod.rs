@@ -18,6 +18,8 @@ use threads::Task;
 pub(crate) struct Tasks {
     /// Commits records, unless a caller's thread runs the commit.
     pub(crate) commit: Arc<Task>,
+    /// Asks for a commit together with the other logs of a shared journal.
+    pub(crate) commit_together: Option<Box<dyn Fn() + Send + Sync>>,
     /// Writes named values, unless a caller's thread writes them.
     pub(crate) values: Arc<Task>,
     /// Seals segments, prepares new ones, and removes files.

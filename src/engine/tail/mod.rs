@@ -223,6 +223,11 @@ impl Tail {
         self.pending_bytes > 0 && self.pending_bytes + bytes > MOST_PENDING_BYTES
     }
 
+    /// The size of the encoded records that are not written yet.
+    pub(crate) fn pending_bytes(&self) -> u64 {
+        self.pending_bytes
+    }
+
     pub(crate) fn has_pending(&self) -> bool {
         self.appended
     }

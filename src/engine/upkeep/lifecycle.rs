@@ -298,7 +298,7 @@ impl Upkeep {
         }
         edits.extend(spares.iter().map(|id| Edit::Drop { id: *id, quarantine: false }));
         edits.push(Edit::Close(Close { length, next_offset }));
-        self.edit(manifest, edits)?;
+        self.edit_last(manifest, edits)?;
         self.shared.place.remove_files(&spares);
         self.removal.remove_all(&self.shared.place);
         // Free the reserved space that was not used. Ignore an error, because unused space does no

@@ -9,6 +9,7 @@
 mod age;
 mod holds;
 mod lifecycle;
+mod link;
 mod reclaim;
 mod removal;
 mod retain;
@@ -134,6 +135,7 @@ impl Upkeep {
     /// Appends edits to the manifest. If the disk is full, this function deletes the files of
     /// dropped segments and retries.
     fn append_edits(&self, manifest: &mut ManifestFile, edits: Vec<Edit>) -> Result<(), Failure> {
+        self.sync_backlog_before(&edits)?;
         let before = self.removal.finished();
         match manifest.append(edits.clone()) {
             Err(Failure::Refused(error))
@@ -174,6 +176,9 @@ impl Upkeep {
     pub(crate) fn end_work(&self) {
         drop(self.lock_manifest());
         self.writer.await_idle();
+        if let Some(member) = self.writer.member() {
+            member.end();
+        }
         self.removal.end();
     }
 }

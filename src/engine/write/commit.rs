@@ -5,9 +5,9 @@
 //! overlap. Concurrent syncs of the same records are unsafe: one can report success although the
 //! other fails.
 //!
-//! Invariants: a record counts as durable only after every changed store was synced successfully. A
-//! sync covers only the records that were written before the sync started. After a failed sync, the
-//! log acknowledges no more records.
+//! Invariants: a record counts as durable only after every changed store was synced successfully, or
+//! a shared journal has synced all its new bytes. A sync covers only the records that were written before
+//! the sync started. After a failed sync of a store, the log acknowledges no more records.
 //!
 //! The leader is normally a caller's thread, not a background thread. This saves two context
 //! switches per record. If no caller is waiting, a background thread writes the records. See
@@ -18,9 +18,10 @@ use std::sync::Arc;
 use crate::disk::Background;
 use crate::engine::tail::{Buffers, Chunk, Tail, Taken};
 use crate::engine::wait::group::Group;
-use crate::engine::wait::wait_or_lead;
 use crate::engine::wait::wakes::Wakes;
+use crate::engine::wait::{commit_delay, wait_or_lead};
 use crate::engine::write::Writer;
+use crate::engine::write::member::{LARGEST_SHARED_BYTES, Member};
 use crate::engine::write::unsynced::WriteStage;
 use crate::error::{Error, Result};
 use crate::format::frame::{self, Header, Kind, Lag, PayloadChecksum};
@@ -31,6 +32,24 @@ use crate::support::metrics::Timer;
 use crate::support::mutant::{self, Mutant};
 use crate::support::sync::atomic::Ordering;
 use crate::support::sync::{MutexGuard, TryLockError, lock};
+
+/// A commit whose records are written, but not durable yet.
+pub(super) struct Written {
+    dirty: Vec<Arc<Store>>,
+    /// The records for the shared journal. Empty if the commit syncs its own stores.
+    copies: Vec<Vec<u8>>,
+    /// How many of `written_groups` wait for this commit.
+    groups: usize,
+    end: u64,
+    arrivals: commit_delay::Taken,
+    syncing: Timer,
+}
+
+impl Written {
+    pub(super) fn records(&self) -> impl Iterator<Item = &[u8]> {
+        self.copies.iter().map(Vec::as_slice)
+    }
+}
 
 impl Writer {
     /// If an earlier write panicked, this function poisons the log. It returns an error for any
@@ -51,85 +70,137 @@ impl Writer {
 
     /// Runs a commit on this thread. Returns `false` if another thread is already running a commit.
     fn try_lead(&self) -> bool {
-        let sync = match self.sync_stage.try_lock() {
-            Ok(sync) => sync,
-            Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
-            Err(TryLockError::WouldBlock) => return false,
-        };
+        let Some(leader) = self.try_become_leader() else { return false };
         // Ignore the result here: each waiting thread reads it from its `Group`.
-        let _ = self.lead(sync);
+        let _ = self.lead(leader);
         true
+    }
+
+    pub(super) fn try_become_leader(&self) -> Option<Leader<'_>> {
+        match self.sync_stage.try_lock() {
+            Ok(sync) => Some(self.leader_with(sync)),
+            Err(TryLockError::Poisoned(poisoned)) => Some(self.leader_with(poisoned.into_inner())),
+            Err(TryLockError::WouldBlock) => None,
+        }
+    }
+
+    fn leader_with<'a>(&'a self, sync: MutexGuard<'a, ()>) -> Leader<'a> {
+        Leader::new(self, Some(sync).filter(|_| !mutant::on(Mutant::FsyncErrorSplit)))
     }
 
     /// Commits all records that are already encoded.
     pub(crate) fn commit_now(&self) -> Result<()> {
-        self.lead(lock(&self.sync_stage))
+        self.lead(self.leader_with(lock(&self.sync_stage)))
     }
 
-    fn lead(&self, sync: MutexGuard<'_, ()>) -> Result<()> {
-        let sync = Some(sync).filter(|_| !mutant::on(Mutant::FsyncErrorSplit));
-        let leader = Leader::new(self, sync);
+    fn lead(&self, leader: Leader<'_>) -> Result<()> {
+        // After a panic, the leader must give up its lock before anybody is woken. So it is declared last.
         let mut wakes = self.shared.wakes();
-        let outcome = self.commit(&leader, &mut wakes);
+        let leader = leader;
+        let outcome = self.write_for_commit(&leader, &mut wakes).and_then(|written| {
+            let records: Vec<&[u8]> = written.records().collect();
+            let is_in_journal =
+                !records.is_empty() && self.member().is_some_and(|it| it.journal().append(&records));
+            self.finish_commit(&leader, &written, is_in_journal, &mut wakes)
+        });
         leader.done();
         self.hand_over();
         drop(wakes);
         outcome
     }
 
-    /// Writes encoded records, syncs all changed stores, and publishes the durable end. Poisons the
-    /// log after a failed sync.
-    fn commit(&self, _leader: &Leader<'_>, wakes: &mut Wakes) -> Result<()> {
-        let (dirty, groups, end, arrivals) = {
-            let mut stage = lock(&self.write_stage);
-            if let Err(error) = self.check_whole(&mut stage, wakes) {
-                let mut groups = std::mem::take(&mut stage.written_groups);
-                groups.push(lock(&self.tail).give_up());
-                wakes.settle(groups, &Err(error.clone()));
-                return Err(error);
-            }
-            let taken = lock(&self.tail).take(true, &mut stage.emptied);
-            let arrivals = self.arrivals.take();
-            let end = self.write_out(&mut stage, taken, wakes)?;
+    /// The first half of a commit: writes the encoded records, and decides how they become durable.
+    pub(super) fn write_for_commit(&self, _leader: &Leader<'_>, wakes: &mut Wakes) -> Result<Written> {
+        let mut stage = lock(&self.write_stage);
+        if let Err(error) = self.check_whole(&mut stage, wakes) {
+            let mut groups = std::mem::take(&mut stage.written_groups);
+            groups.push(lock(&self.tail).give_up());
+            wakes.settle(groups, &Err(error.clone()));
+            return Err(error);
+        }
+        let taken = lock(&self.tail).take(true, &mut stage.emptied);
+        let arrivals = self.arrivals.take();
+        let end = self.write_out(&mut stage, taken, wakes)?;
+        let copies = self.copies_to_share(&mut stage);
+        if copies.is_empty() {
             stage.zero_ahead();
-            stage.syncing_bytes = std::mem::take(&mut stage.unsynced_bytes);
-            // Leave the groups in `stage` until the sync ends. If this thread panics, `poison`
-            // reports the error to all groups in `stage`.
-            (std::mem::take(&mut stage.dirty), stage.written_groups.len(), end, arrivals)
-        };
-        let unsynced = match dirty.len() {
+        }
+        stage.syncing_bytes = std::mem::take(&mut stage.unsynced_bytes);
+        // Leave the groups in `stage` until the sync ends. If this thread panics, `poison`
+        // reports the error to all groups in `stage`.
+        let groups = stage.written_groups.len();
+        Ok(Written {
+            dirty: std::mem::take(&mut stage.dirty),
+            copies,
+            groups,
+            end,
+            arrivals,
+            syncing: Timer::start(),
+        })
+    }
+
+    /// Returns the records for the shared journal, or none if this commit syncs its own stores.
+    fn copies_to_share(&self, stage: &mut WriteStage) -> Vec<Vec<u8>> {
+        let Some(member) = self.member().filter(|_| !stage.dirty.is_empty()) else { return Vec::new() };
+        let copies = stage.take_copies();
+        let is_shared = member.shares(&stage.dirty, stage.unsynced_bytes, copies.is_some());
+        if member.wants_link() {
+            self.shared.tasks.keep.demand();
+        }
+        copies.filter(|_| is_shared).unwrap_or_default()
+    }
+
+    /// The second half of a commit: syncs all changed stores, unless the journal has their new bytes, and
+    /// publishes the durable end. Poisons the log after a failed sync.
+    pub(super) fn finish_commit(
+        &self,
+        _leader: &Leader<'_>,
+        written: &Written,
+        is_in_journal: bool,
+        wakes: &mut Wakes,
+    ) -> Result<()> {
+        let Written { dirty, copies, groups, end, arrivals, syncing } = written;
+        let skipped = match dirty.len() {
+            all if is_in_journal && !copies.is_empty() => all,
             all if mutant::on(Mutant::AckBeforeFsync) => all,
             all if mutant::on(Mutant::EarlierStoreUnsynced) => all.saturating_sub(1),
             _ => 0,
         };
         let disk = self.shared.place.disk.as_ref();
-        let syncing = Timer::start();
-        let synced = dirty.iter().skip(unsynced).try_for_each(|store| {
-            self.counters.fsyncs.fetch_add(1, Ordering::Relaxed);
-            store.sync(disk)
-        });
+        let synced = dirty.iter().skip(skipped).try_for_each(|store| self.sync_store(store));
         let durable = synced.and_then(|()| dirty.last().map_or(Ok(()), |store| store.check_named(disk)));
         if let Err(error) = durable {
             let mut stage = lock(&self.write_stage);
             return Err(self.poison(&mut stage, error, wakes));
         }
         if !dirty.is_empty() {
-            self.arrivals.finish(&arrivals);
+            self.arrivals.finish(arrivals);
             self.counters.commits.fetch_add(1, Ordering::Relaxed);
-            let before = self.shared.ends.swap_durable(end);
-            self.shared.metrics.committed(before..end, &syncing, self.shared.ends.next_relaxed());
+            let before = self.shared.ends.swap_durable(*end);
+            self.shared.metrics.committed(before..*end, syncing, self.shared.ends.next_relaxed());
             if !mutant::on(Mutant::FollowersUnwoken) {
-                wakes.add(self.shared.followers.reached(end));
+                wakes.add(self.shared.followers.reached(*end));
             }
         }
-        {
-            let mut stage = lock(&self.write_stage);
-            stage.syncing_bytes = 0;
-            let groups = groups.min(stage.written_groups.len());
-            wakes.settle(stage.written_groups.drain(..groups), &Ok(()));
-            self.leave_mark(&stage, end);
-        }
+        let mut stage = lock(&self.write_stage);
+        stage.syncing_bytes = 0;
+        let groups = stage.written_groups.len().min(*groups);
+        wakes.settle(stage.written_groups.drain(..groups), &Ok(()));
+        self.leave_mark(&stage, *end);
         Ok(())
+    }
+
+    fn sync_store(&self, store: &Store) -> Result<()> {
+        self.counters.fsyncs.fetch_add(1, Ordering::Relaxed);
+        self.without_other_syncs(|| store.sync(self.shared.place.disk.as_ref()))
+    }
+
+    /// `sync_stage` does not keep a shared journal from syncing the log's stores.
+    fn without_other_syncs(&self, sync: impl FnOnce() -> Result<()>) -> Result<()> {
+        match self.member() {
+            Some(member) => member.backlog.alone(sync),
+            None => sync(),
+        }
     }
 
     /// Truncates a sealed store to free its unused preallocated space, and then syncs the store.
@@ -151,8 +222,7 @@ impl Writer {
             if self.shared.check_poison().is_ok() {
                 match cut() {
                     Ok(()) => {
-                        self.counters.fsyncs.fetch_add(1, Ordering::Relaxed);
-                        if let Err(error) = store.sync(self.shared.place.disk.as_ref()) {
+                        if let Err(error) = self.sync_store(store) {
                             self.poison(&mut lock(&self.write_stage), error, &mut wakes);
                         }
                     }
@@ -188,11 +258,7 @@ impl Writer {
             }
             chunk.segment.touch(time);
             chunk.store.publish(chunk.end_position());
-            stage.unsynced_bytes += chunk.bytes.len() as u64;
-            stage.mark_place = Some((chunk.store.clone(), chunk.end_position(), chunk.next_ordinal()));
-            if stage.dirty.last().is_none_or(|last| !Arc::ptr_eq(last, &chunk.store)) {
-                stage.dirty.push(chunk.store.clone());
-            }
+            stage.note_write(&chunk, self.member());
             if chunk.bytes.capacity() <= self.shared.options.largest_kept_buffer() {
                 stage.emptied.keep(chunk.bytes);
             }
@@ -227,7 +293,7 @@ impl Writer {
         // so another thread can start a new segment between the two checks.
         let disk = self.shared.place.disk.as_ref();
         let is_cut = cuts_group_only(&lock(&self.tail))
-            && chunk.store.cut(disk, chunk.position, chunk.bytes.len()).is_ok();
+            && self.without_other_syncs(|| chunk.store.cut(disk, chunk.position, chunk.bytes.len())).is_ok();
         let mut tail = lock(&self.tail);
         if !is_cut || !cuts_group_only(&tail) {
             drop(tail);
@@ -371,8 +437,24 @@ impl Writer {
             // Ignore the error here, because waiting callers get it from their group.
             let _ = self.commit_now();
         } else {
-            self.shared.tasks.commit.demand();
+            self.commit_in_background();
         }
+    }
+
+    /// A log whose last commit was shared joins the next round of its journal.
+    #[inline]
+    pub(crate) fn commit_in_background(&self) {
+        match &self.shared.tasks.commit_together {
+            Some(demand) if self.member().is_some_and(Member::is_sharing) => demand(),
+            _ => self.shared.tasks.commit.demand(),
+        }
+    }
+
+    /// Whether the next commit is small enough for a shared journal, as things stand.
+    pub(super) fn has_small_commit(&self) -> bool {
+        // A thread that has this lock is writing a large piece.
+        let Ok(stage) = self.write_stage.try_lock() else { return false };
+        stage.unsynced_bytes + lock(&self.tail).pending_bytes() <= LARGEST_SHARED_BYTES
     }
 
     /// Writes all buffered records without a sync, and then runs `change`. During this call, no
@@ -399,6 +481,7 @@ impl Writer {
         let outcome = written.map_err(Failure::Refused).and_then(|_| change(&mut stage));
         if outcome.is_ok() {
             stage.dirty.clear();
+            stage.take_copies();
             stage.unsynced_bytes = 0;
             stage.mark_place = None;
             // The log may now end with a different record, so clear the cached timestamp.
@@ -427,8 +510,7 @@ impl Writer {
         kept: impl Fn(&Store) -> bool,
     ) -> Result<(), Failure> {
         for store in stage.dirty.iter().filter(|store| kept(store)) {
-            self.counters.fsyncs.fetch_add(1, Ordering::Relaxed);
-            store.sync(self.shared.place.disk.as_ref()).map_err(Failure::Unknown)?;
+            self.sync_store(store).map_err(Failure::Unknown)?;
         }
         Ok(())
     }
@@ -437,7 +519,7 @@ impl Writer {
 /// A guard that a thread holds while it commits or writes records. On a panic, the guard poisons
 /// the log before it releases `sync_stage`. Otherwise, the next commit could acknowledge the
 /// records without a sync.
-struct Leader<'a> {
+pub(super) struct Leader<'a> {
     writer: &'a Writer,
     /// The `sync_stage` lock. It is `None` if the thread writes without syncing.
     sync: Option<MutexGuard<'a, ()>>,
@@ -452,7 +534,7 @@ impl<'a> Leader<'a> {
         Leader { writer, sync, done: false }
     }
 
-    fn done(mut self) {
+    pub(super) fn done(mut self) {
         self.done = true;
     }
 }

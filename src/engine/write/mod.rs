@@ -8,7 +8,9 @@ pub(super) mod accept;
 pub(super) mod clock;
 mod clock_marks;
 mod commit;
+pub(super) mod member;
 mod poison;
+pub(super) mod together;
 pub(super) mod unsynced;
 mod values;
 
@@ -22,6 +24,7 @@ use crate::support::mutant::{self, Mutant};
 use crate::support::sync::{Mutex, MutexGuard, lock};
 
 use clock_marks::{ClockMarks, KEY};
+use member::Member;
 use unsynced::WriteStage;
 
 /// The counters for `Log::stats`. They are `std` atomics, even in `shuttle` tests, because they do
@@ -48,10 +51,17 @@ pub(crate) struct Writer {
     /// The ages of records whose timestamps lie in the future.
     clock_marks: Mutex<ClockMarks>,
     counters: Counters,
+    /// `None` if the log has no shared journal.
+    member: Option<Member>,
 }
 
 impl Writer {
-    pub(crate) fn new(shared: &Arc<Shared>, values: &Arc<Values>, tail: Tail) -> Writer {
+    pub(crate) fn new(
+        shared: &Arc<Shared>,
+        values: &Arc<Values>,
+        tail: Tail,
+        member: Option<Member>,
+    ) -> Writer {
         let marks = values.get(KEY).and_then(|bytes| ClockMarks::decode(&bytes, &shared.view().history));
         let mut marks = marks.unwrap_or_default();
         marks.cut_back(tail.next_offset());
@@ -64,6 +74,7 @@ impl Writer {
             tail: Mutex::new(tail),
             clock_marks: Mutex::new(marks),
             counters: Counters::default(),
+            member,
         }
     }
 
@@ -74,6 +85,10 @@ impl Writer {
 
     pub(crate) fn counters(&self) -> &Counters {
         &self.counters
+    }
+
+    pub(crate) fn member(&self) -> Option<&Member> {
+        self.member.as_ref()
     }
 
     /// Waits for a running commit, and then for a running write.

@@ -63,7 +63,7 @@ impl Writer {
         if let Some(leader) = group.next_leader() {
             leader.wake();
         } else if pending && self.shared.options.durability == Durability::Always {
-            self.shared.tasks.commit.demand();
+            self.commit_in_background();
         }
     }
 

@@ -6,9 +6,12 @@
 
 use std::sync::Arc;
 
-use crate::engine::tail::Buffers;
+use crate::engine::tail::{Buffers, Chunk};
 use crate::engine::wait::group::Group;
+use crate::engine::write::member::{LARGEST_SHARED_BYTES, Member};
+use crate::format::redo::Write;
 use crate::segment::store::Store;
+use crate::support::mutant::{self, Mutant};
 
 /// Records that are written but not synced yet.
 #[derive(Default)]
@@ -19,6 +22,9 @@ pub(crate) struct WriteStage {
     pub(super) written_groups: Vec<Arc<Group>>,
     /// The number of bytes that were written since the last sync began.
     pub(super) unsynced_bytes: u64,
+    /// The same writes as records for a shared journal, and how many of `unsynced_bytes` they have.
+    pub(super) copies: Vec<Vec<u8>>,
+    pub(super) copied_bytes: u64,
     /// The number of bytes that are being synced now.
     pub(super) syncing_bytes: u64,
     /// The store, position, and ordinal of the next frame. The log can write a mark there.
@@ -38,6 +44,31 @@ pub(crate) struct WriteStage {
 }
 
 impl WriteStage {
+    /// Counts the write of `chunk`. Keeps a copy if its commit may be shared.
+    pub(super) fn note_write(&mut self, chunk: &Chunk, member: Option<&Member>) {
+        let bytes = chunk.bytes.len() as u64;
+        self.unsynced_bytes += bytes;
+        let is_small = self.unsynced_bytes <= LARGEST_SHARED_BYTES;
+        if let Some(member) = member.filter(|member| is_small && member.may_share()) {
+            let member = member.link().member;
+            let write =
+                Write { member, store: chunk.store.id(), position: chunk.position, bytes: &chunk.bytes };
+            self.copies.push(write.encode());
+            self.copied_bytes += bytes;
+        }
+        self.mark_place = Some((chunk.store.clone(), chunk.end_position(), chunk.next_ordinal()));
+        if self.dirty.last().is_none_or(|last| !Arc::ptr_eq(last, &chunk.store)) {
+            self.dirty.push(chunk.store.clone());
+        }
+    }
+
+    /// Removes the copies of the unsynced writes. Returns them only if no write lacks its copy.
+    pub(super) fn take_copies(&mut self) -> Option<Vec<Vec<u8>>> {
+        let copies = std::mem::take(&mut self.copies);
+        let is_whole = std::mem::take(&mut self.copied_bytes) == self.unsynced_bytes;
+        (is_whole || mutant::on(Mutant::SharedInPart)).then_some(copies)
+    }
+
     /// Writes zeros after the last record. Future records overwrite the zeros. Syncing an
     /// overwritten block is faster than syncing a new block. See [`Store::zero_ahead`]. If the
     /// commit is large or the store is small, zeros do not help, so none are written.

@@ -158,6 +158,7 @@ pub(crate) fn checked_lines<'a>(bytes: &'a [u8], title: &str) -> Result<std::str
 /// Whether a repair may move a file with this name.
 fn is_ours(name: &str) -> bool {
     name == manifest::FILE_NAME
+        || name == names::JOURNAL
         || names::id_of_store(name).is_some()
         || names::id_of_index(name).is_some()
         || names::id_of_snapshot(name).is_some()

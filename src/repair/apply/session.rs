@@ -19,6 +19,7 @@ use crate::error::{Error, Result};
 use crate::format::names;
 use crate::manifest;
 use crate::recovery;
+use crate::recovery::redo::Redo;
 use crate::recovery::unfinished::{
     JOURNAL, Pending, UNDO, UNDOING, exists, numbers, pending, place_of, refuse_unfinished,
 };
@@ -27,7 +28,7 @@ use crate::repair::files::reserved_names::{refuse_occupied, refuse_unfinished_im
 use crate::repair::plan::Plan;
 use crate::repair::search::misplaced::strays;
 use crate::repair::search::uuid::traces;
-use crate::repair::survey::{Basis, Survey, survey_with};
+use crate::repair::survey::{Basis, Survey, survey_inside};
 use crate::support::mutant::{self, Mutant};
 
 /// The result of a repair.
@@ -122,6 +123,8 @@ impl Undone {
 #[derive(Debug)]
 pub struct Session {
     disk: Arc<dyn Disk>,
+    /// Reaches the log's shared journal.
+    outside: Arc<dyn Disk>,
     directory: PathBuf,
     places: Places,
     /// The content of LOCK before this session.
@@ -153,7 +156,8 @@ impl Session {
             return Err(Error::RepairRefused { why });
         }
         refuse_occupied(disk.as_ref(), directory)?;
-        let Entered { disk, directory } = manifest::log_directory::enter(&disk, directory)?;
+        let outside = disk;
+        let Entered { disk, directory } = manifest::log_directory::enter(&outside, directory)?;
         let listing = recovery::list(disk.as_ref(), &directory)?;
         refuse_unfinished_import(&listing, &directory)?;
         let is_elsewhere = || match strays(disk.as_ref(), &directory).as_slice() {
@@ -174,7 +178,9 @@ impl Session {
         let attempt = disk::retry_interrupted(|| disk.lock(&path))
             .map_err(|error| Error::io_or_no_space("locking", &path, 1, error))?;
         match attempt {
-            LockAttempt::Acquired(lock) => Ok(Session { disk, directory, places, old_lock, _lock: lock }),
+            LockAttempt::Acquired(lock) => {
+                Ok(Session { disk, outside, directory, places, old_lock, _lock: lock })
+            }
             LockAttempt::Held { pid } => Err(Error::Locked { path, pid }),
         }
     }
@@ -199,7 +205,7 @@ impl Session {
     /// for [`survey()`](crate::repair::survey()).
     pub fn survey(&self, basis: Basis) -> Result<Survey> {
         refuse_unfinished(self.disk.as_ref(), &self.directory)?;
-        survey_with(self.disk.as_ref(), &self.directory, basis, &self.places)
+        survey_inside(self.outside.as_ref(), self.disk.as_ref(), &self.directory, basis, &self.places, &[])
     }
 
     /// Applies `plan`. The plan must be based on the result of `self.survey`.
@@ -212,6 +218,11 @@ impl Session {
     pub fn apply(&self, plan: &Plan, accepted: &[Range<u64>]) -> Result<Done> {
         refuse_unfinished(self.disk.as_ref(), &self.directory)?;
         plan.accepts(accepted).map_err(|refused| Error::RepairRefused { why: refused.to_string() })?;
+        // The survey has read the stores through the shared journal. The repaired log will not have it.
+        let redo = Redo::find(self.outside.as_ref(), self.disk.as_ref(), &self.directory, &|_| None)?;
+        if !mutant::on(Mutant::RepairUnreplayed) {
+            redo.replay(self.disk.as_ref(), &self.directory)?;
+        }
         let number = self.fresh_number()?;
         let (journal, place) = self.stage(number, plan)?;
         rename(self.disk.as_ref(), &place.join(JOURNAL_NEXT), &place.join(JOURNAL))?;

@@ -11,7 +11,8 @@ use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-use crate::disk::{self, DirectoryEntry, Disk, DiskFile, OpenMode, wrap};
+use crate::disk::wrap::{self, AsDisk};
+use crate::disk::{self, DirectoryEntry, Disk, DiskFile, OpenMode};
 use crate::error::{Error, Result};
 use crate::format::names;
 use crate::manifest;
@@ -93,17 +94,6 @@ impl<D> Watched<D> {
         let may_last =
             error.kind() == io::ErrorKind::PermissionDenied || (disk::is_busy(error) && !is_of_a_log);
         may_last && !self.needed.has(path)
-    }
-}
-
-/// Lets [`Watched`] own its disk or borrow it. A bound on `dyn Disk` itself would need a lifetime.
-pub(crate) trait AsDisk: Disk {
-    fn as_disk(&self) -> &dyn Disk;
-}
-
-impl AsDisk for dyn Disk + '_ {
-    fn as_disk(&self) -> &dyn Disk {
-        self
     }
 }
 

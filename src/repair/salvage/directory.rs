@@ -108,6 +108,11 @@ pub(super) fn directory(disk: &dyn Disk, directory: &Path, wanted: Option<[u8; 1
             found.unknown.push(format!("{} is missing", names::store(id)));
         }
     }
+    if found.manifest.state().is_some_and(|state| state.journal.is_some()) {
+        found
+            .unknown
+            .push("the log's shared journal is missing or damaged, so its end is unknown".to_string());
+    }
     if !listing.strange.iter().any(|name| name == names::QUARANTINE) {
         quarantine(disk, &directory.join(names::QUARANTINE), &mut found);
     }

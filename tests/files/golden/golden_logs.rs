@@ -44,6 +44,15 @@ pub fn all() -> Vec<(&'static str, SimDisk)> {
             disk.truncate(path(&store_at(&disk, 0).name), FIRST_FRAME).unwrap();
             disk
         }),
+        // A log with a shared journal, which is in the folder `shared`.
+        ("journal-power-cut", with_journal),
+        ("journal-missing", || {
+            let disk = with_journal();
+            for name in disk.file_names(path("shared")) {
+                disk.remove_file(path(&format!("shared/{name}"))).unwrap();
+            }
+            disk
+        }),
         // Logs with a torn write.
         ("torn-frame", torn_frame),
         ("torn-batch", torn_batch),
@@ -211,7 +220,8 @@ pub fn all() -> Vec<(&'static str, SimDisk)> {
     let made = |(name, make): &Maker| {
         let disk = make();
         without_reserved_space(&disk);
-        if *name != "closed" {
+        // That would write a MANIFEST without the link to a journal.
+        if *name != "closed" && !name.starts_with("journal-") {
             without_room(&disk);
         }
         (*name, disk)
@@ -352,6 +362,24 @@ pub fn unclean() -> SimDisk {
     drop(log);
     without_room(&unclean);
     unclean
+}
+
+/// After a power cut, only the journal has the last of these 12 records.
+fn with_journal() -> SimDisk {
+    let attempt = |seed| {
+        let disk = SimDisk::new(seed);
+        let journal = options(&disk).open_journal(path("shared")).unwrap();
+        journal.share_always();
+        let log = options(&disk).journal(&journal).open(DIRECTORY).unwrap();
+        append(&log, 12);
+        let disk = after(&disk, Loss::Nothing);
+        let has_last = |store: &String| {
+            let last = testkit::common::content(11);
+            disk.read_file(path(store)).unwrap().windows(last.len()).any(|bytes| bytes == last)
+        };
+        (!stores(&disk).iter().any(has_last)).then_some(disk)
+    };
+    (0..100).find_map(attempt).expect("no commit is shared")
 }
 
 fn unclean_with_mark() -> SimDisk {

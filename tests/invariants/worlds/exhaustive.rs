@@ -3,7 +3,7 @@
 //!
 //! There are three searches. The first search has the longest sequences, with one crash. The second
 //! search has shorter sequences, and the recovery crashes too. The third search has the shortest
-//! sequences, with two crashed recoveries.
+//! sequences, with two crashed recoveries. The first two also run with a shared journal.
 //!
 //! Without `STONELOG_FULL=1`, each search ends after a thousand states.
 //!
@@ -26,15 +26,16 @@ fn is_deep() -> bool {
     number("STONELOG_DEEP") == Some(1)
 }
 
-fn explore(length: usize, recoveries: u8, preludes: &[&[Op]]) {
+fn explore(has_journal: bool, length: usize, recoveries: u8, preludes: &[&[Op]]) {
     let most_states = match (is_deep(), recoveries) {
         (true, 2) => number("STONELOG_STATES").unwrap_or(10_000_000),
         (true, _) => u64::MAX,
         (false, _) => size(1_000, u64::MAX),
     };
     let reach = Reach { recoveries, every_loss: is_deep(), most_states };
-    let (search, sequences) = search(number("STONELOG_SEED").unwrap_or(1), preludes, length, reach)
-        .unwrap_or_else(|why| panic!("{why}"));
+    let (search, sequences) =
+        search(number("STONELOG_SEED").unwrap_or(1), has_journal, preludes, length, reach)
+            .unwrap_or_else(|why| panic!("{why}"));
     let [moments, tried, distinct, crashed] = search.counts.read();
     // These counts are the result of the test. So print them even if the test harness captures the
     // output.
@@ -51,15 +52,25 @@ fn explore(length: usize, recoveries: u8, preludes: &[&[Op]]) {
 
 #[test]
 fn every_short_sequence() {
-    explore(size(1, 2) + usize::from(is_deep()), 0, &PRELUDES);
+    explore(false, size(1, 2) + usize::from(is_deep()), 0, &PRELUDES);
 }
 
 #[test]
 fn every_recovery_crashed() {
-    explore(usize::from(is_deep()), 1, &PRELUDES);
+    explore(false, usize::from(is_deep()), 1, &PRELUDES);
+}
+
+#[test]
+fn every_short_sequence_with_a_journal() {
+    explore(true, 1 + usize::from(is_deep()), 0, &PRELUDES[1..]);
+}
+
+#[test]
+fn every_replay_crashed() {
+    explore(true, usize::from(is_deep()), 1, &PRELUDES[1..]);
 }
 
 #[test]
 fn every_recovery_survives_two_nested_crashes() {
-    explore(usize::from(is_deep()), 2, if is_deep() { &PRELUDES } else { &PRELUDES[3..4] });
+    explore(false, usize::from(is_deep()), 2, if is_deep() { &PRELUDES } else { &PRELUDES[3..4] });
 }

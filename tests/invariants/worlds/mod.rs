@@ -10,6 +10,6 @@ use testkit::explore::Reach;
 
 #[test]
 fn every_single_operation() {
-    search(1, testkit::size(&PRELUDES[1..2], &PRELUDES), 1, Reach::deep(0))
+    search(1, false, testkit::size(&PRELUDES[1..2], &PRELUDES), 1, Reach::deep(0))
         .unwrap_or_else(|why| panic!("{why}"));
 }

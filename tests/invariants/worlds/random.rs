@@ -80,7 +80,7 @@ fn setup() -> impl Strategy<Value = Setup> {
             capabilities.file_sync_persists_entry = persists;
             capabilities.fallocate = fallocate;
             capabilities.unwritten_bytes = unwritten_bytes;
-            Setup { seed, durability, segment_bytes, capabilities }
+            Setup { seed, durability, segment_bytes, capabilities, has_journal: false }
         },
     )
 }
@@ -149,6 +149,17 @@ proptest! {
         blows in prop::collection::vec(any::<(Index, Index)>(), 1..4),
     ) {
         if let Err(why) = live_and_die(setup, &ops, &blows) {
+            return Err(TestCaseError::fail(why));
+        }
+    }
+
+    #[test]
+    fn random_worlds_with_a_journal(
+        setup in setup(),
+        ops in prop::collection::vec(op(), 0..60),
+        blows in prop::collection::vec(any::<(Index, Index)>(), 1..4),
+    ) {
+        if let Err(why) = live_and_die(Setup { has_journal: true, ..setup }, &ops, &blows) {
             return Err(TestCaseError::fail(why));
         }
     }

@@ -21,7 +21,8 @@
 //! - [`rounds`]: the process gets SIGKILL. The page cache survives, so these tests do not notice a
 //!   missing sync.
 //! - [`full_disk`]: the process gets SIGKILL on a filesystem without free space.
-//! - [`power`]: the filesystem stops and loses unsynced data, as in a power cut.
+//! - [`power`]: the filesystem stops and loses unsynced data, as in a power cut. [`journal`] does that
+//!   to many logs that share their syncs.
 //!
 //! These tests do not cover torn or reordered sectors. The tests in `tests/invariants/worlds` cover such
 //! sectors with a simulated disk. The tests in [`full_disk`] and [`power`] need a mount namespace.
@@ -39,6 +40,7 @@ mod child;
 mod dice;
 mod full_disk;
 mod holder;
+mod journal;
 mod machine;
 mod model;
 mod parent;

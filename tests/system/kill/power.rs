@@ -42,13 +42,13 @@ const SHUT_DOWN: &str = r#"
 
 /// A process that stops the filesystem when the test asks for it. The process runs a perl script.
 /// In Rust, the system call would need `unsafe`, and this test binary does not allow `unsafe`.
-struct Switch {
+pub(super) struct Switch {
     child: Child,
     says: BufReader<std::process::ChildStdout>,
 }
 
 impl Switch {
-    fn ready(mounted: &Path) -> Result<Switch, String> {
+    pub(super) fn ready(mounted: &Path) -> Result<Switch, String> {
         let mut command = Command::new("perl");
         command.args(["-e", SHUT_DOWN]).arg(mounted).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.spawn().map_err(|error| format!("no perl: {error}"))?;
@@ -68,7 +68,7 @@ impl Switch {
         }
     }
 
-    fn stop(&mut self, flags: u32) -> Result<(), String> {
+    pub(super) fn stop(&mut self, flags: u32) -> Result<(), String> {
         let mut stdin = self.child.stdin.take().unwrap();
         writeln!(stdin, "{flags}").map_err(|error| error.to_string())?;
         drop(stdin);
@@ -85,7 +85,7 @@ impl Drop for Switch {
     }
 }
 
-fn remount(place: &Place, options: &str) -> Result<(), String> {
+pub(super) fn remount(place: &Place, options: &str) -> Result<(), String> {
     succeeds(Command::new("umount").arg(&place.directory))?;
     let mut mount = Command::new("mount");
     mount.args(["-o", &format!("loop,{options}")]).arg(image(&place.keep)).arg(&place.directory);

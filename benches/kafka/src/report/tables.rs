@@ -1,6 +1,7 @@
 //! The tables of figures. A ratio in bold is one that stonelogd loses.
 
 use super::{KAFKA, OWN, SYNCING, cell, ratio, table, words};
+use crate::plan::ON_CLOUD;
 use crate::results::{Results, number};
 
 pub fn all(results: &Results) -> Vec<(&'static str, String)> {
@@ -8,6 +9,8 @@ pub fn all(results: &Results) -> Vec<(&'static str, String)> {
         ("setting", results.notes.iter().map(|note| format!("- {note}\n")).collect()),
         ("producing", producing(results)),
         ("consuming", consuming(results)),
+        ("small", small(results)),
+        ("waiting", waiting(results)),
         ("other", other(results)),
         ("transactions", transactions(results)),
         ("replicas", replicas(results)),
@@ -81,6 +84,38 @@ fn transactions(results: &Results) -> String {
     let head = "nodes | producers | commits/s | ÷ Kafka, syncing | ÷ Kafka, defaults \
         | p50 ms: ours / syncing / defaults | p99 ms";
     table(head, lines)
+}
+
+fn small(results: &Results) -> String {
+    let lines = results.rows_with("wait p50 ms").into_iter().map(|(nodes, row)| {
+        let waits = [OWN, SYNCING, KAFKA].map(|server| {
+            ["wait p50 ms", "wait p99 ms"].map(|name| cell(results.get(server, nodes, row, name))).join(" / ")
+        });
+        let partitions = row.trim_start_matches("spread-").trim_end_matches(ON_CLOUD);
+        format!("{nodes} | {} | {partitions} | {}", disk_of(row), waits.join(" | "))
+    });
+    table("nodes | disk | partitions | stonelogd | Kafka, syncing | Kafka, defaults", lines)
+}
+
+fn waiting(results: &Results) -> String {
+    let lines = results.rows_with("waiting records/s").into_iter().map(|(nodes, row)| {
+        let get = |server, name| cell(results.get(server, nodes, row, name));
+        let [syncing, kafka] =
+            [SYNCING, KAFKA].map(|other| marked(ratio(results, other, nodes, row, "waiting records/s")));
+        let costs = [OWN, SYNCING, KAFKA].map(|server| get(server, "processor µs")).join(" / ");
+        format!(
+            "{nodes} | {} | {} | {syncing} | {kafka} | {costs}",
+            disk_of(row),
+            get(OWN, "waiting records/s")
+        )
+    });
+    let head = "nodes | disk | records/s | ÷ Kafka, syncing | ÷ Kafka, defaults \
+        | processor µs: ours / syncing / defaults";
+    table(head, lines)
+}
+
+fn disk_of(row: &str) -> &'static str {
+    if row.ends_with(ON_CLOUD) { "cloud" } else { "own" }
 }
 
 const LOADED: [&str; 3] = ["produce MiB", "consume MiB", "cold MiB"];

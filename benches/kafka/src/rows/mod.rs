@@ -10,6 +10,7 @@ mod failover;
 mod idle;
 mod latency;
 mod registry;
+mod small;
 mod throughput;
 mod tools;
 mod transactions;
@@ -73,6 +74,8 @@ impl<'a> Turn<'a> {
         let outcome = match self.row.kind {
             Kind::Throughput(shape) => throughput::measure(&mut self, shape),
             Kind::Latency => latency::measure(&mut self),
+            Kind::Spread(partitions) => small::spread(&mut self, partitions),
+            Kind::Waiting => small::waiting(&mut self),
             Kind::Transactions(producers) => transactions::measure(&mut self, producers),
             Kind::Idle => idle::memory(&mut self),
             Kind::Wide => idle::wide_fetch(&mut self),

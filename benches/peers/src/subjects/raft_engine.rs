@@ -19,7 +19,7 @@ use anyhow::{Context, Result};
 use raft_engine::{Config, Engine, LogBatch, MessageExt};
 use raft_proto::eraftpb::Entry;
 
-use crate::subject::{Kind, Mode, Subject};
+use crate::subject::{Kind, Logs, Mode, Subject};
 
 pub struct RaftEngine;
 
@@ -56,10 +56,7 @@ impl Kind for RaftEngine {
     fn open(&self, directory: &Path, mode: Mode) -> Result<Box<dyn Subject>> {
         static OPENED: AtomicU64 = AtomicU64::new(0);
 
-        // The engine does not create missing parent directories.
-        std::fs::create_dir_all(directory)?;
-        let dir = directory.to_str().context("a path of UTF-8")?.to_owned();
-        let engine = Engine::open(Config { dir, ..Config::default() })?;
+        let engine = open_engine(directory)?;
         let groups = engine.raft_groups().into_iter().filter(|group| *group != SYNC_GROUP).max().unwrap_or(0);
         let lasts = (1..=groups)
             .map(|group| Arc::new(AtomicU64::new(engine.last_index(group).unwrap_or(0))))
@@ -71,6 +68,48 @@ impl Kind for RaftEngine {
             lasts: RwLock::new(lasts),
             given_out: AtomicU64::new(0),
         }))
+    }
+
+    fn open_many(&self, directory: &Path, count: usize) -> Result<Box<dyn Logs>> {
+        Ok(Box::new(Groups { engine: open_engine(directory)?, count: count as u64 }))
+    }
+}
+
+fn open_engine(directory: &Path) -> Result<Engine> {
+    // The engine does not create missing parent directories.
+    std::fs::create_dir_all(directory)?;
+    let dir = directory.to_str().context("a path of UTF-8")?.to_owned();
+    Ok(Engine::open(Config { dir, ..Config::default() })?)
+}
+
+/// Each log is a Raft group. Groups and indexes begin with 1.
+struct Groups {
+    engine: Engine,
+    count: u64,
+}
+
+impl Logs for Groups {
+    fn append(&self, log: usize, nth: u64, payload: &[u8]) -> Result<()> {
+        WRITER.with_borrow_mut(|writer| {
+            let entry = Entry { index: nth + 1, data: payload.to_vec().into(), ..Entry::default() };
+            writer.batch.add_entries::<Entries>(log as u64 + 1, &[entry])?;
+            self.engine.write(&mut writer.batch, true)?;
+            Ok(())
+        })
+    }
+
+    fn scan(&self, visit: &mut dyn FnMut(&[u8])) -> Result<u64> {
+        let mut entries = Vec::new();
+        for group in 1..=self.count {
+            let last = self.engine.last_index(group).unwrap_or(0);
+            self.engine.fetch_entries_to::<Entries>(group, 1, last + 1, None, &mut entries)?;
+        }
+        entries.iter().for_each(|entry| visit(&entry.data));
+        Ok(entries.len() as u64)
+    }
+
+    fn close(self: Box<Self>) -> Result<()> {
+        Ok(())
     }
 }
 

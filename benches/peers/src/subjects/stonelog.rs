@@ -7,10 +7,10 @@ use std::collections::VecDeque;
 use std::path::Path;
 
 use anyhow::Result;
-use stonelog::{Durability, Log, Options, Ticket};
+use stonelog::{Durability, Journal, Log, Options, Ticket};
 
 use crate::payload::Payloads;
-use crate::subject::{Kind, Mode, Subject};
+use crate::subject::{Kind, Logs, Mode, Subject};
 
 /// Stonelog as one of the measured libraries.
 pub struct Stonelog {
@@ -51,6 +51,31 @@ impl Kind for Stonelog {
             options
         };
         Ok(Box::new(Open { log: options.open(directory)? }))
+    }
+
+    fn open_many(&self, directory: &Path, count: usize) -> Result<Box<dyn Logs>> {
+        let options = Options::new().journal(&Journal::open(directory.join("journal"))?);
+        let open = |log: usize| Ok(Open { log: options.clone().open(directory.join(log.to_string()))? });
+        Ok(Box::new(Many { logs: (0..count).map(open).collect::<Result<_>>()? }))
+    }
+}
+
+/// Logs with a shared journal.
+struct Many {
+    logs: Vec<Open>,
+}
+
+impl Logs for Many {
+    fn append(&self, log: usize, _nth: u64, payload: &[u8]) -> Result<()> {
+        self.logs[log].append(payload)
+    }
+
+    fn scan(&self, visit: &mut dyn FnMut(&[u8])) -> Result<u64> {
+        self.logs.iter().map(|log| log.scan(visit)).sum()
+    }
+
+    fn close(self: Box<Self>) -> Result<()> {
+        self.logs.into_iter().try_for_each(|open| Ok(open.log.close()?))
     }
 }
 

@@ -5,6 +5,7 @@ use crate::workload::Workload;
 mod appends;
 mod durable;
 mod lag;
+mod logs;
 mod random;
 mod reopen;
 mod scan;
@@ -16,6 +17,7 @@ pub fn all() -> Vec<Box<dyn Workload>> {
     let mut all: Vec<Box<dyn Workload>> = Vec::new();
     all.extend(appends::all());
     all.extend(durable::all());
+    all.extend(logs::all());
     all.extend(tickets::all());
     all.extend(scan::all());
     all.extend(random::all());

@@ -9,7 +9,10 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use stonelog::disk::{Disk, OpenMode, read_up_to, retry_interrupted, sync_dir, sync_file, write_all_at};
+use stonelog::disk::{
+    Disk, Entered, OpenMode, read_up_to, retry_interrupted, sync_dir, sync_file, write_all_at,
+};
+use stonelog::internals::recovery::through_journal;
 
 use super::runs::{History, Saved, state_files};
 use crate::files::logs::logs;
@@ -45,7 +48,7 @@ pub(super) fn save(
     }
     create_all(disk, history.directory, to.strip_prefix(history.directory).map_err(io::Error::other)?)?;
     for key in keys {
-        if let Err(error) = copy(disk, from, &to, key) {
+        if let Err(error) = copy(history.disk, from, &to, key) {
             remove_tree(disk, &to.join("logs").join(key))?;
             troubles.push(format!("the files of log {key} were not kept: {error}"));
         }
@@ -69,10 +72,13 @@ pub(super) fn list(disk: &Arc<dyn Disk>, directory: &Path) -> io::Result<BTreeMa
 }
 
 /// Copies all files of a log from one data directory to another.
-pub(super) fn copy(disk: &dyn Disk, from: &Path, to: &Path, key: &str) -> io::Result<()> {
-    copy_folder(disk, from, to, &Path::new("logs").join(key), |_| true)?;
+pub(super) fn copy(disk: &Arc<dyn Disk>, from: &Path, to: &Path, key: &str) -> io::Result<()> {
+    let folder = Path::new("logs").join(key);
+    // The copy has no journal, so it gets the writes that only the node's journal has.
+    let log = through_journal(&**disk, &Entered { disk: disk.clone(), directory: from.join(&folder) })?;
+    copy_folder(&*log.disk, from, to, &folder, |_| true)?;
     let states = ["snapshot", "checkpoint", "witness"].map(|kind| format!("{key}.{kind}"));
-    copy_folder(disk, from, to, Path::new("state"), |name| states.contains(name))
+    copy_folder(&**disk, from, to, Path::new("state"), |name| states.contains(name))
 }
 
 fn copy_folder(
@@ -108,4 +114,30 @@ fn copy_file(disk: &dyn Disk, from: &Path, to: &Path) -> io::Result<()> {
         write_all_at(&*target, buffer.split_at(count).0, position)?;
     }
     sync_file(disk, &*target)
+}
+
+#[cfg(test)]
+mod tests {
+    use stonelog::Options;
+    use stonelog::disk::sim::{Loss, SimDisk};
+
+    use super::*;
+
+    #[test]
+    fn a_copy_needs_no_journal() {
+        let sim = SimDisk::new(1);
+        let options = Options::new().disk(Arc::new(sim.clone()));
+        let journal = options.clone().open_journal("/node/journal").unwrap();
+        journal.share_always();
+        let log = options.journal(&journal).open("/node/logs/a").unwrap();
+        (0..12).for_each(|_| _ = log.append("record").unwrap());
+        let crashed = sim.fork();
+        crashed.power_loss(Loss::Nothing);
+        assert!(crashed.read_file("/node/logs/a/JOURNAL").is_some());
+
+        let disk: Arc<dyn Disk> = Arc::new(crashed);
+        disk.create_dir(Path::new("/copy")).unwrap();
+        copy(&disk, Path::new("/node"), Path::new("/copy"), "a").unwrap();
+        assert_eq!(Options::new().disk(disk).open("/copy/logs/a").unwrap().offsets(), 0..12);
+    }
 }

@@ -240,7 +240,7 @@ impl Writer<'_> {
         while let Some(source) = sources.next() {
             let Some(saved) = source.run.logs.get(key) else { continue };
             if let Some(directory) = &source.partial {
-                return partial::copy(&**self.disk, directory, to, key);
+                return partial::copy(self.disk, directory, to, key);
             }
             match source.history.of_log(key).restore(&path, RestorePoint::backup(saved.number)) {
                 Ok(_) => {}

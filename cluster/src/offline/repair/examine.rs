@@ -33,6 +33,9 @@ use crate::support::rules::{Rule, broken};
 /// An offset that the operator names may be this far beyond the intact records.
 const FARTHEST: u64 = 1 << 48;
 
+/// No journal holds more records. It has 64 MiB, and no codec packs 1,024 numbered records into a byte.
+const MOST_JOURNAL_RECORDS: u64 = 1 << 36;
+
 /// What the operator and the program say about a log.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Hints {
@@ -62,6 +65,8 @@ pub(super) struct Examined {
     known_end: u64,
     /// Whether it may have had any number of further entries.
     is_end_unknown: bool,
+    /// See [`Cure::lacks_journal`]. The power cut that took these entries has also set the witness back.
+    lacks_journal: bool,
     pub(super) replay: Replay,
     pub(super) finding: Finding,
 }
@@ -106,6 +111,7 @@ pub(super) fn examine(config: Config, key: &str, search: &[PathBuf], places: Pla
         has_intact_entries: replay.next.index > base.end(),
         known_end: proven_end.max(log.offsets().end),
         is_end_unknown: cure.is_end_unknown && seen.last.is_none(),
+        lacks_journal: cure.lacks_journal,
         config,
         log,
         files,
@@ -269,7 +275,7 @@ impl Examined {
         // A checkpoint can be later than the last intact entry.
         let intact = self.replay.next.max(Place::after(&self.replay.state));
         let lost_entries = self.known_end.saturating_sub(intact.index);
-        let is_end_lost = lost_entries > 0 || self.is_end_unknown;
+        let is_end_lost = lost_entries > 0 || self.is_end_unknown || self.lacks_journal;
         let next_offset = if is_end_lost {
             self.choose_next_offset(intact.offset, lost_entries, hints)?
         } else {
@@ -305,7 +311,9 @@ impl Examined {
             self.finding.loss.lost_end = Some(LostEnd::Unknown(offset));
             return Ok(offset);
         }
-        let beyond_all = offset.saturating_add(lost_entries.saturating_mul(MOST_RECORDS));
+        let in_journal = if self.lacks_journal { MOST_JOURNAL_RECORDS } else { 0 };
+        let beyond_all =
+            offset.saturating_add(lost_entries.saturating_mul(MOST_RECORDS)).saturating_add(in_journal);
         self.finding.loss.lost_end = Some(LostEnd::Skipped(offset..beyond_all));
         Ok(beyond_all)
     }

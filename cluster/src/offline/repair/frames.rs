@@ -22,6 +22,8 @@ pub(crate) struct Cure {
     pub(super) recovered: Vec<Range<u64>>,
     /// Whether the files do not show where the log ended.
     pub(super) is_end_unknown: bool,
+    /// Whether the node's journal may have had more entries, and has lost them.
+    pub(super) lacks_journal: bool,
 }
 
 /// Makes the log in `directory` fit to be opened. Other files prove that it had the entries below
@@ -50,7 +52,7 @@ pub(crate) fn cure(
                 disk.remove(&directory.join(&file.name))?;
             }
             let damage = vec!["Its files are missing.".to_string()];
-            return Ok(Cure { damage, recovered: Vec::new(), is_end_unknown: true });
+            return Ok(Cure { damage, is_end_unknown: true, ..Cure::default() });
         }
         Err(error @ (stonelog::Error::RepairRefused { .. } | stonelog::Error::Damaged(_))) => {
             return Err(io::Error::other(format!(
@@ -65,7 +67,8 @@ pub(crate) fn cure(
         session.apply(&plan, &plan.to_accept())?;
     }
     let recovered = plan.recovered.iter().map(|recovered| recovered.offsets.clone()).collect();
-    Ok(Cure { damage, recovered, is_end_unknown: plan.loss.open_from.is_some() })
+    let is_end_unknown = plan.loss.open_from.is_some();
+    Ok(Cure { damage, recovered, is_end_unknown, lacks_journal: survey.lacks_journal })
 }
 
 /// Renames a `LOCK` that has no process id in it. It may be a misnamed store, so the search must see it.
@@ -103,13 +106,19 @@ fn describe(survey: &Survey, plan: &Plan) -> Vec<String> {
     if survey.rebuilt.is_some() {
         damage.push("Its MANIFEST is missing or damaged, and is built again.".to_string());
     }
+    if survey.lacks_journal {
+        damage.push(
+            "The node's journal is missing or damaged, and may have had its newest entries.".to_string(),
+        );
+    }
     let is_declared = survey.state().is_some_and(|state| !state.damaged.is_empty());
     // A start does the same after any crash.
     let is_routine = |action: &Action| match action {
         Action::RewriteStore { mend } => mend.unsynced && !survey.mends.iter().any(|it| it.id == mend.id),
         action => !matches!(action, Action::Drop { .. } | Action::DeclareLost { .. }),
     };
-    let is_hit = is_declared || !plan.loss.is_nothing() || !plan.actions.iter().all(is_routine);
+    let has_loss = !plan.loss.offsets.is_empty() || (plan.loss.open_from.is_some() && !survey.lacks_journal);
+    let is_hit = is_declared || has_loss || !plan.actions.iter().all(is_routine);
     if is_hit || (survey.was_damaged && damage.is_empty()) {
         damage.push("A store is damaged or missing.".to_string());
     }

@@ -1,4 +1,4 @@
-//! The background tasks of a running log: the witness's sync, and the purge.
+//! The background task of a running log that purges its entries.
 //!
 //! Invariant: no task here blocks its thread. The runtime belongs to the user's program.
 
@@ -7,20 +7,14 @@ use std::time::Duration;
 
 use openraft::LogIdOptionExt;
 use openraft::async_runtime::watch::WatchReceiver;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::sleep;
 
-use crate::files::ledger::Ledger;
 use crate::format::state::State;
-use crate::replica::consensus::rest::Rest;
 use crate::replica::retention::holds::Hold;
 use crate::replica::storage::machine::{Applied, Progress, Raft};
 use crate::replica::storage::store::Store;
 use crate::support::seed::small_in_tests;
 
-/// The pause between two syncs of the witness.
-const WITNESS_SYNC: Duration = Duration::from_secs(1);
-/// The shortest pause between two writes of the commit position.
-const COMMIT_PAUSE: Duration = Duration::from_millis(20);
 /// The shortest pause between two attempts to purge.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
 /// The pause while the entries wait for the archive.
@@ -35,36 +29,6 @@ fn compact_entries(state: &State) -> u64 {
 /// It also drops them after this many bytes.
 pub(crate) fn compact_bytes(state: &State) -> u64 {
     (state.values.encoded_bytes() as u64).max(8 << 20)
-}
-
-/// Writes new commit positions to the witness, and syncs it regularly.
-pub(crate) async fn keep_witness(store: Arc<Store>, ledger: Arc<Ledger>, rest: Arc<Rest>) {
-    let mut synced = Instant::now();
-    let mut seen = None;
-    loop {
-        if !store.witness.is_unsynced() && seen == Some(store.witness.seen()) {
-            rest.awake().await;
-        }
-        let has_commit = timeout(WITNESS_SYNC / 4, store.witness.commits.notified()).await.is_ok();
-        let is_due = synced.elapsed() >= WITNESS_SYNC && store.witness.is_unsynced();
-        let now = Some(store.witness.seen());
-        if std::mem::replace(&mut seen, now) != now {
-            ledger.note_write();
-        }
-        if has_commit || is_due {
-            let witness = store.witness.clone();
-            let kept = store
-                .io
-                .run(move || witness.write().and_then(|()| if is_due { witness.sync() } else { Ok(()) }));
-            if let Err(error) = kept.await {
-                tracing::warn!(%error, "the witness could not be saved, so a loss of data may go unnoticed");
-            }
-            if is_due {
-                synced = Instant::now();
-            }
-            sleep(COMMIT_PAUSE).await;
-        }
-    }
 }
 
 /// Purges entries whose records are truncated or copied. An entry can be purged only if a snapshot

@@ -3,6 +3,7 @@
 mod chaos;
 mod compacted;
 mod crashes;
+mod journal;
 mod losses;
 mod terms;
 

@@ -23,6 +23,8 @@ use crate::format::state::CATALOGUE;
 use crate::replica::group::Group;
 use crate::support::runtime::random;
 
+pub(super) const JOURNAL: &str = "data/journal";
+
 fn pick<T: Clone>(items: &[T]) -> Option<T> {
     items.get(random() as usize % items.len().max(1)).cloned()
 }
@@ -59,6 +61,17 @@ pub(super) fn flip_entry(disk: &SimDisk, group: &Group, index: u64) {
         if let Some(place) = bytes.windows(entry.len()).position(|window| window == entry) {
             disk.flip_bit(&file, (place + entry.len() / 2) as u64, 3).unwrap();
         }
+    }
+}
+
+/// Damages the journal of a node that has crashed, if it has one.
+fn destroy_journal(disk: &SimDisk) {
+    let all = files(disk, JOURNAL);
+    let Some(file) = pick(&all) else { return };
+    match random() % 3 {
+        0 => all.iter().for_each(|file| disk.remove_file(file).unwrap()),
+        1 => disk.remove_file(file).unwrap(),
+        _ => disk.truncate(&file, random() % used(disk, &file).max(1)).unwrap(),
     }
 }
 
@@ -253,6 +266,9 @@ impl World {
             self.crash(victim, false);
             self.mark_hurt(victim);
             destroy(&self.machine(victim).disk, fault, &old);
+            if self.plan.has_journal && chance(2) {
+                destroy_journal(&self.machine(victim).disk);
+            }
         }
         if is_whole_disk {
             old.power_loss(Loss::Seeded(random()));

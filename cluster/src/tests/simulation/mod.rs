@@ -62,6 +62,8 @@ struct Plan {
     compacts: bool,
     /// If the log moves: the fewest copies that it has.
     factor: Option<usize>,
+    /// Whether the nodes with odd ids commit through a shared journal. That can undo damage to a store.
+    has_journal: bool,
 }
 
 /// Three nodes with clients, and no faults.
@@ -75,6 +77,7 @@ const PLAN: Plan = Plan {
     is_quiet: false,
     compacts: false,
     factor: None,
+    has_journal: false,
 };
 
 fn chance(one_in: u64) -> bool {
@@ -179,7 +182,8 @@ fn simulate_all(plan: Plan, seeds: impl IntoIterator<Item = u64> + Clone + std::
     let mut faults: BTreeMap<Fault, (u32, u32)> = BTreeMap::new();
     let mut failures = Vec::new();
     for number in seeds.clone() {
-        let plan = Plan { truncate: number % 2 == 0, rounds: super::sized(2, plan.rounds), ..plan };
+        let rounds = super::sized(2, plan.rounds);
+        let plan = Plan { truncate: number % 2 == 0, has_journal: number % 3 != 1, rounds, ..plan };
         match simulate(number, plan) {
             Ok(report) => {
                 acknowledged += report.acknowledged;

@@ -26,7 +26,11 @@ pub(super) fn record(number: u64) -> String {
 
 impl Scene {
     pub(super) async fn new(records: u64) -> Scene {
-        let mut world = World::new(Plan { idle: true, ..PLAN });
+        Scene::of(PLAN, records).await
+    }
+
+    pub(super) async fn of(plan: Plan, records: u64) -> Scene {
+        let mut world = World::new(Plan { idle: true, ..plan });
         world.repair(true);
         let logs = world.logs().await;
         let mut scene = Scene { world, logs, ids: [1, 2, 3] };

@@ -181,6 +181,7 @@ impl World {
             .peers(1..=founders.unwrap_or(plan.nodes))
             .replace_member()
             .segment_bytes(16 << 10)
+            .journal(plan.has_journal && id % 2 == 1)
             .timeout(Duration::from_secs(5))
             .disk(Arc::new(machine.disk.clone()));
         config.reserve_bytes = machine.reserve_bytes;

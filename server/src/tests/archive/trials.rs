@@ -210,11 +210,12 @@ async fn copy_topic(
     let ended = world.run(0, &line, seconds(120)).await;
     let says = |words| unwrapped(&ended.output).contains(words);
     let were_clocks_wrong = world.archive.clocks.borrow().were_ever_wrong();
+    let lacks_topic = says("no such topic") || says("was no topic");
     match ended.code {
         0 => {}
         // Once a moment is pruned, its time can fall into the jump of a clock, and name another one.
-        _ if may_expire && were_clocks_wrong => return Ok(()),
-        _ if says("no such topic") || says("was no topic") => return then.judge_copy("a-0", &[], now),
+        _ if lacks_topic && may_expire && were_clocks_wrong => return Ok(()),
+        _ if lacks_topic => return then.judge_copy("a-0", &[], now),
         _ if may_expire || says("has changed since") => return Ok(()),
         _ if says("With --accept-loss") && !world.archive.is_complete() => return Ok(()),
         _ => return violation(10, "the topic is not restored".to_string()),

@@ -27,6 +27,8 @@ pub struct Named {
     pub uncompacted: Option<i64>,
     /// Whether the partition was given up with `--lost`.
     pub is_given_up: bool,
+    /// Whether a batch that is still retried can be stored twice.
+    pub may_repeat: bool,
 }
 
 /// One repair, restore or `start-alone`.
@@ -80,6 +82,7 @@ impl Named {
             aborted: None,
             uncompacted: log.old_values_below.map(|offset| offset as i64),
             is_given_up: log.is_given_up,
+            may_repeat: log.state_in_doubt.is_some(),
         }
     }
 }

@@ -198,6 +198,7 @@ impl Model {
                 return violation(3, format!("{sent} was gone, and is back"));
             }
             Fate::Stored(_) if sent.offset == Some(offset) => return Ok(()),
+            Fate::Stored(_) if self.may_be_stored_twice(sent) => {}
             Fate::Stored(_) if !self.deletions.contains_key(&sent.id) && self.loss(sent, true).is_err() => {
                 return violation(1, format!("{sent} is also at offset {offset}"));
             }
@@ -385,6 +386,16 @@ impl Model {
             },
             false => lost,
         }
+    }
+
+    /// Whether the record's producer has retried it after a repair that has warned of that.
+    fn may_be_stored_twice(&self, sent: &Sent) -> bool {
+        let has_warned = |recovery: &Recovery| {
+            let named = recovery.partitions.get(&sent.partition);
+            recovery.concerns.contains(&sent.record.number) && named.is_some_and(|named| named.may_repeat)
+        };
+        let is_retried = sent.recovered.is_some() && sent.repeated > sent.recovered;
+        is_retried && self.recoveries.iter().chain(&self.earlier).any(has_warned)
     }
 
     /// Fails unless a recovery has named the loss of the record, and could not avoid it.

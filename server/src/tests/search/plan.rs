@@ -442,6 +442,7 @@ fn damage(world: &World, machine: usize) -> Option<Fault> {
     let what = match below(4) {
         0 => NewestOfKind(below(60)),
         1 => pick(&[LastSurvivors, LastSurvivors, FirstSurvivors])?,
+        2 if chance(3) => Journal,
         _ => pick(&[AnyEntry, RecentEntry, LastEntry, Manifest, pick(&[Snapshot, Checkpoint])?, Directory])?,
     };
     let nodes = if chance(2) { world.running() } else { vec![machine] };
