@@ -261,7 +261,7 @@ pub(crate) fn interpret(directory: &Path, bytes: &[u8]) -> Result<Reading> {
     let Some(head) = Head::parse(bytes) else {
         return damaged(Some(0), "its header is damaged", None);
     };
-    let journal = Head::link_in(bytes);
+    let journal = Head::link_in(bytes).map(Box::new);
     if head.version == LINKED_VERSION && journal.is_none() {
         return damaged(Some(0), "its header is damaged", None);
     }

@@ -150,7 +150,7 @@ pub struct State {
     pub closed: Option<Close>,
     /// A shared journal that may have records which the stores lack. The link is in the head of the
     /// MANIFEST, and no edit has it. A log that is read through its journal shows none.
-    pub journal: Option<Link>,
+    pub journal: Option<Box<Link>>,
 }
 
 /// An edit that contradicts the edits before it.

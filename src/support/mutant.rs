@@ -166,7 +166,6 @@ mutants! {
     ImportUnmarked "repair-import-unmarked" "an import writes stores without the marker that makes a repair refuse them",
     JournalUnsynced "journal-unsynced" "a shared commit is acknowledged before the journal is fsynced",
     SharedUnlinked "shared-unlinked" "a log shares a commit before its MANIFEST names the journal",
-    SharedInPart "shared-in-part" "a commit is shared although the journal gets only a part of its writes",
     SealedBeforeSync "sealed-before-sync" "a segment is sealed although only the journal has its records on disk",
     UnlinkedBeforeSync "unlinked-before-sync" "a log is closed although only the journal has its records on disk",
     JournalCutUnsynced "journal-cut-unsynced" "the journal removes records before their stores are fsynced",

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use stonelog::disk::sim::{Loss, Operation, SimDisk};
 use stonelog::disk::{Background, Disk};
 use stonelog::{Durability, Error, Options};
-use testkit::common::{after, check, content, killed, options};
+use testkit::common::{after, check, check_records, content, killed, options};
 use testkit::members::{LOGS, Members, after_power_cut, check_all, check_has, is_linked, journal_bytes};
 use testkit::{JOURNAL, losses, size};
 
@@ -71,15 +71,34 @@ fn a_crash_during_a_replay_loses_nothing() {
     }
 }
 
+/// Recovery copies a small segment whole. A large one must itself have the replayed bytes.
 #[test]
-fn a_commit_is_shared_whole_or_not_at_all() {
+fn a_crash_after_the_replay_of_a_large_segment_loses_nothing() {
+    let large = |disk: &SimDisk| options(disk).segment_bytes(4 << 20);
+    let disk = SimDisk::new(1);
+    let journal = large(&disk).open_journal(JOURNAL).unwrap();
+    journal.share_always();
+    let log = large(&disk).journal(&journal).open(LOGS[0]).unwrap();
+    log.append(vec![7; 1100 << 10]).unwrap();
+    (1..12).for_each(|offset| _ = log.append(content(offset)).unwrap());
+
+    let crashed = after(&disk, Loss::Nothing);
+    crashed.record_moments(true);
+    let _recovered = large(&crashed).open(LOGS[0]).unwrap();
+    for moment in crashed.take_moments() {
+        let again = large(&after(&moment.disk, Loss::Nothing)).open(LOGS[0]).unwrap();
+        check_records(&again, 1..12);
+    }
+}
+
+#[test]
+fn a_shared_commit_can_span_two_segments() {
     let disk = SimDisk::new(1);
     let options = options(&disk).segment_bytes(1 << 20).durability(Durability::Manual);
     let journal = options.clone().open_journal(JOURNAL).unwrap();
     journal.share_always();
     let log = options.journal(&journal).open(LOGS[0]).unwrap();
     let append = || log.append(content(log.offsets().end)).unwrap();
-    // Some commits span two segments, and one of them is the first after the link.
     for round in 0..60 {
         append();
         if round % 7 == 6 {
@@ -103,7 +122,7 @@ fn logs_that_are_ready_together_need_few_syncs() {
     let round = || {
         let submit = |log: &stonelog::Log| log.submit(content(log.offsets().end)).wait().unwrap();
         let tickets: Vec<_> = logs.iter().map(submit).collect();
-        tickets.into_iter().for_each(|ticket| drop(ticket.wait().unwrap()));
+        tickets.into_iter().for_each(|ticket| _ = ticket.wait().unwrap());
     };
     while !(0..LOGS).all(|number| is_linked(&disk, &format!("/logs/{number}"))) {
         round();

@@ -5,10 +5,11 @@ use std::path::{Path, PathBuf};
 
 use stonelog::DamagePolicy;
 use stonelog::disk::sim::SimDisk;
+use stonelog::internals::recovery::replay_journal;
 use stonelog::repair::Basis;
 
 use crate::mended::{check, contents, repair, served, undo};
-use testkit::common::path;
+use testkit::common::{DIRECTORY, path};
 
 const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/golden");
 
@@ -60,6 +61,9 @@ fn every_golden_log_can_be_repaired_and_the_repair_undone() {
 fn one(name: &str) -> bool {
     let disk = load(name);
     let before = contents(&disk);
+    // No undo removes the writes of a shared journal from the stores.
+    let replayed = disk.fork();
+    replay_journal(&replayed, Path::new(DIRECTORY)).unwrap();
     let readable = served(&disk, DamagePolicy::Serve);
     let plan = match repair(&disk, Basis::Manifest, None) {
         Ok(plan) => plan,
@@ -78,6 +82,6 @@ fn one(name: &str) -> bool {
     if plan.is_nothing() {
         return false;
     }
-    undo(&disk, &before, name);
+    undo(&disk, &contents(&replayed), name);
     true
 }

@@ -11,7 +11,6 @@ use crate::engine::wait::group::Group;
 use crate::engine::write::member::{LARGEST_SHARED_BYTES, Member};
 use crate::format::redo::Write;
 use crate::segment::store::Store;
-use crate::support::mutant::{self, Mutant};
 
 /// Records that are written but not synced yet.
 #[derive(Default)]
@@ -62,11 +61,12 @@ impl WriteStage {
         }
     }
 
-    /// Removes the copies of the unsynced writes. Returns them only if no write lacks its copy.
+    /// Removes the copies of the unsynced writes. Returns them only if no write lacks its copy: another
+    /// thread can link the log between two writes of one commit.
     pub(super) fn take_copies(&mut self) -> Option<Vec<Vec<u8>>> {
         let copies = std::mem::take(&mut self.copies);
         let is_whole = std::mem::take(&mut self.copied_bytes) == self.unsynced_bytes;
-        (is_whole || mutant::on(Mutant::SharedInPart)).then_some(copies)
+        is_whole.then_some(copies)
     }
 
     /// Writes zeros after the last record. Future records overwrite the zeros. Syncing an

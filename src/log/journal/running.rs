@@ -16,7 +16,7 @@ use crate::engine::{Backlog, Handles, Membership, Rounds, SharedJournal, Task, p
 use crate::error::{Error, Result};
 use crate::format::redo::{Join, Link, Record};
 use crate::log::Log;
-use crate::options::{AutoRepair, Options, ReadMode};
+use crate::options::{AutoRepair, DamagePolicy, Options, ReadMode};
 use crate::recovery::redo::{Part, read_parts};
 use crate::support::mutant::{self, Mutant};
 use crate::support::sync::{Mutex, lock};
@@ -275,7 +275,7 @@ fn open_log(options: &Options, directory: &Path) -> Result<Log> {
 /// A journal deletes its records. So it must never take over a log with those of a program.
 fn refuse_other_log(options: &Options, directory: &Path) -> Result<()> {
     // Whatever keeps the log from being read is for the opening to report, or to repair.
-    let reading = options.clone().on_damage(crate::DamagePolicy::Serve).open_read_only(directory);
+    let reading = options.clone().on_damage(DamagePolicy::Serve).open_read_only(directory);
     let Ok(log) = reading else { return Ok(()) };
     let first = log.read(log.readable_from(log.offsets().start));
     let has_other_records = first.is_ok_and(|record| Record::decode(&record).is_none());
