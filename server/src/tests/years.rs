@@ -118,6 +118,18 @@ fn a_sole_node_warns_when_its_clock_jumps() {
     check("WARNING: The clock of node 1 has jumped 8 days ahead", |world| Box::pin(story(world)));
 }
 
+#[test]
+fn ids_from_a_clock_that_was_ahead_make_room() {
+    async fn story(world: &mut World) -> Verdict {
+        found(world, 1, None).await?;
+        create_on(world, "a", 1).await?;
+        take(world, Step::Clock { machine: 1, hours: 2 }).await?;
+        take(world, Step::Flood(Excess::Ids)).await?;
+        take(world, Step::Clock { machine: 1, hours: 0 }).await
+    }
+    check("a flood of Ids is refused", |world| Box::pin(story(world)));
+}
+
 async fn coordinator(world: &World) -> usize {
     let mut client = world.client();
     client.metadata().await.unwrap();

@@ -3,7 +3,7 @@
 //! Invariant: an id stays while it has an enlistment, and for the longest timeout after its last use, because
 //! its producer may still repeat a commit. Beyond that, old ids make room for new ones.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::PoisonError;
 use std::time::Duration;
 
@@ -36,6 +36,8 @@ struct Census {
     largest: Option<Portion>,
     /// Whether the ids are well below their limit after it.
     has_made_room: bool,
+    /// The times of use that lie ahead of the clock, and when a count has first seen each.
+    ahead: BTreeMap<i64, Instant>,
 }
 
 pub struct Ids {
@@ -50,11 +52,25 @@ pub struct Ids {
 struct Counter {
     values: Values,
     now: i64,
+    /// The same time, by the clock that never jumps.
+    began: Instant,
+    known_ahead: BTreeMap<i64, Instant>,
     longest_timeout: Duration,
     most: usize,
 }
 
 impl Counter {
+    /// How long an id was not used, at least. Notes a time that lies ahead of the clock in `ahead`.
+    fn unused(&self, used_millis: i64, ahead: &mut BTreeMap<i64, Instant>) -> Duration {
+        if used_millis <= self.now {
+            return Duration::from_millis(self.now.abs_diff(used_millis));
+        }
+        // The clock has gone back. Such ids must not keep their room until it has caught up.
+        let first_seen = self.known_ahead.get(&used_millis).copied().unwrap_or(self.began);
+        ahead.insert(used_millis, first_seen);
+        self.began - first_seen
+    }
+
     /// Returns the ids to remove, too.
     fn count(&self) -> (Census, Vec<Candidate>) {
         let mut enlisted = BTreeSet::new();
@@ -67,11 +83,12 @@ impl Counter {
         let mut needed = Tally::default();
         let mut expired = Vec::new();
         let mut candidates = Vec::new();
+        let mut ahead = BTreeMap::new();
         self.values.for_each(METADATA, |key, bytes| {
             let id = key.strip_prefix(METADATA).unwrap_or(key);
             // A value of a newer release stays.
             let used_millis = TransactionMetadata::decode(bytes).map_or(self.now, |it| it.used_millis);
-            let unused = Duration::from_millis(self.now.saturating_sub(used_millis).max(0).unsigned_abs());
+            let unused = self.unused(used_millis, &mut ahead);
             if unused <= self.longest_timeout || enlisted.contains(id) {
                 needed.add(prefix_of(id), cost(id));
             } else if unused > TRANSACTIONAL_ID_LIFE {
@@ -87,7 +104,8 @@ impl Counter {
         let freed: usize = evicted.iter().map(|candidate| cost(&candidate.id)).sum();
         let spare_bytes = bytes - freed - needed.amounts().sum::<usize>();
         expired.extend(evicted);
-        (Census { spare_bytes, largest: needed.largest(), has_made_room: bytes - freed <= goal }, expired)
+        let has_made_room = bytes - freed <= goal;
+        (Census { spare_bytes, largest: needed.largest(), has_made_room, ahead }, expired)
     }
 }
 
@@ -155,6 +173,8 @@ impl Ids {
         let counter = Counter {
             values: self.registry.log.all_values()?,
             now: self.registry.now_millis(),
+            began: Instant::now(),
+            known_ahead: self.census().ahead.clone(),
             longest_timeout: self.longest_timeout,
             most: self.registry.fill(Kind::TransactionalIds).map_err(stopping)?.most,
         };
