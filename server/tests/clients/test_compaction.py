@@ -156,6 +156,8 @@ class Compacted(AdminCase):
         tool = os.path.join(os.path.dirname(STONELOGD), "stonelog-cluster")
         dumped = programs.lines(run(tool, "dump", self.node.data, "table-0"))
         self.assertEqual([int(line.split()[0]) for line in dumped], LEFT)
+        # The journal would undo the damage after the kill below.
+        self.node.flags += ["--journal", "false"]
         shutil.rmtree(self.node.data), self.command("restore", backup), self.restart()
         self.assertEqual(self.cluster.values("table"), before)
         goes_on(21)
@@ -166,6 +168,9 @@ class Compacted(AdminCase):
         self.restart(), goes_on(42)
 
     def test_a_topic_that_the_registry_has_lost_comes_back_compacted(self):
+        self.node.flags += ["--journal", "false"]
+        self.node.stop(), self.restart()
+        self.admin = self.connect(self.node)
         self.fill("table", **SOON), self.wait_for("table", LEFT)
         self.node.stop(), self.spoil("stonelogd", b"topic/table")
         self.command("repair", "--apply", "--accept-loss", code=1), self.restart()

@@ -57,6 +57,8 @@ class OneNode(Case):
             self.cluster.produce("orders", [value])
         self.node.stop(signal.SIGTERM)
         self.spoil(b"second one")
+        # The journal would undo the damage after the kill below.
+        self.node.flags += ["--journal", "false"]
         self.restart()
         consumer = self.cluster.consumer("early")
         consumer.assign([TopicPartition("orders", 0, 1)])

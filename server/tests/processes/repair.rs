@@ -77,9 +77,9 @@ fn committed(server: &Server) -> i64 {
     until("the offset is known", || Raw::to(server).committed("orders"))
 }
 
-/// One node with 1,000 records in `orders`, and 100 in `other`.
+/// One node with 1,000 records in `orders`, and 100 in `other`. A journal would undo damage after a kill.
 async fn filled() -> Server {
-    let server = Server::alone(&["--segment-bytes", "131072"]);
+    let server = Server::alone(&["--segment-bytes", "131072", "--journal", "false"]);
     for (topic, end) in [("orders", 1000), ("other", 100)] {
         create(&server, topic).await;
         produce(&server, topic, 0..end).await;
@@ -146,6 +146,55 @@ fn repair(server: &Server, command: &str) -> String {
     run(server, plan.rsplit_once("run: ").unwrap().1, 1);
     run(server, "stonelogd repair", 0);
     plan
+}
+
+/// A killed node whose topic `orders` needs the journal. Also returns the number of its records.
+async fn killed_with_journal() -> (Server, i64) {
+    let mut server = Server::alone(&[]);
+    create(&server, "orders").await;
+    create(&server, "other").await;
+    let mut end = 0;
+    while !data(&server).join("logs/orders-0/JOURNAL").exists() {
+        assert!(end < 1_000_000, "the topics never share a sync");
+        produce(&server, "orders", end..end + 100).await;
+        produce(&server, "other", end..end + 100).await;
+        end += 100;
+    }
+    // That file comes just before the link in the MANIFEST.
+    until("the MANIFEST names the journal", || {
+        let manifest = std::fs::read(data(&server).join("logs/orders-0/MANIFEST")).ok()?;
+        (manifest[8] == 3).then_some(())
+    });
+    server.kill();
+    (server, end)
+}
+
+#[tokio::test]
+async fn the_journal_can_be_turned_off_after_a_kill_and_then_deleted() {
+    let (mut server, end) = killed_with_journal().await;
+    server.flags.extend(["--journal", "false"].map(String::from));
+    restart(&mut server);
+    assert_eq!(served(&server, "orders").await, [(0, end)]);
+    assert_eq!(served(&server, "other").await, [(0, end)]);
+    server.terminate();
+
+    std::fs::remove_dir_all(data(&server).join("journal")).unwrap();
+    restart(&mut server);
+    produce(&server, "orders", end..end + 100).await;
+    assert!(!data(&server).join("journal").exists());
+}
+
+#[tokio::test]
+async fn a_lost_journal_stops_its_topics_until_a_repair() {
+    let (mut server, end) = killed_with_journal().await;
+    std::fs::remove_dir_all(data(&server).join("journal")).unwrap();
+    server.start();
+    let command = advice(&server);
+    server.kill();
+    let plan = repair(&server, command);
+    assert!(plan.contains("The node's journal is missing or damaged"), "{plan}");
+    restart(&mut server);
+    assert_eq!(served(&server, "orders").await, [(0, end)]);
 }
 
 #[tokio::test]
