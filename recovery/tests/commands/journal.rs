@@ -39,7 +39,7 @@ fn each_reading_command_sees_all_records_and_changes_nothing() {
 
     assert_eq!(bench.run("backup", &[&beside("backups")]).code, 0);
     assert_eq!(run(&["restore", &beside("backups"), &beside("restored")]).code, 0);
-    assert_eq!(records_in(beside("restored").as_ref()), PROVEN);
+    assert_eq!(records_in(beside("restored").as_ref()), RECORDS);
     assert_eq!(picture(&bench.directory), before);
 }
 

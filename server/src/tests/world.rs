@@ -393,7 +393,7 @@ impl World {
         self.machines[machine].line = format!(
             "stonelogd {command} --data /data --id {id} --listen {} --peer-advertise 127.0.0.{machine}:10092 \
              --peers={} --move-rate {} --auto-create false --group-initial-rebalance-delay-ms 100 \
-             --transaction-max-timeout-ms {} {}",
+             --journal true --transaction-max-timeout-ms {} {}",
             address(machine),
             peers.join(","),
             self.move_rate,

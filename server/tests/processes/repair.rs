@@ -150,11 +150,11 @@ fn repair(server: &Server, command: &str) -> String {
 
 /// A killed node whose topic `orders` needs the journal. Also returns the number of its records.
 async fn killed_with_journal() -> (Server, i64) {
-    let mut server = Server::alone(&[]);
+    let mut server = Server::alone(&["--journal", "true"]);
     create(&server, "orders").await;
     create(&server, "other").await;
     let mut end = 0;
-    while !data(&server).join("logs/orders-0/JOURNAL").exists() {
+    while end < 500 || !data(&server).join("logs/orders-0/JOURNAL").exists() {
         assert!(end < 1_000_000, "the topics never share a sync");
         produce(&server, "orders", end..end + 100).await;
         produce(&server, "other", end..end + 100).await;
@@ -172,7 +172,7 @@ async fn killed_with_journal() -> (Server, i64) {
 #[tokio::test]
 async fn the_journal_can_be_turned_off_after_a_kill_and_then_deleted() {
     let (mut server, end) = killed_with_journal().await;
-    server.flags.extend(["--journal", "false"].map(String::from));
+    server.flags[1] = "false".to_string();
     restart(&mut server);
     assert_eq!(served(&server, "orders").await, [(0, end)]);
     assert_eq!(served(&server, "other").await, [(0, end)]);

@@ -155,6 +155,10 @@ impl Search<'_> {
         let timeline = archive.timeline(strict).await?;
         let refused = match choosing::moment(archive, &timeline, (strict.when, false), names) {
             Ok(Chosen { moment, .. }) if first.number <= moment.number => return Ok(Ok(moment)),
+            Ok(Chosen { moment, .. }) if self.when != When::Newest => format!(
+                "the last whole moment until then is {}, and has no such topic. Choose a later one.\n{ACCEPT_LOSS}",
+                text::time(moment.millis)
+            ),
             Ok(_) => format!("the archive has no whole moment of that topic yet.\n{ACCEPT_LOSS}"),
             Err(refused) => match refused.gap.as_ref().and_then(|gap| gap.after) {
                 // The first moment of a gap can have the same time as the last one before it.
