@@ -150,7 +150,9 @@ fn normalized(path: &Path) -> PathBuf {
         let ends_with_name = matches!(result.components().next_back(), Some(Component::Normal(_)));
         match part {
             Component::CurDir => {}
-            Component::ParentDir if ends_with_name => _ = result.pop(),
+            Component::ParentDir if ends_with_name => {
+                result.pop();
+            }
             part => result.push(part),
         }
     }
