@@ -130,7 +130,10 @@ async fn mend(world: &mut World, problems: &[String]) -> Verdict<bool> {
                 continue;
             }
         } else if title.contains("different settings for the archive") {
-            use_usual_archive_flags(world).await;
+            // Nobody can restart a lost machine, so its flags must not keep the operator from other advice.
+            if !use_usual_archive_flags(world).await {
+                continue;
+            }
         } else if let Some((_, logs)) = title.split_once("no topic: ") {
             let is_known = logs.split(", ").all(|log| world.model.borrow().leftovers.contains(log));
             if world.model.borrow().recoveries.is_empty() && !is_known {
@@ -145,14 +148,16 @@ async fn mend(world: &mut World, problems: &[String]) -> Verdict<bool> {
     Ok(false)
 }
 
-async fn use_usual_archive_flags(world: &mut World) {
-    for machine in world.running() {
-        if !world.has_usual_archive_flags(machine) {
-            world.set_archive_flags(machine, &world.archive.flags.clone());
-            world.stop(&[machine]).await;
-            world.start(machine);
-        }
+/// Returns whether any running node had other flags.
+async fn use_usual_archive_flags(world: &mut World) -> bool {
+    let mut machines = world.running();
+    machines.retain(|machine| !world.has_usual_archive_flags(*machine));
+    for machine in &machines {
+        world.set_archive_flags(*machine, &world.archive.flags.clone());
+        world.stop(&[*machine]).await;
+        world.start(*machine);
     }
+    !machines.is_empty()
 }
 
 /// Takes the first advice that stops nodes. Returns whether there was any.

@@ -123,6 +123,10 @@ impl Archive {
                 point.logs.insert(name, plan);
             }
         }
+        // The lost journals can have taken every mark of the registry.
+        if is_blind && !head.marks.contains_key(choice.registry) {
+            point.lost.insert(choice.registry.to_string());
+        }
         Ok(point)
     }
 

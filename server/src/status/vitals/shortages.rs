@@ -44,6 +44,10 @@ fn of_limit(node: u64, usage: &Usage) -> Shortage {
         if Limit::OF_CLUSTER.contains(&usage.limit) { String::new() } else { format!(" on node {node}") };
     let effect = match usage.refuses {
         None => "",
+        // What took the room has gone since.
+        Some(Claimant::Newcomer | Claimant::Bystander) if usage.used == 0 => {
+            ". Newcomers were refused just now"
+        }
         Some(Claimant::Newcomer | Claimant::Bystander) => ". Newcomers are refused",
         Some(Claimant::Running) => ". Running programs are refused",
     };

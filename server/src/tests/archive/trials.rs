@@ -2,6 +2,7 @@
 //!
 //! Invariant: the operator knows the archive only from what the commands print.
 
+use std::ops::Range;
 use std::rc::Rc;
 
 use jiff::Timestamp;
@@ -168,20 +169,16 @@ pub async fn restore(world: &mut World, cluster: &str, time: u64) -> Verdict {
     sleep(seconds(1)).await;
     let moment_millis = true_time(world, time_after(&text, "The moment is "));
     let begun_millis = true_time(world, time_after(&text, "acknowledged before "));
-    let mut then = {
-        let past = world.archive.past.borrow();
-        let (_, before) = past.range(..begun_millis).next_back().unwrap();
-        Model::between(before, past.range(moment_millis + 1..).next().unwrap().1)
-    };
-    then.adopt_settings(&world.model.borrow());
-    let real = Rc::new(world.model.replace(then.clone()));
+    let millis = begun_millis..moment_millis;
+    let then = model_during(world, millis.clone(), &world.model.borrow());
+    let real = Rc::new(world.model.replace(then));
     world.archive.real.set(Some(real.clone()));
     world.history.note("a trial of the moment");
     let judged = async {
         start_alone(world, SPARE, number_after(&text, "has the id ").unwrap()).await?;
         audit::of_trial(world).await?;
         note_trial(world);
-        copy_topic(world, &moment, has_expired(world, time), (&then.at(moment_millis), &real)).await
+        copy_topic(world, &moment, has_expired(world, time), (millis, &real)).await
     };
     judged.await.map_err(|wrong| Violation {
         invariant: 10,
@@ -193,12 +190,21 @@ pub async fn restore(world: &mut World, cluster: &str, time: u64) -> Verdict {
     Ok(())
 }
 
+/// The model of a moment that has taken these `millis`.
+fn model_during(world: &World, millis: Range<u64>, now: &Model) -> Model {
+    let past = world.archive.past.borrow();
+    let (_, before) = past.range(..millis.start).next_back().unwrap();
+    let mut model = Model::between(before, past.range(millis.end + 1..).next().unwrap().1);
+    model.adopt_settings(now);
+    model
+}
+
 /// Restores the topic `a` into the trial cluster, which is often killed meanwhile.
 async fn copy_topic(
     world: &mut World,
     moment: &str,
     may_expire: bool,
-    (then, now): (&Model, &Model),
+    (moment_millis, now): (Range<u64>, &Model),
 ) -> Verdict {
     let line = format!("stonelogd restore-topic a copy {moment} --server {}", address(SPARE));
     for _ in 0..below(3) {
@@ -208,7 +214,12 @@ async fn copy_topic(
         sleep(seconds(3)).await;
     }
     let ended = world.run(0, &line, seconds(120)).await;
-    let says = |words| unwrapped(&ended.output).contains(words);
+    let says = |words: &str| unwrapped(&ended.output).contains(words);
+    // One topic can have a later whole moment than the cluster. The command says which one it took.
+    let named = ["The moment is ", "as of "].into_iter().find(|words| ended.code == 0 && says(words));
+    let named = named.map(|words| true_time(world, time_after(&unwrapped(&ended.output), words)));
+    let end_millis = named.unwrap_or(0).max(moment_millis.end);
+    let then = model_during(world, moment_millis.start..end_millis, now).at(end_millis);
     let were_clocks_wrong = world.archive.clocks.borrow().were_ever_wrong();
     let lacks_topic = says("no such topic") || says("was no topic");
     match ended.code {

@@ -182,7 +182,9 @@ async fn check_status(world: &World, excess: Excess) -> Verdict {
     let text = unwrapped(&status.output);
     let culprit =
         if excess == Excess::Connections { "The address 10.0.0.9 has" } else { "begin with \"job-\"" };
-    if !text.contains("Newcomers are refused") || !text.contains(culprit) {
+    // Open transactions can time out before the operator looks.
+    let has_ended = excess == Excess::Transactions && text.contains("Newcomers were refused just now");
+    if !has_ended && (!text.contains("Newcomers are refused") || !text.contains(culprit)) {
         world.history.quote(&status.output);
         return violation(11, format!("a flood of {excess:?} is refused, but `status` does not say so"));
     }
