@@ -238,6 +238,22 @@ pub enum Error {
         directory: PathBuf,
     },
 
+    /// A [`Queue`](crate::Queue) has reached a limit. The call changed nothing.
+    QueueFull {
+        /// The queue's directory.
+        directory: PathBuf,
+        /// The limit, and what to do next.
+        why: &'static str,
+    },
+
+    /// The directory has a log that cannot be opened as a [`Queue`](crate::Queue). Its records are unchanged.
+    NotAQueue {
+        /// The directory.
+        directory: PathBuf,
+        /// The reason, and what to do next.
+        why: String,
+    },
+
     /// Stonelog reached a state that should be impossible. This error always means a bug.
     Internal {
         /// The affected file, or the log directory.
@@ -351,11 +367,13 @@ impl Error {
         match self {
             Error::Io { source, .. } => source.kind(),
             Error::NoSpace { .. } => io::ErrorKind::StorageFull,
+            Error::QueueFull { .. } => io::ErrorKind::QuotaExceeded,
             Error::NoLog { .. } => io::ErrorKind::NotFound,
             Error::Locked { .. } | Error::Busy { .. } => io::ErrorKind::ResourceBusy,
             Error::Damaged(_) | Error::Lost { .. } => io::ErrorKind::InvalidData,
             Error::OutOfRange { .. }
             | Error::NoSnapshot { .. }
+            | Error::NotAQueue { .. }
             | Error::TooLarge { .. }
             | Error::UnexpectedOffset { .. }
             | Error::InvalidOption { .. } => io::ErrorKind::InvalidInput,

@@ -18,6 +18,7 @@
 //! # Where to look
 //!
 //! - [`Log`] appends, reads, truncates, and syncs. [`Options`] decides how a log is opened.
+//! - [`Queue`] hands out jobs to workers, until each one is acknowledged.
 //! - [`Durability`] decides when an append returns, and which records a crash can lose.
 //! - [`Log::submit`] appends without waiting for the disk. A [`Ticket`] shows when the records are
 //!   durable.
@@ -77,6 +78,7 @@ mod position;
 #[path = "../tests/support/property.rs"]
 #[allow(unreachable_pub, reason = "shared with the tests outside of the library")]
 mod property;
+mod queue;
 #[doc(hidden)]
 pub mod recovery;
 pub mod repair;
@@ -96,6 +98,7 @@ pub use support::mutant;
 pub mod internals {
     pub use crate::disk::refusal::is_busy;
     pub use crate::format::{frame, names, scan};
+    pub use crate::queue::queue_stats;
     pub use crate::repair::salvage::{Imported, Importer};
     pub use crate::repair::search::{carve, identify::uuid_of_stores};
     pub use crate::repair::words::{count, records, uuid};
@@ -138,6 +141,7 @@ pub use options::{
     Options, ReadMode,
 };
 pub use position::{InvalidPosition, Misfit, Position};
+pub use queue::{FailedJob, Job, Queue, QueueOptions, QueueStats, WhenFull};
 pub use recovery::verdict::Verdict;
 pub use recovery::{CutTail, Recovery};
 pub use repair::automatic::Repaired;

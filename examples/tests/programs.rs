@@ -13,7 +13,7 @@ use support::example;
 #[test]
 fn the_examples_are_short() {
     for (source, most) in [
-        (include_str!("../queue.rs"), 120),
+        (include_str!("../queue.rs"), 65),
         (include_str!("../tail.rs"), 40),
         (include_str!("../ledger.rs"), 120),
     ] {

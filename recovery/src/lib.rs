@@ -46,6 +46,7 @@ mod repair;
 mod salvage;
 mod saved_text;
 mod stat;
+mod stat_queue;
 mod time;
 
 use std::ffi::OsString;

@@ -25,6 +25,7 @@ use crate::lock;
 use crate::output::{self, BAD, Columns, GOOD, ODD, Output, SCHEMA_VERSION, STRONG, Span, styled};
 use crate::read_only::{ReadOnlyDisk, StoreSource};
 use crate::repair;
+use crate::stat_queue::Queue;
 
 /// Shows a summary of a log, without reading its records.
 ///
@@ -91,6 +92,7 @@ pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
             .map(|(key, value)| Meta { key: key.clone(), bytes: value.len() })
             .collect(),
         consumers: consumers(state, Outside::of(&disk, directory).all()?, next, &segments),
+        queue: Queue::read(&disk, directory)?,
         quarantine: findings.listing.quarantined.clone(),
         unlisted: findings.unnamed.iter().map(|store| names::store(store.id)).collect(),
         segments,
@@ -292,6 +294,9 @@ fn show(json: &Json, output: &mut Output) -> io::Result<()> {
     let records = output::count(json.records, "record");
     output.field(plain, "offsets", &format!("{}..{} ({records})", json.offsets.start, json.offsets.end))?;
     output.field(plain, "durable", &durable(json))?;
+    if let Some(queue) = &json.queue {
+        queue.show(output)?;
+    }
     show_sizes(json, output)?;
     let recovery = json.last_recovery.as_ref();
     let recovery = recovery.map(|last| format!("{}: {}", output::time(last.millis), last.what));
@@ -427,6 +432,8 @@ struct Json {
     snapshots: Vec<Snapshot>,
     meta: Vec<Meta>,
     consumers: Vec<Consumer>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    queue: Option<Queue>,
     quarantine: Vec<String>,
     unlisted: Vec<String>,
     segments: Vec<Segment>,

@@ -8,6 +8,7 @@ mod handles;
 mod map;
 pub(crate) mod map_limit;
 mod os;
+pub(crate) mod quota;
 mod raw;
 pub(crate) mod refusal;
 #[cfg(feature = "sim")]

@@ -138,6 +138,12 @@ impl fmt::Display for Error {
                  again",
                 shell(directory)
             ),
+            Error::QueueFull { directory, why } => {
+                write!(f, "the queue in {} is full: {why}", shell(directory))
+            }
+            Error::NotAQueue { directory, why } => {
+                write!(f, "cannot open {} as a queue: {why}", shell(directory))
+            }
             Error::Internal { path, what } => write!(
                 f,
                 "internal error in {}: {what}. Open the log again, and please report this bug",
@@ -223,6 +229,10 @@ fn size_advice(what: &str, limit: u64) -> &'static str {
             "Split the record, or raise Options::max_record_bytes"
         }
         "record" => "Split the record",
+        "job" => {
+            "A job can have a 16th of the queue's max_bytes, and at most 16 MiB. Split it, or raise the size"
+        }
+        "batch of jobs" => "Push the jobs in several batches, or raise the queue's max_bytes",
         "batch" => "Append the records in several batches",
         "metadata key" | "name of a consumer" => "Choose a shorter name",
         "metadata value" => "Append large data as a record, and store the record's offset as the value",

@@ -502,6 +502,10 @@ impl Log {
         Ok(self.core()?.values.keys(prefix))
     }
 
+    pub(crate) fn directory(&self) -> &Path {
+        &self.handle.core.shared.place.directory
+    }
+
     /// Returns the disk from `Options`, which can reach other directories than the log's own.
     pub(crate) fn outer_disk(&self) -> Arc<dyn Disk> {
         self.handle.disk.clone()

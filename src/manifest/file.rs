@@ -155,6 +155,8 @@ pub(crate) struct ManifestFile {
     ballast: u64,
     /// The error from the last attempt to preallocate `MANIFEST.next`, if that attempt failed.
     shortage: Option<Error>,
+    /// Whether the ballast also holds the reserve of a queue. See [`ManifestFile::set_reserve`].
+    has_reserve: bool,
 }
 
 impl ManifestFile {
@@ -234,6 +236,7 @@ impl ManifestFile {
             reserved,
             ballast: 0,
             shortage: None,
+            has_reserve: false,
         };
         manifest.restock();
         Ok(manifest)
@@ -378,8 +381,41 @@ impl ManifestFile {
     /// Replaces this manifest with a new one that contains `state`.
     fn checkpoint(&mut self, state: State) -> Result<(), Failure> {
         // This MANIFEST became full, so edits are probably frequent. Give the next MANIFEST more
-        // free space than usual.
-        self.replace(state, self.link.clone(), self.ballast.min(BUSY_BYTES))
+        // free space than usual. A queue needs that space for its jobs.
+        if !self.has_reserve {
+            return self.replace(state, self.link.clone(), self.ballast.min(BUSY_BYTES));
+        }
+        let reserve = self.reserve_bytes();
+        let replaced = self.replace(state, self.link.clone(), 0);
+        // The new file may be a little larger. After an error, the queue finds that its reserve has shrunk.
+        let _ = self.set_reserve(reserve).or_else(|_| self.set_reserve(reserve.saturating_sub(ROOM_BYTES)));
+        replaced
+    }
+
+    /// The part of the ballast that the manifest does not want for itself.
+    pub(crate) fn reserve_bytes(&self) -> u64 {
+        self.ballast.saturating_sub(self.reserved.saturating_mul(2))
+    }
+
+    /// Makes the ballast `bytes` larger than usual. A queue keeps space there that appends must not use yet.
+    pub(crate) fn set_reserve(&mut self, bytes: u64) -> Result<()> {
+        self.has_reserve = true;
+        if self.ballast == 0 {
+            self.restock();
+        }
+        if !self.has_ballast() {
+            return Err(self.shortage());
+        }
+        let next = self.directory.join(NEXT_NAME);
+        let length = self.reserved.saturating_mul(2).saturating_add(bytes);
+        let resized = disk::retry_interrupted(|| {
+            let file = self.disk.open(&next, OpenMode::ReadWrite)?;
+            if length < self.ballast { file.set_length(length) } else { file.reserve(length) }
+        });
+        let needed = length.saturating_sub(self.ballast);
+        resized.map_err(|error| Error::io_or_no_space("reserving space in", &next, needed, error))?;
+        self.ballast = length;
+        Ok(())
     }
 
     fn replace(&mut self, state: State, link: Option<Link>, padded: u64) -> Result<(), Failure> {

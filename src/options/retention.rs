@@ -54,6 +54,8 @@ pub struct Retention {
     /// Records that exceed these limits are deleted even if a consumer holds them.
     pub(crate) held: Limits,
     pub(crate) keeps_after_snapshot: bool,
+    /// The most space for one store of a queue, which deletes its records by itself.
+    pub(crate) queue_share: Option<u64>,
 }
 
 /// Limits for the records of a log. `None` means that there is no limit.
@@ -136,7 +138,7 @@ impl Retention {
 
     /// The most space that one store may take, so that the directory keeps the bound of `max_bytes`.
     pub(crate) fn share_bytes(&self) -> Option<u64> {
-        self.usual.bytes.map(|most| (most / SHARES).max(SMALLEST_SHARE))
+        self.queue_share.or(self.usual.bytes.map(|most| (most / SHARES).max(SMALLEST_SHARE)))
     }
 
     /// Returns an error if a limit in `held` is lower than the corresponding limit in `usual`.

@@ -48,6 +48,16 @@ const HELP: &[(&str, &str)] = &[
     ("stonelog_open_seconds", "Time that opening the log took."),
     ("stonelog_recoveries_total", "Recoveries after a crash."),
     ("stonelog_poisoned", "1 if the log must be opened again after a failed write or sync, otherwise 0."),
+    ("stonelog_queue_waiting_jobs", "Jobs that wait for a worker, including the delayed ones."),
+    ("stonelog_queue_running_jobs", "Jobs that workers have."),
+    ("stonelog_queue_failed_jobs", "Jobs that were set aside after their last attempt."),
+    (
+        "stonelog_queue_oldest_timestamp_seconds",
+        "Unix time of the push of the oldest waiting or running job, or 0.",
+    ),
+    ("stonelog_queue_dropped_jobs_total", "Jobs that a full queue has ever dropped."),
+    ("stonelog_queue_lost_jobs_total", "Jobs that damage has ever cost."),
+    ("stonelog_queue_uncounted_losses_total", "How often damage has hidden whether more jobs were lost."),
 ];
 
 /// The metrics of one open log. Each metric has the label `log`, which contains the log's
@@ -218,6 +228,46 @@ impl Consumers<'_> {
     }
 }
 
+/// The metrics of one open queue, beside those of its log.
+pub(crate) struct QueueMetrics {
+    waiting: Gauge,
+    running: Gauge,
+    failed: Gauge,
+    oldest: Gauge,
+    dropped: Counter,
+    lost: Counter,
+    uncounted_losses: Counter,
+}
+
+impl QueueMetrics {
+    pub(crate) fn of(directory: &Path) -> QueueMetrics {
+        let log = ON.then(|| directory.display().to_string());
+        QueueMetrics {
+            waiting: recorder::gauge("stonelog_queue_waiting_jobs", &log, None),
+            running: recorder::gauge("stonelog_queue_running_jobs", &log, None),
+            failed: recorder::gauge("stonelog_queue_failed_jobs", &log, None),
+            oldest: recorder::gauge("stonelog_queue_oldest_timestamp_seconds", &log, None),
+            dropped: recorder::counter("stonelog_queue_dropped_jobs_total", &log),
+            lost: recorder::counter("stonelog_queue_lost_jobs_total", &log),
+            uncounted_losses: recorder::counter("stonelog_queue_uncounted_losses_total", &log),
+        }
+    }
+
+    /// The oldest job has a time instead of an age, which would stand still in a queue that nobody calls.
+    pub(crate) fn jobs(&self, waiting: u64, running: u64, failed: u64, oldest_millis: Option<u64>) {
+        self.waiting.set(waiting as f64);
+        self.running.set(running as f64);
+        self.failed.set(failed as f64);
+        self.oldest.set(oldest_millis.unwrap_or(0) as f64 / 1000.0);
+    }
+
+    pub(crate) fn losses(&self, dropped: u64, lost: u64, uncounted_losses: u64) {
+        self.dropped.absolute(dropped);
+        self.lost.absolute(lost);
+        self.uncounted_losses.absolute(uncounted_losses);
+    }
+}
+
 /// Reports a faultless backup of the log in `directory`. A read-only log reports this too, because
 /// backups often run in a process of their own.
 pub(crate) fn backed_up(directory: &Path, millis: u64, end: u64) {
@@ -293,6 +343,7 @@ mod recorder {
 
     impl Counter {
         pub(super) fn increment(&self, _: u64) {}
+        pub(super) fn absolute(&self, _: u64) {}
     }
 
     impl Gauge {

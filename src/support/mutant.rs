@@ -174,6 +174,20 @@ mutants! {
     ReplayUnsynced "replay-unsynced" "a recovery does not fsync what it has replayed from the journal",
     JournalLossIgnored "journal-loss-ignored" "a log looks whole although its journal is missing or damaged",
     RepairUnreplayed "replay-left-out-by-repair" "a repair seals stores that lack the writes in the journal",
+    LinkOutlivesEpoch "link-outlives-epoch" "a log keeps its number in the journal after a truncation",
+    QueuePushUnsynced "queue-push-unsynced" "a push returns before its job is fsynced",
+    QueueAckUnsynced "queue-ack-unsynced" "an acknowledgement returns before it is fsynced",
+    QueueTakenUnsynced "queue-taken-unsynced" "a worker gets a job that is not fsynced",
+    QueueAttemptUnwritten "queue-attempt-unwritten" "a worker gets a job before its attempt is in the file",
+    QueueDeletedUnsynced "queue-deleted-unsynced" "a queue deletes a segment before the copies of its jobs are fsynced",
+    QueueCountsDeleted "queue-counts-deleted" "a queue deletes its last checkpoint",
+    QueueCopyForgets "queue-copy-forgets" "the copy of a job lacks its attempts and its stage",
+    QueueNeverFreed "queue-never-freed" "a queue frees space only when it is full",
+    QueueSizeExceeded "queue-size-exceeded" "the files of a queue may grow beyond its size",
+    QueueReserveOmitted "queue-reserve-omitted" "a queue keeps no room for acknowledgements",
+    QueueReserveUnkept "queue-reserve-unkept" "a queue lets the records of attempts use up its reserve",
+    QueueLossUncounted "queue-loss-uncounted" "an opening does not count the jobs that damage has removed",
+    QueueRefusalIsLoss "queue-refusal-is-loss" "a queue gives up a job because the system has refused a read",
 }
 
 /// Whether this mutant is on.

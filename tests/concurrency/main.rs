@@ -8,9 +8,9 @@
 //! Without `--cfg shuttle`, this test binary is empty.
 //!
 //! `scheduler` chooses the next thread, and can repeat a failed run. `protocols` tests commit
-//! groups and the thread pool, without a log. `cases`, `ahead`, `journal`, `order` and `syncing`
-//! contain small tests with a complete log. `worlds` contains larger tests with random operations. Each of these
-//! tests ends with a crash.
+//! groups and the thread pool, without a log. `cases`, `ahead`, `journal`, `order`, `queue` and
+//! `syncing` contain small tests with a complete log. `worlds` contains larger tests with random
+//! operations. Each of these tests ends with a crash.
 //!
 //! Most bugs need only one or two preemptions. So each small test first tries all schedules with
 //! few preemptions. Then the test runs random schedules with any number of preemptions.
@@ -25,6 +25,7 @@ mod dice;
 mod journal;
 mod order;
 mod protocols;
+mod queue;
 mod scheduler;
 mod stage;
 mod syncing;

@@ -2,5 +2,6 @@
 
 mod format;
 mod golden;
+mod golden_queue;
 mod hostile;
 mod regressions;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use stonelog::disk::sim::{Loss, Operation, SimDisk};
 use stonelog::disk::{Background, Disk};
-use stonelog::{Durability, Error, Options};
+use stonelog::{DamagePolicy, Durability, Error, Options};
 use testkit::common::{after, check, check_records, content, killed, options};
 use testkit::members::{LOGS, Members, after_power_cut, check_all, check_has, is_linked, journal_bytes};
 use testkit::{JOURNAL, losses, size};
@@ -205,6 +205,33 @@ fn a_copy_of_the_logs_with_their_journal_works() {
     copy_directory(&disk, LOGS[0], "/copy/logs/renamed");
     empty_directory(&disk, JOURNAL);
     check(&options(&disk).open("/copy/logs/renamed").unwrap(), 0..records);
+}
+
+#[test]
+fn an_older_copy_of_a_log_gets_no_record_of_a_later_epoch() {
+    let disk = SimDisk::new(1);
+    let options = options(&disk).segment_bytes(1 << 20);
+    let journal = options.clone().open_journal(JOURNAL).unwrap();
+    journal.share_always();
+    let log = options.journal(&journal).open(LOGS[0]).unwrap();
+    testkit::common::append(&log, 10);
+    copy_directory(&disk, LOGS[0], "/old");
+    testkit::common::append(&log, 5);
+    // This seals the segment, so the next records go into one that the copy has as a spare.
+    log.truncate_back(12).unwrap();
+    for _ in 0..20 {
+        log.append("of the next epoch").unwrap();
+    }
+    assert!(is_linked(&disk, LOGS[0]));
+
+    let disk = after(&disk, Loss::Nothing);
+    assert_eq!(testkit::common::options(&disk.fork()).open(LOGS[0]).unwrap().offsets(), 0..32);
+    empty_directory(&disk, LOGS[0]);
+    copy_directory(&disk, "/old", LOGS[0]);
+    // The journal may have forgotten the copy, which is then damaged.
+    let older = testkit::common::options(&disk).on_damage(DamagePolicy::Serve).open(LOGS[0]).unwrap();
+    assert!((10..=15).contains(&older.offsets().end), "{:?}", older.offsets());
+    check_records(&older, older.offsets());
 }
 
 /// Appends to two of the logs, until the journal has been shortened many times.

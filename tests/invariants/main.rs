@@ -41,6 +41,7 @@ mod mutants;
 mod no_error_is_dropped;
 mod opening;
 mod outside;
+mod queue;
 mod refusals;
 mod retention;
 mod saving_space;

@@ -10,7 +10,7 @@ use metrics::{
     SharedString, Unit,
 };
 use stonelog::disk::sim::{Fault, FaultError, Operation, SimDisk};
-use stonelog::{Log, Retention};
+use stonelog::{Log, QueueOptions, Retention, WhenFull};
 
 use testkit::common::{DIRECTORY, append, killed, manual, options};
 use testkit::op::Dice;
@@ -159,6 +159,7 @@ fn metric_names_match_the_documentation() {
     metrics::with_local_recorder(&board, || {
         let log = busy(&SimDisk::new(1));
         assert!(log.backup_to("/backup").is_ok() && log.backup_to(DIRECTORY).is_err());
+        QueueOptions::new().disk(Arc::new(SimDisk::new(1))).open(DIRECTORY).unwrap();
     });
     let reported = board.0.lock().unwrap().clone();
     let reported = reported.keys().filter(|name| !name.ends_with(['#', '?']));
@@ -195,6 +196,35 @@ fn the_lag_of_a_consumer_is_always_current() {
         log.consumer("billing").unwrap().remove().unwrap();
         assert_eq!(lag(), 0.0);
     });
+}
+
+#[test]
+fn the_metrics_of_a_queue_are_its_counts() {
+    let board = Board::default();
+    let disk = SimDisk::new(1);
+    disk.set_tick_millis(0);
+    let options = QueueOptions::new().disk(Arc::new(disk.clone())).max_attempts(1);
+    let options = options.max_bytes(1 << 20, WhenFull::DropOldest);
+    let queue = metrics::with_local_recorder(&board, || options.open(DIRECTORY).unwrap());
+    assert_eq!(board.get("stonelog_queue_oldest_timestamp_seconds"), 0.0);
+    for second in 0..100 {
+        disk.set_now_millis(2_000_000_000_000 + 1000 * second);
+        queue.push([7; 10_000]).unwrap();
+    }
+    drop(queue.take(Duration::ZERO));
+    let _running = [(); 2].map(|()| queue.take(Duration::ZERO).unwrap());
+    let dropped = board.get("stonelog_queue_dropped_jobs_total");
+    assert!(dropped > 0.0);
+    for (name, value) in [
+        ("stonelog_queue_waiting_jobs", 97.0 - dropped),
+        ("stonelog_queue_running_jobs", 2.0),
+        ("stonelog_queue_failed_jobs", 1.0),
+        ("stonelog_queue_oldest_timestamp_seconds", 2e9 + dropped + 1.0),
+        ("stonelog_queue_lost_jobs_total", 0.0),
+        ("stonelog_upkeep_failures_total", 0.0),
+    ] {
+        assert_eq!(board.get(name), value, "{name}");
+    }
 }
 
 #[test]

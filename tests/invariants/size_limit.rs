@@ -15,8 +15,8 @@ const MIB: u64 = 1 << 20;
 
 /// Notes the most space that the files have ever taken.
 #[derive(Debug, Clone)]
-struct Measured {
-    disk: SimDisk,
+pub struct Measured {
+    pub disk: SimDisk,
     background: Background,
     peak: Arc<AtomicU64>,
 }
@@ -57,7 +57,15 @@ impl wrap::FileHooks for MeasuredFile {
 
 impl Measured {
     fn new(background: Background) -> Measured {
-        Measured { disk: SimDisk::new(1), background, peak: Arc::default() }
+        Measured::on(SimDisk::new(1), background)
+    }
+
+    pub fn on(disk: SimDisk, background: Background) -> Measured {
+        Measured { disk, background, peak: Arc::default() }
+    }
+
+    pub fn peak_bytes(&self) -> u64 {
+        self.peak.load(Ordering::Relaxed)
     }
 
     fn open(&self, limit: u64, durability: Durability) -> Log {
@@ -67,7 +75,7 @@ impl Measured {
 
     #[track_caller]
     fn assert_within(&self, limit: u64) {
-        let peak = self.peak.load(Ordering::Relaxed);
+        let peak = self.peak_bytes();
         assert!(
             (limit..=limit + limit / 4 + 2 * MIB).contains(&peak),
             "{peak} bytes, for a limit of {limit}"

@@ -7,7 +7,7 @@
 /// row do not know each other.
 pub(super) const LAYERS: &[&[&str]] = &[
     &["objects", "compat"],
-    &["backup"],
+    &["backup", "queue"],
     &["log"],
     &["engine", "repair"],
     &["recovery"],
@@ -116,6 +116,9 @@ pub(super) const PURE: &[&str] = &[
     "carve.rs",
     "manifest/edit.rs",
     "manifest/state.rs",
+    "queue/stored/backlog.rs",
+    "queue/stored/record.rs",
+    "queue/stored/state.rs",
     "recovery/plan.rs",
     "recovery/assessment.rs",
     "recovery/damage.rs",

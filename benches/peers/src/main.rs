@@ -7,6 +7,7 @@ mod machine;
 mod one;
 mod payload;
 mod plot;
+mod queues;
 mod report;
 mod run;
 mod subject;
@@ -46,6 +47,8 @@ enum Command {
         #[arg(long, default_value_os_t = std::env::temp_dir())]
         directory: PathBuf,
     },
+    /// Measures Stonelog's queue beside other durable queues.
+    Queues(queues::Arguments),
     /// Prints the table of an earlier run from its JSON file.
     Render {
         file: PathBuf,
@@ -104,6 +107,7 @@ fn run() -> Result<()> {
             let text = std::fs::read_to_string(&file).with_context(|| file.display().to_string())?;
             show(&serde_json::from_str(&text)?, svg.as_deref())
         }
+        Command::Queues(arguments) => queues::run(&arguments),
         Command::One(one) => one::run(&one),
     }
 }

@@ -18,6 +18,7 @@ mod map;
 #[cfg(feature = "object-store")]
 mod object_storage;
 mod outside;
+mod queue;
 mod repair;
 mod restored_state;
 mod root;

@@ -108,6 +108,11 @@ fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/schema")
 }
 
+pub fn assert_follows(name: &str, document: &Value) {
+    let schema = schema(name);
+    assert_eq!(wrong(&schema, &schema, document, name), Vec::<String>::new());
+}
+
 fn schema(name: &str) -> Value {
     let path = folder().join(format!("{name}.json"));
     serde_json::from_str(&fs::read_to_string(&path).unwrap())

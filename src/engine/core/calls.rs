@@ -191,6 +191,26 @@ impl Core {
         }
     }
 
+    /// For a queue: frees the space of prepared segments that a recovery does not need.
+    pub(crate) fn shrink_spares(&self) -> Result<()> {
+        self.upkeep.changing().map(|manifest| self.upkeep.shrink_spares(&manifest))
+    }
+
+    /// For a queue: deletes the files of removed segments now.
+    pub(crate) fn remove_files(&self) {
+        self.upkeep.remove_files();
+    }
+
+    /// For a queue: the space that is set aside beside the log's own.
+    pub(crate) fn reserve_bytes(&self) -> Result<u64> {
+        Ok(self.upkeep.changing()?.reserve_bytes())
+    }
+
+    /// For a queue: sets `bytes` aside, and returns them.
+    pub(crate) fn set_reserve(&self, bytes: u64) -> Result<u64> {
+        self.upkeep.changing()?.set_reserve(bytes).map(|()| bytes)
+    }
+
     /// See [`Log::limit_segments`](crate::Log::limit_segments).
     pub(crate) fn limit_segments(&self, bytes: u64) {
         let bytes = bytes.max(MIN_SEGMENT_BYTES).min(self.shared.options.segment_bytes);

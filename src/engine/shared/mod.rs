@@ -128,7 +128,7 @@ impl Shared {
         }
     }
 
-    pub(super) fn panicked(&self) -> Error {
+    pub(crate) fn panicked(&self) -> Error {
         let what = std::io::Error::other("the committing thread panicked");
         Error::io("committing", &self.place.directory, None, what)
     }
@@ -156,10 +156,14 @@ impl Shared {
 
     /// Reports that work failed for which no caller waits. The log tries such work again and again,
     /// so it repeats a warning only after a pause. The metric counts every failure.
-    pub(super) fn upkeep_failed(&self, what: &'static str, error: &Error) {
+    pub(crate) fn upkeep_failed(&self, what: &'static str, error: &Error) {
         const PAUSE: Duration = Duration::from_secs(60);
         // A closed log needs no upkeep, and a poisoned log has already reported the cause.
         if matches!(error, Error::Closed | Error::Poisoned { .. }) {
+            return;
+        }
+        // A queue runs into its size on purpose, and its pushes report a full disk.
+        if error.is_no_space() && self.options.retention.queue_share.is_some() {
             return;
         }
         self.metrics.upkeep_failed(1);

@@ -4,6 +4,7 @@
 //! journal does not know it counts as damaged.
 
 use crate::engine::upkeep::{Guard, Upkeep};
+use crate::engine::write::unsynced::WriteStage;
 use crate::error::Result;
 use crate::manifest::Edit;
 use crate::manifest::file::Failure;
@@ -17,7 +18,7 @@ impl Upkeep {
         if !member.join_if_wanted()? {
             return Ok(());
         }
-        let linked = manifest.link(member.link().clone());
+        let linked = manifest.link(member.link());
         self.writer.tail().set_ballast(manifest.has_ballast());
         match &linked {
             Ok(()) => member.note_linked(),
@@ -37,6 +38,26 @@ impl Upkeep {
             return Ok(());
         }
         member.sync_backlog().map_err(Failure::Unknown)
+    }
+
+    /// Leaves the journal before an epoch ends. The log joins it again with another number. Otherwise, an older
+    /// copy of this directory would get the writes of the next epoch, and show records of both.
+    pub(super) fn leave_journal(
+        &self,
+        manifest: &mut Guard<'_>,
+        stage: &mut WriteStage,
+    ) -> Result<(), Failure> {
+        let Some(member) = self.writer.member().filter(|_| manifest.is_linked()) else { return Ok(()) };
+        if mutant::on(Mutant::LinkOutlivesEpoch) {
+            return Ok(());
+        }
+        // Even if the truncation fails, these writes must sync their own stores.
+        stage.take_copies();
+        member.sync_backlog().map_err(Failure::Unknown)?;
+        manifest.unlink(Vec::new())?;
+        member.note_unlinked();
+        member.renumber();
+        Ok(())
     }
 
     /// Writes the last edits of a log. Afterwards, the log needs no journal.

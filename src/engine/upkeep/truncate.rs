@@ -142,8 +142,9 @@ impl Upkeep {
         check: impl FnOnce() -> Result<()>,
     ) -> Result<()> {
         let offset = epoch.start;
-        let dropped = self.writer.while_written(|_| {
+        let dropped = self.writer.while_written(|stage| {
             check().map_err(Failure::Refused)?;
+            self.leave_journal(manifest, stage)?;
             let dropped: Vec<u64> = self.shared.view().segments.iter().map(|segment| segment.id).collect();
             edits.extend(drops(&dropped));
             edits.extend([Edit::Epoch(epoch), Edit::TruncateFront { offset }]);
@@ -179,7 +180,10 @@ impl Upkeep {
         if end >= self.shared.ends.next() {
             return self.edit(manifest, edits);
         }
-        let dropped = self.writer.while_written(|stage| self.cut_back(manifest, stage, end, edits))?;
+        let dropped = self.writer.while_written(|stage| {
+            self.leave_journal(manifest, stage)?;
+            self.cut_back(manifest, stage, end, edits)
+        })?;
         self.let_go(manifest, &dropped);
         tracing::info!(end, dropped = dropped.len(), "truncated the back");
         Ok(())

@@ -8,7 +8,7 @@
 //! report success for bytes whose error the other has taken.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 
 use crate::disk::{Disk, OsDisk};
 use crate::error::{Error, Result};
@@ -130,6 +130,8 @@ pub(crate) struct Membership {
 pub(crate) struct Member {
     membership: Membership,
     pub(super) backlog: Arc<Backlog>,
+    /// The log's number in the journal. See [`Member::renumber`].
+    number: AtomicU64,
     is_linked: AtomicBool,
     /// The commits that could have been shared before the log was linked.
     missed_commits: AtomicU32,
@@ -149,6 +151,7 @@ impl Member {
             failure: OnceLock::new(),
         };
         Member {
+            number: AtomicU64::new(membership.link.member),
             membership,
             backlog: Arc::new(backlog),
             is_linked: AtomicBool::new(false),
@@ -163,8 +166,19 @@ impl Member {
         &self.membership.journal
     }
 
-    pub(crate) fn link(&self) -> &Link {
-        &self.membership.link
+    pub(crate) fn number(&self) -> u64 {
+        self.number.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn link(&self) -> Link {
+        Link { member: self.number(), ..self.membership.link.clone() }
+    }
+
+    /// Makes an unlinked log a stranger to its journal. No write or commit may be under way.
+    pub(crate) fn renumber(&self) {
+        debug_assert!(!self.is_linked.load(Ordering::Relaxed));
+        self.number.fetch_add(1, Ordering::Relaxed);
+        self.missed_commits.store(0, Ordering::Relaxed);
     }
 
     fn has_company(&self) -> bool {
@@ -193,7 +207,7 @@ impl Member {
     }
 
     fn note_small_commit(&self) {
-        let follows_another = self.journal().note_commit(self.link().member);
+        let follows_another = self.journal().note_commit(self.number());
         let lone_commits = self.lone_commits.load(Ordering::Relaxed);
         let lone_commits = if follows_another { 0 } else { LONE_COMMITS.min(lone_commits + 1) };
         self.lone_commits.store(lone_commits, Ordering::Relaxed);
@@ -217,7 +231,7 @@ impl Member {
         if !is_wanted || self.is_linked.load(Ordering::Relaxed) || !self.journal().reserve(0) {
             return Ok(false);
         }
-        let link_back = Link { path: self.membership.path_back.clone(), ..self.link().clone() };
+        let link_back = Link { path: self.membership.path_back.clone(), ..self.link() };
         self.journal().join(link_back, self.backlog.clone()).map(|()| true)
     }
 
@@ -229,7 +243,7 @@ impl Member {
     /// Call this when no MANIFEST with the link can come back.
     pub(crate) fn note_unlinked(&self) {
         self.is_linked.store(false, Ordering::Release);
-        self.journal().release(self.link().member);
+        self.journal().release(self.number());
     }
 
     /// See [`Backlog::sync`].

@@ -49,7 +49,7 @@ impl WriteStage {
         self.unsynced_bytes += bytes;
         let is_small = self.unsynced_bytes <= LARGEST_SHARED_BYTES;
         if let Some(member) = member.filter(|member| is_small && member.may_share()) {
-            let member = member.link().member;
+            let member = member.number();
             let write =
                 Write { member, store: chunk.store.id(), position: chunk.position, bytes: &chunk.bytes };
             self.copies.push(write.encode());
@@ -63,7 +63,7 @@ impl WriteStage {
 
     /// Removes the copies of the unsynced writes. Returns them only if no write lacks its copy: another
     /// thread can link the log between two writes of one commit.
-    pub(super) fn take_copies(&mut self) -> Option<Vec<Vec<u8>>> {
+    pub(crate) fn take_copies(&mut self) -> Option<Vec<Vec<u8>>> {
         let copies = std::mem::take(&mut self.copies);
         let is_whole = std::mem::take(&mut self.copied_bytes) == self.unsynced_bytes;
         is_whole.then_some(copies)

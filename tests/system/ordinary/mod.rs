@@ -27,6 +27,7 @@ mod no_fallocate;
 mod no_log_yet;
 mod permissions;
 mod prepared_directory;
+mod queue;
 mod reading;
 mod removed_directory;
 mod small_disks;

@@ -1,0 +1,250 @@
+//! A disk on which one log's directory has a size limit. To the log, it looks like a small disk.
+//!
+//! Invariant: a file is charged before it grows, and its space is given back only after it has shrunk. So
+//! no error in a plan can make the directory exceed the limit. `repair/` is not counted.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use super::wrap::{DiskHooks, FileHooks};
+use super::{Disk, DiskFile, Entered, LockAttempt, OpenMode, retry_interrupted};
+use crate::support::mutant::{self, Mutant};
+
+/// Filesystems give out space in blocks of this size.
+const BLOCK_BYTES: u64 = 4096;
+
+/// The space that the files of a directory take, and its limit.
+#[derive(Debug)]
+pub(crate) struct Quota {
+    /// A `std` lock, which is never held during a call to the disk.
+    account: Mutex<Account>,
+}
+
+#[derive(Debug)]
+struct Account {
+    files: BTreeMap<PathBuf, u64>,
+    used: u64,
+    limit: u64,
+    refusals: u64,
+}
+
+impl Account {
+    fn set(&mut self, path: &Path, length: u64) {
+        self.forget(path);
+        let bytes = in_blocks(length);
+        self.files.insert(path.to_path_buf(), bytes);
+        self.used = self.used.saturating_add(bytes);
+    }
+
+    fn forget(&mut self, path: &Path) -> u64 {
+        let bytes = self.files.remove(path).unwrap_or(0);
+        self.used = self.used.saturating_sub(bytes);
+        bytes
+    }
+}
+
+fn in_blocks(length: u64) -> u64 {
+    length.div_ceil(BLOCK_BYTES).saturating_mul(BLOCK_BYTES)
+}
+
+/// The part of `limit` that files may take. The filesystem needs the rest for directories and extents.
+fn for_files(limit: u64) -> u64 {
+    limit.saturating_sub(3 * BLOCK_BYTES + limit / 1024)
+}
+
+impl Quota {
+    pub(crate) fn new(limit: u64) -> Arc<Quota> {
+        let account = Account { files: BTreeMap::new(), used: 0, limit: for_files(limit), refusals: 0 };
+        Arc::new(Quota { account: Mutex::new(account) })
+    }
+
+    /// Returns `disk` with this quota. The quota covers the directory that the log locks.
+    pub(crate) fn on(self: &Arc<Quota>, disk: Arc<dyn Disk>) -> Arc<dyn Disk> {
+        Arc::new(LimitedDisk { disk, quota: self.clone() })
+    }
+
+    fn account(&self) -> MutexGuard<'_, Account> {
+        self.account.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn set_limit(&self, limit: u64) {
+        self.account().limit = for_files(limit);
+    }
+
+    pub(crate) fn used_bytes(&self) -> u64 {
+        self.account().used
+    }
+
+    pub(crate) fn free_bytes(&self) -> u64 {
+        let account = self.account();
+        account.limit.saturating_sub(account.used)
+    }
+
+    /// How often a file was not allowed to grow. It tells a reached limit from a full disk.
+    pub(crate) fn refusals(&self) -> u64 {
+        self.account().refusals
+    }
+
+    /// Counts the files that exist. If they exceed the limit, it rises until `set_limit`, so that the log
+    /// can still replace its MANIFEST.
+    fn measure(&self, disk: &dyn Disk, directory: &Path) -> io::Result<()> {
+        let mut files = Vec::new();
+        for entry in retry_interrupted(|| disk.list(directory))? {
+            let path = directory.join(&entry.name);
+            if !entry.is_directory {
+                files.push((path, entry.length));
+            } else if entry.name == "quarantine" {
+                let inside = retry_interrupted(|| disk.list(&path))?;
+                files.extend(inside.iter().map(|file| (path.join(&file.name), file.length)));
+            }
+        }
+        let mut account = self.account();
+        for (path, length) in files {
+            account.set(&path, length);
+        }
+        account.limit = account.limit.max(account.used);
+        Ok(())
+    }
+
+    /// Charges a file that is about to reach `length`. Returns whether that is more than it had.
+    fn charge(&self, path: &Path, length: u64) -> io::Result<bool> {
+        let mut account = self.account();
+        // A file without an entry has been removed from the directory.
+        let Some(&charged) = account.files.get(path) else { return Ok(false) };
+        let growth = in_blocks(length).saturating_sub(charged);
+        if growth == 0 {
+            return Ok(false);
+        }
+        let exceeds = account.used.saturating_add(growth) > account.limit;
+        if exceeds && !mutant::on(Mutant::QueueSizeExceeded) {
+            account.refusals += 1;
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        account.set(path, length);
+        Ok(true)
+    }
+
+    fn correct(&self, path: &Path, length: u64) {
+        let mut account = self.account();
+        if account.files.contains_key(path) {
+            account.set(path, length);
+        }
+    }
+}
+
+#[derive(Debug)]
+struct LimitedDisk {
+    disk: Arc<dyn Disk>,
+    quota: Arc<Quota>,
+}
+
+impl DiskHooks for LimitedDisk {
+    fn inner(&self) -> &dyn Disk {
+        self.disk.as_ref()
+    }
+
+    fn enter(&self, directory: &Path) -> io::Result<Option<Entered>> {
+        let entered = self.disk.enter(directory)?;
+        Ok(entered.map(|entered| Entered { disk: self.quota.on(entered.disk), ..entered }))
+    }
+
+    fn with_file_mode(&self, mode: u32) -> Option<Arc<dyn Disk>> {
+        Some(self.quota.on(self.disk.with_file_mode(mode)?))
+    }
+
+    fn lock(&self, path: &Path) -> io::Result<LockAttempt> {
+        let attempt = self.disk.lock(path)?;
+        // From now on, only this process changes the files.
+        if let (LockAttempt::Acquired(_), Some(directory)) = (&attempt, path.parent()) {
+            self.quota.measure(self.disk.as_ref(), directory)?;
+        }
+        Ok(attempt)
+    }
+
+    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
+        let file = self.disk.open(path, mode)?;
+        match mode {
+            OpenMode::Read => return Ok(file),
+            OpenMode::CreateNew => self.quota.account().set(path, 0),
+            OpenMode::ReadWrite => {}
+        }
+        Ok(Arc::new(LimitedFile { file, path: Mutex::new(path.into()), quota: self.quota.clone() }))
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.disk.rename(from, to)?;
+        let mut account = self.quota.account();
+        let bytes = account.forget(from);
+        account.set(to, bytes);
+        Ok(())
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        self.disk.remove(path)?;
+        self.quota.account().forget(path);
+        Ok(())
+    }
+}
+
+#[derive(Debug)]
+struct LimitedFile {
+    file: Arc<dyn DiskFile>,
+    path: Mutex<Arc<Path>>,
+    quota: Arc<Quota>,
+}
+
+impl LimitedFile {
+    fn path(&self) -> Arc<Path> {
+        self.path.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Runs `call`, which makes the file at least `length` bytes long.
+    fn growing<T>(&self, length: u64, call: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+        let path = self.path();
+        let is_charged = self.quota.charge(&path, length)?;
+        let outcome = call();
+        // A failed call may have done a part of its work. If the length is unknown, the charge stays.
+        if is_charged
+            && outcome.is_err()
+            && let Ok(reached) = self.file.length()
+        {
+            self.quota.correct(&path, reached);
+        }
+        outcome
+    }
+}
+
+impl FileHooks for LimitedFile {
+    fn inner(&self) -> &dyn DiskFile {
+        self.file.as_ref()
+    }
+
+    fn write_at(&self, bytes: &[u8], position: u64) -> io::Result<usize> {
+        self.growing(position.saturating_add(bytes.len() as u64), || self.file.write_at(bytes, position))
+    }
+
+    fn write_hint_at(&self, bytes: &[u8], position: u64) -> io::Result<usize> {
+        self.growing(position.saturating_add(bytes.len() as u64), || self.file.write_hint_at(bytes, position))
+    }
+
+    fn read_past_cache_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        self.file.read_past_cache_at(buffer, position)
+    }
+
+    fn reserve(&self, length: u64) -> io::Result<()> {
+        self.growing(length, || self.file.reserve(length))
+    }
+
+    fn set_length(&self, length: u64) -> io::Result<()> {
+        self.growing(length, || self.file.set_length(length))?;
+        self.quota.correct(&self.path(), length);
+        Ok(())
+    }
+
+    fn renamed(&self, path: &Path) {
+        *self.path.lock().unwrap_or_else(PoisonError::into_inner) = path.into();
+        self.file.renamed(path);
+    }
+}

@@ -1,0 +1,11 @@
+//! What a queue stores in its log, and how that becomes its state.
+//!
+//! Invariant: nothing in this folder writes. So `log-repair stat` sees a queue as the queue itself does.
+
+pub(super) mod backlog;
+pub(super) mod read;
+pub(super) mod recognise;
+pub(super) mod record;
+pub(super) mod replay;
+pub(super) mod state;
+pub(super) mod stats;

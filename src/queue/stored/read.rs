@@ -1,0 +1,173 @@
+//! Reads the records of a queue, and goes on after damage.
+//!
+//! Invariant: a record counts as unreadable only if two reads fail, and never if the system refuses a read.
+//! The queue gives up such a job for ever.
+
+use std::ops::Range;
+
+use super::record::{self, Event, HEADER_BYTES, JobHeader, Run, Tracked, Unknown};
+use crate::error::{Error, Result};
+use crate::log::{Log, Record, Records};
+use crate::support::mutant::{self, Mutant};
+
+/// A scan reads ahead only after this many records. Most scans look for one job, and end sooner.
+const SINGLE_READS: u32 = 16;
+
+/// Returns `None` if the record is damaged or lost.
+pub(crate) fn record_at(log: &Log, offset: u64) -> Result<Option<Record>> {
+    let mut read = log.read(offset);
+    if matches!(read, Err(Error::Io { .. })) {
+        read = log.read(offset);
+    }
+    match read {
+        Ok(record) => Ok(Some(record)),
+        Err(Error::Damaged(_) | Error::Lost { .. }) => Ok(None),
+        Err(error @ Error::Io { .. }) if !error.is_refusal() || mutant::on(Mutant::QueueRefusalIsLoss) => {
+            Ok(None)
+        }
+        Err(error) => Err(error),
+    }
+}
+
+pub(crate) fn decode<'a>(log: &Log, record: &'a Record) -> Result<Event<'a>> {
+    Event::decode(record).map_err(|unknown| {
+        let offset = record.offset();
+        let why = match unknown {
+            Unknown::Foreign => {
+                format!("no queue has written the record at offset {offset}. Open it as a Log")
+            }
+            Unknown::Newer => format!("the record at offset {offset} needs a newer version of Stonelog"),
+        };
+        Error::NotAQueue { directory: log.directory().to_path_buf(), why }
+    })
+}
+
+/// One step of a [`Scan`].
+pub(crate) enum Scanned {
+    Record(Record),
+    /// This many records cannot be read.
+    Unreadable(u64),
+}
+
+/// Reads records in order.
+pub(crate) struct Scan {
+    log: Log,
+    offsets: Range<u64>,
+    single_reads: u32,
+    ahead: Option<Records>,
+}
+
+impl Scan {
+    /// Leaves out the `offsets` that the log does not have.
+    pub(crate) fn new(log: &Log, offsets: Range<u64>) -> Scan {
+        let present = log.offsets();
+        let offsets = offsets.start.max(present.start)..offsets.end.min(present.end);
+        Scan { log: log.clone(), offsets, single_reads: 0, ahead: None }
+    }
+
+    pub(crate) fn next(&mut self) -> Result<Option<Scanned>> {
+        if self.offsets.is_empty() {
+            return Ok(None);
+        }
+        let offset = self.offsets.start;
+        let record = match self.read_ahead() {
+            Some(record) => Some(record),
+            None => record_at(&self.log, offset)?,
+        };
+        if let Some(record) = record {
+            self.offsets.start += 1;
+            return Ok(Some(Scanned::Record(record)));
+        }
+        self.offsets.start = self.log.readable_from(offset + 1).clamp(offset + 1, self.offsets.end);
+        Ok(Some(Scanned::Unreadable(self.offsets.start - offset)))
+    }
+
+    /// Returns `None` after any trouble, which a single read then judges.
+    fn read_ahead(&mut self) -> Option<Record> {
+        if self.single_reads < SINGLE_READS {
+            self.single_reads += 1;
+            return None;
+        }
+        let ahead = self.ahead.get_or_insert_with(|| self.log.records(self.offsets.clone()));
+        let record = ahead.next().and_then(Result::ok);
+        if record.is_none() {
+            self.ahead = None;
+            self.single_reads = 0;
+        }
+        record
+    }
+}
+
+/// The record with the bytes of a job.
+#[derive(Debug, Clone)]
+pub(crate) struct StoredJob {
+    pub(crate) header: JobHeader,
+    record: Record,
+}
+
+impl StoredJob {
+    fn of(log: &Log, record: Record) -> Result<Option<StoredJob>> {
+        match decode(log, &record)? {
+            Event::Job { header, .. } => Ok(Some(StoredJob { header, record })),
+            _ => Ok(None),
+        }
+    }
+
+    pub(crate) fn offset(&self) -> u64 {
+        self.record.offset()
+    }
+
+    pub(crate) fn payload(&self) -> &[u8] {
+        self.record.get(HEADER_BYTES..).unwrap_or_default()
+    }
+
+    pub(crate) fn stored_bytes(&self) -> u64 {
+        record::stored_bytes(self.payload().len())
+    }
+}
+
+/// Returns `None` if the job is lost.
+pub(crate) fn tracked_job(log: &Log, job: &Tracked) -> Result<Option<StoredJob>> {
+    // A restore can combine older records with a newer first offset.
+    if !log.offsets().contains(&job.offset) {
+        return Ok(None);
+    }
+    let Some(record) = record_at(log, job.offset)? else { return Ok(None) };
+    Ok(StoredJob::of(log, record)?.filter(|found| found.header.id == job.id))
+}
+
+/// Reads the jobs of a run, in order. Lost jobs show as gaps between the ids.
+pub(crate) struct RunReader {
+    scan: Scan,
+    /// The ids that can still come.
+    ids: Range<u64>,
+    are_copies: bool,
+}
+
+impl RunReader {
+    pub(crate) fn new(log: &Log, run: &Run) -> RunReader {
+        let end =
+            if run.are_copies { run.offset.saturating_add(run.ids.end - run.ids.start) } else { u64::MAX };
+        RunReader { scan: Scan::new(log, run.offset..end), ids: run.ids.clone(), are_copies: run.are_copies }
+    }
+
+    pub(crate) fn next(&mut self) -> Result<Option<StoredJob>> {
+        while !self.ids.is_empty() {
+            let record = match self.scan.next()? {
+                Some(Scanned::Record(record)) => record,
+                Some(Scanned::Unreadable(_)) => continue,
+                None => break,
+            };
+            let Some(job) = StoredJob::of(&self.scan.log, record)? else { continue };
+            if job.header.is_copy != self.are_copies || job.header.id < self.ids.start {
+                continue;
+            }
+            // Originals are in the order of their ids, so one beyond the run ends the search.
+            self.ids.start = job.header.id + 1;
+            if job.header.id < self.ids.end {
+                return Ok(Some(job));
+            }
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,97 @@
+//! The counts of a queue, for the program that has it open, and for any other.
+//!
+//! Invariant: the age of the oldest job costs one read, whatever the backlog.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::read::{self, RunReader};
+use super::recognise::{self, Content};
+use super::replay::replay;
+use super::state::{Location, State};
+use crate::disk::Disk;
+use crate::error::{Error, Result};
+use crate::log::Log;
+use crate::options::{DamagePolicy, Options, ReadMode};
+
+/// The counts of a queue. See [`Queue::stats`](crate::Queue::stats).
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct QueueStats {
+    /// The jobs that wait for a worker, including the delayed ones.
+    pub waiting: u64,
+    /// The waiting jobs whose [delay](crate::Job::retry_after) has not ended.
+    pub delayed: u64,
+    /// The jobs that workers have.
+    pub running: u64,
+    /// The jobs that were set aside after their last attempt.
+    pub failed: u64,
+    /// The jobs that [`WhenFull::DropOldest`](crate::WhenFull::DropOldest) has ever dropped.
+    pub dropped: u64,
+    /// The jobs that damage has ever cost. The queue notices a damaged job when its turn comes.
+    pub lost: u64,
+    /// How often damage has hidden whether more jobs were lost than `lost` says.
+    pub uncounted_losses: u64,
+    /// The time since the push of the oldest job that is waiting or running.
+    pub oldest: Option<Duration>,
+}
+
+impl QueueStats {
+    pub(crate) fn of(state: &State, oldest: Option<Duration>) -> QueueStats {
+        QueueStats {
+            waiting: state.jobs() - state.running_jobs() - state.failed_jobs(),
+            delayed: state.delayed_jobs(),
+            running: state.running_jobs(),
+            failed: state.failed_jobs(),
+            dropped: state.totals.dropped,
+            lost: state.totals.lost,
+            uncounted_losses: state.totals.uncounted_losses.into(),
+            oldest,
+        }
+    }
+}
+
+/// When the job at `location` was pushed. `None` if it is lost.
+pub(crate) fn pushed_millis(log: &Log, location: &Location) -> Result<Option<u64>> {
+    let job = match location {
+        Location::Tracked(job) => read::tracked_job(log, job)?,
+        Location::Backlog(run) => RunReader::new(log, run).next()?,
+    };
+    Ok(job.map(|job| job.header.pushed_millis))
+}
+
+pub(crate) fn age(pushed_millis: u64, now_millis: u64) -> Duration {
+    Duration::from_millis(now_millis.saturating_sub(pushed_millis))
+}
+
+/// Reads the counts of the queue in `directory`, which another process may have open. Changes nothing.
+/// Returns `None` if the directory has no queue.
+///
+/// # Errors
+/// Those of [`Options::open_read_only`], and [`Error::NotAQueue`] if the queue has a foreign record.
+pub fn queue_stats(disk: Arc<dyn Disk>, directory: &Path) -> Result<Option<QueueStats>> {
+    const TRIES: usize = 10;
+    if recognise::content(&disk, directory) != Some(Content::Queue) {
+        return Ok(None);
+    }
+    let options = Options::new().disk(disk).on_damage(DamagePolicy::Serve).read_mode(ReadMode::Buffered);
+    for _ in 0..TRIES {
+        match stats_of(&options.clone().open_read_only(directory)?) {
+            // The writer has deleted a segment meanwhile.
+            Err(Error::OutOfRange { .. }) => {}
+            stats => return stats.map(Some),
+        }
+    }
+    Err(Error::Busy { path: directory.to_path_buf() })
+}
+
+fn stats_of(log: &Log) -> Result<QueueStats> {
+    let mut replayed = replay(log)?;
+    let now_millis = log.outer_disk().now_millis();
+    replayed.state.end_delays(now_millis);
+    let oldest = replayed.state.oldest_unfailed().map(|oldest| pushed_millis(log, &oldest)).transpose()?;
+    let mut stats = QueueStats::of(&replayed.state, oldest.flatten().map(|pushed| age(pushed, now_millis)));
+    stats.uncounted_losses += u64::from(replayed.is_uncertain);
+    Ok(stats)
+}

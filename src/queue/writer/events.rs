@@ -1,0 +1,213 @@
+//! Appends the records of a queue, and applies them to its state. Also gives up the jobs that cannot be read.
+//!
+//! Invariant: the state changes only when the log has accepted the record. After a failed append, both are
+//! as before.
+
+use std::ops::Range;
+
+use super::Writer;
+use crate::error::{Error, Result};
+use crate::log::Ticket;
+use crate::queue::options::MOST_TRACKED;
+use crate::queue::stored::read::{self, RunReader, StoredJob};
+use crate::queue::stored::record::{self, Event, HEADER_BYTES, Outcome, Stage};
+use crate::queue::stored::replay::Replayed;
+use crate::queue::stored::state::Location;
+
+/// An opening replays about this much, unless thousands of jobs are tracked.
+const CHECKPOINT_EVERY_BYTES: u64 = 256 << 10;
+/// Listings take at most this part of what the queue writes.
+const LISTING_SHARE: u64 = 8;
+/// The log gets the reserve in small steps, because another program may take what it does not use.
+const LEAST_RELEASE_BYTES: u64 = 16 << 10;
+
+/// When the last checkpoints were written.
+pub(super) struct Checkpoints {
+    /// The offset of the newest one. The log keeps it, because no other record has the counts.
+    pub(super) offset: Option<u64>,
+    bytes_since: u64,
+    bytes_since_listing: u64,
+    /// Whether the state has something that no record shows.
+    pub(super) is_overdue: bool,
+}
+
+impl Checkpoints {
+    pub(super) fn after(replayed: &Replayed) -> Checkpoints {
+        Checkpoints {
+            offset: replayed.checkpoint,
+            bytes_since: replayed.bytes,
+            bytes_since_listing: replayed.bytes,
+            is_overdue: replayed.checkpoint.is_none() || replayed.unreadable > 0,
+        }
+    }
+}
+
+impl Writer {
+    /// Appends records, all or none. It does not wait for a sync.
+    pub(super) fn append(&mut self, events: &[Event<'_>]) -> Result<Ticket> {
+        let records: Vec<Vec<u8>> = events.iter().map(Event::encode).collect();
+        let ticket = self.log.submit_batch(&records).wait()?;
+        for ((event, record), offset) in events.iter().zip(&records).zip(ticket.offsets()) {
+            self.note(event, record::stored_bytes(record.len() - HEADER_BYTES));
+            // A checkpoint only repeats the state.
+            if !matches!(event, Event::Checkpoint { .. }) {
+                self.state.apply(event, offset);
+            }
+        }
+        debug_assert!(self.state.accounted_ids() >= self.state.totals.next_id, "a job has vanished");
+        Ok(ticket)
+    }
+
+    /// Like [`Writer::append`], for records without which no job could end. They may use the reserve.
+    pub(super) fn append_essential(&mut self, events: &[Event<'_>]) -> Result<Ticket> {
+        let mut step = LEAST_RELEASE_BYTES.max(self.segment_bytes / 8);
+        loop {
+            match self.append(events) {
+                Err(error) if error.is_no_space() => {
+                    let core = self.log.core()?;
+                    self.reserve_bytes = core.reserve_bytes()?;
+                    if self.reserve_bytes == 0 {
+                        return Err(error);
+                    }
+                    self.reserve_bytes = core.set_reserve(self.reserve_bytes.saturating_sub(step))?;
+                    step += step / 2;
+                }
+                appended => return appended,
+            }
+        }
+    }
+
+    /// Counts what a record of `bytes` means for the space, and for the waiting calls.
+    fn note(&mut self, event: &Event<'_>, bytes: u64) {
+        let useless = match event {
+            Event::Job { header, .. } => {
+                self.wakes.takers |= !header.is_copy;
+                0
+            }
+            Event::Status(job) => {
+                self.wakes.takers |= job.status.stage != Stage::Running;
+                bytes
+            }
+            Event::End { job_bytes, .. } => {
+                self.wakes.takers |= self.state.tracked_jobs() >= MOST_TRACKED;
+                self.wakes.pushers = true;
+                bytes + job_bytes
+            }
+            Event::Checkpoint { .. } => 0,
+        };
+        self.useless_bytes = self.useless_bytes.saturating_add(useless);
+        self.untidy_bytes = self.untidy_bytes.saturating_add(bytes.max(useless));
+        self.untried_bytes = self.untried_bytes.saturating_add(bytes.max(useless));
+        self.checkpoints.bytes_since += bytes;
+        self.checkpoints.bytes_since_listing += bytes;
+    }
+
+    /// Stores the counts, and where the jobs are if that is cheap enough.
+    pub(super) fn checkpoint(&mut self) -> Result<()> {
+        let totals = self.state.totals;
+        let listing_bytes = self.state.listing_bytes();
+        let listed = |writer: &Writer| [Event::Checkpoint { totals, listing: Some(writer.state.listing()) }];
+        let most_bytes =
+            self.options.most_job_bytes().min(self.checkpoints.bytes_since_listing / LISTING_SHARE);
+        let with_listing = if listing_bytes <= self.segment_bytes / 32 {
+            Some(self.append_essential(&listed(self))?)
+        } else if listing_bytes <= most_bytes && self.has_room_for(0, listing_bytes) {
+            // A long listing only speeds up the next opening, so it does without the reserve.
+            self.append(&listed(self)).map(Some).or_else(unless_no_space)?
+        } else {
+            None
+        };
+        let ticket = match with_listing {
+            Some(ticket) => {
+                self.checkpoints.bytes_since_listing = 0;
+                ticket
+            }
+            None => self.append_essential(&[Event::Checkpoint { totals, listing: None }])?,
+        };
+        self.checkpoints.offset = Some(ticket.offsets().start);
+        self.checkpoints.bytes_since = 0;
+        self.checkpoints.is_overdue = false;
+        Ok(())
+    }
+
+    pub(super) fn checkpoint_if_due(&mut self) -> Result<()> {
+        let is_due = self.checkpoints.is_overdue || self.checkpoints.bytes_since >= CHECKPOINT_EVERY_BYTES;
+        if is_due { self.checkpoint() } else { Ok(()) }
+    }
+
+    pub(super) fn checkpoint_if_changed(&mut self) -> Result<()> {
+        let has_changed = self.checkpoints.is_overdue || self.checkpoints.bytes_since > 0;
+        if has_changed { self.checkpoint() } else { Ok(()) }
+    }
+
+    /// Makes it durable that damage may have cost more jobs than were counted.
+    pub(in crate::queue) fn note_uncounted_loss(&mut self) -> Result<()> {
+        tracing::error!(directory = %self.log.directory().display(),
+            "damage hides whether the queue has lost jobs, and how many. Check the disk");
+        self.state.totals.uncounted_losses = self.state.totals.uncounted_losses.saturating_add(1);
+        self.checkpoints.is_overdue = true;
+        self.checkpoint()?;
+        self.log.sync()
+    }
+
+    /// Reads the job at `location`, or in a run the first one that is intact. The others are lost.
+    pub(super) fn read_or_give_up(&mut self, location: &Location) -> Result<Option<StoredJob>> {
+        match location {
+            Location::Tracked(tracked) => {
+                let job = read::tracked_job(&self.log, tracked)?;
+                if job.is_none() {
+                    self.give_up(tracked.id..tracked.id + 1)?;
+                }
+                Ok(job)
+            }
+            Location::Backlog(run) => self.next_of(&mut RunReader::new(&self.log, run), run.ids.clone()),
+        }
+    }
+
+    /// Returns the next intact job of a run that still has `ids`, and gives up those before it.
+    pub(super) fn next_of(&mut self, reader: &mut RunReader, ids: Range<u64>) -> Result<Option<StoredJob>> {
+        let job = reader.next()?;
+        let first_intact = job.as_ref().map_or(ids.end, |job| job.header.id);
+        if ids.start < first_intact {
+            self.give_up(ids.start..first_intact)?;
+        }
+        if let Some(job) = &job {
+            self.state.backlog.skip_to(job.header.id, job.offset());
+        }
+        Ok(job)
+    }
+
+    fn give_up(&mut self, ids: Range<u64>) -> Result<()> {
+        // Their size is unknown.
+        self.append_essential(&[Event::End { ids: ids.clone(), outcome: Outcome::Lost, job_bytes: 0 }])
+            .map(drop)?;
+        tracing::error!(directory = %self.log.directory().display(), ?ids,
+            "these jobs are damaged, and the queue goes on without them. Check the disk");
+        Ok(())
+    }
+
+    /// Notes that `job` has left the backlog, so that the search for the next one begins after it.
+    pub(super) fn pass(&mut self, job: &StoredJob) {
+        if !job.header.is_copy {
+            self.state.backlog.skip_to(job.header.id + 1, job.offset() + 1);
+        }
+    }
+
+    /// Ends a job that no worker has. Returns the space that it took.
+    pub(super) fn end_tracked(&mut self, id: u64, outcome: Outcome) -> Result<u64> {
+        let Some(tracked) = self.state.tracked(id) else { return Ok(0) };
+        let Some(job) = self.read_or_give_up(&Location::Tracked(tracked))? else { return Ok(0) };
+        let job_bytes = job.stored_bytes();
+        self.append_essential(&[Event::End { ids: id..id + 1, outcome, job_bytes }]).map(|_| job_bytes)
+    }
+
+    pub(super) fn failed_upkeep(&self, work: &'static str, error: &Error) {
+        if let Ok(core) = self.log.core() {
+            core.shared.upkeep_failed(work, error);
+        }
+    }
+}
+
+fn unless_no_space<T>(error: Error) -> Result<Option<T>> {
+    if error.is_no_space() { Ok(None) } else { Err(error) }
+}

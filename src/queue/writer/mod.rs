@@ -1,0 +1,333 @@
+//! The one place that changes a queue. A lock lets one thread at a time use it.
+//!
+//! This file has the calls. `space` frees the log's front, `reserve` keeps room for the records that end
+//! jobs, and `events` appends. Each file uses only the later ones.
+//!
+//! Invariant: no method waits for another thread of the program, and only the freeing of space waits for a
+//! sync. So the pushes and acknowledgements of all threads share their syncs.
+
+mod events;
+mod reserve;
+mod space;
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::options::{MOST_TRACKED, QueueOptions, WhenFull};
+use super::stored::read::StoredJob;
+use super::stored::record::{self, Delay, Event, JobHeader, Outcome, Stage, Status, Tracked};
+use super::stored::replay::Replayed;
+use super::stored::state::{Location, State};
+use super::stored::stats::{self, QueueStats};
+use super::wait::Step;
+use crate::disk::quota::Quota;
+use crate::error::{Error, Result};
+use crate::log::{Log, Ticket};
+use crate::support::metrics::{self, QueueMetrics};
+use crate::support::mutant::{self, Mutant};
+use events::Checkpoints;
+pub(super) use space::too_small;
+
+pub(super) struct Writer {
+    log: Log,
+    options: QueueOptions,
+    quota: Arc<Quota>,
+    state: State,
+    checkpoints: Checkpoints,
+    /// The space that is set aside for the records that end jobs.
+    reserve_bytes: u64,
+    segment_bytes: u64,
+    largest_segment_bytes: u64,
+    /// The bytes that were appended or became useless since space was last looked for.
+    untidy_bytes: u64,
+    /// The same, since the queue last tried to win back its reserve.
+    untried_bytes: u64,
+    /// At most this much of the log is useless.
+    useless_bytes: u64,
+    /// The id of the oldest job, and when it was pushed.
+    oldest: Option<(u64, Option<u64>)>,
+    metrics: QueueMetrics,
+    pub(super) wakes: Wakes,
+}
+
+/// Which waiting calls may succeed now.
+#[derive(Debug, Default)]
+pub(super) struct Wakes {
+    pub(super) takers: bool,
+    pub(super) pushers: bool,
+}
+
+/// Jobs that the log has accepted.
+pub(super) struct Pushed {
+    pub(super) ids: Range<u64>,
+    /// `None` if there were no jobs.
+    pub(super) ticket: Option<Ticket>,
+}
+
+/// A job with the number of its attempts.
+#[derive(Debug)]
+pub(super) struct Attempted {
+    pub(super) job: StoredJob,
+    pub(super) attempts: u32,
+}
+
+/// How a job comes back to the queue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Return {
+    /// No worker has seen it, so the attempt does not count.
+    Unseen,
+    After(Duration),
+}
+
+/// What keeps a push out.
+enum Shortage {
+    Size,
+    Disk(Error),
+}
+
+impl Writer {
+    pub(super) fn new(log: Log, options: QueueOptions, quota: Arc<Quota>, replayed: Replayed) -> Writer {
+        Writer {
+            checkpoints: Checkpoints::after(&replayed),
+            reserve_bytes: 0,
+            segment_bytes: options.segment_bytes(replayed.state.totals.job_bytes),
+            largest_segment_bytes: 0,
+            untidy_bytes: u64::MAX,
+            untried_bytes: u64::MAX,
+            useless_bytes: u64::MAX,
+            oldest: None,
+            metrics: QueueMetrics::of(log.directory()),
+            wakes: Wakes::default(),
+            state: replayed.state,
+            log,
+            options,
+            quota,
+        }
+    }
+
+    /// Takes back the jobs whose workers ended with the last process.
+    pub(super) fn return_abandoned(&mut self) {
+        let is_running = |job: &&Tracked| job.status.stage == Stage::Running;
+        let abandoned: Vec<Tracked> = self.state.all_tracked().filter(is_running).copied().collect();
+        for job in abandoned {
+            let returned = self.returned(job, Return::After(Duration::ZERO));
+            self.state.track(returned);
+            self.checkpoints.is_overdue = true;
+        }
+    }
+
+    pub(super) fn push(&mut self, jobs: &[&[u8]]) -> Result<Step<Pushed>> {
+        if jobs.is_empty() {
+            let next_id = self.state.totals.next_id;
+            return Ok(Step::Done(Pushed { ids: next_id..next_id, ticket: None }));
+        }
+        // Jobs that this call moves are not moved again, so the loop ends.
+        let end = self.log.offsets().end;
+        loop {
+            let shortage = match self.try_push(jobs)? {
+                Ok(pushed) => return Ok(Step::Done(pushed)),
+                Err(shortage) => shortage,
+            };
+            if self.free_for_push(end)? {
+                continue;
+            }
+            // Another program may have filled the disk. It would take the space of dropped jobs as well.
+            if let Shortage::Disk(error) = shortage {
+                return Err(error);
+            }
+            if self.options.when_full != WhenFull::DropOldest || !self.drop_oldest()? {
+                return Ok(Step::Later(Duration::MAX));
+            }
+        }
+    }
+
+    fn try_push(&mut self, jobs: &[&[u8]]) -> Result<Result<Pushed, Shortage>> {
+        let refusals = self.quota.refusals();
+        match self.append_jobs(jobs) {
+            Ok(pushed) => Ok(pushed.ok_or(Shortage::Size)),
+            Err(error) if !error.is_no_space() => Err(error),
+            Err(_) if self.quota.refusals() > refusals => Ok(Err(Shortage::Size)),
+            Err(error) => Ok(Err(Shortage::Disk(error))),
+        }
+    }
+
+    /// Returns `None` if the jobs would leave too little of the queue's size.
+    fn append_jobs(&mut self, jobs: &[&[u8]]) -> Result<Option<Pushed>> {
+        // A replay would take the ids that the opening has skipped for lost jobs.
+        if self.checkpoints.is_overdue {
+            self.checkpoint()?;
+        }
+        let sizes = || jobs.iter().map(|job| record::stored_bytes(job.len()));
+        let bytes = sizes().sum();
+        self.fill_reserve_for(sizes().max().unwrap_or(0), bytes)?;
+        if !self.has_room_for(jobs.len() as u64, bytes) {
+            return Ok(None);
+        }
+        let first = self.state.totals.next_id;
+        let ids = first..first + jobs.len() as u64;
+        let pushed_millis = self.now_millis();
+        let event = |(id, payload)| {
+            let header = JobHeader { id, pushed_millis, status: Status::NEW, is_copy: false };
+            Event::Job { header, payload }
+        };
+        let events: Vec<Event<'_>> = ids.clone().zip(jobs.iter().copied()).map(event).collect();
+        let ticket = Some(self.append(&events)?).filter(|_| !mutant::on(Mutant::QueuePushUnsynced));
+        Ok(Some(Pushed { ids, ticket }))
+    }
+
+    /// Hands out the oldest job that can run, and appends its attempt.
+    pub(super) fn take(&mut self) -> Result<Step<Attempted>> {
+        let now_millis = self.now_millis();
+        self.state.end_delays(now_millis);
+        while self.next_to_take()?.is_some() {
+            // This can move the job, so it comes before the job's offset is noted.
+            self.keep_reserve();
+            let Some(next) = self.next_to_take()? else { break };
+            let Some(job) = self.read_or_give_up(&next)? else { continue };
+            let id = job.header.id;
+            let attempts = self.state.tracked(id).map_or(0, |job| job.status.attempts).saturating_add(1);
+            let status = Status { attempts, stage: Stage::Running };
+            self.append_essential(&[Event::Status(Tracked { id, offset: job.offset(), status })])
+                .map(drop)?;
+            self.pass(&job);
+            return Ok(Step::Done(Attempted { job, attempts }));
+        }
+        let pause = self.state.next_delay_end().map(|end| end.saturating_sub(now_millis));
+        Ok(Step::Later(pause.map_or(Duration::MAX, Duration::from_millis)))
+    }
+
+    fn next_to_take(&mut self) -> Result<Option<Location>> {
+        if self.state.failed_jobs() >= MOST_TRACKED && self.state.backlog.jobs() > 0 {
+            let oldest = self.state.first_failed_from(0);
+            let Some(oldest) = oldest.filter(|_| self.options.when_full == WhenFull::DropOldest) else {
+                return Err(
+                    self.full("it has 100,000 failed jobs. Retry or discard them, and then take again")
+                );
+            };
+            self.keep_reserve();
+            self.end_tracked(oldest.id, Outcome::Dropped)?;
+        }
+        if self.state.tracked_jobs() < MOST_TRACKED {
+            return Ok(self.state.oldest_ready());
+        }
+        Ok(self.state.oldest_returned().map(Location::Tracked))
+    }
+
+    /// Returns `None` if the job was given up as lost while its worker had it.
+    pub(super) fn ack(&mut self, id: u64, job_bytes: u64) -> Result<Option<Ticket>> {
+        self.keep_reserve();
+        if self.state.tracked(id).is_none() {
+            return Ok(None);
+        }
+        let end = Event::End { ids: id..id + 1, outcome: Outcome::Finished, job_bytes };
+        self.append_essential(&[end]).map(Some)
+    }
+
+    /// Takes a job back from its worker. That holds even after an error, but then only in memory.
+    pub(super) fn give_back(&mut self, id: u64, how: Return) -> Result<()> {
+        self.keep_reserve();
+        let Some(job) = self.state.tracked(id) else { return Ok(()) };
+        let returned = self.returned(job, how);
+        self.state.track(returned);
+        self.wakes = Wakes { takers: true, pushers: true };
+        self.append_essential(&[Event::Status(returned)]).map(drop)
+    }
+
+    fn returned(&self, job: Tracked, how: Return) -> Tracked {
+        debug_assert_eq!(job.status.stage, Stage::Running);
+        let attempts = job.status.attempts;
+        let status = match how {
+            Return::Unseen => Status { attempts: attempts.saturating_sub(1), stage: Stage::Waiting },
+            Return::After(_) if self.options.is_last(attempts) => {
+                tracing::warn!(directory = %self.log.directory().display(), id = job.id, attempts,
+                    "a job has used up its attempts, and is set aside. Queue::failed lists such jobs");
+                Status { attempts, stage: Stage::Failed }
+            }
+            Return::After(Duration::ZERO) => Status { attempts, stage: Stage::Waiting },
+            Return::After(delay) => {
+                Status { attempts, stage: Stage::Delayed(Delay::new(self.now_millis(), delay)) }
+            }
+        };
+        Tracked { status, ..job }
+    }
+
+    /// The first failed job whose id is at least `from`.
+    pub(super) fn failed_from(&mut self, from: u64) -> Result<Option<Attempted>> {
+        while let Some(failed) = self.state.first_failed_from(from) {
+            if let Some(job) = self.read_or_give_up(&Location::Tracked(failed))? {
+                return Ok(Some(Attempted { job, attempts: failed.status.attempts }));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns whether `id` was a failed job.
+    pub(super) fn retry_failed(&mut self, id: u64) -> Result<bool> {
+        self.keep_reserve();
+        let Some(job) = self.failed(id) else { return Ok(false) };
+        self.append_essential(&[Event::Status(Tracked { status: Status::NEW, ..job })]).map(|_| true)
+    }
+
+    /// Returns whether `id` was a failed job.
+    pub(super) fn discard_failed(&mut self, id: u64) -> Result<bool> {
+        self.keep_reserve();
+        if self.failed(id).is_none() {
+            return Ok(false);
+        }
+        self.end_tracked(id, Outcome::Finished).map(|_| true)
+    }
+
+    fn failed(&self, id: u64) -> Option<Tracked> {
+        self.state.tracked(id).filter(|job| job.status.stage == Stage::Failed)
+    }
+
+    pub(super) fn stats(&mut self) -> Result<QueueStats> {
+        let now_millis = self.now_millis();
+        self.state.end_delays(now_millis);
+        let oldest = self.oldest_millis()?.map(|pushed| stats::age(pushed, now_millis));
+        Ok(QueueStats::of(&self.state, oldest))
+    }
+
+    fn oldest_millis(&mut self) -> Result<Option<u64>> {
+        let Some(oldest) = self.state.oldest_unfailed() else { return Ok(None) };
+        if let Some((_, pushed_millis)) = self.oldest.filter(|(id, _)| *id == oldest.id()) {
+            return Ok(pushed_millis);
+        }
+        let pushed_millis = stats::pushed_millis(&self.log, &oldest)?;
+        self.oldest = Some((oldest.id(), pushed_millis));
+        Ok(pushed_millis)
+    }
+
+    /// Does what follows each call. The call has taken effect, so a failure here is only logged.
+    pub(super) fn finish_call(&mut self) {
+        if !mutant::on(Mutant::QueueNeverFreed)
+            && let Err(error) = self.tidy_if_due()
+        {
+            self.failed_upkeep("freeing the space of finished jobs", &error);
+        }
+        if metrics::ON {
+            // The next take reports a job that cannot be read.
+            let oldest_millis = self.oldest_millis().ok().flatten();
+            let stats = QueueStats::of(&self.state, None);
+            self.metrics.jobs(stats.waiting, stats.running, stats.failed, oldest_millis);
+            self.metrics.losses(stats.dropped, stats.lost, stats.uncounted_losses);
+        }
+    }
+
+    pub(super) fn close(&mut self) -> Result<()> {
+        // It only spares the next opening a replay.
+        if let Err(error) = self.checkpoint_if_changed() {
+            self.failed_upkeep("writing a checkpoint", &error);
+        }
+        self.log.close()
+    }
+
+    pub(super) fn full(&self, why: &'static str) -> Error {
+        Error::QueueFull { directory: self.log.directory().to_path_buf(), why }
+    }
+
+    fn now_millis(&self) -> u64 {
+        self.log.outer_disk().now_millis()
+    }
+}

@@ -1,0 +1,91 @@
+//! Threads and tasks share a queue. Each waiting call must end, or else the test finds a deadlock.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use shuttle::future::block_on;
+use stonelog::disk::Background;
+use stonelog::disk::sim::{Loss, SimDisk};
+use stonelog::{Error, Job, Queue, QueueOptions, WhenFull};
+
+use crate::cases::tried;
+use crate::scheduler::held;
+use crate::stage::{DIRECTORY, at_once, disk, settle};
+use crate::threads;
+
+const FOREVER: Duration = Duration::MAX;
+
+fn options(disk: &SimDisk) -> QueueOptions {
+    QueueOptions::new().disk(Arc::new(disk.clone())).max_bytes(1 << 20, WhenFull::Wait(FOREVER))
+}
+
+fn open(disk: &SimDisk, jobs: &[&str]) -> Queue {
+    held(|| {
+        let queue = options(disk).open(DIRECTORY).unwrap();
+        queue.push_batch(jobs).unwrap();
+        settle();
+        queue
+    })
+}
+
+fn after_power_cut(disk: &SimDisk) -> Vec<u64> {
+    held(|| {
+        let world = disk.fork().with_background(Background::Inline);
+        world.power_loss(Loss::Nothing);
+        let queue = options(&world).open(DIRECTORY).unwrap();
+        let jobs: Vec<Job> = std::iter::from_fn(|| queue.take(Duration::ZERO).unwrap()).collect();
+        jobs.iter().map(Job::id).collect()
+    })
+}
+
+/// Takes one job. It must be durable until its acknowledgement, and gone afterwards.
+fn worker(queue: &Queue, disk: &SimDisk, is_task: bool) -> impl FnOnce() + Send + 'static {
+    let queue = queue.clone();
+    let disk = disk.clone();
+    move || {
+        let job = if is_task { block_on(queue.take_async(FOREVER)) } else { queue.take(FOREVER) };
+        let job = job.unwrap().unwrap();
+        let id = job.id();
+        assert!(after_power_cut(&disk).contains(&id), "a worker has job {id}, and a power cut takes it");
+        if is_task { block_on(job.ack_async()) } else { job.ack() }.unwrap();
+        assert!(!after_power_cut(&disk).contains(&id), "job {id} was acknowledged, and comes again");
+    }
+}
+
+#[test]
+fn one_batch_wakes_two_workers() {
+    tried(|| {
+        let disk = disk();
+        let queue = open(&disk, &[]);
+        let pusher = queue.clone();
+        let push = move || assert_eq!(pusher.push_batch(["a", "b"]).unwrap(), 0..2);
+        at_once(threads![worker(&queue, &disk, false), worker(&queue, &disk, true), push]);
+        held(|| drop(queue));
+    });
+}
+
+#[test]
+fn a_dropped_job_wakes_a_worker() {
+    tried(|| {
+        let disk = disk();
+        let queue = open(&disk, &["a"]);
+        let job = held(|| queue.take(FOREVER).unwrap());
+        at_once(threads![worker(&queue, &disk, false), move || drop(job)]);
+        held(|| drop(queue));
+    });
+}
+
+#[test]
+fn closing_ends_each_call() {
+    tried(|| {
+        let disk = disk();
+        let queue = open(&disk, &[]);
+        let take = || {
+            let queue = queue.clone();
+            move || assert!(matches!(queue.take(FOREVER), Err(Error::Closed)))
+        };
+        let closing = queue.clone();
+        at_once(threads![take(), take(), move || closing.close().unwrap()]);
+        held(|| drop(queue));
+    });
+}

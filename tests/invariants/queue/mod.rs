@@ -1,0 +1,67 @@
+//! The promises of a queue: see "A queue" in docs/library/GUARANTEES.md.
+//!
+//! `worlds` runs random calls against `model`, with crashes at every write. The other modules tell one story
+//! each.
+
+mod calls;
+mod damage;
+mod model;
+mod space;
+mod tasks;
+mod worlds;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use stonelog::disk::sim::SimDisk;
+use stonelog::{Job, Queue, QueueOptions, WhenFull};
+use testkit::DIRECTORY;
+
+const MIB: u64 = 1 << 20;
+
+/// A disk whose clock stands still.
+fn disk(seed: u64) -> SimDisk {
+    let disk = SimDisk::new(seed);
+    disk.set_tick_millis(0);
+    disk
+}
+
+fn options(disk: &SimDisk) -> QueueOptions {
+    QueueOptions::new().disk(Arc::new(disk.clone()))
+}
+
+fn open(disk: &SimDisk) -> Queue {
+    options(disk).open(DIRECTORY).unwrap()
+}
+
+/// The options of the smallest queue, whose segments have 32 KiB.
+fn small(disk: &SimDisk, when_full: WhenFull) -> QueueOptions {
+    options(disk).max_bytes(MIB, when_full)
+}
+
+/// The bytes of the job with this id.
+fn content(id: u64, length: usize) -> Vec<u8> {
+    let mut bytes = format!("<{id}>").repeat(length / 3 + 1).into_bytes();
+    bytes.truncate(length);
+    bytes
+}
+
+#[track_caller]
+fn take(queue: &Queue) -> Job {
+    queue.take(Duration::ZERO).unwrap().expect("a job is ready")
+}
+
+/// Acknowledges all jobs that are ready, and returns their ids.
+fn drain(queue: &Queue) -> Vec<u64> {
+    let mut ids = Vec::new();
+    while let Some(job) = queue.take(Duration::ZERO).unwrap() {
+        assert!(*job == content(job.id(), job.len()), "{job:?} has other bytes");
+        ids.push(job.id());
+        job.ack().unwrap();
+    }
+    ids
+}
+
+fn failed_ids(queue: &Queue) -> Vec<u64> {
+    queue.failed().map(|job| job.unwrap().id).collect()
+}

@@ -1,0 +1,183 @@
+//! What a queue must contain, from the results of its calls alone.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use stonelog::{Queue, QueueStats};
+
+use super::content;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Stage {
+    /// It can run from this time on.
+    Waiting(u64),
+    Running,
+    Failed,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub struct Job {
+    pub length: usize,
+    pub pushed_millis: u64,
+    pub stage: Stage,
+    pub attempts: u32,
+    /// The attempts that a power cut cannot take back.
+    pub synced_attempts: u32,
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct Model {
+    pub max_attempts: u32,
+    pub next_id: u64,
+    pub jobs: BTreeMap<u64, Job>,
+    pub dropped: u64,
+    /// The last of the dropped jobs, which a crash can bring back.
+    pub unsynced_drops: Vec<(u64, Job)>,
+    /// The ids that the last call has dropped, in order.
+    pub last_drops: Vec<(u64, Job)>,
+    pub unsynced_attempts: Vec<u64>,
+}
+
+/// What a queue has after a crash.
+#[derive(Debug)]
+pub struct Found {
+    pub dropped: u64,
+    /// The attempts so far, by id.
+    pub attempts: BTreeMap<u64, u32>,
+}
+
+impl Model {
+    pub fn push(&mut self, length: usize, now_millis: u64) {
+        let job = Job {
+            length,
+            pushed_millis: now_millis,
+            stage: Stage::Waiting(0),
+            attempts: 0,
+            synced_attempts: 0,
+        };
+        self.jobs.insert(self.next_id, job);
+        self.next_id += 1;
+    }
+
+    /// Notes that a call has made all earlier ones durable.
+    pub fn synced(&mut self) {
+        self.unsynced_drops.clear();
+        for id in self.unsynced_attempts.drain(..) {
+            if let Some(job) = self.jobs.get_mut(&id) {
+                job.synced_attempts = job.attempts;
+            }
+        }
+    }
+
+    /// Drops the oldest jobs that no worker has, until the count is `dropped`.
+    pub fn drop_until(&mut self, dropped: u64) {
+        while self.dropped < dropped {
+            let oldest = self.jobs.iter().find(|(_, job)| job.stage != Stage::Running);
+            let id = *oldest.expect("the queue counts more drops than it had idle jobs").0;
+            let job = self.jobs.remove(&id).unwrap();
+            self.unsynced_drops.push((id, job));
+            self.last_drops.push((id, job));
+            self.dropped += 1;
+        }
+    }
+
+    pub fn take(&mut self, now_millis: u64) -> Option<(u64, Job)> {
+        let is_ready = |job: &Job| matches!(job.stage, Stage::Waiting(from) if from <= now_millis);
+        let (id, job) = self.jobs.iter_mut().find(|(_, job)| is_ready(job))?;
+        job.stage = Stage::Running;
+        job.attempts += 1;
+        self.unsynced_attempts.push(*id);
+        Some((*id, *job))
+    }
+
+    pub fn give_back(&mut self, id: u64, from_millis: u64) {
+        let job = self.jobs.get_mut(&id).unwrap();
+        job.stage =
+            if job.attempts >= self.max_attempts { Stage::Failed } else { Stage::Waiting(from_millis) };
+    }
+
+    pub fn ids_in(&self, stage: Stage) -> Vec<u64> {
+        self.jobs.iter().filter(|(_, job)| job.stage == stage).map(|(id, _)| *id).collect()
+    }
+
+    pub fn check_stats(&self, stats: &QueueStats, now_millis: u64) {
+        let count =
+            |wanted: &dyn Fn(Stage) -> bool| self.jobs.values().filter(|job| wanted(job.stage)).count();
+        let expected = [
+            count(&|stage| matches!(stage, Stage::Waiting(_))),
+            count(&|stage| matches!(stage, Stage::Waiting(from) if from > now_millis)),
+            count(&|stage| stage == Stage::Running),
+            count(&|stage| stage == Stage::Failed),
+        ];
+        assert_eq!([stats.waiting, stats.delayed, stats.running, stats.failed], expected.map(|it| it as u64));
+        assert_eq!([stats.dropped, stats.lost, stats.uncounted_losses], [self.dropped, 0, 0]);
+        let oldest = self.jobs.values().find(|job| job.stage != Stage::Failed);
+        assert_eq!(stats.oldest, oldest.map(|job| Duration::from_millis(now_millis - job.pushed_millis)));
+    }
+
+    /// Judges a crash during the call that led from `self` to `after`. Returns the model of what was found.
+    pub fn judge(&self, after: &Model, found: &Found, is_power_cut: bool) -> Model {
+        let unsynced: Vec<_> = self.unsynced_drops.iter().chain(&after.last_drops).collect();
+        let undone = after.dropped.checked_sub(found.dropped).expect("the count of drops has grown") as usize;
+        assert!(undone <= unsynced.len(), "the count of drops has lost {undone}");
+        let mut before = self.jobs.clone();
+        let mut later = after.jobs.clone();
+        for (place, (id, job)) in unsynced.iter().rev().enumerate() {
+            before.remove(id);
+            if place < undone {
+                before.insert(*id, *job);
+                later.insert(*id, *job);
+            }
+        }
+        let has = |jobs: &BTreeMap<u64, Job>| jobs.keys().eq(found.attempts.keys());
+        let differing = |jobs: &BTreeMap<u64, Job>| -> Vec<u64> {
+            let ids = jobs.keys().chain(found.attempts.keys());
+            ids.filter(|id| jobs.contains_key(id) != found.attempts.contains_key(id)).copied().collect()
+        };
+        assert!(
+            has(&before) || has(&later),
+            "wrong jobs: {:?}, or {:?}",
+            differing(&before),
+            differing(&later)
+        );
+
+        let next_id = if has(&later) { after.next_id } else { self.next_id };
+        let mut model = Model { max_attempts: self.max_attempts, next_id, ..Model::default() };
+        model.dropped = found.dropped;
+        for (&id, &attempts) in &found.attempts {
+            let known = || before.get(&id).into_iter().chain(later.get(&id));
+            let least = |job: &Job| if is_power_cut { job.synced_attempts } else { job.attempts };
+            let allowed = known().map(least).min().unwrap()..=known().map(|job| job.attempts).max().unwrap();
+            assert!(allowed.contains(&attempts), "job {id} has {attempts} attempts, not {allowed:?}");
+            let job = *known().next().unwrap();
+            model.jobs.insert(id, Job { attempts, synced_attempts: attempts, ..job });
+            model.give_back(id, 0);
+        }
+        model
+    }
+}
+
+/// Finishes all jobs of a queue that was just opened, and whose delays have ended.
+pub fn empty(queue: &Queue, max_attempts: u32) -> Found {
+    let stats = queue.stats().unwrap();
+    assert_eq!([stats.running, stats.lost, stats.uncounted_losses], [0; 3]);
+    let mut attempts = BTreeMap::new();
+    while let Some(job) = queue.take(Duration::ZERO).unwrap() {
+        assert!(*job == content(job.id(), job.len()), "{job:?} has other bytes");
+        assert!(
+            attempts.last_key_value().is_none_or(|(last, _)| *last < job.id()),
+            "{job:?} is out of order"
+        );
+        assert!(job.attempts() <= max_attempts, "{job:?} should have been set aside");
+        attempts.insert(job.id(), job.attempts() - 1);
+        job.ack().unwrap();
+    }
+    assert_eq!(attempts.len() as u64, stats.waiting);
+    for job in queue.failed().map(Result::unwrap) {
+        assert!(job.bytes == content(job.id, job.bytes.len()), "failed job {} has other bytes", job.id);
+        assert_eq!(job.attempts, max_attempts);
+        assert_eq!(attempts.insert(job.id, job.attempts), None);
+    }
+    assert_eq!(queue.stats().unwrap().lost, 0);
+    Found { dropped: stats.dropped, attempts }
+}

@@ -1,0 +1,195 @@
+//! A queue frees its space, keeps its size, and ends jobs however full it is.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use stonelog::disk::Background;
+use stonelog::disk::sim::{Loss, SimDisk};
+use stonelog::{Error, Queue, WhenFull};
+use testkit::common::{after, files, killed};
+use testkit::{DIRECTORY, size};
+
+use super::{MIB, content, disk, drain, failed_ids, open, options, small, take};
+use crate::size_limit::Measured;
+
+/// Pushes batches of jobs, with ids from 0, until the queue refuses one. Returns their number and the error.
+fn fill(queue: &Queue, length: usize) -> (u64, Error) {
+    let batch = (4000 / (length as u64 + 50)).max(1);
+    let mut pushed = 0;
+    loop {
+        match queue.push_batch((pushed..pushed + batch).map(|id| content(id, length))) {
+            Ok(ids) => pushed = ids.end,
+            Err(error) => return (pushed, error),
+        }
+    }
+}
+
+/// A queue without a size, and the queue of 1 MiB. Each is full, and has this many jobs.
+fn full_queues(length: usize, max_attempts: u32) -> [(SimDisk, Queue, u64); 2] {
+    [false, true].map(|has_size| {
+        let disk = disk(1);
+        disk.set_capacity((!has_size).then_some(size(4, 12) * MIB));
+        let options = if has_size { small(&disk, WhenFull::Refuse) } else { options(&disk) };
+        let queue = options.max_attempts(max_attempts).open(DIRECTORY).unwrap();
+        let (jobs, error) = fill(&queue, length);
+        assert!(
+            if has_size { matches!(error, Error::QueueFull { .. }) } else { error.is_no_space() },
+            "{error}"
+        );
+        (disk, queue, jobs)
+    })
+}
+
+#[test]
+fn finished_jobs_free_their_space_beside_a_stuck_one() {
+    let disk = disk(1);
+    let queue = options(&disk).max_attempts(1).open(DIRECTORY).unwrap();
+    queue.push_batch([content(0, 9), content(1, 9)]).unwrap();
+    let _stuck = take(&queue);
+    drop(take(&queue));
+    for _ in 0..400 {
+        queue.push([7; 50_000]).unwrap();
+        take(&queue).ack().unwrap();
+        assert!(disk.used_bytes() < 8 * MIB, "{}", disk.used_bytes());
+    }
+    assert_eq!(failed_ids(&open(&after(&disk, Loss::Nothing))), [1]);
+}
+
+#[test]
+fn a_power_cut_during_a_move_loses_no_job() {
+    let disk = disk(1);
+    let open = |disk: &SimDisk| small(disk, WhenFull::Refuse).max_attempts(1).open(DIRECTORY).unwrap();
+    let queue = open(&disk);
+    queue.push(content(0, 100)).unwrap();
+    drop(take(&queue));
+    for _ in 0..40 {
+        queue.push([7; 9000]).unwrap();
+        disk.record_moments(true);
+        take(&queue).ack().unwrap();
+        for moment in disk.take_moments() {
+            assert_eq!(failed_ids(&open(&after(&moment.disk, Loss::Nothing))).first(), Some(&0));
+        }
+        disk.record_moments(false);
+    }
+    assert!(!files(&disk).contains_key("0000000000000001.store"));
+}
+
+#[test]
+fn jobs_fill_the_documented_part_of_the_size() {
+    for (max_bytes, length, percent) in [(MIB, 1000, 45), (MIB, 20_000, 35), (64 * MIB, 10_000, 80)] {
+        let measured = Measured::on(disk(1), Background::Inline);
+        let options = options(&measured.disk).disk(Arc::new(measured.clone()));
+        let queue = options.max_bytes(max_bytes, WhenFull::Refuse).open(DIRECTORY).unwrap();
+        let bytes = fill(&queue, length).0 * length as u64;
+        assert!(bytes >= max_bytes * percent / 100, "{bytes} of {max_bytes} bytes, in jobs of {length}");
+        assert!(measured.peak_bytes() <= max_bytes, "{}", measured.peak_bytes());
+    }
+}
+
+#[test]
+fn a_full_queue_and_a_full_disk_take_acknowledgements() {
+    for length in [0, 100, 30_000] {
+        // A simulated disk that is full is slow for tens of thousands of jobs.
+        let is_quick = |(_, _, jobs): &(SimDisk, Queue, u64)| *jobs < size(20_000, u64::MAX);
+        for (disk, queue, jobs) in full_queues(length, 5).into_iter().filter(is_quick) {
+            disk.set_capacity(Some(disk.used_bytes().max(MIB)));
+            assert!(drain(&queue).into_iter().eq(0..jobs));
+            queue.push(content(jobs, length)).unwrap();
+        }
+    }
+}
+
+#[test]
+fn a_job_can_be_tried_for_ever_in_front_of_a_full_backlog() {
+    for (disk, queue, jobs) in full_queues(500, u32::MAX) {
+        let tries = disk.used_bytes() / size(300, 10);
+        for attempt in 1..tries {
+            let job = take(&queue);
+            assert_eq!((job.id(), u64::from(job.attempts())), (0, attempt));
+        }
+        assert!(drain(&queue).into_iter().eq(0..jobs));
+    }
+}
+
+#[test]
+fn all_jobs_of_a_full_queue_can_fail_and_be_retried() {
+    let [_, (disk, queue, jobs)] = full_queues(0, 3);
+    while queue.take(Duration::ZERO).unwrap().is_some() {}
+    // So many jobs fit into no checkpoint.
+    let queue = small(&killed(&disk), WhenFull::Refuse).max_attempts(3).open(DIRECTORY).unwrap();
+    assert!(failed_ids(&queue).into_iter().eq(0..jobs));
+    assert_eq!(queue.retry_failed(0..jobs).unwrap(), jobs);
+    assert!(drain(&queue).into_iter().eq(0..jobs));
+}
+
+#[test]
+fn the_count_of_dropped_jobs_survives_each_crash() {
+    let disk = disk(1);
+    let dropping = |disk: &SimDisk| small(disk, WhenFull::DropOldest).open(DIRECTORY).unwrap();
+    let queue = dropping(&disk);
+    queue.push(content(0, 5000)).unwrap();
+    let _running = take(&queue);
+    for id in 1..160 {
+        disk.record_moments(id >= 140);
+        queue.push(content(id, 5000)).unwrap();
+        for moment in disk.take_moments() {
+            let queue = dropping(&after(&moment.disk, Loss::Nothing));
+            let stats = queue.stats().unwrap();
+            let pushed = stats.waiting + stats.dropped;
+            assert!((id..=id + 1).contains(&pushed) && stats.dropped > 0, "{stats:?} at job {id}");
+            assert!(drain(&queue).into_iter().eq([0].into_iter().chain(stats.dropped + 1..pushed)));
+        }
+    }
+}
+
+#[test]
+fn a_full_disk_drops_no_job() {
+    let disk = disk(1);
+    disk.set_capacity(Some(6 * MIB));
+    let queue = options(&disk).max_bytes(64 * MIB, WhenFull::DropOldest).open(DIRECTORY).unwrap();
+    let (jobs, error) = fill(&queue, 10_000);
+    assert!(error.is_no_space(), "{error}");
+    assert_eq!(queue.stats().unwrap().waiting, jobs);
+}
+
+#[test]
+fn a_size_below_the_jobs_is_refused_until_they_fit() {
+    let disk = disk(1);
+    let queue = open(&disk);
+    queue.push_batch((0..300).map(|id| content(id, 10_000))).unwrap();
+    let crashed = killed(&disk);
+    drop(queue);
+    for disk in [crashed, disk] {
+        let refused = small(&disk, WhenFull::DropOldest).open(DIRECTORY).unwrap_err();
+        assert!(matches!(refused, Error::InvalidOption { option: "max_bytes", .. }), "{refused}");
+        assert!(refused.to_string().contains("already stores"), "{refused}");
+
+        let queue = open(&disk);
+        (0..290).for_each(|_| take(&queue).ack().unwrap());
+        drop(queue);
+        let queue = small(&disk, WhenFull::Refuse).open(DIRECTORY).unwrap();
+        assert!(disk.used_bytes() <= MIB, "{}", disk.used_bytes());
+        assert!(drain(&queue).into_iter().eq(290..300));
+    }
+}
+
+#[test]
+fn torn_writes_do_not_fill_the_size() {
+    let mut disk = disk(1);
+    let mut has_quarantined = false;
+    for round in 0..size(60, 600) {
+        let queue = small(&disk, WhenFull::Refuse).open(DIRECTORY).unwrap();
+        let quarantine = files(&disk).into_iter().filter(|(name, _)| name.starts_with("quarantine/"));
+        let bytes: usize = quarantine.map(|(_, bytes)| bytes.len()).sum();
+        assert!(bytes as u64 <= MIB / 32 && disk.used_bytes() <= MIB, "{bytes} bytes in round {round}");
+        has_quarantined |= bytes > 0;
+        while let Some(job) = queue.take(Duration::ZERO).unwrap() {
+            job.ack().unwrap();
+        }
+        disk.record_moments(true);
+        queue.push([7; 9000]).unwrap();
+        let torn: Vec<_> = disk.take_moments().into_iter().filter(|moment| moment.mid_write).collect();
+        disk = killed(&torn[round % torn.len()].disk);
+    }
+    assert!(has_quarantined);
+}

@@ -1,0 +1,347 @@
+//! Random calls on a queue of 1 MiB, with kills, power cuts and full disks. Each result must be the model's.
+//!
+//! `STONELOG_QUEUE_SEEDS=first..last` runs other seeds.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use stonelog::disk::sim::{Loss, Moment, Operation, SimDisk};
+use stonelog::disk::{Background, Disk};
+use stonelog::{Error, Job, Queue, WhenFull};
+use testkit::common::{after, killed};
+use testkit::dice::Dice;
+use testkit::{DIRECTORY, losses, size};
+
+use super::model::{self, Model, Stage};
+use super::{MIB, content, disk, small};
+use crate::size_limit::Measured;
+
+const LONGEST_DELAY_MILLIS: u64 = 5000;
+
+#[derive(Debug, Clone, Copy)]
+struct Plan {
+    when_full: WhenFull,
+    max_attempts: u32,
+    longest_job: u64,
+}
+
+impl Plan {
+    fn of(seed: u64) -> Plan {
+        Plan {
+            when_full: [WhenFull::Refuse, WhenFull::DropOldest][(seed % 2) as usize],
+            max_attempts: [3, u32::MAX, 1][(seed % 3) as usize],
+            longest_job: [6000, 2000, MIB / 16, 20, 300][(seed % 5) as usize],
+        }
+    }
+
+    fn open(&self, measured: &Measured) -> Queue {
+        let options = small(&measured.disk, self.when_full).disk(Arc::new(measured.clone()));
+        options.max_attempts(self.max_attempts).open(DIRECTORY).unwrap()
+    }
+}
+
+/// How often the next calls push, take, acknowledge and give back. It changes, so that the queue fills and
+/// drains.
+const MOODS: [[u64; 4]; 5] = [[6, 1, 1, 0], [0, 5, 5, 0], [2, 3, 2, 1], [1, 4, 0, 4], [3, 3, 3, 0]];
+
+struct World {
+    plan: Plan,
+    dice: Dice,
+    measured: Measured,
+    queue: Queue,
+    model: Model,
+    held: Vec<Job>,
+    mood: [u64; 4],
+    is_disk_limited: bool,
+    /// How often each rare thing has happened.
+    seen: Seen,
+}
+
+#[derive(Debug, Default)]
+struct Seen {
+    crashes: u64,
+    refusals: u64,
+    drops: u64,
+    full_disks: u64,
+}
+
+impl World {
+    fn new(seed: u64) -> World {
+        let plan = Plan::of(seed);
+        let measured = Measured::on(disk(seed), Background::Inline);
+        World {
+            plan,
+            dice: Dice::new(seed),
+            queue: plan.open(&measured),
+            measured,
+            model: Model { max_attempts: plan.max_attempts, ..Model::default() },
+            held: Vec::new(),
+            mood: MOODS[0],
+            is_disk_limited: false,
+            seen: Seen::default(),
+        }
+    }
+
+    fn disk(&self) -> &SimDisk {
+        &self.measured.disk
+    }
+
+    fn call(&mut self) {
+        self.model.last_drops.clear();
+        let [pushes, takes, acks, returns] = self.mood;
+        match self.dice.roll(10 * (pushes + takes + acks + returns) + 2) {
+            roll if roll < 10 * pushes => self.push(),
+            roll if roll < 10 * (pushes + takes) => self.take(),
+            roll if roll < 10 * (pushes + takes + acks) => self.ack(),
+            roll if roll < 10 * (pushes + takes + acks + returns) => self.give_back(),
+            _ => self.handle_failed(),
+        }
+        let peak = self.measured.peak_bytes();
+        assert!(peak <= MIB, "the files have taken {peak} bytes");
+    }
+
+    fn push(&mut self) {
+        let length = self.dice.roll(self.plan.longest_job + 1) as usize;
+        let most = (MIB / 16 / (length as u64 + 56)).clamp(1, 100);
+        let count = if self.dice.roll(3) == 0 { 1 + self.dice.roll(most) } else { 1 };
+        let ids = self.model.next_id..self.model.next_id + count;
+        let pushed = self.queue.push_batch(ids.clone().map(|id| content(id, length)));
+        let dropped = self.queue.stats().unwrap().dropped;
+        self.seen.drops += dropped - self.model.dropped;
+        self.model.drop_until(dropped);
+        match pushed {
+            Ok(pushed) => assert_eq!(pushed, ids),
+            Err(Error::NoSpace { .. }) if self.is_disk_limited => return self.seen.full_disks += 1,
+            Err(Error::QueueFull { .. }) => return self.check_refusal(),
+            Err(error) => panic!("{error}"),
+        }
+        for _ in ids {
+            self.model.push(length, self.measured.disk.now_millis());
+        }
+        self.model.synced();
+        // After a push, the queue has its reserve. Now another program takes the rest of the disk.
+        if !self.is_disk_limited && self.dice.roll(300) == 0 {
+            self.disk().set_capacity(Some(self.disk().used_bytes()));
+            self.is_disk_limited = true;
+        }
+    }
+
+    fn check_refusal(&mut self) {
+        self.seen.refusals += 1;
+        assert!(!self.model.jobs.is_empty(), "an empty queue is full");
+        if self.plan.when_full == WhenFull::DropOldest {
+            assert_eq!(self.model.jobs.len(), self.held.len(), "the queue could have dropped a job");
+        }
+    }
+
+    fn take(&mut self) {
+        let taken = self.queue.take(Duration::ZERO).unwrap();
+        let expected = self.model.take(self.disk().now_millis());
+        let found = taken.as_ref().map(|job| (job.id(), job.attempts(), job.len()));
+        assert_eq!(found, expected.map(|(id, job)| (id, job.attempts, job.length)));
+        if let Some(job) = taken {
+            assert!(*job == content(job.id(), job.len()), "{job:?} has other bytes");
+            self.held.push(job);
+        }
+    }
+
+    /// The first job is stuck: it is chosen only in one of 50 cases.
+    fn any_held(&mut self) -> Option<Job> {
+        let first = usize::from(self.dice.roll(50) > 0);
+        let choices = self.held.len().checked_sub(first).filter(|choices| *choices > 0)?;
+        Some(self.held.remove(first + self.dice.roll(choices as u64) as usize))
+    }
+
+    fn ack(&mut self) {
+        let Some(job) = self.any_held() else { return };
+        self.model.jobs.remove(&job.id());
+        job.ack().unwrap();
+        self.model.synced();
+    }
+
+    fn give_back(&mut self) {
+        let Some(job) = self.any_held() else { return };
+        let delay = self.dice.roll(2) * self.dice.roll(LONGEST_DELAY_MILLIS);
+        self.model.give_back(job.id(), self.disk().now_millis() + delay);
+        match delay {
+            0 => drop(job),
+            _ => job.retry_after(Duration::from_millis(delay)).unwrap(),
+        }
+    }
+
+    fn handle_failed(&mut self) {
+        let failed = self.model.ids_in(Stage::Failed);
+        if failed.is_empty() {
+            return;
+        }
+        let id = failed[self.dice.roll(failed.len() as u64) as usize];
+        if self.dice.roll(2) == 0 {
+            assert_eq!(self.queue.discard_failed([id, self.model.next_id]).unwrap(), 1);
+            self.model.jobs.remove(&id);
+        } else {
+            assert_eq!(self.queue.retry_failed([id, id]).unwrap(), 1);
+            let job = self.model.jobs.get_mut(&id).unwrap();
+            *job = model::Job { stage: Stage::Waiting(0), attempts: 0, synced_attempts: 0, ..*job };
+        }
+        self.model.synced();
+    }
+
+    fn change_surroundings(&mut self) {
+        self.mood = MOODS[self.dice.roll(MOODS.len() as u64) as usize];
+        let passed = self.dice.roll(LONGEST_DELAY_MILLIS);
+        self.disk().set_now_millis(self.disk().now_millis() + passed);
+        self.model.check_stats(&self.queue.stats().unwrap(), self.disk().now_millis());
+        match self.dice.roll(8) {
+            0 => self.reopen(),
+            1 => {
+                self.disk().set_capacity(None);
+                self.is_disk_limited = false;
+            }
+            _ => {}
+        }
+    }
+
+    fn reopen(&mut self) {
+        self.queue.close().unwrap();
+        for job in self.held.drain(..) {
+            self.model.give_back(job.id(), 0);
+        }
+        self.model.synced();
+        // The closed queue would keep deleted files open.
+        self.queue = super::open(&disk(0));
+        self.queue = self.plan.open(&self.measured);
+    }
+
+    /// Makes a call, and crashes copies of the disk before each of its writes, and after it.
+    fn call_with_crashes(&mut self, is_wanted: impl Fn(&[Moment]) -> bool) {
+        let before = self.model.clone();
+        self.disk().record_moments(true);
+        self.call();
+        let moments = self.disk().take_moments();
+        self.disk().record_moments(false);
+        if !is_wanted(&moments) {
+            return;
+        }
+        let finished = Model { last_drops: Vec::new(), ..self.model.clone() };
+        // A call that moves the whole backlog has thousands of writes.
+        let stride = 1 + moments.len() / size(15, 400);
+        let during = moments.iter().step_by(stride).map(|moment| (&moment.disk, &before, &self.model));
+        let mut survivors = Vec::new();
+        for (disk, before, later) in during.chain([(&self.measured.disk, &finished, &finished)]) {
+            let mut cuts = losses(disk.pending(), 1);
+            let chosen = [Loss::Nothing, cuts.swap_remove(self.dice.roll(cuts.len() as u64) as usize)];
+            let crashed = chosen.map(|loss| (after(disk, loss), true));
+            for (disk, is_power_cut) in crashed.into_iter().chain([(killed(disk), false)]) {
+                disk.set_now_millis(disk.now_millis() + LONGEST_DELAY_MILLIS);
+                let queue = self.plan.open(&Measured::on(disk.fork(), Background::Inline));
+                let found = model::empty(&queue, self.plan.max_attempts);
+                survivors.push((disk, before.judge(later, &found, is_power_cut), is_power_cut));
+            }
+        }
+        self.seen.crashes += survivors.len() as u64;
+        let (disk, model, is_power_cut) =
+            survivors.swap_remove(self.dice.roll(survivors.len() as u64) as usize);
+        if self.dice.roll(2) == 0 {
+            self.go_on_with(disk, model, is_power_cut);
+        }
+    }
+
+    fn go_on_with(&mut self, disk: SimDisk, model: Model, is_power_cut: bool) {
+        self.held.clear();
+        // Unlike a journal of a real filesystem, this disk can undo a deletion and keep a later allocation.
+        if is_power_cut && disk.used_bytes() > MIB {
+            self.plan.open(&Measured::on(disk.clone(), Background::Inline)).close().unwrap();
+        }
+        self.measured = Measured::on(disk, Background::Inline);
+        self.queue = self.plan.open(&self.measured);
+        self.model = model;
+    }
+}
+
+fn seeds(usual: Range<u64>) -> Range<u64> {
+    let Ok(chosen) = std::env::var("STONELOG_QUEUE_SEEDS") else { return usual };
+    let (first, last) = chosen.split_once("..").unwrap();
+    first.parse().unwrap()..last.parse().unwrap()
+}
+
+fn run(seeds: Range<u64>, calls: u64, mut call: impl FnMut(&mut World)) -> Seen {
+    let mut seen = Seen::default();
+    for seed in seeds {
+        println!("seed {seed}: {:?}", Plan::of(seed));
+        let mut world = World::new(seed);
+        for _ in 0..calls {
+            call(&mut world);
+            if world.dice.roll(200) == 0 {
+                world.change_surroundings();
+            }
+        }
+        seen.crashes += world.seen.crashes;
+        seen.refusals += world.seen.refusals;
+        seen.drops += world.seen.drops;
+        seen.full_disks += world.seen.full_disks;
+    }
+    println!("{seen:?}");
+    seen
+}
+
+#[test]
+fn each_call_gives_the_result_of_the_model() {
+    let seen = run(seeds(0..size(30, 600)), 6000, World::call);
+    assert!(seen.refusals > 0 && seen.drops > 0 && seen.full_disks > 0, "{seen:?}");
+}
+
+#[test]
+fn a_crash_at_any_write_keeps_every_promise() {
+    let seen = run(seeds(0..size(3, 60)), size(500, 3000), |world| {
+        // Most calls are alike. Those that begin or delete a segment have many more writes.
+        let is_sampled = world.dice.roll(size(100, 60)) == 0;
+        let is_thorough = world.dice.roll(size(20, 8)) == 0;
+        world.call_with_crashes(|moments| is_sampled || is_thorough && moments.len() > 12);
+    });
+    assert!(seen.crashes > 500, "{seen:?}");
+}
+
+/// After a failure, the queue may refuse all calls. It must not lose or repeat anything.
+#[test]
+fn a_failed_call_of_the_disk_breaks_no_promise() {
+    use stonelog::disk::sim::{Fault, FaultError};
+    const OPERATIONS: [Operation; 5] =
+        [Operation::Write, Operation::Sync, Operation::Read, Operation::Remove, Operation::Create];
+    let mut failures = 0;
+    for seed in 0..size(150, 3000) {
+        let mut dice = Dice::new(seed);
+        let disk = disk(seed);
+        let queue = small(&disk, WhenFull::Refuse).open(DIRECTORY).unwrap();
+        queue.push_batch((0..3).map(|id| content(id, 3000))).unwrap();
+        let stuck = super::take(&queue);
+        let operation = OPERATIONS[(seed % 5) as usize];
+        let nth = 1 + dice.roll(if seed % 5 < 3 { 150 } else { 5 });
+        disk.inject(Fault::Error { operation, nth, error: FaultError::Io });
+        let mut pushed = 3;
+        let mut acknowledged = Vec::new();
+        let mut unknown = Vec::new();
+        for _ in 0..60 {
+            match queue.push(content(pushed, 3000)) {
+                Ok(_) => pushed += 1,
+                Err(_) => unknown.push(pushed),
+            }
+            let Ok(Some(job)) = queue.take(Duration::ZERO) else { continue };
+            let id = job.id();
+            if job.ack().is_ok() { acknowledged.push(id) } else { unknown.push(id) }
+        }
+        failures += u64::from(!unknown.is_empty());
+        let queue =
+            small(&disk, WhenFull::Refuse).disk(Arc::new(after(&disk, Loss::Nothing))).open(DIRECTORY);
+        let found = model::empty(&queue.unwrap(), 5).attempts;
+        for id in (0..=pushed).filter(|id| !unknown.contains(id)) {
+            assert_eq!(
+                found.contains_key(&id),
+                id < pushed && !acknowledged.contains(&id),
+                "seed {seed}, job {id}"
+            );
+        }
+        drop(stuck);
+    }
+    assert!(failures > 20, "{failures}");
+}
