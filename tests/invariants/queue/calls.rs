@@ -27,7 +27,7 @@ fn a_push_and_an_acknowledgement_survive_a_power_cut() {
         assert_eq!(queue.push(content(id, 10)).unwrap(), id);
         assert_eq!(drain(&open(&after(&disk, Loss::Nothing))), [id]);
         take(&queue).ack().unwrap();
-        assert_eq!(drain(&open(&after(&disk, Loss::Nothing))), []);
+        assert_eq!(drain(&open(&after(&disk, Loss::Nothing))), [0u64; 0]);
     }
     assert_eq!(queue.push_batch([""; 0]).unwrap(), 20..20);
 }

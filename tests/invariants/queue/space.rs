@@ -143,6 +143,22 @@ fn the_count_of_dropped_jobs_survives_each_crash() {
 }
 
 #[test]
+fn the_counts_outlive_the_segments_of_their_records() {
+    let disk = disk(1);
+    let dropping = |disk: &SimDisk| small(disk, WhenFull::DropOldest).open(DIRECTORY).unwrap();
+    let queue = dropping(&disk);
+    (0..40).for_each(|id| assert!(queue.push(content(id, 20_000)).is_ok()));
+    drain(&queue);
+    let counts = queue.stats().unwrap();
+    assert!(counts.dropped > 0);
+    for _ in 0..30 {
+        queue.push([7; 20_000]).unwrap();
+        take(&queue).ack().unwrap();
+        assert_eq!(dropping(&killed(&disk)).stats().unwrap(), counts);
+    }
+}
+
+#[test]
 fn a_full_disk_drops_no_job() {
     let disk = disk(1);
     disk.set_capacity(Some(6 * MIB));

@@ -57,7 +57,7 @@ fn threads_and_tasks_pass_all_jobs_through_a_small_queue() {
         }
         sum.fetch_add(block_on(in_tasks(queue.clone())), Ordering::Relaxed);
     });
-    assert_eq!(sum.into_inner(), (0..4 * EACH).sum());
+    assert_eq!(sum.into_inner(), (0..4 * EACH).sum::<u64>());
     assert_eq!(queue.stats().unwrap().waiting, 0);
 }
 
