@@ -3,7 +3,6 @@
 //! Invariant: the copy of a job has the size of its original. So moving jobs never makes the log grow.
 
 use std::ops::Range;
-use std::time::Duration;
 
 use crate::format::frame;
 use crate::options::MAX_OFFSET;
@@ -31,11 +30,11 @@ pub(crate) struct Delay {
 }
 
 impl Delay {
-    pub(crate) fn new(now_millis: u64, length: Duration) -> Delay {
-        let millis = u32::try_from(length.as_nanos().div_ceil(1_000_000)).unwrap_or(u32::MAX);
+    pub(crate) fn new(clock_millis: u64, length_millis: u128) -> Delay {
+        let millis = u32::try_from(length_millis).unwrap_or(u32::MAX);
         Delay {
-            start_seconds: u32::try_from(now_millis / 1000).unwrap_or(u32::MAX),
-            millis: millis.min(LONGEST_DELAY_MILLIS) + (now_millis % 1000) as u32,
+            start_seconds: u32::try_from(clock_millis / 1000).unwrap_or(u32::MAX),
+            millis: millis.min(LONGEST_DELAY_MILLIS) + (clock_millis % 1000) as u32,
         }
     }
 
@@ -359,8 +358,7 @@ mod tests {
     use super::*;
 
     fn examples() -> Vec<Event<'static>> {
-        let delayed =
-            Status { attempts: 3, stage: Stage::Delayed(Delay::new(5_250, Duration::from_secs(2))) };
+        let delayed = Status { attempts: 3, stage: Stage::Delayed(Delay::new(5_250, 2000)) };
         let header = JobHeader { id: 7, pushed_millis: 9, status: delayed, is_copy: true };
         let tracked = Tracked { id: 2, offset: 11, status: Status { attempts: 1, stage: Stage::Failed } };
         let totals = Totals {

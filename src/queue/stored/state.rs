@@ -133,12 +133,13 @@ impl State {
 
     /// Makes the delayed jobs ready whose time has come. Otherwise, a clock that was a year ahead would
     /// hold a job for a year, so a delay also ends if the clock is before its start.
-    pub(crate) fn end_delays(&mut self, now_millis: u64) {
-        let mut ended: Vec<u64> = self.delayed.range(..=(now_millis, u64::MAX)).map(|(_, id)| *id).collect();
-        if now_millis < self.latest_delay_millis {
-            self.latest_delay_millis = now_millis;
+    pub(crate) fn end_delays(&mut self, clock_millis: u64) {
+        let mut ended: Vec<u64> =
+            self.delayed.range(..=(clock_millis, u64::MAX)).map(|(_, id)| *id).collect();
+        if clock_millis < self.latest_delay_millis {
+            self.latest_delay_millis = clock_millis;
             let is_ahead = |job: &&Tracked| match job.status.stage {
-                Stage::Delayed(delay) => delay.start_millis() > now_millis,
+                Stage::Delayed(delay) => delay.start_millis() > clock_millis,
                 _ => false,
             };
             ended.extend(self.started.values().filter(is_ahead).map(|job| job.id));

@@ -246,7 +246,8 @@ impl Writer {
             }
             Return::After(Duration::ZERO) => Status { attempts, stage: Stage::Waiting },
             Return::After(delay) => {
-                Status { attempts, stage: Stage::Delayed(Delay::new(self.now_millis(), delay)) }
+                let delay = Delay::new(self.now_millis(), delay.as_nanos().div_ceil(1_000_000));
+                Status { attempts, stage: Stage::Delayed(delay) }
             }
         };
         Tracked { status, ..job }
