@@ -48,6 +48,7 @@ pub(crate) use self::core::rounds::Rounds;
 pub(crate) use self::core::turns::Delays;
 pub(crate) use self::core::{Core, CoreRef};
 pub(crate) use capture::Capture;
+pub(crate) use pool::busy_threads::Users;
 pub(crate) use pool::threads::{Task, of_process as pool_of_process};
 pub(crate) use shared::view::View;
 pub(crate) use tail::{Hashed, batch_bytes};

@@ -39,6 +39,10 @@ impl Drop for Handle {
                 "the queue was dropped, but could not be closed cleanly"),
             Ok(()) => {}
         }
+        // A background thread must not be the last to hold the log, and keep its files open.
+        if let Ok(core) = self.shared.log.core() {
+            core.shared.tasks.users.end();
+        }
     }
 }
 
@@ -190,7 +194,7 @@ impl Drop for Claim {
         let (Some(how), Ok(core)) = (self.on_drop, self.shared.log.core()) else { return };
         lock(&self.shared.dropped).push((self.id(), how));
         let shared = Arc::downgrade(&self.shared);
-        core.shared.tasks.keep.run_beside(move || {
+        core.shared.tasks.run_as_user(move || {
             let Some(shared) = shared.upgrade() else { return };
             // A queue that is closed or has failed takes the job back when it is opened again.
             if let Err(error) = shared.call(|_| Ok(())) {

@@ -196,7 +196,7 @@ pub(super) async fn in_background<T: Send + 'static>(
     let slot = Arc::new(Mutex::new(Slot { outcome: None, waker: None }));
     let wanted = Arc::downgrade(&slot);
     let shared = log.core()?.shared.clone();
-    log.core()?.shared.tasks.keep.run_beside(move || {
+    log.core()?.shared.tasks.run_as_user(move || {
         let Some(slot) = wanted.upgrade() else { return };
         let outcome = catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|_| Err(shared.panicked()));
         let mut filled = lock(&slot);

@@ -95,3 +95,10 @@ pub fn succeeds(command: &mut Command) -> Result<(), String> {
     let complaint = String::from_utf8_lossy(&output.stderr).trim().replace('\n', "; ");
     if output.status.success() { Ok(()) } else { Err(format!("{program}: {complaint}")) }
 }
+
+/// The files below `directory` that this process has open. Each would make `umount` fail.
+pub fn open_files_in(directory: &Path) -> Vec<PathBuf> {
+    let handles = std::fs::read_dir("/proc/self/fd").unwrap();
+    let files = handles.filter_map(|entry| std::fs::read_link(entry.ok()?.path()).ok());
+    files.filter(|file| file.starts_with(directory)).collect()
+}

@@ -33,3 +33,14 @@ pub(crate) struct Tasks {
     /// Runs blocking jobs for async callers. Created lazily.
     pub(crate) jobs: OnceLock<Arc<Task>>,
 }
+
+impl Tasks {
+    /// Runs `job` on a background thread, which counts as a user of the log until it has dropped `job`.
+    pub(crate) fn run_as_user(&self, job: impl FnOnce() + Send + 'static) {
+        let users = self.users.clone();
+        self.keep.run_beside(move || {
+            let _using = users.enter();
+            job();
+        });
+    }
+}

@@ -65,11 +65,14 @@ impl Drop for Handle {
     fn drop(&mut self) {
         if !self.origin.is_here() {
             // The journal belongs to the parent of this forked child.
-            std::mem::forget(self.running.clone());
-        } else if let Err(error) = self.running.close() {
+            return std::mem::forget(self.running.clone());
+        }
+        if let Err(error) = self.running.close() {
             tracing::warn!(%error, directory = %self.running.directory.display(),
                 "the journal was dropped, but could not be closed cleanly");
         }
+        // The program may unmount the disk next.
+        self.running.users.end();
     }
 }
 

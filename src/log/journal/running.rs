@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use super::checkpoint::{self, Entry, Status};
 use crate::disk::Background;
-use crate::engine::{Backlog, Handles, Membership, Rounds, SharedJournal, Task, pool_of_process};
+use crate::engine::{Backlog, Handles, Membership, Rounds, SharedJournal, Task, Users, pool_of_process};
 use crate::error::{Error, Result};
 use crate::format::redo::{Join, Link, Record};
 use crate::log::Log;
@@ -40,6 +40,8 @@ pub(super) struct Running {
     /// A thread holds this lock during a checkpoint. The value says whether the journal is closed.
     checkpointing: Mutex<bool>,
     checkpoint_task: Arc<Task>,
+    /// The thread that runs that task. It keeps the journal's files open.
+    pub(super) users: Arc<Users>,
     /// The bytes from before the last checkpoint began that are still there, and those that came since.
     old_bytes: AtomicU64,
     new_bytes: AtomicU64,
@@ -75,8 +77,8 @@ impl Running {
         let stored_bytes = log.segments().iter().map(|segment| segment.length).sum();
 
         let running = Arc::new_cyclic(|this: &Weak<Running>| {
-            let this = this.clone();
-            let work = move || this.upgrade().iter().for_each(|running| running.checkpoint_in_background());
+            let users = Arc::<Users>::default();
+            let work = checkpoint_work(this.clone(), users.clone());
             Running {
                 directory,
                 rounds: pool.clone().map(Rounds::on),
@@ -85,6 +87,7 @@ impl Running {
                 members: Mutex::new(members),
                 checkpointing: Mutex::new(false),
                 checkpoint_task: pool.map_or_else(Arc::default, |pool| Task::new(pool, work)),
+                users,
                 old_bytes: AtomicU64::new(0),
                 new_bytes: AtomicU64::new(stored_bytes),
                 most_bytes: AtomicU64::new(0),
@@ -259,6 +262,15 @@ impl SharedJournal for Running {
         if has_work && disk.random().is_multiple_of(odds) {
             self.checkpoint_task.take();
             self.checkpoint_in_background();
+        }
+    }
+}
+
+fn checkpoint_work(running: Weak<Running>, users: Arc<Users>) -> impl Fn() + Send + Sync {
+    move || {
+        let Some(_using) = users.enter() else { return };
+        if let Some(running) = running.upgrade() {
+            running.checkpoint_in_background();
         }
     }
 }

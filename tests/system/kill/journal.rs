@@ -3,12 +3,13 @@
 //!
 //! [`power`]: super::power
 
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use stonelog::{Log, Options};
 use testkit::common::{check_records, content};
-use testkit::mounted::Filesystem;
+use testkit::mounted::{Filesystem, open_files_in};
 
 use super::dice::{Dice, variable};
 use super::machine::{Place, place, run_in};
@@ -38,6 +39,8 @@ fn inside() {
         replays += (0..LOGS).filter(|log| place.directory.join(format!("{log}/JOURNAL")).exists()).count();
         let logs = open_and_check(&place, &acknowledged);
         append_until_stopped(&place, &logs, &acknowledged, &mut dice);
+        drop(logs);
+        assert_eq!(open_files_in(&place.directory), [] as [PathBuf; 0], "they would keep the disk mounted");
     }
     let records: u64 = acknowledged.iter().map(|end| end.load(Ordering::SeqCst)).sum();
     tell(&format!("{records} acknowledged, {replays} logs recovered through their journal"));

@@ -9,6 +9,7 @@
 #![allow(clippy::redundant_closure, reason = "the type of its closure tells which test calls")]
 
 mod busy;
+mod dropped;
 mod failed_index;
 mod failing_device;
 mod false_sync;
