@@ -5,8 +5,11 @@
 
 use std::path::{Component, Path, PathBuf};
 
-const WRITE_TAG: u8 = 1;
+use super::names::LARGEST_END;
+
+const WRITE_WITHOUT_BASE_TAG: u8 = 1;
 const JOIN_TAG: u8 = 2;
+const WRITE_TAG: u8 = 3;
 const LINK_MAGIC: [u8; 8] = *b"STONLINK";
 /// A link must fit into the head sector of a MANIFEST.
 pub(crate) const MOST_PATH_BYTES: usize = 400;
@@ -27,6 +30,8 @@ pub(crate) enum Record<'a> {
 pub(crate) struct Write<'a> {
     pub(crate) member: u64,
     pub(crate) store: u64,
+    /// The first offset of the store's segment. An older copy of the log may not know it.
+    pub(crate) base: Option<u64>,
     pub(crate) position: u64,
     pub(crate) bytes: &'a [u8],
 }
@@ -55,8 +60,14 @@ pub struct Link {
 
 impl Write<'_> {
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let mut record = Vec::with_capacity(25 + self.bytes.len());
-        record.push(WRITE_TAG);
+        let mut record = Vec::with_capacity(33 + self.bytes.len());
+        match self.base {
+            Some(base) => {
+                record.push(WRITE_TAG);
+                record.extend(base.to_le_bytes());
+            }
+            None => record.push(WRITE_WITHOUT_BASE_TAG),
+        }
         record.extend(self.member.to_le_bytes());
         record.extend(self.store.to_le_bytes());
         record.extend(self.position.to_le_bytes());
@@ -64,13 +75,13 @@ impl Write<'_> {
         record
     }
 
-    fn decode(body: &[u8]) -> Option<Write<'_>> {
+    fn decode(body: &[u8], base: Option<u64>) -> Option<Write<'_>> {
         let (member, rest) = split_number(body)?;
         let (store, rest) = split_number(rest)?;
         let (position, bytes) = split_number(rest)?;
         let end = position.checked_add(bytes.len() as u64)?;
         let is_in_a_store = FIRST_POSITION <= position && end <= LAST_POSITION;
-        is_in_a_store.then_some(Write { member, store, position, bytes })
+        is_in_a_store.then_some(Write { member, store, base, position, bytes })
     }
 }
 
@@ -93,7 +104,11 @@ impl Join {
 impl Record<'_> {
     pub(crate) fn decode(record: &[u8]) -> Option<Record<'_>> {
         match record.split_first()? {
-            (&WRITE_TAG, body) => Write::decode(body).map(Record::Write),
+            (&WRITE_TAG, body) => {
+                let (base, rest) = split_number(body).filter(|(base, _)| *base <= LARGEST_END)?;
+                Write::decode(rest, Some(base)).map(Record::Write)
+            }
+            (&WRITE_WITHOUT_BASE_TAG, body) => Write::decode(body, None).map(Record::Write),
             (&JOIN_TAG, body) => Join::decode(body).map(Record::Join),
             _ => None,
         }
@@ -199,7 +214,7 @@ mod tests {
     #[test]
     fn a_write_must_lie_in_the_frames_of_a_store() {
         let is_taken = |position| {
-            let write = Write { member: 1, store: 2, position, bytes: b"abc" };
+            let write = Write { member: 1, store: 2, base: Some(3), position, bytes: b"abc" };
             Record::decode(&write.encode()) == Some(Record::Write(write))
         };
         assert_eq!(

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use stonelog::disk::sim::{Loss, Operation, SimDisk};
 use stonelog::disk::{Background, Disk};
-use stonelog::{DamagePolicy, Durability, Error, Options};
+use stonelog::{AutoRepair, DamagePolicy, Durability, Error, Options};
 use testkit::common::{after, check, check_records, content, killed, options};
 use testkit::members::{LOGS, Members, after_power_cut, check_all, check_has, is_linked, journal_bytes};
 use testkit::{JOURNAL, losses, size};
@@ -232,6 +232,34 @@ fn an_older_copy_of_a_log_gets_no_record_of_a_later_epoch() {
     let older = testkit::common::options(&disk).on_damage(DamagePolicy::Serve).open(LOGS[0]).unwrap();
     assert!((10..=15).contains(&older.offsets().end), "{:?}", older.offsets());
     check_records(&older, older.offsets());
+}
+
+/// The copy has a short segment, and the next one as a spare. The journal lacks the first write to that one.
+#[test]
+fn an_older_copy_of_a_log_shows_no_record_at_a_wrong_offset() {
+    let disk = SimDisk::new(1);
+    let options = options(&disk).segment_bytes(1 << 20);
+    let journal = options.clone().open_journal(JOURNAL).unwrap();
+    journal.share_always();
+    let log = options.journal(&journal).open(LOGS[0]).unwrap();
+    testkit::common::append(&log, 10);
+    copy_directory(&disk, LOGS[0], "/old");
+    // These two batches are too large to be shared.
+    testkit::common::append_batch(&log, 1000).unwrap();
+    log.seal().unwrap();
+    testkit::common::append_batch(&log, 1000).unwrap();
+    testkit::common::append(&log, 5);
+
+    let disk = after(&disk, Loss::Nothing);
+    empty_directory(&disk, LOGS[0]);
+    copy_directory(&disk, "/old", LOGS[0]);
+    let options = testkit::common::options(&disk);
+    assert!(matches!(options.clone().open(LOGS[0]), Err(Error::Damaged { .. })));
+    let older = options.auto_repair(AutoRepair::AcceptLoss).open(LOGS[0]).unwrap();
+    let kept: Vec<u64> = (0..older.offsets().end).filter(|offset| older.read(*offset).is_ok()).collect();
+    assert_eq!(kept, (0..10).chain(2010..2015).collect::<Vec<_>>());
+    check_records(&older, 0..10);
+    check_records(&older, 2010..2015);
 }
 
 /// Appends to two of the logs, until the journal has been shortened many times.

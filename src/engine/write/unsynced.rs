@@ -49,9 +49,13 @@ impl WriteStage {
         self.unsynced_bytes += bytes;
         let is_small = self.unsynced_bytes <= LARGEST_SHARED_BYTES;
         if let Some(member) = member.filter(|member| is_small && member.may_share()) {
-            let member = member.number();
-            let write =
-                Write { member, store: chunk.store.id(), position: chunk.position, bytes: &chunk.bytes };
+            let write = Write {
+                member: member.number(),
+                store: chunk.store.id(),
+                base: Some(chunk.segment.base),
+                position: chunk.position,
+                bytes: &chunk.bytes,
+            };
             self.copies.push(write.encode());
             self.copied_bytes += bytes;
         }

@@ -176,8 +176,9 @@ fn keeps_vanished(link: &Link, part: &Part, room: &mut u64) -> bool {
 
 fn writes_of(member: u64, part: &Part) -> impl Iterator<Item = Vec<u8>> {
     part.stores.iter().flat_map(move |(store, writes)| {
+        let base = part.bases.get(store).copied();
         writes.iter().map(move |(position, bytes)| {
-            Write { member, store: *store, position: *position, bytes }.encode()
+            Write { member, store: *store, base, position: *position, bytes }.encode()
         })
     })
 }

@@ -234,7 +234,7 @@ impl SharedJournal for Running {
         let most_bytes = self.most_bytes.load(Ordering::Relaxed);
         let new_bytes = self.new_bytes.load(Ordering::Relaxed);
         // What a record adds to the bytes of its commit.
-        const OVERHEAD: u64 = 48;
+        const OVERHEAD: u64 = 56;
         let wanted = new_bytes + bytes + OVERHEAD;
         if new_bytes > 0 && wanted >= most_bytes / 4 {
             self.checkpoint_task.demand();

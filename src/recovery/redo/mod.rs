@@ -20,10 +20,12 @@ use super::inspect::sectors;
 use crate::disk::wrap::AsDisk;
 use crate::disk::{self, Disk, Entered, OpenMode};
 use crate::error::{Error, Result};
+use crate::format::frame::Seed;
 use crate::format::names;
 use crate::format::redo::Link;
 use crate::manifest::link::{self, Linked};
 use crate::manifest::{self, Reading};
+use crate::segment::store::{BASE_POSITION, Base, encode_base};
 use crate::support::mutant::{self, Mutant};
 use view::{Hidden, Patch, View};
 
@@ -152,12 +154,16 @@ fn find_stores(
     patches: &mut BTreeMap<u64, Patch>,
 ) -> Result<bool> {
     let mut misplaced = Vec::new();
+    let mut without_base = Vec::new();
     for (id, writes) in &part.stores {
         let store = sectors(disk, directory, *id, (&link.uuid, *id))?;
         let is_anothers = store.head().is_some_and(|head| head.uuid != link.uuid || head.id != *id);
         if store.length().is_none() || is_anothers {
             misplaced.push(*id);
             continue;
+        }
+        if store.base().is_none() {
+            without_base.extend(part.bases.get_key_value(id));
         }
         let path = directory.join(names::store(*id));
         let identity = disk::retry_interrupted(|| disk.open(&path, OpenMode::Read)?.identity());
@@ -170,6 +176,21 @@ fn find_stores(
         let is_needed = |id: &u64| is_unsealed(id) || *id > state.last_id;
         patches.retain(|id, _| is_needed(id));
         misplaced.retain(is_needed);
+        for (id, offset) in without_base {
+            let base = Base { offset: *offset, epoch: state.history.current().id };
+            if let Some(patch) = patches.get_mut(id) {
+                add_base_sector(patch, base, Seed::of_segment(&link.uuid, *id));
+            }
+        }
     }
     Ok(misplaced.is_empty())
+}
+
+/// A store without a base sector is taken to begin where the one before it ends. In an older copy of the log,
+/// that one can be short, so the journal's records would get wrong offsets.
+fn add_base_sector(patch: &mut Patch, base: Base, seed: Seed) {
+    if !mutant::on(Mutant::JournalBaseUnused) {
+        let writes = Arc::make_mut(&mut patch.writes);
+        writes.entry(BASE_POSITION).or_insert_with(|| encode_base(base, seed).to_vec());
+    }
 }

@@ -41,6 +41,8 @@ pub(crate) struct Part {
     pub(crate) link: Option<Link>,
     /// By the id of the store.
     pub(crate) stores: BTreeMap<u64, Arc<Writes>>,
+    /// The first offsets of their segments.
+    pub(crate) bases: BTreeMap<u64, u64>,
     /// Whether it has all that the log's stores can lack.
     pub(crate) is_complete: bool,
 }
@@ -109,6 +111,7 @@ impl Found {
                 self.bytes += write.bytes.len() as u64;
                 let writes = Arc::make_mut(part.stores.entry(write.store).or_default());
                 writes.insert(write.position, write.bytes.to_vec());
+                part.bases.extend(write.base.map(|base| (write.store, base)));
             }
             Record::Join(join) => {
                 let rank = |join: &Join| (join.since, !join.is_complete);
