@@ -363,10 +363,11 @@ impl Model {
     fn is_replaced(&self, old: &Sent, content: &Content) -> bool {
         let is_later = |other: &Sent| other.record.number > old.record.number || other.offset > old.offset;
         let has_key = |other: &&Sent| other.partition == old.partition && other.record.key == old.record.key;
-        let hides_older = content
-            .records
-            .iter()
-            .any(|(offset, other)| other.key == old.record.key && Some(*offset) < old.offset);
+        // A pass drops a tombstone together with the older values. A repair can bring only those back.
+        let uncompacted = self.uncompacted(&old.partition);
+        let mut compacted = content.records.iter().filter(|(offset, _)| *offset >= uncompacted);
+        let hides_older =
+            compacted.any(|(offset, other)| other.key == old.record.key && Some(*offset) < old.offset);
         let may_count = |other: &&Sent| {
             other.transaction.is_none_or(|it| self.transactions[it].outcome != Outcome::Hidden)
         };

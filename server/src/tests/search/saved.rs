@@ -75,8 +75,24 @@ stories! {
     running_programs_have_reserve: RunningProgramsHaveReserve breaks 12,
 }
 
+/// These stories have failed without any broken rule.
+#[test]
+fn mended_stories_pass() {
+    for name in ["old-value-of-deleted-key", "registry-marks-lost"] {
+        let story = load_file(&format!("mended/{name}"));
+        for seed in (story.seed..).take(if is_full() { 30 } else { 2 }) {
+            let outcome = replay(&Story { seed, ..story.clone() }, &Variant::default());
+            assert_eq!(outcome.verdict, Ok(()), "{name}, seed {seed}:\n{}", outcome.history);
+        }
+    }
+}
+
 pub fn load(rule: Rule) -> Story {
-    let path = format!("{}/tests/stories/{rule:?}.ron", env!("CARGO_MANIFEST_DIR"));
+    load_file(&format!("{rule:?}"))
+}
+
+fn load_file(name: &str) -> Story {
+    let path = format!("{}/tests/stories/{name}.ron", env!("CARGO_MANIFEST_DIR"));
     let text = std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{path}: {error}"));
     Story::parse(&text).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
