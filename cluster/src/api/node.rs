@@ -29,6 +29,7 @@ use crate::replica::retention::holds::Holds;
 use crate::replica::storage::recent::Budget;
 use crate::support::error::{Error, Result};
 use crate::support::io::{Io, with_path_if_denied};
+use crate::support::rules::{Rule, broken};
 use crate::support::seed::small_in_tests;
 
 /// A cluster node that runs inside your process.
@@ -301,8 +302,13 @@ fn prepare(config: &Config, run: u64) -> io::Result<Prepared> {
         }
     };
     let file = Identity::file(disk.clone(), &config.directory);
+    let has_run = file.copy_exists()?;
+    // Whoever made the directory may not have synced it. But its parent can be read-only, or another user's.
+    if !has_run && let Err(error) = sync_parent(&**disk, &config.directory) {
+        tracing::debug!(%error, "the parent of the data directory was not synced");
+    }
     // The second copy of the identity shows that a ledger existed, so save the ledger first.
-    let ledger = Ledger::open(disk, &config.directory, run, file.copy_exists()?)?;
+    let ledger = Ledger::open(disk, &config.directory, run, has_run)?;
     if config.strict && !ledger.logs().is_empty() {
         ledger.fence_all(Fence { why: "Config::fence_at_start is set".to_string(), blind: false });
     }
@@ -345,10 +351,15 @@ fn create(disk: &dyn Disk, directory: &std::path::Path) -> io::Result<()> {
         }
         created => {
             created?;
-            match directory.parent() {
-                Some(parent) if !parent.as_os_str().is_empty() => retry_interrupted(|| disk.sync_dir(parent)),
-                _ => Ok(()),
-            }
+            sync_parent(disk, directory)
         }
     }
+}
+
+fn sync_parent(disk: &dyn Disk, directory: &std::path::Path) -> io::Result<()> {
+    let Some(parent) = directory.parent().filter(|_| !broken(Rule::DataDirectorySynced)) else {
+        return Ok(());
+    };
+    let parent = if parent.as_os_str().is_empty() { std::path::Path::new(".") } else { parent };
+    retry_interrupted(|| disk.sync_dir(parent))
 }

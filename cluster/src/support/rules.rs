@@ -190,6 +190,10 @@ pub enum Rule {
     AddressesShareConnections,
     /// The decision of a commit publishes its offsets.
     DecisionsPublishOffsets,
+    /// A new node's directory survives a power cut before it has a log.
+    DataDirectorySynced,
+    /// A new node asks the other members too, if the first one does not let it join.
+    JoinAsksAll,
 }
 
 /// Whether a test has broken the rule.

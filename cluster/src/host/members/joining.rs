@@ -22,6 +22,7 @@ use crate::net::link::Link;
 use crate::net::peers::Peers;
 use crate::replica::group::Shared;
 use crate::support::error::{Error, Result};
+use crate::support::rules::{Rule, broken};
 
 /// The pause before a node asks its peers again.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -65,8 +66,8 @@ impl Joining {
         let mut spoken = Instant::now();
         loop {
             let (links, missing) = self.look_around().await?;
-            if let Some(link) = links.iter().find(|link| link.peer.cluster.is_some()) {
-                if self.join(link).await? {
+            if let Some(cluster) = links.iter().find_map(|link| link.peer.cluster) {
+                if self.join_any(cluster, &links).await? {
                     return Ok(None);
                 }
             } else if missing.is_empty() && links.iter().all(|link| link.peer.member > identity.member) {
@@ -139,6 +140,21 @@ impl Joining {
             }
         }
         Ok((links, missing))
+    }
+
+    /// Asks one member after the other. A member whose catalogue is fenced or old does not know whom this node
+    /// replaces, and it may be waiting for this very node.
+    async fn join_any(&self, cluster: u128, links: &[Link]) -> Result<bool> {
+        let mut refusal = None;
+        let most = if broken(Rule::JoinAsksAll) { 1 } else { usize::MAX };
+        for link in links.iter().filter(|link| link.peer.cluster == Some(cluster)).take(most) {
+            match self.join(link).await {
+                Ok(false) => {}
+                Err(refused @ Error::Refused(_)) => refusal = Some(refused),
+                outcome => return outcome,
+            }
+        }
+        refusal.map_or(Ok(false), Err)
     }
 
     /// Asks a member of the cluster to let this node join. Returns `false` if the member cannot

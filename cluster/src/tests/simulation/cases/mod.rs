@@ -4,6 +4,7 @@ mod broken_rules;
 mod catching_up;
 mod compaction;
 mod in_sync;
+mod joining;
 mod journal;
 pub(super) mod many_logs;
 mod members;
