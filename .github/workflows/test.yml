@@ -24,3 +24,29 @@ jobs:
       - run: cargo run --example crash
       - run: cargo run --example cluster
       - run: cargo test --workspace --features object-store --no-fail-fast
+
+  # This job has never run. Only .ci/python has, on Linux.
+  wheel:
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [ubuntu-latest, macos-latest, windows-latest]
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.12"
+      # On Linux, the action builds in a container with an old C library.
+      - uses: PyO3/maturin-action@v1
+        with:
+          args: --release --locked --manifest-path python/Cargo.toml --out dist
+          manylinux: auto
+      - run: pip install pytest
+      - run: pip install --no-index --find-links dist stonelog
+      - run: pytest python/tests --ignore python/tests/test_rust.py
+      - uses: actions/upload-artifact@v4
+        with:
+          name: wheel-${{ matrix.os }}
+          path: dist

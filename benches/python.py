@@ -1,0 +1,224 @@
+#!/usr/bin/env python3
+"""Compares the package for Python with sqlite3, persist-queue and diskcache, in one run.
+
+    pip install ./python persist-queue diskcache
+    benches/python.py DIRECTORY
+
+Each contestant syncs each push and each acknowledgement. The contestants take turns, and each
+figure is the median of the rounds.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import sqlite3
+import statistics
+import tempfile
+import threading
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+import diskcache
+import persistqueue
+
+import stonelog
+
+JOB = bytes(range(128))
+SCANNED = 200_000
+
+
+class Contestant:
+    """A queue that threads share, and a way to read all that is stored."""
+
+    def push(self) -> None:
+        raise NotImplementedError
+
+    def finish_one(self) -> bytes:
+        raise NotImplementedError
+
+    def fill(self, count: int) -> None:
+        """Stores what `scan` reads. It need not be durable."""
+        raise NotImplementedError
+
+    def scan(self) -> int:
+        """Returns the number of bytes."""
+        raise NotImplementedError
+
+    def close(self) -> None:
+        raise NotImplementedError
+
+
+class Stonelog(Contestant):
+    def __init__(self, directory: Path) -> None:
+        self.queue = stonelog.Queue(directory / "queue")
+        self.log = stonelog.Log(directory / "log")
+
+    def push(self) -> None:
+        self.queue.push(JOB)
+
+    def finish_one(self) -> bytes:
+        with self.queue.take() as job:
+            return bytes(job.data)
+
+    def fill(self, count: int) -> None:
+        self.log.append_batch([JOB] * count)
+
+    def scan(self) -> int:
+        return sum(len(data) for _, data in self.log)
+
+    def close(self) -> None:
+        self.queue.close()
+        self.log.close()
+
+
+class Sqlite(Contestant):
+    """One connection behind a lock, because SQLite's own lock makes threads sleep."""
+
+    def __init__(self, directory: Path) -> None:
+        self.lock = threading.Lock()
+        self.taken = 0
+        self.db = sqlite3.connect(directory / "db", isolation_level=None, check_same_thread=False)
+        self.db.execute("pragma journal_mode=wal")
+        self.db.execute("pragma synchronous=full")
+        self.db.execute("create table jobs (id integer primary key, data blob)")
+
+    def push(self) -> None:
+        with self.lock:
+            self.db.execute("insert into jobs (data) values (?)", [JOB])
+
+    def finish_one(self) -> bytes:
+        with self.lock:
+            query = "select id, data from jobs where id > ? order by id limit 1"
+            number, data = self.db.execute(query, [self.taken]).fetchone()
+            self.taken = number
+        with self.lock:
+            self.db.execute("delete from jobs where id = ?", [number])
+        return bytes(data)
+
+    def fill(self, count: int) -> None:
+        self.db.execute("begin")
+        self.db.executemany("insert into jobs (data) values (?)", [[JOB]] * count)
+        self.db.execute("commit")
+
+    def scan(self) -> int:
+        return sum(len(data) for _, data in self.db.execute("select id, data from jobs order by id"))
+
+    def close(self) -> None:
+        self.db.close()
+
+
+class PersistQueue(Contestant):
+    def __init__(self, directory: Path) -> None:
+        self.queue: Any = persistqueue.SQLiteAckQueue(str(directory), multithreading=True)
+        for connection in (self.queue._putter, self.queue._getter):
+            connection.execute("pragma synchronous=full")
+
+    def push(self) -> None:
+        self.queue.put(JOB)
+
+    def finish_one(self) -> bytes:
+        job = self.queue.get(raw=True)
+        self.queue.ack(id=job["pqid"])
+        return bytes(job["data"])
+
+    def fill(self, count: int) -> None:
+        row = (self.queue._serializer.dumps(JOB), time.time())
+        with self.queue._putter as connection:
+            connection.executemany(self.queue._sql_insert, [row] * count)
+
+    def scan(self) -> int:
+        return sum(len(job["data"]) for job in self.queue.queue())
+
+    def close(self) -> None:
+        self.queue.close()
+
+
+class DiskCache(Contestant):
+    """It has no acknowledgement: `pull` removes the job, so a crash of the worker loses it."""
+
+    def __init__(self, directory: Path) -> None:
+        self.cache: Any = diskcache.Cache(directory, sqlite_synchronous=2, eviction_policy="none")
+
+    def push(self) -> None:
+        self.cache.push(JOB, retry=True)
+
+    def finish_one(self) -> bytes:
+        _, data = self.cache.pull(retry=True)
+        return bytes(data)
+
+    def fill(self, count: int) -> None:
+        with self.cache.transact():
+            for _ in range(count):
+                self.cache.push(JOB)
+
+    def scan(self) -> int:
+        return sum(len(self.cache[key]) for key in self.cache)
+
+    def close(self) -> None:
+        self.cache.close()
+
+
+CONTESTANTS: dict[str, Callable[[Path], Contestant]] = {
+    "stonelog": Stonelog,
+    "sqlite3": Sqlite,
+    "persist-queue": PersistQueue,
+    "diskcache": DiskCache,
+}
+
+
+@contextlib.contextmanager
+def opened(name: str, directory: Path) -> Iterator[Contestant]:
+    with tempfile.TemporaryDirectory(dir=directory) as own:
+        with contextlib.closing(CONTESTANTS[name](Path(own))) as contestant:
+            yield contestant
+
+
+def rate_of(call: Callable[[], object], threads: int, count: int) -> float:
+    def work(_: int) -> None:
+        for _ in range(count // threads):
+            call()
+
+    with ThreadPoolExecutor(threads) as pool:
+        start = time.perf_counter()
+        list(pool.map(work, range(threads)))
+        return count / (time.perf_counter() - start)
+
+
+def measure(name: str, directory: Path) -> dict[str, float]:
+    rates = {}
+    for threads in (1, 16):
+        with opened(name, directory) as contestant:
+            rates[f"push, {threads}"] = rate_of(contestant.push, threads, 3200)
+            rates[f"take and acknowledge, {threads}"] = rate_of(contestant.finish_one, threads, 3200)
+    with opened(name, directory) as contestant:
+        contestant.fill(SCANNED)
+        start = time.perf_counter()
+        scanned_bytes = contestant.scan()
+        rates["scan, 1"] = SCANNED / (time.perf_counter() - start)
+        assert scanned_bytes == SCANNED * len(JOB), name
+    return rates
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description="Measures the package for Python.")
+    parser.add_argument("directory", type=Path, help="on the disk to measure")
+    parser.add_argument("--rounds", type=int, default=5)
+    arguments = parser.parse_args()
+    rounds = [
+        {name: measure(name, arguments.directory) for name in CONTESTANTS}
+        for _ in range(arguments.rounds)
+    ]
+    print("| a second, with threads |", " | ".join(CONTESTANTS), "| against the best |")
+    print("|---" * (len(CONTESTANTS) + 2) + "|")
+    for row in rounds[0]["stonelog"]:
+        rates = [statistics.median(each[name][row] for each in rounds) for name in CONTESTANTS]
+        cells = " | ".join(f"{float(f'{rate:.2g}'):,.0f}" for rate in rates)
+        print(f"| {row} | {cells} | {rates[0] / max(rates[1:]):.2f} |")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,56 @@
+//! The module `stonelog._native`. The Python package around it checks arguments, and has the docstrings.
+//!
+//! Invariants: a thread that waits for the disk or for another thread does not hold the GIL. The library's
+//! background threads never take the GIL, so they work while the interpreter is busy or ending.
+
+mod backups;
+mod calls;
+mod errors;
+mod log;
+mod pending;
+mod queue;
+mod reading;
+mod slot;
+mod snapshots;
+mod units;
+mod warnings;
+
+use pyo3::prelude::*;
+
+#[pymodule(gil_used = true)]
+mod _native {
+    use std::ffi::OsString;
+
+    use pyo3::prelude::*;
+
+    #[pymodule_export]
+    use crate::{
+        backups::Backups,
+        log::Log,
+        pending::{Pending, Wakes},
+        queue::{FailedJobs, Job, Queue},
+        reading::{Consumer, Follower, Records},
+        snapshots::{Snapshot, SnapshotWriter},
+        warnings::deliver_warnings,
+    };
+
+    #[pymodule_init]
+    fn init(module: &Bound<'_, PyModule>) -> PyResult<()> {
+        crate::warnings::collect();
+        module.add("VERSION", env!("CARGO_PKG_VERSION"))
+    }
+
+    /// Takes over the signals of the process, as the Rust program does.
+    #[pyfunction]
+    fn run_log_repair(py: Python<'_>, arguments: Vec<OsString>) -> u8 {
+        // Without the handler, a second Ctrl-C or SIGTERM still ends the process.
+        let _ = ctrlc::set_handler(log_repair::cancel);
+        py.detach(|| log_repair::run(arguments, log_repair::Streams::of_process()))
+    }
+
+    /// Lets a test see what a bug looks like.
+    #[pyfunction]
+    fn panic_for_test(py: Python<'_>) -> PyResult<()> {
+        crate::calls::blocking(py, || -> stonelog::Result<()> { panic!("a test has asked for this") })
+    }
+}

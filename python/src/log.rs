@@ -1,0 +1,234 @@
+//! The log.
+//!
+//! Invariant: records arrive as `bytes`, which cannot change while the GIL is released.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use pyo3::prelude::*;
+use pyo3::pybacked::PyBackedBytes;
+use stonelog::{Change, Durability, Options, ReadMode, Retention};
+
+use crate::calls::{Deadline, blocking, is_locked, retrying};
+use crate::pending::Pending;
+use crate::reading::{Bytes, Consumer, Follower, Records};
+use crate::slot::Slot;
+use crate::snapshots::{Snapshot, SnapshotWriter};
+use crate::units::{self, Micros, Offsets, Seconds, duration};
+
+/// The keyword arguments of `Log`, in a dictionary.
+#[derive(FromPyObject)]
+#[pyo3(from_item_all)]
+struct Settings {
+    read_only: bool,
+    create: bool,
+    /// 0 means at each append, and infinity means only on request.
+    sync_after: Seconds,
+    lock_timeout: Seconds,
+    segment_bytes: Option<u64>,
+    max_record_bytes: Option<u32>,
+    file_mode: Option<u32>,
+    max_bytes: Option<u64>,
+    max_records: Option<u64>,
+    max_age: Option<Seconds>,
+    max_held_bytes: Option<u64>,
+    max_held_age: Option<Seconds>,
+    keep_after_snapshot: bool,
+}
+
+/// Calls a builder's method only if there is a value for it.
+pub fn set<B, T>(builder: B, value: Option<T>, method: fn(B, T) -> B) -> B {
+    match value {
+        Some(value) => method(builder, value),
+        None => builder,
+    }
+}
+
+impl Settings {
+    fn options(&self) -> Options {
+        let durability = match self.sync_after {
+            0.0 => Durability::Always,
+            f64::INFINITY => Durability::Manual,
+            seconds => Durability::Interval(duration(seconds)),
+        };
+        // Under a memory map, a bad sector would end the interpreter. Python gets a copy anyway.
+        let mut options = Options::new().read_mode(ReadMode::Buffered);
+        options = options.create_if_missing(self.create).durability(durability).retention(self.retention());
+        options = set(options, self.segment_bytes, Options::segment_bytes);
+        options = set(options, self.max_record_bytes, Options::max_record_bytes);
+        set(options, self.file_mode, Options::file_mode)
+    }
+
+    fn retention(&self) -> Retention {
+        let mut retention = Retention::new();
+        retention = set(retention, self.max_bytes, Retention::max_bytes);
+        retention = set(retention, self.max_records, Retention::max_records);
+        retention = set(retention, self.max_age.map(duration), Retention::max_age);
+        retention = set(retention, self.max_held_bytes, Retention::max_held_bytes);
+        retention = set(retention, self.max_held_age.map(duration), Retention::max_held_age);
+        if self.keep_after_snapshot { retention.keep_after_snapshot() } else { retention }
+    }
+}
+
+/// A value of `None` removes its key.
+type Values = Vec<(String, Option<PyBackedBytes>)>;
+
+#[pyclass(frozen, module = "stonelog._native")]
+pub struct Log {
+    pub log: Arc<Slot<stonelog::Log>>,
+}
+
+impl Log {
+    fn change(&self, py: Python<'_>, mut change: Change, values: Values) -> PyResult<()> {
+        for (key, value) in values {
+            change = match value {
+                Some(value) => change.put(key, value.to_vec()),
+                None => change.remove(key),
+            };
+        }
+        self.log.call(py, |log| log.change(change))
+    }
+}
+
+#[pymethods]
+impl Log {
+    #[new]
+    fn new(py: Python<'_>, directory: PathBuf, settings: Settings) -> PyResult<Log> {
+        let open = |slice| {
+            let options = settings.options().lock_timeout(slice);
+            if settings.read_only { options.open_read_only(&directory) } else { options.open(&directory) }
+        };
+        let log = retrying(py, Deadline::after(duration(settings.lock_timeout)), is_locked, open)?;
+        Ok(Log { log: Slot::new(log, "the log is closed. Open it again") })
+    }
+
+    fn close(&self, py: Python<'_>) -> PyResult<()> {
+        let Some(log) = self.log.take_if_any() else { return Ok(()) };
+        blocking(py, move || log.close())
+    }
+
+    fn append(&self, py: Python<'_>, record: &[u8]) -> PyResult<u64> {
+        self.log.call(py, |log| log.append(record))
+    }
+
+    fn append_batch(
+        &self,
+        py: Python<'_>,
+        records: Vec<PyBackedBytes>,
+        expected: Option<u64>,
+    ) -> PyResult<Offsets> {
+        let append = |log: &stonelog::Log| match expected {
+            Some(expected) => log.append_at(expected, &records),
+            None => log.append_batch(&records),
+        };
+        self.log.call(py, append).map(units::offsets)
+    }
+
+    fn submit(
+        &self,
+        py: Python<'_>,
+        records: Vec<PyBackedBytes>,
+        expected: Option<u64>,
+    ) -> PyResult<Pending> {
+        let submit = self.log.call(py, |log| match expected {
+            Some(expected) => Ok(log.submit_at(expected, &records)),
+            None => Ok(log.submit_batch(&records)),
+        })?;
+        Ok(Pending::new(async move { submit.await?.await.map(units::offsets) }))
+    }
+
+    fn sync(&self, py: Python<'_>) -> PyResult<()> {
+        self.log.call(py, stonelog::Log::sync)
+    }
+
+    fn start_sync(&self, py: Python<'_>) -> PyResult<Pending> {
+        self.log.call(py, stonelog::Log::start_sync).map(Pending::new)
+    }
+
+    fn refresh(&self, py: Python<'_>) -> PyResult<()> {
+        self.log.call(py, stonelog::Log::refresh)
+    }
+
+    fn offsets(&self, py: Python<'_>) -> PyResult<Offsets> {
+        self.log.call(py, |log| Ok(units::offsets(log.offsets())))
+    }
+
+    fn readable_from(&self, py: Python<'_>, offset: u64) -> PyResult<u64> {
+        self.log.call(py, |log| Ok(log.readable_from(offset)))
+    }
+
+    fn read(&self, py: Python<'_>, offset: u64) -> PyResult<Bytes> {
+        self.log.call(py, |log| log.read(offset)).map(Bytes)
+    }
+
+    fn records(
+        &self,
+        py: Python<'_>,
+        start: Option<u64>,
+        end: Option<u64>,
+        reverse: bool,
+    ) -> PyResult<Records> {
+        use std::ops::Bound::{Excluded, Included, Unbounded};
+        let range = (start.map_or(Unbounded, Included), end.map_or(Unbounded, Excluded));
+        self.log.call(py, |log| Ok(Records::new(log.records(range), reverse)))
+    }
+
+    fn offset_at(&self, py: Python<'_>, time: Micros) -> PyResult<u64> {
+        self.log.call(py, |log| log.offset_at(units::time(time)))
+    }
+
+    fn written_at(&self, py: Python<'_>, offset: u64) -> PyResult<Option<Micros>> {
+        Ok(self.log.call(py, |log| log.written_at(offset))?.map(units::micros))
+    }
+
+    fn follow(&self, py: Python<'_>, start: Option<u64>) -> PyResult<Follower> {
+        self.log.call(py, |log| Ok(Follower::new(log.follow(start.unwrap_or(log.offsets().start)))))
+    }
+
+    fn resume(&self, py: Python<'_>, position: &str) -> PyResult<Follower> {
+        self.log.call(py, |log| Ok(Follower::new(log.resume(position.parse()?)?.follow())))
+    }
+
+    fn consumer(&self, py: Python<'_>, name: &str, outside: bool) -> PyResult<Consumer> {
+        let open = if outside { stonelog::Log::outside_consumer } else { stonelog::Log::consumer };
+        self.log.call(py, |log| open(log, name)).map(Consumer::new)
+    }
+
+    fn consumers(&self, py: Python<'_>) -> PyResult<Vec<String>> {
+        let consumers = self.log.call(py, stonelog::Log::consumers)?;
+        Ok(consumers.into_iter().map(|consumer| consumer.name).collect())
+    }
+
+    fn put_values(&self, py: Python<'_>, values: Values) -> PyResult<()> {
+        self.change(py, Change::values(), values)
+    }
+
+    fn truncate_front(&self, py: Python<'_>, offset: u64, values: Values) -> PyResult<()> {
+        self.change(py, Change::truncate_front(offset), values)
+    }
+
+    fn truncate_back(&self, py: Python<'_>, end: u64, values: Values) -> PyResult<()> {
+        self.change(py, Change::truncate_back(end), values)
+    }
+
+    fn retain(&self, py: Python<'_>) -> PyResult<Offsets> {
+        self.log.call(py, stonelog::Log::retain).map(units::offsets)
+    }
+
+    fn value(&self, py: Python<'_>, key: &str) -> PyResult<Option<Vec<u8>>> {
+        self.log.call(py, |log| log.meta(key))
+    }
+
+    fn keys(&self, py: Python<'_>) -> PyResult<Vec<String>> {
+        self.log.call(py, |log| log.meta_keys(""))
+    }
+
+    fn save_snapshot(&self, py: Python<'_>, offset: u64) -> PyResult<SnapshotWriter> {
+        self.log.call(py, |log| log.save_snapshot(offset)).map(SnapshotWriter::new)
+    }
+
+    fn load_snapshot(&self, py: Python<'_>) -> PyResult<(Option<Snapshot>, Records)> {
+        let (snapshot, records) = self.log.call(py, stonelog::Log::load_snapshot)?;
+        Ok((snapshot.map(Snapshot::new), Records::new(records, false)))
+    }
+}

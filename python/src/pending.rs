@@ -1,0 +1,94 @@
+//! Lets asyncio poll the library's futures. `stonelog/_tasks.py` is the other half.
+//!
+//! Invariant: a waker only sends a number. A Python thread receives it, and wakes the event loop.
+
+use std::pin::Pin;
+use std::sync::mpsc::{self, Receiver, Sender};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll, Wake, Waker};
+
+use pyo3::IntoPyObjectExt;
+use pyo3::prelude::*;
+
+use crate::calls::blocking;
+use crate::slot::Slot;
+
+/// A result that becomes a Python object when the GIL is held again.
+type Output = Box<dyn FnOnce(Python<'_>) -> PyResult<Py<PyAny>> + Send>;
+type Work = Pin<Box<dyn Future<Output = stonelog::Result<Output>> + Send>>;
+
+/// The numbers of the calls that can go on.
+#[pyclass(frozen, module = "stonelog._native")]
+pub struct Wakes {
+    sender: Sender<u64>,
+    receiver: Mutex<Receiver<u64>>,
+}
+
+#[pymethods]
+impl Wakes {
+    #[new]
+    fn new() -> Wakes {
+        let (sender, receiver) = mpsc::channel();
+        Wakes { sender, receiver: Mutex::new(receiver) }
+    }
+
+    /// Waits for at least one number.
+    fn receive(&self, py: Python<'_>) -> Vec<u64> {
+        py.detach(|| {
+            let receiver = self.receiver.lock().unwrap_or_else(PoisonError::into_inner);
+            let first = receiver.recv().ok();
+            first.into_iter().chain(receiver.try_iter()).collect()
+        })
+    }
+}
+
+struct NumberWaker {
+    sender: Sender<u64>,
+    number: u64,
+}
+
+impl Wake for NumberWaker {
+    fn wake(self: Arc<Self>) {
+        // Without a receiver, nobody waits.
+        let _ = self.sender.send(self.number);
+    }
+}
+
+/// One async call.
+#[pyclass(frozen, module = "stonelog._native")]
+pub struct Pending {
+    work: Arc<Slot<Work>>,
+}
+
+impl Pending {
+    pub fn new<T>(future: impl Future<Output = stonelog::Result<T>> + Send + 'static) -> Pending
+    where
+        T: for<'py> IntoPyObject<'py> + Send + 'static,
+    {
+        let work: Work = Box::pin(async move {
+            let value = future.await?;
+            let output: Output = Box::new(move |py| value.into_py_any(py));
+            Ok(output)
+        });
+        Pending { work: Slot::new(work, "this call has ended") }
+    }
+}
+
+#[pymethods]
+impl Pending {
+    /// Returns the result in a tuple. Otherwise returns `None`, and `wakes` gets `number` later.
+    fn poll(&self, py: Python<'_>, wakes: &Wakes, number: u64) -> PyResult<Option<(Py<PyAny>,)>> {
+        let waker = Waker::from(Arc::new(NumberWaker { sender: wakes.sender.clone(), number }));
+        let mut work = self.work.lend()?;
+        let poll = || match work.value().as_mut().poll(&mut Context::from_waker(&waker)) {
+            Poll::Ready(outcome) => outcome.map(Some),
+            Poll::Pending => Ok(None),
+        };
+        let Some(output) = blocking(py, poll)? else { return Ok(None) };
+        Ok(Some((output(py)?,)))
+    }
+
+    fn cancel(&self, py: Python<'_>) -> PyResult<()> {
+        self.work.empty(py)
+    }
+}

@@ -1,0 +1,61 @@
+"""A durable queue and an append-only log. What they acknowledge survives any crash.
+
+    with stonelog.Queue("outbox") as queue:
+        queue.push(b"order 42")
+        with queue.take() as job:
+            send(job.data)
+
+Records and jobs are bytes. A duration is a `timedelta`, or a number of seconds.
+"""
+
+from . import _native
+from ._backups import Backup, BackupInfo, Backups
+from ._errors import (
+    ClosedError,
+    ConflictError,
+    DamagedError,
+    DiskError,
+    Error,
+    ForkedError,
+    InternalError,
+    LockedError,
+    OffsetError,
+    QueueFullError,
+    UsageError,
+)
+from ._following import Consumer, Follower
+from ._log import Log
+from ._queue import FailedJob, Job, Queue, QueueStats
+from ._snapshots import Snapshot
+
+__version__: str = _native.VERSION
+
+__all__ = [
+    "Backup",
+    "BackupInfo",
+    "Backups",
+    "ClosedError",
+    "ConflictError",
+    "Consumer",
+    "DamagedError",
+    "DiskError",
+    "Error",
+    "FailedJob",
+    "Follower",
+    "ForkedError",
+    "InternalError",
+    "Job",
+    "LockedError",
+    "Log",
+    "OffsetError",
+    "Queue",
+    "QueueFullError",
+    "QueueStats",
+    "Snapshot",
+    "UsageError",
+]
+
+# Tracebacks and pickles then name no private module.
+for _name in __all__:
+    globals()[_name].__module__ = __name__
+del _name

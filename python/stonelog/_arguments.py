@@ -1,0 +1,102 @@
+"""Checks the arguments of callers, and turns them into what `_native` takes.
+
+Invariant: `_native` gets only `bytes`, so no thread can change a record while it is written.
+"""
+
+from __future__ import annotations
+
+import math
+import operator
+import os
+from collections.abc import Iterable
+from datetime import datetime, timedelta, timezone
+from typing import TYPE_CHECKING, Union
+
+from ._errors import UsageError
+
+if TYPE_CHECKING:
+    from typing_extensions import Buffer as Buffer
+else:
+    # Python has the name only since 3.12.
+    Buffer = Union[bytes, bytearray, memoryview]
+
+Directory = Union[str, "os.PathLike[str]"]
+Duration = Union[float, timedelta]
+
+_EPOCH = datetime.fromtimestamp(0, timezone.utc)
+_MICROSECOND = timedelta(microseconds=1)
+
+
+def as_bytes(data: Buffer) -> bytes:
+    if type(data) is bytes:
+        return data
+    try:
+        return memoryview(data).tobytes()
+    except TypeError:
+        advice = "text.encode()" if isinstance(data, str) else "json.dumps(value).encode()"
+        kind = type(data).__name__
+        raise TypeError(f"Stonelog stores bytes, not {kind}. Pass {advice}") from None
+
+
+def as_batch(batch: Iterable[Buffer]) -> list[bytes]:
+    if isinstance(batch, (str, bytes, bytearray, memoryview)):
+        raise TypeError(f"a batch is a list of bytes, not {type(batch).__name__}. Pass [data]")
+    return [as_bytes(data) for data in batch]
+
+
+def as_number(name: str, value: int, bits: int = 64) -> int:
+    try:
+        number = operator.index(value)
+    except TypeError:
+        raise TypeError(f"{name} must be an int, not {type(value).__name__}") from None
+    if not 0 <= number < 1 << bits:
+        raise UsageError(f"{name} is {number}. Pass a number from 0 to {(1 << bits) - 1}")
+    return number
+
+
+def as_optional_number(name: str, value: int | None, bits: int = 64) -> int | None:
+    return None if value is None else as_number(name, value, bits)
+
+
+def as_offset(name: str, value: int) -> int:
+    if isinstance(value, int) and value < 0:
+        raise UsageError(
+            f"{name} is {value}, but offsets do not count from the end. "
+            f"Pass log.offsets.stop - {-value}"
+        )
+    return as_number(name, value)
+
+
+def as_optional_offset(name: str, value: int | None) -> int | None:
+    return None if value is None else as_offset(name, value)
+
+
+def as_seconds(name: str, value: Duration) -> float:
+    seconds = value.total_seconds() if isinstance(value, timedelta) else value
+    if not isinstance(seconds, (int, float)):
+        raise TypeError(f"{name} must be a timedelta or seconds, not {type(value).__name__}")
+    if seconds < 0 or math.isnan(seconds):
+        raise UsageError(f"{name} is {value}. Pass a duration of 0 or more")
+    return seconds
+
+
+def as_optional_seconds(name: str, value: Duration | None) -> float | None:
+    return None if value is None else as_seconds(name, value)
+
+
+def as_timeout(name: str, value: Duration | None) -> float:
+    return math.inf if value is None else as_seconds(name, value)
+
+
+def as_micros(time: datetime) -> int:
+    """A time without a zone is local, as everywhere in Python."""
+    if not isinstance(time, datetime):
+        raise TypeError(f"a time must be a datetime, not {type(time).__name__}")
+    if time.year < _EPOCH.year:
+        return 0
+    zoned = time if time.utcoffset() is not None else time.astimezone()
+    return max(0, (zoned - _EPOCH) // _MICROSECOND)
+
+
+def time_of(micros: int) -> datetime:
+    return _EPOCH + micros * _MICROSECOND

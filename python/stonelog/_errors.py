@@ -1,0 +1,55 @@
+"""The exceptions. `src/errors.rs` finds them by their names."""
+
+from __future__ import annotations
+
+import queue
+
+
+class Error(Exception):
+    """The base of all errors of Stonelog. The message says what to do next."""
+
+
+class DiskError(Error, OSError):
+    """The disk is full, or has failed. After `errno.ENOSPC`, free some space and try again."""
+
+
+class DamagedError(Error):
+    """Stored data is damaged, or a repair has given it up. Run `log-repair check`."""
+
+    offset: int | None = None
+    """The first record that cannot be read, if it is known."""
+
+
+class OffsetError(Error, IndexError):
+    """The log does not have this offset or position, or no longer has it."""
+
+    offset: int | None = None
+    """The offset that was wanted, if it is known."""
+
+
+class LockedError(Error):
+    """The log or queue is already open for writing."""
+
+
+class ConflictError(Error):
+    """The call does not fit the stored state, and has changed nothing."""
+
+
+class QueueFullError(Error, queue.Full):
+    """The queue has no room. Nothing was pushed."""
+
+
+class ClosedError(Error):
+    """The log or queue is closed."""
+
+
+class ForkedError(Error):
+    """A forked child has used a log or a queue of its parent."""
+
+
+class UsageError(Error, ValueError):
+    """An argument is wrong, or the object cannot do this now."""
+
+
+class InternalError(Error):
+    """Stonelog has a bug."""

@@ -1,0 +1,83 @@
+"""Awaits the library's futures in asyncio. `src/pending.rs` is the other half.
+
+One daemon thread passes each wake-up on to its event loop.
+Invariant: only the awaiting task takes a result. So a cancelled task loses no record and no job.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import itertools
+import math
+import os
+import threading
+from typing import TypeVar
+
+from . import _native
+
+T = TypeVar("T")
+
+
+class _Dispatcher:
+    def __init__(self) -> None:
+        self.wakes = _native.Wakes()
+        self.numbers = itertools.count()
+        self.sleeping: dict[int, asyncio.Future[None]] = {}
+        threading.Thread(target=self._run, name="stonelog-asyncio", daemon=True).start()
+
+    def _run(self) -> None:
+        while True:
+            by_loop: dict[asyncio.AbstractEventLoop, list[asyncio.Future[None]]] = {}
+            for number in self.wakes.receive():
+                future = self.sleeping.get(number)
+                if future is not None:
+                    by_loop.setdefault(future.get_loop(), []).append(future)
+            for loop, futures in by_loop.items():
+                # The loop may have been closed.
+                with contextlib.suppress(RuntimeError):
+                    loop.call_soon_threadsafe(_wake, futures)
+
+
+def _wake(futures: list[asyncio.Future[None]]) -> None:
+    for future in futures:
+        if not future.done():
+            future.set_result(None)
+
+
+# By the id of the process, because a forked child lacks the thread of its parent.
+_dispatchers: dict[int, _Dispatcher] = {}
+
+
+def _dispatcher() -> _Dispatcher:
+    process = os.getpid()
+    return _dispatchers.get(process) or _dispatchers.setdefault(process, _Dispatcher())
+
+
+async def finish(pending: _native.Pending[T]) -> T:
+    """Returns the result. If the task is cancelled, the call is dropped."""
+    result = await finish_within(pending, math.inf)
+    assert result is not None, "it has no timeout"
+    return result[0]
+
+
+async def finish_within(pending: _native.Pending[T], timeout: float) -> tuple[T] | None:
+    """Like `finish`, but returns `None` after `timeout`, and else the result in a tuple."""
+    dispatcher = _dispatcher()
+    number = next(dispatcher.numbers)
+    loop = asyncio.get_running_loop()
+    deadline = loop.time() + timeout
+    try:
+        while True:
+            woken = loop.create_future()
+            dispatcher.sleeping[number] = woken
+            result = pending.poll(dispatcher.wakes, number)
+            if result is not None or loop.time() >= deadline:
+                return result
+            if timeout == math.inf:
+                await woken
+            else:
+                await asyncio.wait([woken], timeout=deadline - loop.time())
+    finally:
+        dispatcher.sleeping.pop(number, None)
+        pending.cancel()
