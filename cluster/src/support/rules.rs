@@ -194,6 +194,8 @@ pub enum Rule {
     DataDirectorySynced,
     /// A new node asks the other members too, if the first one does not let it join.
     JoinAsksAll,
+    /// After a recovery, the offsets of a deleted topic do not count in a later one with its name.
+    LaterTopicsReadWhole,
 }
 
 /// Whether a test has broken the rule.

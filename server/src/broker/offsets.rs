@@ -16,6 +16,8 @@ use crate::registry::{unreadable, with_timeout};
 use crate::support::system::{Rule, broken};
 
 const OFFSETS_PER_CHANGE: usize = 4096;
+/// With the longest metadata, this is a quarter of what a change may have.
+const MOVES_PER_CHANGE: usize = OFFSETS_PER_CHANGE / 4;
 /// The log names this many of the moved offsets.
 pub const MOST_LINES: usize = 1000;
 
@@ -87,6 +89,29 @@ async fn store(broker: &Broker, moves: &[Move]) -> Answer<()> {
     Ok(())
 }
 
+/// The offsets in a topic that was deleted say nothing about the records that its logs have now.
+pub async fn rewind_in_deleted_topics(broker: &Broker) -> Answer<()> {
+    let deleted = broker.topics.deleted_later().await?;
+    if deleted.is_empty() {
+        return Ok(());
+    }
+    let values = broker.registry.log.all_values()?;
+    let mut moves = Vec::new();
+    for (number, (key, bytes)) in values.starting_with(OFFSET).enumerate() {
+        yield_now_and_then(number).await;
+        if parse_offset_key(&key).is_some_and(|(_, topic, _)| deleted.contains_key(topic)) {
+            let old = Committed::decode(&bytes).map_err(|why| unreadable(&key, why))?;
+            let new = Committed { offset: old.offset.min(0), epoch: -1, ..old.clone() };
+            moves.push(Move { key, old, new });
+        }
+        if moves.len() >= MOVES_PER_CHANGE {
+            store(broker, &std::mem::take(&mut moves)).await?;
+        }
+    }
+    store(broker, &moves).await?;
+    broker.topics.adopt_logs(&deleted).await
+}
+
 pub async fn move_into_partitions(broker: &Broker) -> Answer<()> {
     let values = broker.registry.log.all_values()?;
     let mut partitions = BTreeMap::new();
@@ -112,8 +137,7 @@ pub async fn move_into_partitions(broker: &Broker) -> Answer<()> {
             }
         }
         moves.push(Move { key, old, new });
-        // With the longest metadata, this is a quarter of what a change may have.
-        if moves.len() >= OFFSETS_PER_CHANGE / 4 {
+        if moves.len() >= MOVES_PER_CHANGE {
             store(broker, &std::mem::take(&mut moves)).await?;
         }
     }

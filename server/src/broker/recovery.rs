@@ -97,6 +97,8 @@ async fn reconcile(broker: &Broker, report: &RecoveryReport) -> Answer<()> {
         broker.registry.forget_former(&broker.node).await?;
         broker.registry.announce(&broker.node, &broker.address).await?;
     }
+    // This comes first, because a topic that settles forgets which logs it had.
+    offsets::rewind_in_deleted_topics(broker).await?;
     let ids = offsets::topic_ids(broker).await?;
     broker.topics.reconcile(report, &ids.iter().map(|(name, id)| (name.as_str(), *id)).collect()).await?;
     // This can publish offsets, so it comes first.

@@ -40,6 +40,11 @@ fn key(name: &str) -> String {
     format!("{TOPIC}{name}")
 }
 
+/// The key of a topic's [`topic::LogEpoch`].
+fn epoch_key(name: &str) -> String {
+    format!("epoch/{name}")
+}
+
 /// Adds to `change` that the topic goes from `old` to `new`.
 fn swap(change: Change, name: &str, old: Option<&Stored>, new: Option<&Stored>) -> Change {
     change.only_if(key(name), old.map(Stored::encode)).set(key(name), new.map(Stored::encode))

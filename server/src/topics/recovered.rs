@@ -14,10 +14,10 @@ use stonelog_cluster::{Change, Compaction, Health, Retention};
 use super::configs::{Configs, Kept};
 use super::layout::Layout;
 use super::placement::replicas;
-use super::topic::{Phase, Stored, Topic, check_name, log_prefix, partition_of};
-use super::{Topics, swap};
+use super::topic::{LogEpoch, Phase, Stored, Topic, check_name, log_prefix, partition_of};
+use super::{Topics, epoch_key, swap};
 use crate::protocol::codes::Answer;
-use crate::registry::{self, random_id, with_timeout};
+use crate::registry::{self, random_id, unreadable, with_timeout};
 use crate::support::system::{Rule, broken};
 
 /// The topic and the partition of a log. `None` also for a long name, which the log has only in part.
@@ -136,6 +136,33 @@ fn recovered(old: &Stored, mut evidence: Evidence) -> Option<Stored> {
 }
 
 impl Topics {
+    /// The topics that were deleted after the registry's copy, by their names. If they have logs, those can
+    /// be of a later topic with that name. A topic of an earlier release has no epoch, and is never listed.
+    pub async fn deleted_later(&self) -> Answer<BTreeMap<String, LogEpoch>> {
+        // This makes the epochs current.
+        with_timeout(self.node.logs()).await?;
+        let mut deleted = BTreeMap::new();
+        for (name, stored) in self.all_stored()? {
+            let key = epoch_key(&name);
+            let Some(bytes) = self.registry.log.value(&key)? else { continue };
+            let known = LogEpoch::decode(&bytes).map_err(|why| unreadable(&key, why))?;
+            let epoch = self.node.epoch(&log_prefix(&name));
+            if known.topic == stored.topic.id && epoch > known.epoch && !broken(Rule::LaterTopicsReadWhole) {
+                deleted.insert(name, LogEpoch { epoch, ..known });
+            }
+        }
+        Ok(deleted)
+    }
+
+    /// Gives those topics the logs that exist now. Call this when no group has an offset of their old logs.
+    pub async fn adopt_logs(&self, deleted: &BTreeMap<String, LogEpoch>) -> Answer<()> {
+        for (topic, now) in deleted {
+            tracing::warn!(topic, "a deleted topic is back. Its groups begin again at its first records");
+            self.registry.log.change(Change::default().set(epoch_key(topic), Some(now.encode()))).await?;
+        }
+        Ok(())
+    }
+
     /// `ids` has the topic ids that committed offsets name.
     pub async fn reconcile(&self, report: &RecoveryReport, ids: &BTreeMap<&str, i64>) -> Answer<()> {
         let logs: BTreeSet<String> = with_timeout(self.node.logs()).await?.into_iter().collect();

@@ -18,8 +18,8 @@ use tokio::time::{Instant, timeout_at};
 use super::configs::Cleanup;
 use super::layout::on;
 use super::placement::ids;
-use super::topic::{Phase, Stored, Topic, log_prefix, partition_of};
-use super::{Topics, swap, unknown};
+use super::topic::{LogEpoch, Phase, Stored, Topic, log_prefix, partition_of};
+use super::{Topics, epoch_key, swap, unknown};
 use crate::protocol::codes::{Answer, POLICY_VIOLATION, REQUEST_TIMED_OUT, Refusal, STORAGE_ERROR};
 use crate::registry::with_timeout;
 use crate::support::limits::OLD_NODE_PARTITIONS;
@@ -101,7 +101,13 @@ impl Step<'_, '_> {
             new.layout.lists.retain(|_, _| topic.is_growing());
             new
         });
-        Some(swap(Change::default(), settling.name, Some(&old), new.as_ref()))
+        let change = swap(Change::default(), settling.name, Some(&old), new.as_ref());
+        let log_epoch = LogEpoch { topic: topic.id, epoch: settling.epoch };
+        Some(match next.map(|next| next.phase) {
+            Some(Phase::Settled) => change.set(epoch_key(settling.name), Some(log_epoch.encode())),
+            Some(Phase::Changing | Phase::Deleting) => change,
+            None => change.set(epoch_key(settling.name), None),
+        })
     }
 }
 

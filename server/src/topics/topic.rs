@@ -114,6 +114,29 @@ fn decode_layout(input: &mut Reader<'_>) -> Decoded<Layout> {
     Ok(Layout { factor, lists: lists.into_iter().collect() })
 }
 
+/// Which logs a topic has settled with. Each deletion of a topic with that name ends an epoch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LogEpoch {
+    pub topic: i64,
+    pub epoch: u64,
+}
+
+impl LogEpoch {
+    pub fn encode(self) -> Vec<u8> {
+        let mut out = Writer::default();
+        out.i8(1).i64(self.topic).i64(self.epoch.cast_signed());
+        out.0
+    }
+
+    pub fn decode(bytes: &[u8]) -> Decoded<LogEpoch> {
+        let mut input = Reader::of_stored(bytes);
+        if input.i8()? != 1 {
+            return Err(Malformed("a newer version of stonelogd wrote it"));
+        }
+        Ok(LogEpoch { topic: input.i64()?, epoch: input.i64()?.cast_unsigned() })
+    }
+}
+
 /// Applies Kafka's rules for the name of a topic.
 pub fn check_name(name: &str) -> Answer<()> {
     let is_legal = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));

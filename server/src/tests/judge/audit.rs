@@ -82,6 +82,9 @@ pub async fn after_healing(world: &mut World) -> Verdict {
             catch_up(world, reader).await?;
         }
         read_all(world, &mut client, &probed).await?;
+        // The reads may have shown a commit, whose records were in a topic that is gone.
+        let listed: Vec<Partition> = probed.iter().map(|probed| probed.partition.clone()).collect();
+        world.model.borrow_mut().judge_list(&listed)?;
         world.model.borrow().judge_transactions(&published)?;
         [Reader::Alone, Reader::Group]
             .into_iter()

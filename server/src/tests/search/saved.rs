@@ -48,6 +48,7 @@ stories! {
     old_brokers_forgotten: OldBrokersForgotten breaks 7,
     old_peers_forgotten: OldPeersForgotten breaks 7,
     survivors_end_terms: SurvivorsEndTerms breaks 7,
+    later_topics_read_whole: LaterTopicsReadWhole breaks 8,
     offsets_stay_behind: OffsetsStayBehind breaks 8,
     abort_drops_offsets: AbortDropsOffsets breaks 9,
     aborted_never_wins: AbortedNeverWins breaks 9,
@@ -78,7 +79,7 @@ stories! {
 /// These stories have failed without any broken rule.
 #[test]
 fn mended_stories_pass() {
-    for name in ["old-value-of-deleted-key", "registry-marks-lost"] {
+    for name in ["commit-in-deleted-topic", "old-value-of-deleted-key", "registry-marks-lost"] {
         let story = load_file(&format!("mended/{name}"));
         for seed in (story.seed..).take(if is_full() { 30 } else { 2 }) {
             let outcome = replay(&Story { seed, ..story.clone() }, &Variant::default());
