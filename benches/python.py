@@ -28,6 +28,7 @@ import persistqueue
 import stonelog
 
 JOB = bytes(range(128))
+JOBS = 3200
 SCANNED = 200_000
 
 
@@ -105,7 +106,8 @@ class Sqlite(Contestant):
         self.db.execute("commit")
 
     def scan(self) -> int:
-        return sum(len(data) for _, data in self.db.execute("select id, data from jobs order by id"))
+        rows = self.db.execute("select id, data from jobs order by id")
+        return sum(len(data) for _, data in rows)
 
     def close(self) -> None:
         self.db.close()
@@ -177,23 +179,23 @@ def opened(name: str, directory: Path) -> Iterator[Contestant]:
             yield contestant
 
 
-def rate_of(call: Callable[[], object], threads: int, count: int) -> float:
+def rate_of(call: Callable[[], object], threads: int) -> float:
     def work(_: int) -> None:
-        for _ in range(count // threads):
+        for _ in range(JOBS // threads):
             call()
 
     with ThreadPoolExecutor(threads) as pool:
         start = time.perf_counter()
         list(pool.map(work, range(threads)))
-        return count / (time.perf_counter() - start)
+        return JOBS / (time.perf_counter() - start)
 
 
 def measure(name: str, directory: Path) -> dict[str, float]:
     rates = {}
     for threads in (1, 16):
         with opened(name, directory) as contestant:
-            rates[f"push, {threads}"] = rate_of(contestant.push, threads, 3200)
-            rates[f"take and acknowledge, {threads}"] = rate_of(contestant.finish_one, threads, 3200)
+            rates[f"push, {threads}"] = rate_of(contestant.push, threads)
+            rates[f"take and acknowledge, {threads}"] = rate_of(contestant.finish_one, threads)
     with opened(name, directory) as contestant:
         contestant.fill(SCANNED)
         start = time.perf_counter()

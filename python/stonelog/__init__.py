@@ -55,7 +55,7 @@ __all__ = [
     "UsageError",
 ]
 
-# Tracebacks and pickles then name no private module.
-for _name in __all__:
-    globals()[_name].__module__ = __name__
-del _name
+# Tracebacks then name no private module.
+for _error in (Error, *Error.__subclasses__()):
+    _error.__module__ = __name__
+del _error

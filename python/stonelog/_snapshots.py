@@ -55,7 +55,7 @@ class _Reader(io.RawIOBase):
 
 
 class Snapshot(io.BufferedReader):
-    """A saved state, as a binary file. Damage raises `DamagedError`, and never gives wrong bytes."""
+    """A saved state, as a binary file. Damage raises `DamagedError`."""
 
     def __init__(self, snapshot: _native.Snapshot) -> None:
         super().__init__(_Reader(snapshot), 64 << 10)

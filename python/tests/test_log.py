@@ -228,7 +228,7 @@ def test_warnings_go_to_logging(log, caplog):
     log.consumer("billing").hold()
     with caplog.at_level(logging.WARNING):
         del log.values["hold/billing"]
-    assert [(record.name, record.levelname) for record in caplog.records] == [("stonelog", "WARNING")]
+    assert [(each.name, each.levelname) for each in caplog.records] == [("stonelog", "WARNING")]
     assert "billing" in caplog.text
 
 

@@ -112,7 +112,11 @@ pub fn assess(state: &State, segments: &[SegmentFindings], unnamed: &[UnnamedSto
     }
     damage.extend(unsealed.iter().filter_map(|segment| unreadable_bytes(segment)));
     let lost_journal = check_journal(state);
-    let loss_is_bounded = walk.loss_is_bounded && lost_journal.is_none();
+    let may_hide_the_end = |segment: &&SegmentFindings| {
+        ends_unreadable(segment) && placed.iter().all(|later| later.id <= segment.id)
+    };
+    let is_end_hidden = unsealed.iter().any(may_hide_the_end);
+    let loss_is_bounded = walk.loss_is_bounded && lost_journal.is_none() && !is_end_hidden;
     damage.extend(lost_journal);
     let verdicts = unsealed.iter().map(|segment| judge(store_file(state, segment), reach, rest_of(segment)));
     let nothing_is_wrong = damage.is_empty() && reach != Reach::Short;
@@ -341,6 +345,15 @@ fn unreadable_bytes(segment: &SegmentFindings) -> Option<DamageFound> {
         offsets: None,
         what: UNREADABLE.to_string(),
     })
+}
+
+/// Whether bytes that the disk cannot read come after the last intact frame, and no zeros before them. They
+/// can have any number of acknowledged records.
+fn ends_unreadable(segment: &SegmentFindings) -> bool {
+    let Some(scan) = &segment.scan else { return false };
+    let end = scan.runs.last().map_or(FIRST_FRAME, |run| run.positions.end);
+    // The bytes between can be the first part of a record.
+    scan.unreadable.iter().any(|range| range.end > end && (range.start <= end || scan.tail.is_some()))
 }
 
 const UNREADABLE: &str = "the disk cannot read these bytes";

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use stonelog::disk::sim::{Fault, FaultError, Operation, SimDisk};
-use stonelog::{Backups, Queue, QueueStats, RestorePoint, WhenFull};
+use stonelog::{Backups, Error, Queue, QueueStats, RestorePoint, WhenFull};
 use testkit::common::{self, killed, path, stores, take_apart};
 use testkit::dice::Dice;
 use testkit::{DIRECTORY, size};
@@ -116,6 +116,21 @@ fn no_job_vanishes_in_silence() {
         assert!(missing <= 8, "{missing} jobs are more than one store has");
         assert!(missing == 0 || !file.ends_with("MANIFEST"));
     }
+}
+
+#[test]
+fn an_unreadable_end_after_a_kill_is_counted() {
+    let disk = disk(1);
+    let queue = open(&disk);
+    (0..3).for_each(|id| assert_eq!(queue.push(content(id, 4000)).unwrap(), id));
+    let disk = killed(&disk);
+    let store = take_apart(&disk).stores.remove(0);
+    let mark = store.frames.last().unwrap().position;
+    disk.set_unreadable(path(&store.name), mark - 1..mark + 1).unwrap();
+    let serving = common::serve(&disk.fork()).unwrap();
+    assert!(matches!(serving.append("with the offset of job 2"), Err(Error::ReadOnly { .. })));
+    let (found, stats) = finish(&disk);
+    assert_eq!((Vec::from_iter(found), stats.uncounted_losses), (vec![0, 1], 1));
 }
 
 fn is_unsealed(disk: &SimDisk, file: &str) -> bool {
