@@ -44,6 +44,8 @@ pub struct Recovery {
     pub names_transactions: bool,
     /// The records that were sent before it, and whose fate has not been judged since.
     pub concerns: Numbers,
+    /// How many records were sent before it. A producer can still retry one whose fate was judged.
+    pub sent_before: usize,
     /// The records that were intact in the directory which it has changed.
     pub intact_here: Copies,
     /// The records that were intact on any disk which it could use.

@@ -293,7 +293,8 @@ impl Model {
             transaction.is_doubtful |= recovery.names_transactions;
         }
         self.shown.clear();
-        self.recoveries.push(Recovery { concerns: (0..self.count()).collect(), ..recovery });
+        let sent_before = self.count();
+        self.recoveries.push(Recovery { concerns: (0..sent_before).collect(), sent_before, ..recovery });
     }
 
     /// All partitions were judged. But a producer may yet learn the offset of a batch whose loss was named.
@@ -393,7 +394,7 @@ impl Model {
     fn may_be_stored_twice(&self, sent: &Sent) -> bool {
         let has_warned = |recovery: &Recovery| {
             let named = recovery.partitions.get(&sent.partition);
-            recovery.concerns.contains(&sent.record.number) && named.is_some_and(|named| named.may_repeat)
+            sent.record.number < recovery.sent_before && named.is_some_and(|named| named.may_repeat)
         };
         let is_retried = sent.recovered.is_some() && sent.repeated > sent.recovered;
         is_retried && self.recoveries.iter().chain(&self.earlier).any(has_warned)
