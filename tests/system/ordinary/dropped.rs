@@ -15,7 +15,11 @@ fn check_rounds(place: &Path, use_and_drop: impl Fn(&Path, usize)) {
     let is_over = AtomicBool::new(false);
     let left_open = std::thread::scope(|scope| {
         for _ in 0..2 {
-            scope.spawn(|| while !is_over.load(Ordering::Relaxed) {});
+            scope.spawn(|| {
+                while !is_over.load(Ordering::Relaxed) {
+                    std::hint::spin_loop();
+                }
+            });
         }
         let mut rounds = (0..ROUNDS).map(|round| {
             use_and_drop(&place.join(round.to_string()), round);
