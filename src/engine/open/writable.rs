@@ -139,7 +139,11 @@ fn recover(
         }
         applied => applied?,
     };
-    let Applied { manifest, copied, unlinked } = applied;
+    let Applied { manifest, copied, mut unlinked } = applied;
+    if options.saves_space {
+        // Their space must be free before any file grows. A queue's size already counts it as free.
+        unlinked.clear();
+    }
     let state = manifest.state();
     let place = place(options, directory, state.uuid, true);
     let mut view = sealed_view(&place, state);

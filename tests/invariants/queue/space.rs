@@ -209,3 +209,18 @@ fn torn_writes_do_not_fill_the_size() {
     }
     assert!(has_quarantined);
 }
+
+/// The size counts files by their names, so a deleted file that stays open would take space beyond it.
+#[test]
+fn a_recovery_keeps_no_deleted_file_open() {
+    let disk = disk(1);
+    let queue = small(&disk, WhenFull::Refuse).open(DIRECTORY).unwrap();
+    queue.push(content(0, 20_000)).unwrap();
+    let disk = after(&disk, Loss::Nothing);
+    let before = disk.file_names(DIRECTORY);
+    let _queue = small(&disk, WhenFull::Refuse).open(DIRECTORY).unwrap();
+    let remaining = disk.file_names(DIRECTORY);
+    assert!(before.iter().any(|name| name.ends_with(".store") && !remaining.contains(name)), "{before:?}");
+    // A copy of the disk has no open files.
+    assert_eq!(disk.used_bytes(), disk.fork().used_bytes());
+}
