@@ -4,9 +4,10 @@ import contextlib
 import json
 import re
 
-from confluent_kafka import KafkaException, TopicPartition
+from confluent_kafka import TopicPartition
 
 import programs
+from differential.wire import Connection
 from harness import PATIENCE, Case, until
 
 CLASSES = {
@@ -162,10 +163,12 @@ class Tools(Case):
         self.assertEqual(self.table("consumer-groups --group old --describe", "LAG"), [("1",)] * 3)
         self.kafka("consumer-groups --group old --delete"), self.kafka("topics --delete --topic old")
 
-        def is_forgotten():
-            # librdkafka may choose the dead node, and then waits for it.
-            with contextlib.suppress(KafkaException):
-                return dead.id not in admin.list_topics(timeout=3).brokers
+        def has_forgotten(node):
+            with contextlib.closing(Connection(node.address)) as connection:
+                answer = connection.ask("DescribeCluster", 1)
+            return answer["ErrorCode"] == 0 and dead.id not in [it["BrokerId"] for it in answer["Brokers"]]
 
-        until("clients forget the node", is_forgotten)
+        # Each node counts the silence by itself, and a tool can ask any of them.
+        others = [node for node in self.cluster.nodes if node is not dead]
+        until("both other nodes forget the node", lambda: all(map(has_forgotten, others)))
         self.use_all(dead)
