@@ -196,6 +196,8 @@ pub enum Rule {
     JoinAsksAll,
     /// After a recovery, the offsets of a deleted topic do not count in a later one with its name.
     LaterTopicsReadWhole,
+    /// A restore knows that a clock has gone back, even after the moments before that have expired.
+    ExpiredJumpsCount,
 }
 
 /// Whether a test has broken the rule.

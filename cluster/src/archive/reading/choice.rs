@@ -152,7 +152,7 @@ impl Interval {
     }
 
     /// Whether a clock has really passed the time here, instead of jumping over it.
-    fn has_seen(&self, time: u64) -> bool {
+    pub(super) fn has_seen(&self, time: u64) -> bool {
         let Some(start) = self.start else { return false };
         match self.end {
             _ if start.millis == time => true,

@@ -12,8 +12,10 @@ use super::choice::{Choice, Chosen, Gap, Interval, Label, MomentNumber, Objectio
 use super::coverage::Coverage;
 use super::index::Archive;
 use super::lives::{Life, Lives};
+use crate::archive::bucket::Folder;
 use crate::archive::journal::{Journal, Mark, Marks, Moment, changes};
 use crate::format::names::split;
+use crate::support::rules::{Rule, broken};
 
 /// Two whole moments may be this far apart without a gap, for example because of an election.
 pub(super) const NEAR_MILLIS: u64 = 30_000;
@@ -283,9 +285,28 @@ impl Archive {
         walker.end_interval(None);
 
         let is_cut = self.scope.is_cut;
-        let chosen = walker.choose(is_cut);
+        let mut chosen = walker.choose(is_cut);
+        if let Ok(Chosen { moment, .. }) = chosen
+            && self.may_be_after(&walker.walk.claims, choice.when).await?
+        {
+            chosen = Err(Objection::Ambiguous(vec![moment]));
+        }
         let Walk { periods, deleted, lives, .. } = walker.walk;
         Ok(Timeline { periods, deleted, lives: lives.all, chosen, is_cut, coverage })
+    }
+
+    /// Whether the only moment that claims a time may really be a later one.
+    ///
+    /// A clock that was behind leaps over the time when it is corrected, and that looks like an outage. Once the
+    /// moments before its jump back have expired, only the marker of that jump tells the two apart.
+    async fn may_be_after(&self, claims: &[Interval], when: When) -> io::Result<bool> {
+        let (When::Time(time), [only]) = (when, claims) else { return Ok(false) };
+        if only.has_seen(time) || self.checkpoint.journal == 0 || broken(Rule::ExpiredJumpsCount) {
+            return Ok(false);
+        }
+        // These times are the bucket's.
+        let jumps = self.objects.numbers(Folder::Jumps, 0).await?;
+        Ok(jumps.iter().any(|(journal, uploaded)| *journal <= self.checkpoint.journal && time <= *uploaded))
     }
 
     /// Whether the oldest moment is within this life. Then the archive has no earlier one of its name.

@@ -91,12 +91,21 @@ impl Pruning<'_> {
             (Folder::Kept, checkpoint + 1),
             (Folder::Journal, first),
             (Folder::Inventories, inventory_of(first)),
-            (Folder::Jumps, first),
         ];
         for (folder, end) in ends {
             self.delete_from(folder, |name| name.number < end && !needed.contains(&name)).await?;
         }
-        Ok(())
+        self.delete_jumps_before(first).await
+    }
+
+    /// The last of these markers stays. The oldest moments may still have the times of that wrong clock.
+    async fn delete_jumps_before(&self, journal: u64) -> io::Result<()> {
+        let mut expired = self.objects.numbers(Folder::Jumps, 0).await?;
+        expired.retain(|(number, _)| *number < journal);
+        match expired[..] {
+            [_, .., (last, _)] => self.delete_from(Folder::Jumps, |name| name.number < last).await,
+            _ => Ok(()),
+        }
     }
 
     async fn delete_from(&self, folder: Folder, is_garbage: impl Fn(Name) -> bool) -> io::Result<()> {

@@ -7,14 +7,15 @@ use tokio::time::sleep;
 use super::cases::{HOUR_MILLIS, begin, produce};
 use super::harm::{Harm, cause};
 use super::topics::create_on;
-use super::{URL, turn_on};
-use crate::tests::cases::check;
+use super::{URL, trials, turn_on};
+use crate::support::system::Rule;
+use crate::tests::cases::{check, run};
 use crate::tests::clients::connection::Client;
-use crate::tests::found;
 use crate::tests::judge::Verdict;
 use crate::tests::judge::losses::{number_after, unwrapped};
 use crate::tests::recovery::start_alone;
 use crate::tests::world::{SPARE, State, World, address, seconds};
+use crate::tests::{Variant, found};
 
 fn lose(world: &mut World, folder: &str, percent: usize) {
     assert!(cause(world, &Harm::Lose { folder: folder.to_string(), percent }));
@@ -290,4 +291,27 @@ fn a_restore_needs_no_more_requests_after_a_long_history() {
         Ok(())
     }
     check("the end", |world| Box::pin(story(world)));
+}
+
+#[test]
+fn an_expired_time_does_not_name_a_moment_of_a_clock_that_was_behind() {
+    async fn story(world: &mut World) -> Verdict {
+        let (_, partition) = begin(world, 1, 20_000).await?;
+        let time = world.clock()();
+        sleep(seconds(21)).await;
+        world.set_clock(1, -2 * HOUR_MILLIS.cast_signed());
+        for _ in 0..30 {
+            produce(world, &partition, 1).await;
+            sleep(seconds(2)).await;
+        }
+        // A record next to the leap would make that a gap.
+        sleep(seconds(3)).await;
+        world.set_clock(1, 0);
+        sleep(seconds(5)).await;
+        let (cluster, ..) = trials::spans(world).await?.remove(0);
+        trials::restore(world, &cluster, time).await
+    }
+    check("that time does not name one moment", |world| Box::pin(story(world)));
+    let broken = run(&Variant::breaking(Rule::ExpiredJumpsCount), |world| Box::pin(story(world)));
+    assert_eq!(broken.verdict.map_err(|violation| violation.invariant), Err(10), "{}", broken.history);
 }
