@@ -23,6 +23,7 @@ use crate::security::users::live::UsersFile;
 use crate::support::limits::{NODE_PARTITIONS, PARTITIONS, RECENT_BYTES};
 use crate::support::listeners::{Listeners, advertised, resolve, security_protocol, split};
 use crate::support::system::disk;
+use crate::support::timeouts::{GroupTimeouts, LONGEST_SESSION};
 use crate::topics::configs::Kept;
 use crate::topics::declared::Declared;
 
@@ -138,6 +139,12 @@ flags! {
     transaction_max_timeout_ms: u32 = "STONELOGD_TRANSACTION_MAX_TIMEOUT_MS", "NUMBER";
     /// How long an empty group waits for more members before it assigns partitions [default: 3000]
     group_initial_rebalance_delay_ms: u32 = "STONELOGD_GROUP_INITIAL_REBALANCE_DELAY_MS", "NUMBER";
+    /// The shortest session that a classic member may ask for. Kafka has 6000 [default: 1000]
+    group_min_session_timeout_ms: u32 = "STONELOGD_GROUP_MIN_SESSION_TIMEOUT_MS", "NUMBER";
+    /// A silent member with group.protocol=consumer is removed after this time [default: 45000]
+    group_consumer_session_timeout_ms: u32 = "STONELOGD_GROUP_CONSUMER_SESSION_TIMEOUT_MS", "NUMBER";
+    /// The time between the heartbeats of such a member [default: 5000, or a third of its session]
+    group_consumer_heartbeat_interval_ms: u32 = "STONELOGD_GROUP_CONSUMER_HEARTBEAT_INTERVAL_MS", "NUMBER";
     /// The most connections at a time [default: 1000, or a quarter of ulimit -n]
     max_connections: u32 = "STONELOGD_MAX_CONNECTIONS", "NUMBER";
     /// One of error, warn, info and debug [default: info]
@@ -163,7 +170,7 @@ pub struct Settings {
     pub archive: Option<archive::Archived>,
     pub offsets_retention: Duration,
     pub transaction_max_timeout: Duration,
-    pub initial_rebalance_delay: Duration,
+    pub groups: GroupTimeouts,
     pub max_connections: Option<u32>,
     pub log_level: tracing::Level,
     pub logs_json: bool,
@@ -295,7 +302,7 @@ impl Flags {
             },
             offsets_retention: Duration::from_secs(u64::from(days) * 24 * 60 * 60),
             transaction_max_timeout: flags.transaction_max_timeout()?,
-            initial_rebalance_delay: flags.initial_rebalance_delay()?,
+            groups: flags.group_timeouts()?,
             max_connections: flags
                 .max_connections
                 .map(|it| within("max-connections", it, 1, 1_000_000))
@@ -336,10 +343,22 @@ impl Flags {
         }
     }
 
-    fn initial_rebalance_delay(&self) -> Result<Duration, String> {
-        let millis = self.group_initial_rebalance_delay_ms.unwrap_or(3000);
-        let millis = within("group-initial-rebalance-delay-ms", millis, 0, i32::MAX.cast_unsigned())?;
-        Ok(Duration::from_millis(millis.into()))
+    fn group_timeouts(&self) -> Result<GroupTimeouts, String> {
+        let longest = u32::try_from(LONGEST_SESSION.as_millis()).unwrap_or(u32::MAX);
+        let delay = self.group_initial_rebalance_delay_ms.unwrap_or(3000);
+        let delay = within("group-initial-rebalance-delay-ms", delay, 0, i32::MAX.cast_unsigned())?;
+        let shortest = self.group_min_session_timeout_ms.unwrap_or(1000);
+        let shortest = within("group-min-session-timeout-ms", shortest, 1000, longest)?;
+        let session = self.group_consumer_session_timeout_ms.unwrap_or(45_000);
+        let session = within("group-consumer-session-timeout-ms", session, 1000, longest)?;
+        let interval = self.group_consumer_heartbeat_interval_ms.unwrap_or(5000.min(session / 3));
+        let interval = within("group-consumer-heartbeat-interval-ms", interval, 50, session / 2)?;
+        Ok(GroupTimeouts {
+            initial_delay: Duration::from_millis(delay.into()),
+            shortest_classic_session: Duration::from_millis(shortest.into()),
+            session: Duration::from_millis(session.into()),
+            heartbeat_interval: Duration::from_millis(interval.into()),
+        })
     }
 
     fn data(&self) -> &Path {

@@ -101,7 +101,14 @@ pub fn open_transactions(node: &Node) -> Vec<(String, u64, Open)> {
 /// # Errors
 /// Fails if this node cannot find that out. Its own idea of the level is too low after each start.
 pub async fn has_transactions(node: &Node) -> Result<bool> {
+    has_level(node, TRANSACTIONS_LEVEL).await
+}
+
+/// Whether all members can read this format level.
+///
+/// # Errors
+/// As for [`has_transactions`].
+pub async fn has_level(node: &Node, level: u32) -> Result<bool> {
     let deadline = tokio::time::Instant::now() + node.host.timeout();
-    Ok(node.level() >= TRANSACTIONS_LEVEL
-        || node.host.router.latest_catalogue(deadline).await?.level() >= Some(TRANSACTIONS_LEVEL))
+    Ok(node.level() >= level || node.host.router.latest_catalogue(deadline).await?.level() >= Some(level))
 }

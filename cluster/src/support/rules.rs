@@ -198,6 +198,16 @@ pub enum Rule {
     LaterTopicsReadWhole,
     /// A restore knows that a clock has gone back, even after the moments before that have expired.
     ExpiredJumpsCount,
+    /// A member of a consumer group gets a partition only after its last owner has given it up.
+    OwnersReleaseFirst,
+    /// Such a member learns of a partition only after the registry has stored that.
+    AssignmentsStoredFirst,
+    /// A coordinator that cannot reach a majority renews no session.
+    DeposedCoordinatorsRefuse,
+    /// A consumer group removes a member whose session has ended.
+    SilentMembersExpire,
+    /// A consumer group refuses a commit of a member that no longer has the partition.
+    CommitsCheckEpochs,
 }
 
 /// Whether a test has broken the rule.

@@ -3,6 +3,7 @@
 //! Invariant: a wish that the server cannot fulfil is refused, never ignored. The configs of a broker
 //! come from its flags, so clients change only its throttles.
 
+mod resources;
 mod throttles;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +20,7 @@ use crate::topics::placement::Placements;
 use crate::topics::table::{TABLE, types};
 use crate::topics::topic::{Stored, check_name};
 use crate::topics::unknown;
+pub use resources::list_resources;
 
 /// The types of resources.
 const TOPIC: i8 = 2;
@@ -99,8 +101,20 @@ fn of_broker(broker: &Broker, defaults: Defaults) -> Vec<Config> {
         ("default.replication.factor", INT, factor.to_string()),
         ("delete.topic.enable", BOOLEAN, true.to_string()),
         ("fetch.max.bytes", INT, limits::FETCH_BYTES.to_string()),
-        ("group.initial.rebalance.delay.ms", INT, settings.initial_rebalance_delay.as_millis().to_string()),
+        (
+            "group.consumer.heartbeat.interval.ms",
+            INT,
+            settings.groups.heartbeat_interval.as_millis().to_string(),
+        ),
+        ("group.consumer.max.size", INT, limits::GROUP_MEMBERS.to_string()),
+        ("group.consumer.session.timeout.ms", INT, settings.groups.session.as_millis().to_string()),
+        ("group.initial.rebalance.delay.ms", INT, settings.groups.initial_delay.as_millis().to_string()),
         ("group.max.size", INT, limits::GROUP_MEMBERS.to_string()),
+        (
+            "group.min.session.timeout.ms",
+            INT,
+            settings.groups.shortest_classic_session.as_millis().to_string(),
+        ),
         ("log.retention.hours", INT, age(3_600_000)),
         ("log.retention.minutes", INT, age(60_000)),
         ("num.partitions", INT, settings.partitions.to_string()),

@@ -1,8 +1,13 @@
 //! Answers the requests about consumer groups. The module `groups` makes the decisions.
 
+pub mod consumer;
+
+use std::collections::BTreeSet;
+
 use super::{Caller, distinct};
+use crate::groups::classic::{Claim, ClassicGroup, Join, Phase, Profile};
 use crate::groups::consumers;
-use crate::groups::group::{Claim, Group, Join, Phase, Profile};
+use crate::groups::group::{Group, Protocol, not_found, of_other_type};
 use crate::protocol::codec::{Decoded, Reader, Writer};
 use crate::protocol::codes::{self, Answer, Code, Refusal, code_of, message_of};
 use crate::protocol::messages::*;
@@ -13,10 +18,6 @@ use crate::security::rights::{Operation, Resource, Rights};
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 const SHARE: i8 = 2;
-/// Groups of the protocol of KIP-848 would have the type `consumer`.
-const CLASSIC: &str = "classic";
-/// The newest known version of a consumer's metadata and assignment.
-const CONSUMER_VERSION: i16 = 3;
 
 pub(super) fn code<T>(outcome: &Result<T, Code>) -> Code {
     outcome.as_ref().err().copied().unwrap_or(codes::NONE)
@@ -151,7 +152,7 @@ pub async fn heartbeat(caller: &Caller<'_>, request: HeartbeatRequest) -> Heartb
     let heard = async {
         caller.on_group(Operation::Read, &claim.group)?;
         named(&claim.group)?;
-        caller.broker.groups.with(&claim.group, |group, now| group.heartbeat(&claim, now)).await?
+        caller.broker.groups.with(&claim.group, |group, now| group.classic_heartbeat(&claim, now)).await?
     };
     HeartbeatResponse { error_code: code(&heard.await), ..Default::default() }
 }
@@ -192,16 +193,21 @@ pub async fn describe(caller: &Caller<'_>, request: DescribeGroupsRequest) -> De
         let dead = DescribedGroup { group_state: "Dead".to_string(), ..Default::default() };
         let found = async {
             caller.on_group(Operation::Describe, &group_id)?;
-            caller.broker.groups.with(&group_id, |group, _| described(group)).await
+            let look = |group: &mut Group, _| match &group.protocol {
+                Protocol::Classic(group) => Ok(described(group)),
+                Protocol::Consumer(_) => Err(of_other_type(&group_id, "classic")),
+            };
+            match caller.broker.groups.with(&group_id, look).await {
+                Err(codes::UNKNOWN_MEMBER_ID) => Ok(Err(not_found(&group_id))),
+                found => found,
+            }
         };
         let mut group = match found.await {
-            Ok(group) => group,
-            Err(codes::UNKNOWN_MEMBER_ID) if caller.header.version < 6 => dead,
-            Err(codes::UNKNOWN_MEMBER_ID) => DescribedGroup {
-                error_code: codes::GROUP_ID_NOT_FOUND,
-                error_message: Some(format!("Group {group_id} not found.")),
-                ..dead
-            },
+            Ok(Ok(group)) => group,
+            Ok(Err(_)) if caller.header.version < 6 => dead,
+            Ok(Err(missing)) => {
+                DescribedGroup { error_code: missing.code, error_message: Some(missing.message), ..dead }
+            }
             Err(error_code) => DescribedGroup { error_code, ..Default::default() },
         };
         if request.include_authorized_operations && group.error_code == codes::NONE {
@@ -229,7 +235,7 @@ fn hide_topics(rights: &Rights, member: &mut DescribedGroupMember) {
 
 fn visible_metadata(rights: &Rights, metadata: &[u8]) -> Decoded<Vec<u8>> {
     let (mut input, mut out) = (Reader::new(metadata), Writer::default());
-    let version = input.i16()?.min(CONSUMER_VERSION);
+    let version = input.i16()?.min(consumers::VERSION);
     out.i16(version).array(&input.array(Reader::string)?, |out, topic| out.string(topic));
     skip_user_data(&mut input, &mut out)?;
     if version >= 1 {
@@ -250,7 +256,7 @@ fn visible_metadata(rights: &Rights, metadata: &[u8]) -> Decoded<Vec<u8>> {
 
 fn visible_assignment(rights: &Rights, assignment: &[u8]) -> Decoded<Vec<u8>> {
     let (mut input, mut out) = (Reader::new(assignment), Writer::default());
-    out.i16(input.i16()?.min(CONSUMER_VERSION));
+    out.i16(input.i16()?.min(consumers::VERSION));
     copy_visible_partitions(rights, &mut input, &mut out)?;
     skip_user_data(&mut input, &mut out)?;
     Ok(out.0)
@@ -264,7 +270,7 @@ fn skip_user_data(input: &mut Reader<'_>, out: &mut Writer) -> Decoded<()> {
 }
 
 fn copy_visible_partitions(rights: &Rights, input: &mut Reader<'_>, out: &mut Writer) -> Decoded<()> {
-    let mut topics = input.array(|input| Ok((input.string()?, input.array(Reader::i32)?)))?;
+    let mut topics = consumers::named_partitions(input)?;
     topics.retain(|(topic, _)| rights.sees(topic));
     out.array(&topics, |out, (topic, indexes)| {
         out.string(topic).array(indexes, |out, index| out.i32(*index))
@@ -273,7 +279,7 @@ fn copy_visible_partitions(rights: &Rights, input: &mut Reader<'_>, out: &mut Wr
 }
 
 /// During a rebalance, the protocol is about to change, so it is left out.
-fn described(group: &Group) -> DescribedGroup {
+fn described(group: &ClassicGroup) -> DescribedGroup {
     let is_stable = group.phase == Phase::Stable;
     let members = group.members.iter().map(|(id, member)| DescribedGroupMember {
         member_id: id.clone(),
@@ -301,22 +307,25 @@ pub async fn list(caller: &Caller<'_>, request: ListGroupsRequest) -> ListGroups
     let registry = &caller.broker.registry;
     let listed = caller.broker.groups.each(|name, group| ListedGroup {
         group_id: name.to_string(),
-        protocol_type: group.kind.clone(),
-        group_state: group.phase.name().to_string(),
-        group_type: CLASSIC.to_string(),
+        protocol_type: group.kind().to_string(),
+        group_state: group.state_name().to_string(),
+        group_type: group.type_name().to_string(),
     });
     let listed = match listed.await {
         // Clients ask every node, and join the lists.
         Err(_) if registry.log.leader().is_some_and(|(id, _)| id != registry.own) => Ok(Vec::new()),
         listed => listed.map_err(|_| codes::COORDINATOR_NOT_AVAILABLE),
     };
-    let passes = |filter: &[String], name: &str| {
-        filter.is_empty() || filter.iter().any(|wanted| wanted.trim().eq_ignore_ascii_case(name))
+    // A filter can be long, and there can be many groups.
+    let filter_of = |words: &[String]| {
+        let wanted: BTreeSet<String> = words.iter().map(|word| word.trim().to_ascii_lowercase()).collect();
+        move |name: &str| wanted.is_empty() || wanted.contains(&name.to_ascii_lowercase())
     };
-    let states = Phase::NAMES.into_iter().filter(|name| passes(&request.states_filter, name));
-    let states: Vec<_> = states.filter(|_| passes(&request.types_filter, CLASSIC)).collect();
-    let (error_code, mut groups) = (code(&listed), listed.unwrap_or_default());
-    groups.retain(|group| states.contains(&&group.group_state[..]));
+    let is_wanted_state = filter_of(&request.states_filter);
+    let is_wanted_type = filter_of(&request.types_filter);
+    let error_code = code(&listed);
+    let mut groups = listed.unwrap_or_default();
+    groups.retain(|group| is_wanted_state(&group.group_state) && is_wanted_type(&group.group_type));
     if !caller.rights.allows(Operation::Describe, Resource::Cluster) {
         groups.retain(|group| caller.rights.allows(Operation::Describe, Resource::Group(&group.group_id)));
     }

@@ -32,6 +32,7 @@ use crate::protocol::requests::{Header, Request};
 use crate::registry::Address;
 use crate::security::audit::Author;
 use crate::security::rights::{Operation, Resource, Rights};
+use session::Offer;
 
 /// The client behind one request.
 pub struct Caller<'a> {
@@ -123,6 +124,8 @@ pub async fn answer(caller: &Caller<'_>, request: Request) -> Result<Reply, Hang
         DescribeGroups => groups::describe,
         ListGroups => groups::list,
         DeleteGroups => groups::delete,
+        ConsumerGroupHeartbeat => groups::consumer::heartbeat,
+        ConsumerGroupDescribe => groups::consumer::describe,
         OffsetFetch => offsets::fetch,
         OffsetDelete => offsets::delete,
         CreateTopics => topics::create,
@@ -133,6 +136,7 @@ pub async fn answer(caller: &Caller<'_>, request: Request) -> Result<Reply, Hang
         ListPartitionReassignments => reassignments::list,
         ElectLeaders => reassignments::elections::elect_leaders,
         DescribeConfigs => configs::describe,
+        ListConfigResources => configs::list_resources,
         AlterConfigs => configs::alter,
         IncrementalAlterConfigs => configs::alter_incrementally,
         DescribeAcls => acls::describe,
@@ -152,7 +156,8 @@ pub async fn answer(caller: &Caller<'_>, request: Request) -> Result<Reply, Hang
         },
         Request::ApiVersions(request) => {
             let own = Some((&caller.broker.cluster_id[..], caller.broker.registry.own));
-            caller.header.frame(&session::api_versions(&caller.header, &request, own, caller.broker.node.level()))
+            let offer = Offer::of(Some(&caller.broker.node), Some(caller.broker));
+            caller.header.frame(&session::api_versions(&caller.header, &request, own, offer))
         },
         Request::SaslHandshake(_) => caller.header.frame(&session::needless_handshake()),
         Request::SaslAuthenticate(_) => caller.header.frame(&session::needless_authentication()),

@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::groups::{code, named};
 use super::{Caller, distinct};
-use crate::groups::group::Claim;
+use crate::groups::classic::Claim;
+use crate::groups::modern::group::CommitKind;
 use crate::groups::{Committed, Offset, pending};
 use crate::protocol::codes::{self, Answer, Code};
 use crate::protocol::messages::*;
@@ -124,7 +125,8 @@ pub async fn begin_commit(
         instance: request.group_instance_id,
         protocol: None,
     };
-    let storing = wishes.has_partitions().then(|| caller.broker.groups.commit(&claim, &wishes.offsets));
+    let kind = if caller.header.version >= 9 { CommitKind::Plain } else { CommitKind::Classic };
+    let storing = wishes.has_partitions().then(|| caller.broker.groups.commit(&claim, &wishes.offsets, kind));
     let knows_missing_groups = caller.header.version >= 9;
     async move {
         let stored = match async { storing.unwrap_or(Err(codes::NONE))?.await }.await {
@@ -153,8 +155,9 @@ fn known(caller: &Caller<'_>, group: &str, is_stable: bool) -> Answer<Known> {
 pub async fn fetch(caller: &Caller<'_>, request: OffsetFetchRequest) -> OffsetFetchResponse {
     let current = caller.broker.groups.catch_up().await;
     if caller.header.version < 8 {
-        let only =
-            fetch_group(caller, current, request.group_id, request.topics, request.require_stable).await;
+        let OffsetFetchRequest { group_id, topics, .. } = request;
+        let wanted = OffsetFetchRequestGroup { group_id, topics, ..Default::default() };
+        let only = fetch_group(caller, current, wanted, request.require_stable).await;
         return OffsetFetchResponse {
             topics: only.topics,
             error_code: only.error_code,
@@ -163,7 +166,7 @@ pub async fn fetch(caller: &Caller<'_>, request: OffsetFetchRequest) -> OffsetFe
     }
     let mut groups = Vec::new();
     for group in distinct(request.groups, |group| group.group_id.clone()) {
-        groups.push(fetch_group(caller, current, group.group_id, group.topics, request.require_stable).await);
+        groups.push(fetch_group(caller, current, group, request.require_stable).await);
     }
     OffsetFetchResponse { groups, ..Default::default() }
 }
@@ -172,13 +175,18 @@ pub async fn fetch(caller: &Caller<'_>, request: OffsetFetchRequest) -> OffsetFe
 async fn fetch_group(
     caller: &Caller<'_>,
     current: Result<(), Code>,
-    group_id: String,
-    wanted: Option<Vec<OffsetFetchRequestTopic>>,
+    OffsetFetchRequestGroup { group_id, member_id, member_epoch, topics: wanted }: OffsetFetchRequestGroup,
     is_stable: bool,
 ) -> OffsetFetchResponseGroup {
     let current = caller.on_group(Operation::Describe, &group_id).and(current);
     // Only version 1 has no other place for the error than the partitions.
     if let (Err(error_code @ codes::GROUP_AUTHORIZATION_FAILED), 2..) = (current, caller.header.version) {
+        return OffsetFetchResponseGroup { group_id, topics: Vec::new(), error_code };
+    }
+    if current.is_ok()
+        && let Err(error_code) =
+            caller.broker.groups.may_fetch_offsets(&group_id, member_id.as_deref(), member_epoch)
+    {
         return OffsetFetchResponseGroup { group_id, topics: Vec::new(), error_code };
     }
     let all = current.and_then(|()| known(caller, &group_id, is_stable).map_err(|_| codes::NOT_COORDINATOR));

@@ -3,8 +3,10 @@
 //! Invariant: a client that asks for the versions in an unknown version gets an error, and learns
 //! in which versions it can ask.
 
+use stonelog_cluster::Node;
 use stonelog_cluster::kafka::TRANSACTIONS_LEVEL;
 
+use crate::broker::Broker;
 use crate::protocol::codes::{self, Code};
 use crate::protocol::messages::{
     ApiVersion, ApiVersionsRequest, ApiVersionsResponse, Feature, SaslAuthenticateResponse,
@@ -12,14 +14,32 @@ use crate::protocol::messages::{
 };
 use crate::protocol::requests::{APIS, Header};
 
+/// What the versions of all nodes allow.
+#[derive(Debug, Clone, Copy)]
+pub struct Offer {
+    level: u32,
+    has_consumer_protocol: bool,
+}
+
+impl Offer {
+    /// A client can log in before the node and the broker exist.
+    pub fn of(node: Option<&Node>, broker: Option<&Broker>) -> Offer {
+        Offer {
+            level: node.map_or(0, Node::level),
+            has_consumer_protocol: broker.is_none_or(|broker| broker.groups.offers_consumer_protocol()),
+        }
+    }
+}
+
 /// `own` is the id of the cluster and of this node. A client that has not authenticated learns neither.
 pub fn api_versions(
     header: &Header,
     request: &ApiVersionsRequest,
     own: Option<(&str, u64)>,
-    level: u32,
+    Offer { level, has_consumer_protocol }: Offer,
 ) -> ApiVersionsResponse {
-    let all = APIS.iter().map(|api| ApiVersion {
+    let offered = APIS.iter().filter(|api| has_consumer_protocol || !api.name.starts_with("ConsumerGroup"));
+    let all = offered.map(|api| ApiVersion {
         api_key: api.key,
         min_version: *api.versions.start(),
         max_version: *api.versions.end(),
@@ -29,15 +49,21 @@ pub fn api_versions(
         Some(Ok(())) => (codes::NONE, all.collect()),
         Some(Err(code)) => (code, Vec::new()),
     };
-    let from =
-        |min_version| vec![Feature { name: "transaction.version".to_string(), min_version, max_version: 2 }];
+    let mut features = vec![("transaction.version", 2)];
+    if has_consumer_protocol {
+        features.insert(0, ("group.version", 1));
+    }
+    let feature =
+        |name: &str, min_version, max_version| Feature { name: name.into(), min_version, max_version };
+    let finalized = features.iter().map(|(name, version)| feature(name, *version, *version)).collect();
     // Before version 4, clients fail on a feature that begins at 0.
-    let supported = if header.version >= 4 { from(0) } else { Vec::new() };
+    features.retain(|_| header.version >= 4);
+    let supported = features.iter().map(|(name, version)| feature(name, 0, *version)).collect();
     let has_features = error_code == codes::NONE && level >= TRANSACTIONS_LEVEL;
     ApiVersionsResponse {
         error_code,
         api_keys,
-        features: has_features.then(|| (supported, level.into(), from(2))),
+        features: has_features.then(|| (supported, level.into(), finalized)),
     }
 }
 

@@ -85,7 +85,7 @@ pub struct Broker {
     pub transactions: transactions::Coordinator,
     pub archive: Option<Arc<Archiving>>,
     pub restores: Jobs,
-    pub permissions: Permissions,
+    pub permissions: Arc<Permissions>,
     pub salt_secret: SaltSecret,
     pub metrics: Recorder,
     pub produce_seconds: Histogram,
@@ -107,8 +107,14 @@ impl Broker {
         most_partitions: u32,
     ) -> Broker {
         let topics = Arc::new(Topics::new(node.clone(), registry.clone(), settings.kept, most_partitions));
-        let groups =
-            Arc::new(Coordinator::new(registry.clone(), topics.clone(), settings.initial_rebalance_delay));
+        let permissions = Arc::new(Permissions::new(registry.clone(), settings.admins.clone()));
+        let groups = Coordinator::new(
+            node.clone(),
+            registry.clone(),
+            topics.clone(),
+            permissions.clone(),
+            settings.groups,
+        );
         let cluster_id = format!("{:032x}", node.status().cluster.unwrap_or_default());
         let [requests, inflated] = [SHARED_BYTES; 2].map(Budget::new);
         let timeout = settings.transaction_max_timeout;
@@ -124,7 +130,7 @@ impl Broker {
                 .clone()
                 .map(|archived| Archiving::new(&node, registry.clone(), archived)),
             restores: Jobs::default(),
-            permissions: Permissions::new(registry.clone(), settings.admins.clone()),
+            permissions,
             salt_secret: SaltSecret::new(registry.clone()),
             settings,
             node,
@@ -133,7 +139,7 @@ impl Broker {
             address,
             registry,
             topics,
-            groups,
+            groups: Arc::new(groups),
             metrics,
             produce_seconds: histogram!("stonelogd_produce_seconds"),
             fetch_seconds: histogram!("stonelogd_fetch_seconds"),
@@ -204,7 +210,8 @@ impl Broker {
             others,
             declared,
             expiry,
-            self.groups.publish_rebalances()
+            self.groups.publish_rebalances(),
+            self.groups.look_for_old_nodes()
         );
     }
 }

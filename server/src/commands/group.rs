@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use super::client::Client;
 use super::remote::{Target, print, print_json};
-use crate::groups::group::Phase;
+use crate::groups::classic::Phase;
 use crate::protocol::codes::{self, Code};
 use crate::protocol::messages::*;
 use crate::support::system::print_error;

@@ -1,4 +1,4 @@
-//! One consumer group: its members, and the steps of a rebalance. There is no I/O and no clock.
+//! One group of the classic protocol: its members, and the steps of a rebalance. There is no I/O and no clock.
 //!
 //! A rebalance is `Preparing` until all members have joined, and `Completing` until the leader's
 //! assignments are stored. Invariant: a member gets an assignment only after it is stored, so a new
@@ -11,6 +11,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::consumers;
+use crate::protocol::codec::{Decoded, Reader, Writer};
 use crate::protocol::codes::{self, Code};
 use crate::support::limits::GROUP_MEMBERS;
 
@@ -130,6 +131,24 @@ impl Profile {
     pub fn bytes(&self) -> usize {
         1024 + self.protocols.iter().map(|(name, metadata)| 48 + name.len() + metadata.len()).sum::<usize>()
     }
+
+    /// The form in which the groups of both protocols store it.
+    pub fn encode(&self, out: &mut Writer) {
+        out.nullable_string(self.instance.as_deref()).string(&self.client).string(&self.host);
+        out.i32(self.session_millis).i32(self.rebalance_millis);
+        out.array(&self.protocols, |out, (name, metadata)| out.string(name).bytes(metadata));
+    }
+
+    pub fn decode(input: &mut Reader<'_>) -> Decoded<Profile> {
+        Ok(Profile {
+            instance: input.nullable_string()?,
+            client: input.string()?,
+            host: input.string()?,
+            session_millis: input.i32()?,
+            rebalance_millis: input.i32()?,
+            protocols: input.array(|input| Ok((input.string()?, input.bytes()?.to_vec())))?,
+        })
+    }
 }
 
 /// A static member's id is its instance, and then two parts that begin with `-`.
@@ -137,7 +156,7 @@ fn is_id_of(id: &str, instance: &str) -> bool {
     id.rsplitn(3, '-').nth(2) == Some(instance)
 }
 
-fn millis(millis: i32) -> Duration {
+pub fn millis(millis: i32) -> Duration {
     Duration::from_millis(millis.max(0).cast_unsigned().into())
 }
 
@@ -162,7 +181,7 @@ impl Member {
 }
 
 #[derive(Debug, Default)]
-pub struct Group {
+pub struct ClassicGroup {
     pub phase: Phase,
     pub generation: i32,
     pub kind: String,
@@ -171,13 +190,11 @@ pub struct Group {
     pub members: BTreeMap<String, Member>,
     /// Ids that were handed out and not used yet, each with its deadline.
     pub promised: BTreeMap<String, Instant>,
-    /// When the group last had a member or a commit, in milliseconds since the Unix epoch.
-    pub used_millis: i64,
     /// Whether the coordinator must store the group.
     pub is_unstored: bool,
 }
 
-impl Group {
+impl ClassicGroup {
     pub fn bytes(&self) -> usize {
         let members = self.members.values().map(|member| member.profile.bytes() + member.assignment.len());
         members.sum::<usize>() + self.promised.len() * 256
@@ -354,7 +371,7 @@ impl Group {
         millis(self.members.values().map(|member| member.profile.rebalance_millis).max().unwrap_or(0))
     }
 
-    fn rebalance(&mut self, now: Instant) {
+    pub fn rebalance(&mut self, now: Instant) {
         if !matches!(self.phase, Phase::Preparing { .. }) {
             self.phase = Phase::Preparing { delay: None, deadline: now + self.patience() };
             self.answer_syncs(|_| Err(codes::REBALANCE_IN_PROGRESS), now);
@@ -407,7 +424,7 @@ impl Group {
     }
 
     /// Of the protocols that all members have, the one that most of them prefer.
-    fn favourite(&self) -> String {
+    pub fn favourite(&self) -> String {
         let profiles = self.members.values().map(|member| &member.profile);
         let mut common: Vec<&String> =
             profiles.clone().take(1).flat_map(|it| &it.protocols).map(|it| &it.0).collect();
@@ -474,7 +491,7 @@ impl Group {
         }
     }
 
-    /// Like [`Group::may_commit`]. A producer need not name a member, and it may commit during a rebalance.
+    /// Like [`ClassicGroup::may_commit`]. A producer need not name a member, and it may commit during a rebalance.
     pub fn may_commit_pending(&mut self, claim: &Claim, now: Instant) -> Result<(), Code> {
         let is_anonymous = claim.member.is_empty() && claim.instance.is_none();
         if claim.generation < 0 && (is_anonymous || self.members.is_empty()) {
@@ -527,9 +544,9 @@ impl Group {
         }
     }
 
-    /// Tells all waiting members to look for another coordinator.
-    pub fn send_away(&mut self) {
-        self.members.iter_mut().for_each(|(id, member)| member.dismiss(codes::NOT_COORDINATOR, id));
+    /// Refuses the requests of all waiting members.
+    pub fn dismiss_all(&mut self, code: Code) {
+        self.members.iter_mut().for_each(|(id, member)| member.dismiss(code, id));
     }
 
     /// Removes the members whose time is up.

@@ -11,7 +11,7 @@ use stonelog_cluster::Change;
 use stonelog_cluster::kafka::Values;
 use tokio::time::sleep;
 
-use super::group::{Group, Phase};
+use super::group::Group;
 use super::offsets::StoredOffsets;
 use super::stored::{decode_left, encode_left, left_prefix, offset_key};
 use super::{Coordinator, Offset, pending, unstored};
@@ -55,7 +55,7 @@ fn decide(interest: Interest, left: Option<i64>, committed: i64, expired_at: i64
 }
 
 fn interest_of(group: &Group) -> impl Fn(&str) -> Interest + use<> {
-    let is_stable = group.phase == Phase::Stable;
+    let is_stable = group.is_stable();
     let subscribed = group.subscribed();
     move |topic| match &subscribed {
         Some(topics) if !topics.contains(topic) && is_stable => Interest::HasLeft,

@@ -1,13 +1,22 @@
 //! The coordinator of all consumer groups. It runs on the leader of the registry.
 //!
-//! `group` has the rules of one group, `state` all groups, `offsets` the commits, and `expiry` their
-//! end. `stored` and `consumers` have the encodings. Invariant: a change is checked and queued under one lock, and only for the term in
-//! which the groups were loaded. So the registry gets the changes in the order of the checks, and
-//! never from an old leader.
+//! | file | what it has |
+//! |---|---|
+//! | `classic`, `modern` | the rules of one group, for each of the two protocols |
+//! | `group`, `state` | a group of either protocol, and all groups |
+//! | `heartbeats`, `topics`, `writes` | the coordinator's part of the new protocol |
+//! | `offsets`, `pending`, `expiry` | the commits, and their end |
+//! | `stored`, `consumers` | the encodings |
+//!
+//! Invariant: a change is checked and queued under one lock, and only for the term in which the groups were
+//! loaded. So the registry gets the changes in the order of the checks, and never from an old leader.
 
+pub mod classic;
 pub mod consumers;
 mod expiry;
 pub mod group;
+mod heartbeats;
+pub mod modern;
 mod offsets;
 pub mod pending;
 pub mod rebalances;
@@ -15,38 +24,67 @@ mod state;
 pub mod stored;
 #[cfg(test)]
 mod tests;
+mod topics;
+mod writes;
 
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use stonelog_cluster::{Change, Error};
+use stonelog_cluster::kafka::Values;
+use stonelog_cluster::{Change, Error, Node};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::budgets::Portion;
 use crate::budgets::prefixes::{Tally, prefix_of};
-use crate::protocol::codes::{self, Code};
+use crate::protocol::codes::{self, Code, Refusal};
+use crate::registry::permissions::Permissions;
 use crate::registry::{Registry, unreadable};
 use crate::support::limits::NAME_BYTES;
-use crate::support::system::spawn;
+use crate::support::system::{Rule, broken, spawn};
+use crate::support::timeouts::{GroupTimeouts, LONGEST_SESSION};
 use crate::topics::Topics;
-use group::{Claim, Group, Join, Joined, Profile, Synced};
+use classic::{Claim, Join, Joined, Profile, Synced, millis};
+use group::{Group, Protocol, Write};
+use modern::group::Context;
+use modern::metadata::{Matches, Metadata};
 pub use offsets::Offset;
 use state::CoordinatorState;
 pub use stored::{Committed, OFFSET, parse_offset_key};
+use writes::Written;
 
-const SESSION_MILLIS: std::ops::RangeInclusive<i32> = 1000..=30 * 60 * 1000;
 const MOST_PROTOCOLS: usize = 32;
 /// The coordinator looks for new partitions once in this many ticks.
 const WATCH_TICKS: u64 = 20;
+/// A coordinator answers for consumer groups for this long after a majority has confirmed its term. The next one
+/// adds it to their sessions. So it removes no member while the old one still renews that member's session.
+const LEASE: Duration = Duration::from_secs(1);
 
 pub struct Coordinator {
+    node: Arc<Node>,
     registry: Registry,
     topics: Arc<Topics>,
-    initial_delay: Duration,
+    permissions: Arc<Permissions>,
+    timeouts: GroupTimeouts,
+    /// Whether a node was too old for the new protocol when this one started.
+    has_seen_old_node: AtomicBool,
     state: Mutex<CoordinatorState>,
     loading: tokio::sync::Mutex<()>,
+}
+
+/// Adds words to a code of the coordinator, for the answers that have room for them.
+pub fn refusal_of(code: Code) -> Refusal {
+    let why = match code {
+        codes::NOT_COORDINATOR => "this node is not the coordinator",
+        codes::GROUP_MAX_SIZE_REACHED => "the subscriptions of the group's members are too large",
+        codes::POLICY_VIOLATION => {
+            "the cluster has no room for more groups or members. Run `stonelogd status`"
+        }
+        _ => "the coordinator cannot store the group. Its log says why",
+    };
+    Refusal::new(code, why)
 }
 
 /// The code for a change that the registry did not confirm. Clients try again after both codes.
@@ -62,11 +100,20 @@ fn unstored(error: Error) -> Code {
 }
 
 impl Coordinator {
-    pub fn new(registry: Registry, topics: Arc<Topics>, initial_delay: Duration) -> Coordinator {
+    pub fn new(
+        node: Arc<Node>,
+        registry: Registry,
+        topics: Arc<Topics>,
+        permissions: Arc<Permissions>,
+        timeouts: GroupTimeouts,
+    ) -> Coordinator {
         Coordinator {
+            node,
             registry,
             topics,
-            initial_delay,
+            permissions,
+            timeouts,
+            has_seen_old_node: AtomicBool::new(false),
             state: Mutex::default(),
             loading: tokio::sync::Mutex::default(),
         }
@@ -85,15 +132,30 @@ impl Coordinator {
         let _loading = self.loading.lock().await;
         if self.state().term < term {
             self.registry.catch_up().await.map_err(|_| codes::NOT_COORDINATOR)?;
-            let mut groups = BTreeMap::new();
-            for (key, bytes) in self.registry.log.values(stored::GROUP).map_err(unstored)? {
-                let group = stored::decode_group(&bytes, Instant::now()).map_err(|why| unreadable(&key, why));
-                let name = key.strip_prefix(stored::GROUP).unwrap_or_default().to_string();
-                groups.insert(name, group.map_err(|_| codes::COORDINATOR_NOT_AVAILABLE)?);
-            }
+            let groups = load_all(&self.registry.log.all_values().map_err(unstored)?)?;
             self.state().load(term, groups);
         }
         Ok(())
+    }
+
+    /// The topics, as consumer groups see them. It reads them again if it lacks one of the `named` ones.
+    fn read_metadata<'a>(
+        &self,
+        state: &mut CoordinatorState,
+        named: impl IntoIterator<Item = &'a String>,
+    ) -> Result<Arc<Metadata>, Code> {
+        let known = state.metadata.current();
+        let exists = |name: &String| self.topics.known(name).is_ok_and(|topic| topic.is_some());
+        if named.into_iter().any(|name| !known.topics.contains_key(name) && exists(name)) {
+            state.metadata.expire();
+        }
+        state.metadata.refresh(&self.topics, &self.permissions).map_err(|_| codes::NOT_COORDINATOR)?;
+        Ok(state.metadata.current())
+    }
+
+    pub async fn metadata(&self) -> Result<Arc<Metadata>, Code> {
+        self.enter().await?;
+        self.read_metadata(&mut self.state(), [])
     }
 
     /// Runs `work` on a group, and stores the group if that is needed. `work` also gets the term.
@@ -106,73 +168,152 @@ impl Coordinator {
         let term = state.term.ok_or(codes::NOT_COORDINATOR)?;
         let group = state.groups.get_mut(name).ok_or(codes::UNKNOWN_MEMBER_ID)?;
         let result = work(group, term);
-        self.store_if_needed(name, group, term);
-        if !group.is_idle() && !state.active.contains(name) {
+        if group.can_downgrade() && state.metadata.refresh(&self.topics, &self.permissions).is_ok() {
+            group.downgrade(&state.metadata.current(), Instant::now());
+        }
+        if *group.is_unstored() && (group.consumer().is_none() || group.writes.may_begin(Instant::now())) {
+            state.writes += 1;
+            self.store(name, group, term, state.writes);
+        }
+        if group.is_idle() {
+            state.active.remove(name);
+        } else if !state.active.contains(name) {
             state.active.insert(name.to_string());
         }
         Ok(result)
     }
 
-    fn store_if_needed(self: &Arc<Self>, name: &str, group: &mut Group, term: u64) {
-        if !std::mem::take(&mut group.is_unstored) {
-            return;
-        }
+    fn store(self: &Arc<Self>, name: &str, group: &mut Group, term: u64, number: u64) {
+        *group.is_unstored() = false;
         group.used_millis = self.registry.now_millis();
-        let change = Change::default().set(stored::group_key(name), Some(stored::encode_group(group)));
+        let mut change = Change::default().set(stored::group_key(name), Some(stored::encode_group(group)));
+        let members = group.take_changed_members();
+        let prefix = stored::members_prefix(name);
+        for id in &members {
+            change = change.set(format!("{prefix}{id}"), stored::encode_member(group, id));
+        }
+        if group.consumer().is_some() {
+            group.writes.begin(number);
+        }
         let storing = self.registry.log.change(change.as_leader(term));
-        let (coordinator, name, generation) = (self.clone(), name.to_string(), group.generation);
+        let write = Write { number, generation: group.generation(), members };
+        let coordinator = self.clone();
+        let name = name.to_string();
         // The other members wait for this, even if the client that caused it is gone.
         spawn(async move {
             let outcome = storing.await.map(drop).map_err(unstored);
             let mut state = coordinator.state();
             if state.term == Some(term) {
+                // The group may be deleted by now.
                 let _ = coordinator
-                    .on_group(&mut state, &name, |it, _| it.stored(generation, outcome, Instant::now()));
+                    .on_group(&mut state, &name, |it, _| it.stored(write, outcome, Instant::now()));
             }
         });
     }
 
+    /// Like [`Coordinator::on_group`]. Pass the second result to [`Coordinator::settle`] before you answer.
+    fn change_group<T>(
+        self: &Arc<Self>,
+        state: &mut CoordinatorState,
+        name: &str,
+        work: impl FnOnce(&mut Group) -> T,
+    ) -> Result<(T, Option<Written>), Code> {
+        let result = self.on_group(state, name, |group, _| work(group))?;
+        Ok((result, state.groups.get_mut(name).and_then(Group::written)))
+    }
+
+    /// Waits until what a consumer group has decided holds, even if another node becomes the coordinator.
+    async fn settle(&self, written: Option<Written>) -> Result<(), Code> {
+        let Some(written) = written else { return Ok(()) };
+        if !broken(Rule::AssignmentsStoredFirst) {
+            written.await.unwrap_or(Err(codes::NOT_COORDINATOR))?;
+        }
+        if broken(Rule::DeposedCoordinatorsRefuse) {
+            return Ok(());
+        }
+        self.confirm_term().await
+    }
+
+    async fn confirm_term(&self) -> Result<(), Code> {
+        let begun = Instant::now();
+        if self.state().confirmed.is_some_and(|confirmed| begun < confirmed + LEASE) {
+            return Ok(());
+        }
+        // This shows a later term, if one has begun.
+        self.registry.catch_up().await.map_err(|_| codes::NOT_COORDINATOR)?;
+        let mut state = self.state();
+        if state.term.is_none() || state.term != self.registry.term_in(&self.registry.log) {
+            return Err(codes::NOT_COORDINATOR);
+        }
+        state.confirmed = state.confirmed.max(Some(begun));
+        Ok(())
+    }
+
+    /// Runs a classic member's request, which needs the topics if its group is a consumer group.
+    fn classic_request(
+        self: &Arc<Self>,
+        state: &mut CoordinatorState,
+        name: &str,
+        work: impl FnOnce(&mut Group, Context<'_>),
+    ) -> Result<Option<Written>, Code> {
+        if state.groups.get(name).and_then(Group::consumer).is_some() {
+            self.read_metadata(state, [])?;
+        }
+        let metadata = state.metadata.current();
+        // The members with patterns match them in their own heartbeats.
+        let context = Context { metadata: &metadata, matches: &Matches::new(), now: Instant::now() };
+        let ((), written) = self.change_group(state, name, |group| work(group, context))?;
+        Ok(written)
+    }
+
     pub async fn join(self: &Arc<Self>, join: &Join, profile: Profile) -> Joined {
         let (answer, joined) = oneshot::channel();
-        let begun = async {
-            check_join(join, &profile)?;
+        let joined = async {
+            check_join(join, &profile, self.timeouts.shortest_classic_session)?;
             self.enter().await?;
-            let mut state = self.state();
-            let name = &join.group;
-            let own = state.groups.get(name).and_then(|group| group.members.get(&join.member));
-            let more = profile.bytes().saturating_sub(own.map_or(0, |own| own.profile.bytes()));
-            state.admit_members(&self.registry, name, more)?;
-            if join.member.is_empty() {
-                state.ensure(&self.registry, name)?;
-                // Store a new group while it is empty. Without a delay, the join begins a generation, and
-                // a stored generation counts as one that has its assignments.
-                self.on_group(&mut state, name, |_, _| ())?;
-            }
-            let fresh = state.fresh_id(&profile);
-            self.on_group(&mut state, name, |group, _| {
-                group.join(join, profile, fresh, answer, self.initial_delay, Instant::now())
-            })
+            let written = self.begin_join(join, profile, answer)?;
+            self.settle(written).await?;
+            joined.await.map_err(|_| codes::NOT_COORDINATOR)
         };
-        let joined = match begun.await {
-            Ok(()) => joined.await.map_err(|_| codes::NOT_COORDINATOR),
-            Err(code) => Err(code),
-        };
-        joined.unwrap_or_else(|code| Joined::refused(code, &join.member))
+        joined.await.unwrap_or_else(|code| Joined::refused(code, &join.member))
+    }
+
+    fn begin_join(
+        self: &Arc<Self>,
+        join: &Join,
+        profile: Profile,
+        answer: oneshot::Sender<Joined>,
+    ) -> Result<Option<Written>, Code> {
+        let mut state = self.state();
+        let name = &join.group;
+        let own = state.groups.get(name).map_or(0, |group| group.profile_bytes(&join.member));
+        state.admit_members(&self.registry, name, profile.bytes().saturating_sub(own))?;
+        if join.member.is_empty() {
+            state.ensure(&self.registry, name)?;
+        }
+        // This stores a new group while it is empty. Without a delay, the join begins a generation, and a
+        // stored generation counts as one that has its assignments.
+        self.on_group(&mut state, name, |group, _| group.make_classic_if_empty())?;
+        let fresh = state.fresh_id(&profile);
+        let delay = self.timeouts.initial_delay;
+        self.classic_request(&mut state, name, |group, context| {
+            group.join(join, profile, fresh, answer, delay, context)
+        })
     }
 
     pub async fn sync(self: &Arc<Self>, claim: &Claim, assignments: Vec<(String, Vec<u8>)>) -> Synced {
         self.enter().await?;
         let (answer, synced) = oneshot::channel();
-        {
+        let written = {
             let mut state = self.state();
-            let old = state.groups.get(&claim.group).into_iter().flat_map(|group| group.members.values());
-            let old: usize = old.map(|member| member.assignment.len()).sum();
+            let old = state.groups.get(&claim.group).map_or(0, Group::assignments_bytes);
             let new: usize = assignments.iter().map(|(_, bytes)| bytes.len()).sum();
             state.admit_members(&self.registry, &claim.group, new.saturating_sub(old))?;
-            self.on_group(&mut state, &claim.group, |group, _| {
-                group.sync(claim, assignments, answer, Instant::now())
-            })?;
-        }
+            self.classic_request(&mut state, &claim.group, |group, context| {
+                group.sync(claim, assignments, answer, context)
+            })?
+        };
+        self.settle(written).await?;
         synced.await.unwrap_or(Err(codes::NOT_COORDINATOR))
     }
 
@@ -183,7 +324,9 @@ impl Coordinator {
         work: impl FnOnce(&mut Group, Instant) -> T,
     ) -> Result<T, Code> {
         self.enter().await?;
-        self.on_group(&mut self.state(), name, |group, _| work(group, Instant::now()))
+        let (result, written) = self.change_group(&mut self.state(), name, |it| work(it, Instant::now()))?;
+        self.settle(written).await?;
+        Ok(result)
     }
 
     /// Looks at each group.
@@ -202,20 +345,28 @@ impl Coordinator {
         let mut state = self.state();
         state.ticks += 1;
         let watches = state.ticks.is_multiple_of(WATCH_TICKS);
-        let CoordinatorState { term, groups, active, .. } = &mut *state;
-        match (entered, *term) {
-            (Ok(()), Some(term)) => active.retain(|name| {
-                let Some(group) = groups.get_mut(name) else { return false };
+        let tick = |group: &mut Group, _| match &mut group.protocol {
+            Protocol::Classic(group) => {
                 group.tick(Instant::now());
                 if watches {
                     group.watch_topics(partitions, Instant::now());
                 }
-                self.store_if_needed(name, group, term);
-                !group.is_idle()
-            }),
+            }
+            Protocol::Consumer(group) => group.tick(self.timeouts.session, Instant::now()),
+        };
+        match (entered, state.term) {
+            (Ok(()), Some(_)) => {
+                for name in Vec::from_iter(state.active.iter().cloned()) {
+                    if self.on_group(&mut state, &name, tick).is_err() {
+                        state.active.remove(&name);
+                    }
+                }
+            }
             // Within a term, the registry may still get changes that a second load would miss. So the
             // groups stay until another term begins.
-            _ if !is_replaced => groups.values_mut().for_each(Group::send_away),
+            _ if !is_replaced => {
+                state.groups.values_mut().for_each(|it| it.send_away_with(codes::NOT_COORDINATOR))
+            }
             _ => state.load(None, BTreeMap::new()),
         }
     }
@@ -236,12 +387,36 @@ impl Coordinator {
     }
 }
 
-fn check_join(join: &Join, profile: &Profile) -> Result<(), Code> {
+fn load_all(values: &Values) -> Result<BTreeMap<String, Group>, Code> {
+    let now = Instant::now();
+    let mut groups = BTreeMap::new();
+    for (key, bytes) in values.starting_with(stored::GROUP) {
+        let name = key.strip_prefix(stored::GROUP).unwrap_or_default();
+        let loaded = stored::load_group(values, name, &bytes, now).map_err(|why| unreadable(&key, why));
+        let mut group = loaded.map_err(|_| codes::COORDINATOR_NOT_AVAILABLE)?;
+        if let Protocol::Consumer(group) = &mut group.protocol {
+            group.members.values_mut().for_each(|member| member.heard = now + LEASE);
+        }
+        groups.insert(name.to_string(), group);
+    }
+    // A failed write or a repair can leave members without a consumer group. They must not join a later one.
+    values.for_each(stored::MEMBER, |key, _| {
+        let Some((name, id)) = stored::parse_member_key(key) else { return };
+        let group: &mut Group = groups.entry(name.to_string()).or_default();
+        if group.consumer().is_none() {
+            group.writes.unwritten_members.insert(id.to_string());
+            *group.is_unstored() = true;
+        }
+    });
+    Ok(groups)
+}
+
+fn check_join(join: &Join, profile: &Profile, shortest_session: Duration) -> Result<(), Code> {
     let mut names =
         profile.protocols.iter().map(|(name, _)| name).chain(&profile.instance).chain([&join.kind]);
     if join.group.is_empty() {
         Err(codes::INVALID_GROUP_ID)
-    } else if !SESSION_MILLIS.contains(&profile.session_millis) {
+    } else if !(shortest_session..=LONGEST_SESSION).contains(&millis(profile.session_millis)) {
         Err(codes::INVALID_SESSION_TIMEOUT)
     } else if profile.protocols.len() > MOST_PROTOCOLS || names.any(|name| name.len() > NAME_BYTES) {
         Err(codes::INVALID_REQUEST)

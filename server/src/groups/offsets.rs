@@ -12,14 +12,19 @@ use futures_util::future::join_all;
 use stonelog_cluster::Change;
 use tokio::time::Instant;
 
-use super::group::{Claim, Group};
+use super::classic::Claim;
+use super::modern::group::CommitKind;
+use super::modern::metadata::Partition;
 use super::state::{CoordinatorState, has_offsets};
-use super::stored::{Committed, group_key, left_prefix, offset_key, offsets_prefix, parse_offset_key};
+use super::stored::{
+    Committed, group_key, left_prefix, members_prefix, offset_key, offsets_prefix, parse_offset_key,
+};
 use super::{Coordinator, consumers, pending, unstored};
 use crate::budgets::Claimant;
 use crate::protocol::codes::{self, Answer, Code};
 use crate::registry::room::Kind;
 use crate::registry::unreadable;
+use crate::topics::topic::Topic;
 
 /// This many groups are deleted at a time.
 const AT_A_TIME: usize = 64;
@@ -29,6 +34,12 @@ pub struct Offset {
     pub topic: String,
     pub partition: i32,
     pub committed: Committed,
+}
+
+impl Offset {
+    fn place(&self) -> Partition {
+        Partition { topic: Topic::uuid_of(self.committed.topic), index: self.partition }
+    }
 }
 
 /// Those of one group, without the topics that are being deleted.
@@ -45,6 +56,7 @@ impl Coordinator {
         self: &Arc<Self>,
         claim: &Claim,
         offsets: &[Offset],
+        kind: CommitKind,
     ) -> Result<impl Future<Output = Result<(), Code>> + Send + use<>, Code> {
         let change = offsets.iter().fold(Change::default(), |all, it| {
             all.set(offset_key(&claim.group, &it.topic, it.partition), Some(it.committed.encode()))
@@ -52,7 +64,7 @@ impl Coordinator {
         let is_set =
             |topic: &str, partition| offsets.iter().any(|it| it.partition == partition && it.topic == topic);
         let change = self.without_pending(change, &claim.group, is_set)?;
-        Ok(self.queue(claim, offsets, change, Group::may_commit)?.map_ok(drop))
+        Ok(self.queue(claim, offsets, change, kind)?.map_ok(drop))
     }
 
     /// Like [`Coordinator::commit`], for the change of a transaction. Gives `false` if its condition fails.
@@ -62,7 +74,7 @@ impl Coordinator {
         offsets: &[Offset],
         change: Change,
     ) -> Result<impl Future<Output = Result<bool, Code>> + Send + use<>, Code> {
-        self.queue(claim, offsets, change, Group::may_commit_pending)
+        self.queue(claim, offsets, change, CommitKind::Transactional)
     }
 
     fn without_pending(
@@ -79,7 +91,7 @@ impl Coordinator {
         claim: &Claim,
         offsets: &[Offset],
         change: Change,
-        check: fn(&mut Group, &Claim, Instant) -> Result<(), Code>,
+        kind: CommitKind,
     ) -> Result<impl Future<Output = Result<bool, Code>> + Send + use<>, Code> {
         let mut state = self.state();
         match state.term {
@@ -90,7 +102,7 @@ impl Coordinator {
         }
         self.admit_offsets(&state, &claim.group, offsets)?;
         let storing = self.on_group(&mut state, &claim.group, |group, term| {
-            check(group, claim, Instant::now())?;
+            group.may_commit(claim, kind, offsets.iter().map(Offset::place), Instant::now())?;
             group.used_millis = self.registry.now_millis();
             Ok::<_, Code>(self.registry.log.change(change.as_leader(term)))
         })??;
@@ -105,7 +117,7 @@ impl Coordinator {
             old.is_none_or(|old| old.metadata.len() < new.committed.metadata.len())
         };
         let claimant = || {
-            let has_members = state.groups.get(group).is_some_and(|group| !group.members.is_empty());
+            let has_members = state.groups.get(group).is_some_and(|group| group.member_count() > 0);
             let is_running = has_members || has_offsets(&self.registry, group);
             let claimant = if is_running { Claimant::Running } else { Claimant::Newcomer };
             offsets.iter().any(needs_room).then_some(claimant)
@@ -128,7 +140,7 @@ impl Coordinator {
             let group = state.groups.get(name).ok_or(codes::GROUP_ID_NOT_FOUND)?;
             let subscribed = match group.subscribed() {
                 Some(subscribed) => subscribed,
-                None if group.kind != consumers::KIND => return Err(codes::NON_EMPTY_GROUP),
+                None if group.kind() != consumers::KIND => return Err(codes::NON_EMPTY_GROUP),
                 None => partitions.iter().map(|(topic, _)| topic.clone()).collect(),
             };
             let unread = partitions.iter().filter(|(topic, _)| !subscribed.contains(topic));
@@ -139,6 +151,13 @@ impl Coordinator {
             (self.registry.log.change(change.as_leader(term)), subscribed)
         };
         deleting.await.map(|_| subscribed).map_err(unstored)
+    }
+
+    /// Checks the member that a request for offsets names. Only a consumer group does that.
+    pub fn may_fetch_offsets(&self, group: &str, member: Option<&str>, epoch: i32) -> Result<(), Code> {
+        let state = self.state();
+        let group = state.groups.get(group).and_then(|group| group.consumer());
+        group.map_or(Ok(()), |group| group.may_fetch_offsets(member, epoch))
     }
 
     /// The offsets of a group, as far as this node knows. They are sorted by topic.
@@ -192,25 +211,25 @@ impl Coordinator {
             let state = self.state();
             let term = state.term.ok_or(codes::NOT_COORDINATOR)?;
             let group = state.groups.get(name).ok_or(codes::GROUP_ID_NOT_FOUND)?;
-            if !group.members.is_empty() || group.used_millis > unused_since {
+            if group.member_count() > 0 || group.used_millis > unused_since {
                 return Err(codes::NON_EMPTY_GROUP);
             }
             let mut change = Change::default().set(group_key(name), None);
-            for prefix in [offsets_prefix(name), left_prefix(name)] {
+            for prefix in [offsets_prefix(name), left_prefix(name), members_prefix(name)] {
                 for (key, _) in self.registry.log.values(&prefix).map_err(unstored)? {
                     change = change.set(key, None);
                 }
             }
             let change = self.without_pending(change, name, |_, _| true)?;
-            (self.registry.log.change(change.as_leader(term)), (group.generation, group.used_millis))
+            (self.registry.log.change(change.as_leader(term)), (group.generation(), group.used_millis))
         };
         removing.await.map_err(unstored)?;
         let mut state = self.state();
         match state.groups.get_mut(name) {
-            Some(group) if !group.members.is_empty() => {}
+            Some(group) if group.member_count() > 0 => {}
             // Somebody has used the group meanwhile.
-            Some(group) if (group.generation, group.used_millis) != generation => {
-                group.is_unstored = true;
+            Some(group) if (group.generation(), group.used_millis) != generation => {
+                *group.is_unstored() = true;
                 state.active.insert(name.to_string());
             }
             _ => drop(state.groups.remove(name)),

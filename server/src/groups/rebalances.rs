@@ -1,4 +1,4 @@
-//! Tells all nodes which groups rebalance. A stored group is always stable or empty.
+//! Tells all nodes which classic groups rebalance. A stored one is always stable or empty.
 //!
 //! Invariant: the list counts only in the term that wrote it, because an older release never removes it.
 
@@ -9,7 +9,8 @@ use stonelog_cluster::Change;
 use tokio::time::sleep;
 
 use super::Coordinator;
-use super::group::Phase;
+use super::classic::Phase;
+use super::group::Protocol;
 use super::stored::versioned;
 use crate::protocol::codec::{Decoded, Writer};
 use crate::registry::Registry;
@@ -56,9 +57,13 @@ impl Coordinator {
 
     fn rebalancing(&self) -> Phases {
         let state = self.state();
-        let busy =
-            state.active_groups().filter(|(_, group)| !matches!(group.phase, Phase::Empty | Phase::Stable));
-        busy.take(MOST_GROUPS).map(|(name, group)| (name.clone(), group.phase.name())).collect()
+        let busy = state.active_groups().filter_map(|(name, group)| match &group.protocol {
+            Protocol::Classic(group) if !matches!(group.phase, Phase::Empty | Phase::Stable) => {
+                Some((name.clone(), group.phase.name()))
+            }
+            _ => None,
+        });
+        busy.take(MOST_GROUPS).collect()
     }
 }
 

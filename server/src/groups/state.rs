@@ -4,8 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::group::{Group, Phase, Profile};
+use tokio::time::Instant;
+
+use super::classic::Profile;
+use super::group::Group;
 use super::stored::offsets_prefix;
+use super::topics::MetadataCache;
 use crate::budgets::Claimant;
 use crate::protocol::codes::{self, Code};
 use crate::registry::room::Kind;
@@ -20,6 +24,11 @@ pub struct CoordinatorState {
     /// The number of member ids that this process has made.
     ids: u64,
     pub ticks: u64,
+    /// The number of writes that this process has begun.
+    pub writes: u64,
+    pub metadata: MetadataCache,
+    /// No later term had begun at this time.
+    pub confirmed: Option<Instant>,
 }
 
 pub fn has_offsets(registry: &Registry, group: &str) -> bool {
@@ -32,6 +41,8 @@ impl CoordinatorState {
         self.active = active.map(|(name, _)| name.clone()).collect();
         self.groups = groups;
         self.term = term;
+        self.metadata.expire();
+        self.confirmed = None;
     }
 
     pub fn active_groups(&self) -> impl Iterator<Item = (&String, &Group)> {
@@ -54,7 +65,7 @@ impl CoordinatorState {
         registry.admit(registry.fill(Kind::Groups)?.plus(self.groups.len() + 1), name, newcomer)?;
         // A consumer that could join but not commit would repeat its records at each start.
         registry.admit(registry.fill(Kind::Offsets)?, name, newcomer)?;
-        self.groups.insert(name.to_string(), Group { is_unstored: true, ..Group::default() });
+        *self.groups.entry(name.to_string()).or_default().is_unstored() = true;
         self.active.insert(name.to_string());
         Ok(())
     }
@@ -69,7 +80,7 @@ impl CoordinatorState {
             return Err(codes::GROUP_MAX_SIZE_REACHED);
         }
         let claimant = || {
-            let has_run = group.is_some_and(|group| group.phase == Phase::Stable || group.generation > 1);
+            let has_run = group.is_some_and(Group::has_run);
             Some(if has_run || has_offsets(registry, name) { Claimant::Running } else { Claimant::Newcomer })
         };
         registry.admit(registry.fill(Kind::Members)?.plus(self.members_bytes() + more), name, claimant)

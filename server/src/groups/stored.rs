@@ -2,16 +2,32 @@
 //!
 //! Invariant: no group's offsets begin with the prefix of another group, whatever their ids are.
 
+use stonelog_cluster::kafka::Values;
 use tokio::time::Instant;
 
-use super::group::{Group, Member, Phase, Profile};
+use super::classic::{ClassicGroup, Member, Phase, Profile};
+use super::group::{Group, Protocol};
+use super::modern::stored as modern;
 use crate::protocol::codec::{Decoded, Malformed, Reader, Writer};
 pub use crate::registry::room::{GROUP, OFFSET, PENDING};
 
 const LEFT: &str = "left/";
+pub const MEMBER: &str = "member/";
 
 pub fn group_key(group: &str) -> String {
     format!("{GROUP}{group}")
+}
+
+/// The id of a member of a consumer group follows it.
+pub fn members_prefix(group: &str) -> String {
+    format!("{MEMBER}{}/{group}/", group.len())
+}
+
+/// The group and the member.
+pub fn parse_member_key(key: &str) -> Option<(&str, &str)> {
+    let (length, rest) = key.strip_prefix(MEMBER)?.split_once('/')?;
+    let (group, rest) = rest.split_at_checked(length.parse().ok()?)?;
+    Some((group, rest.strip_prefix('/')?))
 }
 
 pub fn offsets_prefix(group: &str) -> String {
@@ -99,36 +115,63 @@ impl Committed {
     }
 }
 
+/// The value `group/GROUP`. The members of a consumer group have values of their own.
 pub fn encode_group(group: &Group) -> Vec<u8> {
+    match &group.protocol {
+        Protocol::Classic(classic) => encode_classic(classic, group.used_millis),
+        Protocol::Consumer(consumer) => modern::encode_group(consumer, group.used_millis),
+    }
+}
+
+/// `None` if the group has no such value.
+pub fn encode_member(group: &Group, id: &str) -> Option<Vec<u8>> {
+    group.consumer()?.members.get(id).map(modern::encode_member)
+}
+
+pub fn encode_classic(group: &ClassicGroup, used_millis: i64) -> Vec<u8> {
     let mut out = Writer::default();
-    out.i8(1).i32(group.generation).i64(group.used_millis);
+    out.i8(1).i32(group.generation).i64(used_millis);
     out.string(&group.kind).string(&group.protocol).string(&group.leader);
     out.array(&group.members, |out, (id, Member { profile, assignment, .. })| {
-        out.string(id)
-            .nullable_string(profile.instance.as_deref())
-            .string(&profile.client)
-            .string(&profile.host);
-        out.i32(profile.session_millis).i32(profile.rebalance_millis);
-        out.array(&profile.protocols, |out, (name, metadata)| out.string(name).bytes(metadata))
-            .bytes(assignment)
+        profile.encode(out.string(id));
+        out.bytes(assignment)
     });
     out.0
 }
 
-/// The sessions of the members begin again at `now`.
-pub fn decode_group(bytes: &[u8], now: Instant) -> Decoded<Group> {
+/// Reads the group whose own value is `bytes`. The sessions of its members begin again at `now`.
+pub fn load_group(values: &Values, name: &str, bytes: &[u8], now: Instant) -> Decoded<Group> {
+    let mut input = Reader::of_stored(bytes);
+    if input.i8()? != modern::GROUP_VERSION {
+        let (classic, used_millis) = decode_classic(bytes, now)?;
+        return Ok(Group { protocol: Protocol::Classic(classic), used_millis, ..Group::default() });
+    }
+    let (mut consumer, used_millis) = modern::decode_group(&mut input)?;
+    let prefix = members_prefix(name);
+    for (key, bytes) in values.starting_with(&prefix) {
+        modern::load_member(&mut consumer, key.strip_prefix(&prefix).unwrap_or_default(), &bytes, now)?;
+    }
+    Ok(Group { protocol: Protocol::Consumer(consumer), used_millis, ..Group::default() })
+}
+
+/// Also returns when the group was last used.
+pub fn decode_classic(bytes: &[u8], now: Instant) -> Decoded<(ClassicGroup, i64)> {
     let mut input = versioned(bytes)?;
-    let (generation, used_millis) = (input.i32()?, input.i64()?);
-    let (kind, protocol, leader) = (input.string()?, input.string()?, input.string()?);
+    let generation = input.i32()?;
+    let used_millis = input.i64()?;
+    let mut group = ClassicGroup {
+        generation,
+        kind: input.string()?,
+        protocol: input.string()?,
+        leader: input.string()?,
+        ..ClassicGroup::default()
+    };
     let members = input.array(|input| {
-        let (id, instance, client, host) =
-            (input.string()?, input.nullable_string()?, input.string()?, input.string()?);
-        let (session_millis, rebalance_millis) = (input.i32()?, input.i32()?);
-        let protocols = input.array(|input| Ok((input.string()?, input.bytes()?.to_vec())))?;
-        let profile = Profile { instance, client, host, session_millis, rebalance_millis, protocols };
+        let id = input.string()?;
+        let profile = Profile::decode(input)?;
         Ok((id, Member::new(profile, input.bytes()?.to_vec(), now)))
     })?;
-    let phase = if members.is_empty() { Phase::Empty } else { Phase::Stable };
-    let members = members.into_iter().collect();
-    Ok(Group { phase, generation, kind, protocol, leader, members, used_millis, ..Group::default() })
+    group.phase = if members.is_empty() { Phase::Empty } else { Phase::Stable };
+    group.members = members.into_iter().collect();
+    Ok((group, used_millis))
 }

@@ -5,12 +5,12 @@ use std::time::Duration;
 use tokio::sync::oneshot::{self, Receiver};
 use tokio::time::Instant;
 
-use super::group::{Claim, Group, Join, Joined, Phase, Profile, Synced};
-use super::stored::{Committed, decode_group, encode_group, offset_key, offsets_prefix};
+use super::classic::{Claim, ClassicGroup, Join, Joined, Phase, Profile, Synced};
+use super::stored::{Committed, decode_classic, encode_classic, offset_key, offsets_prefix};
 use crate::protocol::codes;
 
 struct Scene {
-    group: Group,
+    group: ClassicGroup,
     now: Instant,
     can_skip_assignment: bool,
 }
@@ -23,7 +23,7 @@ fn claim(member: &str, generation: i32) -> Claim {
 
 impl Scene {
     fn empty() -> Scene {
-        Scene { group: Group::default(), now: Instant::now(), can_skip_assignment: false }
+        Scene { group: ClassicGroup::default(), now: Instant::now(), can_skip_assignment: false }
     }
 
     /// A stable group in generation 1. The first member leads, and each has its id as its assignment.
@@ -203,8 +203,8 @@ fn a_new_coordinator_continues_a_stored_group() {
         b"\x01\0\0\0\x01\0\0\0\0\0\0\0\0\0\x08consumer\0\x05range\0\x02s1\0\0\0\x01\0\x02s1\0\x01s\0\0\0\0\
                    \0\0\x27\x10\0\0\x75\x30\0\0\0\x01\0\x05range\0\0\0\x09\0\0\0\0\0\x01\0\x01a\0\0\0\x02s1";
     let mut scene = Scene::stable(&["s1"]);
-    assert_eq!(encode_group(&scene.group), stored);
-    scene.group = decode_group(stored, scene.now).unwrap();
+    assert_eq!(encode_classic(&scene.group, 0), stored);
+    scene.group = decode_classic(stored, scene.now).unwrap().0;
     assert_eq!(
         (scene.heartbeat("s1", 1), scene.sync("s1", 1).try_recv()),
         (codes::NONE, Ok(Ok(b"s1".to_vec())))

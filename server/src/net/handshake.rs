@@ -182,8 +182,9 @@ impl Stranger<'_> {
             let (header, request) = self.request().await?;
             let (reply, exchange) = match request {
                 Request::ApiVersions(request) => {
-                    let level = self.port.stage.borrow().node.as_ref().map_or(0, |node| node.level());
-                    (header.frame(&session::api_versions(&header, &request, None, level)), None)
+                    let stage = self.port.stage.borrow().clone();
+                    let offer = session::Offer::of(stage.node.as_deref(), stage.broker.as_deref());
+                    (header.frame(&session::api_versions(&header, &request, None, offer)), None)
                 }
                 Request::SaslHandshake(request) => {
                     let exchange = Exchange::new(&request.mechanism);

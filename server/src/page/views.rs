@@ -14,8 +14,8 @@ use super::query::Query;
 use super::table::{ROWS, first_rows};
 use crate::api::configs::of_topic;
 use crate::broker::Broker;
-use crate::groups::consumers;
-use crate::groups::stored::{decode_group, group_key};
+use crate::groups::group::MemberSummary;
+use crate::groups::stored::{group_key, load_group};
 use crate::protocol::codes::Answer;
 use crate::security::rights::{Operation, Resource, Rights};
 use crate::status::Length;
@@ -275,7 +275,10 @@ impl<'a> View<'a> {
             })
         });
         let names = topics.iter().flatten().map(|topic| topic.name.as_str()).collect();
-        let members = self.broker.and_then(|broker| members_of(broker, name, &names)).unwrap_or_default();
+        let members = self
+            .broker
+            .and_then(|broker| members_of(broker, name, &names, &locator(&self.now.topics)))
+            .unwrap_or_default();
         Some(json!({
             "group": self.group_row(name, group, &topics),
             "members": self.rows("members", members),
@@ -322,19 +325,24 @@ fn configs_of(broker: &Broker, name: &str) -> Answer<Vec<Value>> {
 }
 
 /// The members, each with the first of its partitions in the `topics`.
-fn members_of(broker: &Broker, name: &str, topics: &HashSet<&str>) -> Option<Vec<Value>> {
-    let group = decode_group(&broker.registry.log.value(&group_key(name)).ok()??, Instant::now()).ok()?;
-    let rows = group.members.iter().map(|(id, member)| {
-        let assigned = consumers::assignment(&member.assignment).filter(|_| group.kind == consumers::KIND);
-        let mut assigned = assigned.unwrap_or_default();
+fn members_of(
+    broker: &Broker,
+    name: &str,
+    topics: &HashSet<&str>,
+    all: &positions::Locator<'_>,
+) -> Option<Vec<Value>> {
+    let values = broker.registry.log.all_values().ok()?;
+    let group = load_group(&values, name, &values.get(&group_key(name))?, Instant::now()).ok()?;
+    let members = group.members(|topic| all.name_of(topic));
+    let rows = members.into_iter().map(|MemberSummary { id, profile, mut assigned }| {
         assigned.retain(|(topic, partitions)| topics.contains(topic.as_str()) && !partitions.is_empty());
         let count: usize = assigned.iter().map(|(_, partitions)| partitions.len()).sum();
         assigned.truncate(ROWS / 10);
         assigned.iter_mut().for_each(|(_, partitions)| partitions.truncate(ROWS / 4));
         json!({
             "id": cut(id),
-            "client": cut(&member.profile.client),
-            "host": member.profile.host,
+            "client": cut(&profile.client),
+            "host": profile.host,
             "count": count,
             "assigned": assigned,
         })

@@ -75,9 +75,14 @@ pub const PRODUCER_FENCED: Code = 90;
 pub const UNKNOWN_TOPIC_ID: Code = 100;
 pub const TRANSACTIONAL_ID_NOT_FOUND: Code = 105;
 pub const FETCH_SESSION_TOPIC_ID_ERROR: Code = 106;
+pub const FENCED_MEMBER_EPOCH: Code = 110;
+pub const UNRELEASED_INSTANCE_ID: Code = 111;
+pub const UNSUPPORTED_ASSIGNOR: Code = 112;
+pub const STALE_MEMBER_EPOCH: Code = 113;
 pub const MISMATCHED_ENDPOINT_TYPE: Code = 114;
 pub const UNSUPPORTED_ENDPOINT_TYPE: Code = 115;
 pub const TRANSACTION_ABORTABLE: Code = 120;
+pub const INVALID_REGULAR_EXPRESSION: Code = 128;
 pub const REBOOTSTRAP_REQUIRED: Code = 129;
 
 /// An error for a client. Only some answers have room for the message.

@@ -84,7 +84,10 @@ apis! {
     60 DescribeCluster(DescribeClusterRequest) 0..=2, flexible 0;
     61 DescribeProducers(DescribeProducersRequest) 0..=0, flexible 0;
     65 DescribeTransactions(DescribeTransactionsRequest) 0..=0, flexible 0;
-    66 ListTransactions(ListTransactionsRequest) 0..=1, flexible 0;
+    66 ListTransactions(ListTransactionsRequest) 0..=2, flexible 0;
+    68 ConsumerGroupHeartbeat(ConsumerGroupHeartbeatRequest) 0..=1, flexible 0;
+    69 ConsumerGroupDescribe(ConsumerGroupDescribeRequest) 0..=1, flexible 0;
+    74 ListConfigResources(ListConfigResourcesRequest) 0..=1, flexible 0;
     75 DescribeTopicPartitions(DescribeTopicPartitionsRequest) 0..=0, flexible 0;
 }
 

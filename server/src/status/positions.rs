@@ -11,10 +11,12 @@ use stonelog_cluster::kafka::Values;
 use tokio::time::Instant;
 
 use crate::budgets::prefixes::{Tally, prefix_of};
-use crate::groups::stored::{GROUP, decode_group, group_key, offsets_prefix};
-use crate::groups::{self, Committed, consumers, parse_offset_key, rebalances};
+use crate::groups::stored::{GROUP, group_key, load_group, offsets_prefix};
+use crate::groups::{self, Committed, parse_offset_key, rebalances};
 use crate::protocol::codes::Answer;
+use crate::protocol::wire::Uuid;
 use crate::registry::Registry;
+use crate::topics::topic::Topic;
 
 /// For the groups without members. Finding a group's offsets counts as [`SEARCH_COST`] more.
 const MOST_OFFSETS: usize = 200_000;
@@ -38,17 +40,27 @@ pub struct Group {
     pub rank: usize,
 }
 
-/// For each topic: its index in the snapshot, its id, and its number of partitions.
-pub struct Locator<'a>(HashMap<&'a str, (usize, i64, usize)>);
+pub struct Locator<'a> {
+    /// For each topic: its index in the snapshot, its id, and its number of partitions.
+    by_name: HashMap<&'a str, (usize, i64, usize)>,
+    names: HashMap<Uuid, &'a str>,
+}
 
 impl<'a> Locator<'a> {
     pub fn new(topics: impl Iterator<Item = (&'a str, i64, usize)>) -> Locator<'a> {
-        Locator(topics.enumerate().map(|(index, (name, id, count))| (name, (index, id, count))).collect())
+        let by_name: HashMap<_, _> =
+            topics.enumerate().map(|(index, (name, id, count))| (name, (index, id, count))).collect();
+        let names = by_name.iter().map(|(name, (_, id, _))| (Topic::uuid_of(*id), *name)).collect();
+        Locator { by_name, names }
+    }
+
+    pub fn name_of(&self, topic: Uuid) -> Option<&'a str> {
+        self.names.get(&topic).copied()
     }
 
     /// The indexes of the topic and of the partition, if that exists.
     fn locate(&self, topic: &str, partition: i32, id: Option<i64>) -> Option<(usize, usize)> {
-        let (index, own_id, count) = *self.0.get(topic)?;
+        let (index, own_id, count) = *self.by_name.get(topic)?;
         let partition = usize::try_from(partition).ok().filter(|partition| *partition < count)?;
         id.is_none_or(|id| id == own_id).then_some((index, partition))
     }
@@ -56,10 +68,8 @@ impl<'a> Locator<'a> {
 
 /// The partitions that the members of a group have.
 fn assigned(stored: &groups::group::Group, topics: &Locator<'_>) -> Vec<(usize, usize)> {
-    let readers = stored.members.values().filter(|_| stored.kind == consumers::KIND);
     let mut all = Vec::new();
-    for (topic, partitions) in
-        readers.filter_map(|member| consumers::assignment(&member.assignment)).flatten()
+    for (topic, partitions) in stored.members(|id| topics.name_of(id)).into_iter().flat_map(|it| it.assigned)
     {
         all.extend(partitions.into_iter().filter_map(|partition| topics.locate(&topic, partition, None)));
     }
@@ -76,13 +86,13 @@ struct Summary {
 }
 
 impl Summary {
-    fn of(name: &str, bytes: &[u8], topics: &Locator<'_>) -> Summary {
+    fn of(values: &Values, name: &str, bytes: &[u8], topics: &Locator<'_>) -> Summary {
         // A group that cannot be read still has offsets.
-        let stored = decode_group(bytes, Instant::now()).unwrap_or_default();
+        let stored = load_group(values, name, bytes, Instant::now()).unwrap_or_default();
         Summary {
             name: name.to_string(),
-            members: stored.members.len(),
-            state: stored.phase.name(),
+            members: stored.member_count(),
+            state: stored.state_name(),
             used_millis: stored.used_millis,
             assigned: assigned(&stored, topics),
         }
@@ -122,7 +132,7 @@ pub fn of_all(registry: &Registry, topics: &Locator<'_>) -> Answer<BTreeMap<Stri
     values.for_each(GROUP, |key, bytes| {
         let name = key.strip_prefix(GROUP).unwrap_or(key);
         counts.add(prefix_of(name), 1);
-        summaries.push(Summary::of(name, bytes, topics));
+        summaries.push(Summary::of(&values, name, bytes, topics));
     });
     summaries
         .sort_by_cached_key(|it| (it.members == 0, counts.of(prefix_of(&it.name)), Reverse(it.used_millis)));
@@ -145,7 +155,7 @@ pub fn of_all(registry: &Registry, topics: &Locator<'_>) -> Answer<BTreeMap<Stri
 /// Reads a group that a snapshot has left out.
 pub fn of_one(registry: &Registry, name: &str, topics: &Locator<'_>) -> Option<Group> {
     let values = registry.log.all_values().ok()?;
-    let summary = Summary::of(name, &values.get(&group_key(name))?, topics);
+    let summary = Summary::of(&values, name, &values.get(&group_key(name))?, topics);
     let (positions, _) = summary.positions(&values, topics);
     Some(Group { members: summary.members, state: summary.state, positions, is_unread: false, rank: 0 })
 }

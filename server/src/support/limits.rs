@@ -58,6 +58,9 @@ pub const GROUP_MEMBERS: usize = 1000;
 pub const GROUP_BYTES: usize = 16 << 20;
 /// Those of all groups.
 pub const MEMBERS_BYTES: usize = small_in_tests(96 << 10, 64 << 20);
+/// A client's regular expression, as text and compiled.
+pub const PATTERN_BYTES: usize = 4096;
+pub const COMPILED_PATTERN_BYTES: usize = 512 << 10;
 /// The metadata of one committed offset.
 pub const COMMIT_METADATA_BYTES: usize = 4096;
 pub const TRANSACTIONAL_ID_BYTES: usize = 1024;

@@ -4,7 +4,7 @@
 //! | module | what it does |
 //! |---|---|
 //! | `search` | makes random stories, shrinks those that fail, and replays the saved ones |
-//! | `cases`, `declared`, `years` | scripts for what no story can say |
+//! | `cases`, `declared`, `groups`, `years` | scripts for what no story can say |
 //! | `story`, `steps` | a run as text, and what each of its steps does |
 //! | `archive` | a faulty bucket, and restores of any moment |
 //! | `operator`, `recovery` | follow the printed advice |
@@ -20,6 +20,7 @@ mod clients;
 mod declared;
 mod dice;
 mod disks;
+mod groups;
 mod judge;
 mod operator;
 mod recovery;

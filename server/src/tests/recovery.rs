@@ -141,6 +141,7 @@ fn on_survivors(world: &World) -> Recovery {
 
 /// Runs a command that the advice has named on a stopped node, and goes on until nodes run again.
 pub async fn follow(world: &mut World, machine: usize, command: &str) -> Verdict {
+    world.members.owners.borrow_mut().is_recovering = true;
     if command.starts_with("stonelogd backup") {
         return merge_survivors(world).await;
     }
@@ -212,6 +213,7 @@ async fn restore_backups(world: &mut World) -> Verdict<usize> {
 
 pub async fn restore_after_disaster(world: &mut World) -> Verdict {
     world.history.note("all machines are lost");
+    world.members.owners.borrow_mut().is_recovering = true;
     world.archive.may_lack_records = true;
     (1..=MACHINES).for_each(|machine| world.wipe(machine, State::Unused));
     super::steps::faults::end(world);

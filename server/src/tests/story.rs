@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::archive::bucket::Condition;
 use super::archive::harm::Harm;
 use super::clients::admin::Cleanup;
+use super::clients::member::Kind;
 use super::disks::Damage;
 use super::steps::floods::Excess;
 
@@ -84,6 +85,8 @@ pub enum Step {
         cleanup: Cleanup,
     },
 
+    /// What happens to the member of a consumer group with this name.
+    Member(char, MemberStep),
     /// A careless program takes this without end, beside a steady one.
     Flood(Excess),
 
@@ -129,6 +132,15 @@ pub enum Step {
     Rest,
     /// Ends the faults, follows the advice, and judges everything. Each story ends with this.
     Heal,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub enum MemberStep {
+    Start(Kind),
+    Leave,
+    Kill,
+    /// Stops it for this many milliseconds. Then it commits as if nothing had happened.
+    Freeze(u64),
 }
 
 /// A request of the admin client.

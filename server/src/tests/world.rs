@@ -21,9 +21,11 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::archive::Archive;
 use super::clients::connection::Client;
+use super::clients::member::SESSION;
 use super::dice::{chance, random};
 use super::disks::Backup;
 use super::judge::model::{Model, Shared};
+use super::steps::members::Members;
 use super::steps::overlaps::{Action, Overlap, Within};
 use super::story::{Setup, Step};
 use super::traffic::Traffic;
@@ -170,6 +172,7 @@ pub struct World {
     pub model: Shared,
     pub network: Arc<Network>,
     pub traffic: Traffic,
+    pub members: Members,
     pub archive: Archive,
     /// The topics in the settings file.
     pub declared: Vec<Declared>,
@@ -243,6 +246,7 @@ impl World {
             has_extra_message,
             history: History { begun: Instant::now(), record },
             traffic: Traffic::new(seed, &setup.transactors, &model),
+            members: Members::default(),
             model,
             archive: Archive::default(),
             declared: Vec::new(),
@@ -393,10 +397,12 @@ impl World {
         self.machines[machine].line = format!(
             "stonelogd {command} --data /data --id {id} --listen {} --peer-advertise 127.0.0.{machine}:10092 \
              --peers={} --move-rate {} --auto-create false --group-initial-rebalance-delay-ms 100 \
+             --group-consumer-session-timeout-ms {} --group-consumer-heartbeat-interval-ms 1000 \
              --journal true --transaction-max-timeout-ms {} {}",
             address(machine),
             peers.join(","),
             self.move_rate,
+            SESSION.as_millis(),
             LONGEST_TIMEOUT.as_millis(),
             self.archive.flags,
         );

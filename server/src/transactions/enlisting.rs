@@ -12,7 +12,7 @@ use super::metadata::ProducerIdAndEpoch;
 use super::refusals::{ATTEMPTS, ask_again, check_disk, refuse};
 use super::stored::{COMMITS, Enlistment, Target, Transaction, Values, metadata_key, set_last_commit};
 use crate::budgets::Claimant;
-use crate::groups::group::Claim;
+use crate::groups::classic::Claim;
 use crate::groups::stored::{pending_key, pending_prefix};
 use crate::groups::{Coordinator, Offset};
 use crate::protocol::codes::{self, Code};

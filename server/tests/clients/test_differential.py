@@ -13,7 +13,8 @@ from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
 import jvm
-from differential import acls, admin, compacted, frames, groups, logs, permissions, tools, transactions
+from differential import acls, admin, compacted, consumer_groups, frames, groups, logs, permissions, tools
+from differential import transactions
 from differential.compare import compare
 from differential.intended import INTENDED, LAST_VERSIONS, RULES, WITH_PERMISSIONS
 from differential.session import Session, codes, offered, warm_up, with_schemas
@@ -23,7 +24,7 @@ from harness import Cluster
 REPLAY = os.environ.get("STONELOG_SEED")
 SEEDS = [int(REPLAY)] if REPLAY else range(1, 21 if os.environ.get("STONELOG_FULL") == "1" else 2)
 SEQUENCES = logs.SEQUENCES + admin.SEQUENCES + groups.SEQUENCES + compacted.SEQUENCES
-SEQUENCES += frames.SEQUENCES + tools.SEQUENCES + transactions.SEQUENCES
+SEQUENCES += frames.SEQUENCES + tools.SEQUENCES + transactions.SEQUENCES + consumer_groups.SEQUENCES
 ACLS = {"CreateAcls", "DescribeAcls", "DeleteAcls"}
 # On a port without SASL, these can only fail.
 SASL = {"SaslHandshake", "SaslAuthenticate"}
@@ -34,6 +35,11 @@ KAFKA = {
     "log.initial.task.delay.ms": 2_000_000_000,
     "offsets.commit.timeout.ms": 600_000,
     "request.timeout.ms": 600_000,
+    "group.consumer.session.timeout.ms": 1_800_000,
+    "group.consumer.max.session.timeout.ms": 1_800_000,
+    # Otherwise, Kafka runs its assignor in the background, and only once a second.
+    "group.consumer.assignor.offload.enable": "false",
+    "group.consumer.assignment.interval.ms": 0,
     # These only save time.
     "log.cleaner.backoff.ms": 200,
     "controller.quorum.append.linger.ms": 0,
@@ -74,7 +80,7 @@ class Comparison(unittest.TestCase):
         cls.addClassCleanup(kafka.close)
         cls.addClassCleanup(cluster.close)
         kafka.start()
-        cluster.start(1, *flags)
+        cluster.start(1, "--group-consumer-session-timeout-ms", "1800000", *flags)
         kafka.wait()
         cls.addresses = kafka.address, cluster.servers
         for address in cls.addresses:

@@ -72,8 +72,6 @@ class JavaFeatures(Case):
         self.addCleanup(self.step, "close", 0)
         ended = self.step("transact", 0, "transactional.id=x", "transaction.timeout.ms=3600001")
         self.assert_fails(ended, "Exception.*transaction timeout is larger")
-        ended = self.step("consume", 1, "group.id=g", "group.protocol=consumer")
-        self.assert_fails(ended, "UnsupportedVersionException.*group.protocol=classic")
         self.assert_fails(self.step("share", 0, "group.id=s"), "UnsupportedVersionException.*(?i:share)")
 
     def test_the_group_protocol_of_streams_gets_a_final_error(self):

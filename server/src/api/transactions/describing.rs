@@ -12,6 +12,7 @@ use crate::protocol::codes::{self, Answer, Code, code_of, message_of};
 use crate::protocol::messages::*;
 use crate::registry::with_timeout;
 use crate::security::rights::{Operation, Resource};
+use crate::support::pattern::Pattern;
 use crate::topics::topic::check_name;
 use crate::transactions::metadata::TransactionMetadata;
 use crate::transactions::stored::{Transaction, Values};
@@ -72,9 +73,16 @@ pub async fn describe(
 
 /// A client asks every node, so only the coordinator lists anything.
 pub async fn list(caller: &Caller<'_>, request: ListTransactionsRequest) -> ListTransactionsResponse {
+    let text = request.transactional_id_pattern.as_deref().filter(|text| !text.is_empty());
+    let Ok(pattern) = text.map(Pattern::new).transpose() else {
+        return ListTransactionsResponse {
+            error_code: codes::INVALID_REGULAR_EXPRESSION,
+            ..Default::default()
+        };
+    };
     let all = match catch_up(caller).await {
         Err(codes::NOT_COORDINATOR) if caller.broker.registry.log.leader().is_some() => Some(Vec::new()),
-        current => current.ok().and_then(|()| listed(caller, &request).ok()),
+        current => current.ok().and_then(|()| listed(caller, &request, pattern.as_ref()).ok()),
     };
     let mut unknown_state_filters = distinct(request.state_filters, String::clone);
     unknown_state_filters.retain(|state| !STATES.contains(&state.as_str()));
@@ -87,7 +95,11 @@ pub async fn list(caller: &Caller<'_>, request: ListTransactionsRequest) -> List
     }
 }
 
-fn listed(caller: &Caller<'_>, request: &ListTransactionsRequest) -> Answer<Vec<ListedTransaction>> {
+fn listed(
+    caller: &Caller<'_>,
+    request: &ListTransactionsRequest,
+    pattern: Option<&Pattern>,
+) -> Answer<Vec<ListedTransaction>> {
     let registry = &caller.broker.registry;
     let millis = registry.now_millis();
     let producers: BTreeSet<&i64> = request.producer_id_filters.iter().collect();
@@ -106,7 +118,8 @@ fn listed(caller: &Caller<'_>, request: &ListTransactionsRequest) -> Answer<Vec<
         let is_wanted = (producers.is_empty() || producers.contains(&producer_id))
             && (states.is_empty() || states.contains(state))
             && (request.duration_filter < 0 || age > request.duration_filter)
-            && caller.rights.allows(Operation::Describe, Resource::Transaction(&now.id));
+            && caller.rights.allows(Operation::Describe, Resource::Transaction(&now.id))
+            && pattern.is_none_or(|pattern| pattern.matches(&now.id));
         is_wanted.then(|| ListedTransaction {
             transactional_id: now.id,
             producer_id,

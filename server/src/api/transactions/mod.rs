@@ -8,7 +8,7 @@ pub mod describing;
 use super::Caller;
 use super::groups::code;
 use super::offsets::{Wishes, find, with_partition};
-use crate::groups::group::Claim;
+use crate::groups::classic::Claim;
 use crate::protocol::codes::{self, Code};
 use crate::protocol::messages::*;
 use crate::registry::random_id;
@@ -142,7 +142,7 @@ pub async fn commit_offsets(caller: &Caller<'_>, request: TxnOffsetCommitRequest
         codes::PRODUCER_FENCED => codes::INVALID_PRODUCER_EPOCH,
         codes::CONCURRENT_TRANSACTIONS => codes::COORDINATOR_NOT_AVAILABLE,
         codes::TRANSACTION_ABORTABLE if version < 4 => codes::INVALID_TXN_STATE,
-        codes::GROUP_ID_NOT_FOUND if version < 6 => codes::ILLEGAL_GENERATION,
+        codes::GROUP_ID_NOT_FOUND | codes::STALE_MEMBER_EPOCH if version < 6 => codes::ILLEGAL_GENERATION,
         code => code,
     });
     let result = |OffsetCommitResponseTopic { name, topic_id, partitions }| TxnTopicResult {

@@ -58,7 +58,7 @@ function plot(group) {
 // The lag is too low while a partition does not answer.
 const lagOf = (group) => (group.silent && group.lag != null ? "\u2265 " : "") + count(group.lag);
 
-const toneOf = (group) => (group.state.endsWith("Rebalance") ? "warning" : "");
+const toneOf = (group) => (["Empty", "Stable"].includes(group.state) ? "" : "warning");
 const phaseOf = (group) => (toneOf(group) ? "rebalancing" : group.state.toLowerCase());
 
 function groupsTable({ rows, count: total }, empty) {

@@ -97,3 +97,21 @@ answer! {
         responses: Vec<AlterConfigsResourceResponse>,
     }
 }
+
+request! {
+    struct ListConfigResourcesRequest {
+        resource_types: Vec<i8> [1..],
+    }
+}
+
+answer! {
+    struct ListConfigResourcesResponse {
+        throttle_time_ms: i32,
+        error_code: i16,
+        config_resources: Vec<ConfigResource>,
+    }
+    struct ConfigResource {
+        resource_name: String,
+        resource_type: i8 [1..],
+    }
+}

@@ -11,6 +11,7 @@
 mod acls;
 mod cluster;
 mod configs;
+mod consumer_groups;
 mod groups;
 mod offsets;
 mod records;
@@ -21,6 +22,7 @@ mod transactions;
 pub use acls::*;
 pub use cluster::*;
 pub use configs::*;
+pub use consumer_groups::*;
 pub use groups::*;
 pub use offsets::*;
 pub use records::*;

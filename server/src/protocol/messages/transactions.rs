@@ -82,6 +82,7 @@ request! {
         state_filters: Vec<String>,
         producer_id_filters: Vec<i64>,
         duration_filter: i64 [1..] = -1,
+        transactional_id_pattern: Option<String> [2..],
     }
 }
 

@@ -29,7 +29,7 @@ macro_rules! with {
         $name { $($field $(: $value)?,)* ..Default::default() }
     };
 }
-pub(super) use with;
+pub(in crate::tests) use with;
 
 pub fn checked(code: Code) -> Answered<()> {
     if code == codes::NONE { Ok(()) } else { Err(code) }
@@ -125,7 +125,7 @@ impl Client {
         Ok(A::decode(&mut input).unwrap())
     }
 
-    async fn exchange(&mut self, to: &str, request: &[u8]) -> Option<Bytes> {
+    pub async fn exchange(&mut self, to: &str, request: &[u8]) -> Option<Bytes> {
         sleep(millis(1, 4)).await;
         let mut stream =
             self.open.remove(to).or_else(|| TcpStream::connect_from(self.host, self.user, to).ok())?;

@@ -18,7 +18,7 @@ use crate::tests::clients::connection::{Client, Content, Partition};
 use crate::tests::clients::producer::Producer;
 use crate::tests::clients::transactor::NAMES;
 use crate::tests::dice::{chance, pick};
-use crate::tests::steps::faults;
+use crate::tests::steps::{faults, members};
 use crate::tests::world::{Ended, SEGMENT_BYTES, SPARE, World, address, seconds};
 use crate::tests::{disks, operator};
 
@@ -89,6 +89,7 @@ pub async fn after_healing(world: &mut World) -> Verdict {
         [Reader::Alone, Reader::Group]
             .into_iter()
             .try_for_each(|reader| world.model.borrow().judge_reader(reader))?;
+        members::judge_rest(world, &listed).await.map_err(Failure::Late)?;
         check_leftovers(world, &probed)?;
         check_backup(world).await?;
         if let Some(line) = world.warnings().lines().next() {

@@ -6,6 +6,7 @@
 pub mod audit;
 pub mod losses;
 pub mod model;
+pub mod owners;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {

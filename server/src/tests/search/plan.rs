@@ -12,12 +12,13 @@ use stonelog_cluster::sim::Stream;
 use crate::tests::archive::bucket::Condition;
 use crate::tests::archive::harm::Harm;
 use crate::tests::clients::admin::Cleanup;
+use crate::tests::clients::member::Kind;
 use crate::tests::clients::transactor::NAMES;
 use crate::tests::dice::{self, below, between, chance, pick, shuffled};
 use crate::tests::disks::{self, Damage};
 use crate::tests::steps::floods::Excess;
 use crate::tests::steps::overlaps::{AIMED, Action, going_on};
-use crate::tests::story::{Archived, Fault, Request, Setup, Step};
+use crate::tests::story::{Archived, Fault, MemberStep, Request, Setup, Step};
 use crate::tests::world::{MACHINES, State, World};
 
 /// Each theme, and how many of 12 stories take it. A story takes only a few, so that rare steps meet often.
@@ -110,8 +111,17 @@ fn any_harm() -> Option<Harm> {
     })
 }
 
+fn any_member_step() -> Option<Step> {
+    let kind = Kind { is_classic: chance(3), is_static: chance(3), has_pattern: chance(3) };
+    let others = [MemberStep::Leave, MemberStep::Kill, MemberStep::Freeze(between(1000, 12_000))];
+    let step = if chance(2) { MemberStep::Start(kind) } else { pick(&others)? };
+    Some(Step::Member(pick(&['m', 'n', 'o'])?, step))
+}
+
 pub struct Planner {
     numbers: Arc<Stream>,
+    /// Only in the stories that have the members of a consumer group.
+    member_numbers: Option<Arc<Stream>>,
     actions: VecDeque<Action>,
     /// The steps of the action that is under way.
     ready: VecDeque<Step>,
@@ -129,7 +139,7 @@ pub struct Planner {
 }
 
 impl Planner {
-    /// The odd seeds have an archive.
+    /// The odd seeds have an archive, and each third seed has the members of a consumer group.
     pub fn new(seed: u64) -> (Setup, Planner) {
         let numbers = Arc::new(Stream::new(seed, "plan"));
         dice::with(numbers.clone(), || {
@@ -147,6 +157,7 @@ impl Planner {
             };
             let planner = Planner {
                 numbers,
+                member_numbers: seed.is_multiple_of(3).then(|| Arc::new(Stream::new(seed, "members"))),
                 actions: [Action::Create, Action::Rule].into_iter().chain(actions).collect(),
                 ready: VecDeque::new(),
                 last: None,
@@ -197,6 +208,11 @@ impl Planner {
     /// Lets the clients work for a moment.
     fn pause(&self, world: &World) -> Vec<Step> {
         let mut steps = vec![Step::Produce, Step::Consume(self.laziness)];
+        if let Some(numbers) = &self.member_numbers {
+            steps.extend(
+                dice::with(numbers.clone(), || [any_member_step(), any_member_step()]).into_iter().flatten(),
+            );
+        }
         if world.is_request_open {
             return steps;
         }

@@ -74,6 +74,10 @@ stories! {
     addresses_share_connections: AddressesShareConnections breaks 12,
     quiet_ids_stay: QuietIdsStay breaks 12,
     running_programs_have_reserve: RunningProgramsHaveReserve breaks 12,
+    assignments_stored_first: AssignmentsStoredFirst breaks 13,
+    commits_check_epochs: CommitsCheckEpochs breaks 13,
+    owners_release_first: OwnersReleaseFirst breaks 13,
+    silent_members_expire: SilentMembersExpire breaks 14,
 }
 
 /// These stories have failed without any broken rule.

@@ -5,6 +5,7 @@
 
 pub mod faults;
 pub mod floods;
+pub mod members;
 pub mod overlaps;
 mod requests;
 
@@ -41,6 +42,7 @@ pub async fn take(world: &mut World, step: Step) -> Verdict {
     if let Some(action) = action.filter(|_| has_acted) {
         world.count_overlaps(action);
     }
+    world.members.owners.borrow().verdict()?;
     world.model.borrow_mut().violation.take().map_or(Ok(()), Err)
 }
 
@@ -81,6 +83,7 @@ async fn act(world: &mut World, step: Step) -> Verdict<bool> {
         | Step::Bucket(_)
         | Step::Harm(_)
         | Step::Clock { .. } => return archive::steps::take(world, step).await,
+        Step::Member(name, step) => return Ok(members::take(world, name, step)),
         Step::Flood(excess) => return floods::flood(world, excess).await,
         Step::Fault(fault) => return Ok(faults::cause(world, fault).await),
         Step::EndFaults => {

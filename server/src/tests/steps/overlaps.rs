@@ -102,7 +102,9 @@ impl Action {
     /// `None` for the steps between two actions.
     pub fn of(step: &Step) -> Option<Action> {
         Some(match step {
-            Step::Produce | Step::Consume(_) | Step::Wait(_) | Step::Impatience(_) => return None,
+            Step::Member(..) | Step::Produce | Step::Consume(_) | Step::Wait(_) | Step::Impatience(_) => {
+                return None;
+            }
             Step::AwaitPass | Step::AwaitEndOfPass | Step::AwaitArchive => return None,
             Step::InterruptBackup(_) => return None,
             Step::Rounds(_) | Step::Write | Step::Send { .. } => Action::Write,

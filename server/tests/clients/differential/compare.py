@@ -33,7 +33,9 @@ KEYS = (
 ORDERED = {"Synonyms"}
 # The lists whose items have no single key.
 SETS = {("DescribeAcls", "Resources"), ("DescribeAcls", "Acls"), ("DeleteAcls", "MatchingAcls")}
-SETS |= {("DescribeTransactions", "Partitions")}
+SETS |= {("DescribeTransactions", "Partitions"), ("ListConfigResources", "ConfigResources")}
+SETS |= {("ConsumerGroupHeartbeat", "Partitions"), ("ConsumerGroupDescribe", "Partitions")}
+SETS |= {("ConsumerGroupDescribe", "SubscribedTopicNames")}
 # The lists in which a server may name what belongs to other sequences.
 LISTINGS = {
     ("Metadata", "Topics"): "Name",
@@ -65,7 +67,7 @@ class Names:
                 if topic.id != UNKNOWN_ID:
                     self.learn("TopicId", topic.id, f"id of {name}")
             answer = step.answer or {}
-            if step.api == "JoinGroup" and answer.get("MemberId") not in (
+            if step.api in ("JoinGroup", "ConsumerGroupHeartbeat") and answer.get("MemberId") not in (
                 "",
                 None,
                 step.request.get("MemberId"),
@@ -93,6 +95,8 @@ class Names:
             value = [{**it, "Timestamp": "<time>"} if it["Flags"] & CONTROL else it for it in unpack(value)]
         if (step.api, key) == ("Fetch", "Responses"):
             value = merged(value)
+        if key == "ConfigResources":
+            value = [it for it in value if it["ResourceName"].startswith((self.session.prefix, "1"))]
         if isinstance(value, list):
             names_topics = step.request.get("Topics") or step.request.get("TopicPartitions")
             if (name := LISTINGS.get((step.api, key))) and not names_topics:

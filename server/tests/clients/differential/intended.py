@@ -11,7 +11,7 @@ from .session import codes
 from .wire import CLOSED, api_names
 
 TOPIC_SOURCE = 1
-LAST_VERSIONS = {"AddPartitionsToTxn": 3, "ListTransactions": 1}
+LAST_VERSIONS = {"AddPartitionsToTxn": 3}
 
 
 def answers(d, kafka, ours):
@@ -179,6 +179,32 @@ def untold_leader(d):
     return d.step.note == "a follower has joined under an untold leader" and answers(d, {0}, {27})
 
 
+def waiting_members(d):
+    return (d.field, d.kafka, d.ours) == ("ConsumerGroupHeartbeat.HeartbeatIntervalMs", 5000, 500)
+
+
+def members_without_a_group(d):
+    is_heartbeat = d.step.api == "ConsumerGroupHeartbeat" and d.step.request["MemberEpoch"] > 0
+    return is_heartbeat and answers(d, {69}, {25})
+
+
+def repeated_joins(d):
+    return d.step.note == "a static member repeats its join" and answers(d, {111}, {0})
+
+
+def unnamed_instances(d):
+    return d.step.note == "a static member leaves without its instance id" and answers(d, {42}, {0})
+
+
+def short_sessions(d):
+    return d.step.note == "a session of 1000 ms" and answers(d, {26}, {25})
+
+
+def broker_loggers(d):
+    is_listed = d.field == "ListConfigResources.ConfigResources" and d.ours == MISSING
+    return is_listed and d.kafka["ResourceType"] == 8
+
+
 def repeated_groups(d):
     return d.field in ("DescribeGroups.Groups", "OffsetFetch.Groups") and is_repeated(d) and d.ours == MISSING
 
@@ -246,16 +272,17 @@ INTENDED = {
     "A node leaves the brokers and the in-sync replicas after about 6 seconds of silence. A replica also "
     "leaves the in-sync replicas when it is 10 seconds behind.": [],
     "APIs and feature flags that the server lacks are not offered, so clients report them as unsupported. "
-    "ListTransactions takes no pattern. DescribeConfigs 0 still works.": [
+    "DescribeConfigs 0 still works.": [
         missing_apis,
         missing_versions,
         describe_configs_0,
     ],
-    "Some topic configs are [refused](#topics), and groups have none. A broker has only some configs. "
+    "Some topic configs are [refused](#topics), and groups and loggers have none. A broker has only some configs. "
     "All are read-only but its throttles, which limit nothing. "
     "A default can have other synonyms and another source. CreateTopics reports `TRUE` as `true`.": [
         refused_configs,
         missing_configs,
+        broker_loggers,
         broker_configs,
         synonyms,
         source_of_min_insync,
@@ -297,6 +324,16 @@ INTENDED = {
     ],
     "After a static leader has restarted with JoinGroup 8 or older, any member's join starts a "
     "rebalance. A request that names a group twice gets one answer for it.": [untold_leader, repeated_groups],
+    "A classic session can be as short as 1 second. `--group-min-session-timeout-ms 6000` gives Kafka's "
+    "limit.": [short_sessions],
+    "With `group.protocol=consumer`, a member that waits for a partition asks every half second. A static "
+    "member can repeat its join, and need not name its instance when it leaves. A member whose group is gone "
+    "gets `UNKNOWN_MEMBER_ID`, so that it joins again. `uniform` can choose other partitions.": [
+        waiting_members,
+        repeated_joins,
+        unnamed_instances,
+        members_without_a_group,
+    ],
     "Log dirs, moves, elections and a group's members show no topic that the user may not describe. An ACL's "
     "host must be an address or a range. A malformed ACL or filter fails alone. A replica id changes no "
     "right.": WITH_PERMISSIONS,

@@ -68,6 +68,8 @@ def about_groups(s, topics, groups):
         "OffsetFetch": {**group, "Topics": old, "Groups": [{"GroupId": it, "Topics": new} for it in groups]},
         "OffsetDelete": {**group, "Topics": partitions(s, topics, {})},
         "DescribeGroups": {"Groups": groups, "IncludeAuthorizedOperations": True},
+        "ConsumerGroupHeartbeat": {**member, "MemberEpoch": -1, "SubscribedTopicNames": topics},
+        "ConsumerGroupDescribe": {"GroupIds": groups, "IncludeAuthorizedOperations": True},
         "ListGroups": {},
         "DeleteGroups": {"GroupsNames": groups},
     }
@@ -95,6 +97,7 @@ def about_the_cluster():
         "SaslHandshake": {"Mechanism": "PLAIN"},
         "SaslAuthenticate": {"AuthBytes": b"\0a\0b"},
         "DescribeCluster": {"IncludeClusterAuthorizedOperations": True},
+        "ListConfigResources": {"ResourceTypes": [BROKER]},
         "CreateAcls": {"Creations": [rule]},
         "DescribeAcls": acls.EVERY_RULE,
         "DeleteAcls": {"Filters": [acls.only(rule)]},

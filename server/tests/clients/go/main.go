@@ -36,6 +36,10 @@ func record(number int) (key, value, header []byte) {
 }
 
 func main() {
+	if os.Args[1] == "member" {
+		member(os.Args[2:])
+		return
+	}
 	servers, topic := strings.Split(os.Args[3], ","), os.Args[4]
 	client := map[string]library{"franz-go": franz{servers, topic}, "sarama": ibm{servers, topic}}[os.Args[1]]
 	number := func(index int) int { return must(strconv.Atoi(os.Args[5+index])) }

@@ -1,0 +1,88 @@
+//! Scripts for consumer groups.
+
+use tokio::time::sleep;
+
+use super::cases::{check, create, run};
+use super::clients::connection::{Client, with};
+use super::clients::member::{Kind, Member, SESSION};
+use super::judge::Verdict;
+use super::steps;
+use super::story::Step;
+use super::world::{MACHINES, World, address, seconds};
+use super::{OLD_LEVEL, Variant, found};
+use crate::protocol::codes;
+use crate::protocol::messages::*;
+use crate::support::system::Rule;
+
+#[test]
+fn the_protocol_waits_for_the_last_upgrade() {
+    async fn offers(world: &World, machine: usize) -> bool {
+        let api_versions = [0, 18, 0, 0, 0, 0, 0, 0, 0xff, 0xff];
+        let answer = world.client().exchange(&address(machine), &api_versions).await.unwrap();
+        answer[10..].chunks(6).any(|api| api[..2] == [0, 68])
+    }
+
+    async fn join(world: &World) -> codes::Code {
+        let request = with!(ConsumerGroupHeartbeatRequest {
+            group_id: "g".into(),
+            member_id: "m".into(),
+            rebalance_timeout_ms: 1000,
+            subscribed_topic_names: Some(Vec::new()),
+            topic_partitions: Some(Vec::new()),
+        });
+        let mut client = world.client();
+        client.metadata().await.unwrap();
+        let to = client.coordinator(0).await.unwrap();
+        client
+            .call::<ConsumerGroupHeartbeatResponse>(&to, "ConsumerGroupHeartbeat", &request)
+            .await
+            .unwrap()
+            .error_code
+    }
+
+    async fn story(world: &mut World) -> Verdict {
+        found(world, 3, Some(OLD_LEVEL)).await?;
+        for machine in 1..=3 {
+            sleep(seconds(3)).await;
+            assert!(!offers(world, 1).await && !offers(world, 3).await);
+            assert_eq!(join(world).await, codes::UNSUPPORTED_VERSION);
+            steps::take(world, Step::Upgrade(machine)).await?;
+        }
+        sleep(seconds(3)).await;
+        assert!(offers(world, 1).await && offers(world, 3).await);
+        assert_eq!(join(world).await, codes::NONE);
+        Ok(())
+    }
+    check("upgrade node 3", |world| Box::pin(story(world)));
+}
+
+/// The coordinator pauses for less than a session. Then it hears only its member, which has paused too.
+#[test]
+fn a_deposed_coordinator_renews_no_session() {
+    async fn story(world: &mut World) -> Verdict {
+        found(world, 3, None).await?;
+        let (mut client, _) = create(world, &[], false).await;
+        let coordinator = client.coordinator(0).await.unwrap();
+        let old = (1..=3).find(|machine| address(*machine) == coordinator).unwrap();
+        let mut member = Member::new('m', Kind::default(), client, world.members.owners.clone());
+        member.beat().await;
+
+        world.tasks(old).unwrap().stop();
+        world.network.split(MACHINES, |node| node == old);
+        world.history.note("the coordinator pauses");
+        sleep(SESSION - seconds(1) / 2).await;
+        world.tasks(old).unwrap().go_on();
+        member.beat().await;
+
+        let others = Client::new((1..=3).filter(|machine| *machine != old).map(address).collect());
+        let mut successor = Member::new('n', Kind::default(), others, world.members.owners.clone());
+        for _ in 0..8 {
+            sleep(successor.beat().await).await;
+        }
+        let owners = world.members.owners.take();
+        owners.verdict()
+    }
+    check("the coordinator pauses", |world| Box::pin(story(world)));
+    let broken = run(&Variant::breaking(Rule::DeposedCoordinatorsRefuse), |world| Box::pin(story(world)));
+    assert_eq!(broken.verdict.map_err(|violation| violation.invariant), Err(13), "{}", broken.history);
+}
