@@ -48,6 +48,7 @@ wide               the cost of one record, with 500 idle partitions in the fetch
 tools              Kafka's own kafka-producer-perf-test and kafka-consumer-perf-test
 pass, keys, updates
                    compaction: time and p99 of a pass; memory for many keys; disk space
+members            group.protocol=consumer: the time of a rebalance, and the cost of 1,000 idle members
 archive            stonelogd at 50 MB/s with and without an archive; a restore against a download
 history            the requests of a restore of ten records, after a short and a long history
 registry           50,000 groups, 5 million offsets and 300,000 transactional ids; or registry-tenth

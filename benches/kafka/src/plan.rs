@@ -6,7 +6,7 @@ pub const DEFAULT_ROWS: &str = "disk, idle, 100-one-1, 1k-one-10, 100-16k-1, 1k-
     1k-16k-100-cold, 1k-16k-10-zstd, 1k-1m-1, 100-1m-10, 1k-1m-100, 1k-1m-10-zstd, latency, wide, tools, \
     spread-1, spread-20, spread-200, spread-1000, waiting, \
     txn-1, txn-64, pass, keys, updates, catch-up, busy, failover, archive, history, requests, \
-    registry-tenth, registry";
+    members, registry-tenth, registry";
 
 /// Ends the name of a row that has run with `--disk cloud`.
 pub const ON_CLOUD: &str = "-cloud";
@@ -39,6 +39,7 @@ pub enum Kind {
     Archive,
     History,
     Requests,
+    Members,
     /// With its full size divided by this.
     Registry(usize),
 }
@@ -63,6 +64,7 @@ impl Row {
             "requests" => Kind::Requests,
             "registry-tenth" => Kind::Registry(10),
             "registry" => Kind::Registry(1),
+            "members" => Kind::Members,
             "busy" => Kind::Busy,
             "failover" => Kind::Failover,
             _ => match name.strip_prefix("spread-") {
@@ -84,7 +86,7 @@ impl Row {
             Kind::CatchUp | Kind::Busy | Kind::Failover | Kind::Requests => {
                 nodes == 3 && server == "stonelogd"
             }
-            Kind::Idle | Kind::Wide | Kind::Pass | Kind::Keys | Kind::Updates => {
+            Kind::Idle | Kind::Wide | Kind::Pass | Kind::Keys | Kind::Updates | Kind::Members => {
                 nodes == 1 && server != "kafka-sync"
             }
         }

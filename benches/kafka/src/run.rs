@@ -96,6 +96,7 @@ impl Run<'_> {
                         | Kind::Archive
                         | Kind::History
                         | Kind::Requests
+                        | Kind::Members
                         | Kind::Registry(_)
                 );
             running.take_if(|cluster: &mut Cluster| alone || !cluster.runs());

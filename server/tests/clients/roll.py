@@ -12,6 +12,7 @@ import harness
 import test_chaos
 from differential import acls
 from differential.permissions import ADMIN, login
+from differential.session import offered
 from differential.wire import Connection
 from guarded import Guarded, call, topics_of
 from harness import run, until
@@ -294,6 +295,27 @@ class Archive(Archiving):
         self.assertEqual(self.restored().values("a"), [b"old", b"mixed"])
 
 
+class ConsumerProtocol(harness.Case):
+    def test_it_waits_for_the_last_upgrade_and_then_goes_on_from_old_offsets(self):
+        harness.STONELOGD = OLD
+        self.cluster.start(3), self.cluster.produce("a", [b"old", b"new"])
+        classic = self.cluster.consumer("g")
+        retried(classic.commit, offsets=[TopicPartition("a", 0, 1)], asynchronous=False)
+        classic.close()
+        harness.STONELOGD, (first, second, third) = NEW, self.cluster.nodes
+        for node in first, second:
+            node.stop(signal.SIGTERM), node.start(), node.wait()
+        until("the log says why", lambda: "lacks group.protocol=consumer. Upgrade all" in first.messages())
+        self.assertNotIn("ConsumerGroupHeartbeat", offered(first.address))
+        third.stop(signal.SIGTERM), third.start(), third.wait()
+        for node in self.cluster.nodes:
+            until("it is offered", lambda: "ConsumerGroupHeartbeat" in offered(node.address))
+        consumer = self.cluster.consumer("g", {"group.protocol": "consumer"})
+        self.addCleanup(consumer.close)
+        consumer.subscribe(["a"])
+        self.assertEqual(consumer.poll(harness.PATIENCE).value(), b"new")
+
+
 class FullRegistry(Limits):
     def coordinator(self):
         node, _ = until("a node coordinates", lambda: coordinator(self.node.address))
@@ -334,4 +356,4 @@ if __name__ == "__main__":
     more = ["Features"] if "--admins" in run(OLD, "--help").stdout else ["Compaction", "Placement"]
     more = [] if "level 8" in run(OLD, "--version").stdout else more
     more = ["FullRegistry"] if "level 9" in run(OLD, "--version").stdout else ["Transactions", *more]
-    unittest.main(defaultTest=["Roll.test_roll", "Archive", *more])
+    unittest.main(defaultTest=["Roll.test_roll", "Archive", "ConsumerProtocol", *more])

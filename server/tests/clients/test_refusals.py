@@ -28,9 +28,9 @@ CODES = {
     "CreatePartitions DescribeConfigs AlterConfigs IncrementalAlterConfigs DescribeTopicPartitions "
     "DescribeProducers",
     30: "FindCoordinator JoinGroup SyncGroup Heartbeat LeaveGroup OffsetCommit OffsetFetch OffsetDelete "
-    "DescribeGroups DeleteGroups",
+    "DescribeGroups DeleteGroups ConsumerGroupHeartbeat ConsumerGroupDescribe",
     31: "InitProducerId DescribeLogDirs AlterPartitionReassignments ListPartitionReassignments DescribeAcls "
-    "CreateAcls DeleteAcls ElectLeaders",
+    "CreateAcls DeleteAcls ElectLeaders ListConfigResources",
     34: "SaslHandshake SaslAuthenticate",
     53: "AddPartitionsToTxn AddOffsetsToTxn TxnOffsetCommit EndTxn DescribeTransactions",
 }

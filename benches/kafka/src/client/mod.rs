@@ -4,6 +4,7 @@
 
 pub mod batch;
 pub mod consumer;
+pub mod member;
 pub mod producer;
 pub mod topic;
 pub mod transactor;

@@ -14,6 +14,7 @@ pub fn all(results: &Results) -> Vec<(&'static str, String)> {
         ("other", other(results)),
         ("transactions", transactions(results)),
         ("replicas", replicas(results)),
+        ("members", members(results)),
         ("registry", registry(results)),
         ("archive", archive(results)),
         ("bounds", bounds(results)),
@@ -244,6 +245,19 @@ fn replicas(results: &Results) -> String {
         ),
     ];
     table("figure | three nodes of stonelogd", lines.into_iter().flatten())
+}
+
+fn members(results: &Results) -> String {
+    let line = |title: &str, name: &str| {
+        let figures = [OWN, KAFKA].map(|server| results.get(server, 1, "members", name));
+        figures[0].map(|_| format!("{title} | {}", figures.map(cell).join(" | ")))
+    };
+    let lines = [
+        line("100 members are at rest after one more joins, s", "join s"),
+        line("the processor with 1,000 idle members, ms a second", "idle ms/s"),
+        line("the same without members", "without ms/s"),
+    ];
+    table("figure | stonelogd | Kafka", lines.into_iter().flatten())
 }
 
 fn registry(results: &Results) -> String {

@@ -9,6 +9,7 @@ pub mod disk;
 mod failover;
 mod idle;
 mod latency;
+mod members;
 mod registry;
 mod small;
 mod throughput;
@@ -87,6 +88,7 @@ impl<'a> Turn<'a> {
             Kind::Busy => busy::measure(&mut self),
             Kind::Failover => failover::measure(&mut self),
             Kind::Registry(divisor) => registry::measure(&mut self, divisor),
+            Kind::Members => members::measure(&mut self),
             Kind::Archive => archive::cost(&mut self),
             Kind::History => archive::history(&mut self),
             Kind::Requests => archive::requests(&mut self),

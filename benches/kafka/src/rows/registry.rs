@@ -19,10 +19,13 @@ const PARTITIONS: usize = 100;
 const IDS: usize = 300_000;
 const CONNECTIONS: usize = 64;
 
-fn coordinator(address: &str) -> Result<String> {
+pub fn coordinator(address: &str) -> Result<String> {
+    ask_for_coordinator(&mut Connection::open(address)?)
+}
+
+pub fn ask_for_coordinator(connection: &mut Connection) -> Result<String> {
     let mut request = Writer::request(FIND_COORDINATOR);
     request.string("any").i8(0);
-    let mut connection = Connection::open(address)?;
     let mut answer = connection.ask(request)?;
     let _throttle = answer.i32()?;
     answer.success("FindCoordinator")?;
