@@ -28,6 +28,7 @@ use tokio::time::Instant;
 
 use crate::broker::Broker;
 use crate::protocol::codes::{Answer, Code};
+use crate::protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use crate::protocol::requests::{Header, Request};
 use crate::registry::Address;
 use crate::security::audit::Author;
@@ -154,15 +155,17 @@ pub async fn answer(caller: &Caller<'_>, request: Request) -> Result<Reply, Hang
             let answer = Box::pin(metadata::describe_topic_partitions(caller, request)).await;
             caller.header.frame(&answer.map_err(|refusal| Hangup(refusal.message))?)
         },
-        Request::ApiVersions(request) => {
-            let own = Some((&caller.broker.cluster_id[..], caller.broker.registry.own));
-            let offer = Offer::of(Some(&caller.broker.node), Some(caller.broker));
-            caller.header.frame(&session::api_versions(&caller.header, &request, own, offer))
-        },
+        Request::ApiVersions(request) => caller.header.frame(&api_versions(caller, &request)),
         Request::SaslHandshake(_) => caller.header.frame(&session::needless_handshake()),
         Request::SaslAuthenticate(_) => caller.header.frame(&session::needless_authentication()),
         Request::Produce(_) | Request::OffsetCommit(_) => return Err(Hangup("it is out of place".into())),
     })
+}
+
+fn api_versions(caller: &Caller<'_>, request: &ApiVersionsRequest) -> ApiVersionsResponse {
+    let broker = caller.broker;
+    let own = Some((broker.cluster_id.as_str(), broker.registry.own));
+    session::api_versions(&caller.header, request, own, Offer::of(Some(&broker.node), Some(broker)))
 }
 
 /// Keeps the first item with each key. Otherwise, a small request could ask for a huge answer.

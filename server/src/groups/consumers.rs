@@ -39,7 +39,7 @@ pub struct ClassicSubscription {
 
 impl ClassicSubscription {
     pub fn decode(metadata: &[u8]) -> Decoded<ClassicSubscription> {
-        let mut input = Reader::of_stored(metadata);
+        let mut input = Reader::new(metadata);
         let version = input.i16()?;
         let mut subscription =
             ClassicSubscription { topics: input.array(Reader::string)?, ..Default::default() };
@@ -67,7 +67,7 @@ impl ClassicAssignment {
         if bytes.is_empty() {
             return Ok(ClassicAssignment::default());
         }
-        let mut input = Reader::of_stored(bytes);
+        let mut input = Reader::new(bytes);
         let _version = input.i16()?;
         let partitions = named_partitions(&mut input)?;
         Ok(ClassicAssignment { partitions, has_user_data: !input.bytes()?.is_empty() })

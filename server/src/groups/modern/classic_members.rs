@@ -12,6 +12,10 @@ use super::member::{Member, MemberMetadata, Subscription};
 use crate::groups::classic::{Claim, Join, Joined, Profile, Synced};
 use crate::groups::consumers::{self, ClassicSubscription};
 use crate::protocol::codes::{self, Code};
+use crate::support::limits::NAME_BYTES;
+
+/// The group takes any id that a member brings. The coordinator's own ids are a name and two numbers.
+const LONGEST_ID: usize = NAME_BYTES + 64;
 
 /// What a classic member says about itself with this subscription.
 pub(super) fn metadata_of(profile: Profile, subscription: &ClassicSubscription) -> MemberMetadata {
@@ -49,6 +53,9 @@ impl ConsumerGroup {
         let instance = profile.instance.as_deref();
         if is_new && join.takes_id_first && instance.is_none() {
             return Ok(Joined::refused(codes::MEMBER_ID_REQUIRED, &fresh));
+        }
+        if join.member.len() > LONGEST_ID {
+            return Err(codes::UNKNOWN_MEMBER_ID);
         }
         let id = if is_new { fresh } else { join.member.clone() };
         if is_new || instance.is_none() {

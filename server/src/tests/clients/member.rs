@@ -161,12 +161,12 @@ impl Member {
             listed.iter().map(|it| (it.id, it.index)).eq(self.known.iter().map(|it| (it.id, it.index)));
         let sent = if self.has_told_all && is_same {
             let sent = Instant::now();
-            let request = with!(HeartbeatRequest {
+            let request = HeartbeatRequest {
                 group_id: GROUP.into(),
                 generation_id: self.epoch,
                 member_id: self.id.clone(),
                 group_instance_id: self.instance(),
-            });
+            };
             checked(self.client.call::<HeartbeatResponse>(&to, "Heartbeat", &request).await?.error_code)?;
             sent
         } else {
@@ -202,7 +202,7 @@ impl Member {
         }
         checked(joined.error_code)?;
         self.epoch = joined.generation_id;
-        let request = with!(SyncGroupRequest {
+        let request = SyncGroupRequest {
             group_id: GROUP.into(),
             generation_id: self.epoch,
             member_id: self.id.clone(),
@@ -210,7 +210,7 @@ impl Member {
             assignments: self.assignments(&joined.members),
             protocol_type: joined.protocol_type,
             protocol_name: joined.protocol_name,
-        });
+        };
         let sent = Instant::now();
         let synced: SyncGroupResponse = self.client.call(to, "SyncGroup", &request).await?;
         checked(synced.error_code)?;
