@@ -11,6 +11,7 @@ import tempfile
 import time
 import unittest
 import urllib.request
+from unittest import mock
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
@@ -57,6 +58,11 @@ def refusal(future):
         future.result(PATIENCE)
     except KafkaException as error:
         return error.args[0].name()
+
+
+def without_journal(test):
+    """For a test that damages a log after a kill, which the journal could undo. Running nodes keep theirs."""
+    return mock.patch.dict(os.environ, STONELOGD_JOURNAL="false")(test)
 
 
 def spoil(node, log, value):

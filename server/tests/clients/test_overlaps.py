@@ -11,7 +11,7 @@ from pathlib import Path
 
 from confluent_kafka import Producer
 
-from harness import PATIENCE, STONELOGD, Cluster, run, spoil, until
+from harness import PATIENCE, STONELOGD, Cluster, run, spoil, until, without_journal
 from placing import Placing
 from processing import only_full
 from test_admin import SET, new
@@ -108,6 +108,7 @@ class Overlaps(Placing):
         trial.produce("t", numbers(10, 50))
         self.assertEqual([self.cluster.values("t"), trial.values("t")], [numbers(0, 10), numbers(0, 50)])
 
+    @without_journal
     def test_a_repair_after_a_pass_loses_only_one_entry(self):
         self.start(1, new("t"))
         node = self.nodes[1]
@@ -130,6 +131,7 @@ class Overlaps(Placing):
         self.assertGreater(len(keys), 2500)
         self.assertEqual(keys, numbers(0, len(keys)))
 
+    @without_journal
     def test_the_advice_saves_a_partition_whose_copies_have_all_lost_their_end(self):
         self.start(4, new("t", lists=[(0, [1, 2, 3])]))
         self.write(numbers(0, 100))

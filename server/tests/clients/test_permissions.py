@@ -23,7 +23,7 @@ from differential.records import unpack
 from differential.session import codes
 from differential.wire import Connection
 from guarded import Guarded, ask, call, command, sasl, topics_of
-from harness import PATIENCE, STONELOGD, address, run, spoil, until
+from harness import PATIENCE, STONELOGD, address, run, spoil, until, without_journal
 
 REFUSED = "a request is not allowed"
 OLDER, IGNORED = "the ACLs may be older", "the cluster has ACLs, but this node ignores them"
@@ -287,6 +287,7 @@ class Nodes(Guarded):
         self.assertNotIn(IGNORED, lax.messages())
         self.grant(rule("bob", READ, TOPIC, "t")), until("the node warns", lambda: IGNORED in lax.messages())
 
+    @without_journal
     def repair_a_lost_denial(self, *later):
         """Returns what the repair prints."""
         self.start(), self.cluster.create("shop-a"), self.cluster.create("shop-b")

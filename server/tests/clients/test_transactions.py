@@ -12,7 +12,7 @@ from confluent_kafka import KafkaException, Producer, TopicPartition
 
 import programs
 from differential.wire import Connection
-from harness import PATIENCE, STONELOGD, Case, run, spoil, until
+from harness import PATIENCE, STONELOGD, Case, run, spoil, until, without_journal
 from processing import only_full
 
 
@@ -200,7 +200,9 @@ class OneNode(Transacting):
         self.expect("a", "before", "after")
         self.expect("b", "before")
 
+    @without_journal
     def test_a_repair_that_loses_markers_keeps_their_outcomes(self):
+        self.node.stop(signal.SIGTERM), self.restart()
         producer = self.producer("x")
         for value in "no", "yes", "also", "last":
             self.begin(producer, "a", value, 1)
