@@ -34,6 +34,11 @@ pub(crate) fn unused_term(key: &str, seen: u64, now_millis: u64) -> u64 {
     seen.saturating_add(1).max(split(key).1.saturating_mul(EACH_LIFE).saturating_add(seconds))
 }
 
+/// Whether [`unused_term`] has set this term by the clock. No log holds so many elections.
+pub(crate) fn is_from_clock(term: u64) -> bool {
+    term >= 1 << 24
+}
+
 pub(crate) fn put_leader(bytes: &mut Vec<u8>, leader: &LeaderId) {
     bytes.put_u64(leader.term);
     bytes.put_u64(leader.node_id);

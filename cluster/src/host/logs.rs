@@ -7,11 +7,13 @@ use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep};
 
 use crate::config::Config;
 use crate::files::logs;
+use crate::format::ids::is_from_clock;
 use crate::format::names::{self, Deletions, split};
 use crate::format::state::{CATALOGUE, Catalogue};
 use crate::heal::health::LogHealth;
@@ -23,6 +25,7 @@ use crate::replica::map::Map;
 use crate::replica::storage::machine::Progress;
 use crate::support::error::{Error, Result};
 use crate::support::lock;
+use crate::support::rules::{Rule, broken};
 use crate::support::runtime::watch;
 
 /// This many logs start or stop at a time. Too many elections at once would make each other fail.
@@ -152,6 +155,10 @@ impl Logs {
             let state = group.applied.state();
             (state.catalogue.clone(), state.end())
         };
+        let term = group.raft.server_metrics().borrow_watched().vote.leader_id().term;
+        if is_from_clock(term) && !broken(Rule::RecoveredClustersSkipTerms) {
+            self.map.note_recovery();
+        }
         if self.map.learn(&catalogue.placements, end) {
             self.states.send_modify(|_| {});
         }

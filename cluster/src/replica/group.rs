@@ -471,7 +471,8 @@ async fn begin(
     let (own, now_millis, store) = (shared.peers.raft(), shared.config.disk.now_millis(), store.clone());
     let alive: Vec<u64> =
         members.iter().copied().filter(|raft| !shared.peers.pulses.is_down(*raft)).collect();
-    let founding = Founding { key: key.clone(), own, members, now_millis };
+    let founding =
+        Founding { key: key.clone(), own, members, now_millis, is_recovered: shared.map.is_recovered() };
     let is_new = store.io.run(move || founding.begin(&store).map_err(|error| store.failed(error))).await?;
     let preferred =
         shared.map.get(key).and_then(|it| it.wish.nodes.iter().copied().find(|it| alive.contains(it)));

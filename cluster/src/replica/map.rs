@@ -3,6 +3,7 @@
 //! Invariant: the placements never go back, not even while the catalogue is copied again.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::format::messages::inquiry::ByLog;
@@ -17,9 +18,19 @@ pub(crate) struct Map {
     end: Mutex<u64>,
     /// For each node, this one too: the terms of the placed logs that it says it leads.
     leads: Mutex<BTreeMap<u64, ByLog>>,
+    /// Whether the cluster comes from a recovery. A node knows that before it begins a log.
+    is_recovered: AtomicBool,
 }
 
 impl Map {
+    pub(crate) fn note_recovery(&self) {
+        self.is_recovered.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_recovered(&self) -> bool {
+        self.is_recovered.load(Ordering::Relaxed)
+    }
+
     /// Takes over the placements of a catalogue. Returns whether they are new.
     pub(crate) fn learn(&self, placements: &Placements, end: u64) -> bool {
         let mut known = self.end.lock().unwrap_or_else(PoisonError::into_inner);

@@ -198,6 +198,8 @@ pub enum Rule {
     LaterTopicsReadWhole,
     /// A restore knows that a clock has gone back, even after the moments before that have expired.
     ExpiredJumpsCount,
+    /// After a recovery, a new log begins at a term from the clock. Clients may know a lost one with its name.
+    RecoveredClustersSkipTerms,
     /// A member of a consumer group gets a partition only after its last owner has given it up.
     OwnersReleaseFirst,
     /// Such a member learns of a partition only after the registry has stored that.

@@ -2,7 +2,7 @@
 //!
 //! `Raft::initialize` would let every member campaign, and a late one would depose the winner.
 //! Invariant: all members write the same entry, and only into a store that has nothing. If the log's
-//! name was deleted before, the node seems to have lost many elections, so terms never go back.
+//! name may have been used before, the node seems to have lost many elections, so terms never go back.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -22,12 +22,14 @@ pub(crate) struct Founding {
     pub(crate) own: u64,
     pub(crate) members: BTreeSet<u64>,
     pub(crate) now_millis: u64,
+    /// Whether the cluster comes from a recovery, which may have lost all traces of a log with this name.
+    pub(crate) is_recovered: bool,
 }
 
 impl Founding {
     /// Returns whether it has begun the log. Call this only while openraft is not running.
     pub(crate) fn begin(self, store: &Store) -> io::Result<bool> {
-        let Founding { key, own, members, now_millis } = self;
+        let Founding { key, own, members, now_millis, is_recovered } = self;
         if store.end().0.is_some() || store.vote()?.is_some() {
             return Ok(false);
         }
@@ -35,7 +37,8 @@ impl Founding {
         let first = LogId::new(LeaderId { term: 0, node_id: members.first().copied().unwrap_or(own) }, 0);
         let nodes: BTreeMap<_, _> = members.iter().map(|id| (*id, EmptyNode {})).collect();
         let membership = Membership::new(vec![members], nodes).map_err(io::Error::other)?;
-        let term = if split(&key).1 > 0 { unused_term(&key, 0, now_millis) } else { 0 };
+        let was_deleted = split(&key).1 > 0;
+        let term = if was_deleted || is_recovered { unused_term(&key, 0, now_millis) } else { 0 };
         let vote = Vote::new(term, own);
         store.add(vec![Entry::new(first, EntryPayload::Membership(membership))], &vote)?;
         store.witness.flushed(first, store.witness.cuts())?;

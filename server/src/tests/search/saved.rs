@@ -42,6 +42,7 @@ stories! {
     partitions_settle_alone: PartitionsSettleAlone breaks 4,
     passes_yield: PassesYield breaks 4,
     advice_covers_lost_majority: AdviceCoversLostMajority breaks 5,
+    recovered_clusters_skip_terms: RecoveredClustersSkipTerms breaks 5,
     uploads_get_more_time: UploadsGetMoreTime breaks 5,
     timeouts_abort: TimeoutsAbort breaks 9,
     voters_make_majority: VotersMakeMajority breaks 6,
