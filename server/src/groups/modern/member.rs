@@ -178,7 +178,9 @@ impl Member {
             return true;
         }
 
-        if !has_revoked && lost.is_empty() && free.is_empty() && self.epoch == assignment_epoch {
+        // As in Kafka, even a heartbeat that only waits ends the time of the previous epoch.
+        let has_same_epochs = self.epoch == assignment_epoch && self.previous_epoch == self.epoch;
+        if !has_revoked && lost.is_empty() && free.is_empty() && has_same_epochs {
             return false;
         }
         debug_assert!(free.is_subset(&self.target));

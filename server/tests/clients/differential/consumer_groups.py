@@ -111,7 +111,8 @@ def consumers(s):
     first, second = s.create("a", 5), s.create("b", 2)
     group, places = s.name("g"), [(first, index) for index in range(5)] + [(second, 0), (second, 1)]
     members = [Member(s, group, name, [first, second], instance) for name, instance in MEMBERS]
-    choices = [[first], [second], [first, second], [first, s.name("none")], []]
+    # No list is empty, because Kafka can give partitions to a member that joins without topics.
+    choices = [[first], [second], [first, second], [first, s.name("none")], [s.name("none")]]
     members[0].join()
 
     def commit_some(member):
