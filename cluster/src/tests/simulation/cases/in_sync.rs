@@ -58,7 +58,8 @@ fn a_follower_that_answers_but_takes_no_records_is_alive_and_out_of_sync() {
         let mut scene = Scene::new(5).await;
         let [leader, follower, full] = scene.ids;
         scene.world.crash(full, false);
-        scene.limit_disk(full, 60 << 10);
+        // Its recovery frees about 40 KiB. The sum must stay below the reserve of 64 KiB.
+        scene.limit_disk(full, 10 << 10);
         scene.boot(full).await;
         scene.append(leader, 5..6).await;
         sleep(SECOND * 13).await;
