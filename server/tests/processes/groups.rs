@@ -29,7 +29,7 @@ fn a_refused_request_is_logged_with_its_api_version_and_client() {
     let server = Server::alone(&[]);
     for (key, version, expected) in [
         (1, 3, r#"api="Fetch" key=1 version=3 client="a\nb" why="the server does not offer"#),
-        (68, 1, r#"api="unknown" key=68 version=1 client="a\nb""#),
+        (76, 1, r#"api="unknown" key=76 version=1 client="a\nb""#),
         (3, 12, r#"api="Metadata" key=3 version=12 client="a\nb" why="it ends early""#),
     ] {
         let mut client = Raw::to(&server);
