@@ -13,6 +13,7 @@ from differential import acls
 from guarded import Guarded, ask
 from harness import PATIENCE, STONELOGD, Case, run, until
 from members import LIBRARIES, Members
+from processing import only_full
 from viewing import data
 
 QUICK = "--group-consumer-heartbeat-interval-ms", "200"
@@ -77,7 +78,7 @@ class Libraries(Grouped):
         options = {"topic": "^t.*", "assignor": "range"}
         for library in LIBRARIES:
             self.members.start(library, library, instance=library, **options)
-        self.members.await_rest(6)
+            self.members.await_rest(6)
         self.cluster.create("t2", 6)
         wanted = {f"{topic}:{index}": sorted(LIBRARIES)[index // 2] for topic in ("t", "t2") for index in range(6)}
         until("each member has its range of both topics", lambda: self.members.owners() == wanted)
@@ -161,7 +162,7 @@ class Operators(Grouped):
         run(STONELOGD, "backup", "--data", node.data, backup, check=True)
         for library in LIBRARIES:
             self.members.start(library, library)
-        self.members.await_rest(4)
+            self.members.await_rest(4)
         self.await_reads()
         node.stop(signal.SIGTERM)
         node.data += "-restored"
@@ -220,6 +221,15 @@ class Rights(Guarded):
 
 
 class Chaos(Grouped):
+    def await_rest(self):
+        try:
+            self.members.await_rest(self.partitions)
+        except AssertionError:
+            print(self.tool("consumer-groups", "--group g --describe --members --verbose"))
+            print(self.members.owners(), {name: str(it.args[0])[-9:] for name, it in self.members.processes.items()})
+            raise
+
+    @only_full
     def test_chaos_among_twenty_members_skips_no_record(self):
         """A node is down for far less than a session. So only a member that was killed loses its partitions."""
         seed = int(os.environ.get("STONELOG_SEED") or random.randrange(10**6))
@@ -233,7 +243,7 @@ class Chaos(Grouped):
         add("java")
         for _ in range(19):
             add()
-        self.members.await_rest(30)
+        self.await_rest()
         end, kills = time.monotonic() + CHAOS_SECONDS, 0
         while time.monotonic() < end or kills < 3:
             (self.members.kill if kills % 3 == 0 else self.members.stop)(dice.choice(list(self.members.processes)))
@@ -248,6 +258,6 @@ class Chaos(Grouped):
             time.sleep(dice.uniform(0, 3))
             node.start(), node.wait()
             self.members.stop(dice.choice(list(self.members.processes)))
-        self.members.await_rest(30)
+        self.await_rest()
         self.await_reads()
         print(f"{kills} nodes killed, {len(self.produced)} records ... ", end="", flush=True)
