@@ -120,6 +120,8 @@ pub enum Rule {
     OlderRulesNamed,
     /// The node of a new cluster dials no node of the old one.
     OldPeersForgotten,
+    /// A repair notes that the node has replaced a member, if the catalogue has lost that change.
+    ReplacedMemberIsGone,
     /// A new cluster of `stonelogd` forgets the old addresses before it serves.
     OldBrokersForgotten,
     /// After a recovery, it compares the limits of each partition with those of its topic.
@@ -202,6 +204,8 @@ pub enum Rule {
     RecoveredClustersSkipTerms,
     /// A member of a consumer group gets a partition only after its last owner has given it up.
     OwnersReleaseFirst,
+    /// A member keeps a partition that it was given, until it has reported it as its own.
+    OffersStand,
     /// Such a member learns of a partition only after the registry has stored that.
     AssignmentsStoredFirst,
     /// A coordinator that cannot reach a majority renews no session.

@@ -15,7 +15,7 @@ use super::modern::group::{CommitKind, ConsumerGroup, Context, State};
 use super::modern::heartbeat::{Heartbeat, Reply};
 use super::modern::member::JOINING;
 use super::modern::metadata::{Metadata, Partition, by_topic};
-use super::writes::{Writes, Written};
+use super::modern::writes::{Writes, Written};
 use crate::protocol::codes::{self, Answer, Code, Refusal};
 use crate::protocol::wire::Uuid;
 

@@ -4,7 +4,8 @@
 //! |---|---|
 //! | `classic`, `modern` | the rules of one group, for each of the two protocols |
 //! | `group`, `state` | a group of either protocol, and all groups |
-//! | `heartbeats`, `topics`, `writes` | the coordinator's part of the new protocol |
+//! | `heartbeats`, `topics` | the coordinator's part of the new protocol |
+//! | `storing` | writes the groups to the registry, and loads them |
 //! | `offsets`, `pending`, `expiry` | the commits, and their end |
 //! | `stored`, `consumers` | the encodings |
 //!
@@ -22,45 +23,41 @@ pub mod pending;
 pub mod rebalances;
 mod state;
 pub mod stored;
+mod storing;
 #[cfg(test)]
 mod tests;
 mod topics;
-mod writes;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use stonelog_cluster::kafka::Values;
-use stonelog_cluster::{Change, Error, Node};
+use stonelog_cluster::Node;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::budgets::Portion;
 use crate::budgets::prefixes::{Tally, prefix_of};
 use crate::protocol::codes::{self, Code, Refusal};
+use crate::registry::Registry;
 use crate::registry::permissions::Permissions;
-use crate::registry::{Registry, unreadable};
 use crate::support::limits::NAME_BYTES;
-use crate::support::system::{Rule, broken, spawn};
 use crate::support::timeouts::{GroupTimeouts, LONGEST_SESSION};
 use crate::topics::Topics;
 use classic::{Claim, Join, Joined, Profile, Synced, millis};
-use group::{Group, Protocol, Write};
+use group::{Group, Protocol};
 use modern::group::Context;
 use modern::metadata::{Matches, Metadata};
+use modern::writes::Written;
 pub use offsets::Offset;
 use state::CoordinatorState;
 pub use stored::{Committed, OFFSET, parse_offset_key};
-use writes::Written;
+use storing::{load_all, unstored};
 
 const MOST_PROTOCOLS: usize = 32;
 /// The coordinator looks for new partitions once in this many ticks.
 const WATCH_TICKS: u64 = 20;
-/// A coordinator answers for consumer groups for this long after a majority has confirmed its term. The next one
-/// adds it to their sessions. So it removes no member while the old one still renews that member's session.
-const LEASE: Duration = Duration::from_secs(1);
 
 pub struct Coordinator {
     node: Arc<Node>,
@@ -85,18 +82,6 @@ pub fn refusal_of(code: Code) -> Refusal {
         _ => "the coordinator cannot store the group. Its log says why",
     };
     Refusal::new(code, why)
-}
-
-/// The code for a change that the registry did not confirm. Clients try again after both codes.
-fn unstored(error: Error) -> Code {
-    match error {
-        Error::Refused(_) | Error::NoSpace { .. } | Error::Busy { .. } => {
-            tracing::warn!(%error, "a group or an offset could not be stored");
-            codes::COORDINATOR_NOT_AVAILABLE
-        }
-        Error::TooLarge { .. } => codes::INVALID_COMMIT_OFFSET_SIZE,
-        _ => codes::NOT_COORDINATOR,
-    }
 }
 
 impl Coordinator {
@@ -156,97 +141,6 @@ impl Coordinator {
     pub async fn metadata(&self) -> Result<Arc<Metadata>, Code> {
         self.enter().await?;
         self.read_metadata(&mut self.state(), [])
-    }
-
-    /// Runs `work` on a group, and stores the group if that is needed. `work` also gets the term.
-    fn on_group<T>(
-        self: &Arc<Self>,
-        state: &mut CoordinatorState,
-        name: &str,
-        work: impl FnOnce(&mut Group, u64) -> T,
-    ) -> Result<T, Code> {
-        let term = state.term.ok_or(codes::NOT_COORDINATOR)?;
-        let group = state.groups.get_mut(name).ok_or(codes::UNKNOWN_MEMBER_ID)?;
-        let result = work(group, term);
-        if group.can_downgrade() && state.metadata.refresh(&self.topics, &self.permissions).is_ok() {
-            group.downgrade(&state.metadata.current(), Instant::now());
-        }
-        if *group.is_unstored() && (group.consumer().is_none() || group.writes.may_begin(Instant::now())) {
-            state.writes += 1;
-            self.store(name, group, term, state.writes);
-        }
-        if group.is_idle() {
-            state.active.remove(name);
-        } else if !state.active.contains(name) {
-            state.active.insert(name.to_string());
-        }
-        Ok(result)
-    }
-
-    fn store(self: &Arc<Self>, name: &str, group: &mut Group, term: u64, number: u64) {
-        *group.is_unstored() = false;
-        group.used_millis = self.registry.now_millis();
-        let mut change = Change::default().set(stored::group_key(name), Some(stored::encode_group(group)));
-        let members = group.take_changed_members();
-        let prefix = stored::members_prefix(name);
-        for id in &members {
-            change = change.set(format!("{prefix}{id}"), stored::encode_member(group, id));
-        }
-        if group.consumer().is_some() {
-            group.writes.begin(number);
-        }
-        let storing = self.registry.log.change(change.as_leader(term));
-        let write = Write { number, generation: group.generation(), members };
-        let coordinator = self.clone();
-        let name = name.to_string();
-        // The other members wait for this, even if the client that caused it is gone.
-        spawn(async move {
-            let outcome = storing.await.map(drop).map_err(unstored);
-            let mut state = coordinator.state();
-            if state.term == Some(term) {
-                // The group may be deleted by now.
-                let _ = coordinator
-                    .on_group(&mut state, &name, |it, _| it.stored(write, outcome, Instant::now()));
-            }
-        });
-    }
-
-    /// Like [`Coordinator::on_group`]. Pass the second result to [`Coordinator::settle`] before you answer.
-    fn change_group<T>(
-        self: &Arc<Self>,
-        state: &mut CoordinatorState,
-        name: &str,
-        work: impl FnOnce(&mut Group) -> T,
-    ) -> Result<(T, Option<Written>), Code> {
-        let result = self.on_group(state, name, |group, _| work(group))?;
-        Ok((result, state.groups.get_mut(name).and_then(Group::written)))
-    }
-
-    /// Waits until what a consumer group has decided holds, even if another node becomes the coordinator.
-    async fn settle(&self, written: Option<Written>) -> Result<(), Code> {
-        let Some(written) = written else { return Ok(()) };
-        if !broken(Rule::AssignmentsStoredFirst) {
-            written.await.unwrap_or(Err(codes::NOT_COORDINATOR))?;
-        }
-        if broken(Rule::DeposedCoordinatorsRefuse) {
-            return Ok(());
-        }
-        self.confirm_term().await
-    }
-
-    async fn confirm_term(&self) -> Result<(), Code> {
-        let begun = Instant::now();
-        if self.state().confirmed.is_some_and(|confirmed| begun < confirmed + LEASE) {
-            return Ok(());
-        }
-        // This shows a later term, if one has begun.
-        self.registry.catch_up().await.map_err(|_| codes::NOT_COORDINATOR)?;
-        let mut state = self.state();
-        if state.term.is_none() || state.term != self.registry.term_in(&self.registry.log) {
-            return Err(codes::NOT_COORDINATOR);
-        }
-        state.confirmed = state.confirmed.max(Some(begun));
-        Ok(())
     }
 
     /// Runs a classic member's request, which needs the topics if its group is a consumer group.
@@ -385,30 +279,6 @@ impl Coordinator {
         }
         tally.largest()
     }
-}
-
-fn load_all(values: &Values) -> Result<BTreeMap<String, Group>, Code> {
-    let now = Instant::now();
-    let mut groups = BTreeMap::new();
-    for (key, bytes) in values.starting_with(stored::GROUP) {
-        let name = key.strip_prefix(stored::GROUP).unwrap_or_default();
-        let loaded = stored::load_group(values, name, &bytes, now).map_err(|why| unreadable(&key, why));
-        let mut group = loaded.map_err(|_| codes::COORDINATOR_NOT_AVAILABLE)?;
-        if let Protocol::Consumer(group) = &mut group.protocol {
-            group.members.values_mut().for_each(|member| member.heard = now + LEASE);
-        }
-        groups.insert(name.to_string(), group);
-    }
-    // A failed write or a repair can leave members without a consumer group. They must not join a later one.
-    values.for_each(stored::MEMBER, |key, _| {
-        let Some((name, id)) = stored::parse_member_key(key) else { return };
-        let group: &mut Group = groups.entry(name.to_string()).or_default();
-        if group.consumer().is_none() {
-            group.writes.unwritten_members.insert(id.to_string());
-            *group.is_unstored() = true;
-        }
-    });
-    Ok(groups)
 }
 
 fn check_join(join: &Join, profile: &Profile, shortest_session: Duration) -> Result<(), Code> {

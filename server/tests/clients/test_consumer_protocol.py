@@ -13,7 +13,6 @@ from differential import acls
 from guarded import Guarded, ask
 from harness import PATIENCE, STONELOGD, Case, run, until
 from members import LIBRARIES, Members
-from processing import only_full
 from viewing import data
 
 QUICK = "--group-consumer-heartbeat-interval-ms", "200"
@@ -78,7 +77,7 @@ class Libraries(Grouped):
         options = {"topic": "^t.*", "assignor": "range"}
         for library in LIBRARIES:
             self.members.start(library, library, instance=library, **options)
-            self.members.await_rest(6)
+        self.members.await_rest(6)
         self.cluster.create("t2", 6)
         wanted = {f"{topic}:{index}": sorted(LIBRARIES)[index // 2] for topic in ("t", "t2") for index in range(6)}
         until("each member has its range of both topics", lambda: self.members.owners() == wanted)
@@ -162,7 +161,7 @@ class Operators(Grouped):
         run(STONELOGD, "backup", "--data", node.data, backup, check=True)
         for library in LIBRARIES:
             self.members.start(library, library)
-            self.members.await_rest(4)
+        self.members.await_rest(4)
         self.await_reads()
         node.stop(signal.SIGTERM)
         node.data += "-restored"
@@ -229,7 +228,6 @@ class Chaos(Grouped):
             print(self.members.owners(), {name: str(it.args[0])[-9:] for name, it in self.members.processes.items()})
             raise
 
-    @only_full
     def test_chaos_among_twenty_members_skips_no_record(self):
         """A node is down for far less than a session. So only a member that was killed loses its partitions."""
         seed = int(os.environ.get("STONELOG_SEED") or random.randrange(10**6))

@@ -11,6 +11,7 @@ use crate::format::names;
 use crate::format::operation::{LEVEL, Operation};
 use crate::format::parts::placement::{Placement, Spread};
 use crate::format::state::{Catalogue, Member, State};
+use crate::support::rules::{Rule, broken};
 
 /// Makes a new identity for the only member of a cluster, which gets the id `cluster`.
 pub(super) fn identity_from(catalogue: &Catalogue, cluster: u128) -> io::Result<Identity> {
@@ -84,7 +85,13 @@ pub(super) fn agree_with_files(
     }
     // The node announces its address when it starts.
     let own = Member { raft: identity.raft, address: String::new(), level: LEVEL };
-    catalogue.members.entry(identity.member).or_insert(own).raft = identity.raft;
+    let listed = catalogue.members.entry(identity.member).or_insert(own);
+    let predecessor = std::mem::replace(&mut listed.raft, identity.raft);
+    // The lost changes had replaced that node. A new node learns of it from the older entries, and would
+    // take it for this one.
+    if predecessor != identity.raft && !broken(Rule::ReplacedMemberIsGone) {
+        catalogue.gone.insert(predecessor);
+    }
     catalogue.size = 1;
 }
 

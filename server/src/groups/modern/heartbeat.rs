@@ -10,6 +10,7 @@ use super::assignors::Assignor;
 use super::group::{ConsumerGroup, Context};
 use super::member::{AWAY, JOINING, LEAVING, Member, MemberMetadata};
 use super::metadata::{Partitions, PatternSubscription};
+use super::offer::Offer;
 use crate::protocol::codes::{self, Answer, Refusal};
 
 /// A field is `None` if it has not changed since the member's last heartbeat.
@@ -116,6 +117,7 @@ impl ConsumerGroup {
         let member = self.identify(id, None)?;
         member.heard = context.now;
         let before: Partitions = member.assigned.keys().copied().collect();
+        update_offer(member, heartbeat, context);
         if heartbeat.has_news(&member.metadata) {
             let new = heartbeat.applied_to(&member.metadata);
             self.update(id, new);
@@ -124,10 +126,16 @@ impl ConsumerGroup {
         self.reconcile(id, heartbeat.owned.as_ref(), context);
 
         let member = self.identify(id, None)?;
-        let must_tell = heartbeat.is_full() || !member.assigned.keys().eq(&before);
+        let assigned: Partitions = member.assigned.keys().copied().collect();
+        let gained = if heartbeat.epoch == JOINING { assigned.clone() } else { &assigned - &before };
+        if let Some(offer) = &mut member.offer {
+            offer.add(&gained, context.now);
+        }
+        // After a timeout, librdkafka repeats a short heartbeat. So nothing else shows that it has missed an answer.
+        let must_tell = heartbeat.is_full() || assigned != before || member.owes_report();
         Ok(Reply {
             epoch: member.epoch,
-            assignment: must_tell.then(|| member.assigned.keys().copied().collect()),
+            assignment: must_tell.then_some(assigned),
             is_waiting: member.revoking.is_empty() && member.assigned.len() < member.target.len(),
         })
     }
@@ -166,6 +174,17 @@ impl ConsumerGroup {
         }
         Ok(Reply { epoch: heartbeat.epoch, ..Reply::default() })
     }
+}
+
+fn update_offer(member: &mut Member, heartbeat: &Heartbeat, Context { metadata, now, .. }: Context<'_>) {
+    if heartbeat.epoch == JOINING {
+        // A joining client has dropped all that it had, or was about to take.
+        member.offer = Some(Offer::new(Partitions::new(), now));
+    }
+    // A new coordinator doubts each partition that the member does not list, if it lists any.
+    let doubted = member.assigned.keys().copied().filter(|_| heartbeat.owned.is_some());
+    let offer = member.offer.get_or_insert_with(|| Offer::new(doubted.collect(), now));
+    offer.update(heartbeat.owned.as_ref(), metadata, now);
 }
 
 fn check_epoch(member: &Member, heartbeat: &Heartbeat) -> Answer<()> {

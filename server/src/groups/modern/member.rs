@@ -10,7 +10,9 @@ use tokio::time::Instant;
 
 use super::assignors::{Assignor, Subscriber};
 use super::metadata::{Matched, Metadata, Partition, Partitions, PatternSubscription};
+use super::offer::Offer;
 use crate::groups::classic::{Profile, millis};
+use crate::support::system::{Rule, broken};
 
 /// The epoch with which a member joins.
 pub const JOINING: i32 = 0;
@@ -72,6 +74,8 @@ pub struct Member {
     pub assigned: Holding,
     /// What it must give up, and may still have.
     pub revoking: Holding,
+    /// The part of `assigned` that it may still be taking. `None` until its first heartbeat to this coordinator.
+    pub offer: Option<Offer>,
     /// What it will have when the group is at rest.
     pub target: Partitions,
     /// The topics of its pattern. They are not stored, so a new coordinator looks for them again.
@@ -100,6 +104,7 @@ impl Member {
             previous_epoch: JOINING,
             assigned: Holding::new(),
             revoking: Holding::new(),
+            offer: None,
             target: Partitions::new(),
             matched: None,
             heard: now,
@@ -150,6 +155,16 @@ impl Member {
         now >= self.heard + session || self.deadline.is_some_and(|deadline| now >= deadline)
     }
 
+    fn is_taking_what_it_loses(&self) -> bool {
+        let mut lost = self.assigned.keys().filter(|partition| !self.target.contains(partition));
+        self.offer.as_ref().is_some_and(|offer| lost.any(|partition| offer.contains(partition)))
+    }
+
+    /// Whether it has yet to report that it has done what it was told.
+    pub fn owes_report(&self) -> bool {
+        !self.revoking.is_empty() || self.offer.as_ref().is_some_and(|offer| !offer.is_empty())
+    }
+
     /// Takes the next step towards the target. `owned` is what the member says that it has, and `free` is what
     /// it misses, and no other member has. Returns whether anything has changed.
     pub fn reconcile(
@@ -167,6 +182,9 @@ impl Member {
         let has_revoked = !self.revoking.is_empty();
         self.revoking.clear();
         self.deadline = None;
+        if self.is_taking_what_it_loses() && !broken(Rule::OffersStand) {
+            return has_revoked;
+        }
 
         let (kept, lost): (Holding, Holding) =
             std::mem::take(&mut self.assigned).into_iter().partition(|(it, _)| self.target.contains(it));
@@ -213,6 +231,7 @@ impl Member {
     pub fn restart(&mut self) {
         self.epoch = JOINING;
         self.previous_epoch = JOINING;
+        self.offer = None;
         self.assigned.values_mut().for_each(|epoch| *epoch = JOINING);
     }
 }

@@ -14,7 +14,7 @@ use super::group::{ConsumerGroup, Context, State};
 use super::heartbeat::{Heartbeat, Reply};
 use super::member::LEAVING;
 use super::metadata::{Matches, Metadata, Partition, Partitions, TopicMetadata};
-use super::stored;
+use super::{offer, stored};
 use crate::groups::classic::{self, ClassicGroup, Profile};
 use crate::groups::consumers;
 use crate::protocol::codec::{Reader, Writer};
@@ -179,6 +179,51 @@ fn a_member_that_keeps_a_partition_is_removed_after_its_rebalance_timeout() {
     assert_eq!(scene.group.state(), State::Stable);
     scene.pass(1);
     assert_eq!(scene.group.state(), State::Empty);
+}
+
+#[test]
+fn a_partition_stays_with_a_member_that_may_still_be_taking_it() {
+    for has_new_coordinator in [false, true] {
+        let mut scene = Scene::new(2);
+        assert_eq!(scene.beat("x", 0, &of_a([])), reply(2, [0, 1], false));
+        assert_eq!(scene.beat("y", 0, &of_a([])), reply(3, [], true));
+        if has_new_coordinator {
+            scene.fail_over();
+        }
+        assert_eq!(scene.beat("x", 2, &of_a([])), reply(2, [0, 1], false));
+        assert_eq!(scene.beat("y", 3, &of_a([])), reply(3, [], true));
+        assert_eq!(scene.beat("x", 2, &of_a([0, 1])), reply(2, [0], false));
+        assert_eq!(scene.beat("x", 2, &of_a([0])), reply(3, [0], false));
+        assert_eq!(scene.beat("y", 3, &of_a([])), reply(3, [1], false));
+    }
+}
+
+#[test]
+fn a_member_that_never_reports_its_gains_delays_the_others_only_for_a_while() {
+    let mut scene = Scene::new(2);
+    scene.beat("x", 0, &of_a([])).unwrap();
+    scene.beat("y", 0, &of_a([])).unwrap();
+    scene.pass(offer::PATIENCE.as_secs());
+    assert_eq!(scene.beat("x", 2, &of_a([])), reply(3, [0], false));
+    assert_eq!(scene.beat("y", 3, &of_a([])), reply(3, [1], false));
+}
+
+#[test]
+fn short_heartbeats_get_the_assignment_until_the_member_has_reported_it() {
+    let mut scene = Scene::new(2);
+    let told = |scene: &mut Scene, owned| {
+        let heartbeat = Heartbeat { member: "x".to_string(), epoch: 2, owned, ..Heartbeat::default() };
+        let context = Context { metadata: &scene.metadata, matches: &Matches::new(), now: scene.now };
+        scene.group.heartbeat(&heartbeat, context).unwrap().assignment
+    };
+    scene.beat("x", 0, &of_a([])).unwrap();
+    assert_eq!(told(&mut scene, None), Some(of_a([0, 1])));
+    assert_eq!(told(&mut scene, Some(of_a([0, 1]))), None);
+    scene.beat("y", 0, &of_a([])).unwrap();
+    for _ in 0..2 {
+        assert_eq!(told(&mut scene, None), Some(of_a([0])));
+    }
+    assert_eq!(told(&mut scene, Some(of_a([0]))), None);
 }
 
 /// Members come and go, give partitions up late, and lose answers. The coordinator changes at any time.

@@ -31,6 +31,9 @@ pub struct Kind {
     pub is_static: bool,
     #[serde(skip_serializing_if = "is_default")]
     pub has_pattern: bool,
+    /// Such a member acts on an assignment only after its next heartbeat, as a busy client does.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_slow: bool,
 }
 
 pub struct Member {
@@ -44,6 +47,8 @@ pub struct Member {
     /// Or its generation.
     epoch: i32,
     owned: Places,
+    /// Its newest assignment.
+    told: Places,
     /// Whether the coordinator has answered a heartbeat with all that this member has to say.
     has_told_all: bool,
     /// The partitions at the last join of a classic member.
@@ -64,6 +69,7 @@ impl Member {
             id,
             epoch: 0,
             owned,
+            told: Places::new(),
             has_told_all: false,
             known: Vec::new(),
         }
@@ -88,6 +94,7 @@ impl Member {
 
     fn release(&mut self) {
         self.owned.clear();
+        self.told.clear();
         self.epoch = 0;
         self.owners.borrow_mut().release(self.name);
     }
@@ -142,15 +149,17 @@ impl Member {
         checked(answer.error_code)?;
         self.epoch = answer.member_epoch;
         let before = self.owned.clone();
+        let told_before = self.told.clone();
         if let Some(assignment) = answer.assignment {
             let topics = assignment.topic_partitions.iter();
-            self.owned =
+            self.told =
                 topics.flat_map(|it| it.partitions.iter().map(|index| (it.topic_id, *index))).collect();
         }
+        self.owned = if self.kind.is_slow { told_before } else { self.told.clone() };
         self.owners.borrow_mut().confirm(self.name, &self.owned, sent + SESSION);
-        self.has_told_all = self.owned == before;
+        self.has_told_all = self.owned == before && self.owned == self.told;
         let interval = Duration::from_millis(answer.heartbeat_interval_ms.cast_unsigned().into());
-        Ok(if self.has_told_all { interval } else { Duration::ZERO })
+        Ok(if self.has_told_all || self.kind.is_slow { interval } else { Duration::ZERO })
     }
 
     async fn beat_classic(&mut self) -> Answered<Duration> {

@@ -112,7 +112,8 @@ fn any_harm() -> Option<Harm> {
 }
 
 fn any_member_step() -> Option<Step> {
-    let kind = Kind { is_classic: chance(3), is_static: chance(3), has_pattern: chance(3) };
+    let kind =
+        Kind { is_classic: chance(3), is_static: chance(3), has_pattern: chance(3), is_slow: chance(3) };
     let others = [MemberStep::Leave, MemberStep::Kill, MemberStep::Freeze(between(1000, 12_000))];
     let step = if chance(2) { MemberStep::Start(kind) } else { pick(&others)? };
     Some(Step::Member(pick(&['m', 'n', 'o'])?, step))

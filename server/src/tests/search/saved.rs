@@ -48,6 +48,7 @@ stories! {
     voters_make_majority: VotersMakeMajority breaks 6,
     old_brokers_forgotten: OldBrokersForgotten breaks 7,
     old_peers_forgotten: OldPeersForgotten breaks 7,
+    replaced_member_is_gone: ReplacedMemberIsGone breaks 5,
     survivors_end_terms: SurvivorsEndTerms breaks 7,
     later_topics_read_whole: LaterTopicsReadWhole breaks 8,
     offsets_stay_behind: OffsetsStayBehind breaks 8,
@@ -77,6 +78,7 @@ stories! {
     running_programs_have_reserve: RunningProgramsHaveReserve breaks 12,
     assignments_stored_first: AssignmentsStoredFirst breaks 13,
     commits_check_epochs: CommitsCheckEpochs breaks 13,
+    offers_stand: OffersStand breaks 13,
     owners_release_first: OwnersReleaseFirst breaks 13,
     silent_members_expire: SilentMembersExpire breaks 14,
 }

@@ -23,6 +23,10 @@ UNKNOWN_MEMBER_ID, FENCED_MEMBER_EPOCH = 25, 110
 MEMBERS = [("ann", None), ("bob", None), ("cy", "first"), ("di", "second")]
 
 
+def places_of(topics):
+    return {(str(topic["TopicId"]), index) for topic in topics for index in topic["Partitions"]}
+
+
 class Member:
     """It remembers what it was told. Each method is one request, which may be out of order."""
 
@@ -52,10 +56,18 @@ class Member:
             # Otherwise only Kafka would refuse, and the histories would part.
             self.ask("makes way for itself", MemberEpoch=LEAVE_FOR_A_RESTART)
         self.owned, self.has_joined = [], True
-        self.ask("joins", MemberEpoch=0, **self.everything())
+        self.ask_and_take("joins", [], MemberEpoch=0, **self.everything())
+
+    def ask_and_take(self, note, before, **fields):
+        """Reports new partitions at once. Otherwise only Kafka could take them back, and the histories would part."""
+        code = self.ask(note, **fields)["ErrorCode"]
+        if code == 0 and self.epoch > 0 and places_of(self.assigned) - places_of(before):
+            self.obey()
+        return code
 
     def beat(self, note, **fields):
-        if self.epoch == 0 or self.ask(note, **fields)["ErrorCode"] in (UNKNOWN_MEMBER_ID, FENCED_MEMBER_EPOCH):
+        must_join = UNKNOWN_MEMBER_ID, FENCED_MEMBER_EPOCH
+        if self.epoch == 0 or self.ask_and_take(note, self.assigned, **fields) in must_join:
             self.join()
 
     def stay(self):
@@ -75,7 +87,7 @@ class Member:
     def miss_an_answer(self):
         epoch = self.s.choice([*self.epochs[-3:], self.epochs[-1] + 1])
         owned = self.s.choice([self.owned, self.assigned, None, []])
-        self.ask("may have a wrong epoch", MemberEpoch=epoch, TopicPartitions=owned)
+        self.ask_and_take("may have a wrong epoch", self.assigned, MemberEpoch=epoch, TopicPartitions=owned)
 
     def leave(self):
         epoch = self.s.choice([LEAVE, LEAVE_FOR_A_RESTART]) if self.instance else LEAVE

@@ -183,6 +183,10 @@ def waiting_members(d):
     return (d.field, d.kafka, d.ours) == ("ConsumerGroupHeartbeat.HeartbeatIntervalMs", 5000, 500)
 
 
+def repeated_assignments(d):
+    return d.field == "ConsumerGroupHeartbeat.Assignment" and d.kafka is None
+
+
 def members_without_a_group(d):
     is_heartbeat = d.step.api == "ConsumerGroupHeartbeat" and d.step.request["MemberEpoch"] > 0
     return is_heartbeat and answers(d, {69}, {25})
@@ -334,6 +338,9 @@ INTENDED = {
         unnamed_instances,
         members_without_a_group,
     ],
+    "Such a member gets its assignment with each answer, until it has reported it. It keeps a new partition "
+    "until then, for at most 30 seconds. Otherwise a busy librdkafka could stall its group, or take a partition "
+    "that another member has.": [repeated_assignments],
     "Log dirs, moves, elections and a group's members show no topic that the user may not describe. An ACL's "
     "host must be an address or a range. A malformed ACL or filter fails alone. A replica id changes no "
     "right.": WITH_PERMISSIONS,
