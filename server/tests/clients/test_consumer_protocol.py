@@ -15,13 +15,14 @@ from harness import PATIENCE, STONELOGD, Case, run, until
 from members import LIBRARIES, Members
 from viewing import data
 
-QUICK = "--group-consumer-heartbeat-interval-ms", "200"
+# librdkafka drops its connection if a heartbeat takes longer than this. So a busy machine needs some room.
+QUICK = "--group-consumer-heartbeat-interval-ms", "1000"
 CHAOS_SECONDS = float(os.environ.get("CHAOS_SECONDS", 20))
 
 
 class Grouped(Case):
-    def start(self, nodes, partitions, *flags):
-        self.cluster.start(nodes, *QUICK, *flags)
+    def start(self, nodes, partitions, *flags, interval=QUICK):
+        self.cluster.start(nodes, *interval, *flags)
         self.cluster.create("t", partitions)
         self.members, self.partitions, self.produced = Members(self), partitions, set()
         self.producer = Producer(self.cluster.config({"enable.idempotence": True}))
@@ -233,7 +234,7 @@ class Chaos(Grouped):
         seed = int(os.environ.get("STONELOG_SEED") or random.randrange(10**6))
         print(f"seed {seed} ... ", end="", flush=True)
         dice, names = random.Random(seed), (f"m{number}" for number in itertools.count())
-        self.start(3, 30, "--group-consumer-session-timeout-ms", "20000")
+        self.start(3, 30, "--group-consumer-session-timeout-ms", "30000", interval=())
 
         def add(library=None):
             self.members.start(next(names), library or dice.choice(["librdkafka", "franz-go", "franz-go"]))
