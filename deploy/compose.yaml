@@ -9,7 +9,7 @@ x-node: &node
   stop_grace_period: 1m
   ulimits: { nofile: 65536 }
   healthcheck:
-    test: [CMD, /usr/local/bin/stonelogd, status]
+    test: [CMD, /usr/local/bin/stonelogd, health]
     interval: 10s
     start_period: 1m
 

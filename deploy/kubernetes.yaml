@@ -63,11 +63,19 @@ spec:
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
+      # Otherwise such a node would count as an empty worker below. Remove this if it is your only node.
+      affinity:
+        nodeAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            nodeSelectorTerms:
+              - matchExpressions:
+                  - { key: node-role.kubernetes.io/control-plane, operator: DoesNotExist }
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: DoNotSchedule
-          nodeTaintsPolicy: Honor
+          # A drained worker still counts. So its pod waits for it, and does not join another for good.
+          nodeTaintsPolicy: Ignore
           labelSelector:
             matchLabels: { app: stonelogd }
       containers:
@@ -88,7 +96,7 @@ spec:
             # These two are for commands such as `stonelogd status` in the pod.
             - { name: STONELOGD_SERVER, value: $(STONELOGD_ADVERTISE) }
             - { name: STONELOGD_CA, value: /etc/stonelogd-secrets/authority.pem }
-          # This secret can have the keys of a bucket, and STONELOGD_USER with its password.
+          # This secret has the login for commands in the pod. It can also have the keys of a bucket.
           envFrom:
             - secretRef: { name: stonelogd-env, optional: true }
           ports:

@@ -108,6 +108,9 @@ flags! {
     /// Allows other addresses than loopback without TLS or without authentication
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     insecure: bool = "STONELOGD_INSECURE", "BOOL";
+    /// More host names under which browsers may open the page, such as that of a proxy, with commas
+    #[arg(value_parser = with_commas)]
+    page_hosts: Addresses = "STONELOGD_PAGE_HOSTS", "LIST";
     /// Whether the first use of a topic creates it [default: true]
     auto_create: bool = "STONELOGD_AUTO_CREATE", "BOOL";
     /// The partitions of a new topic [default: 1]
@@ -160,6 +163,7 @@ pub struct Settings {
     pub id: u64,
     pub rack: Option<String>,
     pub listeners: Listeners,
+    pub page_hosts: Vec<String>,
     pub tls: Option<Arc<Certificates>>,
     pub users: Option<Arc<UsersFile>>,
     pub admins: Option<Arc<Admins>>,
@@ -289,6 +293,7 @@ impl Flags {
             id,
             rack: flags.rack().map(String::from),
             listeners,
+            page_hosts: flags.page_hosts()?,
             tls,
             auto_create: flags.auto_create.unwrap_or(true),
             partitions: within("partitions", flags.partitions.unwrap_or(1), 1, most)?.cast_signed(),
@@ -314,6 +319,14 @@ impl Flags {
             topics: flags.declared()?,
             users,
         })
+    }
+
+    fn page_hosts(&self) -> Result<Vec<String>, String> {
+        let hosts = Vec::from_iter(self.page_hosts.iter().flatten().filter(|host| !host.is_empty()).cloned());
+        match hosts.iter().find(|host| host.contains([':', '/', '*', ' '])) {
+            Some(host) => Err(format!("--page-hosts {host:?}: write only a host name, such as logs.example")),
+            None => Ok(hosts),
+        }
     }
 
     fn logs_json(&self) -> Result<bool, String> {

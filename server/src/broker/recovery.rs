@@ -21,7 +21,7 @@ use crate::topics::TOPIC;
 
 /// After a restore or `start-alone`, nothing shows which changes are missing.
 pub const OLDER_ACLS: &str =
-    "ACLs may be older than they were, so a revoked rule can be back. Check them with `kafka-acls --list`";
+    "ACLs may be older than they were, so a revoked rule can be back. Check them with `stonelogd acl list`";
 
 /// What a value of the registry means to the operator. `None` if it comes back by itself.
 pub fn describe(name: &str) -> Option<String> {

@@ -58,13 +58,18 @@ impl Moment {
 
     pub fn when(&self) -> Result<When, String> {
         let Some(text) = &self.time else { return Ok(self.number.map_or(When::Newest, When::Number)) };
-        let now = Timestamp::UNIX_EPOCH + Duration::from_millis(disk().now_millis());
-        let time = parse_at(now, text).map_err(|why| format!("--time {text:?}: {why}"))?;
-        zone_remark(now, text)
-            .into_iter()
-            .for_each(|remark| print_error(&wrap("", &format!("--time {remark}"))));
-        Ok(When::Time(time.duration_since(Timestamp::UNIX_EPOCH).as_millis().try_into().unwrap_or(0)))
+        parse_time(text).map(When::Time)
     }
+}
+
+/// The value of `--time`, in milliseconds since the Unix epoch. Remarks on a missing time zone.
+pub fn parse_time(text: &str) -> Result<u64, String> {
+    let now = Timestamp::UNIX_EPOCH + Duration::from_millis(disk().now_millis());
+    let time = parse_at(now, text).map_err(|why| format!("--time {text:?}: {why}"))?;
+    if let Some(remark) = zone_remark(now, text) {
+        print_error(&wrap("", &format!("--time {remark}")));
+    }
+    Ok(time.duration_since(Timestamp::UNIX_EPOCH).as_millis().try_into().unwrap_or(0))
 }
 
 /// Whether this is an archive, and not a directory of `backup`.

@@ -3,8 +3,7 @@
 //! Invariant: released flags, subcommands and exit codes keep their meaning.
 
 mod archive;
-mod client;
-mod group;
+mod kafka;
 mod offline;
 mod readiness;
 mod remote;
@@ -14,12 +13,12 @@ use std::io::IsTerminal;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::Parser;
+use clap::{CommandFactory, Parser};
 
 use crate::security::users::edit;
 use crate::settings::Flags;
 use crate::support::allocator::trim_when_idle;
-use crate::support::system::{print_error, spawn};
+use crate::support::system::{print, print_error, spawn};
 use crate::support::version::{set_commit, version};
 use remote::Remote;
 
@@ -37,6 +36,10 @@ pub struct Arguments {
 pub enum Command {
     /// Shows the nodes, where the logs are, the lag of followers and groups, and what is healing
     Status(Remote),
+    /// Fails unless this one node serves clients. It is for the health check of a container
+    Health(remote::Target),
+    #[command(flatten)]
+    Kafka(kafka::Command),
     /// Runs a node with an empty directory in the place of the member with the same --id
     Replace(Box<Flags>),
     /// Moves the logs of a member to the others, and removes it for good. Stop it afterwards
@@ -77,9 +80,6 @@ pub enum Command {
         #[command(flatten)]
         remote: remote::Target,
     },
-    /// Works on consumer groups
-    #[command(subcommand)]
-    Group(group::Command),
     /// Adds a user, or changes a password. Reads the password from standard input
     AddUser {
         /// The user's name
@@ -106,6 +106,24 @@ pub enum Command {
     Repair(offline::Repair),
     #[command(flatten)]
     Offline(offline::Command),
+    /// Prints a completion script for a shell
+    #[command(after_help = COMPLETIONS)]
+    Completions {
+        /// The shell
+        shell: clap_complete::Shell,
+    },
+}
+
+const COMPLETIONS: &str = "\
+Examples:
+  bash  stonelogd completions bash > ~/.local/share/bash-completion/completions/stonelogd
+  zsh   stonelogd completions zsh > ~/.zfunc/_stonelogd        (with ~/.zfunc in fpath)
+  fish  stonelogd completions fish > ~/.config/fish/completions/stonelogd.fish";
+
+fn print_completions(shell: clap_complete::Shell) -> Result<(), String> {
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut Arguments::command(), "stonelogd", &mut script);
+    print(&String::from_utf8_lossy(&script)).map_err(|error| format!("cannot print: {error}"))
 }
 
 fn password() -> Result<String, String> {
@@ -132,7 +150,9 @@ async fn run(arguments: Arguments) -> Result<u8, String> {
         Some(Command::RestoreTopic { topic, new, moment, remote }) => {
             remote.restore_topic(&topic, &new, &moment).await.map_err(|why| archive::readable(&why))
         }
-        Some(Command::Group(command)) => command.run().await,
+        Some(Command::Health(remote)) => remote.health().await,
+        Some(Command::Kafka(command)) => command.run().await,
+        Some(Command::Completions { shell }) => print_completions(shell),
         Some(Command::AddUser { name, users }) => edit::add(&users, &name, &password()?),
         Some(Command::RemoveUser { name, users }) => edit::remove(&users, &name),
         Some(Command::ListUsers { users }) => edit::list(&users),

@@ -180,6 +180,10 @@ impl Remote {
 }
 
 impl Target {
+    pub async fn health(&self) -> Result<(), String> {
+        print(&self.call(&self.server, "GET /health", 5).await?)
+    }
+
     pub async fn remove(&self, id: u64) -> Result<(), String> {
         let (mut query, mut attempts, mut is_told) = ("", 1, false);
         loop {

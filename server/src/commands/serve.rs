@@ -3,6 +3,7 @@
 //! Invariant: a node that is told to stop first hands its partitions over. Then it answers the batches
 //! that it has read, and only then closes the connections.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -85,7 +86,8 @@ pub async fn serve(
     let port = acceptor.port.clone();
     on_open(&port);
     let starting = async {
-        let (node, registry) = start(&settings, &address, &port).await.map_err(|error| explain(&error))?;
+        let (node, registry) =
+            start(&settings, &address, &port).await.map_err(|error| explain_start(&error, &settings.data))?;
         let broker = Arc::new(Broker::new(settings, node, registry, address, metrics, partitions));
         crate::broker::recovery::before_serving(&broker).await;
         may_clean.store(true, Ordering::Release);
@@ -195,6 +197,24 @@ async fn reload(port: Arc<Port>, mut hangups: Hangups) {
         let Ok(done) = round.await else { return };
         (renewal, is_forced) = (done, timeout(RELOAD, hangups.next()).await.is_ok());
     }
+}
+
+/// In a container, nobody sees which user runs the node.
+fn explain_start(error: &Error, data: &Path) -> String {
+    #[cfg(not(unix))]
+    let _ = data;
+    #[cfg(unix)]
+    if let Error::Io { action: "opening the data directory", source } = error
+        && source.kind() == std::io::ErrorKind::PermissionDenied
+    {
+        let user = rustix::process::geteuid().as_raw();
+        let data = data.display();
+        return format!(
+            "the user {user} cannot use the data directory {data}: {source}.\n\
+             Give it to that user with `chown -R {user}`. In a container, do that for the mounted folder"
+        );
+    }
+    explain(error)
 }
 
 fn explain(error: &Error) -> String {

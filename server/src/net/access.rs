@@ -119,7 +119,7 @@ pub async fn answer(
         return Err(text(FORBIDDEN, "web pages may not call this server"));
     }
     if asked.may_be_rebound(port) {
-        let why = "this host name is unknown. Use localhost, an IP address, or that of --advertise";
+        let why = "this host name is unknown. Use localhost, an IP address, or that of --advertise. Or add it to --page-hosts";
         return Err(text(FORBIDDEN, why));
     }
     match log_in(port, asked.authorization, from, client).await {

@@ -68,7 +68,13 @@ impl Acceptor {
             tls: settings.tls.clone(),
             users: settings.users.clone(),
             admins: settings.admins.clone(),
-            hosts: settings.listeners.iter().map(|it| it.host.clone()).collect(),
+            hosts: settings
+                .listeners
+                .iter()
+                .map(|it| &it.host)
+                .chain(&settings.page_hosts)
+                .cloned()
+                .collect(),
             connections: Connections::new(most, Arc::default()),
             page: Arc::new(Page::new()),
             health_checks: Arc::new(tokio::sync::Semaphore::new(2)),

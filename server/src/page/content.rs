@@ -28,7 +28,9 @@ fn text(bytes: &[u8], most: usize) -> Option<&str> {
         }
         text => text.ok()?,
     };
-    text.chars().all(|it| !it.is_control() || "\t\n\r".contains(it)).then_some(text)
+    // Small numbers are valid UTF-8 too. But a text can have a few control characters, such as those of colours.
+    let controls = text.chars().filter(|it| it.is_control() && !"\t\n\r\x1b".contains(*it)).count();
+    (controls * 4 < text.chars().count().max(1)).then_some(text)
 }
 
 /// Null, or the whole size and the start as `text` or as `hex`.
@@ -82,6 +84,7 @@ mod tests {
         assert_eq!(field(Some("aé".as_bytes()), 2), json!({ "bytes": 3, "shown": 1, "text": "a" }));
         assert_eq!(field(Some(b"a\xc3"), 2), json!({ "bytes": 2, "shown": 2, "hex": "61c3" }));
         assert_eq!(field(Some(b"\0\0\0\x07"), 3), json!({ "bytes": 4, "shown": 3, "hex": "000000" }));
+        assert_eq!(field(Some(b"\x1b[1mA\x07"), 9)["text"], "\x1b[1mA\x07");
         assert_eq!(field(Some(b""), 2), json!({ "bytes": 0, "shown": 0, "text": "" }));
         assert_eq!(field(None, 2), Value::Null);
     }

@@ -9,6 +9,7 @@
 
 mod content;
 mod history;
+mod needle;
 pub mod query;
 mod reading;
 mod records;

@@ -6,13 +6,13 @@
 use std::collections::VecDeque;
 use std::ops::{Range, RangeInclusive};
 
-use memchr::memmem::Finder;
 use serde_json::{Value, json};
 use stonelog_cluster::kafka::Fate;
 use stonelog_cluster::{Error, Record, ReplicatedLog};
 use tokio::time::Instant;
 
 use super::content;
+use super::needle::Needle;
 use super::query::Query;
 use super::records::{Read, read_some};
 
@@ -22,34 +22,33 @@ const OVERHEAD: usize = 64;
 
 /// A record must meet all conditions.
 pub struct Wanted {
-    /// The text of the key, and the bytes that it spells in hex. Empty for any key.
-    keys: Vec<Vec<u8>>,
-    text: Finder<'static>,
+    key: Option<Needle>,
+    text: Option<Needle>,
     times: RangeInclusive<i64>,
-}
-
-fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let digits = text.strip_prefix("0x")?.replace(' ', "");
-    (0..digits.len()).step_by(2).map(|at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok()).collect()
 }
 
 impl Wanted {
     pub fn of(query: &Query<'_>) -> Result<Wanted, String> {
-        let (key, text): (Option<String>, String) =
-            (query.get("key")?, query.get("text")?.unwrap_or_default());
+        let key = query.get::<String>("key")?.as_deref().map(Needle::new);
+        let text = query.get::<String>("text")?.filter(|text| !text.is_empty()).as_deref().map(Needle::new);
         let times = query.get("from")?.unwrap_or(i64::MIN)..=query.get("until")?.unwrap_or(i64::MAX);
         if times.is_empty() {
             return Err("the range of time ends before it begins".to_string());
         }
-        let keys = key.as_deref().and_then(from_hex).into_iter().chain(key.map(String::into_bytes)).collect();
-        Ok(Wanted { keys, text: Finder::new(&text).into_owned(), times })
+        Ok(Wanted { key, text, times })
     }
 
     fn matches(&self, record: &Record) -> bool {
+        let has_key = |wanted: &Needle| record.key().is_some_and(|key| wanted.is_all_of(key));
+        let has_text = |wanted: &Needle| {
+            let is_in_header = |(name, value): (&[u8], Option<&[u8]>)| wanted.is_in_header(name, value);
+            [record.value(), record.key()].into_iter().flatten().any(|field| wanted.is_in(field))
+                || record.headers().any(is_in_header)
+        };
         !record.is_marker()
             && self.times.contains(&record.timestamp().unwrap_or(i64::MIN))
-            && (self.keys.is_empty() || self.keys.iter().any(|key| record.key() == Some(key)))
-            && self.text.find(record.value().unwrap_or_default()).is_some()
+            && self.key.as_ref().is_none_or(has_key)
+            && self.text.as_ref().is_none_or(has_text)
     }
 
     /// Three offsets: the first record that is late enough, the first that is too late, and the end. Producers

@@ -19,7 +19,7 @@ pub const LITERAL: i8 = 3;
 pub const PREFIXED: i8 = 4;
 pub const DENY: i8 = 2;
 pub const ALLOW: i8 = 3;
-const ALL: i8 = 2;
+pub const ALL: i8 = 2;
 
 pub const CLUSTER_NAME: &str = "kafka-cluster";
 const WILDCARD: &str = "*";
@@ -60,7 +60,7 @@ pub enum Resource<'a> {
 }
 
 impl<'a> Resource<'a> {
-    fn kind_and_name(self) -> (i8, &'a str) {
+    pub fn kind_and_name(self) -> (i8, &'a str) {
         match self {
             Resource::Topic(name) => (TOPIC, name),
             Resource::Group(name) => (GROUP, name),
@@ -117,23 +117,26 @@ pub struct Rule {
     pub permission: i8,
 }
 
+/// `words` has those for the codes after [`ANY`], in their order.
+fn word(code: i8, words: &'static str) -> &'static str {
+    (ANY + 1..).zip(words.split(' ')).find(|(known, _)| *known == code).map_or("Unknown", |(_, word)| word)
+}
+
+pub fn operation_name(code: i8) -> &'static str {
+    let operations = "All Read Write Create Delete Alter Describe ClusterAction DescribeConfigs \
+                      AlterConfigs IdempotentWrite CreateTokens DescribeTokens TwoPhaseCommit";
+    word(code, operations)
+}
+
 impl Rule {
     /// Kafka's words for the permission, the operation, the type of resource, and the pattern.
     pub fn words(&self) -> [&'static str; 4] {
-        let operations = "All Read Write Create Delete Alter Describe ClusterAction DescribeConfigs \
-                          AlterConfigs IdempotentWrite CreateTokens DescribeTokens TwoPhaseCommit";
-        let lists = [
-            (self.permission, "Deny Allow"),
-            (self.operation, operations),
-            (self.kind, "Topic Group Cluster TransactionalId DelegationToken User"),
-            (self.pattern, "Match Literal Prefixed"),
-        ];
-        lists.map(|(code, words)| {
-            (ANY + 1..)
-                .zip(words.split(' '))
-                .find(|(known, _)| *known == code)
-                .map_or("Unknown", |(_, word)| word)
-        })
+        [
+            word(self.permission, "Deny Allow"),
+            operation_name(self.operation),
+            word(self.kind, "Topic Group Cluster TransactionalId DelegationToken User"),
+            word(self.pattern, "Match Literal Prefixed"),
+        ]
     }
 
     fn is_wildcard(&self) -> bool {

@@ -84,7 +84,7 @@ impl Rights {
             tracing::warn!(user, %host, ?operation, resource, skipped, "a request is not allowed");
         }
         metrics::counter!("stonelogd_failed_authorizations_total").increment(1);
-        let why = format!("{user} {LACKS} {operation:?} on this {kind}. See kafka-acls");
+        let why = format!("{user} {LACKS} {operation:?} on this {kind}. See `stonelogd acl grant`");
         Refusal::new(code, why)
     }
 }

@@ -352,8 +352,10 @@ impl<'a> Examiner<'a> {
                 .run("If it is gone for good, remove it:", format!("stonelogd remove {id} {server}")),
             None => problem(Severity::Warning, "does not report its state")
                 .run("It is busy, or runs an older version. Ask it:", format!("stonelogd status {server}")),
-            Some(report) if report.is_disk_full => problem(Severity::Failure, "has a full disk")
-                .say("Free space on the disk, delete a topic, or lower its retention."),
+            Some(report) if report.is_disk_full => problem(Severity::Failure, "has a full disk").run(
+                "Free space on the disk, delete a topic, or lower its retention:",
+                format!("stonelogd topic set-config TOPIC retention.bytes=BYTES {server}"),
+            ),
             Some(_) if !cut_off.is_empty() => {
                 problem(Severity::Warning, &format!("cannot reach {}", nodes(&cut_off)))
                     .run("Check the network between them:", format!("stonelogd status {server}"))

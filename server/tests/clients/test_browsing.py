@@ -74,6 +74,20 @@ class Browsing(Viewing):
         self.visit(self.node, topic="missing")
         until("the title says so", lambda: self.tab.run("document.title").startswith("Not found"))
 
+    def test_whatever_is_shown_can_be_searched_for(self):
+        self.start(2)
+        order = json.dumps({"name": "Müller 😀", "note": 'a "b"\u202e', "items": [1, 2]}, separators=(",", ":"))
+        self.cluster.produce("orders", [order], key=b"\0\0\0\x07", headers={"trace": "ab-12"}, partition=0)
+        self.cluster.produce("orders", ["\x1b[31mlate\x1b[0m", "other"])
+        other, coloured, shown = self.search()
+        self.assertEqual(coloured, "␛[31mlate␛[0m")
+        self.assertIn('"name": "Müller 😀",\n  "note": "a \\"b\\"\\u202e"', shown)
+        # An input turns the line ends of a pasted text into blanks.
+        for text in "Müller", shown.replace("\n", " "), r"M\u00fcller", "trace: ab-12", "00 00 00 07":
+            self.assertEqual(self.search(text=text), [shown], text)
+        self.assertEqual([self.search(text=coloured), self.search(key="00 00 00 07")], [[coloured], [shown]])
+        self.assertEqual(self.search(text="Muller"), [])
+
     def test_a_search_has_a_budget_and_stops_and_goes_on(self):
         self.start(1)
         self.send((0, it + 1, None, "x" * 100_000 + ("" if it % 200 else "needle")) for it in range(400))

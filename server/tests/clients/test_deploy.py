@@ -10,7 +10,7 @@ import kubernetes_validate
 import yaml
 
 from containers import DEPLOY, REPOSITORY, Container, Network, instructions
-from harness import STONELOGD, Case, run, until
+from harness import PATIENCE, STONELOGD, Case, run, until
 
 OBJECTS = {it["kind"]: it for it in yaml.safe_load_all((DEPLOY / "kubernetes.yaml").read_text())}
 SET = OBJECTS["StatefulSet"]["spec"]
@@ -91,10 +91,23 @@ class Nodes(Case):
         listed = json.loads(self.kcat("-b", f"{nodes[-1].address}:{port['target']}", "-L", "-J"))
         self.assertEqual({it["id"]: it["name"] for it in listed["brokers"]}, published)
         self.assertEqual(nodes[0].stop(), 0)
+        until("the others are healthy", lambda: all(node.execute(*check).returncode == 0 for node in nodes[1:]))
+        self.assertEqual(nodes[1].execute(check[0], "status").returncode, 1)
+        self.assertEqual(nodes[1].stop(), 0)
+        until("the last one is unhealthy", lambda: nodes[2].execute(*check).returncode == 1)
+
+    def test_a_volume_that_root_owns_is_named_with_the_user(self):
+        node = Container(self.network, "one", {}, "/var/lib/stonelogd", {})
+        os.chown(node.volume, 0, 0)
+        node.start([])
+        self.assertEqual(node.process.wait(PATIENCE), 1)
+        self.assertIn("the user 65532 cannot use the data directory /var/lib/stonelogd/data", node.output.read_text())
 
     def pods(self):
         """Makes the secret as the manual says."""
-        script, home = re.search(r"(?s)```sh\n(.*?)```", MANUAL)[1], self.network.home
+        script, home = re.search(r"(?s)## Create certificates.*?```sh\n(.*?)```", MANUAL)[1], self.network.home
+        # The next block needs these files, in the same shell.
+        script += "ls " + re.search(r"secrets/\{.*\}", MANUAL)[0]
         variables = {"PATH": f"{os.path.dirname(STONELOGD)}:{os.environ['PATH']}"}
         variables["NAMES"] = re.search("NAMES='(.*?)'", MANUAL)[1]
         run("bash", "-ec", script, cwd=home, env=variables, input="sesame\n", check=True)

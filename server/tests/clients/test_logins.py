@@ -178,6 +178,13 @@ class Http(Guarded):
                 self.assertEqual(status_of(self.node, target), 401, target)
         self.assertEqual(status_of(self.node, "http://localhost/health"), 200)
 
+    def test_a_setting_allows_the_host_name_of_a_proxy(self):
+        self.cluster.start(1, "--page-hosts", "logs.example,second.example")
+        for host, status in ("Logs.example:443", 200), ("second.example", 200), ("other.example", 403):
+            self.assertEqual(status_of(self.cluster.nodes[0], f"http://{host}/"), status)
+        refused = run(STONELOGD, "--data", f"{self.cluster.home}/unused", "--page-hosts", "https://logs.example")
+        self.assertIn("write only a host name", refused.stderr)
+
     def test_the_host_of_a_url_overrides_the_header(self):
         self.cluster.start(1)
         for url, header, status in ("other.example", "localhost", 403), ("localhost", "other.example", 200):

@@ -11,6 +11,7 @@
 //! ```
 
 pub(crate) mod check;
+pub(crate) mod client;
 pub(crate) mod codecs;
 #[cfg(feature = "compression")]
 mod frames;

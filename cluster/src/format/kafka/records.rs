@@ -94,10 +94,14 @@ impl<'a> Fields<'a> {
         Ok(Fields { time_delta, offset_delta, key, value, headers, content, size })
     }
 
+    pub(crate) fn headers(&self) -> impl Iterator<Item = Header<'a>> + use<'a> {
+        let mut rest = self.headers;
+        std::iter::from_fn(move || header(&mut rest).ok())
+    }
+
     /// Appends what comes before the value in an `Operation::Send`.
     pub(crate) fn put_attributes(&self, out: &mut Vec<u8>, timestamp: Option<i64>) {
-        let mut rest = self.headers;
-        let headers: Vec<_> = std::iter::from_fn(|| header(&mut rest).ok()).collect();
+        let headers: Vec<_> = self.headers().collect();
         put_record(out, timestamp, self.key, self.value.map(|_| &[][..]), &headers);
     }
 }

@@ -1,7 +1,7 @@
 // Shows the records of one partition.
 //
-// Invariant: a record is shown as it is stored. JSON only gets white space, and offsets stay strings or
-// BigInts, so that no number loses a digit.
+// Invariant: a record is shown as it is stored, but for what `needle.rs` undoes in a search. JSON is never
+// parsed for that, and offsets stay strings or BigInts, so that no number loses a digit.
 
 // The live view keeps this many records.
 const LIVE_RECORDS = 100;
@@ -25,12 +25,28 @@ function isJson(text, isCut) {
   }
 }
 
+// Shows the escapes of letters as letters. Those of quotes and of invisible characters stay.
+function spelledOut(string) {
+  return string.replace(/\\ud[89ab][\da-f]{2}\\u[\da-f]{4}|\\u[\da-f]{4}|\\./gi, (escape) => {
+    if (escape.length === 2) return escape;
+    const letter = String.fromCharCode(...escape.slice(2).split(/\\u/i).map((unit) => parseInt(unit, 16)));
+    return /[\p{C}\p{Z}"\\]/u.test(letter) ? escape : letter;
+  });
+}
+
+// A browser would hide these control characters.
+function withPictures(text) {
+  const picture = (letter) => (letter === "\x7f" ? "\u2421" : String.fromCharCode(0x2400 + letter.charCodeAt(0)));
+  return text.replace(/[\0-\x08\v\f\x0e-\x1f\x7f]/g, picture);
+}
+
 function indented(json) {
   let depth = 0;
   const line = () => "\n" + "  ".repeat(Math.max(0, Math.min(depth, DEEPEST)));
   return json.replace(/"(?:[^"\\]|\\.)*"?|\{\s*\}|\[\s*\]|[{}[\],:]|\s+/g, (token) => {
     if (token === "{" || token === "[") return (depth++, token + line());
     if (token === "}" || token === "]") return (depth--, line() + token);
+    if (token.startsWith('"')) return spelledOut(token);
     return token === "," ? "," + line() : token === ":" ? ": " : token.trim() && token;
   });
 }
@@ -49,8 +65,8 @@ function fieldOf(field, isBlock) {
   if (!field || !field.bytes) return el("i", field ? "empty" : "null");
   const { text, hex, bytes, shown } = field;
   const cut = shown < bytes && el("i", ` cut after ${size(shown)} of ${size(bytes)}`);
-  if (!isBlock) return [hex && el("i", "hex "), el("code", hex ? hex.match(/../g).join(" ") : text), cut];
-  return [folded(hex ? el("pre.hex", hexDump(hex)) : el("pre", isJson(text, shown < bytes) ? indented(text) : text)), cut];
+  if (!isBlock) return [hex && el("i", "hex "), el("code", hex ? hex.match(/../g).join(" ") : withPictures(text)), cut];
+  return [folded(hex ? el("pre.hex", hexDump(hex)) : el("pre", withPictures(isJson(text, shown < bytes) ? indented(text) : text))), cut];
 }
 
 function folded(block) {

@@ -96,7 +96,8 @@ fn span(seconds: i64) -> String {
 }
 
 fn of_disk(node: u64, percent: u64) -> Shortage {
-    let advice = "Add space, delete a topic, or lower its retention. A full disk takes no records.";
+    let advice = "Add space, or use `stonelogd topic` to delete a topic or to lower its retention. A full disk takes \
+        no records.";
     Shortage::new("disk", format!("The disk of node {node} is {percent} % full"), advice)
 }
 

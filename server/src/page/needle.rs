@@ -1,0 +1,140 @@
+//! Decides whether a key, a value or a header has what the user has typed. All is pure.
+//!
+//! Invariant: a field matches as it is stored, and as the page shows it. `records.js` adds blanks to JSON, spells
+//! out its `\u` escapes, shows control characters as pictures such as ␛, and shows binary data in hex.
+
+use std::borrow::Cow;
+
+use memchr::memmem::Finder;
+
+/// Unicode has a picture for each control character of ASCII, from here on.
+const PICTURES: u32 = 0x2400;
+const PICTURE_OF_DELETE: char = '\u{2421}';
+
+pub struct Needle {
+    /// The bytes that the text can stand for: itself, with its pictures undone, and as hex.
+    spellings: Vec<Finder<'static>>,
+    /// The text as [`plain_json`] gives it.
+    in_json: Option<Finder<'static>>,
+}
+
+impl Needle {
+    pub fn new(text: &str) -> Needle {
+        let unpictured = String::from_iter(text.chars().map(without_picture));
+        let mut spellings = vec![text.as_bytes().to_vec(), unpictured.clone().into_bytes()];
+        spellings.dedup();
+        spellings.extend(from_hex(text));
+        let finder = |bytes: &Vec<u8>| Finder::new(bytes).into_owned();
+        let in_json = Some(plain_json(unpictured.as_bytes())).filter(|plain| !plain.is_empty());
+        Needle { spellings: spellings.iter().map(finder).collect(), in_json: in_json.as_ref().map(finder) }
+    }
+
+    pub fn is_all_of(&self, field: &[u8]) -> bool {
+        self.spellings.iter().any(|it| it.needle() == field)
+    }
+
+    pub fn is_in(&self, field: &[u8]) -> bool {
+        let is_json = matches!(field.trim_ascii_start().first(), Some(b'{' | b'['));
+        self.spellings.iter().any(|it| it.find(field).is_some())
+            || is_json && self.in_json.as_ref().is_some_and(|it| it.find(&plain_json(field)).is_some())
+    }
+
+    pub fn is_in_header(&self, name: &[u8], value: Option<&[u8]>) -> bool {
+        let value = value.unwrap_or_default();
+        self.is_in(value) || self.is_in(&[name, b": ", value].concat())
+    }
+}
+
+fn without_picture(letter: char) -> char {
+    match u32::from(letter).checked_sub(PICTURES) {
+        _ if letter == PICTURE_OF_DELETE => '\x7f',
+        Some(code @ ..0x20) => char::from_u32(code).unwrap_or(letter),
+        _ => letter,
+    }
+}
+
+/// Takes `0x00ff`, and `00 ff` as the page shows it. One pair alone could be any number, so it needs the `0x`.
+fn from_hex(text: &str) -> Option<Vec<u8>> {
+    let text = text.trim();
+    let pairs: Vec<&str> = text.split_ascii_whitespace().collect();
+    let is_shown_form = pairs.len() > 1 && pairs.iter().all(|pair| pair.len() == 2);
+    let digits = text.strip_prefix("0x").or(is_shown_form.then_some(text))?.replace(' ', "");
+    let byte = |pair: &[u8]| u8::try_from(hex_number(pair.get(..2)?)?).ok();
+    digits.as_bytes().chunks(2).map(byte).collect::<Option<Vec<u8>>>().filter(|bytes| !bytes.is_empty())
+}
+
+fn hex_number(digits: &[u8]) -> Option<u32> {
+    digits.iter().try_fold(0, |number, digit| Some(number << 4 | char::from(*digit).to_digit(16)?))
+}
+
+/// Removes the blanks beside JSON's punctuation, and spells out its `\u` and `\/` escapes. It treats strings like all
+/// else, because a needle can begin within one.
+fn plain_json(json: &[u8]) -> Vec<u8> {
+    let is_punctuation = |byte: Option<&u8>| byte.is_some_and(|byte| b"{}[],:".contains(byte));
+    let mut plain = Vec::with_capacity(json.len());
+    let mut rest = json;
+    while !rest.is_empty() {
+        let after_blanks = rest.trim_ascii_start();
+        let (piece, length) = match rest.len() - after_blanks.len() {
+            0 => unescaped(rest),
+            blanks if is_punctuation(plain.last()) || is_punctuation(after_blanks.first()) => {
+                (Cow::default(), blanks)
+            }
+            blanks => (rest.get(..blanks).unwrap_or_default().into(), blanks),
+        };
+        plain.extend_from_slice(&piece);
+        rest = rest.get(length..).unwrap_or_default();
+    }
+    plain
+}
+
+/// What the start of `json` stands for, and its length there.
+fn unescaped(json: &[u8]) -> (Cow<'_, [u8]>, usize) {
+    let unit = |at: usize| u16::try_from(hex_number(json.get(at..at + 6)?.strip_prefix(b"\\u")?)?).ok();
+    if let Some(first) = unit(0)
+        && let Some(Ok(letter)) = char::decode_utf16([first].into_iter().chain(unit(6))).next()
+    {
+        return (letter.to_string().into_bytes().into(), 6 * letter.len_utf16());
+    }
+    let length = match json {
+        [b'\\', b'/', ..] => return (b"/".into(), 2),
+        // Its second backslash begins no escape.
+        [b'\\', b'\\', ..] => 2,
+        [b'\\', ..] => 1,
+        _ => json.iter().position(|byte| *byte == b'\\' || byte.is_ascii_whitespace()).unwrap_or(json.len()),
+    };
+    (json.get(..length).unwrap_or_default().into(), length)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn finds(text: &str, field: &[u8]) -> bool {
+        Needle::new(text).is_in(field)
+    }
+
+    #[test]
+    fn json_matches_as_stored_and_as_shown() {
+        let json = br#"{"name":"M\u00fcller \ud83d\ude00", "url":"a\/b","tags":[1,2],"raw":"\\u0041"}"#;
+        let shown =
+            ["Müller 😀", "\"name\": \"Müller", "a/b", "\"tags\": [\n    1,\n    2\n  ]", "[     1,     2"];
+        for text in shown.into_iter().chain([r"M\u00fcller", r#""tags":[1"#, r"\\u0041"]) {
+            assert!(finds(text, json), "{text}");
+        }
+        for text in ["Muller", "Müller😀", "\\A", "1 2", "\n"] {
+            assert!(!finds(text, json), "{text}");
+        }
+        assert!(finds("Müller", r#"["Müller"]"#.as_bytes()));
+        assert!(finds(r"M\u00fcller", r#"["Müller"]"#.as_bytes()));
+    }
+
+    #[test]
+    fn pictures_hex_and_headers_match_as_shown() {
+        assert!(finds("␛[31mred", b"\x1b[31mred"));
+        assert!(finds("00 ff", b"\x01\x00\xff") && finds("0xff", b"\x01\x00\xff"));
+        assert!(!finds("41", b"A") && !finds("0x", b"A") && !finds("0x4", b"A"));
+        assert!(Needle::new("00 07").is_all_of(b"\0\x07") && !Needle::new("00 07").is_all_of(b"\0\x07\0"));
+        assert!(Needle::new("trace: ab").is_in_header(b"trace", Some(b"abc")));
+    }
+}
