@@ -78,7 +78,7 @@ class Browsing(Viewing):
         self.start(2)
         order = json.dumps({"name": "Müller 😀", "note": 'a "b"\u202e', "items": [1, 2]}, separators=(",", ":"))
         self.cluster.produce("orders", [order], key=b"\0\0\0\x07", headers={"trace": "ab-12"}, partition=0)
-        self.cluster.produce("orders", ["\x1b[31mlate\x1b[0m", "other"])
+        self.cluster.produce("orders", ["\x1b[31mlate\x1b[0m", "other"], partition=0)
         other, coloured, shown = self.search()
         self.assertEqual(coloured, "␛[31mlate␛[0m")
         self.assertIn('"name": "Müller 😀",\n  "note": "a \\"b\\"\\u202e"', shown)
