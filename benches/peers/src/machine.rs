@@ -136,3 +136,23 @@ fn kibibytes(text: &str, key: &str) -> Result<u64> {
     let number = line.split_whitespace().nth(1).with_context(|| format!("no number in {line}"))?;
     Ok(number.parse::<u64>()? << 10)
 }
+
+/// A number from a file of `/proc/self`.
+pub fn own_figure(file: &str, name: &str) -> Result<u64> {
+    let text = std::fs::read_to_string(Path::new("/proc/self").join(file))?;
+    let value = text.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().next());
+    Ok(value.with_context(|| format!("/proc/self/{file} lacks {name}"))?.parse()?)
+}
+
+/// What the block device of this directory has been sent, with the filesystem's own journal.
+///
+/// The count of a process would be far too high. It rises by a whole folio of the page cache for each small write.
+pub fn device_bytes(directory: &Path) -> Result<u64> {
+    const SECTORS_WRITTEN: usize = 6;
+    rustix::fs::syncfs(std::fs::File::open(directory)?)?;
+    let device = rustix::fs::stat(directory)?.st_dev;
+    let path = format!("/sys/dev/block/{}:{}/stat", rustix::fs::major(device), rustix::fs::minor(device));
+    let counts = read(&path).context("--directory must be on a block device")?;
+    let sectors: u64 = counts.split_whitespace().nth(SECTORS_WRITTEN).context(path)?.parse()?;
+    Ok(sectors * 512)
+}

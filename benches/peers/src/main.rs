@@ -2,6 +2,7 @@
 //! README.md. This file reads the command line.
 
 mod audit;
+mod device;
 mod limits;
 mod machine;
 mod one;
@@ -49,6 +50,8 @@ enum Command {
     },
     /// Measures Stonelog's queue beside other durable queues.
     Queues(queues::Arguments),
+    /// Measures the bytes written for a durable record, and the wake-ups of an idle log.
+    Device(device::Arguments),
     /// Prints the table of an earlier run from its JSON file.
     Render {
         file: PathBuf,
@@ -108,6 +111,7 @@ fn run() -> Result<()> {
             show(&serde_json::from_str(&text)?, svg.as_deref())
         }
         Command::Queues(arguments) => queues::run(&arguments),
+        Command::Device(arguments) => device::run(&arguments),
         Command::One(one) => one::run(&one),
     }
 }

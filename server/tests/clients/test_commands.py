@@ -3,11 +3,13 @@
 import json
 import os
 import pty
+import re
 import subprocess
 import time
 
 from confluent_kafka import Producer, TopicPartition
 
+from containers import REPOSITORY
 from guarded import Guarded, command
 from harness import PATIENCE, STONELOGD, Case, run, spoil, until, without_journal
 
@@ -182,7 +184,7 @@ class Records(Commanding):
         self.cluster.start(1)
         self.cluster.create("t", **{"max.message.bytes": "300"})
         many = b"".join(b"k:%d\n" % number for number in range(500))
-        self.refused("produce t --key-separator :", "line 501: it lacks", input=many + b"oops\nk:late\n")
+        self.refused("produce t --key-separator :", "line 503: it lacks", input=many + b"\n  \noops\nk:late\n")
         self.refused("produce t --json-input", "line 1: missing field `value`", input=b'{"key": "a"}\n')
         self.refused("produce t", "max.message.bytes", input=b"x" * 400)
         self.refused("produce t", "at most", input=b"x" * (16 << 20))
@@ -307,3 +309,16 @@ class Permissions(Guarded):
         self.admin("topic delete orders --yes")
         for event in "an ACL is", "a topic is deleted":
             self.assertRegex(self.node.messages(), f'{event}.* user="User:admin"')
+
+    def test_the_blocks_of_the_manual_work(self):
+        self.start()
+        blocks = re.findall(r"(?s)```sh\n(.*?)```", (REPOSITORY / "docs/server/COMMANDS.md").read_text())
+        variables = {"PATH": f"{os.path.dirname(STONELOGD)}:{os.environ['PATH']}", "STONELOGD_USER": "admin"}
+        variables |= {"STONELOGD_SERVER": self.node.address, "STONELOGD_PASSWORD": "password-of-admin"}
+        keyboard, terminal = pty.openpty()
+        os.write(keyboard, b"y\n" * 10)
+        ended = run("bash", "-eo", "pipefail", "-c", "".join(blocks), env=variables, stdin=terminal)
+        os.close(keyboard), os.close(terminal)
+        self.assertEqual(ended.returncode, 0, ended.stderr)
+        self.assertEqual(self.rules(), {"Allow Describe kafka-cluster Literal"})
+        self.assertEqual(len(self.cluster.read("orders-copy")), 3)

@@ -1,6 +1,7 @@
 """Groups with group.protocol=consumer (KIP-848): Java, librdkafka and franz-go, and Kafka's tools."""
 
 import itertools
+import json
 import os
 import random
 import signal
@@ -13,6 +14,7 @@ from differential import acls
 from guarded import Guarded, ask
 from harness import PATIENCE, STONELOGD, Case, run, until
 from members import LIBRARIES, Members
+from test_archive import catch_up
 from viewing import data
 
 # librdkafka drops its connection if a heartbeat takes longer than this. So a busy machine needs some room.
@@ -175,6 +177,29 @@ class Operators(Grouped):
         self.produced.clear()
         self.producer = Producer(self.cluster.config())
         self.await_reads()
+
+    def test_the_archive_brings_the_group_back_with_its_members(self):
+        archive = f"{self.cluster.home}/archive"
+        self.start(1, 4, "--archive", archive, "--archive-interval-ms", "300")
+        (node,) = self.cluster.nodes
+        for library in "librdkafka", "franz-go":
+            self.members.start(library, library)
+        self.members.await_rest(4)
+        self.await_reads()
+
+        def members():
+            described = run(STONELOGD, "group", "describe", "g", "--json", "--server", node.address, check=True)
+            return [it["id"] for it in json.loads(described.stdout)["members"]]
+
+        before = members()
+        catch_up(node)
+        node.stop()
+        node.data += "-restored"
+        run(STONELOGD, "restore", "--data", node.data, archive, check=True)
+        node.start(), node.wait()
+        self.producer = Producer(self.cluster.config())
+        self.await_reads()
+        self.assertEqual((members(), len(before)), (before, 2))
 
     def test_the_timeouts_are_settings(self):
         flags = "--group-consumer-session-timeout-ms", "1000", "--group-min-session-timeout-ms", "6000"

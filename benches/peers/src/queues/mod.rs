@@ -11,6 +11,7 @@ use std::time::Instant;
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::Args;
 
+use crate::machine::device_bytes;
 use peers::{ALL, DurableQueue, Open};
 
 const JOB_BYTES: usize = 128;
@@ -62,9 +63,9 @@ fn measure(open: Open, parent: &Path, jobs: u64) -> Result<Vec<(String, f64)>> {
         let rate = |pushers, workers| pass(&*queue, jobs, pushers, workers);
         rows.push((format!("push, {threads:2} threads, jobs/s"), rate(threads, 0)?));
         rows.push((format!("take and acknowledge, {threads:2} workers, jobs/s"), rate(0, threads)?));
-        let before = written_bytes()?;
+        let before = device_bytes(parent)?;
         rows.push((format!("both at once, {threads:2} of each, jobs/s"), rate(threads, threads)?));
-        let written = (written_bytes()? - before) as f64 / jobs as f64;
+        let written = (device_bytes(parent)? - before) as f64 / jobs as f64;
         rows.push((format!("written to the disk, {threads:2} of each, bytes/job"), written));
     }
     Ok(rows)
@@ -102,18 +103,6 @@ fn pass(queue: &dyn DurableQueue, jobs: u64, pushers: usize, workers: usize) -> 
     let expected: u64 = (0..jobs).map(|number| number.pow(2)).sum();
     ensure!(workers == 0 || checksum.into_inner() == expected, "a job is missing, or has come twice");
     Ok(jobs as f64 / seconds)
-}
-
-/// A number from a file of `/proc/self`.
-fn own_figure(file: &str, name: &str) -> Result<u64> {
-    let text = std::fs::read_to_string(Path::new("/proc/self").join(file))?;
-    let value = text.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().next());
-    Ok(value.with_context(|| format!("/proc/self/{file} lacks {name}"))?.parse()?)
-}
-
-/// The kernel counts each page whenever it becomes dirty. The filesystem's journal is not included.
-fn written_bytes() -> Result<u64> {
-    own_figure("io", "write_bytes:")
 }
 
 fn print_table(results: &mut Results) {

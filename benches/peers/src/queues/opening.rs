@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use stonelog::Queue;
 
-use super::{JOB_BYTES, own_figure};
+use super::JOB_BYTES;
+use crate::machine::own_figure;
 
 pub fn measure(parent: &Path) -> Result<()> {
     const BATCH: usize = 1000;

@@ -61,32 +61,38 @@ impl Action for Produce {
         output.set("records", 0);
         let mut sender = Sender::start(target, &self.topic, self.partition).await?;
         let mut input = BufReader::with_capacity(PART_BYTES, std::io::stdin());
+        let mut lines_done = 0;
         let mut stored = 0;
         loop {
             let reading = spawn_blocking(move || (read_part(&mut input), input));
             let (part, returned) = reading.await.map_err(|error| error.to_string())?;
             input = returned;
-            let part = part.map_err(|why| format!("{why}. {}", progress(stored)))?;
+            let part = part.map_err(|why| format!("{why}. {}", progress(lines_done)))?;
             if part.is_empty() {
                 return output.say(&format!("Stored {}.\n", counted(stored, "record")));
             }
 
-            let (records, fault) = self.parse(&part, stored == 0);
+            let Parsed { records, lines, fault } = self.parse(&part, lines_done == 0);
             let count = records.len();
             sender.send(records).await.map_err(|why| {
-                format!("{why}. {}. The next {} may be stored too", progress(stored), counted(count, "line"))
+                format!(
+                    "{why}. {}. The next {} may be stored too",
+                    progress(lines_done),
+                    counted(lines, "line")
+                )
             })?;
+            lines_done += lines;
             stored += count;
             output.set("records", stored);
             if let Some(why) = fault {
-                return Err(format!("line {}: {why}. {}", stored + 1, progress(stored)));
+                return Err(format!("line {}: {why}. {}", lines_done + 1, progress(lines_done)));
             }
         }
     }
 }
 
-fn progress(stored: usize) -> String {
-    format!("The command has stored {}", counted(stored, "line"))
+fn progress(lines: usize) -> String {
+    format!("The command has stored {}", counted(lines, "line"))
 }
 
 /// Waits for one line, and adds those that have arrived with it. The part is empty at the end of the input.
@@ -108,24 +114,33 @@ fn read_part(input: &mut BufReader<Stdin>) -> Result<Vec<Vec<u8>>, String> {
     }
 }
 
+/// A part of the input, up to its first wrong line.
+#[derive(Default)]
+struct Parsed {
+    records: Vec<OwnedRecord>,
+    lines: usize,
+    /// What is wrong with the next line.
+    fault: Option<String>,
+}
+
 impl Produce {
-    /// Returns the records up to the first wrong line, and what is wrong with that.
-    fn parse(&self, part: &[Vec<u8>], is_first_part: bool) -> (Vec<OwnedRecord>, Option<String>) {
-        let mut records = Vec::new();
+    fn parse(&self, part: &[Vec<u8>], is_first_part: bool) -> Parsed {
+        let mut parsed = Parsed::default();
         for line in part {
-            let mut line = line.as_slice();
-            if is_first_part && records.is_empty() {
-                if line.starts_with(&[0xff, 0xfe]) || line.starts_with(&[0xfe, 0xff]) {
-                    return (records, Some("the input is UTF-16. Save it as UTF-8".to_string()));
-                }
-                line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line);
+            let line = if is_first_part && parsed.lines == 0 {
+                without_byte_order_mark(line)
+            } else {
+                Ok(&line[..])
+            };
+            match line.map(|line| (line, self.record_of(line))) {
+                Ok((_, Ok(record))) => parsed.records.push(record),
+                // Editors leave blank lines. One is a record only if it needs no key and no JSON.
+                Ok((line, Err(_))) if line.trim_ascii().is_empty() => {}
+                Ok((_, Err(why))) | Err(why) => return Parsed { fault: Some(why), ..parsed },
             }
-            match self.record_of(line) {
-                Ok(record) => records.push(record),
-                Err(why) => return (records, Some(why)),
-            }
+            parsed.lines += 1;
         }
-        (records, None)
+        parsed
     }
 
     fn record_of(&self, line: &[u8]) -> Result<OwnedRecord, String> {
@@ -142,6 +157,13 @@ impl Produce {
         }
         Ok(record)
     }
+}
+
+fn without_byte_order_mark(line: &[u8]) -> Result<&[u8], String> {
+    if line.starts_with(&[0xff, 0xfe]) || line.starts_with(&[0xfe, 0xff]) {
+        return Err("the input is UTF-16. Save it as UTF-8".to_string());
+    }
+    Ok(line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line))
 }
 
 struct Sender<'a> {

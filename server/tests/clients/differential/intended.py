@@ -297,12 +297,11 @@ INTENDED = {
         enlisted_groups,
         first_use,
     ],
-    "An unknown producer that does not begin at sequence 0 gets `NOT_ENOUGH_REPLICAS` once, so that it "
-    "cannot overtake its own failed batch. So does a batch out of order, once its partition has had another "
-    "leader. A repeated batch gets an append time only if the topic keeps one.": [
-        unknown_producers,
-        time_of_a_repeat,
-    ],
+    "A batch can arrive before an earlier one that its producer must still repeat. It then gets "
+    "`NOT_ENOUGH_REPLICAS` once, so that the producer sends both again, in order. This applies to an unknown "
+    "producer whose batch does not begin at sequence 0, which Kafka accepts. It also applies to a batch out of "
+    "order, once its partition has had another leader.": [unknown_producers],
+    "A repeated batch gets an append time only if the topic keeps one.": [time_of_a_repeat],
     "A classic EndTxn may repeat a commit of version 2, as Flink does. A commit after a timeout gets "
     "`PRODUCER_FENCED`. So does an InitProducerId whose successor has begun a transaction. "
     "DescribeProducers gives the time at which the leader wrote the last batch. "
