@@ -203,6 +203,12 @@ impl Model {
         self.values_under_way.push(put);
     }
 
+    /// The log has refused the truncation. So its value must never appear, although later ones can.
+    pub fn refuse_value_of_truncation(&mut self) {
+        assert!(std::mem::take(&mut self.back_has_value));
+        self.refused.extend(self.values_under_way.pop().map(|put| put.key));
+    }
+
     /// For each name in `values_under_way`, copies the log's value into the model. Clears
     /// `values_under_way`.
     pub fn adopt_values(&mut self, log: &Log) {

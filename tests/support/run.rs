@@ -435,6 +435,9 @@ impl Running<'_> {
         }
         let truncated = self.log.change(change);
         self.tell(model, observer)?;
+        if truncated.is_err() && value.is_some() && !self.disk.has_crashed() && !self.is_poisoned() {
+            model.refuse_value_of_truncation();
+        }
         truncated?;
         model.back_under_way = None;
         model.truncate_back(end);
