@@ -151,6 +151,8 @@ impl Parking {
             }
             sleep_until(begun + election / 2).await;
         }
+        // The last answer can have come after the node was forgotten. Its clock would then count for ever.
+        self.peers.forget_answers(raft);
     }
 
     fn hear(&self, raft: u64, pulse: &Pulse, round_trip: Duration) {

@@ -77,9 +77,14 @@ impl Peers {
     pub(crate) fn forget(&self, raft: u64) {
         self.admission.forget(raft);
         self.ledger.forget(raft);
-        self.pulses.forget_peer(raft);
-        self.clocks.hear(raft, None);
+        self.forget_answers(raft);
         self.links.forget(raft);
         self.addresses.forget(raft);
+    }
+
+    /// Forgets what a node has said in its answers to pings.
+    pub(crate) fn forget_answers(&self, raft: u64) {
+        self.pulses.forget_peer(raft);
+        self.clocks.hear(raft, None);
     }
 }

@@ -86,9 +86,13 @@ stories! {
 /// These stories have failed without any broken rule.
 #[test]
 fn mended_stories_pass() {
-    for name in
-        ["commit-in-deleted-topic", "old-value-of-deleted-key", "registry-marks-lost", "retry-after-audit"]
-    {
+    for name in [
+        "clock-of-removed-node",
+        "commit-in-deleted-topic",
+        "old-value-of-deleted-key",
+        "registry-marks-lost",
+        "retry-after-audit",
+    ] {
         let story = load_file(&format!("mended/{name}"));
         for seed in (story.seed..).take(if is_full() { 30 } else { 2 }) {
             let outcome = replay(&Story { seed, ..story.clone() }, &Variant::default());
