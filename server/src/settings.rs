@@ -134,7 +134,7 @@ flags! {
     archive_interval_ms: u64 = "STONELOGD_ARCHIVE_INTERVAL_MS", "NUMBER";
     /// Disk space is freed in pieces of this size [default: 67108864]
     segment_bytes: u64 = "STONELOGD_SEGMENT_BYTES", "NUMBER";
-    /// Whether partitions share their syncs, which makes small records much faster [default: false]
+    /// Whether partitions share their syncs, which makes small records much faster [default: true]
     journal: bool = "STONELOGD_JOURNAL", "BOOL";
     /// A group without members and commits loses its offsets after this time [default: 30]
     offsets_retention_days: u32 = "STONELOGD_OFFSETS_RETENTION_DAYS", "NUMBER";
@@ -456,7 +456,7 @@ impl Flags {
             within("segment-bytes", self.segment_bytes.unwrap_or(64 << 20), 64 << 10, 1 << 30)?;
         let mut config =
             Config::new(data).listen(own).peers(peers).segment_bytes(segment_bytes).keep_max_bytes();
-        config = config.cache_bytes(RECENT_BYTES).journal(self.journal.unwrap_or(false));
+        config = config.cache_bytes(RECENT_BYTES).journal(self.journal.unwrap_or(true));
         let has_name = own.port() != 0 && (!own.ip().is_loopback() || self.peer_ca.is_some());
         if let Some(address) =
             self.peer_advertise.clone().or(has_name.then(|| format!("{host}:{}", own.port())))
