@@ -174,6 +174,7 @@ mutants! {
     ReplayUnsynced "replay-unsynced" "a recovery does not fsync what it has replayed from the journal",
     JournalLossIgnored "journal-loss-ignored" "a log looks whole although its journal is missing or damaged",
     RepairUnreplayed "replay-left-out-by-repair" "a repair seals stores that lack the writes in the journal",
+    JournalBaseNotInferred "journal-base-not-inferred" "a store of the journal without a base sector counts as a gap",
     JournalBaseUnused "journal-base-unused" "a replay lets recovery guess the first offset of a segment",
     LinkOutlivesEpoch "link-outlives-epoch" "a log keeps its number in the journal after a truncation",
     QueuePushUnsynced "queue-push-unsynced" "a push returns before its job is fsynced",

@@ -55,6 +55,34 @@ fn every_crash_keeps_what_each_log_has_acknowledged() {
     assert!(shared_moments > 300, "{shared_moments}");
 }
 
+/// The disk can keep the frames of that write, and lose the base sector before them.
+#[test]
+fn a_power_cut_within_the_first_write_to_a_store_of_the_journal_is_no_damage() {
+    let disk = SimDisk::new(1);
+    let mut members = Members::open(&disk);
+    let mut first_writes = 0;
+    for turn in 0..200 {
+        let acknowledged = members.acknowledged;
+        disk.record_moments(true);
+        disk.record_trace(true);
+        members.append(turn % 3).unwrap();
+        let moments = disk.take_moments();
+        // A small append first writes to its own store, and then to the journal.
+        let is_first_write = disk.trace().get(1).is_some_and(|step| {
+            step.operation == Operation::Write && step.path.starts_with("journal") && step.position == 512
+        });
+        disk.record_trace(false);
+        if is_first_write {
+            first_writes += 1;
+            // These are the moments before and within the two writes, and that before the sync.
+            for (moment, seed) in moments.iter().take(5).flat_map(|it| (0..8).map(move |seed| (it, seed))) {
+                check_all(&after(&moment.disk, Loss::Seeded(seed)), acknowledged);
+            }
+        }
+    }
+    assert!(first_writes > 0);
+}
+
 #[test]
 fn a_crash_during_a_replay_loses_nothing() {
     let (disk, records) = after_power_cut();

@@ -25,6 +25,7 @@ use crate::recovery::plan::lost_edit;
 use crate::recovery::unfinished;
 use crate::segment::store::{FIRST_FRAME, FileSource};
 use crate::segment::unless_refused;
+use crate::support::mutant::{self, Mutant};
 
 /// A busy journal can delete a store before a reader has it. The reader then begins again.
 const MOST_ATTEMPTS: usize = 64;
@@ -166,14 +167,18 @@ impl Reader<'_> {
     }
 
     fn read_store(&mut self, id: u64) -> Result<()> {
-        let Findings { directory, manifest, segments, .. } = self.findings;
+        let Findings { directory, manifest, segments, assessment, .. } = self.findings;
         let uuid = match manifest {
             Reading::Whole { state, .. } => Some(state.uuid),
             _ => sectors(self.disk, directory, id, (&[0; 16], id))?.head().map(|head| head.uuid),
         };
         let Some(uuid) = uuid else { return Ok(()) };
         let segment = segments.iter().find(|segment| segment.id == id);
-        let base = segment.and_then(|segment| segment.base);
+        // A power cut can keep the first frames of a store, and lose its base sector. Recovery then infers the base.
+        let placed = assessment.iter().flat_map(|it| &it.placed).find(|placed| placed.id == id);
+        let inferred =
+            placed.map(|placed| placed.base).filter(|_| !mutant::on(Mutant::JournalBaseNotInferred));
+        let base = segment.and_then(|segment| segment.base).or(inferred);
         let path = directory.join(names::store(id));
         let opened = disk::retry_interrupted(|| {
             let file = self.disk.open(&path, OpenMode::Read)?;
