@@ -203,7 +203,7 @@ class Operators(Grouped):
 
     def test_the_timeouts_are_settings(self):
         flags = "--group-consumer-session-timeout-ms", "1000", "--group-min-session-timeout-ms", "6000"
-        self.start(1, 2, *flags)
+        self.start(1, 2, *flags, interval=())
         classic = self.cluster.consumer("short", {"session.timeout.ms": 5999})
         self.addCleanup(classic.close)
         classic.subscribe(["t"])

@@ -240,6 +240,7 @@ def odd_consumers(s):
         s.ask("LeaveGroup", s.version("LeaveGroup", 3), "an administrator", GroupId=group, Members=[leaving])
     look(s, group)
     twins[1].join()
+    twins[1].owned = []
     twins[1].ask("a static member repeats its join", MemberEpoch=0, **twins[1].everything())
     twins[1].ask("a static member leaves without its instance id", MemberEpoch=LEAVE_FOR_A_RESTART, InstanceId=None)
 
