@@ -150,6 +150,8 @@ flags! {
     group_consumer_heartbeat_interval_ms: u32 = "STONELOGD_GROUP_CONSUMER_HEARTBEAT_INTERVAL_MS", "NUMBER";
     /// The most connections at a time [default: 1000, or a quarter of ulimit -n]
     max_connections: u32 = "STONELOGD_MAX_CONNECTIONS", "NUMBER";
+    /// `status`, the page and the log warn once the disk is this full [default: 80]
+    disk_warning_percent: u64 = "STONELOGD_DISK_WARNING_PERCENT", "NUMBER";
     /// One of error, warn, info and debug [default: info]
     log_level: String = "STONELOGD_LOG_LEVEL", "LEVEL";
     /// Either text, or json for one object on each line [default: text]
@@ -176,6 +178,7 @@ pub struct Settings {
     pub transaction_max_timeout: Duration,
     pub groups: GroupTimeouts,
     pub max_connections: Option<u32>,
+    pub disk_warning_percent: u64,
     pub log_level: tracing::Level,
     pub logs_json: bool,
     pub topics: Vec<Declared>,
@@ -312,6 +315,7 @@ impl Flags {
                 .max_connections
                 .map(|it| within("max-connections", it, 1, 1_000_000))
                 .transpose()?,
+            disk_warning_percent: flags.disk_warning_percent()?,
             log_level: level
                 .parse()
                 .map_err(|_| format!("--log-level {level:?}: use error, warn, info or debug"))?,
@@ -327,6 +331,10 @@ impl Flags {
             Some(host) => Err(format!("--page-hosts {host:?}: write only a host name, such as logs.example")),
             None => Ok(hosts),
         }
+    }
+
+    fn disk_warning_percent(&self) -> Result<u64, String> {
+        within("disk-warning-percent", self.disk_warning_percent.unwrap_or(80), 1, 100)
     }
 
     fn logs_json(&self) -> Result<bool, String> {

@@ -159,8 +159,7 @@ impl Space {
             (false, true) => tracing::error!(
                 name: "stonelog.cluster.disk_full",
                 %directory,
-                "the disk is full, so this node takes no more records. Free some space, or remove records \
-                 with truncate_front"
+                "the disk is full, so this node takes no more records. Free some space, or delete old records"
             ),
             (true, false) => tracing::info!(
                 name: "stonelog.cluster.disk_has_space",

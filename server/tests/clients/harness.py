@@ -23,6 +23,8 @@ QUIET = {"log_level": 2, "error_cb": lambda _: None}
 _reserved = []
 # Otherwise each new group would wait three seconds for more members.
 os.environ.setdefault("STONELOGD_GROUP_INITIAL_REBALANCE_DELAY_MS", "0")
+# Other programs may have filled most of the disk.
+os.environ["STONELOGD_DISK_WARNING_PERCENT"] = "100"
 
 
 def address():

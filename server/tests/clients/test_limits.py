@@ -10,6 +10,7 @@ import socket
 import time
 import unittest
 from pathlib import Path
+from unittest import mock
 
 import programs
 from confluent_kafka import Producer, TopicPartition
@@ -227,7 +228,9 @@ class Warnings(Limits):
         self.certificate_that_ends_in(22)
         until("it is renewed", lambda: "stonelogd_certificate_ends_soon 0\n" in run(*scrape).stdout)
 
-    def test_a_disk_is_named_from_80_percent_on(self):
+    @mock.patch.dict(os.environ)
+    def test_a_disk_is_named_from_80_percent_on_or_as_a_setting_says(self):
+        del os.environ["STONELOGD_DISK_WARNING_PERCENT"]
         home = f"{self.cluster.home}/disk"
         os.mkdir(home)
         if run("mount", "-t", "tmpfs", "-o", "size=200m", "tmpfs", home).returncode:
@@ -237,9 +240,20 @@ class Warnings(Limits):
         self.node.start(), self.node.wait()
         self.assertLess(until("it has a figure", lambda: self.gauge("stonelogd_disk_used_ratio")), 0.5)
         self.assertNotIn("WARNING", self.command("status").stdout)
-        disk = os.statvfs(home)
-        Path(home, "other").write_bytes(bytes(disk.f_bavail * disk.f_frsize - (35 << 20)))
+
+        def leave_free(mebibytes):
+            disk = os.statvfs(home)
+            with open(f"{home}/other", "ab") as other:
+                other.write(bytes(disk.f_bavail * disk.f_frsize - (mebibytes << 20)))
+
+        leave_free(35)
         self.assertEqual(self.status_with("WARNING: The disk of node 1 is 82 % full")[0], 0)
+        self.node.stop(signal.SIGTERM)
+        self.node.start("--disk-warning-percent", "90"), self.node.wait()
+        self.assertGreater(until("it has a figure", lambda: self.gauge("stonelogd_disk_used_ratio")), 0.8)
+        until("the warning has ended", lambda: "WARNING" not in self.command("status").stdout)
+        leave_free(12)
+        self.status_with("WARNING: The disk of node 1 is 9")
 
 
 class GroupDelete(Limits):

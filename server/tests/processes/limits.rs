@@ -44,6 +44,7 @@ fn wrong_settings_get_an_error_that_names_the_cause() {
         ("--config good.toml", "--partitions is 0"),
         ("--config good.toml --partitions 5000", "--partitions is 5000"),
         ("--retention-ms -2", "--retention-ms is -2"),
+        ("--disk-warning-percent 101", "--disk-warning-percent is 101"),
         ("replace --id 2", "--peers"),
         ("add-user anna --users users", "the password is empty"),
     ];

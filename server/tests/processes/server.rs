@@ -60,6 +60,8 @@ impl Server {
     pub fn start(&mut self) {
         let mut command = Command::new(&self.program);
         command.args(["--id", &self.id.to_string(), "--listen", &self.address, "--peer-listen", &self.peer]);
+        // Other programs may have filled most of the disk.
+        command.env("STONELOGD_DISK_WARNING_PERCENT", "100");
         let messages = std::fs::File::create(self.path("messages")).unwrap();
         self.process =
             Some(Process::start(command.args(&self.flags).current_dir(&self.home).stderr(messages)));

@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 use clap::builder::NonEmptyStringValueParser;
 use serde_json::{Value, json};
 
-use super::cluster::{Cluster, Receiver, check};
+use super::answers::check;
+use super::cluster::{Cluster, Receiver};
 use super::output::{Action, Consent, Output, With, counted, table};
 use crate::commands::remote::Target;
 use crate::protocol::messages::*;
@@ -91,7 +92,9 @@ impl Rights {
         let mut all = Vec::from_iter(self.topic.iter().map(|name| Resource::Topic(name)));
         all.extend(self.group.iter().map(|name| Resource::Group(name)));
         all.extend(self.transactional_id.iter().map(|id| Resource::Transaction(id)));
-        all.extend(self.cluster.then_some(Resource::Cluster));
+        if self.cluster {
+            all.push(Resource::Cluster);
+        }
         all
     }
 

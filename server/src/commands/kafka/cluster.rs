@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
+use super::answers::{Failed, RETRIABLE, check, only, reason, with_advice};
 use super::connection::{Connection, Request};
 use crate::commands::remote::Target;
 use crate::protocol::codes::{self, Code};
@@ -19,17 +20,6 @@ const PAUSE: Duration = Duration::from_millis(250);
 const METADATA_VERSION: i16 = 12;
 /// The time that a node gets for a change. It is below the timeout of a connection.
 pub const TIMEOUT_MILLIS: i32 = 25_000;
-
-/// Another node, or a later attempt, can succeed after these errors.
-const RETRIABLE: [Code; 7] = [
-    codes::LEADER_NOT_AVAILABLE,
-    codes::NOT_LEADER_OR_FOLLOWER,
-    codes::REQUEST_TIMED_OUT,
-    codes::COORDINATOR_LOAD_IN_PROGRESS,
-    codes::COORDINATOR_NOT_AVAILABLE,
-    codes::NOT_COORDINATOR,
-    codes::NOT_ENOUGH_REPLICAS,
-];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Receiver {
@@ -48,19 +38,6 @@ pub trait ForLeaders: Sync {
     fn request(&self, partitions: &[i32]) -> Self::Request;
     /// Each partition with its error code, and the rest of its answer.
     fn split(response: Self::Response) -> Vec<(i32, Code, Self::Item)>;
-}
-
-/// Why a partition has no answer.
-#[derive(Clone)]
-pub struct Failed {
-    pub code: Code,
-    pub why: String,
-}
-
-impl Failed {
-    pub fn of(code: Code) -> Failed {
-        Failed { code, why: reason(code, None) }
-    }
 }
 
 pub struct Cluster<'a> {
@@ -149,7 +126,7 @@ impl<'a> Cluster<'a> {
     /// Waits before another attempt. Fails with `why` if the first one began too long ago.
     pub async fn pause(&mut self, begun: Instant, why: String) -> Result<(), String> {
         if begun.elapsed() >= self.patience {
-            return Err(format!("{why}. Run `stonelogd status`"));
+            return Err(with_advice(&why));
         }
         sleep(PAUSE).await;
         Ok(())
@@ -297,58 +274,4 @@ fn only_topic(name: &str, topics: Vec<MetadataResponseTopic>) -> Result<Metadata
     let topic = only(topics)?;
     check(topic.error_code, None).map_err(|why| format!("topic {name:?}: {why}"))?;
     Ok(topic)
-}
-
-/// The answer to a request with one item.
-pub fn only<T>(items: Vec<T>) -> Result<T, String> {
-    items.into_iter().next().ok_or_else(|| "the node has sent an empty answer".to_string())
-}
-
-/// Fails at the first partition that has failed.
-pub fn all_of<T>(
-    topic: &str,
-    outcomes: BTreeMap<i32, Result<T, Failed>>,
-) -> Result<BTreeMap<i32, T>, String> {
-    let checked = |(partition, outcome): (i32, Result<T, Failed>)| match outcome {
-        Ok(item) => Ok((partition, item)),
-        Err(failed) => Err(in_partition(topic, partition, &failed)),
-    };
-    outcomes.into_iter().map(checked).collect()
-}
-
-pub fn in_partition(topic: &str, partition: i32, Failed { code, why }: &Failed) -> String {
-    let advice = if RETRIABLE.contains(code) { ". Run `stonelogd status`" } else { "" };
-    format!("topic {topic:?}, partition {partition}: {why}{advice}")
-}
-
-pub fn check(code: Code, message: Option<String>) -> Result<(), String> {
-    if code == codes::NONE { Ok(()) } else { Err(reason(code, message)) }
-}
-
-/// The node's own message says the most, but only some answers have room for one.
-pub fn reason(code: Code, message: Option<String>) -> String {
-    if let Some(message) = message.filter(|message| !message.is_empty()) {
-        return message;
-    }
-    let why = match code {
-        codes::UNKNOWN_TOPIC_OR_PARTITION | codes::UNKNOWN_TOPIC_ID => {
-            "it does not exist. Run `stonelogd topic list`"
-        }
-        codes::INVALID_TOPIC => "a name can have up to 249 letters, digits, dots, dashes and underscores",
-        codes::TOPIC_AUTHORIZATION_FAILED => "this user lacks a permission on the topic. See `stonelogd acl`",
-        codes::GROUP_AUTHORIZATION_FAILED => "this user lacks a permission on the group. See `stonelogd acl`",
-        codes::CLUSTER_AUTHORIZATION_FAILED => "this user lacks a permission. See `stonelogd acl`",
-        codes::LEADER_NOT_AVAILABLE | codes::NOT_LEADER_OR_FOLLOWER => "there is no leader at the moment",
-        codes::COORDINATOR_NOT_AVAILABLE | codes::NOT_COORDINATOR => {
-            "the groups have no coordinator at the moment"
-        }
-        codes::REQUEST_TIMED_OUT | codes::NOT_ENOUGH_REPLICAS => "too few nodes have answered in time",
-        codes::CORRUPT_MESSAGE => "a record is damaged. Run `stonelogd status`",
-        codes::STORAGE_ERROR => "the node's disk is full, or fails. Run `stonelogd status`",
-        codes::POLICY_VIOLATION => "a limit of the cluster is reached. Run `stonelogd status`",
-        codes::OFFSET_OUT_OF_RANGE => "it does not have that offset",
-        codes::UNKNOWN_MEMBER_ID | codes::NON_EMPTY_GROUP => "the group has members. Stop them first",
-        code => return format!("the node answers with Kafka's error {code}"),
-    };
-    why.to_string()
 }

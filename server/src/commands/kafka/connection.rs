@@ -9,6 +9,7 @@ use bytes::Bytes;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
+use super::answers::with_advice;
 use crate::commands::remote::{Failure, Login, Target};
 use crate::net::frames::Socket;
 use crate::protocol::codec::{Malformed, Reader, Writer};
@@ -31,7 +32,7 @@ pub struct Connection {
 }
 
 async fn with_timeout<T>(address: &str, work: impl Future<Output = Result<T, Failure>>) -> Result<T, String> {
-    let late = format!("no answer within {} s", PATIENCE.as_secs());
+    let late = with_advice(&format!("no answer within {} s", PATIENCE.as_secs()));
     let outcome = timeout(PATIENCE, work).await.unwrap_or(Err(late.into()));
     outcome.map_err(|error| match error.downcast_ref::<io::Error>().map(io::Error::kind) {
         Some(io::ErrorKind::ConnectionRefused) => {

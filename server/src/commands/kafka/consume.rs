@@ -10,7 +10,8 @@ use bytes::Bytes;
 use stonelog_cluster::kafka::{FetchedBatch, OwnedRecord, decode_batches};
 use tokio::time::Instant;
 
-use super::cluster::{Cluster, Failed, ForLeaders, all_of, in_partition};
+use super::answers::{Failed, all_of, in_partition};
+use super::cluster::{Cluster, ForLeaders};
 use super::lines;
 use super::output::shown;
 use super::position::{Position, PositionFlags, first_offsets};

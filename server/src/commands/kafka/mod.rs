@@ -5,12 +5,14 @@
 //! | `topic`, `group`, `acl`, `produce`, `consume` | one subcommand each |
 //! | `position` | an offset or a time from the flags, and its offset in each partition |
 //! | `cluster` | finds the right node for a request, and retries it |
+//! | `answers` | error codes in words |
 //! | `connection` | one connection, and its login |
 //! | `lines`, `output` | records as lines; tables, questions and JSON |
 //!
 //! Invariant: a command that destroys something first shows what, and then needs a yes.
 
 mod acl;
+mod answers;
 mod cluster;
 mod connection;
 mod consume;

@@ -5,7 +5,8 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use super::cluster::{Cluster, Failed, ForLeaders, all_of};
+use super::answers::{Failed, all_of};
+use super::cluster::{Cluster, ForLeaders};
 use crate::commands::archive::parse_time;
 use crate::protocol::codes::Code;
 use crate::protocol::messages::*;

@@ -10,7 +10,8 @@ use bytes::Bytes;
 use clap::builder::NonEmptyStringValueParser;
 use stonelog_cluster::kafka::{OwnedRecord, Producer, encode_batch};
 
-use super::cluster::{Cluster, Failed, ForLeaders, Receiver, TIMEOUT_MILLIS, check, in_partition};
+use super::answers::{Failed, check, in_partition};
+use super::cluster::{Cluster, ForLeaders, Receiver, TIMEOUT_MILLIS};
 use super::lines;
 use super::output::{Action, Output, counted};
 use super::position::choose_partitions;
@@ -127,20 +128,24 @@ impl Produce {
     fn parse(&self, part: &[Vec<u8>], is_first_part: bool) -> Parsed {
         let mut parsed = Parsed::default();
         for line in part {
-            let line = if is_first_part && parsed.lines == 0 {
-                without_byte_order_mark(line)
-            } else {
-                Ok(&line[..])
-            };
-            match line.map(|line| (line, self.record_of(line))) {
-                Ok((_, Ok(record))) => parsed.records.push(record),
-                // Editors leave blank lines. One is a record only if it needs no key and no JSON.
-                Ok((line, Err(_))) if line.trim_ascii().is_empty() => {}
-                Ok((_, Err(why))) | Err(why) => return Parsed { fault: Some(why), ..parsed },
+            let is_first_line = is_first_part && parsed.lines == 0;
+            match self.parse_line(line, is_first_line) {
+                Ok(record) => parsed.records.extend(record),
+                Err(why) => return Parsed { fault: Some(why), ..parsed },
             }
             parsed.lines += 1;
         }
         parsed
+    }
+
+    fn parse_line(&self, line: &[u8], is_first: bool) -> Result<Option<OwnedRecord>, String> {
+        let line = if is_first { without_byte_order_mark(line)? } else { line };
+        match self.record_of(line) {
+            Ok(record) => Ok(Some(record)),
+            // Editors leave blank lines. One is a record only if it needs no key and no JSON.
+            Err(_) if line.trim_ascii().is_empty() => Ok(None),
+            Err(why) => Err(why),
+        }
     }
 
     fn record_of(&self, line: &[u8]) -> Result<OwnedRecord, String> {

@@ -12,7 +12,7 @@ use stonelog_cluster::kafka::set_note;
 use tokio::time::{Instant, sleep};
 
 use super::vitals::shortages;
-use super::vitals::{DISK_PERCENT, Usage, Vitals};
+use super::vitals::{Usage, Vitals};
 use crate::broker::Broker;
 use crate::budgets::connections::Connections;
 use crate::budgets::{Claimant, Limit};
@@ -120,9 +120,10 @@ pub async fn watch(broker: &Broker, connections: &Connections) {
             let mut usages = meter.measure(broker, connections, &status).await;
             set_gauges(&usages);
             usages.retain(Usage::is_high);
+            let is_too_full = |percent: &u64| *percent >= broker.settings.disk_warning_percent;
             let vitals = Vitals {
                 usages,
-                disk_percent: disk_percent(broker).await.filter(|percent| *percent >= DISK_PERCENT),
+                disk_percent: disk_percent(broker).await.filter(is_too_full),
                 certificate: ending_certificate(broker),
                 clock_ahead: clock_ahead(broker),
                 clock_jump: clock.recent_jump().filter(|_| status.peers.is_empty()),

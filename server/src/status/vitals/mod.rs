@@ -9,9 +9,6 @@ use serde::{Deserialize, Serialize};
 use crate::budgets::{Claimant, Limit, Portion, is_high};
 use crate::security::validity::Validity;
 
-/// `status` warns of a disk from this percentage on.
-pub const DISK_PERCENT: u64 = 80;
-
 /// How much of a shared limit is taken.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Usage {

@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use serde_json::json;
 
 use super::states;
-use crate::commands::kafka::cluster::{self, Cluster, Receiver};
+use crate::commands::kafka::answers;
+use crate::commands::kafka::cluster::{Cluster, Receiver};
 use crate::commands::kafka::output::{Action, Consent, Output, counted, listed};
 use crate::commands::remote::Target;
 use crate::groups::classic::Phase;
@@ -44,7 +45,7 @@ fn reason(code: Code) -> String {
         codes::NON_EMPTY_GROUP => "it has members".to_string(),
         codes::GROUP_ID_NOT_FOUND => "there is no such group".to_string(),
         codes::GROUP_AUTHORIZATION_FAILED => "this user may not delete it".to_string(),
-        code => cluster::reason(code, None),
+        code => answers::reason(code, None),
     }
 }
 

@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use super::{committed, no_such_group, states};
-use crate::commands::kafka::cluster::{Cluster, Receiver, check, only};
+use crate::commands::kafka::answers::{check, only};
+use crate::commands::kafka::cluster::{Cluster, Receiver};
 use crate::commands::kafka::output::{Action, Output, counted, shown, table};
 use crate::commands::kafka::position::{known, next_offsets};
 use crate::commands::kafka::topic::DESCRIBING_PATIENCE;

@@ -11,7 +11,8 @@ use std::collections::BTreeMap;
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::cluster::{Cluster, Receiver, check, reason};
+use super::answers::{check, reason};
+use super::cluster::{Cluster, Receiver};
 use super::output::{Action, Output, With, table};
 use crate::commands::remote::Target;
 use crate::protocol::codes;

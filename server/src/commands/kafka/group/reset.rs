@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 use serde_json::json;
 
 use super::{committed, no_such_group, states};
-use crate::commands::kafka::cluster::{Cluster, Receiver, check};
+use crate::commands::kafka::answers::check;
+use crate::commands::kafka::cluster::{Cluster, Receiver};
 use crate::commands::kafka::output::{Action, Consent, Output, counted, table};
 use crate::commands::kafka::position::PositionFlags;
 use crate::commands::remote::Target;

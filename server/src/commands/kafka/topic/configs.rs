@@ -4,7 +4,8 @@
 
 use serde_json::{Value, json};
 
-use crate::commands::kafka::cluster::{Cluster, Receiver, check, only};
+use crate::commands::kafka::answers::{check, only};
+use crate::commands::kafka::cluster::{Cluster, Receiver};
 use crate::commands::kafka::output::{Action, Consent, Output, table};
 use crate::commands::remote::Target;
 use crate::protocol::codes;

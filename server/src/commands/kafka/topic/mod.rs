@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::cluster::{Cluster, Receiver, TIMEOUT_MILLIS, check, only};
+use super::answers::{check, only};
+use super::cluster::{Cluster, Receiver, TIMEOUT_MILLIS};
 use super::output::{Action, Output, With, counted, shown, table};
 use super::position::{choose_partitions, first_offsets, known, next_offsets};
 use crate::commands::remote::Target;

@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::json;
 
 use super::DESCRIBING_PATIENCE;
-use crate::commands::kafka::cluster::{Cluster, ForLeaders, Receiver, TIMEOUT_MILLIS, all_of, check, only};
+use crate::commands::kafka::answers::{all_of, check, only};
+use crate::commands::kafka::cluster::{Cluster, ForLeaders, Receiver, TIMEOUT_MILLIS};
 use crate::commands::kafka::output::{Action, Consent, Output, counted, listed, table};
 use crate::commands::kafka::position::{
     Located, PositionFlags, choose_partitions, first_offsets, known, next_offsets,
