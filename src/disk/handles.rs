@@ -24,23 +24,35 @@ pub struct Pool {
     /// closed yet, it also moves to the back. The queue may refer to files that were already
     /// dropped.
     open: Mutex<VecDeque<Weak<ClosingFile>>>,
+    /// How many more files may be opened before the next attempt to close some.
+    slack: AtomicUsize,
 }
 
 impl Pool {
     /// A pool that keeps at most `limit` files open, if possible.
     pub fn new(limit: usize) -> Arc<Pool> {
-        Arc::new(Pool { limit: AtomicUsize::new(limit), open: Mutex::default() })
+        Arc::new(Pool { limit: AtomicUsize::new(limit), open: Mutex::default(), slack: AtomicUsize::new(0) })
     }
 
     /// Changes the limit. The new limit applies when the next file is opened.
     pub fn set_limit(&self, limit: usize) {
         self.limit.store(limit, Ordering::Relaxed);
+        self.slack.store(0, Ordering::Relaxed);
     }
 
     /// Adds a newly opened file. If too many files are open now, closes other files.
     fn add(&self, file: Weak<ClosingFile>) {
         self.open().push_back(file);
-        self.close_down_to(self.limit.load(Ordering::Relaxed));
+        let take_one = |slack: usize| slack.checked_sub(1);
+        if self.slack.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take_one).is_ok() {
+            return;
+        }
+        let limit = self.limit.load(Ordering::Relaxed);
+        self.close_down_to(limit);
+        // The files above the limit are busy, as those of a journal's logs are for seconds. An attempt
+        // looks at all of them, so it must not come with each new file.
+        let excess = self.open().len().saturating_sub(limit);
+        self.slack.store(excess / 16, Ordering::Relaxed);
     }
 
     /// Runs `operation`. If no file handle is free, closes some files and tries again.
@@ -424,5 +436,28 @@ mod tests {
             assert_eq!(file.length().unwrap(), 0);
             assert_eq!(pool.open().len(), 2);
         }
+    }
+
+    #[test]
+    fn many_unsynced_files_leave_few_idle_ones_open_and_close_after_their_sync() {
+        let place = Place::new();
+        let open_files = || place.disk.pool.open().len();
+        let mut unsynced = Vec::new();
+        for number in 0..64 {
+            let file = place.create(&format!("unsynced {number}"));
+            write_all_at(file.as_ref(), b"bytes", 0).unwrap();
+            unsynced.push(file);
+        }
+        let mut idle = Vec::new();
+        let mut counts = Vec::new();
+        for number in 0..10 {
+            idle.push(place.create(&format!("idle {number}")));
+            counts.push(open_files());
+        }
+        assert_eq!(counts.iter().max(), Some(&68));
+
+        unsynced.iter().for_each(|file| file.sync().unwrap());
+        idle.extend((10..15).map(|number| place.create(&format!("idle {number}"))));
+        assert_eq!(open_files(), 0);
     }
 }

@@ -52,7 +52,7 @@ impl OsDisk {
     ///
     /// Each open log keeps its directory and its `LOCK` open. These two handles do not count
     /// towards the limit. The logs can exceed the limit, because a file stays open while it is in
-    /// use or unsynced.
+    /// use or unsynced. For each 16 such files above the limit, one idle file can stay open too.
     pub fn set_max_open_files(files: usize) {
         LIMIT.store(files, Ordering::Relaxed);
         open_files().set_limit(files);
