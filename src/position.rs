@@ -120,11 +120,18 @@ impl FromStr for Position {
 }
 
 /// The error for text or bytes that do not contain a valid position.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} is not a position: a position has the form UUID:EPOCH:OFFSET, or 32 bytes")]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InvalidPosition {
     text: String,
 }
+
+impl fmt::Display for InvalidPosition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?} is not a position: a position has the form UUID:EPOCH:OFFSET, or 32 bytes", self.text)
+    }
+}
+
+impl std::error::Error for InvalidPosition {}
 
 /// The reason why a saved position cannot be used with a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

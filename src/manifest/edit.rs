@@ -6,6 +6,7 @@
 //! The encoding is hand-written, so that every byte matches the specification in docs/FORMAT.md.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::ops::Range;
 
 use crate::error::Error;
@@ -134,21 +135,30 @@ pub enum Edit {
 }
 
 /// The reason why bytes cannot be decoded as an edit.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum EditDefect {
     /// An unknown tag.
-    #[error("unknown tag {0}")]
     UnknownTag(u8),
     /// The input is too short to contain all fields.
-    #[error("the entry is cut off")]
     Short,
     /// There are more bytes after the last field.
-    #[error("{0} unexpected bytes")]
     Trailing(usize),
     /// A field has an invalid value.
-    #[error("impossible value in field {0}")]
     Field(&'static str),
 }
+
+impl fmt::Display for EditDefect {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            EditDefect::UnknownTag(tag) => write!(f, "unknown tag {tag}"),
+            EditDefect::Short => f.write_str("the entry is cut off"),
+            EditDefect::Trailing(bytes) => write!(f, "{bytes} unexpected bytes"),
+            EditDefect::Field(name) => write!(f, "impossible value in field {name}"),
+        }
+    }
+}
+
+impl std::error::Error for EditDefect {}
 
 const INIT: u8 = 1;
 const CREATE: u8 = 2;

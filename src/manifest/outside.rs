@@ -17,6 +17,7 @@ use crate::error::{Damage, Error, Result};
 use crate::format::names;
 use crate::position::Position;
 use crate::support::mutant::{self, Mutant};
+use crate::support::sort;
 
 const MAGIC: &[u8; 8] = b"STONECON";
 /// The slots lie in different pages.
@@ -130,7 +131,7 @@ impl<'a> Outside<'a> {
         };
         let mut all: Vec<_> =
             self.files()?.into_iter().filter(|name| is_file_name(name)).filter_map(read).collect();
-        all.sort_by(|one, other| one.name.cmp(&other.name));
+        sort::by(&mut all, |one, other| one.name.cmp(&other.name));
         Ok(all)
     }
 
@@ -152,7 +153,7 @@ impl<'a> Outside<'a> {
                 Err(error) => skipped(error)?,
             }
         }
-        all.sort_by(|one, other| one.name.cmp(&other.name));
+        sort::by(&mut all, |one, other| one.name.cmp(&other.name));
         Ok(all)
     }
 

@@ -6,6 +6,7 @@
 //! before the unsealed segments.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::ops::Range;
 
 use super::edit::{Born, Close, Edit, Seal};
@@ -154,14 +155,21 @@ pub struct State {
 }
 
 /// An edit that contradicts the edits before it.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("entry {edit}: {why}")]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Contradiction {
     /// The zero-based index of the edit in the file.
     pub edit: u64,
     /// A description of the contradiction.
     pub why: &'static str,
 }
+
+impl fmt::Display for Contradiction {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "entry {}: {}", self.edit, self.why)
+    }
+}
+
+impl std::error::Error for Contradiction {}
 
 impl State {
     /// Creates the state of a new log.

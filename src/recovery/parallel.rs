@@ -7,6 +7,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::disk::Background;
+use crate::support::sort;
 use crate::support::sync::scoped;
 
 /// The maximum number of threads. More threads would only wait for the disk, and each thread needs
@@ -50,7 +51,7 @@ pub(crate) fn each<T: Send>(
         }
         done
     });
-    done.sort_unstable_by_key(|(number, _)| *number);
+    sort::by_key(&mut done, |(number, _)| *number);
     done.into_iter().map(|(_, result)| result).collect()
 }
 

@@ -18,6 +18,7 @@ use crate::manifest::{self, Born, Close, Reading, Seal, SegmentState, State};
 use crate::options::DamagePolicy;
 use crate::segment::store::{FIRST_FRAME, Origin};
 use crate::support::mutant::{self, Mutant};
+use crate::support::sort;
 
 /// If the last segment has at most this many bytes, recovery copies the segment instead of sealing
 /// it. Without this rule, repeated power cuts could leave many tiny sealed segments. The rule
@@ -385,7 +386,7 @@ impl Planner<'_> {
         // Do not change a damaged store, because a repair may need it.
         if self.assessment.verdict != Verdict::Damage {
             let pieces = plan.copy.iter().flat_map(|copy| &copy.pieces);
-            let copied = pieces.map(|piece| (piece.id, piece.positions.clone())).collect();
+            let copied = sort::into_map(pieces.map(|piece| (piece.id, piece.positions.clone())));
             plan.shorten = reserved::unused(self.unsealed(), &plan.state, &copied);
         }
         plan.recovery.next_offset = served.max(self.old.front);

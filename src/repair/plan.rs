@@ -28,6 +28,7 @@ use crate::recovery::verdict::Verdict;
 use crate::recovery::{self, Copy, Findings, Listing, Planned, SegmentFindings, StoreFindings, Thrift};
 use crate::segment::store::FIRST_FRAME;
 use crate::support::mutant::{self, Mutant};
+use crate::support::sort;
 
 /// A plan for a repair.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -263,7 +264,7 @@ impl Planner<'_> {
         self.seal_short(&mut core);
         let mut mends = self.mends(&core);
         mends.extend(self.unsynced(&core, &mends));
-        mends.sort_by_key(|mend| mend.id);
+        sort::by_key(&mut mends, |mend| mend.id);
         let loss = self.settle_losses(&mut core);
         let indexes = self.indexes(&core);
         core.state.damaged = OffsetRanges::default();

@@ -33,6 +33,7 @@ use crate::recovery::{
 };
 use crate::recovery::{Depth, Findings, SegmentFindings, StoreFindings};
 use crate::segment::store::{self, FIRST_FRAME, Head, Origin};
+use crate::support::sort;
 
 /// The files from which the repair gets the list of segments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -228,7 +229,7 @@ impl Survey {
             let (head, epoch) = (*segment.store.head()?, segment.store.epoch());
             let base = segment.base.or(segment.store.base())?;
             self.mends.push(Mend::of_whole(id, head, base, epoch));
-            self.mends.sort_by_key(|mend| mend.id);
+            sort::by_key(&mut self.mends, |mend| mend.id);
         }
         self.mends.iter_mut().find(|mend| mend.id == id)
     }

@@ -35,7 +35,7 @@
 
 mod memory;
 
-use thiserror::Error;
+use std::fmt;
 
 use crate::support::mutant::{self, Mutant};
 
@@ -68,28 +68,21 @@ pub(crate) struct IndexIdentity {
 }
 
 /// The reason why an index file is unusable. The log rebuilds an unusable index from the store.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum IndexDefect {
     /// The file is shorter than a header.
-    #[error("the index is shorter than its header")]
     Short,
     /// The file is not an index.
-    #[error("the file is not an index")]
     Magic,
     /// The header's checksum does not match.
-    #[error("the checksum of the index header does not match")]
     HeaderCrc,
     /// The index has an unsupported format version.
-    #[error("the index has version {0}, which this program does not know")]
     Version(u32),
     /// The header's `form` field names an unknown encoding.
-    #[error("the index has encoding {0}, which this program does not know")]
     Form(u32),
     /// The header's fields contradict each other.
-    #[error("the values in the index header do not fit together")]
     Contradiction,
     /// The index belongs to another segment.
-    #[error("the index belongs to segment {found}, not {expected}")]
     Segment {
         /// The id of the expected segment.
         expected: u64,
@@ -97,7 +90,6 @@ pub(crate) enum IndexDefect {
         found: u64,
     },
     /// The index belongs to another log.
-    #[error("the index belongs to another log (seed {found:08x}, not {expected:08x})")]
     Seed {
         /// The segment's seed.
         expected: u32,
@@ -105,7 +97,6 @@ pub(crate) enum IndexDefect {
         found: u32,
     },
     /// The index and the segment have different record counts.
-    #[error("the index has {found} records, but the segment has {expected}")]
     Count {
         /// The number of records in the segment.
         expected: u32,
@@ -113,7 +104,6 @@ pub(crate) enum IndexDefect {
         found: u32,
     },
     /// The store's length differs from the value in the index header.
-    #[error("the index belongs to a store of {found} bytes, not {expected}")]
     StoreLength {
         /// The store's length in bytes.
         expected: u64,
@@ -121,7 +111,6 @@ pub(crate) enum IndexDefect {
         found: u64,
     },
     /// The body does not have the length that the header specifies.
-    #[error("the index body has {found} bytes instead of {expected}")]
     BodyLength {
         /// The length of the body according to the header, in bytes.
         expected: u64,
@@ -129,9 +118,43 @@ pub(crate) enum IndexDefect {
         found: u64,
     },
     /// The body's checksum does not match.
-    #[error("the index entries have a wrong checksum")]
     BodyCrc,
 }
+
+impl fmt::Display for IndexDefect {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            IndexDefect::Short => f.write_str("the index is shorter than its header"),
+            IndexDefect::Magic => f.write_str("the file is not an index"),
+            IndexDefect::HeaderCrc => f.write_str("the checksum of the index header does not match"),
+            IndexDefect::Version(version) => {
+                write!(f, "the index has version {version}, which this program does not know")
+            }
+            IndexDefect::Form(form) => {
+                write!(f, "the index has encoding {form}, which this program does not know")
+            }
+            IndexDefect::Contradiction => f.write_str("the values in the index header do not fit together"),
+            IndexDefect::Segment { expected, found } => {
+                write!(f, "the index belongs to segment {found}, not {expected}")
+            }
+            IndexDefect::Seed { expected, found } => {
+                write!(f, "the index belongs to another log (seed {found:08x}, not {expected:08x})")
+            }
+            IndexDefect::Count { expected, found } => {
+                write!(f, "the index has {found} records, but the segment has {expected}")
+            }
+            IndexDefect::StoreLength { expected, found } => {
+                write!(f, "the index belongs to a store of {found} bytes, not {expected}")
+            }
+            IndexDefect::BodyLength { expected, found } => {
+                write!(f, "the index body has {found} bytes instead of {expected}")
+            }
+            IndexDefect::BodyCrc => f.write_str("the index entries have a wrong checksum"),
+        }
+    }
+}
+
+impl std::error::Error for IndexDefect {}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Form {

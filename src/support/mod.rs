@@ -1,4 +1,4 @@
-//! What every layer may use: locks and threads, metrics, and the switches for deliberate bugs.
+//! What every layer may use: locks and threads, metrics, sorting, and the switches for deliberate bugs.
 //!
 //! Invariant: this folder imports nothing from the rest of the crate.
 
@@ -8,4 +8,5 @@ pub(crate) mod metrics;
     allow(dead_code, unreachable_pub, reason = "some items are used only with the `_mutants` feature")
 )]
 pub mod mutant;
+pub(crate) mod sort;
 pub(crate) mod sync;

@@ -21,6 +21,7 @@ use crate::manifest::catalog::{self, Catalog};
 use crate::manifest::outside::Outside;
 use crate::manifest::{self, State};
 use crate::support::mutant::{self, Mutant};
+use crate::support::sort;
 
 /// The temporary name of a catalog in `history/`.
 const NEXT_CATALOG: &str = "catalog.next";
@@ -74,7 +75,7 @@ impl Directory {
         if (is_new || report.copied_files > 0) && !mutant::on(Mutant::BackupNamesUnsynced) {
             self.folder.sync(&self.folder.directory)?;
         }
-        let before = self.current.iter().map(|(id, piece)| (*id, piece.number)).collect();
+        let before = sort::into_map(self.current.iter().map(|(id, piece)| (*id, piece.number)));
         if is_new {
             catalog.generation = self.generation.saturating_add(1);
             self.write_catalog(self.round.number, catalog)?;
@@ -176,7 +177,7 @@ impl Directory {
     fn retire(&mut self, state: &State, known: &BTreeMap<u64, u64>) -> Result<Vec<u64>> {
         let unlisted = self.listing.stores.keys().filter(|id| !manifest::snapshots::has_file(state, **id));
         let mut owners: BTreeMap<u64, Option<u64>> =
-            unlisted.map(|id| (*id, known.get(id).copied())).collect();
+            sort::into_map(unlisted.map(|id| (*id, known.get(id).copied())));
         let mut unreadable = None;
         for number in self.numbers.iter().rev() {
             if owners.values().all(Option::is_some) {

@@ -18,6 +18,7 @@ use crate::manifest::outside::Outside;
 use crate::manifest::{self, Reading, State};
 use crate::options::{DamagePolicy, Options};
 use crate::recovery::refuse_unfinished;
+use crate::support::sort;
 
 /// The time between two attempts of a prune or a heal to get the lock.
 const LOCK_PAUSE: Duration = Duration::from_millis(130);
@@ -82,7 +83,7 @@ impl Directory {
             entries => entries.map_err(|error| Error::io("listing", &path, None, error))?,
         };
         let history: BTreeMap<String, u64> =
-            entries.into_iter().map(|entry| (entry.name, entry.length)).collect();
+            sort::into_map(entries.into_iter().map(|entry| (entry.name, entry.length)));
         let numbers = history.keys().filter_map(|name| catalog::number_in(name)).collect();
         let (placing, adopted, current, outside, round, replacing, touched, indexed) = Default::default();
         Ok(Directory {
@@ -160,7 +161,7 @@ impl Directory {
     fn adopt(&mut self, options: &Options) -> Result<()> {
         let stored = self.newest_stored()?;
         let first_pieces = |catalog: &Catalog| {
-            catalog.stores.iter().filter_map(|(id, pieces)| Some((*id, *pieces.first()?))).collect()
+            sort::into_map(catalog.stores.iter().filter_map(|(id, pieces)| Some((*id, *pieces.first()?))))
         };
         self.current = stored.as_ref().map(first_pieces).unwrap_or_default();
         self.outside = stored.as_ref().map(|stored| stored.outside.clone()).unwrap_or_default();
@@ -198,7 +199,7 @@ impl Directory {
             since: stored.as_ref().map_or(0, |stored| stored.since),
             outside,
             pinned: stored.map(|stored| stored.pinned).unwrap_or_default(),
-            stores: stores.collect(),
+            stores: sort::into_map(stores),
             generation: self.generation,
             state,
         };

@@ -29,6 +29,7 @@ use super::permissions::Permissions;
 use super::{OsDisk, flush, limits};
 use crate::disk::fork::Unshared;
 use crate::disk::{Background, Closing, DirectoryEntry, Disk, DiskFile, Entered, LockAttempt, OpenMode};
+use crate::support::sort;
 
 /// The flags for opening a directory. Read access is needed to sync or list the directory.
 const DIRECTORY: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
@@ -255,7 +256,7 @@ impl Disk for Directory {
                 length: u64::try_from(length).unwrap_or(0),
             });
         }
-        entries.sort_by(|left, right| left.name.cmp(&right.name));
+        sort::by(&mut entries, |left, right| left.name.cmp(&right.name));
         Ok(entries)
     }
 

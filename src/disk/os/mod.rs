@@ -51,6 +51,7 @@ use self::permissions::Permissions;
 #[cfg(unix)]
 use super::Identity;
 use super::{Background, DirectoryEntry, Disk, DiskFile, Entered, LockAttempt, OpenMode};
+use crate::support::sort;
 
 /// Gives access to the real filesystem, clock and process id.
 #[derive(Debug, Clone, Copy)]
@@ -140,7 +141,7 @@ impl Disk for OsDisk {
                 length: if is_directory { 0 } else { metadata.len() },
             });
         }
-        entries.sort_by(|left, right| left.name.cmp(&right.name));
+        sort::by(&mut entries, |left, right| left.name.cmp(&right.name));
         Ok(entries)
     }
 

@@ -11,6 +11,7 @@ use crate::manifest::outside::Outside;
 use crate::options::retention::Held;
 use crate::support::metrics;
 use crate::support::mutant::{self, Mutant};
+use crate::support::sort;
 use crate::support::sync::atomic::Ordering;
 use crate::support::sync::lock;
 
@@ -57,7 +58,7 @@ impl Upkeep {
     pub(crate) fn consumers(&self) -> Vec<ConsumerInfo> {
         let mut all = self.values.consumers();
         all.extend(lock(&self.outside).iter().cloned());
-        all.sort_by(|one, other| one.name.cmp(&other.name));
+        sort::by(&mut all, |one, other| one.name.cmp(&other.name));
         all
     }
 

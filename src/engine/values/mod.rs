@@ -17,6 +17,7 @@ use crate::manifest::consumers::{PREFIXES, consumers};
 use crate::manifest::edit::{MAX_META_BYTES, MAX_META_KEY_BYTES, check_meta_size};
 use crate::manifest::{ConsumerInfo, Edit};
 use crate::support::mutant::{self, Mutant};
+use crate::support::sort;
 use crate::support::sync::{Mutex, lock};
 
 use unheard::Unheard;
@@ -287,7 +288,7 @@ impl Queue {
 }
 
 fn shared(values: &BTreeMap<String, Vec<u8>>) -> BTreeMap<String, Bytes> {
-    values.iter().map(|(key, value)| (key.clone(), Bytes::from(value.as_slice()))).collect()
+    sort::into_map(values.iter().map(|(key, value)| (key.clone(), Bytes::from(value.as_slice()))))
 }
 
 fn total(values: &BTreeMap<String, Bytes>) -> usize {

@@ -15,6 +15,7 @@ use super::places::{FileAt, Places, Reach};
 use super::virtual_file::{Content, ReadOnly};
 use crate::disk::{DirectoryEntry, Disk, DiskFile, OpenMode, wrap};
 use crate::format::names;
+use crate::support::sort;
 
 /// Maps segment ids to the paths of misnamed or misplaced stores. The paths are relative to the
 /// log's directory.
@@ -145,7 +146,7 @@ impl wrap::DiskHooks for View<'_> {
                 is_directory: false,
                 length: patched.length,
             }));
-            entries.sort_by(|one, other| one.name.cmp(&other.name));
+            sort::by(&mut entries, |one, other| one.name.cmp(&other.name));
         }
         Ok(entries)
     }

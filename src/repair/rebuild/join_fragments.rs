@@ -14,6 +14,7 @@ use crate::format::frame::{self, HEADER_LENGTH, PayloadChecksum, Seed, flip};
 use crate::format::scan::prefix::shifted;
 use crate::repair::files::places::FileAt;
 use crate::repair::search::fragments::{Cursor, EDGE_BYTES, Fragments, SECTOR};
+use crate::support::sort;
 
 /// The disk block sizes to try. The most common size comes first.
 const BLOCKS: [usize; 8] = [4096, 65536, 32768, 16384, 8192, 2048, 1024, SECTOR];
@@ -80,7 +81,7 @@ impl<'a> Reassembler<'a> {
         // similar file names. So start with the file names closest to `near`.
         let home = fragments.all.partition_point(|it| Some(&it.gap.file) < near);
         let mut starts = starts.clone();
-        starts.sort_by_key(|start| start.fragment.abs_diff(home));
+        sort::by_key(&mut starts, |start| start.fragment.abs_diff(home));
         starts.truncate(MOST_STARTS);
         let limit = if self.is_limited() { FEW_TRIALS } else { MOST_TRIALS };
         let share = self.work / 8;
@@ -268,7 +269,7 @@ impl Attempt<'_> {
         others.retain(|other| {
             *other != start && !is_followed(&start) && (is_near(other) || is_followed(other))
         });
-        others.sort_by_key(|other| other.fragment.abs_diff(start.fragment));
+        sort::by_key(&mut others, |other| other.fragment.abs_diff(start.fragment));
         others.into_iter().find_map(|other| self.join(&first, other, 0..=kept))
     }
 
@@ -326,7 +327,7 @@ impl Attempt<'_> {
                     aligned.flat_map(|bytes| bytes.chunks(block)).filter_map(|it| it.get(..length)).collect();
                 self.spend(0, all.len() * (length + 64) + 16 * fragments.all.len())?;
                 blocks = all.into_iter().map(|bytes| (crc32fast::hash(bytes), bytes)).collect();
-                blocks.sort_unstable_by_key(|(checksum, _)| *checksum);
+                sort::by_key(&mut blocks, |(checksum, _)| *checksum);
                 blocks.dedup_by_key(|(checksum, _)| *checksum);
             }
             self.spend(blocks.len(), 0)?;

@@ -21,6 +21,7 @@ use crate::repair::search::frames::{Block, Found, Pieces, Scanned, search};
 use crate::repair::search::missing::{Lacking, lacking};
 use crate::repair::search::skipped::Skipped;
 use crate::repair::search::unlisted;
+use crate::support::sort;
 
 /// The stores that can be restored.
 #[derive(Debug, Default)]
@@ -74,8 +75,9 @@ impl Restorer<'_> {
             return restored;
         }
         let segments = self.findings.segments.iter();
-        let scanned: Scanned<'_> =
-            segments.filter_map(|it| Some((self.own(it.id)?, it.scan.as_ref()?.runs.as_slice()))).collect();
+        let scanned: Scanned<'_> = sort::into_map(
+            segments.filter_map(|it| Some((self.own(it.id)?, it.scan.as_ref()?.runs.as_slice()))),
+        );
         let mut found = search(self.reach, &left, &scanned, self.state);
         for store in &mut left {
             let pieces = found.pieces.entry(store.id).or_default();

@@ -17,6 +17,7 @@ use crate::options::MAX_OFFSET;
 use crate::recovery::{Findings, Listing};
 use crate::repair::files::places::Reach;
 use crate::repair::search::snapshots::find;
+use crate::support::sort;
 
 /// The offsets of a store, and its epoch if that is known.
 type Span = (Range<u64>, Option<u64>);
@@ -84,7 +85,7 @@ pub(crate) fn list_again(reach: Reach<'_>, findings: &mut Findings, end: u64) ->
             None => notes.push(format!("{} is damaged, or belongs to another log", names::file(*id))),
         }
     }
-    kept.sort_by_key(|entry| entry.offset);
+    sort::by_key(&mut kept, |entry| entry.offset);
     snapshots::set(&mut state.meta, &kept);
     Ok(notes)
 }

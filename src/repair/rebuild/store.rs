@@ -24,6 +24,7 @@ use crate::repair::files::places::{FileAt, Reach};
 use crate::repair::search::frames::{Block, Pieces};
 use crate::repair::search::missing::Lacking;
 use crate::segment::store::{BASE_POSITION, FIRST_FRAME, FileSource};
+use crate::support::sort;
 
 /// The maximum number of source files for restoring one store. The repair keeps all of them open at
 /// the same time.
@@ -214,7 +215,7 @@ impl<'a> Assembler<'a> {
             parts.push(Part { file, block: block.clone(), is_known: false });
         }
         parts.retain(|part| !part.block.ordinals.is_empty());
-        parts.sort_by_key(|part| (part.block.ordinals.start, part.file, part.block.positions.start));
+        sort::by_key(&mut parts, |part| (part.block.ordinals.start, part.file, part.block.positions.start));
         let is_shifted =
             parts.iter().filter(|part| has_own && part.file == 0).any(|Part { block, .. }| {
                 !block.positions.start.is_multiple_of(ALIGNMENT)

@@ -15,6 +15,7 @@ use crate::recovery::{SegmentFindings, StoreFindings};
 use crate::repair::rebuild::manifest::Hints;
 use crate::repair::search::carve::{Carved, CarvedRun};
 use crate::segment::store::Head;
+use crate::support::sort;
 
 /// A file that a salvage reads.
 #[derive(Debug, Clone)]
@@ -127,7 +128,7 @@ impl Segment {
     /// and lengths in the result have no meaning.
     pub(super) fn findings(&self, id: u64, state: SegmentState, base: Option<u64>) -> SegmentFindings {
         let mut runs: Vec<Run> = self.pieces.iter().map(|piece| piece.run.clone()).collect();
-        runs.sort_by_key(|run| (run.ordinals.start, run.ordinals.end));
+        sort::by_key(&mut runs, |run| (run.ordinals.start, run.ordinals.end));
         runs.dedup_by(|run, before| run.ordinals.end <= before.ordinals.end);
         let watermark = self.watermark.map(|relative| Watermark { relative, position: 0 });
         let tail = (!self.looks_complete).then_some(0..0);

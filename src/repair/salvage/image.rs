@@ -17,6 +17,7 @@ use crate::format::scan::Source;
 use crate::manifest::Edit;
 use crate::repair::search::carve::{self, Carved};
 use crate::repair::words;
+use crate::support::sort;
 
 /// The maximum directory depth of the search.
 const MOST_DEPTH: usize = 16;
@@ -179,7 +180,7 @@ fn is_of_a_manifest(disk: &dyn Disk, piece: &Piece, uuids: &BTreeSet<[u8; 16]>, 
 fn number_by_base(nameless: BTreeMap<u32, Segment>, found: &mut Found) {
     let (mut with, mut without): (Vec<_>, Vec<_>) =
         nameless.into_values().partition(|it| it.base().is_some());
-    with.sort_by_key(Segment::base);
+    sort::by_key(&mut with, Segment::base);
     let end = |segment: &Segment| segment.base().map(|base| base.saturating_add(segment.end().into()));
     let apart = with.iter().zip(with.iter().skip(1)).all(|(first, second)| end(first) <= second.base());
     if !apart {

@@ -20,6 +20,7 @@ use crate::manifest::OffsetRanges;
 use crate::repair::files::watched::{Needed, Refusal};
 use crate::repair::offsets::Inferred;
 use crate::segment::store::Origin;
+use crate::support::sort;
 
 /// The options of a salvage.
 #[derive(Debug, Clone, Copy, Default)]
@@ -182,8 +183,8 @@ fn place(found: &Found, wishes: Wishes) -> Placement {
             }
         }
     }
-    placement.placed.sort_by_key(|placed| (placed.offsets.start, placed.segment));
-    placement.unplaced.sort_by_key(|loose| (loose.piece.file, loose.piece.run.positions.start));
+    sort::by_key(&mut placement.placed, |placed| (placed.offsets.start, placed.segment));
+    sort::by_key(&mut placement.unplaced, |loose| (loose.piece.file, loose.piece.run.positions.start));
 
     let lowest = placement.placed.first().map(|placed| placed.offsets.start);
     let start = lowest.into_iter().chain(state.map(|state| state.front)).min().unwrap_or(layout.proven_end);

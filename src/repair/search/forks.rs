@@ -15,6 +15,7 @@ use crate::format::scan::window::{Ahead, Window};
 use crate::format::scan::{self, PROBE_BYTES, Run};
 use crate::repair::files::places::{FileAt, Reach};
 use crate::segment::store::{FIRST_FRAME, FileSource};
+use crate::support::sort;
 
 /// Returns two checksums of the record `ordinal`: one with its timestamp, and one without.
 fn fingerprint(reach: Reach<'_>, block: &Block, ordinal: u32) -> Option<(u32, u32)> {
@@ -72,7 +73,7 @@ fn has_rivals(reach: Reach<'_>, pieces: &Pieces) -> bool {
     let first = pieces.bases.first().map(|(_, base)| base.base);
     let mut has_rivals = pieces.bases.iter().any(|(_, base)| Some(base.base) != first);
     let mut blocks: Vec<&Block> = pieces.blocks.iter().collect();
-    blocks.sort_by_key(|block| block.ordinals.start);
+    sort::by_key(&mut blocks, |block| block.ordinals.start);
     let mut furthest: Option<&Block> = None;
     for block in blocks {
         has_rivals = has_rivals || furthest.is_some_and(|other| differ(reach, other, block));

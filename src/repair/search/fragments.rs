@@ -11,6 +11,7 @@ use crate::disk;
 use crate::format::frame::{self, HEADER_LENGTH, Header};
 use crate::format::names;
 use crate::repair::files::places::{FileAt, Reach};
+use crate::support::sort;
 
 pub(crate) const SECTOR: usize = 512;
 const MOST_BYTES: u64 = 32 << 20;
@@ -103,7 +104,7 @@ impl Fragments {
             total += gap.bytes.end - gap.bytes.start;
             total <= MOST_BYTES
         });
-        gaps.sort_by(|one, other| (&one.file, one.bytes.start).cmp(&(&other.file, other.bytes.start)));
+        sort::by(&mut gaps, |one, other| (&one.file, one.bytes.start).cmp(&(&other.file, other.bytes.start)));
         let mut all = Vec::new();
         for gaps in gaps.chunk_by(|one, other| one.file == other.file) {
             let Some(Ok(file)) = gaps.first().map(|gap| reach.open(&gap.file)) else { continue };

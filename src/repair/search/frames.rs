@@ -24,6 +24,7 @@ use crate::recovery::each;
 use crate::repair::files::converted::{Conversion, first_bytes};
 use crate::repair::files::places::{FileAt, Places, Reach};
 use crate::segment::store::{FIRST_FRAME, FileSource, epoch_in};
+use crate::support::sort;
 
 /// The search keeps at most this many results: blocks, heads, and base sectors. Each result needs
 /// about 200 bytes.
@@ -149,7 +150,7 @@ pub(crate) fn search(reach: Reach<'_>, lacking: &[Lacking], scanned: &Scanned<'_
     /// The number of files per batch. The search keeps all results of a batch in memory. It applies
     /// the limit `MOST_PIECES` only after each batch.
     const BATCH: usize = 64;
-    let ids = lacking.iter().map(|store| (store.seed.value(), store.id)).collect();
+    let ids = sort::into_map(lacking.iter().map(|store| (store.seed.value(), store.id)));
     let seeker = Seeker { reach, wanted: wanted(lacking), ids, state };
     let mut found = Found::default();
     reach.walk(|files| {
@@ -205,7 +206,7 @@ impl Seeker<'_> {
         for mut gap in between(whole, intact.iter()) {
             while !gap.bytes.is_empty() {
                 let mut carved = carve::carve_for(&source, gap.bytes.clone(), &self.wanted);
-                carved.runs.sort_by_key(|found| found.run.positions.start);
+                sort::by_key(&mut carved.runs, |found| found.run.positions.start);
                 // `carve_for` stops after `MOST_FOUND` results, so continue where it stopped.
                 let end = carved.stopped_at.filter(|end| *end > gap.bytes.start).unwrap_or(gap.bytes.end);
                 let searched = Gap { bytes: gap.bytes.start..end, ..gap.clone() };
@@ -251,7 +252,7 @@ impl Seeker<'_> {
         if file.within().is_some_and(|path| !path.starts_with(names::REPAIR)) {
             let others =
                 carved.heads.iter().map(|found| found.head.uuid).filter(|uuid| *uuid != self.state.uuid);
-            all.other_logs = others.map(|uuid| (uuid, file.clone())).collect();
+            all.other_logs = sort::into_map(others.map(|uuid| (uuid, file.clone())));
         }
         let manifest = carved.manifests.iter().rfind(|(at, uuid)| *at > 0 && *uuid == self.state.uuid);
         all.manifest = manifest.map(|(at, _)| (file, *at));

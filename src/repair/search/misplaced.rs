@@ -12,6 +12,7 @@ use crate::format::names;
 use crate::manifest::{self, History};
 use crate::recovery::{StoreFindings, is_history};
 use crate::segment::store::{FIRST_FRAME, Head};
+use crate::support::sort;
 
 /// The maximum depth of subdirectories that are searched.
 const MOST_DEPTH: usize = 8;
@@ -104,8 +105,8 @@ fn is_at_its_place(name: &str) -> bool {
 }
 
 fn sorted(mut found: Strays) -> Strays {
-    found.stores.sort_by(|one, other| one.path.cmp(&other.path));
-    found.manifests.sort_by(|one, other| one.path.cmp(&other.path));
+    sort::by(&mut found.stores, |one, other| one.path.cmp(&other.path));
+    sort::by(&mut found.manifests, |one, other| one.path.cmp(&other.path));
     found
 }
 

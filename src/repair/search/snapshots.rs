@@ -9,6 +9,7 @@ use crate::manifest::snapshot_file::{self, File};
 use crate::manifest::snapshots::{self, Entry};
 use crate::repair::files::places::{FileAt, Reach};
 use crate::support::mutant::{self, Mutant};
+use crate::support::sort;
 
 /// A file that can take the place of a damaged snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,7 +34,7 @@ pub(crate) fn find(reach: Reach<'_>, state: &State) -> Vec<SnapshotCopy> {
             }
         });
     }
-    found.sort_by_key(|copy| copy.entry.offset);
+    sort::by_key(&mut found, |copy| copy.entry.offset);
     found
 }
 

@@ -14,6 +14,7 @@ use crate::format::frame::Seed;
 use crate::manifest::State;
 use crate::recovery::Findings;
 use crate::repair::files::places::FileAt;
+use crate::support::sort;
 
 /// If a segment has no head sector, its id is computed from the checksum seed. That id must differ
 /// from a known id by at most `NEAR`. For frames from another log, the computed id is random and
@@ -93,7 +94,7 @@ fn offsets(findings: &Findings) -> BTreeMap<u64, Range<u64>> {
         let limit = segment.state.seal.map_or(u64::MAX, |seal| seal.next_offset);
         Some((segment.id, base..base.saturating_add(u64::from(records)).min(limit)))
     });
-    offsets.collect()
+    sort::into_map(offsets)
 }
 
 fn offsets_of(pieces: &Pieces) -> Option<Range<u64>> {
