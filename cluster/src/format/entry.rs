@@ -94,6 +94,12 @@ impl Entry {
         payload.records as usize > ends.count()
     }
 
+    pub(crate) fn has_kafka_batch(&self) -> bool {
+        let EntryPayload::Normal(payload) = &self.payload else { return false };
+        let operations = payload.operations().unwrap_or_default();
+        operations.iter().any(|operation| matches!(operation, Operation::Kafka { .. }))
+    }
+
     /// Whether the entry holds the first survivors of a pass.
     pub(crate) fn begins_pass(&self) -> bool {
         let (EntryPayload::Normal(operations), true) = (&self.payload, self.is_keep()) else { return false };

@@ -11,6 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use stonelog::disk::retry_interrupted;
 use tokio::time::{Instant, sleep};
 
@@ -444,13 +446,7 @@ impl Run<'_> {
         let ended = tokio::select! {
             biased;
             why = group.failed() => Err(stopped(why)),
-            remedy = &mut healing => Ok(remedy),
-            remedy = watch_disk(&group) => Ok(remedy),
-            remedy = reach_floor(&group, self.health) => Ok(remedy),
-            remedy = follow_front(&group) => Ok(remedy),
-            () = self.node.parking.park(&group) => Ok(Remedy::Reopen),
-            () = group.transfer_on_request() => Ok(Remedy::Reopen),
-            () = self.node.voters.reconcile(&group) => Ok(Remedy::Reopen),
+            remedy = self.look_after(&group, healing.as_mut()) => Ok(remedy),
         };
         if matches!(ended, Ok(Remedy::Mend | Remedy::Adopt(_))) {
             group.hand_over().await;
@@ -458,5 +454,21 @@ impl Run<'_> {
         self.node.logs.serve_log(self.name, Serving::Starting);
         group.close().await;
         ended
+    }
+
+    /// Runs the duties of a running log, until one of them asks for a remedy.
+    async fn look_after(&self, group: &Group, healing: impl Future<Output = Remedy> + Send) -> Remedy {
+        let reopen = |()| Remedy::Reopen;
+        // Most of them have timers. `select!` would poll all duties whenever one is due.
+        let mut duties = FuturesUnordered::from_iter([
+            healing.boxed(),
+            watch_disk(group).boxed(),
+            reach_floor(group, self.health).boxed(),
+            follow_front(group).boxed(),
+            self.node.parking.park(group).map(reopen).boxed(),
+            group.transfer_on_request().map(reopen).boxed(),
+            self.node.voters.reconcile(group).map(reopen).boxed(),
+        ]);
+        duties.next().await.unwrap_or(Remedy::Reopen)
     }
 }

@@ -225,14 +225,13 @@ impl Group {
 
     /// Waits until the log has stopped because of an error. Returns the error.
     pub(crate) async fn failed(&self) -> String {
-        let mut metrics = self.raft.metrics();
-        loop {
-            if let Err(fatal) = &metrics.borrow_watched().running_state {
-                return fatal.to_string();
-            }
-            if metrics.changed().await.is_err() {
-                return "the log stopped".to_string();
-            }
+        // The metrics would wake the caller several times for each entry. All channels of openraft close when
+        // it stops, and this one rarely changes before.
+        let mut votes = self.raft.watch_vote_progress();
+        while votes.changed().await.is_ok() {}
+        match &self.raft.metrics().borrow_watched().running_state {
+            Err(fatal) => fatal.to_string(),
+            Ok(()) => "the log stopped".to_string(),
         }
     }
 

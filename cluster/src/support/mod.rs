@@ -6,6 +6,7 @@ mod channel;
 pub(crate) mod compaction;
 pub(crate) mod error;
 pub(crate) mod io;
+mod raft_watch;
 pub(crate) mod retention;
 pub(crate) mod rules;
 pub(crate) mod runtime;

@@ -22,6 +22,7 @@ use stonelog::disk::{Disk, OsDisk};
 use tokio::task::{AbortHandle, JoinHandle, JoinSet};
 
 use crate::support::channel::BoxedChannel;
+use crate::support::raft_watch::RaftWatch;
 use crate::support::seed::{self, Stream};
 #[cfg(any(test, feature = "_sim"))]
 pub use crate::support::watch;
@@ -233,10 +234,7 @@ impl AsyncRuntime for Runtime {
     type Timeout<R, T: Future<Output = R> + Send> = <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
     type ThreadLocalRng = Random;
     type Mpsc = BoxedChannel;
-    #[cfg(not(any(test, feature = "_sim")))]
-    type Watch = <TokioRuntime as AsyncRuntime>::Watch;
-    #[cfg(any(test, feature = "_sim"))]
-    type Watch = watch::InOrder;
+    type Watch = RaftWatch;
     type Oneshot = <TokioRuntime as AsyncRuntime>::Oneshot;
     type Mutex<T: Send + 'static> = <TokioRuntime as AsyncRuntime>::Mutex<T>;
 

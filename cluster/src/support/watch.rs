@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use openraft::async_runtime::watch::{RecvError, SendError, Watch, WatchReceiver, WatchSender};
+use openraft::async_runtime::watch::RecvError;
 use tokio::sync::Notify;
 use tokio::sync::watch::{self, Ref};
 
@@ -110,55 +110,5 @@ impl<T> Receiver<T> {
 impl<T> Clone for Receiver<T> {
     fn clone(&self) -> Receiver<T> {
         Receiver { inner: self.inner.clone(), changes: self.changes.clone() }
-    }
-}
-
-/// Lets openraft use this channel.
-#[derive(Debug)]
-pub(crate) struct InOrder;
-
-impl Watch for InOrder {
-    type Sender<T: Send + Sync> = Sender<T>;
-    type Receiver<T: Send + Sync> = Receiver<T>;
-    type Ref<'a, T: Send + 'a> = Ref<'a, T>;
-
-    fn channel<T: Send + Sync>(value: T) -> (Sender<T>, Receiver<T>) {
-        channel(value)
-    }
-}
-
-impl<T: Send + Sync> WatchSender<InOrder, T> for Sender<T> {
-    fn send(&self, value: T) -> Result<(), SendError<T>> {
-        if self.inner.is_closed() {
-            return Err(SendError(value));
-        }
-        self.send_replace(value);
-        Ok(())
-    }
-
-    fn send_if_modified<F: FnOnce(&mut T) -> bool>(&self, modify: F) -> bool {
-        Sender::send_if_modified(self, modify)
-    }
-
-    fn borrow_watched(&self) -> Ref<'_, T> {
-        self.borrow()
-    }
-
-    fn subscribe(&self) -> Receiver<T> {
-        Sender::subscribe(self)
-    }
-}
-
-impl<T: Send + Sync> WatchReceiver<InOrder, T> for Receiver<T> {
-    fn changed(&mut self) -> impl Future<Output = Result<(), RecvError>> + Send {
-        Receiver::changed(self)
-    }
-
-    fn borrow_watched(&self) -> Ref<'_, T> {
-        self.borrow()
-    }
-
-    fn borrow_and_update(&mut self) -> Ref<'_, T> {
-        self.inner.borrow_and_update()
     }
 }

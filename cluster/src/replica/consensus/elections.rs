@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::ServerState;
-use openraft::async_runtime::watch::WatchReceiver;
+use openraft::async_runtime::watch::{RecvError, WatchReceiver};
 use openraft::raft::TransferLeaderRequest;
 use tokio::time::{Instant, sleep_until};
 
@@ -100,15 +100,24 @@ impl Elections {
     pub(crate) async fn run(self: Arc<Self>, start: Start) {
         let (mut changes, mut vacancy) = (self.raft.server_metrics(), Some(self.first_vacancy(start)));
         loop {
+            let (vote, _) = self.standing();
+            let mut followed = None;
             let next = if self.leads() {
                 vacancy = None;
                 let _ = self.raft.trigger().heartbeat().await;
                 Instant::now() + self.timing().heartbeat(self.peers.pulses.awake())
             } else if let Some(end) = self.trusts_until().filter(|_| !self.is_only_voter()) {
                 vacancy = None;
+                followed = Some(vote);
                 end.min(Instant::now() + self.election)
             } else {
                 self.campaign(vacancy.get_or_insert_with(|| self.vacancy())).await
+            };
+            let has_changed = async {
+                match followed {
+                    Some(vote) => self.vote_differs(vote).await,
+                    None => changes.changed().await,
+                }
             };
             tokio::select! {
                 biased;
@@ -117,10 +126,18 @@ impl Elections {
                     stay_parked(&self.raft, &self.rest).await;
                     vacancy = None;
                 }
-                changed = changes.changed() => if changed.is_err() { return },
+                changed = has_changed => if changed.is_err() { return },
                 () = sleep_until(next) => {}
             }
         }
+    }
+
+    /// Waits until the metrics show another vote. On a follower, they also change with each entry.
+    async fn vote_differs(&self, vote: Vote) -> Result<(), RecvError> {
+        self.raft.watch_vote_progress().wait_until(|now| *now != Some(vote)).await?;
+        // openraft changes the metrics a moment later.
+        self.raft.server_metrics().wait_until(|metrics| metrics.vote != vote).await?;
+        Ok(())
     }
 
     fn vacancy(&self) -> Vacancy {

@@ -1,6 +1,7 @@
 //! What openraft needs around it: timers, messages, and the rules for what enters an entry.
 
 pub(crate) mod admission;
+mod commits;
 pub(crate) mod elections;
 pub(crate) mod founding;
 pub(crate) mod levels;

@@ -30,6 +30,7 @@ use crate::format::messages::wire::{Reply, Request};
 use crate::format::types::Types;
 use crate::net::link::Link;
 use crate::net::peers::{Lane, Peers};
+use crate::replica::consensus::commits;
 use crate::replica::consensus::throttle::{Rate, Throttle};
 use crate::support::io::damaged;
 
@@ -346,7 +347,7 @@ impl RaftNetworkV2<Types> for Connection {
     {
         let pipeline = Pipeline {
             connection: self.clone(),
-            requests: input.fuse(),
+            requests: Box::pin(commits::merged(input)).fuse(),
             answers: FuturesOrdered::new(),
             link: None,
             ended: false,
