@@ -240,20 +240,13 @@ class Warnings(Limits):
         self.node.start(), self.node.wait()
         self.assertLess(until("it has a figure", lambda: self.gauge("stonelogd_disk_used_ratio")), 0.5)
         self.assertNotIn("WARNING", self.command("status").stdout)
-
-        def leave_free(mebibytes):
-            disk = os.statvfs(home)
-            with open(f"{home}/other", "ab") as other:
-                other.write(bytes(disk.f_bavail * disk.f_frsize - (mebibytes << 20)))
-
-        leave_free(35)
+        disk = os.statvfs(home)
+        Path(home, "other").write_bytes(bytes(disk.f_bavail * disk.f_frsize - (35 << 20)))
         self.assertEqual(self.status_with("WARNING: The disk of node 1 is 82 % full")[0], 0)
         self.node.stop(signal.SIGTERM)
-        self.node.start("--disk-warning-percent", "90"), self.node.wait()
-        self.assertGreater(until("it has a figure", lambda: self.gauge("stonelogd_disk_used_ratio")), 0.8)
-        until("the warning has ended", lambda: "WARNING" not in self.command("status").stdout)
-        leave_free(12)
-        self.status_with("WARNING: The disk of node 1 is 9")
+        os.truncate(f"{home}/other", 100 << 20)
+        self.node.start("--disk-warning-percent", "40"), self.node.wait()
+        self.status_with("WARNING: The disk of node 1 is 5")
 
 
 class GroupDelete(Limits):

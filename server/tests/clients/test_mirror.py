@@ -13,7 +13,7 @@ from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource
 
 import jvm
 import programs
-from harness import PATIENCE, Cluster, refusal, run
+from harness import PATIENCE, STONELOGD, Cluster, refusal, run
 from processing import Processing, RealKafka, only_full
 from test_tools import CLASSES
 
@@ -45,11 +45,14 @@ class Mirror(Processing):
     def addressed(self, text):
         return text.replace("OLD:9092", self.old.servers).replace("NEW:9092", self.cluster.servers)
 
-    def command(self, program):
+    def command(self, program, group=""):
         """The lines that the page's command prints."""
-        name, *arguments = shlex.split(self.addressed(re.search(rf"^ +({program}\b.*)", PAGE, re.M)[1]))
-        tool = CLASSES.get(name.removeprefix("kafka-").removesuffix(".sh"))
-        return (programs.main(tool, *arguments) if tool else run(name, *arguments)).stdout.splitlines()
+        line = re.search(rf"^ +({program}\b.*)", PAGE, re.M)[1].replace("GROUP", group)
+        name, *arguments = shlex.split(self.addressed(line.replace("NEW:9092", self.cluster.nodes[0].address)))
+        if name == "stonelogd":
+            return run(STONELOGD, *arguments).stdout.splitlines()
+        tool = CLASSES[name.removeprefix("kafka-").removesuffix(".sh")]
+        return programs.main(tool, *arguments).stdout.splitlines()
 
     def write_orders(self, cluster, numbers):
         producer = Producer(cluster.config({"enable.idempotence": True}))
@@ -101,15 +104,15 @@ class Mirror(Processing):
     def all_is_copied(self):
         ends = (line.split(":") for line in self.command("kafka-get-offsets"))
         ends, copied = {(topic, int(partition)): int(end) for topic, partition, end in ends}, {}
-        for line in self.command("kcat"):
+        for line in self.command("stonelogd consume"):
             (connector, place), position = map(json.loads, line.split(" "))
             if connector == "MirrorSourceConnector":
                 copied[place["topic"], place["partition"]] = position["offset"]
         return all(copied.get(it) == ends[it] - (2 if it[0] == "payments" else 1) for it in PARTITIONS)
 
-    def lags(self):
-        rows = [line.split() for line in self.command("kafka-consumer-groups")]
-        return {row[0]: row[5] for row in rows if row[1:3] == ["orders", "0"]}
+    def lag(self, group):
+        rows = [line.split() for line in self.command("stonelogd group describe", group)]
+        return next((row[4] for row in rows if row[:2] == ["orders", "0"]), None)
 
     def resume(self, group, last):
         """The numbers that a member of the group gets from partition 0, up to `last`."""
@@ -151,8 +154,8 @@ class Mirror(Processing):
         end = 2 * RECORDS
         self.write_orders(self.old, range(RECORDS, end)), self.commit("billing", end)
         self.until("the new records are copied", self.all_is_copied)
-        self.until("billing has no lag", lambda: self.lags().get("billing") == "0")
-        self.until("the other group is listed", lambda: "lagging" in self.lags())
+        self.until("billing has no lag", lambda: self.lag("billing") == "0")
+        self.until("the other group is listed", lambda: "lagging" in str(self.command("stonelogd group list")))
         self.check_configs(), self.stop()
         self.delete_the_topics_of_mirror_maker()
 

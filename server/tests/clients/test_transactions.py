@@ -5,6 +5,8 @@ import json
 import os
 import shutil
 import signal
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from pathlib import Path
 
 import aiokafka
@@ -221,20 +223,29 @@ class OneNode(Transacting):
     def test_a_flood_of_ids_is_refused_until_the_oldest_may_go(self):
         connection, producer = Connection(self.node.address), self.begin(self.producer("x"), "a", "yes", 1)
 
-        def start(number):
+        def start(number, connection=connection):
             request = {"TransactionalId": f"{number:01000}", "TransactionTimeoutMs": 1}
             return connection.ask("InitProducerId", 4, **request)["ErrorCode"]
 
-        fitting = (8 << 20) // 1110
-        self.assertEqual([start(number) for number in range(fitting + 2)], [0] * fitting + [44] * 2)
-        self.assertIn("too many recent transactional ids", self.node.messages())
+        def start_all(numbers):
+            with closing(Connection(self.node.address)) as own:
+                return {start(number, own) for number in numbers}
+
+        fitting = (64 << 20) // 1110
+        with ThreadPoolExecutor(16) as threads:
+            codes = threads.map(start_all, [range(first, fitting, 16) for first in range(16)])
+            self.assertEqual(set().union(*codes), {0})
+        # The node measures the ids again after each 256th of their limit.
+        refused = fitting + fitting // 256 + 2
+        self.assertEqual([start(number) for number in range(fitting, refused + 1)][-2:], [44] * 2)
+        until("the log names the limit", lambda: "The recent transactional ids take" in self.node.messages())
         self.assertEqual(start(0), 0)
         connection.close()
         self.node.stop()
         self.node.flags += ["--transaction-max-timeout-ms", "1"]
         self.restart()
-        until("old ids make room", lambda: start(fitting) == 0)
-        self.assertEqual({start(number) for number in range(fitting, fitting + 2000)}, {0})
+        until("old ids make room", lambda: start(refused) == 0)
+        self.assertEqual({start(number) for number in range(refused, refused + 2000)}, {0})
         producer.commit_transaction(PATIENCE)
         self.assertEqual((self.committed(), self.cluster.values("a")), (1, [b"yes"]))
 
