@@ -16,8 +16,8 @@ use crate::workload::Workload;
 const SIZE: usize = 128;
 const THREADS: usize = 50;
 
-/// The number of records in each log before the clock starts.
-const WARM_UP: u64 = 8;
+/// The number of records in each log before the clock starts. By then, 1,000 logs have joined their journal.
+const WARM_UP: u64 = 64;
 
 struct Many {
     name: String,
