@@ -20,7 +20,7 @@ kafka-bench count [FLAGS]    counts the instructions of --stonelogd, for benches
 --directory DIR    a directory on the disk to measure, with 10 GB of free space (default: .)
 --servers LIST     some of stonelogd, kafka and kafka-sync (default: all)
 --nodes LIST       the sizes of the clusters (default: 1,3)
---rows LIST        see below (default: a choice that takes about 15 minutes)
+--rows LIST        see below (default: a choice that takes over half an hour)
 --seconds N        how long producers run in a row; other times follow from it (default: 2)
 --megabytes N      the most data in a row; other sizes follow from it (default: 1000)
 --clients N        the number of producers, and of consumers (default: 4)
