@@ -36,6 +36,7 @@ pub struct Config {
     pub(crate) keeps_max_bytes: bool,
     pub(crate) may_clean: Arc<AtomicBool>,
     pub(crate) is_archived: bool,
+    pub(crate) log_with_kept_leader: Option<String>,
     pub(crate) rack: String,
     pub(crate) move_rate: u64,
     pub(crate) max_logs: u32,
@@ -70,6 +71,7 @@ impl Config {
             keeps_max_bytes: false,
             may_clean: Arc::new(true.into()),
             is_archived: false,
+            log_with_kept_leader: None,
             rack: String::new(),
             move_rate: 64 << 20,
             max_logs: u32::MAX,
@@ -228,6 +230,13 @@ impl Config {
     #[doc(hidden)]
     pub fn archived(mut self, is_archived: bool) -> Config {
         self.is_archived = is_archived;
+        self
+    }
+
+    /// Spreads the leaders by moving other logs than this one. This is for `stonelogd`, and not promised.
+    #[doc(hidden)]
+    pub fn keep_leader_of(mut self, log: &str) -> Config {
+        self.log_with_kept_leader = Some(log.to_string());
         self
     }
 

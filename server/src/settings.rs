@@ -15,6 +15,7 @@ use std::time::Duration;
 use stonelog_cluster::Config;
 use stonelog_cluster::offline::tool::check_local;
 
+use crate::registry;
 use crate::security::admins::Admins;
 use crate::security::authorities::MUST_DIFFER;
 use crate::security::renewal::{Certificates, Files};
@@ -465,6 +466,7 @@ impl Flags {
         let mut config =
             Config::new(data).listen(own).peers(peers).segment_bytes(segment_bytes).keep_max_bytes();
         config = config.cache_bytes(RECENT_BYTES).journal(self.journal.unwrap_or(true));
+        config = config.keep_leader_of(registry::NAME);
         let has_name = own.port() != 0 && (!own.ip().is_loopback() || self.peer_ca.is_some());
         if let Some(address) =
             self.peer_advertise.clone().or(has_name.then(|| format!("{host}:{}", own.port())))

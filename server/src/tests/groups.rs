@@ -3,6 +3,7 @@
 use tokio::time::sleep;
 
 use super::cases::{check, create, run};
+use super::clients::admin::Cleanup;
 use super::clients::connection::{Client, with};
 use super::clients::member::{Kind, Member, SESSION};
 use super::judge::Verdict;
@@ -54,6 +55,34 @@ fn the_protocol_waits_for_the_last_upgrade() {
         Ok(())
     }
     check("upgrade node 3", |world| Box::pin(story(world)));
+}
+
+/// A node that returns gets its share of the leaders. Some clients fail if the coordinator is among them.
+#[test]
+fn spreading_the_leaders_never_moves_the_coordinator() {
+    async fn story(world: &mut World) -> Verdict {
+        found(world, 3, None).await?;
+        let mut client = world.client();
+        world.model.borrow_mut().allow("a", Cleanup::default());
+        client.metadata().await.unwrap();
+        client.create("a", (8, -1), Vec::new(), Cleanup::default()).await.unwrap();
+        let coordinator = client.coordinator(0).await.unwrap();
+        let others = (1..=3).filter(|machine| address(*machine) != coordinator);
+        for machine in others.cycle().take(12) {
+            steps::take(world, Step::Stop(machine)).await?;
+            steps::take(world, Step::Start(machine)).await?;
+            sleep(seconds(5)).await;
+            let mut client = world.client();
+            let partitions = client.metadata().await.unwrap().partitions;
+            assert!(
+                partitions.iter().any(|it| it.leader == address(machine)),
+                "node {machine} leads nothing"
+            );
+            assert_eq!(client.coordinator(0).await.unwrap(), coordinator);
+        }
+        Ok(())
+    }
+    check("stop nodes", |world| Box::pin(story(world)));
 }
 
 /// The coordinator pauses for less than a session. Then it hears only its member, which has paused too.

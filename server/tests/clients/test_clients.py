@@ -2,7 +2,6 @@
 
 import asyncio
 import os
-import subprocess
 import unittest
 
 import aiokafka
@@ -207,7 +206,8 @@ class Clients:
 
     def test_kafkajs(self):
         script = os.path.join(os.path.dirname(__file__), "kafkajs.js")
-        subprocess.run(["node", script, self.cluster.servers], check=True, timeout=PATIENCE)
+        ended = run("node", script, self.cluster.servers)
+        self.assertEqual(ended.returncode, 0, ended.stderr)
 
 
 class OneNode(Clients, unittest.TestCase):

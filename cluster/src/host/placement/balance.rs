@@ -15,6 +15,7 @@ use crate::config::Config;
 use crate::files::space::Space;
 use crate::format::messages::inquiry::Inquiry;
 use crate::format::messages::pulse::Mark;
+use crate::format::names::split;
 use crate::format::parts::placement::Placement;
 use crate::format::state::CATALOGUE;
 use crate::host::leading::reachable_leader;
@@ -74,6 +75,7 @@ impl Balancer {
         if is_unfit || led.iter().any(|group| group.transferee.borrow().is_some()) {
             return;
         }
+        led.retain(|group| self.config.log_with_kept_leader.as_deref() != Some(split(&group.name).0));
         // Prefer parked logs, because a move interrupts appends.
         led.sort_by_cached_key(|group| (group.rest.parked().is_none(), random()));
         for (group, _) in led.iter().zip(0..((count - fewest) / 8).max(1)).take(MOST_MOVES) {
