@@ -162,6 +162,8 @@ class Registry(Limits):
             second.stop(signal.SIGTERM)
 
     @unittest.skipUnless(FULL and resource.getrlimit(resource.RLIMIT_NOFILE)[1] >= 14_000, "it needs many files")
+    # A test build needs minutes to create that many logs, and to start them again.
+    @mock.patch("harness.PATIENCE", 5 * PATIENCE)
     def test_a_node_holds_4000_partitions(self):
         self.cluster.start(1)
         self.cluster.create("t", 4000)
