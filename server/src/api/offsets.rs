@@ -17,7 +17,11 @@ use crate::security::rights::Operation;
 use crate::support::limits::COMMIT_METADATA_BYTES;
 use crate::topics::topic::Topic;
 
-/// The name of a topic, and the topic if it exists. The coordinator leads the registry, so it is current.
+/// What a fetch gets if this node cannot read the offsets. After `NOT_COORDINATOR`, librdkafka never asks
+/// again, and leaves the partitions unread. So every node answers a fetch, or asks for another attempt.
+const FETCH_AGAIN: Code = codes::COORDINATOR_LOAD_IN_PROGRESS;
+
+/// The name of a topic, and the topic if it exists. This node must lead the registry, or have caught up.
 pub(super) async fn find(
     caller: &Caller<'_>,
     operation: Operation,
@@ -153,7 +157,7 @@ fn known(caller: &Caller<'_>, group: &str, is_stable: bool) -> Answer<Known> {
 }
 
 pub async fn fetch(caller: &Caller<'_>, request: OffsetFetchRequest) -> OffsetFetchResponse {
-    let current = caller.broker.groups.catch_up().await;
+    let current = caller.broker.registry.catch_up().await.map_err(|_| FETCH_AGAIN);
     if caller.header.version < 8 {
         let OffsetFetchRequest { group_id, topics, .. } = request;
         let wanted = OffsetFetchRequestGroup { group_id, topics, ..Default::default() };
@@ -185,11 +189,11 @@ async fn fetch_group(
     }
     if current.is_ok()
         && let Err(error_code) =
-            caller.broker.groups.may_fetch_offsets(&group_id, member_id.as_deref(), member_epoch)
+            caller.broker.groups.may_fetch_offsets(&group_id, member_id.as_deref(), member_epoch).await
     {
         return OffsetFetchResponseGroup { group_id, topics: Vec::new(), error_code };
     }
-    let all = current.and_then(|()| known(caller, &group_id, is_stable).map_err(|_| codes::NOT_COORDINATOR));
+    let all = current.and_then(|()| known(caller, &group_id, is_stable).map_err(|_| FETCH_AGAIN));
     let (error_code, all) = (code(&all), all.unwrap_or_default());
     let everything =
         all.iter().filter(|(name, _)| caller.rights.sees(name)).filter_map(|(name, partitions)| {
@@ -208,7 +212,8 @@ async fn fetch_group(
     {
         let found = async {
             current?;
-            find(caller, Operation::Describe, &name, topic_id).await
+            let found = find(caller, Operation::Describe, &name, topic_id).await;
+            found.map_err(|code| if code == codes::NOT_COORDINATOR { FETCH_AGAIN } else { code })
         }
         .await;
         let committed = found.as_ref().ok().and_then(|(name, _)| all.get_key_value(name));

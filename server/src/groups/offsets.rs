@@ -154,7 +154,11 @@ impl Coordinator {
     }
 
     /// Checks the member that a request for offsets names. Only a consumer group does that.
-    pub fn may_fetch_offsets(&self, group: &str, member: Option<&str>, epoch: i32) -> Result<(), Code> {
+    pub async fn may_fetch_offsets(&self, group: &str, member: Option<&str>, epoch: i32) -> Result<(), Code> {
+        // Other nodes know no members. That does no harm, because anybody may ask without naming one.
+        if self.enter().await.is_err() {
+            return Ok(());
+        }
         let state = self.state();
         let group = state.groups.get(group).and_then(|group| group.consumer());
         group.map_or(Ok(()), |group| group.may_fetch_offsets(member, epoch))

@@ -6,6 +6,7 @@ use super::cases::{check, create, run};
 use super::clients::admin::Cleanup;
 use super::clients::connection::{Client, with};
 use super::clients::member::{Kind, Member, SESSION};
+use super::clients::program::Program;
 use super::judge::Verdict;
 use super::steps;
 use super::story::Step;
@@ -83,6 +84,36 @@ fn spreading_the_leaders_never_moves_the_coordinator() {
         Ok(())
     }
     check("stop nodes", |world| Box::pin(story(world)));
+}
+
+/// Each node gives the last commit, or an error after which librdkafka asks again.
+#[test]
+fn a_node_that_has_missed_a_commit_gives_no_older_offset() {
+    async fn story(world: &mut World) -> Verdict {
+        found(world, 3, None).await?;
+        let (mut client, partition) = create(world, &[], false).await;
+        let mut program = Program::new(world.client());
+        program.rename("g");
+        for machine in 1..=3 {
+            world.network.split(MACHINES, |node| node == machine);
+            world.history.note("a node is cut off");
+            sleep(seconds(5)).await;
+            let others = Client::new((1..=3).filter(|other| *other != machine).map(address).collect());
+            program.client = others;
+            program.connect().await.unwrap();
+            program.commit(&partition, machine.to_string()).await.unwrap();
+
+            let cut_off = client.committed(&address(machine), "g", &partition).await;
+            assert_eq!(cut_off.err(), Some(codes::COORDINATOR_LOAD_IN_PROGRESS));
+            world.network.heal();
+            for node in [machine, 1, 2, 3] {
+                let found = client.committed(&address(node), "g", &partition).await.unwrap();
+                assert_eq!(found.metadata, Some(machine.to_string()));
+            }
+        }
+        Ok(())
+    }
+    check("a node is cut off", |world| Box::pin(story(world)));
 }
 
 /// The coordinator pauses for less than a session. Then it hears only its member, which has paused too.

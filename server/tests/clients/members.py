@@ -33,6 +33,7 @@ def command(library):
 class Members:
     def __init__(self, case):
         self.servers, self.processes, self.path = case.cluster.servers, {}, f"{case.cluster.home}/members"
+        self.libraries = {}
         self.output = open(self.path, "ab", buffering=0)
         case.addCleanup(self.close)
 
@@ -43,6 +44,7 @@ class Members:
 
     def start(self, name, library, topic="t", protocol="consumer", assignor="uniform", instance=""):
         words = [*command(library), self.servers, name, topic, protocol, assignor, instance]
+        self.libraries[name] = library
         self.processes[name] = subprocess.Popen(words, stdin=subprocess.PIPE, stdout=self.output)
 
     def stop(self, name):

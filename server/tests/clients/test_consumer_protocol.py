@@ -43,7 +43,12 @@ class Grouped(Case):
     def await_reads(self, topic="t"):
         self.produce(topic)
         self.assertEqual(self.producer.flush(PATIENCE), 0)
-        until("the members have read all records", lambda: self.produced <= self.members.read())
+        try:
+            until("the members have read all records", lambda: self.produced <= self.members.read())
+        except AssertionError as error:
+            unread = sorted(self.produced - self.members.read())
+            error.add_note(f"unread: {unread}\nowners: {self.members.owners()}\n{self.members.libraries}")
+            raise
 
     def tool(self, name, words):
         main = {"groups": "GroupsCommand", "consumer-groups": "consumer.group.ConsumerGroupCommand"}[name]
@@ -251,7 +256,7 @@ class Chaos(Grouped):
             self.members.await_rest(self.partitions)
         except AssertionError:
             print(self.tool("consumer-groups", "--group g --describe --members --verbose"))
-            print(self.members.owners(), {name: str(it.args[0])[-9:] for name, it in self.members.processes.items()})
+            print(self.members.owners(), self.members.libraries)
             raise
 
     def test_chaos_among_twenty_members_skips_no_record(self):

@@ -1,7 +1,9 @@
 """What the coordinator keeps across restarts, and how a group finds new partitions."""
 
 import signal
+import time
 
+from confluent_kafka import TopicPartition
 from confluent_kafka.admin import NewPartitions
 from kafka import KafkaConsumer
 
@@ -41,6 +43,26 @@ class Groups(Case):
         self.assertEqual(alone.returncode, 0, alone.stderr)
         node.start(), node.wait()
         self.assertEqual(self.committed(), (1, -1))
+
+    def test_librdkafka_reads_a_partition_whose_offset_it_asks_of_a_deposed_coordinator(self):
+        self.cluster.start(3)
+        self.cluster.create("t")
+        self.cluster.produce("t", [b"read", b"unread"])
+        consumer = self.cluster.consumer("g", {"enable.auto.commit": False})
+        self.addCleanup(consumer.close)
+        consumer.commit(offsets=[TopicPartition("t", 0, 1)], asynchronous=False)
+
+        def coordinators(nodes):
+            return [node for node in nodes if "leads stonelogd:" in node.get("/status")]
+
+        old = until("a node coordinates", lambda: coordinators(self.cluster.nodes))[0]
+        old.process.send_signal(signal.SIGSTOP)
+        until("another one does", lambda: coordinators(node for node in self.cluster.nodes if node is not old))
+        consumer.assign([TopicPartition("t", 0)])
+        # The request goes out in the background.
+        time.sleep(0.5)
+        old.process.send_signal(signal.SIGCONT)
+        self.assertEqual(until("it reads", lambda: consumer.poll(0.1)).value(), b"unread")
 
     def test_a_topic_grows_after_its_static_leader_has_restarted(self):
         self.cluster.start(1)

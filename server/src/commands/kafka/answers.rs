@@ -76,7 +76,7 @@ pub fn reason(code: Code, message: Option<String>) -> String {
         codes::GROUP_AUTHORIZATION_FAILED => "this user lacks a permission on the group. See `stonelogd acl`",
         codes::CLUSTER_AUTHORIZATION_FAILED => "this user lacks a permission. See `stonelogd acl`",
         codes::LEADER_NOT_AVAILABLE | codes::NOT_LEADER_OR_FOLLOWER => "there is no leader at the moment",
-        codes::COORDINATOR_NOT_AVAILABLE | codes::NOT_COORDINATOR => {
+        codes::COORDINATOR_LOAD_IN_PROGRESS | codes::COORDINATOR_NOT_AVAILABLE | codes::NOT_COORDINATOR => {
             "the groups have no coordinator at the moment"
         }
         codes::REQUEST_TIMED_OUT | codes::NOT_ENOUGH_REPLICAS => "too few nodes have answered in time",
