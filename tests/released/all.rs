@@ -7,3 +7,5 @@ mod e2ee60d3;
 mod f9fe43e2;
 #[path = "5e246bc1.rs"]
 mod release_5e246bc1;
+#[path = "754884cf.rs"]
+mod release_754884cf;

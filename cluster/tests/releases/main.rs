@@ -11,4 +11,6 @@ mod f9fe43e2;
 mod levels;
 #[path = "5e246bc1.rs"]
 mod release_5e246bc1;
+#[path = "754884cf.rs"]
+mod release_754884cf;
 mod stored;

@@ -6,6 +6,9 @@ mod e2ee60d3;
 mod f9fe43e2;
 #[path = "../released.rs"]
 mod fb34738d;
+mod queues;
 #[path = "5e246bc1.rs"]
 mod release_5e246bc1;
+#[path = "754884cf.rs"]
+mod release_754884cf;
 mod stored;

@@ -5,9 +5,12 @@ mod archive;
 mod data;
 mod e2ee60d3;
 mod f9fe43e2;
+mod journal;
 mod partial;
 mod placed;
 #[path = "5e246bc1.rs"]
 mod release_5e246bc1;
+#[path = "754884cf.rs"]
+mod release_754884cf;
 mod stored;
 mod topics;

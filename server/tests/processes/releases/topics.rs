@@ -14,13 +14,14 @@ use crate::raw::{Raw, string};
 use crate::server::{Server, stonelogd, until};
 
 /// Each release, whether it can compact, and whether it has transactions.
-const RELEASES: [(&str, bool, bool); 6] = [
+const RELEASES: [(&str, bool, bool); 7] = [
     ("caf1ac28", false, false),
     ("9e11d07d", true, false),
     ("5e246bc1", true, false),
     ("baededda", true, false),
     ("5f705af7", true, true),
     ("e2ee60d3", true, true),
+    ("754884cf", true, true),
 ];
 const ONE: &[u8] = &[0, 0, 0, 1];
 
