@@ -8,6 +8,8 @@ use std::time::Duration;
 use stonelog::Journal;
 use stonelog::disk::{Disk, OsDisk};
 
+use crate::format::names::split;
+use crate::format::state::CATALOGUE;
 use crate::net::gate::Secrets;
 use crate::net::tls::Tls;
 use crate::net::transport::{Tcp, Transport};
@@ -41,6 +43,7 @@ pub struct Config {
     pub(crate) move_rate: u64,
     pub(crate) max_logs: u32,
     pub(crate) shares_syncs: bool,
+    pub(crate) log_without_journal: Option<String>,
     /// Only the configuration of a running node has one.
     pub(crate) journal: OnceLock<Journal>,
     pub(crate) disk: Arc<dyn Disk>,
@@ -76,6 +79,7 @@ impl Config {
             move_rate: 64 << 20,
             max_logs: u32::MAX,
             shares_syncs: false,
+            log_without_journal: None,
             journal: OnceLock::new(),
             disk: Arc::new(OsDisk),
             transport: None,
@@ -268,11 +272,27 @@ impl Config {
         self
     }
 
+    /// Makes this log sync its own stores. This is for `stonelogd`, and not promised.
+    #[doc(hidden)]
+    pub fn without_journal_for(mut self, log: &str) -> Config {
+        self.log_without_journal = Some(log.to_string());
+        self
+    }
+
     /// The disk for all files of the node. The default is the real file system. Tests can use a
     /// simulated disk.
     pub fn disk(mut self, disk: Arc<dyn Disk>) -> Config {
         self.disk = disk;
         self
+    }
+
+    /// The logs that describe all others use no journal, so that they survive damage to it.
+    pub(crate) fn journal_of(&self, key: &str) -> Option<&Journal> {
+        let (name, _) = split(key);
+        if name == CATALOGUE || self.log_without_journal.as_deref() == Some(name) {
+            return None;
+        }
+        self.journal.get()
     }
 
     pub(crate) fn transport(&self) -> Arc<dyn Transport> {

@@ -466,7 +466,7 @@ impl Flags {
         let mut config =
             Config::new(data).listen(own).peers(peers).segment_bytes(segment_bytes).keep_max_bytes();
         config = config.cache_bytes(RECENT_BYTES).journal(self.journal.unwrap_or(true));
-        config = config.keep_leader_of(registry::NAME);
+        config = config.keep_leader_of(registry::NAME).without_journal_for(registry::NAME);
         let has_name = own.port() != 0 && (!own.ip().is_loopback() || self.peer_ca.is_some());
         if let Some(address) =
             self.peer_advertise.clone().or(has_name.then(|| format!("{host}:{}", own.port())))

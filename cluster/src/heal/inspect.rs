@@ -20,7 +20,7 @@ use crate::files::tree::{create_all, files_in, remove_tree};
 use crate::files::witness::{Seen, Witness};
 use crate::format::entry::Entry;
 use crate::format::ids::{LogId, Vote, higher};
-use crate::format::state::{CATALOGUE, State};
+use crate::format::state::State;
 use crate::replica::storage::machine::{Applied, Files, load};
 use crate::replica::storage::store::{Store, intact};
 use crate::support::error::Error;
@@ -83,8 +83,7 @@ pub(crate) fn options(config: &Config) -> Options {
 }
 
 fn open_store(config: &Config, name: &str, witness: &Arc<Witness>, limit: u64) -> io::Result<Arc<Store>> {
-    // A node needs its catalogue to heal the other logs, so that one depends on no journal.
-    let options = match config.journal.get().filter(|_| name != CATALOGUE) {
+    let options = match config.journal_of(name) {
         Some(journal) => options(config).journal(journal),
         None => options(config),
     };
