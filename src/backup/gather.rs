@@ -80,6 +80,11 @@ impl<'a> Gatherer<'a> {
             new.damage =
                 Some(damage(&self.origin.place().path(crate::manifest::FILE_NAME), Some(offsets), what));
         }
+        if new.state.journal.take().is_some() {
+            let what = "the log's shared journal is missing or damaged, so its newest records can be missing";
+            let manifest = self.origin.place().path(crate::manifest::FILE_NAME);
+            new.damage = Some(damage(&manifest, None, what.to_string()));
+        }
         let preserved = without(within(&log.lost, &(new.state.front..u64::MAX)), &new.state.lost);
         new.report.preserved = preserved.iter().collect();
         Ok(new)

@@ -3,8 +3,11 @@
 //! All functions are pure. Invariant: a [`Write`] says where its bytes belong. So the records can be
 //! replayed in any order, and any number of times.
 
+pub(crate) mod summary;
+
 use std::path::{Component, Path, PathBuf};
 
+use super::frame;
 use super::names::LARGEST_END;
 
 const WRITE_WITHOUT_BASE_TAG: u8 = 1;
@@ -15,6 +18,8 @@ const LINK_MAGIC: [u8; 8] = *b"STONLINK";
 pub(crate) const MOST_PATH_BYTES: usize = 400;
 /// The first byte after the head sector of a store, which no commit writes.
 const FIRST_POSITION: u64 = 512;
+/// The first byte after its base sector.
+const FIRST_FRAME: u64 = 1024;
 /// No store is longer: the largest segment, and the largest batch after it.
 const LAST_POSITION: u64 = 17 << 30;
 
@@ -39,12 +44,53 @@ pub(crate) struct Write<'a> {
 /// Says that the journal keeps the writes of a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Join {
-    /// Its path leads from the journal to the log.
-    pub(crate) link: Link,
+    pub(crate) member: u64,
+    /// Its path leads from the journal to the log. `None` if damage has taken the member's first Join.
+    pub(crate) link: Option<Link>,
     /// The log needs no record of the journal below this offset.
     pub(crate) since: u64,
     /// `false` if damage may have taken some of its writes.
     pub(crate) is_complete: bool,
+    pub(crate) neighbours: Neighbours,
+    pub(crate) progress: Option<Progress>,
+}
+
+/// How many of the records right before and after a Join are Joins too.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Neighbours {
+    pub(crate) before: u32,
+    pub(crate) after: u32,
+}
+
+impl Neighbours {
+    pub(crate) const NONE: Neighbours = Neighbours { before: 0, after: 0 };
+}
+
+/// Says how far a member had come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Progress {
+    /// The journal's records below this offset were durable. None is a write of the member after `end`.
+    pub(crate) as_of: u64,
+    /// The end of its last shared commit. `None` if it had none.
+    pub(crate) end: Option<Mark>,
+}
+
+/// The place after a commit, where the log writes a mark. A later place is greater.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Mark {
+    pub(crate) store: u64,
+    /// The first offset of the store's segment.
+    pub(crate) base: u64,
+    pub(crate) position: u64,
+    /// That of the next record.
+    pub(crate) ordinal: u32,
+}
+
+impl Mark {
+    /// The offset of the next record.
+    pub(crate) fn offset(&self) -> u64 {
+        self.base.saturating_add(self.ordinal.into())
+    }
 }
 
 /// Ties a log to a journal, from the log's first shared commit until it is closed or recovered.
@@ -75,10 +121,24 @@ impl Write<'_> {
         record
     }
 
+    /// The place after its last frame. `None` without a base, or if the bytes are no whole frames.
+    pub(crate) fn end(&self) -> Option<Mark> {
+        let base_sector = usize::try_from(FIRST_FRAME.saturating_sub(self.position)).ok()?;
+        let mut frames = self.bytes.get(base_sector..)?;
+        let mut ordinal = None;
+        while let Some(head) = frames.first_chunk() {
+            let header = frame::decode_header(head)?;
+            ordinal = header.ordinal.checked_add(header.kind.is_record().into());
+            frames = frames.get(usize::try_from(header.frame_bytes()).ok()?..)?;
+        }
+        let position = self.position + self.bytes.len() as u64;
+        Some(Mark { store: self.store, base: self.base?, position, ordinal: ordinal? })
+    }
+
     fn decode(body: &[u8], base: Option<u64>) -> Option<Write<'_>> {
-        let (member, rest) = split_number(body)?;
-        let (store, rest) = split_number(rest)?;
-        let (position, bytes) = split_number(rest)?;
+        let (member, rest) = split_u64(body)?;
+        let (store, rest) = split_u64(rest)?;
+        let (position, bytes) = split_u64(rest)?;
         let end = position.checked_add(bytes.len() as u64)?;
         let is_in_a_store = FIRST_POSITION <= position && end <= LAST_POSITION;
         is_in_a_store.then_some(Write { member, store, base, position, bytes })
@@ -90,22 +150,79 @@ impl Join {
         let mut record = vec![JOIN_TAG];
         record.extend(self.since.to_le_bytes());
         record.push(u8::from(self.is_complete));
-        record.extend(self.link.encode());
+        match &self.link {
+            Some(link) => record.extend(link.encode()),
+            None => record.extend(Link { member: self.member, uuid: [0; 16], path: String::new() }.encode()),
+        }
+        record.extend(self.neighbours.before.to_le_bytes());
+        record.extend(self.neighbours.after.to_le_bytes());
+        if let Some(progress) = &self.progress {
+            progress.encode_into(&mut record);
+        }
         record
     }
 
     fn decode(body: &[u8]) -> Option<Join> {
-        let (since, rest) = split_number(body)?;
+        let (since, rest) = split_u64(body)?;
         let (flag, rest) = rest.split_first()?;
-        Some(Join { link: Link::decode(rest)?, since, is_complete: *flag == 1 })
+        let (link, rest) = Link::split_off(rest)?;
+        // The Joins of 0.1.5 end here.
+        let (before, rest) = split_u32(rest).unwrap_or_default();
+        let (after, rest) = split_u32(rest).unwrap_or_default();
+        Some(Join {
+            member: link.member,
+            link: Some(link).filter(|link| !link.path.is_empty()),
+            since,
+            is_complete: *flag == 1,
+            neighbours: Neighbours { before, after },
+            progress: Progress::decode(rest),
+        })
+    }
+}
+
+impl Progress {
+    const WITHOUT_END: u8 = 1;
+    const WITH_END: u8 = 2;
+
+    fn encode_into(&self, record: &mut Vec<u8>) {
+        record.push(if self.end.is_some() { Progress::WITH_END } else { Progress::WITHOUT_END });
+        record.extend(self.as_of.to_le_bytes());
+        if let Some(end) = self.end {
+            record.extend(end.store.to_le_bytes());
+            record.extend(end.base.to_le_bytes());
+            record.extend(end.position.to_le_bytes());
+            record.extend(end.ordinal.to_le_bytes());
+        }
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Progress> {
+        let (tag, rest) = bytes.split_first()?;
+        let (as_of, rest) = split_u64(rest)?;
+        if *tag == Progress::WITHOUT_END {
+            return Some(Progress { as_of, end: None });
+        }
+        let (store, rest) = split_u64(rest)?;
+        let (base, rest) = split_u64(rest)?;
+        let (position, rest) = split_u64(rest)?;
+        let (ordinal, _) = split_u32(rest)?;
+        let is_in_a_store = base <= LARGEST_END && (FIRST_FRAME..=LAST_POSITION).contains(&position);
+        let end = Some(Mark { store, base, position, ordinal });
+        (*tag == Progress::WITH_END && is_in_a_store).then_some(Progress { as_of, end })
     }
 }
 
 impl Record<'_> {
+    pub(crate) fn member(&self) -> u64 {
+        match self {
+            Record::Write(write) => write.member,
+            Record::Join(join) => join.member,
+        }
+    }
+
     pub(crate) fn decode(record: &[u8]) -> Option<Record<'_>> {
         match record.split_first()? {
             (&WRITE_TAG, body) => {
-                let (base, rest) = split_number(body).filter(|(base, _)| *base <= LARGEST_END)?;
+                let (base, rest) = split_u64(body).filter(|(base, _)| *base <= LARGEST_END)?;
                 Write::decode(rest, Some(base)).map(Record::Write)
             }
             (&WRITE_WITHOUT_BASE_TAG, body) => Write::decode(body, None).map(Record::Write),
@@ -135,16 +252,21 @@ impl Link {
 
     /// Ignores the bytes after the link.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Link> {
-        let (member, rest) = split_number(bytes.strip_prefix(&LINK_MAGIC)?)?;
+        Link::split_off(bytes).map(|(link, _)| link)
+    }
+
+    fn split_off(bytes: &[u8]) -> Option<(Link, &[u8])> {
+        let (member, rest) = split_u64(bytes.strip_prefix(&LINK_MAGIC)?)?;
         let (uuid, rest) = rest.split_first_chunk::<16>()?;
-        let (length, rest) = split_number(rest)?;
+        let (length, rest) = split_u64(rest)?;
         let length = usize::try_from(length).ok().filter(|length| *length <= MOST_PATH_BYTES)?;
         let (path, rest) = rest.split_at_checked(length)?;
         let checked = bytes.get(..bytes.len() - rest.len())?;
-        if crc32fast::hash(checked) != u32::from_le_bytes(*rest.first_chunk()?) {
+        let (checksum, rest) = split_u32(rest)?;
+        if crc32fast::hash(checked) != checksum {
             return None;
         }
-        Some(Link { member, uuid: *uuid, path: String::from_utf8(path.to_vec()).ok()? })
+        Some((Link { member, uuid: *uuid, path: String::from_utf8(path.to_vec()).ok()? }, rest))
     }
 
     /// Where the link leads from `directory`. A `..` removes a part of that path, whatever symbolic
@@ -154,9 +276,14 @@ impl Link {
     }
 }
 
-fn split_number(bytes: &[u8]) -> Option<(u64, &[u8])> {
+fn split_u64(bytes: &[u8]) -> Option<(u64, &[u8])> {
     let (number, rest) = bytes.split_first_chunk()?;
     Some((u64::from_le_bytes(*number), rest))
+}
+
+fn split_u32(bytes: &[u8]) -> Option<(u32, &[u8])> {
+    let (number, rest) = bytes.split_first_chunk()?;
+    Some((u32::from_le_bytes(*number), rest))
 }
 
 fn normalized(path: &Path) -> PathBuf {

@@ -14,6 +14,7 @@
 //! in a file of n bytes, it may hash n bytes of invalid frames. When the budget is spent, the
 //! scanner switches to prefix checksums (see the `prefix` module).
 
+pub(crate) mod correct;
 pub(crate) mod prefix;
 pub(crate) mod window;
 

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use crate::engine::open::{self, Opened};
 use crate::error::{Error, Result};
-use crate::log::{Journal, Log};
+use crate::log::Log;
 use crate::options::{AutoRepair, Options};
-use crate::recovery::redo::Cache;
+use crate::recovery::redo::PartSource;
 use crate::recovery::verdict::Verdict;
 use crate::repair::automatic::{self, Repaired, reports};
 use crate::support::metrics::Timer;
@@ -36,12 +36,12 @@ impl Options {
     pub fn open(self, directory: impl AsRef<Path>) -> Result<Log> {
         self.check()?;
         let opening = Timer::start();
-        let journal = Journal::of(&self)?;
-        let opened = self.open_when_free(directory.as_ref(), &|member| journal.as_ref()?.part_of(member))?;
-        if let (Some(journal), Some(member)) = (&journal, opened.replayed) {
+        let journal = self.journal.shared()?;
+        let opened = self.open_when_free(directory.as_ref(), &self.journal)?;
+        if let (Some(journal), Some(member)) = (journal, opened.replayed) {
             journal.release(member);
         }
-        let log = Log::serve(opened, self.disk_to_use(), journal.as_ref())?;
+        let log = Log::serve(opened, self.disk_to_use(), journal)?;
         let recovery = log.recovery();
         log.handle.core.shared.metrics.opened(&opening, !recovery.clean && !recovery.begun);
         if self.retention.held.any() && !self.retention.usual.any() {
@@ -64,18 +64,17 @@ impl Options {
     /// Returns [`Error::NoLog`], [`Error::Damaged`], [`Error::UnsupportedVersion`], or [`Error::Io`].
     pub fn open_read_only(self, directory: impl AsRef<Path>) -> Result<Log> {
         self.check()?;
-        let journal = Journal::of(&self)?;
-        let opened =
-            open::open_read_only(&self, directory.as_ref(), &|member| journal.as_ref()?.part_of(member))?;
+        self.journal.shared()?;
+        let opened = open::open_read_only(&self, directory.as_ref(), &self.journal)?;
         Log::serve(opened, self.disk_to_use(), None)
     }
 
-    fn open_when_free(&self, directory: &Path, cache: Cache<'_>) -> Result<Opened> {
+    fn open_when_free(&self, directory: &Path, source: &dyn PartSource) -> Result<Opened> {
         let deadline = Deadline::after(self.lock_timeout);
         let is_taken = |error: &Error| matches!(error, Error::Locked { .. }) || error.is_busy_file();
         let mut pause = SHORTEST_PAUSE;
         loop {
-            match self.open_or_repair(directory, cache) {
+            match self.open_or_repair(directory, source) {
                 Err(error) if is_taken(&error) && !deadline.left().is_zero() => {
                     thread::sleep(pause.min(deadline.left()));
                     pause = LONGEST_PAUSE.min(pause * 2);
@@ -85,8 +84,8 @@ impl Options {
         }
     }
 
-    fn open_or_repair(&self, directory: &Path, cache: Cache<'_>) -> Result<Opened> {
-        let opened = open::open(self, directory, cache);
+    fn open_or_repair(&self, directory: &Path, source: &dyn PartSource) -> Result<Opened> {
+        let opened = open::open(self, directory, source);
         let needs_repair = match &opened {
             Ok(opened) => opened.is_read_only(),
             Err(error) => matches!(error, Error::Damaged(_) | Error::RepairUnfinished { .. }),
@@ -98,7 +97,7 @@ impl Options {
         drop(opened);
         automatic::repair(self, directory)?;
         // If no repair was allowed, this gives the first result again.
-        open::open(self, directory, cache)
+        open::open(self, directory, source)
     }
 }
 

@@ -226,6 +226,15 @@ pub(crate) fn remains_of(disk: &dyn Disk, directory: &Path, name: &str) -> Resul
     Ok(Remains { uuid: Some(head.uuid), generation: Some(head.generation), edits })
 }
 
+impl Reading {
+    pub(crate) fn state(&self) -> Option<&State> {
+        match self {
+            Reading::Whole { state, .. } => Some(state),
+            Reading::Absent | Reading::Damaged(_) => None,
+        }
+    }
+}
+
 /// Reads the log's uuid from the first bytes of a MANIFEST. Returns `None` if the header is
 /// invalid.
 pub(crate) fn uuid_of(bytes: &[u8]) -> Option<[u8; 16]> {

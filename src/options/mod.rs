@@ -2,7 +2,6 @@
 
 pub(crate) mod retention;
 
-use std::any::Any;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
@@ -115,8 +114,12 @@ pub struct Options {
     pub(crate) file_mode: Option<u32>,
     pub(crate) retention: Retention,
     pub(crate) disk: Arc<dyn Disk>,
-    /// A journal has a log, and a log has options. So only `log::journal` knows this type.
-    pub(crate) journal: Option<Arc<dyn Any + Send + Sync>>,
+    pub(crate) journal: <Options as HasJournal>::Setting,
+}
+
+/// Declares a type that a higher layer defines: a journal has a log, and a log has options.
+pub(crate) trait HasJournal {
+    type Setting: Default;
 }
 
 impl Default for Options {
@@ -147,7 +150,7 @@ impl Options {
             file_mode: None,
             retention: Retention::new(),
             disk: Arc::new(OsDisk),
-            journal: None,
+            journal: <Options as HasJournal>::Setting::default(),
         }
     }
 

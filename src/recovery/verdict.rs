@@ -176,7 +176,7 @@ impl<'a> Walk<'a> {
             (self.gapless, self.loss_is_bounded) = (false, false);
         }
         let Some(scan) = &segment.scan else { return };
-        match segment.base.or_else(|| self.base_after_previous(scan)) {
+        match segment.base.or_else(|| self.base_after_previous(segment.id, scan)) {
             Some(base) => self.place(segment.id, base, scan),
             None if scan.tail.is_some() || holds_frames => {
                 self.unplaced.push(segment.id);
@@ -211,9 +211,12 @@ impl<'a> Walk<'a> {
     /// returns the offset only if three checks pass. First, a watermark in this segment must prove
     /// that all earlier segments were durable. Second, the previous store must have no gaps. Third,
     /// that store must contain only zeros after its last complete batch.
-    fn base_after_previous(&self, scan: &Outcome) -> Option<u64> {
+    fn base_after_previous(&self, id: u64, scan: &Outcome) -> Option<u64> {
         let was_complete = scan.watermark.is_some_and(|mark| mark.relative >= 0);
-        (was_complete && self.gapless && self.ended).then_some(self.valid_end)
+        // Records that were durable only in a lost journal leave the same zeros as unused space.
+        let is_first = self.state.unsealed().next().is_some_and(|(first, _)| first == id);
+        let was_synced = is_first || self.state.journal.is_none();
+        (was_complete && was_synced && self.gapless && self.ended).then_some(self.valid_end)
     }
 
     /// Adds a segment that starts at offset `base`. Advances `valid_end` past each intact batch,

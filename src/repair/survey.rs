@@ -26,7 +26,7 @@ use crate::error::Result;
 use crate::format::names;
 use crate::format::scan::{Defect, Run};
 use crate::manifest::{self, OffsetRanges, Reading, Seal, State, Tail};
-use crate::recovery::redo::Redo;
+use crate::recovery::redo::{Fate, JournalFiles, Redo};
 use crate::recovery::verdict::Verdict;
 use crate::recovery::{
     Before, find_positions, inspect_again, inspect_as, list, lost_edit, position_after, sectors, verdict,
@@ -144,7 +144,8 @@ pub struct Survey {
     /// Whether the survey found any damage, even damage that the repair can fix without loss. By
     /// default, a damaged log cannot be opened.
     pub was_damaged: bool,
-    /// Whether the log was not closed, and its shared [`Journal`](crate::Journal) is missing or damaged.
+    /// Whether the log was not closed, and its shared [`Journal`](crate::Journal) is missing, or so damaged
+    /// that nothing proves the log's end.
     pub lacks_journal: bool,
     /// The files that could not be searched for missing records.
     pub skipped: Vec<Skipped>,
@@ -326,32 +327,33 @@ pub fn survey_seen(
     places: &Places,
     seen: &[SegmentFindings],
 ) -> Result<Survey> {
-    survey_inside(disk, disk, directory, basis, places, seen)
+    let redo = Redo::find(disk, disk, directory, &JournalFiles)?;
+    survey_inside(&redo, disk, directory, basis, places, seen)
 }
 
-/// Like [`survey_seen()`]. `inside` reaches the log's files, and `outside` its shared journal.
+/// Like [`survey_seen()`]. `inside` reaches the log's files, and `redo` is what its shared journal has.
 pub(super) fn survey_inside(
-    outside: &dyn Disk,
+    redo: &Redo,
     inside: &dyn Disk,
     directory: &Path,
     basis: Basis,
     places: &Places,
     seen: &[SegmentFindings],
 ) -> Result<Survey> {
-    let redo = Redo::find(outside, inside, directory, &|_| None)?;
     let disk = redo.view(inside, directory);
     let mut survey = places.unless_refused(&disk, directory, |reach| survey_in(reach, basis, seen))?;
     // A rebuilt MANIFEST has no link, so its assessment knows nothing of the journal.
-    let had_link = redo.member().is_some() || (survey.rebuilt.is_some() && survey.findings.listing.journal);
-    if had_link && !redo.is_complete() {
+    let has_lost_link = redo.fate().is_none() && survey.rebuilt.is_some() && survey.findings.listing.journal;
+    if has_lost_link {
+        let note = "the link to the log's shared journal is lost, so any number of its newest records can be missing";
+        survey.notes.push(note.to_string());
+    }
+    if has_lost_link || redo.fate() == Some(Fate::EndUnknown) {
         survey.lacks_journal = true;
         survey.open_end = true;
         survey.was_damaged = true;
-        survey.notes.push(
-            "the log's shared journal is missing or damaged, so any number of its newest records can be missing"
-                .to_string(),
-        );
     }
+    survey.notes.extend(redo.cause());
     Ok(survey)
 }
 
@@ -550,7 +552,9 @@ fn with_bases(disk: &dyn Disk, mut findings: Findings) -> Result<Findings> {
     {
         return Ok(findings);
     }
-    let (inferred, _) = offsets::infer(segments, Rules { is_listed: true, assumes_whole: false });
+    // Without its journal, a store that looks whole can lack its end. So one neighbour proves nothing.
+    let is_listed = state.journal.is_none();
+    let (inferred, _) = offsets::infer(segments, Rules { is_listed, assumes_whole: false });
     let assessment = verdict::assess(state, segments, unnamed);
     // The first segment has no previous neighbour. The assessment may know where the log begins.
     let first = segments.first().filter(|segment| segment.base.is_none()).map(|segment| segment.id);

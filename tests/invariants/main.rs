@@ -33,6 +33,7 @@ mod g10_full_disk;
 mod g11_destroys_nothing;
 mod installing;
 mod journal;
+mod journal_damage;
 mod journal_faults;
 mod large_records;
 mod manual_writes_behind;

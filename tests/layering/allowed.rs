@@ -125,6 +125,8 @@ pub(super) const PURE: &[&str] = &[
     "recovery/verdict.rs",
     "recovery/findings.rs",
     "recovery/report.rs",
+    "redo/fate.rs",
+    "redo/part.rs",
     "repair/action.rs",
     "repair/cause.rs",
     "repair/journal.rs",

@@ -114,6 +114,9 @@ impl Node {
         if let Some(journal) = host.shared.config.journal.get() {
             let peers = host.shared.peers.clone();
             host.tasks.spawn(journal::allow_at_level(journal.clone(), move || peers.level()));
+            if let Io::Threads = io {
+                host.tasks.spawn(journal::watch(journal.clone()));
+            }
         }
         host.tasks.spawn(crate::api::reports::status::report(Arc::downgrade(&host)));
         Ok(node)

@@ -41,6 +41,17 @@ pub(crate) async fn allow_at_level(journal: Journal, level: impl Fn() -> u32) {
     journal.allow(true);
 }
 
+/// Lets an idle journal notice within a second that its files are gone. Its logs depend on it until then.
+pub(crate) async fn watch(journal: Journal) {
+    loop {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let journal = journal.clone();
+        if let Err(error) = tokio::task::spawn_blocking(move || journal.watch()).await {
+            tracing::debug!(%error, "the journal's files were not checked");
+        }
+    }
+}
+
 /// Blocks.
 pub(crate) fn close(journal: &Journal) {
     if let Err(error) = journal.close() {

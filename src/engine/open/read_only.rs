@@ -14,7 +14,7 @@ use crate::engine::tail::{Gate, Sizes, Tail};
 use crate::error::{Error, Result};
 use crate::manifest::{Reading, State};
 use crate::options::{DamagePolicy, Options};
-use crate::recovery::redo::{Cache, Redo};
+use crate::recovery::redo::{PartSource, Redo};
 use crate::recovery::verdict::Assessment;
 use crate::recovery::{self, Findings, Inspected, Recovery, refuse_unfinished};
 use crate::segment::store::{FIRST_FRAME, Store};
@@ -24,14 +24,14 @@ use crate::support::mutant::{self, Mutant};
 const OPENED_READ_ONLY: &str = "it was opened read-only";
 
 /// Opens a log for reading only.
-pub(crate) fn open_read_only(options: &Options, directory: &Path, cache: Cache<'_>) -> Result<Opened> {
+pub(crate) fn open_read_only(options: &Options, directory: &Path, source: &dyn PartSource) -> Result<Opened> {
     let no_log = || Error::NoLog { directory: directory.to_path_buf() };
     let outside = options.disk.as_ref();
     let (options, directory) = &match enter(options, directory) {
         Err(error) if error.is_not_found() => return Err(no_log()),
         entered => entered?,
     };
-    let redo = Redo::find(outside, options.disk.as_ref(), directory, cache)?;
+    let redo = Redo::find(outside, options.disk.as_ref(), directory, source)?;
     let options = &Options { disk: Arc::new(redo.view(options.disk.clone(), directory)), ..options.clone() };
     let inspected = recovery::inspect_beside_writer(options.disk.as_ref(), directory);
     // While this process was reading the files, a new repair may have moved them. So check for a
@@ -45,7 +45,7 @@ pub(crate) fn open_read_only(options: &Options, directory: &Path, cache: Cache<'
         recovery::plan(&findings, options.on_damage)?;
         return Err(no_log());
     };
-    refuse_damage(options, &findings, state, assessment)?;
+    refuse_damage(options, &findings, state, assessment).map_err(|error| redo.explain(error))?;
     if !is_disturbed {
         match as_inspected(options, directory, &findings, OPENED_READ_ONLY) {
             Ok((parts, recovery)) => {

@@ -19,7 +19,7 @@ use crate::manifest::log_directory::{self, durable_directory};
 use crate::manifest::{Epoch, Reading, State};
 use crate::options::Options;
 use crate::recovery::apply::{Applied, apply, make_room};
-use crate::recovery::redo::{Cache, Redo};
+use crate::recovery::redo::{PartSource, Redo};
 use crate::recovery::verdict::Verdict;
 use crate::recovery::{self, Depth, Findings, Plan, Planned, Recovery, Thrift, refuse_unfinished};
 use crate::segment::store::Store;
@@ -27,7 +27,7 @@ use crate::segment::{self, Segment};
 use crate::support::mutant::{self, Mutant};
 
 /// Opens a log for reading and writing.
-pub(crate) fn open(options: &Options, directory: &Path, cache: Cache<'_>) -> Result<Opened> {
+pub(crate) fn open(options: &Options, directory: &Path, source: &dyn PartSource) -> Result<Opened> {
     let no_log = || Error::NoLog { directory: directory.to_path_buf() };
     if options.creates {
         durable_directory(options.disk_to_use().as_ref(), directory)?;
@@ -45,11 +45,12 @@ pub(crate) fn open(options: &Options, directory: &Path, cache: Cache<'_>) -> Res
         refuse_unfinished(disk, directory)?;
     }
     // The plan comes from a view, so that a log which is refused stays unchanged.
-    let redo = Redo::find(outside, disk, directory, cache)?;
+    let redo = Redo::find(outside, disk, directory, source)?;
     let view = Arc::new(redo.view(options.disk.clone(), directory));
     let findings = recovery::inspect(view.as_ref(), directory, Depth::Opening)?;
     let mut replayed = None;
-    let (parts, recovery) = match recovery::plan(&findings, options.on_damage)? {
+    let planned = recovery::plan(&findings, options.on_damage).map_err(|error| redo.explain(error))?;
+    let (parts, recovery) = match planned {
         Planned::Begin if !options.creates => return Err(no_log()),
         Planned::Begin => begin(options, directory)?,
         Planned::Proceed(plan) => {

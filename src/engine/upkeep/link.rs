@@ -56,7 +56,7 @@ impl Upkeep {
         member.sync_backlog().map_err(Failure::Unknown)?;
         manifest.unlink(Vec::new())?;
         member.note_unlinked();
-        member.renumber();
+        member.forget_missed_commits();
         Ok(())
     }
 

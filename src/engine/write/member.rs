@@ -95,15 +95,28 @@ impl Backlog {
     /// Runs `sync`, unless an earlier sync has failed.
     pub(super) fn alone(&self, sync: impl FnOnce() -> Result<()>) -> Result<()> {
         let _syncing = lock(&self.syncing);
-        if let Some(error) = self.failure.get().filter(|_| !mutant::on(Mutant::BacklogFailureForgotten)) {
+        let mut failure = self.failure.get();
+        if mutant::on(Mutant::BacklogFailureForgotten) {
+            failure = None;
+        }
+        if let Some(error) = failure {
             return Err(error.clone());
         }
-        sync().inspect_err(|error| _ = self.failure.get_or_init(|| error.clone()))
+        let outcome = sync();
+        if let Err(error) = &outcome {
+            self.failure.get_or_init(|| error.clone());
+        }
+        outcome
     }
 
     /// Syncs the stores. Afterwards, the log needs nothing that the journal had before this call.
     pub(crate) fn sync(&self) -> Result<()> {
         self.alone(|| self.take().iter().try_for_each(|store| store.sync(self.disk.as_ref())))
+    }
+
+    /// Whether no later sync can succeed.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.failure.get().is_some()
     }
 
     /// Lets go of the files, because another process may have the log next.
@@ -130,7 +143,7 @@ pub(crate) struct Membership {
 pub(crate) struct Member {
     membership: Membership,
     pub(super) backlog: Arc<Backlog>,
-    /// The log's number in the journal. See [`Member::renumber`].
+    /// The log's number in the journal. It changes each time that the log joins.
     number: AtomicU64,
     is_linked: AtomicBool,
     /// The commits that could have been shared before the log was linked.
@@ -174,10 +187,9 @@ impl Member {
         Link { member: self.number(), ..self.membership.link.clone() }
     }
 
-    /// Makes an unlinked log a stranger to its journal. No write or commit may be under way.
-    pub(crate) fn renumber(&self) {
+    /// Lets an unlinked log join as soon as a new one would.
+    pub(crate) fn forget_missed_commits(&self) {
         debug_assert!(!self.is_linked.load(Ordering::Relaxed));
-        self.number.fetch_add(1, Ordering::Relaxed);
         self.missed_commits.store(0, Ordering::Relaxed);
     }
 
@@ -231,6 +243,8 @@ impl Member {
         if !is_wanted || self.is_linked.load(Ordering::Relaxed) || !self.journal().reserve(0) {
             return Ok(false);
         }
+        // What the journal has under an earlier number is final.
+        self.number.fetch_add(1, Ordering::Relaxed);
         let link_back = Link { path: self.membership.path_back.clone(), ..self.link() };
         self.journal().join(link_back, self.backlog.clone()).map(|()| true)
     }

@@ -1,25 +1,65 @@
-//! The public type for a shared journal, and how a log gets to know it.
+//! A shared journal: its public type, and its whole protocol. docs/FORMAT.md has the bytes.
 //!
-//! A journal is a log of its own. `running` appends to it, and `checkpoint` keeps it short. The members'
-//! side is in `engine/write/member.rs`, and the replay in `recovery/redo/`.
+//! A journal is a log of its own. It has copies of bytes that its *members* have written to their
+//! stores, but not synced. What it has for one member is that member's *part*.
 //!
-//! Invariant: no reader ever needs a journal while its logs are open. Their stores have every record.
+//! Invariant: each acknowledged record is in a synced store, or in a part that its log will find. No
+//! reader needs a journal while its logs are open, because their stores have every record.
+//!
+//! # While it runs
+//!
+//! 1. **Join** (`engine/upkeep/link.rs`). The journal gets a durable *Join* with the log's new number.
+//!    Then the log's MANIFEST gets a *link*. From now on, the log is damaged without its journal.
+//! 2. **Commit** (`engine/write/member.rs`, [`running`]). The log writes its store, and puts it into its
+//!    *backlog*. Then it appends the same bytes to the journal, and waits only for that sync. If the
+//!    journal is full or fails, the log syncs its store instead.
+//! 3. **Summary** ([`members`]). After some blocks, and when the writes stop, the journal repeats all
+//!    Joins. Each says where the member's last shared commit has ended.
+//! 4. **Checkpoint** ([`checkpoint`]). The journal syncs all backlogs, and writes a summary which says
+//!    so. It moves the parts of logs that are not open to the file `PARTS`. Then it drops its front.
+//! 5. **Leave.** Before a close or a new epoch, the log syncs its backlog, and removes the link. Only
+//!    then does the journal forget the member.
+//!
+//! # After a crash
+//!
+//! Whoever reads a log with a link lays its part over the stores (`recovery/redo/`). A writer also
+//! syncs those bytes, and removes the link. `recovery/redo/fate.rs` decides the rest:
+//!
+//! | the journal | the log |
+//! |---|---|
+//! | has no gap since the member's last sync | is whole |
+//! | has a summary after its last gap | is whole if its frames reach the end in that summary |
+//! | the same, but the frames have a gap | is damaged, and the lost offsets are known |
+//! | has no such summary, no Join or no proven end | is damaged, and its end is unknown |
+//!
+//! # After a failure of the journal
+//!
+//! A journal has no operator, so it repairs itself ([`opening`]). It first writes all parts to `PARTS`,
+//! with the result of the table above. If its files fail or vanish while it runs, it syncs all
+//! backlogs, and opens its directory again ([`upkeep`]).
 
 mod checkpoint;
+mod members;
+mod opening;
+mod room;
 mod running;
+mod upkeep;
 
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::disk::Origin;
-use crate::engine::{Membership, Rounds};
+use crate::disk::{Disk, Origin};
+use crate::engine::{Handles, Membership, Rounds, SharedJournal};
 use crate::error::{Error, Result};
 use crate::format::redo::{self, Link};
-use crate::options::Options;
-use crate::recovery::redo::Part;
+use crate::options::{HasJournal, Options};
+use crate::recovery::redo::{JournalCache, JournalFiles, Part, PartSource};
 use crate::segment::Place;
-use running::Running;
+use crate::support::sync::lock;
+use running::CHECKPOINT_AFTER;
+use upkeep::JournalUpkeep;
 
 /// Lets many logs share their syncs. Use it if a program makes small, durable appends to dozens of logs
 /// on one disk.
@@ -57,28 +97,69 @@ pub struct Journal {
 
 /// Only the program and its logs own this, and no background task does.
 struct Handle {
-    running: Arc<Running>,
+    upkeep: Arc<JournalUpkeep>,
     origin: Origin,
+    handles: Arc<Handles>,
+    /// See [`Journal::share_always`].
+    is_eager: AtomicBool,
 }
 
 impl Drop for Handle {
     fn drop(&mut self) {
         if !self.origin.is_here() {
             // The journal belongs to the parent of this forked child.
-            return std::mem::forget(self.running.clone());
+            return std::mem::forget(self.upkeep.clone());
         }
-        if let Err(error) = self.running.close() {
-            tracing::warn!(%error, directory = %self.running.directory.display(),
+        if let Err(error) = self.upkeep.close() {
+            tracing::warn!(%error, directory = %self.upkeep.directory.display(),
                 "the journal was dropped, but could not be closed cleanly");
         }
         // The program may unmount the disk next.
-        self.running.users.end();
+        self.upkeep.users.end();
     }
 }
 
 impl fmt::Debug for Journal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Journal").field("directory", &self.handle.running.directory).finish_non_exhaustive()
+        f.debug_struct("Journal").field("directory", &self.handle.upkeep.directory).finish_non_exhaustive()
+    }
+}
+
+/// What the options of a log say about a journal. With each of them, a crashed log finds its part.
+#[derive(Debug, Clone, Default)]
+pub(crate) enum JournalSetting {
+    #[default]
+    None,
+    Shared(Journal),
+    Cached(JournalCache),
+}
+
+impl HasJournal for Options {
+    type Setting = JournalSetting;
+}
+
+impl JournalSetting {
+    /// The journal with which the log shares its syncs.
+    ///
+    /// # Errors
+    /// [`Error::Forked`].
+    pub(super) fn shared(&self) -> Result<Option<&Journal>> {
+        let JournalSetting::Shared(journal) = self else { return Ok(None) };
+        journal.upkeep()?;
+        Ok(Some(journal))
+    }
+}
+
+impl PartSource for JournalSetting {
+    fn part(&self, disk: &dyn Disk, directory: &Path, member: u64) -> Result<Option<Arc<Part>>> {
+        match self {
+            JournalSetting::None => JournalFiles.part(disk, directory, member),
+            JournalSetting::Cached(cache) => cache.part(disk, directory, member),
+            JournalSetting::Shared(journal) => match journal.part_of(member) {
+                Some(part) => Ok(Some(part)),
+                None => JournalFiles.part(disk, directory, member),
+            },
+        }
     }
 }
 
@@ -86,7 +167,14 @@ impl Options {
     /// Lets the log share its syncs with the other logs of `journal`. Both must be on the same
     /// [`Options::disk`]. You can add or drop this option each time that you open the log.
     pub fn journal(mut self, journal: &Journal) -> Options {
-        self.journal = Some(journal.handle.clone());
+        self.journal = JournalSetting::Shared(journal.clone());
+        self
+    }
+
+    /// For `stonelog-cluster`, and not promised: takes the log's part of its journal from `cache`.
+    #[doc(hidden)]
+    pub fn journal_cache(mut self, cache: &JournalCache) -> Options {
+        self.journal = JournalSetting::Cached(cache.clone());
         self
     }
 
@@ -98,8 +186,10 @@ impl Options {
     /// See [`Journal::open`].
     pub fn open_journal(self, directory: impl AsRef<Path>) -> Result<Journal> {
         self.check()?;
-        let running = Running::open(&self, directory.as_ref())?;
-        Ok(Journal { handle: Arc::new(Handle { running, origin: Origin::here() }) })
+        let upkeep = JournalUpkeep::open(&self, directory.as_ref())?;
+        let handle =
+            Handle { upkeep, origin: Origin::here(), handles: Handles::of_process(), is_eager: false.into() };
+        Ok(Journal { handle: Arc::new(handle) })
     }
 }
 
@@ -122,72 +212,83 @@ impl Journal {
     /// # Errors
     /// See [`Log::close`](crate::Log::close). No record is lost after an error.
     pub fn close(&self) -> Result<()> {
-        self.running()?.close()
+        self.upkeep()?.close()
     }
 
     /// For `stonelog-cluster`, and not promised: while this is `false`, no log links itself to the journal.
     #[doc(hidden)]
     pub fn allow(&self, is_allowed: bool) {
-        self.handle.running.allow(is_allowed);
+        if let Ok(upkeep) = self.upkeep() {
+            lock(&upkeep.running.state).is_allowed = is_allowed;
+        }
+    }
+
+    /// For `stonelog-cluster`, and not promised: syncs the files of all its logs, and frees the space of
+    /// their records. Blocks.
+    #[doc(hidden)]
+    pub fn shrink(&self) -> Result<()> {
+        let upkeep = self.upkeep()?;
+        upkeep.checkpoint()?;
+        upkeep.running.log().core()?.remove_files();
+        Ok(())
+    }
+
+    /// For `stonelog-cluster`, and not promised: lets an idle journal notice that its files are gone. Blocks.
+    #[doc(hidden)]
+    pub fn watch(&self) {
+        if let Ok(upkeep) = self.upkeep() {
+            upkeep.watch();
+        }
     }
 
     /// For tests, and not promised: the logs that are opened from now on use the journal even when alone.
     #[doc(hidden)]
     pub fn share_always(&self) {
-        self.handle.running.share_always();
+        self.handle.is_eager.store(true, Ordering::Relaxed);
     }
 
-    fn running(&self) -> Result<&Arc<Running>> {
-        let running = &self.handle.running;
+    fn upkeep(&self) -> Result<&Arc<JournalUpkeep>> {
+        let upkeep = &self.handle.upkeep;
         if self.handle.origin.is_here() {
-            Ok(running)
+            Ok(upkeep)
         } else {
-            Err(Error::Forked { directory: running.directory.clone() })
+            Err(Error::Forked { directory: upkeep.directory.clone() })
         }
     }
 
-    /// The journal in `options`.
-    ///
-    /// # Errors
-    /// [`Error::Forked`].
-    pub(super) fn of(options: &Options) -> Result<Option<Journal>> {
-        let Some(handle) = options.journal.clone().and_then(|any| any.downcast().ok()) else {
-            return Ok(None);
-        };
-        let journal = Journal { handle };
-        journal.running()?;
-        Ok(Some(journal))
+    /// The part of a member that is not open.
+    fn part_of(&self, member: u64) -> Option<Arc<Part>> {
+        lock(&self.handle.upkeep.running.members).crashed().get(&member).cloned()
     }
 
-    /// What the journal had for a member when it was opened.
-    pub(super) fn part_of(&self, member: u64) -> Option<Arc<Part>> {
-        self.handle.running.part_of(member)
-    }
-
-    /// Forgets a member whose log was recovered.
+    /// Forgets a member whose log was recovered. The next checkpoint frees its part.
     pub(super) fn release(&self, member: u64) {
-        crate::engine::SharedJournal::release(self.handle.running.as_ref(), member);
+        let upkeep = &self.handle.upkeep;
+        upkeep.release(member);
+        upkeep.running.checkpoint_task.demand_within(CHECKPOINT_AFTER);
     }
 
     /// What the log at `place` needs to share its commits.
     pub(super) fn admit(&self, place: &Place) -> Result<Membership> {
-        let running = &self.handle.running;
-        let there = redo::path_between(&place.directory, &running.directory);
-        let back = redo::path_between(&running.directory, &place.directory);
+        let upkeep = &self.handle.upkeep;
+        let there = redo::path_between(&place.directory, &upkeep.directory);
+        let back = redo::path_between(&upkeep.directory, &place.directory);
         let (Some(path), Some(path_back)) = (there, back) else {
             let why = format!(
                 "no relative path of up to {} bytes of UTF-8 leads from {} to {}. Put both into one directory",
                 redo::MOST_PATH_BYTES,
                 place.directory.display(),
-                running.directory.display()
+                upkeep.directory.display()
             );
             return Err(Error::InvalidOption { option: "journal", why });
         };
         let link = Link { member: place.disk.random(), uuid: place.uuid, path };
-        Ok(running.membership(link, path_back))
+        let handles = self.handle.handles.clone();
+        let is_eager = self.handle.is_eager.load(Ordering::Relaxed);
+        Ok(Membership { journal: upkeep.clone(), link, path_back, handles, is_eager })
     }
 
     pub(super) fn rounds(&self) -> Option<Arc<Rounds>> {
-        self.handle.running.rounds.clone()
+        self.handle.upkeep.rounds.clone()
     }
 }

@@ -1,45 +1,52 @@
 //! Gives a log that was not closed the writes that only its shared journal has.
 //!
-//! `reading` finds the log's part of the journal. `view` shows the stores as if that part were in
-//! them, and [`Redo::replay`] really writes it there. All other code sees a log without a journal.
+//! `log/journal/mod.rs` explains the protocol. Here, `reading` finds the log's part, `fate` judges it,
+//! and `view` shows the stores as if the part were in them. [`Redo::replay`] really writes it there. All
+//! other code sees a log without a journal.
 //!
 //! Invariant: a log without its journal never looks whole. Its MANIFEST has a link, which counts as
-//! damage. Only the view hides the link, and only if the log's part is complete.
+//! damage. Only the view hides the link, and only if the frames show each record that is missing.
 
+mod fate;
+mod frames;
+mod layout;
+mod part;
+pub(crate) mod parts_file;
+mod patches;
 mod reading;
+mod source;
 mod view;
 
-use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::path::Path;
 use std::sync::Arc;
 
-pub(crate) use reading::{Part, read_parts};
+pub(crate) use fate::{Coverage, Directory, Fate, Need, need};
+pub(crate) use part::{Part, Wanted};
+pub(crate) use reading::{Contents, read};
+pub use source::JournalCache;
+pub(crate) use source::{JournalFiles, PartSource};
 
-use super::inspect::sectors;
 use crate::disk::wrap::AsDisk;
 use crate::disk::{self, Disk, Entered, OpenMode};
 use crate::error::{Error, Result};
-use crate::format::frame::Seed;
 use crate::format::names;
 use crate::format::redo::Link;
+use crate::manifest::file::{Failure, ManifestFile};
 use crate::manifest::link::{self, Linked};
-use crate::manifest::{self, Reading};
-use crate::segment::store::{BASE_POSITION, Base, encode_base};
+use crate::manifest::{self, Reading, State, log_directory};
+use crate::recovery::inspect::{Depth, inspect};
 use crate::support::mutant::{self, Mutant};
-use view::{Hidden, Patch, View};
-
-/// Returns a part that was read before, so that the journal is not read again for each log.
-pub(crate) type Cache<'a> = &'a dyn Fn(u64) -> Option<Arc<Part>>;
+use patches::{LinkedLog, Patches};
+use view::{Hidden, View};
 
 /// What a log needs from its journal.
 #[derive(Debug, Clone)]
 pub(crate) struct Redo {
     /// `None` if the log has no link.
-    member: Option<u64>,
+    linked: Option<(Link, Fate)>,
     hidden: Hidden,
-    /// By the id of the store.
-    patches: BTreeMap<u64, Patch>,
+    patches: Patches,
 }
 
 impl Redo {
@@ -52,41 +59,65 @@ impl Redo {
         outside: &dyn Disk,
         inside: &dyn Disk,
         directory: &Path,
-        cache: Cache<'_>,
+        source: &dyn PartSource,
     ) -> Result<Redo> {
         let link = match link::read(inside, directory)? {
             Linked::To(link) => link,
             Linked::No(_) => return Ok(Redo::without_link(Hidden::All)),
             Linked::Unknown => return Ok(Redo::without_link(Hidden::None)),
         };
-        let part = match cache(link.member) {
-            Some(part) => Some(part),
-            None => read_part(outside, directory, &link)?,
-        };
-        let mut is_complete = part.as_ref().is_some_and(|part| part.is_complete);
-        let mut patches = BTreeMap::new();
-        if let Some(part) = &part {
-            is_complete &= find_stores(inside, directory, &link, part, &mut patches)?;
+        let part = find_part(outside, directory, &link, source)?;
+        let (mut fate, patches) = LinkedLog { disk: inside, directory, link: &link }.judge(&part)?;
+        if mutant::on(Mutant::JournalLossIgnored) {
+            fate = Fate::Unharmed;
         }
         // A writer may have closed the log meanwhile, so that the journal has forgotten it. Then the
         // MANIFEST has no link any more, or another one, which the view hides.
-        let is_whole = is_complete || mutant::on(Mutant::JournalLossIgnored);
-        let hidden = if is_whole { Hidden::All } else { Hidden::AllBut(link.member) };
-        Ok(Redo { member: Some(link.member), hidden, patches })
+        let hidden = match fate {
+            Fate::Unharmed | Fate::HasGaps => Hidden::All,
+            Fate::EndUnknown => Hidden::AllBut(link.member),
+        };
+        Ok(Redo { linked: Some((link, fate)), hidden, patches })
     }
 
     fn without_link(hidden: Hidden) -> Redo {
-        Redo { member: None, hidden, patches: BTreeMap::new() }
+        Redo { linked: None, hidden, patches: Patches::new() }
     }
 
     /// The log's number in its journal, if it has a link.
     pub(crate) fn member(&self) -> Option<u64> {
-        self.member
+        self.linked.as_ref().map(|(link, _)| link.member)
     }
 
-    /// Whether the log has a link, and the journal has all of its part.
-    pub(crate) fn is_complete(&self) -> bool {
-        self.member.is_some() && self.hidden == Hidden::All
+    /// `None` if the log has no link.
+    pub(crate) fn fate(&self) -> Option<Fate> {
+        self.linked.as_ref().map(|(_, fate)| *fate)
+    }
+
+    /// Says what the journal has done to the log, if anything.
+    pub(crate) fn cause(&self) -> Option<String> {
+        let (link, fate) = self.linked.as_ref()?;
+        let journal = names::shell(Path::new(&link.path));
+        match fate {
+            Fate::Unharmed => None,
+            Fate::HasGaps => {
+                Some(format!("the log's shared journal {journal} is damaged, and has lost records"))
+            }
+            Fate::EndUnknown => Some(format!(
+                "the log's shared journal {journal} is missing or damaged, so any number of its newest \
+                 records can be missing. If the log or the journal was moved, put it back first"
+            )),
+        }
+    }
+
+    /// Adds the cause to an error about gaps. Without it, the stores would get the blame.
+    pub(crate) fn explain(&self, mut error: Error) -> Error {
+        if let (Error::Damaged(damage), Some(Fate::HasGaps), Some(cause)) =
+            (&mut error, self.fate(), self.cause())
+        {
+            damage.what = format!("{}; {cause}", damage.what);
+        }
+        error
     }
 
     /// Wraps the disk that reaches the log's files.
@@ -107,9 +138,10 @@ impl Redo {
                 disk::write_all_at(file.as_ref(), bytes, *position)
                     .map_err(|error| Error::io_or_no_space("writing", &path, bytes.len() as u64, error))?;
             }
-            if !mutant::on(Mutant::ReplayUnsynced) {
-                disk::sync_file(inside, file.as_ref()).map_err(|error| Error::failed_sync(&path, error))?;
+            if mutant::on(Mutant::ReplayUnsynced) {
+                continue;
             }
+            disk::sync_file(inside, file.as_ref()).map_err(|error| Error::failed_sync(&path, error))?;
         }
         Ok(())
     }
@@ -120,7 +152,21 @@ impl Redo {
 /// # Errors
 /// Fails if the system refuses a read.
 pub fn through_journal(outside: &dyn Disk, log: &Entered) -> Result<Entered> {
-    let redo = Redo::find(outside, log.disk.as_ref(), &log.directory, &|_| None)?;
+    through(outside, log, &JournalFiles)
+}
+
+impl JournalCache {
+    /// Like [`through_journal`].
+    ///
+    /// # Errors
+    /// Fails if the system refuses a read.
+    pub fn through(&self, outside: &dyn Disk, log: &Entered) -> Result<Entered> {
+        through(outside, log, self)
+    }
+}
+
+fn through(outside: &dyn Disk, log: &Entered, source: &dyn PartSource) -> Result<Entered> {
+    let redo = Redo::find(outside, log.disk.as_ref(), &log.directory, source)?;
     let disk = Arc::new(redo.view(log.disk.clone(), &log.directory));
     Ok(Entered { disk, directory: log.directory.clone() })
 }
@@ -130,67 +176,48 @@ pub fn through_journal(outside: &dyn Disk, log: &Entered) -> Result<Entered> {
 /// # Errors
 /// Fails if the system refuses a read, or if a store cannot be written.
 pub fn replay_journal(disk: &dyn Disk, directory: &Path) -> Result<()> {
-    Redo::find(disk, disk, directory, &|_| None)?.replay(disk, directory)
+    Redo::find(disk, disk, directory, &JournalFiles)?.replay(disk, directory)
 }
 
-fn read_part(outside: &dyn Disk, directory: &Path, link: &Link) -> Result<Option<Arc<Part>>> {
-    // The two differ if `directory` has a symbolic link. The writer may have used either way to the log.
-    for journal in [link.target(directory), directory.join(&link.path)] {
-        let mut parts = read_parts(outside, &journal, &[link.member])?;
-        if let Some(part) = parts.remove(&link.member) {
-            return Ok(Some(Arc::new(part)));
-        }
+/// Replays what is left of a log's part, and takes the link out of its MANIFEST. Afterwards, nothing in
+/// the log shows that its end may be missing. So the caller must have recorded that elsewhere.
+///
+/// The link stays if records would get wrong offsets without it.
+///
+/// # Errors
+/// Fails if a program has the log open, or if its files cannot be read or written.
+pub fn abandon_journal(outside: &Arc<dyn Disk>, directory: &Path) -> Result<()> {
+    let Entered { disk, directory } = log_directory::enter(outside, directory)?;
+    let _lock = log_directory::lock(disk.as_ref(), &directory)?;
+    let Reading::Whole { state, generation, .. } = manifest::read(disk.as_ref(), &directory)? else {
+        return Ok(());
+    };
+    if state.journal.is_none() {
+        return Ok(());
     }
-    Ok(None)
+    Redo::find(outside.as_ref(), disk.as_ref(), &directory, &JournalFiles)?
+        .replay(disk.as_ref(), &directory)?;
+    if patches::needs_guess(&inspect(disk.as_ref(), &directory, Depth::Opening)?) {
+        return Ok(());
+    }
+    let state = State { journal: None, ..state };
+    ManifestFile::create(disk, &directory, state, generation.saturating_add(1))
+        .map_err(Failure::into_error)?;
+    Ok(())
 }
 
-/// Adds a patch for each store that needs writes of `part`. Returns `false` if such a store is not in its
-/// place. A repair may find it elsewhere, but then without these writes.
-fn find_stores(
-    disk: &dyn Disk,
+/// A member that the journal does not know gets an empty part, whose coverage is unknown.
+fn find_part(
+    outside: &dyn Disk,
     directory: &Path,
     link: &Link,
-    part: &Part,
-    patches: &mut BTreeMap<u64, Patch>,
-) -> Result<bool> {
-    let mut misplaced = Vec::new();
-    let mut without_base = Vec::new();
-    for (id, writes) in &part.stores {
-        let store = sectors(disk, directory, *id, (&link.uuid, *id))?;
-        let is_anothers = store.head().is_some_and(|head| head.uuid != link.uuid || head.id != *id);
-        if store.length().is_none() || is_anothers {
-            misplaced.push(*id);
-            continue;
-        }
-        if store.base().is_none() {
-            without_base.extend(part.bases.get_key_value(id));
-        }
-        let path = directory.join(names::store(*id));
-        let identity = disk::retry_interrupted(|| disk.open(&path, OpenMode::Read)?.identity());
-        patches.insert(*id, Patch { identity: identity.ok().flatten(), writes: writes.clone() });
-    }
-    // The MANIFEST comes last, so that it knows of each store that a writer has deleted meanwhile.
-    if let Reading::Whole { state, .. } = manifest::read_beside_writer(disk, directory)? {
-        // The log syncs a store before it seals or drops it. An id above `last_id` shows a lost edit.
-        let is_unsealed = |id: &u64| state.segments.get(id).is_some_and(|segment| segment.seal.is_none());
-        let is_needed = |id: &u64| is_unsealed(id) || *id > state.last_id;
-        patches.retain(|id, _| is_needed(id));
-        misplaced.retain(is_needed);
-        for (id, offset) in without_base {
-            let base = Base { offset: *offset, epoch: state.history.current().id };
-            if let Some(patch) = patches.get_mut(id) {
-                add_base_sector(patch, base, Seed::of_segment(&link.uuid, *id));
-            }
+    source: &dyn PartSource,
+) -> Result<Arc<Part>> {
+    // The two differ if `directory` has a symbolic link. The writer may have used either way to the log.
+    for journal in [link.target(directory), directory.join(&link.path)] {
+        if let Some(part) = source.part(outside, &journal, link.member)? {
+            return Ok(part);
         }
     }
-    Ok(misplaced.is_empty())
-}
-
-/// A store without a base sector is taken to begin where the one before it ends. In an older copy of the log,
-/// that one can be short, so the journal's records would get wrong offsets.
-fn add_base_sector(patch: &mut Patch, base: Base, seed: Seed) {
-    if !mutant::on(Mutant::JournalBaseUnused) {
-        let writes = Arc::make_mut(&mut patch.writes);
-        writes.entry(BASE_POSITION).or_insert_with(|| encode_base(base, seed).to_vec());
-    }
+    Ok(Arc::default())
 }

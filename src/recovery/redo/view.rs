@@ -10,7 +10,7 @@ use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::reading::Writes;
+use super::part::Writes;
 use crate::disk::wrap::{self, AsDisk};
 use crate::disk::{self, DirectoryEntry, Disk, DiskFile, FileIdentity, Map, OpenMode};
 use crate::format::names;
@@ -21,7 +21,7 @@ use crate::manifest::{self, link};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Hidden {
     All,
-    /// The part of this member is not complete.
+    /// Nothing proves the end of this member.
     AllBut(u64),
     /// It is unknown which link the log had.
     None,

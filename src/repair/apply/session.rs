@@ -19,7 +19,7 @@ use crate::error::{Error, Result};
 use crate::format::names;
 use crate::manifest;
 use crate::recovery;
-use crate::recovery::redo::Redo;
+use crate::recovery::redo::{JournalCache, JournalFiles, PartSource, Redo};
 use crate::recovery::unfinished::{
     JOURNAL, Pending, UNDO, UNDOING, exists, numbers, pending, place_of, refuse_unfinished,
 };
@@ -125,6 +125,7 @@ pub struct Session {
     disk: Arc<dyn Disk>,
     /// Reaches the log's shared journal.
     outside: Arc<dyn Disk>,
+    journal_cache: Option<JournalCache>,
     directory: PathBuf,
     places: Places,
     /// The content of LOCK before this session.
@@ -179,10 +180,25 @@ impl Session {
             .map_err(|error| Error::io_or_no_space("locking", &path, 1, error))?;
         match attempt {
             LockAttempt::Acquired(lock) => {
-                Ok(Session { disk, outside, directory, places, old_lock, _lock: lock })
+                Ok(Session { disk, outside, journal_cache: None, directory, places, old_lock, _lock: lock })
             }
             LockAttempt::Held { pid } => Err(Error::Locked { path, pid }),
         }
+    }
+
+    /// For `stonelog-cluster`, and not promised: takes the log's part of its shared journal from `cache`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn journal_cache(self, cache: &JournalCache) -> Session {
+        Session { journal_cache: Some(cache.clone()), ..self }
+    }
+
+    fn redo(&self) -> Result<Redo> {
+        let source: &dyn PartSource = match &self.journal_cache {
+            Some(cache) => cache,
+            None => &JournalFiles,
+        };
+        Redo::find(self.outside.as_ref(), self.disk.as_ref(), &self.directory, source)
     }
 
     /// The log's directory, and the disk that reaches its files.
@@ -205,7 +221,7 @@ impl Session {
     /// for [`survey()`](crate::repair::survey()).
     pub fn survey(&self, basis: Basis) -> Result<Survey> {
         refuse_unfinished(self.disk.as_ref(), &self.directory)?;
-        survey_inside(self.outside.as_ref(), self.disk.as_ref(), &self.directory, basis, &self.places, &[])
+        survey_inside(&self.redo()?, self.disk.as_ref(), &self.directory, basis, &self.places, &[])
     }
 
     /// Applies `plan`. The plan must be based on the result of `self.survey`.
@@ -219,7 +235,7 @@ impl Session {
         refuse_unfinished(self.disk.as_ref(), &self.directory)?;
         plan.accepts(accepted).map_err(|refused| Error::RepairRefused { why: refused.to_string() })?;
         // The survey has read the stores through the shared journal. The repaired log will not have it.
-        let redo = Redo::find(self.outside.as_ref(), self.disk.as_ref(), &self.directory, &|_| None)?;
+        let redo = self.redo()?;
         if !mutant::on(Mutant::RepairUnreplayed) {
             redo.replay(self.disk.as_ref(), &self.directory)?;
         }

@@ -27,6 +27,15 @@ const MOST_UNSEALED: u64 = 8;
 
 /// Repairs the log in `directory`, if `options` allow the repair that it needs.
 pub(crate) fn repair(options: &Options, directory: &Path) -> Result<()> {
+    repair_with(options, directory, &|_, _| Ok(()))
+}
+
+/// Like [`repair`]. Before a repair that may lose something, calls `before_loss` with the locked directory.
+pub(crate) fn repair_with(
+    options: &Options,
+    directory: &Path,
+    before_loss: &dyn Fn(&dyn Disk, &Path) -> Result<()>,
+) -> Result<()> {
     let session = Session::lock(options.disk_to_use(), directory)?;
     let (disk, directory) = session.directory();
     match session.pending()? {
@@ -37,6 +46,9 @@ pub(crate) fn repair(options: &Options, directory: &Path) -> Result<()> {
         Some(_) => return Ok(()),
         None => {
             let Some((mut plan, repaired)) = allowed_plan(options, &session)? else { return Ok(()) };
+            if !repaired.is_lossless() {
+                before_loss(disk, directory)?;
+            }
             // Only the newest report counts, so it includes what the program has not acknowledged yet.
             let report = repaired.clone().after(reports::unacknowledged(disk, directory)?);
             plan.report = Some(report.encode());

@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::fix_frame::{LEAST_ODDS, length_of};
 use crate::format::frame::{self, HEADER_LENGTH, PayloadChecksum, Seed, flip};
+use crate::format::scan::correct::{LEAST_ODDS, length_of};
 use crate::format::scan::prefix::shifted;
 use crate::repair::files::places::FileAt;
 use crate::repair::search::fragments::{Cursor, EDGE_BYTES, Fragments, SECTOR};

@@ -19,6 +19,7 @@ use super::join_fragments::Reassembled;
 use crate::disk::DiskFile;
 use crate::format::frame::{ALIGNMENT, HEADER_BYTES};
 use crate::format::scan;
+use crate::format::scan::correct;
 use crate::repair::files::corrected_view::{From, Patch, Patched};
 use crate::repair::files::places::{FileAt, Reach};
 use crate::repair::search::frames::{Block, Pieces};
@@ -358,7 +359,7 @@ impl<'a> Assembler<'a> {
             };
             let is_last = self.lacking.count.is_some_and(|count| count == self.ordinal + 1);
             let end = self.lacking.length.filter(|_| is_last).and_then(|end| stream.at(end));
-            let found = fix_frame::corrected(&file.source(), at, self.lacking.seed, self.ordinal, end);
+            let found = correct::corrected(&file.source(), at, self.lacking.seed, self.ordinal, end);
             let Some(corrected) = found.filter(|found| self.is_plausible(found.lag)) else { continue };
             let byte = self.position + corrected.flip.byte;
             let next = self.position.saturating_add(corrected.bytes);

@@ -50,7 +50,8 @@ impl Layout {
                 .push(self.segment(found, *id, listed.clone(), |written| listed.base.or(written).or(end)));
             end = listed.seal.map(|seal| seal.next_offset);
         }
-        self.infer(&mut segments, Rules { is_listed: true, assumes_whole });
+        // Without its journal, a store that looks whole can lack its end.
+        self.infer(&mut segments, Rules { is_listed: state.journal.is_none(), assumes_whole });
         let mut unnamed = Vec::new();
         for id in found.segments.keys().filter(|id| !state.segments.contains_key(id)) {
             let segment = self.segment(found, *id, SegmentState::default(), |written| written);

@@ -1,0 +1,110 @@
+//! Finds the one flipped bit in a damaged frame.
+//!
+//! Invariant: a corrected frame is accepted only if its checksum matches.
+
+use std::ops::Range;
+
+use super::window::{Ahead, Window};
+use crate::format::frame::flip::{self, Flip};
+use crate::format::frame::{
+    self, HEADER_BYTES, HEADER_LENGTH, Header, MAX_PAYLOAD_BYTES, PayloadChecksum, Seed,
+};
+use crate::format::scan::{self, PROBE_BYTES, Source};
+
+/// The repair corrects a flipped bit only if the risk of a mistake is at most 1 in `LEAST_ODDS`.
+/// Mistakes are possible because damage to several bits can look like one flipped bit. The risk
+/// grows with the frame length.
+pub(crate) const LEAST_ODDS: u64 = 10_000;
+/// The byte range of the ordinal in a frame.
+const ORDINAL: Range<u64> = 8..12;
+
+/// A frame with one corrected bit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Corrected {
+    pub(crate) flip: Flip,
+    /// The size of the frame in bytes.
+    pub(crate) bytes: u64,
+    pub(crate) lag: Option<u32>,
+    pub(crate) odds: u64,
+}
+
+/// Finds the flipped bit in the frame at position `at`. `ordinal` is the frame's expected ordinal.
+/// `end` is the position after the frame, if known.
+pub(crate) fn corrected(
+    source: &impl Source,
+    at: u64,
+    seed: Seed,
+    ordinal: u32,
+    end: Option<u64>,
+) -> Option<Corrected> {
+    let mut window = Window::new(source, source.length(), PROBE_BYTES, Ahead::No);
+    let bytes = window.header_bytes(at)?;
+    let accept = |flip: Flip, header: Header| {
+        let odds = flip::odds(header.length);
+        let fits = header.kind.is_record() && header.ordinal == ordinal && odds >= LEAST_ODDS;
+        let bytes = header.frame_bytes();
+        fits.then_some(Corrected { flip, bytes, lag: header.lag.records(), odds })
+    };
+    let length = u64::from(length_of(&bytes));
+    // A flipped bit in the ordinal needs an extra check. The checksum covers both the ordinal and
+    // the segment id. Suppose another segment's id differs from this segment's id in one bit. The
+    // wrong id can then look like a flipped bit in the ordinal. So also check that the record
+    // `ordinal + 1` follows the frame.
+    let follows = |header: &Header| {
+        let after = at.saturating_add(header.frame_bytes());
+        let next = || scan::frame_at(source, seed, after, source.length()).ok().map(|next| next.ordinal);
+        end.map_or_else(
+            || next().is_some_and(|next| Some(next) == ordinal.checked_add(1)),
+            |end| end == after,
+        )
+    };
+    if let Some(payload) = payload(&mut window, at, length)
+        && let Some(flip) = frame::flip::flipped_bit(&bytes, payload, seed)
+        && let Some(header) = flipped(&bytes, flip)
+        && u64::from(header.length) == length
+        && (!ORDINAL.contains(&flip.byte) || follows(&header))
+        && let Some(corrected) = accept(flip, header)
+    {
+        return Some(corrected);
+    }
+    // The flipped bit may be in the length field, so try flipping each bit of that field. Compute
+    // the checksum only for plausible lengths. A length is plausible if the frame then ends at
+    // `end`. If `end` is `None`, the next record must directly follow the frame.
+    for bit in 0..u32::BITS - MAX_PAYLOAD_BYTES.leading_zeros() {
+        let flip = Flip { byte: u64::from(4 + bit / 8), mask: 1 << (bit % 8) };
+        let Some(header) = flipped(&bytes, flip) else { continue };
+        let after = at.saturating_add(header.frame_bytes());
+        let follows = || window.header(after).is_ok_and(|next| Some(next.ordinal) == ordinal.checked_add(1));
+        if end.map_or_else(follows, |end| end == after)
+            && let Some(bytes) = with(&bytes, flip)
+            && let Some(payload) = payload(&mut window, at, u64::from(header.length))
+            && frame::verifies(&bytes, payload, seed)
+            && let Some(corrected) = accept(flip, header)
+        {
+            return Some(corrected);
+        }
+    }
+    None
+}
+
+pub(crate) fn length_of(bytes: &[u8; HEADER_LENGTH]) -> u32 {
+    let word = bytes.get(4..).and_then(|rest| rest.first_chunk()).map_or(0, |word| u32::from_le_bytes(*word));
+    word & MAX_PAYLOAD_BYTES
+}
+
+fn payload(window: &mut Window<'_, impl Source>, at: u64, length: u64) -> Option<PayloadChecksum> {
+    let start = at.checked_add(HEADER_BYTES)?;
+    window.checksum(start, length).filter(|_| start.saturating_add(length) <= window.end)
+}
+
+fn with(bytes: &[u8; HEADER_LENGTH], flip: Flip) -> Option<[u8; HEADER_LENGTH]> {
+    let mut bytes = *bytes;
+    if let Some(byte) = usize::try_from(flip.byte).ok().and_then(|place| bytes.get_mut(place)) {
+        *byte ^= flip.mask;
+    }
+    Some(bytes)
+}
+
+fn flipped(bytes: &[u8; HEADER_LENGTH], flip: Flip) -> Option<Header> {
+    frame::decode_header(&with(bytes, flip)?)
+}

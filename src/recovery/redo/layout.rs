@@ -1,0 +1,141 @@
+//! Finds the offsets of a journal's stores, and its end. It copes with a lost MANIFEST, and with a
+//! flipped bit in the first sectors of a store.
+//!
+//! Invariant: the end counts as proven only if no missing or unreadable byte can hide later records.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use super::part::Writes;
+use super::view::{Hidden, Patch, View};
+use crate::disk::{self, Disk, OpenMode};
+use crate::error::Result;
+use crate::format::frame::Seed;
+use crate::format::names;
+use crate::manifest::{Reading, SegmentState, State, Tail};
+use crate::recovery::assessment::Verdict;
+use crate::recovery::beside_writer::{Inspected, inspect_beside_writer};
+use crate::recovery::findings::{Findings, SegmentFindings};
+use crate::recovery::inspect::{Depth, inspect_as, sectors};
+use crate::recovery::plan::lost_edit;
+use crate::recovery::unfinished;
+use crate::segment::store::{BASE_POSITION, Head, Origin, SECTOR, parse_base};
+use crate::support::mutant::{self, Mutant};
+
+/// The files of a journal's log.
+pub(super) struct Layout {
+    pub(super) findings: Findings,
+    /// Whether the list of segments is that of the MANIFEST. Otherwise it is that of the directory.
+    pub(super) has_manifest: bool,
+    pub(super) is_end_proven: bool,
+    /// See [`Inspected::is_disturbed`].
+    pub(super) is_disturbed: bool,
+}
+
+/// # Errors
+/// Fails if the system refuses a read.
+pub(super) fn find(disk: &dyn Disk, directory: &Path) -> Result<Layout> {
+    let disk = &View::new(disk, directory, Hidden::None, corrected_sectors(disk, directory)?);
+    let Inspected { mut findings, is_disturbed } = inspect_beside_writer(disk, directory)?;
+    let has_manifest = findings.manifest.state().is_some_and(|state| lost_edit(&findings, state).is_none());
+    if !has_manifest {
+        findings = inspect_stores(disk, findings)?;
+    }
+    let is_end_proven = (has_manifest || ends_with_spares(&findings.segments))
+        && is_loss_bounded(&findings)
+        && unfinished::pending(disk, directory)?.is_none();
+    Ok(Layout { findings, has_manifest, is_end_proven, is_disturbed })
+}
+
+fn is_loss_bounded(findings: &Findings) -> bool {
+    let Some(assessment) = &findings.assessment else { return false };
+    let last_placed = assessment.placed.last().map(|placed| placed.id);
+    // A power cut alone can leave frames without offsets too, but then they were never acknowledged.
+    let ends_unplaced =
+        assessment.verdict == Verdict::Damage && assessment.unplaced.last().copied() > last_placed;
+    assessment.loss_is_bounded && !ends_unplaced
+}
+
+/// A log fills its spare stores in the order of their ids. So if the next id after the last used one is
+/// still spare, no later store can be missing.
+fn ends_with_spares(segments: &[SegmentFindings]) -> bool {
+    if mutant::on(Mutant::JournalEndAssumed) {
+        return true;
+    }
+    let is_spare = |segment: &SegmentFindings| {
+        segment.store.head().is_some_and(|head| head.origin == Origin::Roll)
+            && segment.store.base().is_none()
+            && segment.scan.as_ref().is_some_and(|scan| scan.runs.is_empty() && scan.tail.is_none())
+    };
+    let Some(last_used) = segments.iter().rposition(|segment| !is_spare(segment)) else { return false };
+    let rest = segments.get(last_used..).unwrap_or_default();
+    rest.len() > 1 && rest.is_sorted_by(|one, next| one.id.checked_add(1) == Some(next.id))
+}
+
+/// Inspects the directory as if a MANIFEST listed each of its stores as unsealed.
+fn inspect_stores(disk: &dyn Disk, findings: Findings) -> Result<Findings> {
+    let Findings { directory, listing, .. } = &findings;
+    let mut uuid = None;
+    for id in listing.stores.keys() {
+        let store = sectors(disk, directory, *id, (&[0; 16], *id))?;
+        uuid = store.head().map(|head| head.uuid).or(uuid);
+    }
+    let (Some(uuid), Some(first)) = (uuid, listing.stores.keys().next()) else { return Ok(findings) };
+    let front = sectors(disk, directory, *first, (&uuid, *first))?.base();
+    let mut state = State::begin(uuid, 0, front.unwrap_or(0));
+    for id in listing.stores.keys() {
+        state.segments.insert(*id, SegmentState { base: None, born: None, seal: None });
+        state.last_id = *id;
+    }
+    let manifest = Reading::Whole { state, generation: 0, tail: Tail::Clean, length: 0, edits: 0 };
+    inspect_as(disk, directory, listing.clone(), manifest, Depth::Opening)
+}
+
+fn corrected_sectors(disk: &dyn Disk, directory: &Path) -> Result<BTreeMap<u64, Patch>> {
+    let mut patches = BTreeMap::new();
+    for id in crate::recovery::inspect::list(disk, directory)?.stores.into_keys() {
+        let mut bytes = [0; 2 * SECTOR];
+        let file = disk::retry_interrupted(|| disk.open(&directory.join(names::store(id)), OpenMode::Read));
+        // The inspection meets the same error, and judges it.
+        if file.and_then(|file| disk::read_exact_at(file.as_ref(), &mut bytes, 0)).is_err() {
+            continue;
+        }
+        let (head, base) = bytes.split_at_mut(SECTOR);
+        let mut writes = Writes::new();
+        if correct_bit(head, |sector| Head::parse(sector).is_some()) {
+            writes.insert(0, head.to_vec());
+        }
+        if let Some(head) = Head::parse(head)
+            && correct_bit(base, |sector| parse_base(sector, Seed::of_segment(&head.uuid, id)).is_some())
+        {
+            writes.insert(BASE_POSITION, base.to_vec());
+        }
+        if !writes.is_empty() {
+            patches.insert(id, Patch { identity: None, writes: Arc::new(writes) });
+        }
+    }
+    Ok(patches)
+}
+
+/// Returns whether `sector` was invalid, and is valid after the flip of one bit.
+fn correct_bit(sector: &mut [u8], is_valid: impl Fn(&[u8]) -> bool) -> bool {
+    /// The rest of both sectors is unused.
+    const CHECKED_BYTES: usize = 64;
+    if is_valid(sector) || sector.iter().all(|byte| *byte == 0) {
+        return false;
+    }
+    let flip = |sector: &mut [u8], bit: usize| {
+        if let Some(byte) = sector.get_mut(bit / 8) {
+            *byte ^= 1 << (bit % 8);
+        }
+    };
+    for bit in 0..CHECKED_BYTES * 8 {
+        flip(sector, bit);
+        if is_valid(sector) {
+            return true;
+        }
+        flip(sector, bit);
+    }
+    false
+}
