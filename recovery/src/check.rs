@@ -366,6 +366,10 @@ impl Report {
             ("damaged", 0) if self.has(Code::ManifestEdit) => {
                 "Damaged: the MANIFEST is outdated, so the log cannot be opened".to_string()
             }
+            ("damaged", _) if self.has(Code::Journal) => {
+                "Damaged: the log's shared journal is missing or damaged. If it was moved, put it back"
+                    .to_string()
+            }
             ("damaged", 0) if !self.loss_is_known() => {
                 "Damaged: a store is missing or unreadable. The number of lost records is unknown".to_string()
             }

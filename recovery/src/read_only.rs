@@ -75,7 +75,10 @@ impl ReadOnlyDisk {
     /// the open handle `self.log`. All other paths go through `OsDisk`.
     fn at<T>(&self, path: &Path, read: impl Fn(&dyn Disk, &Path) -> io::Result<T>) -> io::Result<T> {
         match (&self.log, path.strip_prefix(&self.named)) {
-            (Some(log), Ok(below)) => read(log.disk.as_ref(), &log.directory.join(below)),
+            // The path to a shared journal can lead out of the directory again.
+            (Some(log), Ok(below)) if !below.starts_with("..") => {
+                read(log.disk.as_ref(), &log.directory.join(below))
+            }
             _ => read(&OsDisk, path),
         }
     }

@@ -17,6 +17,11 @@ pub(super) fn happened(plan: &Plan, survey: &Survey, basis: Basis) -> String {
     if basis == Basis::Stores {
         return "You asked to rebuild the MANIFEST from the stores.".to_string();
     }
+    // The lost writes make intact stores look damaged.
+    if survey.lacks_journal && survey.rebuilt.is_none() {
+        return "The log's shared journal is missing or damaged. If it was moved, put it back first."
+            .to_string();
+    }
     let mut clauses: Vec<String> = Vec::new();
     clauses.extend(survey.rebuilt.as_ref().map(manifest));
     clauses.extend(alike(&plan.causes));

@@ -73,3 +73,21 @@ fn a_repair_without_the_journal_never_reuses_an_offset_that_the_operator_names()
     let repaired = bench.run("repair", &["--apply", "--accept-loss", &format!("{lost_from}..100")]);
     assert_eq!(Log::open(&bench.directory).unwrap().append("next").unwrap(), 100, "{repaired:?}");
 }
+
+#[test]
+fn the_first_advice_is_to_put_back_a_journal_that_was_beside_the_log() {
+    let bench = Bench::empty();
+    let (disk, _) = testkit::members::after_power_cut();
+    let log = Path::new(testkit::members::LOGS[0]);
+    fs::create_dir_all(&bench.directory).unwrap();
+    for name in disk.file_names(log) {
+        fs::write(bench.path(&name), disk.read_file(log.join(&name)).unwrap()).unwrap();
+    }
+
+    for command in ["check", "plan", "repair"] {
+        let ran = bench.run(command, &[]);
+        let first_line = ran.stdout.lines().next().unwrap_or_default();
+        assert!(first_line.contains("shared journal") && first_line.contains("put it back"), "{ran:?}");
+        assert_eq!(ran.code, 4, "{ran:?}");
+    }
+}
