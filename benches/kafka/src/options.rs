@@ -43,6 +43,7 @@ waiting            16 producers that each wait for one small record, in 8 partit
 txn-1, txn-64      transactions of ten records in three partitions, from one producer and from 64
 disk               the speed of the disk alone
 On one node only:
+first              spread-200 in the first seconds after a creation, a restart and a kill
 idle               memory after the start, and with 1,000 idle partitions before and after load
 wide               the cost of one record, with 500 idle partitions in the fetch
 tools              Kafka's own kafka-producer-perf-test and kafka-consumer-perf-test

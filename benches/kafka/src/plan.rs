@@ -4,7 +4,7 @@ use anyhow::{Context, Result, bail, ensure};
 
 pub const DEFAULT_ROWS: &str = "disk, idle, 100-one-1, 1k-one-10, 100-16k-1, 1k-16k-1-cold, 1k-16k-10, \
     1k-16k-100-cold, 1k-16k-10-zstd, 1k-1m-1, 100-1m-10, 1k-1m-100, 1k-1m-10-zstd, latency, wide, tools, \
-    spread-1, spread-20, spread-200, spread-1000, waiting, \
+    spread-1, spread-20, spread-200, spread-1000, first, waiting, \
     txn-1, txn-64, pass, keys, updates, catch-up, busy, failover, archive, history, requests, \
     members, registry-tenth, registry";
 
@@ -23,6 +23,7 @@ pub enum Kind {
     Latency,
     /// With this many partitions.
     Spread(usize),
+    First,
     Waiting,
     /// With this many producers.
     Transactions(usize),
@@ -50,6 +51,7 @@ impl Row {
             "latency" => Kind::Latency,
             "txn-1" => Kind::Transactions(1),
             "txn-64" => Kind::Transactions(64),
+            "first" => Kind::First,
             "waiting" => Kind::Waiting,
             "disk" => Kind::Disk,
             "idle" => Kind::Idle,
@@ -82,7 +84,7 @@ impl Row {
             Kind::Spread(_) | Kind::Waiting => true,
             Kind::Tools => nodes == 1,
             Kind::Registry(_) => server == "stonelogd",
-            Kind::Archive | Kind::History => nodes == 1 && server == "stonelogd",
+            Kind::Archive | Kind::History | Kind::First => nodes == 1 && server == "stonelogd",
             Kind::CatchUp | Kind::Busy | Kind::Failover | Kind::Requests => {
                 nodes == 3 && server == "stonelogd"
             }

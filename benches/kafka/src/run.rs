@@ -88,6 +88,7 @@ impl Run<'_> {
                 && matches!(
                     row.kind,
                     Kind::Idle
+                        | Kind::First
                         | Kind::Wide
                         | Kind::Keys
                         | Kind::CatchUp

@@ -109,12 +109,17 @@ impl Topic {
     ) -> Result<Topic> {
         create(address, name, partitions, replicas, configs)?;
         let mut topic = Topic { name: name.into(), leaders: Vec::new(), starts: vec![0; partitions] };
-        eventually("waiting for a new topic", || {
-            topic.leaders = leaders(address, name)?;
-            topic.prove_ready()
-        })?;
+        topic.wait_until_ready(address)?;
         topic.wait_for_balance(replicas)?;
         Ok(topic)
+    }
+
+    /// Waits until each partition has taken one record. A consumer then begins after those.
+    pub fn wait_until_ready(&mut self, address: &str) -> Result<()> {
+        eventually("waiting for a topic", || {
+            self.leaders = leaders(address, &self.name)?;
+            self.prove_ready()
+        })
     }
 
     /// A cluster moves leaders until each node has about as many. That is no part of any row.

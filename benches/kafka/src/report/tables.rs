@@ -10,6 +10,7 @@ pub fn all(results: &Results) -> Vec<(&'static str, String)> {
         ("producing", producing(results)),
         ("consuming", consuming(results)),
         ("small", small(results)),
+        ("first", first(results)),
         ("waiting", waiting(results)),
         ("other", other(results)),
         ("transactions", transactions(results)),
@@ -96,6 +97,18 @@ fn small(results: &Results) -> String {
         format!("{nodes} | {} | {partitions} | {}", disk_of(row), waits.join(" | "))
     });
     table("nodes | disk | partitions | stonelogd | Kafka, syncing | Kafka, defaults", lines)
+}
+
+fn first(results: &Results) -> String {
+    let mut lines = Vec::new();
+    for (nodes, row) in results.rows_with("creation ready s") {
+        for phase in ["creation", "restart", "kill"] {
+            let get = |name| cell(results.get(OWN, nodes, row, &format!("{phase} {name}")));
+            let cells = ["ready s", "first p99 ms", "next p99 ms"].map(get).join(" | ");
+            lines.push(format!("{} | a {phase} | {cells}", disk_of(row)));
+        }
+    }
+    table("disk | after | seconds until ready | p99 ms: first second | next three", lines)
 }
 
 fn waiting(results: &Results) -> String {

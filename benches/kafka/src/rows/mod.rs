@@ -76,6 +76,7 @@ impl<'a> Turn<'a> {
             Kind::Throughput(shape) => throughput::measure(&mut self, shape),
             Kind::Latency => latency::measure(&mut self),
             Kind::Spread(partitions) => small::spread(&mut self, partitions),
+            Kind::First => small::first_seconds(&mut self),
             Kind::Waiting => small::waiting(&mut self),
             Kind::Transactions(producers) => transactions::measure(&mut self, producers),
             Kind::Idle => idle::memory(&mut self),

@@ -4,13 +4,14 @@
 //! for every record that it holds up.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::mpsc::sync_channel;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 
-use super::Turn;
 use super::latency::percentile;
+use super::{Cost, Turn};
 use crate::client::batch::Builder;
 use crate::client::consumer::Consumer;
 use crate::client::producer::{IN_FLIGHT, Identity, Producer};
@@ -22,7 +23,7 @@ const RECORD_BYTES: usize = 200;
 const SPREAD_PRODUCERS: usize = 8;
 /// Between two records of all producers together: 5,000 a second.
 const PERIOD: Duration = Duration::from_micros(200);
-/// The first records to a partition create files.
+/// The row `first` measures this time, and `spread` leaves it out.
 const WARM_UP: Duration = Duration::from_secs(4);
 const WAITING_PRODUCERS: usize = 16;
 const WAITING_PARTITIONS: usize = 8;
@@ -30,10 +31,56 @@ const WAITING_PARTITIONS: usize = 8;
 /// Eight producers with `linger.ms=0` send each record to a random partition.
 pub fn spread(turn: &mut Turn, partitions: usize) -> Result<()> {
     let topic = turn.create(partitions, &[])?;
-    let identities = (0..SPREAD_PRODUCERS).map(|_| Identity::new(topic.first_leader()));
-    let identities = identities.collect::<Result<Vec<_>>>()?;
     // Long enough for the server's work that comes every ten seconds.
     let length = WARM_UP + Duration::from_secs_f64(6.0 * turn.seconds);
+    let (all, cost) = send_spread(turn, "spread", &topic, length)?;
+    let mut waits = due_within(&all, WARM_UP..length);
+    turn.put("wait p50 ms", percentile(&mut waits, 50));
+    turn.put("wait p99 ms", percentile(&mut waits, 99));
+    turn.put("processor µs", cost.server_seconds * 1e6 / all.len() as f64);
+    Ok(())
+}
+
+/// The load of [`spread`], from when each partition has taken one record. Needs a new server.
+pub fn first_seconds(turn: &mut Turn) -> Result<()> {
+    let begun = Instant::now();
+    let mut topic = turn.create(200, &[])?;
+    measure_first(turn, "creation", &topic, begun)?;
+    for (phase, signal) in [("restart", libc::SIGTERM), ("kill", libc::SIGKILL)] {
+        turn.cluster.processes[0].signal(signal);
+        turn.cluster.processes[0].0.wait()?;
+        let begun = Instant::now();
+        turn.cluster.restart(0)?;
+        topic.wait_until_ready(&turn.cluster.addresses[0])?;
+        measure_first(turn, phase, &topic, begun)?;
+    }
+    Ok(())
+}
+
+fn measure_first(turn: &mut Turn, phase: &str, topic: &Topic, begun: Instant) -> Result<()> {
+    turn.put(&format!("{phase} ready s"), begun.elapsed().as_secs_f64());
+    let (all, _) = send_spread(turn, phase, topic, WARM_UP)?;
+    let second = Duration::from_secs(1);
+    turn.put(&format!("{phase} first p99 ms"), percentile(&mut due_within(&all, Duration::ZERO..second), 99));
+    turn.put(&format!("{phase} next p99 ms"), percentile(&mut due_within(&all, second..WARM_UP), 99));
+    Ok(())
+}
+
+/// How long one record has waited.
+#[derive(Clone)]
+struct Wait {
+    due: Duration,
+    millis: f64,
+}
+
+fn due_within(waits: &[Wait], time: Range<Duration>) -> Vec<f64> {
+    waits.iter().filter(|wait| time.contains(&wait.due)).map(|wait| wait.millis).collect()
+}
+
+fn send_spread(turn: &Turn, phase: &str, topic: &Topic, length: Duration) -> Result<(Vec<Wait>, Cost)> {
+    let partitions = topic.starts.len();
+    let identities = (0..SPREAD_PRODUCERS).map(|_| Identity::new(topic.first_leader()));
+    let identities = identities.collect::<Result<Vec<_>>>()?;
     let count = length.div_duration_f64(PERIOD) as usize;
 
     let mut connections = Vec::new();
@@ -46,30 +93,25 @@ pub fn spread(turn: &mut Turn, partitions: usize) -> Result<()> {
             connections.push((Producer::open(&leader.address, &topic.name, identity)?, records));
         }
     }
-    let (waits, cost) = turn.meter("spread", || {
+    let (waits, cost) = turn.meter(phase, || {
         let begun = Instant::now();
         in_threads(connections, |(producer, records)| send_when_due(producer, &records, partitions, begun))
     })?;
-    verify(&topic, count)?;
-
-    let mut waits = waits.concat();
-    turn.put("wait p50 ms", percentile(&mut waits, 50));
-    turn.put("wait p99 ms", percentile(&mut waits, 99));
-    turn.put("processor µs", cost.server_seconds * 1e6 / count as f64);
-    Ok(())
+    verify(topic, count)?;
+    Ok((waits.concat(), cost))
 }
 
 fn partition_of(record: usize, partitions: usize) -> usize {
     scatter(record as u64) as usize % partitions
 }
 
-/// Each request has all records that are due. Returns the milliseconds that those after the warm-up waited.
+/// Each request has all records that are due.
 fn send_when_due(
     mut producer: Producer,
     records: &[usize],
     partitions: usize,
     begun: Instant,
-) -> Result<Vec<f64>> {
+) -> Result<Vec<Wait>> {
     const MOST_IN_A_REQUEST: usize = 2000;
     let due = |record: usize| PERIOD * record as u32;
     let mut receive = producer.receiver()?;
@@ -80,8 +122,9 @@ fn send_when_due(
             let mut waits = Vec::new();
             for request in requests {
                 receive()?;
-                let measured = request.iter().map(|record| due(*record)).filter(|due| *due >= WARM_UP);
-                waits.extend(measured.map(|due| (begun + due).elapsed().as_secs_f64() * 1e3));
+                for due in request.iter().map(|record| due(*record)) {
+                    waits.push(Wait { due, millis: (begun + due).elapsed().as_secs_f64() * 1e3 });
+                }
             }
             Ok(waits)
         });
