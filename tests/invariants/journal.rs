@@ -182,6 +182,22 @@ fn a_log_that_is_busy_alone_or_has_large_records_keeps_its_format() {
 }
 
 #[test]
+fn only_among_many_logs_does_one_commit_make_a_link() {
+    for (count, expected) in [(3, 0), (32, 31)] {
+        let disk = SimDisk::new(1);
+        let options = options(&disk).journal(&options(&disk).open_journal(JOURNAL).unwrap());
+        let names: Vec<_> = (0..count).map(|number| format!("/logs/{number}")).collect();
+        let logs: Vec<_> = names.iter().map(|name| options.clone().open(name).unwrap()).collect();
+        for log in &logs {
+            log.append(content(0)).unwrap();
+            // These calls have nothing to commit, and run the background work.
+            (0..20).for_each(|_| log.sync().unwrap());
+        }
+        assert_eq!(names.iter().filter(|name| is_linked(&disk, name)).count(), expected);
+    }
+}
+
+#[test]
 fn a_closed_log_needs_no_journal() {
     for seed in 0..5 {
         let disk = SimDisk::new(seed);

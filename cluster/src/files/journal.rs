@@ -35,8 +35,12 @@ pub(crate) fn open(disk: &Arc<dyn Disk>, directory: &Path, segment_bytes: u64) -
 
 /// Lets the logs use `journal` as soon as `level` allows it.
 pub(crate) async fn allow_at_level(journal: Journal, level: impl Fn() -> u32) {
+    // A node that starts learns its level soon, and its logs should join before their clients come. In an
+    // upgrade, it can take days.
+    let mut pause = Duration::from_millis(5);
     while level() < JOURNAL_LEVEL {
-        tokio::time::sleep(Duration::from_secs(1)).await;
+        tokio::time::sleep(pause).await;
+        pause = Duration::from_secs(1).min(pause + Duration::from_millis(1));
     }
     journal.allow(true);
 }

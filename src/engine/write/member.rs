@@ -27,6 +27,9 @@ pub(crate) trait SharedJournal: Send + Sync {
     /// Notes a small commit of `member`. Returns whether the last one was that of another log.
     fn note_commit(&self, member: u64) -> bool;
 
+    /// Whether a log should join after its first small commit, and not wait for a second one.
+    fn invites_early(&self) -> bool;
+
     /// Durably makes the log a member. `link` leads from the journal to the log.
     fn join(&self, link: Link, backlog: Arc<Backlog>) -> Result<()>;
 
@@ -226,9 +229,13 @@ impl Member {
         if self.is_linked.load(Ordering::Relaxed) || !self.has_company() {
             return;
         }
-        // Linking costs several syncs. So one commit is not worth it, and failed attempts become rare.
+        // Linking costs several syncs. So one commit is seldom worth it, and failed attempts become rare.
         let missed = self.missed_commits.fetch_add(1, Ordering::Relaxed).wrapping_add(1);
-        if missed.is_power_of_two() && (missed > 1 || self.membership.is_eager) {
+        let is_due = match missed {
+            1 => self.membership.is_eager || self.journal().invites_early(),
+            _ => missed.is_power_of_two(),
+        };
+        if is_due {
             self.wants_link.store(true, Ordering::Relaxed);
         }
     }

@@ -283,6 +283,7 @@ impl Journal {
             return Err(Error::InvalidOption { option: "journal", why });
         };
         let link = Link { member: place.disk.random(), uuid: place.uuid, path };
+        lock(&upkeep.running.state).admitted += 1;
         let handles = self.handle.handles.clone();
         let is_eager = self.handle.is_eager.load(Ordering::Relaxed);
         Ok(Membership { journal: upkeep.clone(), link, path_back, handles, is_eager })

@@ -34,6 +34,8 @@ pub(super) struct State {
     pub(super) health: Health,
     /// See [`Journal::allow`](super::Journal::allow).
     pub(super) is_allowed: bool,
+    /// How many logs were opened with the journal.
+    pub(super) admitted: usize,
     /// Whether records have come since the last summary that was written twice.
     pub(super) has_open_end: bool,
 }
@@ -59,6 +61,15 @@ impl Running {
         }
         let last = self.last_committer.swap(member, Ordering::Relaxed);
         last != member && last != 0
+    }
+
+    /// If many logs get busy at once, their links delay the commits. But each idle member costs syncs, and
+    /// makes the summaries longer.
+    pub(super) fn invites_early(&self) -> bool {
+        const MANY_LOGS: usize = 32;
+        const MOST_EARLY_MEMBERS: usize = 256;
+        let has_many_logs = lock(&self.state).admitted >= MANY_LOGS;
+        has_many_logs && lock(&self.members).open().len() < MOST_EARLY_MEMBERS
     }
 
     pub(super) fn join(&self, link: Link, backlog: Arc<Backlog>) -> Result<()> {

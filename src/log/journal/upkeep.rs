@@ -75,7 +75,8 @@ impl JournalUpkeep {
         let pool = pool.map_err(|error| Error::io("starting a thread for", &directory, None, error))?;
         let has_records = !log.offsets().is_empty() || !lock(&members).crashed().is_empty();
         let room = Room::new(options.segment_bytes, log.segments().iter().map(|it| it.length).sum());
-        let state = State { log, room, health: Health::Working, is_allowed: true, has_open_end: false };
+        let state =
+            State { log, room, health: Health::Working, is_allowed: true, admitted: 0, has_open_end: false };
         let checkpoints =
             Checkpoints { set_aside: None, may_have_report: needs_checkpoint, pause: SHORTEST_PAUSE };
 
@@ -272,6 +273,10 @@ impl JournalUpkeep {
 impl SharedJournal for JournalUpkeep {
     fn note_commit(&self, member: u64) -> bool {
         self.running.note_commit(member)
+    }
+
+    fn invites_early(&self) -> bool {
+        self.running.invites_early()
     }
 
     fn join(&self, link: Link, backlog: Arc<Backlog>) -> Result<()> {
