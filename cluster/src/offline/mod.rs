@@ -9,7 +9,7 @@
 // Each recovery returns a `RecoveryReport`, and adds it to the file `recovered`:
 //
 //   restore       backup/plan.rs chooses the copies, and backup/restoring.rs writes them
-//   repair        repair/mod.rs mends each log on an overlay, and repair/journal.rs exchanges the files
+//   repair        repair/mod.rs mends each log on an overlay, and repair/exchange.rs swaps the files
 //   start-alone   alone.rs rehearses each log on an overlay, and takeover.rs changes it
 //
 // tool/ turns these into commands, and prints their reports.
@@ -17,6 +17,7 @@
 mod alone;
 pub(crate) mod backup;
 mod dump;
+mod journal;
 mod kept;
 mod lock;
 mod overlay;

@@ -24,8 +24,12 @@ use crate::support::rules::{Rule, broken};
 
 /// Opens the entries in `path` for reading. Their node may be running.
 pub(crate) fn open_entries(disk: &Arc<dyn Disk>, path: &Path) -> stonelog::Result<Log> {
-    let options = Options::new().disk(disk.clone()).read_mode(ReadMode::Buffered);
-    options.on_damage(DamagePolicy::Serve).open_read_only(path)
+    reading(disk).open_read_only(path)
+}
+
+/// The options of [`open_entries`].
+pub(super) fn reading(disk: &Arc<dyn Disk>) -> Options {
+    Options::new().disk(disk.clone()).read_mode(ReadMode::Buffered).on_damage(DamagePolicy::Serve)
 }
 
 /// A node's catalogue after all intact entries. The node may be running.

@@ -95,6 +95,8 @@ async fn runs_expire_but_a_log_that_started_anew_keeps_its_earlier_backup() {
     for name in sim.file_names("/node/logs/orders") {
         sim.remove_file(format!("/node/logs/orders/{name}")).unwrap();
     }
+    // A node that begins a log anew resets its witness.
+    sim.remove_file("/node/state/orders.witness").unwrap();
     (0..2).for_each(|_| _ = run_after_a_week().unwrap());
     assert!(run_after_a_week().unwrap().into_keys().eq([2, 4, 5]));
     let of_log =

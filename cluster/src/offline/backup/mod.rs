@@ -5,6 +5,7 @@
 //! contains every entry that the checkpoint covers. The snapshot covers everything before the log's
 //! first entry. The file `node` exists only while these rules hold.
 
+mod ends;
 mod merge;
 mod moves;
 mod partial;
@@ -30,7 +31,7 @@ use runs::History;
 pub use saving::Mode;
 pub(super) use saving::save;
 pub(crate) use target::{create, foreign_name};
-pub(super) use verifying::verify;
+pub(super) use verifying::{outdated, verify};
 
 /// Copies the data directory of a node to another directory. The node may be running. A later
 /// backup to the same directory copies only the new data. The earlier backups stay for 7 days.
@@ -42,8 +43,9 @@ pub(super) use verifying::verify;
 /// Returns [`Error::Config`] if `directory` is not the data directory of a node, or if `to`
 /// contains anything but backups of this node. Returns [`Error::Io`] if a file cannot be read or
 /// written, or if a log is behind its backup. If a log is damaged or still heals, the call saves
-/// the other logs first, and then returns [`Error::Io`]. Returns [`Error::Refused`] if some logs are
-/// only on other nodes: then call [`backup_share`].
+/// the other logs first, and then returns [`Error::Io`]. If the node is stopped, the backup also keeps
+/// the files of that log. Returns [`Error::Refused`] if some logs are only on other nodes: then call
+/// [`backup_share`].
 pub fn backup(disk: &Arc<dyn Disk>, directory: impl AsRef<Path>, to: impl AsRef<Path>) -> Result<()> {
     save_quietly(disk, directory.as_ref(), to.as_ref(), Mode::default())
 }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use stonelog::disk::{
     Disk, Entered, OpenMode, read_up_to, retry_interrupted, sync_dir, sync_file, write_all_at,
 };
-use stonelog::internals::recovery::through_journal;
+use stonelog::internals::recovery::JournalCache;
 
 use super::runs::{History, Saved, state_files};
 use crate::files::logs::logs;
@@ -27,6 +27,7 @@ const CHUNK_BYTES: usize = 64 << 10;
 pub(super) fn save(
     history: &History<'_>,
     from: &Path,
+    journal: &JournalCache,
     keys: &[String],
     troubles: &mut Vec<String>,
 ) -> io::Result<()> {
@@ -40,7 +41,11 @@ pub(super) fn save(
     let _stopped = match Stopped::for_repair(history.disk, from, false) {
         // A node that runs changes these files, and heals them.
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => return Ok(()),
-        locked => locked?,
+        Err(error) => {
+            troubles.push(format!("the files of the incomplete logs were not kept: {error}"));
+            return Ok(());
+        }
+        Ok(stopped) => stopped,
     };
     // Each run copies all bytes again, so only the last set stays beside the new one.
     for older in history.numbers()?.into_iter().rev().skip(1) {
@@ -48,7 +53,7 @@ pub(super) fn save(
     }
     create_all(disk, history.directory, to.strip_prefix(history.directory).map_err(io::Error::other)?)?;
     for key in keys {
-        if let Err(error) = copy(history.disk, from, &to, key) {
+        if let Err(error) = copy(history.disk, from, journal, &to, key) {
             remove_tree(disk, &to.join("logs").join(key))?;
             troubles.push(format!("the files of log {key} were not kept: {error}"));
         }
@@ -72,10 +77,16 @@ pub(super) fn list(disk: &Arc<dyn Disk>, directory: &Path) -> io::Result<BTreeMa
 }
 
 /// Copies all files of a log from one data directory to another.
-pub(super) fn copy(disk: &Arc<dyn Disk>, from: &Path, to: &Path, key: &str) -> io::Result<()> {
+pub(super) fn copy(
+    disk: &Arc<dyn Disk>,
+    from: &Path,
+    journal: &JournalCache,
+    to: &Path,
+    key: &str,
+) -> io::Result<()> {
     let folder = Path::new("logs").join(key);
     // The copy has no journal, so it gets the writes that only the node's journal has.
-    let log = through_journal(&**disk, &Entered { disk: disk.clone(), directory: from.join(&folder) })?;
+    let log = journal.through(&**disk, &Entered { disk: disk.clone(), directory: from.join(&folder) })?;
     copy_folder(&*log.disk, from, to, &folder, |_| true)?;
     let states = ["snapshot", "checkpoint", "witness"].map(|kind| format!("{key}.{kind}"));
     copy_folder(&**disk, from, to, Path::new("state"), |name| states.contains(name))
@@ -137,7 +148,7 @@ mod tests {
 
         let disk: Arc<dyn Disk> = Arc::new(crashed);
         disk.create_dir(Path::new("/copy")).unwrap();
-        copy(&disk, Path::new("/node"), Path::new("/copy"), "a").unwrap();
+        copy(&disk, Path::new("/node"), &JournalCache::default(), Path::new("/copy"), "a").unwrap();
         assert_eq!(Options::new().disk(disk).open("/copy/logs/a").unwrap().offsets(), 0..12);
     }
 }

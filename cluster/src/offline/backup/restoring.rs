@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use stonelog::RestorePoint;
 use stonelog::disk::{Disk, retry_interrupted};
+use stonelog::internals::recovery::JournalCache;
 
 use super::partial;
 use super::plan::{RestorePlan, Sources};
@@ -240,7 +241,7 @@ impl Writer<'_> {
         while let Some(source) = sources.next() {
             let Some(saved) = source.run.logs.get(key) else { continue };
             if let Some(directory) = &source.partial {
-                return partial::copy(self.disk, directory, to, key);
+                return partial::copy(self.disk, directory, &JournalCache::default(), to, key);
             }
             match source.history.of_log(key).restore(&path, RestorePoint::backup(saved.number)) {
                 Ok(_) => {}

@@ -11,8 +11,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use openraft::EntryPayload;
 use stonelog::disk::{Disk, DiskLock, LockAttempt, retry_interrupted, sync_dir};
+use stonelog::internals::recovery::JournalCache;
 use stonelog::{Log, Misfit};
 
+use super::ends::EndCheck;
 use super::runs::{HISTORY, History, Run, Saved, save_or_remove, state_files};
 use super::target::{create, has_backups_of};
 use super::{moves, partial};
@@ -24,10 +26,11 @@ use crate::format::entry::Entry;
 use crate::format::names;
 use crate::format::operation::Operation;
 use crate::format::state::{CATALOGUE, Catalogue, State};
+use crate::offline::journal;
 use crate::offline::kept::is_partial;
 use crate::offline::progress::Progress;
 use crate::offline::share::{
-    has_current, has_files, is_in_share, is_joining, moving, open_entries, read_catalogue, read_state,
+    has_current, has_files, is_in_share, is_joining, moving, read_catalogue, read_state, reading,
     update_state,
 };
 use crate::replica::storage::store::{read, saved_base};
@@ -80,7 +83,9 @@ pub(crate) fn save(
         progress,
         has_earlier,
         share,
+        journal: JournalCache::default(),
         checked: BTreeSet::new(),
+        skipped: BTreeSet::new(),
         saved: BTreeMap::new(),
         troubles: Vec::new(),
     };
@@ -93,8 +98,7 @@ pub(crate) fn save(
     let moved = saver.write(identity_file, &plan).map_err(&failed)?;
 
     if !saver.troubles.is_empty() {
-        let why = format!("the backup in {} was made, but {}", to.display(), saver.troubles.join("; "));
-        return Err(failed(io::Error::other(why)));
+        return Err(failed(io::Error::other(saver.why_not_whole())));
     }
     // Only a whole backup may replace the earlier ones.
     if let Err(error) = history.expire() {
@@ -197,8 +201,10 @@ struct Saver<'a> {
     /// Whether the target is a backup of this node already.
     has_earlier: bool,
     share: Share,
+    journal: JournalCache,
     /// The logs that were checked, whether or not they were saved.
     checked: BTreeSet<String>,
+    skipped: BTreeSet<String>,
     saved: BTreeMap<String, Saved>,
     /// Why the backup is not whole.
     troubles: Vec<String>,
@@ -207,11 +213,23 @@ struct Saver<'a> {
 /// The checks. They change nothing.
 impl Saver<'_> {
     fn open(&self, directory: &Path, key: &str) -> stonelog::Result<Log> {
-        open_entries(self.disk, &directory.join("logs").join(key))
+        reading(self.disk).journal_cache(&self.journal).open_read_only(directory.join("logs").join(key))
     }
 
     fn skip(&mut self, key: &str, why: &str) {
         self.troubles.push(format!("log {key} was skipped: {why}"));
+        self.skipped.insert(key.to_string());
+    }
+
+    fn why_not_whole(&self) -> String {
+        let to = self.history.directory.display();
+        let why = format!("the backup in {to} was made, but {}", self.troubles.join("; "));
+        // This only chooses the advice, so an error may count as no.
+        let lacks_journal = |key: &String| journal::is_missed_by(self.disk, self.from, key).unwrap_or(false);
+        match self.skipped.iter().any(lacks_journal) {
+            true => format!("{why}. {}", journal::advice(self.from)),
+            false => why,
+        }
     }
 
     fn in_order(&self, mut keys: Vec<String>) -> Vec<String> {
@@ -263,8 +281,11 @@ impl Saver<'_> {
         if is_incomplete(self.disk, self.from, key)? {
             return Ok(later("it may lack acknowledged records until it has healed"));
         }
-        let entries = match self.open(self.from, key) {
-            Ok(entries) => entries,
+        let check =
+            EndCheck { disk: self.disk, directory: self.from, key, open: &|| self.open(self.from, key) };
+        let entries = match check.open_if_whole() {
+            Ok(Some(entries)) => entries,
+            Ok(None) => return Ok(Admission::Skipped("it is damaged, and may be incomplete".to_string())),
             Err(error) => return Ok(Admission::Skipped(error.to_string())),
         };
         match self.is_partial(key) {
@@ -328,7 +349,7 @@ impl Saver<'_> {
         }
         let run =
             Run { made_millis: self.disk.now_millis(), identity, logs: std::mem::take(&mut self.saved) };
-        partial::save(&history, self.from, &self.left_out(plan)?, &mut self.troubles)?;
+        partial::save(&history, self.from, &self.journal, &self.left_out(plan)?, &mut self.troubles)?;
         // The run comes after all that it names, and the file `node` after the run.
         history.add(&run)?;
         Identity::file(self.disk.clone(), history.directory).save(&run.identity)?;
@@ -357,17 +378,18 @@ impl Saver<'_> {
         }
     }
 
-    /// The logs with files that a backup of a share has not saved.
+    /// The logs with files that the backup has not saved.
     fn left_out(&self, plan: &[Planned]) -> io::Result<Vec<String>> {
         let mut keys = Vec::new();
         if broken(Rule::PartialCopiesSaved) {
             return Ok(keys);
         }
-        if !self.mode.is_share {
-            return Ok(keys);
-        }
         for key in logs(self.disk, self.from).map_err(io::Error::other)? {
-            if plan.iter().all(|log| log.key != key) && has_files(self.disk, self.from, &key)? {
+            let is_left_out = match self.mode.is_share {
+                true => plan.iter().all(|log| log.key != key),
+                false => self.skipped.contains(&key),
+            };
+            if is_left_out && has_files(self.disk, self.from, &key)? {
                 keys.push(key);
             }
         }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use stonelog::disk::Disk;
+use stonelog::internals::recovery::JournalCache;
 use stonelog::repair::Places;
 use stonelog::{Log, RestorePoint};
 
@@ -149,7 +150,7 @@ impl<'a> Source<'a> {
     /// A copy that does not open can still be the best one. This shows what a repair would get from it.
     fn open_cured(&self, key: &str, path: &Path) -> io::Result<Log> {
         let overlay = self.overlay(key)?;
-        cure(&overlay, path, Places::default(), 0)?;
+        cure(&overlay, path, Places::default(), 0, &JournalCache::default())?;
         Ok(open_entries(&overlay, path)?)
     }
 

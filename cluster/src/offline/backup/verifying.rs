@@ -4,12 +4,13 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use stonelog::disk::Disk;
 
+use super::partial;
 use super::runs::{History, Saved};
 use crate::format::state::State;
 use crate::offline::progress::Progress;
@@ -38,6 +39,22 @@ pub(crate) fn verify(disk: &Arc<dyn Disk>, directory: &Path, progress: &Progress
         }
     }
     Ok(verified)
+}
+
+/// The keys of the logs that were incomplete in the newest backups, and have only a copy from an earlier one.
+pub(crate) fn outdated(disk: &Arc<dyn Disk>, directories: &[PathBuf]) -> io::Result<Vec<String>> {
+    let mut earlier = BTreeSet::new();
+    let mut current = BTreeSet::new();
+    for directory in directories {
+        let history = History { disk, directory };
+        let Some(number) = history.numbers()?.pop() else { continue };
+        let incomplete = partial::list(disk, &history.partial(number))?;
+        for key in history.load(number)?.into_iter().flat_map(|run| run.logs.into_keys()) {
+            let keys = if incomplete.contains_key(&key) { &mut earlier } else { &mut current };
+            keys.insert(key);
+        }
+    }
+    Ok(earlier.difference(&current).cloned().collect())
 }
 
 /// Returns the keys of the logs that the runs name.

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use openraft::LogIdOptionExt;
 use stonelog::Log;
+use stonelog::internals::recovery::JournalCache;
 use stonelog::repair::Places;
 
 use super::frames::{Cure, cure};
@@ -65,14 +66,18 @@ pub(super) struct Examined {
     known_end: u64,
     /// Whether it may have had any number of further entries.
     is_end_unknown: bool,
-    /// See [`Cure::lacks_journal`]. The power cut that took these entries has also set the witness back.
-    lacks_journal: bool,
     pub(super) replay: Replay,
     pub(super) finding: Finding,
 }
 
 /// Reads the log `key`, and the places in `search` if something is missing.
-pub(super) fn examine(config: Config, key: &str, search: &[PathBuf], places: Places) -> io::Result<Examined> {
+pub(super) fn examine(
+    config: Config,
+    key: &str,
+    search: &[PathBuf],
+    places: Places,
+    journal: &JournalCache,
+) -> io::Result<Examined> {
     let states = config.directory.join("state");
     let files = Files::new(&config.disk, &states, key);
     let seen = Witness::open(&config.disk, &states, key)?.seen();
@@ -83,9 +88,11 @@ pub(super) fn examine(config: Config, key: &str, search: &[PathBuf], places: Pla
     // The frames come first, because the log does not open with damaged ones.
     let proven_end = seen.last.next_index().max(checkpoint.end());
     let path = directory(&config, key);
-    let cure = cure(&config.disk, &path, places, proven_end)?;
+    let cure = cure(&config.disk, &path, places, proven_end, journal)?;
     finding.damage.extend(cure.damage.iter().cloned());
-    let log = options(&config).open(&path)?;
+    finding.lacks_journal = cure.lacks_journal;
+    let is_end_unknown = cure.is_end_unknown && seen.last.is_none();
+    let log = options(&config).journal_cache(journal).open(&path)?;
 
     let purged = saved_base(&log)?;
     let is_snapshot_named = finding.damage.iter().any(|sentence| sentence.contains("snapshot"));
@@ -94,6 +101,10 @@ pub(super) fn examine(config: Config, key: &str, search: &[PathBuf], places: Pla
     }
     if seen.vote > saved_vote(&log)? && finding.damage.is_empty() {
         finding.damage.push("It has lost its vote.".to_string());
+    }
+
+    if is_end_unknown {
+        finding.damage.push("Nothing proves the end of this log.".to_string());
     }
 
     let spares = spare_states(&config, key, search, &log)?;
@@ -110,8 +121,7 @@ pub(super) fn examine(config: Config, key: &str, search: &[PathBuf], places: Pla
         are_pieces_salvaged: false,
         has_intact_entries: replay.next.index > base.end(),
         known_end: proven_end.max(log.offsets().end),
-        is_end_unknown: cure.is_end_unknown && seen.last.is_none(),
-        lacks_journal: cure.lacks_journal,
+        is_end_unknown,
         config,
         log,
         files,
@@ -275,7 +285,7 @@ impl Examined {
         // A checkpoint can be later than the last intact entry.
         let intact = self.replay.next.max(Place::after(&self.replay.state));
         let lost_entries = self.known_end.saturating_sub(intact.index);
-        let is_end_lost = lost_entries > 0 || self.is_end_unknown || self.lacks_journal;
+        let is_end_lost = lost_entries > 0 || self.is_end_unknown || self.finding.lacks_journal;
         let next_offset = if is_end_lost {
             self.choose_next_offset(intact.offset, lost_entries, hints)?
         } else {
@@ -311,7 +321,7 @@ impl Examined {
             self.finding.loss.lost_end = Some(LostEnd::Unknown(offset));
             return Ok(offset);
         }
-        let in_journal = if self.lacks_journal { MOST_JOURNAL_RECORDS } else { 0 };
+        let in_journal = if self.finding.lacks_journal { MOST_JOURNAL_RECORDS } else { 0 };
         let beyond_all =
             offset.saturating_add(lost_entries.saturating_mul(MOST_RECORDS)).saturating_add(in_journal);
         self.finding.loss.lost_end = Some(LostEnd::Skipped(offset..beyond_all));

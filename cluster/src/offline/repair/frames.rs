@@ -9,6 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use stonelog::disk::{Disk, OpenMode, read_up_to};
+use stonelog::internals::recovery::JournalCache;
 use stonelog::repair::{Action, Basis, Places, Plan, Session, Survey, plan};
 
 use crate::support::io::shell;
@@ -33,6 +34,7 @@ pub(crate) fn cure(
     directory: &Path,
     places: Places,
     known_end: u64,
+    journal: &JournalCache,
 ) -> io::Result<Cure> {
     if !disk.exists(directory)? {
         disk.create_dir(directory)?;
@@ -41,6 +43,7 @@ pub(crate) fn cure(
     let files: Vec<_> = disk.list(directory)?.into_iter().filter(|file| !file.is_directory).collect();
     let has_store = files.iter().any(|file| file.name.ends_with(".store") && file.length > 0);
     let surveyed = Session::lock_with(disk.clone(), directory, places).and_then(|session| {
+        let session = session.journal_cache(journal);
         let survey = session.survey(Basis::Manifest)?;
         let plan = choose(&survey, known_end)?;
         Ok((plan, survey, session))
@@ -67,7 +70,8 @@ pub(crate) fn cure(
         session.apply(&plan, &plan.to_accept())?;
     }
     let recovered = plan.recovered.iter().map(|recovered| recovered.offsets.clone()).collect();
-    let is_end_unknown = plan.loss.open_from.is_some();
+    // Without the MANIFEST, a store that is cut off or gone looks like the end of the log.
+    let is_end_unknown = plan.loss.open_from.is_some() || survey.rebuilt.is_some();
     Ok(Cure { damage, recovered, is_end_unknown, lacks_journal: survey.lacks_journal })
 }
 

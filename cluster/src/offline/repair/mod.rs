@@ -2,15 +2,15 @@
 //!
 //! Each log is repaired on an overlay: `frames` cures what it can, `replay` finds the gaps that are
 //! left, `examine` decides what they cost, and `rewrite` fills them. So a plan is a whole repair that is
-//! then thrown away. To apply it, `journal` exchanges the changed files, all at once.
+//! then thrown away. To apply it, `exchange` swaps the changed files, all at once.
 //!
 //! Invariant: a placeholder changes what a log id means. So the caller commits only for logs that no peer
 //! has, or for a node that leaves its cluster.
 
 mod catalogue;
 mod examine;
+pub(super) mod exchange;
 pub(super) mod frames;
-pub(super) mod journal;
 mod replay;
 pub(super) mod report;
 mod rewrite;
@@ -21,6 +21,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use stonelog::disk::{Disk, retry_interrupted};
+use stonelog::internals::recovery::JournalCache;
 use stonelog::repair::Places;
 
 use crate::config::Config;
@@ -38,7 +39,7 @@ use crate::offline::share::{has_files, is_in_share, lacking, refusal_to_leave, u
 use crate::support::io::damaged;
 use catalogue::{agree_with_files, identity_from, is_sole_copy, may_have_peers};
 use examine::{Examined, Hints, examine};
-use journal::Journal;
+use exchange::Exchange;
 use report::Diagnosis;
 use rewrite::rewrite;
 
@@ -58,14 +59,15 @@ pub(super) struct Repair<'a> {
     /// The names of the logs that a node which leaves its cluster may lack.
     pub(super) lost: &'a [String],
     pub(super) progress: &'a Arc<Progress>,
+    pub(super) journal: JournalCache,
 }
 
 impl Repair<'_> {
-    /// Reads everything, and gives the repaired files to `journal`. Changes no file of the node.
-    pub(super) fn run(&self, journal: Option<&mut Journal>) -> io::Result<Diagnosis> {
+    /// Reads everything, and gives the repaired files to `exchange`. Changes no file of the node.
+    pub(super) fn run(&self, exchange: Option<&mut Exchange>) -> io::Result<Diagnosis> {
         let mut round = Round {
             repair: self,
-            journal,
+            exchange,
             ledger: None,
             catalogue: Catalogue::default(),
             stays_in_cluster: false,
@@ -134,7 +136,7 @@ impl Repair<'_> {
             }
         }
         let config = Config::new(self.directory).disk(overlay.clone());
-        let examined = examine(config, key, self.search, self.places(key));
+        let examined = examine(config, key, self.search, self.places(key), &self.journal);
         // A refused read can look like damage, so its error comes first.
         overlay.check_reads()?;
         examined
@@ -158,7 +160,7 @@ fn in_log(key: &str) -> impl Fn(io::Error) -> io::Error {
 struct Round<'a> {
     repair: &'a Repair<'a>,
     /// Takes the new files. `None` for a plan.
-    journal: Option<&'a mut Journal>,
+    exchange: Option<&'a mut Exchange>,
     /// `None` if it is missing or damaged.
     ledger: Option<Ledger>,
     /// The repaired catalogue.
@@ -290,18 +292,18 @@ impl Round<'_> {
             self.sole.insert(key.clone());
         }
         rewrite(examined, leader)?;
-        // The journal keeps the old files, so the log needs no second copy of them.
+        // The exchange keeps the old files, so the log needs no second copy of them.
         let own_old_files = directory(&Config::new(self.repair.directory), &key).join("repair");
         self.stage(overlay, Some(&own_old_files))
     }
 
-    /// Gives the changed files to the journal, except for those in the folder `left_out`.
+    /// Gives the changed files to the exchange, except for those in the folder `left_out`.
     fn stage(&mut self, overlay: &Overlay, left_out: Option<&Path>) -> io::Result<()> {
         overlay.check_reads()?;
-        let Some(journal) = &mut self.journal else { return Ok(()) };
+        let Some(exchange) = &mut self.exchange else { return Ok(()) };
         for (path, content) in overlay.changes() {
             if left_out.is_none_or(|left_out| !path.starts_with(left_out)) {
-                journal.replace(&path, content.as_deref())?;
+                exchange.replace(&path, content.as_deref())?;
             }
         }
         Ok(())

@@ -33,6 +33,9 @@ pub(crate) struct Finding {
     pub(crate) damage: Vec<String>,
     /// The offsets of the damaged records that are intact again.
     pub(crate) recovered: Vec<Range<u64>>,
+    /// Whether the node's journal may have had more entries. The power cut that took them has also set the
+    /// witness back.
+    pub(crate) lacks_journal: bool,
     pub(crate) is_compacted: bool,
     /// Whether the log can have records, and so limits.
     pub(crate) has_records: bool,

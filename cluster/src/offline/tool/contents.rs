@@ -8,6 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use stonelog::disk::Disk;
+use stonelog::internals::recovery::JournalCache;
 use stonelog::{DamagePolicy, Options};
 
 use crate::files::logs::logs;
@@ -41,12 +42,13 @@ impl Contents {
         let Some(report) = recovered::load(disk, directory)? else { return Ok(None) };
         let deletions = read_catalogue(disk, directory)?.deletions;
         let mut contents = Contents { report, ..Contents::default() };
+        let journal = JournalCache::default();
         for key in logs(disk, directory).map_err(io::Error::other)? {
             if is_deleted(&deletions, &key) || !has_files(disk, directory, &key)? {
                 continue;
             }
             let name = split(&key).0;
-            let state = state_at_end(disk, directory, &key)?;
+            let state = state_at_end(disk, directory, &key, &journal)?;
             if name == registry {
                 contents.values = state.values;
             }
@@ -56,12 +58,17 @@ impl Contents {
     }
 }
 
-fn state_at_end(disk: &Arc<dyn Disk>, directory: &Path, key: &str) -> io::Result<State> {
+fn state_at_end(
+    disk: &Arc<dyn Disk>,
+    directory: &Path,
+    key: &str,
+    journal: &JournalCache,
+) -> io::Result<State> {
     // A damaged file belongs to a log that heals from its peers. Its entries still show most of the state.
     let files = Files::new(disk, &directory.join("state"), key);
     let snapshot = load(&files.snapshot).unwrap_or_default();
     let checkpoint = load(&files.checkpoint).unwrap_or_default();
-    let options = Options::new().disk(disk.clone()).on_damage(DamagePolicy::Serve);
+    let options = Options::new().disk(disk.clone()).on_damage(DamagePolicy::Serve).journal_cache(journal);
     let entries = options.open_read_only(directory.join("logs").join(key))?;
     Ok(replay_intact(&entries, snapshot, checkpoint).0)
 }

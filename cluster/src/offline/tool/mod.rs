@@ -21,9 +21,10 @@ use crate::files::tree::remove_tree;
 pub use crate::format::recovery::{LogReport, LostEnd, RecoveryReport, StateInDoubt, TransactionReport};
 use crate::offline::alone::StartAlone;
 pub use crate::offline::backup::{Mode, RestoreOptions};
-use crate::offline::backup::{backups, copy_back, save};
+use crate::offline::backup::{backups, copy_back, outdated, save};
 use crate::offline::positions::{self, Position};
 use crate::offline::progress::Progress;
+use crate::offline::share::unnamed;
 use crate::support::error::{Error, Result};
 use crate::support::runtime::{print, print_error};
 pub use contents::Contents;
@@ -92,6 +93,15 @@ pub fn restore(
 /// # Errors
 /// Fails at any damage, and as [`restore`] does.
 pub fn verify(disk: &Arc<dyn Disk>, directories: &[PathBuf], terms: &dyn Terms) -> Done {
+    verify_with(disk, directories, terms, &print)
+}
+
+pub(crate) fn verify_with(
+    disk: &Arc<dyn Disk>,
+    directories: &[PathBuf],
+    terms: &dyn Terms,
+    print: &dyn Fn(&str) -> io::Result<()>,
+) -> Done {
     let mut is_damaged = false;
     for directory in directories {
         check_local(directory)?;
@@ -110,6 +120,13 @@ pub fn verify(disk: &Arc<dyn Disk>, directories: &[PathBuf], terms: &dyn Terms) 
         return Err("the backups are damaged. Back up again, to a new directory".into());
     }
     check_merge(disk, directories).map_err(|error| readable(error, terms))?;
+    if let Some(names) = unnamed(&outdated(disk, directories)?, &[]) {
+        let why = format!(
+            "these logs are incomplete in the newest backups, and whole only in an earlier one: {names}. Let \
+             the node heal, or repair it. Then back up again"
+        );
+        return Err(readable(Error::Refused(why), terms).into());
+    }
     Ok(print("Nothing is damaged, and the newest backups have every log.\n")?)
 }
 

@@ -9,6 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use stonelog::disk::{Disk, retry_interrupted};
+use stonelog::internals::recovery::JournalCache;
 
 use super::options::{RepairOptions, RepairReport, check_local};
 use super::output::Output;
@@ -18,11 +19,12 @@ use crate::files::recovered;
 use crate::files::unfinished::{self, Phase};
 use crate::format::recovery::RecoveryReport;
 use crate::offline::alone::StartAlone;
+use crate::offline::journal;
 use crate::offline::lock::Stopped;
 use crate::offline::owner::Owner;
 use crate::offline::progress::Progress;
 use crate::offline::repair::Repair;
-use crate::offline::repair::journal::Journal;
+use crate::offline::repair::exchange::Exchange;
 use crate::offline::repair::report::Diagnosis;
 use crate::support::error::Error;
 use crate::support::io::shell;
@@ -171,7 +173,7 @@ impl<'a> Command<'a> {
         let owner = Owner::of(self.directory());
         let stopped = Stopped::for_repair(self.disk, self.directory(), self.options.apply)?;
         let ended = self.run_locked(&stopped, progress);
-        // The journal keeps the owner of its files. But the lock and `start_alone` create some too.
+        // The exchange keeps the owner of its files. But the lock and `start_alone` create some too.
         let given_back = if self.options.apply { owner.give_back() } else { Ok(()) };
         let code = ended?;
         given_back?;
@@ -183,7 +185,7 @@ impl<'a> Command<'a> {
             return self.undo();
         }
         let code = match self.interrupted()? {
-            Some((journal, phase)) => self.resume(&journal, phase)?,
+            Some((exchange, phase)) => self.resume(&exchange, phase)?,
             None => self.examine(progress)?,
         };
         if code == DAMAGE || !self.options.apply {
@@ -198,15 +200,15 @@ impl<'a> Command<'a> {
         Ok(code)
     }
 
-    /// The journal of a finished repair matters only to an undo, so it may be damaged.
-    fn interrupted(&self) -> io::Result<Option<(Journal, Phase)>> {
+    /// The moves of a finished repair matter only to an undo, so their list may be damaged.
+    fn interrupted(&self) -> io::Result<Option<(Exchange, Phase)>> {
         match unfinished::repair(&**self.disk, self.directory())? {
-            Some(_) => Journal::newest(self.disk, self.directory()),
+            Some(_) => Exchange::newest(self.disk, self.directory()),
             None => Ok(None),
         }
     }
 
-    fn resume(&mut self, journal: &Journal, phase: Phase) -> io::Result<u8> {
+    fn resume(&mut self, exchange: &Exchange, phase: Phase) -> io::Result<u8> {
         if phase == Phase::Undoing {
             self.advise_undo("An undo was interrupted. To finish it, run:");
             return Ok(DAMAGE);
@@ -216,9 +218,9 @@ impl<'a> Command<'a> {
             self.advise("A repair was interrupted. Add --undo to take it back. To finish it, run:", &finish);
             return Ok(DAMAGE);
         }
-        journal.finish()?;
+        exchange.finish()?;
         self.say("The interrupted repair is finished.");
-        let code = self.repaired(journal);
+        let code = self.repaired(exchange);
         // The first run may have ended before it printed anything.
         self.report = recovered::load(self.disk, self.directory())?.unwrap_or_default();
         Ok(code)
@@ -251,22 +253,23 @@ impl<'a> Command<'a> {
             leaves_cluster: options.start_alone,
             lost: &options.lost,
             progress,
+            journal: JournalCache::default(),
         };
-        let mut journal = match options.apply {
-            true => Some(Journal::begin(self.disk, self.directory())?),
+        let mut exchange = match options.apply {
+            true => Some(Exchange::begin(self.disk, self.directory())?),
             false => None,
         };
-        let examined = repair.run(journal.as_mut());
+        let examined = repair.run(exchange.as_mut());
         let will_apply =
             examined.as_ref().is_ok_and(|diagnosis| !diagnosis.is_clean() && self.allows(diagnosis));
-        if !will_apply && let Some(refused) = journal.take() {
+        if !will_apply && let Some(refused) = exchange.take() {
             // The next repair removes what stays. The node never reads it.
             let _ = refused.discard();
         }
         let diagnosis = examined.map_err(unchanged)?;
         self.note(&diagnosis);
-        match journal {
-            Some(journal) => self.commit(&journal),
+        match exchange {
+            Some(exchange) => self.commit(&exchange),
             None => Ok(self.propose(&diagnosis)),
         }
     }
@@ -288,8 +291,8 @@ impl<'a> Command<'a> {
             && diagnosis.with_unknown_end().is_empty()
     }
 
-    fn commit(&mut self, journal: &Journal) -> io::Result<u8> {
-        let Err(error) = journal.commit() else { return Ok(self.repaired(journal)) };
+    fn commit(&mut self, exchange: &Exchange) -> io::Result<u8> {
+        let Err(error) = exchange.commit() else { return Ok(self.repaired(exchange)) };
         match unfinished::repair(&**self.disk, self.directory()) {
             Ok(None) => Err(unchanged(error)),
             _ => Err(io::Error::other(format!("{error}. The repair is unfinished. Run the command again"))),
@@ -302,6 +305,9 @@ impl<'a> Command<'a> {
             return CLEAN;
         }
         self.say("Nothing was changed.");
+        if diagnosis.findings.iter().any(|finding| finding.lacks_journal) {
+            self.say(&format!("{}.", journal::advice(self.directory())));
+        }
         if diagnosis.has_peers && diagnosis.is_share && !self.options.start_alone {
             self.say(
                 "This node holds only some logs of its cluster. Start all nodes, and it heals from their \
@@ -341,9 +347,9 @@ impl<'a> Command<'a> {
         DAMAGE
     }
 
-    fn repaired(&mut self, journal: &Journal) -> u8 {
+    fn repaired(&mut self, exchange: &Exchange) -> u8 {
         self.has_changed = true;
-        let old = shell(&journal.old());
+        let old = shell(&exchange.old());
         self.say(&format!("Repaired. The old files are in {old}. Delete them when you no longer need them."));
         if !self.is_start_alone_due() {
             self.advise_undo("You can start the node now. Until then, this command undoes the repair:");
@@ -352,19 +358,19 @@ impl<'a> Command<'a> {
     }
 
     fn undo(&mut self) -> io::Result<u8> {
-        let Some((journal, phase)) = Journal::newest(self.disk, self.directory())? else {
+        let Some((exchange, phase)) = Exchange::newest(self.disk, self.directory())? else {
             return Err(io::Error::other(format!("{} has no repair to undo", shell(self.directory()))));
         };
         if phase == Phase::Done {
-            journal.check_unused().map_err(unchanged)?;
+            exchange.check_unused().map_err(unchanged)?;
         }
         if !self.options.apply {
             let sentences =
-                format!("An undo brings back the files in {}. To do that, run:", shell(&journal.old()));
+                format!("An undo brings back the files in {}. To do that, run:", shell(&exchange.old()));
             self.advise(&sentences, &RepairOptions { apply: true, ..self.options.clone() });
             return Ok(if phase == Phase::Done { CLEAN } else { DAMAGE });
         }
-        journal.undo(phase)?;
+        exchange.undo(phase)?;
         self.has_changed = true;
         self.say("The repair is undone. All files are as they were before it.");
         Ok(CORRECTED)

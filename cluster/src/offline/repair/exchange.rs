@@ -4,8 +4,8 @@
 //! From then on, the node does not start until the moves are finished or undone. Invariants: an old
 //! file is only ever moved, to `repair/N/old/`. Each move can be repeated.
 //!
-//! The library's journal has the same phases, but another released format: it can name neither a path
-//! in a subdirectory, nor the checksum that [`Journal::check_unused`] needs.
+//! The library's repair has the same phases, but another released format: it can name neither a path
+//! in a subdirectory, nor the checksum that [`Exchange::check_unused`] needs.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -38,7 +38,7 @@ struct Move {
 
 /// One repair of a node's directory.
 #[derive(Debug)]
-pub(crate) struct Journal {
+pub(crate) struct Exchange {
     disk: Arc<dyn Disk>,
     directory: PathBuf,
     number: u64,
@@ -66,34 +66,34 @@ fn each_chunk(file: &dyn DiskFile, mut take: impl FnMut(&[u8], u64) -> io::Resul
     Ok(length << 32 | u64::from(sum.finalize()))
 }
 
-impl Journal {
+impl Exchange {
     /// Begins a repair. Removes what earlier ones have left before they wrote their journal.
-    pub(crate) fn begin(disk: &Arc<dyn Disk>, directory: &Path) -> io::Result<Journal> {
+    pub(crate) fn begin(disk: &Arc<dyn Disk>, directory: &Path) -> io::Result<Exchange> {
         // Only a killed repair leaves this file. If it stays, it costs only space.
         let _ = disk.remove(&directory.join(SCRATCH));
         let mut last_kept = 0;
         for number in repairs(&**disk, directory)? {
             let has_journal = phase(&**disk, directory, number)?.is_some();
             let is_discarded =
-                if has_journal { false } else { Journal::at(disk, directory, number).discard()? };
+                if has_journal { false } else { Exchange::at(disk, directory, number).discard()? };
             if !is_discarded {
                 last_kept = number;
             }
         }
-        Ok(Journal::at(disk, directory, last_kept.saturating_add(1)))
+        Ok(Exchange::at(disk, directory, last_kept.saturating_add(1)))
     }
 
-    fn at(disk: &Arc<dyn Disk>, directory: &Path, number: u64) -> Journal {
-        Journal { disk: disk.clone(), directory: directory.to_path_buf(), number, moves: Vec::new() }
+    fn at(disk: &Arc<dyn Disk>, directory: &Path, number: u64) -> Exchange {
+        Exchange { disk: disk.clone(), directory: directory.to_path_buf(), number, moves: Vec::new() }
     }
 
     /// Returns the newest repair that has a journal.
-    pub(crate) fn newest(disk: &Arc<dyn Disk>, directory: &Path) -> io::Result<Option<(Journal, Phase)>> {
+    pub(crate) fn newest(disk: &Arc<dyn Disk>, directory: &Path) -> io::Result<Option<(Exchange, Phase)>> {
         for number in repairs(&**disk, directory)?.into_iter().rev() {
             let Some(phase) = phase(&**disk, directory, number)? else { continue };
-            let mut journal = Journal::at(disk, directory, number);
-            journal.moves = decode(journal.file(phase).load()?.unwrap_or_default()).map_err(damaged)?;
-            return Ok(Some((journal, phase)));
+            let mut exchange = Exchange::at(disk, directory, number);
+            exchange.moves = decode(exchange.file(phase).load()?.unwrap_or_default()).map_err(damaged)?;
+            return Ok(Some((exchange, phase)));
         }
         Ok(None)
     }

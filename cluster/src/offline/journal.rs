@@ -1,0 +1,30 @@
+//! What the tools say about the journal that the logs of a node share.
+//!
+//! Invariant: no tool creates or changes that journal. So one that was moved away can be moved back.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use stonelog::disk::{Disk, retry_interrupted};
+use stonelog::internals::names::JOURNAL;
+
+use crate::support::io::shell;
+
+const FOLDER: &str = "journal";
+
+/// Whether the log `key` names a journal, and the node has none.
+pub(super) fn is_missed_by(disk: &Arc<dyn Disk>, directory: &Path, key: &str) -> io::Result<bool> {
+    let exists = |path: &Path| retry_interrupted(|| disk.exists(path));
+    let is_linked = exists(&directory.join("logs").join(key).join(JOURNAL))?;
+    Ok(is_linked && !exists(&directory.join(FOLDER).join("MANIFEST"))?)
+}
+
+/// Sentences for the operator, without the last full stop.
+pub(super) fn advice(directory: &Path) -> String {
+    format!(
+        "If the journal was moved, put it back first, and run this command again. It belongs in {}, and has \
+         the newest records",
+        shell(&directory.join(FOLDER))
+    )
+}
