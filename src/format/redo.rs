@@ -351,6 +351,29 @@ mod tests {
     }
 
     #[test]
+    fn a_join_has_the_documented_bytes_and_begins_like_that_of_0_1_5() {
+        let old_bytes = [&[2][..], &5u64.to_le_bytes(), &[1], &link("../a").encode()].concat();
+        let link = Some(link("../a"));
+        let old = Join {
+            member: 7,
+            link,
+            since: 5,
+            is_complete: true,
+            neighbours: Neighbours::NONE,
+            progress: None,
+        };
+        assert_eq!(Record::decode(&old_bytes), Some(Record::Join(old.clone())));
+
+        let end = Some(Mark { store: 8, base: 9, position: 2048, ordinal: 10 });
+        let progress = Some(Progress { as_of: 6, end });
+        let new = Join { neighbours: Neighbours { before: 3, after: 4 }, progress, ..old };
+        let numbers = [6u64, 8, 9, 2048].map(u64::to_le_bytes).concat();
+        let bytes = [&old_bytes[..], &[3, 0, 0, 0, 4, 0, 0, 0, 2], &numbers, &[10, 0, 0, 0]].concat();
+        assert_eq!(new.encode(), bytes);
+        assert_eq!(Record::decode(&[&bytes[..], &[0; 9]].concat()), Some(Record::Join(new)));
+    }
+
+    #[test]
     fn a_path_leads_from_one_directory_to_the_other() {
         let cases = [
             ("/data/logs/a", "/data/journal", Some("../../journal")),

@@ -196,7 +196,7 @@ impl Core {
         self.upkeep.changing().map(|manifest| self.upkeep.shrink_spares(&manifest))
     }
 
-    /// For a queue: deletes the files of removed segments now.
+    /// Deletes the files of removed segments now.
     pub(crate) fn remove_files(&self) {
         self.upkeep.remove_files();
     }

@@ -24,6 +24,8 @@ mod locked;
 mod many_logs;
 mod maps;
 mod moved_directory;
+#[cfg(unix)]
+mod moved_journal;
 mod no_fallocate;
 mod no_log_yet;
 mod permissions;
