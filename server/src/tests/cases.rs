@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 use super::clients::admin::Cleanup;
 use super::clients::connection::{Client, Partition};
 use super::clients::producer::Producer;
-use super::disks::Damage;
+use super::disks::{Crash, Damage};
 use super::judge::Verdict;
 use super::judge::losses::unwrapped;
 use super::steps::faults::spoil;
@@ -71,7 +71,7 @@ fn the_logs_outlive_their_catalogue() {
     async fn story(world: &mut World) -> Verdict {
         found(world, 2, None).await?;
         create(world, &[2], false).await;
-        spoil(world, vec![1, 2], "_catalogue", Damage::Directory);
+        spoil(world, vec![1, 2], "_catalogue", Damage::Directory, Crash::Kill);
         // It cannot join, so its backup belongs to no cluster.
         world.join(3, "");
         Ok(())
@@ -86,7 +86,7 @@ fn a_lagging_copy_does_not_silently_beat_a_damaged_pass() {
         create(world, &[1, 2, 3], true).await;
         world.stop(&[3]).await;
         write(world).await;
-        spoil(world, vec![1, 2], "a-0", Damage::LastSurvivors);
+        spoil(world, vec![1, 2], "a-0", Damage::LastSurvivors, Crash::KillUnlinked);
         Ok(())
     }
     check("--lost a-0", |world| Box::pin(story(world)));
@@ -111,7 +111,7 @@ fn a_restore_that_needs_a_repair_still_begins_a_new_cluster() {
     async fn story(world: &mut World) -> Verdict {
         found(world, 1, None).await?;
         create(world, &[], true).await;
-        spoil(world, vec![1], "a-0", Damage::Snapshot);
+        spoil(world, vec![1], "a-0", Damage::Snapshot, Crash::Kill);
         sleep(seconds(1)).await;
         back_up(world, 1, 1).await;
         recovery::trial(world).await
@@ -158,7 +158,7 @@ fn damaged_partitions_do_not_hold_up_the_metadata() {
         found(world, 1, None).await?;
         create(world, &[], false).await.0.grow("a", 3).await.unwrap();
         write(world).await;
-        ["a-0", "a-1"].into_iter().for_each(|log| assert!(spoil(world, vec![1], log, Damage::Directory)));
+        ["a-0", "a-1"].into_iter().for_each(|log| assert!(spoil(world, vec![1], log, Damage::Directory, Crash::Kill)));
         sleep(seconds(10)).await;
         let all = world.client().metadata().await.unwrap().partitions;
         assert_eq!(
@@ -189,7 +189,7 @@ fn a_move_does_not_hide_a_fenced_copy() {
         found(world, 4, None).await?;
         let (_, partition) = create(world, &[1, 2, 3], false).await;
         world.stop(&[3]).await;
-        spoil(world, vec![2], "a-0", Damage::Directory);
+        spoil(world, vec![2], "a-0", Damage::Directory, Crash::Kill);
         sleep(seconds(5)).await;
         let mut client = world.client();
         client.metadata().await.unwrap();
@@ -249,7 +249,7 @@ fn the_only_copy_is_repaired_after_a_cancelled_move() {
     async fn story(world: &mut World) -> Verdict {
         found(world, 3, None).await?;
         let (_, partition) = create(world, &[1], false).await;
-        spoil(world, vec![1], "a-0", Damage::LastEntry);
+        spoil(world, vec![1], "a-0", Damage::LastEntry, Crash::KillUnlinked);
         sleep(seconds(3)).await;
         let mut client = world.client();
         client.metadata().await.unwrap();
@@ -269,7 +269,7 @@ fn status_says_once_how_to_begin_a_new_cluster() {
     async fn story(world: &mut World) -> Verdict {
         found(world, 3, None).await?;
         create(world, &[1, 2, 3], false).await;
-        spoil(world, vec![1, 2, 3], "a-0", Damage::LastEntry);
+        spoil(world, vec![1, 2, 3], "a-0", Damage::LastEntry, Crash::KillUnlinked);
         sleep(seconds(10)).await;
         let status = world.status(1).await.output;
         let count = |words| status.matches(words).count();

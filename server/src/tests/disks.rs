@@ -1,7 +1,7 @@
 //! Looks at the files of a machine, copies them, and damages them.
 //!
 //! Invariant: damage stays within what `docs/library/CLUSTER.md` says a node can notice. So the witnesses are
-//! on the disk, and stay intact.
+//! on the disk, and stay intact. Only a missing file of the journal must be noticed without them.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use stonelog::internals::recovery::{replay_journal, through_journal};
 use stonelog_cluster::sim::{Intact, intact_entries};
 use tokio::time::Instant;
 
-use super::dice::{below, pick};
+use super::dice::{below, chance, pick, random};
 use super::judge::losses::{Copies, Numbers};
 
 #[derive(Clone)]
@@ -45,11 +45,37 @@ pub enum Damage {
     Snapshot,
     Checkpoint,
     Directory,
-    /// A power cut, after which the node's journal is gone. That hits all logs which have used it.
-    Journal,
+    /// It can hit all logs that have used the node's journal.
+    Journal(JournalDamage),
 }
 
-fn files(disk: &SimDisk, directory: &Path) -> Vec<PathBuf> {
+/// The numbers count through the journal's files, or their used blocks, and then begin again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum JournalDamage {
+    AllFiles,
+    File(usize),
+    /// Its MANIFEST and its newest used store are gone.
+    End,
+    ZeroedBlock(usize),
+    FlippedBit(usize),
+    /// The file ends before this block.
+    Cut(usize),
+}
+
+/// How a node has ended before damage meets its files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Crash {
+    Kill,
+    PowerCut,
+    /// A kill while the log does not use the journal, which would undo damage to its newest entries.
+    KillUnlinked,
+}
+
+pub const JOURNAL: &str = "/data/journal";
+/// A block is as small as a sector, because the segments are tiny too.
+const BLOCK_BYTES: u64 = 512;
+
+pub fn files(disk: &SimDisk, directory: &Path) -> Vec<PathBuf> {
     let below = |name: String, is_directory| match is_directory {
         true => files(disk, &directory.join(name)),
         false => vec![directory.join(name)],
@@ -96,7 +122,11 @@ fn copies(entry: Intact) -> Copies {
 /// The records that can be read in a data directory or a backup.
 pub fn intact(disk: &SimDisk, top: &str) -> Copies {
     let partitions = logs_in(disk, top).into_iter().filter(|log| is_partition(log));
-    partitions.flat_map(|log| entries(disk, top, &log).into_values()).flat_map(copies).collect()
+    partitions.flat_map(|log| intact_in(disk, top, &log)).collect()
+}
+
+pub fn intact_in(disk: &SimDisk, top: &str, log: &str) -> Copies {
+    entries(disk, top, log).into_values().flat_map(copies).collect()
 }
 
 /// The length of a file, without the zeros at its end.
@@ -139,19 +169,33 @@ fn spoil_file(disk: &SimDisk, file: &Path, damage: Damage) {
     disk.overwrite(file, position as u64, [0xa5; 40]).unwrap();
 }
 
-/// Returns the records of the entries that cannot be read any more. `None` if the log has nothing of that kind.
-pub fn damage(disk: &SimDisk, log: &str, damage: Damage) -> Option<Numbers> {
-    let states = files(disk, Path::new("/data/state"));
-    for file in states.iter().chain(&files(disk, &Path::new("/data/logs").join(log))) {
+/// Damages the disk of a killed node. Returns the records of the entries that cannot be read any more.
+/// `None` if the log has nothing of that kind.
+pub fn damage(disk: &SimDisk, log: &str, damage: Damage, after: Crash) -> Option<Numbers> {
+    use JournalDamage::{AllFiles, End, File};
+    if !matches!(damage, Damage::Journal(AllFiles | File(_) | End)) {
+        sync_witnesses(disk);
+    }
+    match after {
+        Crash::Kill => {}
+        Crash::PowerCut => _ = disk.power_loss(if chance(2) { Loss::Nothing } else { Loss::Seeded(random()) }),
+        Crash::KillUnlinked => unlink(disk, log),
+    }
+    match damage {
+        Damage::Journal(damage) => damage_journal(disk, damage),
+        _ => damage_log(disk, log, damage),
+    }
+}
+
+fn sync_witnesses(disk: &SimDisk) {
+    for file in files(disk, Path::new("/data/state")) {
         // A file whose sync has failed before stays as it is.
-        let _ = disk.open(file, OpenMode::ReadWrite).and_then(|file| file.sync());
+        let _ = disk.open(&file, OpenMode::ReadWrite).and_then(|file| file.sync());
     }
-    if damage == Damage::Journal {
-        return lose_journal(disk);
-    }
-    if !matches!(damage, Damage::AnyEntry | Damage::Manifest | Damage::Directory) {
-        unlink(disk, log);
-    }
+}
+
+fn damage_log(disk: &SimDisk, log: &str, damage: Damage) -> Option<Numbers> {
+    let states = files(disk, Path::new("/data/state"));
     let own = files(disk, &Path::new("/data/logs").join(log));
     let stores = ending(disk, &own, ".store", 1200);
     let state = |kind| ending(disk, &states, &format!("{log}.{kind}"), 40).pop();
@@ -167,7 +211,7 @@ pub fn damage(disk: &SimDisk, log: &str, damage: Damage) -> Option<Numbers> {
         Damage::Snapshot => spoil_file(disk, &state("snapshot")?, damage),
         Damage::Checkpoint => spoil_file(disk, &state("checkpoint")?, damage),
         Damage::Directory => own.iter().for_each(|file| disk.remove_file(file).unwrap()),
-        Damage::Journal => unreachable!(),
+        Damage::Journal(_) => unreachable!(),
     }
     Some(lost_since(disk, log, before))
 }
@@ -178,7 +222,7 @@ fn lost_since(disk: &SimDisk, log: &str, mut before: BTreeMap<u64, Intact>) -> N
     before.into_values().flat_map(copies).map(|(number, _)| number).collect()
 }
 
-/// Makes a log look as if it had never used the journal, which would undo damage to its newest entries.
+/// Makes a log look as if it had never used the journal.
 fn unlink(disk: &SimDisk, log: &str) {
     let directory = Path::new("/data/logs").join(log);
     let link = directory.join("JOURNAL");
@@ -194,14 +238,44 @@ fn unlink(disk: &SimDisk, log: &str) {
     disk.remove_file(link).unwrap();
 }
 
-fn lose_journal(disk: &SimDisk) -> Option<Numbers> {
-    let is_linked = |log: &String| disk.read_file(format!("/data/logs/{log}/JOURNAL")).is_some();
-    let linked: Vec<String> = logs(disk).into_iter().filter(is_linked).collect();
-    if linked.is_empty() {
-        return None;
+/// Each used block of the journal, with its position.
+pub fn journal_blocks(disk: &SimDisk) -> Vec<(PathBuf, u64)> {
+    let mut blocks = Vec::new();
+    for file in files(disk, Path::new(JOURNAL)).into_iter().filter(|file| !file.ends_with("LOCK")) {
+        let positions = (0..used(disk, &file) as u64).step_by(BLOCK_BYTES as usize);
+        blocks.extend(positions.map(|position| (file.clone(), position)));
     }
-    let before: Vec<_> = linked.iter().map(|log| entries(disk, "/data", log)).collect();
-    disk.power_loss(Loss::Nothing);
-    files(disk, Path::new("/data/journal")).iter().for_each(|file| disk.remove_file(file).unwrap());
-    Some(linked.iter().zip(before).flat_map(|(log, before)| lost_since(disk, log, before)).collect())
+    blocks
+}
+
+fn damage_journal(disk: &SimDisk, damage: JournalDamage) -> Option<Numbers> {
+    let logs = logs(disk);
+    let before: Vec<_> = logs.iter().map(|log| entries(disk, "/data", log)).collect();
+    let all = files(disk, Path::new(JOURNAL));
+    let block = |number| journal_blocks(disk).into_iter().cycle().nth(number);
+    match damage {
+        JournalDamage::AllFiles => all.iter().for_each(|file| disk.remove_file(file).unwrap()),
+        JournalDamage::File(number) => disk.remove_file(all.iter().cycle().nth(number)?).unwrap(),
+        JournalDamage::End => {
+            let manifest = ending(disk, &all, "MANIFEST", 0).pop()?;
+            disk.remove_file(ending(disk, &all, ".store", 1024).iter().max()?).unwrap();
+            disk.remove_file(manifest).unwrap();
+        }
+        JournalDamage::ZeroedBlock(number) => {
+            let (file, position) = block(number)?;
+            disk.zero(file, position..position + BLOCK_BYTES).unwrap();
+        }
+        JournalDamage::Cut(number) => {
+            let (file, position) = block(number)?;
+            disk.truncate(file, position).unwrap();
+        }
+        JournalDamage::FlippedBit(number) => {
+            let (file, position) = block(number)?;
+            let bytes = BLOCK_BYTES.min(used(disk, &file) as u64 - position);
+            disk.flip_bit(file, position + random() % bytes, below(8) as u8).unwrap();
+            // Each reader must mend that, so it excuses no loss.
+            return Some(Numbers::new());
+        }
+    }
+    Some(logs.iter().zip(before).flat_map(|(log, before)| lost_since(disk, log, before)).collect())
 }

@@ -7,6 +7,7 @@
 //! | `cases`, `declared`, `groups`, `years` | scripts for what no story can say |
 //! | `story`, `steps` | a run as text, and what each of its steps does |
 //! | `archive` | a faulty bucket, and restores of any moment |
+//! | `journal` | damage after a power cut, and each order of starts, checks, backups and repairs |
 //! | `operator`, `recovery` | follow the printed advice |
 //! | `judge` | what must be there, and whether it is |
 //! | `traffic`, `clients` | producers, consumers and the admin client |
@@ -21,6 +22,7 @@ mod declared;
 mod dice;
 mod disks;
 mod groups;
+mod journal;
 mod judge;
 mod operator;
 mod recovery;

@@ -81,6 +81,7 @@ fn are_all_members(world: &mut World, status: &str) -> bool {
         let known = &mut world.machines[machine];
         if status.contains(&format!("node {machine}: clients")) {
             (known.has_joined, known.is_live) = (true, true);
+            known.spared.clear();
         } else if known.state == State::Running && !known.is_leaving && !known.has_joined {
             are_all = false;
         } else {

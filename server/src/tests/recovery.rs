@@ -18,16 +18,16 @@ use super::world::{Ended, MACHINES, SPARE, State, World, address, seconds};
 
 /// What a recovery prints with `--json`.
 #[derive(Deserialize)]
-struct Printed {
-    is_changed: bool,
+pub struct Printed {
+    pub is_changed: bool,
     /// The operator reads only this, and the judge only the report.
-    text: String,
-    report: RecoveryReport,
+    pub text: String,
+    pub report: RecoveryReport,
 }
 
 impl Printed {
     /// Standard error comes after the JSON, and joins the text.
-    fn parse(output: &str) -> Printed {
+    pub fn parse(output: &str) -> Printed {
         let start = output.find("{\n").unwrap_or_else(|| panic!("no JSON in {output}"));
         let mut values = serde_json::Deserializer::from_str(&output[start..]).into_iter::<Printed>();
         let mut printed = values.next().unwrap().unwrap();
@@ -92,13 +92,15 @@ pub async fn back_up_all(world: &mut World, machines: &[usize]) -> bool {
 async fn run(world: &mut World, machine: usize, line: &str, known: &Recovery) -> Printed {
     // A person needs a while, and the terms of a recovered log count on that.
     world.pass_time_of_day(seconds(60));
-    let intact_here = intact(&world.disk(machine), "/data");
+    let mut intact_here = intact(&world.disk(machine), "/data");
+    intact_here.extend(&world.machines[machine].spared);
     let ended = world.run_quietly(machine, &format!("{line} --json"), seconds(60)).await;
     let printed = Printed::parse(&ended.output);
     world.note_command(machine, line, &Ended { output: printed.text.clone(), ..ended });
     if printed.is_changed {
         // The commands are those of this release, and a rebuilt catalogue has their level.
         world.machines[machine].level = None;
+        world.machines[machine].spared.clear();
         match line.split(' ').nth(1) {
             Some("repair") => world.count_overlaps(Action::RepairCommand),
             Some("restore") => world.count_overlaps(Action::RestoreCommand),
@@ -125,7 +127,7 @@ async fn run_all(world: &mut World, machine: usize, line: &str, known: &Recovery
     printed
 }
 
-fn proposed_repair(output: &str) -> Option<String> {
+pub fn proposed_repair(output: &str) -> Option<String> {
     let text = unwrapped(output);
     let quoted = text.split('`').find(|part| part.starts_with("stonelogd repair"));
     let command = commands(output).find(|command| !command.contains("--undo")).or(quoted)?;

@@ -11,7 +11,7 @@ use super::archive::bucket::Condition;
 use super::archive::harm::Harm;
 use super::clients::admin::Cleanup;
 use super::clients::member::Kind;
-use super::disks::Damage;
+use super::disks::{Crash, Damage};
 use super::steps::floods::Excess;
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -204,11 +204,12 @@ pub enum Fault {
     FailedSync(usize),
     FullDisk(usize),
     LostMachine(usize),
-    /// Kills these nodes, damages their copies, and starts them again.
+    /// Crashes these nodes, damages their copies, and starts them again.
     Damage {
         nodes: Vec<usize>,
         log: String,
         what: Damage,
+        after: Crash,
     },
 }
 

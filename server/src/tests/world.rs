@@ -24,6 +24,7 @@ use super::clients::connection::Client;
 use super::clients::member::SESSION;
 use super::dice::{chance, random};
 use super::disks::Backup;
+use super::judge::losses::Copies;
 use super::judge::model::{Model, Shared};
 use super::steps::members::Members;
 use super::steps::overlaps::{Action, Overlap, Within};
@@ -91,6 +92,8 @@ pub struct Machine {
     pub is_leaving: bool,
     /// Its format level, until it is upgraded.
     pub level: Option<u32>,
+    /// The records that were intact right after its last damage. No start before the repair may cost one.
+    pub spared: Copies,
 }
 
 impl Machine {

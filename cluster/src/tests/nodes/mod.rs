@@ -1,6 +1,7 @@
 //! Tests of whole nodes in one process, connected over loopback.
 
 mod blocking;
+mod crashed;
 pub(super) mod directory;
 mod healing;
 mod hostile;

@@ -68,10 +68,14 @@ pub(super) fn flip_entry(disk: &SimDisk, group: &Group, index: u64) {
 fn destroy_journal(disk: &SimDisk) {
     let all = files(disk, JOURNAL);
     let Some(file) = pick(&all) else { return };
-    match random() % 3 {
+    let position = random() % used(disk, &file).max(1);
+    let block = position / 512 * 512;
+    match random() % 6 {
         0 => all.iter().for_each(|file| disk.remove_file(file).unwrap()),
         1 => disk.remove_file(file).unwrap(),
-        _ => disk.truncate(&file, random() % used(disk, &file).max(1)).unwrap(),
+        2 => disk.truncate(&file, position).unwrap(),
+        3 if used(disk, &file) > 0 => disk.flip_bit(&file, position, random() as u8 % 8).unwrap(),
+        _ => disk.zero(&file, block..block + 512).unwrap(),
     }
 }
 
@@ -265,10 +269,7 @@ impl World {
         for victim in accomplice.filter(|_| fault != OlderLog).into_iter().chain([id]) {
             self.crash(victim, false);
             self.mark_hurt(victim);
-            destroy(&self.machine(victim).disk, fault, &old);
-            if self.plan.has_journal && chance(2) {
-                destroy_journal(&self.machine(victim).disk);
-            }
+            self.destroy_after_crash(victim, fault, &old);
         }
         if is_whole_disk {
             old.power_loss(Loss::Seeded(random()));
@@ -283,6 +284,21 @@ impl World {
                 holders.iter().for_each(|holder| self.crash(*holder, chance(2)));
                 sleep(between(1000, 2000)).await;
             }
+        }
+    }
+
+    /// Only a power cut leaves the stores without the entries that the journal has.
+    fn destroy_after_crash(&mut self, id: usize, fault: Fault, old: &SimDisk) {
+        if self.plan.has_journal && !chance(4) {
+            self.crash(id, true);
+        }
+        let hits_journal = self.plan.has_journal && chance(2);
+        let disk = &self.machine(id).disk;
+        if hits_journal {
+            destroy_journal(disk);
+        }
+        if !hits_journal || chance(2) {
+            destroy(disk, fault, old);
         }
     }
 

@@ -14,7 +14,7 @@ use super::{URL, turn_on};
 use crate::tests::cases::{check, create};
 use crate::tests::clients::connection::{Client, Partition};
 use crate::tests::clients::producer::Producer;
-use crate::tests::disks::Damage;
+use crate::tests::disks::{Crash, Damage};
 use crate::tests::found;
 use crate::tests::judge::{Verdict, violation};
 use crate::tests::steps::faults::spoil;
@@ -253,7 +253,7 @@ fn damage_keeps_no_deleted_log_on_the_disk() {
         world.model.borrow_mut().delete(partition.id, true);
         client.delete(partition.id).await.unwrap();
         sleep(seconds(3)).await;
-        spoil(world, vec![1], "a-0", Damage::MiddleEntry);
+        spoil(world, vec![1], "a-0", Damage::MiddleEntry, Crash::KillUnlinked);
         take(world, Step::Heal).await?;
         let line = format!("stonelogd restore-topic a a --server {}", address(1));
         assert_eq!(world.run(0, &line, seconds(60)).await.code, 1);
@@ -273,7 +273,7 @@ fn the_placeholders_of_a_repair_complete_no_earlier_moment() {
         world.archive.set(Condition::Down);
         produce(world, &partition, 200).await;
         world.stop(&[1]).await;
-        spoil(world, vec![1], "a-0", Damage::MiddleEntry);
+        spoil(world, vec![1], "a-0", Damage::MiddleEntry, Crash::KillUnlinked);
         world.archive.set(Condition::Fine);
         sleep(seconds(5)).await;
         let line = format!("stonelogd restore --data /data {URL} --time {}", world.clock()());

@@ -15,7 +15,7 @@ use crate::tests::clients::admin::Cleanup;
 use crate::tests::clients::member::Kind;
 use crate::tests::clients::transactor::NAMES;
 use crate::tests::dice::{self, below, between, chance, pick, shuffled};
-use crate::tests::disks::{self, Damage};
+use crate::tests::disks::{self, Crash, Damage, JournalDamage};
 use crate::tests::steps::floods::Excess;
 use crate::tests::steps::overlaps::{AIMED, Action, going_on};
 use crate::tests::story::{Archived, Fault, MemberStep, Request, Setup, Step};
@@ -456,12 +456,22 @@ fn damage(world: &World, machine: usize) -> Option<Fault> {
     let is_any_log = chance(3);
     logs.retain(|log| is_any_log || disks::is_partition(log));
     let log = if is_any_log || chance(2) { pick(&logs)? } else { logs.first()?.clone() };
-    let what = match below(4) {
+    let what = match below(6) {
         0 => NewestOfKind(below(60)),
         1 => pick(&[LastSurvivors, LastSurvivors, FirstSurvivors])?,
-        2 if chance(3) => Journal,
+        2 | 3 => Journal(any_journal_damage()?),
         _ => pick(&[AnyEntry, RecentEntry, LastEntry, Manifest, pick(&[Snapshot, Checkpoint])?, Directory])?,
     };
     let nodes = if chance(2) { world.running() } else { vec![machine] };
-    Some(Fault::Damage { nodes, log, what })
+    let after = match what {
+        Journal(_) if !chance(4) => Crash::PowerCut,
+        _ => pick(&[Crash::Kill, Crash::PowerCut, Crash::KillUnlinked])?,
+    };
+    Some(Fault::Damage { nodes, log, what, after })
+}
+
+fn any_journal_damage() -> Option<JournalDamage> {
+    use JournalDamage::*;
+    let place = below(1000);
+    pick(&[AllFiles, File(place), End, ZeroedBlock(place), ZeroedBlock(place), FlippedBit(place), Cut(place)])
 }

@@ -4,7 +4,8 @@
 
 use super::shrink::failing;
 use crate::support::system::Rule;
-use crate::tests::story::Story;
+use crate::tests::disks::Crash;
+use crate::tests::story::{Fault, Step, Story};
 use crate::tests::{Variant, is_full, replay};
 
 /// A change of the code changes the timing. So a story may need one of the seeds after its own.
@@ -99,6 +100,30 @@ fn mended_stories_pass() {
             assert_eq!(outcome.verdict, Ok(()), "{name}, seed {seed}:\n{}", outcome.history);
         }
     }
+}
+
+/// To catch its rule, a story needs damage that the journal cannot undo. But it must pass after any crash.
+#[test]
+fn stories_with_damage_pass_on_the_files_that_a_crash_leaves() {
+    let mut stories = Vec::new();
+    for saved in RULES.iter().map(|rule| load(*rule)) {
+        let changed = [Crash::PowerCut, Crash::Kill].map(|crash| with_crash(saved.clone(), crash));
+        stories.extend(changed.into_iter().filter(|story| *story != saved));
+    }
+    assert!(!stories.is_empty());
+    for story in stories.iter().take(if is_full() { usize::MAX } else { 2 }) {
+        let outcome = replay(story, &Variant::default());
+        assert_eq!(outcome.verdict, Ok(()), "{}\n{story}", outcome.history);
+    }
+}
+
+fn with_crash(mut story: Story, crash: Crash) -> Story {
+    for step in &mut story.steps {
+        if let Step::Fault(Fault::Damage { after, .. }) = step {
+            *after = crash;
+        }
+    }
+    story
 }
 
 pub fn load(rule: Rule) -> Story {

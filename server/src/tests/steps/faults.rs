@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 use crate::tests::archive::bucket::Condition;
 use crate::tests::dice::{between, millis};
-use crate::tests::disks::{self, Damage};
+use crate::tests::disks::{self, Crash, Damage};
 use crate::tests::story::Fault;
 use crate::tests::world::{MACHINES, State, World};
 
@@ -78,20 +78,21 @@ pub async fn cause(world: &mut World, fault: Fault) -> bool {
             world.wipe(machine, State::Lost);
             world.note_destruction();
         }
-        Fault::Damage { log, what, .. } => return spoil(world, victims, &log, what),
+        Fault::Damage { log, what, after, .. } => return spoil(world, victims, &log, what, after),
     }
     true
 }
 
-/// Kills the nodes, damages their copies of a log, and starts them again. Returns whether any file has changed.
-pub fn spoil(world: &mut World, hit: Vec<usize>, log: &str, damage: Damage) -> bool {
+/// Crashes the nodes, damages their copies of a log, and starts them again. Returns whether any file has changed.
+pub fn spoil(world: &mut World, hit: Vec<usize>, log: &str, damage: Damage, after: Crash) -> bool {
     let mut is_damaged = false;
     for machine in hit {
         world.crash(machine, false);
         world.disk(machine).clear_faults();
-        if let Some(records) = disks::damage(&world.disk(machine), log, damage) {
+        if let Some(records) = disks::damage(&world.disk(machine), log, damage, after) {
             world.history.note(format!("damage hits {damage:?} of {log} on node {machine}"));
             world.model.borrow_mut().damaged.extend(records);
+            world.machines[machine].spared = disks::intact(&world.disk(machine), "/data");
             world.note_destruction();
             is_damaged = true;
         }
