@@ -15,6 +15,7 @@ use crate::files::identity::Identity;
 use crate::files::ledger::{Fence, Ledger};
 use crate::files::space::Space;
 use crate::files::{journal, witnesses};
+use crate::heal::inspect::awaits_journal;
 use crate::host::core::Host;
 use crate::host::placement::layout::admit;
 use crate::net::gate::{Gate, KEYS};
@@ -320,7 +321,12 @@ fn prepare(config: &Config, run: u64) -> io::Result<Prepared> {
     space.spend(|| ledger.save())?;
     let identity = space.spend(|| Identity::start(&file, config.id, &**disk))?;
     let gate = space.spend(|| open_gate(config))?;
-    if config.shares_syncs
+    if config.shares_syncs && awaits_journal(config)? {
+        tracing::warn!(
+            "the folder `journal` is missing, and some logs need it. If it was moved, put it back. Until the \
+             next start, each log syncs by itself, which is slower"
+        );
+    } else if config.shares_syncs
         && let Some(opened) = journal::open(disk, &config.directory, config.segment_bytes)
     {
         if small_in_tests(config.id % 2 == 1, false) {

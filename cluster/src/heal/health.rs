@@ -32,8 +32,15 @@ pub(crate) struct Repairs {
     pub(crate) healed: u64,
     /// The files are not mended again before this time. `None` if they were never mended.
     pub(crate) next_mend: Option<Instant>,
-    /// The time of the next scrub, and the index at which it goes on.
-    pub(crate) next_scrub: Option<(Instant, u64)>,
+    pub(super) next_scrub: Option<NextScrub>,
+}
+
+/// Where the scrub goes on after a restart of the log.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct NextScrub {
+    pub(super) due: Instant,
+    /// The index of the first entry to read.
+    pub(super) from: u64,
 }
 
 impl LogHealth {
@@ -53,6 +60,7 @@ impl LogHealth {
     }
 
     pub(crate) async fn retired(&self) {
+        // This fails only without a sender, and `self` has one.
         let _ = self.retired.subscribe().wait_for(|is_retired| *is_retired).await;
     }
 

@@ -1,30 +1,27 @@
-//! Opens the files of a log, compares them with each other, and repairs them. All calls block.
+//! Opens the files of a log, and compares them with each other. All calls block.
 //!
-//! Invariant: [`inspect`] removes no entry and no evidence of a loss. Only [`accept_loss`] does,
-//! and its caller has saved the fence and the floor before.
+//! Invariant: nothing here removes an entry, or the evidence of a loss.
 
-use std::collections::BTreeSet;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use openraft::LogIdOptionExt;
-use stonelog::disk::{retry_interrupted, sync_dir};
-use stonelog::internals::recovery::replay_journal;
+use stonelog::disk::retry_interrupted;
 use stonelog::{DamagePolicy, Options, ReadMode};
 
 use crate::config::Config;
-use crate::files::logs::check_own_directory;
+use crate::files::logs::{check_own_directory, logs};
 use crate::files::sidecar::Sidecar;
-use crate::files::tree::{create_all, files_in, remove_tree};
+use crate::files::tree::files_in;
 use crate::files::witness::{Seen, Witness};
-use crate::format::entry::Entry;
-use crate::format::ids::{LogId, Vote, higher};
+use crate::format::ids::LogId;
 use crate::format::state::State;
+use crate::heal::aside::set_aside_state;
+use crate::heal::report::KnownVoters;
 use crate::replica::storage::machine::{Applied, Files, load};
-use crate::replica::storage::store::{Store, intact};
-use crate::support::error::Error;
-use crate::support::io::{Io, damage, is_damage};
+use crate::replica::storage::store::Store;
+use crate::support::io::{Io, damage, is_damage, shell};
 use crate::support::rules::{Rule, broken};
 
 /// The maximum size of an encoded Raft entry, in bytes. Each entry is stored as one Stonelog
@@ -44,9 +41,6 @@ impl Usable {
     pub(crate) const ALL: Usable = Usable::Below(u64::MAX);
 }
 
-/// The sets of voters in a log, and the applied and last entry for which they were computed.
-pub(crate) type KnownVoters = ((u64, Option<LogId>), Vec<BTreeSet<u64>>);
-
 /// The open files of a log.
 #[derive(Debug)]
 pub(crate) struct Found {
@@ -61,9 +55,11 @@ pub(crate) struct Found {
     pub(crate) snapshot: Option<(LogId, u64)>,
     /// What shows that the log has lost its end or its vote.
     pub(crate) loss: Option<String>,
+    /// Whether the log needs the node's journal, and that cannot show where the log ended.
+    pub(crate) lacks_journal: bool,
     /// The names of the damaged state files that were moved to `damaged/`.
     pub(crate) discarded: Vec<String>,
-    pub(crate) voters: Mutex<Option<KnownVoters>>,
+    pub(super) voters: Mutex<Option<KnownVoters>>,
 }
 
 pub(crate) fn directory(config: &Config, name: &str) -> PathBuf {
@@ -82,7 +78,76 @@ pub(crate) fn options(config: &Config) -> Options {
         .disk(config.disk.clone())
 }
 
-fn open_store(config: &Config, name: &str, witness: &Arc<Witness>, limit: u64) -> io::Result<Arc<Store>> {
+/// What the directory of a log gives.
+enum Opened {
+    Store(Arc<Store>),
+    /// The front may be intact. See [`Found::lacks_journal`].
+    LacksJournal(String),
+    Unusable(String),
+}
+
+/// Opens a log's files. `must_exist` says that this node has started the log before.
+pub(crate) fn inspect(config: &Config, name: &str, must_exist: bool, usable: Usable) -> io::Result<Found> {
+    check_own_directory(&config.disk, &config.directory, name).map_err(io::Error::other)?;
+    let states = config.directory.join("state");
+    let witness = Arc::new(Witness::open(&config.disk, &states, name)?);
+    let files = Files::new(&config.disk, &states, name);
+    let mut discarded = Vec::new();
+    let checkpoint = load_or_discard(config, &files.checkpoint, &mut discarded)?;
+    let snapshot = load_or_discard(config, &files.snapshot, &mut discarded)?;
+
+    let describe = |what: &str| format!("the log in {} {what}", directory(config, name).display());
+    let is_missing = must_exist && !has_file(config, name, "MANIFEST")?;
+    let opened = match usable {
+        _ if is_missing => Opened::Unusable(describe("is missing, or its MANIFEST is")),
+        Usable::Nothing => Opened::Unusable(describe("cannot be mended")),
+        Usable::Below(limit) => match open(config, name, &witness, limit) {
+            Err(error) if is_damage(&error) => Opened::Unusable(error.to_string()),
+            opened => opened?,
+        },
+    };
+    let lacks_journal = matches!(opened, Opened::LacksJournal(_));
+    let (store, loss) = match opened {
+        Opened::Store(store) => {
+            let loss = compare(&store, &checkpoint, &snapshot)?;
+            (Some(store), loss.as_deref().map(describe))
+        }
+        Opened::LacksJournal(why) | Opened::Unusable(why) => (None, Some(why)),
+    };
+    Ok(Found {
+        name: name.to_string(),
+        store,
+        witness,
+        files,
+        snapshot: snapshot.applied.map(|applied| (applied, snapshot.next_offset)),
+        applied: Arc::new(Applied::new(State::newer(snapshot, checkpoint))),
+        loss,
+        lacks_journal,
+        discarded,
+        voters: Mutex::default(),
+    })
+}
+
+fn load_or_discard(config: &Config, file: &Sidecar, discarded: &mut Vec<String>) -> io::Result<State> {
+    match load(file) {
+        Err(error) if is_damage(&error) => {
+            set_aside_state(config, file)?;
+            discarded.push(file.path().display().to_string());
+            Ok(State::default())
+        }
+        state => state,
+    }
+}
+
+/// Opens all entries of a log for writing, or creates the log.
+pub(super) fn open_store(config: &Config, name: &str, witness: &Arc<Witness>) -> io::Result<Arc<Store>> {
+    match open(config, name, witness, u64::MAX)? {
+        Opened::Store(store) => Ok(store),
+        Opened::LacksJournal(why) | Opened::Unusable(why) => Err(damage(why)),
+    }
+}
+
+fn open(config: &Config, name: &str, witness: &Arc<Witness>, limit: u64) -> io::Result<Opened> {
     let options = match config.journal_of(name) {
         Some(journal) => options(config).journal(journal),
         None => options(config),
@@ -90,67 +155,77 @@ fn open_store(config: &Config, name: &str, witness: &Arc<Witness>, limit: u64) -
     let log = options.open(directory(config, name))?;
     // This removes nothing. It fails if the log has lost an unknown number of entries.
     match log.truncate_back(log.offsets().end) {
-        Err(error @ stonelog::Error::ReadOnly { .. }) => {
-            return Err(damage(format!("{}: {error}", directory(config, name).display())));
-        }
+        Err(error @ stonelog::Error::ReadOnly { .. }) => return explain_unknown_end(config, name, &error),
         checked => checked?,
     }
-    Store::open(log, Io::of(&*config.disk), witness.clone(), limit).map(Arc::new)
+    let store = Store::open(log, Io::of(&*config.disk), witness.clone(), limit)?;
+    Ok(Opened::Store(Arc::new(store)))
 }
 
-/// Opens a log's files. `must_exist` says that this node has started the log before.
-pub(crate) fn inspect(config: &Config, name: &str, must_exist: bool, usable: Usable) -> io::Result<Found> {
-    let (disk, path) = (&config.disk, directory(config, name));
-    check_own_directory(disk, &config.directory, name).map_err(io::Error::other)?;
-    let witness = Arc::new(Witness::open(disk, &config.directory.join("state"), name)?);
-    let files = Files::new(disk, &config.directory.join("state"), name);
-    let mut discarded = Vec::new();
-    let mut read = |file: &Sidecar| match load(file) {
-        Err(error) if is_damage(&error) => {
-            discarded.push(file.path().display().to_string());
-            move_state(config, file).map(|()| State::default())
+fn explain_unknown_end(config: &Config, name: &str, error: &stonelog::Error) -> io::Result<Opened> {
+    let log = directory(config, name);
+    if !is_linked(config, name)? {
+        return Ok(Opened::Unusable(format!("{}: {error}", log.display())));
+    }
+    let journal = shell(&config.directory.join("journal"));
+    // `stonelogd status` knows the first text by its words.
+    Ok(Opened::LacksJournal(match is_journal_missing(config)? {
+        true => format!("the journal {journal} is missing. If it was moved, put it back"),
+        false => format!(
+            "the journal {journal} is damaged or another one, or the newest store in {} is lost",
+            log.display()
+        ),
+    }))
+}
+
+/// Whether the node's journal is gone, although a log needs it. A new journal would be in the way of
+/// putting the old one back.
+pub(crate) fn awaits_journal(config: &Config) -> io::Result<bool> {
+    if !is_journal_missing(config)? {
+        return Ok(false);
+    }
+    for name in logs(&config.disk, &config.directory).map_err(io::Error::other)? {
+        if is_linked(config, &name)? {
+            return Ok(true);
         }
-        state => state,
-    };
-    let (checkpoint, snapshot) = (read(&files.checkpoint)?, read(&files.snapshot)?);
-    let opened = match usable {
-        _ if must_exist && !retry_interrupted(|| disk.exists(&path.join("MANIFEST")))? => {
-            Err(damage(format!("the log in {} is missing, or its MANIFEST is", path.display())))
-        }
-        Usable::Nothing => Err(damage(format!("the log in {} cannot be mended", path.display()))),
-        Usable::Below(limit) => open_store(config, name, &witness, limit),
-    };
-    let (store, loss) = match opened {
-        Ok(store) => {
-            let loss = compare(&store, &checkpoint, &snapshot)?;
-            (Some(store), loss.map(|loss| format!("the log in {} {loss}", path.display())))
-        }
-        Err(error) if is_damage(&error) => (None, Some(error.to_string())),
-        Err(error) => return Err(error),
-    };
-    let covered = snapshot.applied.map(|applied| (applied, snapshot.next_offset));
-    let state = State::newer(snapshot, checkpoint);
-    let (name, applied, voters) = (name.to_string(), Arc::new(Applied::new(state)), Mutex::default());
-    Ok(Found { name, store, witness, files, applied, snapshot: covered, loss, discarded, voters })
+    }
+    Ok(false)
+}
+
+fn is_journal_missing(config: &Config) -> io::Result<bool> {
+    Ok(files_in(&*config.disk, &config.directory.join("journal"))?.is_empty())
+}
+
+fn is_linked(config: &Config, name: &str) -> io::Result<bool> {
+    has_file(config, name, "JOURNAL")
+}
+
+fn has_file(config: &Config, name: &str, file: &str) -> io::Result<bool> {
+    let path = directory(config, name).join(file);
+    retry_interrupted(|| config.disk.exists(&path))
 }
 
 /// Returns what the log has lost, if the other files show a loss.
 fn compare(store: &Store, checkpoint: &State, snapshot: &State) -> io::Result<Option<String>> {
-    let seen = if broken(Rule::WitnessCompared) { Seen::default() } else { store.witness.seen() };
+    let mut seen = store.witness.seen();
+    if broken(Rule::WitnessCompared) {
+        seen = Seen::default();
+    }
     // A crash can interrupt the installation of a snapshot. Then the snapshot is ahead of the log.
     let held = store.end().0.max(snapshot.applied);
     let count = held.next_index();
-    Ok(if !store.rest().is_empty() {
-        Some(format!("cannot be read from entry {} on", store.rest().start))
+    let loss = if !store.rest().is_empty() {
+        format!("cannot be read from entry {} on", store.rest().start)
     } else if seen.last > held {
-        Some(format!("ends before entry {count}, but it had reached entry {}", seen.last.next_index() - 1))
+        format!("ends before entry {count}, but it had reached entry {}", seen.last.next_index() - 1)
     } else if checkpoint.applied > held {
-        Some(format!("ends before entry {count}, but its checkpoint covers entry {}", checkpoint.end() - 1))
+        format!("ends before entry {count}, but its checkpoint covers entry {}", checkpoint.end() - 1)
     } else if seen.vote > store.vote()? {
-        Some("has lost its vote".to_string())
+        "has lost its vote".to_string()
     } else {
-        None
-    })
+        return Ok(None);
+    };
+    Ok(Some(loss))
 }
 
 /// What a log needs before openraft can run on it.
@@ -166,176 +241,18 @@ pub(crate) enum Need {
 impl Found {
     /// The last entry that this node has, in its log or in its snapshot.
     pub(crate) fn held(&self) -> Option<LogId> {
-        self.store.as_ref().and_then(|store| store.end().0).max(self.snapshot.map(|(id, _)| id))
-    }
-
-    /// Makes the log begin right after the snapshot, and brings the witness up to date. Call this
-    /// only if the log has lost nothing.
-    pub(crate) fn align(&self, store: &Store) -> io::Result<Need> {
-        let covered = self.snapshot.map(|(id, _)| id);
-        if covered.next_index() < store.purged().next_index() {
-            return Ok(Need::Snapshot(store.purged().next_index()));
-        }
-        let applied = self.applied.state().applied;
-        if let Some((id, next_offset)) = self.snapshot.filter(|_| covered.index() > store.purged().index()) {
-            let (index, last) = (id.index(), store.end().0);
-            let is_prefix = if last.next_index() <= index || last < covered {
-                false
-            } else if applied > covered || self.witness.seen().committed >= covered {
-                true
-            } else {
-                match store.first_intact(index..last.next_index())?.map(|entry| entry.log_id) {
-                    Some(next) if next.committed_leader_id() == id.committed_leader_id() => true,
-                    Some(next) if next.index() == index => false,
-                    _ => return Ok(Need::Cut(index)),
-                }
-            };
-            store.begin_after(id, next_offset, is_prefix)?;
-        }
-        let last = store.end().0;
-        let committed =
-            self.witness.seen().committed.filter(|id| id.index() < last.next_index()).max(applied);
-        self.witness.reset(Seen { vote: store.vote()?, last, committed })?;
-        Ok(Need::Nothing)
+        let in_log = self.store.as_ref().and_then(|store| store.end().0);
+        let in_snapshot = self.snapshot.map(|(id, _)| id);
+        in_log.max(in_snapshot)
     }
 
     pub(crate) fn close(&self) {
-        if let Some(Err(error)) = self.store.as_ref().map(|store| store.close()) {
+        if let Some(store) = &self.store
+            && let Err(error) = store.close()
+        {
             tracing::debug!(log = self.name, %error, "the log was not closed cleanly");
         }
         self.witness.close();
         self.files.close();
     }
-}
-
-/// Gives up what the log has lost, and saves `vote`. Afterwards, the files agree with each other.
-/// `own` is this node's raft id.
-pub(crate) fn accept_loss(config: &Config, found: &Found, own: u64, vote: Option<Vote>) -> io::Result<()> {
-    let (name, witness) = (&found.name, &found.witness);
-    let cut = found.store.as_ref().map(|store| store.cut_rest().map(|()| store.clone()));
-    let store = match cut {
-        Some(Err(error)) if !is_damage(&error) => return Err(error),
-        Some(Ok(store)) => store,
-        _ => {
-            drop(found.store.as_ref().map(|store| store.close_files()));
-            set_aside(config, name)?;
-            open_store(config, name, witness, u64::MAX)?
-        }
-    };
-    if let Some(vote) = higher(higher(store.vote()?, witness.seen().vote), vote) {
-        // This node may have led that term, but it must not go on leading it.
-        let leader = *vote.leader_id();
-        store.put_vote(if leader.node_id == own { Vote::new(leader.term, own) } else { vote })?;
-    }
-    let has = |id: &LogId| matches!(intact(store.peek(id.index())), Ok(Some(entry)) if entry.log_id == *id);
-    let checkpoint = load(&found.files.checkpoint)?.applied;
-    if found.loss.is_some() && !checkpoint.as_ref().is_some_and(has) {
-        move_state(config, &found.files.checkpoint)?;
-    }
-    let committed = witness.seen().committed.filter(has);
-    witness.reset(Seen { vote: store.vote()?, last: store.end().0, committed })?;
-    store.close()
-}
-
-/// Writes good copies of damaged entries into the files of a closed log. Returns `false` if the
-/// files have no place for them.
-pub(crate) fn mend(config: &Config, name: &str, entries: &[Entry]) -> io::Result<bool> {
-    // The last close may have failed.
-    let log = options(config).open(directory(config, name))?;
-    let kept = log.offsets();
-    log.close()?;
-    let records = entries.iter().map(|entry| (entry.log_id.index(), entry.encode()));
-    let records: Vec<(u64, Vec<u8>)> = records.filter(|(index, _)| kept.contains(index)).collect();
-    match options(config).mend(directory(config, name), &records) {
-        Err(stonelog::Error::RepairRefused { .. }) => Ok(false),
-        mended => Ok(mended.map(|_| true)?),
-    }
-}
-
-/// Moves a checkpoint or a snapshot, if it exists, to `damaged/`. It may be the only copy, and the
-/// disk may read it again later.
-fn move_state(config: &Config, file: &Sidecar) -> io::Result<()> {
-    let inner = Path::new("damaged");
-    let (disk, from, to) = (&*config.disk, file.path(), config.directory.join(inner));
-    if !retry_interrupted(|| disk.exists(&from))? {
-        return Ok(());
-    }
-    create_all(disk, &config.directory, inner)?;
-    // No key of a log contains a `+`.
-    let name = format!("{}+{:016x}", from.file_name().unwrap_or_default().display(), disk.random());
-    retry_interrupted(|| disk.rename(&from, &to.join(&name)))?;
-    sync_dir(disk, &to)?;
-    sync_dir(disk, &config.directory.join("state"))
-}
-
-/// The checkpoints and snapshots of a log that were moved aside, each with whether it is a snapshot.
-pub(crate) fn set_aside_states(config: &Config, name: &str) -> io::Result<Vec<(Sidecar, bool)>> {
-    let state = |path: PathBuf| {
-        let file = path.file_name()?.to_str()?;
-        let kind = file.split_once('+')?.0.strip_prefix(name)?;
-        let sidecar = Sidecar::new(config.disk.clone(), path.parent()?, file.to_string());
-        [".snapshot", ".checkpoint"].contains(&kind).then_some((sidecar, kind == ".snapshot"))
-    };
-    Ok(files_in(&*config.disk, &config.directory.join("damaged"))?.into_iter().filter_map(state).collect())
-}
-
-/// Moves a log's files to `damaged/NAME/NUMBER/`. They may hold the last copy of some record, so
-/// they stay until the log is whole again.
-fn set_aside(config: &Config, name: &str) -> io::Result<()> {
-    let (disk, from) = (&*config.disk, directory(config, name));
-    let mut files = files_in(disk, &from)?;
-    if files.is_empty() {
-        return Ok(());
-    }
-    // The moved files will not find their journal.
-    if let Err(error) = replay_journal(disk, &from) {
-        tracing::warn!(log = name, %error, "the files that are set aside may lack their newest entries");
-    }
-    let inner = Path::new("damaged").join(name).join(format!("{:016x}", disk.random()));
-    create_all(disk, &config.directory, &inner)?;
-    let to = config.directory.join(inner);
-    // Without its MANIFEST, a half-moved log cannot be taken for a whole one.
-    files.sort_by_key(|file| *file != from.join("MANIFEST"));
-    for file in files {
-        let inner = file.strip_prefix(&from).unwrap_or(&file).to_string_lossy().replace(['/', '\\'], "-");
-        retry_interrupted(|| disk.rename(&file, &to.join(&inner)))?;
-    }
-    sync_dir(disk, &to)?;
-    sync_dir(disk, &from)
-}
-
-/// The directories with the files of a log that were set aside.
-pub(crate) fn set_aside_directories(config: &Config, name: &str) -> io::Result<BTreeSet<PathBuf>> {
-    let files = files_in(&*config.disk, &config.directory.join("damaged").join(name))?;
-    let stores = files.iter().filter(|file| file.extension().is_some_and(|end| end == "store"));
-    let directories = stores.filter_map(|file| file.parent());
-    // A repair keeps the files that it replaces in a directory below.
-    let is_log = |directory: &&Path| {
-        directory.parent().is_some_and(|parent| parent.ends_with(Path::new("damaged").join(name)))
-    };
-    Ok(directories.filter(is_log).map(Path::to_path_buf).collect())
-}
-
-/// Deletes the files that were set aside.
-pub(crate) fn discard_damaged(config: &Config, name: &str) -> io::Result<()> {
-    let top = config.directory.join("damaged").join(name);
-    remove_tree(&*config.disk, &top)?;
-    let _ = config.disk.remove_dir(&config.directory.join("damaged"));
-    Ok(())
-}
-
-/// Deletes every file of a deleted log. If a crash brings some back, the next start repeats this.
-pub(crate) fn discard_all(config: &Config, name: &str) -> io::Result<()> {
-    match check_own_directory(&config.disk, &config.directory, name) {
-        // This filesystem takes the name for that of another log, so the files are that log's.
-        Err(Error::Config(_)) => return Ok(()),
-        checked => checked.map_err(io::Error::other)?,
-    }
-    set_aside_states(config, name)?.iter().try_for_each(|(file, _)| file.remove())?;
-    discard_damaged(config, name)?;
-    let state = config.directory.join("state");
-    for kind in ["checkpoint", "checkpoint.new", "snapshot", "snapshot.new", "witness"] {
-        Sidecar::new(config.disk.clone(), &state, format!("{name}.{kind}")).remove()?;
-    }
-    remove_tree(&*config.disk, &directory(config, name))
 }

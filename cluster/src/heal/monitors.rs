@@ -9,12 +9,13 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use openraft::{LogIdOptionExt, ServerState};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::format::messages::health::{Question, Told};
+use crate::format::ids::LogId;
+use crate::format::messages::health::{Generation, Question, Told};
 use crate::format::messages::wire::Request;
+use crate::heal::aside::discard_damaged;
 use crate::heal::health::LogHealth;
-use crate::heal::inspect::discard_damaged;
 use crate::heal::mender::Remedy;
 use crate::net::peers::{Lane, Peers};
 use crate::replica::group::Group;
@@ -29,94 +30,138 @@ const STALLED: u32 = 8;
 /// A leader hands over at most this often, because all disks may be slow.
 const HAND_OVER: Duration = Duration::from_secs(10);
 
+/// A generation that is on the disk.
+#[derive(Clone, Copy)]
+struct Saved {
+    generation: Generation,
+    /// How often all logs had been fenced by then.
+    fences: u64,
+}
+
 /// Saves and announces generations.
 pub(crate) async fn announce_generations(peers: Arc<Peers>) {
-    let mut saved = None;
+    let mut saved: Option<Saved> = None;
     loop {
-        let (begun, fences) = (Instant::now(), peers.ledger.fences());
+        let begun = Instant::now();
+        let fences = peers.ledger.fences();
         peers.ledger.advance();
-        if peers.ledger.is_unsaved() || saved.is_none_or(|(_, then)| then != fences) {
-            saved = peers.identity.save_ledger().await.ok().map(|generation| (generation, fences));
+        if peers.ledger.is_unsaved() || saved.is_none_or(|saved| saved.fences != fences) {
+            // After a failure, the next round tries again.
+            let generation = peers.identity.save_ledger().await.ok();
+            saved = generation.map(|generation| Saved { generation, fences });
         }
-        if let Some((generation, _)) = saved {
-            let request = Request::Ask { log: String::new(), question: Question::Announce(generation) };
-            let announce = async |raft: u64| {
-                let link = peers
-                    .links
-                    .link(raft, Lane::Control)
-                    .await
-                    .ok()
-                    .filter(|_| peers.ledger.fences() == fences)?;
-                link.call(&request).await.ok()
-            };
-            join_all(peers.addresses.others().into_iter().map(|raft| timeout(GENERATION, announce(raft))))
-                .await;
+        if let Some(saved) = saved {
+            assert_eq!(saved.fences, fences, "each fence is saved before the next announcement");
+            let others = peers.addresses.others().into_iter();
+            join_all(others.map(|raft| timeout(GENERATION, announce(&peers, raft, saved)))).await;
         }
-        tokio::time::sleep_until(begun + GENERATION).await;
+        sleep_until(begun + GENERATION).await;
     }
+}
+
+/// Drops all errors, because a peer that misses one generation gets the next.
+async fn announce(peers: &Peers, raft: u64, saved: Saved) {
+    let Ok(link) = peers.links.link(raft, Lane::Control).await else { return };
+    // The peer's greeting may just have shown that this directory is an old copy.
+    if peers.ledger.fences() != saved.fences {
+        return;
+    }
+    let request = Request::Ask { log: String::new(), question: Question::Announce(saved.generation) };
+    let _ = link.call(&request).await;
 }
 
 /// Ends the healing of a log when it has reached the floor. Never returns.
 pub(crate) async fn reach_floor(group: &Group, health: &LogHealth) -> Remedy {
-    let (peers, name) = (&group.shared.peers, &group.name);
-    let floor = peers.ledger.standing(name).floor;
-    if peers.ledger.is_healing(name) {
-        let is_new_copy = group.shared.map.get(name).is_some_and(|it| !it.is_complete_on(peers.raft()));
-        while group.is_below_floor() {
-            sleep(PAUSE / 10).await;
-        }
+    let peers = &group.shared.peers;
+    let floor = peers.ledger.standing(&group.name).floor;
+    if peers.ledger.is_healing(&group.name) {
+        let placement = group.shared.map.get(&group.name);
+        let is_new_copy = placement.is_some_and(|placement| !placement.is_complete_on(peers.raft()));
         // Only the applied catalogue names all logs that this node may have started.
-        while group.applied.state().applied < floor {
+        while group.is_below_floor() || group.applied.state().applied < floor {
             sleep(PAUSE / 10).await;
         }
-        let catalogue = group.applied.state().catalogue.clone();
-        let logs = catalogue.logs.keys().filter(|key| catalogue.holds(key, peers.raft())).cloned().collect();
-        let (config, log) = (group.shared.config.clone(), name.clone());
-        if let Err(error) = group.io.run(move || discard_damaged(&config, &log)).await {
-            tracing::warn!(log = %name, %error, "the damaged files could not be deleted");
-        }
-        peers.ledger.healed(name, logs);
-        let _ = peers.identity.save_ledger().await;
+        end_healing(group, floor).await;
         if !is_new_copy {
-            health.healed(name, "the log has caught up after its fence");
+            health.healed(&group.name, "the log has caught up after its fence");
         }
     }
     std::future::pending().await
 }
 
+async fn end_healing(group: &Group, floor: Option<LogId>) {
+    let peers = &group.shared.peers;
+    let catalogue = group.applied.state().catalogue.clone();
+    let own_logs = catalogue.logs.keys().filter(|key| catalogue.holds(key, peers.raft())).cloned().collect();
+
+    assert!(group.applied.state().applied >= floor, "the old files stay until the log is whole");
+    let config = group.shared.config.clone();
+    let name = group.name.clone();
+    if let Err(error) = group.io.run(move || discard_damaged(&config, &name)).await {
+        tracing::warn!(log = %group.name, %error, "the damaged files could not be deleted");
+    }
+    peers.ledger.healed(&group.name, own_logs);
+    // A floor that stays on the disk does no harm, and the next generation saves the ledger again.
+    let _ = peers.identity.save_ledger().await;
+}
+
+/// Notices that an index no longer rises.
+struct Headway {
+    done: u64,
+    since: Instant,
+}
+
+impl Headway {
+    fn new() -> Headway {
+        Headway { done: 0, since: Instant::now() }
+    }
+
+    /// For how long `done` has stayed the same, below `wanted`.
+    fn stuck_for(&mut self, done: u64, wanted: u64) -> Duration {
+        if done != self.done || done >= wanted {
+            *self = Headway { done, since: Instant::now() };
+        }
+        self.since.elapsed()
+    }
+}
+
 /// Hands the leadership over if this node's disk is stalled or full. Returns if that gets stuck.
 pub(crate) async fn watch_disk(group: &Group) -> Remedy {
-    let (shared, store) = (&group.shared, &group.store);
-    let (mut synced, mut applied) = ((0, Instant::now()), (0, Instant::now()));
+    let Group { shared, store, .. } = group;
+    let mut syncing = Headway::new();
+    let mut applying = Headway::new();
     let mut next_attempt = Instant::now();
     loop {
         if group.rest.parked().is_some() {
-            group.is_stalled.store(false, Ordering::Relaxed);
+            show_stall(group, false);
             group.rest.awake().await;
-            (synced.1, applied.1) = (Instant::now(), Instant::now());
+            syncing.since = Instant::now();
+            applying.since = Instant::now();
         }
         sleep(PAUSE).await;
-        let is_stuck = |last: &mut (u64, Instant), done: u64, wanted: u64| {
-            if done != last.0 || done >= wanted {
-                *last = (done, Instant::now());
-            }
-            last.1.elapsed() >= shared.config.election * STALLED
-        };
-        let end = group.applied.progress().borrow().end;
-        let is_stalled =
-            is_stuck(&mut synced, store.witness.seen().last.next_index(), store.end().0.next_index())
-                | is_stuck(&mut applied, end, store.witness.committed().next_index());
-        if !group.is_stalled.swap(is_stalled, Ordering::Relaxed) && is_stalled {
-            tracing::warn!(name: "stonelog.cluster.disk_stalled",
-                log = %group.name, "the log makes no progress on this node's disk");
-        }
+        let applied = group.applied.progress().borrow().end;
+        let synced = store.witness.seen().last.next_index();
+        let sync_wait = syncing.stuck_for(synced, store.end().0.next_index());
+        let apply_wait = applying.stuck_for(applied, store.witness.committed().next_index());
+        let is_stalled = sync_wait.max(apply_wait) >= shared.config.election * STALLED;
+        show_stall(group, is_stalled);
+
         let is_full = shared.space.is_full() && room(&group.raft, &shared.peers, false) == Room::Enough;
-        if (is_stalled || is_full) && next_attempt <= Instant::now() && group.raft.as_leader().is_ok() {
+        let may_hand_over = next_attempt <= Instant::now() && group.raft.as_leader().is_ok();
+        if (is_stalled || is_full) && may_hand_over {
             next_attempt = Instant::now() + HAND_OVER;
             if !group.hand_over().await {
                 return Remedy::Reopen;
             }
         }
+    }
+}
+
+fn show_stall(group: &Group, is_stalled: bool) {
+    let was_stalled = group.is_stalled.swap(is_stalled, Ordering::Relaxed);
+    if is_stalled && !was_stalled {
+        tracing::warn!(name: "stonelog.cluster.disk_stalled",
+            log = %group.name, "the log makes no progress on this node's disk");
     }
 }
 
@@ -126,12 +171,13 @@ pub(crate) async fn follow_front(group: &Group) -> Remedy {
     loop {
         group.rest.awake().await;
         sleep(PAUSE * 2).await;
-        if group.shared.space.is_full()
-            && group.metrics().state != ServerState::Leader
-            && let Some(leader) = group.leader()
-            && let Ok(Told::Report(report)) =
-                group.shared.peers.links.ask(leader, &group.name, Question::Report).await
-        {
+        if !group.shared.space.is_full() || group.metrics().state == ServerState::Leader {
+            continue;
+        }
+        let Some(leader) = group.leader() else { continue };
+        let told = group.shared.peers.links.ask(leader, &group.name, Question::Report).await;
+        // Without an answer, the next round asks again.
+        if let Ok(Told::Report(report)) = told {
             group.applied.truncate_front(report.first_offset);
         }
     }

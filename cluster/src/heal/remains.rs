@@ -11,13 +11,14 @@ use std::path::Path;
 use crate::config::Config;
 use crate::format::entry::Entry;
 use crate::format::ids::LogId;
-use crate::heal::inspect::{Found, directory, options, set_aside_directories};
+use crate::heal::aside::set_aside_directories;
+use crate::heal::inspect::{Found, directory, options};
 use crate::replica::storage::raft::PIECE_BYTES;
 use crate::replica::storage::store::read;
 
 /// Returns the first entries of `range`, as they are in a log that contains `anchor`. `error` says
 /// why the node's current files have none. Blocks.
-pub(crate) fn entries(
+pub(super) fn entries(
     config: &Config,
     found: &Found,
     range: Range<u64>,
@@ -32,7 +33,8 @@ pub(crate) fn entries(
         match entries_in(config, &directory, range.clone(), anchor) {
             Ok(entries) if entries.is_empty() => {}
             Ok(entries) => return Ok(entries),
-            Err(_) => {
+            Err(cause) => {
+                tracing::debug!(%cause, "the old files of a log do not open");
                 error = io::Error::other(format!(
                     "it cannot open the log in {}. If log-repair can repair that log, the node looks there again",
                     directory.display()
@@ -46,7 +48,8 @@ pub(crate) fn entries(
 fn entries_in(config: &Config, directory: &Path, range: Range<u64>, anchor: LogId) -> io::Result<Vec<Entry>> {
     let log = options(config).open_read_only(directory)?;
     let has_anchor = read(&log, anchor.index()).is_ok_and(|entry| entry.log_id == anchor);
-    let (mut entries, mut bytes) = (Vec::new(), 0);
+    let mut entries = Vec::new();
+    let mut bytes = 0;
     for entry in range.map_while(|index| read(&log, index).ok()) {
         bytes += entry.bytes();
         entries.push(entry);

@@ -14,13 +14,14 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::config::Config;
 use crate::format::state::CATALOGUE;
-use crate::heal::health::LogHealth;
+use crate::heal::health::{LogHealth, NextScrub};
 use crate::heal::inspect::{Found, directory, options};
 use crate::heal::mender::{Remedy, rescue};
 use crate::replica::group::Shared;
 use crate::replica::storage::machine::load;
 use crate::replica::storage::store::Store;
-use crate::support::io::is_damage;
+use crate::support::io::{damage, is_damage};
+use crate::support::runtime::random;
 
 /// The bytes per second that a node scrubs, for all its logs together.
 const RATE: u64 = 16 << 20;
@@ -41,26 +42,28 @@ pub(crate) async fn scrub(
     found: &Arc<Found>,
     store: &Arc<Store>,
 ) -> Remedy {
-    // The first pass starts anywhere. A node that restarts often would never reach the end.
-    let kept = store.indexes();
-    let anywhere = kept.start + crate::support::runtime::random() % (kept.end - kept.start).max(1);
+    let was_mended = health.repairs().next_mend.is_some();
     // After a mend, the pass goes on where it was. Else lasting damage would restart it for ever.
-    let is_urgent = store.was_damaged() && health.repairs().next_mend.is_none();
-    let first = if is_urgent { (Instant::now(), 0) } else { (Instant::now() + PAUSE, anywhere) };
-    let (mut due, mut from) = health.repairs().next_scrub.filter(|_| !is_urgent).unwrap_or(first);
-    let mut is_routine = !is_urgent && health.repairs().next_mend.is_none();
+    let is_urgent = store.was_damaged() && !was_mended;
+    let mut next = first_pass(health, store, is_urgent);
+    let mut is_routine = !is_urgent && !was_mended;
     loop {
-        sleep_until(due).await;
-        if std::mem::replace(&mut is_routine, true) {
-            let mut next = shared.scrub_queue.lock().await;
-            sleep_until(next.unwrap_or(due)).await;
-            *next = Some(Instant::now() + GAP);
+        sleep_until(next.due).await;
+        if is_routine {
+            wait_for_turn(shared).await;
         }
-        let (begun, is_whole) = (Instant::now(), from == 0);
-        let passed = pass(shared, health, found, store, from).await;
-        let rest = if is_whole { (begun.elapsed() * REST).clamp(PAUSE, DAY) } else { Duration::ZERO };
-        (due, from) = (Instant::now() + if passed.is_ok() { rest } else { PAUSE }, 0);
-        health.repairs().next_scrub = Some((due, from));
+        is_routine = true;
+
+        let begun = Instant::now();
+        let passed = pass(shared, health, found, store, next.from).await;
+        let rest = match passed {
+            Err(_) => PAUSE,
+            Ok(()) if next.from == 0 => (begun.elapsed() * REST).clamp(PAUSE, DAY),
+            // The front is still unread.
+            Ok(()) => Duration::ZERO,
+        };
+        next = NextScrub { due: Instant::now() + rest, from: 0 };
+        health.repairs().next_scrub = Some(next);
         match passed {
             Err(error) if is_damage(&error) => {
                 tracing::warn!(name: "stonelog.cluster.damage",
@@ -71,6 +74,24 @@ pub(crate) async fn scrub(
             Ok(()) => {}
         }
     }
+}
+
+fn first_pass(health: &LogHealth, store: &Store, is_urgent: bool) -> NextScrub {
+    // A node that restarts often would never reach the end, if it always began at the front.
+    let kept = store.indexes();
+    let anywhere = kept.start + random() % (kept.end - kept.start).max(1);
+    if is_urgent {
+        return NextScrub { due: Instant::now(), from: 0 };
+    }
+    health.repairs().next_scrub.unwrap_or(NextScrub { due: Instant::now() + PAUSE, from: anywhere })
+}
+
+async fn wait_for_turn(shared: &Shared) {
+    let mut turn = shared.scrub_queue.lock().await;
+    if let Some(time) = *turn {
+        sleep_until(time).await;
+    }
+    *turn = Some(Instant::now() + GAP);
 }
 
 async fn pass(
@@ -86,28 +107,46 @@ async fn pass(
     let end = store.indexes().end;
     loop {
         let _turn = shared.scrubbing.lock().await;
-        let (config, files, running) = (shared.config.clone(), found.clone(), store.clone());
+        let config = shared.config.clone();
+        let files = found.clone();
+        let running = store.clone();
         let log = Arc::new(store.io.run(move || open(&config, &files, &running)).await?);
-        let segments = log.segments().into_iter().filter(|segment| segment.end > from && segment.base < end);
-        let segments: Vec<SegmentInfo> = segments.take(SEGMENTS).collect();
+        let unread = log.segments().into_iter().filter(|segment| segment.end > from && segment.base < end);
+        let segments: Vec<SegmentInfo> = unread.take(SEGMENTS).collect();
         let is_last = segments.len() < SEGMENTS;
         for segment in segments {
-            let (log, running, length) = (log.clone(), store.clone(), segment.length);
+            let pause = Duration::from_millis(10 + segment.length / (RATE / 1000));
             from = segment.end;
-            let read = move || damaged(&log, &segment)?.into_iter().try_for_each(|run| rescue(&running, run));
-            store.io.run(read).await?;
-            health.repairs().next_scrub = Some((Instant::now(), from));
-            sleep(Duration::from_millis(10 + length / (RATE / 1000))).await;
+            check_segment(log.clone(), store, segment).await?;
+            health.repairs().next_scrub = Some(NextScrub { due: Instant::now(), from });
+            sleep(pause).await;
         }
         if is_last {
-            // The opening also checks what no record covers, such as the last store's header.
-            let (running, last) = (store.clone(), store.indexes().end);
-            if log.recovery().verdict == Verdict::Damage && store.holes.count() == 0 {
-                store.io.run(move || rescue(&running, last.saturating_sub(1)..last)).await?;
-            }
-            return Ok(());
+            return check_opening(&log, store).await;
         }
     }
+}
+
+async fn check_segment(log: Arc<Log>, store: &Arc<Store>, segment: SegmentInfo) -> io::Result<()> {
+    let running = store.clone();
+    let check = move || {
+        for run in damaged(&log, &segment)? {
+            rescue(&running, run)?;
+        }
+        Ok(())
+    };
+    store.io.run(check).await
+}
+
+/// The opening also checks what no record covers, such as the last store's header. Mending the last entry
+/// replaces that.
+async fn check_opening(log: &Log, store: &Arc<Store>) -> io::Result<()> {
+    if log.recovery().verdict != Verdict::Damage || store.holes.count() > 0 {
+        return Ok(());
+    }
+    let running = store.clone();
+    let end = store.indexes().end;
+    store.io.run(move || rescue(&running, end.saturating_sub(1)..end)).await
 }
 
 /// Checks the small files, and opens the log for reading.
@@ -116,13 +155,10 @@ fn open(config: &Config, found: &Found, store: &Store) -> io::Result<Log> {
     found.witness.refresh()?;
     load(&found.files.checkpoint)?;
     if load(&found.files.snapshot)?.end() < purged {
-        return Err(crate::support::io::damage(format!(
-            "{} is missing",
-            found.files.snapshot.path().display()
-        )));
+        return Err(damage(format!("{} is missing", found.files.snapshot.path().display())));
     }
     match options(config).open_read_only(directory(config, &found.name)) {
-        Err(error @ stonelog::Error::NoLog { .. }) => Err(crate::support::io::damage(error.to_string())),
+        Err(error @ stonelog::Error::NoLog { .. }) => Err(damage(error.to_string())),
         log => Ok(log?),
     }
 }
@@ -140,10 +176,11 @@ fn damaged(log: &Log, segment: &SegmentInfo) -> io::Result<Vec<Range<u64>>> {
     // A scrub leaves out the last segment, and the records that a repair has given up.
     let mut next = kept.start;
     while next < kept.end {
-        next += match segment.sealed {
+        let readable = match segment.sealed {
             true => (next..kept.end).take_while(|index| log.readable_from(*index) == *index).count(),
             false => log.records(next..kept.end).take_while(Result::is_ok).count(),
-        } as u64;
+        };
+        next += readable as u64;
         if next < kept.end {
             let after = log.readable_from(next + 1).min(kept.end);
             runs.push(next..after);

@@ -3,17 +3,18 @@
 //! Invariant: a verdict needs two rounds that show the same runs and the same voters. Otherwise, a
 //! voter could answer, lose its own data, and learn too little from a third node.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures_util::future::join_all;
 
 use crate::format::ids::{LogId, Vote};
 use crate::format::messages::health::{Question, Told};
-use crate::heal::answers::report;
 use crate::heal::inspect::Found;
+use crate::heal::report::report;
 use crate::heal::verdict::{Own, Reports, Verdict, decide, donor, voters};
 use crate::replica::group::Shared;
+use crate::support::io::commands;
 
 /// Why a node stays fenced. Each text says what the operator can do.
 #[derive(Debug)]
@@ -31,6 +32,30 @@ pub(crate) enum Way {
     Refill { donor: u64, last: LogId },
 }
 
+/// The answers to one round of questions.
+struct Round {
+    reports: Reports,
+    /// Why some nodes gave no report, by raft id.
+    failures: BTreeMap<u64, String>,
+    /// The sets of voters that may be in force.
+    sets: Vec<BTreeSet<u64>>,
+}
+
+impl Round {
+    fn voters(&self) -> impl Iterator<Item = u64> {
+        self.sets.iter().flatten().copied()
+    }
+
+    fn run_of(&self, raft: u64) -> Option<u64> {
+        self.reports.get(&raft).map(|report| report.run)
+    }
+
+    /// Whether the voters are the same, and none of them has restarted.
+    fn confirms(&self, earlier: &Round) -> bool {
+        self.sets == earlier.sets && self.voters().all(|raft| self.run_of(raft) == earlier.run_of(raft))
+    }
+}
+
 /// Asks the other nodes. `fallback` names the voters if no node knows them.
 pub(crate) async fn survey(
     shared: &Shared,
@@ -43,54 +68,58 @@ pub(crate) async fn survey(
         remembers: found.witness.seen().vote.is_some() && !shared.config.strict,
         end: found.store.as_ref().map_or(0, |store| store.indexes().end),
     };
-    let (mut before, mut asked) = (None, shared.map.others(&found.name, &shared.peers));
+    let mut asked = shared.map.others(&found.name, &shared.peers);
+    let mut earlier = None;
     loop {
-        let ours = report(shared, found).await.map_err(|error| Held::Waiting(error.to_string()))?;
-        let mut reports = Reports::from([(own.id, ours)]);
-        let failures = ask(shared, found, &asked, &mut reports).await;
-        let sets = voters(&reports, fallback);
-        let all: BTreeSet<u64> = sets.iter().flatten().copied().collect();
-        let runs: Vec<Option<u64>> = all.iter().map(|raft| Some(reports.get(raft)?.run)).collect();
-        // A learner may be the only node that knows the voters, or that has the entries.
-        asked = all.into_iter().chain(reports.keys().copied()).collect();
-        let now = Some((sets.clone(), runs));
-        let held = match decide(own, &reports, &sets) {
-            Verdict::Wait(silent) => return Err(Held::Waiting(waiting(shared, &silent, &failures))),
-            _ if before != now => {
-                before = now;
+        let round = ask(shared, found, &asked, fallback).await?;
+        let is_confirmed = earlier.as_ref().is_some_and(|earlier| round.confirms(earlier));
+        let held = match decide(own, &round.reports, &round.sets) {
+            Verdict::Wait(silent) => return Err(Held::Waiting(waiting(shared, &silent, &round))),
+            _ if !is_confirmed => {
+                // A learner may be the only node that knows the voters, or that has the entries.
+                asked = round.voters().chain(round.reports.keys().copied()).collect();
+                earlier = Some(round);
                 continue;
             }
             Verdict::Rejoin { vote, floor } => return Ok(Way::Rejoin { vote, floor }),
             Verdict::Stranded(removed) => Held::Waiting(stranded(shared, &removed)),
-            Verdict::Gone(held) => Held::Gone(gone(shared, &found.name, held)),
+            Verdict::Gone(held) => Held::Gone(gone(shared, found, held)),
         };
-        return donor(own, &reports, &sets).map(|(donor, last)| Way::Refill { donor, last }).ok_or(held);
+        return match donor(own, &round.reports, &round.sets) {
+            Some((donor, last)) => Ok(Way::Refill { donor, last }),
+            None => Err(held),
+        };
     }
 }
 
-/// Adds the reports of `nodes`. Returns why some of them gave none.
 async fn ask(
     shared: &Shared,
-    found: &Found,
+    found: &Arc<Found>,
     nodes: &BTreeSet<u64>,
-    reports: &mut Reports,
-) -> Vec<(u64, String)> {
-    let (peers, mut failures) = (&shared.peers, Vec::new());
+    fallback: &BTreeSet<u64>,
+) -> Result<Round, Held> {
+    let peers = &shared.peers;
+    let ours = report(shared, found).await.map_err(|error| Held::Waiting(error.to_string()))?;
+    let mut reports = Reports::from([(peers.raft(), ours)]);
+    let mut failures = BTreeMap::new();
+    let others = nodes.iter().copied().filter(|raft| *raft != peers.raft());
     let ask = |raft: u64| async move { (raft, peers.links.ask(raft, &found.name, Question::Report).await) };
-    for (raft, told) in join_all(nodes.iter().copied().filter(|raft| *raft != peers.raft()).map(ask)).await {
+    for (raft, told) in join_all(others.map(ask)).await {
         match told {
-            Ok(Told::Report(report)) => drop(reports.insert(raft, *report)),
+            Ok(Told::Report(report)) => _ = reports.insert(raft, *report),
+            // Any other answer counts as silence.
             Ok(_) => {}
-            Err(why) => failures.push((raft, why)),
+            Err(why) => _ = failures.insert(raft, why),
         }
     }
-    failures
+    let sets = voters(&reports, fallback);
+    Ok(Round { reports, failures, sets })
 }
 
-fn waiting(shared: &Shared, silent: &BTreeSet<u64>, failures: &[(u64, String)]) -> String {
-    let name = |raft: &u64| {
-        let failure = failures.iter().find(|(failed, _)| failed == raft);
-        failure.map_or_else(|| shared.peers.addresses.name(*raft), |(_, why)| why.clone())
+fn waiting(shared: &Shared, silent: &BTreeSet<u64>, round: &Round) -> String {
+    let name = |raft: &u64| match round.failures.get(raft) {
+        Some(why) => why.clone(),
+        None => shared.peers.addresses.name(*raft),
     };
     format!(
         "It waits for an answer from every other voter, and has none from {}. Start that node. If it is gone \
@@ -108,16 +137,18 @@ fn stranded(shared: &Shared, removed: &BTreeSet<u64>) -> String {
     )
 }
 
-fn gone(shared: &Shared, key: &str, held: Option<LogId>) -> String {
-    // `start-alone` would give the lost offsets to new records.
-    let advice = if shared.map.others(key, &shared.peers).is_empty() {
-        let data = shared.config.directory.display();
-        format!("Stop the node, and run `stonelogd repair --data {data}` or `stonelog-cluster repair {data}`")
-    } else {
-        "Bring the lost files back, or accept the loss with start-alone".to_string()
+fn gone(shared: &Shared, found: &Found, held: Option<LogId>) -> String {
+    let is_alone = shared.map.others(&found.name, &shared.peers).is_empty();
+    // On a sole node, `start-alone` would give the lost offsets to new records.
+    let repair = commands("repair", &shared.config.directory, "");
+    let advice = match (is_alone, found.lacks_journal) {
+        (true, true) => format!("To give them up, stop the node, and run {repair}"),
+        (true, false) => format!("Stop the node, and run {repair}"),
+        (false, _) => "Bring the lost files back, or accept the loss with start-alone".to_string(),
     };
-    format!(
-        "No voter has the entries from {} on, but some of them may have been acknowledged. {advice}",
-        held.map_or(0, |held| held.index().saturating_add(1))
-    )
+    if found.lacks_journal {
+        return format!("The newest entries may have no other copy. {advice}");
+    }
+    let first = held.map_or(0, |held| held.index().saturating_add(1));
+    format!("No voter has the entries from {first} on, but some of them may have been acknowledged. {advice}")
 }

@@ -57,31 +57,63 @@ pub(crate) fn voters(reports: &Reports, fallback: &BTreeSet<u64>) -> Vec<BTreeSe
 /// voter, and no other node could tell.
 pub(crate) fn decide(own: Own, reports: &Reports, sets: &[BTreeSet<u64>]) -> Verdict {
     let all: BTreeSet<u64> = sets.iter().flatten().copied().chain([own.id]).collect();
-    let heard = || all.iter().filter_map(|id| reports.get(id));
-    // Each initial member writes entry 0 by itself, with an id of its own. It holds no records.
-    let floor = heard().filter_map(|report| report.held).filter(|id| id.index() > 0).max();
-    let is_beyond = |id: Option<LogId>| id > floor && id.is_some_and(|id| id.index() > 0);
     let silent = all.iter().filter(|id| !reports.contains_key(id));
-    let (removed, members): (BTreeSet<u64>, BTreeSet<u64>) =
-        silent.partition(|id| reports.values().any(|report| report.removed.contains(id)));
-    let is_enough = broken(Rule::AskAllVoters) && members.len() * 2 < all.len();
-    if !members.is_empty() && !is_enough {
+    let is_removed = |id: &&u64| reports.values().any(|report| report.removed.contains(id));
+    let (removed, mut members): (BTreeSet<u64>, BTreeSet<u64>) = silent.partition(is_removed);
+    if broken(Rule::AskAllVoters) && members.len() * 2 < all.len() {
+        members.clear();
+    }
+    if !members.is_empty() {
         return Verdict::Wait(members);
     }
-    let is_covered = reports.get(&own.id).is_some_and(|report| !report.blind && !is_beyond(report.claimed));
-    if !(removed.is_empty() || (own.remembers && is_covered) || broken(Rule::AskRemovedVoters)) {
+
+    let held = all.iter().filter_map(|id| reports.get(id)?.held);
+    let floor = held.filter(is_replicated).max();
+    if !removed.is_empty() && has_forgotten(own, reports, floor) {
         return Verdict::Stranded(removed);
     }
-    let has_lost =
-        |id: &&u64| reports.get(id).is_some_and(|report| report.blind || is_beyond(report.claimed));
-    let is_gone = sets.iter().any(|set| set.iter().filter(has_lost).count() * 2 > set.len())
-        || reports.values().any(|report| is_beyond(report.committed) && report.held < report.committed)
-        || (own.is_cut && all.len() == 1);
-    if is_gone && !broken(Rule::MajorityLossStops) {
+    if may_be_gone(own, reports, sets, floor) {
         return Verdict::Gone(floor);
     }
+    if broken(Rule::VoteAdopted) {
+        return Verdict::Rejoin { vote: None, floor };
+    }
     let vote = reports.values().map(|report| report.vote).fold(None, higher);
-    Verdict::Rejoin { vote: vote.filter(|_| !broken(Rule::VoteAdopted)), floor }
+    Verdict::Rejoin { vote, floor }
+}
+
+/// Each initial member writes entry 0 by itself, with an id of its own. It holds no records.
+fn is_replicated(id: &LogId) -> bool {
+    id.index() > 0
+}
+
+fn is_beyond(id: Option<LogId>, floor: Option<LogId>) -> bool {
+    id.filter(is_replicated) > floor
+}
+
+/// Whether the node may have acknowledged an entry that no voter has now.
+fn may_have_had_more(report: &Report, floor: Option<LogId>) -> bool {
+    report.blind || is_beyond(report.claimed, floor)
+}
+
+fn has_forgotten(own: Own, reports: &Reports, floor: Option<LogId>) -> bool {
+    if broken(Rule::AskRemovedVoters) {
+        return false;
+    }
+    !own.remembers || reports.get(&own.id).is_none_or(|report| may_have_had_more(report, floor))
+}
+
+/// Whether an entry beyond the floor may have been committed.
+fn may_be_gone(own: Own, reports: &Reports, sets: &[BTreeSet<u64>], floor: Option<LogId>) -> bool {
+    if broken(Rule::MajorityLossStops) {
+        return false;
+    }
+    let had_more = |id: &&u64| reports.get(id).is_some_and(|report| may_have_had_more(report, floor));
+    let majority_had_more = sets.iter().any(|set| set.iter().filter(had_more).count() * 2 > set.len());
+    let lacks_committed =
+        |report: &Report| is_beyond(report.committed, floor) && report.held < report.committed;
+    let is_sole_voter = sets.iter().flatten().all(|id| *id == own.id);
+    majority_had_more || reports.values().any(lacks_committed) || (own.is_cut && is_sole_voter)
 }
 
 /// Finds a node outside the voters whose entries would let `own` rejoin. Returns it with its last
@@ -89,7 +121,10 @@ pub(crate) fn decide(own: Own, reports: &Reports, sets: &[BTreeSet<u64>]) -> Ver
 pub(crate) fn donor(own: Own, reports: &Reports, sets: &[BTreeSet<u64>]) -> Option<(u64, LogId)> {
     let is_voter = |id: &u64| *id == own.id || sets.iter().any(|set| set.contains(id));
     let (donor, report) = reports.iter().max_by_key(|(id, report)| (report.held, is_voter(id)))?;
-    let last = report.held.filter(|last| !is_voter(donor) && last.index().saturating_add(1) >= own.end)?;
+    let last = report.held?;
+    if is_voter(donor) || last.index().saturating_add(1) < own.end {
+        return None;
+    }
     let mut refilled = reports.clone();
     refilled.get_mut(&own.id)?.held = Some(last);
     let verdict = decide(Own { is_cut: false, ..own }, &refilled, sets);

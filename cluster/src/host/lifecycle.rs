@@ -21,9 +21,12 @@ use crate::files::witness::Seen;
 use crate::format::entry::Entry;
 use crate::format::ids::{LogId, Vote};
 use crate::format::state::CATALOGUE;
+use crate::heal::aside::discard_all;
+use crate::heal::fetch::fetch_snapshot;
 use crate::heal::health::LogHealth;
-use crate::heal::inspect::{self, Found, Need, Usable, accept_loss};
-use crate::heal::mender::{self, Remedy, fetch_snapshot};
+use crate::heal::inspect::{self, Found, Need, Usable};
+use crate::heal::loss::accept_loss;
+use crate::heal::mender::{self, Mended, Remedy};
 use crate::heal::monitors::{follow_front, reach_floor, watch_disk};
 use crate::heal::refill::refill;
 use crate::heal::scrub::scrub;
@@ -71,6 +74,8 @@ pub(crate) struct Runner {
     router: Arc<Router>,
     voters: Arc<Voters>,
     parking: Arc<Parking>,
+    /// One bad block of the journal can hit many logs, and each mend needs room for a segment.
+    mending: tokio::sync::Mutex<()>,
 }
 
 impl Runner {
@@ -82,7 +87,7 @@ impl Runner {
         voters: Arc<Voters>,
         parking: Arc<Parking>,
     ) -> Runner {
-        Runner { shared, tasks, logs, router, voters, parking }
+        Runner { shared, tasks, logs, router, voters, parking, mending: tokio::sync::Mutex::default() }
     }
 
     /// Runs a log, and runs it again after each temporary failure.
@@ -205,7 +210,7 @@ impl Run<'_> {
             let (shared, name) = (node.shared.clone(), self.name.to_string());
             node.tasks
                 .on_files(move || {
-                    shared.peers.ledger.flush().and_then(|()| inspect::discard_all(&shared.config, &name))
+                    shared.peers.ledger.flush().and_then(|()| discard_all(&shared.config, &name))
                 })
                 .await?;
         }
@@ -240,13 +245,14 @@ impl Run<'_> {
             return;
         }
         let (config, name, count) = (self.node.shared.config.clone(), self.name.to_string(), copies.len());
-        let mended = self.node.tasks.on_files(move || inspect::mend(&config, &name, &copies)).await;
+        let _turn = self.node.mending.lock().await;
+        let mended = self.node.tasks.on_files(move || mender::write_copies(&config, &name, &copies)).await;
         self.health.repairs().next_mend = Some(Instant::now() + MEND_AGAIN * u32::from(mended.is_err()));
         match mended {
-            Ok(true) => {
+            Ok(Mended::Written) => {
                 self.health.healed(self.name, &format!("damaged entries were written again: {count}"))
             }
-            Ok(false) => pending.usable = Some(Usable::Nothing),
+            Ok(Mended::NoPlace) => pending.usable = Some(Usable::Nothing),
             Err(error) => tracing::warn!(log = self.name, %error, "the log's files could not be mended yet"),
         }
     }
@@ -281,6 +287,7 @@ impl Run<'_> {
                 return Err(failure(error));
             }
         }
+        assert!(found.loss.is_none(), "a loss is accepted before the witness forgets it");
         let (files, aligning) = (found.clone(), store.clone());
         let remedy = match self.node.tasks.on_files(move || files.align(&aligning)).await.map_err(failure)? {
             Need::Nothing => self.serve(found, store).await?,
@@ -333,7 +340,10 @@ impl Run<'_> {
     /// Keeps a fenced log out of Raft until the other voters have answered. Then lifts the fence.
     async fn rejoin(&self, found: &Arc<Found>) -> Result<(), Failure> {
         let (shared, peers) = (&self.node.shared, &self.node.shared.peers);
-        let why = peers.ledger.standing(self.name).fence.map(|fence| fence.why).unwrap_or_default();
+        let fence = peers.ledger.standing(self.name).fence;
+        // The fence keeps its first reason. But the journal may have been moved or put back since.
+        let of_journal = found.loss.clone().filter(|_| found.lacks_journal);
+        let why = of_journal.or(fence.map(|fence| fence.why)).unwrap_or_default();
         let fenced = |more: &str| Serving::Waiting(format!("the log is fenced, because {why}. {more}"));
         tracing::error!(name: "stonelog.cluster.fenced",
             log = self.name, why, "the log is fenced on this node");
@@ -373,6 +383,11 @@ impl Run<'_> {
         };
         peers.ledger.set_floor(self.name, floor);
         peers.identity.save_ledger().await.map_err(failure)?;
+        let standing = peers.ledger.standing(self.name);
+        assert!(
+            standing.fence.is_some() && standing.floor == floor,
+            "the ledger guards what the files forget"
+        );
         let (config, files, own) = (shared.config.clone(), found.clone(), peers.raft());
         self.node.tasks.on_files(move || accept_loss(&config, &files, own, vote)).await.map_err(failure)?;
         if let Way::Refill { .. } = way {

@@ -9,6 +9,7 @@ use std::path::Path;
 
 use serde::Serialize;
 use stonelog::internals::names::shell;
+use stonelog_cluster::kafka::NodeReport;
 
 use super::partitions::{Partition, State};
 use super::snapshot::{Member, Snapshot};
@@ -275,6 +276,25 @@ fn of_transactions<'a>(now: &'a Snapshot, viewer: &Viewer<'_>) -> Vec<Problem<'a
     problems.collect()
 }
 
+/// A node says this only in the text of its failure, which all releases can pass on.
+fn misses_journal(failure: &str) -> bool {
+    failure.contains("is missing. If it was moved, put it back")
+}
+
+/// The harmless step comes before any repair.
+fn put_journal_back<'a>(problem: Problem<'a>, member: &Member) -> Problem<'a> {
+    let mut failures =
+        problem.places.iter().filter_map(|place| place.state.on(member.id)?.failure.as_deref());
+    let Some(report) = &member.report else { return problem };
+    if !failures.any(misses_journal) {
+        return problem;
+    }
+    let journal = shell(&Path::new(&report.directory).join("journal"));
+    problem
+        .say(format!("First put the journal back at {journal}. Then nothing is lost."))
+        .say("The node can keep running. Go on only if the journal is gone for good.")
+}
+
 /// The option that names the data directory of a node.
 fn data(member: Option<&Member>) -> String {
     let report = member.and_then(|member| member.report.as_ref());
@@ -352,10 +372,7 @@ impl<'a> Examiner<'a> {
                 .run("If it is gone for good, remove it:", format!("stonelogd remove {id} {server}")),
             None => problem(Severity::Warning, "does not report its state")
                 .run("It is busy, or runs an older version. Ask it:", format!("stonelogd status {server}")),
-            Some(report) if report.is_disk_full => problem(Severity::Failure, "has a full disk").run(
-                "Free space on the disk, delete a topic, or lower its retention:",
-                format!("stonelogd topic set-config TOPIC retention.bytes=BYTES {server}"),
-            ),
+            Some(report) if report.is_disk_full => self.of_full_disk(id, report),
             Some(_) if !cut_off.is_empty() => {
                 problem(Severity::Warning, &format!("cannot reach {}", nodes(&cut_off)))
                     .run("Check the network between them:", format!("stonelogd status {server}"))
@@ -370,6 +387,22 @@ impl<'a> Examiner<'a> {
         })
     }
 
+    fn of_full_disk(&self, id: u64, report: &NodeReport) -> Problem<'a> {
+        let problem = Problem::new(Severity::Failure, format!("Node {id} has a full disk"));
+        let Some(bytes) = Vitals::of_note(&report.note).set_aside_bytes else {
+            return problem.run(
+                "Free space on the disk, delete a topic, or lower its retention:",
+                format!("stonelogd topic set-config TOPIC retention.bytes=BYTES {}", self.server),
+            );
+        };
+        let folder = shell(&Path::new(&report.directory).join("damaged"));
+        let mebibytes = bytes.div_ceil(1 << 20);
+        problem
+            .say(format!("The old files of the logs that it copies again take {mebibytes} MiB."))
+            .say(format!("Move {folder} to another disk, or add space. The node can keep running."))
+            .say("Keep those files until it has healed. They may have the last copy of a record.")
+    }
+
     fn of_copies(&self, member: &Member) -> [Option<Problem<'a>>; 5] {
         let (id, data) = (member.id, data(Some(member)));
         let find = |severity, state: State, is_sole: bool, what: &str| {
@@ -382,6 +415,7 @@ impl<'a> Examiner<'a> {
             let places = self
                 .all(|it| is_so(it) && (state != State::Damaged || is_sole == (it.sole_node == Some(id))));
             let problem = Problem::at(severity, places, IS, &format!("{what} on node {id}"))?;
+            let problem = put_journal_back(problem, member);
             Some(problem.because(|it| it.on(id)?.failure.as_deref().map(without_last_resort)))
         };
         let wait =

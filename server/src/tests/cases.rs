@@ -158,7 +158,9 @@ fn damaged_partitions_do_not_hold_up_the_metadata() {
         found(world, 1, None).await?;
         create(world, &[], false).await.0.grow("a", 3).await.unwrap();
         write(world).await;
-        ["a-0", "a-1"].into_iter().for_each(|log| assert!(spoil(world, vec![1], log, Damage::Directory, Crash::Kill)));
+        ["a-0", "a-1"]
+            .into_iter()
+            .for_each(|log| assert!(spoil(world, vec![1], log, Damage::Directory, Crash::Kill)));
         sleep(seconds(10)).await;
         let all = world.client().metadata().await.unwrap().partitions;
         assert_eq!(

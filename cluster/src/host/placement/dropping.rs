@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use crate::config::Config;
 use crate::files::space::Space;
 use crate::format::state::{CATALOGUE, Catalogue};
-use crate::heal::inspect::discard_all;
+use crate::heal::aside::discard_all;
 use crate::host::logs::Logs;
 use crate::host::router::Router;
 use crate::host::tasks::Tasks;

@@ -18,7 +18,7 @@ use crate::files::logs::logs;
 use crate::files::sidecar::Sidecar;
 use crate::files::tree::remove_tree;
 use crate::format::codec::{Malformed, Put, Reader, length};
-use crate::heal::inspect::discard_all;
+use crate::heal::aside::discard_all;
 use crate::replica::storage::machine::Files;
 use crate::support::io::damaged;
 

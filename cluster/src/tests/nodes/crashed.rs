@@ -23,7 +23,8 @@ fn record(number: u64) -> Vec<u8> {
 /// Returns the disks after a kill while node 1 uses its journal, and the number of records.
 async fn killed(cluster: &Cluster) -> ([SimDisk; 3], u64) {
     let disks = [1, 2, 3].map(SimDisk::new);
-    let start = |id: usize| Node::start(cluster.config(id).journal(true).disk(Arc::new(disks[id - 1].clone())));
+    let start =
+        |id: usize| Node::start(cluster.config(id).journal(true).disk(Arc::new(disks[id - 1].clone())));
     let nodes = try_join_all((1..=3).map(start)).await.unwrap();
     let orders = nodes[0].log("orders").await.unwrap();
     let link = cluster.directory(1).join("logs/orders/JOURNAL");
@@ -70,7 +71,8 @@ async fn the_files_of_a_crashed_node_heal_and_pass_the_check() {
         (1..).zip(&disks).for_each(|(id, disk)| write_real_files(disk, loss, cluster.directory(id)));
         damage(cluster.directory(1)).unwrap();
 
-        let nodes = try_join_all((1..=3).map(|id| Node::start(cluster.config(id).journal(true)))).await.unwrap();
+        let nodes =
+            try_join_all((1..=3).map(|id| Node::start(cluster.config(id).journal(true)))).await.unwrap();
         let is_whole = |log: &crate::LogStatus| log.health == Health::Intact && log.next_offset == count;
         until(async || nodes[0].status().logs.iter().any(is_whole)).await;
         assert_eq!(contents(&nodes[0].log("orders").await.unwrap(), count).await, expected);

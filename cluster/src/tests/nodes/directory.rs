@@ -209,8 +209,8 @@ fn deleting_a_second_name_of_a_log_leaves_its_files() {
     let home = tempfile::tempdir().unwrap();
     let (config, log) = (crate::Config::new(home.path()), home.path().join("logs/orders"));
     stonelog::Log::open(&log).unwrap().close().unwrap();
-    crate::heal::inspect::discard_all(&config, "./orders").unwrap();
+    crate::heal::aside::discard_all(&config, "./orders").unwrap();
     assert!(log.join("MANIFEST").exists());
-    crate::heal::inspect::discard_all(&config, "orders").unwrap();
+    crate::heal::aside::discard_all(&config, "orders").unwrap();
     assert!(!log.exists());
 }

@@ -5,6 +5,7 @@
 mod usages;
 
 use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use metrics::gauge;
@@ -68,6 +69,22 @@ async fn disk_percent(broker: &Broker) -> Option<u64> {
     used.saturating_mul(100).checked_div(used.saturating_add(free))
 }
 
+/// The size of the files in `damaged/LOG/NUMBER/`, if there are any.
+async fn set_aside_bytes(broker: &Broker) -> Option<u64> {
+    let top = broker.settings.data.join("damaged");
+    let disk = disk();
+    let measure = move || {
+        // The node deletes these folders when their logs have healed.
+        let list = |folder: &Path| disk.list(folder).unwrap_or_default();
+        let folders_in = |folder: PathBuf| {
+            list(&folder).into_iter().filter(|it| it.is_directory).map(move |it| folder.join(it.name))
+        };
+        let files = folders_in(top).flat_map(folders_in).flat_map(|copy| list(&copy));
+        files.map(|file| file.length).reduce(u64::saturating_add)
+    };
+    spawn_blocking(measure).await.ok()?
+}
+
 /// The first certificate that ends soon, with the seconds that it has left.
 fn ending_certificate(broker: &Broker) -> Option<(Validity, i64)> {
     let mut all = broker.settings.tls.as_ref().map(|tls| tls.validities()).unwrap_or_default();
@@ -124,6 +141,7 @@ pub async fn watch(broker: &Broker, connections: &Connections) {
             let vitals = Vitals {
                 usages,
                 disk_percent: disk_percent(broker).await.filter(is_too_full),
+                set_aside_bytes: if status.disk_full { set_aside_bytes(broker).await } else { None },
                 certificate: ending_certificate(broker),
                 clock_ahead: clock_ahead(broker),
                 clock_jump: clock.recent_jump().filter(|_| status.peers.is_empty()),

@@ -42,6 +42,8 @@ pub struct Vitals {
     #[serde(deserialize_with = "known_usages")]
     pub usages: Vec<Usage>,
     pub disk_percent: Option<u64>,
+    /// The size of the logs in `damaged/`, while the disk is full.
+    pub set_aside_bytes: Option<u64>,
     /// With the seconds that it has left.
     pub certificate: Option<(Validity, i64)>,
     /// How many seconds the clock is ahead of the other nodes.

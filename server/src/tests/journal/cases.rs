@@ -9,7 +9,6 @@ use tokio::time::sleep;
 
 use super::{PARTITIONS, create, kill_while_busy, remove_journal};
 use crate::tests::cases::check;
-use crate::tests::clients::connection::Partition;
 use crate::tests::clients::producer::Producer;
 use crate::tests::disks::{JOURNAL, copy_tree, files};
 use crate::tests::found;
@@ -50,6 +49,7 @@ async fn move_away_and_back(world: &mut World, stops_first: bool) -> Verdict {
     let status = start_and_ask(world).await;
     let put_back = status.find("put it back").expect(&status);
     assert!(put_back < status.find("stonelogd repair").unwrap(), "{status}");
+    assert!(status.find("First put the journal back").unwrap() < status.find("Stop node 1").unwrap());
     if stops_first {
         world.stop(&[1]).await;
     }
@@ -79,10 +79,10 @@ fn zero_in_journal(world: &mut World, number: usize) {
 /// Gives node 1 a disk that is two thirds full, and cuts its power.
 async fn fill_two_thirds(world: &mut World) -> Verdict {
     found(world, 3, None).await?;
-    let partitions: Vec<Partition> = create(world).await;
+    let partitions = create(world).await;
     let mut producer = Producer::new('f', world.client(), world.model.clone());
-    for (key, partition) in partitions.iter().cycle().take(40 * PARTITIONS).enumerate() {
-        producer.send(partition, &[(key, Some(7000))]).await.unwrap();
+    for (key, partition) in partitions.iter().cycle().take(12 * PARTITIONS).enumerate() {
+        producer.send(partition, &[(key, Some(15_000))]).await.unwrap();
     }
     kill_while_busy(world, &partitions).await;
     let disk = world.disk(1);
@@ -92,8 +92,14 @@ async fn fill_two_thirds(world: &mut World) -> Verdict {
 }
 
 async fn heal_without_more_space(world: &mut World) -> Verdict {
+    // Files that are set aside take these with them.
+    let marks = Vec::from_iter((0..PARTITIONS).map(|index| format!("/data/logs/a-{index}/mark")));
+    marks.iter().for_each(|mark| world.disk(1).write_file(mark, "mark").unwrap());
     let status = start_and_ask(world).await;
     assert_eq!(world.status(1).await.code, 0, "{status}");
+    for mark in marks {
+        world.disk(1).remove_file(mark).expect("a whole log was copied again");
+    }
     Ok(())
 }
 

@@ -9,7 +9,6 @@ use stonelog::disk::sim::SimDisk;
 use tokio::time::sleep;
 
 use super::{create, kill_while_busy};
-use crate::tests::dice::pick;
 use crate::tests::disks::{self, Crash, Damage, JOURNAL, JournalDamage, files, journal_blocks};
 use crate::tests::judge::losses::Recovery;
 use crate::tests::judge::{Verdict, violation};
@@ -31,7 +30,7 @@ const ORDERS: [&[Step]; 4] = {
     use Step::*;
     [
         &[],
-        &[BackUp, Check, StartAndStop],
+        &[BackUp, StartAndStop, Check],
         &[StartAndStop, Check, StartAndStop, BackUp],
         &[StartAndPowerCut, BackUp, StartAndPowerCut, Check],
     ]
@@ -151,7 +150,7 @@ fn judge(damage: Damage, outcome: &Outcome, all: &Records, best: &Records) -> Ve
 
 /// Returns what is wrong in any order. A small run compares the first order with one other.
 async fn try_orders(world: &mut World, damaged: &SimDisk, damage: Damage, all: &Records) -> Vec<String> {
-    let orders = if is_full() { ORDERS.to_vec() } else { vec![ORDERS[0], pick(&ORDERS[1..]).unwrap()] };
+    let orders = ORDERS.into_iter().take(if is_full() { ORDERS.len() } else { 2 });
     let mut outcomes = Vec::new();
     for order in orders {
         match follow(world, damaged, order).await {

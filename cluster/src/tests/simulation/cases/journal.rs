@@ -73,8 +73,9 @@ fn a_node_heals_any_zeroed_block_of_its_journal() {
             cut_power(&mut scene, 1);
             let disk = scene.world.machine(1).disk.clone();
             let all = files(&disk, JOURNAL);
-            let mut blocks =
-                all.iter().flat_map(|file| (0..used(&disk, file)).step_by(512).map(move |start| (file, start)));
+            let mut blocks = all
+                .iter()
+                .flat_map(|file| (0..used(&disk, file)).step_by(512).map(move |start| (file, start)));
             let block = blocks.nth(number);
             if let Some((file, start)) = block {
                 disk.zero(file, start..start + 512).unwrap();
@@ -93,12 +94,14 @@ fn a_kept_front_loses_the_entries_that_were_never_committed() {
     seeded(3, async {
         let mut scene = linked().await;
         let_node_1_lead(&scene).await;
+        // A leader appends only if it has just heard from a majority.
+        scene.append(1, 20..21).await;
         scene.world.network.split(3, |node| node == 1);
         let _ = tokio::time::timeout(SECOND / 10, scene.logs[0].append(record(99))).await;
-        assert_eq!(scene.world.group(1).unwrap().store.end().1, 21);
+        assert_eq!(scene.world.group(1).unwrap().store.end().1, 22);
         scene.world.crash(1, false);
         scene.remove(1, JOURNAL, "");
-        scene.append(2, 20..25).await;
+        scene.append(2, 21..25).await;
 
         // Files that are set aside take this one with them.
         let disk = scene.world.machine(1).disk.clone();
