@@ -11,13 +11,21 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use stonelog::Journal;
 use stonelog::disk::{Disk, OpenMode, retry_interrupted, sync_dir, sync_file};
+use tokio::time::Instant;
 
 use crate::support::io::Io;
 use crate::support::rules::{Rule, broken};
 
 /// The pause between two checks of the disk.
 const PAUSE: Duration = Duration::from_millis(200);
+/// The pause while the disk is nearly full. Within the usual one, fast producers could fill the free reserve.
+const SHORT_PAUSE: Duration = Duration::from_millis(20);
+/// A disk is nearly full if it has less than this many reserves free.
+const NEARLY_FULL: u64 = 4;
+/// The journal gives up its space at most this often, because that costs each busy log a sync.
+const SHRINK_PAUSE: Duration = Duration::from_secs(5);
 
 /// The reserved space of one node.
 #[derive(Debug)]
@@ -30,6 +38,9 @@ pub(crate) struct Space {
     held: AtomicBool,
     full: AtomicBool,
     low: AtomicBool,
+    nearly_full: AtomicBool,
+    /// When the journal has last given up its space.
+    shrunk: tokio::sync::Mutex<Option<Instant>>,
     /// One pass of compaction at a time may count on the free space, and use the memory for its keys.
     pub(crate) passes: tokio::sync::Mutex<()>,
 }
@@ -45,6 +56,8 @@ impl Space {
             held,
             full: AtomicBool::new(false),
             low: AtomicBool::new(false),
+            nearly_full: AtomicBool::new(false),
+            shrunk: tokio::sync::Mutex::default(),
             passes: tokio::sync::Mutex::default(),
         };
         let length =
@@ -78,6 +91,18 @@ impl Space {
         let reserves = self.bytes.saturating_mul(2 - u64::from(self.held.load(Ordering::Relaxed)));
         let wanted = bytes.saturating_add(bytes / 8).saturating_add(reserves).saturating_add(self.bytes / 4);
         wanted.saturating_sub(free.unwrap_or(u64::MAX))
+    }
+
+    /// Frees the space of the journal's records, which are only copies.
+    pub(crate) async fn shrink(&self, journal: Journal) {
+        let mut shrunk = self.shrunk.lock().await;
+        if shrunk.is_some_and(|time| time.elapsed() < SHRINK_PAUSE) {
+            return;
+        }
+        if let Err(error) = Io::of(self.disk()).run(move || journal.shrink().map_err(io::Error::from)).await {
+            tracing::debug!(%error, "the journal could not give up its space");
+        }
+        *shrunk = Some(Instant::now());
     }
 
     /// About how much the node can write, and still take records. Blocks.
@@ -133,6 +158,7 @@ impl Space {
         let wanted = if self.is_full() { self.bytes.saturating_add(self.bytes / 4) } else { self.bytes };
         self.low.store(!held && free < self.bytes / 2, Ordering::Relaxed);
         self.set_full(!held || free < wanted);
+        self.nearly_full.store(free < self.bytes.saturating_mul(NEARLY_FULL), Ordering::Relaxed);
     }
 
     fn take(&self) -> io::Result<()> {
@@ -178,7 +204,8 @@ fn is_full_disk(error: &io::Error) -> bool {
 /// Checks the disk regularly.
 pub(crate) async fn watch(space: Arc<Space>, io: Io) {
     loop {
-        tokio::time::sleep(PAUSE).await;
+        let may_fill_soon = space.nearly_full.load(Ordering::Relaxed) && !space.is_full();
+        tokio::time::sleep(if may_fill_soon { SHORT_PAUSE } else { PAUSE }).await;
         let space = space.clone();
         let looked = io.run(move || {
             space.look();

@@ -154,14 +154,14 @@ class Healing(SmallDisk):
 
 
 class Compaction(SmallDisk):
-    def fill(self, partitions):
-        """Writes small values of ten keys, until the disk takes no more."""
+    def fill(self, size):
+        """Writes values of ten keys, until the disk takes no more."""
         producer = Producer(self.cluster.config({"retries": 0, "linger.ms": 0, "batch.size": 25_000}))
         errors = []
         while not any(errors):
             for key in range(10):
-                fields = {"partition": key % partitions, "on_delivery": lambda error, _: errors.append(error)}
-                producer.produce("t", os.urandom(4000), b"%d" % key, **fields)
+                fields = {"partition": key % 2, "on_delivery": lambda error, _: errors.append(error)}
+                producer.produce("t", os.urandom(size), b"%d" % key, **fields)
             self.assertEqual(producer.flush(PATIENCE), 0)
 
     def resume(self):
@@ -169,15 +169,21 @@ class Compaction(SmallDisk):
         admin, topic = self.cluster.admin(), ConfigResource("topic", "t", incremental_configs=[lag])
         until("the lag ends", lambda: not refusal(admin.incremental_alter_configs([topic])[topic]))
 
-    def test_the_room_that_a_pass_asks_for_is_enough(self):
+    def check_asks_for_enough(self, size):
         self.mount(50 * MIB)
         self.cluster.start(1)
         self.cluster.create("t", 2, **{"cleanup.policy": "compact", "min.compaction.lag.ms": "3600000"})
-        self.fill(2)
+        self.fill(size)
         self.resume()
         asked = int(self.until_status_says(r"Free (\d+) MiB|compacted below")[1] or 0)
-        self.assertLessEqual(asked, 6)
+        self.assertLess(sum(path.stat().st_size for path in self.data.glob("journal/*")), MIB)
         self.resize((50 + asked) * MIB)
         until("old values are gone", lambda: shutil.disk_usage(self.data).used < 28 * MIB)
         self.until_whole()
         self.assertEqual(self.cluster.produce("t", [b"next"], key=b"0"), [None])
+
+    def test_a_pass_asks_for_enough_room_after_small_values(self):
+        self.check_asks_for_enough(4000)
+
+    def test_a_pass_asks_for_enough_room_for_large_survivors(self):
+        self.check_asks_for_enough(400_000)

@@ -45,6 +45,17 @@ const BACKOFF: u32 = 10;
 /// A pass looks this often whether its log still has a majority.
 const LOOK: Duration = Duration::from_secs(1);
 const NO_MAJORITY: Activity = Activity::Waits("the log has no majority");
+/// A pass asks for this much more than it lacks, because the journal and the small logs grow meanwhile.
+const SPARE_BYTES: u64 = 1 << 20;
+
+/// How far an attempt at a pass has come.
+#[derive(Default)]
+struct Attempt {
+    /// When its work began.
+    begun: Option<Instant>,
+    /// The size of its survivors, if the disk had no room for them.
+    lacks_room_for: Option<u64>,
+}
 
 #[derive(Debug, Clone)]
 pub(crate) struct Compactor {
@@ -71,8 +82,8 @@ impl From<io::Error> for Activity {
 impl Compactor {
     /// Runs a pass, if one is due.
     pub(crate) async fn tend(self) {
-        let mut begun = None;
-        let activity = match self.compact(&mut begun).await {
+        let mut attempt = Attempt::default();
+        let activity = match self.compact(&mut attempt).await {
             Ok(()) => Activity::Waits("the last pass has just ended"),
             Err(activity) => activity,
         };
@@ -81,7 +92,17 @@ impl Compactor {
             if !matches!(before, Activity::Blocked(_)) {
                 tracing::warn!(name: "stonelog.cluster.compaction_blocked", why, "compaction waits");
             }
-            sleep(begun.map_or(Duration::ZERO, |begun: Instant| begun.elapsed() * BACKOFF)).await;
+            self.back_off(attempt).await;
+        }
+    }
+
+    /// Ends early when the room is there, because producers may soon take it.
+    async fn back_off(&self, attempt: Attempt) {
+        let pause = attempt.begun.map_or(Duration::ZERO, |begun| begun.elapsed() * BACKOFF);
+        let Some(bytes) = attempt.lacks_room_for else { return sleep(pause).await };
+        let end = Instant::now() + pause;
+        while Instant::now() < end && self.missing_for(bytes).await.is_ok_and(|missing| missing > 0) {
+            sleep(pause.min(LOOK / 5)).await;
         }
     }
 
@@ -166,8 +187,7 @@ impl Compactor {
         }
     }
 
-    /// Sets `begun` when the work begins.
-    async fn compact(&self, begun: &mut Option<Instant>) -> Result<(), Activity> {
+    async fn compact(&self, attempt: &mut Attempt) -> Result<(), Activity> {
         if let (Due::Nothing(why), ..) = self.look().await? {
             return Err(Activity::Waits(why));
         }
@@ -182,13 +202,13 @@ impl Compactor {
             }
         };
         let mut pass = self.plan().await?;
-        let (started, term) = (*begun.insert(Instant::now()), self.term()?);
-        self.check_room(pass.needs()).await?;
+        let (started, term) = (*attempt.begun.insert(Instant::now()), self.term()?);
         while !pass.is_mapped() {
             self.show_attempt(Activity::Runs(pass.percent()));
             (pass, _) = self.step(pass, |pass, store, now| pass.map(store, now)).await?;
         }
-        self.check_room(pass.needs()).await?;
+        // Only now is the size of the new survivors known. An earlier check would ask for too little.
+        self.check_room(pass.needs(), attempt).await?;
         let mut copying = pin!(self.copy(pass, term));
         loop {
             match timeout(LOOK, &mut copying).await {
@@ -275,16 +295,30 @@ impl Compactor {
         }
     }
 
-    async fn check_room(&self, bytes: u64) -> Result<(), Activity> {
+    async fn missing_for(&self, bytes: u64) -> io::Result<u64> {
         let space = self.space.clone();
-        match self.store.io.run(move || Ok(space.missing_for(bytes))).await? {
-            0 => Ok(()),
-            _ if broken(Rule::RoomForCopy) => Ok(()),
-            missing => Err(Activity::Blocked(format!(
-                "the disk has no room for a second copy of the survivors. Free {} MiB",
-                missing.div_ceil(1 << 20)
-            ))),
+        self.store.io.run(move || Ok(space.missing_for(bytes))).await
+    }
+
+    async fn check_room(&self, bytes: u64, attempt: &mut Attempt) -> Result<(), Activity> {
+        if broken(Rule::RoomForCopy) {
+            return Ok(());
         }
+        let mut missing = self.missing_for(bytes).await?;
+        if missing > 0
+            && let Some(journal) = self.config.journal.get()
+        {
+            self.space.shrink(journal.clone()).await;
+            missing = self.missing_for(bytes).await?;
+        }
+        if missing == 0 {
+            return Ok(());
+        }
+        attempt.lacks_room_for = Some(bytes);
+        let mebibytes = missing.saturating_add(SPARE_BYTES).div_ceil(1 << 20);
+        Err(Activity::Blocked(format!(
+            "the disk has no room for a second copy of the survivors. Free {mebibytes} MiB"
+        )))
     }
 
     async fn propose(&self, mut proposed: Proposed, term: u64) -> Result<(), Activity> {

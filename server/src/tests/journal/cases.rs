@@ -7,8 +7,9 @@ use std::path::Path;
 use stonelog::disk::sim::Loss;
 use tokio::time::sleep;
 
-use super::{PARTITIONS, create, kill_while_busy, remove_journal};
+use super::{PARTITIONS, create, fill_journal, kill_while_busy, only_in_journal, remove_journal};
 use crate::tests::cases::check;
+use crate::tests::clients::admin::Cleanup;
 use crate::tests::clients::producer::Producer;
 use crate::tests::disks::{JOURNAL, copy_tree, files};
 use crate::tests::found;
@@ -137,4 +138,24 @@ fn status_says_when_old_files_are_in_the_way() {
         Ok(())
     }
     check("Move /data/damaged to another disk", |world| Box::pin(story(world)));
+}
+
+#[test]
+fn the_journal_gives_up_its_space_before_a_pass_asks_for_more() {
+    async fn story(world: &mut World) -> Verdict {
+        found(world, 1, None).await?;
+        let partitions = create(world).await;
+        fill_journal(world, &partitions).await;
+        let disk = world.disk(1);
+        disk.set_capacity(Some(disk.used_bytes() + (40 << 10)));
+        let compact = Cleanup { compacts: true, ..Cleanup::default() };
+        world.model.borrow_mut().allow("a", compact);
+        let mut client = world.client();
+        client.metadata().await.unwrap();
+        client.configure("a", compact).await.unwrap();
+        sleep(seconds(4)).await;
+        assert_eq!(only_in_journal(&disk), 0);
+        Ok(())
+    }
+    check("the end", |world| Box::pin(story(world)));
 }

@@ -47,15 +47,20 @@ fn only_in_journal(disk: &SimDisk) -> usize {
     all - intact(&disk, "/data").len()
 }
 
-/// Writes until node 1 needs its journal for several records of each partition, and kills it then.
 async fn kill_while_busy(world: &mut World, partitions: &[Partition]) {
+    fill_journal(world, partitions).await;
+    world.crash(1, false);
+}
+
+/// Writes until node 1 needs its journal for several records of each partition.
+async fn fill_journal(world: &World, partitions: &[Partition]) {
     let mut producer = Producer::new('j', world.client(), world.model.clone());
     for key in 0..200 {
         for partition in partitions {
             producer.send(partition, &[(key, Some(VALUE_BYTES))]).await.unwrap();
         }
         if key >= 4 && only_in_journal(&world.disk(1)) >= 3 * partitions.len() {
-            return world.crash(1, false);
+            return;
         }
     }
     panic!("the partitions share no commits");

@@ -113,7 +113,8 @@ async fn follow(world: &mut World, damaged: &SimDisk, order: &'static [Step]) ->
 
 fn is_named(repair: &Recovery, log: &str, offset: i64) -> bool {
     repair.partitions.get(log).is_some_and(|named| {
-        named.offsets.iter().any(|lost| lost.contains(&offset)) || named.from.is_some_and(|from| from <= offset)
+        named.offsets.iter().any(|lost| lost.contains(&offset))
+            || named.from.is_some_and(|from| from <= offset)
     })
 }
 
