@@ -126,12 +126,15 @@ fn status_says_when_old_files_are_in_the_way() {
     async fn story(world: &mut World) -> Verdict {
         fill_two_thirds(world).await?;
         let disk = world.disk(1);
-        disk.set_capacity(Some(disk.used_bytes() + (200 << 10)));
+        let used = disk.used_bytes();
+        disk.set_capacity(Some(used + (200 << 10)));
         (0..PARTITIONS).for_each(|index| disk.remove_file(format!("/data/logs/a-{index}/MANIFEST")).unwrap());
         let status = start_and_ask(world).await;
         assert!(status.contains("has a full disk") && !status.contains("delete a topic"), "{status}");
 
         files(&disk, Path::new("/data/damaged")).iter().for_each(|file| disk.remove_file(file).unwrap());
+        // The reserve of a simulated node is smaller than one message from its leader.
+        disk.set_capacity(Some(used / 2 * 3));
         sleep(seconds(15)).await;
         let status = world.status(1).await;
         assert_eq!(status.code, 0, "{}", status.output);
