@@ -59,8 +59,16 @@ class Healing(SmallDisk):
             self.assertEqual(self.producer.flush(PATIENCE), 0)
 
     def find(self, folder, value):
-        places = ((path, path.read_bytes().find(value)) for path in self.data.glob(f"{folder}/*.store"))
-        return next((place for place in places if place[1] >= 0), None)
+        for path in self.data.glob(f"{folder}/*.store"):
+            with open(path, "rb") as file:
+                # The newest records are near the end.
+                start = file.seek(max(0, path.stat().st_size - 6 * MIB))
+                if (position := file.read().find(value)) >= 0:
+                    return path, start + position
+        return None
+
+    def find_newest(self, partition):
+        return self.find(f"logs/t-{partition}", self.sent[partition][-1])
 
     def zero(self, path, position, length):
         with open(path, "r+b") as file:
@@ -68,23 +76,25 @@ class Healing(SmallDisk):
             file.write(bytes(length))
 
     def cut_power(self):
-        """Kills node 1. Its stores then lose the last 30 records, which its journal has."""
+        """Kills node 1. Its stores then lose the last eight records, which its journal has."""
 
         def has_all():
-            self.send(1000, rounds=40)
-            self.until_whole()
+            for _ in range(9):
+                self.send(3000)
+                # A follower that lags makes large commits, which use no journal.
+                until("node 1 has the records", lambda: all(map(self.find_newest, PARTITIONS)))
             self.node.process.send_signal(signal.SIGSTOP)
             journal = b"".join(path.read_bytes() for path in self.data.glob("journal/*.store"))
-            if all(value in journal for values in self.sent for value in values[-31:]):
+            if all(value in journal for values in self.sent for value in values[-9:]):
                 return True
             return self.node.process.send_signal(signal.SIGCONT)
 
         until("the journal has the newest records", has_all)
         self.node.stop()
         for partition in PARTITIONS:
-            path, start = self.find(f"logs/t-{partition}", self.sent[partition][-30])
-            _, last = self.find(f"logs/t-{partition}", self.sent[partition][-1])
-            self.zero(path, start, last + 1000 - start)
+            path, start = self.find(f"logs/t-{partition}", self.sent[partition][-8])
+            _, last = self.find_newest(partition)
+            self.zero(path, start, last + 3000 - start)
 
     def crash_two_thirds_full(self):
         self.start(3)
@@ -113,7 +123,7 @@ class Healing(SmallDisk):
 
     def test_one_bad_block_of_the_journal_needs_no_second_copy(self):
         self.crash_two_thirds_full()
-        path, position = self.find("journal", self.sent[0][-20])
+        path, position = self.find("journal", self.sent[0][-7])
         self.zero(path, position // 4096 * 4096, 4096)
         self.check_heals_in_place()
 
@@ -124,7 +134,8 @@ class Healing(SmallDisk):
 
     def test_status_says_when_old_files_are_in_the_way(self):
         self.crash_two_thirds_full()
-        self.resize(shutil.disk_usage(self.data).used + 25 * MIB)
+        # No copy fits beside the old files. Without them, all fit, with the space that their stores reserve.
+        self.resize(shutil.disk_usage(self.data).used + 36 * MIB)
         for manifest in self.data.glob("logs/t-*/MANIFEST"):
             manifest.unlink()
         self.node.start()
@@ -146,7 +157,7 @@ class Healing(SmallDisk):
     def test_a_sole_node_serves_the_partitions_that_have_lost_nothing(self):
         self.start(1)
         self.cut_power()
-        self.zero(*self.find("journal", self.sent[0][-25]), 512)
+        self.zero(*self.find("journal", self.sent[0][-7]), 512)
         self.node.start()
         self.until_status_says("1 partition is damaged on node 1: t-0 ")
         self.check_records(PARTITIONS[1:])
