@@ -2,6 +2,7 @@
 
 use nodekit::ports;
 
+use std::cell::Cell;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
@@ -17,6 +18,10 @@ use stonelog_cluster::{Change, Config, Copies, Error, Health, Node, ReplicatedLo
 const PATIENCE: Duration = Duration::from_secs(60);
 
 const MOVES_WARNING: &str = "warning: these logs move, or have just moved";
+
+thread_local! {
+    static HAS_JOURNAL: Cell<bool> = const { Cell::new(false) };
+}
 
 fn disk() -> Arc<dyn Disk> {
     Arc::new(OsDisk)
@@ -105,7 +110,7 @@ impl Home {
 
     fn config(&self, name: &str, id: usize) -> Config {
         let config = Config::new(self.path(name)).id(id as u64).listen(&self.addresses[id - 1]);
-        config.timeout(PATIENCE).reserve_bytes(1 << 20)
+        config.timeout(PATIENCE).reserve_bytes(1 << 20).journal(HAS_JOURNAL.get())
     }
 
     async fn start_with(&self, change: impl Fn(Config) -> Config) -> Vec<Node> {
@@ -553,4 +558,15 @@ async fn the_report_of_start_alone_reaches_the_first_start() {
     let node = Node::start(home.config("n1", 1)).await.unwrap();
     assert!(tool::recovered(&node).unwrap().unwrap().is_new_cluster);
     node.shutdown().await.unwrap();
+}
+
+/// A journal is the default of `stonelogd`.
+#[test]
+fn the_tests_with_damage_also_pass_with_a_journal() {
+    HAS_JOURNAL.set(true);
+    a_merge_refuses_wrong_sources_and_passes_over_a_damaged_copy();
+    a_lost_log_begins_empty_and_can_get_the_files_of_a_survivor();
+    merged_shares_of_damaged_nodes_can_be_repaired();
+    the_only_copy_of_a_log_is_repaired_in_its_cluster();
+    without_the_catalogue_a_restore_names_each_log_that_may_have_been_deleted();
 }

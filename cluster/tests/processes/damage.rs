@@ -27,10 +27,21 @@ fn destroy(log: &Path, kind: usize) {
 
 #[test]
 fn damaged_nodes_heal_and_lose_nothing() {
-    let mut cluster = Cluster::start(
-        nodekit::ports::addresses(3),
-        Box::new(|_| Command::new(std::env::current_exe().unwrap())),
-    );
+    damage_and_heal(false);
+}
+
+#[test]
+fn damaged_nodes_with_a_journal_heal_and_lose_nothing() {
+    damage_and_heal(true);
+}
+
+fn damage_and_heal(has_journal: bool) {
+    let program = move |_| {
+        let mut command = Command::new(std::env::current_exe().unwrap());
+        command.envs(has_journal.then_some((crate::node::JOURNAL, "1")));
+        command
+    };
+    let mut cluster = Cluster::start(nodekit::ports::addresses(3), Box::new(program));
     let end = Instant::now() + duration();
     let mut rounds = 0;
     while rounds < 3 || Instant::now() < end {
@@ -42,6 +53,11 @@ fn damaged_nodes_heal_and_lose_nothing() {
         cluster.kill(holder);
         cluster.kill(damaged);
         destroy(&cluster.directory(damaged).join("logs").join(crate::node::LOG), rounds);
+        // A node that has lost its journal runs without one until its next start.
+        let journal = cluster.directory(damaged).join("journal");
+        if journal.exists() && rounds % 2 == 0 {
+            destroy(&journal, rounds / 2);
+        }
         cluster.spawn(damaged);
         cluster.spawn(behind);
         cluster.listen(between(1000, 2000));

@@ -13,6 +13,7 @@ use stonelog_cluster::{Config, Error, Health, Node, ReplicatedLog, Status};
 pub(crate) const LOG: &str = "orders";
 const CLIENTS: usize = 2;
 
+pub(crate) const JOURNAL: &str = "STONELOG_CLUSTER_JOURNAL";
 const ID: &str = "STONELOG_CLUSTER_NODE";
 const DIRECTORY: &str = "STONELOG_CLUSTER_DIRECTORY";
 const ADDRESSES: &str = "STONELOG_CLUSTER_ADDRESSES";
@@ -33,6 +34,28 @@ fn say(words: &str) {
     }
 }
 
+fn has_journal() -> bool {
+    std::env::var_os(JOURNAL).is_some()
+}
+
+async fn open(node: &Node, name: &str) -> ReplicatedLog {
+    loop {
+        match node.log(name).await {
+            Ok(log) => return log,
+            Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
+        }
+    }
+}
+
+/// A log uses the journal only beside another busy one.
+async fn keep_busy(log: ReplicatedLog) {
+    loop {
+        // The test kills nodes, and counts only the records of the first log.
+        let _ = log.append("record").await;
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
 pub(crate) fn main() {
     let Ok(id) = std::env::var(ID) else { return };
     let directory = std::env::var(DIRECTORY).unwrap();
@@ -40,6 +63,7 @@ pub(crate) fn main() {
     let addresses: Vec<&str> = addresses.split(',').collect();
     let id: usize = id.parse().unwrap();
     let config = Config::new(directory).id(id as u64).listen(addresses[id - 1]).peers(addresses).insecure();
+    let config = config.journal(has_journal());
     let (sender, commands) = tokio::sync::mpsc::unbounded_channel();
     std::thread::spawn(move || {
         for command in std::io::stdin().lines().map_while(Result::ok) {
@@ -58,12 +82,10 @@ pub(crate) fn main() {
 
 async fn run(config: Config, mut commands: tokio::sync::mpsc::UnboundedReceiver<String>) {
     let node = Node::start(config).await.unwrap();
-    let log = loop {
-        match node.log(LOG).await {
-            Ok(log) => break log,
-            Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
-        }
-    };
+    let log = open(&node, LOG).await;
+    if has_journal() {
+        tokio::spawn(keep_busy(open(&node, "second").await));
+    }
     say("ready");
     let stop = Arc::new(AtomicBool::new(false));
     let clients: Vec<_> =

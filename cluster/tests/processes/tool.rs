@@ -13,9 +13,14 @@ fn repair(directory: &Path, flags: &[&str]) -> (i32, String) {
 
 #[tokio::test]
 async fn the_tool_gives_up_only_the_damaged_record_and_can_undo_that() {
+    repair_and_undo(false).await;
+    repair_and_undo(true).await;
+}
+
+async fn repair_and_undo(has_journal: bool) {
     let home = tempfile::tempdir().unwrap();
     let (directory, record) = (home.path(), |offset: u64| format!("the record at offset {offset}"));
-    let node = Node::start(Config::new(directory)).await.unwrap();
+    let node = Node::start(Config::new(directory).journal(has_journal)).await.unwrap();
     let log = node.log("orders").await.unwrap();
     for offset in 0..5 {
         log.append(record(offset)).await.unwrap();
@@ -39,7 +44,7 @@ async fn the_tool_gives_up_only_the_damaged_record_and_can_undo_that() {
     assert_eq!(std::fs::read(&store).unwrap(), bytes);
     assert_eq!(repair(directory, &["--accept-loss", "--apply"]).0, 1);
 
-    let node = Node::start(Config::new(directory)).await.unwrap();
+    let node = Node::start(Config::new(directory).journal(has_journal)).await.unwrap();
     let log = node.existing_log("orders").await.unwrap();
     assert!(matches!(log.read_latest(2).await, Err(Error::Lost { .. })));
     assert_eq!(log.read(3).await.unwrap().bytes, record(3));

@@ -1,6 +1,5 @@
 """Starts servers on loopback, and has what all tests need from a client."""
 
-import glob
 import os
 import random
 import shutil
@@ -11,10 +10,12 @@ import tempfile
 import time
 import unittest
 import urllib.request
-from unittest import mock
+from pathlib import Path
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
+
+import journals
 
 STONELOGD = os.environ["STONELOGD"]
 # The time limit of everything that must succeed. It only prevents a hang.
@@ -62,18 +63,11 @@ def refusal(future):
         return error.args[0].name()
 
 
-def without_journal(test):
-    """For a test that damages a log after a kill, which the journal could undo. Running nodes keep theirs."""
-    return mock.patch.dict(os.environ, STONELOGD_JOURNAL="false")(test)
-
-
 def spoil(node, log, value):
-    """Overwrites a record of a stopped node."""
-    for path in glob.glob(f"{node.data}/logs/{log}/*.store"):
-        with open(path, "r+b") as store:
-            if (place := store.read().find(value)) >= 0:
-                store.seek(place)
-                return store.write(b"####")
+    """Overwrites a record of a stopped node, also in its journal."""
+    for store in sorted(Path(node.data, "logs", log).glob("*.store")):
+        if (place := store.read_bytes().find(value)) >= 0:
+            return journals.overwrite(node.data, store, place, b"####")
     raise AssertionError(f"{value} is not in {log}")
 
 
@@ -110,6 +104,10 @@ class Node:
             return self.get("/health")
 
         until(f"node {self.id} is healthy", is_healthy)
+
+    def rest(self):
+        """Until the journal has summed its logs up, damage to it leaves their ends in doubt."""
+        until("the journal has a summary", lambda: journals.is_summed_up(self.data))
 
     def stop(self, how=signal.SIGKILL):
         self.process.send_signal(how)

@@ -11,7 +11,8 @@ from confluent_kafka import Producer, TopicPartition
 
 from containers import REPOSITORY
 from guarded import Guarded, command
-from harness import PATIENCE, STONELOGD, Case, run, spoil, until, without_journal
+from harness import PATIENCE, STONELOGD, Case, run, spoil, until
+from journals import also_without_journal
 
 HOSTILE = "a\x1b[2J\x9b\n"
 
@@ -212,7 +213,7 @@ class Records(Commanding):
         self.ok("produce t --partition 1", input=b"new")
         self.assertEqual(sorted(follower.stdout.read().split()), [b"kept", b"new", b"too"])
 
-    @without_journal
+    @also_without_journal
     def test_consume_stops_at_damage(self):
         self.cluster.start(1)
         for value in b"first", b"spoilt", b"last":

@@ -19,6 +19,7 @@ import programs
 from differential.records import batch
 from differential.session import codes
 from harness import PATIENCE, STONELOGD, run, until
+from journals import also_without_journal, overwrite
 from processing import only_full
 from test_admin import DELETE, SET, AdminCase, new
 
@@ -66,7 +67,8 @@ class Compacted(AdminCase):
         stores = [it for it in stores if text in it.read_bytes()]
         self.assertTrue(stores)
         for store in stores:
-            store.write_bytes(store.read_bytes().replace(text, b"#" * len(text)))
+            for found in re.finditer(re.escape(text), store.read_bytes()):
+                overwrite(self.node.data, store, found.start(), b"#" * len(text))
 
     def test_each_client_goes_on_from_a_removed_offset(self):
         self.fill("t", **SOON), self.wait_for("t", LEFT)
@@ -143,6 +145,7 @@ class Compacted(AdminCase):
         self.assertEqual(self.admin.alter("plain", ("segment.ms", SET, "1000")), 0)
         self.wait_for("plain", LEFT)
 
+    @also_without_journal
     @only_full
     def test_a_topic_stays_compacted_after_a_restore_and_after_repairs(self):
         def goes_on(start):
@@ -156,19 +159,17 @@ class Compacted(AdminCase):
         tool = os.path.join(os.path.dirname(STONELOGD), "stonelog-cluster")
         dumped = programs.lines(run(tool, "dump", self.node.data, "table-0"))
         self.assertEqual([int(line.split()[0]) for line in dumped], LEFT)
-        # The journal would undo the damage after the kill below.
-        self.node.flags += ["--journal", "false"]
         shutil.rmtree(self.node.data), self.command("restore", backup), self.restart()
         self.assertEqual(self.cluster.values("table"), before)
         goes_on(21)
 
         # A repair turns the compaction of a partition off. The registry brings it back.
-        self.node.stop(), self.spoil("table-0", b"<c 4>")
+        self.node.rest(), self.node.stop(), self.spoil("table-0", b"<c 4>")
         self.command("repair", "--apply", "--accept-loss", "--next-offset", "table-0=42", code=1)
         self.restart(), goes_on(42)
 
+    @also_without_journal
     def test_a_topic_that_the_registry_has_lost_comes_back_compacted(self):
-        self.node.flags += ["--journal", "false"]
         self.node.stop(), self.restart()
         self.admin = self.connect(self.node)
         self.fill("table", **SOON), self.wait_for("table", LEFT)

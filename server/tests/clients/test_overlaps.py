@@ -11,7 +11,8 @@ from pathlib import Path
 
 from confluent_kafka import Producer
 
-from harness import PATIENCE, STONELOGD, Cluster, run, spoil, until, without_journal
+from harness import PATIENCE, STONELOGD, Cluster, run, spoil, until
+from journals import also_without_journal, overwrite
 from placing import Placing
 from processing import only_full
 from test_admin import SET, new
@@ -108,7 +109,7 @@ class Overlaps(Placing):
         trial.produce("t", numbers(10, 50))
         self.assertEqual([self.cluster.values("t"), trial.values("t")], [numbers(0, 10), numbers(0, 50)])
 
-    @without_journal
+    @also_without_journal
     def test_a_repair_after_a_pass_loses_only_one_entry(self):
         self.start(1, new("t"))
         node = self.nodes[1]
@@ -117,12 +118,11 @@ class Overlaps(Placing):
         until("a pass has ended", lambda: "compacted below 6000" in self.status())
         until("the old entries are deleted", Path(f"{node.data}/state/t-0.snapshot").exists)
         self.assertEqual(self.admin.alter("t", ("delete.retention.ms", SET, "1000")), 0)
+        node.rest()
         node.stop()
         stores = map(Path, glob.glob(f"{node.data}/logs/t-0/*.store"))
         store = max(store for store in stores if b"<5999>" in store.read_bytes())
-        with store.open("r+b") as file:
-            file.seek(store.read_bytes().rindex(b"<5999>"))
-            file.write(b"#" * 40)
+        overwrite(node.data, store, store.read_bytes().rindex(b"<5999>"), b"#" * 40)
         self.assertEqual(run(STONELOGD, "repair", "--data", node.data, "--apply", "--accept-loss").returncode, 1)
         node.start()
         node.wait()
@@ -131,13 +131,15 @@ class Overlaps(Placing):
         self.assertGreater(len(keys), 2500)
         self.assertEqual(keys, numbers(0, len(keys)))
 
-    @without_journal
+    @also_without_journal
     def test_the_advice_saves_a_partition_whose_copies_have_all_lost_their_end(self):
         self.start(4, new("t", lists=[(0, [1, 2, 3])]))
         self.write(numbers(0, 100))
         self.write([b"the last one"])
         until("all copies have it", lambda: re.search(r"t-0: offsets 0..101, lag: node . 0, node . 0", self.status()))
         copies = self.cluster.nodes[:3]
+        for node in copies:
+            node.rest()
         for how in signal.SIGSTOP, signal.SIGKILL:
             for node in copies:
                 node.process.send_signal(how)

@@ -23,7 +23,8 @@ from differential.records import unpack
 from differential.session import codes
 from differential.wire import Connection
 from guarded import Guarded, ask, call, command, sasl, topics_of
-from harness import PATIENCE, STONELOGD, address, run, spoil, until, without_journal
+from harness import PATIENCE, STONELOGD, address, run, spoil, until
+from journals import also_without_journal
 
 REFUSED = "a request is not allowed"
 OLDER, IGNORED = "the ACLs may be older", "the cluster has ACLs, but this node ignores them"
@@ -287,7 +288,6 @@ class Nodes(Guarded):
         self.assertNotIn(IGNORED, lax.messages())
         self.grant(rule("bob", READ, TOPIC, "t")), until("the node warns", lambda: IGNORED in lax.messages())
 
-    @without_journal
     def repair_a_lost_denial(self, *later):
         """Returns what the repair prints."""
         self.start(), self.cluster.create("shop-a"), self.cluster.create("shop-b")
@@ -299,11 +299,13 @@ class Nodes(Guarded):
         self.node.start(), self.node.wait()
         return repaired.stdout
 
+    @also_without_journal
     def test_a_repair_that_loses_the_last_change_says_so(self):
         self.assertIn("the ACLs", self.repair_a_lost_denial())
         self.assertIn("the ACLs", self.node.messages())
         self.assertEqual(topics_of(self.node, "bob"), {"shop-a", "shop-b"})
 
+    @also_without_journal
     def test_a_repair_loses_no_rule_that_a_later_change_has_seen(self):
         self.assertNotIn("the ACLs", self.repair_a_lost_denial(rule("bob", READ, TOPIC, "later")))
         self.assertEqual(topics_of(self.node, "bob"), {"shop-a", "later"})

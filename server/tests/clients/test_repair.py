@@ -18,7 +18,8 @@ import kafka
 from confluent_kafka import KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import NewTopic
 
-from harness import PATIENCE, STONELOGD, Case, run, until
+from harness import PATIENCE, STONELOGD, Case, run, spoil, until
+from journals import also_without_journal
 
 # An entry of these tests is smaller than this.
 ENTRY_BYTES = 8192
@@ -42,23 +43,16 @@ class OneNode(Case):
     def stores(self):
         return sorted(glob.glob(f"{self.node.data}/logs/orders-0/*.store"))
 
-    def spoil(self, value):
-        path = next(path for path in self.stores() if value in content(path))
-        with open(path, "r+b") as store:
-            store.seek(content(path).index(value))
-            store.write(b"######")
-
     def restart(self):
         self.node.start()
         self.node.wait()
 
+    @also_without_journal
     def test_clients_get_an_error_at_a_damaged_batch_and_pass_the_gaps(self):
         for value in (b"first one", b"second one", b"third one", b"fourth one"):
             self.cluster.produce("orders", [value])
         self.node.stop(signal.SIGTERM)
-        self.spoil(b"second one")
-        # The journal would undo the damage after the kill below.
-        self.node.flags += ["--journal", "false"]
+        spoil(self.node, "orders-0", b"second one")
         self.restart()
         consumer = self.cluster.consumer("early")
         consumer.assign([TopicPartition("orders", 0, 1)])
@@ -66,8 +60,9 @@ class OneNode(Case):
         consumer.close()
 
         self.cluster.produce("orders", [b"fifth one"])
+        self.node.rest()
         self.node.stop()
-        self.spoil(b"fifth one")
+        spoil(self.node, "orders-0", b"fifth one")
         self.assertEqual(run(*self.command("repair", "--apply", "--accept-loss")).returncode, 1)
         self.restart()
         kept, end = [b"first one", b"third one", b"fourth one"], 4 + 2**24

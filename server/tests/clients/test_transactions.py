@@ -14,7 +14,8 @@ from confluent_kafka import KafkaException, Producer, TopicPartition
 
 import programs
 from differential.wire import Connection
-from harness import PATIENCE, STONELOGD, Case, run, spoil, until, without_journal
+from harness import PATIENCE, STONELOGD, Case, run, spoil, until
+from journals import also_without_journal
 from processing import only_full
 
 
@@ -202,7 +203,7 @@ class OneNode(Transacting):
         self.expect("a", "before", "after")
         self.expect("b", "before")
 
-    @without_journal
+    @also_without_journal
     def test_a_repair_that_loses_markers_keeps_their_outcomes(self):
         self.node.stop(signal.SIGTERM), self.restart()
         producer = self.producer("x")
@@ -211,6 +212,7 @@ class OneNode(Transacting):
             (producer.abort_transaction if value == "no" else producer.commit_transaction)(PATIENCE)
         self.committed()
         self.cluster.produce("a", [b"plain"])
+        self.node.rest()
         self.node.stop(signal.SIGKILL)
         for is_commit in 0, 1, 1, 1:
             spoil(self.node, "a-0", bytes([8, 0, 0, 0, is_commit, 12, 0, 0]))

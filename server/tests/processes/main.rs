@@ -3,9 +3,11 @@
 
 mod certificates;
 mod groups;
+mod journal;
 mod limits;
 mod members;
 mod monitoring;
+mod operator;
 mod producing;
 mod raw;
 mod records;

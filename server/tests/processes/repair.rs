@@ -1,14 +1,15 @@
 //! Damages the directory of one node, and does what the server and the commands advise.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use rskafka::chrono::DateTime;
 use rskafka::client::partition::{Compression, PartitionClient};
 use rskafka::client::{Client, ClientBuilder};
 use rskafka::record::Record;
 
+use crate::journal::reading::{is_summed_up, unsynced};
+use crate::operator::{advice, data, files, repair, restart, run};
 use crate::raw::{Raw, string};
 use crate::server::{Server, stonelogd, until};
 
@@ -77,75 +78,59 @@ fn committed(server: &Server) -> i64 {
     until("the offset is known", || Raw::to(server).committed("orders"))
 }
 
-/// One node with 1,000 records in `orders`, and 100 in `other`. A journal would undo damage after a kill.
-async fn filled() -> Server {
-    let server = Server::alone(&["--segment-bytes", "131072", "--journal", "false"]);
-    for (topic, end) in [("orders", 1000), ("other", 100)] {
+/// One node with 1,000 records in `orders`, and 100 in `other`. A journal has the last batches of `orders`.
+async fn filled(flags: &[&str]) -> Server {
+    let server = Server::alone(&[&["--segment-bytes", "131072"], flags].concat());
+    for topic in ["orders", "other", "busy"] {
         create(&server, topic).await;
-        produce(&server, topic, 0..end).await;
+    }
+    produce(&server, "other", 0..100).await;
+    // A log shares its syncs only beside another one, and not in the node's first moments.
+    let mut busy = (0..).step_by(100).map(|first| first..first + 100);
+    if flags.is_empty() {
+        create(&server, "early").await;
+    }
+    while flags.is_empty() && unsynced(&data(&server)).is_empty() {
+        let offsets = busy.next().unwrap();
+        assert!(offsets.end < 1_000_000, "the topics never share a sync");
+        produce(&server, "early", offsets.clone()).await;
+        produce(&server, "busy", offsets).await;
+    }
+    for (first, offsets) in (0..1000).step_by(100).zip(busy) {
+        produce(&server, "orders", first..first + 100).await;
+        produce(&server, "busy", offsets).await;
     }
     server
 }
 
-fn restart(server: &mut Server) {
-    server.start();
-    server.wait();
+/// Until the journal has summed its logs up, damage to it leaves their ends in doubt.
+fn kill_at_rest(server: &mut Server) {
+    until("the journal has a summary", || is_summed_up(&data(server)).then_some(()));
+    server.kill();
 }
 
-fn files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
-    let mut all = BTreeMap::new();
-    for entry in std::fs::read_dir(directory).unwrap().map(Result::unwrap) {
-        match entry.path() {
-            path if path.is_dir() => all.extend(files(&path)),
-            path if path.ends_with("reserve") => {}
-            path => drop(all.insert(path.clone(), std::fs::read(path).unwrap())),
-        }
-    }
-    all
-}
-
-fn data(server: &Server) -> PathBuf {
-    server.home.path().join("data")
-}
-
-/// Changes the last place in the stores of `log` that has these bytes.
+/// Changes the last place in the stores of `log` that has these bytes. Also changes their copy in a journal,
+/// which would bring them back.
 fn damage(server: &Server, log: &str, bytes: &[u8], change: impl Fn(&mut [u8])) {
-    let stores = files(&data(server).join("logs").join(log)).into_iter().rev();
-    for (path, mut all) in stores.filter(|(path, _)| path.extension().is_some_and(|end| end == "store")) {
-        if let Some(place) = all.windows(bytes.len()).rposition(|it| it == bytes) {
-            change(&mut all[place..place + 6]);
-            return std::fs::write(path, all).unwrap();
+    let change_in = |directory: &Path, bytes: &[u8], within: usize| {
+        let stores = files(directory).into_iter().rev();
+        stores.filter(|(path, _)| path.extension().is_some_and(|end| end == "store")).find_map(
+            |(path, old)| {
+                let place = old.windows(bytes.len()).rposition(|it| it == bytes)? + within;
+                let mut new = old.clone();
+                change(&mut new[place..place + 6]);
+                std::fs::write(path, new).unwrap();
+                Some(place)
+            },
+        )
+    };
+    let directory = data(server).join("logs").join(log);
+    let place = change_in(&directory, bytes, 0).unwrap_or_else(|| panic!("{log} lacks {bytes:?}"));
+    for write in unsynced(&data(server)).iter().filter(|write| write.log == log) {
+        if (write.position..write.position + write.bytes.len()).contains(&place) {
+            change_in(&data(server).join("journal"), &write.bytes, place - write.position);
         }
     }
-    panic!("{log} lacks {bytes:?}");
-}
-
-/// Runs a command line, which must end with `code`. Returns its output on one line.
-fn run(server: &Server, line: &str, code: i32) -> String {
-    let words = line.split_whitespace().skip(1);
-    let output = stonelogd().args(words).current_dir(server.home.path()).output().unwrap();
-    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-    assert_eq!(output.status.code(), Some(code), "{line}\n{text}");
-    text.split_whitespace().collect::<Vec<_>>().join(" ")
-}
-
-/// Waits until the status advises a repair. Returns the command.
-fn advice(server: &Server) -> &'static str {
-    let status = until("the status advises a repair", || {
-        server.http("GET /status", "").filter(|status| status.contains("stonelogd repair --data"))
-    });
-    assert!(!status.contains("truncate_front"), "{status}");
-    "stonelogd repair --data data"
-}
-
-/// Shows the plan, and then runs the command that the plan advises. Returns the plan.
-fn repair(server: &Server, command: &str) -> String {
-    let before = files(&data(server));
-    let plan = run(server, command, 4);
-    assert!(files(&data(server)) == before, "the plan has changed a file");
-    run(server, plan.rsplit_once("run: ").unwrap().1, 1);
-    run(server, "stonelogd repair", 0);
-    plan
 }
 
 /// A killed node whose topic `orders` needs the journal. Also returns the number of its records.
@@ -197,10 +182,9 @@ async fn a_lost_journal_stops_its_topics_until_a_repair() {
     assert_eq!(served(&server, "orders").await, [(0, end)]);
 }
 
-#[tokio::test]
-async fn six_bad_bytes_after_a_kill_cost_one_batch() {
-    let mut server = filled().await;
-    server.kill();
+async fn six_bad_bytes_after_a_kill_cost_one_batch(flags: &[&str]) {
+    let mut server = filled(flags).await;
+    kill_at_rest(&mut server);
     damage(&server, "orders-0", &value(450), |bytes| bytes.fill(b'#'));
     server.start();
     let command = advice(&server);
@@ -217,12 +201,11 @@ async fn six_bad_bytes_after_a_kill_cost_one_batch() {
     assert_eq!(served(&server, "orders").await, [(0, 400), (500, 1100)]);
 }
 
-#[tokio::test]
-async fn six_bad_bytes_in_the_registry_cost_one_commit() {
-    let mut server = filled().await;
+async fn six_bad_bytes_in_the_registry_cost_one_commit(flags: &[&str]) {
+    let mut server = filled(flags).await;
     [300, 777].into_iter().for_each(|offset| commit(&server, offset));
     create(&server, "later").await;
-    server.kill();
+    kill_at_rest(&mut server);
     damage(&server, "stonelogd", &777_i64.to_be_bytes(), |bytes| bytes.fill(b'#'));
     server.start();
     let command = advice(&server);
@@ -236,14 +219,13 @@ async fn six_bad_bytes_in_the_registry_cost_one_commit() {
     produce(&server, "later", 0..100).await;
 }
 
-#[tokio::test]
-async fn a_topic_survives_the_loss_of_any_change_of_it() {
-    let mut server = filled().await;
+async fn a_topic_survives_the_loss_of_any_change_of_it(flags: &[&str]) {
+    let mut server = filled(flags).await;
     connect(&server).await.controller_client().unwrap().delete_topic("other", 60_000).await.unwrap();
     create(&server, "other").await;
     produce(&server, "other", 0..200).await;
     commit(&server, 5);
-    server.kill();
+    kill_at_rest(&mut server);
     // This loses the second creation and the end of the deletion, and all that is known of `orders`.
     for name in ["topic/other"; 6].into_iter().chain(["topic/orders"; 4]) {
         damage(&server, "stonelogd", name.as_bytes(), |bytes| bytes.fill(b'#'));
@@ -254,9 +236,8 @@ async fn a_topic_survives_the_loss_of_any_change_of_it() {
     assert_eq!((served(&server, "orders").await, committed(&server)), (vec![(0, 1000)], 5));
 }
 
-#[tokio::test]
-async fn a_flipped_bit_is_an_error_for_consumers_and_costs_nothing() {
-    let mut server = filled().await;
+async fn a_flipped_bit_is_an_error_for_consumers_and_costs_nothing(flags: &[&str]) {
+    let mut server = filled(flags).await;
     server.terminate();
     damage(&server, "orders-0", &value(450), |bytes| bytes[0] ^= 1);
     restart(&mut server);
@@ -275,9 +256,8 @@ async fn a_flipped_bit_is_an_error_for_consumers_and_costs_nothing() {
     assert_eq!(served(&server, "orders").await, [(0, 1000)]);
 }
 
-#[tokio::test]
-async fn start_alone_without_a_manifest_changes_nothing() {
-    let mut server = filled().await;
+async fn start_alone_without_a_manifest_changes_nothing(flags: &[&str]) {
+    let mut server = filled(flags).await;
     server.terminate();
     std::fs::remove_file(data(&server).join("logs/other-0/MANIFEST")).unwrap();
     let refusal = run(&server, "stonelogd start-alone --data data", 1);
@@ -294,10 +274,9 @@ async fn start_alone_without_a_manifest_changes_nothing() {
     );
 }
 
-#[tokio::test]
-async fn a_consumer_passes_a_gap_at_the_end_and_no_offset_is_used_twice() {
-    let mut server = filled().await;
-    server.kill();
+async fn a_consumer_passes_a_gap_at_the_end_and_no_offset_is_used_twice(flags: &[&str]) {
+    let mut server = filled(flags).await;
+    kill_at_rest(&mut server);
     damage(&server, "orders-0", &value(950), |bytes| bytes.fill(b'#'));
     let next = 900 + (1 << 24);
     assert!(repair(&server, "stonelogd repair").contains(&format!("the next record gets offset {next}")));
@@ -310,9 +289,8 @@ async fn a_consumer_passes_a_gap_at_the_end_and_no_offset_is_used_twice() {
     assert_eq!(served(&server, "orders").await, [(0, 900), (next, next + 100)]);
 }
 
-#[tokio::test]
-async fn a_restored_group_never_skips_new_records() {
-    let mut server = filled().await;
+async fn a_restored_group_never_skips_new_records(flags: &[&str]) {
+    let mut server = filled(flags).await;
     // A follower's copy of a partition can be this far behind its copy of the offsets.
     commit(&server, 1150);
     create(&server, "later").await;
@@ -344,4 +322,30 @@ fn a_wrong_command_has_the_exit_codes_of_log_repair() {
         assert_eq!(output.status.code(), Some(code), "{output:?}");
     }
     assert!(files(home.path()).is_empty());
+}
+
+macro_rules! with_and_without_journal {
+    ($($test:ident,)*) => {
+        $(mod $test {
+            #[tokio::test]
+            async fn by_default() {
+                super::$test(&[]).await;
+            }
+
+            #[tokio::test]
+            async fn without_journal() {
+                super::$test(&["--journal", "false"]).await;
+            }
+        })*
+    };
+}
+
+with_and_without_journal! {
+    six_bad_bytes_after_a_kill_cost_one_batch,
+    six_bad_bytes_in_the_registry_cost_one_commit,
+    a_topic_survives_the_loss_of_any_change_of_it,
+    a_flipped_bit_is_an_error_for_consumers_and_costs_nothing,
+    start_alone_without_a_manifest_changes_nothing,
+    a_consumer_passes_a_gap_at_the_end_and_no_offset_is_used_twice,
+    a_restored_group_never_skips_new_records,
 }

@@ -102,3 +102,8 @@ async fn garbage_in_a_lock_file_stops_no_repair() {
         }
     }
 }
+
+also_with_journal! {
+    no_intact_entry_is_lost_and_no_offset_is_used_twice,
+    garbage_in_a_lock_file_stops_no_repair,
+}

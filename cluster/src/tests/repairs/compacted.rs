@@ -32,10 +32,7 @@ async fn compacted() -> ([SimDisk; 2], Vec<(Vec<u8>, u64)>) {
     assert!(pieces.len() >= 3);
     // The last entry has its own story. See `losses`.
     log.consumer("billing").commit(None, 0).await.unwrap();
-    let killed = sim.fork();
-    killed.process_crash();
-    node.shutdown().await.unwrap();
-    ([killed, sim], pieces)
+    (killed_and_stopped(sim, node, b"billing").await, pieces)
 }
 
 fn dumped(sim: &SimDisk, directory: &str) -> Vec<u64> {
@@ -196,4 +193,12 @@ async fn the_operator_chooses_between_old_values_and_a_gap() {
     let gap = noted(&dropped).lost[0].clone();
     assert_eq!(gap.start, 0, "{text}");
     assert_eq!(dumped(&dropped, "/node"), Vec::from_iter(gap.end..41));
+}
+
+also_with_journal! {
+    a_compacted_log_is_dumped_and_restored,
+    a_lost_piece_costs_only_its_survivors,
+    lost_state_files_cost_no_survivor,
+    the_survivors_are_named_even_if_nothing_shows_the_compaction,
+    the_operator_chooses_between_old_values_and_a_gap,
 }

@@ -91,3 +91,9 @@ async fn start_alone_changes_all_logs_or_none() {
     };
     at_each_step(&sim, |sim| offline::start_alone(&disk(sim), "/node").is_ok(), check).await;
 }
+
+also_with_journal! {
+    a_repair_and_its_undo_survive_a_power_cut_at_any_step,
+    a_repair_on_a_full_disk_changes_nothing,
+    start_alone_changes_all_logs_or_none,
+}

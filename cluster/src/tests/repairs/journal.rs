@@ -1,15 +1,10 @@
 //! The tools on a node whose last records are only in its journal, after a power cut.
 
-use stonelog::disk::sim::Loss;
+use stonelog::disk::sim::{Loss, Operation};
 
 use super::*;
 
 const ORDERS: &str = "/node/logs/orders";
-
-fn has(sim: &SimDisk, directory: &str, bytes: &[u8]) -> bool {
-    let mut inside = files(sim).into_iter().filter(|(path, _)| path.starts_with(directory));
-    inside.any(|(_, all)| all.windows(bytes.len()).any(|window| window == bytes))
-}
 
 /// Also returns the number of acknowledged records.
 async fn after_power_cut() -> (SimDisk, u64) {
@@ -90,6 +85,10 @@ async fn a_repair_without_the_journal_skips_all_offsets_that_it_may_have_had() {
     let report = repair(&sim, &RepairOptions { apply: true, ..plan() });
     assert!(report.is_damaged && !report.is_changed, "{report}");
     assert!(report.to_string().contains("The node's journal is missing or damaged"), "{report}");
+    let text = report.to_string();
+    let advice =
+        ["put it back", "/node/journal", "--accept-loss"].map(|words| text.find(words).expect(&text));
+    assert!(advice.is_sorted(), "{text}");
     assert!(repair(&sim, &accept()).is_changed);
 
     let node = Node::start(config(&sim).journal(true)).await.unwrap();
@@ -98,4 +97,35 @@ async fn a_repair_without_the_journal_skips_all_offsets_that_it_may_have_had() {
     assert!(next >= end, "the offset {next} was given out before");
     assert_eq!(gaps(&log, 0..end).await.len(), 1);
     node.shutdown().await.unwrap();
+}
+
+/// How often a check and a backup list the journal of a node with this many logs.
+async fn listings_of_the_journal(logs: usize) -> [usize; 2] {
+    let running = SimDisk::new(1);
+    let node = Node::start(config(&running).journal(true).segment_bytes(1 << 20)).await.unwrap();
+    allow_journal(&node);
+    for name in (0..logs).map(|number| format!("log{number}")) {
+        while running.read_file(format!("/node/logs/{name}/JOURNAL")).is_none() {
+            node.log(&name).await.unwrap().append("record").await.unwrap();
+        }
+    }
+    let commands: [fn(&SimDisk); 2] = [
+        |sim| assert!(!repair(sim, &plan()).is_damaged),
+        |sim| offline::backup(&disk(sim), "/node", "/backup").unwrap(),
+    ];
+    commands.map(|command| {
+        let sim = running.fork();
+        sim.process_crash();
+        sim.record_trace(true);
+        command(&sim);
+        let listings = sim.trace().into_iter().filter(|call| call.operation == Operation::List);
+        listings.filter(|call| call.path.contains("journal")).count()
+    })
+}
+
+#[tokio::test]
+async fn a_command_reads_the_journal_once_for_all_logs() {
+    let for_one = listings_of_the_journal(1).await;
+    assert!(!for_one.contains(&0));
+    assert_eq!(listings_of_the_journal(6).await, for_one);
 }

@@ -134,9 +134,8 @@ async fn backups_go_on_after_a_loss() {
     offline::backup(&disk(&killed), "/node", "/backup").unwrap();
     for is_cut in [false, true] {
         let sim = killed.fork();
-        let (path, position) = find(&sim, &record(185)).unwrap();
         if is_cut {
-            sim.truncate(path, position as u64).unwrap()
+            cut_at(&sim, 185)
         } else {
             spoil(&sim, &record(185))
         }
@@ -163,7 +162,7 @@ async fn a_lost_change_of_the_catalogue_or_of_a_value_takes_no_later_one_with_it
     let report = repair(&sim, &accept());
     assert!(report.to_string().contains("They are kept:\n    the value count"), "{report}");
     let node = Node::start(config(&sim)).await.unwrap();
-    assert_eq!(node.logs().await.unwrap(), ["orders"]);
+    assert!(node.logs().await.unwrap().iter().filter(|log| *log != NEIGHBOUR).eq(["orders"]));
     assert_eq!(orders(&node).await.value("count").unwrap().unwrap(), b"count 000200");
 }
 
@@ -182,10 +181,12 @@ async fn a_read_that_the_system_refuses_loses_nothing() {
 /// The checkpoint has the effect of the lost entry. The new nodes replay the log without it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_repaired_node_grows_to_three_that_agree() {
-    let (cluster, sims) = (Cluster::new(3), [filled(0).await[1].clone(), SimDisk::new(2), SimDisk::new(3)]);
+    let (cluster, sims) =
+        (Cluster::new(3), [filled(0).await[1].clone(), SimDisk::new(102), SimDisk::new(103)]);
     let start = async |id: usize| {
         let config = Config { directory: "/node".into(), ..cluster.config(id).disk(disk(&sims[id - 1])) };
-        crate::tests::cluster::start(config.reserve_bytes(0).segment_bytes(4096)).await
+        crate::tests::cluster::start(config.reserve_bytes(0).segment_bytes(4096).journal(HAS_JOURNAL.get()))
+            .await
     };
     for lost in [&record(45)[..], b"count 000200", b"\x09\x06\0\0\0orders"] {
         spoil(&sims[0], lost);
@@ -255,7 +256,8 @@ async fn a_backup_names_a_missing_log_and_keeps_its_earlier_copy() {
     for log in ["orders", "_catalogue"] {
         let home = tempfile::tempdir().unwrap();
         let [data, backup, new] = ["data", "backup", "new"].map(|name| home.path().join(name));
-        let node = Node::start(Config::new(&data).timeout(PATIENCE).reserve_bytes(0)).await.unwrap();
+        let config = Config::new(&data).timeout(PATIENCE).reserve_bytes(0).journal(HAS_JOURNAL.get());
+        let node = Node::start(config).await.unwrap();
         orders(&node).await.send(batch(0)).await.unwrap();
         node.shutdown().await.unwrap();
         offline::backup(&disk, &data, &backup).unwrap();
@@ -264,4 +266,17 @@ async fn a_backup_names_a_missing_log_and_keeps_its_earlier_copy() {
         assert!(error.contains(&format!("was made, but log {log} was skipped")), "{error}");
         offline::restore_shares(&disk, [(&backup, None)], &new, &[]).unwrap();
     }
+}
+
+also_with_journal! {
+    a_lost_batch_costs_only_its_records,
+    kafka_batches_are_dumped_restored_and_repaired,
+    a_lost_end_skips_every_offset_that_it_can_have_had,
+    the_checksum_and_a_backup_bring_back_what_they_can,
+    backups_go_on_after_a_loss,
+    a_lost_change_of_the_catalogue_or_of_a_value_takes_no_later_one_with_it,
+    a_read_that_the_system_refuses_loses_nothing,
+    a_repaired_node_grows_to_three_that_agree,
+    a_former_peer_does_not_take_a_repaired_node_for_an_old_copy,
+    a_backup_names_a_missing_log_and_keeps_its_earlier_copy,
 }

@@ -99,3 +99,8 @@ async fn a_log_that_is_created_again_has_a_higher_term_than_ever() {
         assert!(std::mem::replace(&mut seen, log.leader().unwrap().1) < seen);
     }
 }
+
+also_with_journal! {
+    a_reader_of_records_that_a_repair_gave_up_is_not_beyond_the_end_of_their_term,
+    a_restored_or_repaired_log_has_a_higher_term_than_it_had_after_the_backup,
+}
