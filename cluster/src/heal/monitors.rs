@@ -174,6 +174,8 @@ pub(crate) async fn follow_front(group: &Group) -> Remedy {
         if !group.shared.space.is_full() || group.metrics().state == ServerState::Leader {
             continue;
         }
+        // This log takes no entries now, and what it has reserved for them may be all that fills the disk.
+        group.store.free_memory();
         let Some(leader) = group.leader() else { continue };
         let told = group.shared.peers.links.ask(leader, &group.name, Question::Report).await;
         // Without an answer, the next round asks again.
