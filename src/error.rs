@@ -40,7 +40,7 @@ pub enum Error {
     /// The disk is full, or the quota is exhausted. The log stays open, and keeps all records that
     /// it has accepted. Free some space, and then retry the call.
     NoSpace {
-        /// The file that needed more space.
+        /// The file that needed more space, or the directory of a queue.
         path: PathBuf,
         /// The number of bytes that the file needed.
         needed: u64,
@@ -327,6 +327,14 @@ impl Error {
             Error::NoSpace { path: path.to_path_buf(), needed }
         } else {
             Error::io(action, path, None, source)
+        }
+    }
+
+    /// Makes [`Error::NoSpace`] name the `directory` of a queue, so that its advice fits.
+    pub(crate) fn of_queue(self, directory: &Path) -> Error {
+        match self {
+            Error::NoSpace { needed, .. } => Error::NoSpace { path: directory.to_path_buf(), needed },
+            other => other,
         }
     }
 

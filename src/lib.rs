@@ -98,7 +98,7 @@ pub use support::mutant;
 pub mod internals {
     pub use crate::disk::refusal::is_busy;
     pub use crate::format::{frame, names, scan};
-    pub use crate::queue::queue_stats;
+    pub use crate::queue::{ForeignRecords, push_within, queue_stats};
     pub use crate::repair::salvage::{Imported, Importer};
     pub use crate::repair::search::{carve, identify::uuid_of_stores};
     pub use crate::repair::words::{count, records, uuid};

@@ -27,7 +27,11 @@ pub fn blocking<T: Send, E: Into<Failure>>(
     work: impl FnOnce() -> Result<T, E> + Send,
 ) -> PyResult<T> {
     let outcome = py.detach(|| without_panic(work));
-    deliver_warnings(py);
+    if let Err(interruption) = deliver_warnings(py) {
+        // As if the signal had come right after the call. Dropping the value can close a log.
+        py.detach(|| drop(outcome));
+        return Err(interruption);
+    }
     outcome.map_err(|failure| failure.into_exception(py))
 }
 
@@ -40,7 +44,7 @@ impl Deadline {
         Deadline(Instant::now().checked_add(timeout))
     }
 
-    fn left(self) -> Duration {
+    pub fn left(self) -> Duration {
         self.0.map_or(Duration::MAX, |end| end.saturating_duration_since(Instant::now()))
     }
 

@@ -22,6 +22,19 @@ pub enum Failure {
 const FORKED: &str = "the parent process opened this log or queue, so its forked child cannot use it. Open it \
                       after the fork. Only one process can write, but others can open a log with read_only=True";
 
+/// The advice of the library, and what a user of Python can type instead. The first match counts.
+const TERMS: [(&str, &str); 5] = [
+    ("call Log::open", "open it for writing, with create=True"),
+    ("Log::meta_keys shows how to skip these keys", "Leave this key as it is"),
+    ("Durability::Always", r#"durability="always""#),
+    (" Options::", " "),
+    (" Log::", " Log."),
+];
+
+pub fn in_python_terms(message: &str) -> String {
+    TERMS.iter().fold(message.to_string(), |message, (rust, python)| message.replace(rust, python))
+}
+
 impl From<Error> for Failure {
     fn from(error: Error) -> Failure {
         Failure::Library(error)
@@ -120,7 +133,7 @@ fn errno_of_library(error: &Error) -> Errno {
 }
 
 fn of_library<'py>(py: Python<'py>, error: &Error) -> Exception<'py> {
-    let message = &error.to_string();
+    let message = &in_python_terms(&error.to_string());
     match error {
         Error::Io { .. } | Error::NoSpace { .. } | Error::NoLog { .. } | Error::Poisoned { .. } => {
             of_disk(py, errno_of_library(error), message)

@@ -10,6 +10,7 @@ mod log;
 mod pending;
 mod queue;
 mod reading;
+mod sleeping;
 mod slot;
 mod snapshots;
 mod units;

@@ -1,21 +1,25 @@
 //! The queue and its jobs.
 //!
-//! Invariant: a full queue waits for one slice only. A push repeats that until its own timeout.
+//! Invariant: the library's own pushes never wait for room. Each push here passes its own timeout.
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
 use pyo3::types::PyBytes;
+use stonelog::internals::push_within;
 use stonelog::{Error, QueueOptions, WhenFull};
 
-use crate::calls::{Deadline, SLICE, blocking, in_slices, is_locked, retrying};
+use crate::calls::{Deadline, SLICE, blocking, is_locked, retrying};
 use crate::errors::Failure;
 use crate::log::set;
 use crate::pending::Pending;
+use crate::sleeping::sleep_on;
 use crate::slot::Slot;
 use crate::units::{self, Offsets, Seconds, duration};
+use crate::warnings::woken_by_warnings;
 
 /// The keyword arguments of `Queue`, in a dictionary.
 #[derive(FromPyObject)]
@@ -31,7 +35,7 @@ struct Settings {
 impl Settings {
     fn when_full(&self) -> Result<WhenFull, Failure> {
         match self.when_full.as_str() {
-            "wait" => Ok(WhenFull::Wait(SLICE)),
+            "wait" => Ok(WhenFull::Wait(Duration::ZERO)),
             "refuse" => Ok(WhenFull::Refuse),
             "drop_oldest" => Ok(WhenFull::DropOldest),
             other => {
@@ -60,13 +64,13 @@ pub struct Queue {
 }
 
 impl Queue {
-    fn push_deadline(&self, timeout: Seconds) -> Deadline {
-        Deadline::after(duration(if self.waits_for_room { timeout } else { 0.0 }))
+    fn patience(&self, timeout: Seconds) -> Duration {
+        if self.waits_for_room { duration(timeout) } else { Duration::ZERO }
     }
 }
 
-fn is_full(error: &Error) -> bool {
-    matches!(error, Error::QueueFull { .. })
+fn copies(jobs: &[PyBackedBytes]) -> Vec<Vec<u8>> {
+    jobs.iter().map(|job| job.to_vec()).collect()
 }
 
 #[pymethods]
@@ -94,31 +98,40 @@ impl Queue {
 
     fn push(&self, py: Python<'_>, jobs: Vec<PyBackedBytes>, timeout: Seconds) -> PyResult<Offsets> {
         let queue = self.queue.get()?;
-        retrying(py, self.push_deadline(timeout), is_full, |_| queue.push_batch(&jobs)).map(units::offsets)
+        let patience = self.patience(timeout);
+        let at_once = || match queue.push_batch(&jobs) {
+            Err(Error::QueueFull { .. }) if !patience.is_zero() => Ok(None),
+            outcome => outcome.map(Some),
+        };
+        let ids = match blocking(py, at_once)? {
+            Some(ids) => ids,
+            None => sleep_on(py, push_within(&queue, copies(&jobs), patience))?,
+        };
+        Ok(units::offsets(ids))
     }
 
     fn start_push(&self, jobs: Vec<PyBackedBytes>, timeout: Seconds) -> PyResult<Pending> {
         let queue = self.queue.get()?;
-        let deadline = self.push_deadline(timeout);
-        Ok(Pending::new(async move {
-            loop {
-                match queue.push_batch_async(jobs.iter()).await {
-                    Err(error) if is_full(&error) && !deadline.has_passed() => {}
-                    outcome => return outcome.map(units::offsets),
-                }
-            }
-        }))
+        let patience = self.patience(timeout);
+        let push = async move { push_within(&queue, copies(&jobs), patience).await.map(units::offsets) };
+        Ok(Pending::new(woken_by_warnings(push)))
     }
 
     fn take(&self, py: Python<'_>, timeout: Seconds) -> PyResult<Option<Job>> {
         let queue = self.queue.get()?;
-        let job = in_slices(py, Deadline::after(duration(timeout)), |slice| queue.take(slice))?;
+        let deadline = Deadline::after(duration(timeout));
+        // A busy worker gets its job here, without the help of a background thread.
+        let mut job = blocking(py, || queue.take(deadline.left().min(SLICE)))?;
+        if job.is_none() && !deadline.has_passed() {
+            job = sleep_on(py, queue.take_async(deadline.left()))?;
+        }
         Ok(job.map(Job::new))
     }
 
     fn start_take(&self, timeout: Seconds) -> PyResult<Pending> {
         let queue = self.queue.get()?;
-        Ok(Pending::new(async move { Ok(queue.take_async(duration(timeout)).await?.map(Job::new)) }))
+        let take = async move { Ok(queue.take_async(duration(timeout)).await?.map(Job::new)) };
+        Ok(Pending::new(woken_by_warnings(take)))
     }
 
     fn failed(&self) -> PyResult<FailedJobs> {

@@ -5,14 +5,16 @@
 use std::convert::Infallible;
 use std::iter::Peekable;
 use std::sync::Arc;
+use std::time::Duration;
 
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 use stonelog::{Position, Record};
 
-use crate::calls::{Deadline, blocking, in_slices};
+use crate::calls::{Deadline, SLICE, blocking, in_slices};
 use crate::errors::Failure;
 use crate::pending::Pending;
+use crate::sleeping::sleep_until;
 use crate::slot::Slot;
 use crate::units::{Seconds, duration};
 
@@ -89,6 +91,11 @@ impl Follower {
     }
 }
 
+fn wait_for(follower: &mut stonelog::Follower, slice: Duration) -> stonelog::Result<Option<Record>> {
+    // Only `try_next` looks for the records of another process at once.
+    if slice.is_zero() { follower.try_next() } else { follower.wait(slice) }
+}
+
 #[pymethods]
 impl Follower {
     fn position(&self) -> PyResult<String> {
@@ -97,12 +104,17 @@ impl Follower {
 
     fn wait(&self, py: Python<'_>, timeout: Seconds) -> PyResult<Option<(u64, Bytes)>> {
         let mut follower = self.follower.lend()?;
-        let wait = |slice: std::time::Duration| match slice.is_zero() {
-            // Only this one looks for the records of another process at once.
-            true => follower.value().try_next(),
-            false => follower.value().wait(slice),
-        };
-        Ok(in_slices(py, Deadline::after(duration(timeout)), wait)?.map(with_offset))
+        let follower = follower.value();
+        let deadline = Deadline::after(duration(timeout));
+        let mut record = blocking(py, || wait_for(follower, deadline.left().min(SLICE)))?;
+        if record.is_none() && !deadline.has_passed() {
+            record = sleep_until(py, deadline, async { follower.next().await.transpose() })?.flatten();
+            if record.is_none() {
+                // This looks once more after the deadline. If the stream has ended, it gives the reason.
+                record = in_slices(py, deadline, |slice| wait_for(follower, slice))?;
+            }
+        }
+        Ok(record.map(with_offset))
     }
 
     fn start_wait(&self) -> PyResult<Pending> {

@@ -1,17 +1,25 @@
 //! Carries the library's warnings to Python's `logging`.
 //!
-//! A background thread must not take the GIL. So it only stores its warning, and the next call delivers it.
+//! A background thread must not take the GIL. So it only stores its warning, and the next call delivers it,
+//! or one that is waiting.
 //! Invariant: nobody waits long for the store, because a fork can leave it locked.
 
+use std::collections::BTreeMap;
 use std::fmt::{self, Write};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};
+use std::task::Waker;
 
+use pyo3::exceptions::PyException;
 use pyo3::prelude::*;
 use tracing::field::Field;
 use tracing::level_filters::LevelFilter;
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Level, Metadata, Subscriber};
+
+use crate::errors::in_python_terms;
 
 /// An idle program must not fill its memory.
 const MOST_WAITING: usize = 1000;
@@ -19,10 +27,14 @@ const MOST_WAITING: usize = 1000;
 static WAITING: Mutex<Vec<(Level, String)>> = Mutex::new(Vec::new());
 static HAS_WAITING: AtomicBool = AtomicBool::new(false);
 
-fn waiting() -> Option<MutexGuard<'static, Vec<(Level, String)>>> {
+/// One call that sleeps for long, by its process and its number. A forked child inherits those of its parent.
+type Listener = (u32, u64);
+static LISTENERS: Mutex<BTreeMap<Listener, Waker>> = Mutex::new(BTreeMap::new());
+
+fn briefly<T>(store: &Mutex<T>) -> Option<MutexGuard<'_, T>> {
     for _ in 0..1000 {
-        if let Ok(waiting) = WAITING.try_lock() {
-            return Some(waiting);
+        if let Ok(locked) = store.try_lock() {
+            return Some(locked);
         }
         std::thread::yield_now();
     }
@@ -35,18 +47,65 @@ pub fn collect() {
     let _ = tracing::subscriber::set_global_default(Collector);
 }
 
+/// Fails only with what a signal's handler raises. The other warnings then wait for the next call.
 #[pyfunction]
-pub fn deliver_warnings(py: Python<'_>) {
+pub fn deliver_warnings(py: Python<'_>) -> PyResult<()> {
     if !HAS_WAITING.swap(false, Ordering::Acquire) {
-        return;
+        return Ok(());
     }
-    let all = waiting().map(|mut waiting| std::mem::take(&mut *waiting));
-    for (level, text) in all.unwrap_or_default() {
-        // The call that delivers them has had its effect, so it must not fail now.
-        if let Err(error) = deliver(py, level, &text) {
-            error.write_unraisable(py, None);
+    let mut all =
+        briefly(&WAITING).map(|mut waiting| std::mem::take(&mut *waiting)).unwrap_or_default().into_iter();
+    let delivered = deliver_each(py, &mut all);
+    if delivered.is_err()
+        && let Some(mut waiting) = briefly(&WAITING)
+    {
+        waiting.splice(..0, all);
+        HAS_WAITING.store(true, Ordering::Release);
+    }
+    delivered
+}
+
+fn deliver_each(py: Python<'_>, all: &mut impl Iterator<Item = (Level, String)>) -> PyResult<()> {
+    // A signal that came during the call must not run inside `logging`, which swallows usual exceptions.
+    py.check_signals()?;
+    for (level, text) in all {
+        match deliver(py, level, &text) {
+            // The call that delivers them has had its effect, so a broken handler must not fail it.
+            Err(error) if error.is_instance_of::<PyException>(py) => error.write_unraisable(py, None),
+            delivered => delivered?,
         }
     }
+    Ok(())
+}
+
+/// While `future` waits, a warning can wake it. Its next poll then delivers that warning.
+pub async fn woken_by_warnings<T>(future: impl Future<Output = T>) -> T {
+    static NUMBERS: AtomicU64 = AtomicU64::new(0);
+    let listening = Listening((std::process::id(), NUMBERS.fetch_add(1, Ordering::Relaxed)));
+    let mut future = pin!(future);
+    let polled = poll_fn(|context| {
+        if let Some(mut listeners) = briefly(&LISTENERS) {
+            listeners.insert(listening.0, context.waker().clone());
+        }
+        future.as_mut().poll(context)
+    });
+    polled.await
+}
+
+struct Listening(Listener);
+
+impl Drop for Listening {
+    fn drop(&mut self) {
+        if let Some(mut listeners) = briefly(&LISTENERS) {
+            listeners.remove(&self.0);
+        }
+    }
+}
+
+fn newest_listener() -> Option<Waker> {
+    let process = std::process::id();
+    let listeners = briefly(&LISTENERS)?;
+    listeners.range((process, 0)..=(process, u64::MAX)).next_back().map(|(_, waker)| waker.clone())
 }
 
 fn deliver(py: Python<'_>, level: Level, text: &str) -> PyResult<()> {
@@ -56,7 +115,7 @@ fn deliver(py: Python<'_>, level: Level, text: &str) -> PyResult<()> {
         _ => "info",
     };
     let logger = py.import("logging")?.call_method1("getLogger", ("stonelog",))?;
-    logger.call_method1(method, ("%s", text)).map(drop)
+    logger.call_method1(method, ("%s", in_python_terms(text))).map(drop)
 }
 
 struct Collector;
@@ -76,10 +135,15 @@ impl Subscriber for Collector {
             "message" => text.insert_str(0, &format!("{value:?}")),
             name => drop(write!(text, " {name}={value:?}")),
         });
-        if let Some(mut waiting) = waiting().filter(|waiting| waiting.len() < MOST_WAITING) {
+        if let Some(mut waiting) = briefly(&WAITING).filter(|waiting| waiting.len() < MOST_WAITING) {
             waiting.push((*event.metadata().level(), text));
         }
         HAS_WAITING.store(true, Ordering::Release);
+        if *event.metadata().level() <= Level::WARN
+            && let Some(listener) = newest_listener()
+        {
+            listener.wake();
+        }
     }
 
     fn new_span(&self, _: &Attributes<'_>) -> Id {

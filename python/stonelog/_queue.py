@@ -110,7 +110,8 @@ class Job:
 class Queue:
     """A durable queue in a directory. The threads and tasks of one process share its jobs.
 
-    `for job in queue` and `async for job in queue` wait for jobs until the queue is closed.
+    `for job in queue` and `async for job in queue` wait for jobs until the queue is closed. Use
+    `with job:` in the loop. A job that the body does not end stays running until the next arrives.
 
     Args:
         max_bytes: A size that the directory never exceeds, from 1 MiB up.
@@ -166,7 +167,10 @@ class Queue:
         return range(*self._queue.push(check.as_batch(jobs), check.as_timeout("timeout", timeout)))
 
     async def push_async(self, job: Buffer, *, timeout: Duration | None = None) -> int:
-        """Like `push`. If the task is cancelled, the job may still be pushed."""
+        """Like `push`. Jobs are stored in the order in which their pushes begin.
+
+        If the task is cancelled, the job may still be pushed.
+        """
         ids = await self.push_batch_async([job], timeout=timeout)
         return ids.start
 

@@ -81,3 +81,10 @@ async def finish_within(pending: _native.Pending[T], timeout: float) -> tuple[T]
     finally:
         dispatcher.sleeping.pop(number, None)
         pending.cancel()
+
+
+def handles_signals() -> bool:
+    """Whether this is the main thread. `src/sleeping.rs` asks."""
+    main = threading.main_thread()
+    # Under gevent, each greenlet of the main thread has an ident of its own.
+    return main.ident == threading.get_ident() or main.native_id == threading.get_native_id()

@@ -149,6 +149,8 @@ pub(crate) fn look(directory: &Path, search: &Search, progress: bool) -> Result<
             (report.lost, report.outlook) = (findings::unreadable(&report.list), Some(outlook));
         }
     }
+    report.list.extend(findings::foreign_records(directory));
+    report.list.sort_by_key(|finding| finding.code.severity());
     progress.end();
     disk.refuse_busy()?;
     Ok(Report { bytes_read, ..report })

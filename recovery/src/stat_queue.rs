@@ -28,7 +28,7 @@ impl Queue {
     /// Returns `None` for a plain log.
     pub(crate) fn read(disk: &ReadOnlyDisk, directory: &Path) -> stonelog::Result<Option<Queue>> {
         let stats = match queue_stats(Arc::new(disk.clone()), directory) {
-            // The rest of the summary shows the damage. A log with a foreign record is no queue any more.
+            // The rest of the summary shows the damage. The queue of a later release shows as a log.
             Err(Error::Damaged(_) | Error::NotAQueue { .. }) => None,
             stats => stats?,
         };

@@ -11,9 +11,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use super::wrap::{DiskHooks, FileHooks};
 use super::{Disk, DiskFile, Entered, LockAttempt, OpenMode, retry_interrupted};
 use crate::support::mutant::{self, Mutant};
+use crate::support::sort;
 
 /// Filesystems give out space in blocks of this size.
-const BLOCK_BYTES: u64 = 4096;
+pub(crate) const BLOCK_BYTES: u64 = 4096;
 
 /// The space that the files of a directory take, and its limit.
 #[derive(Debug)]
@@ -45,12 +46,12 @@ impl Account {
     }
 }
 
-fn in_blocks(length: u64) -> u64 {
+pub(crate) fn in_blocks(length: u64) -> u64 {
     length.div_ceil(BLOCK_BYTES).saturating_mul(BLOCK_BYTES)
 }
 
 /// The part of `limit` that files may take. The filesystem needs the rest for directories and extents.
-fn for_files(limit: u64) -> u64 {
+pub(crate) fn for_files(limit: u64) -> u64 {
     limit.saturating_sub(3 * BLOCK_BYTES + limit / 1024)
 }
 
@@ -80,6 +81,19 @@ impl Quota {
     pub(crate) fn free_bytes(&self) -> u64 {
         let account = self.account();
         account.limit.saturating_sub(account.used)
+    }
+
+    /// By how much the files exceed the limit. Another program, or other options, have written them.
+    pub(crate) fn excess_bytes(&self) -> u64 {
+        let account = self.account();
+        account.used.saturating_sub(account.limit)
+    }
+
+    /// The space of each file in whose name `id_of` finds an id.
+    pub(crate) fn files(&self, id_of: fn(&str) -> Option<u64>) -> BTreeMap<u64, u64> {
+        let account = self.account();
+        let with_id = |(path, bytes): (&PathBuf, &u64)| Some((id_of(path.file_name()?.to_str()?)?, *bytes));
+        sort::into_map(account.files.iter().filter_map(with_id))
     }
 
     /// How often a file was not allowed to grow. It tells a reached limit from a full disk.
@@ -152,6 +166,10 @@ impl DiskHooks for LimitedDisk {
 
     fn with_file_mode(&self, mode: u32) -> Option<Arc<dyn Disk>> {
         Some(self.quota.on(self.disk.with_file_mode(mode)?))
+    }
+
+    fn like(&self, path: &Path) -> io::Result<Option<Arc<dyn Disk>>> {
+        Ok(self.disk.like(path)?.map(|disk| self.quota.on(disk)))
     }
 
     fn lock(&self, path: &Path) -> io::Result<LockAttempt> {

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use super::{Damage, Error};
 use crate::format::frame::MAX_PAYLOAD_BYTES;
-use crate::format::names::shell;
+use crate::format::names::{id_of_store, shell};
 
 impl fmt::Display for Error {
     #[allow(clippy::too_many_lines, reason = "one arm for each error")]
@@ -19,9 +19,9 @@ impl fmt::Display for Error {
             }
             Error::NoSpace { path, needed } => write!(
                 f,
-                "no space left: {} needs {needed} more bytes. No accepted record is lost. Free some space, for example \
-                 with truncate_front. Then try again",
-                shell(path)
+                "no space left: {} needs {needed} more bytes. No accepted record is lost. {}. Then try again",
+                shell(path),
+                space_advice(path)
             ),
             Error::NoLog { directory } => write!(
                 f,
@@ -30,7 +30,8 @@ impl fmt::Display for Error {
             ),
             Error::Locked { path, pid } => write!(
                 f,
-                "{} has the log open for writing, and holds the lock {}. Close the log there, or open it read-only here",
+                "{} has the log open for writing, and holds the lock {}. Close the log there, or wait with \
+                 lock_timeout. Unless it is a queue, you can open it read-only here",
                 Holder(*pid),
                 shell(path)
             ),
@@ -105,7 +106,7 @@ impl fmt::Display for Error {
             Error::Forked { directory } => write!(
                 f,
                 "the parent process opened the log in {}, so this forked child cannot use it. Wait until the parent has \
-                 closed the log, then open it here. Or use open_read_only",
+                 closed the log, then open it here. Or use open_read_only, unless it is a queue",
                 shell(directory)
             ),
             Error::ReadOnly { why } => write!(f, "the log is read-only: {why}"),
@@ -220,6 +221,15 @@ fn in_todays_terms(what: &str) -> &str {
         "metadata" => "set of named values",
         _ => what,
     }
+}
+
+/// Returns the advice for [`Error::NoSpace`]. A log names one of its files, and a queue names its directory.
+fn space_advice(path: &Path) -> &'static str {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    if id_of_store(&name).is_some() || name.starts_with("MANIFEST") {
+        return "Free some space, for example with truncate_front";
+    }
+    "Free some space on the disk, or raise max_bytes if a queue has reached it"
 }
 
 /// Returns the advice for [`Error::TooLarge`]. Only the limit for records has an option.

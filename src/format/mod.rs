@@ -5,5 +5,6 @@
 
 pub mod frame;
 pub mod names;
+pub(crate) mod queue;
 pub(crate) mod redo;
 pub mod scan;

@@ -397,6 +397,11 @@ impl ManifestFile {
         self.ballast.saturating_sub(self.reserved.saturating_mul(2))
     }
 
+    /// How much the ballast lacks of what the manifest wants for itself.
+    pub(crate) fn missing_ballast(&self) -> u64 {
+        self.reserved.saturating_mul(2).saturating_sub(self.ballast)
+    }
+
     /// Makes the ballast `bytes` larger than usual. A queue keeps space there that appends must not use yet.
     pub(crate) fn set_reserve(&mut self, bytes: u64) -> Result<()> {
         self.has_reserve = true;
@@ -503,6 +508,21 @@ impl ManifestFile {
                 self.shortage = Some(Error::io_or_no_space("reserving space in", &next, least, error));
             }
         }
+    }
+}
+
+/// Frees the space for a store with `bytes` from a queue's reserve. The ballast for a MANIFEST of
+/// `manifest_bytes` stays.
+pub(crate) fn lend_reserve(disk: &dyn Disk, directory: &Path, manifest_bytes: u64, bytes: u64) {
+    const HEAD_AND_ROUNDING: u64 = 8 << 10;
+    let lent = disk::retry_interrupted(|| {
+        let file = disk.open(&directory.join(NEXT_NAME), OpenMode::ReadWrite)?;
+        let length = file.length()?;
+        let least = manifest_bytes.saturating_add(ROOM_BYTES).min(length);
+        file.set_length(length.saturating_sub(bytes.saturating_add(HEAD_AND_ROUNDING)).max(least))
+    });
+    if let Err(error) = lent {
+        tracing::debug!(%error, "the recovery does without the queue's reserve");
     }
 }
 

@@ -6,8 +6,11 @@
 //! Invariant: a push or an acknowledgement reports success only after its record is durable.
 
 mod job;
+mod leftovers;
 mod open;
 mod options;
+mod pushes;
+mod pushing;
 mod shared;
 mod stored;
 mod wait;
@@ -15,6 +18,7 @@ mod writer;
 
 pub use job::{FailedJob, Job};
 pub use options::{QueueOptions, WhenFull};
+pub use stored::foreign::ForeignRecords;
 pub use stored::stats::{QueueStats, queue_stats};
 
 use std::fmt;
@@ -70,7 +74,8 @@ impl QueueOptions {
     /// records. [`Error::InvalidOption`] if the size is too small for the jobs that are already there. Also
     /// the errors of [`Options::open`](crate::Options::open).
     pub fn open(self, directory: impl AsRef<Path>) -> Result<Queue> {
-        let shared = Arc::new(open::open(self, directory.as_ref())?);
+        let directory = directory.as_ref();
+        let shared = Arc::new(open::open(self, directory).map_err(|error| error.of_queue(directory))?);
         Ok(Queue { handle: Arc::new(Handle { shared }) })
     }
 }
@@ -112,14 +117,14 @@ impl Queue {
     fn push_slices(&self, jobs: &[&[u8]]) -> Result<Range<u64>> {
         let shared = self.shared()?;
         shared.options.check_sizes(jobs)?;
-        let pushed = shared.pushers.wait(shared.patience(), || shared.try_push(jobs))?;
+        let pushed = pushing::push(shared, jobs, shared.patience())?;
         let pushed = pushed.ok_or_else(|| shared.no_room())?;
         shared.shared_with_waiters(pushed.ticket.map_or(Ok(()), |ticket| ticket.wait().map(drop)))?;
         Ok(pushed.ids)
     }
 
     /// Like [`Queue::push`], without blocking the thread. If the future is dropped, the job may be in the
-    /// queue or not.
+    /// queue or not. Jobs are stored in the order in which their futures are first polled.
     ///
     /// # Errors
     /// See [`Queue::push`].
@@ -140,17 +145,7 @@ impl Queue {
     }
 
     async fn push_copies(&self, jobs: Vec<Vec<u8>>) -> Result<Range<u64>> {
-        let shared = self.shared()?;
-        shared.options.check_sizes(&slices(&jobs))?;
-        let jobs = Arc::new(jobs);
-        let pushing = shared.clone();
-        let try_push = move || pushing.try_push(&slices(&jobs));
-        let pushed = shared.pushers.wait_async(&shared.log, shared.patience(), try_push).await?;
-        let pushed = pushed.ok_or_else(|| shared.no_room())?;
-        if let Some(ticket) = pushed.ticket {
-            shared.shared_with_waiters(ticket.await)?;
-        }
-        Ok(pushed.ids)
+        push_within(self, jobs, self.handle.shared.patience()).await
     }
 
     /// Hands out the oldest job that can run. Returns `None` if there is none within `timeout`.
@@ -250,6 +245,21 @@ impl Queue {
     pub fn close(&self) -> Result<()> {
         self.shared()?.close()
     }
+}
+
+/// Like [`Queue::push_batch_async`], but waits for room as long as the caller says.
+///
+/// # Errors
+/// See [`Queue::push`].
+pub async fn push_within(queue: &Queue, jobs: Vec<Vec<u8>>, patience: Duration) -> Result<Range<u64>> {
+    let shared = queue.shared()?;
+    shared.options.check_sizes(&slices(&jobs))?;
+    let pushed = pushing::push_async(shared, jobs, patience).await?;
+    let pushed = pushed.ok_or_else(|| shared.no_room())?;
+    if let Some(ticket) = pushed.ticket {
+        shared.shared_with_waiters(ticket.await)?;
+    }
+    Ok(pushed.ids)
 }
 
 fn slices(jobs: &[impl AsRef<[u8]>]) -> Vec<&[u8]> {

@@ -5,17 +5,15 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use super::leftovers::shrink_quarantine;
 use super::options::QueueOptions;
 use super::shared::Shared;
 use super::stored::recognise::{self, Content};
 use super::stored::replay::replay;
 use super::writer::{Writer, too_small};
 use crate::disk::quota::Quota;
-use crate::disk::{self, Disk};
 use crate::error::{Error, Result};
-use crate::format::names;
 use crate::log::Log;
-use crate::manifest::file::remove_if_present;
 use crate::options::AutoRepair;
 
 pub(super) fn open(options: QueueOptions, directory: &Path) -> Result<Shared> {
@@ -31,6 +29,14 @@ pub(super) fn open(options: QueueOptions, directory: &Path) -> Result<Shared> {
     let is_uncertain =
         replayed.is_uncertain || repaired.as_ref().is_some_and(|it| it.uncertain_from.is_some());
     shrink_quarantine(&log, options.max_bytes / 32)?;
+    if let Some(foreign) = &replayed.foreign {
+        tracing::warn!(directory = %log.directory().display(), offset = foreign.first_offset,
+            records = foreign.records,
+            "the queue skips records that no queue has written, and deletes them with their segment. To see \
+             them, run log-repair dump. Never append to a queue as a Log");
+        // A queue is recognised by the first records of its stores. So the next store must be its own.
+        log.seal()?;
+    }
 
     let mut writer = Writer::new(log.clone(), options.clone(), quota, replayed);
     writer.adopt_size()?;
@@ -43,6 +49,7 @@ pub(super) fn open(options: QueueOptions, directory: &Path) -> Result<Shared> {
         Err(error) if error.is_no_space() => {}
         reported => reported?,
     }
+    writer.keep_reserve();
     writer.finish_call();
     // No call may report success after a failed sync.
     log.core()?.check_writable()?;
@@ -72,25 +79,4 @@ fn open_within_size(options: &QueueOptions, directory: &Path) -> Result<(Log, Ar
     // Damage can make the log read-only.
     log.core()?.check_writable()?;
     Ok((log, quota))
-}
-
-/// Deletes the oldest files of `quarantine/`, until the others have at most `most_bytes`. They hold only
-/// copies, and writes that were never acknowledged.
-fn shrink_quarantine(log: &Log, most_bytes: u64) -> Result<()> {
-    const SMALLEST_FILE: u64 = 4096;
-    let disk: &dyn Disk = log.core()?.shared.place.disk.as_ref();
-    let quarantine = log.directory().join(names::QUARANTINE);
-    let files = match disk::retry_interrupted(|| disk.list(&quarantine)) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
-        listed => listed.map_err(|error| Error::io("listing", &quarantine, None, error))?,
-    };
-    let mut bytes = 0u64;
-    // Newer stores have higher ids, so their names come last.
-    for file in files.iter().rev().filter(|file| !file.is_directory) {
-        bytes = bytes.saturating_add(file.length.max(SMALLEST_FILE));
-        if bytes > most_bytes {
-            remove_if_present(disk, &quarantine.join(&file.name))?;
-        }
-    }
-    Ok(())
 }

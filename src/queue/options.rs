@@ -8,13 +8,13 @@ use std::time::Duration;
 use super::stored::record;
 use crate::disk::Disk;
 use crate::error::{Error, Result};
+use crate::format::queue::{most_segment_bytes, segment_bytes};
 use crate::options::{DamagePolicy, Durability, Options, ReadMode};
 
 const MIB: u64 = 1 << 20;
 const LARGEST_JOB: u32 = 16 << 20;
 /// The header of a job or of a checkpoint fits into this.
 const HEADER_ROOM: u32 = 64;
-const LARGEST_SEGMENT: u64 = 16 * MIB;
 /// The most jobs that can be running, delayed or failed at once. Each takes memory, and room in a checkpoint.
 pub(super) const MOST_TRACKED: u64 = 100_000;
 /// Records that no call waits for, such as an attempt, are synced after this time.
@@ -25,12 +25,13 @@ const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 #[non_exhaustive]
 pub enum WhenFull {
     /// It waits until workers have made room. After this time, it returns [`Error::QueueFull`].
-    /// `Duration::MAX` waits for ever.
+    /// `Duration::MAX` waits for ever. Waiting pushes are served in order.
     Wait(Duration),
     /// It returns [`Error::QueueFull`].
     Refuse,
     /// It drops the oldest jobs that no worker has, failed ones too, and
-    /// [counts them](crate::QueueStats::dropped). It drops about a 32nd of the size at a time.
+    /// [counts them](crate::QueueStats::dropped). It drops about a 32nd of the size at a time, and
+    /// warns at most once a minute.
     DropOldest,
 }
 
@@ -113,7 +114,7 @@ impl QueueOptions {
             return Err(Error::InvalidOption { option: "max_bytes", why });
         }
         if self.max_attempts == 0 {
-            let why = "it is 0, so no job could run. To retry a job for ever, use u32::MAX".to_string();
+            let why = format!("it is 0, so no job could run. To retry a job for ever, use {}", u32::MAX);
             return Err(Error::InvalidOption { option: "max_attempts", why });
         }
         Ok(())
@@ -121,9 +122,9 @@ impl QueueOptions {
 
     pub(super) fn of_log(&self) -> Options {
         let mut options = self.log.clone();
-        options.retention.queue_share = Some(self.most_segment_bytes());
+        options.retention.queue_share = Some(most_segment_bytes(self.max_bytes));
         options
-            .segment_bytes(self.most_segment_bytes())
+            .segment_bytes(most_segment_bytes(self.max_bytes))
             .save_space(true)
             .max_record_bytes(LARGEST_JOB + HEADER_ROOM)
             // In this mode, the log never takes back a record that it has accepted. So the queue can apply
@@ -135,13 +136,8 @@ impl QueueOptions {
             .on_damage(DamagePolicy::Serve)
     }
 
-    fn most_segment_bytes(&self) -> u64 {
-        (self.max_bytes / 32).min(LARGEST_SEGMENT)
-    }
-
-    /// Small segments free space soon. Large ones keep the MANIFEST of a long backlog short.
     pub(super) fn segment_bytes(&self, job_bytes: u64) -> u64 {
-        (job_bytes / 64).next_power_of_two().max(MIB).min(self.most_segment_bytes())
+        segment_bytes(self.max_bytes, job_bytes)
     }
 
     pub(super) fn most_job_bytes(&self) -> u64 {

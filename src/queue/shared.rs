@@ -3,12 +3,14 @@
 //! Invariants: nobody waits for a sync, or wakes a waiter, while holding the lock. Dropping a [`Claim`] never
 //! waits for the lock, because it can happen in an async task.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::options::{QueueOptions, WhenFull};
+use super::pushes::Pushes;
 use super::wait::{Step, Waiters};
-use super::writer::{Attempted, Pushed, Return, Writer};
+use super::writer::{Attempted, Return, Writer};
 use crate::error::{Error, Result};
 use crate::log::{Log, Ticket};
 use crate::support::mutant::{self, Mutant};
@@ -18,7 +20,7 @@ pub(super) struct Shared {
     pub(super) log: Log,
     pub(super) options: QueueOptions,
     pub(super) takers: Arc<Waiters>,
-    pub(super) pushers: Arc<Waiters>,
+    pub(super) pushes: Mutex<Pushes>,
     writer: Mutex<Writer>,
     /// The jobs of dropped claims. The next holder of the lock takes them back.
     dropped: Mutex<Vec<(u64, Return)>>,
@@ -60,14 +62,14 @@ impl Shared {
             log,
             options,
             takers: Arc::default(),
-            pushers: Arc::default(),
+            pushes: Mutex::default(),
             writer: Mutex::new(writer),
             dropped: Mutex::default(),
         }
     }
 
     /// Runs one call under the lock, and then wakes the calls that it has helped.
-    pub(super) fn call<T>(&self, call: impl FnOnce(&mut Writer) -> Result<T>) -> Result<T> {
+    pub(super) fn call<T>(self: &Arc<Shared>, call: impl FnOnce(&mut Writer) -> Result<T>) -> Result<T> {
         let core = self.log.core()?;
         let outcome = self.lock().and_then(|mut writer| {
             core.check_writable()?;
@@ -81,7 +83,7 @@ impl Shared {
             self.takers.wake_first();
         }
         if wakes.pushers {
-            self.pushers.wake_first();
+            self.wake_pushes();
         }
         self.shared_with_waiters(outcome)
     }
@@ -102,21 +104,41 @@ impl Shared {
     }
 
     /// Each woken waiter wakes the next, unless it goes on waiting.
-    fn wake_all(&self) {
+    fn wake_all(self: &Arc<Shared>) {
         self.takers.wake_first();
-        self.pushers.wake_first();
+        self.wake_pushes();
     }
 
     /// If the log has failed, the waiting calls must learn that too.
-    pub(super) fn shared_with_waiters<T>(&self, outcome: Result<T>) -> Result<T> {
+    pub(super) fn shared_with_waiters<T>(self: &Arc<Shared>, outcome: Result<T>) -> Result<T> {
         if outcome.is_err() && self.log.core().is_ok_and(|core| core.check_writable().is_err()) {
             self.wake_all();
         }
-        outcome
+        outcome.map_err(|error| error.of_queue(self.log.directory()))
     }
 
-    pub(super) fn try_push(&self, jobs: &[&[u8]]) -> Result<Step<Pushed>> {
-        self.call(|writer| writer.push(jobs))
+    /// Lets a background thread try the waiting pushes.
+    pub(super) fn wake_pushes(self: &Arc<Shared>) {
+        let Ok(core) = self.log.core() else { return };
+        let needs_thread = lock(&self.pushes).ask();
+        if needs_thread {
+            let shared = Arc::downgrade(self);
+            core.shared.tasks.run_as_user(move || shared.upgrade().iter().for_each(Shared::serve_pushes));
+        }
+    }
+
+    fn serve_pushes(self: &Arc<Shared>) {
+        loop {
+            let Some((number, jobs)) = lock(&self.pushes).begin_try() else { return };
+            let jobs: Vec<&[u8]> = jobs.iter().map(Vec::as_slice).collect();
+            let tried = catch_unwind(AssertUnwindSafe(|| self.call(|writer| writer.push(&jobs))));
+            let answer = tried.unwrap_or_else(|_| Err(self.log.core()?.shared.panicked()));
+            let waiters = lock(&self.pushes).end_try(number, answer);
+            for waiter in waiters {
+                // The panic of one task's waker is already printed, and must not stop the line.
+                let _ = catch_unwind(AssertUnwindSafe(|| waiter.wake()));
+            }
+        }
     }
 
     /// How long a push waits for room.
@@ -151,11 +173,11 @@ impl Shared {
         Ok(Step::Done(claim))
     }
 
-    fn write(&self) -> Result<()> {
+    fn write(self: &Arc<Shared>) -> Result<()> {
         self.shared_with_waiters(self.log.core()?.reads.write_for_readers())
     }
 
-    pub(super) fn close(&self) -> Result<()> {
+    pub(super) fn close(self: &Arc<Shared>) -> Result<()> {
         let core = self.log.core()?;
         let closed = match self.lock() {
             Ok(mut writer) if core.check_writable().is_ok() => {
@@ -179,7 +201,10 @@ impl Claim {
     pub(super) fn ack(mut self) -> Result<Option<Ticket>> {
         let ticket = self.shared.call(|writer| writer.ack(self.id(), self.attempted.job.stored_bytes()))?;
         self.on_drop = None;
-        Ok(ticket.filter(|_| !mutant::on(Mutant::QueueAckUnsynced)))
+        if mutant::on(Mutant::QueueAckUnsynced) {
+            return Ok(None);
+        }
+        Ok(ticket)
     }
 
     pub(super) fn retry_after(mut self, delay: Duration) -> Result<()> {

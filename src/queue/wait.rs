@@ -1,4 +1,4 @@
-//! How threads and tasks wait for a job or for room, and how a task leaves blocking work to a thread.
+//! How threads and tasks wait for a job, and how a task leaves blocking work to a thread.
 //!
 //! Only the first waiter is woken, and it wakes the next one when it leaves. So one job does not wake a
 //! thousand workers. Invariant: a waiter sleeps only if nobody was woken since its last try began.
@@ -17,7 +17,7 @@ use crate::log::Log;
 use crate::support::sync::deadline::Deadline;
 use crate::support::sync::{Mutex, lock, thread};
 
-/// A waiter with a time to wait for tries again after this long, because the clock can jump.
+/// A waiter for the end of a delay tries again after this long, because the clock can jump.
 const LONGEST_SLEEP: Duration = Duration::from_secs(10);
 
 /// The result of one try.
@@ -126,11 +126,9 @@ impl<'a> Place<'a> {
 
     /// Returns `None` if the time is up.
     fn sleep_for(&self, pause: Duration) -> Option<Duration> {
-        match pause.min(self.deadline.left()) {
-            _ if self.deadline.left().is_zero() => None,
-            Duration::MAX => Some(Duration::MAX),
-            sleep => Some(sleep.min(LONGEST_SLEEP)),
-        }
+        let pause = if pause == Duration::MAX { pause } else { pause.min(LONGEST_SLEEP) };
+        let left = self.deadline.left();
+        (!left.is_zero()).then_some(pause.min(left))
     }
 
     /// Joins the sleeping waiters. Returns `false` if the caller must try again instead.
@@ -149,7 +147,8 @@ impl<'a> Place<'a> {
         let waker = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
         let is_asleep = self.lie_down(Waiter::Task(waker));
         let Some(number) = self.number.filter(|_| is_asleep) else { return Ok(()) };
-        let _alarm = if time == Duration::MAX { None } else { Some(self.alarm(log, number, time)?) };
+        let waiters = self.waiters.clone();
+        let _alarm = alarm(log, time, move || waiters.wake(number))?;
         // A task is also polled for its other futures. Trying again then would wake those, and so on for ever.
         let woken = poll_fn(|context| match lock(&self.waiters.line).sleeping.get_mut(&number) {
             Some(waiter) => {
@@ -161,15 +160,21 @@ impl<'a> Place<'a> {
         woken.await;
         Ok(())
     }
+}
 
-    /// Wakes this waiter after `time`, unless the result is dropped first.
-    fn alarm(&self, log: &Log, number: u64, time: Duration) -> Result<Arc<Task>> {
-        let failed = |error| Error::io("starting a thread for", log.directory(), None, error);
-        let waiters = self.waiters.clone();
-        let alarm = Task::new(pool_of_process().map_err(failed)?, move || waiters.wake(number));
-        alarm.demand_within(time);
-        Ok(alarm)
+/// Calls `ring` after `time`, unless the result is dropped first.
+pub(super) fn alarm(
+    log: &Log,
+    time: Duration,
+    ring: impl Fn() + Send + Sync + 'static,
+) -> Result<Option<Arc<Task>>> {
+    if time == Duration::MAX {
+        return Ok(None);
     }
+    let failed = |error| Error::io("starting a thread for", log.directory(), None, error);
+    let alarm = Task::new(pool_of_process().map_err(failed)?, ring);
+    alarm.demand_within(time);
+    Ok(Some(alarm))
 }
 
 impl Drop for Place<'_> {

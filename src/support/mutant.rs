@@ -194,6 +194,11 @@ mutants! {
     QueueSizeExceeded "queue-size-exceeded" "the files of a queue may grow beyond its size",
     QueueReserveOmitted "queue-reserve-omitted" "a queue keeps no room for acknowledgements",
     QueueReserveUnkept "queue-reserve-unkept" "a queue lets the records of attempts use up its reserve",
+    QueueNeverTight "queue-never-tight" "a full queue leaves the log the space that it has set aside for speed",
+    QueueSegmentsUnpaid "queue-segments-unpaid" "a queue writes larger segments than its reserve can move",
+    QueueCopiedWhole "queue-copied-whole" "a salvage or an import writes a queue into one large segment",
+    QueueDropsFirst "queue-drops-first" "a queue drops jobs where it could win back useless records",
+    QueuePushOvertakes "queue-push-overtakes" "the newest waiting push is served first",
     QueueLossUncounted "queue-loss-uncounted" "an opening does not count the jobs that damage has removed",
     QueueRefusalIsLoss "queue-refusal-is-loss" "a queue gives up a job because the system has refused a read",
 }

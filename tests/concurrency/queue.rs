@@ -89,3 +89,18 @@ fn closing_ends_each_call() {
         held(|| drop(queue));
     });
 }
+
+#[test]
+fn each_push_in_the_line_gets_an_answer() {
+    tried(|| {
+        let disk = disk();
+        let queue = open(&disk, &[]);
+        let push = |is_task: bool| {
+            let queue = queue.clone();
+            move || assert!(if is_task { block_on(queue.push_async("a")) } else { queue.push("b") }.is_ok())
+        };
+        at_once(threads![push(true), push(false), push(true)]);
+        assert_eq!(after_power_cut(&disk), [0, 1, 2]);
+        held(|| drop(queue));
+    });
+}

@@ -6,6 +6,7 @@
 
 mod code;
 mod finding;
+mod foreign;
 mod list;
 mod orphans;
 mod scan_orphans;
@@ -14,6 +15,7 @@ mod strays;
 
 pub(crate) use code::{Certainty, Code, Severity};
 pub(crate) use finding::{Finding, path, unreadable};
+pub(crate) use foreign::foreign_records;
 pub(crate) use list::{NOTHING_TO_DO, Seen, list};
 pub(crate) use orphans::{OrphanStore, see_the_plan};
 pub(crate) use scan_orphans::scan_orphans;

@@ -52,3 +52,22 @@ fn a_queue_works_after_a_restore_and_after_a_repair() {
     }
     assert!(bench.run("stat", &[]).stdout.contains("1 lost"));
 }
+
+#[test]
+fn check_reports_a_foreign_record() {
+    let bench = Bench::empty();
+    Queue::open(&bench.directory).unwrap().push("job").unwrap();
+    assert!(!bench.run("check", &[]).stdout.contains("W-"));
+    let offset = stonelog::Log::open(&bench.directory).unwrap().append("by mistake").unwrap();
+    // In the second round, the record is before the last checkpoint.
+    for _ in 0..2 {
+        let check = bench.run("check", &["--json"]);
+        let json: serde_json::Value = serde_json::from_str(&check.stdout).unwrap();
+        assert_follows("check", &json);
+        let finding = &json["findings"][0];
+        assert!(check.code == 0 && finding["code"] == "W-QUEUE-FOREIGN", "{json:#}");
+        assert!(finding["what"].as_str().unwrap().contains(&format!("offset {offset} ")), "{json:#}");
+        assert!(bench.run("stat", &[]).stdout.contains("1 waiting"));
+        Queue::open(&bench.directory).unwrap();
+    }
+}

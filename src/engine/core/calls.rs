@@ -196,6 +196,16 @@ impl Core {
         self.upkeep.changing().map(|manifest| self.upkeep.shrink_spares(&manifest))
     }
 
+    /// For a queue: see `Tail::set_tight`.
+    pub(crate) fn set_tight(&self, step: Option<u64>) {
+        self.writer.tail().set_tight(step);
+    }
+
+    /// For a queue: the space that the log takes for its next MANIFEST, before any reserve.
+    pub(crate) fn missing_ballast(&self) -> Result<u64> {
+        Ok(self.upkeep.changing()?.missing_ballast())
+    }
+
     /// Deletes the files of removed segments now.
     pub(crate) fn remove_files(&self) {
         self.upkeep.remove_files();

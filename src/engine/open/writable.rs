@@ -14,7 +14,7 @@ use crate::engine::core::Parts;
 use crate::engine::shared::view::View;
 use crate::engine::tail::{Active, Gate, Sizes, Tail};
 use crate::error::{Error, Result};
-use crate::manifest::file::ManifestFile;
+use crate::manifest::file::{ManifestFile, lend_reserve};
 use crate::manifest::log_directory::{self, durable_directory};
 use crate::manifest::{Epoch, Reading, State};
 use crate::options::Options;
@@ -123,11 +123,15 @@ fn recover(
     findings: &Findings,
     mut plan: Plan,
 ) -> Result<(Parts, Recovery)> {
-    let Reading::Whole { state: old, .. } = &findings.manifest else {
+    let Reading::Whole { state: old, length, .. } = &findings.manifest else {
         return Err(Error::io("opening", directory, None, std::io::ErrorKind::NotFound.into()));
     };
     check_first_offset(options, old)?;
     begin_epoch_of_copy(options, &mut plan);
+    if let Some(copy) = plan.copy.as_ref().filter(|_| options.retention.queue_share.is_some()) {
+        // Without this space, each recovery of a full queue would cut a segment in two.
+        lend_reserve(options.disk.as_ref(), directory, *length, copy.bytes());
+    }
     let applied = match apply(&options.disk, directory, &mut plan, old) {
         Err(error) if error.is_no_space() => {
             tracing::warn!(%error, "the disk is full, so the recovery uses as little space as possible");

@@ -219,6 +219,8 @@ struct State {
     /// same deadline. A `Weak` may refer to a task that no longer exists, because its log was
     /// closed.
     deadlines: BTreeMap<(Instant, u64), Weak<Task>>,
+    /// The number of deadlines after those of dropped tasks were last removed.
+    kept_deadlines: usize,
     /// Idle workers. The pool wakes them in LIFO order, so that unneeded workers time out and exit.
     idle: Vec<Thread>,
     /// The number of workers that were woken or started, but have not checked the queue yet.
@@ -316,6 +318,11 @@ impl Shared {
         let supervisor = state.supervisor_by(deadline);
         let number = state.number();
         state.deadlines.insert((deadline, number), Arc::downgrade(task));
+        // Most calls with a long timeout end early, and their deadlines must not pile up.
+        if state.deadlines.len() > 2 * state.kept_deadlines + 1024 {
+            state.deadlines.retain(|_, task| task.strong_count() > 0);
+            state.kept_deadlines = state.deadlines.len();
+        }
         drop(state);
         if let Some(supervisor) = supervisor {
             supervisor.unpark();

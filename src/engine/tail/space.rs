@@ -9,6 +9,7 @@
 use std::sync::Arc;
 
 use super::{Space, Tail};
+use crate::disk::quota::{BLOCK_BYTES, in_blocks};
 use crate::options::Options;
 use crate::options::retention::most_uncommitted;
 use crate::segment::store::{FIRST_FRAME, FIRST_RESERVE, Store};
@@ -39,6 +40,8 @@ pub(crate) struct Sizes {
     saves_space: bool,
     /// The most space for one store, if the log has `max_bytes`.
     share: Option<u64>,
+    /// See [`Tail::set_tight`].
+    tight_step: Option<u64>,
 }
 
 impl Sizes {
@@ -52,6 +55,7 @@ impl Sizes {
             by_disk: u64::MAX,
             saves_space: options.saves_space,
             share,
+            tight_step: None,
         }
     }
 
@@ -59,13 +63,17 @@ impl Sizes {
     /// size, so a small log wastes little space.
     #[inline]
     pub(super) fn ahead(self, position: u64) -> u64 {
+        if self.tight_step.is_some() {
+            return 0;
+        }
         (if self.saves_space { position / 16 } else { position }).clamp(16 << 10, 8 << 20)
     }
 
     /// The largest size to which a store may grow, if it must reach `end`.
     pub(super) fn most(self, end: u64) -> u64 {
         let step = if self.saves_space { (end / 8).max(FIRST_RESERVE) } else { u64::MAX };
-        end.saturating_add(step).min(self.segment_bytes).max(end)
+        let most = self.tight_step.map_or(end.saturating_add(step), |step| end.next_multiple_of(step));
+        most.min(self.segment_bytes).max(end)
     }
 }
 
@@ -74,6 +82,13 @@ impl Tail {
     pub(crate) fn set_segment_bytes(&mut self, bytes: u64) {
         self.sizes.by_program = bytes;
         self.apply_limits();
+    }
+
+    /// With a `step`, the log reserves nothing ahead. Its files grow by that much, and it commits after that
+    /// much. A queue that is short of space can then tell what the log needs.
+    pub(crate) fn set_tight(&mut self, step: Option<u64>) {
+        self.forget_leeway();
+        self.sizes.tight_step = step;
     }
 
     /// Keeps segments much smaller than the free space. If one segment filled the disk, the log could
@@ -110,6 +125,7 @@ impl Tail {
     pub(crate) fn wants_spares(&self, needed: usize) -> (usize, u64) {
         let saves_space = self.sizes.saves_space || self.sizes.by_disk < self.sizes.by_options;
         let (spares, reserve) = match (self.grows, saves_space) {
+            _ if self.sizes.tight_step.is_some() => (FIRST_SPARES, BLOCK_BYTES),
             (false, _) => (FIRST_SPARES, FIRST_RESERVE.min(self.sizes.segment_bytes)),
             (true, false) if self.sizes.share.is_some() => {
                 (SPARES_TO_ROLL, SPARE_RESERVE.min(self.sizes.segment_bytes))
@@ -136,6 +152,7 @@ impl Tail {
         // Reserve more than the needed space, so that the log rarely has to reserve again.
         const LEAST_STEP: u64 = 256 << 10;
         let most = needed + (if self.sizes.saves_space { needed / 8 } else { needed }).max(LEAST_STEP);
+        let most = self.sizes.tight_step.map_or(most, |step| needed.next_multiple_of(step));
         let most = most.min(self.sizes.share.unwrap_or(u64::MAX)).max(needed);
         Some(Space { store: spare.clone(), end: needed, most, or_commit: self.appended })
     }
@@ -146,7 +163,8 @@ impl Tail {
     }
 
     pub(super) fn bytes_until_commit(&self) -> u64 {
-        self.sizes.share.map_or(u64::MAX, |share| most_uncommitted(share).saturating_sub(self.exposed_bytes))
+        let most = self.sizes.tight_step.or(self.sizes.share.map(most_uncommitted));
+        most.map_or(u64::MAX, |most| most.saturating_sub(self.exposed_bytes))
     }
 
     /// Whether a log with `max_bytes` has a full segment that retention has not seen yet.
@@ -176,9 +194,14 @@ impl Tail {
 
     /// The size to which the spare segment `store` can shrink, if it is larger.
     pub(crate) fn shrunk_size(&self, store: &Arc<Store>) -> Option<u64> {
-        let last = self.spares.back().filter(|last| last.reserved() >= self.bytes_to_copy())?;
-        let size = if Arc::ptr_eq(last, store) { self.least_spare() } else { FIRST_RESERVE };
         let is_spare = self.spares.iter().any(|spare| Arc::ptr_eq(spare, store));
+        let last = self.spares.back().filter(|last| last.reserved() >= self.bytes_to_copy());
+        if self.sizes.tight_step.is_some() {
+            let is_for_recovery = last.is_none_or(|last| Arc::ptr_eq(last, store));
+            let size = if is_for_recovery { in_blocks(self.bytes_to_copy()) } else { BLOCK_BYTES };
+            return (is_spare && store.reserved() > size).then_some(size);
+        }
+        let size = if Arc::ptr_eq(last?, store) { self.least_spare() } else { FIRST_RESERVE };
         (is_spare && store.reserved() > size + FIRST_RESERVE).then_some(size)
     }
 }

@@ -55,6 +55,10 @@ impl Upkeep {
     }
 
     fn fit_to_disk(&self, manifest: &mut ManifestFile, free_bytes: u64, needed: Option<usize>) {
+        // A queue plans its segments and its ballast by itself.
+        if self.shared.options.retention.queue_share.is_some() {
+            return;
+        }
         let missing = {
             let mut tail = self.writer.tail();
             tail.fit_to_disk(free_bytes);

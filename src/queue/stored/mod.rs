@@ -3,6 +3,7 @@
 //! Invariant: nothing in this folder writes. So `log-repair stat` sees a queue as the queue itself does.
 
 pub(super) mod backlog;
+pub(super) mod foreign;
 pub(super) mod read;
 pub(super) mod recognise;
 pub(super) mod record;

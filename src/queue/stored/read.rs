@@ -29,17 +29,16 @@ pub(crate) fn record_at(log: &Log, offset: u64) -> Result<Option<Record>> {
     }
 }
 
-pub(crate) fn decode<'a>(log: &Log, record: &'a Record) -> Result<Event<'a>> {
-    Event::decode(record).map_err(|unknown| {
-        let offset = record.offset();
-        let why = match unknown {
-            Unknown::Foreign => {
-                format!("no queue has written the record at offset {offset}. Open it as a Log")
-            }
-            Unknown::Newer => format!("the record at offset {offset} needs a newer version of Stonelog"),
-        };
-        Error::NotAQueue { directory: log.directory().to_path_buf(), why }
-    })
+/// Returns `None` for a record that no queue has written.
+pub(crate) fn decode<'a>(log: &Log, record: &'a Record) -> Result<Option<Event<'a>>> {
+    match Event::decode(record) {
+        Ok(event) => Ok(Some(event)),
+        Err(Unknown::Foreign) => Ok(None),
+        Err(Unknown::Newer) => {
+            let why = format!("the record at offset {} needs a newer version of Stonelog", record.offset());
+            Err(Error::NotAQueue { directory: log.directory().to_path_buf(), why })
+        }
+    }
 }
 
 /// One step of a [`Scan`].
@@ -108,7 +107,7 @@ pub(crate) struct StoredJob {
 impl StoredJob {
     fn of(log: &Log, record: Record) -> Result<Option<StoredJob>> {
         match decode(log, &record)? {
-            Event::Job { header, .. } => Ok(Some(StoredJob { header, record })),
+            Some(Event::Job { header, .. }) => Ok(Some(StoredJob { header, record })),
             _ => Ok(None),
         }
     }

@@ -6,10 +6,16 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use super::record;
+use super::record::{self, Event};
 use crate::disk::{self, Disk, OpenMode};
+use crate::error::{Error, Result};
 use crate::format::names;
+use crate::log::Log;
+use crate::options::{DamagePolicy, Options, ReadMode};
 use crate::segment::store::{FIRST_FRAME, Head, SECTOR, Store};
+
+/// Up to three of them are prepared, and have no record yet.
+const NEWEST_STORES: usize = 6;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Content {
@@ -17,17 +23,24 @@ pub(crate) enum Content {
     PlainLog,
 }
 
-/// Judges by the first intact record at the start of a store. Returns `None` if there is none. Errors are
+/// Judges by the intact records at the start of the stores. Returns `None` if there is none. Errors are
 /// left to the opening, which explains them.
 pub(crate) fn content(disk: &Arc<dyn Disk>, directory: &Path) -> Option<Content> {
     let entered = disk::enter(disk, directory).ok()?;
     let disk = entered.disk.as_ref();
     let entries = disk::retry_interrupted(|| disk.list(&entered.directory)).ok()?;
     let mut ids = entries.iter().filter_map(|entry| names::id_of_store(&entry.name));
-    ids.find_map(|id| content_of_store(disk, &entered.directory, id))
+    let begins_with = |id, test: fn(&[u8]) -> bool| first_record_is(disk, &entered.directory, id, test);
+    if ids.find_map(|id| begins_with(id, record::is_of_queue))? {
+        return Some(Content::Queue);
+    }
+    // A foreign record can begin a store of a queue. The queue's own stores then follow.
+    let mut newest = ids.rev().take(NEWEST_STORES);
+    let is_queue = newest.any(|id| begins_with(id, |record| Event::decode(record).is_ok()) == Some(true));
+    Some(if is_queue { Content::Queue } else { Content::PlainLog })
 }
 
-fn content_of_store(disk: &dyn Disk, directory: &Path, id: u64) -> Option<Content> {
+fn first_record_is(disk: &dyn Disk, directory: &Path, id: u64, test: fn(&[u8]) -> bool) -> Option<bool> {
     let path = directory.join(names::store(id));
     let file = disk::retry_interrupted(|| disk.open(&path, OpenMode::Read)).ok()?;
     let mut sector = [0; SECTOR];
@@ -35,5 +48,26 @@ fn content_of_store(disk: &dyn Disk, directory: &Path, id: u64) -> Option<Conten
     let head = Head::parse(&sector)?;
     let store = Store::open(disk, directory, &head.uuid, id, OpenMode::Read, u64::MAX, 0).ok()?;
     let (first, _) = store.read(FIRST_FRAME, 0, true, false).ok()?;
-    Some(if record::is_of_queue(first.bytes()) { Content::Queue } else { Content::PlainLog })
+    Some(test(first.bytes()))
+}
+
+/// Calls `read` with the log of the queue in `directory`, which another process may have open.
+pub(crate) fn read_if_queue<T>(
+    disk: Arc<dyn Disk>,
+    directory: &Path,
+    read: fn(&Log) -> Result<T>,
+) -> Result<Option<T>> {
+    const TRIES: usize = 10;
+    if content(&disk, directory) != Some(Content::Queue) {
+        return Ok(None);
+    }
+    let options = Options::new().disk(disk).on_damage(DamagePolicy::Serve).read_mode(ReadMode::Buffered);
+    for _ in 0..TRIES {
+        match read(&options.clone().open_read_only(directory)?) {
+            // The writer has deleted a segment meanwhile.
+            Err(Error::OutOfRange { .. }) => {}
+            outcome => return outcome.map(Some),
+        }
+    }
+    Err(Error::Busy { path: directory.to_path_buf() })
 }

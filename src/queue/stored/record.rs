@@ -5,17 +5,14 @@
 use std::ops::Range;
 
 use crate::format::frame;
+pub(crate) use crate::format::queue::HEADER_BYTES;
+use crate::format::queue::{CHECKPOINT, MAGIC};
 use crate::options::MAX_OFFSET;
-
-const MAGIC: [u8; 2] = [0xF5, b'Q'];
-/// Each record begins with a header of this size. So does each item of a checkpoint.
-pub(crate) const HEADER_BYTES: usize = 32;
 
 const JOB: u8 = 1;
 const COPY: u8 = 2;
 const STATUS: u8 = 3;
 const END: u8 = 4;
-const CHECKPOINT: u8 = 5;
 const COUNTS: u8 = 6;
 const RUN: u8 = 7;
 

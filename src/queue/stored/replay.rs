@@ -3,10 +3,11 @@
 //! Invariant: each id is accounted for afterwards. A job that the records no longer show counts as lost, and
 //! if damage may hide more, `uncounted_losses` says so.
 
+use super::foreign::ForeignRecords;
 use super::read::{self, Scan, Scanned};
 use super::record::Event;
 use super::state::State;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::log::Log;
 use crate::options::MAX_OFFSET;
 use crate::support::mutant::{self, Mutant};
@@ -24,6 +25,8 @@ pub(crate) struct Replayed {
     unreadable_at_end: u64,
     /// Whether the count of lost jobs may be too low.
     pub(crate) is_uncertain: bool,
+    pub(crate) foreign: Option<ForeignRecords>,
+    has_own_records: bool,
 }
 
 pub(crate) fn replay(log: &Log) -> Result<Replayed> {
@@ -33,7 +36,10 @@ pub(crate) fn replay(log: &Log) -> Result<Replayed> {
     while let Some(scanned) = scan.next()? {
         match scanned {
             Scanned::Record(record) => {
-                replayed.apply(&read::decode(log, &record)?, record.offset());
+                match read::decode(log, &record)? {
+                    Some(event) => replayed.apply(&event, record.offset()),
+                    None => ForeignRecords::add(&mut replayed.foreign, record.offset()),
+                }
                 if record.offset() > start {
                     replayed.bytes += record.len() as u64;
                 }
@@ -43,6 +49,11 @@ pub(crate) fn replay(log: &Log) -> Result<Replayed> {
                 replayed.unreadable_at_end += records;
             }
         }
+    }
+    if let Some(foreign) = replayed.foreign.filter(|_| !replayed.has_own_records) {
+        let why =
+            format!("no queue has written the record at offset {}. Open it as a Log", foreign.first_offset);
+        return Err(Error::NotAQueue { directory: log.directory().to_path_buf(), why });
     }
     replayed.is_uncertain |= replayed.checkpoint.is_none() && !log.offsets().is_empty();
     replayed.count_losses();
@@ -55,7 +66,7 @@ fn last_listing(log: &Log) -> Result<Option<u64>> {
     while end > front {
         let offset = end - 1;
         if let Some(record) = read::record_at(log, offset)?
-            && let Event::Checkpoint { listing: Some(_), .. } = read::decode(log, &record)?
+            && let Some(Event::Checkpoint { listing: Some(_), .. }) = read::decode(log, &record)?
         {
             return Ok(Some(offset));
         }
@@ -77,6 +88,7 @@ impl Replayed {
             }
             _ => {}
         }
+        self.has_own_records = true;
         self.state.apply(event, offset);
     }
 

@@ -33,6 +33,14 @@ pub(crate) enum Location {
 }
 
 impl Location {
+    /// The job's record is not before this offset.
+    pub(crate) fn offset(&self) -> u64 {
+        match self {
+            Location::Tracked(job) => job.offset,
+            Location::Backlog(run) => run.offset,
+        }
+    }
+
     pub(crate) fn id(&self) -> u64 {
         match self {
             Location::Tracked(job) => job.id,

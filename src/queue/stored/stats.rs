@@ -7,13 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::read::{self, RunReader};
-use super::recognise::{self, Content};
+use super::recognise;
 use super::replay::replay;
 use super::state::{Location, State};
 use crate::disk::Disk;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::log::Log;
-use crate::options::{DamagePolicy, Options, ReadMode};
 
 /// The counts of a queue. See [`Queue::stats`](crate::Queue::stats).
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -69,21 +68,10 @@ pub(crate) fn age(pushed_millis: u64, now_millis: u64) -> Duration {
 /// Returns `None` if the directory has no queue.
 ///
 /// # Errors
-/// Those of [`Options::open_read_only`], and [`Error::NotAQueue`] if the queue has a foreign record.
+/// Those of [`Options::open_read_only`](crate::Options::open_read_only), and
+/// [`Error::NotAQueue`](crate::Error::NotAQueue) if a later release has written the queue.
 pub fn queue_stats(disk: Arc<dyn Disk>, directory: &Path) -> Result<Option<QueueStats>> {
-    const TRIES: usize = 10;
-    if recognise::content(&disk, directory) != Some(Content::Queue) {
-        return Ok(None);
-    }
-    let options = Options::new().disk(disk).on_damage(DamagePolicy::Serve).read_mode(ReadMode::Buffered);
-    for _ in 0..TRIES {
-        match stats_of(&options.clone().open_read_only(directory)?) {
-            // The writer has deleted a segment meanwhile.
-            Err(Error::OutOfRange { .. }) => {}
-            stats => return stats.map(Some),
-        }
-    }
-    Err(Error::Busy { path: directory.to_path_buf() })
+    recognise::read_if_queue(disk, directory, stats_of)
 }
 
 fn stats_of(log: &Log) -> Result<QueueStats> {

@@ -6,6 +6,7 @@
 use std::ops::Range;
 
 use super::Writer;
+use super::plan::Load;
 use crate::error::{Error, Result};
 use crate::log::Ticket;
 use crate::queue::options::MOST_TRACKED;
@@ -37,8 +38,20 @@ impl Checkpoints {
             offset: replayed.checkpoint,
             bytes_since: replayed.bytes,
             bytes_since_listing: replayed.bytes,
-            is_overdue: replayed.checkpoint.is_none() || replayed.unreadable > 0,
+            is_overdue: replayed.checkpoint.is_none()
+                || replayed.unreadable > 0
+                || replayed.foreign.is_some(),
         }
+    }
+
+    pub(super) fn is_far_back(&self) -> bool {
+        self.bytes_since >= CHECKPOINT_EVERY_BYTES
+    }
+
+    fn note(&mut self, written: &Ticket) {
+        self.offset = Some(written.offsets().start);
+        self.bytes_since = 0;
+        self.is_overdue = false;
     }
 }
 
@@ -61,19 +74,18 @@ impl Writer {
     /// Like [`Writer::append`], for records without which no job could end. They may use the reserve.
     pub(super) fn append_essential(&mut self, events: &[Event<'_>]) -> Result<Ticket> {
         let mut step = LEAST_RELEASE_BYTES.max(self.segment_bytes / 8);
+        let mut last_resorts = [Writer::tighten, Writer::squeeze].into_iter();
         loop {
             match self.append(events) {
-                Err(error) if error.is_no_space() => {
-                    let core = self.log.core()?;
-                    self.reserve_bytes = core.reserve_bytes()?;
-                    if self.reserve_bytes == 0 {
-                        return Err(error);
-                    }
-                    self.reserve_bytes = core.set_reserve(self.reserve_bytes.saturating_sub(step))?;
-                    step += step / 2;
-                }
+                Err(error) if error.is_no_space() => {}
                 appended => return appended,
             }
+            if self.release_reserve(step)? {
+                step = step.saturating_add(step / 2);
+                continue;
+            }
+            let free_space = last_resorts.next().ok_or_else(|| self.shortfall())?;
+            free_space(self).map(Some).or_else(unless_no_space)?;
         }
     }
 
@@ -93,6 +105,7 @@ impl Writer {
                 self.wakes.pushers = true;
                 bytes + job_bytes
             }
+            // Otherwise, the checkpoint after one pass could be the reason for the next.
             Event::Checkpoint { .. } => 0,
         };
         self.useless_bytes = self.useless_bytes.saturating_add(useless);
@@ -111,27 +124,33 @@ impl Writer {
             self.options.most_job_bytes().min(self.checkpoints.bytes_since_listing / LISTING_SHARE);
         let with_listing = if listing_bytes <= self.segment_bytes / 32 {
             Some(self.append_essential(&listed(self))?)
-        } else if listing_bytes <= most_bytes && self.has_room_for(0, listing_bytes) {
-            // A long listing only speeds up the next opening, so it does without the reserve.
+        } else if listing_bytes <= most_bytes && self.has_room_for_listing(listing_bytes)? {
             self.append(&listed(self)).map(Some).or_else(unless_no_space)?
         } else {
             None
         };
-        let ticket = match with_listing {
-            Some(ticket) => {
-                self.checkpoints.bytes_since_listing = 0;
-                ticket
-            }
-            None => self.append_essential(&[Event::Checkpoint { totals, listing: None }])?,
-        };
-        self.checkpoints.offset = Some(ticket.offsets().start);
-        self.checkpoints.bytes_since = 0;
-        self.checkpoints.is_overdue = false;
+        let Some(ticket) = with_listing else { return self.checkpoint_counts() };
+        self.checkpoints.bytes_since_listing = 0;
+        self.checkpoints.note(&ticket);
+        Ok(())
+    }
+
+    /// A long listing only speeds up the next opening, so it does without the reserve.
+    fn has_room_for_listing(&mut self, bytes: u64) -> Result<bool> {
+        let admitted = self.admit(Load { bytes, ..Load::default() });
+        Ok(admitted.map(Some).or_else(unless_no_space)? == Some(true))
+    }
+
+    /// Stores only the counts.
+    pub(super) fn checkpoint_counts(&mut self) -> Result<()> {
+        let ticket =
+            self.append_essential(&[Event::Checkpoint { totals: self.state.totals, listing: None }])?;
+        self.checkpoints.note(&ticket);
         Ok(())
     }
 
     pub(super) fn checkpoint_if_due(&mut self) -> Result<()> {
-        let is_due = self.checkpoints.is_overdue || self.checkpoints.bytes_since >= CHECKPOINT_EVERY_BYTES;
+        let is_due = self.checkpoints.is_overdue || self.checkpoints.is_far_back();
         if is_due { self.checkpoint() } else { Ok(()) }
     }
 

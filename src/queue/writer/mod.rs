@@ -1,14 +1,19 @@
 //! The one place that changes a queue. A lock lets one thread at a time use it.
 //!
-//! This file has the calls. `space` frees the log's front, `reserve` keeps room for the records that end
-//! jobs, and `events` appends. Each file uses only the later ones.
+//! This file has the calls, and `push` makes room for new jobs. `space` decides when jobs move, `moves` frees
+//! the log's front, `events` appends, and `reserve` holds the space that `plan` asks for. Each file uses only
+//! the later ones.
 //!
 //! Invariant: no method waits for another thread of the program, and only the freeing of space waits for a
 //! sync. So the pushes and acknowledgements of all threads share their syncs.
 
 mod events;
+mod moves;
+mod plan;
+mod push;
 mod reserve;
 mod space;
+mod warnings;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -16,18 +21,21 @@ use std::time::Duration;
 
 use super::options::{MOST_TRACKED, QueueOptions, WhenFull};
 use super::stored::read::StoredJob;
-use super::stored::record::{self, Delay, Event, JobHeader, Outcome, Stage, Status, Tracked};
+use super::stored::record::{Delay, Event, Outcome, Stage, Status, Tracked};
 use super::stored::replay::Replayed;
 use super::stored::state::{Location, State};
 use super::stored::stats::{self, QueueStats};
 use super::wait::Step;
 use crate::disk::quota::Quota;
 use crate::error::{Error, Result};
+use crate::format::queue::most_segment_bytes;
 use crate::log::{Log, Ticket};
 use crate::support::metrics::{self, QueueMetrics};
 use crate::support::mutant::{self, Mutant};
 use events::Checkpoints;
+use plan::Layout;
 pub(super) use space::too_small;
+use warnings::Warnings;
 
 pub(super) struct Writer {
     log: Log,
@@ -38,7 +46,12 @@ pub(super) struct Writer {
     /// The space that is set aside for the records that end jobs.
     reserve_bytes: u64,
     segment_bytes: u64,
-    largest_segment_bytes: u64,
+    /// The segments, as they were last measured.
+    layout: Layout,
+    /// See [`Writer::tighten`].
+    is_tight: bool,
+    /// Only a recovery leaves some, so a push looks for them once.
+    may_have_leftovers: bool,
     /// The bytes that were appended or became useless since space was last looked for.
     untidy_bytes: u64,
     /// The same, since the queue last tried to win back its reserve.
@@ -48,6 +61,7 @@ pub(super) struct Writer {
     /// The id of the oldest job, and when it was pushed.
     oldest: Option<(u64, Option<u64>)>,
     metrics: QueueMetrics,
+    warnings: Warnings,
     pub(super) wakes: Wakes,
 }
 
@@ -80,19 +94,16 @@ pub(super) enum Return {
     After(Duration),
 }
 
-/// What keeps a push out.
-enum Shortage {
-    Size,
-    Disk(Error),
-}
-
 impl Writer {
     pub(super) fn new(log: Log, options: QueueOptions, quota: Arc<Quota>, replayed: Replayed) -> Writer {
         Writer {
             checkpoints: Checkpoints::after(&replayed),
             reserve_bytes: 0,
-            segment_bytes: options.segment_bytes(replayed.state.totals.job_bytes),
-            largest_segment_bytes: 0,
+            segment_bytes: most_segment_bytes(options.max_bytes),
+            layout: Layout::default(),
+            is_tight: false,
+            may_have_leftovers: true,
+            warnings: Warnings::default(),
             untidy_bytes: u64::MAX,
             untried_bytes: u64::MAX,
             useless_bytes: u64::MAX,
@@ -117,65 +128,6 @@ impl Writer {
         }
     }
 
-    pub(super) fn push(&mut self, jobs: &[&[u8]]) -> Result<Step<Pushed>> {
-        if jobs.is_empty() {
-            let next_id = self.state.totals.next_id;
-            return Ok(Step::Done(Pushed { ids: next_id..next_id, ticket: None }));
-        }
-        // Jobs that this call moves are not moved again, so the loop ends.
-        let end = self.log.offsets().end;
-        loop {
-            let shortage = match self.try_push(jobs)? {
-                Ok(pushed) => return Ok(Step::Done(pushed)),
-                Err(shortage) => shortage,
-            };
-            if self.free_for_push(end)? {
-                continue;
-            }
-            // Another program may have filled the disk. It would take the space of dropped jobs as well.
-            if let Shortage::Disk(error) = shortage {
-                return Err(error);
-            }
-            if self.options.when_full != WhenFull::DropOldest || !self.drop_oldest()? {
-                return Ok(Step::Later(Duration::MAX));
-            }
-        }
-    }
-
-    fn try_push(&mut self, jobs: &[&[u8]]) -> Result<Result<Pushed, Shortage>> {
-        let refusals = self.quota.refusals();
-        match self.append_jobs(jobs) {
-            Ok(pushed) => Ok(pushed.ok_or(Shortage::Size)),
-            Err(error) if !error.is_no_space() => Err(error),
-            Err(_) if self.quota.refusals() > refusals => Ok(Err(Shortage::Size)),
-            Err(error) => Ok(Err(Shortage::Disk(error))),
-        }
-    }
-
-    /// Returns `None` if the jobs would leave too little of the queue's size.
-    fn append_jobs(&mut self, jobs: &[&[u8]]) -> Result<Option<Pushed>> {
-        // A replay would take the ids that the opening has skipped for lost jobs.
-        if self.checkpoints.is_overdue {
-            self.checkpoint()?;
-        }
-        let sizes = || jobs.iter().map(|job| record::stored_bytes(job.len()));
-        let bytes = sizes().sum();
-        self.fill_reserve_for(sizes().max().unwrap_or(0), bytes)?;
-        if !self.has_room_for(jobs.len() as u64, bytes) {
-            return Ok(None);
-        }
-        let first = self.state.totals.next_id;
-        let ids = first..first + jobs.len() as u64;
-        let pushed_millis = self.now_millis();
-        let event = |(id, payload)| {
-            let header = JobHeader { id, pushed_millis, status: Status::NEW, is_copy: false };
-            Event::Job { header, payload }
-        };
-        let events: Vec<Event<'_>> = ids.clone().zip(jobs.iter().copied()).map(event).collect();
-        let ticket = Some(self.append(&events)?).filter(|_| !mutant::on(Mutant::QueuePushUnsynced));
-        Ok(Some(Pushed { ids, ticket }))
-    }
-
     /// Hands out the oldest job that can run, and appends its attempt.
     pub(super) fn take(&mut self) -> Result<Step<Attempted>> {
         let now_millis = self.now_millis();
@@ -193,6 +145,7 @@ impl Writer {
             self.pass(&job);
             return Ok(Step::Done(Attempted { job, attempts }));
         }
+        self.warn_if_takes_stall();
         let pause = self.state.next_delay_end().map(|end| end.saturating_sub(now_millis));
         Ok(Step::Later(pause.map_or(Duration::MAX, Duration::from_millis)))
     }
@@ -207,6 +160,7 @@ impl Writer {
             };
             self.keep_reserve();
             self.end_tracked(oldest.id, Outcome::Dropped)?;
+            self.warn_of_drops();
         }
         if self.state.tracked_jobs() < MOST_TRACKED {
             return Ok(self.state.oldest_ready());
@@ -241,7 +195,7 @@ impl Writer {
             Return::Unseen => Status { attempts: attempts.saturating_sub(1), stage: Stage::Waiting },
             Return::After(_) if self.options.is_last(attempts) => {
                 tracing::warn!(directory = %self.log.directory().display(), id = job.id, attempts,
-                    "a job has used up its attempts, and is set aside. Queue::failed lists such jobs");
+                    "a job has used up its attempts, and is set aside. The queue's method failed() lists such jobs");
                 Status { attempts, stage: Stage::Failed }
             }
             Return::After(Duration::ZERO) => Status { attempts, stage: Stage::Waiting },

@@ -1,48 +1,98 @@
 //! The reserve: space on the disk that pushes cannot use, so that a full queue can still end its jobs.
 //!
 //! The reserve is a part of the log's file `MANIFEST.next`. It counts towards the queue's size, so a full
-//! queue and a full disk are one case. Invariant: a push is accepted only while the reserve is whole.
+//! queue and a full disk are one case. Free space counts only when it is in the reserve. Invariant: a push is
+//! accepted, and segments become larger, only while the reserve pays for them.
 
 use super::Writer;
-use crate::error::Result;
-use crate::segment::store::FIRST_RESERVE;
+use super::plan::{Layout, Load, Plan, Shape};
+use crate::disk::quota::{BLOCK_BYTES, in_blocks};
+use crate::error::{Error, Result};
+use crate::format::names;
+use crate::format::queue::SMALLEST_SEGMENT;
+use crate::log::SegmentInfo;
+use crate::queue::leftovers;
 use crate::support::mutant::{self, Mutant};
 
-/// The space for the two records of a job's usual life, its attempt and its end, with times and index entries.
-pub(super) const LIFE_BYTES: u64 = 120;
-/// The reserve changes in steps of this size, so that most pushes leave it alone.
-const STEP_BYTES: u64 = 8 << 10;
-
 impl Writer {
-    /// The space that it takes to move the jobs of any segment. For each job, the log also wants room for
-    /// the copies of a recovery.
-    pub(super) fn bytes_to_move(&self, largest_job: u64, largest_segment: u64) -> u64 {
-        let job = largest_job.max(self.state.totals.largest_bytes.into());
-        let segment = largest_segment.max(self.largest_segment_bytes).max(self.segment_bytes).max(job);
-        segment.saturating_add(2 * job + 2 * self.spare_bytes())
+    pub(super) fn plan(&self) -> Plan {
+        let totals = &self.state.totals;
+        let load = Load {
+            jobs: self.state.jobs(),
+            bytes: totals.job_bytes,
+            largest_bytes: totals.largest_bytes.into(),
+        };
+        Plan { segment_bytes: self.segment_bytes, layout: self.layout, load }
     }
 
-    /// The space that the log takes when it prepares a segment.
-    fn spare_bytes(&self) -> u64 {
-        self.segment_bytes.min(FIRST_RESERVE)
+    /// The plan with the segments that the options ask for.
+    fn wanted_plan(&self) -> Plan {
+        Plan { segment_bytes: self.options.segment_bytes(self.state.totals.job_bytes), ..self.plan() }
     }
 
-    /// Enough to end the jobs of one segment, and then to move those of any.
-    pub(super) fn whole_reserve(&self, largest_job: u64, largest_segment: u64) -> u64 {
+    /// Lays the reserve of a queue that was just opened.
+    pub(super) fn lay_reserve(&mut self) -> Result<()> {
+        // The disk may be too small for the segments that these options ask for.
+        let largest = self.log.segments().iter().map(|segment| segment.length).max().unwrap_or(0);
+        self.limit_segments(largest.clamp(SMALLEST_SEGMENT, self.wanted_plan().segment_bytes));
+        self.measure_segments();
+        self.refill_reserve()
+    }
+
+    fn limit_segments(&mut self, bytes: u64) {
+        if self.segment_bytes != bytes {
+            self.segment_bytes = bytes;
+            self.log.limit_segments(bytes);
+        }
+    }
+
+    pub(super) fn measure_segments(&mut self) -> Vec<SegmentInfo> {
+        let segments = self.log.segments();
+        let indexes = self.quota.files(names::id_of_index);
+        let shape = |segment: &SegmentInfo| Shape {
+            bytes: segment.length,
+            records: segment.end.saturating_sub(segment.base),
+            lacks_index: segment.sealed && !indexes.contains_key(&segment.id),
+        };
+        let segment_bytes = self.segment_bytes.min(self.wanted_plan().segment_bytes);
+        let add = |layout: Layout, shape| layout.with(shape, segment_bytes);
+        self.layout = segments.iter().map(shape).fold(Layout::default(), add);
+        segments
+    }
+
+    /// The size that the reserve should get. It changes in steps, so that most calls leave it alone.
+    fn reserve_for(&self, plan: &Plan) -> u64 {
         if mutant::on(Mutant::QueueReserveOmitted) {
             return 0;
         }
-        let to_end_jobs = self.segment_bytes + self.spare_bytes();
-        self.bytes_to_move(largest_job, largest_segment).saturating_add(to_end_jobs) / STEP_BYTES * STEP_BYTES
+        let whole = plan.whole();
+        match self.reserve_bytes.checked_sub(whole) {
+            Some(excess) if excess <= 2 * plan.step_bytes() => self.reserve_bytes,
+            _ => whole.saturating_add(plan.step_bytes()),
+        }
     }
 
-    /// Makes the reserve whole for a push with this largest job, and this size.
-    pub(super) fn fill_reserve_for(&mut self, largest_job: u64, bytes: u64) -> Result<()> {
-        let whole = self.whole_reserve(largest_job, bytes);
-        if self.reserve_bytes != whole {
-            self.reserve_bytes = self.log.core()?.set_reserve(whole)?;
+    /// Makes the reserve whole for more records. Returns `false` if the queue's size has no room for both.
+    pub(super) fn admit(&mut self, pushed: Load) -> Result<bool> {
+        let plan = self.wanted_plan().after_push(pushed);
+        // An empty queue has nothing more to free, so a refusal would be for ever.
+        let is_last_chance = self.is_tight && self.state.jobs() == 0;
+        let reserve = if is_last_chance { plan.enough() } else { self.reserve_for(&plan) };
+        let needed = reserve.saturating_add(pushed.bytes).saturating_add(plan.left_free());
+        if needed > self.quota.free_bytes().saturating_add(self.reserve_bytes) {
+            return Ok(false);
         }
-        Ok(())
+        if self.reserve_bytes != reserve {
+            self.reserve_bytes = self.log.core()?.set_reserve(reserve)?;
+        }
+        self.limit_segments(plan.segment_bytes);
+        if is_last_chance {
+            // The end of this call takes what the push has left.
+            self.untidy_bytes = u64::MAX;
+        } else if std::mem::take(&mut self.is_tight) {
+            self.log.core()?.set_tight(None);
+        }
+        Ok(true)
     }
 
     /// Takes as much of the whole reserve as there is space for.
@@ -50,30 +100,68 @@ impl Writer {
         let core = self.log.core()?;
         // The reserve shrinks if the log writes a new MANIFEST on a full disk.
         self.reserve_bytes = core.reserve_bytes()?;
-        let whole = self.whole_reserve(0, 0);
-        let mut step = whole.saturating_sub(self.reserve_bytes);
-        while self.reserve_bytes != whole {
-            match core.set_reserve(whole.min(self.reserve_bytes + step)) {
+        let plan = self.wanted_plan();
+        let wanted = self.reserve_for(&plan);
+        let mut step = wanted.saturating_sub(self.reserve_bytes).min(self.quota.free_bytes());
+        while self.reserve_bytes != wanted {
+            match core.set_reserve(wanted.min(self.reserve_bytes.saturating_add(step))) {
                 Ok(bytes) if bytes == self.reserve_bytes => break,
                 Ok(bytes) => self.reserve_bytes = bytes,
-                Err(error) if error.is_no_space() && step > STEP_BYTES => step /= 2,
+                Err(error) if error.is_no_space() && step > BLOCK_BYTES => step /= 2,
                 Err(error) if error.is_no_space() => break,
                 Err(error) => return Err(error),
             }
+            step = step.min(self.quota.free_bytes());
+        }
+        if self.reserve_bytes == wanted || mutant::on(Mutant::QueueSegmentsUnpaid) {
+            self.limit_segments(plan.segment_bytes);
         }
         Ok(())
     }
 
-    /// Whether the queue's size allows this many more jobs, which take `bytes`.
-    pub(super) fn has_room_for(&self, jobs: u64, bytes: u64) -> bool {
-        if self.state.jobs() == 0 {
-            return true;
+    /// Gives the log up to `bytes` of the reserve. Returns `false` if there is none.
+    pub(super) fn release_reserve(&mut self, bytes: u64) -> Result<bool> {
+        let core = self.log.core()?;
+        self.reserve_bytes = core.reserve_bytes()?;
+        if self.reserve_bytes == 0 {
+            return Ok(false);
         }
-        // Tiny jobs need more space to end than their end frees. Without room for that, the queue would
-        // have to move its whole backlog again and again.
-        let to_end = (self.state.jobs() + jobs).saturating_mul(LIFE_BYTES);
-        let growth = to_end.saturating_sub(self.state.totals.job_bytes.saturating_add(bytes));
-        let for_next_segment = self.spare_bytes() + self.segment_bytes / 8;
-        growth.saturating_add(bytes + for_next_segment) <= self.quota.free_bytes()
+        self.reserve_bytes = core.set_reserve(self.reserve_bytes.saturating_sub(bytes))?;
+        Ok(true)
+    }
+
+    /// Takes back the space that the log has set aside for speed, until the next push is accepted.
+    pub(super) fn tighten(&mut self) -> Result<()> {
+        if mutant::on(Mutant::QueueNeverTight) {
+            return Ok(());
+        }
+        self.is_tight = true;
+        let core = self.log.core()?;
+        core.set_tight(Some(self.plan().step_bytes()));
+        core.shrink_spares()
+    }
+
+    /// Frees all space that no record has. It cuts the last segment, so it is the last resort.
+    pub(super) fn squeeze(&mut self) -> Result<()> {
+        // A recovery copies no sealed record, so the log needs no room for that afterwards.
+        self.log.seal()?;
+        self.tighten()?;
+        leftovers::remove_all(&self.log, &self.quota)
+    }
+
+    /// About what [`Writer::squeeze`] would free.
+    pub(super) fn bytes_to_squeeze(&self) -> u64 {
+        const INDEX_AND_SPARES: u64 = 4 * BLOCK_BYTES;
+        let stores = self.quota.files(names::id_of_store).into_values().fold(0, u64::saturating_add);
+        let records = self.log.segments().into_iter().map(|segment| in_blocks(segment.length));
+        stores.saturating_sub(records.fold(INDEX_AND_SPARES, u64::saturating_add))
+    }
+
+    /// The error of a queue that cannot go on. It names the space with which all jobs can finish.
+    pub(super) fn shortfall(&self) -> Error {
+        let missing = self.plan().enough().saturating_sub(self.reserve_bytes);
+        let ballast = self.log.core().and_then(|core| core.missing_ballast()).unwrap_or(0);
+        let needed = missing.saturating_add(ballast).saturating_add(self.quota.excess_bytes());
+        Error::NoSpace { path: self.log.directory().to_path_buf(), needed }
     }
 }

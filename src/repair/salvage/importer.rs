@@ -21,6 +21,7 @@ use crate::format::frame::{
     HEADER_BYTES, Kind, MAX_PAYLOAD_BYTES, PayloadChecksum, TIMED_EVERY, frame_bytes,
 };
 use crate::format::names::{self, LARGEST_END};
+use crate::format::queue;
 use crate::manifest::edit::{check_meta_size, check_meta_total};
 use crate::manifest::file::{ManifestFile, remove_if_present};
 use crate::manifest::log_directory::{durable_directory, lock};
@@ -61,6 +62,8 @@ pub struct Importer {
     place: Place,
     disk: Arc<dyn Disk>,
     segment_bytes: u64,
+    /// A lower limit, if the records are those of a queue.
+    queue_segment_bytes: Option<u64>,
     state: State,
     /// The offset after the last record.
     next: u64,
@@ -155,6 +158,7 @@ impl Importer {
             place: Place { disk: disk.clone(), directory, uuid, writable: true, use_maps: false },
             disk,
             segment_bytes: options.segment_bytes,
+            queue_segment_bytes: None,
             state,
             next: front,
             records: 0,
@@ -242,6 +246,10 @@ impl Importer {
     }
 
     fn write(&mut self, offset: u64, ends_batch: bool, payload: &[u8], length: u32) -> Result<()> {
+        let may_be_queue = self.records == 0 || self.queue_segment_bytes.is_some();
+        if may_be_queue && !mutant::on(Mutant::QueueCopiedWhole) {
+            self.queue_segment_bytes = queue::segment_bytes_from(payload, self.queue_segment_bytes);
+        }
         let gap = offset - self.next;
         if self.is_full(gap, frame_bytes(length)) {
             self.seal_current()?;
@@ -328,9 +336,10 @@ impl Importer {
         // Keep a batch in one segment, unless the batch exceeds `MAX_BATCH_BYTES`.
         let batch = length.saturating_add(bytes).saturating_sub(current.batch_start);
         let keep_together = self.in_batch && gap == 0 && batch <= MAX_BATCH_BYTES;
+        let segment_bytes = self.segment_bytes.min(self.queue_segment_bytes.unwrap_or(u64::MAX));
         gap > MOST_SKIPPED
             || count >= MOST_RECORDS
-            || (length.saturating_add(bytes) > self.segment_bytes && !keep_together)
+            || (length.saturating_add(bytes) > segment_bytes && !keep_together)
     }
 
     fn begin_segment(&mut self, base: u64) -> Result<Current> {

@@ -139,14 +139,36 @@ fn a_plain_log_is_refused_and_stays_unchanged() {
 }
 
 #[test]
-fn a_foreign_record_in_a_queue_is_named() {
+fn a_queue_skips_a_foreign_record() {
+    for begins_segment in [false, true] {
+        let disk = disk(1);
+        let open = |disk: &SimDisk| small(disk, WhenFull::Refuse).open(DIRECTORY).unwrap();
+        open(&disk).push(content(0, 9)).unwrap();
+        let log = common::open(&disk);
+        if begins_segment {
+            log.seal().unwrap();
+        }
+        log.append("by mistake").unwrap();
+        drop(log);
+        let queue = open(&disk);
+        // The record passes through each place in the log, and is deleted in the end.
+        for id in 1..30 {
+            queue.push(content(id, 5000)).unwrap();
+            assert_eq!(drain(&open(&killed(&disk))), [id - 1, id]);
+            take(&queue).ack().unwrap();
+        }
+        let stats = queue.stats().unwrap();
+        assert_eq!([stats.lost, stats.uncounted_losses], [0, 0]);
+    }
+}
+
+#[test]
+fn a_record_of_a_later_release_is_not_skipped() {
     let disk = disk(1);
     open(&disk).push(content(0, 9)).unwrap();
-    let offset = common::open(&disk).append("by mistake").unwrap();
+    let offset = common::open(&disk).append([&[0xF5, b'Q', 99][..], &[0; 29]].concat()).unwrap();
     let refused = options(&disk).open(DIRECTORY).unwrap_err().to_string();
-    assert!(refused.contains(&format!("record at offset {offset}")), "{refused}");
-    common::open(&disk).truncate_back(offset).unwrap();
-    assert_eq!(drain(&open(&disk)), [0]);
+    assert!(refused.contains(&format!("record at offset {offset} needs a newer")), "{refused}");
 }
 
 #[test]

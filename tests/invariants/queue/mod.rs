@@ -1,15 +1,18 @@
 //! The promises of a queue: see "A queue" in docs/library/GUARANTEES.md.
 //!
-//! `worlds` runs random calls against `model`, with crashes at every write. The other modules tell one story
-//! each.
+//! `worlds` runs random calls against `model`, with crashes at every write. `progress` searches for a queue that
+//! cannot drain. The other modules tell one story each.
 
 mod calls;
+mod copies;
 mod damage;
 mod model;
+mod progress;
 mod space;
 mod tasks;
 mod worlds;
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -64,4 +67,10 @@ fn drain(queue: &Queue) -> Vec<u64> {
 
 fn failed_ids(queue: &Queue) -> Vec<u64> {
     queue.failed().map(|job| job.unwrap().id).collect()
+}
+
+fn seeds(usual: Range<u64>) -> Range<u64> {
+    let Ok(chosen) = std::env::var("STONELOG_QUEUE_SEEDS") else { return usual };
+    let (first, last) = chosen.split_once("..").unwrap();
+    first.parse().unwrap()..last.parse().unwrap()
 }

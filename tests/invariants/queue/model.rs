@@ -181,3 +181,18 @@ pub fn empty(queue: &Queue, max_attempts: u32) -> Found {
     assert_eq!(queue.stats().unwrap().lost, 0);
     Found { dropped: stats.dropped, attempts }
 }
+
+/// The space of a job, as GUARANTEES has it.
+pub fn space_of(length: usize) -> u64 {
+    (length as u64 + 56).max(120)
+}
+
+/// The rule of `DropOldest`: no job goes while the jobs fit, and then about a 32nd of the size. `dropped` has
+/// the lengths of the jobs that one push has dropped. A large push needs a multiple of its own space.
+pub fn check_drops(max_bytes: u64, dropped: &[usize], kept_bytes: u64, largest_push: u64) {
+    let for_large = 6 * largest_push;
+    let before = kept_bytes + dropped.iter().map(|length| space_of(*length)).sum::<u64>();
+    assert!(before + for_large >= max_bytes * 45 / 100, "jobs of {before} bytes fit, but some were dropped");
+    let bytes: u64 = dropped.iter().map(|length| *length as u64 + 48).sum();
+    assert!(bytes <= max_bytes / 16 + for_large, "one push has dropped {bytes} bytes, of {before}");
+}

@@ -6,9 +6,11 @@ use std::time::Duration;
 use stonelog::disk::Background;
 use stonelog::disk::sim::{Loss, SimDisk};
 use stonelog::{Error, Queue, WhenFull};
-use testkit::common::{after, files, killed};
+use testkit::common::{after, files, killed, stores};
+use testkit::dice::Dice;
 use testkit::{DIRECTORY, size};
 
+use super::copies::WAYS;
 use super::{MIB, content, disk, drain, failed_ids, open, options, small, take};
 use crate::size_limit::Measured;
 
@@ -223,4 +225,139 @@ fn a_recovery_keeps_no_deleted_file_open() {
     assert!(before.iter().any(|name| name.ends_with(".store") && !remaining.contains(name)), "{before:?}");
     // A copy of the disk has no open files.
     assert_eq!(disk.used_bytes(), disk.fork().used_bytes());
+}
+
+#[test]
+fn a_script_without_options_leaves_a_full_queue_usable() {
+    for (max_bytes, length) in [(MIB, 0), (MIB, 65_536), (4 * MIB, 1000), (8 * MIB, 10_000)] {
+        let disk = disk(1);
+        let program = || options(&disk).max_bytes(max_bytes, WhenFull::Refuse).open(DIRECTORY).unwrap();
+        let (jobs, _) = fill(&program(), length);
+        open(&disk).close().unwrap();
+        let queue = program();
+        assert!(disk.used_bytes() <= max_bytes, "{}", disk.used_bytes());
+        assert!(drain(&queue).into_iter().eq(0..jobs));
+    }
+}
+
+#[test]
+fn retries_drop_no_job_that_fits() {
+    let queue = small(&disk(1), WhenFull::DropOldest).max_attempts(u32::MAX).open(DIRECTORY).unwrap();
+    (0..1200).for_each(|id| assert_eq!(queue.push(content(id, 200)).unwrap(), id));
+    for id in 1200..size(1300, 1800) {
+        drop(Vec::from_iter((0..100).map(|_| take(&queue))));
+        queue.push(content(id, 200)).unwrap();
+    }
+    assert_eq!(queue.stats().unwrap().dropped, 0);
+}
+
+#[test]
+fn held_jobs_do_not_make_a_push_drop_more() {
+    let disk = disk(1);
+    let (jobs, _) = fill(&small(&disk, WhenFull::Refuse).open(DIRECTORY).unwrap(), 150);
+    let queue = small(&disk, WhenFull::DropOldest).open(DIRECTORY).unwrap();
+    let _held = Vec::from_iter((0..200).map(|_| take(&queue)));
+    let dropped = || queue.stats().unwrap().dropped;
+    while dropped() < jobs / 2 {
+        let before = dropped();
+        queue.push([7; 1000]).unwrap();
+        let count = dropped() - before;
+        assert!(count * 200 <= MIB / 24, "{count} of {jobs} jobs");
+    }
+}
+
+/// Like a stuck queue of an older release: no reserve, no free space, and useless records behind the jobs.
+#[test]
+fn a_stuck_queue_drains_with_the_space_that_its_error_names() {
+    for (length, count) in [(11, size(20_000, 100_000)), (300_000, 10)] {
+        let disk = disk(1);
+        let queue = options(&disk).max_attempts(u32::MAX).open(DIRECTORY).unwrap();
+        for ids in Vec::from_iter(0..count).chunks(1 + 10_000 / length) {
+            queue.push_batch(ids.iter().map(|id| content(*id, length))).unwrap();
+        }
+        (0..100).for_each(|_| drop(take(&queue)));
+        queue.close().unwrap();
+        let disk = killed(&disk);
+        disk.truncate("/log/MANIFEST.next", 70_000).unwrap();
+        let capacity = disk.used_bytes();
+        disk.set_capacity(Some(capacity));
+
+        let queue = options(&disk).max_attempts(u32::MAX).open(DIRECTORY).unwrap();
+        let error = (0..10_000).find_map(|_| queue.take(Duration::ZERO).err()).unwrap();
+        assert!(!error.to_string().contains("truncate_front"), "{error}");
+        let Error::NoSpace { needed, .. } = error else { panic!("{error}") };
+        assert!(needed < 5 * MIB / 2, "{error}");
+        assert!(queue.push("refused").unwrap_err().is_no_space());
+        disk.set_capacity(Some(capacity + needed));
+        assert!(drain(&queue).into_iter().eq(0..count));
+    }
+}
+
+#[test]
+fn a_script_without_options_can_work_on_a_small_full_disk() {
+    let disk = disk(1);
+    disk.set_capacity(Some(MIB));
+    let (jobs, _) = fill(&small(&disk, WhenFull::Refuse).open(DIRECTORY).unwrap(), 500);
+    let queue = options(&disk).max_attempts(u32::MAX).open(DIRECTORY).unwrap();
+    (0..10_000).for_each(|_| drop(take(&queue)));
+    assert!(drain(&queue).into_iter().eq(0..jobs));
+}
+
+#[test]
+fn each_copy_of_a_full_queue_drains() {
+    let open = |disk: &SimDisk| small(disk, WhenFull::Refuse).max_attempts(u32::MAX).open(DIRECTORY).unwrap();
+    let disk = disk(1);
+    let (jobs, _) = fill(&open(&disk), 500);
+    for way in WAYS {
+        let copy = way.copy(&disk);
+        copy.set_capacity(Some(MIB));
+        let queue = open(&copy);
+        (0..4000).for_each(|_| drop(take(&queue)));
+        assert!(drain(&queue).into_iter().eq(0..jobs), "{way:?}");
+    }
+}
+
+#[test]
+fn a_refused_push_does_not_move_the_same_jobs_again() {
+    let disk = disk(1);
+    let queue = options(&disk).max_bytes(8 * MIB, WhenFull::Refuse).max_attempts(1).open(DIRECTORY).unwrap();
+    fill(&queue, 200_000);
+    while queue.take(Duration::ZERO).unwrap().is_some() {}
+    let refuse = || assert!(queue.push(vec![7; 500_000]).is_err());
+    refuse();
+    let before = disk.mutations();
+    (0..20).for_each(|_| refuse());
+    assert!(disk.mutations() - before < 20, "{}", disk.mutations() - before);
+}
+
+#[test]
+fn power_cuts_in_a_row_during_one_pass_leave_a_way_out() {
+    for seed in 0..size(3, 30) {
+        println!("seed {seed}");
+        let open = |disk: &SimDisk| small(disk, WhenFull::Refuse).max_attempts(u32::MAX).open(DIRECTORY);
+        let mut disk = disk(seed);
+        let queue = open(&disk).unwrap();
+        let (jobs, _) = fill(&queue, [500, 12_000, 65_536][seed as usize % 3]);
+        // Go up to the call that moves the first job.
+        let first_store = stores(&disk).remove(1);
+        let mut before = killed(&disk);
+        while disk.file_names(DIRECTORY).contains(&first_store) {
+            before = killed(&disk);
+            (0..10).for_each(|_| drop(take(&queue)));
+        }
+        disk = before;
+        let mut dice = Dice::new(seed);
+        for _ in 0..20 {
+            disk.crash_mid_write(true);
+            disk.crash_at_mutation(20 + dice.roll(200));
+            // A crashed disk fails its reads too, so the queue can run out of jobs before a write fails.
+            let outcome = open(&disk).and_then(|queue| {
+                while queue.take(Duration::ZERO)?.is_some() {}
+                Ok(())
+            });
+            assert!(disk.has_crashed(), "{outcome:?}");
+            disk = after(&disk, Loss::Seeded(dice.roll(1000)));
+        }
+        assert!(drain(&open(&disk).unwrap()).into_iter().eq(0..jobs), "seed {seed}");
+    }
 }

@@ -155,3 +155,51 @@ fn a_worker_gets_only_durable_jobs() {
         job.ack().unwrap();
     }
 }
+
+/// Polls a push once, which gives it its place. Returns a future for its id.
+fn begin_push(queue: &Queue, length: usize) -> impl Future<Output = u64> {
+    let mut pushing = Box::pin(queue.push_async(vec![7; length]));
+    let first = pushing.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+    async move {
+        match first {
+            Poll::Ready(id) => id.unwrap(),
+            Poll::Pending => pushing.await.unwrap(),
+        }
+    }
+}
+
+/// A queue that has room for small jobs, but not for 50 kB. Returns the next id too.
+fn nearly_full() -> (Queue, u64) {
+    let disk = threaded();
+    let queue = small(&disk, WhenFull::Wait(FOREVER)).open(DIRECTORY).unwrap();
+    (0..100).for_each(|_| assert!(queue.push([7; 5000]).is_ok()));
+    (queue, 100)
+}
+
+#[test]
+fn waiting_pushes_are_served_in_order() {
+    let (queue, next_id) = nearly_full();
+    let pushes = [50_000, 10, 10, 50_000, 10].map(|length| begin_push(&queue, length));
+    let pusher = queue.clone();
+    let last = spawn_blocked(move || pusher.push("small").unwrap());
+    (0..next_id).for_each(|_| take(&queue).ack().unwrap());
+    // Nobody polls the earlier pushes meanwhile.
+    assert_eq!(last.join().unwrap(), next_id + 5);
+    assert!(pushes.map(block_on).into_iter().eq(next_id..next_id + 5));
+}
+
+#[test]
+fn a_cancelled_push_lets_the_next_one_in() {
+    let (queue, next_id) = nearly_full();
+    let large = begin_push(&queue, 50_000);
+    let small = begin_push(&queue, 10);
+    drop(large);
+    assert_eq!(block_on(small), next_id);
+}
+
+#[test]
+fn async_pushes_are_stored_in_the_order_in_which_they_begin() {
+    let queue = open(&threaded());
+    let pushes = Vec::from_iter((0..1000).map(|_| begin_push(&queue, 10)));
+    assert!(pushes.into_iter().map(block_on).eq(0..1000));
+}

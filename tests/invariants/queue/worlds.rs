@@ -14,7 +14,7 @@ use testkit::dice::Dice;
 use testkit::{DIRECTORY, losses, size};
 
 use super::model::{self, Model, Stage};
-use super::{MIB, content, disk, small};
+use super::{MIB, content, disk, seeds, small};
 use crate::size_limit::Measured;
 
 const LONGEST_DELAY_MILLIS: u64 = 5000;
@@ -213,6 +213,14 @@ impl World {
         self.queue = self.plan.open(&self.measured);
     }
 
+    /// Finishes all jobs, with no more space than the run had.
+    fn drain(&mut self) {
+        self.held.clear();
+        self.disk().set_now_millis(self.disk().now_millis() + LONGEST_DELAY_MILLIS);
+        self.queue.retry_failed(super::failed_ids(&self.queue)).unwrap();
+        assert!(super::drain(&self.queue).iter().eq(self.model.jobs.keys()));
+    }
+
     /// Makes a call, and crashes copies of the disk before each of its writes, and after it.
     fn call_with_crashes(&mut self, is_wanted: impl Fn(&[Moment]) -> bool) {
         let before = self.model.clone();
@@ -259,12 +267,6 @@ impl World {
     }
 }
 
-fn seeds(usual: Range<u64>) -> Range<u64> {
-    let Ok(chosen) = std::env::var("STONELOG_QUEUE_SEEDS") else { return usual };
-    let (first, last) = chosen.split_once("..").unwrap();
-    first.parse().unwrap()..last.parse().unwrap()
-}
-
 fn run(seeds: Range<u64>, calls: u64, mut call: impl FnMut(&mut World)) -> Seen {
     let mut seen = Seen::default();
     for seed in seeds {
@@ -276,6 +278,7 @@ fn run(seeds: Range<u64>, calls: u64, mut call: impl FnMut(&mut World)) -> Seen 
                 world.change_surroundings();
             }
         }
+        world.drain();
         seen.crashes += world.seen.crashes;
         seen.refusals += world.seen.refusals;
         seen.drops += world.seen.drops;

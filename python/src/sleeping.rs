@@ -1,0 +1,134 @@
+//! Lets a thread of Python sleep until a future can go on, with no timer.
+//!
+//! Invariant: the main thread sleeps in a call that a signal ends, so Ctrl-C still works. Where there is no
+//! such call, it wakes after each slice.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Wake, Waker};
+use std::thread::{self, Thread};
+use std::time::Duration;
+
+use pyo3::prelude::*;
+
+use crate::calls::{Deadline, SLICE, blocking};
+use crate::errors::Failure;
+use crate::warnings::woken_by_warnings;
+
+pub fn sleep_on<T: Send>(
+    py: Python<'_>,
+    future: impl Future<Output = stonelog::Result<T>> + Send,
+) -> PyResult<T> {
+    let value = sleep_until(py, Deadline::after(Duration::MAX), future)?;
+    value.ok_or_else(|| Failure::Panic("an endless wait has ended".to_string()).into_exception(py))
+}
+
+/// Returns the result of `future`, or `None` when the deadline has passed.
+pub fn sleep_until<T: Send>(
+    py: Python<'_>,
+    deadline: Deadline,
+    future: impl Future<Output = stonelog::Result<T>> + Send,
+) -> PyResult<Option<T>> {
+    let sleeper = Arc::new(Sleeper::of_this_thread(py)?);
+    let waker = Waker::from(sleeper.clone());
+    let mut future = Box::pin(woken_by_warnings(future));
+    let mut poll = || match future.as_mut().poll(&mut Context::from_waker(&waker)) {
+        Poll::Ready(outcome) => outcome.map(Some),
+        Poll::Pending => Ok(None),
+    };
+    loop {
+        let value = blocking(py, &mut poll)?;
+        if value.is_some() || deadline.has_passed() {
+            return Ok(value);
+        }
+        py.check_signals()?;
+        py.detach(|| sleeper.sleep(deadline.left()));
+        // Before the next poll, so that an interrupted take costs no attempt.
+        py.check_signals()?;
+    }
+}
+
+enum Sleeper {
+    Parked {
+        thread: Thread,
+        longest: Duration,
+        is_woken: AtomicBool,
+    },
+    #[cfg(unix)]
+    Reading(socket::Pair),
+}
+
+impl Sleeper {
+    fn of_this_thread(py: Python<'_>) -> PyResult<Sleeper> {
+        let parked = |longest| Sleeper::Parked { thread: thread::current(), longest, is_woken: false.into() };
+        if !py.import("stonelog._tasks")?.call_method0("handles_signals")?.is_truthy()? {
+            return Ok(parked(Duration::MAX));
+        }
+        // This fails if the process has too many open files.
+        #[cfg(unix)]
+        if let Ok(pair) = socket::Pair::new() {
+            return Ok(Sleeper::Reading(pair));
+        }
+        Ok(parked(SLICE))
+    }
+
+    fn sleep(&self, time: Duration) {
+        match self {
+            // A handler of `logging` can wait in the library too, and use up the thread's own wake-up.
+            Sleeper::Parked { is_woken, .. } if is_woken.swap(false, Ordering::AcqRel) => {}
+            Sleeper::Parked { longest, .. } => thread::park_timeout(time.min(*longest)),
+            #[cfg(unix)]
+            Sleeper::Reading(pair) => pair.sleep(time),
+        }
+    }
+}
+
+impl Wake for Sleeper {
+    fn wake(self: Arc<Self>) {
+        match &*self {
+            Sleeper::Parked { thread, is_woken, .. } => {
+                is_woken.store(true, Ordering::Release);
+                thread.unpark();
+            }
+            #[cfg(unix)]
+            Sleeper::Reading(pair) => pair.wake(),
+        }
+    }
+}
+
+#[cfg(unix)]
+mod socket {
+    use std::io::{self, Read, Write};
+    use std::os::unix::net::UnixStream;
+    use std::time::Duration;
+
+    /// With a timeout, a signal ends a read even if its handler asks for restarts.
+    const LONGEST_SLEEP: Duration = Duration::from_secs(20 * 24 * 3600);
+
+    /// Both ends live equally long, so a write never raises SIGPIPE.
+    pub struct Pair {
+        reader: UnixStream,
+        writer: UnixStream,
+    }
+
+    impl Pair {
+        pub fn new() -> io::Result<Pair> {
+            let (reader, writer) = UnixStream::pair()?;
+            writer.set_nonblocking(true)?;
+            Ok(Pair { reader, writer })
+        }
+
+        pub fn sleep(&self, time: Duration) {
+            if self.reader.set_read_timeout(Some(time.min(LONGEST_SLEEP))).is_err() {
+                return std::thread::sleep(time.min(super::SLICE));
+            }
+            // An error is a signal or the timeout, and the caller looks for both.
+            let _ = (&self.reader).read(&mut [0; 64]);
+        }
+
+        pub fn wake(&self) {
+            // If the socket is full, the reader wakes anyway.
+            let _ = (&self.writer).write(&[0]);
+        }
+    }
+}

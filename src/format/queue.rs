@@ -1,0 +1,40 @@
+//! What a copy of a log must know about queues: the size of their segments. All functions are pure.
+//!
+//! Invariant: a queue must be able to move any segment within its reserve. So whoever writes its records into
+//! new segments keeps those as small as the queue would.
+
+pub(crate) const MAGIC: [u8; 2] = [0xF5, b'Q'];
+/// Each record begins with a header of this size. So does each item of a checkpoint.
+pub(crate) const HEADER_BYTES: usize = 32;
+/// The kind of a checkpoint. The kinds of all other records are lower.
+pub(crate) const CHECKPOINT: u8 = 5;
+
+/// The segments of the smallest queue.
+pub(crate) const SMALLEST_SEGMENT: u64 = 32 << 10;
+const USUAL_SEGMENT: u64 = 1 << 20;
+const LARGEST_SEGMENT: u64 = 16 << 20;
+
+pub(crate) fn most_segment_bytes(max_bytes: u64) -> u64 {
+    (max_bytes / 32).clamp(SMALLEST_SEGMENT, LARGEST_SEGMENT)
+}
+
+/// Small segments free space soon. Large ones keep the MANIFEST of a long backlog short.
+pub(crate) fn segment_bytes(max_bytes: u64, job_bytes: u64) -> u64 {
+    (job_bytes / 64).next_power_of_two().max(USUAL_SEGMENT).min(most_segment_bytes(max_bytes))
+}
+
+/// The size of a queue's segments from `record` on. `before` is the result for the previous record. It is
+/// `None` until a record shows that the log is a queue.
+pub(crate) fn segment_bytes_from(record: &[u8], before: Option<u64>) -> Option<u64> {
+    let Some(header) = record.first_chunk::<HEADER_BYTES>().filter(|header| header.starts_with(&MAGIC))
+    else {
+        return before;
+    };
+    match header.as_chunks::<8>().0 {
+        [[_, _, CHECKPOINT, 0..=1, ..], _, job_bytes, max_bytes] => {
+            Some(segment_bytes(u64::from_le_bytes(*max_bytes), u64::from_le_bytes(*job_bytes)))
+        }
+        [[_, _, 1..CHECKPOINT, 0..=3, ..], ..] => before.or(Some(SMALLEST_SEGMENT)),
+        _ => before,
+    }
+}

@@ -1,0 +1,236 @@
+//! The plan of a queue's space. All functions are pure.
+//!
+//! The rule: **the reserve is enough to finish every job.** Attempts have no limit, so no reserve could hold
+//! their records. But moving all jobs, one segment after the other, wins back every useless record. So the
+//! reserve has a *floor*, which pays for that *pass*, and *working room* above it, which attempts and ends use.
+//!
+//! | the reserve is | a push | any other call |
+//! |---|---|---|
+//! | whole | is accepted | goes on |
+//! | above the floor | needs a [`Remedy`] | goes on |
+//! | below the floor | needs a [`Remedy`] | first moves the segments that it can pay for, then goes on |
+
+use crate::disk::quota::{BLOCK_BYTES, in_blocks};
+use crate::format::frame::TIME_BYTES;
+use crate::segment::store::{FIRST_FRAME, FIRST_RESERVE};
+
+/// The space for the two records of a job's usual life, its attempt and its end, with times and index entries.
+const LIFE_BYTES: u64 = 120;
+/// What one more segment costs at most: its head, the rest of its last block, and a block for its index.
+const CUT_BYTES: u64 = FIRST_FRAME + 2 * BLOCK_BYTES;
+/// A recovery can cut a segment in two. The floor pays for this many during one pass.
+const RECOVERIES: u64 = 4;
+/// Each opening lays the reserve anew, so it holds at most this much for tiny jobs. More of them cost a few
+/// passes on a full disk.
+const MOST_FOR_TINY_JOBS: u64 = 32 << 20;
+
+/// One segment of the log.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Shape {
+    pub(super) bytes: u64,
+    pub(super) records: u64,
+    /// A copy or a full disk can leave a segment without its index, which then comes later.
+    pub(super) lacks_index: bool,
+}
+
+/// What the plan needs to know of all segments.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Layout {
+    segments: u64,
+    bytes: u64,
+    pub(super) largest_bytes: u64,
+    /// How much more space the same records can take after a pass.
+    growth_bytes: u64,
+}
+
+impl Layout {
+    /// Adds a segment, whose records a pass would write into segments of `segment_bytes`.
+    pub(super) fn with(self, shape: Shape, segment_bytes: u64) -> Layout {
+        let cuts = (shape.bytes.saturating_sub(1) / segment_bytes).min(shape.records.saturating_sub(1));
+        let index = if shape.lacks_index { in_blocks(shape.records.min(shape.bytes) / 4 * 9 + 1) } else { 0 };
+        Layout {
+            segments: self.segments + 1,
+            bytes: self.bytes.saturating_add(shape.bytes),
+            largest_bytes: self.largest_bytes.max(shape.bytes),
+            growth_bytes: self.growth_bytes.saturating_add(cuts * CUT_BYTES).saturating_add(index),
+        }
+    }
+}
+
+/// Some jobs, by the space of their records.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Load {
+    pub(super) jobs: u64,
+    pub(super) bytes: u64,
+    pub(super) largest_bytes: u64,
+}
+
+impl Load {
+    pub(super) fn with_job(self, bytes: u64) -> Load {
+        self.with(Load { jobs: 1, bytes, largest_bytes: bytes })
+    }
+
+    fn with(self, other: Load) -> Load {
+        Load {
+            jobs: self.jobs.saturating_add(other.jobs),
+            bytes: self.bytes.saturating_add(other.bytes),
+            largest_bytes: self.largest_bytes.max(other.largest_bytes),
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Plan {
+    /// The size of new segments.
+    pub(super) segment_bytes: u64,
+    pub(super) layout: Layout,
+    /// All jobs of the queue.
+    pub(super) load: Load,
+}
+
+impl Plan {
+    pub(super) fn after_push(self, pushed: Load) -> Plan {
+        // A batch stays in one segment, however large it is.
+        let shape = Shape { bytes: FIRST_FRAME + pushed.bytes, records: pushed.jobs, lacks_index: false };
+        Plan { layout: self.layout.with(shape, self.segment_bytes), load: self.load.with(pushed), ..self }
+    }
+
+    /// While space is short, files grow in steps of this size, and the log commits after each.
+    pub(super) fn step_bytes(&self) -> u64 {
+        in_blocks(self.segment_bytes / 32)
+    }
+
+    /// The jobs that a segment of `bytes` has at worst.
+    pub(super) fn most_in(&self, bytes: u64) -> Load {
+        Load { bytes, largest_bytes: self.load.largest_bytes.min(bytes), ..self.load }
+    }
+
+    /// The least reserve with which these jobs can move.
+    pub(super) fn needed_to_move(&self, load: Load) -> u64 {
+        let times_and_index = (load.bytes - load.largest_bytes) / 16;
+        // The log keeps room to copy its last two commits after a crash. A seal makes that one.
+        let recovery = load.largest_bytes.max(3 * self.step_bytes()).min(load.bytes);
+        let checkpoint = self.step_bytes();
+        sum([load.bytes, times_and_index, recovery, checkpoint, 2 * CUT_BYTES])
+    }
+
+    /// Enough for a whole pass.
+    pub(super) fn floor(&self) -> u64 {
+        let worst = self.most_in(self.layout.largest_bytes.max(self.segment_bytes));
+        // This spares the seal before each large job.
+        let second_commit = worst.largest_bytes;
+        let times = self.layout.bytes / self.step_bytes() * u64::from(TIME_BYTES);
+        // The queue looks at its reserve once in each step.
+        let unnoticed = self.step_bytes();
+        let growth = self.layout.growth_bytes;
+        sum([self.needed_to_move(worst), second_commit, times, growth, unnoticed, RECOVERIES * CUT_BYTES])
+    }
+
+    /// With this, most jobs of a full queue end without a pass.
+    fn working_room(&self) -> u64 {
+        self.segment_bytes / 4 * 3 + 6 * BLOCK_BYTES
+    }
+
+    /// A pass can stop here. An empty queue accepts a push with this, if it has no more.
+    pub(super) fn enough(&self) -> u64 {
+        sum([self.floor(), self.working_room() / 2])
+    }
+
+    /// Tiny jobs take this much more space to end than their end frees.
+    fn for_tiny_jobs(&self) -> u64 {
+        self.lives().saturating_sub(self.load.bytes)
+    }
+
+    fn lives(&self) -> u64 {
+        self.load.jobs.saturating_mul(LIFE_BYTES)
+    }
+
+    /// The reserve that a push must leave.
+    pub(super) fn whole(&self) -> u64 {
+        sum([self.floor(), self.working_room(), self.for_tiny_jobs().min(MOST_FOR_TINY_JOBS)])
+    }
+
+    /// The part of `max_bytes` that a push leaves free beside the reserve. The next segment begins there.
+    pub(super) fn left_free(&self) -> u64 {
+        sum([self.for_tiny_jobs().saturating_sub(MOST_FOR_TINY_JOBS), self.segment_bytes.min(FIRST_RESERVE)])
+    }
+
+    /// About what a pass would win back. It is too low after damage, so the rule does not rely on it.
+    pub(super) fn waste(&self) -> u64 {
+        let Layout { segments, bytes, .. } = self.layout;
+        let times = self.load.jobs.saturating_mul(TIME_BYTES.into());
+        let records = bytes.saturating_sub(sum([self.load.bytes, times, segments * FIRST_FRAME]));
+        // Two neighbours that a pass has written never fit into one segment.
+        let needless_cuts = segments.saturating_sub(bytes / self.segment_bytes * 2 + 2);
+        sum([records, needless_cuts * CUT_BYTES])
+    }
+
+    /// Whether a few jobs keep so much from being deleted that they should move, although there is room.
+    pub(super) fn is_untidy(&self) -> bool {
+        self.waste().saturating_sub(self.lives()) > self.load.bytes.max(2 * self.segment_bytes)
+    }
+
+    /// What a push does next, if it has no room.
+    pub(super) fn remedy(&self, full: Full) -> Remedy {
+        let least_waste = match full.oldest {
+            // The jobs have their documented part of the size, and dropping frees space without a move.
+            Oldest::AtFront if self.load.bytes >= full.max_bytes / 5 * 4 => u64::MAX,
+            Oldest::AtFront => sum([full.max_bytes / 32, full.dropped_bytes]),
+            Oldest::Behind => full.max_bytes / 32,
+            // Workers will free the front, and the records of their work with it.
+            Oldest::Stays if full.has_backlog => sum([self.lives(), self.layout.bytes / 4]),
+            Oldest::Stays => self.layout.bytes / 32,
+        };
+        let waste = self.waste().min(full.useless_bytes);
+        match full.front {
+            Front::FewJobs if waste >= self.segment_bytes / 4 => Remedy::Move,
+            Front::FewJobs | Front::ManyJobs if waste >= least_waste.max(self.step_bytes()) => Remedy::Move,
+            _ if full.oldest == Oldest::Stays => Remedy::Wait,
+            _ => Remedy::Drop,
+        }
+    }
+}
+
+/// A queue that has no room for a push.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Full {
+    pub(super) max_bytes: u64,
+    pub(super) front: Front,
+    pub(super) oldest: Oldest,
+    pub(super) has_backlog: bool,
+    /// At most this much has become useless since the last whole pass.
+    pub(super) useless_bytes: u64,
+    /// What this push has dropped since a segment was last deleted.
+    pub(super) dropped_bytes: u64,
+}
+
+/// The first segment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Front {
+    FewJobs,
+    ManyJobs,
+    /// This push has just written it, or cannot pay for its move.
+    Stays,
+}
+
+/// The job that would be dropped next.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Oldest {
+    AtFront,
+    Behind,
+    /// There is none, or the queue may not drop it.
+    Stays,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Remedy {
+    /// Move the jobs of the first segment, and delete it.
+    Move,
+    Drop,
+    Wait,
+}
+
+/// The counts come from the disk, so they can have any value.
+fn sum<const N: usize>(parts: [u64; N]) -> u64 {
+    parts.into_iter().fold(0, u64::saturating_add)
+}

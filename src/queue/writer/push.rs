@@ -1,0 +1,198 @@
+//! Accepts new jobs, and makes room for them.
+//!
+//! Invariant: dropping jobs comes last. It never happens for a full disk, where another program may take
+//! their space as well.
+
+use super::plan::{Front, Full, Load, Oldest, Remedy};
+use super::{Pushed, Writer};
+use crate::error::{Error, Result};
+use crate::queue::leftovers;
+use crate::queue::options::WhenFull;
+use crate::queue::stored::read::RunReader;
+use crate::queue::stored::record::{self, Event, JobHeader, Outcome, Run, Status};
+use crate::queue::stored::state::Location;
+use crate::support::mutant::{self, Mutant};
+
+/// What keeps a push out.
+enum Shortage {
+    Size,
+    Disk(Error),
+}
+
+/// What one push has done to make room.
+struct Effort {
+    /// Only the segments before this offset may move, so the push ends.
+    move_before: u64,
+    /// Since a segment was last deleted.
+    dropped_bytes: u64,
+    has_trimmed: bool,
+}
+
+impl Writer {
+    /// Returns `None` if the queue's size has no room.
+    pub(in crate::queue) fn push(&mut self, jobs: &[&[u8]]) -> Result<Option<Pushed>> {
+        if jobs.is_empty() {
+            let next_id = self.state.totals.next_id;
+            return Ok(Some(Pushed { ids: next_id..next_id, ticket: None }));
+        }
+        let mut effort = None;
+        loop {
+            let shortage = match self.try_push(jobs)? {
+                Ok(pushed) => return Ok(Some(pushed)),
+                Err(shortage) => shortage,
+            };
+            let move_before = self.log.offsets().end;
+            let effort = effort.get_or_insert(Effort { move_before, dropped_bytes: 0, has_trimmed: false });
+            if self.make_room(&shortage, effort)? {
+                continue;
+            }
+            self.warn_if_pushes_stall();
+            return match shortage {
+                Shortage::Size => Ok(None),
+                Shortage::Disk(error) => Err(error),
+            };
+        }
+    }
+
+    fn try_push(&mut self, jobs: &[&[u8]]) -> Result<Result<Pushed, Shortage>> {
+        let refusals = self.quota.refusals();
+        match self.append_jobs(jobs) {
+            Ok(pushed) => Ok(pushed.ok_or(Shortage::Size)),
+            Err(error) if !error.is_no_space() => Err(error),
+            Err(_) if self.quota.refusals() > refusals => Ok(Err(Shortage::Size)),
+            Err(error) => Ok(Err(Shortage::Disk(error))),
+        }
+    }
+
+    /// Returns `None` if the jobs would leave too little of the queue's size.
+    fn append_jobs(&mut self, jobs: &[&[u8]]) -> Result<Option<Pushed>> {
+        let load =
+            jobs.iter().map(|job| record::stored_bytes(job.len())).fold(Load::default(), Load::with_job);
+        if !self.admit(load)? {
+            return Ok(None);
+        }
+        // A replay would take the ids that the opening has skipped for lost jobs.
+        if self.checkpoints.is_overdue {
+            self.checkpoint()?;
+            return self.append_jobs(jobs);
+        }
+        let first = self.state.totals.next_id;
+        let ids = first..first + jobs.len() as u64;
+        let pushed_millis = self.now_millis();
+        let event = |(id, payload)| {
+            let header = JobHeader { id, pushed_millis, status: Status::NEW, is_copy: false };
+            Event::Job { header, payload }
+        };
+        let events: Vec<Event<'_>> = ids.clone().zip(jobs.iter().copied()).map(event).collect();
+        let ticket = self.append(&events)?;
+        if mutant::on(Mutant::QueuePushUnsynced) {
+            return Ok(Some(Pushed { ids, ticket: None }));
+        }
+        Ok(Some(Pushed { ids, ticket: Some(ticket) }))
+    }
+
+    /// Takes one step. Returns whether the push should try again.
+    fn make_room(&mut self, shortage: &Shortage, effort: &mut Effort) -> Result<bool> {
+        if self.delete_finished()? {
+            effort.dropped_bytes = 0;
+            return Ok(true);
+        }
+        if !effort.has_trimmed {
+            effort.has_trimmed = true;
+            self.trim()?;
+            return Ok(true);
+        }
+        match self.plan().remedy(self.describe(shortage, effort)) {
+            Remedy::Move => self.move_for_push(effort)?,
+            Remedy::Drop => {
+                effort.dropped_bytes += self.drop_oldest()?;
+                effort.move_before = self.log.offsets().end;
+            }
+            Remedy::Wait => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    /// Frees what recoveries have left, and what the log has set aside for earlier large jobs.
+    fn trim(&mut self) -> Result<()> {
+        if self.state.jobs() == 0 {
+            self.tighten()?;
+            if self.bytes_to_squeeze() > 0 {
+                self.squeeze()?;
+            }
+        }
+        if std::mem::take(&mut self.may_have_leftovers) {
+            leftovers::remove_all(&self.log, &self.quota)?;
+        }
+        self.log.core()?.shrink_spares()
+    }
+
+    fn describe(&self, shortage: &Shortage, effort: &Effort) -> Full {
+        let first = self.first_segment_before(effort.move_before);
+        let may_drop = self.options.when_full == WhenFull::DropOldest && matches!(shortage, Shortage::Size);
+        let oldest = match may_drop.then(|| self.state.oldest_idle()).flatten() {
+            Some(job) if first.as_ref().is_some_and(|first| job.offset() < first.end) => Oldest::AtFront,
+            Some(_) => Oldest::Behind,
+            None => Oldest::Stays,
+        };
+        let front = match first {
+            Some(_) if mutant::on(Mutant::QueueDropsFirst) => Front::Stays,
+            Some(first) if first.sealed && self.has_few_jobs(&first) => Front::FewJobs,
+            Some(_) => Front::ManyJobs,
+            None => Front::Stays,
+        };
+        Full {
+            max_bytes: self.options.max_bytes,
+            front,
+            oldest,
+            has_backlog: self.state.backlog.jobs() > 0,
+            useless_bytes: self.useless_bytes,
+            dropped_bytes: effort.dropped_bytes,
+        }
+    }
+
+    fn move_for_push(&mut self, effort: &mut Effort) -> Result<()> {
+        if self.move_next(effort.move_before)? {
+            effort.dropped_bytes = 0;
+            effort.has_trimmed = false;
+        } else {
+            effort.move_before = 0;
+        }
+        Ok(())
+    }
+
+    /// Drops a few of the oldest jobs that no worker has. Returns the space that they took.
+    fn drop_oldest(&mut self) -> Result<u64> {
+        let mut bytes = 0;
+        while bytes < self.segment_bytes / 8 {
+            self.keep_reserve();
+            bytes += match self.state.oldest_idle() {
+                Some(Location::Tracked(job)) => self.end_tracked(job.id, Outcome::Dropped)?,
+                Some(Location::Backlog(run)) => self.drop_start_of(&run)?,
+                None => break,
+            };
+        }
+        self.warn_of_drops();
+        Ok(bytes)
+    }
+
+    /// Drops the first jobs of a run with one record. Returns the space that they took.
+    fn drop_start_of(&mut self, run: &Run) -> Result<u64> {
+        let mut reader = RunReader::new(&self.log, run);
+        let Some(mut last) = self.next_of(&mut reader, run.ids.clone())? else { return Ok(0) };
+        let first_id = last.header.id;
+        let mut job_bytes = last.stored_bytes();
+        while job_bytes < self.segment_bytes / 8 {
+            // After a gap, the next call counts the lost jobs.
+            let Some(next) = reader.next()?.filter(|next| next.header.id == last.header.id + 1) else {
+                break;
+            };
+            job_bytes += next.stored_bytes();
+            last = next;
+        }
+        let ids = first_id..last.header.id + 1;
+        self.append_essential(&[Event::End { ids, outcome: Outcome::Dropped, job_bytes }]).map(drop)?;
+        self.pass(&last);
+        Ok(job_bytes)
+    }
+}

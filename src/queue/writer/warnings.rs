@@ -1,0 +1,65 @@
+//! Tells why a queue drops jobs, or why its calls wait although no worker can help.
+//!
+//! Invariant: each kind of warning comes at most once a minute.
+
+use super::Writer;
+use crate::queue::options::MOST_TRACKED;
+
+const PAUSE_MILLIS: u64 = 60_000;
+
+#[derive(Debug, Default)]
+pub(super) struct Warnings {
+    drops: Pause,
+    pushes: Pause,
+    takes: Pause,
+}
+
+#[derive(Debug, Default)]
+struct Pause {
+    start_millis: Option<u64>,
+}
+
+impl Pause {
+    /// Begins the next pause, if the last one is over. The clock can also go back.
+    fn begin(&mut self, now_millis: u64) -> bool {
+        let is_over = self.start_millis.is_none_or(|start| start.abs_diff(now_millis) >= PAUSE_MILLIS);
+        if is_over {
+            self.start_millis = Some(now_millis);
+        }
+        is_over
+    }
+}
+
+impl Writer {
+    pub(super) fn warn_of_drops(&mut self) {
+        if self.warnings.drops.begin(self.now_millis()) {
+            tracing::warn!(directory = %self.log.directory().display(), dropped = self.state.totals.dropped,
+                "the queue is full, and drops its oldest jobs. Start workers, discard failed jobs, or raise \
+                 max_bytes");
+        }
+    }
+
+    /// A push has no room. That is usual while workers have something to do.
+    pub(super) fn warn_if_pushes_stall(&mut self) {
+        let failed = self.state.failed_jobs();
+        let delayed = self.state.delayed_jobs();
+        let can_none_run = failed + delayed > 0 && self.state.oldest_ready().is_none();
+        let is_stalled = can_none_run && failed + delayed > self.state.running_jobs();
+        if is_stalled && self.warnings.pushes.begin(self.now_millis()) {
+            tracing::warn!(directory = %self.log.directory().display(), failed, delayed,
+                "pushes have no room, because failed or delayed jobs fill the queue. Call retry_failed or \
+                 discard_failed to make room, use shorter delays, or raise max_bytes");
+        }
+    }
+
+    /// A take has no job. That is usual unless jobs are ready.
+    pub(super) fn warn_if_takes_stall(&mut self) {
+        let is_stalled = self.state.tracked_jobs() >= MOST_TRACKED && self.state.backlog.jobs() > 0;
+        if is_stalled && self.warnings.takes.begin(self.now_millis()) {
+            tracing::warn!(directory = %self.log.directory().display(), running = self.state.running_jobs(),
+                delayed = self.state.delayed_jobs(), failed = self.state.failed_jobs(),
+                "new jobs wait, because 100,000 jobs are running, delayed or failed. Acknowledge jobs, use \
+                 shorter delays, or call retry_failed or discard_failed");
+        }
+    }
+}

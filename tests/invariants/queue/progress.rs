@@ -1,0 +1,338 @@
+//! A queue always drains. Random runs fill it, retry its jobs, crash it, copy it, and change its options. Each
+//! run ends by finishing all jobs, with no more space than it had.
+//!
+//! `worlds` judges each call. Here a step is thousands of calls, so that the real limits are reached.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use stonelog::disk::sim::SimDisk;
+use stonelog::disk::{Background, Disk, OpenMode};
+use stonelog::{Error, Job, Queue, QueueOptions, WhenFull};
+use testkit::common::{after, killed};
+use testkit::dice::Dice;
+use testkit::{DIRECTORY, losses, size};
+
+use super::copies::WAYS;
+use super::{MIB, content, disk, failed_ids, model, options, seeds};
+use crate::size_limit::Measured;
+
+/// What limits the queue.
+#[derive(Debug, Clone, Copy)]
+struct Limits {
+    max_bytes: Option<u64>,
+    disk_bytes: Option<u64>,
+    /// Otherwise, few runs would fill a queue that drops.
+    always_drops: bool,
+}
+
+impl Limits {
+    fn of(seed: u64) -> Limits {
+        let (max_bytes, disk_bytes) = match seed % 8 {
+            0..=2 => (Some(MIB), None),
+            3 => (Some(MIB), Some(MIB)),
+            4 => (Some(2 * MIB + 12_345), None),
+            5 => (Some(4 * MIB), None),
+            6 => (Some(8 * MIB), Some(2 * MIB)),
+            _ => (None, Some((3 + seed / 8 % 5) * MIB)),
+        };
+        Limits { max_bytes, disk_bytes, always_drops: matches!(seed % 16, 1 | 2 | 4 | 5) }
+    }
+
+    fn bytes(self) -> u64 {
+        self.max_bytes.into_iter().chain(self.disk_bytes).min().unwrap()
+    }
+
+    fn largest_job(self) -> u64 {
+        self.max_bytes.map_or(self.bytes() / 5, |bytes| bytes / 16)
+    }
+}
+
+struct Run {
+    limits: Limits,
+    dice: Dice,
+    measured: Measured,
+    queue: Queue,
+    /// The length of each job that the queue must have.
+    jobs: BTreeMap<u64, usize>,
+    next_id: u64,
+    dropped: u64,
+    held: BTreeMap<u64, Job>,
+    largest_push: u64,
+    refusals: u64,
+}
+
+impl Run {
+    fn new(seed: u64, dice: Dice) -> Run {
+        let limits = Limits::of(seed);
+        let mut run = Run {
+            limits,
+            dice,
+            measured: Measured::on(disk(0), Background::Inline),
+            queue: super::open(&disk(0)),
+            jobs: BTreeMap::new(),
+            next_id: 0,
+            dropped: 0,
+            held: BTreeMap::new(),
+            largest_push: 0,
+            refusals: 0,
+        };
+        let disk = disk(seed);
+        disk.set_capacity(limits.disk_bytes);
+        run.open(disk);
+        run
+    }
+
+    fn disk(&self) -> &SimDisk {
+        &self.measured.disk
+    }
+
+    fn any<T: Copy>(&mut self, choices: &[T]) -> T {
+        choices[self.dice.roll(choices.len() as u64) as usize]
+    }
+
+    fn any_options(&mut self, disk: &SimDisk) -> QueueOptions {
+        let when_full = self.any(&[WhenFull::Refuse, WhenFull::DropOldest, WhenFull::Wait(Duration::ZERO)]);
+        let when_full = if self.limits.always_drops { WhenFull::DropOldest } else { when_full };
+        let options = options(disk).max_attempts(self.any(&[u32::MAX, u32::MAX, 5, 1]));
+        self.limits.max_bytes.into_iter().fold(options, |options, bytes| options.max_bytes(bytes, when_full))
+    }
+
+    fn open(&mut self, disk: SimDisk) {
+        self.held.clear();
+        // A script without the size can leave more, and so can a power cut that undoes a deletion.
+        if disk.used_bytes() > self.limits.bytes() {
+            self.any_options(&disk).open(DIRECTORY).unwrap();
+        }
+        let options = self.any_options(&disk);
+        self.measured = Measured::on(disk, Background::Inline);
+        self.queue = options.disk(Arc::new(self.measured.clone())).open(DIRECTORY).unwrap();
+    }
+
+    fn step(&mut self) {
+        let count = self.any(&[1, 20, 200, 3000]);
+        let step = self.dice.roll(12);
+        println!("  step {step}, count {count}, {} jobs", self.jobs.len());
+        self.write_back();
+        match step {
+            0..=2 => self.fill(u64::MAX),
+            3 => self.fill(count),
+            4 | 5 => self.retry(count).unwrap(),
+            6 => self.hold(count),
+            7 => self.finish(count),
+            8 => (0..count.min(6)).for_each(|_| self.crash(count)),
+            9 => self.run_script(count),
+            10 => self.copy(),
+            _ => self.lose_free_space(),
+        }
+        self.check_size();
+    }
+
+    /// Nobody syncs the reserve. A real system writes it back by itself, but here its changes would pile up,
+    /// and make each sync slow.
+    fn write_back(&self) {
+        if let Ok(reserve) = self.disk().open(Path::new("/log/MANIFEST.next"), OpenMode::ReadWrite) {
+            reserve.sync().unwrap();
+        }
+    }
+
+    fn check_size(&self) {
+        let peak = self.measured.peak_bytes();
+        assert!(peak <= self.limits.max_bytes.unwrap_or(u64::MAX), "the files have taken {peak} bytes");
+    }
+
+    /// Pushes until there is no room, or until a few pushes have dropped jobs.
+    fn fill(&mut self, most_pushes: u64) {
+        let largest = self.limits.largest_job();
+        let longest = self.any(&[0, 11, 100, 3000, largest / 6, largest / 3, largest]);
+        let spread = self.any(&[0, longest]);
+        let batch_bytes = self.any(&[300, 4000, largest]);
+        let mut drops = 0;
+        for _ in 0..most_pushes {
+            let length = longest - self.dice.roll(spread + 1);
+            let before = self.dropped;
+            let is_pushed = self.push(length as usize, (batch_bytes / (length + 56)).max(1));
+            drops += u64::from(self.dropped > before);
+            if !is_pushed || drops == 5 {
+                return;
+            }
+        }
+    }
+
+    fn push(&mut self, length: usize, count: u64) -> bool {
+        let ids = self.next_id..self.next_id + count;
+        let pushed = self.queue.push_batch(ids.clone().map(|id| content(id, length)));
+        self.largest_push = self.largest_push.max(count * model::space_of(length));
+        self.follow_drops();
+        match pushed {
+            Ok(pushed) => assert_eq!(pushed, ids),
+            Err(error) => {
+                let is_disk_full = error.is_no_space() && self.limits.disk_bytes.is_some();
+                let is_full = matches!(error, Error::QueueFull { .. }) && !self.jobs.is_empty();
+                assert!(is_full || is_disk_full, "{error}");
+                self.refusals += 1;
+                // This syncs the drops, so that no crash takes them back.
+                self.queue.retry_failed([]).unwrap();
+                return false;
+            }
+        }
+        self.next_id = ids.end;
+        self.jobs.extend(ids.map(|id| (id, length)));
+        true
+    }
+
+    fn follow_drops(&mut self) {
+        let count = self.queue.stats().unwrap().dropped - self.dropped;
+        if count == 0 {
+            return;
+        }
+        self.dropped += count;
+        let idle = self.jobs.keys().filter(|id| !self.held.contains_key(id));
+        let ids: Vec<u64> = idle.take(count as usize).copied().collect();
+        let dropped: Vec<usize> = ids.iter().map(|id| self.jobs.remove(id).unwrap()).collect();
+        let kept = self.jobs.values().map(|length| model::space_of(*length)).sum();
+        model::check_drops(self.limits.max_bytes.unwrap(), &dropped, kept, self.largest_push);
+    }
+
+    /// Tries the first `count` jobs again and again, until their records could fill half of the space.
+    fn retry(&mut self, count: u64) -> stonelog::Result<()> {
+        let mut left = self.dice.roll(self.limits.bytes() / 200);
+        while left > 0 {
+            let mut taken = Vec::new();
+            while (taken.len() as u64) < count
+                && let Some(job) = self.queue.take(Duration::ZERO)?
+            {
+                taken.push(job);
+            }
+            if taken.is_empty() {
+                break;
+            }
+            left = left.saturating_sub(taken.len() as u64);
+            taken.into_iter().try_for_each(|job| job.retry_after(Duration::from_millis(1)))?;
+            self.disk().set_now_millis(self.disk().now_millis() + 1);
+        }
+        Ok(())
+    }
+
+    fn hold(&mut self, count: u64) {
+        let taken = (0..count).map_while(|_| self.queue.take(Duration::ZERO).unwrap());
+        self.held.extend(taken.map(|job| (job.id(), job)));
+    }
+
+    fn finish(&mut self, count: u64) {
+        for _ in 0..count {
+            let Some(job) = self.queue.take(Duration::ZERO).unwrap() else { return };
+            self.ack(job);
+        }
+    }
+
+    fn ack(&mut self, job: Job) {
+        let length = self.jobs.remove(&job.id()).expect("the job has ended before");
+        assert!(*job == content(job.id(), length), "{job:?} has other bytes");
+        job.ack().unwrap();
+        if self.jobs.len().is_multiple_of(500) {
+            self.write_back();
+        }
+    }
+
+    /// Crashes during retries. In a full queue, that is often during a move.
+    fn crash(&mut self, count: u64) {
+        let most = self.any(&[30, 300, 3000]);
+        let mutation = 1 + self.dice.roll(most);
+        self.disk().crash_mid_write(true);
+        self.disk().crash_at_mutation(mutation);
+        if let Err(error) = self.retry(count) {
+            assert!(!error.is_no_space(), "{error}");
+        }
+        let mut cuts = losses(self.disk().pending(), 1);
+        let cut = cuts.swap_remove(self.dice.roll(cuts.len() as u64) as usize);
+        let crashed = if self.dice.roll(2) == 0 { killed(self.disk()) } else { after(self.disk(), cut) };
+        self.open(crashed);
+    }
+
+    /// Closes the queue, or kills its process.
+    fn stop(&mut self) -> SimDisk {
+        if self.dice.roll(3) > 0 {
+            self.queue.close().unwrap();
+        }
+        killed(self.disk())
+    }
+
+    /// A program opens the queue with no size or a larger one, and may work on it.
+    fn run_script(&mut self, count: u64) {
+        let disk = self.stop();
+        let max_bytes = self.any(&[u64::MAX, u64::MAX, 16 * MIB]);
+        self.held.clear();
+        self.queue = options(&disk).max_bytes(max_bytes, WhenFull::Refuse).open(DIRECTORY).unwrap();
+        self.measured = Measured::on(disk, Background::Inline);
+        match self.dice.roll(4) {
+            0 => self.retry(count).unwrap(),
+            1 => self.finish(count),
+            _ => {}
+        }
+        let disk = self.stop();
+        self.open(disk);
+    }
+
+    fn copy(&mut self) {
+        let way = self.any(&WAYS);
+        println!("  {way:?}");
+        self.queue.close().unwrap();
+        let copy = way.copy(self.disk());
+        copy.set_capacity(self.limits.disk_bytes);
+        self.open(copy);
+    }
+
+    /// Another program takes the rest of the disk. An accepted push shows that the queue has its reserve.
+    fn lose_free_space(&mut self) {
+        if self.push(0, 1) {
+            self.limits.disk_bytes = Some(self.disk().used_bytes());
+            self.disk().set_capacity(self.limits.disk_bytes);
+        }
+    }
+
+    fn drain(&mut self) {
+        self.disk().set_now_millis(self.disk().now_millis() + 1);
+        self.finish(u64::MAX);
+        self.queue.retry_failed(failed_ids(&self.queue)).unwrap();
+        self.finish(u64::MAX);
+        std::mem::take(&mut self.held).into_values().rev().for_each(|job| self.ack(job));
+        assert_eq!(self.jobs.len(), 0, "these jobs never came");
+        assert!(self.push(0, 1), "the empty queue takes no job");
+        self.check_size();
+    }
+}
+
+fn run(seed: u64, dice: Dice) -> Run {
+    let mut run = Run::new(seed, dice);
+    (0..14).for_each(|_| run.step());
+    run.drain();
+    run
+}
+
+/// In these runs, another program leaves the queue only the space of one job.
+#[test]
+fn a_drained_queue_takes_a_job_again() {
+    for seed in [141, 144] {
+        run(seed, Dice::new(seed));
+    }
+}
+
+#[test]
+fn each_run_ends_with_all_jobs_finished() {
+    let mut refusals = 0;
+    let mut dropped = 0;
+    let mut failed = Vec::new();
+    for seed in seeds(0..size(8, 400)) {
+        println!("seed {seed}: {:?}", Limits::of(seed));
+        // The dice of neighbouring seeds give the same rolls, only shifted.
+        let outcome = std::panic::catch_unwind(|| run(seed, Dice::new(seed << 32)));
+        let Ok(run) = outcome.inspect_err(|_| failed.push(seed)) else { continue };
+        refusals += run.refusals;
+        dropped += run.dropped;
+    }
+    assert_eq!(failed, [0u64; 0], "these seeds have failed");
+    assert!(refusals > 0 && dropped > 0, "{refusals} refusals, {dropped} dropped jobs");
+}
