@@ -2,7 +2,11 @@
 //!
 //! The nodes first run on simulated disks, because a test cannot cut the power of a real one.
 
-#![allow(clippy::disallowed_methods, reason = "the tests damage and copy real files")]
+#![allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "the tests damage and copy real files"
+)]
 
 use std::path::Path;
 use std::sync::Arc;
