@@ -1,11 +1,16 @@
 //! Lists the logs of a node. Each log has its own directory in `logs/`.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use stonelog::disk::{Disk, retry_interrupted};
 
 use crate::support::error::{Error, Result};
+
+/// The directory of the log `name`, in the data directory `node`.
+pub(crate) fn log_directory(node: &Path, name: &str) -> PathBuf {
+    node.join("logs").join(name)
+}
 
 /// The names of the logs in a node's data directory.
 ///

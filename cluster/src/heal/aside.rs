@@ -11,10 +11,9 @@ use stonelog::disk::{retry_interrupted, sync_dir};
 use stonelog::internals::recovery::replay_journal;
 
 use crate::config::Config;
-use crate::files::logs::check_own_directory;
+use crate::files::logs::{check_own_directory, log_directory};
 use crate::files::sidecar::Sidecar;
 use crate::files::tree::{create_all, files_in, remove_tree};
-use crate::heal::inspect::directory;
 use crate::support::error::Error;
 
 const FOLDER: &str = "damaged";
@@ -54,7 +53,7 @@ pub(crate) fn set_aside_states(config: &Config, name: &str) -> io::Result<Vec<(S
 /// Moves a log's files to `damaged/NAME/NUMBER/`.
 pub(super) fn set_aside_log(config: &Config, name: &str) -> io::Result<()> {
     let disk = &*config.disk;
-    let from = directory(config, name);
+    let from = log_directory(&config.directory, name);
     let mut files = files_in(disk, &from)?;
     if files.is_empty() {
         return Ok(());
@@ -113,5 +112,5 @@ pub(crate) fn discard_all(config: &Config, name: &str) -> io::Result<()> {
     for kind in ["checkpoint", "checkpoint.new", "snapshot", "snapshot.new", "witness"] {
         Sidecar::new(config.disk.clone(), &state, format!("{name}.{kind}")).remove()?;
     }
-    remove_tree(&*config.disk, &directory(config, name))
+    remove_tree(&*config.disk, &log_directory(&config.directory, name))
 }

@@ -2,6 +2,7 @@
 //!
 //! Invariant: nothing here removes an entry, or the evidence of a loss.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
@@ -11,14 +12,13 @@ use stonelog::disk::retry_interrupted;
 use stonelog::{DamagePolicy, Options, ReadMode};
 
 use crate::config::Config;
-use crate::files::logs::{check_own_directory, logs};
+use crate::files::logs::{check_own_directory, log_directory, logs};
 use crate::files::sidecar::Sidecar;
 use crate::files::tree::files_in;
 use crate::files::witness::{Seen, Witness};
 use crate::format::ids::LogId;
 use crate::format::state::State;
 use crate::heal::aside::set_aside_state;
-use crate::heal::report::KnownVoters;
 use crate::replica::storage::machine::{Applied, Files, load};
 use crate::replica::storage::store::Store;
 use crate::support::io::{Io, damage, is_damage, shell};
@@ -62,8 +62,16 @@ pub(crate) struct Found {
     pub(super) voters: Mutex<Option<KnownVoters>>,
 }
 
+/// The sets of voters in a log. They hold while its ends stay the same.
+#[derive(Debug)]
+pub(super) struct KnownVoters {
+    pub(super) applied_end: u64,
+    pub(super) last: Option<LogId>,
+    pub(super) sets: Vec<BTreeSet<u64>>,
+}
+
 pub(crate) fn directory(config: &Config, name: &str) -> PathBuf {
-    config.directory.join("logs").join(name)
+    log_directory(&config.directory, name)
 }
 
 pub(crate) fn options(config: &Config) -> Options {

@@ -11,8 +11,7 @@
 //!    that were never committed. If no voter has the rest, `refill` copies it from a learner.
 //! 5. At the floor, the node has a say again, and deletes the old files.
 //!
-//! A **hole**: an entry before the end is damaged. A reader or the `scrub` finds it, `fetch` gets a copy, and
-//! `mender` stores that. Nothing is cut, because the later entries may be the last good copies.
+//! A **hole**: an entry before the end is damaged. `holes` replaces it with a copy.
 //!
 //! `answers` serves the questions of other nodes, also from the `remains` of a log that was given
 //! up. `monitors` has the tasks that look after a running log. Invariant: a log's files are repaired
@@ -21,15 +20,13 @@
 mod align;
 pub(crate) mod answers;
 pub(crate) mod aside;
-pub(crate) mod fetch;
 pub(crate) mod health;
+pub(crate) mod holes;
 pub(crate) mod inspect;
 pub(crate) mod loss;
-pub(crate) mod mender;
 pub(crate) mod monitors;
 pub(crate) mod refill;
 mod remains;
 mod report;
-pub(crate) mod scrub;
 pub(crate) mod survey;
 mod verdict;

@@ -16,7 +16,7 @@ use crate::format::messages::health::{Generation, Question, Told};
 use crate::format::messages::wire::Request;
 use crate::heal::aside::discard_damaged;
 use crate::heal::health::LogHealth;
-use crate::heal::mender::Remedy;
+use crate::heal::holes::mender::Remedy;
 use crate::net::peers::{Lane, Peers};
 use crate::replica::group::Group;
 use crate::replica::proposer::{Room, room};

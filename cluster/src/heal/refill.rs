@@ -11,7 +11,7 @@ use openraft::LogIdOptionExt;
 
 use crate::format::ids::LogId;
 use crate::format::messages::health::{Question, Told};
-use crate::heal::fetch::{are_within, covers};
+use crate::heal::holes::fetch::{are_within, covers};
 use crate::heal::inspect::{Found, Need};
 use crate::replica::group::Shared;
 

@@ -12,20 +12,12 @@ use openraft::entry::RaftEntry;
 
 use crate::format::ids::{LogId, Vote, higher};
 use crate::format::messages::health::Report;
-use crate::heal::inspect::Found;
+use crate::heal::inspect::{Found, KnownVoters};
 use crate::net::peers::Peers;
 use crate::replica::group::Shared;
 use crate::replica::storage::store::Store;
 use crate::support::io::Io;
 use crate::support::lock;
-
-/// The sets of voters in a log. They hold while its ends stay the same.
-#[derive(Debug)]
-pub(super) struct KnownVoters {
-    applied_end: u64,
-    last: Option<LogId>,
-    sets: Vec<BTreeSet<u64>>,
-}
 
 pub(super) async fn report(shared: &Shared, found: &Arc<Found>) -> io::Result<Report> {
     let found = found.clone();

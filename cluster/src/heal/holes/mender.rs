@@ -15,8 +15,8 @@ use tokio::time::{Instant, sleep};
 
 use crate::config::Config;
 use crate::format::entry::Entry;
-use crate::heal::fetch::{Fetched, MOST_BYTES, fetch_entries};
 use crate::heal::health::LogHealth;
+use crate::heal::holes::fetch::{Fetched, MOST_BYTES, fetch_entries};
 use crate::heal::inspect::{Found, directory, options};
 use crate::replica::group::Shared;
 use crate::replica::storage::store::{Store, intact};

@@ -161,11 +161,11 @@ fn blame(shared: &Shared, raft: u64, why: &str) -> String {
 }
 
 /// Whether `entries` are the first ones of `asked`.
-pub(super) fn are_within(entries: &[Entry], asked: Range<u64>) -> bool {
+pub(in crate::heal) fn are_within(entries: &[Entry], asked: Range<u64>) -> bool {
     let first = entries.first().map(|entry| entry.log_id.index());
     first == Some(asked.start) && entries.len() as u64 <= asked.end.saturating_sub(asked.start)
 }
 
-pub(super) fn covers(state: &Bytes, end: u64) -> bool {
+pub(in crate::heal) fn covers(state: &Bytes, end: u64) -> bool {
     State::decode(state.clone()).is_ok_and(|state| state.end() >= end)
 }
