@@ -379,7 +379,7 @@ fn a_large_journal_keeps_its_records_and_its_doubts() {
 /// The logs have only one Join each, because no summary has followed yet.
 #[test]
 fn a_part_without_a_join_stays_whatever_its_size() {
-    let load = Load { rounds: 5, record_bytes: 150, segment_bytes: 4096, ..SMALL };
+    let load = Load { rounds: 5, record_bytes: 650, segment_bytes: 8192, ..SMALL };
     let disk = load.until_power_cut(false, Loss::Nothing);
     let outcome = load.check_block(&disk, &used_stores(&disk)[0], 1024..1536, false);
     assert!(!outcome.logs_without_end.is_empty());
