@@ -27,6 +27,9 @@ const ROUNDS: usize = 5;
 const REQUESTS: usize = 2;
 /// Long enough for the timers to have run.
 const IDLE: Duration = Duration::from_secs(12);
+/// What an idle test build runs in that time on a quiet machine. On a busy one, it needs several times as long.
+const IDLE_INSTRUCTIONS: u64 = 35_000_000;
+const MOST_IDLE_TIMES: usize = 5;
 /// These are left out. Chance decides whether the idle server runs them, and whether a batch is copied again.
 const BYTE_LOOPS: [&str; 4] = ["__memcpy", "__memmove", "__memset", "crc32fast::specialized"];
 
@@ -93,8 +96,16 @@ impl Counter {
     fn start(pid: u32, profile: PathBuf) -> Result<Counter> {
         let mut counter = Counter { pid, profile, dumps: 0, timers: HashMap::new() };
         counter.tell(&["instrumentation", "on"])?;
-        std::thread::sleep(IDLE);
-        counter.timers = counter.dump()?;
+        let mut instructions = 0;
+        for _ in 0..MOST_IDLE_TIMES {
+            std::thread::sleep(IDLE);
+            let costs = counter.dump()?;
+            instructions += costs.values().sum::<u64>();
+            counter.timers.extend(costs);
+            if instructions >= IDLE_INSTRUCTIONS {
+                break;
+            }
+        }
         Ok(counter)
     }
 
