@@ -135,7 +135,7 @@ class Healing(SmallDisk):
     def test_status_says_when_old_files_are_in_the_way(self):
         self.crash_two_thirds_full()
         # No copy fits beside the old files. Without them, all fit, with the space that their stores reserve.
-        self.resize(shutil.disk_usage(self.data).used + 36 * MIB)
+        self.resize(shutil.disk_usage(self.data).used + 25 * MIB)
         for manifest in self.data.glob("logs/t-*/MANIFEST"):
             manifest.unlink()
         self.node.start()
