@@ -254,6 +254,27 @@ pub enum Error {
         why: String,
     },
 
+    /// A worker has used a [`Job`](crate::Job) after its [time limit](crate::QueueOptions::time_limit). The
+    /// call has not changed this job.
+    #[non_exhaustive]
+    JobExpired {
+        /// The queue's directory.
+        directory: PathBuf,
+        /// The job's id.
+        id: u64,
+    },
+
+    /// The process that serves a shared queue or log has given no answer. The call may have taken effect.
+    #[non_exhaustive]
+    Unanswered {
+        /// The directory.
+        directory: PathBuf,
+        /// The id of that process, if it still runs. In a container, it is the id inside that container.
+        pid: Option<u32>,
+        /// What that process has done.
+        why: String,
+    },
+
     /// Stonelog reached a state that should be impossible. This error always means a bug.
     Internal {
         /// The affected file, or the log directory.
@@ -376,6 +397,7 @@ impl Error {
             Error::Io { source, .. } => source.kind(),
             Error::NoSpace { .. } => io::ErrorKind::StorageFull,
             Error::QueueFull { .. } => io::ErrorKind::QuotaExceeded,
+            Error::JobExpired { .. } | Error::Unanswered { .. } => io::ErrorKind::TimedOut,
             Error::NoLog { .. } => io::ErrorKind::NotFound,
             Error::Locked { .. } | Error::Busy { .. } => io::ErrorKind::ResourceBusy,
             Error::Damaged(_) | Error::Lost { .. } => io::ErrorKind::InvalidData,

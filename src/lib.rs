@@ -19,6 +19,7 @@
 //!
 //! - [`Log`] appends, reads, truncates, and syncs. [`Options`] decides how a log is opened.
 //! - [`Queue`] hands out jobs to workers, until each one is acknowledged.
+//! - [`QueueOptions::shared`] and [`Appender`] are for several processes.
 //! - [`Durability`] decides when an append returns, and which records a crash can lose.
 //! - [`Log::submit`] appends without waiting for the disk. A [`Ticket`] shows when the records are
 //!   durable.
@@ -59,6 +60,7 @@
 // Some functions of the inner modules are used only by `log-repair`.
 #![cfg_attr(not(feature = "internals"), allow(dead_code, unreachable_pub, unused_imports))]
 
+mod appender;
 mod backup;
 mod change;
 #[doc(hidden)]
@@ -83,6 +85,7 @@ mod queue;
 pub mod recovery;
 pub mod repair;
 mod segment;
+mod sharing;
 mod support;
 
 #[cfg(feature = "_bench")]
@@ -98,7 +101,9 @@ pub use support::mutant;
 pub mod internals {
     pub use crate::disk::refusal::is_busy;
     pub use crate::format::{frame, names, scan};
-    pub use crate::queue::{ForeignRecords, push_within, queue_stats};
+    pub use crate::queue::{
+        ForeignRecords, OutsideJobs, open_for_operator, push_within, queue_stats, try_push, with_size,
+    };
     pub use crate::repair::salvage::{Imported, Importer};
     pub use crate::repair::search::{carve, identify::uuid_of_stores};
     pub use crate::repair::words::{count, records, uuid};
@@ -121,6 +126,7 @@ pub mod internals {
     }
 }
 
+pub use appender::Appender;
 pub use backup::{Backup, BackupInfo, Backups, RestorePoint, Verified};
 pub use change::Change;
 #[doc(hidden)]
@@ -141,7 +147,7 @@ pub use options::{
     Options, ReadMode,
 };
 pub use position::{InvalidPosition, Misfit, Position};
-pub use queue::{FailedJob, Job, Queue, QueueOptions, QueueStats, WhenFull};
+pub use queue::{FailedJob, Job, JobInfo, JobState, Queue, QueueOptions, QueueStats, WhenFull};
 pub use recovery::verdict::Verdict;
 pub use recovery::{CutTail, Recovery};
 pub use repair::automatic::Repaired;

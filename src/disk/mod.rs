@@ -5,6 +5,8 @@
 
 mod fork;
 mod handles;
+#[doc(hidden)]
+pub mod host;
 mod map;
 pub(crate) mod map_limit;
 mod os;
@@ -237,6 +239,20 @@ pub trait Disk: Send + Sync + fmt::Debug {
     /// The clock may jump backwards.
     fn now_nanos(&self) -> u64 {
         self.now_millis().saturating_mul(1_000_000)
+    }
+
+    /// The milliseconds of a clock that never jumps, since any moment. Any release may change this method.
+    #[doc(hidden)]
+    fn steady_millis(&self) -> u64 {
+        self.now_millis()
+    }
+
+    /// What processes need to share the log in `directory`. With `None`, only one can have it. Any release may
+    /// change this method.
+    #[doc(hidden)]
+    fn sharing_host(&self, directory: &Path) -> io::Result<Option<Arc<dyn host::Host>>> {
+        let _ = directory;
+        Ok(None)
     }
 
     /// A random number, for uuids and for the timing of simulated background work.

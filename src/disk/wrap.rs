@@ -10,6 +10,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use super::host::Host;
 use super::{
     Background, DirectoryEntry, Disk, DiskFile, Entered, FileIdentity, Identity, LockAttempt, Map, OpenMode,
 };
@@ -62,10 +63,11 @@ hooks! {
             file
         }
     }
-    // These three return another disk, which would bypass the hooks. So they are not passed on.
+    // These four lead to another disk, which would bypass the hooks. So they are not passed on.
     enter(&self, _directory: &Path) -> io::Result<Option<Entered>> = Ok(None);
     with_file_mode(&self, _mode: u32) -> Option<Arc<dyn Disk>> = None;
     like(&self, _path: &Path) -> io::Result<Option<Arc<dyn Disk>>> = Ok(None);
+    sharing_host(&self, _directory: &Path) -> io::Result<Option<Arc<dyn Host>>> = Ok(None);
 
     open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> = {
         let call = if mode == OpenMode::Read { Call::Read } else { Call::Write };
@@ -91,6 +93,7 @@ hooks! {
     close_deleted(&self) = self.inner().close_deleted();
     now_millis(&self) -> u64 = self.inner().now_millis();
     now_nanos(&self) -> u64 = self.inner().now_nanos();
+    steady_millis(&self) -> u64 = self.inner().steady_millis();
     random(&self) -> u64 = self.inner().random();
     process_id(&self) -> u32 = self.inner().process_id();
     background(&self) -> Background = self.inner().background();

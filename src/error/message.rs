@@ -10,6 +10,12 @@ use super::{Damage, Error};
 use crate::format::frame::MAX_PAYLOAD_BYTES;
 use crate::format::names::{id_of_store, shell};
 
+const SHARING_ADVICE: &str = if cfg!(any(target_os = "linux", target_os = "macos")) {
+    "Several processes can write if all use the queue's option shared, or a log's Appender"
+} else {
+    "On this system, the option shared and an Appender also allow only one process"
+};
+
 impl fmt::Display for Error {
     #[allow(clippy::too_many_lines, reason = "one arm for each error")]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -31,7 +37,7 @@ impl fmt::Display for Error {
             Error::Locked { path, pid } => write!(
                 f,
                 "{} has the log open for writing, and holds the lock {}. Close the log there, or wait with \
-                 lock_timeout. Unless it is a queue, you can open it read-only here",
+                 lock_timeout. Unless it is a queue, you can open it read-only here. {SHARING_ADVICE}",
                 Holder(*pid),
                 shell(path)
             ),
@@ -145,6 +151,19 @@ impl fmt::Display for Error {
             Error::NotAQueue { directory, why } => {
                 write!(f, "cannot open {} as a queue: {why}", shell(directory))
             }
+            Error::JobExpired { directory, id } => write!(
+                f,
+                "job {id} of the queue in {} has exceeded its time limit, so this worker no longer has it, and it \
+                 can run again. Call extend during long work, or raise time_limit",
+                shell(directory)
+            ),
+            Error::Unanswered { directory, pid, why } => write!(
+                f,
+                "{}, which served {}, {why}. What this call has sent may be stored or not. Check that before you \
+                 repeat it",
+                Holder(*pid),
+                shell(directory)
+            ),
             Error::Internal { path, what } => write!(
                 f,
                 "internal error in {}: {what}. Open the log again, and please report this bug",

@@ -27,6 +27,8 @@ pub const UNFINISHED_BACKUP: &str = "BACKUP.unfinished";
 pub const UNFINISHED_IMPORT: &str = "IMPORT.unfinished";
 /// Each consumer in another process has a file in this directory.
 pub const CONSUMERS: &str = "consumers";
+/// The processes that share a log have their socket and their locks in this directory.
+pub const SHARING: &str = "sharing";
 /// This empty file exists while the writer decides which records to delete.
 pub(crate) const DELETING: &str = "DELETING";
 const SNAPSHOT_SUFFIX: &str = ".snapshot";

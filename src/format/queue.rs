@@ -1,4 +1,4 @@
-//! What a copy of a log must know about queues: the size of their segments. All functions are pure.
+//! What a copy of a log must know about queues: their version and their segments. All functions are pure.
 //!
 //! Invariant: a queue must be able to move any segment within its reserve. So whoever writes its records into
 //! new segments keeps those as small as the queue would.
@@ -6,8 +6,12 @@
 pub(crate) const MAGIC: [u8; 2] = [0xF5, b'Q'];
 /// Each record begins with a header of this size. So does each item of a checkpoint.
 pub(crate) const HEADER_BYTES: usize = 32;
-/// The kind of a checkpoint. The kinds of all other records are lower.
+/// The kind of a checkpoint. The kinds of jobs, and of their attempts and ends, are lower.
 pub(crate) const CHECKPOINT: u8 = 5;
+
+/// A MANIFEST has version 4 if this named value begins with [`VALUE_MAGIC`].
+pub(crate) const VALUE_KEY: &str = "queue/settings";
+pub(crate) const VALUE_MAGIC: [u8; 8] = *b"STONEQUE";
 
 /// The segments of the smallest queue.
 pub(crate) const SMALLEST_SEGMENT: u64 = 32 << 10;
@@ -34,7 +38,7 @@ pub(crate) fn segment_bytes_from(record: &[u8], before: Option<u64>) -> Option<u
         [[_, _, CHECKPOINT, 0..=1, ..], _, job_bytes, max_bytes] => {
             Some(segment_bytes(u64::from_le_bytes(*max_bytes), u64::from_le_bytes(*job_bytes)))
         }
-        [[_, _, 1..CHECKPOINT, 0..=3, ..], ..] => before.or(Some(SMALLEST_SEGMENT)),
+        [[_, _, 1..CHECKPOINT, 0..64, ..], ..] => before.or(Some(SMALLEST_SEGMENT)),
         _ => before,
     }
 }

@@ -14,13 +14,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::edit::Edit;
-use super::head::{FORMAT_VERSION, Head, LINKED_VERSION};
+use super::head::{FORMAT_VERSION, Head, LINKED_VERSION, QUEUE_VERSION};
 use super::link;
 use super::reading::{FILE_NAME, MAX_FILE_BYTES, NEXT_NAME, damage, ending_in};
 use super::state::State;
 use crate::disk::{self, Disk, DiskFile, Hold, OpenMode, SECTOR_BYTES};
 use crate::error::{Error, Result};
 use crate::format::frame::{self, Header, Kind, Lag, Seed};
+use crate::format::queue::{VALUE_KEY, VALUE_MAGIC};
 use crate::format::redo::Link;
 use crate::support::mutant::{self, Mutant};
 
@@ -60,6 +61,12 @@ pub(crate) struct Encoded {
     /// size of the content. The upper limit is `MAX_FILE_BYTES`.
     pub(crate) reserved: u64,
     edits: u32,
+    version: u32,
+}
+
+fn version_of(state: &State) -> u32 {
+    let is_newer_queue = state.meta.get(VALUE_KEY).is_some_and(|value| value.starts_with(&VALUE_MAGIC));
+    if is_newer_queue { QUEUE_VERSION } else { FORMAT_VERSION }
 }
 
 impl Encoded {
@@ -69,7 +76,7 @@ impl Encoded {
     }
 
     fn linked_bytes(&self, uuid: &[u8; 16], generation: u64, reserved: u64, link: Option<&Link>) -> Vec<u8> {
-        let version = if link.is_some() { LINKED_VERSION } else { FORMAT_VERSION };
+        let version = if link.is_some() { LINKED_VERSION } else { self.version };
         let mut bytes = Head { version, uuid: *uuid, generation, length: reserved }.encode(link);
         bytes.extend_from_slice(&self.batch);
         bytes
@@ -106,7 +113,8 @@ pub(crate) fn encode(directory: &Path, state: &State, generation: u64) -> Result
     // Reserve at least twice the encoded size. New edits go into the free space, so the MANIFEST
     // rarely needs a rewrite.
     let reserved = (position + position.max(ROOM_BYTES)).min(MAX_FILE_BYTES);
-    Ok(Encoded { batch, position, reserved, edits: u32::try_from(edits.len()).unwrap_or(u32::MAX) })
+    let edits = u32::try_from(edits.len()).unwrap_or(u32::MAX);
+    Ok(Encoded { batch, position, reserved, edits, version: version_of(state) })
 }
 
 /// The error that a failed manifest update returns. The variant tells whether the file may have
@@ -294,7 +302,7 @@ impl ManifestFile {
         // Named values change often, so `Meta` edits have a fast path. Other edits are slower,
         // because they are first validated on a clone of the state. `Meta` edits need no
         // validation, because they are always valid while the log is open.
-        let values_only = edits.iter().all(|edit| matches!(edit, Edit::Meta { .. }));
+        let values_only = edits.iter().all(|edit| matches!(edit, Edit::Meta { key, .. } if key != VALUE_KEY));
         if has_room && values_only && self.state.closed.is_none() {
             self.write(&bytes, count)?;
             return edits
@@ -303,7 +311,7 @@ impl ManifestFile {
                 .map_err(|why| self.contradicted(why));
         }
         let state = self.state_after(edits)?;
-        if !has_room {
+        if !has_room || version_of(&state) != version_of(&self.state) {
             return self.checkpoint(state);
         }
         self.write(&bytes, count)?;

@@ -9,6 +9,8 @@ pub(super) const FORMAT_VERSION: u32 = 1;
 /// The version of a MANIFEST with a [`Link`]. Earlier releases refuse it, because they would miss records.
 /// Version 2 is not used: the golden files have it as their example of a later version.
 pub(super) const LINKED_VERSION: u32 = 3;
+/// The version of a queue with records that release 0.1.5 cannot read. The MANIFEST is as in version 1.
+pub(super) const QUEUE_VERSION: u32 = 4;
 pub(super) const MAGIC: [u8; 8] = *b"STONEMAN";
 pub(super) const HEAD_BYTES: usize = 52;
 pub(super) const SECTOR: usize = 512;
@@ -24,6 +26,11 @@ pub(super) struct Head {
 }
 
 impl Head {
+    /// Whether this release knows the version, and the log needs no journal.
+    pub(super) fn is_unlinked(&self) -> bool {
+        [FORMAT_VERSION, QUEUE_VERSION].contains(&self.version)
+    }
+
     /// Returns the whole sector.
     pub(super) fn encode(&self, link: Option<&Link>) -> Vec<u8> {
         debug_assert_eq!(link.is_some(), self.version == LINKED_VERSION);

@@ -31,7 +31,7 @@ pub(crate) fn read(disk: &dyn Disk, directory: &Path) -> Result<Linked> {
     if let Some(link) = Head::link_in(&sector) {
         return Ok(Linked::To(link));
     }
-    if let Some(head) = Head::parse(&sector).filter(|head| head.version == FORMAT_VERSION) {
+    if let Some(head) = Head::parse(&sector).filter(Head::is_unlinked) {
         return Ok(Linked::No(head.uuid));
     }
     let copy = first_sector(disk, &directory.join(names::JOURNAL))?;

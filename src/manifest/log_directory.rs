@@ -41,6 +41,16 @@ pub(crate) fn lock(disk: &dyn Disk, directory: &Path) -> Result<Box<dyn DiskLock
     }
 }
 
+/// Makes sure that `directory` exists, and may get the files of a client.
+pub(crate) fn prepare_to_share(disk: &dyn Disk, directory: &Path, creates: bool) -> Result<()> {
+    if creates {
+        durable_directory(disk, directory)?;
+    } else if !exists(disk, &directory.join(manifest::FILE_NAME))? {
+        return Err(Error::NoLog { directory: directory.to_path_buf() });
+    }
+    foreign::refuse_foreign(disk, directory)
+}
+
 /// Creates the log directory and its missing parents, and makes their names durable.
 ///
 /// Syncs every ancestor directory up to the root. Existing directories are synced too, because

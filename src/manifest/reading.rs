@@ -204,8 +204,7 @@ pub(crate) fn remains_of(disk: &dyn Disk, directory: &Path, name: &str) -> Resul
             return Err(Error::io("reading", &path, Some(at), error));
         }
     }
-    let Some(head) =
-        Head::parse(&bytes).filter(|head| [FORMAT_VERSION, LINKED_VERSION].contains(&head.version))
+    let Some(head) = Head::parse(&bytes).filter(|head| head.is_unlinked() || head.version == LINKED_VERSION)
     else {
         return Ok(Remains::default());
     };
@@ -274,7 +273,7 @@ pub(crate) fn interpret(directory: &Path, bytes: &[u8]) -> Result<Reading> {
     if head.version == LINKED_VERSION && journal.is_none() {
         return damaged(Some(0), "its header is damaged", None);
     }
-    if head.version != FORMAT_VERSION && journal.is_none() {
+    if !head.is_unlinked() && journal.is_none() {
         return Err(Error::UnsupportedVersion {
             path: directory.join(FILE_NAME),
             version: head.version,

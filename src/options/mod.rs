@@ -303,6 +303,11 @@ impl Options {
         with_mode.unwrap_or_else(|| self.disk.clone())
     }
 
+    /// The options with which a client opens a shared log. It must not wait, nor replace a log that has vanished.
+    pub(crate) fn of_owner(&self, disk: Arc<dyn Disk>, is_takeover: bool) -> Options {
+        Options { disk, lock_timeout: Duration::ZERO, creates: self.creates && !is_takeover, ..self.clone() }
+    }
+
     /// The capacity of the largest write buffer that the log may keep for its next write. If many
     /// logs share a process, their large buffers are better shared through the allocator.
     pub(crate) fn largest_kept_buffer(&self) -> usize {

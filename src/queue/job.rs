@@ -1,4 +1,4 @@
-//! The public types for a job.
+//! A job in the hands of a worker.
 //!
 //! Invariant: each way to let go of a [`Job`] either acknowledges it, or gives it back.
 
@@ -7,15 +7,17 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::shared::{Claim, Handle};
-use super::wait::in_background;
-use super::writer::{Attempted, Return};
-use crate::error::Result;
+use super::claim::Claim;
+use super::handle::Handle;
+use super::request::{Held, Reason, Request, Return};
+use crate::error::{Error, Result};
+use crate::format::names::shell;
+use crate::sharing::{Mode, now};
 
 /// A job that a worker has taken from a [`Queue`](crate::Queue). It dereferences to the job's bytes.
 ///
-/// Call [`Job::ack`] when the work is done. If the job is dropped instead, for example by a panic, it comes
-/// again. A job has no time limit, and keeps its queue open.
+/// Call [`Job::ack`] when the work is done. If the job is dropped instead, for example by a panic, it
+/// [fails](Job::fail) without a reason, and comes again. A job keeps its queue open.
 #[must_use = "a job that is dropped without `ack` comes again"]
 pub struct Job {
     // The claim is dropped first, so that the last handle can store the job's return.
@@ -25,54 +27,89 @@ pub struct Job {
 
 impl Job {
     pub(super) fn new(mut claim: Claim, handle: Arc<Handle>) -> Job {
-        claim.on_drop = Some(Return::After(Duration::ZERO));
+        claim.on_drop = Some(Return::Failed(Reason::default()));
         Job { claim, handle }
     }
 
     /// The number that [`Queue::push`](crate::Queue::push) has returned. It is the same in each attempt, so
     /// a worker can use it to notice a repetition.
     pub fn id(&self) -> u64 {
-        self.claim.attempted.job.header.id
+        self.claim.taken.id
     }
 
-    /// How often the job has been handed out, including this time.
+    /// How often the job has been handed out, including this time. Borrowing it does not count.
     pub fn attempts(&self) -> u32 {
-        self.claim.attempted.attempts
+        self.claim.taken.attempts
     }
 
     /// Ends the job. When this call returns, the job never comes again. It also works if the queue or the
     /// disk is full.
     ///
     /// # Errors
-    /// [`Error::Closed`](crate::Error::Closed), [`Error::Poisoned`](crate::Error::Poisoned), and errors of the
+    /// [`Error::JobExpired`], [`Error::Closed`], [`Error::Poisoned`], [`Error::Unanswered`], and errors of the
     /// disk. The job may then come again.
-    pub fn ack(self) -> Result<()> {
-        let Some(ticket) = self.claim.ack()? else { return Ok(()) };
-        self.handle.shared.shared_with_waiters(ticket.wait().map(drop))
+    pub fn ack(mut self) -> Result<()> {
+        now(self.end(Request::Ack(vec![self.held()?]), Mode::Blocking))
     }
 
     /// Like [`Job::ack`], without blocking the thread. If the future is dropped, the job may come again.
     ///
     /// # Errors
     /// See [`Job::ack`].
-    pub async fn ack_async(self) -> Result<()> {
-        let Job { claim, handle } = self;
-        let Some(ticket) = in_background(&handle.shared.log, move || claim.ack()).await? else {
-            return Ok(());
-        };
-        handle.shared.shared_with_waiters(ticket.await.map(drop))
+    pub async fn ack_async(mut self) -> Result<()> {
+        self.end(Request::Ack(vec![self.held()?]), Mode::Async).await
+    }
+
+    /// Gives the job back, and notes why this attempt has failed. The job comes again after its
+    /// [backoff](crate::QueueOptions::backoff), or is set aside after its last attempt. A borrowed job just
+    /// returns to its place.
+    ///
+    /// The queue keeps the first 1,000 bytes of the reason, if it has room.
+    ///
+    /// # Errors
+    /// See [`Job::ack`].
+    pub fn fail(self, reason: impl fmt::Display) -> Result<()> {
+        now(self.give_back(Return::Failed(Reason::new(&reason.to_string())), Mode::Blocking))
+    }
+
+    /// Like [`Job::fail`], without blocking the thread. It also takes effect if the future is dropped.
+    ///
+    /// # Errors
+    /// See [`Job::ack`].
+    pub fn fail_async<R: fmt::Display>(self, reason: R) -> impl Future<Output = Result<()>> + Send + use<R> {
+        self.give_back(Return::Failed(Reason::new(&reason.to_string())), Mode::Async)
+    }
+
+    /// Like [`Job::fail`], for a job that can never succeed. It is [set aside](crate::Queue::failed) at once,
+    /// and durably.
+    ///
+    /// # Errors
+    /// See [`Job::ack`].
+    pub fn set_aside(self, reason: impl fmt::Display) -> Result<()> {
+        now(self.give_back(Return::SetAside(Reason::new(&reason.to_string())), Mode::Blocking))
+    }
+
+    /// Like [`Job::set_aside`], without blocking the thread. It also takes effect if the future is dropped.
+    ///
+    /// # Errors
+    /// See [`Job::ack`].
+    pub fn set_aside_async<R: fmt::Display>(
+        self,
+        reason: R,
+    ) -> impl Future<Output = Result<()>> + Send + use<R> {
+        self.give_back(Return::SetAside(Reason::new(&reason.to_string())), Mode::Async)
     }
 
     /// Gives the job back, to come again after `delay`, which is cut to 30 days. Other jobs run meanwhile.
     /// After its last attempt, the job is set aside instead.
     ///
-    /// The delay follows the system's clock, and ends early if that goes back. A power cut within a second
-    /// can end it too.
+    /// The delay follows the system's clock, as [that of a push](crate::Queue::push_delayed) does. A power
+    /// cut within a second can end it.
     ///
     /// # Errors
     /// See [`Job::ack`].
     pub fn retry_after(self, delay: Duration) -> Result<()> {
-        self.claim.retry_after(delay)
+        now(self.give_back(Return::After(delay), Mode::Blocking))
     }
 
     /// Like [`Job::retry_after`], without blocking the thread.
@@ -80,8 +117,58 @@ impl Job {
     /// # Errors
     /// See [`Job::ack`].
     pub async fn retry_after_async(self, delay: Duration) -> Result<()> {
-        let Job { claim, handle } = self;
-        in_background(&handle.shared.log, move || claim.retry_after(delay)).await
+        self.give_back(Return::After(delay), Mode::Async).await
+    }
+
+    /// Gives this worker the whole [time limit](crate::QueueOptions::time_limit) again, from now on.
+    ///
+    /// # Errors
+    /// After [`Error::JobExpired`], stop the work: another worker may have the job. See [`Job::ack`].
+    pub fn extend(&self) -> Result<()> {
+        self.handle.check_done(now(self.handle.request(Request::Extend(self.held()?), Mode::Blocking))?)
+    }
+
+    /// Like [`Job::extend`], without blocking the thread.
+    ///
+    /// # Errors
+    /// See [`Job::extend`].
+    pub fn extend_async(&self) -> impl Future<Output = Result<()>> + Send + use<> {
+        let handle = self.handle.clone();
+        let held = self.held();
+        async move { handle.check_done(handle.request(Request::Extend(held?), Mode::Async).await?) }
+    }
+
+    fn held(&self) -> Result<Held> {
+        if !self.claim.origin.is_here() {
+            return Err(Error::Forked { directory: self.handle.directory().to_path_buf() });
+        }
+        Ok(self.claim.taken.held())
+    }
+
+    fn give_back(mut self, how: Return, mode: Mode) -> impl Future<Output = Result<()>> + Send {
+        self.claim.on_drop = Some(how.clone());
+        async move { self.end(Request::GiveBack(self.held()?, how), mode).await }
+    }
+
+    async fn end(&mut self, request: Request, mode: Mode) -> Result<()> {
+        let reply = self.handle.request(request, mode).await?;
+        self.claim.on_drop = None;
+        self.handle.check_done(reply)
+    }
+
+    pub(super) async fn ack_all(handle: &Arc<Handle>, mut jobs: Vec<Job>, mode: Mode) -> Result<()> {
+        if let Some(other) = jobs.iter().find(|job| !Arc::ptr_eq(&job.handle, handle)) {
+            let why = format!(
+                "job {} was taken from another Queue, in {}. No job was acknowledged, so all of them come again",
+                other.id(),
+                shell(other.handle.directory())
+            );
+            return Err(Error::InvalidOption { option: "jobs", why });
+        }
+        let held = jobs.iter().map(Job::held).collect::<Result<_>>()?;
+        let reply = handle.request(Request::Ack(held), mode).await?;
+        jobs.iter_mut().for_each(|job| job.claim.on_drop = None);
+        handle.check_done(reply)
     }
 }
 
@@ -89,7 +176,7 @@ impl Deref for Job {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
-        self.claim.attempted.job.payload()
+        self.claim.taken.payload()
     }
 }
 
@@ -102,27 +189,5 @@ impl AsRef<[u8]> for Job {
 impl fmt::Debug for Job {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Job {{ id: {}, attempts: {}, bytes: {} }}", self.id(), self.attempts(), self.len())
-    }
-}
-
-/// A job that was set aside after its last attempt. See [`Queue::failed`](crate::Queue::failed).
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct FailedJob {
-    /// See [`Job::id`].
-    pub id: u64,
-    /// How often the job was handed out.
-    pub attempts: u32,
-    /// The bytes that were pushed.
-    pub bytes: Vec<u8>,
-}
-
-impl FailedJob {
-    pub(super) fn of(failed: &Attempted) -> FailedJob {
-        FailedJob {
-            id: failed.job.header.id,
-            attempts: failed.attempts,
-            bytes: failed.job.payload().to_vec(),
-        }
     }
 }

@@ -1,24 +1,33 @@
 //! A durable queue of jobs, in the records of a log.
 //!
-//! This file and `job` have the public calls. `shared` leads each one to the `writer`, which appends a record
-//! and applies it to the state. `stored` has the records, the state, and how an opening rebuilds it.
+//! This file and `job` have the public calls. `handle` leads each one to the `writer`: through `local`, or
+//! through `remote` if the queue is shared. The writer appends a record and applies it to the state. `stored`
+//! has the records, the state, and how an opening rebuilds it.
 //!
 //! Invariant: a push or an acknowledgement reports success only after its record is durable.
 
+mod claim;
+mod handle;
 mod job;
 mod leftovers;
+mod local;
 mod open;
+mod operator;
 mod options;
-mod pushes;
-mod pushing;
-mod shared;
+mod pages;
+mod remote;
+mod request;
+mod settings;
 mod stored;
-mod wait;
 mod writer;
 
-pub use job::{FailedJob, Job};
-pub use options::{QueueOptions, WhenFull};
+pub use job::Job;
+pub use operator::{OutsideJobs, open_for_operator};
+pub use options::{QueueOptions, with_size};
+pub use settings::WhenFull;
 pub use stored::foreign::ForeignRecords;
+pub use stored::list::{FailedJob, JobInfo, JobState};
+pub(crate) use stored::recognise::is_queue;
 pub use stored::stats::{QueueStats, queue_stats};
 
 use std::fmt;
@@ -30,9 +39,11 @@ use std::time::Duration;
 #[cfg(doc)]
 use crate::error::Error;
 use crate::error::Result;
-use shared::{Handle, Shared};
-use wait::in_background;
-use writer::Writer;
+use crate::sharing::{Mode, now};
+use handle::Handle;
+use pages::JobStream;
+use request::{Change, Push, Take};
+use stored::list::{PAGE_JOBS, Query};
 
 /// A durable queue of jobs. A pushed job is handed out until a worker acknowledges it, across any crash.
 ///
@@ -55,7 +66,7 @@ use writer::Writer;
 ///
 /// Clones use the same queue, so threads and tasks can share the work. Their pushes and acknowledgements
 /// share syncs. The async forms work on any runtime. The queue is closed when its last clone and its last
-/// [`Job`] are dropped.
+/// [`Job`] are dropped. For several processes, see [`QueueOptions::shared`].
 ///
 /// The directory is a log, so `log-repair` can check it and back it up. Never append to it as a
 /// [`Log`](crate::Log).
@@ -70,13 +81,14 @@ impl QueueOptions {
     /// A damaged queue repairs itself, and [`Queue::stats`] says what it has lost.
     ///
     /// # Errors
-    /// [`Error::Locked`] if the queue is open, and [`Error::NotAQueue`] if the directory has a plain log with
-    /// records. [`Error::InvalidOption`] if the size is too small for the jobs that are already there. Also
+    /// [`Error::Locked`] if the queue is open, unless both openings are shared. [`Error::NotAQueue`] if the
+    /// directory has a plain log with records.
+    /// [`Error::InvalidOption`] if the size is too small for the jobs that are already there. Also
     /// the errors of [`Options::open`](crate::Options::open).
     pub fn open(self, directory: impl AsRef<Path>) -> Result<Queue> {
         let directory = directory.as_ref();
-        let shared = Arc::new(open::open(self, directory).map_err(|error| error.of_queue(directory))?);
-        Ok(Queue { handle: Arc::new(Handle { shared }) })
+        let handle = Handle::open(self, directory).map_err(|error| error.of_queue(directory))?;
+        Ok(Queue { handle: Arc::new(handle) })
     }
 }
 
@@ -89,20 +101,14 @@ impl Queue {
         QueueOptions::new().open(directory)
     }
 
-    /// Fails in a forked child, which must not touch any lock.
-    fn shared(&self) -> Result<&Arc<Shared>> {
-        self.handle.shared.log.core()?;
-        Ok(&self.handle.shared)
-    }
-
     /// Adds a job, and returns its id. Ids rise with each push. The job is durable when this call returns.
     ///
     /// # Errors
     /// After [`Error::TooLarge`], [`Error::QueueFull`], [`Error::NoSpace`] or [`Error::Closed`], the job is
     /// not in the queue. After [`Error::Poisoned`] or [`Error::Io`], it may be there when you open the queue
-    /// again.
+    /// again. After [`Error::Unanswered`], it may be there too.
     pub fn push(&self, job: impl AsRef<[u8]>) -> Result<u64> {
-        Ok(self.push_slices(&[job.as_ref()])?.start)
+        Ok(self.handle.push(Push::of([job.as_ref()]))?.start)
     }
 
     /// Adds several jobs with one sync, and returns their ids. A crash keeps all of them or none.
@@ -110,17 +116,19 @@ impl Queue {
     /// # Errors
     /// See [`Queue::push`].
     pub fn push_batch(&self, jobs: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Result<Range<u64>> {
-        let jobs: Vec<_> = jobs.into_iter().collect();
-        self.push_slices(&slices(&jobs))
+        self.handle.push(Push::of(jobs).slices())
     }
 
-    fn push_slices(&self, jobs: &[&[u8]]) -> Result<Range<u64>> {
-        let shared = self.shared()?;
-        shared.options.check_sizes(jobs)?;
-        let pushed = pushing::push(shared, jobs, shared.patience())?;
-        let pushed = pushed.ok_or_else(|| shared.no_room())?;
-        shared.shared_with_waiters(pushed.ticket.map_or(Ok(()), |ticket| ticket.wait().map(drop)))?;
-        Ok(pushed.ids)
+    /// Like [`Queue::push`], for a job that no worker gets before `delay` has passed. The delay is durable too.
+    ///
+    /// It follows the system's clock. If that goes back to before the push, the delay begins again. If it goes
+    /// back over a day further, the delay ends.
+    ///
+    /// # Errors
+    /// [`Error::InvalidOption`] for more than 30 days. [`Error::QueueFull`] if 95,000 jobs are delayed, running
+    /// or failed. See also [`Queue::push`].
+    pub fn push_delayed(&self, job: impl AsRef<[u8]>, delay: Duration) -> Result<u64> {
+        Ok(self.handle.push(Push { jobs: vec![job.as_ref()], delay })?.start)
     }
 
     /// Like [`Queue::push`], without blocking the thread. If the future is dropped, the job may be in the
@@ -129,7 +137,7 @@ impl Queue {
     /// # Errors
     /// See [`Queue::push`].
     pub async fn push_async(&self, job: impl AsRef<[u8]>) -> Result<u64> {
-        Ok(self.push_copies(vec![job.as_ref().to_vec()]).await?.start)
+        self.push_delayed_async(job, Duration::ZERO).await
     }
 
     /// Like [`Queue::push_batch`], without blocking the thread.
@@ -141,15 +149,19 @@ impl Queue {
         jobs: impl IntoIterator<Item = impl AsRef<[u8]>>,
     ) -> Result<Range<u64>> {
         let jobs = jobs.into_iter().map(|job| job.as_ref().to_vec()).collect();
-        self.push_copies(jobs).await
+        push_within(self, jobs, Duration::ZERO, self.handle.patience).await
     }
 
-    async fn push_copies(&self, jobs: Vec<Vec<u8>>) -> Result<Range<u64>> {
-        push_within(self, jobs, self.handle.shared.patience()).await
+    /// Like [`Queue::push_delayed`], without blocking the thread.
+    ///
+    /// # Errors
+    /// See [`Queue::push_delayed`].
+    pub async fn push_delayed_async(&self, job: impl AsRef<[u8]>, delay: Duration) -> Result<u64> {
+        Ok(push_within(self, vec![job.as_ref().to_vec()], delay, self.handle.patience).await?.start)
     }
 
-    /// Hands out the oldest job that can run. Returns `None` if there is none within `timeout`.
-    /// `Duration::MAX` waits for ever.
+    /// Hands out the oldest job that can run. Returns `None` if there is none within `timeout`, or after
+    /// [`Queue::stop`]. `Duration::MAX` waits for ever.
     ///
     /// At most 100,000 jobs can be running, delayed or failed at once. At that limit, new jobs wait.
     ///
@@ -158,8 +170,7 @@ impl Queue {
     /// those 100,000 have failed, unless the queue drops its oldest jobs. Also [`Error::Poisoned`], and errors
     /// of the disk. A damaged job gives no error: the queue [counts it](QueueStats::lost), and goes on.
     pub fn take(&self, timeout: Duration) -> Result<Option<Job>> {
-        let shared = self.shared()?;
-        let claim = shared.takers.wait(timeout, || shared.try_take())?;
+        let claim = now(self.handle.take(Take::ONE, timeout, Mode::Blocking))?.pop();
         Ok(claim.map(|claim| Job::new(claim, self.handle.clone())))
     }
 
@@ -168,23 +179,143 @@ impl Queue {
     /// # Errors
     /// See [`Queue::take`].
     pub async fn take_async(&self, timeout: Duration) -> Result<Option<Job>> {
-        let shared = self.shared()?;
-        let taking = shared.clone();
-        let claim = shared.takers.wait_async(&shared.log, timeout, move || taking.try_take()).await?;
-        Ok(claim.map(|claim| Job::new(claim, self.handle.clone())))
+        Ok(self.take_jobs(Take::ONE, timeout, Mode::Async).await?.pop())
+    }
+
+    /// Like [`Queue::take`], for up to `max_jobs` with up to `max_bytes` together, and at most 64 MiB. It waits
+    /// only for the first job, which comes whatever its size. The result is empty if there is none in time.
+    ///
+    /// End the jobs with [`Queue::ack_batch`], or one by one.
+    ///
+    /// # Errors
+    /// [`Error::InvalidOption`] if a limit is 0. See also [`Queue::take`].
+    pub fn take_batch(&self, max_jobs: usize, max_bytes: usize, timeout: Duration) -> Result<Vec<Job>> {
+        now(self.take_jobs(Take::counted(max_jobs, max_bytes), timeout, Mode::Blocking))
+    }
+
+    /// Like [`Queue::take_batch`], without blocking the thread.
+    ///
+    /// # Errors
+    /// See [`Queue::take_batch`].
+    pub async fn take_batch_async(
+        &self,
+        max_jobs: usize,
+        max_bytes: usize,
+        timeout: Duration,
+    ) -> Result<Vec<Job>> {
+        self.take_jobs(Take::counted(max_jobs, max_bytes), timeout, Mode::Async).await
+    }
+
+    /// Like [`Queue::take_batch`], for work whose failure is not the jobs' fault, such as an upload. It uses no
+    /// attempt, and has no time limit. If the jobs are dropped, or their process dies, they return to their
+    /// places at once. So one worker gets all jobs in order, however often it fails.
+    ///
+    /// # Errors
+    /// See [`Queue::take_batch`].
+    pub fn borrow_batch(&self, max_jobs: usize, max_bytes: usize, timeout: Duration) -> Result<Vec<Job>> {
+        now(self.take_jobs(Take::borrowed(max_jobs, max_bytes), timeout, Mode::Blocking))
+    }
+
+    /// Like [`Queue::borrow_batch`], without blocking the thread.
+    ///
+    /// # Errors
+    /// See [`Queue::borrow_batch`].
+    pub async fn borrow_batch_async(
+        &self,
+        max_jobs: usize,
+        max_bytes: usize,
+        timeout: Duration,
+    ) -> Result<Vec<Job>> {
+        self.take_jobs(Take::borrowed(max_jobs, max_bytes), timeout, Mode::Async).await
+    }
+
+    async fn take_jobs(&self, take: Take, timeout: Duration, mode: Mode) -> Result<Vec<Job>> {
+        let claims = self.handle.take(take, timeout, mode).await?;
+        Ok(claims.into_iter().map(|claim| Job::new(claim, self.handle.clone())).collect())
+    }
+
+    /// Acknowledges any jobs of this queue with one sync. A crash during the call can leave some of them.
+    ///
+    /// # Errors
+    /// [`Error::JobExpired`] if a job was late. The others are acknowledged then. See also [`Job::ack`].
+    pub fn ack_batch(&self, jobs: impl IntoIterator<Item = Job>) -> Result<()> {
+        now(Job::ack_all(&self.handle, jobs.into_iter().collect(), Mode::Blocking))
+    }
+
+    /// Like [`Queue::ack_batch`], without blocking the thread.
+    ///
+    /// # Errors
+    /// See [`Queue::ack_batch`].
+    pub async fn ack_batch_async(&self, jobs: impl IntoIterator<Item = Job>) -> Result<()> {
+        Job::ack_all(&self.handle, jobs.into_iter().collect(), Mode::Async).await
+    }
+
+    /// Lets all takes of this queue and its clones return no job from now on, also those that are waiting. Use
+    /// it for a graceful stop: workers can still end their jobs, and all other calls work. It does not wait, and
+    /// does not affect other processes.
+    pub fn stop(&self) {
+        self.handle.stop();
+    }
+
+    /// Whether [`Queue::stop`] was called. A loop that takes with a timeout must check this.
+    pub fn is_stopped(&self) -> bool {
+        self.handle.is_stopped()
+    }
+
+    /// Lists the jobs in a state, or all jobs for `None`, oldest first. It takes none, and holds about 1 MiB of
+    /// them at a time. A job that changes meanwhile may be missed. The list ends after an error.
+    pub fn jobs(&self, state: Option<JobState>) -> impl Iterator<Item = Result<JobInfo>> + Send + use<> {
+        pages::iterator(self.handle.clone(), Query { state, from_id: 0, most_jobs: PAGE_JOBS })
+    }
+
+    /// Like [`Queue::jobs`], without blocking the thread.
+    pub fn jobs_async(
+        &self,
+        state: Option<JobState>,
+    ) -> impl futures_core::Stream<Item = Result<JobInfo>> + Send + Unpin + use<> {
+        JobStream::new(self.handle.clone(), Query { state, from_id: 0, most_jobs: PAGE_JOBS })
+    }
+
+    /// Removes jobs for ever, and returns how many. It leaves out those that are running or have ended. The
+    /// change is durable when this call returns.
+    ///
+    /// # Errors
+    /// [`Error::InvalidOption`] for an id that no push has got. Nothing is cancelled then. After the errors of
+    /// [`Job::ack`], some of the jobs may be gone.
+    pub fn cancel(&self, ids: impl IntoIterator<Item = u64>) -> Result<u64> {
+        now(self.handle.cancel(ids.into_iter().collect(), Mode::Blocking))
+    }
+
+    /// Like [`Queue::cancel`], without blocking the thread.
+    ///
+    /// # Errors
+    /// See [`Queue::cancel`].
+    pub async fn cancel_async(&self, ids: impl IntoIterator<Item = u64>) -> Result<u64> {
+        self.handle.cancel(ids.into_iter().collect(), Mode::Async).await
+    }
+
+    /// Cancels all waiting, delayed and failed jobs that were pushed before this call. Returns how many.
+    ///
+    /// # Errors
+    /// See [`Job::ack`]. Some of the jobs may be gone.
+    pub fn clear(&self) -> Result<u64> {
+        now(self.handle.clear(Mode::Blocking))
+    }
+
+    /// Like [`Queue::clear`], without blocking the thread.
+    ///
+    /// # Errors
+    /// See [`Queue::clear`].
+    pub async fn clear_async(&self) -> Result<u64> {
+        self.handle.clear(Mode::Async).await
     }
 
     /// Lists the jobs that were set aside after their [last attempt](QueueOptions::max_attempts), oldest
     /// first. They count towards the size until you retry or discard them. The list ends after an error.
     pub fn failed(&self) -> impl Iterator<Item = Result<FailedJob>> + Send + use<> {
-        let handle = self.handle.clone();
-        let mut from = Some(0);
-        std::iter::from_fn(move || {
-            let id = from.take()?;
-            let failed = handle.shared.call(|writer| writer.failed_from(id)).transpose()?;
-            from = failed.as_ref().ok().map(|failed| failed.job.header.id + 1);
-            Some(failed.map(|failed| FailedJob::of(&failed)))
-        })
+        // One at a time, so that the list has no job that the caller has just discarded.
+        let query = Query { state: Some(JobState::Failed), from_id: 0, most_jobs: 1 };
+        pages::iterator(self.handle.clone(), query).map(|job| job.map(FailedJob::of))
     }
 
     /// Gives failed jobs all their attempts again. Returns how many of `ids` were failed jobs. The change is
@@ -193,7 +324,7 @@ impl Queue {
     /// # Errors
     /// See [`Job::ack`]. Some of the jobs may have changed.
     pub fn retry_failed(&self, ids: impl IntoIterator<Item = u64>) -> Result<u64> {
-        self.change_failed(&mut ids.into_iter(), Writer::retry_failed)
+        now(self.handle.change(ids.into_iter(), Change::RetryFailed, Mode::Blocking))
     }
 
     /// Removes failed jobs for ever. Returns how many of `ids` were failed jobs. The change is durable when
@@ -202,22 +333,7 @@ impl Queue {
     /// # Errors
     /// See [`Job::ack`]. Some of the jobs may be gone.
     pub fn discard_failed(&self, ids: impl IntoIterator<Item = u64>) -> Result<u64> {
-        self.change_failed(&mut ids.into_iter(), Writer::discard_failed)
-    }
-
-    fn change_failed(
-        &self,
-        ids: &mut dyn Iterator<Item = u64>,
-        change: fn(&mut Writer, u64) -> Result<bool>,
-    ) -> Result<u64> {
-        let shared = self.shared()?;
-        let mut changed = 0;
-        // The iterator may call the queue, so the lock is free between two ids.
-        for id in ids {
-            changed += u64::from(shared.call(|writer| change(writer, id))?);
-        }
-        shared.shared_with_waiters(shared.log.sync())?;
-        Ok(changed)
+        now(self.handle.change(ids.into_iter(), Change::DiscardFailed, Mode::Blocking))
     }
 
     /// Returns the counts of the jobs, and the age of the oldest one.
@@ -225,7 +341,7 @@ impl Queue {
     /// # Errors
     /// [`Error::Closed`], [`Error::Poisoned`] and [`Error::Io`].
     pub fn stats(&self) -> Result<QueueStats> {
-        self.shared()?.call(Writer::stats)
+        now(self.handle.stats(Mode::Blocking))
     }
 
     /// Like [`Queue::stats`], without blocking the thread.
@@ -233,17 +349,16 @@ impl Queue {
     /// # Errors
     /// See [`Queue::stats`].
     pub async fn stats_async(&self) -> Result<QueueStats> {
-        let shared = self.shared()?.clone();
-        in_background(&self.handle.shared.log, move || shared.call(Writer::stats)).await
+        self.handle.stats(Mode::Async).await
     }
 
     /// Closes the queue for all clones. Waiting calls return [`Error::Closed`]. The jobs that workers still
-    /// have come again when the queue is opened.
+    /// have come again, as after a crash. Other processes of a shared queue go on.
     ///
     /// # Errors
     /// See [`Log::close`](crate::Log::close).
     pub fn close(&self) -> Result<()> {
-        self.shared()?.close()
+        self.handle.close()
     }
 }
 
@@ -251,25 +366,25 @@ impl Queue {
 ///
 /// # Errors
 /// See [`Queue::push`].
-pub async fn push_within(queue: &Queue, jobs: Vec<Vec<u8>>, patience: Duration) -> Result<Range<u64>> {
-    let shared = queue.shared()?;
-    shared.options.check_sizes(&slices(&jobs))?;
-    let pushed = pushing::push_async(shared, jobs, patience).await?;
-    let pushed = pushed.ok_or_else(|| shared.no_room())?;
-    if let Some(ticket) = pushed.ticket {
-        shared.shared_with_waiters(ticket.await)?;
-    }
-    Ok(pushed.ids)
+pub async fn push_within(
+    queue: &Queue,
+    jobs: Vec<Vec<u8>>,
+    delay: Duration,
+    patience: Duration,
+) -> Result<Range<u64>> {
+    queue.handle.push_async(Push { jobs, delay }, patience).await
 }
 
-fn slices(jobs: &[impl AsRef<[u8]>]) -> Vec<&[u8]> {
-    jobs.iter().map(AsRef::as_ref).collect()
+/// Like [`Queue::push_batch`], but returns `None` at once if the queue has reached its size.
+///
+/// # Errors
+/// See [`Queue::push_delayed`].
+pub fn try_push(queue: &Queue, jobs: Vec<&[u8]>, delay: Duration) -> Result<Option<Range<u64>>> {
+    queue.handle.try_push(Push { jobs, delay }, Duration::ZERO)
 }
 
 impl fmt::Debug for Queue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Queue")
-            .field("directory", &self.handle.shared.log.directory())
-            .finish_non_exhaustive()
+        f.debug_struct("Queue").field("directory", &self.handle.directory()).finish_non_exhaustive()
     }
 }

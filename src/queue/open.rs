@@ -2,33 +2,57 @@
 //!
 //! Invariant: a plain log is never repaired, and never gets a record.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
 use super::leftovers::shrink_quarantine;
 use super::options::QueueOptions;
-use super::shared::Shared;
+use super::settings::Settings;
 use super::stored::recognise::{self, Content};
 use super::stored::replay::replay;
 use super::writer::{Writer, too_small};
 use crate::disk::quota::Quota;
+use crate::disk::{self, Disk};
 use crate::error::{Error, Result};
+use crate::format::queue::{VALUE_KEY, VALUE_MAGIC};
 use crate::log::Log;
+use crate::manifest;
 use crate::options::AutoRepair;
 
-pub(super) fn open(options: QueueOptions, directory: &Path) -> Result<Shared> {
-    options.check()?;
-    if recognise::content(&options.of_log().disk, directory) == Some(Content::PlainLog) {
+pub(super) fn check_directory(options: &QueueOptions, directory: &Path) -> Result<()> {
+    if recognise::content(&options.log.disk, directory) == Some(Content::PlainLog) {
         let why =
             "it has a plain log with records. Open that as a Log, or choose another directory".to_string();
         return Err(Error::NotAQueue { directory: directory.to_path_buf(), why });
     }
-    let (log, quota) = open_or_repair(&options, directory)?;
+    Ok(())
+}
+
+/// The settings of a queue that has been shared. They decide how its log is opened, so this comes first.
+pub(super) fn stored_settings(disk: &Arc<dyn Disk>, directory: &Path) -> Result<Option<Settings>> {
+    let entered =
+        disk::enter(disk, directory).map_err(|error| Error::io("opening", directory, None, error))?;
+    let reading = match manifest::read_beside_writer(entered.disk.as_ref(), &entered.directory) {
+        // The opening repairs a MANIFEST with a bad sector.
+        Err(error @ Error::Io { .. }) if !error.is_refusal() => return Ok(None),
+        reading => reading?,
+    };
+    let value = reading.state().and_then(|state| state.meta.get(VALUE_KEY)?.strip_prefix(&VALUE_MAGIC));
+    let Some(value) = value.filter(|value| !value.is_empty()) else { return Ok(None) };
+    let why = "its settings need a newer version of Stonelog".to_string();
+    Settings::decode(value).map(Some).ok_or(Error::NotAQueue { directory: directory.to_path_buf(), why })
+}
+
+/// The jobs of a shared queue stay running, until its owner knows which clients live.
+pub(super) fn open(options: &QueueOptions, directory: &Path) -> Result<Writer> {
+    check_directory(options, directory)?;
+    let (log, quota) = open_or_repair(options, directory)?;
     let replayed = replay(&log)?;
     let repaired = log.repaired()?;
     let is_uncertain =
         replayed.is_uncertain || repaired.as_ref().is_some_and(|it| it.uncertain_from.is_some());
-    shrink_quarantine(&log, options.max_bytes / 32)?;
+    shrink_quarantine(&log, options.settings.max_bytes() / 32)?;
     if let Some(foreign) = &replayed.foreign {
         tracing::warn!(directory = %log.directory().display(), offset = foreign.first_offset,
             records = foreign.records,
@@ -38,9 +62,13 @@ pub(super) fn open(options: QueueOptions, directory: &Path) -> Result<Shared> {
         log.seal()?;
     }
 
-    let mut writer = Writer::new(log.clone(), options.clone(), quota, replayed);
+    let mut writer = Writer::new(log.clone(), options.settings, quota, replayed);
+    writer.spares_jobs = options.is_operator;
     writer.adopt_size()?;
-    writer.return_abandoned();
+    writer.raise_version_if_needed()?;
+    if !options.is_shared {
+        writer.keep_only_clients(&BTreeSet::new());
+    }
     let noted = if is_uncertain { writer.note_uncounted_loss() } else { Ok(()) };
     // The report of a repair stays until the queue's own records have its news.
     let reported = noted.and_then(|()| repaired.map_or(Ok(()), |_| log.acknowledge_repair()));
@@ -51,14 +79,19 @@ pub(super) fn open(options: QueueOptions, directory: &Path) -> Result<Shared> {
     }
     writer.keep_reserve();
     writer.finish_call();
+    if options.settings.backoff().is_some() {
+        // A kill must not make the pauses of the crashed jobs begin again.
+        log.core()?.reads.write_for_readers()?;
+    }
     // No call may report success after a failed sync.
     log.core()?.check_writable()?;
-    Ok(Shared::new(log, options, writer))
+    Ok(writer)
 }
 
 fn open_or_repair(options: &QueueOptions, directory: &Path) -> Result<(Log, Arc<Quota>)> {
     match open_within_size(options, directory) {
-        Err(Error::Damaged(_) | Error::RepairUnfinished { .. } | Error::ReadOnly { .. }) => {}
+        Err(Error::Damaged(_) | Error::RepairUnfinished { .. } | Error::ReadOnly { .. })
+            if !options.is_operator => {}
         opened => return opened,
     }
     // A repair works in `repair/`, which is outside the size.
@@ -67,12 +100,12 @@ fn open_or_repair(options: &QueueOptions, directory: &Path) -> Result<(Log, Arc<
 }
 
 fn open_within_size(options: &QueueOptions, directory: &Path) -> Result<(Log, Arc<Quota>)> {
-    let quota = Quota::new(options.max_bytes);
+    let quota = Quota::new(options.settings.max_bytes());
     let of_log = options.of_log();
     let disk = quota.on(of_log.disk.clone());
     let log = match of_log.disk(disk).open(directory) {
         Err(Error::NoSpace { needed, .. }) if quota.refusals() > 0 => {
-            return Err(too_small(options.max_bytes, quota.used_bytes().saturating_add(needed)));
+            return Err(too_small(options.settings.max_bytes(), quota.used_bytes().saturating_add(needed)));
         }
         opened => opened?,
     };

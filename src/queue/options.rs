@@ -1,39 +1,21 @@
-//! The options of a queue, and the sizes that follow from them.
+//! The options of a queue, and those of its log that follow from them.
 //!
-//! Invariant: an empty queue has room for the largest job that it allows.
+//! Invariant: an omitted option differs from its default, because a shared queue then keeps its stored value.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::stored::record;
+use super::settings::{Backoff, LARGEST_JOB, Settings, WhenFull};
 use crate::disk::Disk;
-use crate::error::{Error, Result};
-use crate::format::queue::{most_segment_bytes, segment_bytes};
+#[cfg(doc)]
+use crate::error::Error;
+use crate::format::queue::most_segment_bytes;
 use crate::options::{DamagePolicy, Durability, Options, ReadMode};
 
-const MIB: u64 = 1 << 20;
-const LARGEST_JOB: u32 = 16 << 20;
 /// The header of a job or of a checkpoint fits into this.
 const HEADER_ROOM: u32 = 64;
-/// The most jobs that can be running, delayed or failed at once. Each takes memory, and room in a checkpoint.
-pub(super) const MOST_TRACKED: u64 = 100_000;
 /// Records that no call waits for, such as an attempt, are synced after this time.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
-
-/// What a push does if the queue has reached its size. See [`QueueOptions::max_bytes`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum WhenFull {
-    /// It waits until workers have made room. After this time, it returns [`Error::QueueFull`].
-    /// `Duration::MAX` waits for ever. Waiting pushes are served in order.
-    Wait(Duration),
-    /// It returns [`Error::QueueFull`].
-    Refuse,
-    /// It drops the oldest jobs that no worker has, failed ones too, and
-    /// [counts them](crate::QueueStats::dropped). It drops about a 32nd of the size at a time, and
-    /// warns at most once a minute.
-    DropOldest,
-}
 
 /// The options for opening a [`Queue`](crate::Queue). You can change them each time that you open it.
 ///
@@ -50,10 +32,11 @@ pub enum WhenFull {
 /// ```
 #[derive(Debug, Clone)]
 pub struct QueueOptions {
-    pub(super) max_bytes: u64,
-    pub(super) when_full: WhenFull,
-    pub(super) max_attempts: u32,
-    log: Options,
+    pub(super) settings: Settings,
+    pub(super) is_shared: bool,
+    /// See the module `operator`.
+    pub(super) is_operator: bool,
+    pub(super) log: Options,
 }
 
 impl Default for QueueOptions {
@@ -66,9 +49,9 @@ impl QueueOptions {
     /// Returns the default options: no size but that of the disk, and 5 attempts for each job.
     pub fn new() -> QueueOptions {
         QueueOptions {
-            max_bytes: u64::MAX,
-            when_full: WhenFull::Refuse,
-            max_attempts: 5,
+            settings: Settings::default(),
+            is_shared: false,
+            is_operator: false,
             log: Options::new(),
         }
     }
@@ -77,16 +60,56 @@ impl QueueOptions {
     ///
     /// Jobs can fill about half of 1 MiB, and four fifths of a large size. The rest is kept for
     /// acknowledgements and for a recovery. A job or a batch can have at most a 16th of the size.
+    /// `u64::MAX` removes the size of a shared queue.
     pub fn max_bytes(mut self, bytes: u64, when_full: WhenFull) -> QueueOptions {
-        self.max_bytes = bytes;
-        self.when_full = when_full;
+        self.settings.max_bytes = Some(bytes);
+        self.settings.when_full = Some(when_full);
         self
     }
 
     /// Sets how often a job is handed out before it is [set aside](crate::Queue::failed). With `u32::MAX`, a
     /// job never is.
     pub fn max_attempts(mut self, attempts: u32) -> QueueOptions {
-        self.max_attempts = attempts;
+        self.settings.max_attempts = Some(attempts);
+        self
+    }
+
+    /// Lets a job pause after each failed attempt, while other jobs run. The pause doubles from `first` up to
+    /// `longest`, and is up to a quarter shorter at random. One second and ten minutes suit most programs. Two
+    /// zeros turn it off.
+    ///
+    /// Unless you set [`max_attempts`](Self::max_attempts), a job is then tried until its pauses add up to a
+    /// day, or until its process has crashed in five attempts in a row. After a crash, each process runs only
+    /// one of the interrupted jobs at a time. So a job that kills its process takes no other along.
+    pub fn backoff(mut self, first: Duration, longest: Duration) -> QueueOptions {
+        self.settings.backoff = Some(Backoff { first, longest });
+        self
+    }
+
+    /// Sets how long a worker may have a job. Then the attempt has failed, and another worker can get the job.
+    /// The first one is not interrupted, but its calls for that job return [`Error::JobExpired`].
+    ///
+    /// [`Job::extend`](crate::Job::extend) begins the time again. `Duration::MAX` turns the limit off.
+    pub fn time_limit(mut self, limit: Duration) -> QueueOptions {
+        self.settings.time_limit = Some(limit);
+        self
+    }
+
+    /// Lets any number of processes on this machine open the queue, if all of them set this. One serves the
+    /// others. When it ends or dies, another one takes over, and no call fails. A forked child can go on using
+    /// the queue, but not its parent's jobs.
+    ///
+    /// A shared queue stores `max_bytes`, `max_attempts`, `backoff` and `time_limit`. An omitted one keeps its
+    /// stored value, and a given one changes it for all processes. The time of [`WhenFull::Wait`] belongs to
+    /// each process, and has no limit if `max_bytes` is omitted.
+    ///
+    /// If the serving process is frozen, calls return [`Error::Unanswered`] after 10 seconds, or after a longer
+    /// [`lock_timeout`](Self::lock_timeout). A call that was already waiting for a job or for room first waits
+    /// to the end of its own timeout.
+    ///
+    /// On Windows, and with your own [`Disk`], a second opening still gets [`Error::Locked`].
+    pub fn shared(mut self, shared: bool) -> QueueOptions {
+        self.is_shared = shared;
         self
     }
 
@@ -108,23 +131,11 @@ impl QueueOptions {
         self
     }
 
-    pub(super) fn check(&self) -> Result<()> {
-        if self.max_bytes < MIB {
-            let why = format!("{} is below the smallest size of a queue, {MIB}", self.max_bytes);
-            return Err(Error::InvalidOption { option: "max_bytes", why });
-        }
-        if self.max_attempts == 0 {
-            let why = format!("it is 0, so no job could run. To retry a job for ever, use {}", u32::MAX);
-            return Err(Error::InvalidOption { option: "max_attempts", why });
-        }
-        Ok(())
-    }
-
     pub(super) fn of_log(&self) -> Options {
         let mut options = self.log.clone();
-        options.retention.queue_share = Some(most_segment_bytes(self.max_bytes));
+        options.retention.queue_share = Some(most_segment_bytes(self.settings.max_bytes()));
         options
-            .segment_bytes(most_segment_bytes(self.max_bytes))
+            .segment_bytes(most_segment_bytes(self.settings.max_bytes()))
             .save_space(true)
             .max_record_bytes(LARGEST_JOB + HEADER_ROOM)
             // In this mode, the log never takes back a record that it has accepted. So the queue can apply
@@ -135,31 +146,11 @@ impl QueueOptions {
             .read_mode(ReadMode::Buffered)
             .on_damage(DamagePolicy::Serve)
     }
+}
 
-    pub(super) fn segment_bytes(&self, job_bytes: u64) -> u64 {
-        segment_bytes(self.max_bytes, job_bytes)
-    }
-
-    pub(super) fn most_job_bytes(&self) -> u64 {
-        (self.max_bytes / 16).min(LARGEST_JOB.into())
-    }
-
-    /// Returns an error if no queue with these options could take the jobs, however long it waited.
-    pub(super) fn check_sizes(&self, jobs: &[&[u8]]) -> Result<()> {
-        let largest = jobs.iter().map(|job| job.len() as u64).max().unwrap_or(0);
-        if largest > self.most_job_bytes() {
-            return Err(Error::TooLarge { what: "job", bytes: largest, limit: self.most_job_bytes() });
-        }
-        let bytes = jobs.iter().map(|job| record::stored_bytes(job.len())).sum();
-        let limit = (self.max_bytes / 16).min(256 * MIB);
-        if jobs.len() > 1 && bytes > limit {
-            return Err(Error::TooLarge { what: "batch of jobs", bytes, limit });
-        }
-        Ok(())
-    }
-
-    /// Whether a job that comes back after this many attempts is set aside.
-    pub(super) fn is_last(&self, attempts: u32) -> bool {
-        attempts >= self.max_attempts && self.max_attempts != u32::MAX
-    }
+/// Like [`QueueOptions::max_bytes`], but either part can be omitted. A full queue then waits.
+pub fn with_size(mut options: QueueOptions, bytes: Option<u64>, when_full: Option<WhenFull>) -> QueueOptions {
+    options.settings.max_bytes = bytes;
+    options.settings.when_full = when_full;
+    options
 }

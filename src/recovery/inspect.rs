@@ -142,6 +142,9 @@ pub(crate) fn list(disk: &dyn Disk, directory: &Path) -> Result<Listing> {
         {
             continue;
         }
+        if entry.is_directory && name == names::SHARING && is_of_clients(disk, directory) {
+            continue;
+        }
         if entry.is_directory && name != names::QUARANTINE && name != names::REPAIR {
             listing.strange.push(entry.name);
             continue;
@@ -175,6 +178,12 @@ pub(crate) fn list(disk: &dyn Disk, directory: &Path) -> Result<Listing> {
         }
     }
     Ok(listing)
+}
+
+/// Whether the directory `sharing` holds no data. A user who may only read the log cannot look into it.
+fn is_of_clients(disk: &dyn Disk, directory: &Path) -> bool {
+    let inside = disk::retry_interrupted(|| disk.list(&directory.join(names::SHARING)));
+    inside.unwrap_or_default().iter().all(|entry| !entry.is_directory && entry.length == 0)
 }
 
 /// Whether the directory `history` belongs to backups, and not to the user.

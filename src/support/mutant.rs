@@ -201,6 +201,21 @@ mutants! {
     QueuePushOvertakes "queue-push-overtakes" "the newest waiting push is served first",
     QueueLossUncounted "queue-loss-uncounted" "an opening does not count the jobs that damage has removed",
     QueueRefusalIsLoss "queue-refusal-is-loss" "a queue gives up a job because the system has refused a read",
+    QueueBorrowedFails "queue-borrowed-fails" "a borrowed job that comes back gets a backoff",
+    QueueSuspectsTogether "queue-suspects-together" "the jobs of a crashed process run together again",
+    QueueLateWorkerHeard "queue-late-worker-heard" "a late worker ends the attempt that has replaced its own",
+    QueueRunningCancelled "queue-running-cancelled" "a job is cancelled while a worker has it",
+    QueueStepEndsDelay "queue-step-ends-delay" "a small step of the clock ends a delay",
+    QueueReasonUnmoved "queue-reason-unmoved" "a reason is deleted with its segment",
+    QueueVersionKept "queue-version-kept" "a queue gets newer records, but keeps the version of its MANIFEST",
+    QueueReceiptIgnored "queue-receipt-ignored" "a push whose answer was lost is stored again",
+    QueueReceiptsUnlisted "queue-receipts-unlisted" "a checkpoint forgets which pushes are stored",
+    QueueLivingRobbed "queue-living-robbed" "an owner takes back the jobs of living workers",
+    QueueTakeStranded "queue-take-stranded" "a job stays running although the answer to its take was lost",
+    SharingAnswersEarly "sharing-answers-early" "an owner answers before its sync",
+    SharingAppendRepeated "sharing-append-repeated" "an append whose answer was lost is sent again",
+    SharingNoGoodbye "sharing-no-goodbye" "an owner closes without telling its clients",
+    SharingAbsentUnwatched "sharing-absent-unwatched" "an owner does not notice the death of a client that never came back",
 }
 
 /// Whether this mutant is on.

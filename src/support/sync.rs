@@ -80,6 +80,12 @@ pub(crate) mod atomic {
 pub(crate) mod deadline {
     use std::time::{Duration, Instant};
 
+    /// The time since the first call.
+    pub(crate) fn steady_millis() -> u64 {
+        static START: std::sync::OnceLock<Instant> = std::sync::OnceLock::new();
+        START.get_or_init(Instant::now).elapsed().as_millis().try_into().unwrap_or(u64::MAX)
+    }
+
     /// The time at which a time-out expires. `None` if that time would overflow `Instant`.
     #[derive(Debug, Clone, Copy)]
     pub(crate) struct Deadline(Option<Instant>);

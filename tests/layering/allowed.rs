@@ -6,8 +6,9 @@
 /// The layers, from the top down. A folder may import only from lower rows, so the folders of one
 /// row do not know each other.
 pub(super) const LAYERS: &[&[&str]] = &[
-    &["objects", "compat"],
+    &["objects", "compat", "appender"],
     &["backup", "queue"],
+    &["sharing"],
     &["log"],
     &["engine", "repair"],
     &["recovery"],
@@ -99,8 +100,8 @@ pub(super) const RESERVED: &[(&str, &[&str])] = &[
     ("RandomState", &["disk/os/"]),
     // `mutant.rs` reads an environment variable, but only in test builds.
     ("std::env", &["disk/os/", "support/mutant.rs"]),
-    // The last two convert the times that a caller passes. They do not read the clock.
-    ("SystemTime", &["disk/os/", "log/times.rs", "backup/choose.rs"]),
+    // The last three convert the times that a caller passes or gets. They do not read the clock.
+    ("SystemTime", &["disk/os/", "log/times.rs", "backup/choose.rs", "queue/list.rs"]),
     // Only background work, metrics, time-outs and the wait before a commit depend on elapsed time.
     ("Instant", &["support/", "engine/threads.rs", "engine/commit_delay.rs"]),
     ("std::thread", &["support/sync.rs"]),
@@ -118,7 +119,11 @@ pub(super) const PURE: &[&str] = &[
     "manifest/state.rs",
     "queue/stored/backlog.rs",
     "queue/stored/record.rs",
+    "queue/stored/reasons.rs",
     "queue/stored/state.rs",
+    "queue/stored/status.rs",
+    "queue/writer/timers.rs",
+    "sharing/frames.rs",
     "recovery/plan.rs",
     "recovery/assessment.rs",
     "recovery/damage.rs",

@@ -19,13 +19,13 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use rustix::fs::{AtFlags, CWD, Dir, FileType, Gid, Mode, OFlags, RawMode, Uid};
+use rustix::fs::{AtFlags, CWD, Dir, FileType, Gid, Mode, OFlags, Uid};
 use rustix::io::Errno;
 
 use super::confirm::Confirmation;
 use super::file::OsFile;
 use super::lock::{self, LogDirectory};
-use super::permissions::Permissions;
+use super::permissions::{Permissions, mode_of};
 use super::{OsDisk, flush, limits};
 use crate::disk::fork::Unshared;
 use crate::disk::{Background, Closing, DirectoryEntry, Disk, DiskFile, Entered, LockAttempt, OpenMode};
@@ -45,6 +45,7 @@ pub(super) struct Directory {
     /// The user id of the directory's owner, or `None` if the current user owns the directory.
     stranger: Option<u32>,
     creation: Creation,
+    serves_clients: bool,
     /// Whether the log has warned that this filesystem cannot sync directories.
     warned: AtomicBool,
     confirmation: Confirmation,
@@ -89,7 +90,7 @@ impl AsFd for Parent<'_> {
 
 impl Directory {
     /// Opens the directory. `path` may contain symbolic links.
-    pub(super) fn enter(path: &Path, permissions: Permissions) -> io::Result<Entered> {
+    pub(super) fn enter(path: &Path, outer: &OsDisk) -> io::Result<Entered> {
         let directory = std::path::absolute(path)?;
         let open_files = limits::open_files();
         let open = || Ok(File::from(rustix::fs::openat(CWD, path, DIRECTORY, Mode::empty())?));
@@ -99,7 +100,8 @@ impl Directory {
             handle,
             path: directory.clone(),
             stranger: Some(owner).filter(|owner| *owner != rustix::process::geteuid().as_raw()),
-            creation: Creation { permissions, owner: None },
+            creation: Creation { permissions: outer.permissions, owner: None },
+            serves_clients: outer.serves_clients,
             warned: AtomicBool::new(false),
             confirmation: Confirmation::default(),
         };
@@ -140,12 +142,6 @@ impl Directory {
         }
         Ok(file)
     }
-}
-
-/// Converts permission bits. The type `mode_t` has only 16 bits on macOS and FreeBSD.
-#[allow(clippy::cast_possible_truncation, clippy::unnecessary_cast, reason = "the type differs by system")]
-fn mode_of(bits: u32) -> Mode {
-    Mode::from_raw_mode((bits & 0o7777) as RawMode)
 }
 
 fn outside(path: &Path) -> io::Error {
@@ -213,6 +209,7 @@ impl Disk for Directory {
             path: self.path.clone(),
             stranger: self.stranger,
             creation: Creation { permissions, owner },
+            serves_clients: self.serves_clients,
             warned: AtomicBool::new(self.warned.load(Ordering::Relaxed)),
             confirmation: Confirmation::default(),
         })))
@@ -337,6 +334,12 @@ impl Disk for Directory {
     fn lock(&self, path: &Path) -> io::Result<LockAttempt> {
         let (parent, name) = self.parent(path)?;
         let open = || open_lock(&parent, name, self.creation);
+        // Between two owners of a shared log, its lock is free for a moment.
+        #[cfg(any(target_os = "linux", target_os = "macos"))]
+        if !self.serves_clients && super::sharing::has_clients(parent.as_fd()) {
+            let pid = open().ok().and_then(|file| super::process_id::read(&OsFile::new(file)));
+            return Ok(LockAttempt::Held { pid });
+        }
         lock::try_lock(Some(&self.handle), open, |lock| self.confirmation.begin(lock))
     }
 

@@ -31,6 +31,8 @@ mod log_disk;
 mod permissions;
 mod process_id;
 mod reserve;
+#[cfg(any(target_os = "linux", target_os = "macos"))]
+mod sharing;
 #[cfg(windows)]
 mod windows;
 #[cfg(windows)]
@@ -58,12 +60,15 @@ use crate::support::sort;
 pub struct OsDisk {
     #[cfg_attr(windows, allow(dead_code, reason = "Windows has no file modes"))]
     permissions: Permissions,
+    /// Whether this disk may lock a log that has living clients.
+    #[cfg_attr(windows, allow(dead_code, reason = "Windows shares no logs"))]
+    serves_clients: bool,
 }
 
 /// The operating system's disk. By default, only the user who runs this process can access new
 /// files. See [`Options::file_mode`](crate::Options::file_mode).
 #[allow(non_upper_case_globals, reason = "used like the value of a unit struct")]
-pub const OsDisk: OsDisk = OsDisk { permissions: Permissions::OWNER_ONLY };
+pub const OsDisk: OsDisk = OsDisk { permissions: Permissions::OWNER_ONLY, serves_clients: false };
 
 impl Default for OsDisk {
     fn default() -> OsDisk {
@@ -93,7 +98,7 @@ impl OsDisk {
 impl Disk for OsDisk {
     #[cfg(unix)]
     fn enter(&self, directory: &Path) -> io::Result<Option<Entered>> {
-        log_disk::Directory::enter(directory, self.permissions).map(Some)
+        log_disk::Directory::enter(directory, self).map(Some)
     }
 
     /// Makes the path absolute, so that the log still finds its files after a `chdir`.
@@ -108,7 +113,7 @@ impl Disk for OsDisk {
     }
 
     fn with_file_mode(&self, mode: u32) -> Option<Arc<dyn Disk>> {
-        Some(Arc::new(OsDisk { permissions: Permissions::of_files(mode) }))
+        Some(Arc::new(OsDisk { permissions: Permissions::of_files(mode), ..*self }))
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
@@ -235,6 +240,16 @@ impl Disk for OsDisk {
         // If the clock shows a time before 1970, return 0.
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
+    }
+
+    fn steady_millis(&self) -> u64 {
+        crate::support::sync::deadline::steady_millis()
+    }
+
+    #[cfg(any(target_os = "linux", target_os = "macos"))]
+    fn sharing_host(&self, directory: &Path) -> io::Result<Option<Arc<dyn super::host::Host>>> {
+        let disk = Arc::new(OsDisk { serves_clients: true, ..*self });
+        Ok(Some(Arc::new(sharing::OsHost::new(disk, self.permissions, directory)?)))
     }
 
     fn random(&self) -> u64 {

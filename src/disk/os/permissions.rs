@@ -33,6 +33,18 @@ impl Permissions {
         let writers = self.file_mode & 0o222;
         writers | writers << 1
     }
+
+    /// The mode of the folder `sharing`. Only users with write access to the log can enter it.
+    pub(super) const fn sharing(self) -> u32 {
+        self.lock() | (self.file_mode & 0o222) >> 1
+    }
+}
+
+/// Converts permission bits. The type `mode_t` has only 16 bits on macOS and FreeBSD.
+#[allow(clippy::cast_possible_truncation, clippy::unnecessary_cast, reason = "the type differs by system")]
+#[cfg(unix)]
+pub(super) fn mode_of(bits: u32) -> rustix::fs::Mode {
+    rustix::fs::Mode::from_raw_mode((bits & 0o7777) as rustix::fs::RawMode)
 }
 
 #[cfg(test)]

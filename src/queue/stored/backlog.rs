@@ -1,15 +1,17 @@
 //! The jobs that have never been handed out, as a few runs of ids. All functions are pure.
 //!
-//! Invariant: runs do not overlap. Their number grows when jobs are moved, but not when they are pushed.
+//! Invariant: runs do not overlap. Their number grows with moved, delayed and cancelled jobs, but not with
+//! usual pushes.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::ops::Range;
 
 use super::record::Run;
 
 #[derive(Debug, Default)]
 pub(crate) struct Backlog {
-    /// By their first id.
+    /// By the end of their ids, which stays while workers take from the front.
     runs: BTreeMap<u64, Run>,
     jobs: u64,
 }
@@ -24,51 +26,59 @@ impl Backlog {
         self.runs.values()
     }
 
+    pub(crate) fn run_with(&self, id: u64) -> Option<&Run> {
+        self.runs_from(id).next().filter(|run| run.ids.contains(&id))
+    }
+
+    /// The runs that have `id` or a later one.
+    pub(crate) fn runs_from(&self, id: u64) -> impl Iterator<Item = &Run> {
+        self.runs.range(id.saturating_add(1)..).map(|(_, run)| run)
+    }
+
     /// Adds jobs that are not in the backlog.
-    pub(crate) fn insert(&mut self, run: Run) {
+    pub(crate) fn insert(&mut self, mut run: Run) {
+        debug_assert!(self.runs_from(run.ids.start).next().is_none_or(|next| run.ids.end <= next.ids.start));
         self.jobs += run.ids.end - run.ids.start;
-        match self.runs.range_mut(..run.ids.end).next_back() {
-            Some((_, before)) if continues(before, &run) => before.ids.end = run.ids.end,
-            before => {
-                debug_assert!(before.is_none_or(|(_, before)| before.ids.end <= run.ids.start));
-                self.runs.insert(run.ids.start, run);
-            }
+        if let Entry::Occupied(before) = self.runs.entry(run.ids.start)
+            && continues(before.get(), &run)
+        {
+            let before = before.remove();
+            run = Run { ids: before.ids.start..run.ids.end, ..before };
         }
+        self.runs.insert(run.ids.end, run);
     }
 
-    /// Removes those of `ids` that are in the backlog.
-    pub(crate) fn remove(&mut self, ids: &Range<u64>) {
-        while let Some(run) = self.take_last_with(ids) {
-            if run.ids.start < ids.start {
-                self.keep(Run { ids: run.ids.start..ids.start, ..run });
+    /// Removes those of `ids` that are in the backlog. Returns their number.
+    pub(crate) fn remove(&mut self, ids: &Range<u64>) -> u64 {
+        let jobs_before = self.jobs;
+        let mut from = ids.start;
+        while from < ids.end
+            && let Some((&end, run)) = self.runs.range_mut(from + 1..).next()
+            && run.ids.start < ids.end
+        {
+            let front = Run { ids: run.ids.start..from, ..*run };
+            self.jobs -= end.min(ids.end) - run.ids.start.max(from);
+            if ids.end < end {
+                // Each job of a run has an offset of its own.
+                run.offset = run.offset.saturating_add(ids.end - run.ids.start);
+                run.ids.start = ids.end;
+            } else {
+                self.runs.remove(&end);
             }
-            if ids.end < run.ids.end {
-                let passed = if run.are_copies { ids.end - run.ids.start } else { 0 };
-                self.keep(Run {
-                    ids: ids.end..run.ids.end,
-                    offset: run.offset.saturating_add(passed),
-                    ..run
-                });
+            if !front.ids.is_empty() {
+                self.runs.insert(front.ids.end, front);
             }
+            from = end;
         }
-    }
-
-    fn take_last_with(&mut self, ids: &Range<u64>) -> Option<Run> {
-        let (&first, _) =
-            self.runs.range(..ids.end).next_back().filter(|(_, run)| run.ids.end > ids.start)?;
-        let run = self.runs.remove(&first)?;
-        self.jobs -= run.ids.end - run.ids.start;
-        Some(run)
-    }
-
-    fn keep(&mut self, run: Run) {
-        self.jobs += run.ids.end - run.ids.start;
-        self.runs.insert(run.ids.start, run);
+        jobs_before - self.jobs
     }
 
     /// Notes that the original of the job `id` is not before `offset`, if a run begins with that job.
     pub(crate) fn skip_to(&mut self, id: u64, offset: u64) {
-        if let Some(run) = self.runs.get_mut(&id).filter(|run| !run.are_copies) {
+        if let Some((_, run)) = self.runs.range_mut(id + 1..).next()
+            && run.ids.start == id
+            && !run.are_copies
+        {
             run.offset = run.offset.max(offset);
         }
     }
@@ -108,7 +118,7 @@ mod tests {
         backlog.remove(&(3..5));
         backlog.remove(&(8..12));
         let runs: Vec<Run> = backlog.runs().cloned().collect();
-        assert_eq!(runs, [run(0..3, 100, true), run(5..8, 105, true), run(12..20, 5, false)]);
+        assert_eq!(runs, [run(0..3, 100, true), run(5..8, 105, true), run(12..20, 7, false)]);
         assert_eq!(backlog.jobs(), 14);
     }
 }

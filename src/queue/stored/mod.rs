@@ -4,9 +4,12 @@
 
 pub(super) mod backlog;
 pub(super) mod foreign;
+pub(super) mod list;
 pub(super) mod read;
+mod reasons;
 pub(super) mod recognise;
 pub(super) mod record;
 pub(super) mod replay;
 pub(super) mod state;
 pub(super) mod stats;
+pub(super) mod status;

@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use super::record::{self, Event, HEADER_BYTES, JobHeader, Run, Tracked, Unknown};
+use super::record::{self, Event, HEADER_BYTES, JobHeader, ReasonAt, Run, Tracked, Unknown};
 use crate::error::{Error, Result};
 use crate::log::{Log, Record, Records};
 use crate::support::mutant::{self, Mutant};
@@ -81,6 +81,14 @@ impl Scan {
         Ok(Some(Scanned::Unreadable(self.offsets.start - offset)))
     }
 
+    fn skip(&mut self, records: u64) {
+        if records > 0 {
+            self.offsets.start = self.offsets.start.saturating_add(records);
+            self.ahead = None;
+            self.single_reads = 0;
+        }
+    }
+
     /// Returns `None` after any trouble, which a single read then judges.
     fn read_ahead(&mut self) -> Option<Record> {
         if self.single_reads < SINGLE_READS {
@@ -135,19 +143,42 @@ pub(crate) fn tracked_job(log: &Log, job: &Tracked) -> Result<Option<StoredJob>>
     Ok(StoredJob::of(log, record)?.filter(|found| found.header.id == job.id))
 }
 
+/// Returns `None` if the text is lost.
+pub(crate) fn reason(log: &Log, at: &ReasonAt) -> Result<Option<String>> {
+    if !log.offsets().contains(&at.offset) {
+        return Ok(None);
+    }
+    let Some(record) = record_at(log, at.offset)? else { return Ok(None) };
+    match decode(log, &record)? {
+        Some(Event::Reason { id, text, .. }) if id == at.id => Ok(Some(text.to_string())),
+        _ => Ok(None),
+    }
+}
+
 /// Reads the jobs of a run, in order. Lost jobs show as gaps between the ids.
 pub(crate) struct RunReader {
     scan: Scan,
     /// The ids that can still come.
     ids: Range<u64>,
+    first_id_of_run: u64,
     are_copies: bool,
 }
 
 impl RunReader {
     pub(crate) fn new(log: &Log, run: &Run) -> RunReader {
+        RunReader::from_id(log, run, run.ids.start)
+    }
+
+    /// Leaves out the jobs below `id`.
+    pub(crate) fn from_id(log: &Log, run: &Run, id: u64) -> RunReader {
         let end =
             if run.are_copies { run.offset.saturating_add(run.ids.end - run.ids.start) } else { u64::MAX };
-        RunReader { scan: Scan::new(log, run.offset..end), ids: run.ids.clone(), are_copies: run.are_copies }
+        RunReader {
+            scan: Scan::new(log, run.offset..end),
+            ids: run.ids.start.max(id)..run.ids.end,
+            first_id_of_run: run.ids.start,
+            are_copies: run.are_copies,
+        }
     }
 
     pub(crate) fn next(&mut self) -> Result<Option<StoredJob>> {
@@ -158,7 +189,12 @@ impl RunReader {
                 None => break,
             };
             let Some(job) = StoredJob::of(&self.scan.log, record)? else { continue };
-            if job.header.is_copy != self.are_copies || job.header.id < self.ids.start {
+            if job.header.is_copy != self.are_copies || job.header.id < self.first_id_of_run {
+                continue;
+            }
+            if job.header.id < self.ids.start {
+                // Each job in between has a record, so a few jumps find any job.
+                self.scan.skip(self.ids.start - job.header.id - 1);
                 continue;
             }
             // Originals are in the order of their ids, so one beyond the run ends the search.

@@ -40,6 +40,10 @@ pub(crate) fn content(disk: &Arc<dyn Disk>, directory: &Path) -> Option<Content>
     Some(if is_queue { Content::Queue } else { Content::PlainLog })
 }
 
+pub(crate) fn is_queue(disk: &Arc<dyn Disk>, directory: &Path) -> bool {
+    content(disk, directory) == Some(Content::Queue)
+}
+
 fn first_record_is(disk: &dyn Disk, directory: &Path, id: u64, test: fn(&[u8]) -> bool) -> Option<bool> {
     let path = directory.join(names::store(id));
     let file = disk::retry_interrupted(|| disk.open(&path, OpenMode::Read)).ok()?;
@@ -55,10 +59,10 @@ fn first_record_is(disk: &dyn Disk, directory: &Path, id: u64, test: fn(&[u8]) -
 pub(crate) fn read_if_queue<T>(
     disk: Arc<dyn Disk>,
     directory: &Path,
-    read: fn(&Log) -> Result<T>,
+    read: impl Fn(&Log) -> Result<T>,
 ) -> Result<Option<T>> {
     const TRIES: usize = 10;
-    if content(&disk, directory) != Some(Content::Queue) {
+    if !is_queue(&disk, directory) {
         return Ok(None);
     }
     let options = Options::new().disk(disk).on_damage(DamagePolicy::Serve).read_mode(ReadMode::Buffered);

@@ -4,6 +4,7 @@
 
 use std::ops::Range;
 
+use super::status::Status;
 use crate::format::frame;
 pub(crate) use crate::format::queue::HEADER_BYTES;
 use crate::format::queue::{CHECKPOINT, MAGIC};
@@ -15,53 +16,8 @@ const STATUS: u8 = 3;
 const END: u8 = 4;
 const COUNTS: u8 = 6;
 const RUN: u8 = 7;
-
-/// Longer delays are cut to this, so that they fit into a record.
-const LONGEST_DELAY_MILLIS: u32 = 30 * 24 * 60 * 60 * 1000;
-
-/// The time in which a job must not be handed out. It has a start, so that a clock which goes back ends it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Delay {
-    start_seconds: u32,
-    millis: u32,
-}
-
-impl Delay {
-    pub(crate) fn new(clock_millis: u64, length_millis: u128) -> Delay {
-        let millis = u32::try_from(length_millis).unwrap_or(u32::MAX);
-        Delay {
-            start_seconds: u32::try_from(clock_millis / 1000).unwrap_or(u32::MAX),
-            millis: millis.min(LONGEST_DELAY_MILLIS) + (clock_millis % 1000) as u32,
-        }
-    }
-
-    pub(crate) fn start_millis(self) -> u64 {
-        u64::from(self.start_seconds) * 1000
-    }
-
-    pub(crate) fn end_millis(self) -> u64 {
-        self.start_millis() + u64::from(self.millis)
-    }
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Stage {
-    Waiting,
-    Running,
-    Delayed(Delay),
-    Failed,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Status {
-    /// How often the job was handed out.
-    pub(crate) attempts: u32,
-    pub(crate) stage: Stage,
-}
-
-impl Status {
-    pub(crate) const NEW: Status = Status { attempts: 0, stage: Stage::Waiting };
-}
+const REASON: u8 = 8;
+const RECEIPT: u8 = 9;
 
 /// What precedes the bytes of a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,7 +28,7 @@ pub(crate) struct JobHeader {
     pub(crate) is_copy: bool,
 }
 
-/// A job that has been handed out at least once.
+/// A job that is delayed, or has been handed out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Tracked {
     pub(crate) id: u64,
@@ -93,7 +49,7 @@ pub(crate) struct Run {
 /// Why jobs have left the queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// The program has acknowledged or discarded them.
+    /// The program has acknowledged, discarded or cancelled them.
     Finished,
     Dropped,
     Lost,
@@ -115,11 +71,38 @@ pub(crate) struct Totals {
     pub(crate) max_bytes: u64,
 }
 
+/// Where the text is that says why a job has failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct ReasonAt {
+    pub(crate) id: u64,
+    pub(crate) attempts: u32,
+    pub(crate) offset: u64,
+    /// The space of its record.
+    pub(crate) bytes: u32,
+}
+
+/// One call to a shared queue. A client uses a slot again only when it will not repeat the last call in it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Caller {
+    pub(crate) client: u32,
+    pub(crate) slot: u8,
+    pub(crate) number: u64,
+}
+
+/// Proves that a call has taken effect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Receipt {
+    pub(crate) caller: Caller,
+    /// The first id of a push, or the number of changed jobs.
+    pub(crate) result: u64,
+}
+
 /// Where the jobs of a queue are.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Listing {
     pub(crate) runs: Vec<Run>,
     pub(crate) tracked: Vec<Tracked>,
+    pub(crate) reasons: Vec<ReasonAt>,
 }
 
 /// One record of a queue.
@@ -135,9 +118,16 @@ pub(crate) enum Event<'a> {
         outcome: Outcome,
         job_bytes: u64,
     },
-    /// With a listing, it replaces all earlier records but those of the jobs.
+    Reason {
+        id: u64,
+        attempts: u32,
+        text: &'a str,
+    },
+    Receipt(Receipt),
+    /// With a listing, it replaces all earlier records but those of the jobs and their reasons.
     Checkpoint {
         totals: Totals,
+        receipts: Vec<Receipt>,
         listing: Option<Listing>,
     },
 }
@@ -171,17 +161,13 @@ struct Header {
 
 impl Header {
     fn with_status(kind: u8, status: Status, id: u64, word: u64) -> Header {
-        let variant = match status.stage {
-            Stage::Waiting => 0,
-            Stage::Running => 1,
-            Stage::Delayed(_) => 2,
-            Stage::Failed => 3,
-        };
-        let delay = match status.stage {
-            Stage::Delayed(delay) => u64::from(delay.start_seconds) | u64::from(delay.millis) << 32,
-            _ => 0,
-        };
-        Header { kind, variant, small: status.attempts, words: [id, word, delay] }
+        let (variant, detail) = status.encode();
+        Header { kind, variant, small: status.attempts, words: [id, word, detail] }
+    }
+
+    fn of_receipt(receipt: &Receipt) -> Header {
+        let Caller { client, slot, number } = receipt.caller;
+        Header { kind: RECEIPT, variant: slot, small: client, words: [number, receipt.result, 0] }
     }
 
     fn of_tracked(job: &Tracked) -> Header {
@@ -218,18 +204,17 @@ impl Header {
     }
 
     fn status(&self) -> Option<Status> {
-        let delay = self.words[2];
-        let stage = match self.variant {
-            0 => Stage::Waiting,
-            1 => Stage::Running,
-            2 => Stage::Delayed(Delay {
-                start_seconds: (delay & 0xFFFF_FFFF) as u32,
-                millis: (delay >> 32) as u32,
-            }),
-            3 => Stage::Failed,
-            _ => return None,
-        };
-        Some(Status { attempts: self.small, stage })
+        Status::decode(self.variant, self.small, self.words[2])
+    }
+
+    fn receipt(&self) -> Receipt {
+        let caller = Caller { client: self.small, slot: self.variant, number: self.words[0] };
+        Receipt { caller, result: self.words[1] }
+    }
+
+    fn reason_at(&self) -> Option<ReasonAt> {
+        let bytes = self.words[2].try_into().ok()?;
+        Some(ReasonAt { id: self.id()?, attempts: self.small, offset: self.words[1], bytes })
     }
 
     fn tracked(&self) -> Option<Tracked> {
@@ -268,7 +253,15 @@ impl<'a> Event<'a> {
                 let words = [ids.start, ids.end, *job_bytes];
                 Header { kind: END, variant, small: 0, words }.encode_into(&mut bytes);
             }
-            Event::Checkpoint { totals, listing } => encode_checkpoint(totals, listing.as_ref(), &mut bytes),
+            Event::Reason { id, attempts, text } => {
+                Header { kind: REASON, variant: 0, small: *attempts, words: [*id, 0, 0] }
+                    .encode_into(&mut bytes);
+                bytes.extend_from_slice(text.as_bytes());
+            }
+            Event::Receipt(receipt) => Header::of_receipt(receipt).encode_into(&mut bytes),
+            Event::Checkpoint { totals, receipts, listing } => {
+                encode_checkpoint(totals, receipts, listing.as_ref(), &mut bytes);
+            }
         }
         bytes
     }
@@ -298,18 +291,26 @@ impl<'a> Event<'a> {
                 let outcome = *outcomes.get(usize::from(header.variant))?;
                 Some(Event::End { ids: header.ids()?, outcome, job_bytes: header.words[2] })
             }
+            REASON if header.variant == 0 => {
+                let text = std::str::from_utf8(rest).ok()?;
+                Some(Event::Reason { id: header.id()?, attempts: header.small, text })
+            }
+            RECEIPT if rest.is_empty() => Some(Event::Receipt(header.receipt())),
             CHECKPOINT => parse_checkpoint(&header, rest),
             _ => None,
         }
     }
 }
 
-fn encode_checkpoint(totals: &Totals, listing: Option<&Listing>, bytes: &mut Vec<u8>) {
+fn encode_checkpoint(totals: &Totals, receipts: &[Receipt], listing: Option<&Listing>, bytes: &mut Vec<u8>) {
     let variant = u8::from(listing.is_some());
     let words = [totals.next_id, totals.job_bytes, totals.max_bytes];
     Header { kind: CHECKPOINT, variant, small: totals.largest_bytes, words }.encode_into(bytes);
     let words = [totals.finished, totals.dropped, totals.lost];
     Header { kind: COUNTS, variant: 0, small: totals.uncounted_losses, words }.encode_into(bytes);
+    for receipt in receipts {
+        Header::of_receipt(receipt).encode_into(bytes);
+    }
     let Some(listing) = listing else { return };
     for run in &listing.runs {
         let words = [run.ids.start, run.ids.end, run.offset];
@@ -317,6 +318,10 @@ fn encode_checkpoint(totals: &Totals, listing: Option<&Listing>, bytes: &mut Vec
     }
     for job in &listing.tracked {
         Header::of_tracked(job).encode_into(bytes);
+    }
+    for reason in &listing.reasons {
+        let words = [reason.id, reason.offset, reason.bytes.into()];
+        Header { kind: REASON, variant: 0, small: reason.attempts, words }.encode_into(bytes);
     }
 }
 
@@ -333,31 +338,40 @@ fn parse_checkpoint(header: &Header, mut rest: &[u8]) -> Option<Event<'static>> 
         largest_bytes: header.small,
         max_bytes: header.words[2],
     };
-    if !header.flag()? {
-        return rest.is_empty().then_some(Event::Checkpoint { totals, listing: None });
-    }
-    let mut listing = Listing::default();
+    let mut receipts = Vec::new();
+    let mut listing = header.flag()?.then(Listing::default);
     while !rest.is_empty() {
         let item = Header::take(&mut rest)?;
-        match item.kind {
-            RUN => {
-                listing.runs.push(Run { ids: item.ids()?, offset: item.words[2], are_copies: item.flag()? })
+        match (item.kind, &mut listing) {
+            (RECEIPT, _) => receipts.push(item.receipt()),
+            (RUN, Some(listing)) => {
+                listing.runs.push(Run { ids: item.ids()?, offset: item.words[2], are_copies: item.flag()? });
             }
-            STATUS => listing.tracked.push(item.tracked()?),
+            (STATUS, Some(listing)) => listing.tracked.push(item.tracked()?),
+            (REASON, Some(listing)) => listing.reasons.push(item.reason_at()?),
             _ => return None,
         }
     }
-    Some(Event::Checkpoint { totals, listing: Some(listing) })
+    Some(Event::Checkpoint { totals, receipts, listing })
 }
 
 #[cfg(test)]
 mod tests {
+    use super::super::status::{Cause, Delay, Failure, Holder, Stage};
     use super::*;
 
     fn examples() -> Vec<Event<'static>> {
-        let delayed = Status { attempts: 3, stage: Stage::Delayed(Delay::new(5_250, 2000)) };
+        let failure = |cause| Some(Failure::new(cause, 5_250));
+        let stage = Stage::Delayed(Delay::new(5_250, 2000));
+        let delayed = Status { attempts: 3, stage, crashes: 0, failure: failure(Cause::Worker) };
+        let crashed = Status { crashes: 2, failure: failure(Cause::Crash), ..delayed };
+        let late = Status { failure: failure(Cause::TimeLimit), ..delayed };
+        let stage = Stage::Running(Holder { client: 7, take: 8, is_borrowed: true });
+        let borrowed = Status { stage, failure: None, ..crashed };
+        let receipt = Receipt { caller: Caller { client: 7, slot: 2, number: 99 }, result: 4 };
+        let reasons = vec![ReasonAt { id: 2, attempts: 3, offset: 12, bytes: 56 }];
         let header = JobHeader { id: 7, pushed_millis: 9, status: delayed, is_copy: true };
-        let tracked = Tracked { id: 2, offset: 11, status: Status { attempts: 1, stage: Stage::Failed } };
+        let tracked = Tracked { id: 2, offset: 11, status: Status { stage: Stage::Failed, ..late } };
         let totals = Totals {
             next_id: 1,
             finished: 2,
@@ -373,8 +387,17 @@ mod tests {
             Event::Job { header, payload: b"paid" },
             Event::Status(tracked),
             Event::End { ids: 3..5, outcome: Outcome::Dropped, job_bytes: 96 },
-            Event::Checkpoint { totals, listing: None },
-            Event::Checkpoint { totals, listing: Some(Listing { runs, tracked: vec![tracked] }) },
+            Event::Status(Tracked { status: crashed, ..tracked }),
+            Event::Status(Tracked { status: late, ..tracked }),
+            Event::Status(Tracked { status: borrowed, ..tracked }),
+            Event::Reason { id: 2, attempts: 3, text: "no route" },
+            Event::Receipt(receipt),
+            Event::Checkpoint { totals, receipts: vec![receipt], listing: None },
+            Event::Checkpoint {
+                totals,
+                receipts: vec![],
+                listing: Some(Listing { runs, tracked: vec![tracked], reasons }),
+            },
         ]
     }
 
@@ -394,7 +417,7 @@ mod tests {
 
     #[test]
     fn a_record_of_a_later_release_is_not_taken_for_a_foreign_one() {
-        let mut record = vec![0xF5, b'Q', 9];
+        let mut record = vec![0xF5, b'Q', 99];
         record.resize(HEADER_BYTES, 0);
         assert_eq!(Event::decode(&record), Err(Unknown::Newer));
         assert_eq!(Event::decode(&[b'Q'; HEADER_BYTES]), Err(Unknown::Foreign));

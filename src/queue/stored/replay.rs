@@ -57,6 +57,7 @@ pub(crate) fn replay(log: &Log) -> Result<Replayed> {
     }
     replayed.is_uncertain |= replayed.checkpoint.is_none() && !log.offsets().is_empty();
     replayed.count_losses();
+    replayed.state.forget_reasons_without_jobs();
     Ok(replayed)
 }
 

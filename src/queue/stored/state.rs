@@ -7,17 +7,29 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::backlog::Backlog;
-use super::record::{self, Event, JobHeader, Listing, Outcome, Run, Stage, Status, Totals, Tracked};
+use super::reasons::Reasons;
+use super::record::{self, Event, JobHeader, Listing, Outcome, ReasonAt, Receipt, Run, Totals, Tracked};
+use super::status::{Stage, Status};
+use crate::support::mutant::{self, Mutant};
+
+/// A clock that is further than this before the start of a delay says nothing about that delay.
+const LARGEST_STEP_MILLIS: u64 = 24 * 60 * 60 * 1000;
 
 #[derive(Debug, Default)]
 pub(crate) struct State {
     pub(crate) totals: Totals,
     pub(crate) backlog: Backlog,
-    /// The jobs that are running, or that will run again.
+    pub(crate) reasons: Reasons,
+    /// By client and slot.
+    pub(crate) receipts: BTreeMap<(u32, u8), Receipt>,
+    /// The jobs that are running or delayed, or that will run again.
     started: BTreeMap<u64, Tracked>,
     failed: BTreeMap<u64, Tracked>,
-    /// The ids in `started` that can be handed out now.
+    /// The ids in `started` that can be handed out now, except the suspects.
     ready: BTreeSet<u64>,
+    ready_suspects: BTreeSet<u64>,
+    /// The client and the id of each running suspect.
+    running_suspects: BTreeSet<(u32, u64)>,
     /// The end of the delay, and the id, of each delayed job in `started`.
     delayed: BTreeSet<(u64, u64)>,
     /// No delay has started after this time.
@@ -56,11 +68,33 @@ impl State {
             Event::Job { header, payload } => self.add(header, offset, record::stored_bytes(payload.len())),
             Event::Status(job) => self.track(*job),
             Event::End { ids, outcome, job_bytes } => self.end(ids, *outcome, *job_bytes),
-            Event::Checkpoint { totals, listing: None } => {
-                self.totals = Totals { next_id: totals.next_id.max(self.totals.next_id), ..*totals };
+            &Event::Reason { id, attempts, text } => {
+                let bytes = record::stored_bytes(text.len()).try_into().unwrap_or(u32::MAX);
+                self.reasons.insert(ReasonAt { id, attempts, offset, bytes });
             }
-            Event::Checkpoint { totals, listing: Some(listing) } => *self = State::listed(*totals, listing),
+            Event::Receipt(receipt) => self.keep(receipt),
+            Event::Checkpoint { totals, receipts, listing } => {
+                match listing {
+                    Some(listing) => *self = State::listed(*totals, listing),
+                    None => {
+                        self.totals = Totals { next_id: totals.next_id.max(self.totals.next_id), ..*totals }
+                    }
+                }
+                self.receipts.clear();
+                receipts.iter().for_each(|receipt| self.keep(receipt));
+            }
         }
+    }
+
+    fn keep(&mut self, receipt: &Receipt) {
+        self.receipts.insert((receipt.caller.client, receipt.caller.slot), *receipt);
+    }
+
+    /// Damage can leave such a text, which nothing would ever free.
+    pub(super) fn forget_reasons_without_jobs(&mut self) {
+        let ids = self.reasons.all().map(|reason| reason.id);
+        let ids: Vec<u64> = ids.filter(|id| self.tracked(*id).is_none()).collect();
+        ids.into_iter().for_each(|id| self.reasons.remove(&(id..id + 1)));
     }
 
     fn listed(totals: Totals, listing: &Listing) -> State {
@@ -71,6 +105,9 @@ impl State {
         }
         for job in &listing.tracked {
             state.track(*job);
+        }
+        for reason in &listing.reasons {
+            state.reasons.insert(*reason);
         }
         state
     }
@@ -91,10 +128,14 @@ impl State {
     /// Sets the status of a job.
     pub(crate) fn track(&mut self, job: Tracked) {
         self.remove(&(job.id..job.id + 1));
+        self.reasons.follow(&job);
         match job.status.stage {
             Stage::Failed => {
                 self.failed.insert(job.id, job);
                 return;
+            }
+            Stage::Waiting if job.status.is_suspect() => {
+                self.ready_suspects.insert(job.id);
             }
             Stage::Waiting => {
                 self.ready.insert(job.id);
@@ -103,13 +144,17 @@ impl State {
                 self.delayed.insert((delay.end_millis(), job.id));
                 self.latest_delay_millis = self.latest_delay_millis.max(delay.start_millis());
             }
-            Stage::Running => {}
+            Stage::Running(holder) if job.status.is_suspect() => {
+                self.running_suspects.insert((holder.client, job.id));
+            }
+            Stage::Running(_) => {}
         }
         self.started.insert(job.id, job);
     }
 
     fn end(&mut self, ids: &Range<u64>, outcome: Outcome, job_bytes: u64) {
         self.remove(ids);
+        self.reasons.remove(ids);
         let count = match outcome {
             Outcome::Finished => &mut self.totals.finished,
             Outcome::Dropped => &mut self.totals.dropped,
@@ -125,38 +170,66 @@ impl State {
 
     /// Forgets the jobs with these ids, and makes sure that no push gets one of them.
     fn remove(&mut self, ids: &Range<u64>) {
+        let are_new = ids.start >= self.totals.next_id;
         self.totals.next_id = self.totals.next_id.max(ids.end);
-        self.backlog.remove(ids);
+        if are_new || self.backlog.remove(ids) == ids.end - ids.start {
+            return;
+        }
         while let Some((&id, _)) = self.failed.range(ids.clone()).next() {
             self.failed.remove(&id);
         }
-        while let Some((&id, job)) = self.started.range(ids.clone()).next() {
-            if let Stage::Delayed(delay) = job.status.stage {
-                self.delayed.remove(&(delay.end_millis(), id));
-            }
-            self.ready.remove(&id);
-            self.started.remove(&id);
+        // The ids of a batch have no gaps, so they need no search.
+        let mut id = ids.start;
+        while id < ids.end {
+            let Some(job) = self.started.remove(&id) else {
+                id = self.started.range(id..).next().map_or(ids.end, |(next, _)| *next);
+                continue;
+            };
+            match job.status.stage {
+                Stage::Delayed(delay) => self.delayed.remove(&(delay.end_millis(), id)),
+                Stage::Running(holder) => self.running_suspects.remove(&(holder.client, id)),
+                _ if job.status.is_suspect() => self.ready_suspects.remove(&id),
+                _ => self.ready.remove(&id),
+            };
+            id += 1;
         }
     }
 
-    /// Makes the delayed jobs ready whose time has come. Otherwise, a clock that was a year ahead would
-    /// hold a job for a year, so a delay also ends if the clock is before its start.
-    pub(crate) fn end_delays(&mut self, clock_millis: u64) {
-        let mut ended: Vec<u64> =
-            self.delayed.range(..=(clock_millis, u64::MAX)).map(|(_, id)| *id).collect();
-        if clock_millis < self.latest_delay_millis {
-            self.latest_delay_millis = clock_millis;
-            let is_ahead = |job: &&Tracked| match job.status.stage {
-                Stage::Delayed(delay) => delay.start_millis() > clock_millis,
-                _ => false,
-            };
-            ended.extend(self.started.values().filter(is_ahead).map(|job| job.id));
+    /// Makes the delayed jobs ready whose time has come. Returns whether any delay has changed.
+    pub(crate) fn end_delays(&mut self, clock_millis: u64) -> bool {
+        let has_gone_back = clock_millis < self.latest_delay_millis;
+        if has_gone_back {
+            self.follow_step_back(clock_millis);
         }
-        for id in ended {
-            if let Some(job) = self.tracked(id) {
-                self.track(Tracked { status: Status { stage: Stage::Waiting, ..job.status }, ..job });
+        let delayed = self.delayed.len();
+        while let Some(&(_, id)) = self.delayed.first().filter(|(end, _)| *end <= clock_millis)
+            && let Some(job) = self.tracked(id)
+        {
+            self.set_stage(job, Stage::Waiting);
+        }
+        has_gone_back || self.delayed.len() < delayed
+    }
+
+    /// A delay that starts in the future begins again now. Otherwise, a clock that was an hour ahead would
+    /// add an hour to each backoff.
+    fn follow_step_back(&mut self, clock_millis: u64) {
+        self.latest_delay_millis = clock_millis;
+        let delayed: Vec<Tracked> = self.delayed.iter().filter_map(|(_, id)| self.tracked(*id)).collect();
+        for job in delayed {
+            let Stage::Delayed(delay) = job.status.stage else { continue };
+            match delay.start_millis().saturating_sub(clock_millis) {
+                0 => {}
+                _ if mutant::on(Mutant::QueueStepEndsDelay) => self.set_stage(job, Stage::Waiting),
+                1..=LARGEST_STEP_MILLIS => {
+                    self.set_stage(job, Stage::Delayed(delay.begun_again(clock_millis)))
+                }
+                _ => self.set_stage(job, Stage::Waiting),
             }
         }
+    }
+
+    fn set_stage(&mut self, job: Tracked, stage: Stage) {
+        self.track(Tracked { status: Status { stage, ..job.status }, ..job });
     }
 
     pub(crate) fn next_delay_end(&self) -> Option<u64> {
@@ -181,7 +254,7 @@ impl State {
     }
 
     pub(crate) fn running_jobs(&self) -> u64 {
-        (self.started.len() - self.ready.len() - self.delayed.len()) as u64
+        (self.started.len() - self.ready.len() - self.ready_suspects.len() - self.delayed.len()) as u64
     }
 
     /// How many ids the queue knows the fate of. Unless damage hides records, that is all of them.
@@ -198,18 +271,37 @@ impl State {
         self.started.values().chain(self.failed.values())
     }
 
-    pub(crate) fn first_failed_from(&self, id: u64) -> Option<Tracked> {
-        self.failed.range(id..).next().map(|(_, job)| *job)
+    /// The tracked jobs from `id` on, by their ids.
+    pub(crate) fn tracked_from(&self, id: u64) -> impl Iterator<Item = &Tracked> {
+        let mut started = self.started.range(id..).map(|(_, job)| job).peekable();
+        let mut failed = self.failed.range(id..).map(|(_, job)| job).peekable();
+        std::iter::from_fn(move || {
+            let next_failed = failed.peek().map_or(u64::MAX, |job| job.id);
+            started.next_if(|job| job.id < next_failed).or_else(|| failed.next())
+        })
     }
 
-    /// The oldest job that has run before, and can run now.
-    pub(crate) fn oldest_returned(&self) -> Option<Tracked> {
-        self.tracked(*self.ready.first()?)
+    pub(crate) fn oldest_failed(&self) -> Option<Tracked> {
+        self.failed.values().next().copied()
+    }
+
+    pub(crate) fn runs_suspect(&self, client: u32) -> bool {
+        self.running_suspects.range((client, 0)..=(client, u64::MAX)).next().is_some()
+    }
+
+    pub(crate) fn has_ready_suspects(&self) -> bool {
+        !self.ready_suspects.is_empty()
+    }
+
+    /// The oldest tracked job that can run now.
+    pub(crate) fn oldest_returned(&self, with_suspects: bool) -> Option<Tracked> {
+        let suspect = self.ready_suspects.first().filter(|_| with_suspects);
+        self.tracked(*self.ready.first().into_iter().chain(suspect).min()?)
     }
 
     /// The oldest job that can run now.
-    pub(crate) fn oldest_ready(&self) -> Option<Location> {
-        self.older_or_backlog(self.oldest_returned())
+    pub(crate) fn oldest_ready(&self, with_suspects: bool) -> Option<Location> {
+        self.older_or_backlog(self.oldest_returned(with_suspects))
     }
 
     /// The oldest job that has not failed.
@@ -219,7 +311,7 @@ impl State {
 
     /// The oldest job that no worker has.
     pub(crate) fn oldest_idle(&self) -> Option<Location> {
-        let started = self.started.values().find(|job| job.status.stage != Stage::Running);
+        let started = self.started.values().find(|job| job.status.holder().is_none());
         let oldest = started.into_iter().chain(self.failed.values().next()).min_by_key(|job| job.id);
         self.older_or_backlog(oldest.copied())
     }
@@ -229,21 +321,30 @@ impl State {
         job.map(Location::Tracked).into_iter().chain(backlog).min_by_key(Location::id)
     }
 
-    /// No job has its bytes before this offset. `None` if the queue is empty.
+    /// No job has its bytes or its reason before this offset. `None` if the queue is empty.
     pub(crate) fn first_needed_offset(&self) -> Option<u64> {
         let runs = self.backlog.runs().map(|run| run.offset);
-        self.all_tracked().map(|job| job.offset).chain(runs).min()
+        let reasons = self.reasons.all().map(|reason| reason.offset);
+        self.all_tracked().map(|job| job.offset).chain(runs).chain(reasons).min()
+    }
+
+    pub(crate) fn needs_version_4(&self) -> bool {
+        self.reasons.bytes() > 0
+            || !self.receipts.is_empty()
+            || self.all_tracked().any(|job| job.status.needs_version_4())
     }
 
     pub(crate) fn listing(&self) -> Listing {
         Listing {
             runs: self.backlog.runs().cloned().collect(),
             tracked: self.all_tracked().copied().collect(),
+            reasons: self.reasons.all().copied().collect(),
         }
     }
 
     /// The size of [`State::listing`] in a checkpoint.
     pub(crate) fn listing_bytes(&self) -> u64 {
-        (self.backlog.runs().len() as u64 + self.tracked_jobs()) * record::HEADER_BYTES as u64
+        let others = self.backlog.runs().len() + self.reasons.all().len();
+        (others as u64 + self.tracked_jobs()) * record::HEADER_BYTES as u64
     }
 }

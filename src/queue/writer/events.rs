@@ -6,17 +6,17 @@
 use std::ops::Range;
 
 use super::Writer;
-use super::plan::Load;
+use super::plan::{CHECKPOINT_EVERY_BYTES, Load};
+use super::warnings::report;
 use crate::error::{Error, Result};
 use crate::log::Ticket;
-use crate::queue::options::MOST_TRACKED;
+use crate::queue::settings::MOST_TRACKED;
 use crate::queue::stored::read::{self, RunReader, StoredJob};
-use crate::queue::stored::record::{self, Event, HEADER_BYTES, Outcome, Stage};
+use crate::queue::stored::record::{self, Event, HEADER_BYTES, Listing, Outcome};
 use crate::queue::stored::replay::Replayed;
 use crate::queue::stored::state::Location;
+use crate::support::mutant::{self, Mutant};
 
-/// An opening replays about this much, unless thousands of jobs are tracked.
-const CHECKPOINT_EVERY_BYTES: u64 = 256 << 10;
 /// Listings take at most this part of what the queue writes.
 const LISTING_SHARE: u64 = 8;
 /// The log gets the reserve in small steps, because another program may take what it does not use.
@@ -97,10 +97,14 @@ impl Writer {
                 0
             }
             Event::Status(job) => {
-                self.wakes.takers |= job.status.stage != Stage::Running;
+                self.wakes.takers |= job.status.holder().is_none();
                 bytes
             }
-            Event::End { job_bytes, .. } => {
+            Event::Reason { .. } => 0,
+            Event::Receipt(_) => bytes,
+            Event::End { ids, job_bytes, .. } => {
+                self.timers.stop_all(ids);
+                self.wakes.takers |= self.state.has_ready_suspects();
                 self.wakes.takers |= self.state.tracked_jobs() >= MOST_TRACKED;
                 self.wakes.pushers = true;
                 bytes + job_bytes
@@ -108,6 +112,7 @@ impl Writer {
             // Otherwise, the checkpoint after one pass could be the reason for the next.
             Event::Checkpoint { .. } => 0,
         };
+        let useless = useless + self.state.reasons.take_freed_bytes();
         self.useless_bytes = self.useless_bytes.saturating_add(useless);
         self.untidy_bytes = self.untidy_bytes.saturating_add(bytes.max(useless));
         self.untried_bytes = self.untried_bytes.saturating_add(bytes.max(useless));
@@ -117,11 +122,10 @@ impl Writer {
 
     /// Stores the counts, and where the jobs are if that is cheap enough.
     pub(super) fn checkpoint(&mut self) -> Result<()> {
-        let totals = self.state.totals;
         let listing_bytes = self.state.listing_bytes();
-        let listed = |writer: &Writer| [Event::Checkpoint { totals, listing: Some(writer.state.listing()) }];
+        let listed = |writer: &Writer| [writer.checkpoint_with(Some(writer.state.listing()))];
         let most_bytes =
-            self.options.most_job_bytes().min(self.checkpoints.bytes_since_listing / LISTING_SHARE);
+            self.settings.most_job_bytes().min(self.checkpoints.bytes_since_listing / LISTING_SHARE);
         let with_listing = if listing_bytes <= self.segment_bytes / 32 {
             Some(self.append_essential(&listed(self))?)
         } else if listing_bytes <= most_bytes && self.has_room_for_listing(listing_bytes)? {
@@ -135,6 +139,14 @@ impl Writer {
         Ok(())
     }
 
+    fn checkpoint_with(&self, listing: Option<Listing>) -> Event<'static> {
+        let mut receipts: Vec<_> = self.state.receipts.values().copied().collect();
+        if mutant::on(Mutant::QueueReceiptsUnlisted) {
+            receipts.clear();
+        }
+        Event::Checkpoint { totals: self.state.totals, receipts, listing }
+    }
+
     /// A long listing only speeds up the next opening, so it does without the reserve.
     fn has_room_for_listing(&mut self, bytes: u64) -> Result<bool> {
         let admitted = self.admit(Load { bytes, ..Load::default() });
@@ -143,8 +155,7 @@ impl Writer {
 
     /// Stores only the counts.
     pub(super) fn checkpoint_counts(&mut self) -> Result<()> {
-        let ticket =
-            self.append_essential(&[Event::Checkpoint { totals: self.state.totals, listing: None }])?;
+        let ticket = self.append_essential(&[self.checkpoint_with(None)])?;
         self.checkpoints.note(&ticket);
         Ok(())
     }
@@ -161,7 +172,7 @@ impl Writer {
 
     /// Makes it durable that damage may have cost more jobs than were counted.
     pub(in crate::queue) fn note_uncounted_loss(&mut self) -> Result<()> {
-        tracing::error!(directory = %self.log.directory().display(),
+        report!(self, error;
             "damage hides whether the queue has lost jobs, and how many. Check the disk");
         self.state.totals.uncounted_losses = self.state.totals.uncounted_losses.saturating_add(1);
         self.checkpoints.is_overdue = true;
@@ -183,6 +194,17 @@ impl Writer {
         }
     }
 
+    /// Returns `None` if the queue has no such job, or has to give it up.
+    pub(super) fn read_by_id(&mut self, id: u64) -> Result<Option<StoredJob>> {
+        if let Some(tracked) = self.state.tracked(id) {
+            return self.read_or_give_up(&Location::Tracked(tracked));
+        }
+        let Some(run) = self.state.backlog.run_with(id) else { return Ok(None) };
+        let ids = id..run.ids.end;
+        let mut reader = RunReader::from_id(&self.log, run, id);
+        Ok(self.next_of(&mut reader, ids)?.filter(|job| job.header.id == id))
+    }
+
     /// Returns the next intact job of a run that still has `ids`, and gives up those before it.
     pub(super) fn next_of(&mut self, reader: &mut RunReader, ids: Range<u64>) -> Result<Option<StoredJob>> {
         let job = reader.next()?;
@@ -200,7 +222,7 @@ impl Writer {
         // Their size is unknown.
         self.append_essential(&[Event::End { ids: ids.clone(), outcome: Outcome::Lost, job_bytes: 0 }])
             .map(drop)?;
-        tracing::error!(directory = %self.log.directory().display(), ?ids,
+        report!(self, error, ids = tracing::field::debug(&ids);
             "these jobs are damaged, and the queue goes on without them. Check the disk");
         Ok(())
     }
@@ -219,14 +241,8 @@ impl Writer {
         let job_bytes = job.stored_bytes();
         self.append_essential(&[Event::End { ids: id..id + 1, outcome, job_bytes }]).map(|_| job_bytes)
     }
-
-    pub(super) fn failed_upkeep(&self, work: &'static str, error: &Error) {
-        if let Ok(core) = self.log.core() {
-            core.shared.upkeep_failed(work, error);
-        }
-    }
 }
 
-fn unless_no_space<T>(error: Error) -> Result<Option<T>> {
+pub(super) fn unless_no_space<T>(error: Error) -> Result<Option<T>> {
     if error.is_no_space() { Ok(None) } else { Err(error) }
 }

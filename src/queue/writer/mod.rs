@@ -1,47 +1,57 @@
 //! The one place that changes a queue. A lock lets one thread at a time use it.
 //!
-//! This file has the calls, and `push` makes room for new jobs. `space` decides when jobs move, `moves` frees
-//! the log's front, `events` appends, and `reserve` holds the space that `plan` asks for. Each file uses only
-//! the later ones.
+//! `push`, `take`, `changes`, `clients` and `attempts` have the calls. `space` decides when jobs move, `moves`
+//! frees the log's front, `events` appends, and `reserve` holds the space that `plan` asks for.
 //!
 //! Invariant: no method waits for another thread of the program, and only the freeing of space waits for a
 //! sync. So the pushes and acknowledgements of all threads share their syncs.
 
+mod attempts;
+mod changes;
+mod clients;
 mod events;
+mod failure;
 mod moves;
 mod plan;
 mod push;
 mod reserve;
 mod space;
+mod take;
+mod timers;
+mod version;
 mod warnings;
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 
-use super::options::{MOST_TRACKED, QueueOptions, WhenFull};
-use super::stored::read::StoredJob;
-use super::stored::record::{Delay, Event, Outcome, Stage, Status, Tracked};
+use super::request::{Reply, Request, Return};
+use super::settings::Settings;
+use super::stored::list::{self, JobInfo, Query};
+use super::stored::record::Caller;
 use super::stored::replay::Replayed;
-use super::stored::state::{Location, State};
+use super::stored::state::State;
 use super::stored::stats::{self, QueueStats};
-use super::wait::Step;
 use crate::disk::quota::Quota;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::format::queue::most_segment_bytes;
 use crate::log::{Log, Ticket};
+use crate::sharing::Needs;
 use crate::support::metrics::{self, QueueMetrics};
 use crate::support::mutant::{self, Mutant};
 use events::Checkpoints;
 use plan::Layout;
 pub(super) use space::too_small;
+use timers::Timers;
 use warnings::Warnings;
 
 pub(super) struct Writer {
-    log: Log,
-    options: QueueOptions,
+    pub(super) log: Log,
+    pub(super) settings: Settings,
+    /// Only an operator's command has the queue, and that sets no job aside.
+    pub(super) spares_jobs: bool,
     quota: Arc<Quota>,
     state: State,
+    timers: Timers,
     checkpoints: Checkpoints,
     /// The space that is set aside for the records that end jobs.
     reserve_bytes: u64,
@@ -79,27 +89,30 @@ pub(super) struct Pushed {
     pub(super) ticket: Option<Ticket>,
 }
 
-/// A job with the number of its attempts.
-#[derive(Debug)]
-pub(super) struct Attempted {
-    pub(super) job: StoredJob,
-    pub(super) attempts: u32,
+/// Where a call comes from. The default is a program that has the queue for itself.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Origin {
+    /// A call with a caller gets a receipt.
+    pub(super) caller: Option<Caller>,
+    /// Whether an earlier owner may have got this call.
+    pub(super) is_repeat: bool,
+    pub(super) is_operator: bool,
 }
 
-/// How a job comes back to the queue.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Return {
-    /// No worker has seen it, so the attempt does not count.
-    Unseen,
-    After(Duration),
+/// A request that has taken effect in memory.
+pub(super) struct Applied {
+    pub(super) reply: Reply,
+    pub(super) needs: Needs,
+    /// If there is one, it stands for the sync.
+    pub(super) ticket: Option<Ticket>,
 }
 
 impl Writer {
-    pub(super) fn new(log: Log, options: QueueOptions, quota: Arc<Quota>, replayed: Replayed) -> Writer {
+    pub(super) fn new(log: Log, settings: Settings, quota: Arc<Quota>, replayed: Replayed) -> Writer {
         Writer {
             checkpoints: Checkpoints::after(&replayed),
             reserve_bytes: 0,
-            segment_bytes: most_segment_bytes(options.max_bytes),
+            segment_bytes: most_segment_bytes(settings.max_bytes()),
             layout: Layout::default(),
             is_tight: false,
             may_have_leftovers: true,
@@ -112,134 +125,54 @@ impl Writer {
             wakes: Wakes::default(),
             state: replayed.state,
             log,
-            options,
+            settings,
+            spares_jobs: false,
+            timers: Timers::default(),
             quota,
         }
     }
 
-    /// Takes back the jobs whose workers ended with the last process.
-    pub(super) fn return_abandoned(&mut self) {
-        let is_running = |job: &&Tracked| job.status.stage == Stage::Running;
-        let abandoned: Vec<Tracked> = self.state.all_tracked().filter(is_running).copied().collect();
-        for job in abandoned {
-            let returned = self.returned(job, Return::After(Duration::ZERO));
-            self.state.track(returned);
-            self.checkpoints.is_overdue = true;
-        }
-    }
-
-    /// Hands out the oldest job that can run, and appends its attempt.
-    pub(super) fn take(&mut self) -> Result<Step<Attempted>> {
-        let now_millis = self.now_millis();
-        self.state.end_delays(now_millis);
-        while self.next_to_take()?.is_some() {
-            // This can move the job, so it comes before the job's offset is noted.
-            self.keep_reserve();
-            let Some(next) = self.next_to_take()? else { break };
-            let Some(job) = self.read_or_give_up(&next)? else { continue };
-            let id = job.header.id;
-            let attempts = self.state.tracked(id).map_or(0, |job| job.status.attempts).saturating_add(1);
-            let status = Status { attempts, stage: Stage::Running };
-            self.append_essential(&[Event::Status(Tracked { id, offset: job.offset(), status })])
-                .map(drop)?;
-            self.pass(&job);
-            return Ok(Step::Done(Attempted { job, attempts }));
-        }
-        self.warn_if_takes_stall();
-        let pause = self.state.next_delay_end().map(|end| end.saturating_sub(now_millis));
-        Ok(Step::Later(pause.map_or(Duration::MAX, Duration::from_millis)))
-    }
-
-    fn next_to_take(&mut self) -> Result<Option<Location>> {
-        if self.state.failed_jobs() >= MOST_TRACKED && self.state.backlog.jobs() > 0 {
-            let oldest = self.state.first_failed_from(0);
-            let Some(oldest) = oldest.filter(|_| self.options.when_full == WhenFull::DropOldest) else {
-                return Err(
-                    self.full("it has 100,000 failed jobs. Retry or discard them, and then take again")
-                );
-            };
-            self.keep_reserve();
-            self.end_tracked(oldest.id, Outcome::Dropped)?;
-            self.warn_of_drops();
-        }
-        if self.state.tracked_jobs() < MOST_TRACKED {
-            return Ok(self.state.oldest_ready());
-        }
-        Ok(self.state.oldest_returned().map(Location::Tracked))
-    }
-
-    /// Returns `None` if the job was given up as lost while its worker had it.
-    pub(super) fn ack(&mut self, id: u64, job_bytes: u64) -> Result<Option<Ticket>> {
-        self.keep_reserve();
-        if self.state.tracked(id).is_none() {
-            return Ok(None);
-        }
-        let end = Event::End { ids: id..id + 1, outcome: Outcome::Finished, job_bytes };
-        self.append_essential(&[end]).map(Some)
-    }
-
-    /// Takes a job back from its worker. That holds even after an error, but then only in memory.
-    pub(super) fn give_back(&mut self, id: u64, how: Return) -> Result<()> {
-        self.keep_reserve();
-        let Some(job) = self.state.tracked(id) else { return Ok(()) };
-        let returned = self.returned(job, how);
-        self.state.track(returned);
-        self.wakes = Wakes { takers: true, pushers: true };
-        self.append_essential(&[Event::Status(returned)]).map(drop)
-    }
-
-    fn returned(&self, job: Tracked, how: Return) -> Tracked {
-        debug_assert_eq!(job.status.stage, Stage::Running);
-        let attempts = job.status.attempts;
-        let status = match how {
-            Return::Unseen => Status { attempts: attempts.saturating_sub(1), stage: Stage::Waiting },
-            Return::After(_) if self.options.is_last(attempts) => {
-                tracing::warn!(directory = %self.log.directory().display(), id = job.id, attempts,
-                    "a job has used up its attempts, and is set aside. The queue's method failed() lists such jobs");
-                Status { attempts, stage: Stage::Failed }
+    pub(super) fn apply(&mut self, request: &Request, origin: Origin) -> Result<Applied> {
+        self.end_late_attempts();
+        let (reply, needs) = match request {
+            Request::Ack(jobs) => {
+                let (reply, ticket) = self.ack(jobs, origin.is_repeat)?;
+                if mutant::on(Mutant::QueueAckUnsynced) {
+                    return Ok(Applied { reply, needs: Needs::Nothing, ticket: None });
+                }
+                return Ok(Applied { reply, needs: Needs::Sync, ticket });
             }
-            Return::After(Duration::ZERO) => Status { attempts, stage: Stage::Waiting },
-            Return::After(delay) => {
-                let delay = Delay::new(self.now_millis(), delay.as_nanos().div_ceil(1_000_000));
-                Status { attempts, stage: Stage::Delayed(delay) }
+            Request::GiveBack(held, how) => {
+                let needs = if matches!(how, Return::SetAside(_)) { Needs::Sync } else { Needs::Write };
+                (self.give_back(held, how, origin.is_repeat)?, needs)
             }
+            Request::Extend(held) => (self.extend(held), Needs::Nothing),
+            Request::Change(change) => {
+                // A client's later `Sync` may reach another owner, who knows nothing of a failed write.
+                let needs = if origin.caller.is_some() { Needs::Sync } else { Needs::Nothing };
+                (Reply::Number(self.change(change, origin.caller)?), needs)
+            }
+            Request::Sync => (Reply::Done, Needs::Sync),
+            Request::List(query) => (Reply::Jobs(self.list(*query)?), Needs::Nothing),
+            Request::Stats => (Reply::Stats(self.stats()?), Needs::Nothing),
+            Request::NextId => (Reply::Number(self.state.totals.next_id), Needs::Nothing),
         };
-        Tracked { status, ..job }
+        Ok(Applied { reply, needs, ticket: None })
     }
 
-    /// The first failed job whose id is at least `from`.
-    pub(super) fn failed_from(&mut self, from: u64) -> Result<Option<Attempted>> {
-        while let Some(failed) = self.state.first_failed_from(from) {
-            if let Some(job) = self.read_or_give_up(&Location::Tracked(failed))? {
-                return Ok(Some(Attempted { job, attempts: failed.status.attempts }));
-            }
+    fn list(&mut self, query: Query) -> Result<Vec<JobInfo>> {
+        self.follow_clock();
+        let page = list::page(&self.log, &self.state, query)?;
+        for id in page.unreadable {
+            // This counts the job as lost.
+            self.read_by_id(id)?;
         }
-        Ok(None)
+        Ok(page.jobs)
     }
 
-    /// Returns whether `id` was a failed job.
-    pub(super) fn retry_failed(&mut self, id: u64) -> Result<bool> {
-        self.keep_reserve();
-        let Some(job) = self.failed(id) else { return Ok(false) };
-        self.append_essential(&[Event::Status(Tracked { status: Status::NEW, ..job })]).map(|_| true)
-    }
-
-    /// Returns whether `id` was a failed job.
-    pub(super) fn discard_failed(&mut self, id: u64) -> Result<bool> {
-        self.keep_reserve();
-        if self.failed(id).is_none() {
-            return Ok(false);
-        }
-        self.end_tracked(id, Outcome::Finished).map(|_| true)
-    }
-
-    fn failed(&self, id: u64) -> Option<Tracked> {
-        self.state.tracked(id).filter(|job| job.status.stage == Stage::Failed)
-    }
-
-    pub(super) fn stats(&mut self) -> Result<QueueStats> {
+    fn stats(&mut self) -> Result<QueueStats> {
+        self.follow_clock();
         let now_millis = self.now_millis();
-        self.state.end_delays(now_millis);
         let oldest = self.oldest_millis()?.map(|pushed| stats::age(pushed, now_millis));
         Ok(QueueStats::of(&self.state, oldest))
     }
@@ -276,10 +209,6 @@ impl Writer {
             self.failed_upkeep("writing a checkpoint", &error);
         }
         self.log.close()
-    }
-
-    pub(super) fn full(&self, why: &'static str) -> Error {
-        Error::QueueFull { directory: self.log.directory().to_path_buf(), why }
     }
 
     fn now_millis(&self) -> u64 {

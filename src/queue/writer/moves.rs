@@ -8,8 +8,9 @@ use super::plan::Load;
 use crate::error::Result;
 use crate::log::SegmentInfo;
 use crate::queue::stored::read::{self, RunReader, StoredJob};
-use crate::queue::stored::record::{Event, JobHeader, Run, Status, Tracked};
+use crate::queue::stored::record::{Event, JobHeader, ReasonAt, Run, Tracked};
 use crate::queue::stored::state::Location;
+use crate::queue::stored::status::Status;
 use crate::support::mutant::{self, Mutant};
 
 impl Writer {
@@ -27,13 +28,19 @@ impl Writer {
         self.state.backlog.runs().filter(|run| run.offset < end).cloned().collect()
     }
 
+    fn reasons_before(&self, end: u64) -> Vec<ReasonAt> {
+        self.state.reasons.all().filter(|reason| reason.offset < end).copied().collect()
+    }
+
     /// Deletes the segments before the first job. Returns whether there were any.
     pub(super) fn delete_finished(&mut self) -> Result<bool> {
         let segments = self.measure_segments();
         let Some(first) = segments.first() else { return Ok(false) };
         // A run only knows where the search for its first job begins, which can be much earlier.
         for run in self.runs_before(first.end).into_iter().filter(|run| !run.are_copies) {
-            self.read_or_give_up(&Location::Backlog(run))?;
+            if self.read_or_give_up(&Location::Backlog(run))?.is_some_and(|job| job.offset() < first.end) {
+                return Ok(false);
+            }
         }
         let needed = self.state.first_needed_offset().unwrap_or(u64::MAX);
         let last = segments.last().filter(|last| last.sealed).map(|last| last.end);
@@ -76,7 +83,8 @@ impl Writer {
     }
 
     fn load_before(&self, end: u64) -> Result<Load> {
-        let mut load = Load::default();
+        let reasons = self.reasons_before(end).into_iter().map(|reason| u64::from(reason.bytes));
+        let mut load = Load { bytes: reasons.sum(), ..Load::default() };
         for tracked in self.state.all_tracked().filter(|job| job.offset < end) {
             if let Some(job) = read::tracked_job(&self.log, tracked)? {
                 load = load.with_job(job.stored_bytes());
@@ -108,6 +116,9 @@ impl Writer {
         for run in self.runs_before(end) {
             self.move_run(&run, end)?;
         }
+        for reason in self.reasons_before(end) {
+            self.move_reason(reason)?;
+        }
         // A listing after each segment would make a pass grow, so that comes when the call ends.
         if self.checkpoints.is_far_back() {
             self.checkpoint_counts()?;
@@ -125,6 +136,18 @@ impl Writer {
             ids.start = job.header.id + 1;
         }
         Ok(())
+    }
+
+    fn move_reason(&mut self, at: ReasonAt) -> Result<()> {
+        let mut text = read::reason(&self.log, &at)?;
+        if mutant::on(Mutant::QueueReasonUnmoved) {
+            text = None;
+        }
+        let Some(text) = &text else {
+            self.state.reasons.remove(&(at.id..at.id + 1));
+            return Ok(());
+        };
+        self.append_essential(&[Event::Reason { id: at.id, attempts: at.attempts, text }]).map(drop)
     }
 
     fn copy(&mut self, job: &StoredJob, status: Status) -> Result<()> {

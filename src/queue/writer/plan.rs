@@ -14,6 +14,8 @@ use crate::disk::quota::{BLOCK_BYTES, in_blocks};
 use crate::format::frame::TIME_BYTES;
 use crate::segment::store::{FIRST_FRAME, FIRST_RESERVE};
 
+/// An opening replays about this much, unless thousands of jobs are tracked.
+pub(super) const CHECKPOINT_EVERY_BYTES: u64 = 256 << 10;
 /// The space for the two records of a job's usual life, its attempt and its end, with times and index entries.
 const LIFE_BYTES: u64 = 120;
 /// What one more segment costs at most: its head, the rest of its last block, and a block for its index.
@@ -84,8 +86,10 @@ pub(super) struct Plan {
     /// The size of new segments.
     pub(super) segment_bytes: u64,
     pub(super) layout: Layout,
-    /// All jobs of the queue.
+    /// All jobs of the queue, with their reasons.
     pub(super) load: Load,
+    /// What the receipts of a shared queue add to each checkpoint.
+    pub(super) receipt_bytes: u64,
 }
 
 impl Plan {
@@ -110,7 +114,7 @@ impl Plan {
         let times_and_index = (load.bytes - load.largest_bytes) / 16;
         // The log keeps room to copy its last two commits after a crash. A seal makes that one.
         let recovery = load.largest_bytes.max(3 * self.step_bytes()).min(load.bytes);
-        let checkpoint = self.step_bytes();
+        let checkpoint = self.step_bytes() + 2 * self.receipt_bytes;
         sum([load.bytes, times_and_index, recovery, checkpoint, 2 * CUT_BYTES])
     }
 
@@ -122,7 +126,8 @@ impl Plan {
         let times = self.layout.bytes / self.step_bytes() * u64::from(TIME_BYTES);
         // The queue looks at its reserve once in each step.
         let unnoticed = self.step_bytes();
-        let growth = self.layout.growth_bytes;
+        let checkpoints = self.layout.segments.min(self.layout.bytes / CHECKPOINT_EVERY_BYTES) + 1;
+        let growth = self.layout.growth_bytes.saturating_add(checkpoints * self.receipt_bytes);
         sum([self.needed_to_move(worst), second_commit, times, growth, unnoticed, RECOVERIES * CUT_BYTES])
     }
 

@@ -3,14 +3,17 @@
 //! Invariant: dropping jobs comes last. It never happens for a full disk, where another program may take
 //! their space as well.
 
+use super::failure::stage_for;
 use super::plan::{Front, Full, Load, Oldest, Remedy};
-use super::{Pushed, Writer};
+use super::{Origin, Pushed, Writer};
 use crate::error::{Error, Result};
 use crate::queue::leftovers;
-use crate::queue::options::WhenFull;
+use crate::queue::request::{Push, TOO_MANY_DELAYED, full};
+use crate::queue::settings::MOST_TRACKED_FOR_DELAYS;
 use crate::queue::stored::read::RunReader;
-use crate::queue::stored::record::{self, Event, JobHeader, Outcome, Run, Status};
+use crate::queue::stored::record::{self, Event, JobHeader, Outcome, Receipt, Run};
 use crate::queue::stored::state::Location;
+use crate::queue::stored::status::Status;
 use crate::support::mutant::{self, Mutant};
 
 /// What keeps a push out.
@@ -26,23 +29,30 @@ struct Effort {
     /// Since a segment was last deleted.
     dropped_bytes: u64,
     has_trimmed: bool,
+    may_drop: bool,
 }
 
 impl Writer {
     /// Returns `None` if the queue's size has no room.
-    pub(in crate::queue) fn push(&mut self, jobs: &[&[u8]]) -> Result<Option<Pushed>> {
-        if jobs.is_empty() {
+    pub(in crate::queue) fn push(&mut self, push: &Push<&[u8]>, origin: Origin) -> Result<Option<Pushed>> {
+        if push.jobs.is_empty() {
             let next_id = self.state.totals.next_id;
             return Ok(Some(Pushed { ids: next_id..next_id, ticket: None }));
         }
+        let tracked_then = self.state.tracked_jobs() + push.jobs.len() as u64;
+        if !push.delay.is_zero() && tracked_then > MOST_TRACKED_FOR_DELAYS {
+            return Err(full(self.log.directory(), TOO_MANY_DELAYED));
+        }
+        let may_drop = self.settings.drops_oldest() && !origin.is_operator;
         let mut effort = None;
         loop {
-            let shortage = match self.try_push(jobs)? {
+            let shortage = match self.try_push(push, origin)? {
                 Ok(pushed) => return Ok(Some(pushed)),
                 Err(shortage) => shortage,
             };
             let move_before = self.log.offsets().end;
-            let effort = effort.get_or_insert(Effort { move_before, dropped_bytes: 0, has_trimmed: false });
+            let effort =
+                effort.get_or_insert(Effort { move_before, dropped_bytes: 0, has_trimmed: false, may_drop });
             if self.make_room(&shortage, effort)? {
                 continue;
             }
@@ -54,9 +64,9 @@ impl Writer {
         }
     }
 
-    fn try_push(&mut self, jobs: &[&[u8]]) -> Result<Result<Pushed, Shortage>> {
+    fn try_push(&mut self, push: &Push<&[u8]>, origin: Origin) -> Result<Result<Pushed, Shortage>> {
         let refusals = self.quota.refusals();
-        match self.append_jobs(jobs) {
+        match self.append_jobs(push, origin) {
             Ok(pushed) => Ok(pushed.ok_or(Shortage::Size)),
             Err(error) if !error.is_no_space() => Err(error),
             Err(_) if self.quota.refusals() > refusals => Ok(Err(Shortage::Size)),
@@ -65,7 +75,8 @@ impl Writer {
     }
 
     /// Returns `None` if the jobs would leave too little of the queue's size.
-    fn append_jobs(&mut self, jobs: &[&[u8]]) -> Result<Option<Pushed>> {
+    fn append_jobs(&mut self, push: &Push<&[u8]>, origin: Origin) -> Result<Option<Pushed>> {
+        let jobs = &push.jobs;
         let load =
             jobs.iter().map(|job| record::stored_bytes(job.len())).fold(Load::default(), Load::with_job);
         if !self.admit(load)? {
@@ -74,16 +85,18 @@ impl Writer {
         // A replay would take the ids that the opening has skipped for lost jobs.
         if self.checkpoints.is_overdue {
             self.checkpoint()?;
-            return self.append_jobs(jobs);
+            return self.append_jobs(push, origin);
         }
         let first = self.state.totals.next_id;
         let ids = first..first + jobs.len() as u64;
         let pushed_millis = self.now_millis();
+        let status = Status { stage: stage_for(push.delay, pushed_millis), ..Status::NEW };
         let event = |(id, payload)| {
-            let header = JobHeader { id, pushed_millis, status: Status::NEW, is_copy: false };
+            let header = JobHeader { id, pushed_millis, status, is_copy: false };
             Event::Job { header, payload }
         };
-        let events: Vec<Event<'_>> = ids.clone().zip(jobs.iter().copied()).map(event).collect();
+        let mut events: Vec<Event<'_>> = ids.clone().zip(jobs.iter().copied()).map(event).collect();
+        events.extend(origin.caller.map(|caller| Event::Receipt(Receipt { caller, result: first })));
         let ticket = self.append(&events)?;
         if mutant::on(Mutant::QueuePushUnsynced) {
             return Ok(Some(Pushed { ids, ticket: None }));
@@ -129,7 +142,7 @@ impl Writer {
 
     fn describe(&self, shortage: &Shortage, effort: &Effort) -> Full {
         let first = self.first_segment_before(effort.move_before);
-        let may_drop = self.options.when_full == WhenFull::DropOldest && matches!(shortage, Shortage::Size);
+        let may_drop = effort.may_drop && matches!(shortage, Shortage::Size);
         let oldest = match may_drop.then(|| self.state.oldest_idle()).flatten() {
             Some(job) if first.as_ref().is_some_and(|first| job.offset() < first.end) => Oldest::AtFront,
             Some(_) => Oldest::Behind,
@@ -142,7 +155,7 @@ impl Writer {
             None => Front::Stays,
         };
         Full {
-            max_bytes: self.options.max_bytes,
+            max_bytes: self.settings.max_bytes(),
             front,
             oldest,
             has_backlog: self.state.backlog.jobs() > 0,

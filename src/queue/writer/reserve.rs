@@ -9,9 +9,10 @@ use super::plan::{Layout, Load, Plan, Shape};
 use crate::disk::quota::{BLOCK_BYTES, in_blocks};
 use crate::error::{Error, Result};
 use crate::format::names;
-use crate::format::queue::SMALLEST_SEGMENT;
+use crate::format::queue::{HEADER_BYTES, SMALLEST_SEGMENT, segment_bytes};
 use crate::log::SegmentInfo;
 use crate::queue::leftovers;
+use crate::queue::stored::record;
 use crate::support::mutant::{self, Mutant};
 
 impl Writer {
@@ -19,15 +20,24 @@ impl Writer {
         let totals = &self.state.totals;
         let load = Load {
             jobs: self.state.jobs(),
-            bytes: totals.job_bytes,
+            bytes: totals.job_bytes.saturating_add(self.state.reasons.bytes()),
             largest_bytes: totals.largest_bytes.into(),
         };
-        Plan { segment_bytes: self.segment_bytes, layout: self.layout, load }
+        let receipt_bytes = (self.state.receipts.len() * HEADER_BYTES) as u64;
+        Plan { segment_bytes: self.segment_bytes, layout: self.layout, load, receipt_bytes }
+    }
+
+    /// A call looks at the reserve again after this many small records.
+    pub(super) fn records_in_a_step(&self) -> u64 {
+        self.plan().step_bytes() / record::stored_bytes(0)
     }
 
     /// The plan with the segments that the options ask for.
     fn wanted_plan(&self) -> Plan {
-        Plan { segment_bytes: self.options.segment_bytes(self.state.totals.job_bytes), ..self.plan() }
+        Plan {
+            segment_bytes: segment_bytes(self.settings.max_bytes(), self.state.totals.job_bytes),
+            ..self.plan()
+        }
     }
 
     /// Lays the reserve of a queue that was just opened.

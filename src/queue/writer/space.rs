@@ -79,7 +79,7 @@ impl Writer {
     /// Makes the files fit the size that the queue was opened with. Fails if that size is new, and the jobs
     /// need more.
     pub(in crate::queue) fn adopt_size(&mut self) -> Result<()> {
-        let max_bytes = self.options.max_bytes;
+        let max_bytes = self.settings.max_bytes();
         let earlier = self.state.totals.max_bytes;
         self.quota.set_limit(earlier.max(max_bytes));
         self.lay_reserve()?;
@@ -111,7 +111,7 @@ impl Writer {
         self.refill_reserve()?;
         let needed = self.needed_bytes().min(self.quota.used_bytes());
         if needed > limit {
-            let max_bytes = self.options.max_bytes;
+            let max_bytes = self.settings.max_bytes();
             return Err(too_small(max_bytes, needed.saturating_add(max_bytes - limit)));
         }
         Ok(())

@@ -1,17 +1,39 @@
 //! Tells why a queue drops jobs, or why its calls wait although no worker can help.
 //!
-//! Invariant: each kind of warning comes at most once a minute.
+//! Invariant: each of these warnings comes at most once a minute.
 
 use super::Writer;
-use crate::queue::options::MOST_TRACKED;
+use crate::error::Error;
+use crate::queue::settings::MOST_TRACKED;
 
 const PAUSE_MILLIS: u64 = 60_000;
+const MOST_FOR_CLIENTS: usize = 100;
+
+/// Logs a message. A shared queue also keeps it for a client, because the owner's program may make no calls.
+macro_rules! report {
+    ($writer:expr, $level:ident $(, $field:ident = $value:expr)*; $message:literal) => {{
+        tracing::$level!(directory = %$writer.log.directory().display(), $($field = $value,)* $message);
+        let text = format!(concat!("{}" $(, " ", stringify!($field), "={:?}")*), $message $(, $value)*);
+        $writer.warnings.keep(text);
+    }};
+}
+pub(super) use report;
 
 #[derive(Debug, Default)]
 pub(super) struct Warnings {
+    for_clients: Vec<String>,
+    upkeep: Pause,
     drops: Pause,
     pushes: Pause,
     takes: Pause,
+}
+
+impl Warnings {
+    pub(super) fn keep(&mut self, text: String) {
+        if self.for_clients.len() < MOST_FOR_CLIENTS {
+            self.for_clients.push(text);
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -31,9 +53,22 @@ impl Pause {
 }
 
 impl Writer {
+    pub(in crate::queue) fn take_warnings(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.warnings.for_clients)
+    }
+
+    pub(super) fn failed_upkeep(&mut self, work: &'static str, error: &Error) {
+        if let Ok(core) = self.log.core() {
+            core.shared.upkeep_failed(work, error);
+        }
+        if self.warnings.upkeep.begin(self.now_millis()) {
+            self.warnings.keep(format!("{work} has failed: {error}"));
+        }
+    }
+
     pub(super) fn warn_of_drops(&mut self) {
         if self.warnings.drops.begin(self.now_millis()) {
-            tracing::warn!(directory = %self.log.directory().display(), dropped = self.state.totals.dropped,
+            report!(self, warn, dropped = self.state.totals.dropped;
                 "the queue is full, and drops its oldest jobs. Start workers, discard failed jobs, or raise \
                  max_bytes");
         }
@@ -43,10 +78,10 @@ impl Writer {
     pub(super) fn warn_if_pushes_stall(&mut self) {
         let failed = self.state.failed_jobs();
         let delayed = self.state.delayed_jobs();
-        let can_none_run = failed + delayed > 0 && self.state.oldest_ready().is_none();
+        let can_none_run = failed + delayed > 0 && self.state.oldest_ready(true).is_none();
         let is_stalled = can_none_run && failed + delayed > self.state.running_jobs();
         if is_stalled && self.warnings.pushes.begin(self.now_millis()) {
-            tracing::warn!(directory = %self.log.directory().display(), failed, delayed,
+            report!(self, warn, failed = failed, delayed = delayed;
                 "pushes have no room, because failed or delayed jobs fill the queue. Call retry_failed or \
                  discard_failed to make room, use shorter delays, or raise max_bytes");
         }
@@ -56,8 +91,8 @@ impl Writer {
     pub(super) fn warn_if_takes_stall(&mut self) {
         let is_stalled = self.state.tracked_jobs() >= MOST_TRACKED && self.state.backlog.jobs() > 0;
         if is_stalled && self.warnings.takes.begin(self.now_millis()) {
-            tracing::warn!(directory = %self.log.directory().display(), running = self.state.running_jobs(),
-                delayed = self.state.delayed_jobs(), failed = self.state.failed_jobs(),
+            report!(self, warn, running = self.state.running_jobs(),
+                delayed = self.state.delayed_jobs(), failed = self.state.failed_jobs();
                 "new jobs wait, because 100,000 jobs are running, delayed or failed. Acknowledge jobs, use \
                  shorter delays, or call retry_failed or discard_failed");
         }

@@ -8,23 +8,25 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use super::calls::Local;
 use super::pushes::Answer;
-use super::shared::Shared;
 use super::wait::{alarm, in_background};
 use crate::engine::Waiter;
+use crate::queue::request::Push;
+use crate::queue::writer::Origin;
 use crate::support::sync::deadline::Deadline;
 use crate::support::sync::{lock, thread};
 
-pub(super) fn push(shared: &Arc<Shared>, jobs: &[&[u8]], patience: Duration) -> Answer {
-    let is_first = lock(&shared.pushes).is_empty();
-    if is_first || jobs.is_empty() {
-        let pushed = shared.call(|writer| writer.push(jobs))?;
+pub(super) fn push(local: &Arc<Local>, new: &Push<&[u8]>, patience: Duration) -> Answer {
+    let is_first = lock(&local.pushes).is_empty();
+    if is_first || new.jobs.is_empty() {
+        let pushed = local.call(|writer| writer.push(new, Origin::default()))?;
         if pushed.is_some() || patience.is_zero() {
             return Ok(pushed);
         }
     }
     let deadline = Deadline::after(patience);
-    let mut place = Place::join(shared, jobs.iter().map(|job| job.to_vec()).collect(), patience);
+    let mut place = Place::join(local, new.copies(), patience);
     loop {
         if let Some(answer) = place.answer_or_wake(Waiter::Thread(thread::current())) {
             return answer;
@@ -34,7 +36,7 @@ pub(super) fn push(shared: &Arc<Shared>, jobs: &[&[u8]], patience: Duration) -> 
             left => thread::park_timeout(left),
         }
     }
-    expire(shared, place.number);
+    expire(local, place.number);
     loop {
         match place.answer_or_wake(Waiter::Thread(thread::current())) {
             Some(answer) => return answer,
@@ -43,56 +45,56 @@ pub(super) fn push(shared: &Arc<Shared>, jobs: &[&[u8]], patience: Duration) -> 
     }
 }
 
-pub(super) async fn push_async(shared: &Arc<Shared>, jobs: Vec<Vec<u8>>, patience: Duration) -> Answer {
-    if jobs.is_empty() {
-        let pushing = shared.clone();
-        return in_background(&shared.log, move || push(&pushing, &[], patience)).await;
+pub(super) async fn push_async(local: &Arc<Local>, new: Push<Vec<u8>>, patience: Duration) -> Answer {
+    if new.jobs.is_empty() {
+        let pushing = local.clone();
+        return in_background(&local.log, move || push(&pushing, &new.slices(), patience)).await;
     }
-    let mut place = Place::join(shared, jobs, patience);
+    let mut place = Place::join(local, new, patience);
     let number = place.number;
-    let queue = Arc::downgrade(shared);
-    let users = shared.log.core()?.shared.tasks.users.clone();
+    let queue = Arc::downgrade(local);
+    let users = local.log.core()?.shared.tasks.users.clone();
     let ring = move || {
         let _using = users.enter();
-        queue.upgrade().iter().for_each(|shared| expire(shared, number));
+        queue.upgrade().iter().for_each(|local| expire(local, number));
     };
-    let _alarm = if patience.is_zero() { None } else { alarm(&shared.log, patience, ring)? };
+    let _alarm = if patience.is_zero() { None } else { alarm(&local.log, patience, ring)? };
     let answered = poll_fn(|context| {
-        shared.log.core()?;
+        local.log.core()?;
         place.answer_or_wake(Waiter::Task(context.waker().clone())).map_or(Poll::Pending, Poll::Ready)
     });
     answered.await
 }
 
-fn expire(shared: &Arc<Shared>, number: u64) {
-    lock(&shared.pushes).expire(number);
-    shared.wake_pushes();
+fn expire(local: &Arc<Local>, number: u64) {
+    lock(&local.pushes).expire(number);
+    local.wake_pushes();
 }
 
 /// One push in the line. If it is dropped, the push leaves.
 struct Place<'a> {
-    shared: &'a Arc<Shared>,
+    local: &'a Arc<Local>,
     number: u64,
     is_answered: bool,
 }
 
 impl<'a> Place<'a> {
-    fn join(shared: &'a Arc<Shared>, jobs: Vec<Vec<u8>>, patience: Duration) -> Place<'a> {
-        let mut pushes = lock(&shared.pushes);
+    fn join(local: &'a Arc<Local>, new: Push<Vec<u8>>, patience: Duration) -> Place<'a> {
+        let mut pushes = lock(&local.pushes);
         let needs_try = pushes.is_empty() || patience.is_zero();
-        let number = pushes.join(Arc::new(jobs));
+        let number = pushes.join(Arc::new(new));
         if patience.is_zero() {
             pushes.expire(number);
         }
         drop(pushes);
         if needs_try {
-            shared.wake_pushes();
+            local.wake_pushes();
         }
-        Place { shared, number, is_answered: false }
+        Place { local, number, is_answered: false }
     }
 
     fn answer_or_wake(&mut self, waiter: Waiter) -> Option<Answer> {
-        let answer = lock(&self.shared.pushes).answer_or_wake(self.number, waiter);
+        let answer = lock(&self.local.pushes).answer_or_wake(self.number, waiter);
         self.is_answered = answer.is_some();
         answer
     }
@@ -101,11 +103,11 @@ impl<'a> Place<'a> {
 impl Drop for Place<'_> {
     fn drop(&mut self) {
         // In a forked child, the lock may belong to a thread that does not exist.
-        if self.is_answered || self.shared.log.core().is_err() {
+        if self.is_answered || self.local.log.core().is_err() {
             return;
         }
-        let waiter = lock(&self.shared.pushes).leave(self.number);
+        let waiter = lock(&self.local.pushes).leave(self.number);
         drop(waiter);
-        self.shared.wake_pushes();
+        self.local.wake_pushes();
     }
 }

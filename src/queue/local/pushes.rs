@@ -6,12 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::writer::Pushed;
 use crate::engine::Waiter;
 use crate::error::Result;
+use crate::queue::request::Push;
+use crate::queue::writer::Pushed;
 use crate::support::mutant::{self, Mutant};
 
-pub(super) type Jobs = Arc<Vec<Vec<u8>>>;
+pub(super) type Jobs = Arc<Push<Vec<u8>>>;
 /// `None` if there was no room in time.
 pub(super) type Answer = Result<Option<Pushed>>;
 

@@ -1,0 +1,92 @@
+//! What the processes that share a log need from their machine. It is for Stonelog's own simulation, and may
+//! change in any release.
+//!
+//! Invariant: only [`Host::wait`] and [`Host::park`] block. So no other process can hold up this one.
+
+use std::collections::BTreeSet;
+use std::fmt::Debug;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Disk;
+use crate::support::sync::{deadline, thread};
+
+/// The machine, as one client of one directory sees it.
+pub trait Host: Send + Sync + Debug {
+    /// The disk on which the owner opens the log. Other disks get no lock while a client lives.
+    fn disk(&self) -> Arc<dyn Disk>;
+
+    /// The log's path, which stays right after a `chdir`.
+    fn directory(&self) -> &Path;
+
+    /// Makes `client` count as living until it withdraws or dies. Returns `false` if it already does. Fails
+    /// with `AlreadyExists` if another client has this number.
+    fn enrol(&self, client: u32) -> io::Result<bool>;
+
+    /// Undoes [`Host::enrol`].
+    fn withdraw(&self);
+
+    /// The clients that live, also frozen ones.
+    fn living(&self) -> io::Result<BTreeSet<u32>>;
+
+    /// Makes this client the owner until the listener is dropped. Returns `None` if there is one already.
+    fn elect(&self) -> io::Result<Option<Arc<dyn Socket>>>;
+
+    /// Returns `None` if no owner listens.
+    fn connect(&self) -> io::Result<Option<Arc<dyn Socket>>>;
+
+    /// Only for messages.
+    fn owner_process(&self) -> Option<u32>;
+
+    /// Waits for a socket, for [`Host::ring`], or for the timeout. Returns which sockets may be ready.
+    fn wait(&self, interests: &[Interest], timeout: Duration) -> Vec<bool>;
+
+    /// Ends the current wait, or else the next one.
+    fn ring(&self);
+
+    /// The time of [`Host::wait`].
+    fn steady_millis(&self) -> u64 {
+        deadline::steady_millis()
+    }
+
+    /// Calls `turn` in the background until it returns `false`.
+    fn spawn(&self, mut turn: Box<dyn FnMut() -> bool + Send>) -> io::Result<()> {
+        thread::Builder::new().name("stonelog-shared".to_string()).spawn(move || while turn() {}).map(drop)
+    }
+
+    /// Lets a thread of the program sleep until it is unparked.
+    fn park(&self) {
+        thread::park();
+    }
+}
+
+/// A listener, or one end of a connection. A call that would have to wait fails with `WouldBlock`.
+pub trait Socket: Send + Sync + Debug + std::any::Any {
+    /// Takes the next connection of a listener.
+    fn accept(&self) -> io::Result<Arc<dyn Socket>> {
+        Err(io::ErrorKind::WouldBlock.into())
+    }
+
+    /// Returns 0 when the other end is closed, and all its bytes are read.
+    fn read(&self, _buffer: &mut [u8]) -> io::Result<usize> {
+        Err(io::ErrorKind::NotConnected.into())
+    }
+
+    /// Never raises a signal.
+    fn write(&self, _bytes: &[u8]) -> io::Result<usize> {
+        Err(io::ErrorKind::NotConnected.into())
+    }
+}
+
+/// What a wait watches one socket for.
+#[derive(Debug, Clone)]
+pub struct Interest {
+    /// A socket of the same host.
+    pub socket: Arc<dyn Socket>,
+    /// For bytes, the end, or a new connection.
+    pub reads: bool,
+    /// For room.
+    pub writes: bool,
+}

@@ -1,0 +1,169 @@
+//! The folder `sharing/` of a log: its rights, the lock of the owner, and a locked file for each client.
+//!
+//! Invariants: only who may write the log's files can enter the folder, so all in it can be open to everyone.
+//! No call follows a symbolic link, because root may run it in another user's directory.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+
+use rustix::fs::{AtFlags, Dir, FlockOperation, Gid, Mode, OFlags, Stat, Uid};
+use rustix::io::Errno;
+
+use crate::disk::fork::Unshared;
+use crate::disk::os::permissions::{Permissions, mode_of};
+
+pub(super) const NAME: &str = "sharing";
+const CLIENT_PREFIX: &str = "client-";
+pub(super) const PLAIN: OFlags = OFlags::NOFOLLOW.union(OFlags::NONBLOCK).union(OFlags::CLOEXEC);
+pub(super) const FOR_EVERYONE: u32 = 0o666;
+
+#[derive(Debug)]
+pub(super) struct Folder(Unshared<OwnedFd>);
+
+impl AsFd for Folder {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.0.as_fd()
+    }
+}
+
+impl Folder {
+    pub(super) fn open(log: BorrowedFd<'_>) -> io::Result<Folder> {
+        let open = || Ok(rustix::fs::openat(log, NAME, PLAIN | OFlags::DIRECTORY, Mode::empty())?);
+        Unshared::open(open).map(Folder)
+    }
+
+    /// `of_new_log` counts only while there is no MANIFEST.
+    pub(super) fn open_or_create(log: BorrowedFd<'_>, of_new_log: Permissions) -> io::Result<Folder> {
+        let manifest = manifest_if_writable(log)?;
+        match Folder::open(log) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            // Root was killed before it could give the folder away. Only an empty one can be removed.
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+                rustix::fs::unlinkat(log, NAME, AtFlags::REMOVEDIR).map_err(|_| error)?;
+            }
+            opened => return opened.inspect(|folder| folder.follow(manifest)),
+        }
+        let permissions = manifest.map_or(of_new_log, |status| permissions_of(&status));
+        match rustix::fs::mkdirat(log, NAME, mode_of(permissions.sharing())) {
+            Ok(()) | Err(Errno::EXIST) => Folder::open(log).inspect(|folder| folder.follow(manifest)),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Gives the folder the MANIFEST's owner and rights. A user who may not do that leaves it as it is.
+    fn follow(&self, manifest: Option<Stat>) {
+        let (Some(manifest), Ok(status)) = (manifest, rustix::fs::fstat(self)) else { return };
+        // Somebody may have moved another user's directory here.
+        if status.st_uid != manifest.st_uid && !self.names().is_ok_and(|names| names.is_empty()) {
+            return;
+        }
+        let _ = rustix::fs::fchown(self, None, Some(Gid::from_raw(manifest.st_gid)));
+        let _ = rustix::fs::fchmod(self, mode_of(permissions_of(&manifest).sharing()));
+        let _ = rustix::fs::fchown(self, Some(Uid::from_raw(manifest.st_uid)), None);
+    }
+
+    fn names(&self) -> io::Result<Vec<String>> {
+        let mut names = Vec::new();
+        for entry in Dir::read_from(self)? {
+            names.push(entry?.file_name().to_string_lossy().into_owned());
+        }
+        names.retain(|name| name != "." && name != "..");
+        Ok(names)
+    }
+
+    /// Takes the owner's lock, until the folder is dropped. Returns `false` if another client has it.
+    pub(super) fn try_lock(&self) -> io::Result<bool> {
+        try_lock(self, FlockOperation::NonBlockingLockExclusive)
+    }
+
+    pub(super) fn enrol(self, client: u32) -> io::Result<Enrolment> {
+        let name = format!("{CLIENT_PREFIX}{client:08x}");
+        let mode = mode_of(FOR_EVERYONE);
+        let created = rustix::fs::openat(&self, &name, PLAIN | OFlags::CREATE | OFlags::EXCL, mode)?;
+        rustix::fs::fchmod(created, mode)?;
+        let locked = self
+            .open_file(&name)
+            .and_then(|file| Ok(try_lock(&*file, FlockOperation::NonBlockingLockExclusive)?.then_some(file)));
+        let file = locked.or_else(|error| if is_gone(&error) { Ok(None) } else { Err(error) })?;
+        // Until it is locked, an owner takes the file for that of a dead client, and removes it.
+        let enrolment =
+            file.map(|file| Enrolment { folder: self, name, file }).filter(Enrolment::is_in_place);
+        enrolment.ok_or_else(|| io::ErrorKind::AlreadyExists.into())
+    }
+
+    fn open_file(&self, name: &str) -> io::Result<Unshared<OwnedFd>> {
+        Unshared::open(|| Ok(rustix::fs::openat(self, name, PLAIN, Mode::empty())?))
+    }
+
+    /// Also removes the files of dead clients.
+    pub(super) fn living(&self) -> io::Result<BTreeSet<u32>> {
+        let mut living = BTreeSet::new();
+        for name in self.names()? {
+            let Some(client) = client_of(&name) else { continue };
+            let file = match self.open_file(&name) {
+                // A client opens its file to everyone before it locks it.
+                Err(error) if is_gone(&error) || error.kind() == io::ErrorKind::PermissionDenied => continue,
+                opened => opened?,
+            };
+            if !try_lock(&*file, FlockOperation::NonBlockingLockShared)? {
+                living.insert(client);
+            } else if rustix::fs::fstat(&*file)?.st_size == 0 {
+                self.remove(&name);
+            }
+        }
+        Ok(living)
+    }
+
+    /// A file that stays does no harm, and the next owner tries again.
+    pub(super) fn remove(&self, name: &str) {
+        let _ = rustix::fs::unlinkat(self, name, AtFlags::empty());
+    }
+}
+
+/// The locked file of a living client.
+#[derive(Debug)]
+pub(super) struct Enrolment {
+    folder: Folder,
+    name: String,
+    file: Unshared<OwnedFd>,
+}
+
+impl Enrolment {
+    pub(super) fn is_in_place(&self) -> bool {
+        rustix::fs::fstat(&*self.file).is_ok_and(|status| status.st_nlink > 0)
+    }
+
+    pub(super) fn withdraw(self) {
+        self.folder.remove(&self.name);
+    }
+}
+
+fn client_of(name: &str) -> Option<u32> {
+    let digits = name.strip_prefix(CLIENT_PREFIX).filter(|digits| digits.len() == 8)?;
+    u32::from_str_radix(digits, 16).ok()
+}
+
+fn is_gone(error: &io::Error) -> bool {
+    matches!(Errno::from_io_error(error), Some(Errno::NOENT | Errno::LOOP))
+}
+
+fn try_lock(file: impl AsFd, operation: FlockOperation) -> io::Result<bool> {
+    match rustix::io::retry_on_intr(|| rustix::fs::flock(&file, operation)) {
+        Ok(()) => Ok(true),
+        Err(Errno::WOULDBLOCK) => Ok(false),
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn manifest_if_writable(log: BorrowedFd<'_>) -> io::Result<Option<Stat>> {
+    match rustix::fs::openat(log, "MANIFEST", PLAIN | OFlags::RDWR, Mode::empty()) {
+        Err(Errno::NOENT) => Ok(None),
+        opened => Ok(Some(rustix::fs::fstat(opened?)?)),
+    }
+}
+
+#[allow(clippy::useless_conversion, reason = "the type differs by system")]
+fn permissions_of(status: &Stat) -> Permissions {
+    Permissions::of_files(status.st_mode.into())
+}

@@ -1,0 +1,45 @@
+//! The right to end a running job.
+//!
+//! Invariant: a claim that is dropped gives its job back, and never waits for that. It can happen in a task.
+
+use std::sync::Arc;
+
+use super::request::{Held, Return, Taken};
+use crate::disk::Origin;
+
+/// Whoever has handed out a job.
+pub(super) trait Lender: Send + Sync {
+    fn take_back(self: Arc<Self>, held: Held, how: Return);
+
+    /// The attempt has ended.
+    fn forget(&self, _held: Held) {}
+}
+
+pub(super) struct Claim {
+    lender: Arc<dyn Lender>,
+    pub(super) origin: Origin,
+    pub(super) taken: Taken,
+    /// `None` when the job has been acknowledged or given back.
+    pub(super) on_drop: Option<Return>,
+}
+
+impl Claim {
+    pub(super) fn of_each(jobs: Vec<Taken>, lender: Arc<dyn Lender>) -> Vec<Claim> {
+        let origin = Origin::here();
+        let claim = |taken| Claim { lender: lender.clone(), origin, taken, on_drop: Some(Return::Unseen) };
+        jobs.into_iter().map(claim).collect()
+    }
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        // The job belongs to the parent process.
+        if !self.origin.is_here() {
+            return std::mem::forget(self.lender.clone());
+        }
+        match self.on_drop.take() {
+            Some(how) => self.lender.clone().take_back(self.taken.held(), how),
+            None => self.lender.forget(self.taken.held()),
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! What `log-repair queue` needs: a list that takes no lock, and an opening that decides nothing.
+//!
+//! Invariant: neither creates or repairs a queue, changes its settings or its size, or sets a job aside.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::Queue;
+use super::open::stored_settings;
+use super::options::QueueOptions;
+use super::pages::Cursor;
+use super::settings::WhenFull;
+use super::stored::list::{self, JobInfo, JobState, PAGE_JOBS, Query};
+use super::stored::recognise::read_if_queue;
+use super::stored::replay::replay;
+use super::stored::state::State;
+use crate::disk::Disk;
+use crate::error::{Error, Result};
+use crate::log::Log;
+use crate::options::Options;
+
+/// The durable jobs of a queue at one moment.
+struct View {
+    log: Log,
+    state: State,
+}
+
+/// Returns the view, and what `read` has found in it.
+fn look<T>(disk: &Arc<dyn Disk>, directory: &Path, read: impl Fn(&View) -> Result<T>) -> Result<(View, T)> {
+    let found = read_if_queue(disk.clone(), directory, |log| {
+        let mut view = View { log: log.clone(), state: replay(log)?.state };
+        view.state.end_delays(disk.now_millis());
+        read(&view).map(|found| (view, found))
+    });
+    if let Some(found) = found? {
+        return Ok(found);
+    }
+    // A missing log or right has a better error.
+    Options::new().disk(disk.clone()).open_read_only(directory)?;
+    let why = "its log has no records of a queue. Check the path".to_string();
+    Err(Error::NotAQueue { directory: directory.to_path_buf(), why })
+}
+
+/// The jobs of a queue that another process may have open, by their ids.
+pub struct OutsideJobs {
+    disk: Arc<dyn Disk>,
+    directory: PathBuf,
+    view: Option<View>,
+    cursor: Cursor,
+}
+
+impl OutsideJobs {
+    /// Begins at `from_id`. Without a state, it lists all jobs.
+    pub fn new(disk: Arc<dyn Disk>, directory: &Path, state: Option<JobState>, from_id: u64) -> OutsideJobs {
+        let cursor = Cursor::new(Query { state, from_id, most_jobs: PAGE_JOBS });
+        OutsideJobs { disk, directory: directory.to_path_buf(), view: None, cursor }
+    }
+
+    /// Returns the job with this id, whatever its state.
+    ///
+    /// # Errors
+    /// Those of [`Options::open_read_only`], and [`Error::NotAQueue`].
+    pub fn get(&mut self, id: u64) -> Result<Option<JobInfo>> {
+        let query = Query { state: None, from_id: id, most_jobs: 1 };
+        Ok(page(&self.disk, &self.directory, &mut self.view, query)?.pop().filter(|job| job.id == id))
+    }
+}
+
+fn page(
+    disk: &Arc<dyn Disk>,
+    directory: &Path,
+    view: &mut Option<View>,
+    query: Query,
+) -> Result<Vec<JobInfo>> {
+    let read = |view: &View| {
+        let front = view.log.offsets().start;
+        let jobs = list::page(&view.log, &view.state, query)?.jobs;
+        match view.log.offsets() {
+            offsets if offsets.start > front => Err(Error::OutOfRange { offset: front, offsets }),
+            _ => Ok(jobs),
+        }
+    };
+    match view.as_ref().map(read) {
+        // The writer has deleted a segment meanwhile, and may have moved its jobs.
+        None | Some(Err(Error::OutOfRange { .. })) => {}
+        Some(jobs) => return jobs,
+    }
+    let (new, jobs) = look(disk, directory, read)?;
+    *view = Some(new);
+    Ok(jobs)
+}
+
+impl Iterator for OutsideJobs {
+    type Item = Result<JobInfo>;
+
+    fn next(&mut self) -> Option<Result<JobInfo>> {
+        self.cursor.next(|query| page(&self.disk, &self.directory, &mut self.view, query))
+    }
+}
+
+/// Opens an existing queue as its program last did: shared or not, and with the same size.
+///
+/// # Errors
+/// Those of [`QueueOptions::open`], and [`Error::NoLog`] and [`Error::Damaged`].
+pub fn open_for_operator(disk: Arc<dyn Disk>, directory: &Path) -> Result<Queue> {
+    let (_, max_bytes) = look(&disk, directory, |view| Ok(view.state.totals.max_bytes))?;
+    let is_shared = stored_settings(&disk, directory)?.is_some_and(|stored| stored.max_bytes() == max_bytes);
+    let mut options = QueueOptions::new().disk(disk).shared(is_shared);
+    options.log.creates = false;
+    options.is_operator = true;
+    // It is 0 if damage has hidden all checkpoints.
+    if !is_shared && max_bytes > 0 {
+        options = options.max_bytes(max_bytes, WhenFull::Refuse);
+    }
+    options.open(directory)
+}

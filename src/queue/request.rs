@@ -1,0 +1,174 @@
+//! What a handle asks of a queue's writer, and what it gets back. The writer can be in another process.
+//!
+//! Invariant: a request about a running job names its [`Holder`]. So a late or repeated one never disturbs
+//! the next attempt.
+
+use std::path::Path;
+use std::time::Duration;
+
+use super::stored::list::{JobInfo, Query};
+use super::stored::read::StoredJob;
+use super::stored::record;
+use super::stored::stats::QueueStats;
+use super::stored::status::Holder;
+use crate::error::Error;
+
+/// The records of one [`Change`] are atomic, so they must fit into one step of the smallest reserve.
+pub(super) const IDS_IN_A_CHANGE: usize = 64;
+const LONGEST_REASON: usize = 1000;
+
+pub(super) const AT_MAX_BYTES: &str =
+    "it has reached max_bytes, so nothing was pushed. Finish jobs, discard failed ones, or raise the size";
+pub(super) const TOO_MANY_FAILED: &str =
+    "it has 100,000 failed jobs. Retry or discard them, and then take again";
+pub(super) const TOO_MANY_DELAYED: &str = "95,000 jobs are delayed, running or failed, so it takes no delayed \
+                                           push. Push without a delay, or cancel some of those";
+
+pub(super) fn full(directory: &Path, why: &'static str) -> Error {
+    Error::QueueFull { directory: directory.to_path_buf(), why }
+}
+
+/// `Job` is a slice or a copy of the caller's bytes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Push<Job> {
+    pub(super) jobs: Vec<Job>,
+    pub(super) delay: Duration,
+}
+
+impl<Job: AsRef<[u8]>> Push<Job> {
+    pub(super) fn of(jobs: impl IntoIterator<Item = Job>) -> Push<Job> {
+        Push { jobs: jobs.into_iter().collect(), delay: Duration::ZERO }
+    }
+
+    pub(super) fn slices(&self) -> Push<&[u8]> {
+        Push { jobs: self.jobs.iter().map(AsRef::as_ref).collect(), delay: self.delay }
+    }
+
+    pub(super) fn copies(&self) -> Push<Vec<u8>> {
+        Push { jobs: self.jobs.iter().map(|job| job.as_ref().to_vec()).collect(), delay: self.delay }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Take {
+    pub(super) most_jobs: u64,
+    /// The first job comes whatever its size.
+    pub(super) most_bytes: u64,
+    pub(super) is_borrowed: bool,
+}
+
+impl Take {
+    pub(super) const ONE: Take = Take { most_jobs: 1, most_bytes: u64::MAX, is_borrowed: false };
+
+    pub(super) fn counted(most_jobs: usize, most_bytes: usize) -> Take {
+        Take { most_jobs: most_jobs as u64, most_bytes: most_bytes as u64, is_borrowed: false }
+    }
+
+    pub(super) fn borrowed(most_jobs: usize, most_bytes: usize) -> Take {
+        Take { is_borrowed: true, ..Take::counted(most_jobs, most_bytes) }
+    }
+}
+
+/// A job that was handed out.
+#[derive(Debug)]
+pub(super) struct Taken {
+    pub(super) id: u64,
+    pub(super) attempts: u32,
+    pub(super) holder: Holder,
+    pub(super) bytes: Bytes,
+}
+
+#[derive(Debug)]
+pub(super) enum Bytes {
+    Stored(StoredJob),
+    Received(Vec<u8>),
+}
+
+impl Taken {
+    pub(super) fn payload(&self) -> &[u8] {
+        match &self.bytes {
+            Bytes::Stored(job) => job.payload(),
+            Bytes::Received(bytes) => bytes,
+        }
+    }
+
+    pub(super) fn held(&self) -> Held {
+        let stored_bytes = record::stored_bytes(self.payload().len()).try_into().unwrap_or(u32::MAX);
+        Held { id: self.id, holder: self.holder, stored_bytes }
+    }
+}
+
+/// Names one attempt of a job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Held {
+    pub(super) id: u64,
+    pub(super) holder: Holder,
+    pub(super) stored_bytes: u32,
+}
+
+/// What a client tells a new owner of a job that it has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Restated {
+    pub(super) held: Held,
+    pub(super) attempts: u32,
+    /// Since the job was taken or extended.
+    pub(super) age_millis: u64,
+}
+
+/// A worker's text, of a bounded length. It is empty if the worker gave none.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Reason(String);
+
+impl Reason {
+    pub(super) fn new(text: &str) -> Reason {
+        let start = (0..=text.len().min(LONGEST_REASON)).rev().find_map(|end| text.get(..end));
+        Reason(start.unwrap_or_default().to_string())
+    }
+
+    pub(super) fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+/// How a worker gives a job back.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Return {
+    /// No worker has seen it, so the attempt does not count.
+    Unseen,
+    Failed(Reason),
+    After(Duration),
+    SetAside(Reason),
+}
+
+/// A change to jobs that no worker has. Its result is the number of jobs that it has changed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Change {
+    RetryFailed(Vec<u64>),
+    DiscardFailed(Vec<u64>),
+    Cancel(Vec<u64>),
+    /// Cancels some of the jobs below this id, unless there is none.
+    ClearBelow(u64),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Request {
+    Ack(Vec<Held>),
+    GiveBack(Held, Return),
+    Extend(Held),
+    Change(Change),
+    /// Makes earlier changes durable.
+    Sync,
+    List(Query),
+    Stats,
+    NextId,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Reply {
+    Done,
+    /// The caller no longer has the job with this id. Its other jobs are done.
+    Late(u64),
+    Number(u64),
+    Jobs(Vec<JobInfo>),
+    Stats(QueueStats),
+}

@@ -1,0 +1,182 @@
+//! Lists the jobs of a queue without taking them.
+//!
+//! Invariant: a page has a bounded size, whatever the backlog.
+#![expect(clippy::disallowed_types, reason = "this converts stored times, and reads no clock")]
+
+use std::time::{Duration, SystemTime};
+
+use super::read::{self, RunReader, StoredJob};
+use super::state::State;
+use super::status::{Cause, Stage, Status};
+use crate::error::Result;
+use crate::log::Log;
+
+pub(crate) const PAGE_JOBS: u32 = 1000;
+const PAGE_BYTES: usize = 1 << 20;
+
+/// What a job is doing. See [`Queue::jobs`](crate::Queue::jobs).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum JobState {
+    /// A worker can take it now.
+    Waiting,
+    /// It waits for the end of a delay or a backoff.
+    Delayed,
+    /// A worker has it.
+    Running,
+    /// It is set aside.
+    Failed,
+}
+
+impl JobState {
+    pub(crate) const ALL: [JobState; 4] =
+        [JobState::Waiting, JobState::Delayed, JobState::Running, JobState::Failed];
+
+    fn of(status: &Status) -> JobState {
+        match status.stage {
+            Stage::Waiting => JobState::Waiting,
+            Stage::Delayed(_) => JobState::Delayed,
+            Stage::Running(_) => JobState::Running,
+            Stage::Failed => JobState::Failed,
+        }
+    }
+}
+
+/// A job as [`Queue::jobs`](crate::Queue::jobs) shows it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct JobInfo {
+    /// See [`Job::id`](crate::Job::id).
+    pub id: u64,
+    /// What it is doing.
+    pub state: JobState,
+    /// How often it was handed out.
+    pub attempts: u32,
+    /// The bytes that were pushed.
+    pub bytes: Vec<u8>,
+    /// When it was pushed.
+    pub pushed_at: SystemTime,
+    /// When its delay ends.
+    pub due_at: Option<SystemTime>,
+    /// When its last attempt has failed, in whole seconds. `None` while it runs.
+    pub failed_at: Option<SystemTime>,
+    /// Why its last attempt has failed. `None` if the worker gave no reason, or the queue had no room for it.
+    pub reason: Option<String>,
+}
+
+/// A job that was set aside. See [`Queue::failed`](crate::Queue::failed).
+#[derive(Debug, Clone, Eq)]
+#[non_exhaustive]
+pub struct FailedJob {
+    /// See [`Job::id`](crate::Job::id).
+    pub id: u64,
+    /// How often the job was handed out.
+    pub attempts: u32,
+    /// The bytes that were pushed.
+    pub bytes: Vec<u8>,
+    /// See [`JobInfo::failed_at`]. Comparisons ignore it.
+    pub failed_at: Option<SystemTime>,
+    /// See [`JobInfo::reason`]. Comparisons ignore it.
+    pub reason: Option<String>,
+}
+
+impl FailedJob {
+    pub(crate) fn of(job: JobInfo) -> FailedJob {
+        let JobInfo { id, attempts, bytes, failed_at, reason, .. } = job;
+        FailedJob { id, attempts, bytes, failed_at, reason }
+    }
+}
+
+impl PartialEq for FailedJob {
+    fn eq(&self, other: &FailedJob) -> bool {
+        self.id == other.id && self.attempts == other.attempts && self.bytes == other.bytes
+    }
+}
+
+/// Which jobs a page has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Query {
+    pub(crate) state: Option<JobState>,
+    pub(crate) from_id: u64,
+    pub(crate) most_jobs: u32,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Page {
+    /// By their ids. It is empty after the last page.
+    pub(crate) jobs: Vec<JobInfo>,
+    /// The tracked jobs that were left out, because they are damaged.
+    pub(crate) unreadable: Vec<u64>,
+    bytes: usize,
+}
+
+impl Page {
+    fn has_room(&self, query: &Query) -> bool {
+        self.jobs.len() < query.most_jobs.min(PAGE_JOBS) as usize && self.bytes < PAGE_BYTES
+    }
+
+    fn add(&mut self, job: JobInfo) {
+        self.bytes += job.bytes.len();
+        self.jobs.push(job);
+    }
+}
+
+pub(crate) fn page(log: &Log, state: &State, query: Query) -> Result<Page> {
+    let is_wanted = |status: &Status| query.state.is_none_or(|wanted| wanted == JobState::of(status));
+    let mut tracked = state.tracked_from(query.from_id).filter(|job| is_wanted(&job.status)).peekable();
+    let mut runs = state.backlog.runs_from(query.from_id).take_while(|_| is_wanted(&Status::NEW)).peekable();
+    let mut page = Page::default();
+    while page.has_room(&query) {
+        let next_tracked = tracked.peek().map_or(u64::MAX, |job| job.id);
+        if let Some(run) = runs.next_if(|run| run.ids.start < next_tracked) {
+            let mut reader = RunReader::from_id(log, run, query.from_id);
+            while page.has_room(&query)
+                && let Some(job) = reader.next()?
+            {
+                page.add(describe(&job, &Status::NEW, None));
+            }
+            continue;
+        }
+        let Some(next) = tracked.next() else { break };
+        let text = state.reasons.of(next.id).map(|at| read::reason(log, &at)).transpose()?;
+        match read::tracked_job(log, next)? {
+            Some(job) => page.add(describe(&job, &next.status, text.flatten())),
+            None => page.unreadable.push(next.id),
+        }
+    }
+    Ok(page)
+}
+
+fn describe(job: &StoredJob, status: &Status, text: Option<String>) -> JobInfo {
+    let failure = status.failure.filter(|_| status.holder().is_none());
+    let reason = failure.and_then(|failure| match failure.cause {
+        Cause::Worker => text,
+        Cause::Crash => Some("its process crashed, or closed the queue, while the job was running".into()),
+        Cause::TimeLimit => Some("it exceeded its time limit".into()),
+    });
+    let due_at = match status.stage {
+        Stage::Delayed(delay) => Some(time_of(delay.end_millis())),
+        _ => None,
+    };
+    JobInfo {
+        id: job.header.id,
+        state: JobState::of(status),
+        attempts: status.attempts,
+        bytes: job.payload().to_vec(),
+        pushed_at: time_of(job.header.pushed_millis),
+        due_at,
+        failed_at: failure.map(|failure| time_of(u64::from(failure.seconds) * 1000)),
+        reason,
+    }
+}
+
+pub(crate) fn time_of(millis: u64) -> SystemTime {
+    // Each system, and Python, can show the times up to this one.
+    const YEAR_9999: u64 = 253_370_764_800_000;
+    SystemTime::UNIX_EPOCH + Duration::from_millis(millis.min(YEAR_9999))
+}
+
+pub(crate) fn millis_of(time: SystemTime) -> u64 {
+    let since = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    since.as_millis().try_into().unwrap_or(u64::MAX)
+}

@@ -1,0 +1,168 @@
+//! What a queue knows of one job beside its bytes, and how that fits into a header. All functions are pure.
+//!
+//! Invariant: without a backoff, a time limit or sharing, a status has a variant from 0 to 3. Release 0.1.5
+//! reads those rightly.
+
+/// A longer delay does not fit into a record.
+pub(crate) const LONGEST_DELAY_MILLIS: u32 = 30 * 24 * 60 * 60 * 1000;
+pub(crate) const MOST_CRASHES: u8 = 7;
+
+const STAGE_BITS: u8 = 0b11;
+/// A running job is borrowed. A delayed job has exceeded its time limit.
+const FLAG: u8 = 0b100;
+const CRASHES_SHIFT: u8 = 3;
+
+/// The time in which a job must not be handed out. It has a start, which shows a clock that has gone back.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Delay {
+    start_seconds: u32,
+    millis: u32,
+}
+
+impl Delay {
+    pub(crate) fn new(clock_millis: u64, length_millis: u128) -> Delay {
+        let millis = u32::try_from(length_millis).unwrap_or(u32::MAX);
+        Delay {
+            start_seconds: seconds(clock_millis),
+            millis: millis.min(LONGEST_DELAY_MILLIS) + (clock_millis % 1000) as u32,
+        }
+    }
+
+    pub(crate) fn begun_again(self, clock_millis: u64) -> Delay {
+        Delay::new(clock_millis, self.millis.into())
+    }
+
+    pub(crate) fn start_millis(self) -> u64 {
+        u64::from(self.start_seconds) * 1000
+    }
+
+    pub(crate) fn end_millis(self) -> u64 {
+        self.start_millis() + u64::from(self.millis)
+    }
+}
+
+fn seconds(clock_millis: u64) -> u32 {
+    u32::try_from(clock_millis / 1000).unwrap_or(u32::MAX)
+}
+
+/// The call that has taken a job. A late worker has another holder than the one who replaces it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Holder {
+    /// [`Holder::UNSHARED`], or a client of a shared queue.
+    pub(crate) client: u32,
+    pub(crate) take: u32,
+    pub(crate) is_borrowed: bool,
+}
+
+impl Holder {
+    pub(crate) const UNSHARED: u32 = 0;
+
+    /// Without sharing, a borrowed job is waiting again after any crash. So no record says that it runs.
+    pub(crate) fn needs_record(self) -> bool {
+        !self.is_borrowed || self.client != Holder::UNSHARED
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Stage {
+    Waiting,
+    Running(Holder),
+    Delayed(Delay),
+    Failed,
+}
+
+/// What has ended an attempt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Cause {
+    Worker = 1,
+    Crash = 2,
+    TimeLimit = 3,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Failure {
+    pub(crate) cause: Cause,
+    /// Since 1970.
+    pub(crate) seconds: u32,
+}
+
+impl Failure {
+    pub(crate) fn new(cause: Cause, clock_millis: u64) -> Failure {
+        Failure { cause, seconds: seconds(clock_millis) }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Status {
+    /// How often the job was handed out.
+    pub(crate) attempts: u32,
+    pub(crate) stage: Stage,
+    /// How many of the last attempts have ended with their process. Only a queue with a backoff counts them.
+    pub(crate) crashes: u8,
+    /// How the last attempt has ended. The record of a running job has no room for it.
+    pub(crate) failure: Option<Failure>,
+}
+
+impl Status {
+    pub(crate) const NEW: Status = Status { attempts: 0, stage: Stage::Waiting, crashes: 0, failure: None };
+
+    pub(crate) fn holder(&self) -> Option<Holder> {
+        match self.stage {
+            Stage::Running(holder) => Some(holder),
+            _ => None,
+        }
+    }
+
+    /// Whether the job may have killed its process.
+    pub(crate) fn is_suspect(&self) -> bool {
+        self.crashes > 0
+    }
+
+    pub(crate) fn needs_version_4(&self) -> bool {
+        self.encode().0 > STAGE_BITS
+    }
+
+    /// Returns the variant and the last word of a header.
+    pub(super) fn encode(&self) -> (u8, u64) {
+        let failure = self.failure.map_or(0, |failure| word(failure.seconds, failure.cause as u32));
+        let is_late = self.failure.is_some_and(|failure| failure.cause == Cause::TimeLimit);
+        let (stage, has_flag, detail) = match self.stage {
+            Stage::Running(holder) if holder.needs_record() => {
+                (1, holder.is_borrowed, word(holder.take, holder.client))
+            }
+            Stage::Waiting | Stage::Running(_) => (0, false, failure),
+            Stage::Delayed(delay) => (2, is_late, word(delay.start_seconds, delay.millis)),
+            Stage::Failed => (3, false, failure),
+        };
+        let flag = if has_flag { FLAG } else { 0 };
+        (stage | flag | self.crashes << CRASHES_SHIFT, detail)
+    }
+
+    pub(super) fn decode(variant: u8, attempts: u32, detail: u64) -> Option<Status> {
+        let low = (detail & 0xFFFF_FFFF) as u32;
+        let high = (detail >> 32) as u32;
+        let has_flag = variant & FLAG != 0;
+        let crashes = Some(variant >> CRASHES_SHIFT).filter(|crashes| *crashes <= MOST_CRASHES)?;
+        let stage = match (variant & STAGE_BITS, has_flag) {
+            (0, false) => Stage::Waiting,
+            (1, _) => Stage::Running(Holder { client: high, take: low, is_borrowed: has_flag }),
+            (2, _) => Stage::Delayed(Delay { start_seconds: low, millis: high }),
+            (3, false) => Stage::Failed,
+            _ => return None,
+        };
+        let cause = match stage {
+            Stage::Running(_) => None,
+            Stage::Delayed(_) if has_flag => Some(Cause::TimeLimit),
+            Stage::Delayed(_) if crashes > 0 => Some(Cause::Crash),
+            Stage::Delayed(_) => (attempts > 0).then_some(Cause::Worker),
+            Stage::Waiting | Stage::Failed => {
+                [Cause::Worker, Cause::Crash, Cause::TimeLimit].into_iter().find(|it| *it as u32 == high)
+            }
+        };
+        Some(Status { attempts, stage, crashes, failure: cause.map(|cause| Failure { cause, seconds: low }) })
+    }
+}
+
+fn word(low: u32, high: u32) -> u64 {
+    u64::from(low) | u64::from(high) << 32
+}

@@ -1,0 +1,183 @@
+//! Ends attempts: by an acknowledgement, by a failure, or by the time limit.
+//!
+//! Invariant: only the holder of an attempt can end or extend it.
+
+use std::time::Duration;
+
+use super::Writer;
+use super::events::unless_no_space;
+use super::failure::{Circumstances, Ending, status_after};
+use super::plan::Load;
+use super::warnings::report;
+use crate::error::Result;
+use crate::log::Ticket;
+use crate::queue::request::{Held, Reply, Return};
+use crate::queue::stored::record::{self, Event, Outcome, Tracked};
+use crate::queue::stored::status::{Holder, Stage};
+use crate::support::mutant::{self, Mutant};
+
+/// What has become of an attempt.
+enum Attempt {
+    Running,
+    /// The job is in the queue, but its holder has lost it.
+    Replaced,
+    /// Another worker has finished the job, or an earlier try of this call, or damage has cost it.
+    Gone,
+}
+
+impl Writer {
+    fn attempt(&self, held: &Held) -> Attempt {
+        match self.state.tracked(held.id).map(|job| job.status.holder()) {
+            Some(Some(_)) if mutant::on(Mutant::QueueLateWorkerHeard) => Attempt::Running,
+            Some(holder) if holder == Some(held.holder) => Attempt::Running,
+            None if self.state.backlog.run_with(held.id).is_none() => Attempt::Gone,
+            _ => Attempt::Replaced,
+        }
+    }
+
+    fn has_time_limit(&self, holder: Holder) -> bool {
+        !holder.is_borrowed && self.settings.time_limit_millis().is_some()
+    }
+
+    /// `is_repeat` says that an earlier owner may have got this call.
+    pub(super) fn ack(&mut self, jobs: &[Held], is_repeat: bool) -> Result<(Reply, Option<Ticket>)> {
+        let mut reply = Reply::Done;
+        let mut ticket = None;
+        for part in jobs.chunks(self.records_in_a_step().try_into().unwrap_or(usize::MAX)) {
+            self.keep_reserve();
+            let mut ends = Vec::new();
+            for held in part {
+                match self.attempt(held) {
+                    Attempt::Running => add_end(&mut ends, held.id, held.stored_bytes.into()),
+                    Attempt::Gone if is_repeat || !self.has_time_limit(held.holder) => {}
+                    Attempt::Gone | Attempt::Replaced => reply = Reply::Late(held.id),
+                }
+            }
+            if !ends.is_empty() {
+                ticket = Some(self.append_essential(&ends)?);
+            }
+        }
+        Ok((reply, ticket))
+    }
+
+    pub(super) fn give_back(&mut self, held: &Held, how: &Return, is_repeat: bool) -> Result<Reply> {
+        if !matches!(self.attempt(held), Attempt::Running) {
+            let is_late = !is_repeat && self.has_time_limit(held.holder);
+            return Ok(if is_late { Reply::Late(held.id) } else { Reply::Done });
+        }
+        let (ending, text) = match how {
+            Return::Unseen => (Ending::Unseen, ""),
+            Return::After(pause) => (Ending::After(*pause), ""),
+            Return::Failed(_) if held.holder.is_borrowed => (Ending::Failed, ""),
+            Return::Failed(reason) => (Ending::Failed, reason.as_str()),
+            Return::SetAside(reason) => (Ending::SetAside, reason.as_str()),
+        };
+        self.end_attempt(held.id, ending)?;
+        if !text.is_empty() {
+            self.store_reason(held.id, text).map(Some).or_else(unless_no_space)?;
+        }
+        Ok(Reply::Done)
+    }
+
+    /// No pass wins back the space of a text. So it is admitted as a push is, or left out.
+    fn store_reason(&mut self, id: u64, text: &str) -> Result<()> {
+        let Some(job) = self.state.tracked(id) else { return Ok(()) };
+        self.state.reasons.remove(&(id..id + 1));
+        if self.admit(Load { bytes: record::stored_bytes(text.len()), ..Load::default() })? {
+            self.raise_version()?;
+            self.append(&[Event::Reason { id, attempts: job.status.attempts, text }]).map(drop)?;
+        }
+        Ok(())
+    }
+
+    /// Takes a job back from its worker. That holds even after an error, but then only in memory.
+    fn end_attempt(&mut self, id: u64, ending: Ending) -> Result<()> {
+        self.keep_reserve();
+        let Some(job) = self.state.tracked(id) else { return Ok(()) };
+        let Some(holder) = job.status.holder() else { return Ok(()) };
+        let returned = self.take_back(job, ending);
+        if !holder.needs_record() && returned.status.stage == Stage::Waiting {
+            return Ok(());
+        }
+        self.append_essential(&[Event::Status(returned)]).map(drop)
+    }
+
+    /// For an end that no caller waits for.
+    pub(super) fn end_attempt_or_warn(&mut self, id: u64, ending: Ending) {
+        if let Err(error) = self.end_attempt(id, ending) {
+            self.failed_upkeep("storing that a job is back in the queue", &error);
+        }
+    }
+
+    /// Changes only the memory.
+    pub(super) fn take_back(&mut self, job: Tracked, ending: Ending) -> Tracked {
+        let random = self.settings.backoff().map_or(0, |_| self.log.outer_disk().random());
+        let circumstances = Circumstances {
+            settings: self.settings,
+            clock_millis: self.now_millis(),
+            jitter: (random & 0xFF) as u8,
+            spares_jobs: self.spares_jobs,
+        };
+        let returned = Tracked { status: status_after(job.status, ending, &circumstances), ..job };
+        if returned.status.stage == Stage::Failed && ending != Ending::SetAside {
+            report!(self, warn, id = job.id, attempts = job.status.attempts;
+                "a job has used up its attempts, and is set aside. The queue's method failed() lists such jobs");
+        }
+        self.state.track(returned);
+        self.timers.stop(job.id);
+        self.wakes.takers = true;
+        self.wakes.pushers = true;
+        returned
+    }
+
+    pub(super) fn extend(&mut self, held: &Held) -> Reply {
+        if !matches!(self.attempt(held), Attempt::Running) {
+            return Reply::Late(held.id);
+        }
+        self.start_timer(held.id, held.holder, 0);
+        Reply::Done
+    }
+
+    pub(super) fn start_timer(&mut self, id: u64, holder: Holder, age_millis: u64) {
+        if self.has_time_limit(holder) {
+            // A take that sleeps must now watch this time.
+            self.wakes.takers |= self.timers.is_empty();
+            self.timers.start(id, self.log.outer_disk().steady_millis(), age_millis);
+        }
+    }
+
+    /// The job whose time limit ends first, and the time that it has left.
+    fn next_to_expire(&self) -> Option<(u64, Duration)> {
+        let limit = self.settings.time_limit_millis()?;
+        let (id, age) = self.timers.oldest(self.log.outer_disk().steady_millis())?;
+        Some((id, Duration::from_millis(limit.saturating_sub(age))))
+    }
+
+    pub(in crate::queue) fn time_to_next_expiry(&self) -> Duration {
+        self.next_to_expire().map_or(Duration::MAX, |(_, left)| left)
+    }
+
+    pub(in crate::queue) fn end_late_attempts(&mut self) {
+        while let Some((id, Duration::ZERO)) = self.next_to_expire() {
+            self.timers.stop(id);
+            self.end_attempt_or_warn(id, Ending::TimeLimit);
+        }
+    }
+
+    /// Ends the attempts and the delays whose time is up.
+    pub(super) fn follow_clock(&mut self) {
+        self.end_late_attempts();
+        self.wakes.takers |= self.state.end_delays(self.now_millis());
+    }
+}
+
+/// Jobs with consecutive ids share a record.
+pub(super) fn add_end(ends: &mut Vec<Event<'_>>, id: u64, bytes: u64) {
+    match ends.last_mut() {
+        Some(Event::End { ids, job_bytes, .. }) if ids.end == id => {
+            ids.end += 1;
+            *job_bytes += bytes;
+        }
+        _ => ends.push(Event::End { ids: id..id + 1, outcome: Outcome::Finished, job_bytes: bytes }),
+    }
+}

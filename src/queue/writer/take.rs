@@ -1,0 +1,160 @@
+//! Hands out jobs, oldest first.
+//!
+//! Invariant: keeping the reserve can move jobs. So it never happens between reading a job and noting its
+//! offset.
+
+use std::time::Duration;
+
+use super::Writer;
+use crate::error::Result;
+use crate::queue::request::{Bytes, TOO_MANY_FAILED, Take, Taken, full};
+use crate::queue::settings::MOST_TRACKED;
+use crate::queue::stored::read::{RunReader, StoredJob};
+use crate::queue::stored::record::{Event, Outcome, Tracked};
+use crate::queue::stored::state::Location;
+use crate::queue::stored::status::{Holder, Stage, Status};
+use crate::sharing::Needs;
+use crate::support::mutant::{self, Mutant};
+
+/// A batch is in memory, and can travel in one frame.
+const MOST_BATCH_BYTES: u64 = 64 << 20;
+
+/// The jobs of one take.
+pub(in crate::queue) struct Batch {
+    pub(in crate::queue) jobs: Vec<Taken>,
+    pub(in crate::queue) needs: Needs,
+}
+
+/// How much of a take is used.
+struct Room {
+    take: Take,
+    jobs: u64,
+    bytes: u64,
+    is_full: bool,
+}
+
+impl Room {
+    /// Counts `job`, and returns whether it belongs to the batch.
+    fn admit(&mut self, job: &StoredJob) -> bool {
+        self.jobs += 1;
+        self.bytes += job.payload().len() as u64;
+        let fits = self.bytes <= self.take.most_bytes.min(MOST_BATCH_BYTES);
+        self.is_full = !fits || self.jobs >= self.take.most_jobs;
+        fits || self.jobs == 1
+    }
+}
+
+impl Writer {
+    /// Hands out the oldest jobs that can run, and appends their attempts.
+    pub(in crate::queue) fn take(&mut self, take: Take, holder: Holder) -> Result<Batch> {
+        self.follow_clock();
+        let mut batch = Batch { jobs: Vec::new(), needs: Needs::Nothing };
+        match self.fill(&mut batch, take, holder) {
+            Err(error) if batch.jobs.is_empty() => return Err(error),
+            // The jobs so far are running, so their worker must get them.
+            Err(error) => tracing::debug!(%error, "a batch ends early, and the next take reports why"),
+            Ok(()) if batch.jobs.is_empty() => self.warn_if_takes_stall(),
+            Ok(()) => {}
+        }
+        Ok(batch)
+    }
+
+    pub(in crate::queue) fn has_ready_suspects(&self) -> bool {
+        self.state.has_ready_suspects()
+    }
+
+    /// How long until a delay ends.
+    pub(in crate::queue) fn time_to_next_delay_end(&self) -> Duration {
+        let left = self.state.next_delay_end().map(|end| end.saturating_sub(self.now_millis()));
+        left.map_or(Duration::MAX, Duration::from_millis)
+    }
+
+    fn fill(&mut self, batch: &mut Batch, take: Take, holder: Holder) -> Result<()> {
+        let mut room = Room { take, jobs: 0, bytes: 0, is_full: false };
+        while !room.is_full && self.next_to_take(holder)?.is_some() {
+            self.keep_reserve();
+            let Some(next) = self.next_to_take(holder)? else { break };
+            let jobs = self.read_from(&next, &mut room)?;
+            self.begin_attempts(jobs, holder, batch)?;
+        }
+        Ok(())
+    }
+
+    fn next_to_take(&mut self, holder: Holder) -> Result<Option<Location>> {
+        if self.state.failed_jobs() >= MOST_TRACKED && self.state.backlog.jobs() > 0 {
+            let oldest = self.state.oldest_failed().filter(|_| self.settings.drops_oldest());
+            let oldest = oldest.ok_or_else(|| full(self.log.directory(), TOO_MANY_FAILED))?;
+            self.keep_reserve();
+            self.end_tracked(oldest.id, Outcome::Dropped)?;
+            self.warn_of_drops();
+        }
+        let isolates = self.settings.backoff().is_some() && !holder.is_borrowed;
+        let mut with_suspects = !isolates || !self.state.runs_suspect(holder.client);
+        if mutant::on(Mutant::QueueSuspectsTogether) {
+            with_suspects = true;
+        }
+        if self.state.tracked_jobs() < MOST_TRACKED {
+            return Ok(self.state.oldest_ready(with_suspects));
+        }
+        Ok(self.state.oldest_returned(with_suspects).map(Location::Tracked))
+    }
+
+    /// Reads the job at `next`. In a run, it also reads those that follow.
+    fn read_from(&mut self, next: &Location, room: &mut Room) -> Result<Vec<StoredJob>> {
+        let Location::Backlog(run) = next else {
+            return Ok(Vec::from_iter(self.read_or_give_up(next)?.filter(|job| room.admit(job))));
+        };
+        let most = self.records_in_a_step().min(MOST_TRACKED - self.state.tracked_jobs());
+        let mut reader = RunReader::new(&self.log, run);
+        let mut jobs = Vec::new();
+        let mut next = self.next_of(&mut reader, run.ids.clone())?;
+        while let Some(job) = next.filter(|job| room.admit(job)) {
+            let next_id = job.header.id + 1;
+            jobs.push(job);
+            if room.is_full || jobs.len() as u64 >= most {
+                break;
+            }
+            // After a gap, the next call counts the lost jobs.
+            next = reader.next()?.filter(|job| job.header.id == next_id);
+        }
+        Ok(jobs)
+    }
+
+    fn begin_attempts(&mut self, jobs: Vec<StoredJob>, holder: Holder, batch: &mut Batch) -> Result<()> {
+        let (Some(first), Some(last)) = (jobs.first(), jobs.last()) else { return Ok(()) };
+        // Several jobs are all from the backlog.
+        let before = self.state.tracked(first.header.id).map_or(Status::NEW, |job| job.status);
+        let attempts = before.attempts.saturating_add(u32::from(!holder.is_borrowed));
+        let status = Status { attempts, stage: Stage::Running(holder), ..before };
+        let running = jobs.iter().map(|job| Tracked { id: job.header.id, offset: job.offset(), status });
+        if holder.needs_record() {
+            let events: Vec<Event<'_>> = running.map(Event::Status).collect();
+            self.append_essential(&events).map(drop)?;
+        } else {
+            running.for_each(|job| self.state.track(job));
+        }
+        self.pass(last);
+        if batch.needs != Needs::Sync {
+            batch.needs = self.needs_of(last);
+        }
+        batch.jobs.reserve(jobs.len());
+        for job in jobs {
+            let id = job.header.id;
+            self.start_timer(id, holder, 0);
+            batch.jobs.push(Taken { id, attempts, holder, bytes: Bytes::Stored(job) });
+        }
+        Ok(())
+    }
+
+    fn needs_of(&self, job: &StoredJob) -> Needs {
+        // A power cut must not take back a job that a worker has seen, and give its id to another.
+        if job.offset() >= self.log.durable_end() && !mutant::on(Mutant::QueueTakenUnsynced) {
+            return Needs::Sync;
+        }
+        if mutant::on(Mutant::QueueAttemptUnwritten) {
+            return Needs::Nothing;
+        }
+        // The job may kill the process. Its attempt needs no sync for that, but must be in the file.
+        Needs::Write
+    }
+}

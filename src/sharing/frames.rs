@@ -1,0 +1,92 @@
+//! The frames between a client and the owner: a length, a kind, and fields. All functions are pure.
+//!
+//! Invariant: `Hello` and `Refusal` keep their form in every version, so two releases can always say why they
+//! cannot work together.
+
+use crate::format::fields::{Decoder, Encoder};
+
+pub(super) const VERSION: u32 = 1;
+const MAGIC: [u8; 8] = *b"STONESHR";
+/// Enough to name 100,000 running jobs.
+pub(super) const MOST_HELLO_BYTES: usize = 4 << 20;
+/// Enough for the largest batch of a log.
+pub(super) const MOST_FRAME_BYTES: usize = 513 << 20;
+/// A client can have this many unanswered calls that must take effect only once.
+pub(super) const SLOTS: u8 = 32;
+
+/// Each lone number is that of a call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Frame<'a> {
+    // From a client.
+    Hello { version: u32, role: &'a str, client: u32, greeting: &'a [u8] },
+    Call { number: u64, slot: u8, is_repeat: bool, may_wait: bool, body: &'a [u8] },
+    EndWait(u64),
+    // From the owner.
+    Welcome,
+    Refusal(&'a str),
+    Answer(u64, &'a [u8]),
+    Failure(u64, &'a [u8]),
+    Nothing(u64),
+    Waiting(u64),
+    Warning(&'a str),
+    Goodbye,
+}
+
+impl<'a> Frame<'a> {
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let mut out = Encoder(Vec::with_capacity(256));
+        out.u32(0);
+        match *self {
+            Frame::Hello { version, role, client, greeting } => {
+                out.u8(1).raw(&MAGIC).u32(version).text(role).u32(client).bytes(greeting)
+            }
+            Frame::Call { number, slot, is_repeat, may_wait, body } => {
+                out.u8(2).u64(number).u8(slot).flag(is_repeat).flag(may_wait).bytes(body)
+            }
+            Frame::EndWait(number) => out.u8(3).u64(number),
+            Frame::Welcome => out.u8(4),
+            Frame::Refusal(why) => out.u8(5).text(why),
+            Frame::Answer(number, body) => out.u8(6).u64(number).bytes(body),
+            Frame::Failure(number, error) => out.u8(7).u64(number).bytes(error),
+            Frame::Nothing(number) => out.u8(8).u64(number),
+            Frame::Waiting(number) => out.u8(9).u64(number),
+            Frame::Warning(text) => out.u8(10).text(text),
+            Frame::Goodbye => out.u8(11),
+        };
+        if let Some((length, rest)) = out.0.split_first_chunk_mut() {
+            *length = u32::try_from(rest.len()).unwrap_or(u32::MAX).to_le_bytes();
+        }
+        out.0
+    }
+
+    /// `bytes` are those after the length.
+    pub(super) fn decode(bytes: &'a [u8]) -> Option<Frame<'a>> {
+        let mut it = Decoder(bytes);
+        let frame = match it.u8()? {
+            1 if it.array()? == MAGIC => Frame::Hello {
+                version: it.u32()?,
+                role: it.text()?,
+                client: it.u32()?,
+                greeting: it.bytes()?,
+            },
+            2 => Frame::Call {
+                number: it.u64()?,
+                slot: it.u8().filter(|slot| *slot < SLOTS)?,
+                is_repeat: it.flag()?,
+                may_wait: it.flag()?,
+                body: it.bytes()?,
+            },
+            3 => Frame::EndWait(it.u64()?),
+            4 => Frame::Welcome,
+            5 => Frame::Refusal(it.text()?),
+            6 => Frame::Answer(it.u64()?, it.bytes()?),
+            7 => Frame::Failure(it.u64()?, it.bytes()?),
+            8 => Frame::Nothing(it.u64()?),
+            9 => Frame::Waiting(it.u64()?),
+            10 => Frame::Warning(it.text()?),
+            11 => Frame::Goodbye,
+            _ => return None,
+        };
+        it.0.is_empty().then_some(frame)
+    }
+}

@@ -1,0 +1,330 @@
+//! How the threads and tasks of a program make calls, and the background thread that gets the answers.
+//!
+//! Invariant: locks are taken in the order `node`, `life`, `calls`. Only the holder of `node` uses the disk, so
+//! a task never waits for it.
+
+use std::future::poll_fn;
+use std::io::ErrorKind;
+use std::path::Path;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use super::alone::Alone;
+use super::calls::{Call, Calls, Done};
+use super::errors;
+use super::node::{Node, TICK_MILLIS};
+use super::service::Role;
+use crate::disk::host::Host;
+use crate::disk::{Origin, retry_interrupted};
+use crate::engine::Waiter;
+use crate::error::{Error, Result};
+use crate::options::Options;
+use crate::support::sync::atomic::{AtomicBool, Ordering};
+use crate::support::sync::thread::{self, Thread, ThreadId};
+use crate::support::sync::{Mutex, lock};
+
+/// How a call waits. So one `async fn` is both forms of a call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Mode {
+    /// Its future is ready at the first poll.
+    Blocking,
+    Async,
+}
+
+/// Runs a call in [`Mode::Blocking`].
+pub(crate) fn now<T>(call: impl Future<Output = Result<T>>) -> Result<T> {
+    match std::pin::pin!(call).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(outcome) => outcome,
+        Poll::Pending => Err(Error::internal(Path::new("."), "a blocking call has not finished")),
+    }
+}
+
+pub(crate) struct Link<R> {
+    pub(crate) role: Arc<R>,
+    pub(super) origin: Origin,
+    host: Arc<dyn Host>,
+    node: Mutex<Node>,
+    life: Mutex<Life>,
+    calls: Arc<Mutex<Calls>>,
+    /// Callers then leave `node` to the background thread, which would otherwise starve.
+    is_thread_awake: AtomicBool,
+}
+
+#[derive(Default)]
+struct Life {
+    phase: Phase,
+    is_stopped: bool,
+    /// When the background thread wakes by itself.
+    wakes_at: u64,
+    has_new_calls: bool,
+    /// A waker that this thread runs can drop the last handle.
+    stepping: Option<ThreadId>,
+    closers: Vec<Thread>,
+}
+
+#[derive(Default)]
+enum Phase {
+    #[default]
+    Open,
+    /// It waits for the last answers.
+    Closing,
+    Leaving,
+    Closed(Result<()>),
+}
+
+/// Where the result of a call is left.
+struct Slot<T> {
+    outcome: Option<Result<Option<T>>>,
+    waiter: Option<Waiter>,
+}
+
+impl<R: Role> Link<R> {
+    /// `is_inherited` says that the parent of this process has opened the log.
+    pub(super) fn start(
+        options: &Options,
+        directory: &Path,
+        role: R,
+        is_inherited: bool,
+    ) -> Result<Arc<Self>> {
+        let failed = |error| errors::of_host(directory, error);
+        let disk = options.disk_to_use();
+        let host = retry_interrupted(|| disk.sharing_host(directory)).map_err(failed)?;
+        let host = host.unwrap_or_else(|| Arc::new(Alone::new(disk.clone(), directory)));
+        let client = loop {
+            let client = ((disk.random() >> 32) as u32).max(1);
+            match retry_interrupted(|| host.enrol(client)) {
+                Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
+                enrolled => break enrolled.map(|_| client).map_err(failed)?,
+            }
+        };
+        // A dead client may have had the same number, but not the same calls.
+        let calls = Arc::new(Mutex::new(Calls::numbered_from(disk.random() >> 1)));
+        let role = Arc::new(role);
+        let mut node = Node::new(host.clone(), role.clone(), calls.clone(), client, options.lock_timeout);
+        node.is_open = is_inherited;
+        let link = Arc::new(Link {
+            role,
+            origin: Origin::here(),
+            host,
+            node: Mutex::new(node),
+            life: Mutex::default(),
+            calls,
+            is_thread_awake: AtomicBool::new(true),
+        });
+        let running = link.clone();
+        let mut ready = Vec::new();
+        link.host.spawn(Box::new(move || running.turn(&mut ready))).map_err(failed)?;
+        Ok(link)
+    }
+
+    pub(crate) fn directory(&self) -> &Path {
+        self.host.directory()
+    }
+
+    /// One step of the background thread, and the wait for the next. Returns `false` after the last.
+    fn turn(&self, ready: &mut Vec<u64>) -> bool {
+        self.is_thread_awake.store(true, Ordering::SeqCst);
+        let mut node = lock(&self.node);
+        if self.leave_if_due(&mut node) {
+            return false;
+        }
+        self.step(&mut node, ready);
+        if self.leave_if_due(&mut node) {
+            return false;
+        }
+        let clock_millis = self.host.steady_millis();
+        let mut life = lock(&self.life);
+        life.wakes_at = node.next_step_at(clock_millis);
+        // While calls come, it wakes by itself to count the silence. So they need not wake it.
+        if std::mem::take(&mut life.has_new_calls) {
+            life.wakes_at = life.wakes_at.min(clock_millis + TICK_MILLIS);
+        }
+        let timeout = match life.wakes_at {
+            u64::MAX => Duration::MAX,
+            time => Duration::from_millis(time.saturating_sub(clock_millis)),
+        };
+        let (numbers, interests): (Vec<u64>, Vec<_>) = node.interests(clock_millis).into_iter().unzip();
+        drop(life);
+        drop(node);
+        self.is_thread_awake.store(false, Ordering::SeqCst);
+        let flags = self.host.wait(&interests, timeout);
+        *ready = numbers.into_iter().zip(flags).filter_map(|(number, flag)| flag.then_some(number)).collect();
+        true
+    }
+
+    fn step(&self, node: &mut Node, ready: &[u64]) {
+        lock(&self.life).stepping = Some(thread::current().id());
+        node.step(ready);
+        lock(&self.life).stepping = None;
+    }
+
+    fn leave_if_due(&self, node: &mut Node) -> bool {
+        let mut life = lock(&self.life);
+        if !matches!(life.phase, Phase::Closing) || !lock(&self.calls).is_empty() {
+            return false;
+        }
+        life.phase = Phase::Leaving;
+        drop(life);
+        let left = node.leave();
+        let mut life = lock(&self.life);
+        life.phase = Phase::Closed(left);
+        life.closers.drain(..).for_each(|closer| closer.unpark());
+        true
+    }
+
+    /// An owner without other clients has no sync to share, so its caller spares two thread switches.
+    fn step_here(&self) {
+        if self.is_thread_awake.load(Ordering::SeqCst) {
+            return self.host.ring();
+        }
+        let Some(mut node) = self.node.try_lock().ok().filter(|node| node.serves_only_itself()) else {
+            return self.host.ring();
+        };
+        self.step(&mut node, &[]);
+        let next_step_at = node.next_step_at(self.host.steady_millis());
+        let life = lock(&self.life);
+        if next_step_at < life.wakes_at || !node.serves_only_itself() || !matches!(life.phase, Phase::Open) {
+            self.host.ring();
+        }
+    }
+
+    fn begin(&self, mut call: Call, done: Done, mode: Mode) -> Result<u64> {
+        let clock_millis = self.host.steady_millis();
+        let mut life = lock(&self.life);
+        match life.phase {
+            Phase::Open if !(life.is_stopped && call.wait.is_stoppable) => {}
+            Phase::Open | Phase::Closing => call.wait.timeout = Duration::ZERO,
+            Phase::Leaving | Phase::Closed(_) => return Err(Error::Closed),
+        }
+        life.has_new_calls = true;
+        let mut calls = lock(&self.calls);
+        let number = calls.start(call, done, clock_millis);
+        let is_ticking = life.wakes_at <= clock_millis + TICK_MILLIS;
+        drop(life);
+        calls.flush();
+        let needs_step = !is_ticking || !calls.has_left(number);
+        drop(calls);
+        match mode {
+            Mode::Blocking if needs_step => self.step_here(),
+            Mode::Async if needs_step => self.host.ring(),
+            _ => {}
+        }
+        Ok(number)
+    }
+
+    /// Makes a call whose result nobody waits for. `done` runs when it has ended, unless the link is closed.
+    pub(crate) fn send(&self, call: Call, done: impl FnOnce() + Send + 'static) {
+        if let Err(error) = self.begin(call, Box::new(|_| done()), Mode::Async) {
+            tracing::debug!(%error, "a call was not sent");
+        }
+    }
+
+    /// Returns `None` if the call has got nothing in its time. `decode` also runs if the future was dropped.
+    pub(crate) async fn call<T: Send + 'static>(
+        &self,
+        call: Call,
+        mode: Mode,
+        decode: impl FnOnce(&[u8]) -> Option<T> + Send + 'static,
+    ) -> Result<Option<T>> {
+        let slot = Arc::new(Mutex::new(Slot { outcome: None, waiter: None }));
+        let number = self.begin(call, self.filling(slot.clone(), decode), mode)?;
+        let mut unanswered = EndsWait { link: self, number: Some(number) };
+        let look = |waiter| {
+            let mut slot = lock(&slot);
+            slot.waiter = Some(waiter);
+            slot.outcome.take()
+        };
+        let answered = poll_fn(|context| match mode {
+            _ if !self.origin.is_here() => Poll::Ready(Err(self.forked())),
+            Mode::Async => look(Waiter::Task(context.waker().clone())).map_or(Poll::Pending, Poll::Ready),
+            Mode::Blocking => loop {
+                match look(Waiter::Thread(thread::current())) {
+                    Some(outcome) => return Poll::Ready(outcome),
+                    None => self.host.park(),
+                }
+            },
+        });
+        let outcome = answered.await;
+        unanswered.number = None;
+        match outcome? {
+            None if !matches!(lock(&self.life).phase, Phase::Open) => Err(Error::Closed),
+            answer => Ok(answer),
+        }
+    }
+
+    /// Like [`Link::call`], for a call that does not wait.
+    pub(crate) async fn ask<T: Send + 'static>(
+        &self,
+        call: Call,
+        mode: Mode,
+        decode: fn(&[u8]) -> Option<T>,
+    ) -> Result<T> {
+        self.call(call, mode, decode).await?.ok_or_else(|| errors::unreadable_answer(self.directory()))
+    }
+
+    fn filling<T: Send + 'static>(
+        &self,
+        slot: Arc<Mutex<Slot<T>>>,
+        decode: impl FnOnce(&[u8]) -> Option<T> + Send + 'static,
+    ) -> Done {
+        let host = self.host.clone();
+        let decode =
+            move |body: Vec<u8>| decode(&body).ok_or_else(|| errors::unreadable_answer(host.directory()));
+        Box::new(move |outcome| {
+            let outcome = outcome.and_then(|body| body.map(decode).transpose());
+            let mut slot = lock(&slot);
+            slot.outcome = Some(outcome);
+            let waiter = slot.waiter.take();
+            drop(slot);
+            waiter.into_iter().for_each(Waiter::wake);
+        })
+    }
+
+    fn forked(&self) -> Error {
+        Error::Forked { directory: self.directory().to_path_buf() }
+    }
+
+    /// Ends the stoppable waits, also those that begin later.
+    pub(crate) fn stop(&self) {
+        lock(&self.life).is_stopped = true;
+        lock(&self.calls).end_waits(|wait| wait.is_stoppable);
+        self.host.ring();
+    }
+
+    /// Ends all waits, lets the other calls finish, and leaves.
+    pub(super) fn close(&self) -> Result<()> {
+        let mut life = lock(&self.life);
+        if matches!(life.phase, Phase::Open) {
+            life.phase = Phase::Closing;
+            lock(&self.calls).end_waits(|_| true);
+            self.host.ring();
+        }
+        while life.stepping != Some(thread::current().id()) {
+            if let Phase::Closed(outcome) = &life.phase {
+                return outcome.clone();
+            }
+            life.closers.push(thread::current());
+            drop(life);
+            self.host.park();
+            life = lock(&self.life);
+        }
+        Ok(())
+    }
+}
+
+/// Ends the wait of a call whose future is dropped.
+struct EndsWait<'a, R> {
+    link: &'a Link<R>,
+    number: Option<u64>,
+}
+
+impl<R> Drop for EndsWait<'_, R> {
+    fn drop(&mut self) {
+        // In a forked child, the lock may belong to a thread that does not exist.
+        if let Some(number) = self.number.filter(|_| self.link.origin.is_here()) {
+            lock(&self.link.calls).end_wait(number);
+            self.link.host.ring();
+        }
+    }
+}

@@ -1,0 +1,32 @@
+//! Lets several processes use one log. This folder knows nothing of jobs.
+//!
+//! Each handle is a *client*. One client is also the *owner*: it has the log open, and serves all of them.
+//!
+//! 1. A client locks a file of its own. So any owner can tell whether it lives.
+//! 2. It connects to the socket. If nobody listens, it tries the owner's lock. The winner listens first, and
+//!    then opens the log, so the others sleep during the recovery.
+//! 3. It says `Hello`. A new owner answers `Welcome` when all living clients are back, or after a short time.
+//! 4. The owner works in *rounds*: it runs all calls that have arrived, syncs once, and answers them.
+//! 5. When a connection ends, the client goes back to step 2. It sends its unanswered calls again, as far as
+//!    their [`Repeat`] allows. After a `Goodbye` it knows that none of them has run.
+//!
+//! `link` has the calls of the program, and `node` the steps of the background thread. `calls` is the client's
+//! state, and `owner` the owner's. None of the last three waits, so the simulation runs them as they are.
+//!
+//! Invariant: nobody takes the log from a living owner. If that is frozen, calls end with an error.
+
+mod alone;
+mod calls;
+mod connection;
+mod errors;
+mod frames;
+mod inherited;
+mod link;
+mod node;
+mod owner;
+mod service;
+
+pub(crate) use calls::{Call, Lane, Repeat, Wait};
+pub(crate) use inherited::Client;
+pub(crate) use link::{Link, Mode, now};
+pub(crate) use service::{Answers, CallId, Garbage, Incoming, Needs, Role, Service};

@@ -1,0 +1,317 @@
+//! The owner's rounds: it reads the calls of all clients, runs them, syncs once, and answers.
+//!
+//! Invariants: no answer leaves before what it [`Needs`]. The owner never waits for a client, and stops reading
+//! from one that does not read.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
+use std::sync::Arc;
+
+use super::connection::Connection;
+use super::frames::{Frame, MOST_FRAME_BYTES, MOST_HELLO_BYTES, VERSION};
+use super::service::{Answers, CallId, Garbage, Incoming, Needs, Outgoing, Service};
+use crate::disk::host::{Host, Interest, Socket};
+use crate::error::Result;
+use crate::support::mutant::{self, Mutant};
+
+/// The numbers that name sockets in a wait. Connections to other processes get the later ones.
+const LISTENER: u64 = 0;
+const OWN_CLIENT: u64 = 1;
+const MOST_UNREAD_BYTES: usize = 4 << 20;
+const MOST_CALLS_IN_A_ROUND: usize = 1024;
+/// A new owner waits this long for the living clients to say what they have.
+const GATHER_MILLIS: u64 = 100;
+/// How often it looks at the locks of absent clients, and tries again after a failed `accept`.
+const LONGEST_PAUSE_MILLIS: u64 = 100;
+
+struct Peer {
+    connection: Connection,
+    /// `None` before its `Hello`.
+    client: Option<u32>,
+    is_welcome: bool,
+}
+
+impl Peer {
+    fn new(connection: Connection) -> Peer {
+        Peer { connection, client: None, is_welcome: false }
+    }
+
+    fn is_heard(&self) -> bool {
+        self.connection.unwritten_bytes() < MOST_UNREAD_BYTES
+    }
+}
+
+/// All times are those of the host, and `u64::MAX` is never.
+pub(super) struct Owner {
+    // The fields are dropped in this order, so the clients find both locks free.
+    service: Box<dyn Service>,
+    listener: Arc<dyn Socket>,
+    peers: BTreeMap<u64, Peer>,
+    host: Arc<dyn Host>,
+    role: &'static str,
+    last_connection: u64,
+    accepts_from: u64,
+    gathers_until: u64,
+    census_at: u64,
+    census_pause: u64,
+    service_at: u64,
+}
+
+impl Owner {
+    pub(super) fn new(
+        host: Arc<dyn Host>,
+        role: &'static str,
+        listener: Arc<dyn Socket>,
+        service: Box<dyn Service>,
+        own_client: Connection,
+    ) -> Owner {
+        let mut peers = BTreeMap::new();
+        peers.insert(OWN_CLIENT, Peer::new(own_client));
+        Owner {
+            gathers_until: host.steady_millis() + GATHER_MILLIS,
+            service,
+            listener,
+            peers,
+            host,
+            role,
+            last_connection: OWN_CLIENT,
+            accepts_from: 0,
+            census_at: 0,
+            census_pause: 1,
+            service_at: 0,
+        }
+    }
+
+    pub(super) fn is_alone(&self) -> bool {
+        self.peers.len() == 1
+    }
+
+    pub(super) fn interests(&self, clock_millis: u64) -> impl Iterator<Item = (u64, Interest)> {
+        let reads = self.accepts_from <= clock_millis;
+        let listener = Interest { socket: self.listener.clone(), reads, writes: false };
+        let of_peer = |(id, peer): (&u64, &Peer)| Some((*id, peer.connection.interest(peer.is_heard())?));
+        self.peers.iter().filter_map(of_peer).chain([(LISTENER, listener)])
+    }
+
+    pub(super) fn next_round_at(&self, clock_millis: u64) -> u64 {
+        if self.peers.values().any(|peer| peer.is_heard() && peer.connection.has_input()) {
+            return 0;
+        }
+        let accept_at = if self.accepts_from > clock_millis { self.accepts_from } else { u64::MAX };
+        self.census_at.min(self.service_at).min(accept_at)
+    }
+
+    /// After an error, the owner must step down. The calls of this round then get no answer.
+    pub(super) fn round(&mut self, ready: &[u64]) -> Result<()> {
+        if ready.contains(&LISTENER) {
+            self.accept();
+        }
+        let mut answers = Answers::default();
+        for id in self.peers.keys().copied().collect::<Vec<u64>>() {
+            let is_ready = id == OWN_CLIENT || ready.contains(&id);
+            if self.serve(id, is_ready, &mut answers).is_err() {
+                tracing::warn!(directory = %self.host.directory().display(),
+                    "a connection was closed, because it did not follow the protocol of this release");
+                self.disconnect(id);
+            }
+        }
+        if self.census_at <= self.host.steady_millis() {
+            self.count_clients();
+        }
+        let pause = self.service.end_round(&mut answers).as_millis().try_into().unwrap_or(u64::MAX);
+        self.service_at = self.host.steady_millis().saturating_add(pause);
+        self.send(answers)
+    }
+
+    fn accept(&mut self) {
+        for _ in 0..MOST_CALLS_IN_A_ROUND {
+            match self.listener.accept() {
+                Ok(socket) => {
+                    self.last_connection += 1;
+                    self.peers.insert(self.last_connection, Peer::new(Connection::new(socket)));
+                    self.accepts_from = 0;
+                }
+                Err(error) if error.kind() == ErrorKind::WouldBlock => return,
+                Err(error) => {
+                    if self.accepts_from == 0 {
+                        tracing::warn!(%error, directory = %self.host.directory().display(),
+                            "another process cannot connect. Check the limit of open files (ulimit -n)");
+                    }
+                    self.accepts_from = self.host.steady_millis() + LONGEST_PAUSE_MILLIS;
+                    return;
+                }
+            }
+        }
+    }
+
+    fn serve(&mut self, id: u64, is_ready: bool, answers: &mut Answers) -> Result<(), Garbage> {
+        let most_answered = answers.bytes.saturating_add(MOST_UNREAD_BYTES);
+        let mut may_receive = is_ready;
+        for _ in 0..MOST_CALLS_IN_A_ROUND {
+            let peer =
+                self.peers.get_mut(&id).filter(|peer| peer.is_heard() && answers.bytes < most_answered);
+            let Some(peer) = peer else { break };
+            let welcome = peer.client.filter(|_| peer.is_welcome);
+            let most_bytes = if peer.is_welcome { MOST_FRAME_BYTES } else { MOST_HELLO_BYTES };
+            match (peer.connection.next_frame(most_bytes)?, welcome) {
+                (Some(frame), Some(client)) => self.run(id, client, &frame, answers)?,
+                (Some(frame), None) => self.greet(id, &frame)?,
+                (None, _) if peer.connection.has_ended => self.disconnect(id),
+                (None, _) if may_receive => {
+                    may_receive = false;
+                    peer.connection.receive();
+                }
+                (None, _) => break,
+            }
+        }
+        Ok(())
+    }
+
+    fn run(
+        &mut self,
+        connection: u64,
+        client: u32,
+        frame: &[u8],
+        answers: &mut Answers,
+    ) -> Result<(), Garbage> {
+        match Frame::decode(frame).ok_or(Garbage)? {
+            Frame::Call { number, slot, is_repeat, may_wait, body } => {
+                let id = CallId { connection, number };
+                self.service.call(&Incoming { id, client, slot, is_repeat, may_wait, body }, answers)?;
+            }
+            Frame::EndWait(number) => self.service.end_wait(CallId { connection, number }, answers),
+            _ => return Err(Garbage),
+        }
+        Ok(())
+    }
+
+    fn greet(&mut self, id: u64, frame: &[u8]) -> Result<(), Garbage> {
+        let Some(Frame::Hello { version, role, client: client @ 1.., greeting }) = Frame::decode(frame)
+        else {
+            return Err(Garbage);
+        };
+        // A client that has given up on a frozen owner has connected again. Only its last connection counts.
+        let other = self.peers.iter().find(|(_, peer)| peer.client == Some(client)).map(|(other, _)| *other);
+        match other {
+            Some(OWN_CLIENT) => return Err(Garbage),
+            Some(other) => self.disconnect(other.min(id)),
+            None => {}
+        }
+        let Some(peer) = self.peers.get_mut(&id) else { return Ok(()) };
+        if let Some(why) = refusal(self.role, role, version) {
+            peer.connection.queue(&Frame::Refusal(&why).encode());
+            peer.connection.flush();
+            return Err(Garbage);
+        }
+        peer.client = Some(client);
+        self.census_at = 0;
+        self.service.greet(client, greeting)
+    }
+
+    fn disconnect(&mut self, id: u64) {
+        self.peers.remove(&id);
+        self.service.disconnect(id);
+        // The lock of a dying process can outlast its connection by a moment.
+        self.census_at = 0;
+        self.census_pause = 1;
+    }
+
+    /// Finds out who has died, and welcomes the new clients.
+    fn count_clients(&mut self) {
+        let mut connected = BTreeSet::new();
+        connected.extend(self.peers.values().filter_map(|peer| peer.client));
+        let mut must_watch = true;
+        match self.host.living() {
+            Ok(mut living) => {
+                living.extend(&connected);
+                must_watch = !self.service.keep_only(&living).is_subset(&connected);
+                if living == connected {
+                    self.gathers_until = 0;
+                }
+            }
+            Err(error) => tracing::debug!(%error, "the clients could not be counted, so all count as living"),
+        }
+        if mutant::on(Mutant::SharingAbsentUnwatched) {
+            must_watch = false;
+        }
+        let clock_millis = self.host.steady_millis();
+        self.census_at = clock_millis + self.census_pause;
+        self.census_pause = LONGEST_PAUSE_MILLIS.min(self.census_pause * 2);
+        if clock_millis < self.gathers_until {
+            self.census_at = self.census_at.min(self.gathers_until);
+            return;
+        }
+        if !must_watch {
+            self.census_at = u64::MAX;
+        }
+        for peer in self.peers.values_mut().filter(|peer| peer.client.is_some() && !peer.is_welcome) {
+            peer.is_welcome = true;
+            peer.connection.queue(&Frame::Welcome.encode());
+        }
+    }
+
+    fn send(&mut self, answers: Answers) -> Result<()> {
+        self.service.log()?.core()?.check_writable()?;
+        if let Some(first) = answers.outgoing.first() {
+            self.pass_on_warnings(first.connection);
+        }
+        let (synced, prompt): (Vec<_>, _) =
+            answers.outgoing.into_iter().partition(|it| it.needs == Needs::Sync);
+        if prompt.iter().any(|it| it.needs == Needs::Write) {
+            self.service.log()?.core()?.reads.write_for_readers()?;
+        }
+        self.deliver(prompt);
+        if synced.is_empty() {
+            return Ok(());
+        }
+        if !mutant::on(Mutant::SharingAnswersEarly) {
+            self.service.log()?.sync()?;
+        }
+        self.deliver(synced);
+        Ok(())
+    }
+
+    /// The owner's program may make no calls, and show no warnings. So one client that does gets them too.
+    fn pass_on_warnings(&mut self, connection: u64) {
+        let Some(peer) = self.peers.get_mut(&connection) else { return };
+        let warnings = self.service.take_warnings();
+        for text in warnings.iter().filter(|_| connection != OWN_CLIENT) {
+            peer.connection.queue(&Frame::Warning(text).encode());
+        }
+    }
+
+    fn deliver(&mut self, frames: Vec<Outgoing>) {
+        for outgoing in frames {
+            if let Some(peer) = self.peers.get_mut(&outgoing.connection) {
+                peer.connection.queue(&outgoing.frame);
+            }
+        }
+        self.peers.values_mut().for_each(|peer| peer.connection.flush());
+    }
+
+    /// Closes the log, and tells the clients that their unanswered calls have not run.
+    pub(super) fn close(self) -> Result<()> {
+        let Owner { mut service, listener, peers, .. } = self;
+        let closed = service.close();
+        drop(service);
+        drop(listener);
+        if mutant::on(Mutant::SharingNoGoodbye) {
+            return closed;
+        }
+        for mut peer in peers.into_values() {
+            peer.connection.queue(&Frame::Goodbye.encode());
+            peer.connection.flush();
+        }
+        closed
+    }
+}
+
+fn refusal(own_role: &str, role: &str, version: u32) -> Option<String> {
+    if version != VERSION {
+        return Some(format!(
+            "the process that serves it speaks protocol {VERSION}, and this one {version}. Use the same release of \
+             Stonelog in both"
+        ));
+    }
+    (role != own_role).then(|| format!("another process shares it as {own_role}. Choose another directory"))
+}

@@ -1,0 +1,136 @@
+//! What a queue or a log must provide to be shared.
+//!
+//! Invariant: a service answers each call once, unless its connection ends first.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::errors;
+use super::frames::Frame;
+use crate::disk::Disk;
+use crate::error::Result;
+use crate::log::Log;
+
+/// The part of a client that knows what is shared.
+pub(crate) trait Role: Send + Sync + 'static {
+    /// What is shared, such as "a queue". Owner and client must agree.
+    fn name(&self) -> &'static str;
+
+    /// The fixed texts that the owner's errors can have.
+    fn words(&self) -> &'static [&'static str];
+
+    /// What each owner must know of this client.
+    fn greeting(&self) -> Vec<u8>;
+
+    /// `is_takeover` is `false` while the program's opening has not returned.
+    fn serve(&self, disk: Arc<dyn Disk>, directory: &Path, is_takeover: bool) -> Result<Box<dyn Service>>;
+
+    /// The role of a forked child. It must take no lock of `self`.
+    fn for_child(&self) -> Self
+    where
+        Self: Sized;
+}
+
+/// The part of the owner that knows what is shared. An error makes the owner step down.
+pub(crate) trait Service: Send {
+    fn log(&self) -> Result<&Log>;
+
+    fn call(&mut self, call: &Incoming<'_>, answers: &mut Answers) -> Result<(), Garbage>;
+
+    fn close(&mut self) -> Result<()>;
+
+    fn greet(&mut self, _client: u32, _greeting: &[u8]) -> Result<(), Garbage> {
+        Ok(())
+    }
+
+    /// Answers this call now, if it waits.
+    fn end_wait(&mut self, _call: CallId, _answers: &mut Answers) {}
+
+    /// Forgets the waiting calls of a connection.
+    fn disconnect(&mut self, _connection: u64) {}
+
+    /// Forgets all other clients. Returns those whose death it must learn of at once.
+    fn keep_only(&mut self, _living: &BTreeSet<u32>) -> BTreeSet<u32> {
+        BTreeSet::new()
+    }
+
+    /// Serves the waiting calls. Returns when it needs the next round.
+    fn end_round(&mut self, _answers: &mut Answers) -> Duration {
+        Duration::MAX
+    }
+
+    /// What it has logged since the last call.
+    fn take_warnings(&mut self) -> Vec<String> {
+        Vec::new()
+    }
+}
+
+/// Bytes that no client of this release would send. Their connection ends.
+#[derive(Debug)]
+pub(crate) struct Garbage;
+
+/// It names the connection, so that an answer never reaches the repetition of its call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct CallId {
+    pub(crate) connection: u64,
+    pub(crate) number: u64,
+}
+
+pub(crate) struct Incoming<'a> {
+    pub(crate) id: CallId,
+    pub(crate) client: u32,
+    pub(crate) slot: u8,
+    /// Whether an earlier owner may have got this call.
+    pub(crate) is_repeat: bool,
+    pub(crate) may_wait: bool,
+    pub(crate) body: &'a [u8],
+}
+
+/// What must happen to the records of a call before its caller gets the answer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Needs {
+    Nothing,
+    /// They then survive a kill.
+    Write,
+    Sync,
+}
+
+pub(super) struct Outgoing {
+    pub(super) connection: u64,
+    pub(super) frame: Vec<u8>,
+    pub(super) needs: Needs,
+}
+
+/// The frames that a round sends when it ends.
+#[derive(Default)]
+pub(crate) struct Answers {
+    pub(super) outgoing: Vec<Outgoing>,
+    pub(super) bytes: usize,
+}
+
+impl Answers {
+    pub(crate) fn answer(&mut self, call: CallId, outcome: Result<(Vec<u8>, Needs)>) {
+        match outcome {
+            Ok((body, needs)) => self.add(call, &Frame::Answer(call.number, &body), needs),
+            Err(error) => self.add(call, &Frame::Failure(call.number, &errors::encode(&error)), Needs::Sync),
+        }
+    }
+
+    /// The call has got nothing in its time.
+    pub(crate) fn nothing(&mut self, call: CallId) {
+        self.add(call, &Frame::Nothing(call.number), Needs::Nothing);
+    }
+
+    /// The answer comes later, and the silence until then is no sign of a frozen owner.
+    pub(crate) fn waiting(&mut self, call: CallId) {
+        self.add(call, &Frame::Waiting(call.number), Needs::Nothing);
+    }
+
+    fn add(&mut self, call: CallId, frame: &Frame<'_>, needs: Needs) {
+        let frame = frame.encode();
+        self.bytes = self.bytes.saturating_add(frame.len());
+        self.outgoing.push(Outgoing { connection: call.connection, frame, needs });
+    }
+}
