@@ -19,11 +19,13 @@ pub enum Failure {
     Forked,
 }
 
-const FORKED: &str = "the parent process opened this log or queue, so its forked child cannot use it. Open it \
-                      after the fork. Only one process can write, but others can open a log with read_only=True";
+const FORKED: &str = "the parent process opened this log or queue, or took this job, so its forked child cannot \
+                      use it. Open it after the fork. For several processes, use a Queue with shared=True, an \
+                      Appender, or a Log with read_only=True";
 
 /// The advice of the library, and what a user of Python can type instead. The first match counts.
-const TERMS: [(&str, &str); 5] = [
+const TERMS: [(&str, &str); 6] = [
+    ("the queue's option shared", "a queue with shared=True"),
     ("call Log::open", "open it for writing, with create=True"),
     ("Log::meta_keys shows how to skip these keys", "Leave this key as it is"),
     ("Durability::Always", r#"durability="always""#),
@@ -159,6 +161,8 @@ fn class_of(error: &Error) -> &'static str {
         | Error::StaleCommit { .. }
         | Error::HeldBack { .. }
         | Error::BackupRefused { .. } => "ConflictError",
+        Error::JobExpired { .. } => "JobExpiredError",
+        Error::Unanswered { .. } => "UnansweredError",
         Error::QueueFull { .. } => "QueueFullError",
         Error::Closed | Error::Replaced { .. } => "ClosedError",
         Error::InvalidPosition(_)

@@ -3,9 +3,11 @@
 //! Invariants: a thread that waits for the disk or for another thread does not hold the GIL. The library's
 //! background threads never take the GIL, so they work while the interpreter is busy or ending.
 
+mod appender;
 mod backups;
 mod calls;
 mod errors;
+mod jobs;
 mod log;
 mod pending;
 mod queue;
@@ -26,10 +28,12 @@ mod _native {
 
     #[pymodule_export]
     use crate::{
+        appender::Appender,
         backups::Backups,
+        jobs::{FailedJobs, Listing, Taken},
         log::Log,
         pending::{Pending, Wakes},
-        queue::{FailedJobs, Job, Queue},
+        queue::Queue,
         reading::{Consumer, Follower, Records},
         snapshots::{Snapshot, SnapshotWriter},
         warnings::deliver_warnings,

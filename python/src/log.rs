@@ -16,23 +16,30 @@ use crate::slot::Slot;
 use crate::snapshots::{Snapshot, SnapshotWriter};
 use crate::units::{self, Micros, Offsets, Seconds, duration};
 
-/// The keyword arguments of `Log`, in a dictionary.
+/// The keyword arguments of `Log`, in a dictionary. `Appender` omits some.
 #[derive(FromPyObject)]
 #[pyo3(from_item_all)]
-struct Settings {
+pub struct Settings {
+    #[pyo3(default)]
     read_only: bool,
     create: bool,
     /// 0 means at each append, and infinity means only on request.
+    #[pyo3(default)]
     sync_after: Seconds,
-    lock_timeout: Seconds,
+    pub lock_timeout: Seconds,
+    #[pyo3(default)]
     segment_bytes: Option<u64>,
+    #[pyo3(default)]
     max_record_bytes: Option<u32>,
     file_mode: Option<u32>,
     max_bytes: Option<u64>,
     max_records: Option<u64>,
     max_age: Option<Seconds>,
+    #[pyo3(default)]
     max_held_bytes: Option<u64>,
+    #[pyo3(default)]
     max_held_age: Option<Seconds>,
+    #[pyo3(default)]
     keep_after_snapshot: bool,
 }
 
@@ -45,7 +52,7 @@ pub fn set<B, T>(builder: B, value: Option<T>, method: fn(B, T) -> B) -> B {
 }
 
 impl Settings {
-    fn options(&self) -> Options {
+    pub fn options(&self) -> Options {
         let durability = match self.sync_after {
             0.0 => Durability::Always,
             f64::INFINITY => Durability::Manual,

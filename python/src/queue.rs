@@ -1,4 +1,4 @@
-//! The queue and its jobs.
+//! The queue.
 //!
 //! Invariant: the library's own pushes never wait for room. Each push here passes its own timeout.
 
@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
-use pyo3::types::PyBytes;
-use stonelog::internals::push_within;
-use stonelog::{Error, QueueOptions, WhenFull};
+use stonelog::internals::{push_within, try_push, with_size};
+use stonelog::{Error, Job, QueueOptions, WhenFull};
 
-use crate::calls::{Deadline, SLICE, blocking, is_locked, retrying};
+use crate::calls::{Deadline, SLICE, blocking, is_locked, on_own_thread, retrying};
 use crate::errors::Failure;
+use crate::jobs::{FailedJobs, Listing, Taken, state_named};
 use crate::log::set;
 use crate::pending::Pending;
 use crate::sleeping::sleep_on;
@@ -21,29 +21,71 @@ use crate::slot::Slot;
 use crate::units::{self, Offsets, Seconds, duration};
 use crate::warnings::woken_by_warnings;
 
-/// The keyword arguments of `Queue`, in a dictionary.
+/// The keyword arguments of `Queue`, in a dictionary. `None` is an omitted one.
 #[derive(FromPyObject)]
 #[pyo3(from_item_all)]
 struct Settings {
+    #[pyo3(default)]
     max_bytes: Option<u64>,
-    when_full: String,
-    max_attempts: u32,
+    #[pyo3(default)]
+    when_full: Option<String>,
+    #[pyo3(default)]
+    max_attempts: Option<u32>,
+    #[pyo3(default)]
+    backoff: Option<(Seconds, Seconds)>,
+    #[pyo3(default)]
+    time_limit: Option<Seconds>,
+    shared: bool,
     lock_timeout: Seconds,
     file_mode: Option<u32>,
 }
 
 impl Settings {
-    fn when_full(&self) -> Result<WhenFull, Failure> {
-        match self.when_full.as_str() {
-            "wait" => Ok(WhenFull::Wait(Duration::ZERO)),
-            "refuse" => Ok(WhenFull::Refuse),
-            "drop_oldest" => Ok(WhenFull::DropOldest),
-            other => {
-                let why = format!(r#"it is {other:?}. Pass "wait", "refuse" or "drop_oldest""#);
-                Err(Error::InvalidOption { option: "when_full", why }.into())
-            }
+    fn options(&self) -> Result<QueueOptions, Failure> {
+        let when_full = self.when_full.as_deref().map(when_full).transpose()?;
+        // Without a size, a queue drops nothing. Only a shared one can have a size that was not given.
+        let when_full = when_full.filter(|_| self.shared || self.max_bytes.is_some());
+        let mut options = with_size(QueueOptions::new().shared(self.shared), self.max_bytes, when_full);
+        options = set(options, self.max_attempts, QueueOptions::max_attempts);
+        options = set(options, self.time_limit.map(duration), QueueOptions::time_limit);
+        if let Some((first, longest)) = self.backoff {
+            options = options.backoff(duration(first), duration(longest));
+        }
+        Ok(set(options, self.file_mode, QueueOptions::file_mode))
+    }
+}
+
+fn when_full(name: &str) -> Result<WhenFull, Failure> {
+    match name {
+        "wait" => Ok(WhenFull::Wait(Duration::ZERO)),
+        "refuse" => Ok(WhenFull::Refuse),
+        "drop_oldest" => Ok(WhenFull::DropOldest),
+        other => {
+            let why = format!(r#"it is {other:?}. Pass "wait", "refuse" or "drop_oldest""#);
+            Err(Error::InvalidOption { option: "when_full", why }.into())
         }
     }
+}
+
+/// The most jobs, the most bytes, and whether they are only borrowed.
+type Wanted = (usize, usize, bool);
+
+async fn take_async(queue: stonelog::Queue, wanted: Wanted, timeout: Duration) -> stonelog::Result<Vec<Job>> {
+    match wanted {
+        (jobs, bytes, false) => queue.take_batch_async(jobs, bytes, timeout).await,
+        (jobs, bytes, true) => queue.borrow_batch_async(jobs, bytes, timeout).await,
+    }
+}
+
+/// Each names one job of a take, or all of them.
+type Places<'py> = Vec<(Bound<'py, Taken>, Option<usize>)>;
+
+fn jobs_in(places: Places<'_>) -> Result<Vec<Job>, Failure> {
+    let mut jobs = Vec::new();
+    for (taken, place) in places {
+        jobs.append(&mut taken.get().remove_any(place)?);
+    }
+    Ok(jobs)
 }
 
 #[derive(IntoPyObject)]
@@ -60,13 +102,6 @@ struct Counts {
 #[pyclass(frozen, module = "stonelog._native")]
 pub struct Queue {
     queue: Arc<Slot<stonelog::Queue>>,
-    waits_for_room: bool,
-}
-
-impl Queue {
-    fn patience(&self, timeout: Seconds) -> Duration {
-        if self.waits_for_room { duration(timeout) } else { Duration::ZERO }
-    }
 }
 
 fn copies(jobs: &[PyBackedBytes]) -> Vec<Vec<u8>> {
@@ -77,18 +112,17 @@ fn copies(jobs: &[PyBackedBytes]) -> Vec<Vec<u8>> {
 impl Queue {
     #[new]
     fn new(py: Python<'_>, directory: PathBuf, settings: Settings) -> PyResult<Queue> {
-        let when_full = settings.when_full()?;
-        let mut options = QueueOptions::new().max_attempts(settings.max_attempts);
-        options = set(options, settings.file_mode, QueueOptions::file_mode);
-        if let Some(bytes) = settings.max_bytes {
-            options = options.max_bytes(bytes, when_full);
+        const IS_CLOSED: &str = "the queue is closed. Open it again";
+        let options = settings.options()?;
+        let lock_timeout = duration(settings.lock_timeout);
+        if settings.shared {
+            // Its later calls need the whole timeout, so it cannot wait in slices.
+            let queue = on_own_thread(py, move || options.lock_timeout(lock_timeout).open(directory))?;
+            return Ok(Queue { queue: Slot::inheritable(queue, IS_CLOSED) });
         }
         let open = |slice| options.clone().lock_timeout(slice).open(&directory);
-        let queue = retrying(py, Deadline::after(duration(settings.lock_timeout)), is_locked, open)?;
-        Ok(Queue {
-            queue: Slot::new(queue, "the queue is closed. Open it again"),
-            waits_for_room: settings.max_bytes.is_some() && matches!(when_full, WhenFull::Wait(_)),
-        })
+        let queue = retrying(py, Deadline::after(lock_timeout), is_locked, open)?;
+        Ok(Queue { queue: Slot::new(queue, IS_CLOSED) })
     }
 
     fn close(&self, py: Python<'_>) -> PyResult<()> {
@@ -96,47 +130,91 @@ impl Queue {
         blocking(py, move || queue.close())
     }
 
-    fn push(&self, py: Python<'_>, jobs: Vec<PyBackedBytes>, timeout: Seconds) -> PyResult<Offsets> {
+    fn push(
+        &self,
+        py: Python<'_>,
+        jobs: Vec<PyBackedBytes>,
+        delay: Seconds,
+        timeout: Seconds,
+    ) -> PyResult<Offsets> {
         let queue = self.queue.get()?;
-        let patience = self.patience(timeout);
-        let at_once = || match queue.push_batch(&jobs) {
-            Err(Error::QueueFull { .. }) if !patience.is_zero() => Ok(None),
-            outcome => outcome.map(Some),
-        };
-        let ids = match blocking(py, at_once)? {
+        let slices = jobs.iter().map(|job| &**job).collect();
+        let ids = match blocking(py, || try_push(&queue, slices, duration(delay)))? {
             Some(ids) => ids,
-            None => sleep_on(py, push_within(&queue, copies(&jobs), patience))?,
+            None => sleep_on(py, push_within(&queue, copies(&jobs), duration(delay), duration(timeout)))?,
         };
         Ok(units::offsets(ids))
     }
 
-    fn start_push(&self, jobs: Vec<PyBackedBytes>, timeout: Seconds) -> PyResult<Pending> {
+    fn start_push(&self, jobs: Vec<PyBackedBytes>, delay: Seconds, timeout: Seconds) -> PyResult<Pending> {
         let queue = self.queue.get()?;
-        let patience = self.patience(timeout);
-        let push = async move { push_within(&queue, copies(&jobs), patience).await.map(units::offsets) };
+        let push = async move {
+            push_within(&queue, copies(&jobs), duration(delay), duration(timeout)).await.map(units::offsets)
+        };
         Ok(Pending::new(woken_by_warnings(push)))
     }
 
-    fn take(&self, py: Python<'_>, timeout: Seconds) -> PyResult<Option<Job>> {
+    fn take(&self, py: Python<'_>, wanted: Wanted, timeout: Seconds) -> PyResult<Taken> {
         let queue = self.queue.get()?;
         let deadline = Deadline::after(duration(timeout));
-        // A busy worker gets its job here, without the help of a background thread.
-        let mut job = blocking(py, || queue.take(deadline.left().min(SLICE)))?;
-        if job.is_none() && !deadline.has_passed() {
-            job = sleep_on(py, queue.take_async(deadline.left()))?;
+        // A busy worker gets its jobs here, without the help of a background thread.
+        let mut jobs = blocking(py, || match wanted {
+            (jobs, bytes, false) => queue.take_batch(jobs, bytes, deadline.left().min(SLICE)),
+            (jobs, bytes, true) => queue.borrow_batch(jobs, bytes, deadline.left().min(SLICE)),
+        })?;
+        if jobs.is_empty() && !deadline.has_passed() {
+            jobs = sleep_on(py, take_async(queue, wanted, deadline.left()))?;
         }
-        Ok(job.map(Job::new))
+        Ok(Taken::new(jobs))
     }
 
-    fn start_take(&self, timeout: Seconds) -> PyResult<Pending> {
+    fn start_take(&self, wanted: Wanted, timeout: Seconds) -> PyResult<Pending> {
+        let take = take_async(self.queue.get()?, wanted, duration(timeout));
+        Ok(Pending::new(woken_by_warnings(async { take.await.map(Taken::new) })))
+    }
+
+    fn ack(&self, py: Python<'_>, places: Places<'_>) -> PyResult<()> {
+        let jobs = jobs_in(places)?;
+        self.queue.call(py, |queue| queue.ack_batch(jobs))
+    }
+
+    fn start_ack(&self, places: Places<'_>) -> PyResult<Pending> {
         let queue = self.queue.get()?;
-        let take = async move { Ok(queue.take_async(duration(timeout)).await?.map(Job::new)) };
-        Ok(Pending::new(woken_by_warnings(take)))
+        let jobs = jobs_in(places)?;
+        Ok(Pending::new(async move { queue.ack_batch_async(jobs).await }))
+    }
+
+    /// It never fails and logs nothing, because the handler of a signal calls it.
+    fn stop(&self, py: Python<'_>) {
+        if let Ok(queue) = self.queue.get() {
+            py.detach(move || queue.stop());
+        }
+    }
+
+    fn cancel(&self, py: Python<'_>, ids: Vec<u64>) -> PyResult<u64> {
+        self.queue.call(py, |queue| queue.cancel(ids))
+    }
+
+    fn start_cancel(&self, ids: Vec<u64>) -> PyResult<Pending> {
+        let queue = self.queue.get()?;
+        Ok(Pending::new(async move { queue.cancel_async(ids).await }))
+    }
+
+    fn clear(&self, py: Python<'_>) -> PyResult<u64> {
+        self.queue.call(py, stonelog::Queue::clear)
+    }
+
+    fn start_clear(&self) -> PyResult<Pending> {
+        let queue = self.queue.get()?;
+        Ok(Pending::new(async move { queue.clear_async().await }))
+    }
+
+    fn jobs(&self, state: Option<String>) -> PyResult<Listing> {
+        Ok(Listing::of(&self.queue.get()?, state.as_deref().map(state_named).transpose()?))
     }
 
     fn failed(&self) -> PyResult<FailedJobs> {
-        let jobs: Failed = Box::new(self.queue.get()?.failed());
-        Ok(FailedJobs { jobs: Slot::new(jobs, "another thread is reading these jobs") })
+        Ok(FailedJobs::of(&self.queue.get()?))
     }
 
     fn retry_failed(&self, py: Python<'_>, ids: Vec<u64>) -> PyResult<u64> {
@@ -160,66 +238,5 @@ impl Queue {
             uncounted_losses: stats.uncounted_losses,
         };
         Ok((counts, stats.oldest.map(|age| age.as_secs_f64())))
-    }
-}
-
-type Failed = Box<dyn Iterator<Item = stonelog::Result<stonelog::FailedJob>> + Send>;
-
-#[pyclass(frozen, module = "stonelog._native")]
-pub struct FailedJobs {
-    jobs: Arc<Slot<Failed>>,
-}
-
-#[pymethods]
-impl FailedJobs {
-    /// The id, the attempts and the bytes.
-    fn next(&self, py: Python<'_>) -> PyResult<Option<(u64, u32, Vec<u8>)>> {
-        let mut jobs = self.jobs.lend()?;
-        let job = blocking(py, || jobs.value().next().transpose())?;
-        Ok(job.map(|job| (job.id, job.attempts, job.bytes)))
-    }
-}
-
-#[pyclass(frozen, module = "stonelog._native")]
-pub struct Job {
-    job: Arc<Slot<stonelog::Job>>,
-}
-
-impl Job {
-    fn new(job: stonelog::Job) -> Job {
-        Job { job: Slot::new(job, "this job was already acknowledged or given back") }
-    }
-}
-
-#[pymethods]
-impl Job {
-    /// The id, the attempts and the bytes.
-    fn content<'py>(&self, py: Python<'py>) -> PyResult<(u64, u32, Bound<'py, PyBytes>)> {
-        let mut loan = self.job.lend()?;
-        let job = loan.value();
-        Ok((job.id(), job.attempts(), PyBytes::new(py, job)))
-    }
-
-    fn ack(&self, py: Python<'_>) -> PyResult<()> {
-        let job = self.job.take()?;
-        blocking(py, || job.ack())
-    }
-
-    fn start_ack(&self) -> PyResult<Pending> {
-        Ok(Pending::new(self.job.take()?.ack_async()))
-    }
-
-    fn retry_after(&self, py: Python<'_>, delay: Seconds) -> PyResult<()> {
-        let job = self.job.take()?;
-        blocking(py, || job.retry_after(duration(delay)))
-    }
-
-    fn start_retry_after(&self, delay: Seconds) -> PyResult<Pending> {
-        Ok(Pending::new(self.job.take()?.retry_after_async(duration(delay))))
-    }
-
-    /// Gives the job back, unless it has ended. It does not wait for the disk.
-    fn release(&self, py: Python<'_>) -> PyResult<()> {
-        self.job.empty(py)
     }
 }

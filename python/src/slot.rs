@@ -13,18 +13,28 @@ use crate::errors::Failure;
 pub struct Slot<T: Send> {
     /// `None` after the value was taken, and while it is lent.
     value: Mutex<Option<T>>,
-    process: u32,
+    /// `None` if the value itself takes care of a fork. The lock is free then, because it needs the GIL.
+    process: Option<u32>,
     /// What a call is told if there is no value.
     when_empty: &'static str,
 }
 
 impl<T: Send> Slot<T> {
     pub fn new(value: T, when_empty: &'static str) -> Arc<Slot<T>> {
-        Arc::new(Slot { value: Mutex::new(Some(value)), process: std::process::id(), when_empty })
+        Arc::new(Slot { value: Mutex::new(Some(value)), process: Some(std::process::id()), when_empty })
+    }
+
+    /// Such a slot is never lent.
+    pub fn inheritable(value: T, when_empty: &'static str) -> Arc<Slot<T>> {
+        Arc::new(Slot { value: Mutex::new(Some(value)), process: None, when_empty })
+    }
+
+    fn is_of_parent(&self) -> bool {
+        self.process.is_some_and(|process| process != std::process::id())
     }
 
     fn lock(&self) -> Result<MutexGuard<'_, Option<T>>, Failure> {
-        if self.process != std::process::id() {
+        if self.is_of_parent() {
             return Err(Failure::Forked);
         }
         Ok(self.value.lock().unwrap_or_else(PoisonError::into_inner))
@@ -35,6 +45,11 @@ impl<T: Send> Slot<T> {
         T: Clone,
     {
         self.lock()?.clone().ok_or(Failure::Closed(self.when_empty))
+    }
+
+    /// `change` must neither wait nor run Python code.
+    pub fn change<R>(&self, change: impl FnOnce(&mut T) -> R) -> Result<R, Failure> {
+        self.lock()?.as_mut().map(change).ok_or(Failure::Unusable(self.when_empty))
     }
 
     pub fn take(&self) -> Result<T, Failure> {
@@ -77,7 +92,7 @@ impl<T: Send> Slot<T> {
 impl<T: Send> Drop for Slot<T> {
     fn drop(&mut self) {
         let value = self.value.get_mut().unwrap_or_else(PoisonError::into_inner).take();
-        if self.process != std::process::id() {
+        if self.is_of_parent() {
             return std::mem::forget(value);
         }
         if value.is_some() {

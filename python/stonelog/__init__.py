@@ -1,6 +1,6 @@
 """A durable queue and an append-only log. What they acknowledge survives any crash.
 
-    with stonelog.Queue("outbox") as queue:
+    with stonelog.Queue("outbox", backoff=True) as queue:
         queue.push(b"order 42")
         with queue.take() as job:
             send(job.data)
@@ -9,6 +9,7 @@ Records and jobs are bytes. A duration is a `timedelta`, or a number of seconds.
 """
 
 from . import _native
+from ._appender import Appender
 from ._backups import Backup, BackupInfo, Backups
 from ._errors import (
     ClosedError,
@@ -18,22 +19,27 @@ from ._errors import (
     Error,
     ForkedError,
     InternalError,
+    JobExpiredError,
     LockedError,
     OffsetError,
     QueueFullError,
+    UnansweredError,
     UsageError,
 )
 from ._following import Consumer, Follower
+from ._jobs import Batch, FailedJob, Job, JobInfo
 from ._log import Log
-from ._queue import FailedJob, Job, Queue, QueueStats
+from ._queue import Queue, QueueStats
 from ._snapshots import Snapshot
 
 __version__: str = _native.VERSION
 
 __all__ = [
+    "Appender",
     "Backup",
     "BackupInfo",
     "Backups",
+    "Batch",
     "ClosedError",
     "ConflictError",
     "Consumer",
@@ -45,6 +51,8 @@ __all__ = [
     "ForkedError",
     "InternalError",
     "Job",
+    "JobExpiredError",
+    "JobInfo",
     "LockedError",
     "Log",
     "OffsetError",
@@ -52,6 +60,7 @@ __all__ = [
     "QueueFullError",
     "QueueStats",
     "Snapshot",
+    "UnansweredError",
     "UsageError",
 ]
 

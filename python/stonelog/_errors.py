@@ -39,6 +39,14 @@ class QueueFullError(Error, queue.Full):
     """The queue has no room. Nothing was pushed."""
 
 
+class JobExpiredError(Error):
+    """The job has exceeded its time limit, so this worker no longer has it."""
+
+
+class UnansweredError(Error):
+    """The process that serves the others gave no answer. The call may have taken effect."""
+
+
 class ClosedError(Error):
     """The log or queue is closed."""
 

@@ -56,7 +56,8 @@ def _flatten(records: _native.Records) -> Iterator[tuple[int, bytes]]:
 class Log:
     """An append-only log in a directory. Any number of threads and tasks can use it.
 
-    Only one process can write to a log. Others can open it with `read_only=True`.
+    Only one process can write to a log. Others can open it with `read_only=True`. For several
+    writers, see `Appender`.
 
     Args:
         create: Whether a missing log is created.

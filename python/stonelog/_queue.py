@@ -1,21 +1,41 @@
-"""The queue and its jobs.
+"""The queue.
 
-Invariant: each way to let go of a job either acknowledges it, or gives it back.
+Invariant: an omitted option differs from its default, because a shared queue then keeps the value
+that it has stored.
 """
 
 from __future__ import annotations
 
+import enum
 import os
+import sys
 from collections.abc import AsyncIterator, Iterable, Iterator
 from dataclasses import dataclass
 from datetime import timedelta
 from typing import Literal, overload
 
 from . import _arguments as check
-from . import _native
+from . import _jobs, _native
 from ._arguments import Buffer, Directory, Duration
 from ._errors import ClosedError
+from ._jobs import Batch, FailedJob, Job, JobInfo, State
 from ._tasks import finish
+
+# Pickles of earlier releases look for FailedJob here.
+__all__ = ["FailedJob", "Queue", "QueueStats"]
+
+_ONE_JOB = (1, sys.maxsize, False)
+_NO_SIZE = (1 << 64) - 1
+
+
+class _Omitted(enum.Enum):
+    OMITTED = "omitted"
+
+    def __repr__(self) -> str:
+        return "..."
+
+
+_OMITTED = _Omitted.OMITTED
 
 
 @dataclass(frozen=True)
@@ -38,86 +58,56 @@ class QueueStats:
     """The age of the oldest job that is waiting or running."""
 
 
-@dataclass(frozen=True)
-class FailedJob:
-    """A job that was set aside after its last attempt."""
+def _pauses(backoff: bool | tuple[Duration, Duration] | None) -> tuple[float, float]:
+    if backoff is None or isinstance(backoff, bool):
+        return (1, 600) if backoff else (0, 0)
+    if not isinstance(backoff, (tuple, list)) or len(backoff) != 2:
+        raise TypeError(f"backoff is {backoff!r}. Pass True, or the pauses (first, longest)")
+    first, longest = backoff
+    return check.as_seconds("backoff", first), check.as_seconds("backoff", longest)
 
-    id: int
-    attempts: int
-    data: bytes
+
+def _wanted(max_jobs: int, max_bytes: int | None, is_borrowed: bool) -> tuple[int, int, bool]:
+    jobs = check.as_number("max_jobs", max_jobs)
+    size = sys.maxsize if max_bytes is None else check.as_number("max_bytes", max_bytes)
+    return min(jobs, sys.maxsize), min(size, sys.maxsize), is_borrowed
 
 
-class Job:
-    """A job that one worker has. Unless it is acknowledged, it comes again, even after a crash.
+def _times(delay: Duration, timeout: Duration | None) -> tuple[float, float]:
+    return check.as_seconds("delay", delay), check.as_timeout("timeout", timeout)
 
-    `with job:` and `async with job:` acknowledge it at the end of the block. After an exception,
-    they give it back.
-    """
 
-    id: int
-    """The number that `Queue.push` has returned."""
-    attempts: int
-    """How often the job was handed out, including this time."""
-    data: bytes
+def _job_of(taken: _native.Taken, timeout: Duration | None) -> Job | None:
+    job = _jobs.only_job(taken)
+    if job is None and timeout is None:
+        raise ClosedError("the queue is stopped, so it hands out no more jobs")
+    return job
 
-    def __init__(self, job: _native.Job) -> None:
-        self._job = job
-        self._has_ended = False
-        self.id, self.attempts, self.data = job.content()
 
-    def __repr__(self) -> str:
-        return f"<Job {self.id}, attempt {self.attempts}, {len(self.data)} bytes>"
-
-    def _end(self) -> _native.Job:
-        self._has_ended = True
-        return self._job
-
-    def ack(self) -> None:
-        """Durably finishes the job. It never comes again."""
-        self._end().ack()
-
-    async def ack_async(self) -> None:
-        """Like `ack`. If the task is cancelled, the job may come again."""
-        await finish(self._end().start_ack())
-
-    def retry_after(self, delay: Duration) -> None:
-        """Gives the job back. It comes again after `delay`, unless this was its last attempt."""
-        seconds = check.as_seconds("delay", delay)
-        self._end().retry_after(seconds)
-
-    async def retry_after_async(self, delay: Duration) -> None:
-        """Like `retry_after`."""
-        seconds = check.as_seconds("delay", delay)
-        await finish(self._end().start_retry_after(seconds))
-
-    def __enter__(self) -> Job:
-        return self
-
-    def __exit__(self, kind: type[BaseException] | None, *rest: object) -> None:
-        if kind is None and not self._has_ended:
-            self.ack()
-        self._end().release()
-
-    async def __aenter__(self) -> Job:
-        return self
-
-    async def __aexit__(self, kind: type[BaseException] | None, *rest: object) -> None:
-        if kind is None and not self._has_ended:
-            await self.ack_async()
-        self._end().release()
+def _ids(ids: Iterable[int]) -> list[int]:
+    return [check.as_number("an id", each) for each in ids]
 
 
 class Queue:
-    """A durable queue in a directory. The threads and tasks of one process share its jobs.
+    """A durable queue in a directory. Any number of threads and tasks share its jobs.
 
-    `for job in queue` and `async for job in queue` wait for jobs until the queue is closed. Use
+    `for job in queue` and `async for job in queue` wait for jobs until `stop` or `close`. Use
     `with job:` in the loop. A job that the body does not end stays running until the next arrives.
 
     Args:
-        max_bytes: A size that the directory never exceeds, from 1 MiB up.
-        when_full: What a push does at that size: "wait", "refuse" or "drop_oldest".
-        max_attempts: How often a job is handed out before it is set aside.
+        shared: Lets any number of processes open the queue, if all pass it. It then survives a
+            fork, and stores the next five options. An omitted one keeps its stored value, and a
+            given one changes it for all processes.
+        backoff: Lets a job pause after each failure. With `True`, the pause doubles from a second
+            to ten minutes. You can also pass `(first, longest)`. By default there is none.
+        max_attempts: How often a job is handed out before it is set aside. The default is 5. With
+            a backoff, a job is tried for a day, or until it has crashed five times in a row.
+        time_limit: How long a worker may have a job, before another gets it. The default is `None`.
+        max_bytes: A size that the directory never exceeds, from 1 MiB up. The default is `None`.
+        when_full: What a push does at that size: "wait" (the default), "refuse" or "drop_oldest".
         lock_timeout: How long to wait while another process has the queue. `None` waits for ever.
+            If the process that serves a shared queue is frozen, calls raise `UnansweredError`
+            after this time, but not before 10 seconds.
         file_mode: The mode of new files. The default is 0o600.
     """
 
@@ -125,21 +115,51 @@ class Queue:
         self,
         directory: Directory,
         *,
-        max_bytes: int | None = None,
-        when_full: Literal["wait", "refuse", "drop_oldest"] = "wait",
-        max_attempts: int = 5,
+        shared: bool = False,
+        backoff: bool | tuple[Duration, Duration] | _Omitted | None = _OMITTED,
+        max_attempts: int | _Omitted = _OMITTED,
+        time_limit: Duration | _Omitted | None = _OMITTED,
+        max_bytes: int | _Omitted | None = _OMITTED,
+        when_full: Literal["wait", "refuse", "drop_oldest"] | _Omitted = _OMITTED,
         lock_timeout: Duration | None = 0,
         file_mode: int | None = None,
     ) -> None:
-        settings = {
-            "max_bytes": check.as_optional_number("max_bytes", max_bytes),
-            "when_full": str(when_full),
-            "max_attempts": check.as_number("max_attempts", max_attempts, 32),
+        settings: dict[str, object] = {
+            "shared": bool(shared),
             "lock_timeout": check.as_timeout("lock_timeout", lock_timeout),
             "file_mode": check.as_optional_number("file_mode", file_mode, 32),
         }
+        if not isinstance(backoff, _Omitted):
+            settings["backoff"] = _pauses(backoff)
+        if not isinstance(max_attempts, _Omitted):
+            settings["max_attempts"] = check.as_number("max_attempts", max_attempts, 32)
+        if not isinstance(time_limit, _Omitted):
+            settings["time_limit"] = check.as_timeout("time_limit", time_limit)
+        if shared and max_bytes is None:
+            settings["max_bytes"] = _NO_SIZE
+        elif not isinstance(max_bytes, _Omitted):
+            settings["max_bytes"] = check.as_optional_number("max_bytes", max_bytes)
+        if not isinstance(when_full, _Omitted):
+            settings["when_full"] = str(when_full)
         self._directory = os.fsdecode(directory)
         self._queue = _native.Queue(self._directory, settings)
+        self._is_stopped = False
+        self._shared_path = os.path.realpath(self._directory) if shared else None
+        self._lock_timeout = lock_timeout
+
+    def __getstate__(self) -> tuple[str, Duration | None]:
+        if self._shared_path is None:
+            raise TypeError("only a Queue with shared=True can be passed to another process")
+        return self._shared_path, self._lock_timeout
+
+    def __setstate__(self, state: tuple[str, Duration | None]) -> None:
+        path, lock_timeout = state
+        Queue.__init__(self, path, shared=True, lock_timeout=lock_timeout)
+
+    def __copy__(self) -> Queue:
+        copy = object.__new__(type(self))
+        vars(copy).update(vars(self))
+        return copy
 
     def __repr__(self) -> str:
         return f"Queue({self._directory!r})"
@@ -154,41 +174,64 @@ class Queue:
         """Closes the queue. Jobs that are still running come again. A second call does nothing."""
         self._queue.close()
 
-    def push(self, job: Buffer, *, timeout: Duration | None = None) -> int:
+    def stop(self) -> None:
+        """Ends the loops and waiting takes of this process. A handler of SIGTERM can call it.
+
+        From now on, a take gets no job. Running jobs can still end, and all other calls work.
+        """
+        self._is_stopped = True
+        self._queue.stop()
+
+    @property
+    def is_stopped(self) -> bool:
+        """Whether `stop` was called."""
+        return self._is_stopped
+
+    def push(self, job: Buffer, *, delay: Duration = 0, timeout: Duration | None = None) -> int:
         """Durably adds a copy of a bytes-like object, and returns its id.
 
+        No worker gets it before `delay` has passed, which can be up to 30 days.
         Raises `QueueFullError` if a full queue refuses, or has no room within `timeout`.
         """
-        first, _ = self._queue.push([check.as_bytes(job)], check.as_timeout("timeout", timeout))
+        first, _ = self._queue.push([check.as_bytes(job)], *_times(delay, timeout))
         return first
 
-    def push_batch(self, jobs: Iterable[Buffer], *, timeout: Duration | None = None) -> range:
+    def push_batch(
+        self, jobs: Iterable[Buffer], *, delay: Duration = 0, timeout: Duration | None = None
+    ) -> range:
         """Like `push`. All or none of the jobs survive a crash."""
-        return range(*self._queue.push(check.as_batch(jobs), check.as_timeout("timeout", timeout)))
+        return range(*self._queue.push(check.as_batch(jobs), *_times(delay, timeout)))
 
-    async def push_async(self, job: Buffer, *, timeout: Duration | None = None) -> int:
+    async def push_async(
+        self, job: Buffer, *, delay: Duration = 0, timeout: Duration | None = None
+    ) -> int:
         """Like `push`. Jobs are stored in the order in which their pushes begin.
 
         If the task is cancelled, the job may still be pushed.
         """
-        ids = await self.push_batch_async([job], timeout=timeout)
-        return ids.start
+        first, _ = await finish(
+            self._queue.start_push([check.as_bytes(job)], *_times(delay, timeout))
+        )
+        return first
 
     async def push_batch_async(
-        self, jobs: Iterable[Buffer], *, timeout: Duration | None = None
+        self, jobs: Iterable[Buffer], *, delay: Duration = 0, timeout: Duration | None = None
     ) -> range:
         """Like `push_batch`. If the task is cancelled, the jobs may still be pushed."""
-        seconds = check.as_timeout("timeout", timeout)
-        return range(*await finish(self._queue.start_push(check.as_batch(jobs), seconds)))
+        times = _times(delay, timeout)
+        return range(*await finish(self._queue.start_push(check.as_batch(jobs), *times)))
 
     @overload
     def take(self, timeout: None = None) -> Job: ...
     @overload
     def take(self, timeout: Duration) -> Job | None: ...
     def take(self, timeout: Duration | None = None) -> Job | None:
-        """Waits for the next job. Returns `None` if none comes within `timeout`."""
-        job = self._queue.take(check.as_timeout("timeout", timeout))
-        return None if job is None else Job(job)
+        """Waits for the next job. Returns `None` if none comes within `timeout`, or after `stop`.
+
+        Without a timeout, it raises `ClosedError` after `stop`.
+        """
+        taken = self._queue.take(_ONE_JOB, check.as_timeout("timeout", timeout))
+        return _job_of(taken, timeout)
 
     @overload
     async def take_async(self, timeout: None = None) -> Job: ...
@@ -196,8 +239,57 @@ class Queue:
     async def take_async(self, timeout: Duration) -> Job | None: ...
     async def take_async(self, timeout: Duration | None = None) -> Job | None:
         """Like `take`. A cancelled task loses no job, and uses none of its attempts."""
-        job = await finish(self._queue.start_take(check.as_timeout("timeout", timeout)))
-        return None if job is None else Job(job)
+        taken = await finish(self._queue.start_take(_ONE_JOB, check.as_timeout("timeout", timeout)))
+        return _job_of(taken, timeout)
+
+    def take_batch(
+        self, max_jobs: int, *, max_bytes: int | None = None, timeout: Duration | None = None
+    ) -> Batch:
+        """Takes up to `max_jobs` with up to `max_bytes` together, and at most 64 MiB.
+
+        It waits only for the first job, which comes whatever its size. The batch is empty after
+        `timeout` or `stop`.
+        """
+        wanted = _wanted(max_jobs, max_bytes, is_borrowed=False)
+        return Batch(self._queue, self._queue.take(wanted, check.as_timeout("timeout", timeout)))
+
+    async def take_batch_async(
+        self, max_jobs: int, *, max_bytes: int | None = None, timeout: Duration | None = None
+    ) -> Batch:
+        """Like `take_batch`."""
+        wanted = _wanted(max_jobs, max_bytes, is_borrowed=False)
+        taken = await finish(self._queue.start_take(wanted, check.as_timeout("timeout", timeout)))
+        return Batch(self._queue, taken)
+
+    def borrow_batch(
+        self, max_jobs: int, *, max_bytes: int | None = None, timeout: Duration | None = None
+    ) -> Batch:
+        """Like `take_batch`, for work whose failure is not the jobs' fault, such as an upload.
+
+        It uses no attempt, and has no time limit. After an exception or a crash, the jobs return to
+        their places at once. So one worker gets all jobs in order, however often it fails.
+        """
+        wanted = _wanted(max_jobs, max_bytes, is_borrowed=True)
+        return Batch(self._queue, self._queue.take(wanted, check.as_timeout("timeout", timeout)))
+
+    async def borrow_batch_async(
+        self, max_jobs: int, *, max_bytes: int | None = None, timeout: Duration | None = None
+    ) -> Batch:
+        """Like `borrow_batch`."""
+        wanted = _wanted(max_jobs, max_bytes, is_borrowed=True)
+        taken = await finish(self._queue.start_take(wanted, check.as_timeout("timeout", timeout)))
+        return Batch(self._queue, taken)
+
+    def ack_batch(self, jobs: Iterable[Job]) -> None:
+        """Acknowledges a batch, or any jobs of this queue, with one sync.
+
+        Raises `JobExpiredError` if a job was late. The others are acknowledged then.
+        """
+        self._queue.ack(_jobs.places_of(jobs))
+
+    async def ack_batch_async(self, jobs: Iterable[Job]) -> None:
+        """Like `ack_batch`. If the task is cancelled, the jobs may come again."""
+        await finish(self._queue.start_ack(_jobs.places_of(jobs)))
 
     def __iter__(self) -> Iterator[Job]:
         while True:
@@ -222,14 +314,43 @@ class Queue:
         counts, oldest = self._queue.stats()
         return QueueStats(**counts, oldest=None if oldest is None else timedelta(seconds=oldest))
 
+    def jobs(self, state: State | None = None) -> Iterator[JobInfo]:
+        """Lists the jobs in a state, or all, oldest first. It takes none of them."""
+        return map(_jobs.job_info, iter(self._queue.jobs(state).next, None))
+
+    async def jobs_async(self, state: State | None = None) -> AsyncIterator[JobInfo]:
+        """Like `jobs`, for `async for`."""
+        listing = self._queue.jobs(state)
+        while row := await finish(listing.start_next()):
+            yield _jobs.job_info(row)
+
+    def cancel(self, ids: Iterable[int]) -> int:
+        """Removes jobs for good, unless they are running or have ended. Returns how many.
+
+        For an id that no push has got, it raises `UsageError`, and cancels nothing.
+        """
+        return self._queue.cancel(_ids(ids))
+
+    async def cancel_async(self, ids: Iterable[int]) -> int:
+        """Like `cancel`."""
+        return await finish(self._queue.start_cancel(_ids(ids)))
+
+    def clear(self) -> int:
+        """Cancels all waiting, delayed and failed jobs. Returns how many."""
+        return self._queue.clear()
+
+    async def clear_async(self) -> int:
+        """Like `clear`."""
+        return await finish(self._queue.start_clear())
+
     def failed(self) -> Iterator[FailedJob]:
         """The jobs that were set aside, oldest first."""
-        return (FailedJob(*job) for job in iter(self._queue.failed().next, None))
+        return (_jobs.failed_job(row) for row in iter(self._queue.failed().next, None))
 
     def retry_failed(self, ids: Iterable[int]) -> int:
         """Gives these failed jobs all their attempts again. Returns how many it has found."""
-        return self._queue.retry_failed([check.as_number("an id", each) for each in ids])
+        return self._queue.retry_failed(_ids(ids))
 
     def discard_failed(self, ids: Iterable[int]) -> int:
         """Removes these failed jobs for good. Returns how many it has found."""
-        return self._queue.discard_failed([check.as_number("an id", each) for each in ids])
+        return self._queue.discard_failed(_ids(ids))

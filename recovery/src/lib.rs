@@ -41,12 +41,12 @@ mod map;
 mod next_opening;
 mod output;
 mod progress;
+mod queue;
 mod read_only;
 mod repair;
 mod salvage;
 mod saved_text;
 mod stat;
-mod stat_queue;
 mod time;
 
 use std::ffi::OsString;
@@ -61,7 +61,7 @@ pub use crate::exit::CANCELLED;
 pub use crate::output::Streams;
 
 const HELP: &str = "\
-Only `repair --apply` and `undo --apply` change a log. The commands `backup`, `restore`, `salvage`, `import` and `demo` write into a separate directory. `prune --apply` and `verify --heal-from` change only backups. `forget` and `dump --consumer` change only a consumer. All other commands only read the log. They work even on a read-only disk, or while a program \
+Only `repair --apply` and `undo --apply` change a log. The commands `backup`, `restore`, `salvage`, `import` and `demo` write into a separate directory. `prune --apply` and `verify --heal-from` change only backups. `forget` and `dump --consumer` change only a consumer, and `queue` only jobs. All other commands only read the log. They work even on a read-only disk, or while a program \
 uses the log.
 
 Start with `check`, then `plan`. To practise, make a damaged log with `demo`.";
@@ -112,6 +112,7 @@ enum Verb {
     Forget(forget::Arguments),
     Explain(explain::Arguments),
     Map(map::Arguments),
+    Queue(queue::Arguments),
     Demo(demo::Arguments),
     Completions(completions::Arguments),
     Man(man::Arguments),
@@ -165,9 +166,11 @@ fn run_as(version: &'static str, arguments: Vec<OsString>, streams: Streams) -> 
         Colour::Always => Some(anstream::ColorChoice::Always),
         Colour::Never => Some(anstream::ColorChoice::Never),
     };
-    // Only `dump` stops when the output pipe is closed. A repair must still finish, and a check
+    // Only a listing stops when the output pipe is closed. A repair must still finish, and a check
     // must still return its exit code.
-    let streams = if matches!(cli.verb, Verb::Dump(_)) { streams } else { streams.ignoring_closed_pipe() };
+    let only_lists =
+        matches!(cli.verb, Verb::Dump(_)) || matches!(&cli.verb, Verb::Queue(it) if it.only_lists());
+    let streams = if only_lists { streams } else { streams.ignoring_closed_pipe() };
     let mut output = Output::new(streams, choice, cli.quiet).without_progress(cli.no_progress);
     let outcome = match &cli.verb {
         Verb::Check(arguments) => check::run(arguments, &mut output),
@@ -187,6 +190,7 @@ fn run_as(version: &'static str, arguments: Vec<OsString>, streams: Streams) -> 
         Verb::Prune(arguments) => backup::prune(arguments, &mut output),
         Verb::Explain(arguments) => explain::run(arguments, &mut output),
         Verb::Map(arguments) => map::run(arguments, &mut output),
+        Verb::Queue(arguments) => queue::run(arguments, &mut output),
         Verb::Demo(arguments) => demo::run(arguments, &mut output),
         Verb::Completions(arguments) => completions::run(arguments, Cli::command(), &mut output),
         Verb::Man(arguments) => man::run(arguments, Cli::command(), &mut output),

@@ -52,13 +52,16 @@ pub(crate) fn run(arguments: &Arguments, tool: Command, output: &mut Output) -> 
 fn pages(mut tool: Command) -> Vec<(String, Command)> {
     // `build` gives each subcommand its full name and the global options.
     tool.build();
-    let name = tool.get_name().to_string();
-    let verbs: Vec<_> = tool
-        .get_subcommands()
-        .filter(|verb| verb.get_name() != "help" && !verb.is_hide_set())
-        .map(|verb| (format!("{name}-{}", verb.get_name()), verb.clone().version(env!("CARGO_PKG_VERSION"))))
-        .collect();
-    std::iter::once((name, tool)).chain(verbs).collect()
+    let mut pages = Vec::new();
+    add_pages(tool.get_name(), &tool, &mut pages);
+    pages
+}
+
+fn add_pages(name: &str, command: &Command, pages: &mut Vec<(String, Command)>) {
+    pages.push((name.to_string(), command.clone().version(env!("CARGO_PKG_VERSION"))));
+    for verb in command.get_subcommands().filter(|verb| verb.get_name() != "help" && !verb.is_hide_set()) {
+        add_pages(&format!("{name}-{}", verb.get_name()), verb, pages);
+    }
 }
 
 fn page_text(name: &str, command: &Command) -> Result<String, Failure> {

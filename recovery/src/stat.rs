@@ -23,9 +23,9 @@ use crate::arguments::Directory;
 use crate::exit::{Exit, Failure};
 use crate::lock;
 use crate::output::{self, BAD, Columns, GOOD, ODD, Output, SCHEMA_VERSION, STRONG, Span, styled};
+use crate::queue::counts::Queue;
 use crate::read_only::{ReadOnlyDisk, StoreSource};
 use crate::repair;
-use crate::stat_queue::Queue;
 
 /// Shows a summary of a log, without reading its records.
 ///

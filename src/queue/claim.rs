@@ -10,9 +10,6 @@ use crate::disk::Origin;
 /// Whoever has handed out a job.
 pub(super) trait Lender: Send + Sync {
     fn take_back(self: Arc<Self>, held: Held, how: Return);
-
-    /// The attempt has ended.
-    fn forget(&self, _held: Held) {}
 }
 
 pub(super) struct Claim {
@@ -37,9 +34,8 @@ impl Drop for Claim {
         if !self.origin.is_here() {
             return std::mem::forget(self.lender.clone());
         }
-        match self.on_drop.take() {
-            Some(how) => self.lender.clone().take_back(self.taken.held(), how),
-            None => self.lender.forget(self.taken.held()),
+        if let Some(how) = self.on_drop.take() {
+            self.lender.clone().take_back(self.taken.held(), how);
         }
     }
 }

@@ -50,9 +50,9 @@ pub struct OutsideJobs {
 }
 
 impl OutsideJobs {
-    /// Begins at `from_id`. Without a state, it lists all jobs.
-    pub fn new(disk: Arc<dyn Disk>, directory: &Path, state: Option<JobState>, from_id: u64) -> OutsideJobs {
-        let cursor = Cursor::new(Query { state, from_id, most_jobs: PAGE_JOBS });
+    /// Without a state, it lists all jobs.
+    pub fn new(disk: Arc<dyn Disk>, directory: &Path, state: Option<JobState>) -> OutsideJobs {
+        let cursor = Cursor::new(Query { state, from_id: 0, most_jobs: PAGE_JOBS });
         OutsideJobs { disk, directory: directory.to_path_buf(), view: None, cursor }
     }
 

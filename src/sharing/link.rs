@@ -258,7 +258,7 @@ impl<R: Role> Link<R> {
         &self,
         call: Call,
         mode: Mode,
-        decode: fn(&[u8]) -> Option<T>,
+        decode: impl FnOnce(&[u8]) -> Option<T> + Send + 'static,
     ) -> Result<T> {
         self.call(call, mode, decode).await?.ok_or_else(|| errors::unreadable_answer(self.directory()))
     }

@@ -183,6 +183,7 @@ mutants! {
     UnknownTakenForGone "unknown-taken-for-gone" "the journal takes a log whose Join is damaged for a deleted one",
     PartsUnsynced "parts-unsynced" "the journal removes records before the file PARTS is fsynced",
     LinkOutlivesEpoch "link-outlives-epoch" "a log keeps its number in the journal after a truncation",
+    FailedReadRevokes "failed-read-revokes" "a journal takes one failed read for proof that it was moved away",
     QueuePushUnsynced "queue-push-unsynced" "a push returns before its job is fsynced",
     QueueAckUnsynced "queue-ack-unsynced" "an acknowledgement returns before it is fsynced",
     QueueTakenUnsynced "queue-taken-unsynced" "a worker gets a job that is not fsynced",

@@ -47,6 +47,7 @@ mod refusals;
 mod retention;
 mod saving_space;
 mod scrub;
+mod sharing;
 mod shelf;
 mod size_limit;
 mod snapshots;

@@ -43,7 +43,18 @@ const SCHEMAS: &[(&str, &[&str], bool)] = &[
 ];
 
 /// The schemas that have their own tests.
-const OTHERS: &[&str] = &["undo", "backup", "history", "verify", "salvage", "unplaced", "demo", "demo-list"];
+const OTHERS: &[&str] = &[
+    "undo",
+    "backup",
+    "history",
+    "verify",
+    "salvage",
+    "unplaced",
+    "demo",
+    "demo-list",
+    "queue-job",
+    "queue-change",
+];
 
 /// Runs a command in this process. There are thousands of runs, and starting a process for each
 /// would take too long. Returns the exit code and stdout.

@@ -23,6 +23,7 @@ use crate::log::Log;
 use crate::manifest::link::{self, Linked};
 use crate::options::{Options, ReadMode};
 use crate::recovery::unfinished::exists;
+use crate::support::mutant::{self, Mutant};
 use crate::support::sync::{Mutex, lock};
 
 /// The pause after a failed checkpoint doubles from this value.
@@ -138,16 +139,27 @@ impl JournalUpkeep {
         }
     }
 
-    /// Whether the members would not find `log` after a crash. A refused read proves nothing.
+    /// Whether the members might not find `log` after a crash. A refused read proves nothing.
     fn is_lost(&self, log: &Log) -> bool {
+        let is_unreadable =
+            || matches!(link::read(self.options.disk.as_ref(), &self.directory), Ok(Linked::Unknown));
+        (self.has_left_its_path(log) || is_unreadable()) && !self.has_moved_with_logs()
+    }
+
+    /// Whether files of `log` are certainly not where the members look. A failed read is no proof.
+    fn has_left_its_path(&self, log: &Log) -> bool {
         let Ok(core) = log.core() else { return false };
         let disk = self.options.disk.as_ref();
-        let is_missing = |path: &Path| matches!(exists(disk, path), Ok(false));
-        let lacks_store =
-            log.segments().iter().any(|it| is_missing(&self.directory.join(names::store(it.id))));
-        let is_other =
-            link::read(disk, &self.directory).is_ok_and(|it| it != Linked::No(core.shared.place.uuid));
-        (lacks_store || is_other) && !self.has_moved_with_logs()
+        let is_missing = |name: &str| matches!(exists(disk, &self.directory.join(name)), Ok(false));
+        let lacks_store = log.segments().iter().any(|it| is_missing(&names::store(it.id)));
+        let is_other = match link::read(disk, &self.directory) {
+            Ok(Linked::Unknown) => {
+                is_missing(crate::manifest::FILE_NAME) || core.shared.place.disk.is_replaced()
+            }
+            Ok(linked) => linked != Linked::No(core.shared.place.uuid),
+            Err(_) => false,
+        };
+        lacks_store || is_other
     }
 
     /// The links are relative, so they stay right if a directory above the journal gets another name.
@@ -229,7 +241,15 @@ impl JournalUpkeep {
         }
         self.running.stop_sharing();
         self.with_checkpoint(checkpoints, |checkpoint| checkpoint.sync_members())?;
-        if is_lost && let Err(error) = self.revoke_joins(&old) {
+        // A crash must not find revoked Joins in a journal that has only failed a read.
+        let mut has_left = self.has_left_its_path(&old);
+        if mutant::on(Mutant::FailedReadRevokes) {
+            has_left = true;
+        }
+        if is_lost
+            && has_left
+            && let Err(error) = self.revoke_joins(&old)
+        {
             tracing::debug!(%error, "the lost journal takes no records");
         }
         if let Err(error) = old.close() {

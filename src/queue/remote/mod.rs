@@ -95,7 +95,18 @@ impl Shared {
             }
             _ => {}
         }
-        link.ask(prompt(&Message::Request(request)), mode, decode_reply).await
+        let ending = match &request {
+            Request::Ack(jobs) => jobs.clone(),
+            Request::GiveBack(held, _) => vec![*held],
+            _ => Vec::new(),
+        };
+        let member = link.role.clone();
+        // The caller may wake only after the next greeting, which would claim these jobs again.
+        let decode = move |answer: &[u8]| {
+            member.forget(&ending);
+            decode_reply(answer)
+        };
+        link.ask(prompt(&Message::Request(request)), mode, decode).await
     }
 
     pub(super) fn stop(&self) {
@@ -117,6 +128,13 @@ fn prompt(message: &Message<'_>) -> Call {
 }
 
 impl Member {
+    fn forget(&self, jobs: &[Held]) {
+        let mut held = lock(&self.held);
+        for job in jobs {
+            held.remove(job);
+        }
+    }
+
     fn clock_millis(&self) -> u64 {
         self.options.log.disk.steady_millis()
     }
@@ -157,11 +175,7 @@ impl Role for Member {
 
 impl Lender for Link<Member> {
     fn take_back(self: Arc<Self>, held: Held, how: Return) {
-        let link = self.clone();
-        self.send(prompt(&Message::Request(Request::GiveBack(held, how))), move || link.forget(held));
-    }
-
-    fn forget(&self, held: Held) {
-        lock(&self.role.held).remove(&held);
+        let member = self.role.clone();
+        self.send(prompt(&Message::Request(Request::GiveBack(held, how))), move || member.forget(&[held]));
     }
 }

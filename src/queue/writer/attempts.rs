@@ -16,6 +16,9 @@ use crate::queue::stored::record::{self, Event, Outcome, Tracked};
 use crate::queue::stored::status::{Holder, Stage};
 use crate::support::mutant::{self, Mutant};
 
+/// Reasons take at most this part of the queue's size, so that they do not crowd out jobs.
+const REASONS_SHARE: u64 = 32;
+
 /// What has become of an attempt.
 enum Attempt {
     Running,
@@ -83,7 +86,9 @@ impl Writer {
     fn store_reason(&mut self, id: u64, text: &str) -> Result<()> {
         let Some(job) = self.state.tracked(id) else { return Ok(()) };
         self.state.reasons.remove(&(id..id + 1));
-        if self.admit(Load { bytes: record::stored_bytes(text.len()), ..Load::default() })? {
+        let bytes = record::stored_bytes(text.len());
+        let has_room = self.state.reasons.bytes() + bytes <= self.settings.max_bytes() / REASONS_SHARE;
+        if has_room && self.admit(Load { bytes, ..Load::default() })? {
             self.raise_version()?;
             self.append(&[Event::Reason { id, attempts: job.status.attempts, text }]).map(drop)?;
         }

@@ -222,6 +222,8 @@ impl Writer {
         // Their size is unknown.
         self.append_essential(&[Event::End { ids: ids.clone(), outcome: Outcome::Lost, job_bytes: 0 }])
             .map(drop)?;
+        // A recovery can also give up the record after the damage, which may be the last checkpoint.
+        self.checkpoints.is_overdue = true;
         report!(self, error, ids = tracing::field::debug(&ids);
             "these jobs are damaged, and the queue goes on without them. Check the disk");
         Ok(())

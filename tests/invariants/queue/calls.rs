@@ -11,13 +11,7 @@ use stonelog::{Error, WhenFull};
 use testkit::DIRECTORY;
 use testkit::common::{self, after, files, killed};
 
-use super::{MIB, content, disk, drain, failed_ids, open, options, small, take};
-
-const HOUR: Duration = Duration::from_secs(3600);
-
-fn pass(disk: &SimDisk, time: Duration) {
-    disk.set_now_millis(disk.now_millis() + time.as_millis() as u64);
-}
+use super::{HOUR, MIB, content, disk, drain, failed_ids, open, options, pass, small, take};
 
 #[test]
 fn a_push_and_an_acknowledgement_survive_a_power_cut() {

@@ -91,7 +91,8 @@ fn no_job_vanishes_in_silence() {
     let (queue, jobs) = lived_in(&intact);
     let crashed = killed(&intact);
     queue.close().unwrap();
-    for seed in 0..size(200, 5000) {
+    // With this seed, the damage ends right before the last checkpoint.
+    for seed in (0..size(200, 5000)).chain([374]) {
         let mut dice = Dice::new(seed);
         let disk = [&intact, &crashed][(seed % 2) as usize].fork();
         let names: Vec<String> = stores(&disk).into_iter().chain(["MANIFEST".to_string()]).collect();

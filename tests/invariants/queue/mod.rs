@@ -10,17 +10,24 @@ mod model;
 mod progress;
 mod space;
 mod tasks;
+mod workers;
 mod worlds;
 
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use stonelog::disk::Disk;
 use stonelog::disk::sim::SimDisk;
 use stonelog::{Job, Queue, QueueOptions, WhenFull};
 use testkit::DIRECTORY;
 
-const MIB: u64 = 1 << 20;
+pub const MIB: u64 = 1 << 20;
+const HOUR: Duration = Duration::from_secs(3600);
+
+fn pass(disk: &SimDisk, time: Duration) {
+    disk.set_now_millis(disk.now_millis() + time.as_millis() as u64);
+}
 
 /// A disk whose clock stands still.
 fn disk(seed: u64) -> SimDisk {
@@ -50,7 +57,7 @@ fn content(id: u64, length: usize) -> Vec<u8> {
 }
 
 #[track_caller]
-fn take(queue: &Queue) -> Job {
+pub fn take(queue: &Queue) -> Job {
     queue.take(Duration::ZERO).unwrap().expect("a job is ready")
 }
 
@@ -69,7 +76,7 @@ fn failed_ids(queue: &Queue) -> Vec<u64> {
     queue.failed().map(|job| job.unwrap().id).collect()
 }
 
-fn seeds(usual: Range<u64>) -> Range<u64> {
+pub fn seeds(usual: Range<u64>) -> Range<u64> {
     let Ok(chosen) = std::env::var("STONELOG_QUEUE_SEEDS") else { return usual };
     let (first, last) = chosen.split_once("..").unwrap();
     first.parse().unwrap()..last.parse().unwrap()

@@ -1,9 +1,9 @@
 //! What a queue must contain, from the results of its calls alone.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use stonelog::{Queue, QueueStats};
+use stonelog::{JobState, Queue, QueueStats};
 
 use super::content;
 
@@ -23,6 +23,9 @@ pub struct Job {
     pub attempts: u32,
     /// The attempts that a power cut cannot take back.
     pub synced_attempts: u32,
+    pub is_set_aside: bool,
+    /// When a running job was taken or extended. `None` if it is borrowed.
+    pub taken_millis: Option<u64>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -36,6 +39,8 @@ pub struct Model {
     /// The ids that the last call has dropped, in order.
     pub last_drops: Vec<(u64, Job)>,
     pub unsynced_attempts: Vec<u64>,
+    /// Whether a crash can leave some of the jobs that the last call has removed.
+    pub may_stop_halfway: bool,
 }
 
 /// What a queue has after a crash.
@@ -44,14 +49,17 @@ pub struct Found {
     pub dropped: u64,
     /// The attempts so far, by id.
     pub attempts: BTreeMap<u64, u32>,
+    pub failed: BTreeSet<u64>,
 }
 
 impl Model {
-    pub fn push(&mut self, length: usize, now_millis: u64) {
+    pub fn push(&mut self, length: usize, now_millis: u64, delay_millis: u64) {
         let job = Job {
             length,
             pushed_millis: now_millis,
-            stage: Stage::Waiting(0),
+            stage: Stage::Waiting(now_millis + delay_millis),
+            is_set_aside: false,
+            taken_millis: None,
             attempts: 0,
             synced_attempts: 0,
         };
@@ -81,19 +89,53 @@ impl Model {
         }
     }
 
-    pub fn take(&mut self, now_millis: u64) -> Option<(u64, Job)> {
+    /// Returns the id, the attempts and the length of each job.
+    pub fn take(
+        &mut self,
+        now_millis: u64,
+        [jobs, bytes]: [usize; 2],
+        borrows: bool,
+    ) -> Vec<(u64, u32, usize)> {
         let is_ready = |job: &Job| matches!(job.stage, Stage::Waiting(from) if from <= now_millis);
-        let (id, job) = self.jobs.iter_mut().find(|(_, job)| is_ready(job))?;
-        job.stage = Stage::Running;
-        job.attempts += 1;
-        self.unsynced_attempts.push(*id);
-        Some((*id, *job))
+        let mut taken = Vec::new();
+        let mut sum = 0;
+        for (id, job) in self.jobs.iter_mut().filter(|(_, job)| is_ready(job)).take(jobs) {
+            sum += job.length;
+            if sum > bytes && !taken.is_empty() {
+                break;
+            }
+            job.stage = Stage::Running;
+            job.attempts += u32::from(!borrows);
+            job.taken_millis = (!borrows).then_some(now_millis);
+            self.unsynced_attempts.push(*id);
+            taken.push((*id, job.attempts, job.length));
+        }
+        taken
+    }
+
+    /// Returns how many jobs have a reason.
+    pub fn check_list(&self, queue: &Queue, now_millis: u64) -> u64 {
+        let state = |job: &Job| match job.stage {
+            Stage::Waiting(from) if from > now_millis => JobState::Delayed,
+            Stage::Waiting(_) => JobState::Waiting,
+            Stage::Running => JobState::Running,
+            Stage::Failed => JobState::Failed,
+        };
+        let listed: Vec<_> = queue.jobs(None).map(Result::unwrap).collect();
+        let expected = self.jobs.iter().map(|(id, job)| (*id, state(job), job.attempts, job.length));
+        assert!(listed.iter().map(|job| (job.id, job.state, job.attempts, job.bytes.len())).eq(expected));
+        let texts = listed.iter().filter_map(|job| Some((job, job.reason.as_ref()?)));
+        let of_workers = texts.filter(|(_, text)| text.starts_with("job"));
+        of_workers.inspect(|(job, text)| assert_eq!(**text, reason(job.id, job.attempts))).count() as u64
     }
 
     pub fn give_back(&mut self, id: u64, from_millis: u64) {
         let job = self.jobs.get_mut(&id).unwrap();
-        job.stage =
-            if job.attempts >= self.max_attempts { Stage::Failed } else { Stage::Waiting(from_millis) };
+        job.stage = if job.attempts >= self.max_attempts || job.is_set_aside {
+            Stage::Failed
+        } else {
+            Stage::Waiting(from_millis)
+        };
     }
 
     pub fn ids_in(&self, stage: Stage) -> Vec<u64> {
@@ -129,6 +171,9 @@ impl Model {
                 later.insert(*id, *job);
             }
         }
+        if after.may_stop_halfway {
+            before.retain(|id, _| later.contains_key(id) || found.attempts.contains_key(id));
+        }
         let has = |jobs: &BTreeMap<u64, Job>| jobs.keys().eq(found.attempts.keys());
         let differing = |jobs: &BTreeMap<u64, Job>| -> Vec<u64> {
             let ids = jobs.keys().chain(found.attempts.keys());
@@ -149,12 +194,18 @@ impl Model {
             let least = |job: &Job| if is_power_cut { job.synced_attempts } else { job.attempts };
             let allowed = known().map(least).min().unwrap()..=known().map(|job| job.attempts).max().unwrap();
             assert!(allowed.contains(&attempts), "job {id} has {attempts} attempts, not {allowed:?}");
-            let job = *known().next().unwrap();
+            let has_failed = found.failed.contains(&id);
+            let fits = |job: &&Job| has_failed == (job.is_set_aside || attempts >= self.max_attempts);
+            let job = *known().find(fits).unwrap_or_else(|| panic!("job {id}: failed is {has_failed}"));
             model.jobs.insert(id, Job { attempts, synced_attempts: attempts, ..job });
             model.give_back(id, 0);
         }
         model
     }
+}
+
+pub fn reason(id: u64, attempts: u32) -> String {
+    format!("job {id} has failed in attempt {attempts}").repeat(1 + id as usize % 9)
 }
 
 /// Finishes all jobs of a queue that was just opened, and whose delays have ended.
@@ -173,13 +224,14 @@ pub fn empty(queue: &Queue, max_attempts: u32) -> Found {
         job.ack().unwrap();
     }
     assert_eq!(attempts.len() as u64, stats.waiting);
+    let mut failed = BTreeSet::new();
     for job in queue.failed().map(Result::unwrap) {
         assert!(job.bytes == content(job.id, job.bytes.len()), "failed job {} has other bytes", job.id);
-        assert_eq!(job.attempts, max_attempts);
+        failed.insert(job.id);
         assert_eq!(attempts.insert(job.id, job.attempts), None);
     }
     assert_eq!(queue.stats().unwrap().lost, 0);
-    Found { dropped: stats.dropped, attempts }
+    Found { dropped: stats.dropped, attempts, failed }
 }
 
 /// The space of a job, as GUARANTEES has it.

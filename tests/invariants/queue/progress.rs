@@ -19,6 +19,8 @@ use super::copies::WAYS;
 use super::{MIB, content, disk, failed_ids, model, options, seeds};
 use crate::size_limit::Measured;
 
+const MOMENT: Duration = Duration::from_millis(1);
+
 /// What limits the queue.
 #[derive(Debug, Clone, Copy)]
 struct Limits {
@@ -62,10 +64,12 @@ struct Run {
     held: BTreeMap<u64, Job>,
     largest_push: u64,
     refusals: u64,
+    /// Otherwise, the run makes only the calls of release 0.1.5.
+    has_all_calls: bool,
 }
 
 impl Run {
-    fn new(seed: u64, dice: Dice) -> Run {
+    fn new(seed: u64, dice: Dice, has_all_calls: bool) -> Run {
         let limits = Limits::of(seed);
         let mut run = Run {
             limits,
@@ -78,6 +82,7 @@ impl Run {
             held: BTreeMap::new(),
             largest_push: 0,
             refusals: 0,
+            has_all_calls,
         };
         let disk = disk(seed);
         disk.set_capacity(limits.disk_bytes);
@@ -93,10 +98,16 @@ impl Run {
         choices[self.dice.roll(choices.len() as u64) as usize]
     }
 
+    /// Whether to make a newer call, in one of `cases`.
+    fn varies(&mut self, cases: u64) -> bool {
+        self.has_all_calls && self.dice.roll(cases) == 0
+    }
+
     fn any_options(&mut self, disk: &SimDisk) -> QueueOptions {
         let when_full = self.any(&[WhenFull::Refuse, WhenFull::DropOldest, WhenFull::Wait(Duration::ZERO)]);
         let when_full = if self.limits.always_drops { WhenFull::DropOldest } else { when_full };
-        let options = options(disk).max_attempts(self.any(&[u32::MAX, u32::MAX, 5, 1]));
+        let pause = if self.varies(2) { MOMENT } else { Duration::ZERO };
+        let options = options(disk).backoff(pause, pause).max_attempts(self.any(&[u32::MAX, u32::MAX, 5, 1]));
         self.limits.max_bytes.into_iter().fold(options, |options, bytes| options.max_bytes(bytes, when_full))
     }
 
@@ -121,6 +132,7 @@ impl Run {
             3 => self.fill(count),
             4 | 5 => self.retry(count).unwrap(),
             6 => self.hold(count),
+            7 if self.varies(2) => self.cancel(count),
             7 => self.finish(count),
             8 => (0..count.min(6)).for_each(|_| self.crash(count)),
             9 => self.run_script(count),
@@ -163,7 +175,11 @@ impl Run {
 
     fn push(&mut self, length: usize, count: u64) -> bool {
         let ids = self.next_id..self.next_id + count;
-        let pushed = self.queue.push_batch(ids.clone().map(|id| content(id, length)));
+        let pushed = if count == 1 && self.varies(3) {
+            self.queue.push_delayed(content(ids.start, length), MOMENT).map(|id| id..id + 1)
+        } else {
+            self.queue.push_batch(ids.clone().map(|id| content(id, length)))
+        };
         self.largest_push = self.largest_push.max(count * model::space_of(length));
         self.follow_drops();
         match pushed {
@@ -200,28 +216,59 @@ impl Run {
     fn retry(&mut self, count: u64) -> stonelog::Result<()> {
         let mut left = self.dice.roll(self.limits.bytes() / 200);
         while left > 0 {
-            let mut taken = Vec::new();
-            while (taken.len() as u64) < count
-                && let Some(job) = self.queue.take(Duration::ZERO)?
-            {
-                taken.push(job);
-            }
+            let taken = self.take(count)?;
             if taken.is_empty() {
                 break;
             }
             left = left.saturating_sub(taken.len() as u64);
-            taken.into_iter().try_for_each(|job| job.retry_after(Duration::from_millis(1)))?;
+            for job in taken {
+                let reason = model::reason(job.id(), job.attempts());
+                if self.varies(500) {
+                    job.set_aside(reason)?;
+                } else if self.varies(2) {
+                    job.fail(reason)?;
+                } else {
+                    job.retry_after(MOMENT)?;
+                }
+            }
             self.disk().set_now_millis(self.disk().now_millis() + 1);
         }
         Ok(())
     }
 
+    fn take(&mut self, count: u64) -> stonelog::Result<Vec<Job>> {
+        if self.varies(4) {
+            return self.queue.borrow_batch(count as usize, usize::MAX, Duration::ZERO);
+        }
+        if self.varies(2) {
+            return self.queue.take_batch(count as usize, usize::MAX, Duration::ZERO);
+        }
+        (0..count).map_while(|_| self.queue.take(Duration::ZERO).transpose()).collect()
+    }
+
     fn hold(&mut self, count: u64) {
-        let taken = (0..count).map_while(|_| self.queue.take(Duration::ZERO).unwrap());
-        self.held.extend(taken.map(|job| (job.id(), job)));
+        let taken = self.take(count).unwrap();
+        self.held.extend(taken.into_iter().map(|job| (job.id(), job)));
+    }
+
+    /// Cancels every second job, which leaves the most gaps. Or it clears the queue.
+    fn cancel(&mut self, count: u64) {
+        let clears = self.varies(4);
+        let idle = self.jobs.keys().copied().filter(|id| !self.held.contains_key(id));
+        let ids: Vec<u64> =
+            if clears { idle.collect() } else { idle.rev().step_by(2).take(count as usize).collect() };
+        let removed = if clears { self.queue.clear() } else { self.queue.cancel(ids.clone()) };
+        assert_eq!(removed.unwrap(), ids.iter().filter_map(|id| self.jobs.remove(id)).count() as u64);
     }
 
     fn finish(&mut self, count: u64) {
+        while self.varies(2) {
+            let mut jobs = self.take(count.min(20_000)).unwrap();
+            // In this order, each job needs a record.
+            jobs.reverse();
+            jobs.iter().for_each(|job| assert_eq!(self.jobs.remove(&job.id()), Some(job.len())));
+            self.queue.ack_batch(jobs).unwrap();
+        }
         for _ in 0..count {
             let Some(job) = self.queue.take(Duration::ZERO).unwrap() else { return };
             self.ack(job);
@@ -299,14 +346,18 @@ impl Run {
         self.queue.retry_failed(failed_ids(&self.queue)).unwrap();
         self.finish(u64::MAX);
         std::mem::take(&mut self.held).into_values().rev().for_each(|job| self.ack(job));
+        if self.has_all_calls {
+            // A held job may have been the suspect of a crash, for which the other suspects have waited.
+            self.finish(u64::MAX);
+        }
         assert_eq!(self.jobs.len(), 0, "these jobs never came");
         assert!(self.push(0, 1), "the empty queue takes no job");
         self.check_size();
     }
 }
 
-fn run(seed: u64, dice: Dice) -> Run {
-    let mut run = Run::new(seed, dice);
+fn run(seed: u64, dice: Dice, has_all_calls: bool) -> Run {
+    let mut run = Run::new(seed, dice, has_all_calls);
     (0..14).for_each(|_| run.step());
     run.drain();
     run
@@ -316,7 +367,7 @@ fn run(seed: u64, dice: Dice) -> Run {
 #[test]
 fn a_drained_queue_takes_a_job_again() {
     for seed in [141, 144] {
-        run(seed, Dice::new(seed));
+        run(seed, Dice::new(seed), false);
     }
 }
 
@@ -328,7 +379,7 @@ fn each_run_ends_with_all_jobs_finished() {
     for seed in seeds(0..size(8, 400)) {
         println!("seed {seed}: {:?}", Limits::of(seed));
         // The dice of neighbouring seeds give the same rolls, only shifted.
-        let outcome = std::panic::catch_unwind(|| run(seed, Dice::new(seed << 32)));
+        let outcome = std::panic::catch_unwind(|| run(seed, Dice::new(seed << 32), seed % 3 != 1));
         let Ok(run) = outcome.inspect_err(|_| failed.push(seed)) else { continue };
         refusals += run.refusals;
         dropped += run.dropped;

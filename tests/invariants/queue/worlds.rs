@@ -18,12 +18,15 @@ use super::{MIB, content, disk, seeds, small};
 use crate::size_limit::Measured;
 
 const LONGEST_DELAY_MILLIS: u64 = 5000;
+const TIME_LIMIT_MILLIS: u64 = 7000;
 
 #[derive(Debug, Clone, Copy)]
 struct Plan {
     when_full: WhenFull,
     max_attempts: u32,
     longest_job: u64,
+    /// Otherwise, the run makes only the calls of release 0.1.5.
+    has_all_calls: bool,
 }
 
 impl Plan {
@@ -32,12 +35,14 @@ impl Plan {
             when_full: [WhenFull::Refuse, WhenFull::DropOldest][(seed % 2) as usize],
             max_attempts: [3, u32::MAX, 1][(seed % 3) as usize],
             longest_job: [6000, 2000, MIB / 16, 20, 300][(seed % 5) as usize],
+            has_all_calls: seed % 7 % 2 == 0,
         }
     }
 
     fn open(&self, measured: &Measured) -> Queue {
         let options = small(&measured.disk, self.when_full).disk(Arc::new(measured.clone()));
-        options.max_attempts(self.max_attempts).open(DIRECTORY).unwrap()
+        let limit = if self.has_all_calls { Duration::from_millis(TIME_LIMIT_MILLIS) } else { Duration::MAX };
+        options.time_limit(limit).max_attempts(self.max_attempts).open(DIRECTORY).unwrap()
     }
 }
 
@@ -64,6 +69,8 @@ struct Seen {
     refusals: u64,
     drops: u64,
     full_disks: u64,
+    reasons: u64,
+    late_jobs: u64,
 }
 
 impl World {
@@ -87,7 +94,13 @@ impl World {
         &self.measured.disk
     }
 
+    /// Whether to make a newer call, in one of `cases`.
+    fn varies(&mut self, cases: u64) -> bool {
+        self.plan.has_all_calls && self.dice.roll(cases) == 0
+    }
+
     fn call(&mut self) {
+        self.model.may_stop_halfway = false;
         self.model.last_drops.clear();
         let [pushes, takes, acks, returns] = self.mood;
         match self.dice.roll(10 * (pushes + takes + acks + returns) + 2) {
@@ -95,6 +108,7 @@ impl World {
             roll if roll < 10 * (pushes + takes) => self.take(),
             roll if roll < 10 * (pushes + takes + acks) => self.ack(),
             roll if roll < 10 * (pushes + takes + acks + returns) => self.give_back(),
+            _ if self.varies(2) => self.cancel(),
             _ => self.handle_failed(),
         }
         let peak = self.measured.peak_bytes();
@@ -106,7 +120,11 @@ impl World {
         let most = (MIB / 16 / (length as u64 + 56)).clamp(1, 100);
         let count = if self.dice.roll(3) == 0 { 1 + self.dice.roll(most) } else { 1 };
         let ids = self.model.next_id..self.model.next_id + count;
-        let pushed = self.queue.push_batch(ids.clone().map(|id| content(id, length)));
+        let delay = if count == 1 && self.varies(4) { self.dice.roll(LONGEST_DELAY_MILLIS) } else { 0 };
+        let pushed = match Duration::from_millis(delay) {
+            Duration::ZERO => self.queue.push_batch(ids.clone().map(|id| content(id, length))),
+            delay => self.queue.push_delayed(content(ids.start, length), delay).map(|id| id..id + 1),
+        };
         let dropped = self.queue.stats().unwrap().dropped;
         self.seen.drops += dropped - self.model.dropped;
         self.model.drop_until(dropped);
@@ -117,7 +135,7 @@ impl World {
             Err(error) => panic!("{error}"),
         }
         for _ in ids {
-            self.model.push(length, self.measured.disk.now_millis());
+            self.model.push(length, self.measured.disk.now_millis(), delay);
         }
         self.model.synced();
         // After a push, the queue has its reserve. Now another program takes the rest of the disk.
@@ -136,11 +154,19 @@ impl World {
     }
 
     fn take(&mut self) {
-        let taken = self.queue.take(Duration::ZERO).unwrap();
-        let expected = self.model.take(self.disk().now_millis());
-        let found = taken.as_ref().map(|job| (job.id(), job.attempts(), job.len()));
-        assert_eq!(found, expected.map(|(id, job)| (id, job.attempts, job.length)));
-        if let Some(job) = taken {
+        let borrows = self.varies(4);
+        let mut limits = [1, usize::MAX];
+        if self.varies(5) {
+            limits = [12, 8 * self.plan.longest_job].map(|most| 1 + self.dice.roll(most) as usize);
+        }
+        let taken = match limits {
+            [jobs, bytes] if borrows => self.queue.borrow_batch(jobs, bytes, Duration::ZERO).unwrap(),
+            [1, _] => Vec::from_iter(self.queue.take(Duration::ZERO).unwrap()),
+            [jobs, bytes] => self.queue.take_batch(jobs, bytes, Duration::ZERO).unwrap(),
+        };
+        let found: Vec<_> = taken.iter().map(|job| (job.id(), job.attempts(), job.len())).collect();
+        assert_eq!(found, self.model.take(self.disk().now_millis(), limits, borrows));
+        for job in taken {
             assert!(*job == content(job.id(), job.len()), "{job:?} has other bytes");
             self.held.push(job);
         }
@@ -156,17 +182,63 @@ impl World {
     fn ack(&mut self) {
         let Some(job) = self.any_held() else { return };
         self.model.jobs.remove(&job.id());
-        job.ack().unwrap();
+        if self.varies(5) {
+            let others: Vec<Job> = (0..self.dice.roll(12)).filter_map(|_| self.any_held()).collect();
+            others.iter().for_each(|job| assert!(self.model.jobs.remove(&job.id()).is_some()));
+            self.queue.ack_batch(others.into_iter().chain([job])).unwrap();
+        } else {
+            job.ack().unwrap();
+        }
         self.model.synced();
     }
 
     fn give_back(&mut self) {
         let Some(job) = self.any_held() else { return };
+        let reason = model::reason(job.id(), job.attempts());
+        if self.varies(20) {
+            self.model.jobs.get_mut(&job.id()).unwrap().is_set_aside = true;
+            self.model.give_back(job.id(), 0);
+            job.set_aside(reason).unwrap();
+            return self.model.synced();
+        }
         let delay = self.dice.roll(2) * self.dice.roll(LONGEST_DELAY_MILLIS);
         self.model.give_back(job.id(), self.disk().now_millis() + delay);
         match delay {
+            0 if self.varies(2) => job.fail(reason).unwrap(),
             0 => drop(job),
             _ => job.retry_after(Duration::from_millis(delay)).unwrap(),
+        }
+    }
+
+    fn cancel(&mut self) {
+        let next_id = self.model.next_id;
+        let ids: Vec<u64> =
+            (0..next_id.min(9)).map(|_| next_id - 1 - self.dice.roll(next_id.min(300))).collect();
+        let clears = self.varies(20);
+        let before = self.model.jobs.len();
+        self.model.jobs.retain(|id, job| job.stage == Stage::Running || !(clears || ids.contains(id)));
+        self.model.may_stop_halfway = clears;
+        let removed = if clears { self.queue.clear() } else { self.queue.cancel(ids) };
+        assert_eq!(removed.unwrap() as usize, before - self.model.jobs.len());
+        self.model.synced();
+    }
+
+    /// Late workers try to finish their jobs, and some of the others ask for more time.
+    fn follow_time_limits(&mut self) {
+        let now_millis = self.disk().now_millis();
+        for job in std::mem::take(&mut self.held) {
+            let taken_millis = &mut self.model.jobs.get_mut(&job.id()).unwrap().taken_millis;
+            if taken_millis.is_some_and(|taken| taken + TIME_LIMIT_MILLIS <= now_millis) {
+                self.model.give_back(job.id(), 0);
+                self.seen.late_jobs += 1;
+                assert!(matches!(job.ack(), Err(Error::JobExpired { .. })));
+                continue;
+            }
+            if self.dice.roll(2) == 0 {
+                *taken_millis = taken_millis.and(Some(now_millis));
+                job.extend().unwrap();
+            }
+            self.held.push(job);
         }
     }
 
@@ -182,7 +254,13 @@ impl World {
         } else {
             assert_eq!(self.queue.retry_failed([id, id]).unwrap(), 1);
             let job = self.model.jobs.get_mut(&id).unwrap();
-            *job = model::Job { stage: Stage::Waiting(0), attempts: 0, synced_attempts: 0, ..*job };
+            *job = model::Job {
+                stage: Stage::Waiting(0),
+                attempts: 0,
+                synced_attempts: 0,
+                is_set_aside: false,
+                ..*job
+            };
         }
         self.model.synced();
     }
@@ -191,6 +269,10 @@ impl World {
         self.mood = MOODS[self.dice.roll(MOODS.len() as u64) as usize];
         let passed = self.dice.roll(LONGEST_DELAY_MILLIS);
         self.disk().set_now_millis(self.disk().now_millis() + passed);
+        if self.plan.has_all_calls {
+            self.follow_time_limits();
+            self.seen.reasons += self.model.check_list(&self.queue, self.disk().now_millis());
+        }
         self.model.check_stats(&self.queue.stats().unwrap(), self.disk().now_millis());
         match self.dice.roll(8) {
             0 => self.reopen(),
@@ -281,6 +363,8 @@ fn run(seeds: Range<u64>, calls: u64, mut call: impl FnMut(&mut World)) -> Seen 
         world.drain();
         seen.crashes += world.seen.crashes;
         seen.refusals += world.seen.refusals;
+        seen.reasons += world.seen.reasons;
+        seen.late_jobs += world.seen.late_jobs;
         seen.drops += world.seen.drops;
         seen.full_disks += world.seen.full_disks;
     }
@@ -292,6 +376,7 @@ fn run(seeds: Range<u64>, calls: u64, mut call: impl FnMut(&mut World)) -> Seen 
 fn each_call_gives_the_result_of_the_model() {
     let seen = run(seeds(0..size(30, 600)), 6000, World::call);
     assert!(seen.refusals > 0 && seen.drops > 0 && seen.full_disks > 0, "{seen:?}");
+    assert!(seen.reasons > 0 && seen.late_jobs > 0, "{seen:?}");
 }
 
 #[test]

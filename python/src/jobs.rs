@@ -1,0 +1,201 @@
+//! The jobs that one take has got, and the lists of jobs.
+//!
+//! Invariant: a job is removed from its place before the GIL is released, so only one thread can end it.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use futures_core::Stream;
+use pyo3::prelude::*;
+use pyo3::types::PyBytes;
+use stonelog::{Error, FailedJob, Job, JobInfo, JobState};
+
+use crate::calls::blocking;
+use crate::errors::Failure;
+use crate::pending::Pending;
+use crate::sleeping::sleep_on;
+use crate::slot::Slot;
+use crate::units::{Micros, Seconds, duration, micros};
+
+const HAS_ENDED: &str = "this job was already acknowledged or given back";
+
+/// The id, the attempts and the bytes.
+type Content<'py> = (u64, u32, Bound<'py, PyBytes>);
+
+#[pyclass(frozen, module = "stonelog._native")]
+pub struct Taken {
+    /// A job that has ended leaves its place empty.
+    places: Arc<Slot<Vec<Option<Job>>>>,
+}
+
+impl Taken {
+    pub fn new(jobs: Vec<Job>) -> Taken {
+        Taken { places: Slot::new(jobs.into_iter().map(Some).collect(), HAS_ENDED) }
+    }
+
+    /// Removes the job in this place, or all for `None`, as far as they have not ended.
+    pub fn remove_any(&self, place: Option<usize>) -> Result<Vec<Job>, Failure> {
+        self.places.change(|places| match place {
+            Some(place) => places.get_mut(place).and_then(Option::take).into_iter().collect(),
+            None => std::mem::take(places).into_iter().flatten().collect(),
+        })
+    }
+
+    fn remove(&self, place: usize) -> Result<Job, Failure> {
+        self.remove_any(Some(place))?.pop().ok_or(Failure::Unusable(HAS_ENDED))
+    }
+
+    fn extension(
+        &self,
+        place: usize,
+    ) -> Result<impl Future<Output = stonelog::Result<()>> + Send + use<>, Failure> {
+        let call = self.places.change(|places| places.get(place)?.as_ref().map(Job::extend_async))?;
+        call.ok_or(Failure::Unusable(HAS_ENDED))
+    }
+}
+
+#[pymethods]
+impl Taken {
+    fn contents<'py>(&self, py: Python<'py>) -> PyResult<Vec<Content<'py>>> {
+        let content = |job: &Job| (job.id(), job.attempts(), PyBytes::new(py, job));
+        Ok(self.places.change(|places| places.iter().flatten().map(content).collect())?)
+    }
+
+    fn has(&self, place: usize) -> PyResult<bool> {
+        Ok(self.places.change(|places| places.get(place).is_some_and(Option::is_some))?)
+    }
+
+    fn ack(&self, py: Python<'_>, place: usize) -> PyResult<()> {
+        let job = self.remove(place)?;
+        blocking(py, || job.ack())
+    }
+
+    fn start_ack(&self, place: usize) -> PyResult<Pending> {
+        Ok(Pending::new(self.remove(place)?.ack_async()))
+    }
+
+    fn retry_after(&self, py: Python<'_>, place: usize, delay: Seconds) -> PyResult<()> {
+        let job = self.remove(place)?;
+        blocking(py, || job.retry_after(duration(delay)))
+    }
+
+    fn start_retry_after(&self, place: usize, delay: Seconds) -> PyResult<Pending> {
+        Ok(Pending::new(self.remove(place)?.retry_after_async(duration(delay))))
+    }
+
+    fn fail(&self, py: Python<'_>, place: usize, reason: String) -> PyResult<()> {
+        let job = self.remove(place)?;
+        blocking(py, || job.fail(reason))
+    }
+
+    fn start_fail(&self, place: usize, reason: String) -> PyResult<Pending> {
+        Ok(Pending::new(self.remove(place)?.fail_async(reason)))
+    }
+
+    fn set_aside(&self, py: Python<'_>, place: usize, reason: String) -> PyResult<()> {
+        let job = self.remove(place)?;
+        blocking(py, || job.set_aside(reason))
+    }
+
+    fn start_set_aside(&self, place: usize, reason: String) -> PyResult<Pending> {
+        Ok(Pending::new(self.remove(place)?.set_aside_async(reason)))
+    }
+
+    fn extend(&self, py: Python<'_>, place: usize) -> PyResult<()> {
+        sleep_on(py, self.extension(place)?)
+    }
+
+    fn start_extend(&self, place: usize) -> PyResult<Pending> {
+        Ok(Pending::new(self.extension(place)?))
+    }
+
+    /// Lets one job or all fail, unless they have ended. It does not wait for the disk.
+    fn release(&self, py: Python<'_>, place: Option<usize>, reason: String) -> PyResult<()> {
+        // A forked child must be able to leave a `with` block.
+        let jobs = self.remove_any(place).unwrap_or_default();
+        blocking(py, || {
+            jobs.into_iter().for_each(|job| drop(job.fail_async(&reason)));
+            Ok::<(), Failure>(())
+        })
+    }
+}
+
+const STATES: [(&str, JobState); 4] = [
+    ("waiting", JobState::Waiting),
+    ("delayed", JobState::Delayed),
+    ("running", JobState::Running),
+    ("failed", JobState::Failed),
+];
+
+pub fn state_named(name: &str) -> Result<JobState, Failure> {
+    let state = STATES.iter().find(|(known, _)| *known == name).map(|(_, state)| *state);
+    let why = format!(r#"it is {name:?}. Pass "waiting", "delayed", "running" or "failed""#);
+    state.ok_or(Error::InvalidOption { option: "state", why }.into())
+}
+
+/// The fields of `JobInfo`, in their order.
+type Row = (u64, &'static str, u32, Vec<u8>, Micros, Option<Micros>, Option<Micros>, Option<String>);
+
+fn row(job: JobInfo) -> Row {
+    let JobInfo { id, attempts, bytes, pushed_at, due_at, failed_at, reason, .. } = job;
+    let state = STATES.iter().find(|(_, state)| *state == job.state).map_or("unknown", |(name, _)| name);
+    (id, state, attempts, bytes, micros(pushed_at), due_at.map(micros), failed_at.map(micros), reason)
+}
+
+const IS_IN_USE: &str = "another thread is reading these jobs";
+type Items<T> = Arc<Slot<Box<dyn Iterator<Item = stonelog::Result<T>> + Send>>>;
+type AsyncItems = Pin<Box<dyn Stream<Item = stonelog::Result<JobInfo>> + Send>>;
+
+/// Python uses only one of its two forms.
+#[pyclass(frozen, module = "stonelog._native")]
+pub struct Listing {
+    iterator: Items<JobInfo>,
+    stream: Arc<Slot<AsyncItems>>,
+}
+
+impl Listing {
+    pub fn of(queue: &stonelog::Queue, state: Option<JobState>) -> Listing {
+        Listing {
+            iterator: Slot::new(Box::new(queue.jobs(state)), IS_IN_USE),
+            stream: Slot::new(Box::pin(queue.jobs_async(state)), IS_IN_USE),
+        }
+    }
+}
+
+#[pymethods]
+impl Listing {
+    fn next(&self, py: Python<'_>) -> PyResult<Option<Row>> {
+        let mut jobs = self.iterator.lend()?;
+        Ok(blocking(py, || jobs.value().next().transpose())?.map(row))
+    }
+
+    fn start_next(&self) -> PyResult<Pending> {
+        let mut jobs = self.stream.lend()?;
+        let next = poll_fn(move |context| jobs.value().as_mut().poll_next(context));
+        Ok(Pending::new(async { Ok(next.await.transpose()?.map(row)) }))
+    }
+}
+
+/// The fields of `FailedJob`, in their order.
+type FailedRow = (u64, u32, Vec<u8>, Option<Micros>, Option<String>);
+
+#[pyclass(frozen, module = "stonelog._native")]
+pub struct FailedJobs {
+    jobs: Items<FailedJob>,
+}
+
+impl FailedJobs {
+    pub fn of(queue: &stonelog::Queue) -> FailedJobs {
+        FailedJobs { jobs: Slot::new(Box::new(queue.failed()), IS_IN_USE) }
+    }
+}
+
+#[pymethods]
+impl FailedJobs {
+    fn next(&self, py: Python<'_>) -> PyResult<Option<FailedRow>> {
+        let mut jobs = self.jobs.lend()?;
+        let job = blocking(py, || jobs.value().next().transpose())?;
+        Ok(job.map(|job| (job.id, job.attempts, job.bytes, job.failed_at.map(micros), job.reason)))
+    }
+}

@@ -1,0 +1,243 @@
+"""The jobs of a queue: in the hands of a worker, and in a list.
+
+Invariant: each way to let go of a job either acknowledges it, or gives it back.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import traceback
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import Literal, Union, overload
+
+from . import _arguments as check
+from . import _native
+from ._arguments import Duration
+from ._errors import Error, UsageError
+from ._tasks import finish
+
+State = Literal["waiting", "delayed", "running", "failed"]
+Reason = Union[str, BaseException]
+
+
+@dataclass(frozen=True)
+class JobInfo:
+    """A job as `Queue.jobs` shows it."""
+
+    id: int
+    state: State
+    attempts: int
+    data: bytes
+    pushed_at: datetime
+    due_at: datetime | None
+    """When its delay ends."""
+    failed_at: datetime | None
+    """When its last attempt has failed."""
+    reason: str | None
+    """Why. It is `None` if the worker gave no reason, or the queue had no room for it."""
+
+
+@dataclass(frozen=True)
+class FailedJob:
+    """A job that was set aside. See `JobInfo` for its fields."""
+
+    id: int
+    attempts: int
+    data: bytes
+    failed_at: datetime | None = field(default=None, compare=False)
+    reason: str | None = field(default=None, compare=False)
+
+
+def _time(micros: int | None) -> datetime | None:
+    return None if micros is None else check.time_of(micros)
+
+
+def job_info(row: _native._Row) -> JobInfo:
+    pushed, due, failed, reason = row[4:]
+    return JobInfo(*row[:4], check.time_of(pushed), _time(due), _time(failed), reason)
+
+
+def failed_job(row: _native._FailedRow) -> FailedJob:
+    failed, reason = row[3:]
+    return FailedJob(*row[:3], _time(failed), reason)
+
+
+def _text(reason: Reason | None) -> str:
+    if isinstance(reason, BaseException):
+        reason = "".join(traceback.format_exception_only(type(reason), reason)).strip()
+    # A lone surrogate, as in some file names, is no UTF-8.
+    return str(reason or "").encode(errors="backslashreplace").decode()
+
+
+class Job:
+    """A job that one worker has. Unless it is acknowledged, it comes again, even after a crash.
+
+    `with job:` and `async with job:` acknowledge it at the end of the block. After an exception,
+    they let it fail with that reason. After its time limit, its calls raise `JobExpiredError`.
+    """
+
+    id: int
+    """The number that `Queue.push` has returned."""
+    attempts: int
+    """How often the job was handed out, including this time. Borrowing it does not count."""
+    data: bytes
+
+    _has_ended = False
+
+    def __init__(self, taken: _native.Taken, place: int, content: tuple[int, int, bytes]) -> None:
+        self._taken = taken
+        self._place = place
+        self.id, self.attempts, self.data = content
+
+    def __repr__(self) -> str:
+        return f"<Job {self.id}, attempt {self.attempts}, {len(self.data)} bytes>"
+
+    def _end(self) -> int:
+        self._has_ended = True
+        return self._place
+
+    def _is_running(self) -> bool:
+        return not self._has_ended and self._taken.has(self._place)
+
+    def ack(self) -> None:
+        """Durably finishes the job. It never comes again."""
+        self._taken.ack(self._end())
+
+    async def ack_async(self) -> None:
+        """Like `ack`. If the task is cancelled, the job may come again."""
+        await finish(self._taken.start_ack(self._end()))
+
+    def fail(self, reason: Reason) -> None:
+        """Gives the job back. It comes again after its backoff, unless this was its last attempt.
+
+        The queue keeps the first 1,000 bytes of the reason. A borrowed job just returns.
+        """
+        text = _text(reason)
+        self._taken.fail(self._end(), text)
+
+    async def fail_async(self, reason: Reason) -> None:
+        """Like `fail`."""
+        text = _text(reason)
+        await finish(self._taken.start_fail(self._end(), text))
+
+    def set_aside(self, reason: Reason) -> None:
+        """Like `fail`, for a job that can never succeed. It gets no further attempt."""
+        text = _text(reason)
+        self._taken.set_aside(self._end(), text)
+
+    async def set_aside_async(self, reason: Reason) -> None:
+        """Like `set_aside`."""
+        text = _text(reason)
+        await finish(self._taken.start_set_aside(self._end(), text))
+
+    def retry_after(self, delay: Duration) -> None:
+        """Gives the job back. It comes again after `delay`, unless this was its last attempt."""
+        seconds = check.as_seconds("delay", delay)
+        self._taken.retry_after(self._end(), seconds)
+
+    async def retry_after_async(self, delay: Duration) -> None:
+        """Like `retry_after`."""
+        seconds = check.as_seconds("delay", delay)
+        await finish(self._taken.start_retry_after(self._end(), seconds))
+
+    def extend(self) -> None:
+        """Gives this worker the whole `time_limit` again, from now on."""
+        self._taken.extend(self._place)
+
+    async def extend_async(self) -> None:
+        """Like `extend`."""
+        await finish(self._taken.start_extend(self._place))
+
+    def __enter__(self) -> Job:
+        return self
+
+    def __exit__(self, kind: object, error: BaseException | None = None, *rest: object) -> None:
+        if kind is not None:
+            # The job comes again anyway, and the program must see its own exception.
+            with contextlib.suppress(Error):
+                self.fail(_text(error))
+        elif self._is_running():
+            self.ack()
+
+    async def __aenter__(self) -> Job:
+        return self
+
+    async def __aexit__(
+        self, kind: object, error: BaseException | None = None, *rest: object
+    ) -> None:
+        if kind is not None:
+            self._taken.release(self._end(), _text(error))
+        elif self._is_running():
+            await self.ack_async()
+
+
+class Batch(Sequence[Job]):
+    """The jobs of one `Queue.take_batch` or `Queue.borrow_batch`, oldest first.
+
+    `with jobs:` and `async with jobs:` acknowledge all that have not ended, with one sync. After
+    an exception, they let those fail with that reason.
+    """
+
+    def __init__(self, queue: _native.Queue, taken: _native.Taken) -> None:
+        self._queue = queue
+        self._taken = taken
+        self._jobs = list(map(Job, itertools.repeat(taken), itertools.count(), taken.contents()))
+
+    def __repr__(self) -> str:
+        return f"<Batch of {len(self)} jobs>"
+
+    def __len__(self) -> int:
+        return len(self._jobs)
+
+    def __iter__(self) -> Iterator[Job]:
+        return iter(self._jobs)
+
+    @overload
+    def __getitem__(self, index: int) -> Job: ...
+    @overload
+    def __getitem__(self, index: slice) -> list[Job]: ...
+    def __getitem__(self, index: int | slice) -> Job | list[Job]:
+        return self._jobs[index]
+
+    def fail(self, reason: Reason) -> None:
+        """Like `Job.fail`, for all that have not ended. It never waits, so a task can call it."""
+        self._taken.release(None, _text(reason))
+
+    def __enter__(self) -> Batch:
+        return self
+
+    def __exit__(self, kind: object, error: BaseException | None, *rest: object) -> None:
+        if error is not None:
+            self.fail(error)
+        elif self:
+            self._queue.ack([(self._taken, None)])
+
+    async def __aenter__(self) -> Batch:
+        return self
+
+    async def __aexit__(self, kind: object, error: BaseException | None, *rest: object) -> None:
+        if error is not None:
+            self.fail(error)
+        elif self:
+            await finish(self._queue.start_ack([(self._taken, None)]))
+
+
+def only_job(taken: _native.Taken) -> Job | None:
+    contents = taken.contents()
+    return Job(taken, 0, contents[0]) if contents else None
+
+
+def places_of(jobs: Iterable[Job]) -> list[tuple[_native.Taken, int | None]]:
+    if isinstance(jobs, Batch):
+        return [(jobs._taken, None)]
+    places: list[tuple[_native.Taken, int | None]] = []
+    for job in jobs:
+        if not isinstance(job, Job):
+            raise TypeError(f"ack_batch takes jobs, not {type(job).__name__}")
+        if not job._is_running():
+            raise UsageError(f"job {job.id} has already ended, so no job was acknowledged")
+        places.append((job._taken, job._place))
+    return places

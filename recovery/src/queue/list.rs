@@ -1,0 +1,184 @@
+//! `queue list` and `queue show`. They take no lock, and see what is durable.
+//!
+//! Invariant: the bytes and the reason of a job are escaped, so they stay text on a terminal.
+#![expect(clippy::disallowed_types, reason = "this prints stored times, and reads no clock")]
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use serde::Serialize;
+use stonelog::disk::OsDisk;
+use stonelog::internals::{OutsideJobs, names};
+use stonelog::{Error, JobInfo, JobState};
+
+use crate::arguments::Directory;
+use crate::exit::{Exit, Failure};
+use crate::output::{self, ODD, Output, SCHEMA_VERSION, STRONG, styled};
+
+const COLUMNS: usize = 100;
+
+#[derive(Debug, clap::Args)]
+pub(super) struct ListArguments {
+    #[command(flatten)]
+    directory: Directory,
+    /// Lists only the jobs in this state.
+    #[arg(long, value_parser = STATES.map(|(name, _)| name))]
+    state: Option<String>,
+    /// Lists at most this many jobs.
+    #[arg(long, value_name = "N")]
+    limit: Option<usize>,
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct ShowArguments {
+    #[command(flatten)]
+    directory: Directory,
+    /// The job's id.
+    id: u64,
+}
+
+const STATES: [(&str, JobState); 4] = [
+    ("waiting", JobState::Waiting),
+    ("delayed", JobState::Delayed),
+    ("running", JobState::Running),
+    ("failed", JobState::Failed),
+];
+
+pub(super) fn name_of(state: JobState) -> &'static str {
+    STATES.iter().find(|(_, known)| *known == state).map_or("unknown", |(name, _)| name)
+}
+
+pub(super) fn jobs_in(directory: &Path, state: Option<JobState>) -> OutsideJobs {
+    OutsideJobs::new(Arc::new(OsDisk), directory, state)
+}
+
+/// The library's advice is for a program that opens a log.
+pub(super) fn failure(error: Error) -> Failure {
+    match error {
+        Error::NoLog { directory } => {
+            Failure::Said(format!("there is no queue in {}. Check the path", names::shell(&directory)))
+        }
+        Error::Locked { path, pid } => Failure::Said(format!(
+            "{} has the queue in {} for itself, so nothing was changed. Stop it first, or let it open the queue \
+             with the option shared",
+            pid.map_or("another process".to_string(), |pid| format!("process {pid}")),
+            names::shell(path.parent().unwrap_or(&path))
+        )),
+        other => other.into(),
+    }
+}
+
+pub(super) fn find(jobs: &mut OutsideJobs, directory: &Path, id: u64) -> Result<JobInfo, Failure> {
+    jobs.get(id).map_err(failure)?.ok_or_else(|| {
+        Failure::Said(format!(
+            "the queue has no job {id}: it has ended, or was never pushed. Nothing was changed. To see the jobs, \
+             run: log-repair queue list {}",
+            names::shell(directory)
+        ))
+    })
+}
+
+#[derive(Serialize)]
+struct JsonJob<'a> {
+    schema_version: u32,
+    id: u64,
+    state: &'static str,
+    attempts: u32,
+    pushed_at: String,
+    due_at: Option<String>,
+    failed_at: Option<String>,
+    reason: Option<&'a str>,
+    length: usize,
+    text: Option<&'a str>,
+    hex: Option<String>,
+}
+
+impl JsonJob<'_> {
+    fn of(job: &JobInfo) -> JsonJob<'_> {
+        let text = std::str::from_utf8(&job.bytes).ok();
+        JsonJob {
+            schema_version: SCHEMA_VERSION,
+            id: job.id,
+            state: name_of(job.state),
+            attempts: job.attempts,
+            pushed_at: time(job.pushed_at),
+            due_at: job.due_at.map(time),
+            failed_at: job.failed_at.map(time),
+            reason: job.reason.as_deref(),
+            length: job.bytes.len(),
+            text,
+            hex: text.is_none().then(|| output::hex(&job.bytes)),
+        }
+    }
+}
+
+fn time(time: SystemTime) -> String {
+    let since = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    output::time(since.as_millis().try_into().unwrap_or(u64::MAX))
+}
+
+/// `start`, and as much of `bytes` as fits on the line.
+fn line(start: String, bytes: &[u8]) -> String {
+    let line = start + &output::escaped(bytes.get(..4 * COLUMNS).unwrap_or(bytes));
+    if line.chars().count() <= COLUMNS {
+        return line;
+    }
+    line.chars().take(COLUMNS - 3).chain("...".chars()).collect()
+}
+
+pub(super) fn list(arguments: &ListArguments, json: bool, output: &mut Output) -> Result<Exit, Failure> {
+    let state = STATES.iter().find(|(name, _)| Some(*name) == arguments.state.as_deref());
+    let mut jobs = jobs_in(&arguments.directory.path, state.map(|(_, state)| *state)).peekable();
+    match jobs.peek() {
+        Some(Err(error)) => return Err(failure(error.clone())),
+        _ if json => {}
+        Some(Ok(_)) => {
+            output.line(styled(STRONG, format!("{:>10}  state    attempts  {:<24}  job", "id", "pushed")))?
+        }
+        None => output.line(state.map_or("No jobs.".to_string(), |(name, _)| format!("No {name} jobs.")))?,
+    }
+    for job in jobs.take(arguments.limit.unwrap_or(usize::MAX)) {
+        let job = job.map_err(failure)?;
+        if json {
+            output.json_line(&JsonJob::of(&job))?;
+            continue;
+        }
+        let start = format!(
+            "{:>10}  {:<7}  {:>8}  {}  ",
+            job.id,
+            name_of(job.state),
+            job.attempts,
+            time(job.pushed_at)
+        );
+        output.line(line(start, &job.bytes))?;
+        if let Some(reason) = &job.reason {
+            output.line(styled(ODD, line(format!("{:12}reason: ", ""), reason.as_bytes())))?;
+        }
+    }
+    Ok(Exit::Clean)
+}
+
+pub(super) fn show(arguments: &ShowArguments, json: bool, output: &mut Output) -> Result<Exit, Failure> {
+    let directory = &arguments.directory.path;
+    let job = find(&mut jobs_in(directory, None), directory, arguments.id)?;
+    if json {
+        output.json_line(&JsonJob::of(&job))?;
+        return Ok(Exit::Clean);
+    }
+    let fields = [
+        ("id:", Some(job.id.to_string())),
+        ("state:", Some(name_of(job.state).to_string())),
+        ("attempts:", Some(job.attempts.to_string())),
+        ("pushed:", Some(time(job.pushed_at))),
+        ("due:", job.due_at.map(time)),
+        ("failed:", job.failed_at.map(time)),
+        ("reason:", job.reason.map(|reason| output::escaped(reason.as_bytes()))),
+        ("job:", Some(output::escaped(&job.bytes))),
+    ];
+    for (label, text) in fields {
+        // `Output::field` would take a part of the user's text for a command to copy.
+        text.map(|text| output.line(format_args!("{label:<10}{text}"))).transpose()?;
+    }
+    Ok(Exit::Clean)
+}

@@ -1,0 +1,63 @@
+//! `queue` lists and changes the jobs of a queue.
+//!
+//! Invariant: the command never has the queue open while it reads input or prints. It could be serving the
+//! other processes, and a pipe can block for ever.
+
+mod change;
+pub(crate) mod counts;
+mod list;
+
+use clap::Subcommand;
+
+use crate::exit::{Exit, Failure};
+use crate::output::Output;
+
+/// Lists, retries, cancels and pushes the jobs of a queue.
+///
+/// `list` and `show` work beside any program. The others work while the queue is shared, or closed.
+/// None of them creates a queue, or changes its settings or its size.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Arguments {
+    /// Prints JSON: one line for each listed job, or for the change.
+    #[arg(long, global = true)]
+    json: bool,
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// Lists the jobs, oldest first, with the reasons of their failures.
+    List(list::ListArguments),
+    /// Shows one job in full.
+    Show(list::ShowArguments),
+    /// Gives failed jobs all their attempts again.
+    Retry(change::Failed),
+    /// Removes failed jobs. Needs --apply.
+    Discard(change::Discard),
+    /// Removes jobs that are not running. Needs --apply.
+    Cancel(change::Cancel),
+    /// Removes all jobs that are not running, failed ones too. Needs --apply.
+    Clear(change::Clear),
+    /// Adds one job. A full queue refuses it, and drops no other.
+    Push(change::Push),
+}
+
+impl Arguments {
+    pub(crate) fn only_lists(&self) -> bool {
+        matches!(self.action, Action::List(_))
+    }
+}
+
+pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Failure> {
+    let report = match &arguments.action {
+        Action::List(list) => return list::list(list, arguments.json, output),
+        Action::Show(show) => return list::show(show, arguments.json, output),
+        Action::Retry(failed) => change::retry(failed)?,
+        Action::Discard(discard) => change::discard(discard)?,
+        Action::Cancel(cancel) => change::cancel(cancel)?,
+        Action::Clear(clear) => change::clear(clear)?,
+        Action::Push(push) => change::push(push)?,
+    };
+    report.print(arguments.json, output)
+}

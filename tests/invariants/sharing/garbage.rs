@@ -1,0 +1,68 @@
+//! Fuzzes the frames: one client makes every kind of call, and random bytes change in both directions.
+//!
+//! Nothing panics or hangs, the owner stays, and the other client is served.
+
+use std::time::Duration;
+
+use stonelog::{Error, Options, Queue, QueueOptions, WhenFull};
+use testkit::{DIRECTORY, size};
+
+use super::machine::Machine;
+
+fn any_call(machine: &Machine, queue: &Queue) -> stonelog::Result<()> {
+    let moment = Duration::from_millis(5);
+    let id = machine.roll(30);
+    match machine.roll(12) {
+        0 | 1 => queue.push_batch(["a", "bc", ""]).map(drop),
+        2 => queue.push_delayed("later", moment).map(drop),
+        3 => queue.ack_batch(queue.borrow_batch(2, 100, moment)?),
+        4 => queue.take(moment)?.map_or(Ok(()), |job| job.extend().and(job.fail("ä reason"))),
+        5 => queue.take(moment)?.map_or(Ok(()), |job| job.set_aside("never")),
+        6 => queue.take(moment)?.map_or(Ok(()), |job| job.retry_after(moment)),
+        7 => queue.retry_failed([id]).and(queue.discard_failed([id + 1])).map(drop),
+        8 => queue.cancel([id]).map(drop),
+        9 => queue.jobs(None).take(50).try_for_each(|job| job.map(drop)),
+        10 if id < 5 => queue.clear().map(drop),
+        _ => queue.stats().map(drop),
+    }
+}
+
+fn is_error(outcome: stonelog::Result<()>) -> bool {
+    assert!(!matches!(&outcome, Err(error) if error.to_string().contains("panicked")), "{outcome:?}");
+    matches!(outcome, Err(Error::Io { .. } | Error::Unanswered { .. }))
+}
+
+#[test]
+fn garbage_harms_only_its_own_client() {
+    let mut errors = 0;
+    for seed in 0..size(20, 3000) {
+        println!("seed {seed}");
+        let machine = Machine::new(seed);
+        let options =
+            QueueOptions::new().max_bytes(8 << 20, WhenFull::Refuse).time_limit(Duration::from_secs(5));
+        let [_owner, garbled, sound] = [(); 3].map(|()| machine.try_open(options.clone()).unwrap());
+        machine.state().processes[1].is_garbled = true;
+        for _ in 0..100 {
+            errors += u64::from(is_error(any_call(&machine, &garbled)));
+            sound.push("sound").unwrap();
+        }
+        assert_eq!(machine.state().elections, 1);
+        (0..2).for_each(|process| machine.kill(process));
+        sound.clear().unwrap();
+        assert_eq!(sound.stats().unwrap(), Default::default());
+    }
+    assert!(errors > 100, "{errors}");
+}
+
+#[test]
+fn garbage_harms_only_its_own_appender() {
+    let machine = Machine::new(1);
+    let open =
+        |()| Options::new().segment_bytes(1 << 16).disk(machine.spawn()).open_appender(DIRECTORY).unwrap();
+    let [owner, garbled] = [(); 2].map(open);
+    machine.state().processes[1].is_garbled = true;
+    let append =
+        || garbled.append_at(owner.append("sound").unwrap() + machine.roll(2), ["a", "bc"]).map(drop);
+    assert!((0..size(500, 20_000)).filter(|_| is_error(append())).count() > 20);
+    assert_eq!(machine.state().elections, 1);
+}

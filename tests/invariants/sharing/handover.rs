@@ -1,0 +1,275 @@
+//! Processes push and work while others die, freeze, close, or meet a failed sync.
+//!
+//! No call of a living process fails. A push is stored once, or never if it was refused. No two living workers
+//! have one job, and none is charged for another's death. In the end, the queue drains.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::Pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use stonelog::disk::sim::{Fault, FaultError, Operation};
+use stonelog::{Error, Job, Queue, QueueOptions, WhenFull};
+use testkit::size;
+
+use super::machine::{Machine, poll};
+
+const A_MOMENT: Duration = Duration::from_millis(30);
+
+/// Each job begins with a tag of its own.
+#[derive(Default)]
+struct Judge {
+    next_tag: u64,
+    /// The id of each tag, or `None` if its push was refused.
+    ids: BTreeMap<u64, Option<u64>>,
+    unfinished: BTreeSet<u64>,
+    finished: BTreeSet<u64>,
+    holders: BTreeMap<u64, usize>,
+    /// How often a worker has seen each job.
+    takes: BTreeMap<u64, u32>,
+}
+
+impl Judge {
+    fn note_id(&mut self, tag: u64, id: Option<u64>) {
+        match self.ids.insert(tag, id) {
+            Some(earlier) => assert_eq!(earlier, id, "tag {tag} was stored twice, or in spite of a refusal"),
+            None => self.unfinished.extend(id),
+        }
+    }
+
+    fn note_take(&mut self, machine: &Machine, process: usize, job: &Job) {
+        self.note_id(tag_of(job), Some(job.id()));
+        assert!(!self.finished.contains(&job.id()), "{job:?} was acknowledged, and has come again");
+        let earlier = self.holders.insert(job.id(), process);
+        assert!(earlier.is_none_or(|other| machine.is_dead(other)), "{earlier:?} still has {job:?}");
+        let takes = self.takes.entry(job.id()).or_default();
+        *takes += 1;
+        let deaths = machine.state().processes.iter().filter(|it| it.is_dead).count() as u32;
+        assert!(job.attempts() <= *takes + deaths, "{job:?} was charged too much");
+    }
+}
+
+fn tag_of(job: &[u8]) -> u64 {
+    u64::from_le_bytes(job[..8].try_into().unwrap())
+}
+
+#[derive(Clone)]
+struct Program {
+    machine: Machine,
+    judge: Rc<RefCell<Judge>>,
+    process: usize,
+    queue: Queue,
+    longest_job: u64,
+}
+
+impl Program {
+    async fn run(self, calls: u64) {
+        for _ in 0..calls {
+            match self.machine.roll(9) {
+                0..=4 => {
+                    self.push(Duration::ZERO).await;
+                }
+                5 => self.push_and_cancel().await,
+                _ => self.work().await,
+            }
+        }
+    }
+
+    async fn push(&self, delay: Duration) -> Option<u64> {
+        self.judge.borrow_mut().next_tag += 1;
+        let tag = self.judge.borrow().next_tag;
+        let job =
+            [tag.to_le_bytes().to_vec(), vec![7; self.machine.roll(self.longest_job) as usize]].concat();
+        let id = match self.queue.push_delayed_async(job, delay).await {
+            Err(Error::QueueFull { .. }) => None,
+            pushed => Some(pushed.unwrap()),
+        };
+        self.judge.borrow_mut().note_id(tag, id);
+        id
+    }
+
+    async fn push_and_cancel(&self) {
+        let Some(id) = self.push(Duration::from_secs(100_000)).await else { return };
+        self.judge.borrow_mut().unfinished.remove(&id);
+        assert_eq!(self.queue.cancel_async([id]).await.unwrap(), 1);
+        self.judge.borrow_mut().finished.insert(id);
+    }
+
+    async fn work(&self) {
+        let count = 1 + self.machine.roll(2) as usize;
+        let jobs = match self.machine.roll(3) {
+            0 => self.queue.borrow_batch_async(count, usize::MAX, A_MOMENT).await.unwrap(),
+            _ => self.queue.take_batch_async(count, usize::MAX, A_MOMENT).await.unwrap(),
+        };
+        jobs.iter().for_each(|job| self.judge.borrow_mut().note_take(&self.machine, self.process, job));
+        // Meanwhile, the owner can change.
+        for job in &jobs {
+            job.extend_async().await.unwrap();
+        }
+        let ids: Vec<u64> = jobs.iter().map(Job::id).collect();
+        if self.machine.roll(3) > 0 {
+            self.judge.borrow_mut().unfinished.retain(|id| !ids.contains(id));
+            self.queue.ack_batch_async(jobs).await.unwrap();
+            return self.judge.borrow_mut().finished.extend(ids);
+        }
+        self.judge.borrow_mut().holders.retain(|id, _| !ids.contains(id));
+        // Any second job is dropped.
+        if let Some(job) = jobs.into_iter().next() {
+            job.fail_async("on purpose").await.unwrap();
+        }
+    }
+}
+
+type Task = Pin<Box<dyn Future<Output = ()>>>;
+
+struct World {
+    machine: Machine,
+    judge: Rc<RefCell<Judge>>,
+    tasks: Vec<(usize, Task)>,
+    queues: BTreeMap<usize, Queue>,
+    longest_job: u64,
+}
+
+impl World {
+    fn new(seed: u64, longest_job: u64) -> World {
+        World {
+            machine: Machine::new(seed),
+            judge: Rc::default(),
+            tasks: Vec::new(),
+            queues: BTreeMap::new(),
+            longest_job,
+        }
+    }
+
+    fn start(&mut self, tasks: usize, calls: u64) {
+        let process = self.machine.state().processes.len();
+        let options = QueueOptions::new().max_bytes(1 << 20, WhenFull::Wait(A_MOMENT)).max_attempts(u32::MAX);
+        let opened = self.machine.try_open(options);
+        if self.machine.is_dead(process) {
+            return;
+        }
+        let queue = opened.unwrap();
+        self.queues.insert(process, queue.clone());
+        let machine = self.machine.clone();
+        let program =
+            Program { machine, judge: self.judge.clone(), process, queue, longest_job: self.longest_job };
+        self.tasks.extend((0..tasks).map(|_| (process, Box::pin(program.clone().run(calls)) as Task)));
+    }
+
+    /// Returns `false` when all programs have ended.
+    fn advance(&mut self) -> bool {
+        let machine = &self.machine;
+        let clock = machine.clock();
+        self.tasks.retain_mut(|(process, task)| {
+            let is_frozen = machine.state().processes[*process].frozen_until > clock;
+            !machine.is_dead(*process) && (is_frozen || poll(task.as_mut()).is_pending())
+        });
+        self.tasks.retain(|(process, _)| !machine.is_dead(*process));
+        self.queues.retain(|process, _| !machine.is_dead(*process));
+        if !self.tasks.is_empty() {
+            machine.turn();
+        }
+        !self.tasks.is_empty()
+    }
+
+    fn disturb(&mut self, has_failing_disk: bool) {
+        let any =
+            self.queues.keys().nth(self.machine.roll(self.queues.len().max(1) as u64) as usize).copied();
+        let owner = self.machine.state().owner;
+        let Some(victim) = [any, owner][self.machine.roll(2) as usize] else { return };
+        match self.machine.roll(4) {
+            // After a failed sync, only a client that comes back in time is sure to keep its jobs.
+            _ if has_failing_disk => {
+                let fault = Fault::Error { operation: Operation::Sync, nth: 1, error: FaultError::Io };
+                return self.machine.state().disk.inject(fault);
+            }
+            0 => return self.machine.freeze(victim, self.machine.roll(1000)),
+            1 => self.machine.kill(victim),
+            2 => {
+                let step = self.machine.roll(100) + self.machine.state().steps;
+                self.machine.state().fatal_steps.push(step);
+            }
+            _ => {
+                self.tasks.retain(|(process, _)| *process != victim);
+                self.queues.remove(&victim);
+                self.machine.kill(victim);
+            }
+        }
+        self.start(2, 20);
+    }
+
+    /// The living processes stay, and have no jobs. Returns how many pushes were refused.
+    fn finish(mut self) -> usize {
+        while self.advance() {}
+        self.machine.state().fatal_steps.clear();
+        self.machine.state().disk.clear_faults();
+        self.machine.pass(200_000_000);
+        let process = self.machine.state().processes.len();
+        let queue = self.machine.open();
+        let mut judge = self.judge.borrow_mut();
+        while let Some(job) = queue.take(Duration::ZERO).unwrap() {
+            judge.note_take(&self.machine, process, &job);
+            judge.unfinished.remove(&job.id());
+            job.ack().unwrap();
+        }
+        assert_eq!(judge.unfinished, BTreeSet::new(), "these jobs never came: {:?}", queue.stats());
+        assert_eq!(queue.stats().unwrap(), Default::default());
+        judge.ids.values().filter(|id| id.is_none()).count()
+    }
+}
+
+/// Returns the number of steps, and of elections.
+fn short_run(seed: u64, fatal_steps: &[u64]) -> (u64, u64) {
+    println!("seed {seed}, deaths at {fatal_steps:?}");
+    let mut world = World::new(seed, 100);
+    world.machine.state().fatal_steps = fatal_steps.to_vec();
+    (0..3).for_each(|_| world.start(1, 5));
+    while world.advance() {}
+    let state = world.machine.state();
+    let counts = (state.steps, state.elections);
+    drop(state);
+    world.finish();
+    counts
+}
+
+#[test]
+fn a_death_at_any_step_breaks_no_promise() {
+    for seed in 0..size(2, 30) {
+        let (steps, _) = short_run(seed, &[]);
+        let takeovers = (1..=steps).filter(|step| short_run(seed, &[*step]).1 > 1).count() as u64;
+        assert!(takeovers > 50 && steps - takeovers > 10, "{takeovers} of {steps} deaths were the owner's");
+    }
+}
+
+#[test]
+fn the_successor_can_die_at_any_step_too() {
+    let (steps, _) = short_run(1, &[]);
+    let mut second_takeovers = 0;
+    for first in (1..=steps - size(25, 0)).rev().step_by(size(50, 1)) {
+        let (steps, _) = short_run(1, &[first]);
+        second_takeovers += (first + 1..=steps).filter(|step| short_run(1, &[first, *step]).1 > 2).count();
+    }
+    assert!(second_takeovers > 50, "{second_takeovers}");
+}
+
+#[test]
+fn random_deaths_freezes_and_failed_syncs_break_no_promise() {
+    let mut refusals = 0;
+    for seed in crate::queue::seeds(0..size(12, 1000)) {
+        println!("seed {seed}");
+        let mut world = World::new(seed, [100, 5000, 60_000][(seed % 3) as usize]);
+        // With 40 tasks, some pushes wait for a slot.
+        world.start(40, 3);
+        (0..3).for_each(|_| world.start(2, 30));
+        let mut disturbances = 12;
+        while world.advance() {
+            if disturbances > 0 && world.machine.roll(25) == 0 {
+                disturbances -= 1;
+                world.disturb(seed % 4 == 3);
+            }
+        }
+        refusals += world.finish();
+    }
+    assert!(refusals > 0);
+}

@@ -1,0 +1,216 @@
+//! A machine whose processes run the library's own code, one turn at a time, in the order of a seed.
+//!
+//! A process runs only if its wait has ended, so a lost wake-up shows as a standstill. A killed process can be
+//! in the middle of a turn. It goes on with its own copy of the disk, and nobody hears of it again.
+
+use std::collections::VecDeque;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker};
+
+use stonelog::disk::sim::SimDisk;
+use testkit::common::killed;
+use testkit::dice::Dice;
+
+/// Large frames need several writes.
+pub const SOCKET_BYTES: usize = 20_000;
+
+#[derive(Clone)]
+pub struct Machine(Arc<Mutex<State>>);
+
+pub struct State {
+    pub dice: Dice,
+    pub clock: u64,
+    pub disk: SimDisk,
+    pub processes: Vec<ProcessState>,
+    /// The other end of the one at `n` is at `n ^ 1`.
+    pub ends: Vec<End>,
+    pub owner: Option<usize>,
+    pub backlog: VecDeque<usize>,
+    pub elections: u64,
+    pub steps: u64,
+    /// Whoever is about to take one of these steps dies.
+    pub fatal_steps: Vec<u64>,
+    /// The owner dies before it next writes to a socket.
+    pub kills_before_answer: bool,
+    /// What another program does while a blocking call waits.
+    pub before_next_turn: Option<Box<dyn FnOnce() + Send>>,
+}
+
+#[derive(Default)]
+pub struct ProcessState {
+    pub is_dead: bool,
+    pub frozen_until: u64,
+    pub client: Option<u32>,
+    pub turn: Option<Box<dyn FnMut() -> bool + Send>>,
+    pub watched: Vec<Watch>,
+    pub wakes_at: u64,
+    pub has_rung: bool,
+    /// Some bytes of its connections change on their way.
+    pub is_garbled: bool,
+}
+
+/// The end is `None` for the listener.
+#[derive(Clone, Copy)]
+pub struct Watch {
+    pub end: Option<usize>,
+    pub reads: bool,
+    pub writes: bool,
+}
+
+#[derive(Default)]
+pub struct End {
+    pub process: usize,
+    pub inbox: VecDeque<u8>,
+    pub is_closed: bool,
+}
+
+impl State {
+    pub fn kill(&mut self, process: usize) {
+        self.processes[process].is_dead = true;
+        self.processes[process].client = None;
+        self.ends.iter_mut().filter(|end| end.process == process).for_each(|end| end.is_closed = true);
+        if self.owner == Some(process) {
+            self.disk = killed(&self.disk);
+            self.stop_listening();
+        }
+    }
+
+    pub fn stop_listening(&mut self) {
+        self.owner = None;
+        self.backlog.drain(..).for_each(|end| self.ends[end].is_closed = true);
+    }
+
+    /// Counts a step that others could notice. Returns whether the process lives to take it.
+    pub fn step(&mut self, process: usize) -> bool {
+        if !self.processes[process].is_dead {
+            self.steps += 1;
+            if self.fatal_steps.contains(&self.steps) {
+                self.kill(process);
+            }
+        }
+        !self.processes[process].is_dead
+    }
+
+    fn is_ready(&self, watch: &Watch) -> bool {
+        let Some(end) = watch.end else { return watch.reads && !self.backlog.is_empty() };
+        let other = &self.ends[end ^ 1];
+        let has_room = other.inbox.len() < SOCKET_BYTES;
+        other.is_closed || watch.reads && !self.ends[end].inbox.is_empty() || watch.writes && has_room
+    }
+
+    fn runs_at(&self, process: &ProcessState) -> u64 {
+        if process.is_dead || process.turn.is_none() {
+            u64::MAX
+        } else if process.frozen_until > self.clock {
+            process.frozen_until
+        } else if process.has_rung || process.watched.iter().any(|watch| self.is_ready(watch)) {
+            self.clock
+        } else {
+            process.wakes_at.max(self.clock)
+        }
+    }
+}
+
+impl Machine {
+    pub fn new(seed: u64) -> Machine {
+        Machine(Arc::new(Mutex::new(State {
+            dice: Dice::new(seed << 32),
+            clock: 1_000_000,
+            disk: SimDisk::new(seed),
+            processes: Vec::new(),
+            ends: Vec::new(),
+            owner: None,
+            backlog: VecDeque::new(),
+            elections: 0,
+            steps: 0,
+            fatal_steps: Vec::new(),
+            kills_before_answer: false,
+            before_next_turn: None,
+        })))
+    }
+
+    pub fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn roll(&self, sides: u64) -> u64 {
+        self.state().dice.roll(sides)
+    }
+
+    pub fn clock(&self) -> u64 {
+        self.state().clock
+    }
+
+    pub fn kill(&self, process: usize) {
+        self.state().kill(process);
+    }
+
+    pub fn is_dead(&self, process: usize) -> bool {
+        self.state().processes[process].is_dead
+    }
+
+    pub fn freeze(&self, process: usize, millis: u64) {
+        let mut state = self.state();
+        state.processes[process].frozen_until = state.clock.saturating_add(millis);
+    }
+
+    /// Lets one process take a turn, at the earliest time before `end`. Returns `false` if none can.
+    pub fn turn_before(&self, end: u64) -> bool {
+        let mut state = self.state();
+        let times: Vec<u64> = state.processes.iter().map(|process| state.runs_at(process)).collect();
+        let Some(time) = times.iter().copied().min().filter(|time| *time < end) else { return false };
+        state.clock = time;
+        drop(state);
+        let due: Vec<usize> = (0..times.len()).filter(|process| times[*process] == time).collect();
+        self.turn_of(due[self.roll(due.len() as u64) as usize]);
+        true
+    }
+
+    pub fn turn_of(&self, process: usize) {
+        self.state().processes[process].has_rung = false;
+        let mut turn = self.state().processes[process].turn.take().expect("its thread has ended");
+        if turn() {
+            self.state().processes[process].turn = Some(turn);
+        }
+    }
+
+    pub fn turn(&self) {
+        let other_program = self.state().before_next_turn.take();
+        other_program.into_iter().for_each(|run| run());
+        assert!(self.turn_before(u64::MAX), "a call waits, but all processes sleep for ever");
+    }
+
+    pub fn pass(&self, millis: u64) {
+        let end = self.clock() + millis;
+        while self.turn_before(end) {}
+        self.state().clock = end;
+    }
+
+    pub fn finish<T>(&self, call: impl Future<Output = T>) -> T {
+        let mut call = std::pin::pin!(call);
+        loop {
+            match poll(call.as_mut()) {
+                Poll::Ready(outcome) => return outcome,
+                Poll::Pending => self.turn(),
+            }
+        }
+    }
+}
+
+pub fn poll<F: Future + ?Sized>(call: Pin<&mut F>) -> Poll<F::Output> {
+    call.poll(&mut Context::from_waker(Waker::noop()))
+}
+
+/// Sends a call, and returns it before its answer.
+pub fn begin<F: Future>(call: F) -> Pin<Box<F>> {
+    let mut call = Box::pin(call);
+    assert!(poll(call.as_mut()).is_pending());
+    call
+}
+
+impl std::fmt::Debug for Machine {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Machine")
+    }
+}

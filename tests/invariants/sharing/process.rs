@@ -1,0 +1,271 @@
+//! The disk, the host and the sockets of one process of a [`Machine`].
+
+use std::any::Any;
+use std::collections::BTreeSet;
+use std::io::{self, ErrorKind, Read};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use stonelog::disk::host::{Host, Interest, Socket};
+use stonelog::disk::sim::SimDisk;
+use stonelog::disk::wrap::{Call, DiskHooks, FileHooks};
+use stonelog::disk::{Disk, DiskFile};
+use stonelog::{Queue, QueueOptions};
+use testkit::DIRECTORY;
+
+use super::machine::{End, Machine, ProcessState, SOCKET_BYTES, State, Watch};
+
+impl Machine {
+    /// The disk of a new process. They are numbered from 0.
+    pub fn spawn(&self) -> Arc<dyn Disk> {
+        let mut state = self.state();
+        let number = state.processes.len();
+        state.processes.push(ProcessState::default());
+        drop(state);
+        Process { machine: self.clone(), number, time_since_death: Arc::default() }.disk()
+    }
+
+    pub fn try_open(&self, options: QueueOptions) -> stonelog::Result<Queue> {
+        options.shared(true).disk(self.spawn()).open(DIRECTORY)
+    }
+
+    pub fn open(&self) -> Queue {
+        self.try_open(QueueOptions::new()).unwrap()
+    }
+}
+
+#[derive(Debug, Clone)]
+struct Process {
+    machine: Machine,
+    number: usize,
+    /// The calls of a dead process must still end, so that the test can drop it.
+    time_since_death: Arc<AtomicU64>,
+}
+
+impl Process {
+    fn step<T>(&self, step: impl FnOnce(&mut State) -> io::Result<T>) -> io::Result<T> {
+        let mut state = self.machine.state();
+        if state.step(self.number) { step(&mut state) } else { Err(io::Error::other("it is dead")) }
+    }
+
+    fn socket(&self, end: Option<usize>) -> Arc<dyn Socket> {
+        Arc::new(SimSocket { process: self.clone(), end })
+    }
+
+    /// Only the owner's disk is replaced at its death, so only its calls are steps.
+    fn note(&self, call: Call) {
+        let mut state = self.machine.state();
+        if call != Call::Read && state.owner == Some(self.number) {
+            state.step(self.number);
+        }
+    }
+}
+
+impl Host for Process {
+    fn disk(&self) -> Arc<dyn Disk> {
+        Arc::new(ProcessDisk { process: self.clone(), disk: self.machine.state().disk.clone() })
+    }
+
+    fn directory(&self) -> &Path {
+        Path::new(DIRECTORY)
+    }
+
+    fn enrol(&self, client: u32) -> io::Result<bool> {
+        self.step(|state| Ok(state.processes[self.number].client.replace(client).is_none()))
+    }
+
+    fn withdraw(&self) {
+        self.machine.state().processes[self.number].client = None;
+    }
+
+    fn living(&self) -> io::Result<BTreeSet<u32>> {
+        Ok(self.machine.state().processes.iter().filter_map(|process| process.client).collect())
+    }
+
+    fn elect(&self) -> io::Result<Option<Arc<dyn Socket>>> {
+        self.step(|state| {
+            if state.owner.is_some() {
+                return Ok(None);
+            }
+            state.owner = Some(self.number);
+            state.elections += 1;
+            Ok(Some(self.socket(None)))
+        })
+    }
+
+    fn connect(&self) -> io::Result<Option<Arc<dyn Socket>>> {
+        self.step(|state| {
+            let Some(owner) = state.owner else { return Ok(None) };
+            let end = state.ends.len();
+            state.ends.extend([self.number, owner].map(|process| End { process, ..End::default() }));
+            state.backlog.push_back(end + 1);
+            Ok(Some(self.socket(Some(end))))
+        })
+    }
+
+    fn owner_process(&self) -> Option<u32> {
+        self.machine.state().owner.map(|owner| 100 + owner as u32)
+    }
+
+    fn wait(&self, interests: &[Interest], timeout: Duration) -> Vec<bool> {
+        let watch = |interest: &Interest| {
+            let socket: &dyn Any = interest.socket.as_ref();
+            let end = socket.downcast_ref::<SimSocket>().unwrap().end;
+            Watch { end, reads: interest.reads, writes: interest.writes }
+        };
+        let wakes_at =
+            self.machine.clock().saturating_add(timeout.as_millis().try_into().unwrap_or(u64::MAX));
+        let process = &mut self.machine.state().processes[self.number];
+        process.watched = interests.iter().map(watch).collect();
+        process.wakes_at = wakes_at;
+        vec![true; interests.len()]
+    }
+
+    fn ring(&self) {
+        self.machine.state().processes[self.number].has_rung = true;
+    }
+
+    fn steady_millis(&self) -> u64 {
+        self.machine.clock() + self.time_since_death.load(Ordering::Relaxed)
+    }
+
+    fn spawn(&self, turn: Box<dyn FnMut() -> bool + Send>) -> io::Result<()> {
+        self.machine.state().processes[self.number].turn = Some(turn);
+        Ok(())
+    }
+
+    fn park(&self) {
+        if std::thread::panicking() {
+            self.machine.kill(self.number);
+        }
+        if !self.machine.is_dead(self.number) {
+            return self.machine.turn();
+        }
+        self.time_since_death.fetch_add(1000, Ordering::Relaxed);
+        self.machine.turn_of(self.number);
+    }
+}
+
+#[derive(Debug)]
+struct SimSocket {
+    process: Process,
+    /// `None` for the listener.
+    end: Option<usize>,
+}
+
+impl Socket for SimSocket {
+    fn accept(&self) -> io::Result<Arc<dyn Socket>> {
+        let mut state = self.process.machine.state();
+        let end = if state.owner == Some(self.process.number) { state.backlog.pop_front() } else { None };
+        end.map(|end| self.process.socket(Some(end))).ok_or(ErrorKind::WouldBlock.into())
+    }
+
+    fn read(&self, buffer: &mut [u8]) -> io::Result<usize> {
+        let ends = &mut self.process.machine.state().ends;
+        let end = self.end.unwrap();
+        if ends[end].is_closed {
+            return Ok(0);
+        }
+        if ends[end].inbox.is_empty() && !ends[end ^ 1].is_closed {
+            return Err(ErrorKind::WouldBlock.into());
+        }
+        ends[end].inbox.read(buffer)
+    }
+
+    fn write(&self, bytes: &[u8]) -> io::Result<usize> {
+        let number = self.process.number;
+        let other = self.end.unwrap() ^ 1;
+        self.process.step(|state| {
+            if state.owner == Some(number) && std::mem::take(&mut state.kills_before_answer) {
+                state.kill(number);
+            }
+            if state.ends[other].is_closed || state.processes[number].is_dead {
+                return Err(ErrorKind::BrokenPipe.into());
+            }
+            let mut bytes = bytes[..bytes.len().min(SOCKET_BYTES - state.ends[other].inbox.len())].to_vec();
+            if bytes.is_empty() {
+                return Err(ErrorKind::WouldBlock.into());
+            }
+            if state.processes[number].is_garbled || state.processes[state.ends[other].process].is_garbled {
+                garble(state, &mut bytes);
+            }
+            state.ends[other].inbox.extend(&bytes);
+            Ok(bytes.len())
+        })
+    }
+}
+
+fn garble(state: &mut State, bytes: &mut [u8]) {
+    let start = state.dice.roll(bytes.len() as u64) as usize;
+    let end = bytes.len().min(start + 8);
+    match state.dice.roll(12) {
+        0 => bytes[start] ^= 1 << state.dice.roll(8),
+        1 => bytes[start] = state.dice.roll(20) as u8,
+        2 => bytes[start..end].fill(0xFF),
+        3 => bytes[start..end].fill(0),
+        _ => {}
+    }
+}
+
+impl Drop for SimSocket {
+    fn drop(&mut self) {
+        let mut state = self.process.machine.state();
+        match self.end {
+            Some(end) => state.ends[end].is_closed = true,
+            None if state.owner == Some(self.process.number) => state.stop_listening(),
+            None => {}
+        }
+    }
+}
+
+#[derive(Debug)]
+struct ProcessDisk {
+    process: Process,
+    disk: SimDisk,
+}
+
+impl DiskHooks for ProcessDisk {
+    fn inner(&self) -> &dyn Disk {
+        &self.disk
+    }
+
+    fn around<T>(&self, call: Call, run: impl Fn() -> io::Result<T>) -> io::Result<T> {
+        self.process.note(call);
+        run()
+    }
+
+    fn wrap_file(&self, file: Arc<dyn DiskFile>, _: &Path) -> Arc<dyn DiskFile> {
+        Arc::new(ProcessFile { process: self.process.clone(), file })
+    }
+
+    fn sharing_host(&self, _: &Path) -> io::Result<Option<Arc<dyn Host>>> {
+        Ok(Some(Arc::new(self.process.clone())))
+    }
+
+    fn now_millis(&self) -> u64 {
+        self.process.machine.clock()
+    }
+
+    fn steady_millis(&self) -> u64 {
+        self.process.machine.clock()
+    }
+}
+
+#[derive(Debug)]
+struct ProcessFile {
+    process: Process,
+    file: Arc<dyn DiskFile>,
+}
+
+impl FileHooks for ProcessFile {
+    fn inner(&self) -> &dyn DiskFile {
+        self.file.as_ref()
+    }
+
+    fn around<T>(&self, call: Call, run: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+        self.process.note(call);
+        run()
+    }
+}
