@@ -30,6 +30,8 @@ import stonelog
 JOB = bytes(range(128))
 JOBS = 3200
 SCANNED = 200_000
+BATCH = 500
+BATCHES = 200
 
 
 class Contestant:
@@ -205,6 +207,52 @@ def measure(name: str, directory: Path) -> dict[str, float]:
     return rates
 
 
+def batch_rate(call: Callable[[], object], batches: int = BATCHES) -> float:
+    start = time.perf_counter()
+    for _ in range(batches):
+        call()
+    return batches * BATCH / (time.perf_counter() - start)
+
+
+def measure_batches(directory: Path) -> dict[str, tuple[float, float]]:
+    """SQLite has one transaction for each batch, and stores no attempts."""
+    with opened("stonelog", directory) as ours, opened("sqlite3", directory) as theirs:
+        assert isinstance(ours, Stonelog) and isinstance(theirs, Sqlite)
+        queue, db, fill = ours.queue, theirs.db, theirs.fill
+
+        def finish(jobs: stonelog.Batch) -> None:
+            with jobs:
+                assert sum(len(job.data) for job in jobs) == BATCH * len(JOB)
+
+        def select_and_delete() -> None:
+            rows = db.execute("select id, data from jobs order by id limit ?", [BATCH]).fetchall()
+            assert sum(len(data) for _, data in rows) == BATCH * len(JOB)
+            db.execute("delete from jobs where id <= ?", [rows[-1][0]])
+
+        return {
+            "push": (
+                batch_rate(lambda: queue.push_batch([JOB] * BATCH), 2 * BATCHES),
+                batch_rate(lambda: fill(BATCH), 2 * BATCHES),
+            ),
+            "borrow and acknowledge": (
+                batch_rate(lambda: finish(queue.borrow_batch(BATCH))),
+                batch_rate(select_and_delete),
+            ),
+            "take and acknowledge": (
+                batch_rate(lambda: finish(queue.take_batch(BATCH))),
+                batch_rate(select_and_delete),
+            ),
+        }
+
+
+def print_batches(directory: Path, count: int) -> None:
+    rounds = [measure_batches(directory) for _ in range(count)]
+    print(f"\n| a second, in batches of {BATCH} | stonelog | sqlite3 | ratio |\n|---|---|---|---|")
+    for row in rounds[0]:
+        ours, theirs = (statistics.median(each[row][side] for each in rounds) for side in (0, 1))
+        print(f"| {row} | {ours:,.0f} | {theirs:,.0f} | {ours / theirs:.2f} |")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description="Measures the package for Python.")
     parser.add_argument("directory", type=Path, help="on the disk to measure")
@@ -220,6 +268,7 @@ def main() -> None:
         rates = [statistics.median(each[name][row] for each in rounds) for name in CONTESTANTS]
         cells = " | ".join(f"{float(f'{rate:.2g}'):,.0f}" for rate in rates)
         print(f"| {row} | {cells} | {rates[0] / max(rates[1:]):.2f} |")
+    print_batches(arguments.directory, arguments.rounds)
 
 
 if __name__ == "__main__":

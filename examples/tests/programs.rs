@@ -1,6 +1,7 @@
 //! Tests that the examples `ledger`, `backup` and `tail` do what their comments say. Also tests
 //! that the examples are short.
 
+mod device;
 mod support;
 
 use std::io::{BufRead, BufReader};

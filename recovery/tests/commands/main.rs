@@ -10,6 +10,7 @@ mod follow;
 mod golden;
 mod hostile;
 mod imports;
+mod jobs;
 mod journal;
 mod kill;
 mod long_plans;

@@ -61,11 +61,15 @@ pub(super) struct Creation {
 }
 
 impl Creation {
-    /// Changes the owner of a new file. This change requires root privileges. Without them, the
-    /// function does nothing.
+    /// Changes the owner of a new file. This change requires root privileges. Without them, a
+    /// member of the group still gives the file to that group, so that the others can go on.
     fn give_away(self, created: impl AsFd, mode: u32) -> io::Result<()> {
         let Some((user, group)) = self.owner else { return Ok(()) };
-        match rustix::fs::fchown(&created, Some(user), Some(group)) {
+        let changed = match rustix::fs::fchown(&created, Some(user), Some(group)) {
+            Err(Errno::PERM) => rustix::fs::fchown(&created, None, Some(group)),
+            changed => changed,
+        };
+        match changed {
             Err(Errno::PERM) => Ok(()),
             // Set the mode again, because root's umask may have removed some permissions.
             changed => Ok(changed.and_then(|()| rustix::fs::fchmod(&created, mode_of(mode)))?),

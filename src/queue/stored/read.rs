@@ -181,6 +181,14 @@ impl RunReader {
         }
     }
 
+    /// Reads ahead from the start, if the caller wants that many jobs.
+    pub(crate) fn expecting(mut self, jobs: u64) -> RunReader {
+        if jobs > SINGLE_READS.into() {
+            self.scan.single_reads = SINGLE_READS;
+        }
+        self
+    }
+
     pub(crate) fn next(&mut self) -> Result<Option<StoredJob>> {
         while !self.ids.is_empty() {
             let record = match self.scan.next()? {

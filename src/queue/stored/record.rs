@@ -233,17 +233,22 @@ fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
 }
 
 impl<'a> Event<'a> {
-    pub(crate) fn encode(&self) -> Vec<u8> {
-        let mut bytes = Vec::with_capacity(HEADER_BYTES);
+    /// It is exact, except for a checkpoint or a reason.
+    pub(crate) fn least_length(&self) -> usize {
+        match self {
+            Event::Job { payload, .. } => HEADER_BYTES + payload.len(),
+            _ => HEADER_BYTES,
+        }
+    }
+
+    pub(crate) fn encode_into(&self, bytes: &mut Vec<u8>) {
         match self {
             Event::Job { header, payload } => {
                 let kind = if header.is_copy { COPY } else { JOB };
-                bytes.reserve_exact(HEADER_BYTES + payload.len());
-                Header::with_status(kind, header.status, header.id, header.pushed_millis)
-                    .encode_into(&mut bytes);
+                Header::with_status(kind, header.status, header.id, header.pushed_millis).encode_into(bytes);
                 bytes.extend_from_slice(payload);
             }
-            Event::Status(job) => Header::of_tracked(job).encode_into(&mut bytes),
+            Event::Status(job) => Header::of_tracked(job).encode_into(bytes),
             Event::End { ids, outcome, job_bytes } => {
                 let variant = match outcome {
                     Outcome::Finished => 0,
@@ -251,19 +256,17 @@ impl<'a> Event<'a> {
                     Outcome::Lost => 2,
                 };
                 let words = [ids.start, ids.end, *job_bytes];
-                Header { kind: END, variant, small: 0, words }.encode_into(&mut bytes);
+                Header { kind: END, variant, small: 0, words }.encode_into(bytes);
             }
             Event::Reason { id, attempts, text } => {
-                Header { kind: REASON, variant: 0, small: *attempts, words: [*id, 0, 0] }
-                    .encode_into(&mut bytes);
+                Header { kind: REASON, variant: 0, small: *attempts, words: [*id, 0, 0] }.encode_into(bytes);
                 bytes.extend_from_slice(text.as_bytes());
             }
-            Event::Receipt(receipt) => Header::of_receipt(receipt).encode_into(&mut bytes),
+            Event::Receipt(receipt) => Header::of_receipt(receipt).encode_into(bytes),
             Event::Checkpoint { totals, receipts, listing } => {
-                encode_checkpoint(totals, receipts, listing.as_ref(), &mut bytes);
+                encode_checkpoint(totals, receipts, listing.as_ref(), bytes);
             }
         }
-        bytes
     }
 
     pub(crate) fn decode(record: &'a [u8]) -> Result<Event<'a>, Unknown> {
@@ -360,6 +363,12 @@ mod tests {
     use super::super::status::{Cause, Delay, Failure, Holder, Stage};
     use super::*;
 
+    fn encode(event: &Event<'_>) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        event.encode_into(&mut bytes);
+        bytes
+    }
+
     fn examples() -> Vec<Event<'static>> {
         let failure = |cause| Some(Failure::new(cause, 5_250));
         let stage = Stage::Delayed(Delay::new(5_250, 2000));
@@ -404,7 +413,7 @@ mod tests {
     #[test]
     fn each_record_is_read_as_it_was_written() {
         for event in examples() {
-            assert_eq!(Event::decode(&event.encode()), Ok(event));
+            assert_eq!(Event::decode(&encode(&event)), Ok(event));
         }
     }
 
@@ -412,7 +421,7 @@ mod tests {
     fn a_job_has_the_documented_bytes() {
         let documented =
             b"\xF5Q\x02\x02\x03\0\0\0\x07\0\0\0\0\0\0\0\x09\0\0\0\0\0\0\0\x05\0\0\0\xCA\x08\0\0paid";
-        assert_eq!(examples().first().map(Event::encode).as_deref(), Some(&documented[..]));
+        assert_eq!(examples().first().map(encode).as_deref(), Some(&documented[..]));
     }
 
     #[test]

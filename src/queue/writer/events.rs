@@ -58,8 +58,15 @@ impl Checkpoints {
 impl Writer {
     /// Appends records, all or none. It does not wait for a sync.
     pub(super) fn append(&mut self, events: &[Event<'_>]) -> Result<Ticket> {
-        let records: Vec<Vec<u8>> = events.iter().map(Event::encode).collect();
-        let ticket = self.log.submit_batch(&records).wait()?;
+        let mut bytes = Vec::with_capacity(events.iter().map(Event::least_length).sum());
+        let mut records = Vec::with_capacity(events.len());
+        for event in events {
+            let start = bytes.len();
+            event.encode_into(&mut bytes);
+            records.push(start..bytes.len());
+        }
+        let slices = records.iter().map(|record| bytes.get(record.clone()).unwrap_or_default());
+        let ticket = self.log.submit_batch(slices).wait()?;
         for ((event, record), offset) in events.iter().zip(&records).zip(ticket.offsets()) {
             self.note(event, record::stored_bytes(record.len() - HEADER_BYTES));
             // A checkpoint only repeats the state.

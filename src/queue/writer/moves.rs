@@ -42,6 +42,10 @@ impl Writer {
                 return Ok(false);
             }
         }
+        // This mostly ends at the first job, so a take costs the same beside many delayed ones.
+        if self.state.all_tracked().any(|job| job.offset < first.end) {
+            return Ok(false);
+        }
         let needed = self.state.first_needed_offset().unwrap_or(u64::MAX);
         let last = segments.last().filter(|last| last.sealed).map(|last| last.end);
         let ends = segments.iter().skip(1).map(|next| next.base).chain(last);

@@ -105,8 +105,9 @@ impl Writer {
             return Ok(Vec::from_iter(self.read_or_give_up(next)?.filter(|job| room.admit(job))));
         };
         let most = self.records_in_a_step().min(MOST_TRACKED - self.state.tracked_jobs());
-        let mut reader = RunReader::new(&self.log, run);
-        let mut jobs = Vec::new();
+        let expected = most.min(room.take.most_jobs).min(run.ids.end - run.ids.start);
+        let mut reader = RunReader::new(&self.log, run).expecting(expected);
+        let mut jobs = Vec::with_capacity(expected.try_into().unwrap_or(0));
         let mut next = self.next_of(&mut reader, run.ids.clone())?;
         while let Some(job) = next.filter(|job| room.admit(job)) {
             let next_id = job.header.id + 1;

@@ -33,6 +33,7 @@ mod prepared_directory;
 mod queue;
 mod reading;
 mod removed_directory;
+mod shared_queue;
 mod small_disks;
 mod ten_minutes;
 mod unsynced_directories;

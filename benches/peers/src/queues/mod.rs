@@ -1,5 +1,6 @@
 //! Measures durable queues: see "Queues" in README.md.
 
+mod batches;
 mod opening;
 mod peers;
 
@@ -52,6 +53,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         }
     }
     print_table(&mut results);
+    batches::measure(&arguments.directory, arguments.rounds)?;
     if arguments.quick { Ok(()) } else { opening::measure(&arguments.directory) }
 }
 

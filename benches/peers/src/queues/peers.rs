@@ -83,10 +83,10 @@ impl<Q: Serial> DurableQueue for Locked<Q> {
 }
 
 /// rusqlite 0.43, in WAL mode with `synchronous = FULL`.
-struct Sqlite(rusqlite::Connection);
+pub struct Sqlite(pub rusqlite::Connection);
 
 impl Sqlite {
-    fn open(directory: &Path) -> Result<Sqlite> {
+    pub fn open(directory: &Path) -> Result<Sqlite> {
         let connection = rusqlite::Connection::open(directory.join("queue.sqlite"))?;
         connection.pragma_update(None, "journal_mode", "wal")?;
         connection.pragma_update(None, "synchronous", "full")?;

@@ -1,0 +1,48 @@
+"""A web service whose workers push jobs, and a worker that does them. Any of them may be killed.
+
+    pip install ./python flask gunicorn
+    gunicorn --pythonpath python/examples --workers 4 service:app
+    python python/examples/service.py                 # the worker; start as many as you like
+    curl -d address=anna@example.org 127.0.0.1:8000/signup
+    log-repair queue list mails                       # what waits, and why
+"""
+
+import signal
+
+import flask
+
+import stonelog
+
+mails = stonelog.Queue("mails", shared=True, backoff=True, time_limit=300)
+app = flask.Flask(__name__)
+
+
+def signup() -> tuple[str, int]:
+    job_id = mails.push(flask.request.form["address"].encode())  # on disk when this returns
+    return f"{job_id}\n", 202
+
+
+app.add_url_rule("/signup", view_func=signup, methods=["POST"])
+
+
+def send_welcome(address: str) -> None:
+    """Put your own work here. After a crash it can run twice."""
+    print(f"welcome, {address!r}", flush=True)
+
+
+def work() -> None:
+    signal.signal(signal.SIGTERM, lambda *_: mails.stop())
+    for job in mails:
+        try:
+            with job:  # after an exception, the job comes again later
+                if b"@" in job.data:
+                    send_welcome(job.data.decode())
+                else:
+                    job.set_aside("this is no address")
+        except Exception:
+            app.logger.exception("job %s has failed", job.id)
+    mails.close()
+
+
+if __name__ == "__main__":
+    work()
