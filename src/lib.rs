@@ -159,3 +159,7 @@ struct Readme;
 #[cfg(doctest)]
 #[doc = include_str!("../docs/library/GUIDE.md")]
 struct Guide;
+
+#[cfg(doctest)]
+#[doc = include_str!("../docs/library/QUEUE.md")]
+struct QueueGuide;

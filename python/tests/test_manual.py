@@ -12,7 +12,7 @@ import stonelog
 ROOT = Path(__file__).parents[2]
 
 
-@pytest.mark.parametrize("page", ["README.md", "docs/library/PYTHON.md"])
+@pytest.mark.parametrize("page", ["README.md", "docs/library/PYTHON.md", "docs/library/QUEUE.md"])
 def test_the_examples_print_what_their_comments_say(page):
     text = (ROOT / page).read_text(encoding="utf-8")
     examples = re.findall(r"^```python\n(.*?)^```", text, re.MULTILINE | re.DOTALL)

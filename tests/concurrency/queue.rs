@@ -104,3 +104,33 @@ fn each_push_in_the_line_gets_an_answer() {
         held(|| drop(queue));
     });
 }
+
+#[test]
+fn a_stop_ends_each_take() {
+    tried(|| {
+        let queue = open(&disk(), &[]);
+        let take = |is_task: bool| {
+            let queue = queue.clone();
+            move || {
+                assert!(matches!(
+                    if is_task { block_on(queue.take_async(FOREVER)) } else { queue.take(FOREVER) },
+                    Ok(None)
+                ))
+            }
+        };
+        let stopping = queue.clone();
+        at_once(threads![take(false), take(true), move || stopping.stop()]);
+        held(|| drop(queue));
+    });
+}
+
+#[test]
+fn a_dropped_batch_wakes_two_workers() {
+    tried(|| {
+        let disk = disk();
+        let queue = open(&disk, &["a", "b"]);
+        let jobs = held(|| queue.borrow_batch(2, 100, FOREVER).unwrap());
+        at_once(threads![worker(&queue, &disk, false), worker(&queue, &disk, true), move || drop(jobs)]);
+        held(|| drop(queue));
+    });
+}

@@ -35,7 +35,7 @@ impl Plan {
             when_full: [WhenFull::Refuse, WhenFull::DropOldest][(seed % 2) as usize],
             max_attempts: [3, u32::MAX, 1][(seed % 3) as usize],
             longest_job: [6000, 2000, MIB / 16, 20, 300][(seed % 5) as usize],
-            has_all_calls: seed % 7 % 2 == 0,
+            has_all_calls: (seed % 7).is_multiple_of(2),
         }
     }
 
