@@ -102,7 +102,8 @@ pub mod internals {
     pub use crate::disk::refusal::is_busy;
     pub use crate::format::{frame, names, scan};
     pub use crate::queue::{
-        ForeignRecords, OutsideJobs, open_for_operator, push_within, queue_stats, try_push, with_size,
+        ForeignRecords, Forwarded, OutsideJobs, open_for_forwarder, open_for_operator, push_within,
+        pushed_millis, queue_stats, try_push, with_size,
     };
     pub use crate::repair::salvage::{Imported, Importer};
     pub use crate::repair::search::{carve, identify::uuid_of_stores};

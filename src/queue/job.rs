@@ -172,6 +172,11 @@ impl Job {
     }
 }
 
+/// When the job was pushed, in milliseconds since 1970.
+pub fn pushed_millis(job: &Job) -> u64 {
+    job.claim.taken.pushed_millis
+}
+
 impl Deref for Job {
     type Target = [u8];
 

@@ -21,8 +21,8 @@ mod settings;
 mod stored;
 mod writer;
 
-pub use job::Job;
-pub use operator::{OutsideJobs, open_for_operator};
+pub use job::{Job, pushed_millis};
+pub use operator::{Forwarded, OutsideJobs, open_for_forwarder, open_for_operator};
 pub use options::{QueueOptions, with_size};
 pub use settings::WhenFull;
 pub use stored::foreign::ForeignRecords;

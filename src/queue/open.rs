@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::leftovers::shrink_quarantine;
-use super::options::QueueOptions;
+use super::options::{QueueOptions, User};
 use super::settings::Settings;
 use super::stored::recognise::{self, Content};
 use super::stored::replay::replay;
@@ -63,7 +63,7 @@ pub(super) fn open(options: &QueueOptions, directory: &Path) -> Result<Writer> {
     }
 
     let mut writer = Writer::new(log.clone(), options.settings, quota, replayed);
-    writer.spares_jobs = options.is_operator;
+    writer.spares_jobs = options.user == User::Operator;
     writer.adopt_size()?;
     writer.raise_version_if_needed()?;
     if !options.is_shared {
@@ -91,7 +91,7 @@ pub(super) fn open(options: &QueueOptions, directory: &Path) -> Result<Writer> {
 fn open_or_repair(options: &QueueOptions, directory: &Path) -> Result<(Log, Arc<Quota>)> {
     match open_within_size(options, directory) {
         Err(Error::Damaged(_) | Error::RepairUnfinished { .. } | Error::ReadOnly { .. })
-            if !options.is_operator => {}
+            if options.user != User::Operator => {}
         opened => return opened,
     }
     // A repair works in `repair/`, which is outside the size.

@@ -1,13 +1,14 @@
-//! What `log-repair queue` needs: a list that takes no lock, and an opening that decides nothing.
+//! What Stonelog's own commands need: a list that takes no lock, and openings that decide nothing.
 //!
-//! Invariant: neither creates or repairs a queue, changes its settings or its size, or sets a job aside.
+//! Invariant: none of them creates a queue, or changes its settings or its size. That for `log-repair` also
+//! repairs nothing, and sets no job aside.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::Queue;
 use super::open::stored_settings;
-use super::options::QueueOptions;
+use super::options::{QueueOptions, User};
 use super::pages::Cursor;
 use super::settings::WhenFull;
 use super::stored::list::{self, JobInfo, JobState, PAGE_JOBS, Query};
@@ -107,10 +108,37 @@ pub fn open_for_operator(disk: Arc<dyn Disk>, directory: &Path) -> Result<Queue>
     let is_shared = stored_settings(&disk, directory)?.is_some_and(|stored| stored.max_bytes() == max_bytes);
     let mut options = QueueOptions::new().disk(disk).shared(is_shared);
     options.log.creates = false;
-    options.is_operator = true;
+    options.user = User::Operator;
     // It is 0 if damage has hidden all checkpoints.
     if !is_shared && max_bytes > 0 {
         options = options.max_bytes(max_bytes, WhenFull::Refuse);
     }
     options.open(directory)
+}
+
+/// A queue whose jobs go to a topic.
+#[derive(Debug)]
+pub struct Forwarded {
+    /// It is shared.
+    pub queue: Queue,
+    /// The uuid of its log.
+    pub identity: [u8; 16],
+    /// Its size when it was opened.
+    pub max_bytes: u64,
+}
+
+/// Opens a queue that its program shares. Only one process at a time can do that.
+///
+/// # Errors
+/// Those of [`QueueOptions::open`], and [`Error::NoLog`].
+pub fn open_for_forwarder(disk: Arc<dyn Disk>, directory: &Path) -> Result<Forwarded> {
+    let (_, identity) = look(&disk, directory, |view| Ok(view.log.core()?.shared.place.uuid))?;
+    let Some(settings) = stored_settings(&disk, directory)? else {
+        let why = "it has never been shared. Let its program open it with the option shared".to_string();
+        return Err(Error::NotAQueue { directory: directory.to_path_buf(), why });
+    };
+    let mut options = QueueOptions::new().disk(disk).shared(true);
+    options.log.creates = false;
+    options.user = User::Forwarder;
+    Ok(Forwarded { queue: options.open(directory)?, identity, max_bytes: settings.max_bytes() })
 }

@@ -34,9 +34,16 @@ const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 pub struct QueueOptions {
     pub(super) settings: Settings,
     pub(super) is_shared: bool,
-    /// See the module `operator`.
-    pub(super) is_operator: bool,
+    pub(super) user: User,
     pub(super) log: Options,
+}
+
+/// Who opens the queue. See the module `operator`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum User {
+    Program,
+    Operator,
+    Forwarder,
 }
 
 impl Default for QueueOptions {
@@ -51,7 +58,7 @@ impl QueueOptions {
         QueueOptions {
             settings: Settings::default(),
             is_shared: false,
-            is_operator: false,
+            user: User::Program,
             log: Options::new(),
         }
     }

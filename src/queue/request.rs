@@ -75,6 +75,7 @@ pub(super) struct Taken {
     pub(super) id: u64,
     pub(super) attempts: u32,
     pub(super) holder: Holder,
+    pub(super) pushed_millis: u64,
     pub(super) bytes: Bytes,
 }
 

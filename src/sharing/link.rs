@@ -16,7 +16,7 @@ use super::errors;
 use super::node::{Node, TICK_MILLIS};
 use super::service::Role;
 use crate::disk::host::Host;
-use crate::disk::{Origin, retry_interrupted};
+use crate::disk::{Disk, Origin, retry_interrupted};
 use crate::engine::Waiter;
 use crate::error::{Error, Result};
 use crate::options::Options;
@@ -91,13 +91,7 @@ impl<R: Role> Link<R> {
         let disk = options.disk_to_use();
         let host = retry_interrupted(|| disk.sharing_host(directory)).map_err(failed)?;
         let host = host.unwrap_or_else(|| Arc::new(Alone::new(disk.clone(), directory)));
-        let client = loop {
-            let client = ((disk.random() >> 32) as u32).max(1);
-            match retry_interrupted(|| host.enrol(client)) {
-                Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
-                enrolled => break enrolled.map(|_| client).map_err(failed)?,
-            }
-        };
+        let client = enrol(host.as_ref(), disk.as_ref(), &role)?;
         // A dead client may have had the same number, but not the same calls.
         let calls = Arc::new(Mutex::new(Calls::numbered_from(disk.random() >> 1)));
         let role = Arc::new(role);
@@ -311,6 +305,31 @@ impl<R: Role> Link<R> {
         }
         Ok(())
     }
+}
+
+/// Returns the client's number.
+fn enrol(host: &dyn Host, disk: &dyn Disk, role: &dyn Role) -> Result<u32> {
+    /// With a fixed number, the first `Hello` also ends all that a dead predecessor had.
+    const SOLE_CLIENT: u32 = 1;
+    const TRIES: usize = 100;
+    let failed = |error| errors::of_host(host.directory(), error);
+    for _ in 0..TRIES {
+        let client = match role.sole_name() {
+            Some(name) if host.living().map_err(failed)?.contains(&SOLE_CLIENT) => {
+                let directory = crate::format::names::shell(host.directory());
+                let why =
+                    format!("{directory} already has a {name}, and can have only one. Stop that one first");
+                return Err(Error::InvalidOption { option: "directory", why });
+            }
+            Some(_) => SOLE_CLIENT,
+            None => ((disk.random() >> 32) as u32).max(SOLE_CLIENT + 1),
+        };
+        match retry_interrupted(|| host.enrol(client)) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
+            enrolled => return enrolled.map(|_| client).map_err(failed),
+        }
+    }
+    Err(Error::Busy { path: host.directory().to_path_buf() })
 }
 
 /// Ends the wait of a call whose future is dropped.

@@ -21,6 +21,11 @@ pub(crate) trait Role: Send + Sync + 'static {
     /// The fixed texts that the owner's errors can have.
     fn words(&self) -> &'static [&'static str];
 
+    /// What this client is called, if there must be no second of its kind.
+    fn sole_name(&self) -> Option<&'static str> {
+        None
+    }
+
     /// What each owner must know of this client.
     fn greeting(&self) -> Vec<u8>;
 

@@ -127,7 +127,6 @@ pub async fn answer(caller: &Caller<'_>, request: Request) -> Result<Reply, Hang
         DeleteGroups => groups::delete,
         ConsumerGroupHeartbeat => groups::consumer::heartbeat,
         ConsumerGroupDescribe => groups::consumer::describe,
-        OffsetFetch => offsets::fetch,
         OffsetDelete => offsets::delete,
         CreateTopics => topics::create,
         CreatePartitions => topics::create_partitions,
@@ -154,6 +153,10 @@ pub async fn answer(caller: &Caller<'_>, request: Request) -> Result<Reply, Hang
         Request::DescribeTopicPartitions(request) => {
             let answer = Box::pin(metadata::describe_topic_partitions(caller, request)).await;
             caller.header.frame(&answer.map_err(|refusal| Hangup(refusal.message))?)
+        },
+        Request::OffsetFetch(request) => {
+            let answer = Box::pin(offsets::fetch(caller, request)).await?;
+            caller.header.frame(&answer)
         },
         Request::ApiVersions(request) => caller.header.frame(&api_versions(caller, &request)),
         Request::SaslHandshake(_) => caller.header.frame(&session::needless_handshake()),

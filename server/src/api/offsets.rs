@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::groups::{code, named};
-use super::{Caller, distinct};
+use super::{Caller, Hangup, distinct};
 use crate::groups::classic::Claim;
 use crate::groups::modern::group::CommitKind;
 use crate::groups::{Committed, Offset, pending};
@@ -156,44 +156,45 @@ fn known(caller: &Caller<'_>, group: &str, is_stable: bool) -> Answer<Known> {
     Ok(all)
 }
 
-pub async fn fetch(caller: &Caller<'_>, request: OffsetFetchRequest) -> OffsetFetchResponse {
-    let current = caller.broker.registry.catch_up().await.map_err(|_| FETCH_AGAIN);
+pub async fn fetch(caller: &Caller<'_>, request: OffsetFetchRequest) -> Result<OffsetFetchResponse, Hangup> {
+    // No code suits a node that is cut off: after `FETCH_AGAIN`, Java stays here. Without a connection, it
+    // looks for the coordinator, and librdkafka asks again too.
+    caller.broker.registry.catch_up().await.map_err(|refusal| Hangup(refusal.message))?;
     if caller.header.version < 8 {
         let OffsetFetchRequest { group_id, topics, .. } = request;
         let wanted = OffsetFetchRequestGroup { group_id, topics, ..Default::default() };
-        let only = fetch_group(caller, current, wanted, request.require_stable).await;
-        return OffsetFetchResponse {
+        let only = fetch_group(caller, wanted, request.require_stable).await;
+        return Ok(OffsetFetchResponse {
             topics: only.topics,
             error_code: only.error_code,
             ..Default::default()
-        };
+        });
     }
     let mut groups = Vec::new();
     for group in distinct(request.groups, |group| group.group_id.clone()) {
-        groups.push(fetch_group(caller, current, group, request.require_stable).await);
+        groups.push(fetch_group(caller, group, request.require_stable).await);
     }
-    OffsetFetchResponse { groups, ..Default::default() }
+    Ok(OffsetFetchResponse { groups, ..Default::default() })
 }
 
 /// Without `wanted`, gives all offsets of the group.
 async fn fetch_group(
     caller: &Caller<'_>,
-    current: Result<(), Code>,
     OffsetFetchRequestGroup { group_id, member_id, member_epoch, topics: wanted }: OffsetFetchRequestGroup,
     is_stable: bool,
 ) -> OffsetFetchResponseGroup {
-    let current = caller.on_group(Operation::Describe, &group_id).and(current);
+    let allowed = caller.on_group(Operation::Describe, &group_id);
     // Only version 1 has no other place for the error than the partitions.
-    if let (Err(error_code @ codes::GROUP_AUTHORIZATION_FAILED), 2..) = (current, caller.header.version) {
+    if let (Err(error_code @ codes::GROUP_AUTHORIZATION_FAILED), 2..) = (allowed, caller.header.version) {
         return OffsetFetchResponseGroup { group_id, topics: Vec::new(), error_code };
     }
-    if current.is_ok()
+    if allowed.is_ok()
         && let Err(error_code) =
             caller.broker.groups.may_fetch_offsets(&group_id, member_id.as_deref(), member_epoch).await
     {
         return OffsetFetchResponseGroup { group_id, topics: Vec::new(), error_code };
     }
-    let all = current.and_then(|()| known(caller, &group_id, is_stable).map_err(|_| FETCH_AGAIN));
+    let all = allowed.and_then(|()| known(caller, &group_id, is_stable).map_err(|_| FETCH_AGAIN));
     let (error_code, all) = (code(&all), all.unwrap_or_default());
     let everything =
         all.iter().filter(|(name, _)| caller.rights.sees(name)).filter_map(|(name, partitions)| {
@@ -211,7 +212,7 @@ async fn fetch_group(
         wanted.unwrap_or_else(|| everything.collect())
     {
         let found = async {
-            current?;
+            allowed?;
             let found = find(caller, Operation::Describe, &name, topic_id).await;
             found.map_err(|code| if code == codes::NOT_COORDINATOR { FETCH_AGAIN } else { code })
         }

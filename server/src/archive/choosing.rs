@@ -5,6 +5,7 @@
 use std::io;
 use std::sync::Arc;
 
+use futures_util::TryStreamExt;
 use stonelog_cluster::archive::{
     Archive, Bucket, Choice, Chosen, Damage, Gap, Objection, Timeline, When, clusters,
 };
@@ -19,8 +20,14 @@ const EXAMPLES: usize = 8;
 /// The clusters whose ids begin with `wanted`, each with the time of its first start.
 pub async fn matching(bucket: &dyn Bucket, wanted: Option<&str>) -> Result<Vec<(u128, u64)>, String> {
     let mut all = clusters(bucket).await.map_err(|error| error.to_string())?;
+    let whole_id = wanted.filter(|id| id.len() == 32).and_then(|id| u128::from_str_radix(id, 16).ok());
+    if let Some(id) = whole_id.filter(|id| all.iter().all(|(listed, _)| listed != id)) {
+        all.extend(unlisted(bucket, id).await.map_err(|error| error.to_string())?);
+    }
     if all.is_empty() {
-        return Err("there is no archive. Use the same URL as for --archive".to_string());
+        return Err("there is no archive. Use the same URL as for --archive. If only clusters/ID is lost, \
+                    give the whole ID with --cluster"
+            .to_string());
     }
     all.retain(|(id, _)| format!("{id:032x}").starts_with(wanted.unwrap_or_default()));
     if all.is_empty() {
@@ -28,6 +35,16 @@ pub async fn matching(bucket: &dyn Bucket, wanted: Option<&str>) -> Result<Vec<(
     } else {
         Ok(all)
     }
+}
+
+/// A cluster whose entry in `clusters/` is lost, with the time of an early object.
+async fn unlisted(bucket: &dyn Bucket, id: u128) -> io::Result<Option<(u128, u64)>> {
+    for folder in ["checkpoints", "journal"] {
+        if let Some(object) = bucket.list(format!("{id:032x}/{folder}"), None).try_next().await? {
+            return Ok(Some((id, object.millis)));
+        }
+    }
+    Ok(None)
 }
 
 pub async fn cluster(bucket: &Arc<dyn Bucket>, wanted: Option<&str>) -> Result<u128, String> {

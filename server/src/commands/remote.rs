@@ -6,8 +6,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use base64::Engine;
+use bytes::Bytes;
+use http_body_util::{BodyExt, Empty, Limited};
+use hyper::{Request, StatusCode, header};
+use hyper_util::rt::TokioIo;
 use stonelog_cluster::archive::When;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::archive::Moment;
 use crate::archive::topic::RUNNING;
@@ -20,7 +23,7 @@ use crate::topics::topic::check_name;
 
 /// How every release begins its answer for an unknown path.
 const NO_SUCH_ROUTE: &str = "try /health";
-const MOST_BYTES: u64 = 64 << 20;
+const MOST_BYTES: usize = 64 << 20;
 /// After the moves, `remove` asks this often while the other logs change their members. The node answers
 /// every ten seconds.
 const REMOVAL_ATTEMPTS: usize = 30;
@@ -52,9 +55,9 @@ pub struct Remote {
 /// A running node, and how to log in there.
 #[derive(Debug, clap::Args)]
 pub struct Target {
-    /// The address for clients of any node
+    /// The address for clients of any node. Separate several with commas
     #[arg(long, env = "STONELOGD_SERVER", value_name = "HOST:PORT", default_value = "127.0.0.1:9092")]
-    pub(super) server: String,
+    server: String,
     /// The authority of the node's certificate. It turns TLS on
     #[arg(long, env = "STONELOGD_CA", value_name = "FILE")]
     ca: Option<PathBuf>,
@@ -70,6 +73,9 @@ pub struct Target {
     /// Sends the password without TLS, also to another machine
     #[arg(long)]
     insecure: bool,
+    /// The address that all HTTP requests of this command use.
+    #[arg(skip)]
+    chosen: tokio::sync::OnceCell<String>,
 }
 
 /// Prints text from a node. Control characters could change the terminal.
@@ -104,7 +110,7 @@ impl Remote {
         if !self.json {
             return self.examine(print).await;
         }
-        let server = &self.target.server;
+        let server = self.target.contact().await;
         let (verdict, answer) =
             tokio::join!(self.examine(|_| Ok(())), self.target.call(server, "GET /status?json", 10));
         // An older release ignores the query.
@@ -121,19 +127,20 @@ impl Remote {
     /// Shows each node. Fails if one of them does not answer.
     async fn examine(&self, print: fn(&str) -> Result<(), String>) -> Result<(), String> {
         let (target, query) = (&self.target, if self.all { "" } else { "?brief" });
+        let server = target.contact().await;
         let page = format!("GET /status{query}");
-        let members = match target.call(&target.server, "GET /members", 5).await {
+        let members = match target.call(server, "GET /members", 5).await {
             Ok(members) => members,
             // A node that is too damaged to list the members can still say what helps.
             Err(why) => {
-                if let Ok(status) = target.call(&target.server, &page, 5).await {
-                    print(&format!("node at {}\n{status}", target.server))?;
+                if let Ok(status) = target.call(server, &page, 5).await {
+                    print(&format!("node at {server}\n{status}"))?;
                 }
                 return Err(why);
             }
         };
         // An older release lacks this page. Then each node gives its own advice.
-        let problems = match target.call(&target.server, &format!("GET /problems{query}"), 5).await {
+        let problems = match target.call(server, &format!("GET /problems{query}"), 5).await {
             Err(why) if !why.contains(NO_SUCH_ROUTE) => Some(Err(why)),
             answer => answer.ok().map(Ok),
         };
@@ -160,7 +167,7 @@ impl Remote {
             print(&format!("node {id}: clients {address}, peers {peer}\n{status}"))?;
         }
         // An older release lacks this page, and has every log on every node.
-        if let Ok(placement) = target.call(&target.server, &format!("GET /placement{query}"), 5).await {
+        if let Ok(placement) = target.call(server, &format!("GET /placement{query}"), 5).await {
             print(&placement)?;
         }
         let problems = problems.unwrap_or(Ok(String::new()));
@@ -181,13 +188,13 @@ impl Remote {
 
 impl Target {
     pub async fn health(&self) -> Result<(), String> {
-        print(&self.call(&self.server, "GET /health", 5).await?)
+        print(&self.ask("GET /health", 5).await?)
     }
 
     pub async fn remove(&self, id: u64) -> Result<(), String> {
         let (mut query, mut attempts, mut is_told) = ("", 1, false);
         loop {
-            let why = match self.call(&self.server, &format!("DELETE /members/{id}{query}"), 30).await {
+            let why = match self.ask(&format!("DELETE /members/{id}{query}"), 30).await {
                 Err(why) if why.contains(NO_SUCH_MEMBER) && !query.is_empty() => return print(&removed(id)),
                 Err(why) if why.contains(STILL_LEAVING) && attempts < REMOVAL_ATTEMPTS => why,
                 answer => return print(&answer?),
@@ -207,12 +214,12 @@ impl Target {
 
     /// An older release takes this path for an unknown member. It would ignore a query, and remove the node.
     pub async fn cancel_removal(&self, id: u64) -> Result<(), String> {
-        print(&self.call(&self.server, &format!("DELETE /members/{id}/removal"), 30).await?)
+        print(&self.ask(&format!("DELETE /members/{id}/removal"), 30).await?)
     }
 
     pub async fn set_factor(&self, topic: &str, factor: u32) -> Result<(), String> {
         check_name(topic).map_err(|refusal| refusal.message)?;
-        print(&self.call(&self.server, &format!("PUT /topics/{topic}/factor/{factor}"), 300).await?)
+        print(&self.ask(&format!("PUT /topics/{topic}/factor/{factor}"), 300).await?)
     }
 
     pub async fn restore_topic(&self, topic: &str, new: &str, moment: &Moment) -> Result<(), String> {
@@ -231,7 +238,7 @@ impl Target {
         let mut query = "";
         let mut has_begun = false;
         loop {
-            match self.call(&self.server, &format!("{request}{query}"), 30).await {
+            match self.ask(&format!("{request}{query}"), 30).await {
                 Ok(progress) if progress.starts_with(RUNNING) => {
                     has_begun |= !progress.starts_with(&format!("{RUNNING} 0 "));
                     print(&progress)?;
@@ -256,7 +263,7 @@ impl Target {
             return Err(format!("{wrong:?} is not the name of a log. Nothing was deleted"));
         }
         for log in logs {
-            match self.call(&self.server, &format!("DELETE /logs/{log}"), 30).await {
+            match self.ask(&format!("DELETE /logs/{log}"), 30).await {
                 Err(why) if why.contains(NO_SUCH_ROUTE) => {
                     return Err(format!("{} cannot delete logs. Upgrade it", self.server));
                 }
@@ -266,13 +273,40 @@ impl Target {
         Ok(())
     }
 
+    /// There is at least one.
+    pub(super) fn addresses(&self) -> Vec<&str> {
+        self.server.trim_matches([',', ' ']).split(',').map(str::trim).collect()
+    }
+
+    /// The first node that is healthy, or else the first that answers at all.
+    async fn contact(&self) -> &str {
+        let choose = || async {
+            let addresses = self.addresses();
+            for page in ["GET /health", "GET /health?live"] {
+                for address in &addresses {
+                    if addresses.len() == 1 || self.call(address, page, 5).await.is_ok() {
+                        return address.to_string();
+                    }
+                }
+            }
+            addresses.first().copied().unwrap_or_default().to_string()
+        };
+        self.chosen.get_or_init(choose).await
+    }
+
+    async fn ask(&self, request: &str, seconds: u64) -> Result<String, String> {
+        self.call(self.contact().await, request, seconds).await
+    }
+
     async fn call(&self, address: &str, request: &str, seconds: u64) -> Result<String, String> {
         let answer =
             tokio::time::timeout(Duration::from_secs(seconds), self.exchange(address, request)).await;
         let answer = answer.unwrap_or(Err(format!("no answer within {seconds} s").into()));
-        let answer = answer.map_err(|error| format!("{address}: {error}"))?;
-        match String::from_utf8_lossy(&answer).split_once("\r\n\r\n") {
-            Some((head, body)) if head.starts_with("HTTP/1.1 200") => Ok(body.to_string()),
+        match answer.map_err(|error| format!("{address}: {error}"))? {
+            Some((StatusCode::OK, body)) => Ok(body),
+            Some((StatusCode::UNAUTHORIZED, _)) if self.user.is_none() => {
+                Err(format!("{address} needs a login. Set --user, and the variable STONELOGD_PASSWORD"))
+            }
             Some((_, body)) => Err(format!("{address}: {}", body.trim().escape_debug())),
             None => Err(format!("{address} does not answer like stonelogd. If it uses TLS, set --ca")),
         }
@@ -281,6 +315,7 @@ impl Target {
     /// Also returns the user and the password, if the caller must log in.
     pub(super) async fn connect(&self, address: &str) -> Result<(Socket, Option<Login>), Failure> {
         let stream = TcpStream::connect(address).await?;
+        stream.set_nodelay(true)?;
         let mut login = None;
         if let Some(user) = self.user.clone() {
             if self.ca.is_none() && !self.insecure && !stream.peer_addr()?.ip().is_loopback() {
@@ -296,20 +331,38 @@ impl Target {
         Ok((Box::new(connector.connect(tls::server_name(host)?, stream).await?), login))
     }
 
-    async fn exchange(&self, address: &str, request: &str) -> Result<Vec<u8>, Failure> {
-        let (mut socket, login) = self.connect(address).await?;
-        let mut head = format!("{request} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n");
+    /// `request` has a method and a path. Returns `None` if the answer is no HTTP.
+    async fn exchange(&self, address: &str, request: &str) -> Result<Option<(StatusCode, String)>, Failure> {
+        let (socket, login) = self.connect(address).await?;
+        let (method, path) = request.split_once(' ').ok_or("the request has no path")?;
+        let mut head = Request::builder().method(method).uri(path);
+        head = head.header(header::HOST, address).header(header::CONNECTION, "close");
         if let Some(Login { user, password }) = login {
             let login = base64::engine::general_purpose::STANDARD.encode(format!("{user}:{password}"));
-            head += &format!("Authorization: Basic {login}\r\n");
+            head = head.header(header::AUTHORIZATION, format!("Basic {login}"));
         }
-        socket.write_all((head + "\r\n").as_bytes()).await?;
-        socket.flush().await?;
-        let mut answer = Vec::new();
-        match socket.take(MOST_BYTES).read_to_end(&mut answer).await {
-            // A node with TLS resets a connection without it.
-            Err(error) if self.ca.is_some() => Err(error.into()),
-            _ => Ok(answer),
-        }
+        let request = head.body(Empty::<Bytes>::new())?;
+        let mut client = hyper::client::conn::http1::Builder::new();
+        let (mut sender, connection) =
+            client.title_case_headers(true).handshake(TokioIo::new(socket)).await?;
+        let answer = async move {
+            let response = match sender.send_request(request).await {
+                // A node with TLS resets a connection without it.
+                Err(error) if error.is_parse() || self.ca.is_none() => return Ok(None),
+                response => response.map_err(|error| cause_of(&error))?,
+            };
+            let status = response.status();
+            let body = Limited::new(response.into_body(), MOST_BYTES).collect().await;
+            let body = body.map_err(|error| format!("its answer is incomplete: {}", cause_of(&*error)))?;
+            Ok::<_, String>(Some((status, String::from_utf8_lossy(&body.to_bytes()).into_owned())))
+        };
+        // An error of the connection reaches the answer too.
+        let (answer, _) = tokio::join!(answer, connection);
+        Ok(answer?)
     }
+}
+
+/// The words of hyper itself only say which step has failed.
+fn cause_of(error: &dyn std::error::Error) -> String {
+    error.source().map_or_else(|| error.to_string(), cause_of)
 }

@@ -119,6 +119,23 @@ pub struct Profile {
     pub protocols: Vec<(String, Vec<u8>)>,
 }
 
+/// A member that is removed because its time is up.
+pub struct Expired {
+    pub member: String,
+    pub host: String,
+    pub why: &'static str,
+}
+
+impl Expired {
+    pub fn new(id: &str, profile: &Profile, is_silent: bool) -> Expired {
+        let why = match is_silent {
+            true => "it sent no heartbeat within its session timeout",
+            false => "it did not finish a rebalance in time. See max.poll.interval.ms",
+        };
+        Expired { member: id.to_string(), host: profile.host.clone(), why }
+    }
+}
+
 impl Profile {
     pub fn metadata(&self, protocol: &str) -> Option<&[u8]> {
         self.protocols.iter().find(|(name, _)| name == protocol).map(|(_, metadata)| &metadata[..])
@@ -192,6 +209,8 @@ pub struct ClassicGroup {
     pub promised: BTreeMap<String, Instant>,
     /// Whether the coordinator must store the group.
     pub is_unstored: bool,
+    /// Whether the log says why it cannot change its protocol. A refused client tries again and again.
+    pub has_logged_refusal: bool,
 }
 
 impl ClassicGroup {
@@ -550,17 +569,30 @@ impl ClassicGroup {
     }
 
     /// Removes the members whose time is up.
-    pub fn tick(&mut self, now: Instant) {
+    pub fn tick(&mut self, now: Instant) -> Vec<Expired> {
         self.promised.retain(|_, deadline| now < *deadline);
         let is_late = matches!(self.phase, Phase::Completing { deadline: Some(deadline) } if now >= deadline);
-        let before = self.members.len();
-        self.members.retain(|_, member| {
+        let mut expired = Vec::new();
+        self.members.retain(|id, member| {
             let is_waiting = member.joining.is_some() || member.syncing.is_some();
-            is_waiting || (!is_late && now < member.heard + millis(member.profile.session_millis))
+            let is_silent = now >= member.heard + millis(member.profile.session_millis);
+            let stays = is_waiting || !(is_late || is_silent);
+            if !stays {
+                expired.push(Expired::new(id, &member.profile, is_silent));
+            }
+            stays
         });
-        if self.members.len() < before || is_late {
+        if !expired.is_empty() || is_late {
             self.rebalance(now);
         }
+        let absent = self.members.iter().filter(|(_, member)| member.joining.is_none());
+        let is_overdue = matches!(self.phase, Phase::Preparing { deadline, .. } if now >= deadline);
+        if is_overdue {
+            expired.extend(absent.map(|(id, member)| Expired::new(id, &member.profile, false)));
+        }
         self.complete_joins(now);
+        // A static member stays without a join.
+        expired.retain(|it| !self.members.contains_key(&it.member));
+        expired
     }
 }

@@ -264,7 +264,12 @@ impl Group {
         match &mut self.protocol {
             Protocol::Consumer(group) => group.heartbeat(heartbeat, context),
             Protocol::Classic(old) if heartbeat.epoch == JOINING => {
-                let mut group = conversion::upgraded(old, context.metadata, context.now)?;
+                let mut group =
+                    conversion::upgraded(old, context.metadata, context.now).inspect_err(|it| {
+                        if !std::mem::replace(&mut old.has_logged_refusal, true) {
+                            tracing::warn!(group = heartbeat.group, why = it.message, "a member cannot join");
+                        }
+                    })?;
                 let reply = group.heartbeat(heartbeat, context)?;
                 self.switch_to(Protocol::Consumer(group));
                 Ok(reply)

@@ -45,7 +45,7 @@ use crate::registry::permissions::Permissions;
 use crate::support::limits::NAME_BYTES;
 use crate::support::timeouts::{GroupTimeouts, LONGEST_SESSION};
 use crate::topics::Topics;
-use classic::{Claim, Join, Joined, Profile, Synced, millis};
+use classic::{Claim, Expired, Join, Joined, Profile, Synced, millis};
 use group::{Group, Protocol};
 use modern::group::Context;
 use modern::metadata::{Matches, Metadata};
@@ -241,18 +241,23 @@ impl Coordinator {
         let watches = state.ticks.is_multiple_of(WATCH_TICKS);
         let tick = |group: &mut Group, _| match &mut group.protocol {
             Protocol::Classic(group) => {
-                group.tick(Instant::now());
+                let expired = group.tick(Instant::now());
                 if watches {
                     group.watch_topics(partitions, Instant::now());
                 }
+                expired
             }
             Protocol::Consumer(group) => group.tick(self.timeouts.session, Instant::now()),
         };
         match (entered, state.term) {
             (Ok(()), Some(_)) => {
                 for name in Vec::from_iter(state.active.iter().cloned()) {
-                    if self.on_group(&mut state, &name, tick).is_err() {
+                    let Ok(expired) = self.on_group(&mut state, &name, tick) else {
                         state.active.remove(&name);
+                        continue;
+                    };
+                    for Expired { member, host, why } in expired {
+                        tracing::info!(group = name, member, host, why, "a member has expired");
                     }
                 }
             }

@@ -103,11 +103,19 @@ pub fn health(broker: &Broker, is_strict: bool) -> Result<String, String> {
         Err("the disk is full".to_string())
     } else if is_strict && unhealthy > 0 {
         Err(format!("logs that are damaged, fenced or without a leader: {unhealthy}. Run `stonelogd status`"))
+    } else if is_strict && has_invalid_certificate(broker) {
+        Err("a certificate has expired or is not valid yet, so it is refused. Replace it".to_string())
     } else if let Some(archive) = archive.filter(|archive| is_strict && archive.fails()) {
         Err(format!("the archive {}. Run `stonelogd status`", archive.words()))
     } else {
         Ok("ok\n".to_string())
     }
+}
+
+fn has_invalid_certificate(broker: &Broker) -> bool {
+    let is_now =
+        |start: i64, end: i64| (start..=end).contains(&(crate::support::system::now_millis() / 1000));
+    broker.settings.tls.iter().flat_map(|tls| tls.validities()).any(|it| !is_now(it.start, it.end))
 }
 
 pub fn of_archive(broker: &Broker) -> String {

@@ -163,7 +163,7 @@ pub fn find<'a>(now: &'a Snapshot, viewer: &Viewer<'_>) -> Vec<Problem<'a>> {
     all.extend(now.members.iter().filter_map(|member| examiner.of_member(member)));
     all.extend(examiner.of_partitions().into_iter().chain(examiner.of_this_node()).flatten());
     all.extend(examiner.of_orphans(others.filter(|place| now.orphans.contains(place.name)).collect()));
-    all.extend(of_transactions(now, viewer));
+    all.extend(of_transactions(now, viewer, &examiner.server));
     all.extend(now.members.iter().flat_map(|member| examiner.of_shortages(member, is_admin)));
     if let Some(archive) = &now.archive {
         all.extend(
@@ -242,7 +242,7 @@ fn of_archive_settings<'a>(archive: &Standing) -> Option<Problem<'a>> {
 }
 
 /// The oldest transactions, with the partitions that they hold back.
-fn of_transactions<'a>(now: &'a Snapshot, viewer: &Viewer<'_>) -> Vec<Problem<'a>> {
+fn of_transactions<'a>(now: &'a Snapshot, viewer: &Viewer<'_>, server: &str) -> Vec<Problem<'a>> {
     let sees = |resource: Resource<'_>| viewer.rights.allows(Operation::Describe, resource);
     let place = |(name, index): (&str, i32)| {
         let topic =
@@ -259,18 +259,20 @@ fn of_transactions<'a>(now: &'a Snapshot, viewer: &Viewer<'_>) -> Vec<Problem<'a
         let places = transaction.partitions().filter_map(place).collect();
         let mut problem = Problem { places, ..Problem::new(Severity::Warning, title) };
         for target in transaction.enlisted.keys() {
-            if let Target::Group(group) = target && sees(Resource::Group(group)) {
+            if let Target::Group(group) = target
+                && sees(Resource::Group(group))
+            {
                 problem = problem.say(format!("A new member of group {group:?} waits for its offsets."));
             }
         }
         let Some(metadata) = transaction.metadata.filter(|_| transaction.is_open()) else {
             return problem.say("It is decided. It ends when its partitions and the registry have leaders.");
         };
-        let [server, id] = [viewer.address, &format!("={}", transaction.id)].map(|word| shell(Path::new(word)));
-        let server = format!("{server}{}", if viewer.login.is_empty() { "" } else { " --command-config FILE" });
+        // With `=` in front, an id that begins with a dash is not changed as a path would be.
+        let id = shell(Path::new(&format!("={}", transaction.id))).replacen('=', "", 1);
         Problem { severity: Severity::Note, ..problem }.run(
             format!("Its timeout of {} s will abort it. To abort it now:", metadata.timeout_millis / 1000),
-            format!("kafka-transactions --bootstrap-server {server} forceTerminateTransaction --transactionalId{id}"),
+            format!("stonelogd transaction abort {server} -- {id}"),
         )
     });
     problems.collect()

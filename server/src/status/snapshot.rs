@@ -66,9 +66,10 @@ impl Topic {
     }
 
     /// Without a commit, all records count. Otherwise a consumer that hangs at its first one would look well.
+    /// Removed records never count.
     pub fn lag(&self, position: &Position) -> Option<u64> {
         let (first, next) = self.partitions.get(position.partition)?.offsets?;
-        Some(next.saturating_sub(position.committed.unwrap_or(first)))
+        Some(next.saturating_sub(position.committed.unwrap_or(first).max(first)))
     }
 }
 

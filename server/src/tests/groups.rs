@@ -4,7 +4,7 @@ use tokio::time::sleep;
 
 use super::cases::{check, create, run};
 use super::clients::admin::Cleanup;
-use super::clients::connection::{Client, with};
+use super::clients::connection::{Client, SILENCE, with};
 use super::clients::member::{Kind, Member, SESSION};
 use super::clients::program::Program;
 use super::judge::Verdict;
@@ -86,7 +86,7 @@ fn spreading_the_leaders_never_moves_the_coordinator() {
     check("stop nodes", |world| Box::pin(story(world)));
 }
 
-/// Each node gives the last commit, or an error after which librdkafka asks again.
+/// Each node gives the last commit, or closes the connection.
 #[test]
 fn a_node_that_has_missed_a_commit_gives_no_older_offset() {
     async fn story(world: &mut World) -> Verdict {
@@ -104,7 +104,7 @@ fn a_node_that_has_missed_a_commit_gives_no_older_offset() {
             program.commit(&partition, machine.to_string()).await.unwrap();
 
             let cut_off = client.committed(&address(machine), "g", &partition).await;
-            assert_eq!(cut_off.err(), Some(codes::COORDINATOR_LOAD_IN_PROGRESS));
+            assert_eq!(cut_off.err(), Some(SILENCE));
             world.network.heal();
             for node in [machine, 1, 2, 3] {
                 let found = client.committed(&address(node), "g", &partition).await.unwrap();

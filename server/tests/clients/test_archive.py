@@ -267,6 +267,17 @@ class Directory(Archiving):
             (rest.values("a"), rest.values("b")), ([b"intact"], [b"later"])
         )
 
+    def test_a_cluster_without_its_entry_is_restored_by_its_id(self):
+        self.cluster.start(1)
+        (node,) = self.cluster.nodes
+        self.cluster.produce("t", [b"kept"])
+        catch_up(node)
+        node.stop()
+        (entry,) = Path(self.url, "clusters").iterdir()
+        entry.unlink()
+        self.says(1, "give the whole ID", "history", self.url, "--cluster", "0" * 32)
+        self.assertEqual(self.restored("--cluster", entry.name).values("t"), [b"kept"])
+
     def test_a_lost_bundle_fails_the_strict_checks_and_is_uploaded_again(self):
         self.cluster.start(1)
         (node,) = self.cluster.nodes

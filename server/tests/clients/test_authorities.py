@@ -138,6 +138,17 @@ class Authorities(Case):
         until("all are counted", lambda: count in call(node, None, "GET /metrics", advised).text)
         self.assertLess(node.messages().count("not let in"), 2 * len(cases))
 
+    def test_the_strict_probe_fails_while_the_certificate_has_expired(self):
+        node, blind = self.start(), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        blind.check_hostname, blind.verify_mode = False, ssl.CERT_NONE
+        until("it passes", lambda: call(node, None, "GET /health?strict", blind).status == 200)
+        node.stop()
+        self.sign("node", self.peers, LEAF, days=-1)
+        node.start()
+        self.says(node, "(?s)is ready.*is ready")
+        until("it fails", lambda: "has expired" in call(node, None, "GET /health?strict", blind).text)
+        self.assertEqual(call(node, None, "GET /health?strict", blind).status, 503)
+
     def test_files_work_as_editors_save_them(self):
         anna = self.certificate("anna", self.clients)
         self.client_ca.write_text(pem(self.certificate("other")).strip() + pem(self.clients))

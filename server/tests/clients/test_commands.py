@@ -4,14 +4,15 @@ import json
 import os
 import pty
 import re
+import signal
 import subprocess
 import time
 
-from confluent_kafka import Producer, TopicPartition
+from confluent_kafka import KafkaException, Producer, TopicPartition
 
 from containers import REPOSITORY
 from guarded import Guarded, command
-from harness import PATIENCE, STONELOGD, Case, run, spoil, until
+from harness import PATIENCE, STONELOGD, Case, address, run, spoil, until
 from journals import also_without_journal
 
 HOSTILE = "a\x1b[2J\x9b\n"
@@ -109,6 +110,12 @@ class Topics(Commanding):
         self.assertEqual(failed.returncode, 1)
         self.assertIn("Start it, or set --server", json.loads(failed.stdout)["error"])
 
+    def test_any_of_several_servers_will_do(self):
+        self.cluster.start(1)
+        for line in "topic list", "status":
+            ended = run(STONELOGD, *line.split(), "--server", f"{address()},{self.cluster.servers}")
+            self.assertEqual(ended.returncode, 0, ended.stderr)
+
     def test_completions_know_the_commands(self):
         script = run(STONELOGD, "completions", "bash", check=True).stdout
         script += "COMP_WORDS=(stonelogd topic tr); COMP_CWORD=2; _stonelogd stonelogd tr topic; echo ${COMPREPLY[*]}"
@@ -126,9 +133,9 @@ class Groups(Commanding):
             until("it has joined", lambda it=member: it.poll(0.1) and it.assignment())
             member.commit(offsets=[TopicPartition("t", 0, 1)], asynchronous=False)
             group = self.json(f"group describe {protocol}")
-            self.assertEqual((group["state"], group["protocol"], group["lag"]), ("Stable", protocol, 4))
+            self.assertEqual((group["state"], group["protocol"], group["lag"]), ("Stable", protocol, 9))
             rows = [(it["offset"], it["next_offset"], it["lag"], it["client"]) for it in group["partitions"]]
-            self.assertEqual(rows, [(1, 5, 4, HOSTILE), (None, 5, None, HOSTILE)])
+            self.assertEqual(rows, [(1, 5, 4, HOSTILE), (None, 5, 5, HOSTILE)])
             self.assertIn(r"a\u{1b}[2J\u{9b}\n", self.on_terminal(f"group describe {protocol}"))
             self.refused(f"group reset {protocol} --offset start --yes", "has members")
             member.close()
@@ -151,8 +158,67 @@ class Groups(Commanding):
         groups = [{"name": name, "state": "Empty"} for name in ("classic", "consumer", "new")]
         self.assertEqual(self.json("group list"), {"groups": groups})
 
+    def test_trimmed_records_are_no_lag(self):
+        self.cluster.start(1)
+        self.fill("t", 1)
+        self.ok("group reset g --topic t --offset start --yes")
+        for offset, lag in (1, 4), ("end", 0):
+            self.ok(f"topic trim t --offset {offset} --yes")
+            self.assertEqual(self.json("group describe g")["lag"], lag)
+            gauge = re.compile(rf"\nstonelogd_group_lag_records\S* {lag}\n")
+            until("the gauge agrees", lambda it=gauge: it.search(self.cluster.nodes[0].get("/metrics")))
+
+
+class Transactions(Commanding):
+    def test_an_open_transaction_is_noted_listed_and_aborted(self):
+        self.cluster.start(3)
+        self.cluster.create("t")
+        self.assertEqual(self.json("transaction list"), {"transactions": []})
+        producer = Producer(self.cluster.config({"transactional.id": "x", "transaction.timeout.ms": 600_000}))
+        producer.init_transactions(PATIENCE)
+        self.refused("transaction abort x --yes", "has no open transaction")
+        self.refused("transaction abort y --yes", '"y"')
+        producer.begin_transaction()
+        producer.produce("t", "open")
+        producer.flush(PATIENCE)
+        self.ok("produce t", input=b"later")
+        self.refused("transaction abort x", "add --yes")
+        self.assertIn(b"an open transaction holds back", self.attempt("consume t").stderr)
+        (listed,) = self.json("transaction list")["transactions"]
+        self.assertEqual((listed["id"], listed["state"], listed["topics"]), ("x", "Ongoing", ["t"]))
+        self.assertEqual(self.json("transaction abort x --yes"), {"is_changed": True})
+        ended = self.attempt("consume t")
+        self.assertEqual((ended.stdout, ended.stderr), (b"later\n", b""))
+        self.assertRaises(KafkaException, producer.commit_transaction, PATIENCE)
+
 
 class Records(Commanding):
+    def test_lines_that_are_sent_back_can_keep_their_partitions(self):
+        self.cluster.start(1)
+        for topic in "t", "other":
+            self.cluster.create(topic, 4)
+        for key in range(20):
+            self.cluster.produce("t", ["v"], key=f"k{key}")
+        lines = self.ok("consume t --json").replace(b'"v"', b"null")
+        self.assertEqual(self.attempt("produce other --json-input", input=lines).stderr.count(b"--keep-partitions"), 1)
+        self.assertEqual(self.attempt("produce t --json-input --keep-partitions", input=lines).stderr, b"")
+        last = {(number, it.key()): it.value() for number in range(4) for it in self.cluster.read("t", number)}
+        self.assertEqual(list(last.values()), [None] * 20)
+        self.refused("produce t --json-input --keep-partitions", "no partition 4", input=b'{"value":"","partition":4}')
+        self.refused("produce t --json-input --keep-partitions", "names no partition", input=b'{"value":""}')
+
+    def test_a_refused_line_is_named_with_all_that_is_stored(self):
+        self.cluster.start(1)
+        lines = b"".join(b"%d:%s\n" % (line, b"x" * (9000 if line == 501 else 1)) for line in range(1, 1002))
+        for partitions in 1, 4:
+            self.cluster.create(f"t{partitions}", partitions, **{"max.message.bytes": "8000"})
+            told = json.loads(self.attempt(f"produce t{partitions} --key-separator : --json", input=lines).stdout)
+            self.assertEqual((told["failed_line"], told["uncertain_lines"]), (501, []))
+            later = [line for first, last in told["later_lines"] for line in range(first, last + 1)]
+            stored = [int(it.key()) for number in range(partitions) for it in self.cluster.read(f"t{partitions}", number)]
+            self.assertEqual((sorted(stored), len(stored)), ([*range(1, 501), *later], told["records"]))
+            self.assertEqual(bool(later), partitions > 1)
+
     def test_keys_go_where_other_clients_send_them(self):
         self.cluster.start(1)
         keys = ["k" * length + str(length) for length in range(24)]
@@ -197,6 +263,7 @@ class Records(Commanding):
         self.fill("t", 1)
         self.assertEqual(self.ok("consume t --time 1970-01-01T00:01:43Z"), b"3\n4\n")
         self.assertEqual(self.ok("consume t --offset end"), b"")
+        self.assertEqual([self.ok(f"consume t --last {it}") for it in (2, 9)], [b"3\n4\n", b"0\n1\n2\n3\n4\n"])
         follower = subprocess.Popen(self.words("consume t --offset 4 --follow --count 4"), stdout=subprocess.PIPE)
         self.addCleanup(follower.kill)
         self.assertEqual(follower.stdout.readline(), b"4\n")
@@ -225,6 +292,24 @@ class Records(Commanding):
         self.assertIn(self.refused("consume t", "stonelogd status"), ["", "first\n"])
 
     def test_each_line_is_stored_once_and_read_once_while_nodes_are_killed(self):
+        def kill(node, write, _):
+            node.stop()
+            write()
+            node.start(), node.wait()
+
+        self.write_and_read_through(kill)
+
+    def test_each_line_is_stored_once_and_read_once_while_nodes_are_frozen(self):
+        def freeze(node, write, has_all):
+            node.process.send_signal(signal.SIGSTOP)
+            write()
+            until("both go on without that node", has_all)
+            node.process.send_signal(signal.SIGCONT)
+            node.wait()
+
+        self.write_and_read_through(freeze)
+
+    def write_and_read_through(self, fault):
         self.cluster.start(3)
         self.cluster.create("t", 3)
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
@@ -252,9 +337,7 @@ class Records(Commanding):
         until("both have started", read)
         for node in self.cluster.nodes:
             write()
-            node.stop()
-            write()
-            node.start(), node.wait()
+            fault(node, write, lambda: len(read()) >= len(written))
         self.assertEqual(json.loads(writer.communicate(timeout=PATIENCE)[0]), {"error": None, "records": len(written)})
         until("the reader has all", lambda: len(read()) >= len(written))
         self.assertEqual(read(), sorted(written))
@@ -280,7 +363,7 @@ class Permissions(Guarded):
         self.start()
         self.assertIn("lacks a permission", self.bob("produce orders"))
         self.admin("acl grant bob --producer --topic orders")
-        self.assertEqual(self.bob("produce orders"), "Stored 1 record.\n")
+        self.assertEqual(self.bob("produce orders"), 'Stored 1 record.\nstonelogd: created the topic "orders", with 1 partition\n')
         self.assertIn("DescribeConfigs", self.bob("topic describe orders"))
         for line in "consume orders", "topic delete orders --yes", "acl grant bob --operation all --cluster":
             self.assertIn("lacks", self.bob(line))
@@ -293,6 +376,7 @@ class Permissions(Guarded):
         for flags, why in [
             ("--producer --topic ord*", "is no pattern"),
             ("--operation write --group g", "Write means nothing"),
+            ("--deny --operation write --topic pay,wages", "no topic can be called"),
             ("--topic t", "no flag names a right"),
             ("--operation read", "name a --topic"),
             ("--operation read --topic t --host here", "IP address"),
@@ -322,4 +406,4 @@ class Permissions(Guarded):
         os.close(keyboard), os.close(terminal)
         self.assertEqual(ended.returncode, 0, ended.stderr)
         self.assertEqual(self.rules(), {"Allow Describe kafka-cluster Literal"})
-        self.assertEqual(len(self.cluster.read("orders-copy")), 3)
+        self.assertEqual(sum(len(self.cluster.read("orders-copy", it)) for it in range(6)), 3)

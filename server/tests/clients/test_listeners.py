@@ -118,7 +118,7 @@ class Listeners(Case):
         login = {**os.environ, "STONELOGD_PASSWORD": "secret"}
         for server in (node.address, outside(node)):
             self.assertEqual(metadata(server), {})
-            self.assertIn("wrong user or password", run(STONELOGD, "status", "--server", server).stderr)
+            self.assertIn("--user", run(STONELOGD, "status", "--server", server).stderr)
             status = run(STONELOGD, "status", "--server", server, "--user", "anna", env=login)
             self.assertIn(f"node 1: clients {server},", status.stdout)
 

@@ -161,7 +161,7 @@ class OneNode(Transacting):
         self.assertRegex(
             text, r'NOTE: Transaction "x" began \d+ s ago, and holds back consumers: a-0, b-0\n.*"g"'
         )
-        tool(self.cluster, text.split(self.node.address)[1])
+        run(STONELOGD, "transaction", "abort", "--yes", *text.split("stonelogd transaction abort")[1].split(), check=True)
         until("it has ended", lambda: not self.node.get("/problems"))
 
     def test_a_deleted_topic_does_not_hold_up_the_others(self):

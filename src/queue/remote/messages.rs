@@ -143,14 +143,23 @@ impl Greeting {
 
 pub(super) fn encode_jobs(jobs: &[Taken]) -> Vec<u8> {
     let mut out = Encoder::default();
-    out.list(jobs, |out, job| put_held(out, &job.held()).u32(job.attempts).bytes(job.payload())).finish()
+    out.list(jobs, |out, job| {
+        put_held(out, &job.held()).u32(job.attempts).u64(job.pushed_millis).bytes(job.payload())
+    })
+    .finish()
 }
 
 pub(super) fn decode_jobs(bytes: &[u8]) -> Option<Vec<Taken>> {
     Decoder(bytes).list(|it| {
         // A client never sends its number back, so any will do.
         let Held { id, holder, .. } = held(it, u32::MAX)?;
-        Some(Taken { id, holder, attempts: it.u32()?, bytes: Bytes::Received(it.bytes()?.to_vec()) })
+        Some(Taken {
+            id,
+            holder,
+            attempts: it.u32()?,
+            pushed_millis: it.u64()?,
+            bytes: Bytes::Received(it.bytes()?.to_vec()),
+        })
     })
 }
 

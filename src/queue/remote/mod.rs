@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use super::claim::{Claim, Lender};
 use super::open::check_directory;
-use super::options::QueueOptions;
+use super::options::{QueueOptions, User};
 use super::request::{Held, Push, Reply, Request, Restated, Return, TOO_MANY_DELAYED, TOO_MANY_FAILED, Take};
 use super::settings::Settings;
 use crate::disk::Disk;
@@ -149,6 +149,10 @@ impl Role for Member {
         &[TOO_MANY_FAILED, TOO_MANY_DELAYED, "job", "batch of jobs", "max_bytes"]
     }
 
+    fn sole_name(&self) -> Option<&'static str> {
+        (self.options.user == User::Forwarder).then_some("forwarder")
+    }
+
     fn greeting(&self) -> Vec<u8> {
         let clock_millis = self.clock_millis();
         let restated = |(held, attempt): (&Held, &Attempt)| Restated {
@@ -157,7 +161,7 @@ impl Role for Member {
             age_millis: clock_millis.saturating_sub(attempt.since_millis),
         };
         let jobs = lock(&self.held).iter().map(restated).collect();
-        Greeting { is_operator: self.options.is_operator, jobs }.encode()
+        Greeting { is_operator: self.options.user == User::Operator, jobs }.encode()
     }
 
     fn serve(&self, disk: Arc<dyn Disk>, directory: &Path, is_takeover: bool) -> Result<Box<dyn Service>> {

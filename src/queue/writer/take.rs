@@ -142,7 +142,13 @@ impl Writer {
         for job in jobs {
             let id = job.header.id;
             self.start_timer(id, holder, 0);
-            batch.jobs.push(Taken { id, attempts, holder, bytes: Bytes::Stored(job) });
+            batch.jobs.push(Taken {
+                id,
+                attempts,
+                holder,
+                pushed_millis: job.header.pushed_millis,
+                bytes: Bytes::Stored(job),
+            });
         }
         Ok(())
     }

@@ -18,8 +18,6 @@ use crate::registry::random_id;
 use crate::security::rights::{Operation, Resource};
 use crate::support::limits::NAME_BYTES;
 
-/// A member that waits for partitions asks this often, so that they stay unread only for a moment.
-const WAITING_INTERVAL: Duration = Duration::from_millis(500);
 /// The types of members.
 const CLASSIC_MEMBER: i8 = 0;
 const CONSUMER_MEMBER: i8 = 1;
@@ -47,12 +45,9 @@ async fn answer_heartbeat(
     let heartbeat = heartbeat_of(caller, request)?;
     let reply = caller.broker.groups.consumer_heartbeat(&heartbeat).await?;
 
-    let mut interval = caller.broker.settings.groups.heartbeat_interval;
-    if heartbeat.is_leaving() {
-        interval = Duration::ZERO;
-    } else if reply.is_waiting {
-        interval = interval.min(WAITING_INTERVAL);
-    }
+    // Never shorten it for a member that waits: librdkafka also takes it as its timeout.
+    let interval = caller.broker.settings.groups.heartbeat_interval;
+    let interval = if heartbeat.is_leaving() { Duration::ZERO } else { interval };
     let assignment = reply.assignment.map(|partitions| {
         let topics = by_topic(&partitions).into_iter();
         let topics = topics.map(|(topic_id, partitions)| PartitionsOfTopic { topic_id, partitions });

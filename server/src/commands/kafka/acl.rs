@@ -13,6 +13,7 @@ use super::output::{Action, Consent, Output, With, counted, table};
 use crate::commands::remote::Target;
 use crate::protocol::messages::*;
 use crate::security::acl::{self, Operation, Resource, Rule};
+use crate::topics::topic::check_name;
 
 #[derive(clap::Subcommand)]
 pub enum Command {
@@ -226,6 +227,12 @@ pub struct Grant {
 impl Action for Grant {
     async fn run(&self, target: &Target, output: &mut Output) -> Result<(), String> {
         let rules = self.rights.rules(&self.name)?;
+        for name in self.rights.topic.iter().filter(|name| *name != "*") {
+            // A name can begin with dots, although it cannot be only one or two.
+            if check_name(name).is_err() && !(self.rights.prefix && check_name(&format!("{name}a")).is_ok()) {
+                return Err(format!("no topic can be called {name:?}. For several topics, repeat --topic"));
+            }
+        }
         let creation = |rule: Rule| AclCreation {
             resource_type: rule.kind,
             resource_name: rule.name,

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use crate::protocol::codes::{self, Code};
 
 /// Another node, or a later attempt, can succeed after these errors.
-pub const RETRIABLE: [Code; 7] = [
+pub const RETRIABLE: [Code; 9] = [
     codes::LEADER_NOT_AVAILABLE,
     codes::NOT_LEADER_OR_FOLLOWER,
     codes::REQUEST_TIMED_OUT,
@@ -15,6 +15,8 @@ pub const RETRIABLE: [Code; 7] = [
     codes::COORDINATOR_NOT_AVAILABLE,
     codes::NOT_COORDINATOR,
     codes::NOT_ENOUGH_REPLICAS,
+    codes::NOT_ENOUGH_REPLICAS_AFTER_APPEND,
+    codes::CONCURRENT_TRANSACTIONS,
 ];
 
 /// Why a partition has no answer.
@@ -74,12 +76,17 @@ pub fn reason(code: Code, message: Option<String>) -> String {
         codes::INVALID_TOPIC => "a name can have up to 249 letters, digits, dots, dashes and underscores",
         codes::TOPIC_AUTHORIZATION_FAILED => "this user lacks a permission on the topic. See `stonelogd acl`",
         codes::GROUP_AUTHORIZATION_FAILED => "this user lacks a permission on the group. See `stonelogd acl`",
-        codes::CLUSTER_AUTHORIZATION_FAILED => "this user lacks a permission. See `stonelogd acl`",
+        codes::TRANSACTIONAL_ID_NOT_FOUND => "it does not exist. Run `stonelogd transaction list`",
+        codes::CLUSTER_AUTHORIZATION_FAILED | codes::TRANSACTIONAL_ID_AUTHORIZATION_FAILED => {
+            "this user lacks a permission. See `stonelogd acl`"
+        }
         codes::LEADER_NOT_AVAILABLE | codes::NOT_LEADER_OR_FOLLOWER => "there is no leader at the moment",
         codes::COORDINATOR_LOAD_IN_PROGRESS | codes::COORDINATOR_NOT_AVAILABLE | codes::NOT_COORDINATOR => {
             "the groups have no coordinator at the moment"
         }
-        codes::REQUEST_TIMED_OUT | codes::NOT_ENOUGH_REPLICAS => "too few nodes have answered in time",
+        codes::REQUEST_TIMED_OUT | codes::NOT_ENOUGH_REPLICAS | codes::NOT_ENOUGH_REPLICAS_AFTER_APPEND => {
+            "too few nodes have answered in time"
+        }
         codes::CORRUPT_MESSAGE => "a record is damaged. Run `stonelogd status`",
         codes::STORAGE_ERROR => "the node's disk is full, or fails. Run `stonelogd status`",
         codes::POLICY_VIOLATION => "a limit of the cluster is reached. Run `stonelogd status`",

@@ -2,23 +2,29 @@
 //!
 //! Invariant: a request may arrive twice. So each must be safe to repeat.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use super::answers::{Failed, RETRIABLE, check, only, reason, with_advice};
 use super::connection::{Connection, Request};
+use super::output::{counted, note};
 use crate::commands::remote::Target;
 use crate::protocol::codes::{self, Code};
 use crate::protocol::messages::*;
 use crate::protocol::wire::{Decode, Encode};
 use crate::registry::Address;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+pub const PATIENCE: Duration = Duration::from_secs(30);
+/// A frozen node must not take the whole patience, and a slow one gets more time with each attempt.
+pub const FIRST_SILENCE: Duration = Duration::from_secs(5);
+/// The repetition of these would fail, or report something else. So they wait as long as they can.
+const CHANGES: [&str; 2] = ["Create", "Delete"];
 const PAUSE: Duration = Duration::from_millis(250);
 const METADATA_VERSION: i16 = 12;
-/// The time that a node gets for a change. It is below the timeout of a connection.
+/// The time that a node gets for a change. It is below the patience.
 pub const TIMEOUT_MILLIS: i32 = 25_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -31,7 +37,7 @@ pub enum Receiver {
 pub trait ForLeaders: Sync {
     const API: (&'static str, i16);
     type Request: Encode + Sync + Send;
-    type Response: Decode;
+    type Response: Decode + Send;
     type Item: Send;
 
     fn topic(&self) -> &str;
@@ -44,7 +50,13 @@ pub struct Cluster<'a> {
     target: &'a Target,
     /// How long a request is retried.
     pub patience: Duration,
+    /// How long a node may be silent in the first attempt.
+    pub first_silence: Duration,
+    /// The number of requests to leaders that had to be sent again.
+    pub repetitions: u64,
     connections: BTreeMap<String, Connection>,
+    /// The nodes whose last request has failed.
+    silent: BTreeSet<String>,
     /// The node that takes the requests for any node.
     contact: String,
     addresses: BTreeMap<i32, String>,
@@ -55,51 +67,89 @@ pub struct Cluster<'a> {
 }
 
 impl<'a> Cluster<'a> {
-    /// Does not retry, so a wrong address or password shows at once.
+    /// Tries each address once, so a wrong address or password shows at once.
     pub async fn connect(target: &'a Target) -> Result<Cluster<'a>, String> {
         let mut cluster = Cluster {
             target,
             patience: PATIENCE,
             connections: BTreeMap::new(),
-            contact: target.server.clone(),
+            first_silence: FIRST_SILENCE,
+            repetitions: 0,
+            silent: BTreeSet::new(),
+            contact: String::new(),
             addresses: BTreeMap::new(),
             coordinator: -1,
             leaders: BTreeMap::new(),
         };
-        cluster.refresh(Some(&[]), false).await?;
-        Ok(cluster)
-    }
-
-    async fn send<A: Decode>(&mut self, address: &str, request: Request<'_>) -> Result<A, String> {
-        let mut connection = match self.connections.remove(address) {
-            Some(connection) => connection,
-            None => Connection::open(self.target, address).await?,
-        };
-        // After an error, the connection may be within an answer. So it is not kept.
-        let answer = connection.call(request).await?;
-        self.connections.insert(address.to_string(), connection);
-        Ok(answer)
-    }
-
-    async fn send_to_node<A: Decode>(&mut self, id: i32, request: Request<'_>) -> Result<A, String> {
-        let address =
-            self.addresses.get(&id).cloned().ok_or_else(|| reason(codes::LEADER_NOT_AVAILABLE, None))?;
-        self.send(&address, request).await
-    }
-
-    /// After an error, the next request goes to another node.
-    async fn send_to_any<A: Decode>(&mut self, request: Request<'_>) -> Result<A, String> {
-        let answer = self.send(&self.contact.clone(), request).await;
-        if answer.is_err() {
-            self.change_contact();
+        let addresses = target.addresses();
+        let mut errors = Vec::new();
+        for address in &addresses {
+            cluster.contact = address.to_string();
+            let silence = if errors.len() + 1 == addresses.len() { PATIENCE } else { FIRST_SILENCE };
+            match cluster.refresh(Some(&[]), false, silence).await {
+                Ok(_) => return Ok(cluster),
+                Err(why) => errors.push(why),
+            }
         }
+        Err(errors.join("\n"))
+    }
+
+    /// For an attempt that follows one which began at `begun`.
+    fn silence(&self, begun: Instant) -> Duration {
+        PATIENCE.min(self.first_silence + begun.elapsed())
+    }
+
+    /// The result does not borrow the cluster, so several can run at once. Pass its outcome to `finish`.
+    fn begin<'r, A: Decode>(
+        &mut self,
+        address: Option<String>,
+        request: Request<'r>,
+        silence: Duration,
+    ) -> impl Future<Output = Result<(Connection, A), String>> + use<'a, 'r, A> {
+        let target = self.target;
+        let kept = address.as_ref().and_then(|address| self.connections.remove(address));
+        self.silent.extend(address.clone());
+        async move {
+            let address = address.ok_or_else(|| reason(codes::LEADER_NOT_AVAILABLE, None))?;
+            let mut connection = match kept {
+                Some(connection) => connection,
+                None => Connection::open(target, &address, silence).await?,
+            };
+            connection.silence = silence;
+            // After an error, the connection may be within an answer. So it is not kept.
+            let answer = connection.call(request).await?;
+            Ok((connection, answer))
+        }
+    }
+
+    fn finish<A>(&mut self, (connection, answer): (Connection, A)) -> A {
+        self.silent.remove(&connection.address);
+        self.connections.insert(connection.address.clone(), connection);
         answer
     }
 
+    async fn send_to_node<A: Decode>(
+        &mut self,
+        id: i32,
+        request: Request<'_>,
+        silence: Duration,
+    ) -> Result<A, String> {
+        let answer = self.begin(self.addresses.get(&id).cloned(), request, silence).await?;
+        Ok(self.finish(answer))
+    }
+
+    async fn send_to_any<A: Decode>(&mut self, request: Request<'_>, silence: Duration) -> Result<A, String> {
+        let answer = self.begin(Some(self.contact.clone()), request, silence).await;
+        answer.map(|answer| self.finish(answer))
+    }
+
+    /// Takes the next node that has not failed, if there is one.
     fn change_contact(&mut self) {
-        let later = self.addresses.values().skip_while(|address| **address != self.contact).nth(1);
-        if let Some(next) = later.or(self.addresses.values().next()) {
-            self.contact = next.clone();
+        let all: BTreeSet<&str> =
+            self.addresses.values().map(String::as_str).chain(self.target.addresses()).collect();
+        let rank = |address: &&str| (self.silent.contains(*address), *address <= self.contact.as_str());
+        if let Some(next) = all.into_iter().min_by_key(rank) {
+            self.contact = next.to_string();
         }
     }
 
@@ -108,9 +158,11 @@ impl<'a> Cluster<'a> {
         &mut self,
         names: Option<&[&str]>,
         may_create: bool,
+        silence: Duration,
     ) -> Result<Vec<MetadataResponseTopic>, String> {
         let request = metadata_request(names, may_create);
-        let answer: MetadataResponse = self.send_to_any(("Metadata", METADATA_VERSION, &request)).await?;
+        let answer: MetadataResponse =
+            self.send_to_any(("Metadata", METADATA_VERSION, &request), silence).await?;
         self.coordinator = answer.controller_id;
         for MetadataResponseBroker { node_id: id, host, port, .. } in answer.brokers {
             let address = Address { id, host, port: port.try_into().unwrap_or(0) };
@@ -125,6 +177,8 @@ impl<'a> Cluster<'a> {
 
     /// Waits before another attempt. Fails with `why` if the first one began too long ago.
     pub async fn pause(&mut self, begun: Instant, why: String) -> Result<(), String> {
+        // A node that is cut off from its peers would name the old leaders again.
+        self.change_contact();
         if begun.elapsed() >= self.patience {
             return Err(with_advice(&why));
         }
@@ -139,7 +193,7 @@ impl<'a> Cluster<'a> {
     ) -> Result<Vec<MetadataResponseTopic>, String> {
         let begun = Instant::now();
         loop {
-            let why = match self.refresh(names, may_create).await {
+            let why = match self.refresh(names, may_create, self.silence(begun)).await {
                 Ok(topics) => match topics.iter().find(|topic| RETRIABLE.contains(&topic.error_code)) {
                     Some(topic) => reason(topic.error_code, None),
                     None => return Ok(topics),
@@ -161,14 +215,55 @@ impl<'a> Cluster<'a> {
 
     /// Creates the topic, if the cluster does that at a first use.
     pub async fn topic_for_writing(&mut self, name: &str) -> Result<MetadataResponseTopic, String> {
-        only_topic(name, self.metadata(Some(&[name]), true).await?)
+        let is_missing = |topics: &[MetadataResponseTopic]| {
+            topics.iter().any(|topic| topic.error_code == codes::UNKNOWN_TOPIC_OR_PARTITION)
+        };
+        let mut topics = self.metadata(Some(&[name]), false).await?;
+        let was_missing = is_missing(&topics);
+        // Apache Kafka creates a topic only after its answer.
+        for attempt in 0..5 {
+            if is_missing(&topics) {
+                sleep(PAUSE * attempt).await;
+                topics = self.metadata(Some(&[name]), true).await?;
+            }
+        }
+        let topic = only_topic(name, topics)?;
+        if was_missing {
+            note(&format!(
+                "created the topic {name:?}, with {}",
+                counted(topic.partitions.len(), "partition")
+            ));
+        }
+        Ok(topic)
+    }
+
+    /// A node that is no longer the coordinator answers with an empty list, and without an error.
+    pub async fn list_at_coordinator<A: Decode>(
+        &mut self,
+        request: Request<'_>,
+        code_of: fn(&A) -> Code,
+    ) -> Result<A, String> {
+        let begun = Instant::now();
+        loop {
+            let answer = self.ask(Receiver::Coordinator, request, |it| vec![code_of(it)]).await?;
+            check(code_of(&answer), None)?;
+            if self.is_coordinator(self.coordinator).await {
+                return Ok(answer);
+            }
+            self.pause(begun, reason(codes::NOT_COORDINATOR, None)).await?;
+        }
     }
 
     /// Whether the node `id` takes itself for the coordinator.
     pub async fn is_coordinator(&mut self, id: i32) -> bool {
         let request = metadata_request(Some(&[]), false);
-        let answer =
-            self.send_to_node::<MetadataResponse>(id, ("Metadata", METADATA_VERSION, &request)).await;
+        let answer = self
+            .send_to_node::<MetadataResponse>(
+                id,
+                ("Metadata", METADATA_VERSION, &request),
+                self.first_silence,
+            )
+            .await;
         self.coordinator = answer.map_or(-1, |answer| answer.controller_id);
         self.coordinator == id
     }
@@ -182,9 +277,11 @@ impl<'a> Cluster<'a> {
     ) -> Result<A, String> {
         let begun = Instant::now();
         loop {
+            let is_change = CHANGES.iter().any(|start| request.0.starts_with(start));
+            let silence = if is_change { PATIENCE } else { self.silence(begun) };
             let answer = match receiver {
-                Receiver::AnyNode => self.send_to_any(request).await,
-                Receiver::Coordinator => self.send_to_node(self.coordinator, request).await,
+                Receiver::AnyNode => self.send_to_any(request, silence).await,
+                Receiver::Coordinator => self.send_to_node(self.coordinator, request, silence).await,
             };
             let why = match answer {
                 Ok(answer) => match codes_of(&answer).into_iter().find(|code| RETRIABLE.contains(code)) {
@@ -195,7 +292,7 @@ impl<'a> Cluster<'a> {
             };
             self.pause(begun, why).await?;
             // If this fails, so does the next attempt, which tells why.
-            let _ = self.refresh(Some(&[]), false).await;
+            let _ = self.refresh(Some(&[]), false, self.first_silence).await;
         }
     }
 
@@ -209,13 +306,15 @@ impl<'a> Cluster<'a> {
         let mut outcomes: BTreeMap<_, _> = partitions.into_iter().map(unasked).collect();
         let begun = Instant::now();
         loop {
-            for (leader, partitions) in self.open_by_leader(wanted.topic(), &outcomes) {
-                outcomes.extend(self.ask_leader(wanted, leader, &partitions).await);
-            }
+            let open = self.open_by_leader(wanted.topic(), &outcomes);
+            outcomes.extend(self.ask_at_once(wanted, &open, self.silence(begun)).await);
             if !outcomes.values().any(is_open) || self.pause(begun, String::new()).await.is_err() {
                 return outcomes;
             }
-            let Ok(topics) = self.refresh(Some(&[wanted.topic()]), false).await else { continue };
+            self.repetitions += 1;
+            let Ok(topics) = self.refresh(Some(&[wanted.topic()]), false, self.first_silence).await else {
+                continue;
+            };
             let mut codes = topics.iter().map(|topic| topic.error_code);
             if let Some(code) = codes.find(|code| *code != codes::NONE && !RETRIABLE.contains(code)) {
                 outcomes.values_mut().filter(|it| is_open(it)).for_each(|it| *it = Err(Failed::of(code)));
@@ -237,25 +336,44 @@ impl<'a> Cluster<'a> {
         by_leader
     }
 
-    async fn ask_leader<R: ForLeaders>(
+    async fn ask_at_once<R: ForLeaders>(
         &mut self,
         wanted: &R,
-        leader: i32,
-        partitions: &[i32],
+        by_leader: &BTreeMap<i32, Vec<i32>>,
+        silence: Duration,
     ) -> Vec<(i32, Result<R::Item, Failed>)> {
-        let request = wanted.request(partitions);
-        match self.send_to_node(leader, (R::API.0, R::API.1, &request)).await {
-            Ok(response) => {
-                let outcome = |(partition, code, item)| match code {
-                    codes::NONE => (partition, Ok(item)),
-                    code => (partition, Err(Failed::of(code))),
-                };
-                R::split(response).into_iter().filter(|it| partitions.contains(&it.0)).map(outcome).collect()
-            }
-            Err(why) => {
-                let failed = Failed { code: codes::REQUEST_TIMED_OUT, why };
-                partitions.iter().map(|partition| (*partition, Err(failed.clone()))).collect()
-            }
+        let requests = Vec::from_iter(by_leader.values().map(|partitions| wanted.request(partitions)));
+        let mut calls = Vec::new();
+        for (leader, request) in by_leader.keys().zip(&requests) {
+            calls.push(self.begin(
+                self.addresses.get(leader).cloned(),
+                (R::API.0, R::API.1, request),
+                silence,
+            ));
+        }
+        let mut outcomes = Vec::new();
+        for (answer, partitions) in join_all(calls).await.into_iter().zip(by_leader.values()) {
+            outcomes.extend(outcomes_of::<R>(answer.map(|answer| self.finish(answer)), partitions));
+        }
+        outcomes
+    }
+}
+
+fn outcomes_of<R: ForLeaders>(
+    answer: Result<R::Response, String>,
+    partitions: &[i32],
+) -> Vec<(i32, Result<R::Item, Failed>)> {
+    match answer {
+        Ok(response) => {
+            let outcome = |(partition, code, item)| match code {
+                codes::NONE => (partition, Ok(item)),
+                code => (partition, Err(Failed::of(code))),
+            };
+            R::split(response).into_iter().filter(|it| partitions.contains(&it.0)).map(outcome).collect()
+        }
+        Err(why) => {
+            let failed = Failed { code: codes::REQUEST_TIMED_OUT, why };
+            partitions.iter().map(|partition| (*partition, Err(failed.clone()))).collect()
         }
     }
 }

@@ -18,7 +18,6 @@ use crate::protocol::messages::*;
 use crate::protocol::requests::APIS;
 use crate::protocol::wire::{Decode, Encode, Input, Output};
 
-const PATIENCE: Duration = Duration::from_secs(30);
 const MOST_BYTES: u32 = 64 << 20;
 const HUNG_UP: &str = "the node has closed the connection. It may need --ca or --user, or have too many \
     connections. Run `stonelogd status`";
@@ -28,24 +27,32 @@ pub type Request<'a> = (&'static str, i16, &'a (dyn Encode + Sync));
 
 pub struct Connection {
     socket: Socket,
-    address: String,
+    pub address: String,
+    /// A call fails if no byte moves for this long. So a large one gets through a slow link.
+    pub silence: Duration,
 }
 
-async fn with_timeout<T>(address: &str, work: impl Future<Output = Result<T, Failure>>) -> Result<T, String> {
-    let late = with_advice(&format!("no answer within {} s", PATIENCE.as_secs()));
-    let outcome = timeout(PATIENCE, work).await.unwrap_or(Err(late.into()));
-    outcome.map_err(|error| match error.downcast_ref::<io::Error>().map(io::Error::kind) {
+async fn within<T>(silence: Duration, work: impl Future<Output = T>) -> Result<T, String> {
+    timeout(silence, work)
+        .await
+        .map_err(|_| with_advice(&format!("no answer within {} s", silence.as_secs())))
+}
+
+fn explain(address: &str, error: &Failure) -> String {
+    match error.downcast_ref::<io::Error>().map(io::Error::kind) {
         Some(io::ErrorKind::ConnectionRefused) => {
             format!("no node runs at {address}. Start it, or set --server")
         }
         _ => format!("{address}: {error}"),
-    })
+    }
 }
 
 impl Connection {
-    pub async fn open(target: &Target, address: &str) -> Result<Connection, String> {
-        let (socket, login) = with_timeout(address, target.connect(address)).await?;
-        let mut connection = Connection { socket, address: address.to_string() };
+    pub async fn open(target: &Target, address: &str, silence: Duration) -> Result<Connection, String> {
+        let connected =
+            within(silence, target.connect(address)).await.unwrap_or_else(|late| Err(late.into()));
+        let (socket, login) = connected.map_err(|error| explain(address, &error))?;
+        let mut connection = Connection { socket, address: address.to_string(), silence };
         if let Some(login) = login {
             connection.log_in(login).await?;
         }
@@ -75,32 +82,39 @@ impl Connection {
         body.no_tags();
         request.encode(&mut body);
         let mut message = Writer::default();
-        message.i16(api.key).i16(version).i32(0).string("stonelogd");
+        // The length comes first, and is filled in later.
+        message.i32(0).i16(api.key).i16(version).i32(0).string("stonelogd");
         // The first chunk is the length of the body.
         for chunk in body.finish().iter().skip(1) {
             message.raw(chunk);
         }
 
-        let frame = with_timeout(&self.address, exchange(&mut self.socket, &message.0)).await?;
+        let frame = exchange(&mut self.socket, message, self.silence).await;
+        let frame = frame.map_err(|error| explain(&self.address, &error))?;
         let mut input = Input { reader: Reader::of_stored(&frame), frame: &frame, version, is_flexible };
         let answer = input.reader.i32().and_then(|_| input.skip_tags()).and_then(|()| A::decode(&mut input));
         answer.map_err(|Malformed(why)| format!("{} does not answer like stonelogd: {why}", self.address))
     }
 }
 
-async fn exchange(socket: &mut Socket, request: &[u8]) -> Result<Bytes, Failure> {
-    let mut frame = Writer::default();
-    frame.bytes(request);
-    socket.write_all(&frame.0).await?;
-    socket.flush().await?;
-    let length = socket.read_u32().await.map_err(|_| HUNG_UP)?;
+async fn exchange(socket: &mut Socket, mut request: Writer, silence: Duration) -> Result<Bytes, Failure> {
+    let (length, rest) = request.0.split_first_chunk_mut().ok_or("the request has no length")?;
+    *length = u32::try_from(rest.len())?.to_be_bytes();
+    for part in request.0.chunks(64 << 10) {
+        within(silence, socket.write_all(part)).await??;
+    }
+    drop(request);
+    within(silence, socket.flush()).await??;
+    let length = within(silence, socket.read_u32()).await?.map_err(|_| HUNG_UP)?;
     if length > MOST_BYTES {
         return Err("it does not answer like stonelogd. If it uses TLS, set --ca".into());
     }
     let mut answer = Vec::new();
-    socket.take(length.into()).read_to_end(&mut answer).await?;
-    if answer.len() < length as usize {
-        return Err(HUNG_UP.into());
+    let mut rest = socket.take(length.into());
+    while rest.limit() > 0 {
+        if within(silence, rest.read_buf(&mut answer)).await?? == 0 {
+            return Err(HUNG_UP.into());
+        }
     }
     Ok(answer.into())
 }

@@ -13,8 +13,8 @@ use tokio::time::Instant;
 use super::answers::{Failed, all_of, in_partition};
 use super::cluster::{Cluster, ForLeaders};
 use super::lines;
-use super::output::shown;
-use super::position::{Position, PositionFlags, first_offsets};
+use super::output::{counted, note, shown};
+use super::position::{Position, PositionFlags, committed_ends, first_offsets, known, next_offsets};
 use crate::archive::text::time;
 use crate::commands::archive::readable;
 use crate::commands::remote::Target;
@@ -22,7 +22,7 @@ use crate::protocol::codes::{self, Code};
 use crate::protocol::messages::*;
 use crate::support::system::print_error;
 
-/// The leaders are asked in turn, so each waits only briefly for records.
+/// A round ends when all leaders have answered, so each waits only briefly for records.
 const WAIT_MILLIS: i32 = 200;
 const PARTITION_BYTES: i32 = 1 << 20;
 /// `--follow` looks this often for new partitions.
@@ -34,6 +34,9 @@ pub struct Consume {
     topic: String,
     #[command(flatten)]
     from: PositionFlags,
+    /// Begins this many offsets before the end of each partition
+    #[arg(long, value_name = "NUMBER", conflicts_with_all = ["offset", "time"])]
+    last: Option<u32>,
     /// Waits for new records, instead of stopping at the end
     #[arg(long)]
     follow: bool,
@@ -67,17 +70,24 @@ impl Consume {
         let id = cluster.topic(&self.topic).await?.topic_id;
         let mut unread = BTreeMap::new();
         for (partition, it) in self.from.locate(&mut cluster, &self.topic, position).await? {
-            unread.insert(partition, it.offset..if self.follow { i64::MAX } else { *it.bounds.end() });
+            let end = *it.bounds.end();
+            let start = self.last.map_or(it.offset, |last| it.offset.max(end - i64::from(last)));
+            unread.insert(partition, start..if self.follow { i64::MAX } else { end });
         }
+        self.note_open_transactions(&mut cluster, &Vec::from_iter(unread.keys().copied())).await;
 
         let mut printer = Printer { flags: self, left: self.count.unwrap_or(u64::MAX) };
         let mut refreshed = Instant::now();
+        let mut wait_millis = 0;
         loop {
             unread.retain(|_, offsets| !offsets.is_empty());
             if unread.is_empty() || printer.left == 0 {
                 return Ok(());
             }
-            self.fetch(&mut cluster, &mut unread, &mut printer).await?;
+            let before = unread.clone();
+            self.fetch(&mut cluster, &mut unread, wait_millis, &mut printer).await?;
+            // An idle leader must not slow down the others.
+            wait_millis = if unread == before { WAIT_MILLIS } else { 0 };
             if self.follow && refreshed.elapsed() >= REFRESH {
                 let topic = cluster.topic(&self.topic).await?;
                 if topic.topic_id != id {
@@ -91,14 +101,30 @@ impl Consume {
         }
     }
 
+    async fn note_open_transactions(&self, cluster: &mut Cluster<'_>, partitions: &[i32]) {
+        // In this order, a record that arrives in between does not look held back.
+        let written = next_offsets(cluster, &self.topic, partitions).await;
+        let committed = committed_ends(cluster, &self.topic, partitions).await;
+        let is_held =
+            |it: &&i32| known(&committed, **it).is_some_and(|end| Some(end) < known(&written, **it));
+        let held = partitions.iter().filter(is_held).count();
+        if held > 0 {
+            let held = counted(held, "partition");
+            note(&format!(
+                "an open transaction holds back records in {held}. Run `stonelogd transaction list`"
+            ));
+        }
+    }
+
     /// Asks each leader once, and prints what it sends.
     async fn fetch(
         &self,
         cluster: &mut Cluster<'_>,
         unread: &mut BTreeMap<i32, Unread>,
+        wait_millis: i32,
         printer: &mut Printer<'_>,
     ) -> Result<(), String> {
-        let wanted = Fetch { topic: &self.topic, unread };
+        let wanted = Fetch { topic: &self.topic, unread, wait_millis };
         let outcomes = cluster.ask_leaders(&wanted, Vec::from_iter(unread.keys().copied())).await;
         let mut first_error = None;
         for ((partition, outcome), offsets) in outcomes.into_iter().zip(unread.values_mut()) {
@@ -148,6 +174,7 @@ struct Fetched {
 struct Fetch<'a> {
     topic: &'a str,
     unread: &'a BTreeMap<i32, Unread>,
+    wait_millis: i32,
 }
 
 impl ForLeaders for Fetch<'_> {
@@ -171,7 +198,7 @@ impl ForLeaders for Fetch<'_> {
         };
         let partitions = partitions.iter().filter_map(wanted).collect();
         FetchRequest {
-            max_wait_ms: WAIT_MILLIS,
+            max_wait_ms: self.wait_millis,
             min_bytes: 1,
             isolation_level: READ_COMMITTED,
             topics: vec![FetchTopic { topic: self.topic.to_string(), topic_id: None, partitions }],

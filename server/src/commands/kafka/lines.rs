@@ -10,14 +10,13 @@ use stonelog_cluster::kafka::OwnedRecord;
 
 use super::output::is_command;
 
-/// The fields `topic`, `partition` and `offset` tell where a record was. `produce` ignores them.
+/// The fields `topic`, `partition` and `offset` tell where a record was.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Line {
     #[serde(rename = "topic")]
     _topic: Option<String>,
-    #[serde(rename = "partition")]
-    _partition: Option<i32>,
+    partition: Option<i32>,
     #[serde(rename = "offset")]
     _offset: Option<i64>,
     timestamp: Option<i64>,
@@ -88,7 +87,8 @@ pub fn to_json(topic: &str, partition: i32, offset: i64, record: &OwnedRecord) -
     text
 }
 
-pub fn from_json(line: &[u8]) -> Result<OwnedRecord, String> {
+/// Also returns the partition that the line names.
+pub fn from_json(line: &[u8]) -> Result<(OwnedRecord, Option<i32>), String> {
     let line: Line = serde_json::from_slice(line).map_err(|error| {
         let why = error.to_string().replace(" line 1 ", " ");
         format!("{why}. A record looks like {{\"key\": \"a\", \"value\": \"b\"}}")
@@ -96,12 +96,13 @@ pub fn from_json(line: &[u8]) -> Result<OwnedRecord, String> {
     let encoding = line.encoding;
     let decode = |part: Option<String>| part.map(|text| encoding.decode(text)).transpose();
     let header = |(name, value)| Ok((encoding.decode(name)?, decode(value)?));
-    Ok(OwnedRecord {
+    let record = OwnedRecord {
         timestamp: line.timestamp,
         key: decode(line.key)?,
         value: decode(line.value)?,
         headers: line.headers.into_iter().map(header).collect::<Result<_, String>>()?,
-    })
+    };
+    Ok((record, line.partition))
 }
 
 /// With a `separator`, the key is what comes before its first place in the line.
@@ -127,7 +128,7 @@ mod tests {
             let record = OwnedRecord { timestamp: Some(7), key: Some(text.to_vec()), value: part, headers };
             let line = to_json("t", 0, 5, &record);
             assert!(!line.contains(is_command), "{line:?}");
-            assert_eq!(from_json(line.as_bytes()), Ok(record));
+            assert_eq!(from_json(line.as_bytes()), Ok((record, Some(0))));
         }
     }
 

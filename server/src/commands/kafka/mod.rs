@@ -2,7 +2,8 @@
 //!
 //! | file | what it has |
 //! |---|---|
-//! | `topic`, `group`, `acl`, `produce`, `consume` | one subcommand each |
+//! | `topic`, `group`, `acl`, `transaction`, `consume` | one subcommand each |
+//! | `writing` | `produce` and `forward`, and their producer |
 //! | `position` | an offset or a time from the flags, and its offset in each partition |
 //! | `cluster` | finds the right node for a request, and retries it |
 //! | `answers` | error codes in words |
@@ -20,8 +21,9 @@ mod group;
 mod lines;
 mod output;
 mod position;
-mod produce;
 mod topic;
+mod transaction;
+mod writing;
 
 use output::With;
 
@@ -36,8 +38,13 @@ pub enum Command {
     /// Lists, grants and revokes permissions
     #[command(subcommand)]
     Acl(acl::Command),
+    /// Lists the open transactions, and aborts one
+    #[command(subcommand)]
+    Transaction(transaction::Command),
     /// Writes each line of standard input to a topic, as one record
-    Produce(With<produce::Produce>),
+    Produce(With<writing::Produce>),
+    /// Writes the jobs of a shared queue on this machine to a topic, across any outage
+    Forward(writing::Forward),
     /// Prints the committed records of a topic, one on each line
     Consume(consume::Consume),
 }
@@ -49,6 +56,8 @@ impl Command {
             Command::Group(command) => command.run().await,
             Command::Acl(command) => command.run().await,
             Command::Produce(command) => command.run().await,
+            Command::Transaction(command) => command.run().await,
+            Command::Forward(command) => command.run().await,
             Command::Consume(command) => command.run().await,
         }
     }

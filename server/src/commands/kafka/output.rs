@@ -90,6 +90,11 @@ impl Output {
     }
 }
 
+/// Tells the user something that is no result.
+pub fn note(text: &str) {
+    print_error(&format!("stonelogd: {}\n", readable(text)));
+}
+
 /// Whether a terminal would obey this character, or turn the text around it.
 pub fn is_command(letter: char) -> bool {
     letter.is_control() || matches!(letter, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')

@@ -82,8 +82,7 @@ impl PositionFlags {
             ));
         }
         // The end comes first. So a record that arrives during the search for a time is not skipped.
-        let ends = ListOffsets { topic, timestamp: LATEST, isolation_level: READ_COMMITTED };
-        let ends = all_of(topic, cluster.ask_leaders(&ends, partitions.clone()).await)?;
+        let ends = all_of(topic, committed_ends(cluster, topic, &partitions).await)?;
         let mut by_time = BTreeMap::new();
         if let Position::Time(timestamp) = position {
             let search = ListOffsets { topic, timestamp, isolation_level: READ_COMMITTED };
@@ -137,6 +136,12 @@ pub async fn first_offsets(cluster: &mut Cluster<'_>, topic: &str, partitions: &
 /// The offsets that the next records will get.
 pub async fn next_offsets(cluster: &mut Cluster<'_>, topic: &str, partitions: &[i32]) -> Offsets {
     let wanted = ListOffsets { topic, timestamp: LATEST, isolation_level: 0 };
+    cluster.ask_leaders(&wanted, partitions.to_vec()).await
+}
+
+/// Like [`next_offsets`], but each ends at the first open transaction.
+pub async fn committed_ends(cluster: &mut Cluster<'_>, topic: &str, partitions: &[i32]) -> Offsets {
+    let wanted = ListOffsets { topic, timestamp: LATEST, isolation_level: READ_COMMITTED };
     cluster.ask_leaders(&wanted, partitions.to_vec()).await
 }
 

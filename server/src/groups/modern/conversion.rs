@@ -72,7 +72,7 @@ fn read(member: &classic::Member, protocol: &str) -> Answer<(ClassicSubscription
     };
     if assignment.has_user_data {
         return Err(refused(
-            "its assignor has data of its own, which would be lost. Use a built-in one first",
+            "its assignor has data of its own, as librdkafka's cooperative-sticky does. Use range first",
         ));
     }
     Ok((subscription, assignment))

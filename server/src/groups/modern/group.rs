@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::assignors::{Assignor, Topics};
 use super::member::{Member, MemberMetadata};
 use super::metadata::{Matches, Metadata, Partition, Partitions, PatternSubscription};
-use crate::groups::classic::Claim;
+use crate::groups::classic::{Claim, Expired};
 use crate::protocol::codes::{self, Answer, Code, Refusal};
 use crate::support::limits::GROUP_MEMBERS;
 use crate::support::system::{Rule, broken};
@@ -311,14 +311,15 @@ impl ConsumerGroup {
     }
 
     /// Removes the members whose time is up. `session` is the timeout of the new protocol.
-    pub fn tick(&mut self, session: Duration, now: Instant) {
+    pub fn tick(&mut self, session: Duration, now: Instant) -> Vec<Expired> {
         if broken(Rule::SilentMembersExpire) {
-            return;
+            return Vec::new();
         }
-        let expired = self.members.iter().filter(|(_, member)| member.has_expired(session, now));
-        for id in expired.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
-            self.remove(&id);
+        let expired = Vec::from_iter(self.members.iter().filter_map(|(id, it)| it.expiry(id, session, now)));
+        for Expired { member, .. } in &expired {
+            self.remove(member);
         }
+        expired
     }
 
     /// Checks whether the client may commit offsets for these partitions. While the group is empty, anybody may.

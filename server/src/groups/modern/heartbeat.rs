@@ -36,8 +36,6 @@ pub struct Reply {
     pub epoch: i32,
     /// `None` if the member knows it.
     pub assignment: Option<Partitions>,
-    /// Whether the member waits for a partition that another one still has.
-    pub is_waiting: bool,
 }
 
 impl Heartbeat {
@@ -133,11 +131,7 @@ impl ConsumerGroup {
         }
         // After a timeout, librdkafka repeats a short heartbeat. So nothing else shows that it has missed an answer.
         let must_tell = heartbeat.is_full() || assigned != before || member.owes_report();
-        Ok(Reply {
-            epoch: member.epoch,
-            assignment: must_tell.then_some(assigned),
-            is_waiting: member.revoking.is_empty() && member.assigned.len() < member.target.len(),
-        })
+        Ok(Reply { epoch: member.epoch, assignment: must_tell.then_some(assigned) })
     }
 
     fn join_by_heartbeat(&mut self, heartbeat: &Heartbeat, now: Instant) -> Answer<()> {

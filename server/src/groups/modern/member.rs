@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::assignors::{Assignor, Subscriber};
 use super::metadata::{Matched, Metadata, Partition, Partitions, PatternSubscription};
 use super::offer::Offer;
-use crate::groups::classic::{Profile, millis};
+use crate::groups::classic::{Expired, Profile, millis};
 use crate::support::system::{Rule, broken};
 
 /// The epoch with which a member joins.
@@ -149,10 +149,12 @@ impl Member {
     }
 
     /// `session` is the timeout for members of the new protocol.
-    pub fn has_expired(&self, session: Duration, now: Instant) -> bool {
+    pub fn expiry(&self, id: &str, session: Duration, now: Instant) -> Option<Expired> {
         let session =
             if self.metadata.is_classic() { millis(self.metadata.profile.session_millis) } else { session };
-        now >= self.heard + session || self.deadline.is_some_and(|deadline| now >= deadline)
+        let is_silent = now >= self.heard + session;
+        let is_late = self.deadline.is_some_and(|deadline| now >= deadline);
+        (is_silent || is_late).then(|| Expired::new(id, &self.metadata.profile, is_silent))
     }
 
     fn is_taking_what_it_loses(&self) -> bool {

@@ -159,22 +159,22 @@ impl Scene {
     }
 }
 
-fn reply(epoch: i32, indexes: impl IntoIterator<Item = i32>, is_waiting: bool) -> Result<Reply, Code> {
-    Ok(Reply { epoch, assignment: Some(of_a(indexes)), is_waiting })
+fn reply(epoch: i32, indexes: impl IntoIterator<Item = i32>) -> Result<Reply, Code> {
+    Ok(Reply { epoch, assignment: Some(of_a(indexes)) })
 }
 
 #[test]
 fn a_member_that_keeps_a_partition_is_removed_after_its_rebalance_timeout() {
     let mut scene = Scene::new(2);
-    assert_eq!(scene.beat("x", 0, &of_a([])), reply(2, [0, 1], false));
-    assert_eq!(scene.beat("y", 0, &of_a([])), reply(3, [], true));
+    assert_eq!(scene.beat("x", 0, &of_a([])), reply(2, [0, 1]));
+    assert_eq!(scene.beat("y", 0, &of_a([])), reply(3, []));
     for _ in 0..2 {
-        assert_eq!(scene.beat("x", 2, &of_a([0, 1])), reply(2, [0], false));
-        assert_eq!(scene.beat("y", 3, &of_a([])), reply(3, [], true));
+        assert_eq!(scene.beat("x", 2, &of_a([0, 1])), reply(2, [0]));
+        assert_eq!(scene.beat("y", 3, &of_a([])), reply(3, []));
         scene.pass(5);
     }
     assert_eq!(scene.beat("x", 2, &of_a([0])), Err(codes::UNKNOWN_MEMBER_ID));
-    assert_eq!(scene.beat("y", 3, &of_a([])), reply(4, [0, 1], false));
+    assert_eq!(scene.beat("y", 3, &of_a([])), reply(4, [0, 1]));
     scene.pass(44);
     assert_eq!(scene.group.state(), State::Stable);
     scene.pass(1);
@@ -185,16 +185,16 @@ fn a_member_that_keeps_a_partition_is_removed_after_its_rebalance_timeout() {
 fn a_partition_stays_with_a_member_that_may_still_be_taking_it() {
     for has_new_coordinator in [false, true] {
         let mut scene = Scene::new(2);
-        assert_eq!(scene.beat("x", 0, &of_a([])), reply(2, [0, 1], false));
-        assert_eq!(scene.beat("y", 0, &of_a([])), reply(3, [], true));
+        assert_eq!(scene.beat("x", 0, &of_a([])), reply(2, [0, 1]));
+        assert_eq!(scene.beat("y", 0, &of_a([])), reply(3, []));
         if has_new_coordinator {
             scene.fail_over();
         }
-        assert_eq!(scene.beat("x", 2, &of_a([])), reply(2, [0, 1], false));
-        assert_eq!(scene.beat("y", 3, &of_a([])), reply(3, [], true));
-        assert_eq!(scene.beat("x", 2, &of_a([0, 1])), reply(2, [0], false));
-        assert_eq!(scene.beat("x", 2, &of_a([0])), reply(3, [0], false));
-        assert_eq!(scene.beat("y", 3, &of_a([])), reply(3, [1], false));
+        assert_eq!(scene.beat("x", 2, &of_a([])), reply(2, [0, 1]));
+        assert_eq!(scene.beat("y", 3, &of_a([])), reply(3, []));
+        assert_eq!(scene.beat("x", 2, &of_a([0, 1])), reply(2, [0]));
+        assert_eq!(scene.beat("x", 2, &of_a([0])), reply(3, [0]));
+        assert_eq!(scene.beat("y", 3, &of_a([])), reply(3, [1]));
     }
 }
 
@@ -204,8 +204,8 @@ fn a_member_that_never_reports_its_gains_delays_the_others_only_for_a_while() {
     scene.beat("x", 0, &of_a([])).unwrap();
     scene.beat("y", 0, &of_a([])).unwrap();
     scene.pass(offer::PATIENCE.as_secs());
-    assert_eq!(scene.beat("x", 2, &of_a([])), reply(3, [0], false));
-    assert_eq!(scene.beat("y", 3, &of_a([])), reply(3, [1], false));
+    assert_eq!(scene.beat("x", 2, &of_a([])), reply(3, [0]));
+    assert_eq!(scene.beat("y", 3, &of_a([])), reply(3, [1]));
 }
 
 #[test]
@@ -277,7 +277,7 @@ fn an_upgrade_waits_for_a_partition_that_a_cooperative_member_still_gives_up() {
     let old =
         ClassicGroup { generation: 5, kind: consumers::KIND.to_string(), members, ..Default::default() };
     scene.group = upgraded(&old, &scene.metadata, scene.now).unwrap();
-    assert_eq!(scene.beat("new", 0, &of_a([])), reply(6, [], true));
+    assert_eq!(scene.beat("new", 0, &of_a([])), reply(6, []));
 }
 
 /// Stored bytes must stay readable. Never change them.
@@ -297,9 +297,9 @@ fn a_new_coordinator_continues_a_stored_consumer_group() {
     scene.fail_over();
     assert_eq!(stored::encode_group(&scene.group, 9), b"\x02\0\0\0\x03\0\0\0\0\0\0\0\x09\0\0\0\x03");
     assert_eq!(scene.values["x"], member);
-    assert_eq!(scene.beat("y", 3, &of_a([])), reply(3, [], true));
-    assert_eq!(scene.beat("x", 2, &of_a([0])), reply(3, [0], false));
-    assert_eq!(scene.beat("y", 3, &of_a([])), reply(3, [1], false));
+    assert_eq!(scene.beat("y", 3, &of_a([])), reply(3, []));
+    assert_eq!(scene.beat("x", 2, &of_a([0])), reply(3, [0]));
+    assert_eq!(scene.beat("y", 3, &of_a([])), reply(3, [1]));
     for length in 0..member.len() {
         assert!(stored::load_member(&mut scene.group, "z", &member[..length], scene.now).is_err());
     }

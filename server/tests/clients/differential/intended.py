@@ -179,10 +179,6 @@ def untold_leader(d):
     return d.step.note == "a follower has joined under an untold leader" and answers(d, {0}, {27})
 
 
-def waiting_members(d):
-    return (d.field, d.kafka, d.ours) == ("ConsumerGroupHeartbeat.HeartbeatIntervalMs", 5000, 500)
-
-
 def repeated_assignments(d):
     return d.field == "ConsumerGroupHeartbeat.Assignment" and d.kafka is None
 
@@ -329,10 +325,9 @@ INTENDED = {
     "rebalance. A request that names a group twice gets one answer for it.": [untold_leader, repeated_groups],
     "A classic session can be as short as 1 second. `--group-min-session-timeout-ms 6000` gives Kafka's "
     "limit.": [short_sessions],
-    "With `group.protocol=consumer`, a member that waits for a partition asks every half second. A static "
+    "With `group.protocol=consumer`, a static "
     "member can repeat its join, and need not name its instance when it leaves. A member whose group is gone "
     "gets `UNKNOWN_MEMBER_ID`, so that it joins again. `uniform` can choose other partitions.": [
-        waiting_members,
         repeated_joins,
         unnamed_instances,
         members_without_a_group,

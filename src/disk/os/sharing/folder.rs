@@ -108,7 +108,8 @@ impl Folder {
             };
             if !try_lock(&*file, FlockOperation::NonBlockingLockShared)? {
                 living.insert(client);
-            } else if rustix::fs::fstat(&*file)?.st_size == 0 {
+            } else if rustix::fs::fstat(&*file).is_ok_and(|status| status.st_size == 0 && status.st_nlink > 0)
+            {
                 self.remove(&name);
             }
         }

@@ -10,7 +10,7 @@ use super::{committed, no_such_group, states};
 use crate::commands::kafka::answers::{check, only};
 use crate::commands::kafka::cluster::{Cluster, Receiver};
 use crate::commands::kafka::output::{Action, Output, counted, shown, table};
-use crate::commands::kafka::position::{known, next_offsets};
+use crate::commands::kafka::position::{first_offsets, known, next_offsets};
 use crate::commands::kafka::topic::DESCRIBING_PATIENCE;
 use crate::commands::remote::Target;
 use crate::groups::consumers::{self, NamedPartitions};
@@ -55,9 +55,8 @@ impl Action for Describe {
             None => self.consumer_group(&mut cluster).await?,
         };
         let partitions = self.partitions(&mut cluster, &group.members).await?;
-        let lags = partitions.iter().filter(|it| it.get("offset").is_some_and(Value::is_i64));
-        let lag =
-            lags.map(|it| it.get("lag")?.as_i64()).try_fold(0_i64, |sum, lag| Some(sum.saturating_add(lag?)));
+        let mut lags = partitions.iter().map(|it| it.get("lag")?.as_i64());
+        let lag = lags.try_fold(0_i64, |sum, lag| Some(sum.saturating_add(lag?)));
         let members = Vec::from_iter(group.members.iter().map(Member::to_json));
 
         let total = lag.map_or("unknown".to_string(), |lag| lag.to_string());
@@ -150,18 +149,21 @@ impl Describe {
             let partitions = Vec::from_iter(partitions);
             // A classic member can name any topic. Its partitions then have no lag.
             let _ = cluster.topic(topic).await;
+            let firsts = first_offsets(cluster, topic, &partitions).await;
             let nexts = next_offsets(cluster, topic, &partitions).await;
             for partition in partitions {
                 let place = (topic.to_string(), partition);
                 let offset = offsets.get(&place);
                 let next = known(&nexts, partition);
+                // Without a commit, all records count. Removed ones never do.
+                let unread = known(&firsts, partition).map(|first| offset.map_or(first, |it| first.max(*it)));
                 let owner = owners.get(&place);
                 rows.push(json!({
                     "topic": topic,
                     "partition": partition,
                     "offset": offset,
                     "next_offset": next,
-                    "lag": next.zip(offset).map(|(next, offset)| next.saturating_sub(*offset).max(0)),
+                    "lag": next.zip(unread).map(|(next, unread)| next.saturating_sub(unread).max(0)),
                     "client": owner.map(|member| &member.client),
                     "member": owner.map(|member| &member.id),
                 }));

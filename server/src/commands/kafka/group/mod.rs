@@ -9,13 +9,11 @@ mod reset;
 use std::collections::BTreeMap;
 
 use serde_json::json;
-use tokio::time::Instant;
 
-use super::answers::{check, reason};
+use super::answers::check;
 use super::cluster::{Cluster, Receiver};
 use super::output::{Action, Output, With, table};
 use crate::commands::remote::Target;
-use crate::protocol::codes;
 use crate::protocol::messages::*;
 
 #[derive(clap::Subcommand)]
@@ -57,16 +55,9 @@ impl Action for List {
 /// The state of each group that the user may see.
 async fn states(cluster: &mut Cluster<'_>) -> Result<BTreeMap<String, String>, String> {
     let request = ListGroupsRequest::default();
-    let codes_of = |it: &ListGroupsResponse| vec![it.error_code];
-    let begun = Instant::now();
-    loop {
-        let answer = cluster.ask(Receiver::Coordinator, ("ListGroups", 4, &request), codes_of).await?;
-        check(answer.error_code, None)?;
-        if cluster.is_coordinator(cluster.coordinator).await {
-            return Ok(answer.groups.into_iter().map(|group| (group.group_id, group.group_state)).collect());
-        }
-        cluster.pause(begun, reason(codes::NOT_COORDINATOR, None)).await?;
-    }
+    let code_of = |it: &ListGroupsResponse| it.error_code;
+    let answer = cluster.list_at_coordinator(("ListGroups", 4, &request), code_of).await?;
+    Ok(answer.groups.into_iter().map(|group| (group.group_id, group.group_state)).collect())
 }
 
 /// The committed offsets of a group, by topic and partition.

@@ -1,0 +1,192 @@
+//! `stonelogd produce`: writes the lines of standard input.
+//!
+//! Invariant: it sends a part of the input only after all lines before it are stored. So an error can say
+//! where to go on.
+
+use clap::builder::NonEmptyStringValueParser;
+use stonelog_cluster::kafka::OwnedRecord;
+
+use super::input::{Input, lines_of, without_byte_order_mark};
+use super::outbox::Outbox;
+use super::sender::Sender;
+use crate::commands::kafka::cluster::Cluster;
+use crate::commands::kafka::lines;
+use crate::commands::kafka::output::{Action, Output, counted, note};
+use crate::commands::remote::Target;
+use crate::support::system::{now_millis, random};
+
+/// A message names this many ranges of lines.
+const EXAMPLES: usize = 8;
+
+#[derive(clap::Args)]
+pub struct Produce {
+    /// The topic's name. Its first use creates it, unless the node forbids that
+    topic: String,
+    /// The partition [default: by the key, as Kafka's Java client chooses it]
+    #[arg(long, value_name = "NUMBER")]
+    partition: Option<u16>,
+    /// The key of all records
+    #[arg(long, value_name = "KEY", conflicts_with_all = ["key_separator", "json_input"])]
+    record_key: Option<String>,
+    /// Each line has a key, this text, and a value
+    #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
+    key_separator: Option<String>,
+    /// A header for all records. Repeat it for more
+    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_header)]
+    header: Vec<(String, String)>,
+    /// Each line is a record in JSON, as `consume --json` prints it
+    #[arg(long, conflicts_with = "key_separator")]
+    json_input: bool,
+    /// Each record goes to the partition that its line names
+    #[arg(long, requires = "json_input", conflicts_with = "partition")]
+    keep_partitions: bool,
+}
+
+fn parse_header(text: &str) -> Result<(String, String), String> {
+    let (name, value) = text.split_once('=').ok_or("write a header as NAME=VALUE")?;
+    Ok((name.to_string(), value.to_string()))
+}
+
+/// The first line that is not stored, and why.
+type Fault = (u64, String);
+
+struct Run<'a> {
+    flags: &'a Produce,
+    sender: Sender<'a>,
+    /// The number of the last line that was read.
+    line: u64,
+    has_warned: bool,
+}
+
+impl Action for Produce {
+    async fn run(&self, target: &Target, output: &mut Output) -> Result<(), String> {
+        output.set("records", 0);
+        let cluster = Cluster::connect(target).await?;
+        let sender = Sender::start(cluster, &self.topic, self.partition, random() as u16).await?;
+        let mut run = Run { flags: self, sender, line: 0, has_warned: false };
+        let mut input = Input::start()?;
+        let mut stored = 0;
+        loop {
+            let mut outbox = Outbox::default();
+            let fault = match input.next_part().await {
+                Ok(part) if part.is_empty() => {
+                    return output.say(&format!("Stored {}.\n", counted(stored, "record")));
+                }
+                Ok(part) => run.parse(&part, &mut outbox).err(),
+                Err(why) => Some((run.line + 1, why)),
+            };
+            let fault = run.send(&mut outbox).await.or(fault);
+            stored += outbox.stored.len();
+            output.set("records", stored);
+            if let Some(fault) = fault {
+                return Err(report(fault, &outbox, output));
+            }
+        }
+    }
+}
+
+impl Run<'_> {
+    /// Adds the lines up to the first wrong one.
+    fn parse(&mut self, part: &[u8], outbox: &mut Outbox) -> Result<(), Fault> {
+        let now_millis = now_millis();
+        lines_of(part).try_for_each(|line| {
+            self.line += 1;
+            self.add(line, now_millis, outbox).map_err(|why| (self.line, why))
+        })
+    }
+
+    fn add(&mut self, line: &[u8], now_millis: i64, outbox: &mut Outbox) -> Result<(), String> {
+        let flags = self.flags;
+        let line = if self.line == 1 { without_byte_order_mark(line)? } else { line };
+        let parsed = match flags.json_input {
+            true => lines::from_json(line),
+            false => lines::from_text(line, flags.key_separator.as_deref()).map(|record| (record, None)),
+        };
+        let (mut record, named) = match parsed {
+            // Editors leave blank lines. One is a record only if it needs no key and no JSON.
+            Err(_) if line.trim_ascii().is_empty() => return Ok(()),
+            parsed => parsed?,
+        };
+        record.timestamp = record.timestamp.or(Some(now_millis));
+        record.key = record.key.or_else(|| flags.record_key.clone().map(String::into_bytes));
+        let headers = flags.header.iter().cloned();
+        record.headers.extend(headers.map(|(name, value)| (name.into_bytes(), Some(value.into_bytes()))));
+        outbox.add(self.partition_of(&record, named)?, self.line, record)
+    }
+
+    fn partition_of(&mut self, record: &OwnedRecord, named: Option<i32>) -> Result<i32, String> {
+        if self.flags.keep_partitions {
+            let named = named.ok_or("it names no partition, which --keep-partitions needs")?;
+            let missing =
+                |_| format!("the topic has no partition {named}. See `stonelogd topic add-partitions`");
+            return self.sender.partitions.binary_search(&named).map(|_| named).map_err(missing);
+        }
+        let chosen = self.sender.partition_of(record);
+        if let Some(named) = named.filter(|named| *named != chosen && self.flags.partition.is_none())
+            && !std::mem::replace(&mut self.has_warned, true)
+        {
+            note(&format!(
+                "line {} names partition {named}, but goes to {chosen}. A record replaces or deletes its key only \
+                 within one partition. To keep the partitions of the lines, use --keep-partitions",
+                self.line
+            ));
+        }
+        Ok(chosen)
+    }
+
+    /// After a refused line, it still sends those before it.
+    async fn send(&mut self, outbox: &mut Outbox) -> Option<Fault> {
+        let mut fault = None;
+        while outbox.first_waiting().is_some() {
+            let troubles = self.sender.round(outbox).await;
+            let failure = outbox.first_waiting().zip(troubles.failure);
+            let has_failed = failure.is_some();
+            fault = fault.into_iter().chain(troubles.refused).chain(failure).min();
+            match &fault {
+                _ if has_failed => break,
+                Some((line, _)) => outbox.cut_after(*line),
+                None => {}
+            }
+        }
+        fault
+    }
+}
+
+/// Partitions get their records at the same time, so lines after the fault can be stored too.
+fn report((line, why): Fault, outbox: &Outbox, output: &mut Output) -> String {
+    let later = ranges(outbox.stored.iter().copied().filter(|stored| *stored > line).collect());
+    let uncertain = ranges(outbox.in_doubt());
+    let mut text =
+        format!("line {line}: {why}. The command has stored {} before it", counted(line - 1, "line"));
+    if !later.is_empty() {
+        text += &format!(". These lines are stored too: {}", in_words(&later));
+    }
+    if !uncertain.is_empty() {
+        text += &format!(". These lines may be stored: {}", in_words(&uncertain));
+    }
+    output.set("failed_line", line);
+    output.set("later_lines", serde_json::json!(later));
+    output.set("uncertain_lines", serde_json::json!(uncertain));
+    text
+}
+
+/// The first and the last number of each run.
+fn ranges(mut numbers: Vec<u64>) -> Vec<(u64, u64)> {
+    numbers.sort_unstable();
+    numbers
+        .chunk_by(|one, next| one + 1 == *next)
+        .filter_map(|run| Some((*run.first()?, *run.last()?)))
+        .collect()
+}
+
+fn in_words(ranges: &[(u64, u64)]) -> String {
+    let word = |(first, last): &(u64, u64)| {
+        if first == last { first.to_string() } else { format!("{first}-{last}") }
+    };
+    let text = Vec::from_iter(ranges.iter().take(EXAMPLES).map(word)).join(", ");
+    let more: u64 = ranges.iter().skip(EXAMPLES).map(|(first, last)| last - first + 1).sum();
+    match ranges.last().filter(|_| more > 0) {
+        Some((_, last)) => format!("{text}, and {more} more up to {last}"),
+        None => text,
+    }
+}
