@@ -403,24 +403,3 @@ fn a_journal_that_is_deleted_under_its_logs_costs_nothing_once_it_has_noticed() 
     }
     assert!(checked_turns > 20, "{checked_turns}");
 }
-
-#[test]
-fn one_failed_read_does_not_make_a_journal_give_up_its_logs() {
-    use stonelog::disk::sim::{Fault, FaultError, Operation};
-    for nth in 1..=12 {
-        let disk = SimDisk::new(nth);
-        let mut members = testkit::members::Members::open(&disk);
-        members.take_turns(11);
-        disk.inject(Fault::Error { operation: Operation::Read, nth, error: FaultError::Io });
-        disk.record_moments(true);
-        for turn in 0..40 {
-            let acknowledged = members.acknowledged;
-            members.append(turn % 3).unwrap();
-            let moments = disk.take_moments();
-            // Only a journal that begins again has this many writes.
-            for moment in moments.iter().filter(|_| moments.len() > 45).step_by(5) {
-                testkit::members::check_all(&testkit::common::killed(&moment.disk), acknowledged);
-            }
-        }
-    }
-}

@@ -120,7 +120,8 @@ class Forward(Guarded):
         until("it has the job", lambda: list(queue.jobs("running")))
         forwarder.terminate()
         self.assertEqual(forwarder.wait(PATIENCE), 0)
-        self.assertEqual(queue.take(PATIENCE).attempt, 1)
+        with queue.take(PATIENCE) as job:
+            self.assertEqual(job.attempts, 1)
 
     def test_a_missing_right_or_topic_sets_nothing_aside(self):
         self.start()

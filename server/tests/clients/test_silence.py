@@ -113,16 +113,19 @@ class Silence(Case):
     def test_the_log_says_why_a_member_expires_or_cannot_join(self):
         self.cluster.start(1, "--group-consumer-session-timeout-ms", "6000")
         (node,) = self.cluster.nodes
-        self.cluster.create("t")
+        self.cluster.create("t", 2)
         members = Members(self)
-        members.start("sticky", "librdkafka", protocol="classic")
-        members.await_rest(1)
+        # The assignor has data only from the second rebalance on.
+        for name in "first", "second":
+            members.start(name, "librdkafka", protocol="classic")
+            members.await_rest(2)
         members.start("refused", "librdkafka")
         until("it is refused", lambda: "cooperative-sticky" in node.messages())
         members.kill("refused")
-        members.stop("sticky")
+        members.stop("first")
+        members.stop("second")
         members.start("silent", "librdkafka")
-        members.await_rest(1)
+        members.await_rest(2)
         members.kill("silent")
         until("it expires", lambda: 'a member has expired group="g"' in node.messages())
         self.assertIn("no heartbeat within its session", node.messages())

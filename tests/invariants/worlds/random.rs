@@ -165,6 +165,26 @@ proptest! {
     }
 }
 
+#[test]
+fn one_failed_read_does_not_make_a_journal_give_up_its_logs() {
+    for nth in 1..=4 {
+        let text = format!(
+            "seed=14222 durability=manual segment=8192 journal no-fallocate \
+             ops=append:0,append:0,fault:read:{nth},backvalue:0:0,append:0,kill crash="
+        );
+        let World { setup, ops, .. } = text.parse().unwrap();
+        let outcome =
+            observe(&setup, &setup.disk(), &ops, &mut Model::default(), 0, &mut |model, moments| {
+                for moment in moments {
+                    let disk = Crash::at(&moment, Fate::Process).strike(&moment);
+                    recover_and_check(&setup, &disk, model, None, false)?;
+                }
+                Ok(())
+            });
+        assert_eq!(outcome.err(), None, "read {nth}");
+    }
+}
+
 /// Crashes one fixed world at every possible crash point. Checks that [`World::replay`] gives the
 /// same result as [`live_and_die`].
 #[test]
