@@ -19,7 +19,6 @@ from ._arguments import Duration
 from ._errors import Error, UsageError
 from ._tasks import finish
 
-State = Literal["waiting", "delayed", "running", "failed"]
 Reason = Union[str, BaseException]
 
 
@@ -28,7 +27,7 @@ class JobInfo:
     """A job as `Queue.jobs` shows it."""
 
     id: int
-    state: State
+    state: Literal["waiting", "delayed", "running", "failed"]
     attempts: int
     data: bytes
     pushed_at: datetime

@@ -18,7 +18,7 @@ from . import _arguments as check
 from . import _jobs, _native
 from ._arguments import Buffer, Directory, Duration
 from ._errors import ClosedError
-from ._jobs import Batch, FailedJob, Job, JobInfo, State
+from ._jobs import Batch, FailedJob, Job, JobInfo
 from ._tasks import finish
 
 # Pickles of earlier releases look for FailedJob here.
@@ -314,11 +314,15 @@ class Queue:
         counts, oldest = self._queue.stats()
         return QueueStats(**counts, oldest=None if oldest is None else timedelta(seconds=oldest))
 
-    def jobs(self, state: State | None = None) -> Iterator[JobInfo]:
+    def jobs(
+        self, state: Literal["waiting", "delayed", "running", "failed"] | None = None
+    ) -> Iterator[JobInfo]:
         """Lists the jobs in a state, or all, oldest first. It takes none of them."""
         return map(_jobs.job_info, iter(self._queue.jobs(state).next, None))
 
-    async def jobs_async(self, state: State | None = None) -> AsyncIterator[JobInfo]:
+    async def jobs_async(
+        self, state: Literal["waiting", "delayed", "running", "failed"] | None = None
+    ) -> AsyncIterator[JobInfo]:
         """Like `jobs`, for `async for`."""
         listing = self._queue.jobs(state)
         while row := await finish(listing.start_next()):
