@@ -110,5 +110,5 @@ fn a_stranger_gets_few_bytes_little_time_and_no_data() {
     assert_eq!(status("DELETE /members/2", login), "404");
     let metrics = server.http("GET /metrics", login).unwrap();
     assert!(metrics.contains("stonelogd_requests_total{api=\"Metadata\"} 2\n"), "{metrics}");
-    assert!(refusal(home.path(), &format!("status --server {}", server.address)).contains("wrong user"));
+    assert!(refusal(home.path(), &format!("status --server {}", server.address)).contains("--user"));
 }
