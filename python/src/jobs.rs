@@ -55,6 +55,16 @@ impl Taken {
     }
 }
 
+impl Drop for Taken {
+    /// The slot would release the GIL, which is slow among many threads. Only a running job needs that.
+    fn drop(&mut self) {
+        let have_all_ended = self.places.change(|places| places.iter().all(Option::is_none));
+        if matches!(have_all_ended, Ok(true)) {
+            drop(self.places.take_if_any());
+        }
+    }
+}
+
 #[pymethods]
 impl Taken {
     fn contents<'py>(&self, py: Python<'py>) -> PyResult<Vec<Content<'py>>> {
