@@ -131,6 +131,11 @@ impl Objects {
         Objects { bucket, cluster, pace: Arc::default() }
     }
 
+    /// The size for the next bundle.
+    pub(super) fn bundle_bytes(&self) -> usize {
+        lock(&self.pace).bundle_bytes()
+    }
+
     /// [`Bucket::create`], with a limit on its time.
     async fn put(&self, path: String, content: Bytes) -> io::Result<bool> {
         let bytes = content.len() as u64;

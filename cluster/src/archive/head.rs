@@ -22,6 +22,19 @@ impl Head {
         self.tails.get(&piece.key).is_some_and(|tail| tail.stream != piece.stream)
     }
 
+    /// Whether the journal leaves no hole in any stream.
+    pub(super) fn is_continued_by(&self, journal: &Journal) -> bool {
+        let mut head = self.clone();
+        for piece in journal.bundles.iter().flat_map(|bundle| &bundle.pieces) {
+            let tail = head.tails.get(&piece.key).filter(|tail| tail.stream == piece.stream);
+            if !piece.is_base && tail.is_none_or(|tail| tail.end != piece.first) {
+                return false;
+            }
+            head.add(0, piece);
+        }
+        true
+    }
+
     /// Whether a later moment can need a piece of an earlier journal.
     pub(super) fn needs(&self, piece: &Piece) -> bool {
         self.tails.get(&piece.key).filter(|tail| tail.stream == piece.stream).is_some_and(|tail| {

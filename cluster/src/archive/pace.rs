@@ -1,10 +1,11 @@
-//! How long an upload may take. All is pure.
+//! How large an upload should be, and how long it may take. All is pure.
 //!
 //! Invariant: each timeout of a large object at least doubles its time. So a link of any speed gets through,
 //! and a small object still notices a dead connection soon.
 
 use std::time::Duration;
 
+use super::journal::bundle_bytes;
 use crate::support::rules::{Rule, broken};
 use crate::support::seed::small_in_tests;
 
@@ -12,6 +13,8 @@ use crate::support::seed::small_in_tests;
 pub(super) struct Pace {
     /// What each byte adds to the time that any upload gets.
     nanos_per_byte: u64,
+    /// What a byte of the last large upload took. `None` at first, and after a timeout.
+    last_nanos_per_byte: Option<u64>,
 }
 
 /// The time of a smaller object says nothing about the speed of the link.
@@ -26,7 +29,16 @@ impl Pace {
         least + Duration::from_nanos(self.nanos_per_byte.saturating_mul(bytes))
     }
 
+    /// A timeout wastes all that was sent. So a bundle is large only if it should take a sixth of its time.
+    pub(super) fn bundle_bytes(&self) -> usize {
+        let aim = self.limit(0) / 6;
+        let fitting = self.last_nanos_per_byte.map_or(0, |nanos| aim.as_nanos() / u128::from(nanos.max(1)));
+        let least = bundle_bytes() / small_in_tests(4, 8);
+        usize::try_from(fitting).unwrap_or(usize::MAX).clamp(least, bundle_bytes())
+    }
+
     pub(super) fn note_timeout(&mut self, bytes: u64, limit: Duration) {
+        self.last_nanos_per_byte = None;
         if broken(Rule::UploadsGetMoreTime) {
             return;
         }
@@ -37,6 +49,7 @@ impl Pace {
 
     /// The next upload may share the link with more others, so it keeps a margin.
     pub(super) fn note_success(&mut self, bytes: u64, time: Duration) {
+        self.last_nanos_per_byte = nanos_per_byte(bytes, time).or(self.last_nanos_per_byte);
         if let Some(enough) = nanos_per_byte(bytes, time.saturating_mul(4)) {
             self.nanos_per_byte = self.nanos_per_byte.min(enough);
         }
@@ -46,6 +59,19 @@ impl Pace {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn bundles_are_large_only_while_the_link_is_fast() {
+        let mut pace = Pace::default();
+        let first = pace.bundle_bytes();
+        assert!(first <= bundle_bytes() / 4);
+        pace.note_success(first as u64, Duration::from_millis(50));
+        assert_eq!(pace.bundle_bytes(), bundle_bytes());
+        pace.note_success(bundle_bytes() as u64, pace.limit(0) / 2);
+        assert!((first + 1..bundle_bytes() / 2).contains(&pace.bundle_bytes()));
+        pace.note_timeout(first as u64, pace.limit(0));
+        assert_eq!(pace.bundle_bytes(), first);
+    }
 
     #[test]
     fn only_large_objects_get_more_time_and_only_while_they_need_it() {

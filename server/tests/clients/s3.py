@@ -23,11 +23,19 @@ CODES = {
 class Forwarding(http.server.BaseHTTPRequestHandler):
     protocol_version, disable_nagle_algorithm = "HTTP/1.1", True
 
+    def receive(self, length):
+        """All uploads share one link."""
+        s3, body = self.server.s3, bytearray()
+        while part := self.rfile.read(min(length - len(body), 1 << 16)):
+            body += part
+            if s3.bytes_per_second:
+                with s3.link:
+                    s3.busy_until = due = max(s3.busy_until, time.monotonic()) + len(part) / s3.bytes_per_second
+                time.sleep(max(0, due - time.monotonic()))
+        return bytes(body)
+
     def forward(self):
-        s3, body = (
-            self.server.s3,
-            self.rfile.read(int(self.headers.get("Content-Length", 0))),
-        )
+        s3, body = self.server.s3, self.receive(int(self.headers.get("Content-Length", 0)))
         s3.requests.append((self.command, self.path, len(body)))
         fault = s3.fault(self.command, self.path)
         has_checksum = "content-md5" in self.headers.get("Authorization", "")
@@ -76,6 +84,7 @@ class S3:
             [],
             lambda *_: None,
         )
+        self.bytes_per_second, self.link, self.busy_until = None, threading.Lock(), 0
         services = ("master", "volume", "filer", "s3")
         ports = {
             f"{it}.port{kind}": address().split(":")[1]

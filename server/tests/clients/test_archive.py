@@ -18,7 +18,7 @@ from confluent_kafka.admin import AclBinding
 
 import test_exactly_once
 from harness import PATIENCE, STONELOGD, Case, Cluster, refusal, run, until
-from processing import Processing
+from processing import Processing, only_full
 from s3 import KEYS, S3
 from viewing import commit, data
 
@@ -278,6 +278,31 @@ class Directory(Archiving):
         self.says(1, "give the whole ID", "history", self.url, "--cluster", "0" * 32)
         self.assertEqual(self.restored("--cluster", entry.name).values("t"), [b"kept"])
 
+    def test_a_node_goes_on_from_a_snapshot_of_its_disk(self):
+        self.cluster.start(1)
+        (node,), kept = self.cluster.nodes, [b"first"]
+        self.cluster.produce("t", kept)
+        # With a restart, the archive has a writer that the snapshot does not know.
+        for restarts in range(2):
+            catch_up(node)
+            node.process.send_signal(signal.SIGSTOP)
+            shutil.copytree(node.data, f"{node.data}.snapshot")
+            node.process.send_signal(signal.SIGCONT)
+            for _ in range(restarts):
+                node.stop(), node.start(), node.wait()
+            self.cluster.produce("t", [b"undone"] * 3)
+            catch_up(node)
+            node.stop()
+            shutil.rmtree(node.data), os.rename(f"{node.data}.snapshot", node.data)
+            os.rename(self.url, f"{self.url}.away"), Path(self.url).touch()
+            Path(node.output).write_text(""), node.start(), node.wait()
+            kept.append(b"after %d restarts" % restarts)
+            self.cluster.produce("t", kept[-1:])
+            os.remove(self.url), os.rename(f"{self.url}.away", self.url)
+        catch_up(node)
+        self.assertIn("the archive goes on from this older data", node.messages())
+        self.assertEqual(self.restored().values("t"), kept)
+
     def test_a_lost_bundle_fails_the_strict_checks_and_is_uploaded_again(self):
         self.cluster.start(1)
         (node,) = self.cluster.nodes
@@ -528,6 +553,29 @@ class Bucket(InS3):
         self.assertEqual(node.messages().count("takes no checksums"), 1)
         self.says(0, "Nothing is damaged", "verify", self.url)
         self.assertEqual(self.restored().values("a"), [b"first", b"second"])
+
+    def send_backlog(self, megabytes, bytes_per_second):
+        self.cluster.start(1)
+        (node,) = self.cluster.nodes
+        catch_up(node)
+        self.s3.fault = lambda *_: "400"
+        until("the node notices", lambda: "400 Bad Request" in node.get("/status"))
+        self.cluster.produce("t", [os.urandom(100_000) for _ in range(megabytes * 10)])
+        self.s3.bytes_per_second, self.s3.fault = bytes_per_second, lambda *_: None
+        self.s3.requests.clear()
+        with mock.patch("harness.PATIENCE", PATIENCE + megabytes * 1e6 / bytes_per_second):
+            catch_up(node)
+        sent = sum(size for _, _, size in self.s3.requests) / 1e6
+        print(f"{sent:.1f} MB sent ... ", end="", flush=True)
+        self.assertTrue(megabytes <= sent < megabytes * 1.1, sent)
+
+    def test_a_timeout_in_the_environment_repeats_no_upload(self):
+        with mock.patch.dict(os.environ, AWS_TIMEOUT="12s"):
+            self.send_backlog(25, 1_300_000)
+
+    @only_full
+    def test_a_link_that_is_too_slow_for_whole_bundles_repeats_no_upload(self):
+        self.send_backlog(25, 130_000)
 
     def test_log_repair_reaches_s3(self):
         tool, home = str(Path(STONELOGD).with_name("log-repair")), self.cluster.home

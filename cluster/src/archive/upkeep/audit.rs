@@ -169,6 +169,7 @@ impl Audit {
         let bytes = self.objects.get(name).await?;
         let inventory = decode(&path, bytes.as_ref())?.ok();
         if bytes.is_some() && inventory.is_none() {
+            assert_eq!(name.folder, Folder::Inventories, "no other object can be written again");
             self.objects.bucket.delete(vec![path]).await?;
         }
         Ok(inventory)

@@ -69,8 +69,13 @@ impl Pruning<'_> {
         if journal <= archive.checkpoint.journal || !self.open_losses(archive).is_empty() {
             return Ok(());
         }
+        debug_assert!(journal <= last, "the checkpoint would drop a moment that has not expired");
         let name = Folder::Checkpoints.name(archive.pruned.map_or(0, |(number, _)| number + 1));
         let pages = Rewriter::new(archive, name.number).run(journal, &head).await?;
+        debug_assert!(
+            pages.iter().all(|page| page.number == name.number),
+            "an earlier pruning may delete a page"
+        );
         if self.open_losses(archive).is_empty() {
             self.objects.create(name, seal(&self.objects.path(name), &Checkpoint { journal, pages })).await?;
         }
@@ -86,6 +91,11 @@ impl Pruning<'_> {
         if !self.open_losses(archive).is_empty() {
             return Ok(());
         }
+        debug_assert_eq!(
+            archive.pruned.map(|(number, _)| number),
+            Some(checkpoint),
+            "`needed` is of another one"
+        );
         let ends = [
             (Folder::Bundles, first),
             (Folder::Kept, checkpoint + 1),
@@ -109,6 +119,7 @@ impl Pruning<'_> {
     }
 
     async fn delete_from(&self, folder: Folder, is_garbage: impl Fn(Name) -> bool) -> io::Result<()> {
+        assert_ne!(folder, Folder::Checkpoints, "a late pruning could write that checkpoint again");
         let mut listed = self.objects.list(folder, 0);
         let mut garbage = Vec::new();
         while let Some((name, _)) = listed.try_next().await? {

@@ -62,6 +62,7 @@ impl<'a> Rewriter<'a> {
             }
         }
         self.join(head).await?;
+        debug_assert!(self.waiting.is_empty(), "no page lists these bundles, so they would be deleted");
         self.end_page().await.map(|()| self.pages)
     }
 
@@ -92,6 +93,10 @@ impl<'a> Rewriter<'a> {
     }
 
     async fn list(&mut self, bundle: Bundle) -> io::Result<()> {
+        debug_assert!(
+            bundle.name.folder != Folder::Kept || bundle.name.number <= self.checkpoint,
+            "a checkpoint lists an object of a later one"
+        );
         self.page.push(bundle);
         let pieces: usize = self.page.iter().map(|bundle| bundle.pieces.len()).sum();
         if pieces < small_in_tests(8, 1 << 15) { Ok(()) } else { self.end_page().await }

@@ -15,12 +15,13 @@ use futures_util::future::join_all;
 use stonelog::disk::Disk;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::messages::{UPLOAD, Upload, Uploaded};
+use super::messages::{UPLOAD, Upload, UploadTask, Uploaded};
 use super::moments::{Pending, Survey};
 use super::nodes::Nodes;
 use super::notes::{NodeSettings, Notebook};
 use super::planning::{Planner, UploadPlan, doubt_restarts};
 use super::status::ArchiveStatus;
+use super::uploader::ROUND;
 use super::worker::Hurry;
 use crate::archive::bucket::Objects;
 use crate::archive::journal::{Bundle, Head, Journal};
@@ -120,6 +121,8 @@ enum Work {
 struct Rounds {
     /// The nodes whose last upload has failed.
     failed: BTreeSet<u64>,
+    /// See [`Planner::unchecked`]. A disk may have returned to a snapshot before this coordinator began.
+    unchecked: BTreeSet<String>,
     upload_patience: Duration,
 }
 
@@ -185,7 +188,8 @@ impl<'a> Coordinator<'a> {
 
     /// Ends only if another coordinator has come in between, or the registry fails.
     async fn write_journals(&self, mut position: Position) -> io::Result<()> {
-        let mut rounds = Rounds { failed: BTreeSet::new(), upload_patience: UPLOAD_PATIENCE };
+        let unchecked = position.head.tails.keys().cloned().collect();
+        let mut rounds = Rounds { failed: BTreeSet::new(), unchecked, upload_patience: UPLOAD_PATIENCE };
         let mut next_round = Instant::now();
         loop {
             let is_hurried = timeout_at(next_round, self.around.hurry.round.notified()).await.is_ok();
@@ -196,7 +200,7 @@ impl<'a> Coordinator<'a> {
                 continue;
             };
             next_round = Instant::now() + self.around.settings.interval;
-            let planned = self.plan_round(&position, &survey, &rounds.failed);
+            let planned = self.plan_round(&position, &survey, &rounds);
             let has_news = planned.is_some() || is_hurried;
             if let Some((mut journal, plan)) = planned {
                 journal.bundles = self.upload(&position, plan, &mut rounds).await;
@@ -219,11 +223,11 @@ impl<'a> Coordinator<'a> {
         &self,
         position: &Position,
         survey: &Survey,
-        failed: &BTreeSet<u64>,
+        Rounds { failed, unchecked, .. }: &Rounds,
     ) -> Option<(Journal, UploadPlan)> {
         let Position { next, head, last_moment_written, .. } = position;
         let mut known = lock(&self.known);
-        let plan = Planner { journal: *next, head, survey, failed }.plan(known.logs.keys());
+        let plan = Planner { journal: *next, head, survey, failed, unchecked }.plan(known.logs.keys());
         let is_idle = plan.is_empty() && failed.is_empty() && known.pending.is_idle(&head.marks);
         let idle_time = self.around.settings.interval * IDLE_INTERVALS;
         if is_idle && last_moment_written.is_some_and(|written| written.elapsed() < idle_time) {
@@ -237,9 +241,10 @@ impl<'a> Coordinator<'a> {
 
     async fn upload(&self, position: &Position, plan: UploadPlan, rounds: &mut Rounds) -> Vec<Bundle> {
         let patience = rounds.upload_patience;
-        let ask = |(raft, tasks)| async move {
+        let ask = |(raft, tasks): (u64, Vec<UploadTask>)| async move {
+            let keys = Vec::from_iter(tasks.iter().map(|task| task.key.clone()));
             let message = Upload { journal: position.next, writer: position.writer, tasks }.encoded();
-            (raft, self.around.nodes.ask::<Uploaded>(raft, UPLOAD, message, patience).await)
+            (raft, keys, self.around.nodes.ask::<Uploaded>(raft, UPLOAD, message, patience).await)
         };
         let begun = Instant::now();
         let answers = join_all(plan.into_iter().map(ask)).await;
@@ -249,7 +254,7 @@ impl<'a> Coordinator<'a> {
         rounds.failed.clear();
         let mut bundles = Vec::new();
         let mut trouble = None;
-        for (raft, answer) in answers {
+        for (raft, keys, answer) in answers {
             let Ok(uploaded) = answer else {
                 // The polls and the status of the cluster say why a node does not answer.
                 rounds.failed.insert(raft);
@@ -259,6 +264,11 @@ impl<'a> Coordinator<'a> {
             if let Some(why) = uploaded.failure {
                 rounds.failed.insert(raft);
                 trouble.get_or_insert_with(|| self.blame(raft, &why));
+            } else if begun.elapsed() < ROUND {
+                // In a longer round, the node may have left some tasks out.
+                for key in keys {
+                    rounds.unchecked.remove(&key);
+                }
             }
         }
         self.set_trouble(Work::Upload, trouble);
@@ -298,6 +308,7 @@ impl Known {
         let gone = self.logs.iter().filter(|(_, last_seen)| last_seen.elapsed() >= patience);
         let gone: Vec<String> = gone.map(|(key, _)| key.clone()).collect();
         for key in &gone {
+            debug_assert!(survey.copies(key).next().is_none(), "a node still has entries of {key}");
             self.logs.remove(key);
         }
         gone

@@ -11,7 +11,7 @@ use openraft::EntryPayload;
 
 use super::copies::{LocalCopies, LocalCopy, READ_BYTES};
 use super::messages::UploadTask;
-use crate::archive::journal::{Piece, Tail, bundle_bytes};
+use crate::archive::journal::{Piece, Tail};
 use crate::format::codec::length;
 use crate::format::entry::Entry;
 use crate::format::names::split;
@@ -150,6 +150,8 @@ pub(super) struct Packer {
     last_packed: String,
     pieces: Vec<Piece>,
     content: Vec<u8>,
+    /// The size at which this bundle ends.
+    full_bytes: usize,
 }
 
 impl Packer {
@@ -162,6 +164,7 @@ impl Packer {
             last_packed: String::new(),
             pieces: Vec::new(),
             content: Vec::new(),
+            full_bytes: 0,
         }
     }
 
@@ -170,10 +173,11 @@ impl Packer {
     }
 
     fn is_full(&self) -> bool {
-        self.content.len() >= bundle_bytes()
+        self.content.len() >= self.full_bytes
     }
 
-    pub(super) fn next_bundle(&mut self) -> Packed {
+    pub(super) fn next_bundle(&mut self, full_bytes: usize) -> Packed {
+        self.full_bytes = full_bytes;
         let mut failure = None;
         while !self.is_full() {
             let (key, outcome) = if let Some(job) = self.job.take() {
@@ -308,7 +312,7 @@ impl Packer {
         while !job.left.is_empty() && !self.is_full() {
             // This bundle is no small one. By doubling, it would take up to twice its size.
             if self.content.len() > READ_BYTES {
-                self.content.reserve_exact(bundle_bytes() + bundle_bytes() / 4 - self.content.len());
+                self.content.reserve_exact(self.full_bytes + self.full_bytes / 4 - self.content.len());
             }
             for entry in job.copy.read(job.left.clone())? {
                 debug_assert_eq!(entry.log_id.index(), job.left.start, "a piece has no hole");

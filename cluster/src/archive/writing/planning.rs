@@ -19,6 +19,8 @@ pub(super) struct Planner<'a> {
     pub(super) survey: &'a Survey,
     /// The nodes whose last upload has failed. They get only what no other can do.
     pub(super) failed: &'a BTreeSet<u64>,
+    /// The logs that no node has compared with their streams yet. One of the same length can still differ.
+    pub(super) unchecked: &'a BTreeSet<String>,
 }
 
 impl Planner<'_> {
@@ -43,7 +45,7 @@ impl Planner<'_> {
 
         let has_news = |(raft, copy): &(u64, &Report)| {
             // A follower may be behind the archive. A leader that is has another history.
-            let leader_has_news = copy.end < archived_end || wants_base(copy);
+            let leader_has_news = copy.end < archived_end || wants_base(copy) || self.unchecked.contains(key);
             copy.end > archived_end || Some(*raft) == leader && leader_has_news
         };
         let rank = |(raft, copy): &(u64, &Report)| {

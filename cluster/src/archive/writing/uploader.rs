@@ -22,7 +22,7 @@ const UPLOADS: usize = 3;
 /// After packing a bundle, a node rests this many times as long.
 const REST: u32 = 4;
 /// A node that is far behind answers after this time, so that a failure costs little.
-const ROUND: Duration = Duration::from_secs(20);
+pub(super) const ROUND: Duration = Duration::from_secs(20);
 /// Each round waits for all nodes, so one that cannot reach the bucket must say that soon.
 const FIRST_READ: Duration = Duration::from_secs(15);
 
@@ -113,8 +113,9 @@ impl Uploader {
         sleep((packing_time * REST).min(spare_time)).await;
 
         let start = Instant::now();
+        let bytes = self.objects.bundle_bytes();
         let pack = move || {
-            let packed = packer.next_bundle();
+            let packed = packer.next_bundle(bytes);
             Ok((packed, packer))
         };
         let (packed, packer) = Io::of(&*self.copies.config.disk).run(pack).await?;

@@ -28,6 +28,8 @@ use uploads::Uploads;
 /// The client has no value for "never".
 const FOR_EVER: (&str, &str) = ("timeout", "30days");
 const READING: [(&str, &str); 2] = [FOR_EVER, ("read_timeout", "2m")];
+/// The archive times its uploads by the speed of the link. Under any fixed limit, a large one could fail for ever.
+const UPLOADING: [(&str, &str); 2] = [FOR_EVER, ("read_timeout", FOR_EVER.1)];
 
 #[cfg(test)]
 thread_local! {
@@ -67,7 +69,7 @@ pub fn open(place: &str) -> Result<Arc<dyn Bucket>, String> {
         Some((scheme, _)) => {
             let (client, prefix) = stonelog_arguments::storage::connect(place, &READING).map_err(wrong)?;
             if !scheme.eq_ignore_ascii_case("file") {
-                let uploads = Arc::new(Uploads::connect(place, &[FOR_EVER]).map_err(wrong)?);
+                let uploads = Arc::new(Uploads::connect(place, &UPLOADING).map_err(wrong)?);
                 return Ok(Arc::new(Storage { client: client.into(), uploads, prefix, directory: None }));
             }
             prefix

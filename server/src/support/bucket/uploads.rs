@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use object_store::path::Path;
 use object_store::{ObjectStore, PutMode, PutOptions};
-use stonelog_arguments::storage::{configure, connect};
+use stonelog_arguments::storage::configure;
 use tokio::time::Instant;
 
 use super::checksums::{self, ContentMd5};
@@ -32,12 +32,18 @@ impl Uploads {
         Uploads { client, sends_checksums: false, refused: Mutex::default() }
     }
 
-    pub(super) fn connect(url: &str, defaults: &[(&str, &str)]) -> Result<Uploads, String> {
-        let defaults = [defaults, &[UNSIGNED]].concat();
-        match checksums::client(configure(url, &defaults)?).map_err(|error| error.to_string())? {
-            Some(client) => Ok(Uploads { sends_checksums: true, ..Uploads::unchecked(client) }),
-            None => Ok(Uploads::unchecked(connect(url, &defaults)?.0.into())),
+    /// The `fixed` settings override the environment.
+    pub(super) fn connect(url: &str, fixed: &[(&str, &str)]) -> Result<Uploads, String> {
+        let mut configuration = configure(url, &[UNSIGNED])?;
+        configuration
+            .settings
+            .extend(fixed.iter().map(|(name, value)| (name.to_string(), value.to_string())));
+        if let Some(client) = checksums::client(configuration.clone()).map_err(|error| error.to_string())? {
+            return Ok(Uploads { sends_checksums: true, ..Uploads::unchecked(client) });
         }
+        let connected = object_store::parse_url_opts(&configuration.url, configuration.settings);
+        let (client, _) = connected.map_err(|error| error.to_string())?;
+        Ok(Uploads::unchecked(client.into()))
     }
 
     fn refused(&self) -> MutexGuard<'_, Option<Instant>> {

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::{Coordinator, Work, Written};
+use super::{Coordinator, IDLE_INTERVALS, Work, Written};
 use crate::archive::bucket::{Folder, Name};
 use crate::archive::journal::{Checkpoint, Head, Journal, head_distances, seal};
 use crate::archive::reading::index::Archive;
@@ -20,8 +20,12 @@ use crate::archive::writing::notes::{Notes, Saved, StoredAlarm, listed_writer, u
 use crate::support::lock;
 use crate::support::seed::small_in_tests;
 
-const FOREIGN: &str = "another cluster with this id has written to the archive, probably from a copy of a data \
-                       directory. Stop that one, and give --archive a new prefix";
+const FOREIGN: &str = "the archive is newer than this data. Either the disk has returned to a snapshot, or \
+                       another cluster with this id runs on a copy of a data directory. Uploads go on once \
+                       nothing else has written for 30 intervals. If a copy runs, stop it, or give its \
+                       --archive a new prefix";
+/// A cluster that runs writes several journals in this many intervals, even if it is idle.
+const SILENT_INTERVALS: u32 = 5 * IDLE_INTERVALS;
 const JUMP: &[u8] = b"The times of the moments go back in the journal with this number.\n";
 
 /// The end of the journal.
@@ -90,8 +94,10 @@ impl Coordinator<'_> {
         };
         // The registry comes second, so that it lists each writer of this cluster that the bucket has shown.
         let (notes, stored_notes) = self.around.notebook.load().await?;
-        if end.writer.is_some_and(|writer| notes.is_foreign(writer)) {
-            return Err(io::Error::other(FOREIGN));
+        if let (Some(last), Some(writer)) = (last, end.writer)
+            && notes.is_foreign(writer)
+        {
+            self.await_silence(last).await?;
         }
         let mut position = Position {
             next: last.map_or(notes.ceiling.max(archive.checkpoint.journal), |last| last + 1),
@@ -117,6 +123,22 @@ impl Coordinator<'_> {
             self.save_notes(&mut position).await?;
         }
         Ok(position)
+    }
+
+    /// Only time tells this cluster's own lost past from a copy that runs. Fails if the journal `last` gets a
+    /// successor. It also fails with the bucket, because then the copy could not have written either.
+    async fn await_silence(&self, last: u64) -> io::Result<()> {
+        self.set_trouble(Work::Journal, Some(FOREIGN.to_string()));
+        for _ in 0..SILENT_INTERVALS {
+            sleep(self.around.settings.interval).await;
+            if self.around.objects.last_journal(last).await? != Some(last) {
+                return Err(io::Error::other(FOREIGN));
+            }
+        }
+        tracing::warn!(
+            "the archive goes on from this older data. Its earlier moments stay until they expire"
+        );
+        Ok(())
     }
 
     async fn register(
@@ -151,6 +173,7 @@ impl Coordinator<'_> {
     async fn skip_to(&self, archive: &Archive, first: u64) -> io::Result<()> {
         let objects = &self.around.objects;
         let name = Folder::Checkpoints.name(archive.pruned.map_or(0, |(number, _)| number + 1));
+        debug_assert!(first >= archive.checkpoint.journal, "a late pruning could delete the new journals");
         let checkpoint = Checkpoint { journal: first, pages: Vec::new() };
         let is_written = objects.create(name, seal(&objects.path(name), &checkpoint)).await?;
         is_written.then_some(()).ok_or_else(overtaken)
@@ -189,6 +212,22 @@ impl Coordinator<'_> {
             journal.head = Some(position.head.clone());
         }
         journal.writer = position.writer;
+        debug_assert!(
+            position.next < position.notes.ceiling,
+            "an emptied bucket could get this number again"
+        );
+        debug_assert!(
+            !position.notes.is_foreign(journal.writer),
+            "the next coordinator would not know this one"
+        );
+        debug_assert!(
+            journal.bundles.iter().all(|bundle| bundle.name.number == position.next),
+            "a pruning would take a bundle for garbage"
+        );
+        debug_assert!(
+            position.head.is_continued_by(&journal),
+            "the nodes would free entries that the archive lacks"
+        );
         // The marker comes first, so that no reader bisects times that go back.
         let times = position.last_millis.into_iter().chain(journal.moments.iter().map(|it| it.millis));
         if !times.is_sorted() {

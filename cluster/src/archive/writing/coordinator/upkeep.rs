@@ -215,6 +215,11 @@ impl Coordinator<'_> {
             // checks.
             self.write_head(position).await?;
 
+            debug_assert!(
+                broken(Rule::LostJournalsRestartLogs)
+                    || losses.iter().all(|loss| handled.is_healed(loss, &position.head)),
+                "a stream still needs a lost object"
+            );
             position.notes.handled = handled;
             position.notes.alarm = Some(StoredAlarm {
                 millis: self.now_millis(),
