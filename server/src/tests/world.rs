@@ -318,6 +318,8 @@ impl World {
         self.pass_time_of_day(Duration::ZERO);
         let is_any_wrong = self.disks.borrow().errors.iter().any(|error| *error != 0);
         self.archive.clocks.borrow_mut().note(self.clock()(), error, is_any_wrong);
+        let errors = self.in_use().into_iter().map(|machine| self.disks.borrow().errors[machine]).collect();
+        self.model.borrow_mut().set_clocks(errors);
     }
 
     pub fn stop_clocks(&self, are_stopped: bool) {

@@ -19,7 +19,7 @@ use crate::protocol::wire::Uuid;
 use crate::tests::clients::admin::Cleanup;
 use crate::tests::clients::batch::Record;
 use crate::tests::clients::connection::{Content, Partition};
-use retention::Passed;
+use retention::{Passed, Skew};
 use transactions::{Outcome, Transaction};
 
 pub type Shared = Rc<RefCell<Model>>;
@@ -66,6 +66,7 @@ struct Sent {
 pub struct Model {
     /// The time of day, in milliseconds.
     clock: Rc<Cell<u64>>,
+    skews: Vec<Skew>,
     sent: Vec<Sent>,
     pub transactions: Vec<Transaction>,
     /// All that was ever asked of each topic. A recovery can bring any of it back.

@@ -99,6 +99,10 @@ fn add_archive(actions: &mut Vec<Action>) -> Archived {
     }
 }
 
+fn any_cleanup() -> Cleanup {
+    Cleanup { compacts: !chance(3), by_age: chance(5), by_size: chance(8) }
+}
+
 fn any_harm() -> Option<Harm> {
     let folders =
         ["bundles", "bundles", "journal", "journal", "kept", "checkpoints", "inventories", "clusters"];
@@ -134,26 +138,26 @@ pub struct Planner {
     laziness: usize,
     /// What was last asked of each topic.
     cleanups: BTreeMap<String, Cleanup>,
-    /// Retention, compaction and the timeouts of transactions go by the wall clock. Their judges need true
-    /// ones.
-    has_true_clocks: bool,
 }
 
 impl Planner {
-    /// The odd seeds have an archive, and each third seed has the members of a consumer group.
+    /// The odd seeds have an archive, and each third seed has the members of a consumer group. Each tenth
+    /// has a wrong clock without an archive.
     pub fn new(seed: u64) -> (Setup, Planner) {
         let numbers = Arc::new(Stream::new(seed, "plan"));
         dice::with(numbers.clone(), || {
             let nodes = pick(&[1, 1, 1, 3, 3, 4, 5, 5, 5]).unwrap();
             let mut actions = draw_actions(nodes);
             let archive = (seed % 2 == 1).then(|| add_archive(&mut actions));
-            let has_true_clocks = !actions.contains(&Action::Clock);
+            if seed % 10 == 4 {
+                actions.insert(below(actions.len() + 1), Action::Clock);
+            }
             let setup = Setup {
                 nodes,
                 is_old: actions.contains(&Action::Upgrade),
                 has_slow_moves: chance(2),
                 is_impatient: false,
-                transactors: NAMES.into_iter().filter(|_| chance(2) && has_true_clocks).collect(),
+                transactors: NAMES.into_iter().filter(|_| chance(2)).collect(),
                 archive,
             };
             let planner = Planner {
@@ -166,7 +170,6 @@ impl Planner {
                 extras: below(6),
                 laziness: if chance(2) { 2 } else { 6 },
                 cleanups: BTreeMap::new(),
-                has_true_clocks,
             };
             (setup, planner)
         })
@@ -201,11 +204,6 @@ impl Planner {
         Some(steps)
     }
 
-    fn any_cleanup(&self) -> Cleanup {
-        let cleanup = Cleanup { compacts: !chance(3), by_age: chance(5), by_size: chance(8) };
-        if self.has_true_clocks { cleanup } else { Cleanup { compacts: false, by_age: false, ..cleanup } }
-    }
-
     /// Lets the clients work for a moment.
     fn pause(&self, world: &World) -> Vec<Step> {
         let mut steps = vec![Step::Produce, Step::Consume(self.laziness)];
@@ -233,8 +231,7 @@ impl Planner {
             Action::Write => Step::Write,
             Action::Declare => {
                 let topic = pick(&["a", "b"])?.to_string();
-                let declare =
-                    Step::Declare { topic, partitions: pick(&[1, 2])?, cleanup: self.any_cleanup() };
+                let declare = Step::Declare { topic, partitions: pick(&[1, 2])?, cleanup: any_cleanup() };
                 let machine = pick(&running)?;
                 return Some(vec![declare, Step::Stop(machine), Step::Start(machine)]);
             }
@@ -310,7 +307,7 @@ impl Planner {
     fn creation(&mut self, world: &World, logs: &[String]) -> Option<Request> {
         let topic = ["a", "b"].into_iter().find(|name| !logs.contains(&format!("{name}-0")))?.to_string();
         let partitions = pick(&[1, 1, 2, 2, 3, 6])?;
-        let cleanup = self.any_cleanup();
+        let cleanup = any_cleanup();
         self.cleanups.insert(topic.clone(), cleanup);
         // Many partitions on all nodes would only cost time.
         if below(partitions as usize + 3) < 3 {
@@ -330,13 +327,13 @@ impl Planner {
             Action::Trim => Request::Trim { log, percent: below(101) as i64 },
             Action::Cancel => Request::CancelMove { log },
             Action::Configure => {
-                let other = self.any_cleanup();
+                let other = any_cleanup();
                 let cleanup = self.cleanups.entry(topic.clone()).or_default();
                 match below(6) {
                     0 => *cleanup = other,
                     1 => cleanup.by_size ^= true,
-                    2 | 3 => cleanup.by_age ^= self.has_true_clocks,
-                    _ => cleanup.compacts ^= self.has_true_clocks,
+                    2 | 3 => cleanup.by_age ^= true,
+                    _ => cleanup.compacts ^= true,
                 }
                 Request::Configure { topic, cleanup: *cleanup }
             }

@@ -24,7 +24,36 @@ impl Passed {
     }
 }
 
+/// How wrong the clocks are from some time on, in milliseconds.
+#[derive(Debug, Clone, Copy)]
+pub struct Skew {
+    since_millis: u64,
+    /// A record keeps the time of its node, so the slowest clock counts.
+    behind: u64,
+    /// A node deletes only if the others agree with its clock. So one fast clock among several does not count.
+    ahead: u64,
+}
+
 impl Model {
+    /// `errors` says how far the clock of each node is ahead now.
+    pub fn set_clocks(&mut self, mut errors: Vec<i64>) {
+        errors.sort_unstable();
+        let slowest = errors.first().copied().unwrap_or(0);
+        let agreed = errors.get(errors.len().saturating_sub(2)).copied().unwrap_or(0);
+        self.skews.push(Skew {
+            since_millis: self.clock.get(),
+            behind: slowest.min(0).unsigned_abs(),
+            ahead: agreed.max(0).unsigned_abs(),
+        });
+    }
+
+    /// By how much wrong clocks can have aged a record.
+    fn false_age(&self, record: &Sent) -> u64 {
+        let earlier = self.skews.partition_point(|skew| skew.since_millis < record.sent_millis);
+        let since = &self.skews[earlier.saturating_sub(1)..];
+        since.iter().map(|skew| skew.behind + skew.ahead).max().unwrap_or(0)
+    }
+
     /// The partition begins at the offset `start` now.
     pub fn show_start(&mut self, partition: &str, start: i64) {
         for number in 0..self.count() {
@@ -51,7 +80,7 @@ impl Model {
         };
         let later_bytes: usize = self.sent.iter().filter(may_be_later).map(size).sum();
         Passed {
-            was_old: age_millis >= RETENTION_MILLIS,
+            was_old: age_millis + self.false_age(record) >= RETENTION_MILLIS,
             was_beyond_size: EMPTY_PARTITION + later_bytes >= RETENTION_BYTES,
         }
     }
