@@ -145,6 +145,11 @@ impl Completer {
         let mut queued_ends = lock(&self.queued_ends);
         let mut change = Change::default().as_leader(term);
         for (Decided { target, enlistment, marker }, end) in decided.iter().zip(ends) {
+            debug_assert_eq!(
+                marker.producer,
+                enlistment.producer_id(),
+                "the marker has ended another transaction"
+            );
             let is_commit = marker.decisions.is_commit();
             let key = target.enlisted_key(id);
             change = change.only_if(&key, Some(enlistment.encode())).set(key, None);
@@ -154,6 +159,7 @@ impl Completer {
             }
             if is_commit && let Some(end) = end {
                 let highest = self.highest_end(target, end, queued_ends.get(*target))?;
+                debug_assert!(highest.offset >= end.offset, "a recovery would not miss this marker");
                 queued_ends.insert((*target).clone(), highest);
                 change = change.set(target.markers_end_key(), Some(highest.encode()));
             }

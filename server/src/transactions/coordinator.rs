@@ -218,11 +218,13 @@ impl Coordinator {
         old: &Transaction,
         mut next: TransactionMetadata,
     ) -> Result<impl Future<Output = stonelog_cluster::Result<bool>> + use<>, Code> {
+        debug_assert!(old.is_open() || !next.decisions.is_commit(), "only an open transaction commits");
         let mut change = self.settle_offsets(old, next.decisions.is_commit())?.as_leader(term);
         let mut last_commit = self.last_commit.lock().unwrap_or_else(PoisonError::into_inner);
         if next.decisions.is_commit() {
             let stored = self.registry.last_commit().map_err(ask_again)?;
             *last_commit = stored.max(*last_commit) + 1;
+            debug_assert!(*last_commit > next.commit_number, "the commits of an id have rising numbers");
             next.commit_number = *last_commit;
             change = set_last_commit(change, *last_commit);
         }
@@ -254,7 +256,9 @@ impl Coordinator {
         let Some(metadata) = transaction.metadata.filter(|_| transaction.has_expired(now)) else {
             return false;
         };
-        let stored = self.store(transaction, metadata.bumped(false, random_id())).await;
+        let aborted = metadata.bumped(false, random_id());
+        debug_assert_ne!(aborted.producer, metadata.producer, "its producer could commit the rest of it");
+        let stored = self.store(transaction, aborted).await;
         // After a failure, the next tick finds the transaction again.
         let is_aborted = stored == Ok(true);
         if is_aborted {

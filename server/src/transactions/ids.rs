@@ -104,6 +104,13 @@ impl Counter {
         let freed: usize = evicted.iter().map(|candidate| cost(&candidate.id)).sum();
         let spare_bytes = bytes - freed - needed.amounts().sum::<usize>();
         expired.extend(evicted);
+        for Candidate { id, used_millis } in &expired {
+            debug_assert!(!enlisted.contains(id), "nothing would end the transaction of {id}");
+            debug_assert!(
+                self.unused(*used_millis, &mut BTreeMap::new()) > self.longest_timeout,
+                "{id} may still repeat a commit"
+            );
+        }
         let has_made_room = bytes - freed <= goal;
         (Census { spare_bytes, largest: needed.largest(), has_made_room, ahead }, expired)
     }

@@ -244,11 +244,9 @@ impl Recovery<'_> {
         for (id, _) in ids {
             let transaction = self.registry.transaction(id)?;
             if let Some(metadata) = transaction.metadata {
-                change = transaction.replace_metadata(
-                    change,
-                    metadata.with_new_id(random_id()),
-                    self.registry.now_millis(),
-                );
+                let fenced = metadata.with_new_id(random_id());
+                debug_assert!(fenced.check(metadata.producer).is_err() && !fenced.decisions.is_commit());
+                change = transaction.replace_metadata(change, fenced, self.registry.now_millis());
             }
         }
         Ok(change)

@@ -272,6 +272,12 @@ impl Transaction {
             self.metadata.is_none_or(|old| next.decisions.serial == old.open_serial()),
             "each change of the metadata decides one transaction"
         );
+        debug_assert!(
+            self.metadata.is_none_or(
+                |old| old.producer.id != next.producer.id || old.producer.epoch <= next.producer.epoch
+            ),
+            "a fenced producer would be current again"
+        );
         let started_millis = if next.is_empty { -1 } else { self.started_millis().unwrap_or(now) };
         let next = TransactionMetadata { started_millis, used_millis: now, ..next };
         let key = metadata_key(&self.id);
