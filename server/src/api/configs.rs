@@ -3,6 +3,7 @@
 //! Invariant: a wish that the server cannot fulfil is refused, never ignored. The configs of a broker
 //! come from its flags, so clients change only its throttles.
 
+mod groups;
 mod resources;
 mod throttles;
 
@@ -32,6 +33,7 @@ const SET_FOR_NODE: i8 = 2;
 const SET_FOR_ALL_NODES: i8 = 3;
 const OF_NODE: i8 = 4;
 const OF_DEFAULT: i8 = 5;
+const OF_GROUP: i8 = 8;
 
 type Config = DescribeConfigsResourceResult;
 
@@ -40,7 +42,7 @@ fn wrong(why: impl Into<String>) -> Refusal {
 }
 
 fn other_resource() -> Refusal {
-    wrong("only topics and brokers have configs")
+    wrong("only topics, groups and brokers have configs")
 }
 
 fn check_access(caller: &Caller<'_>, operation: Operation, kind: i8, name: &str) -> Answer<()> {
@@ -159,6 +161,13 @@ fn check_broker(broker: &Broker, name: &str) -> Answer<()> {
     }
 }
 
+fn check_group(name: &str) -> Answer<()> {
+    if name.is_empty() || name.len() > limits::NAME_BYTES {
+        return Err(wrong(format!("the name of a group has 1 to {} bytes", limits::NAME_BYTES)));
+    }
+    Ok(())
+}
+
 fn find(
     broker: &Broker,
     resource: &DescribeConfigsResource,
@@ -172,6 +181,11 @@ fn find(
             let stored = broker.topics.stored(name)?.filter(|it| !it.topic.is_going()).ok_or_else(unknown)?;
             let nodes = placements.copies(name, &stored, defaults.nodes);
             Ok(of_topic(&stored, Defaults { nodes, ..defaults }))
+        }
+        GROUP => {
+            check_group(name)?;
+            now.as_ref().map_err(Refusal::clone)?;
+            groups::describe(broker, name)
         }
         // Kafka lists only the defaults that clients have set.
         BROKER if name.is_empty() => Ok(throttles_of(broker, None)),
@@ -267,7 +281,7 @@ pub async fn alter_incrementally(
     IncrementalAlterConfigsResponse { responses, ..Default::default() }
 }
 
-/// Returns the edits for a topic or a broker.
+/// Returns the edits for a topic, a group or a broker.
 fn check<'a>(caller: &Caller<'_>, wish: &'a Wish) -> Answer<&'a [(String, Edit)]> {
     let edits = wish.edits.as_ref().map_err(Refusal::clone)?;
     if edits.iter().map(|(name, _)| name).collect::<BTreeSet<_>>().len() < edits.len() {
@@ -277,6 +291,7 @@ fn check<'a>(caller: &Caller<'_>, wish: &'a Wish) -> Answer<&'a [(String, Edit)]
     match wish.kind {
         TOPIC if wish.name.is_empty() => Err(wrong("name a topic")),
         TOPIC => Ok(edits),
+        GROUP => check_group(&wish.name).map(|()| &edits[..]),
         BROKER => check_broker(caller.broker, &wish.name).map(|()| &edits[..]),
         _ => Err(other_resource()),
     }
@@ -300,6 +315,9 @@ async fn change(
             Ok(edits) if wish.kind == BROKER => {
                 throttles::change(caller.broker, wish.name.parse().ok(), edits, is_incremental, is_trial)
                     .await
+            }
+            Ok(edits) if wish.kind == GROUP => {
+                groups::change(caller.broker, &wish.name, edits, is_incremental, is_trial).await
             }
             edits => edits.map(|edits| topics.push((wish.name.as_str(), edits))),
         });

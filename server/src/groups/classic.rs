@@ -287,6 +287,12 @@ impl ClassicGroup {
         let mut member = Member::new(profile, Vec::new(), now);
         let (mut stays, mut skips_assignment) = (false, false);
         if let Some((old, mut before)) = old.and_then(|old| self.members.remove_entry(&old)) {
+            debug_assert!(
+                old == id
+                    || before.profile.instance.is_some()
+                        && before.profile.instance == member.profile.instance,
+                "only its own instance id fences a member"
+            );
             stays = self.may_stay(&id, &member.profile, &old, &before.profile);
             before.dismiss(
                 if old == id { codes::REBALANCE_IN_PROGRESS } else { codes::FENCED_INSTANCE_ID },
@@ -473,6 +479,10 @@ impl ClassicGroup {
             (Ok(_), _) => return drop(answer.send(Err(codes::REBALANCE_IN_PROGRESS))),
         }
         if claim.member == self.leader && phase != (Phase::Completing { deadline: None }) {
+            debug_assert_eq!(
+                claim.generation, self.generation,
+                "the leader of an earlier generation assigns"
+            );
             let mut assignments: BTreeMap<_, _> = assignments.into_iter().collect();
             for (id, member) in &mut self.members {
                 member.assignment = assignments.remove(id).unwrap_or_default();

@@ -170,6 +170,8 @@ impl Coordinator {
                 Action::Mark => Some(change.unwrap_or_default().set(key, Some(encode_left(times.now)))),
                 Action::Unmark => Some(change.unwrap_or_default().set(key, None)),
                 Action::Expire => {
+                    debug_assert!(offsets.iter().all(|offset| offset.committed.millis <= times.expired_at));
+                    debug_assert!(group.subscribed().is_some_and(|topics| !topics.contains(&newest.topic)));
                     Some(remove_offsets(change.unwrap_or_default(), name, offsets).set(key, None))
                 }
             };

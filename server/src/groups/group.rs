@@ -235,7 +235,9 @@ impl Group {
         let mut ids = self.take_changed_members();
         ids.extend(self.consumer().into_iter().flat_map(|group| group.members.keys().cloned()));
         self.writes.unwritten_members = ids;
+        let members = self.member_count();
         self.protocol = protocol;
+        debug_assert!(self.member_count() >= members, "a change of the protocol keeps each member");
     }
 
     /// Answers all requests that wait. Those that wait for a write look for the coordinator again.

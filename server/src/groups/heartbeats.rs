@@ -10,7 +10,8 @@ use std::time::Duration;
 use stonelog_cluster::kafka::{LARGE_STATES_LEVEL, has_level};
 use tokio::time::{Instant, sleep};
 
-use super::group::{Group, must_join, not_found};
+use super::group::{Group, Protocol, must_join, not_found};
+use super::modern::configs::{GroupConfigs, configs_key};
 use super::modern::group::Context;
 use super::modern::heartbeat::{Heartbeat, Reply};
 use super::modern::member::JOINING;
@@ -18,7 +19,7 @@ use super::modern::metadata::{Matched, Matches, Metadata, PatternSubscription};
 use super::{Coordinator, refusal_of};
 use crate::protocol::codes::{self, Answer, Refusal};
 use crate::registry::permissions::Permissions;
-use crate::registry::with_timeout;
+use crate::registry::{unreadable, with_timeout};
 use crate::security::acl::Client;
 use crate::support::pattern::Pattern;
 use crate::support::system::spawn_blocking;
@@ -57,11 +58,20 @@ impl Coordinator {
         }
     }
 
-    pub async fn consumer_heartbeat(self: &Arc<Self>, heartbeat: &Heartbeat) -> Answer<Reply> {
+    /// As far as this node knows.
+    pub fn configs(&self, group: &str) -> Answer<GroupConfigs> {
+        let key = configs_key(group);
+        let value = self.registry.log.value(&key)?;
+        GroupConfigs::decode(value.as_deref()).map_err(|why| unreadable(&key, why))
+    }
+
+    /// Also returns the time until the member's next heartbeat.
+    pub async fn consumer_heartbeat(self: &Arc<Self>, heartbeat: &Heartbeat) -> Answer<(Reply, Duration)> {
         self.check_level().await?;
         self.enter().await.map_err(refusal_of)?;
         let matches = self.match_patterns(heartbeat).await?;
         let name = heartbeat.group.as_str();
+        let configs = self.configs(name).map_err(|_| refusal_of(codes::NOT_COORDINATOR))?;
         let (reply, written) = {
             let mut state = self.state();
             let more = heartbeat.more_bytes(state.groups.get(name).and_then(Group::consumer));
@@ -73,12 +83,20 @@ impl Coordinator {
             }
             let metadata = state.metadata.current();
             let context = Context { metadata: &metadata, matches: &matches, now: Instant::now() };
-            self.change_group(&mut state, name, |group| group.consumer_heartbeat(heartbeat, context))
-                .map_err(refusal_of)?
+            let answer = |group: &mut Group| {
+                let reply = group.consumer_heartbeat(heartbeat, context)?;
+                if let Protocol::Consumer(group) = &mut group.protocol
+                    && let Some(member) = group.members.get_mut(&heartbeat.member)
+                {
+                    member.session = configs.session;
+                }
+                Answer::Ok(reply)
+            };
+            self.change_group(&mut state, name, answer).map_err(refusal_of)?
         };
         // A refusal waits too. A member must not give up because of a change that a failover takes back.
         self.settle(written).await.map_err(refusal_of)?;
-        reply
+        Ok((reply?, configs.applied_to(self.timeouts).heartbeat_interval))
     }
 
     /// Reads the topics, and matches the patterns for which the group lacks them.

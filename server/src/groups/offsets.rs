@@ -221,6 +221,10 @@ impl Coordinator {
             let mut change = Change::default().set(group_key(name), None);
             for prefix in [offsets_prefix(name), left_prefix(name), members_prefix(name)] {
                 for (key, _) in self.registry.log.values(&prefix).map_err(unstored)? {
+                    debug_assert!(
+                        parse_offset_key(&key).is_none_or(|(owner, ..)| owner == name),
+                        "{key} belongs to another group"
+                    );
                     change = change.set(key, None);
                 }
             }

@@ -37,6 +37,7 @@ pub fn has_offsets(registry: &Registry, group: &str) -> bool {
 
 impl CoordinatorState {
     pub fn load(&mut self, term: Option<u64>, groups: BTreeMap<String, Group>) {
+        debug_assert!(term.is_none() || term > self.term, "a second load would miss the queued changes");
         let active = groups.iter().filter(|(_, group)| !group.is_idle());
         self.active = active.map(|(name, _)| name.clone()).collect();
         self.groups = groups;

@@ -11,6 +11,7 @@ use stonelog_cluster::{Change, Error};
 use tokio::time::Instant;
 
 use super::group::{Group, Protocol, Write};
+use super::modern::configs::{GroupConfigs, configs_key};
 use super::modern::writes::Written;
 use super::state::CoordinatorState;
 use super::{Coordinator, stored};
@@ -135,7 +136,12 @@ pub(super) fn load_all(values: &Values) -> Result<BTreeMap<String, Group>, Code>
         let loaded = stored::load_group(values, name, &bytes, now).map_err(|why| unreadable(&key, why));
         let mut group = loaded.map_err(|_| codes::COORDINATOR_NOT_AVAILABLE)?;
         if let Protocol::Consumer(group) = &mut group.protocol {
-            group.members.values_mut().for_each(|member| member.heard = now + LEASE);
+            // The group's next heartbeat reports a value that cannot be read.
+            let configs = GroupConfigs::decode(values.get(&configs_key(name)).as_deref()).unwrap_or_default();
+            for member in group.members.values_mut() {
+                member.heard = now + LEASE;
+                member.session = configs.session;
+            }
         }
         groups.insert(name.to_string(), group);
     }

@@ -28,6 +28,9 @@ const BROKER: &str = "broker/";
 /// Older releases never read these values, so they need no format level.
 const LISTENERS: &str = "listeners/";
 const CHECKS: &str = "checks/";
+const FEATURES: &str = "features/";
+/// The features of this release that change no format. 1 stands for the configs of groups.
+const FEATURE_LEVEL: u8 = 1;
 
 /// A client is better off with another node than with a long wait for this one.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -132,14 +135,26 @@ impl Registry {
         Ok(self.brokers()?.iter().filter_map(|it| it.id.try_into().ok()).filter(lacks).collect())
     }
 
-    /// Makes the registry list this node's first `address` for clients, its listeners, and its checks.
+    pub fn node_without_group_configs(&self) -> Answer<Option<i32>> {
+        for Address { id, .. } in self.brokers()? {
+            if self.log.value(&format!("{FEATURES}{id}"))?.is_none() {
+                return Ok(Some(id));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Makes the registry list this node's first `address` for clients, its listeners, checks and features.
     pub async fn announce(&self, node: &Node, address: &str) -> Answer<()> {
         let list = self.listeners.are_named.then(|| self.listeners.advertised().into_bytes());
         let (mut change, mut differs) = (Change::default(), false);
         let checks = self.checks.then(|| vec![1]);
-        for (prefix, new) in
-            [(BROKER, Some(address.as_bytes().to_vec())), (LISTENERS, list), (CHECKS, checks)]
-        {
+        for (prefix, new) in [
+            (BROKER, Some(address.as_bytes().to_vec())),
+            (LISTENERS, list),
+            (CHECKS, checks),
+            (FEATURES, Some(vec![FEATURE_LEVEL])),
+        ] {
             let name = format!("{prefix}{}", self.own);
             let old = self.log.value(&name)?;
             if old != new {
@@ -155,7 +170,7 @@ impl Registry {
     /// Removes the addresses of the nodes that have left the cluster.
     pub async fn forget_former(&self, node: &Node) -> Answer<()> {
         let mut listed = Vec::new();
-        for prefix in [BROKER, LISTENERS, CHECKS, SETTINGS_VALUES] {
+        for prefix in [BROKER, LISTENERS, CHECKS, FEATURES, SETTINGS_VALUES] {
             listed.extend(self.log.values(prefix)?);
         }
         // This makes the members at least as new as `listed`.

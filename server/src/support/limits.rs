@@ -54,6 +54,8 @@ pub const OFFSETS_BYTES: usize = small_in_tests(16 << 10, 128 << 20);
 /// The length of the id of a group, a member, an instance or a protocol.
 pub const NAME_BYTES: usize = 255;
 pub const GROUP_MEMBERS: usize = 1000;
+/// The configs of all groups, with their names.
+pub const GROUP_CONFIGS_BYTES: usize = 1 << 20;
 /// The subscriptions and assignments of one group. One change stores them all.
 pub const GROUP_BYTES: usize = 16 << 20;
 /// Those of all groups.

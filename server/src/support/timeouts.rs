@@ -18,3 +18,5 @@ pub struct GroupTimeouts {
 
 /// The longest session of any member, as in Kafka.
 pub const LONGEST_SESSION: Duration = Duration::from_secs(30 * 60);
+pub const SHORTEST_SESSION: Duration = Duration::from_secs(1);
+pub const SHORTEST_INTERVAL: Duration = Duration::from_millis(50);

@@ -16,30 +16,30 @@ use crate::protocol::codes;
 use crate::protocol::messages::*;
 use crate::support::system::Rule;
 
+async fn join(world: &World) -> codes::Code {
+    let request = with!(ConsumerGroupHeartbeatRequest {
+        group_id: "g".into(),
+        member_id: "m".into(),
+        rebalance_timeout_ms: 1000,
+        subscribed_topic_names: Some(Vec::new()),
+        topic_partitions: Some(Vec::new()),
+    });
+    let mut client = world.client();
+    client.metadata().await.unwrap();
+    let to = client.coordinator(0).await.unwrap();
+    client
+        .call::<ConsumerGroupHeartbeatResponse>(&to, "ConsumerGroupHeartbeat", &request)
+        .await
+        .unwrap()
+        .error_code
+}
+
 #[test]
 fn the_protocol_waits_for_the_last_upgrade() {
     async fn offers(world: &World, machine: usize) -> bool {
         let api_versions = [0, 18, 0, 0, 0, 0, 0, 0, 0xff, 0xff];
         let answer = world.client().exchange(&address(machine), &api_versions).await.unwrap();
         answer[10..].chunks(6).any(|api| api[..2] == [0, 68])
-    }
-
-    async fn join(world: &World) -> codes::Code {
-        let request = with!(ConsumerGroupHeartbeatRequest {
-            group_id: "g".into(),
-            member_id: "m".into(),
-            rebalance_timeout_ms: 1000,
-            subscribed_topic_names: Some(Vec::new()),
-            topic_partitions: Some(Vec::new()),
-        });
-        let mut client = world.client();
-        client.metadata().await.unwrap();
-        let to = client.coordinator(0).await.unwrap();
-        client
-            .call::<ConsumerGroupHeartbeatResponse>(&to, "ConsumerGroupHeartbeat", &request)
-            .await
-            .unwrap()
-            .error_code
     }
 
     async fn story(world: &mut World) -> Verdict {
@@ -145,4 +145,42 @@ fn a_deposed_coordinator_renews_no_session() {
     check("the coordinator pauses", |world| Box::pin(story(world)));
     let broken = run(&Variant::breaking(Rule::DeposedCoordinatorsRefuse), |world| Box::pin(story(world)));
     assert_eq!(broken.verdict.map_err(|violation| violation.invariant), Err(13), "{}", broken.history);
+}
+
+#[test]
+fn the_session_of_a_group_outlasts_its_coordinator() {
+    async fn has_member(world: &World) -> bool {
+        let mut client = Client::new(world.running().into_iter().map(address).collect());
+        client.metadata().await.unwrap();
+        let to = client.coordinator(0).await.unwrap();
+        let request = with!(ConsumerGroupDescribeRequest { group_ids: vec!["g".into()] });
+        let answer: ConsumerGroupDescribeResponse =
+            client.call(&to, "ConsumerGroupDescribe", &request).await.unwrap();
+        assert_eq!(answer.groups[0].error_code, codes::NONE);
+        !answer.groups[0].members.is_empty()
+    }
+
+    async fn story(world: &mut World) -> Verdict {
+        found(world, 3, None).await?;
+        let (mut client, _) = create(world, &[], false).await;
+        let value = Some((SESSION * 5).as_millis().to_string());
+        let configs = vec![AlterableConfig { name: "consumer.session.timeout.ms".into(), value }];
+        let resources = vec![AlterConfigsResource { resource_type: 32, resource_name: "g".into(), configs }];
+        let answer: AlterConfigsResponse =
+            client.ask("AlterConfigs", &with!(AlterConfigsRequest { resources })).await.unwrap();
+        assert_eq!(answer.responses[0].error_code, codes::NONE);
+        assert_eq!(join(world).await, codes::NONE);
+        sleep(SESSION * 3).await;
+        assert!(has_member(world).await);
+
+        let coordinator = client.coordinator(0).await.unwrap();
+        let old = (1..=3).find(|machine| address(*machine) == coordinator).unwrap();
+        steps::take(world, Step::Stop(old)).await?;
+        sleep(SESSION * 3).await;
+        assert!(has_member(world).await);
+        sleep(SESSION * 3).await;
+        assert!(!has_member(world).await);
+        Ok(())
+    }
+    check("stop nodes", |world| Box::pin(story(world)));
 }

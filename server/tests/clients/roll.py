@@ -316,6 +316,25 @@ class ConsumerProtocol(harness.Case):
         self.assertEqual(consumer.poll(harness.PATIENCE).value(), b"new")
 
 
+class GroupConfigs(harness.Case):
+    def test_they_wait_for_the_last_upgrade(self):
+        def change():
+            configs = [{"Name": "consumer.session.timeout.ms", "Value": "60000"}]
+            resources = [{"ResourceType": 32, "ResourceName": "g", "Configs": configs}]
+            return connection.ask("IncrementalAlterConfigs", 1, Resources=resources)["Responses"][0]
+
+        harness.STONELOGD = OLD
+        self.cluster.start(3)
+        harness.STONELOGD, (first, second, third) = NEW, self.cluster.nodes
+        for node in first, second:
+            node.stop(signal.SIGTERM), node.start(), node.wait()
+        connection = Connection(first.address)
+        self.addCleanup(connection.close)
+        until("the old node is named", lambda: "node 3 runs an older version" in change()["ErrorMessage"])
+        third.stop(signal.SIGTERM), third.start(), third.wait()
+        until("the config is stored", lambda: change()["ErrorCode"] == 0)
+
+
 class FullRegistry(Limits):
     def coordinator(self):
         node, _ = until("a node coordinates", lambda: coordinator(self.node.address))
@@ -356,4 +375,5 @@ if __name__ == "__main__":
     more = ["Features"] if "--admins" in run(OLD, "--help").stdout else ["Compaction", "Placement"]
     more = [] if "level 8" in run(OLD, "--version").stdout else more
     more = ["FullRegistry"] if "level 9" in run(OLD, "--version").stdout else ["Transactions", *more]
-    unittest.main(defaultTest=["Roll.test_roll", "Archive", "ConsumerProtocol", *more])
+    more = [] if "level 10" in run(OLD, "--version").stdout else ["ConsumerProtocol", *more]
+    unittest.main(defaultTest=["Roll.test_roll", "Archive", "GroupConfigs", *more])

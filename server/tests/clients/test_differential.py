@@ -37,6 +37,10 @@ KAFKA = {
     "request.timeout.ms": 600_000,
     "group.consumer.session.timeout.ms": 1_800_000,
     "group.consumer.max.session.timeout.ms": 1_800_000,
+    # The bounds of stonelogd for the configs of a group.
+    "group.consumer.min.session.timeout.ms": 1000,
+    "group.consumer.min.heartbeat.interval.ms": 50,
+    "group.consumer.max.heartbeat.interval.ms": 1_800_000,
     # Otherwise, Kafka runs its assignor in the background, and only once a second.
     "group.consumer.assignor.offload.enable": "false",
     "group.consumer.assignment.interval.ms": 0,

@@ -2,7 +2,7 @@
 //!
 //! Invariant: it lists only what `DescribeConfigs` can describe.
 
-use super::{BROKER, GROUP, TOPIC};
+use super::{BROKER, GROUP, TOPIC, groups};
 use crate::api::Caller;
 use crate::api::cluster::Nodes;
 use crate::protocol::codes::{self, Answer, Refusal, code_of};
@@ -49,6 +49,10 @@ async fn resources(caller: &Caller<'_>, types: &[i8]) -> Answer<Vec<ConfigResour
         all.extend(
             topics.into_iter().map(|(name, _)| ConfigResource { resource_name: name, resource_type: TOPIC }),
         );
+    }
+    if types.contains(&GROUP) {
+        let names = groups::names(caller.broker)?.into_iter();
+        all.extend(names.map(|resource_name| ConfigResource { resource_name, resource_type: GROUP }));
     }
     Ok(all)
 }

@@ -43,10 +43,9 @@ async fn answer_heartbeat(
     }
     check(&request, caller.header.version).map_err(|why| Refusal::new(codes::INVALID_REQUEST, why))?;
     let heartbeat = heartbeat_of(caller, request)?;
-    let reply = caller.broker.groups.consumer_heartbeat(&heartbeat).await?;
+    let (reply, interval) = caller.broker.groups.consumer_heartbeat(&heartbeat).await?;
 
     // Never shorten it for a member that waits: librdkafka also takes it as its timeout.
-    let interval = caller.broker.settings.groups.heartbeat_interval;
     let interval = if heartbeat.is_leaving() { Duration::ZERO } else { interval };
     let assignment = reply.assignment.map(|partitions| {
         let topics = by_topic(&partitions).into_iter();

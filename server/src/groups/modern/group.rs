@@ -186,6 +186,10 @@ impl ConsumerGroup {
         if let Some(holder) = holder
             && let Some(mut member) = self.members.remove(&holder)
         {
+            debug_assert!(
+                self.members.values().all(|other| other.instance() != instance),
+                "two members have had one instance id"
+            );
             member.restart();
             self.note_change(&holder);
             // The joining process has nothing, so whatever else has had its id is gone.
@@ -276,6 +280,11 @@ impl ConsumerGroup {
         sorted.sort_by_key(|(_, member)| (member.instance().is_none(), member.instance()));
         let members: Vec<&Member> = sorted.iter().map(|(_, member)| *member).collect();
         let targets = self.assignor().assign(&members, topics);
+        debug_assert_eq!(
+            targets.iter().flatten().count(),
+            BTreeSet::from_iter(targets.iter().flatten()).len(),
+            "a partition is the target of two members"
+        );
         let moved = sorted.into_iter().zip(targets).filter(|((_, member), target)| member.target != *target);
         moved.map(|((id, _), target)| (id.clone(), target)).collect()
     }
@@ -295,6 +304,12 @@ impl ConsumerGroup {
         free
     }
 
+    fn is_any_held_by_another(&self, id: &str, partitions: &Partitions) -> bool {
+        let others = self.members.iter().filter(|(other, _)| *other != id);
+        let mut held = others.flat_map(|(_, other)| other.assigned.keys().chain(other.revoking.keys()));
+        held.any(|partition| partitions.contains(partition))
+    }
+
     /// Moves a member towards its target. `owned` is what it says that it has.
     pub(super) fn reconcile(&mut self, id: &str, owned: Option<&Partitions>, context: Context<'_>) {
         let epoch = self.assignment_epoch;
@@ -302,6 +317,10 @@ impl ConsumerGroup {
             return;
         }
         let free = self.free_for(id);
+        debug_assert!(
+            broken(Rule::OwnersReleaseFirst) || !self.is_any_held_by_another(id, &free),
+            "a member gets a partition that another one may have"
+        );
         let Some(member) = self.members.get_mut(id) else { return };
         let has_moved = member.reconcile(epoch, owned, &free, context.now);
         let has_more_to_revoke = member.revoke_unread(context.metadata);

@@ -81,6 +81,8 @@ pub struct Member {
     /// The topics of its pattern. They are not stored, so a new coordinator looks for them again.
     pub matched: Option<Matched>,
     pub heard: Instant,
+    /// The group's config at that time. A shorter one counts only once the member has heard the new interval.
+    pub session: Option<Duration>,
     /// It is removed then, unless it has done what it was told.
     pub deadline: Option<Instant>,
 }
@@ -108,6 +110,7 @@ impl Member {
             target: Partitions::new(),
             matched: None,
             heard: now,
+            session: None,
             deadline: None,
         }
     }
@@ -148,8 +151,9 @@ impl Member {
         now + millis(self.metadata.profile.rebalance_millis)
     }
 
-    /// `session` is the timeout for members of the new protocol.
+    /// `session` is the default timeout for members of the new protocol.
     pub fn expiry(&self, id: &str, session: Duration, now: Instant) -> Option<Expired> {
+        let session = self.session.unwrap_or(session);
         let session =
             if self.metadata.is_classic() { millis(self.metadata.profile.session_millis) } else { session };
         let is_silent = now >= self.heard + session;
@@ -224,6 +228,7 @@ impl Member {
 
     /// Keeps its partitions for the next process with its instance id.
     pub fn go_away(&mut self) {
+        debug_assert!(self.instance().is_some(), "no process could take over its partitions");
         self.epoch = AWAY;
         self.revoking.clear();
         self.deadline = None;

@@ -8,6 +8,7 @@
 //! | `heartbeat` | the one request of the new protocol |
 //! | `classic_members` | the requests of members that still speak the classic protocol |
 //! | `conversion` | turns a running group from one protocol into the other |
+//! | `configs` | the times that clients set for one group |
 //! | `assignors` | decide the targets |
 //! | `metadata` | the topics, and the sets of partitions |
 //! | `stored`, `writes` | the bytes in the registry, and the requests that wait for them |
@@ -16,6 +17,7 @@
 
 pub mod assignors;
 mod classic_members;
+pub mod configs;
 pub mod conversion;
 pub mod group;
 pub mod heartbeat;

@@ -70,7 +70,7 @@ fn rules_for(group: Option<&str>) -> AclFilter {
 }
 
 impl Client {
-    async fn ask<A: Decode>(&mut self, api: &str, request: &dyn Encode) -> Answered<A> {
+    pub async fn ask<A: Decode>(&mut self, api: &str, request: &dyn Encode) -> Answered<A> {
         self.call(&self.known.clone(), api, request).await
     }
 

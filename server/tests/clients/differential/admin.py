@@ -357,7 +357,7 @@ def configs(s):
         describe(s, other, ["retention.ms"], kind, f"resource {other!r}")
     describe(s, "", ["num.partitions"], BROKER, "the defaults of all nodes")
     describe(s, name, ["retention.ms"], 99, "an unknown type")
-    describe(s, name, ["consumer.session.timeout.ms"], GROUP, "a group")
+    describe(s, name, ["consumer.heartbeat.interval.ms", "share.isolation.level"], GROUP, "a group")
     # MirrorMaker copies all configs of a topic.
     (described,) = s.peek(
         "DescribeConfigs",

@@ -9,7 +9,7 @@ import time
 
 from harness import until
 
-from .admin import BROKER, GROUP, WAIT, describe
+from .admin import APPEND, BROKER, DELETE, GROUP, WAIT, describe, resource
 from .groups import TIMEOUTS, commit, delete_offsets, list_groups, subscription
 from .logs import by_topic
 from .session import UNKNOWN_ID, codes
@@ -352,6 +352,31 @@ def static_members_change_their_protocol(s):
     s.ask("ListGroups", 5)
 
 
+def group_configs(s):
+    session, interval = keys = ["consumer.session.timeout.ms", "consumer.heartbeat.interval.ms"]
+    group = s.name("g")
+    member = Member(s, group, "ann", [s.create("a", 1)])
+    odd = [[(session, "999")], [(session, "1800001")], [(interval, "49")], [(session, "x")], [(session, None)]]
+    odd += [[(session, "5000")], [(session, "9000"), (interval, "9000")], [("no.such.config", "1")]]
+    for api in "AlterConfigs", "IncrementalAlterConfigs":
+        for configs in [(interval, " 7000")], [(session, "1700000")], *odd:
+            s.ask(api, note=str(configs), Resources=[resource(group, configs, GROUP)])
+        s.ask(api, note="a trial", Resources=[resource(group, [(interval, "8000")], GROUP)], ValidateOnly=True)
+        s.ask(api, note="no name", Resources=[resource("", [(interval, "8000")], GROUP)])
+        s.settle()
+        describe(s, group, keys, GROUP)
+        describe(s, group, [interval], GROUP, IncludeSynonyms=True, IncludeDocumentation=True)
+        member.stay()
+    describe(s, "", keys, GROUP, "no name")
+    member.ask("leaves", MemberEpoch=LEAVE)
+    s.ask("DeleteGroups", GroupsNames=[group])
+    s.ask("ListConfigResources", 1, ResourceTypes=[GROUP])
+    for config in (session, "1", APPEND), ("no.such.config", None, DELETE), *((key, None, DELETE) for key in keys):
+        s.ask("IncrementalAlterConfigs", note=str(config), Resources=[resource(group, [config], GROUP)])
+        s.settle()
+        describe(s, group, [interval], GROUP)
+
+
 def config_resources(s):
     s.create("a", 1)
     s.ask("ListConfigResources", 0)
@@ -361,4 +386,4 @@ def config_resources(s):
 
 
 SEQUENCES = [consumers, topics_change, patterns, odd_consumers, offsets_in_transactions, both_protocols]
-SEQUENCES += [static_members_change_their_protocol, config_resources]
+SEQUENCES += [static_members_change_their_protocol, config_resources, group_configs]

@@ -4,7 +4,7 @@ A rule says whether it covers one `compare.Difference`. Keep it narrow: name the
 where you can. The test fails if a rule covers nothing.
 """
 
-from .admin import BROKER, GROUP, OUR_DEFAULTS
+from .admin import BROKER, OUR_DEFAULTS
 from .compare import MISSING
 from .logs import SPOIL_THE_REQUEST
 from .session import codes
@@ -80,8 +80,7 @@ def refused_configs(d):
 
 
 def missing_configs(d):
-    is_group = d.near("ResourceType") == GROUP and answers(d, {0}, {42})
-    return is_group or (config(d) == "num.io.threads" and d.ours == MISSING)
+    return config(d) in ("num.io.threads", "share.isolation.level") and d.ours == MISSING
 
 
 def broker_configs(d):
@@ -277,7 +276,8 @@ INTENDED = {
         missing_versions,
         describe_configs_0,
     ],
-    "Some topic configs are [refused](#topics), and groups and loggers have none. A broker has only some configs. "
+    "Some topic configs are [refused](#topics), and loggers have none. A group has only "
+    "[two](#the-consumer-protocol), with wider bounds. A broker has only some configs. "
     "All are read-only but its throttles, which limit nothing. "
     "A default can have other synonyms and another source. CreateTopics reports `TRUE` as `true`.": [
         refused_configs,
@@ -297,6 +297,9 @@ INTENDED = {
     "`NOT_ENOUGH_REPLICAS` once, so that the producer sends both again, in order. This applies to an unknown "
     "producer whose batch does not begin at sequence 0, which Kafka accepts. It also applies to a batch out of "
     "order, once its partition has had another leader.": [unknown_producers],
+    "Every node answers OffsetFetch. After `NOT_COORDINATOR`, librdkafka would [leave its new partitions "
+    "unread](https://github.com/confluentinc/librdkafka/issues/5586). Only the coordinator checks the member's "
+    "epoch. A node without a majority closes the connection.": [],
     "A repeated batch gets an append time only if the topic keeps one.": [time_of_a_repeat],
     "A classic EndTxn may repeat a commit of version 2, as Flink does. A commit after a timeout gets "
     "`PRODUCER_FENCED`. So does an InitProducerId whose successor has begun a transaction. "
