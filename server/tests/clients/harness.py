@@ -7,6 +7,7 @@ import signal
 import socket
 import subprocess
 import tempfile
+import threading
 import time
 import unittest
 import urllib.request
@@ -21,6 +22,9 @@ STONELOGD = os.environ["STONELOGD"]
 # The time limit of everything that must succeed. It only prevents a hang.
 PATIENCE = int(os.environ.get("PATIENCE", 120))
 QUIET = {"log_level": 2, "error_cb": lambda _: None}
+# What `Node.fail` does. A node that is cut off still answers its clients, but none of its peers.
+NODE_FAULT = os.environ.get("NODE_FAULT", "kill")
+assert NODE_FAULT in ("kill", "freeze", "cut"), NODE_FAULT
 _reserved = []
 # Otherwise each new group would wait three seconds for more members.
 os.environ.setdefault("STONELOGD_GROUP_INITIAL_REBALANCE_DELAY_MS", "0")
@@ -71,16 +75,66 @@ def spoil(node, log, value):
     raise AssertionError(f"{value} is not in {log}")
 
 
+def thread(work, *arguments):
+    started = threading.Thread(target=work, args=arguments, daemon=True)
+    started.start()
+    return started
+
+
+class Relay:
+    """Stands between the peers and one node. Clients still reach a node that is cut off."""
+
+    def __init__(self, node, cut):
+        self.node, self.cut, self.address = node, cut, address()
+        self.target = node.peer
+        thread(self.accept, socket.create_server(("127.0.0.1", int(self.address.split(":")[1]))))
+
+    def accept(self, listener):
+        while True:
+            thread(self.connect, listener.accept()[0])
+
+    def connect(self, near):
+        try:
+            with near, socket.create_connection(("127.0.0.1", int(self.target.split(":")[1]))) as far:
+                hello = near.recv(49, socket.MSG_WAITALL)
+                ends = {self.node.id, int.from_bytes(hello[41:], "little")}
+                for end in (near, far):
+                    end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                back = thread(self.copy, far, near, ends, b"")
+                self.copy(near, far, ends, hello)
+                back.join()
+        except OSError:
+            pass
+
+    def copy(self, source, sink, ends, first):
+        try:
+            while data := first or source.recv(1 << 16):
+                while ends & self.cut:
+                    time.sleep(0.05)
+                sink.sendall(data)
+                first = b""
+        except OSError:
+            pass
+        try:
+            sink.shutdown(socket.SHUT_RDWR)
+        except OSError:
+            pass
+
+
 class Node:
-    def __init__(self, home, number, flags):
+    def __init__(self, home, number, flags, cut=None):
         self.id, self.address, self.peer, self.flags = number, address(), address(), list(flags)
         self.data, self.output, self.process = f"{home}/n{number}", f"{home}/n{number}.log", None
         # If a test sets this list of flags, it takes the place of --listen.
         self.listeners = None
+        self.relay = Relay(self, cut) if NODE_FAULT == "cut" else None
+        if self.relay:
+            self.peer = self.relay.address
 
     def start(self, *command):
         own = ["--id", str(self.id), "--data", self.data]
-        own += [*(self.listeners or ["--listen", self.address]), "--peer-listen", self.peer]
+        own += [*(self.listeners or ["--listen", self.address]), "--peer-listen"]
+        own += [self.relay.target, "--peer-advertise", self.peer] if self.relay else [self.peer]
         with open(self.output, "a") as output:
             self.process = subprocess.Popen(
                 [STONELOGD, *command, *own, *self.flags], stdout=output, stderr=output
@@ -109,6 +163,23 @@ class Node:
         """Until the journal has summed its logs up, damage to it leaves their ends in doubt."""
         until("the journal has a summary", lambda: journals.is_summed_up(self.data))
 
+    def fail(self):
+        """For tests whose clients must go on without this node. `.ci/deep silence` lists them."""
+        if NODE_FAULT == "kill":
+            self.stop()
+        elif NODE_FAULT == "freeze":
+            self.process.send_signal(signal.SIGSTOP)
+        else:
+            self.relay.cut.add(self.id)
+
+    def recover(self):
+        if NODE_FAULT == "kill":
+            self.start()
+        elif NODE_FAULT == "freeze":
+            self.process.send_signal(signal.SIGCONT)
+        else:
+            self.relay.cut.remove(self.id)
+
     def stop(self, how=signal.SIGKILL):
         self.process.send_signal(how)
         return self.process.wait(PATIENCE)
@@ -117,9 +188,10 @@ class Node:
 class Cluster:
     def __init__(self):
         self.home, self.nodes, self.options = tempfile.mkdtemp(prefix="stonelogd-"), [], {}
+        self.cut = set()
 
     def add(self, *flags):
-        self.nodes.append(Node(self.home, len(self.nodes) + 1, flags))
+        self.nodes.append(Node(self.home, len(self.nodes) + 1, flags, self.cut))
         return self.nodes[-1]
 
     def start(self, count, *flags):
@@ -134,6 +206,7 @@ class Cluster:
         started = [node for node in self.nodes if node.process]
         for node in started:
             node.stop()
+        self.cut.clear()
         panics = [line for node in started for line in node.messages().splitlines() if "panicked" in line]
         shutil.rmtree(self.home, ignore_errors=True)
         assert not panics, panics

@@ -75,7 +75,7 @@ class Processing(Case):
     def kill_leader(self, topic):
         if self.cluster.nodes:
             leader = until("a node leads", lambda: max(self.partitions(topic)[0].leader, 0))
-            self.cluster.nodes[leader - 1].stop()
+            self.cluster.nodes[leader - 1].fail()
 
     def compact_soon(self, topic):
         lag = ConfigEntry("max.compaction.lag.ms", "100", incremental_operation=AlterConfigOpType.SET)

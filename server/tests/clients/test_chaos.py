@@ -11,7 +11,6 @@ import os
 import random
 import shutil
 import signal
-import socket
 import subprocess
 import threading
 import time
@@ -19,54 +18,9 @@ import time
 from confluent_kafka import KafkaError, KafkaException, Producer, TopicPartition
 
 import programs
-from harness import PATIENCE, Case, address, until
+from harness import PATIENCE, Case, Relay, thread, until
 
 TOPIC, PARTITIONS = "chaos", 4
-
-
-def thread(work, *arguments):
-    started = threading.Thread(target=work, args=arguments, daemon=True)
-    started.start()
-    return started
-
-
-class Relay:
-    """Stands between the peers and one node. Clients still reach a node that is cut off."""
-
-    def __init__(self, node, cut):
-        self.node, self.cut, self.address = node, cut, address()
-        thread(self.accept, socket.create_server(("127.0.0.1", int(self.address.split(":")[1]))))
-
-    def accept(self, listener):
-        while True:
-            thread(self.connect, listener.accept()[0])
-
-    def connect(self, near):
-        try:
-            with near, socket.create_connection(("127.0.0.1", int(self.node.peer.split(":")[1]))) as far:
-                hello = near.recv(49, socket.MSG_WAITALL)
-                ends = {self.node.id, int.from_bytes(hello[41:], "little")}
-                for end in (near, far):
-                    end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                back = thread(self.copy, far, near, ends, b"")
-                self.copy(near, far, ends, hello)
-                back.join()
-        except OSError:
-            pass
-
-    def copy(self, source, sink, ends, first):
-        try:
-            while data := first or source.recv(1 << 16):
-                while ends & self.cut:
-                    time.sleep(0.05)
-                sink.sendall(data)
-                first = b""
-        except OSError:
-            pass
-        try:
-            sink.shutdown(socket.SHUT_RDWR)
-        except OSError:
-            pass
 
 
 class History:

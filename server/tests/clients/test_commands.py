@@ -292,10 +292,11 @@ class Records(Commanding):
         self.assertIn(self.refused("consume t", "stonelogd status"), ["", "first\n"])
 
     def test_each_line_is_stored_once_and_read_once_while_nodes_are_killed(self):
-        def kill(node, write, _):
-            node.stop()
+        def kill(node, write, has_all):
+            node.fail()
             write()
-            node.start(), node.wait()
+            until("both go on without that node", has_all)
+            node.recover(), node.wait()
 
         self.write_and_read_through(kill)
 

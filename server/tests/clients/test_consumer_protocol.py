@@ -280,12 +280,12 @@ class Chaos(Grouped):
             self.produce()
             leaders = [node for node in self.cluster.nodes if "leads stonelogd:" in node.get("/status")]
             node = dice.choice(leaders if leaders and kills % 2 == 0 else self.cluster.nodes)
-            node.stop()
+            node.fail()
             kills += 1
             add()
             self.produce()
             time.sleep(dice.uniform(0, 3))
-            node.start(), node.wait()
+            node.recover(), node.wait()
             self.members.stop(dice.choice(list(self.members.processes)))
         self.await_rest()
         self.await_reads()

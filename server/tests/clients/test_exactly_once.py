@@ -29,9 +29,9 @@ class Killing:
         leads = "leads stonelogd:" if number % 2 == 0 else f"leads {self.topic}-0:"
         for node in [node for node in self.cluster.nodes if leads in node.get("/status")][:1]:
             self.feed()
-            node.stop()
+            node.fail()
             self.progress()
-            node.start()
+            node.recover()
             node.wait()
 
     def kill_all_in_turn(self):

@@ -320,7 +320,7 @@ class Epochs(Fetching):
         consumer.assign([TopicPartition("t", 0, 0)])
         self.assertEqual(self.next_values(consumer, 2), [b"a", b"b"])
         old, _ = until("there is a leader", self.connect(nodes[0]).leader)
-        nodes[old - 1].stop()
+        nodes[old - 1].fail()
         others = [self.connect(node) for node in nodes if node.id != old]
         self.assertEqual(self.cluster.produce("t", [b"c"]), [None])
         self.assertEqual(self.next_values(consumer, 1), [b"c"])

@@ -15,6 +15,7 @@ import jvm
 from containers import REPOSITORY
 from guarded import Guarded, command
 from harness import PATIENCE, STONELOGD, run, until
+from processing import only_full
 
 # It prints each job whose push has returned.
 PUSHER = """
@@ -166,6 +167,19 @@ class Forward(Guarded):
         forwarder.terminate()
         self.assertEqual(forwarder.wait(PATIENCE), 0)
         self.drain()
+        self.assertEqual(self.cluster.values("t"), jobs)
+
+    @only_full
+    def test_it_goes_on_without_each_node(self):
+        self.cluster.start(3)
+        self.cluster.create("t")
+        queue, jobs = self.open(), [b"first", b"second", b"third"]
+        self.forwarder()
+        for node, job in zip(self.cluster.nodes, jobs, strict=True):
+            node.fail()
+            queue.push(job)
+            until("the queue is empty", lambda: not list(queue.jobs()))
+            node.recover(), node.wait()
         self.assertEqual(self.cluster.values("t"), jobs)
 
     def test_chaos_loses_no_job_and_keeps_the_order(self):

@@ -110,8 +110,8 @@ class JavaFeatures(Case):
             epochs.append(commit[1])
             if start == 0:
                 old = self.cluster.nodes[until("a node leads", lambda: max(leader(), 0)) - 1]
-                old.stop()
+                old.fail()
             elif start == 3:
                 # The next consumer checks the epoch of the commit against the log.
-                lines(self.step("close", 0)), old.start(), old.wait()
+                lines(self.step("close", 0)), old.recover(), old.wait()
         self.assertTrue(0 <= epochs[0] < epochs[1] <= epochs[2], epochs)

@@ -90,7 +90,7 @@ class Produce(Case):
         leader = mutes[admin.list_topics("orders").topics["orders"].partitions[0].leader - 1]
         leader.is_on = True
         time.sleep(0.5)
-        leader.node.stop()
+        leader.node.fail()
         offsets = {it["value"]: it.get("offset") for it in [*first, *events]}
         self.assertEqual(offsets, {str(number): number for number in range(400)})
 

@@ -38,9 +38,9 @@ class Scale(Placing, test_chaos.Chaos):
         while True:
             time.sleep(self.dice.uniform(1, 4))
             victim = self.dice.choice(self.nodes)
-            victim.stop()
+            victim.fail()
             time.sleep(self.dice.uniform(0.2, 3))
-            victim.start()
+            victim.recover()
             self.kills += 1
             # A node that has been removed never gets healthy.
             until(f"node {victim.id} is back", lambda: victim.get("/health") or not self.is_member(victim))

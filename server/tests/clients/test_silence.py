@@ -9,10 +9,9 @@ import time
 from confluent_kafka import TopicPartition
 
 import programs
-from harness import PATIENCE, Case, address, until
+from harness import PATIENCE, Case, Relay, address, thread, until
 from members import LIBRARIES, Members
 from processing import only_full
-from test_chaos import Relay, thread
 
 PROTOCOLS = "classic", "consumer"
 
@@ -129,3 +128,17 @@ class Silence(Case):
         members.kill("silent")
         until("it expires", lambda: 'a member has expired group="g"' in node.messages())
         self.assertIn("no heartbeat within its session", node.messages())
+
+    def test_kafka_configs_sets_the_session_of_one_group(self):
+        self.cluster.start(1, "--group-consumer-session-timeout-ms", "1800000")
+        self.cluster.create("t", 2)
+        tool = ["org.apache.kafka.tools.ConfigCommand", "--entity-type", "groups"]
+        tool += ["--bootstrap-server", self.cluster.servers]
+        configs = "consumer.session.timeout.ms=7000,consumer.heartbeat.interval.ms=3000"
+        programs.lines(programs.main(*tool, "--entity-name", "g", "--alter", "--add-config", configs))
+        self.assertIn("consumer.session.timeout.ms=7000", "".join(programs.lines(programs.main(*tool, "--describe"))))
+        members = Members(self)
+        members.start("silent", "librdkafka")
+        members.await_rest(2)
+        members.kill("silent")
+        until("it expires", lambda: "no heartbeat within its session" in self.cluster.nodes[0].messages())

@@ -157,7 +157,7 @@ class Tools(Case):
         dead = self.cluster.nodes[
             until("a node leads", lambda: max(admin.list_topics().controller_id, 0)) - 1
         ]
-        dead.stop()
+        dead.fail()
         # Metadata still lists the node. The tools must get by until it does not.
         self.assertEqual(self.kafka("get-offsets --topic old").split(), ["old:0:1", "old:1:1", "old:2:1"])
         self.assertEqual(self.table("consumer-groups --group old --describe", "LAG"), [("1",)] * 3)
