@@ -6,7 +6,7 @@
 //! The example can run while the other process writes, crashes, and starts again. When you start
 //! the example again, it continues after the last printed record. Retention keeps the records until
 //! then. To end that, run `log-repair forget LOG_DIRECTORY NAME`.
-//! It stops at a lost record. The consumer in docs/library/GUIDE.md shows how to go on instead.
+//! It stops at a lost record. The rustdoc of `Consumer` shows how to go on instead.
 
 use std::error::Error;
 use std::io::Write;

@@ -47,6 +47,23 @@ impl Change {
     }
 
     /// Removes the records below `offset`. See [`Log::truncate_front`](crate::Log::truncate_front).
+    ///
+    /// If a named value replaces the records, store it in the same change, because a crash or a
+    /// backup can fall between two calls.
+    ///
+    /// ```
+    /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let directory = tempfile::tempdir()?;
+    /// use stonelog::{Change, Log};
+    ///
+    /// let log = Log::open(directory.path())?;
+    /// log.append_batch(["+5", "+7", "-2"])?;
+    /// log.change(Change::truncate_front(2).put("balance", "12"))?; // one atomic step
+    /// assert_eq!(log.meta("balance")?, Some(b"12".to_vec()));
+    /// assert_eq!(log.offsets(), 2..3);
+    /// # Ok(log.close()?)
+    /// # }
+    /// ```
     pub fn truncate_front(offset: u64) -> Change {
         Change { truncation: Some(Truncation::Front(offset)), ..Change::default() }
     }

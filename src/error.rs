@@ -26,6 +26,9 @@ pub enum Error {
     ///
     /// If the kind of `source` is `ResourceBusy`, another program has the file open and does not
     /// share it. The call changed nothing, and you can repeat it.
+    ///
+    /// Before it returns that error, the log retries a rename for about a second. If the file of a
+    /// removed segment is busy, the log deletes it later.
     Io {
         /// The failed operation, such as "reading".
         action: &'static str,
@@ -154,6 +157,15 @@ pub enum Error {
 
     /// A failure left the log's files in an unknown state. You can still read the durable records.
     /// Before you append again, reopen the log to run recovery.
+    ///
+    /// These failures poison a log:
+    ///
+    /// - An fsync of a store, a manifest or the directory fails, or succeeds although it lost data.
+    /// - Writing or renaming the MANIFEST fails, unless another program has the file open.
+    /// - Writing records fails, and the log cannot undo the write. It can undo it only under
+    ///   `Durability::Always`, and only if all earlier writes are fsynced.
+    /// - Somebody has deleted a file that the log writes to. The log checks that after each commit.
+    /// - A commit panics.
     Poisoned {
         /// The first failure.
         cause: Arc<Error>,
@@ -164,6 +176,10 @@ pub enum Error {
 
     /// A forked child process tried to use a log that its parent opened. Only the parent can use
     /// that log.
+    ///
+    /// The child can drop the log safely, and can open logs itself. It does not keep the parent's
+    /// logs locked, but their deleted segments may use disk space until it exits. The log detects
+    /// only the C library's `fork`, not the raw system call.
     Forked {
         /// The log directory.
         directory: PathBuf,
@@ -220,12 +236,16 @@ pub enum Error {
     },
 
     /// The backup in this directory was interrupted and is not complete.
+    ///
+    /// [`Backups::restore`](crate::Backups::restore) still works, unless that was the first backup.
     BackupUnfinished {
         /// The directory of the backup.
         directory: PathBuf,
     },
 
     /// Another process kept changing the directory during the read.
+    ///
+    /// Try again. If the writer was killed while it deleted records, start it first.
     Busy {
         /// The log directory.
         path: PathBuf,

@@ -29,6 +29,7 @@
 //! - [`Retention`] decides which old records are deleted. [`Log::scrub`] finds damaged records
 //!   before you need them.
 //! - [`Consumer`] saves the position of a program that processes the records.
+//! - [`Log::save_snapshot`] and [`Log::put_meta`] store your state beside the records.
 //! - [`Journal`] lets many logs share their syncs.
 //! - [`Backups`] saves, ships, verifies and restores copies of a log.
 //! - [`Error`] says what happened and what to do next.
@@ -37,10 +38,12 @@
 //!
 //! # Features
 //!
-//! - `metrics`: reports counters and latencies through the `metrics` crate.
+//! - `metrics`: reports counters and latencies through the `metrics` crate. The log updates them
+//!   after each write and commit, and when its segments or named values change. It reads the
+//!   positions of outside consumers when retention runs, and in [`Log::consumers`].
 //! - `object-store`: `ObjectBackups`, for backups in object storage such as S3.
 //! - `sim`: `disk::SimDisk`, a simulated disk for your own tests. A test can inject an error or a
-//!   crash at any disk call.
+//!   crash at any disk call. [`Options::disk`] has an example.
 //! - `internals`: the inner modules, which `log-repair` uses. The API of these modules may change
 //!   in any release.
 

@@ -54,6 +54,29 @@ impl RestorePoint {
     }
 
     /// Restores only the records below `end`. Replaces a time.
+    ///
+    /// ```
+    /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let directory = tempfile::tempdir()?;
+    /// use stonelog::{Backups, Change, Log, RestorePoint};
+    ///
+    /// let log = Log::open(directory.path().join("orders"))?;
+    /// let backups = Backups::new(directory.path().join("backups"));
+    /// log.append_batch(["+5", "+7"])?;
+    /// log.change(Change::truncate_front(1).put("balance", "5"))?;
+    /// backups.save(&log)?;
+    /// log.append_batch(["-2", "+900"])?; // the last record is a mistake
+    /// log.change(Change::truncate_front(2).put("balance", "12"))?;
+    /// backups.save(&log)?;
+    ///
+    /// let path = directory.path().join("restored");
+    /// backups.restore(&path, RestorePoint::newest().offset(3))?;
+    /// let restored = Log::open(&path)?;
+    /// assert_eq!(restored.meta("balance")?, Some(b"5".to_vec())); // from the first backup
+    /// assert_eq!(restored.offsets(), 1..3); // "+7" and "-2"
+    /// # Ok(log.close()?)
+    /// # }
+    /// ```
     #[must_use]
     pub fn offset(self, end: u64) -> RestorePoint {
         RestorePoint { end: Some(End::Offset(end)), ..self }

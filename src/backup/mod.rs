@@ -117,6 +117,8 @@ impl Backups {
     /// Sets how long a backup stays after the next one has replaced it. Each successful save prunes
     /// older backups, except [pinned](BackupInfo::is_pinned) ones. The default is 7 days for a
     /// directory, and `Duration::MAX` for object storage.
+    ///
+    /// Ages follow the clock of the machine that saves.
     #[must_use]
     pub fn keep(self, keep: Duration) -> Backups {
         Backups { keep, ..self }
@@ -131,7 +133,7 @@ impl Backups {
 
     /// Uses hard links for sealed stores if the directory is on the log's filesystem. Links need no
     /// space, but one bad block then damages both the log and the backup. Without this option, a
-    /// save replaces existing links by copies while the disk has ample space.
+    /// save replaces existing links by copies while 1 GiB plus a tenth of the backup stays free.
     #[must_use]
     pub fn hard_links(self, links: bool) -> Backups {
         Backups { links, ..self }
@@ -144,6 +146,9 @@ impl Backups {
     /// The hold is an [outside consumer](Log::outside_consumer) whose name begins with `backup-`.
     /// So a save needs write access to the log's directory, and `truncate_front` ignores the hold.
     /// The hold stays between saves, until you remove that consumer.
+    ///
+    /// The log's writer enforces the size, even if the process that saves has died. The limits of
+    /// [`Retention`](crate::Retention) for held records also apply.
     #[must_use]
     pub fn hold(self, most_bytes: u64) -> Backups {
         Backups { held_bytes: Some(most_bytes), ..self }
@@ -158,6 +163,11 @@ impl Backups {
     /// Adds a backup of the log's records, named values, consumers and snapshots. Other threads and
     /// processes can append and truncate meanwhile. The call copies only new bytes, and checks
     /// every record in them. If it is interrupted, all earlier backups stay usable.
+    ///
+    /// It refuses a log that lacks or has changed records of the newest backup, unless the log's
+    /// own truncation explains that. If the two share no offset, it cannot tell, and goes on. It
+    /// drops a backup early only if other backups have all its records and restore points. Its
+    /// memory grows with the records in one segment.
     ///
     /// # Errors
     /// [`Error::BackupRefused`] if the place contains anything but backups of this log, if the log

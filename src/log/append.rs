@@ -43,6 +43,29 @@ impl Log {
 
     /// Appends records only if the log's next offset is `expected`.
     ///
+    /// ```
+    /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let directory = tempfile::tempdir()?;
+    /// use stonelog::{Error, Log, Options};
+    ///
+    /// let log = Log::open(directory.path())?;
+    /// assert_eq!(log.append("paid 42")?, 0);
+    /// assert_eq!(log.append_batch(["shipped 42", "billed 42"])?, 1..3);
+    ///
+    /// // Append only if nobody else has appended since you looked.
+    /// let end = log.offsets().end;
+    /// log.append_at(end, ["refunded 42"])?;
+    /// assert!(matches!(log.append_at(end, ["refunded 42"]), Err(Error::UnexpectedOffset { .. })));
+    ///
+    /// log.seal()?; // the next record starts a new segment
+    ///
+    /// // Once your log exists, a wrong path or a missing disk should be an error, not a new log.
+    /// let opened = Options::new().create_if_missing(false).open(directory.path().join("typo"));
+    /// assert!(matches!(opened, Err(Error::NoLog { .. })));
+    /// # Ok(log.close()?)
+    /// # }
+    /// ```
+    ///
     /// # Errors
     /// Returns [`Error::UnexpectedOffset`] if the log's next offset is not `expected`. For other
     /// errors, see [`Log::append`].

@@ -21,28 +21,40 @@ use crate::support::mutant::{self, Mutant};
 /// every record, and the slower one notices only when its commit fails. Use one worker for each
 /// name. After a crash, that worker gets the records after its last commit again.
 ///
+/// This consumer also gets past records that are lost or deleted:
+///
 /// ```
-/// # fn main() -> stonelog::Result<()> {
-/// # let directory = tempfile::tempdir().unwrap();
-/// use stonelog::Log;
+/// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # let directory = tempfile::tempdir()?;
+/// use stonelog::{Error, Log};
 ///
 /// let log = Log::open(directory.path())?;
-/// log.append_batch(["one", "two"])?;
+/// log.append_batch(["paid 42", "paid 43"])?;
 ///
 /// let billing = log.consumer("billing")?;
+/// billing.hold(true)?; // keep the records that this consumer has not committed
 /// let mut done = billing.position()?;
-/// let mut follower = match done {
-///     Some(position) => log.resume(position)?.follow(),
+/// let mut follower = match done.map(|position| log.resume(position)) {
 ///     None => log.follow(log.offsets().start),
+///     Some(Err(Error::OutOfRange { offset, .. })) => log.follow(offset), // handled below
+///     Some(reader) => reader?.follow(),
 /// };
-/// while let Some(record) = follower.try_next()? {
-///     println!("processing {:?}", &*record);
-///     let next = follower.position();
-///     billing.commit(done, next)?; // after a restart, continue here
-///     done = Some(next);
+/// loop {
+///     match follower.try_next() {
+///         Ok(Some(record)) => println!("billing {}", String::from_utf8_lossy(&record)),
+///         Ok(None) => break,
+///         // A repair has given up the record, or retention has deleted it.
+///         Err(Error::Lost { offset } | Error::OutOfRange { offset, .. }) => {
+///             follower = log.follow(log.readable_from(offset));
+///             eprintln!("billing skips the records {offset}..{}", follower.offset());
+///         }
+///         Err(error) => return Err(error.into()),
+///     }
+///     billing.commit(done, follower.position())?;
+///     done = Some(follower.position());
 /// }
 /// assert_eq!(billing.lag()?, 0);
-/// # log.close()
+/// # Ok(log.close()?)
 /// # }
 /// ```
 #[derive(Debug, Clone)]
@@ -164,6 +176,9 @@ impl Consumer {
     /// If `holds` is `true`, `truncate_front` can remove only the records below this consumer's
     /// committed position. The call makes the setting durable before it returns.
     /// [`Log::reset_to`](crate::Log::reset_to) removes held records anyway, and warns.
+    ///
+    /// The new hold of an [outside consumer](crate::Log::outside_consumer) can fail silently while
+    /// the disk has no room for an empty file.
     ///
     /// # Errors
     /// Returns [`Error::InvalidOption`] if the program keeps a named value of its own under the

@@ -53,6 +53,9 @@ use crate::support::sync::{Mutex, lock};
 ///
 /// When the last clone is dropped, the log is closed. To see errors from closing, call
 /// [`Log::close`] before the drop.
+///
+/// Readers and tickets do not keep the log open. You can rename its directory, except on Windows,
+/// or change the working directory.
 #[derive(Debug, Clone)]
 pub struct Log {
     handle: Arc<Handle>,
@@ -262,6 +265,9 @@ impl Log {
     /// Returns a reader that continues at a saved position. `truncate_back(end)` invalidates all
     /// saved positions whose offset is above `end`.
     ///
+    /// The log remembers 257 epochs, which are its histories between truncations at the end. It
+    /// rejects a position from an older one.
+    ///
     /// # Errors
     /// If the position is invalid, returns [`Error::PositionMismatch`], which contains the reason.
     /// Returns [`Error::OutOfRange`] if the position is beyond the end of the log. You get the same
@@ -343,8 +349,14 @@ impl Log {
     /// segment has no records left, a background thread deletes its files. On a full disk, the
     /// files are deleted immediately instead.
     ///
-    /// Once the active segment has 4 MiB of removed records, this call seals it, or copies the few
-    /// remaining records to a new file. So a queue needs little more space than its backlog.
+    /// The call does more if the oldest remaining segment has 4 MiB of removed records, or half of
+    /// `segment_bytes`. If at most 8 MiB stay, and at most a third of the removed size, it copies
+    /// them to a new file while appends wait. Otherwise, or if the disk is too full, it seals the
+    /// segment, so that a later truncation deletes it. An empty log also deletes a smaller segment,
+    /// when you open it or when the disk is full.
+    ///
+    /// A reader or a [`Record`] keeps the space of its file in use, until it moves on or is
+    /// dropped.
     ///
     /// # Errors
     /// Returns [`Error::OutOfRange`] if `offset` is beyond the end of the log. To restart the log
@@ -413,6 +425,9 @@ impl Log {
     /// all previously appended records are durable. Concurrent calls share one sync. The size
     /// limits are 255 bytes per key and 64 KiB per value. The total limit for all named values,
     /// with their keys, is 4 MiB.
+    ///
+    /// The log keeps [values of its own](Log::meta_keys). It never overwrites one of yours that has
+    /// the same key and another form.
     ///
     /// # Errors
     /// [`Error::TooLarge`]. For other errors, see [`Log::truncate_front`].
@@ -546,6 +561,8 @@ impl Log {
     ///
     /// The log's files stay open until you drop the last clone of the `Log`. Until then, deleting
     /// these files does not free their disk space.
+    ///
+    /// The call unlocks the log even if it fails.
     ///
     /// # Errors
     /// [`Error::Poisoned`] and [`Error::Io`]. If closing fails, the next `open` recovers the log.

@@ -26,6 +26,15 @@ impl Options {
     /// Opens the log in `directory` for reading and writing. Creates a new log if the directory
     /// contains none, unless you turn off [`Options::create_if_missing`].
     ///
+    /// The call locks the log, ignores unknown files, and rebuilds a missing or wrong index. The
+    /// log does not store its options, except [`Options::first_offset`], so you can change them
+    /// each time.
+    ///
+    /// In a directory without a log, a `LOCK` counts as another program's if it has more than 11
+    /// bytes, or if it is text such as `locked`. Stonelog writes only a process id there. On ext4
+    /// with `data=writeback`, a power cut during the very first `open` can leave a file that looks
+    /// foreign. No record exists then, so delete that file.
+    ///
     /// # Errors
     /// Returns [`Error::InvalidOption`] if a new log would overwrite another program's `LOCK` or
     /// `MANIFEST.next`. Also returns [`Error::NoLog`],
@@ -59,6 +68,13 @@ impl Options {
     /// Opens the log in `directory` for reading only. This call takes no lock, so another process
     /// can write to the log while you read it. The call writes nothing, so it works on read-only
     /// media. Readers see only records that are known to be durable.
+    ///
+    /// - The call works at any rate of writes, and never waits for the writer.
+    /// - A follower keeps working if the writer crashes, restarts, or truncates the log. It can
+    ///   still return a record within 50 microseconds of its truncation.
+    /// - With `Durability::Interval` and `Manual`, the newest records may stay invisible until the
+    ///   writer's next write or commit.
+    /// - The log closes deleted files within two seconds, even if nobody uses it.
     ///
     /// # Errors
     /// Returns [`Error::NoLog`], [`Error::Damaged`], [`Error::UnsupportedVersion`], or [`Error::Io`].

@@ -26,6 +26,9 @@ use crate::support::sync::thread;
 const DEFAULT_RATE: u64 = 32 << 20;
 
 /// Reads every segment once, and returns any damage. See [`Log::scrub`](crate::Log::scrub).
+///
+/// A scrub reads past the page cache if possible. It changes nothing, and never reports an intact
+/// record as damaged.
 #[derive(Debug)]
 #[must_use = "a scrub reads nothing until it is asked for damage"]
 pub struct Scrub {

@@ -66,6 +66,22 @@ impl Log {
     /// The [commit](SnapshotWriter::commit) removes all records and earlier snapshots, and the next
     /// record gets `offset`. Named values stay. A crash leaves the old log or the new one.
     ///
+    /// ```
+    /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let directory = tempfile::tempdir()?;
+    /// use std::io::Write;
+    /// use stonelog::Log;
+    ///
+    /// let log = Log::open(directory.path())?;
+    /// log.append_batch(["+5", "+7", "-2"])?;
+    /// let mut snapshot = log.install_snapshot(100)?;
+    /// write!(snapshot, "480")?;
+    /// snapshot.commit()?;
+    /// assert_eq!(log.append("+1")?, 100);
+    /// # Ok(log.close()?)
+    /// # }
+    /// ```
+    ///
     /// # Errors
     /// This call and the commit return [`Error::InvalidOption`] if the log ends after `offset`. The
     /// commit returns [`Error::HeldBack`] if a consumer holds a record. For other errors, see
@@ -87,6 +103,34 @@ impl Log {
     ///
     /// This call checks the whole snapshot first. If it is damaged, the log warns, and falls back on
     /// the previous snapshot, or on the records alone.
+    ///
+    /// ```
+    /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let directory = tempfile::tempdir()?;
+    /// use std::io::Write;
+    /// use stonelog::Log;
+    ///
+    /// let log = Log::open(directory.path())?;
+    /// log.append_batch(["+5", "+7", "-2"])?;
+    /// let mut snapshot = log.save_snapshot(2)?;
+    /// write!(snapshot, "12")?;
+    /// snapshot.commit_and_truncate()?; // `commit` would keep the records 0 and 1
+    /// assert_eq!(log.snapshots()?[0].offset, 2); // lists them, oldest first
+    ///
+    /// let (snapshot, records) = log.load_snapshot()?;
+    /// // `Snapshot::offset` is the offset of the first record that the state does not include.
+    /// assert_eq!(snapshot.as_ref().map(|snapshot| snapshot.offset()), Some(2));
+    /// let mut balance: i64 = match snapshot {
+    ///     Some(snapshot) => std::io::read_to_string(snapshot)?.parse()?,
+    ///     None => 0,
+    /// };
+    /// for record in records {
+    ///     balance += std::str::from_utf8(&record?)?.parse::<i64>()?;
+    /// }
+    /// assert_eq!(balance, 10);
+    /// # Ok(log.close()?)
+    /// # }
+    /// ```
     ///
     /// # Errors
     /// If the records that a fallback needs are gone, returns [`Error::Damaged`]. If the log lacks
@@ -196,6 +240,9 @@ impl SnapshotWriter {
 
     /// Like [`commit`](Self::commit), and removes the records below the snapshot in the same durable
     /// step. Records that a consumer holds stay.
+    ///
+    /// Without those records, a load cannot fall back on the previous snapshot. To keep that
+    /// fallback, use `commit`, and truncate to the previous snapshot yourself.
     ///
     /// # Errors
     /// See [`commit`](Self::commit).

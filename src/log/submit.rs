@@ -20,6 +20,32 @@ use crate::log::ticket::{Ticket, poll_group};
 /// To get the [`Ticket`], use `.await` on any runtime, or call the blocking [`Submit::wait`].
 /// Usually, the log accepts the records during the `submit` call. Dropping a `Submit` withdraws the
 /// records, unless the log has already accepted them.
+///
+/// Submit many records before you wait for their tickets, so that they share an fsync.
+///
+/// ```
+/// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # let directory = tempfile::tempdir()?;
+/// use stonelog::Log;
+///
+/// async fn save(log: &Log, orders: &[&str]) -> stonelog::Result<()> {
+///     let mut tickets = Vec::new();
+///     for order in orders {
+///         tickets.push(log.submit(order).await?); // pending while too much waits for the disk
+///     }
+///     for ticket in tickets {
+///         ticket.await?; // durable, in every durability mode
+///     }
+///     Ok(())
+/// }
+///
+/// let log = Log::open(directory.path())?;
+/// let ticket = log.submit("paid 42").wait()?; // without a runtime, `wait` replaces `await`
+/// ticket.wait()?;
+/// assert_eq!(log.durable_end(), 1);
+/// # Ok(log.close()?)
+/// # }
+/// ```
 #[derive(Debug)]
 #[must_use = "dropping a `Submit` withdraws the records, unless the log has already accepted them"]
 pub struct Submit {

@@ -20,6 +20,9 @@ use crate::support::sync::{Mutex, PoisonError};
 /// set a callback with [`Ticket::on_done`]. Polling a ticket never waits for the disk. Dropping a
 /// ticket does not cancel the operation. If a disk error undoes records or named values and no
 /// ticket has reported it, the next [`Log::sync`](crate::Log::sync) or `close` returns the error.
+///
+/// With `Durability::Interval` and `Manual`, the next append can return it too. A failed append
+/// undoes queued named values only if one of them came after that append.
 #[derive(Debug)]
 #[must_use = "wait for the ticket to find out whether the operation succeeded"]
 pub struct Ticket<T = Range<u64>> {

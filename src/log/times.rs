@@ -41,6 +41,12 @@ impl Log {
     /// Timestamps never decrease. If the clock jumps backward, new records reuse the last timestamp
     /// until the clock catches up.
     ///
+    /// A search cannot tell those records apart. If the clock was ahead, and you do not need the
+    /// records of that time, remove them with [`Log::truncate_back`]. The next record then gets the
+    /// correct time.
+    ///
+    /// If records are damaged, the result can be too low, but never too high.
+    ///
     /// # Errors
     /// [`Error::Io`](crate::Error::Io), [`Error::Damaged`](crate::Error::Damaged).
     pub fn offset_at(&self, time: SystemTime) -> Result<u64> {

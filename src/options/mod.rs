@@ -29,6 +29,21 @@ const UNSYNCED_BYTES: u64 = 64 << 20;
 const UNSYNCED_RANGE: RangeInclusive<u64> = (4 << 20)..=(4 << 30);
 
 /// Decides when an append returns, and which records a crash can lose.
+///
+/// ```
+/// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # let directory = tempfile::tempdir()?;
+/// use stonelog::{Durability, Options};
+///
+/// let log = Options::new().durability(Durability::Manual).open(directory.path())?;
+/// for number in 0..1000 {
+///     log.append(format!("sample {number}"))?;
+/// }
+/// log.sync()?;
+/// assert_eq!(log.durable_end(), 1000);
+/// # Ok(log.close()?)
+/// # }
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Durability {
     /// `append` returns when its record is on the disk. The record survives any crash.
@@ -50,8 +65,13 @@ pub enum Durability {
 pub enum ReadMode {
     /// Uses `mmap`, so reads do not copy the bytes. If the disk fails, the process may get the
     /// signal SIGBUS.
+    ///
+    /// The same can happen if another program shortens a file. If that program overwrites a file,
+    /// even the records that you have already read change.
     Mapped,
     /// Copies the bytes into memory with `pread`. If the disk fails, the read returns an error.
+    ///
+    /// A sequential reader reads 256 KiB ahead.
     Buffered,
 }
 
@@ -164,6 +184,13 @@ impl Options {
     /// When a segment reaches this size, the log starts a new segment. The size must be between
     /// [`MIN_SEGMENT_BYTES`] and [`MAX_SEGMENT_BYTES`]. You can choose another size each time you
     /// open the log. Segments are smaller on a small disk, and with [`Retention::max_bytes`].
+    ///
+    /// - On a small disk, a segment has about an eighth of the free space, but at least 1 MiB. So
+    ///   on a disk of a few MiB, set this option yourself.
+    /// - With `max_bytes`, it has a 24th of that limit, but at least 256 KiB.
+    /// - A batch is never split, so a large one can exceed the size.
+    /// - A segment has fewer than 2^32 − 1 records.
+    /// - The manifest has at most 64 MiB, which lists about 500,000 segments.
     pub fn segment_bytes(mut self, bytes: u64) -> Options {
         self.segment_bytes = bytes;
         self
@@ -173,6 +200,14 @@ impl Options {
     /// and room for a few batches. By default, a busy log reserves up to 72 MiB, so that appends rarely
     /// wait. Use this option if many logs share a disk. With [`Durability::Always`], the log then
     /// also keeps no write buffer above 64 KiB between commits.
+    ///
+    /// | reserve | by default | with this option |
+    /// |---|---|---|
+    /// | the active segment, until it is sealed | its size again, up to some MiB | an eighth |
+    /// | prepared segments | three, with up to 16 MiB each | two, for a few batches |
+    ///
+    /// A small log prepares only one segment of 64 KiB. A prepared segment also has room for the
+    /// unsynced data, which a recovery may have to copy.
     pub fn save_space(mut self, save: bool) -> Options {
         self.saves_space = save;
         self
@@ -195,6 +230,9 @@ impl Options {
     /// Appends also wait if four full segments are unsynced. So for a value above 256 MiB, set
     /// [`Options::segment_bytes`] to a quarter of it. With [`Retention::max_bytes`], they wait at a
     /// 64th of that limit.
+    ///
+    /// Records that are not written yet wait in two buffers, each with 1.5 MiB plus one batch. If
+    /// both are full, appends wait too.
     pub fn max_unsynced_bytes(mut self, bytes: u64) -> Options {
         self.max_unsynced_bytes = bytes;
         self
@@ -240,18 +278,31 @@ impl Options {
     /// new files, `open` returns [`Error::NoSpace`], and the log is unchanged.
     ///
     /// ```
-    /// # fn main() -> stonelog::Result<()> {
-    /// # let directory = tempfile::tempdir().unwrap();
-    /// use stonelog::{AutoRepair, Options};
+    /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let directory = tempfile::tempdir()?;
+    /// use stonelog::{AutoRepair, Log, Options};
+    ///
+    /// Log::open(directory.path())?.append("21.5 degrees")?;
+    /// std::fs::remove_file(directory.path().join("MANIFEST"))?;
     ///
     /// let log = Options::new().auto_repair(AutoRepair::AcceptLoss).open(directory.path())?;
     /// if let Some(repaired) = log.repaired()? {
-    ///     eprintln!("{repaired}");
+    ///     assert!(repaired.lost.is_empty() && repaired.lost_values);
+    ///     eprintln!("{repaired}"); // or tell your server
     ///     log.acknowledge_repair()?;
     /// }
-    /// # log.close()
+    /// assert_eq!(&*log.read(0)?, b"21.5 degrees");
+    /// # Ok(log.close()?)
     /// # }
     /// ```
+    ///
+    /// - After a crash, the next `open` completes the repair. It leaves a person's unfinished
+    ///   repair to that person.
+    /// - It never touches the files of another program, or those of a later format version.
+    /// - If the newest store is lost, the log skips more offsets than that store can have had, so
+    ///   that it reuses none. Keep [`Options::segment_bytes`] the same for that.
+    /// - `open` does not read sealed segments, so it does not notice a damaged record in one.
+    ///   Reading that record gives [`Error::Damaged`].
     pub fn auto_repair(mut self, repair: AutoRepair) -> Options {
         self.auto_repair = repair;
         self
@@ -279,6 +330,9 @@ impl Options {
     ///
     /// Give read access only to users that you trust. Anyone who can read the log's directory can
     /// lock it. That lock prevents you from opening the log for writing.
+    ///
+    /// The log closes files that it does not use. After `setuid` or `chmod`, the process may not be
+    /// allowed to open them again. Calls then fail with [`Error::Io`] until it has permission.
     pub fn file_mode(mut self, mode: u32) -> Options {
         self.file_mode = Some(mode);
         self
@@ -292,6 +346,45 @@ impl Options {
 
     /// Sets the disk that contains the log. The default is `OsDisk`, which uses the real
     /// filesystem. Tests can use a simulated disk.
+    ///
+    /// This test uses `SimDisk` (feature `sim`) to cut the power at every step of a program. After
+    /// each cut, it checks that the named value `saved` never counts a record that the log lacks.
+    ///
+    /// ```
+    /// # fn main() -> stonelog::Result<()> {
+    /// use std::sync::Arc;
+    /// use stonelog::disk::sim::{Loss, SimDisk};
+    /// use stonelog::{Durability, Log, Options};
+    ///
+    /// fn open(disk: &SimDisk) -> stonelog::Result<Log> {
+    ///     let options = Options::new().durability(Durability::Manual);
+    ///     options.disk(Arc::new(disk.clone())).open("/orders")
+    /// }
+    ///
+    /// fn program(disk: &SimDisk) -> stonelog::Result<()> {
+    ///     let log = open(disk)?;
+    ///     for count in 1..=3 {
+    ///         log.append("order")?;
+    ///         log.put_meta("saved", [count])?;
+    ///     }
+    ///     log.close()
+    /// }
+    ///
+    /// for step in 1.. {
+    ///     let disk = SimDisk::new(step);
+    ///     disk.crash_at_mutation(step);
+    ///     let result = program(&disk);
+    ///     if !disk.has_crashed() {
+    ///         return result; // the program has no more steps
+    ///     }
+    ///     disk.power_loss(Loss::Seeded(step)); // keeps a random part of the unsynced writes
+    ///     let log = open(&disk)?;
+    ///     let saved = log.meta("saved")?.map_or(0, |value| value[0]);
+    ///     assert!(log.offsets().end >= u64::from(saved), "after a power cut at step {step}");
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
     pub fn disk(mut self, disk: Arc<dyn Disk>) -> Options {
         self.disk = disk;
         self

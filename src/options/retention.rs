@@ -47,6 +47,9 @@ pub(crate) fn most_uncommitted(share: u64) -> u64 {
 /// # log.close()
 /// # }
 /// ```
+///
+/// Retention also deletes an unreadable store when a limit requires that. If an append finds the
+/// disk full, the log deletes expired records, and tries the append again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Retention {
     /// Records that exceed these limits are deleted.
@@ -84,8 +87,16 @@ impl Retention {
     ///
     /// The directory stays below 1.25 times this size plus 2 MiB, with all reserved space. For that,
     /// appends wait while syncs or deletions are behind, in every durability mode. A limit below 1 MiB
-    /// counts as 1 MiB here. Held records, snapshots, named values and very large batches come on top:
-    /// see "Disk space" in docs/library/GUARANTEES.md.
+    /// counts as 1 MiB here. The bound also holds during a recovery. These come on top:
+    ///
+    /// - held records, snapshots, named values, `quarantine/` and `repair/`
+    /// - eight times the size of your largest batch, if that is above 96 KiB and a 64th of the
+    ///   limit
+    /// - larger segments from before you set the limit, until they are deleted
+    /// - files that cannot be deleted, or that a reader still uses
+    ///
+    /// The records that stay fill about half of the limit, or more. On a full disk, only the active
+    /// segment may stay.
     #[must_use]
     pub fn max_bytes(mut self, bytes: u64) -> Retention {
         self.usual.bytes = Some(bytes);
@@ -94,6 +105,9 @@ impl Retention {
 
     /// Sets the maximum age of a record. [`Log::offset_at`](crate::Log::offset_at) explains the
     /// precision of timestamps.
+    ///
+    /// While the clock is far ahead, all older records look expired. After you correct it, the
+    /// records with timestamps in the future stay up to `max_age` longer than others.
     #[must_use]
     pub fn max_age(mut self, age: Duration) -> Retention {
         self.usual.age = Some(age);
@@ -121,6 +135,23 @@ impl Retention {
     /// Sets an age limit that overrides a consumer's hold. Normally, the limits `max_bytes`,
     /// `max_age` and `max_records` do not apply to held records. Once a held record is older than
     /// `age`, these limits apply to it too.
+    ///
+    /// ```
+    /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let directory = tempfile::tempdir()?;
+    /// use std::time::Duration;
+    /// use stonelog::{Options, Retention};
+    ///
+    /// const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+    ///
+    /// let retention = Retention::new().max_age(7 * DAY).max_records(2).max_held_age(30 * DAY);
+    /// let log = Options::new().retention(retention).open(directory.path())?;
+    /// log.append_batch(["one", "two", "three"])?;
+    /// log.retain()?;
+    /// assert_eq!(log.offsets(), 1..3);
+    /// # Ok(log.close()?)
+    /// # }
+    /// ```
     #[must_use]
     pub fn max_held_age(mut self, age: Duration) -> Retention {
         self.held.age = Some(age);

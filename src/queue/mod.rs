@@ -52,9 +52,11 @@ use stored::list::{PAGE_JOBS, Query};
 /// # let directory = tempfile::tempdir().unwrap();
 /// # let directory = directory.path().join("outbox");
 /// use std::time::Duration;
-/// use stonelog::Queue;
+/// use stonelog::QueueOptions;
 ///
-/// let queue = Queue::open(&directory)?;
+/// let queue = QueueOptions::new()
+///     .backoff(Duration::from_secs(1), Duration::from_secs(600)) // a failed job pauses
+///     .open(&directory)?;
 /// queue.push("order 42")?; // on disk when this returns
 /// while let Some(job) = queue.take(Duration::ZERO)? {
 ///     assert_eq!(&*job, b"order 42");
@@ -69,7 +71,29 @@ use stored::list::{PAGE_JOBS, Query};
 /// [`Job`] are dropped. For several processes, see [`QueueOptions::shared`].
 ///
 /// The directory is a log, so `log-repair` can check it and back it up. Never append to it as a
-/// [`Log`](crate::Log).
+/// [`Log`](crate::Log). The queue skips such a record, warns, and later deletes it.
+///
+/// # A full queue or disk
+///
+/// The queue accepts a push only while a reserve on the disk is enough to finish every job. The
+/// reserve has about two segments, and up to three times the largest job. Each attempt writes a
+/// small record. Before very many attempts use up the reserve, one call rewrites the backlog to
+/// free that space. Other calls wait meanwhile.
+///
+/// The reserve can fall short:
+///
+/// - Another program takes the space that the queue frees, also while the queue opens.
+/// - A copy of a queue, or one that 0.1.5 has filled, has no room for the reserve.
+/// - More than four crashes tear writes during one rewrite.
+///
+/// The queue then refuses pushes, and hands out jobs as long as it can. After that,
+/// [`Error::NoSpace`] names the free space with which all jobs finish.
+///
+/// # Memory
+///
+/// Memory grows only with the running, delayed and failed jobs, and with the gaps that delayed and
+/// cancelled jobs leave among the waiting ones. Opening the queue replays about 256 KiB of records,
+/// or 256 bytes for each running, delayed or failed job.
 #[derive(Clone)]
 pub struct Queue {
     handle: Arc<Handle>,
@@ -102,6 +126,8 @@ impl Queue {
     }
 
     /// Adds a job, and returns its id. Ids rise with each push. The job is durable when this call returns.
+    ///
+    /// Pushes that wait for room are served in order.
     ///
     /// # Errors
     /// After [`Error::TooLarge`], [`Error::QueueFull`], [`Error::NoSpace`] or [`Error::Closed`], the job is

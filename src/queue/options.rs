@@ -68,6 +68,13 @@ impl QueueOptions {
     /// Jobs can fill about half of 1 MiB, and four fifths of a large size. The rest is kept for
     /// acknowledgements and for a recovery. A job or a batch can have at most a 16th of the size.
     /// `u64::MAX` removes the size of a shared queue.
+    ///
+    /// A job takes its bytes and about 50 more, but at least 120. Each push to a shared queue takes
+    /// 48 more. `quarantine/` and the reasons of failures each take at most a 32nd of the size.
+    ///
+    /// [`WhenFull::DropOldest`] drops no job while the jobs fit. A push then drops about a 32nd of
+    /// the size. A large push can drop six times its own space on top, because the reserve grows
+    /// with it.
     pub fn max_bytes(mut self, bytes: u64, when_full: WhenFull) -> QueueOptions {
         self.settings.max_bytes = Some(bytes);
         self.settings.when_full = Some(when_full);
@@ -88,6 +95,9 @@ impl QueueOptions {
     /// Unless you set [`max_attempts`](Self::max_attempts), a job is then tried until its pauses add up to a
     /// day, or until its process has crashed in five attempts in a row. After a crash, each process runs only
     /// one of the interrupted jobs at a time. So a job that kills its process takes no other along.
+    ///
+    /// A first crash sets a job aside only if it ran alone. So a job can get one attempt more than
+    /// `max_attempts`, as it can if `log-repair queue` finds the crash.
     pub fn backoff(mut self, first: Duration, longest: Duration) -> QueueOptions {
         self.settings.backoff = Some(Backoff { first, longest });
         self
@@ -97,6 +107,8 @@ impl QueueOptions {
     /// The first one is not interrupted, but its calls for that job return [`Error::JobExpired`].
     ///
     /// [`Job::extend`](crate::Job::extend) begins the time again. `Duration::MAX` turns the limit off.
+    ///
+    /// The limit ignores steps of the clock.
     pub fn time_limit(mut self, limit: Duration) -> QueueOptions {
         self.settings.time_limit = Some(limit);
         self
@@ -115,6 +127,16 @@ impl QueueOptions {
     /// to the end of its own timeout.
     ///
     /// On Windows, and with your own [`Disk`], a second opening still gets [`Error::Locked`].
+    ///
+    /// # Rare cases
+    ///
+    /// - A long repair or rewrite of the queue looks to the others like a frozen process.
+    /// - A process that takes over waits 100 ms for the others to name their jobs. If one is frozen
+    ///   for longer, its time limits begin again. If a write or a sync has failed just before,
+    ///   another worker may also get the jobs that it took last.
+    /// - If somebody deletes the folder `sharing/`, new processes get [`Error::Locked`] until the
+    ///   serving one ends. At that takeover, running jobs can come again, and unanswered pushes
+    ///   return [`Error::Unanswered`].
     pub fn shared(mut self, shared: bool) -> QueueOptions {
         self.is_shared = shared;
         self

@@ -36,7 +36,7 @@ pub enum Depth {
 ///
 /// Up to eight threads scan the segments. The result is the same for any number of threads. Each
 /// thread needs about 1.5 MiB of memory, plus up to 16 MiB for a malicious file (see
-/// [`scan`](crate::format::scan)). The size of the result grows with the number of *runs*
+/// `format::scan`). The size of the result grows with the number of *runs*
 /// (sequences of intact frames). An intact segment has one run, and a damaged segment has at most
 /// [`MOST_RUNS`](crate::format::scan::MOST_RUNS).
 ///

@@ -21,7 +21,7 @@ fn with_a_gap() -> (SimDisk, u64) {
     (disk, last.frames[0].offset.unwrap())
 }
 
-/// The consumer of docs/library/GUIDE.md. Returns the offsets that it has processed, and its number of skips.
+/// The example of `Consumer`. Returns the offsets that it has processed, and its number of skips.
 fn consume(log: &Log) -> Result<(Vec<u64>, usize)> {
     let (mut processed, mut skips) = (Vec::new(), 0);
     let billing = log.consumer("billing")?;

@@ -53,6 +53,10 @@ impl OsDisk {
     /// Each open log keeps its directory and its `LOCK` open. These two handles do not count
     /// towards the limit. The logs can exceed the limit, because a file stays open while it is in
     /// use or unsynced. For each 16 such files above the limit, one idle file can stay open too.
+    ///
+    /// Each [`Journal`](crate::Journal) can keep as many stores open again, or a 16th of
+    /// `ulimit -n` if that is more. A backup opens up to a quarter of `ulimit -n`, or half for a
+    /// read-only log.
     pub fn set_max_open_files(files: usize) {
         LIMIT.store(files, Ordering::Relaxed);
         open_files().set_limit(files);
@@ -78,6 +82,8 @@ impl OsDisk {
     ///
     /// A thread syncs one log at a time. So raise the limit if you submit records to many logs at
     /// once: the disk can then merge more of their syncs.
+    ///
+    /// One more thread runs the timers. Up to 512 more replace threads that a hung disk blocks.
     pub fn set_max_workers(threads: usize) {
         WORKERS.store(threads.max(1), Ordering::Relaxed);
     }

@@ -90,6 +90,30 @@ use upkeep::JournalUpkeep;
 /// ```
 ///
 /// Clones use the same journal. It is closed when the last clone and the last of its logs are dropped.
+///
+/// # Limits
+///
+/// - It takes commits of up to 32 KiB. It holds 64 MiB of records, but at most a 16th of the free
+///   space. If it is full or fails, each log syncs by itself. That loses nothing, and poisons no
+///   log.
+/// - It keeps the records of a crashed log in its file `PARTS`, until you open that log. If the
+///   log's directory is gone, it keeps at most 4 MiB of such records.
+/// - Releases before 0.1.5 refuse a log that needs a journal. Close the log before you go back.
+///
+/// # Damage
+///
+/// - A bad block costs only its records, and a flipped bit costs nothing. Opening the journal or
+///   its logs before the repair does not change that.
+/// - A *summary* says where each log has ended so far. If one follows the bad block, only the logs
+///   that have lost a record are damaged. Later damage leaves the end of all logs unknown. So does
+///   the loss of an empty store that the journal has prepared.
+/// - The journal writes a summary between its commits, and half a second after a write. With more
+///   than 50 logs, it waits 10 ms for each, but at most ten seconds.
+/// - If you delete or move a journal that is in use, it notices that by its next summary. It then
+///   syncs its logs, and creates its directory again. A crash before that leaves them without a
+///   journal.
+/// - Readers, backups and `log-repair` see the records that only the journal has, and change
+///   nothing. A backup needs no journal.
 #[derive(Clone)]
 pub struct Journal {
     handle: Arc<Handle>,

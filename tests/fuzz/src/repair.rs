@@ -64,7 +64,7 @@ const VERBS: &[&[&str]] = &[
 /// The fuzz target replaces this argument with a new path next to the directory.
 const OUT: &str = "@OUT";
 
-/// The exit codes that the commands may return in this test. docs/library/OPERATIONS.md describes all exit
+/// The exit codes that the commands may return in this test. `log-repair --help` describes all exit
 /// codes.
 const EXITS: [u8; 3] = [0, 4, 8];
 

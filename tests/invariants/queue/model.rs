@@ -234,7 +234,7 @@ pub fn empty(queue: &Queue, max_attempts: u32) -> Found {
     Found { dropped: stats.dropped, attempts, failed }
 }
 
-/// The space of a job, as GUARANTEES has it.
+/// The space of a job, as the rustdoc of `QueueOptions::max_bytes` has it.
 pub fn space_of(length: usize) -> u64 {
     (length as u64 + 56).max(120)
 }
