@@ -1,5 +1,5 @@
-//! Runs the console examples in the README and in two pages under `docs/`. Compares their output
-//! with the text on the page.
+//! Runs the console examples in the README, in two pages under `docs/`, and in `transcripts.md`.
+//! Compares their output with the text on the page.
 //!
 //! Each `###` section is one shell session in a new directory. Lines that begin with `$ ` are
 //! commands. The lines after a command must be the exact output of this command. `[DIGEST]` stands
@@ -19,6 +19,7 @@ use std::process::{Command, Stdio};
 
 const OPERATIONS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/library/OPERATIONS.md");
 const WALKTHROUGHS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/library/WALKTHROUGHS.md");
+const TRANSCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/commands/transcripts.md");
 const README: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../README.md");
 
 const BLESS: &str = "STONELOG_BLESS=1 cargo test -p log-repair walkthroughs";
@@ -206,6 +207,11 @@ fn walkthroughs() {
         let there = titles.iter().any(|title| title.to_lowercase().contains(situation));
         assert!(there, "no walkthrough is about {situation:?}: {titles:#?}");
     }
+}
+
+#[test]
+fn transcripts() {
+    assert!(!runs(TRANSCRIPTS).is_empty(), "no transcript runs");
 }
 
 #[test]
