@@ -10,9 +10,16 @@ from conftest import run
 import stonelog
 
 ROOT = Path(__file__).parents[2]
+PAGES = [
+    "README.md",
+    "python/README.md",
+    "docs/library/GUIDE.md",
+    "docs/library/PYTHON.md",
+    "docs/library/QUEUE.md",
+]
 
 
-@pytest.mark.parametrize("page", ["README.md", "docs/library/PYTHON.md", "docs/library/QUEUE.md"])
+@pytest.mark.parametrize("page", PAGES)
 def test_the_examples_print_what_their_comments_say(page):
     text = (ROOT / page).read_text(encoding="utf-8")
     examples = re.findall(r"^```python\n(.*?)^```", text, re.MULTILINE | re.DOTALL)
