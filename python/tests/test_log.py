@@ -214,6 +214,7 @@ def test_damage_is_an_error_and_the_installed_tool_repairs_it():
     assert seen in ([], [(0, b"first")])
     assert log_repair("check", "log").returncode == 4
     repair = log_repair("repair", "log", "--apply", "--accept-loss", "1..2")
+    assert repair.stderr == ""
     assert log_repair("check", "log").returncode == 0, repair
 
     seen = []
