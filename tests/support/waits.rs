@@ -36,3 +36,19 @@ pub fn spawn_blocked<T: Send + 'static>(call: impl FnOnce() -> T + Send + 'stati
     });
     caller
 }
+
+/// Waits until no other thread of this process runs, waits for a core, or waits for the disk. Only Linux
+/// shows that.
+#[track_caller]
+pub fn until_other_threads_sleep() {
+    let Ok(own) = Path::new("/proc/thread-self").canonicalize() else { return };
+    let is_busy =
+        |task: &Path| std::fs::read_to_string(task.join("stat")).is_ok_and(|it| !it.contains(") S "));
+    let mut looks = 0;
+    // One thread can wake another between two reads, so one look is not enough.
+    until("the other threads sleep", || {
+        let mut tasks = own.parent().unwrap().read_dir().unwrap().map(|task| task.unwrap().path());
+        looks = if tasks.any(|task| task != own && is_busy(&task)) { 0 } else { looks + 1 };
+        looks >= 20
+    });
+}

@@ -113,12 +113,10 @@ fn idle_logs_cause_few_thread_wakeups() {
             log
         };
         let logs: Vec<Log> = (0..200).map(open).collect();
-        while logs.iter().any(|log| log.durable_end() == 0) {
-            std::thread::sleep(Duration::from_millis(10));
-        }
-        // Wait until all background work is done, and the idle threads sleep or have ended.
-        std::thread::sleep(Duration::from_millis(500));
+        testkit::waits::until("all logs have synced", || logs.iter().all(|log| log.durable_end() > 0));
+        testkit::waits::until_other_threads_sleep();
         let (sleeps, busy) = activity();
+        // This waits for nothing. It gives any timers fifty chances to fire.
         std::thread::sleep(Duration::from_millis(500));
         let (sleeps_after, busy_after) = activity();
         let (woken, busy) = (sleeps_after.saturating_sub(sleeps), busy_after.saturating_sub(busy));

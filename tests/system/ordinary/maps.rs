@@ -5,6 +5,7 @@ use stonelog::disk::OsDisk;
 use stonelog::{Durability, Log, Options};
 
 use testkit::alone::alone;
+use testkit::waits::until_other_threads_sleep;
 
 const RECORD: usize = 8 << 10;
 
@@ -54,7 +55,7 @@ fn the_log_works_under_an_address_space_limit() {
     alone(|place| {
         let log = filled(place, 48);
         // Wait until the threads of the log have started, because starting them needs memory.
-        std::thread::sleep(std::time::Duration::from_millis(300));
+        until_other_threads_sleep();
         limit_address_space(24 << 20);
         let mut state = 1;
         read_some(&log, &mut state);
