@@ -112,6 +112,7 @@ pub mod internals {
     pub use crate::repair::search::{carve, identify::uuid_of_stores};
     pub use crate::repair::words::{count, records, uuid};
     pub use crate::segment::store;
+    pub use crate::support::hex::from_hex;
 
     /// The manifest lists the log's segments. The manifest file contains a sequence of edits.
     pub mod manifest {

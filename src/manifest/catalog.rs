@@ -14,6 +14,7 @@ use super::{ConsumerInfo, Reading, State, file};
 use crate::error::{Damage, Error, Result};
 use crate::format::names;
 use crate::position::Position;
+use crate::support::hex::from_hex;
 
 /// The newest format version. This build reads all versions.
 const VERSION: u32 = 3;
@@ -193,16 +194,12 @@ fn hexadecimal(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-fn from_hexadecimal(text: &str) -> Option<Vec<u8>> {
-    (0..text.len()).step_by(2).map(|at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok()).collect()
-}
-
 /// Parses the words of a `consumer` line.
 fn consumer(name: &str, position: &str, holds: bool) -> Option<ConsumerInfo> {
-    let name = from_hexadecimal(name).filter(|name| (1..=MAX_NAME_BYTES).contains(&name.len()))?;
+    let name = from_hex(name).filter(|name| (1..=MAX_NAME_BYTES).contains(&name.len()))?;
     let position = match position {
         "-" => None,
-        text => Some(Position::from_bytes(&from_hexadecimal(text)?).ok()?),
+        text => Some(Position::from_bytes(&from_hex(text)?).ok()?),
     };
     Some(ConsumerInfo {
         name: String::from_utf8(name).ok()?,

@@ -1,7 +1,8 @@
-//! What every layer may use: locks and threads, metrics, sorting, and the switches for deliberate bugs.
+//! What every layer may use: locks and threads, metrics, sorting, hex, and the switches for deliberate bugs.
 //!
 //! Invariant: this folder imports nothing from the rest of the crate.
 
+pub(crate) mod hex;
 pub(crate) mod metrics;
 #[cfg_attr(
     not(feature = "_mutants"),

@@ -8,6 +8,7 @@ use std::ops::Range;
 
 use serde::Deserialize;
 use stonelog::internals::frame::MAX_PAYLOAD_BYTES;
+use stonelog::internals::from_hex;
 
 use crate::output::SCHEMA_VERSION;
 use crate::saved_text;
@@ -196,10 +197,4 @@ impl Object {
         });
         Ok(Item::Record { offset: self.offset, nanos: nanos.transpose()?, bytes })
     }
-}
-
-fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let digit = |byte: &u8| u8::try_from(char::from(*byte).to_digit(16)?).ok();
-    let byte = |pair: &[u8]| Some(digit(pair.first()?)? << 4 | digit(pair.get(1)?)?);
-    text.as_bytes().chunks(2).map(byte).collect()
 }

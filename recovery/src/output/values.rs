@@ -5,7 +5,10 @@
 use std::borrow::Cow;
 use std::fmt::Write as _;
 use std::ops::Range;
+use std::time::Duration;
 
+use jiff::Timestamp;
+use jiff::tz::Offset;
 use serde::Serialize;
 use stonelog::internals::names;
 pub(crate) use stonelog::internals::{count, records, uuid};
@@ -50,20 +53,12 @@ pub(crate) fn bytes(number: u64) -> String {
 
 /// Formats a time as RFC 3339 in UTC. `millis` is the number of milliseconds since the Unix epoch.
 pub(crate) fn time(millis: u64) -> String {
-    let (days, rest) = (millis / 86_400_000, millis % 86_400_000);
-    // Treat March as the first month, so that 29 February is the last day of a leap year. An `era`
-    // is 400 years.
-    let shifted = days + 719_468;
-    let (era, day_of_era) = (shifted / 146_097, shifted % 146_097);
-    let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let march_month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * march_month + 2) / 5 + 1;
-    let month = if march_month < 10 { march_month + 3 } else { march_month - 9 };
-    let year = era * 400 + year_of_era + u64::from(month <= 2);
-    let (hour, minute) = (rest / 3_600_000, rest / 60_000 % 60);
-    let (second, milli) = (rest / 1_000 % 60, rest % 1_000);
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{milli:03}Z")
+    // A damaged file can have any time, and jiff ends with the year 9999. The calendar repeats itself.
+    const FOUR_CENTURIES: u64 = 146_097 * 86_400_000;
+    let time =
+        Offset::UTC.to_datetime(Timestamp::UNIX_EPOCH + Duration::from_millis(millis % FOUR_CENTURIES));
+    let year = u64::from(time.year().unsigned_abs()) + millis / FOUR_CENTURIES * 400;
+    format!("{year}-{}", time.strftime("%m-%dT%H:%M:%S%.3fZ"))
 }
 
 /// Escapes the control characters in `text`.

@@ -6,6 +6,7 @@
 use std::borrow::Cow;
 
 use memchr::memmem::Finder;
+use stonelog::internals::from_hex;
 
 /// Unicode has a picture for each control character of ASCII, from here on.
 const PICTURES: u32 = 0x2400;
@@ -23,7 +24,7 @@ impl Needle {
         let unpictured = String::from_iter(text.chars().map(without_picture));
         let mut spellings = vec![text.as_bytes().to_vec(), unpictured.clone().into_bytes()];
         spellings.dedup();
-        spellings.extend(from_hex(text));
+        spellings.extend(spelled_bytes(text));
         let finder = |bytes: &Vec<u8>| Finder::new(bytes).into_owned();
         let in_json = Some(plain_json(unpictured.as_bytes())).filter(|plain| !plain.is_empty());
         Needle { spellings: spellings.iter().map(finder).collect(), in_json: in_json.as_ref().map(finder) }
@@ -54,17 +55,12 @@ fn without_picture(letter: char) -> char {
 }
 
 /// Takes `0x00ff`, and `00 ff` as the page shows it. One pair alone could be any number, so it needs the `0x`.
-fn from_hex(text: &str) -> Option<Vec<u8>> {
+fn spelled_bytes(text: &str) -> Option<Vec<u8>> {
     let text = text.trim();
     let pairs: Vec<&str> = text.split_ascii_whitespace().collect();
     let is_shown_form = pairs.len() > 1 && pairs.iter().all(|pair| pair.len() == 2);
     let digits = text.strip_prefix("0x").or(is_shown_form.then_some(text))?.replace(' ', "");
-    let byte = |pair: &[u8]| u8::try_from(hex_number(pair.get(..2)?)?).ok();
-    digits.as_bytes().chunks(2).map(byte).collect::<Option<Vec<u8>>>().filter(|bytes| !bytes.is_empty())
-}
-
-fn hex_number(digits: &[u8]) -> Option<u32> {
-    digits.iter().try_fold(0, |number, digit| Some(number << 4 | char::from(*digit).to_digit(16)?))
+    from_hex(digits).filter(|bytes| !bytes.is_empty())
 }
 
 /// Removes the blanks beside JSON's punctuation, and spells out its `\u` and `\/` escapes. It treats strings like all
@@ -90,7 +86,10 @@ fn plain_json(json: &[u8]) -> Vec<u8> {
 
 /// What the start of `json` stands for, and its length there.
 fn unescaped(json: &[u8]) -> (Cow<'_, [u8]>, usize) {
-    let unit = |at: usize| u16::try_from(hex_number(json.get(at..at + 6)?.strip_prefix(b"\\u")?)?).ok();
+    let unit = |at: usize| {
+        let digits = json.get(at..at + 6)?.strip_prefix(b"\\u")?;
+        from_hex(digits)?.try_into().ok().map(u16::from_be_bytes)
+    };
     if let Some(first) = unit(0)
         && let Some(Ok(letter)) = char::decode_utf16([first].into_iter().chain(unit(6))).next()
     {

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 
 use crate::format::names;
 use crate::manifest;
+use crate::support::hex::from_hex;
 
 /// The maximum size of a journal. Longer journals are rejected, because Stonelog reads the whole
 /// journal into memory.
@@ -51,12 +52,10 @@ impl OldLock {
         if text == "-" {
             return Some(OldLock::Missing);
         }
-        let digits = text.as_bytes();
-        if !digits.len().is_multiple_of(2) || digits.len() > 2 * MOST_LOCK_BYTES {
+        if text.len() > 2 * MOST_LOCK_BYTES {
             return None;
         }
-        let byte = |pair: &[u8]| str::from_utf8(pair).ok().and_then(|pair| u8::from_str_radix(pair, 16).ok());
-        digits.chunks(2).map(byte).collect::<Option<Vec<u8>>>().map(OldLock::Bytes)
+        from_hex(text).map(OldLock::Bytes)
     }
 }
 

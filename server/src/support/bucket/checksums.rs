@@ -20,6 +20,7 @@ use object_store::client::{
 };
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::{ClientOptions, HeaderValue, ObjectStore, ObjectStoreScheme, Result};
+use stonelog::internals::from_hex;
 use stonelog_arguments::storage::Configuration;
 
 use crate::support::system::spawn_blocking;
@@ -88,10 +89,6 @@ fn header(request: &HttpRequest, name: &str) -> Option<String> {
     Some(request.headers().get(name)?.to_str().ok()?.to_string())
 }
 
-fn from_hexadecimal(text: &str) -> Option<Vec<u8>> {
-    (0..text.len()).step_by(2).map(|at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok()).collect()
-}
-
 impl Signer {
     /// The old signature shows what the client has chosen.
     async fn sign_again(&self, request: &mut HttpRequest) -> Result<()> {
@@ -101,7 +98,7 @@ impl Signer {
                 // The scope ends with `/REGION/s3/aws4_request`.
                 let Some((scope, _)) = old.split_once("/s3/aws4_request") else { return Ok(()) };
                 let region = scope.rsplit('/').next().unwrap_or_default();
-                let sha256 = header(request, "x-amz-content-sha256").and_then(|text| from_hexadecimal(&text));
+                let sha256 = header(request, "x-amz-content-sha256").and_then(from_hex);
                 let keys = keys.get_credential().await?;
                 request.headers_mut().remove(AUTHORIZATION);
                 let authorizer = AwsAuthorizer::new(&keys, "s3", region).with_sign_payload(sha256.is_some());
