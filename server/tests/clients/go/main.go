@@ -40,6 +40,10 @@ func main() {
 		member(os.Args[2:])
 		return
 	}
+	if os.Args[1] == "calls" {
+		calls(os.Args[2:])
+		return
+	}
 	servers, topic := strings.Split(os.Args[3], ","), os.Args[4]
 	client := map[string]library{"franz-go": franz{servers, topic}, "sarama": ibm{servers, topic}}[os.Args[1]]
 	number := func(index int) int { return must(strconv.Atoi(os.Args[5+index])) }
