@@ -123,7 +123,7 @@ fn of_broker(broker: &Broker, defaults: Defaults) -> Vec<Config> {
         ("offset.metadata.max.bytes", INT, limits::COMMIT_METADATA_BYTES.to_string()),
         ("offsets.retention.minutes", INT, (settings.offsets_retention.as_secs() / 60).to_string()),
         ("offsets.topic.replication.factor", SHORT, defaults.nodes.to_string()),
-        ("socket.request.max.bytes", INT, limits::REQUEST_BYTES.to_string()),
+        ("socket.request.max.bytes", INT, limits::PRODUCE_BYTES.to_string()),
     ];
     let for_topics = TABLE.iter().filter(|it| !it.of_broker.is_empty());
     let for_topics = for_topics.map(|it| (it.of_broker, it.kind.code(), defaults.of(it)));

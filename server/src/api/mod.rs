@@ -22,6 +22,7 @@ mod transactions;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 use tokio::time::Instant;
@@ -45,6 +46,8 @@ pub struct Caller<'a> {
     pub listener: Arc<str>,
     /// Those of its connection.
     pub sessions: fetch::Sessions,
+    /// Whether the last `OffsetFetch` of its connection has failed for lack of a majority.
+    pub has_missed_majority: Arc<AtomicBool>,
     /// When the request was read. It can wait long for its turn.
     pub arrived: Instant,
 }

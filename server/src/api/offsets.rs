@@ -4,6 +4,7 @@
 //! take -1 for "nothing is committed".
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
 
 use super::groups::{code, named};
 use super::{Caller, Hangup, distinct};
@@ -157,13 +158,18 @@ fn known(caller: &Caller<'_>, group: &str, is_stable: bool) -> Answer<Known> {
 }
 
 pub async fn fetch(caller: &Caller<'_>, request: OffsetFetchRequest) -> Result<OffsetFetchResponse, Hangup> {
-    // No code suits a node that is cut off: after `FETCH_AGAIN`, Java stays here. Without a connection, it
-    // looks for the coordinator, and librdkafka asks again too.
-    caller.broker.registry.catch_up().await.map_err(|refusal| Hangup(refusal.message))?;
+    // No one answer suits a node that is cut off. franz-go looks for another coordinator only after a code,
+    // and Java only without a connection.
+    let caught_up = caller.broker.registry.catch_up().await;
+    let has_failed_before = caller.has_missed_majority.swap(caught_up.is_err(), Ordering::Relaxed);
+    let current = match caught_up {
+        Err(refusal) if has_failed_before => return Err(Hangup(refusal.message)),
+        outcome => outcome.map_err(|_| FETCH_AGAIN),
+    };
     if caller.header.version < 8 {
         let OffsetFetchRequest { group_id, topics, .. } = request;
         let wanted = OffsetFetchRequestGroup { group_id, topics, ..Default::default() };
-        let only = fetch_group(caller, wanted, request.require_stable).await;
+        let only = fetch_group(caller, wanted, request.require_stable, current).await;
         return Ok(OffsetFetchResponse {
             topics: only.topics,
             error_code: only.error_code,
@@ -172,7 +178,7 @@ pub async fn fetch(caller: &Caller<'_>, request: OffsetFetchRequest) -> Result<O
     }
     let mut groups = Vec::new();
     for group in distinct(request.groups, |group| group.group_id.clone()) {
-        groups.push(fetch_group(caller, group, request.require_stable).await);
+        groups.push(fetch_group(caller, group, request.require_stable, current).await);
     }
     Ok(OffsetFetchResponse { groups, ..Default::default() })
 }
@@ -182,8 +188,9 @@ async fn fetch_group(
     caller: &Caller<'_>,
     OffsetFetchRequestGroup { group_id, member_id, member_epoch, topics: wanted }: OffsetFetchRequestGroup,
     is_stable: bool,
+    current: Result<(), Code>,
 ) -> OffsetFetchResponseGroup {
-    let allowed = caller.on_group(Operation::Describe, &group_id);
+    let allowed = caller.on_group(Operation::Describe, &group_id).and(current);
     // Only version 1 has no other place for the error than the partitions.
     if let (Err(error_code @ codes::GROUP_AUTHORIZATION_FAILED), 2..) = (allowed, caller.header.version) {
         return OffsetFetchResponseGroup { group_id, topics: Vec::new(), error_code };

@@ -18,6 +18,7 @@ use super::{Caller, Hangup};
 use crate::protocol::codes::{self, Answer, Refusal, code_of, message_of};
 use crate::protocol::messages::*;
 use crate::security::rights::Operation;
+use crate::support::limits::REQUEST_BYTES;
 use crate::topics::allowed_time;
 use checking::{Checker, Rejection, refusal_of};
 use enlisting::Enlistments;
@@ -104,6 +105,10 @@ async fn target<'a>(
         Err(refusal) if refusal.code == codes::UNKNOWN_TOPIC_OR_PARTITION => return Err(refusal),
         log => log,
     };
+    if batch.len() > REQUEST_BYTES {
+        let why = format!("the batch has {} bytes, but no topic takes over {REQUEST_BYTES}", batch.len());
+        return Err(Refusal::new(codes::MESSAGE_TOO_LARGE, why));
+    }
     let claims = Claims::of(batch).map_err(|invalid| refusal_of(&invalid))?;
     if claims.codec == Some(Codec::Zstd) && caller.header.version < ZSTD_VERSION {
         let why = "zstd needs a client for Kafka 2.1 or later";

@@ -24,10 +24,10 @@ use crate::budgets::connections::Ticket;
 use crate::protocol::messages::OffsetCommitRequest;
 use crate::protocol::requests::Request;
 use crate::security::acl::Client;
-use crate::support::limits::{REQUEST_BYTES, SMALL_ANSWER_BYTES, STALLED_CLIENT};
+use crate::support::limits::{PRODUCE_BYTES, REQUEST_BYTES, SMALL_ANSWER_BYTES, STALLED_CLIENT};
 use crate::support::system::watch;
 
-/// The unanswered requests of one connection may have this many bytes.
+/// The unanswered requests of one connection may have this many bytes. A larger request is alone.
 const OPEN_BYTES: usize = 2 * REQUEST_BYTES;
 /// This many small commits of one connection can share a sync.
 const OPEN_COMMITS: usize = 1024;
@@ -82,6 +82,7 @@ async fn read_requests<'a>(
     queue: &mpsc::UnboundedSender<Pending<Work<'a>>>,
 ) -> Result<(), Hangup> {
     let (open, retries, sessions) = (Budget::new(OPEN_BYTES), Retries::default(), Sessions::default());
+    let has_missed_majority = Arc::default();
     loop {
         let start = match start.take() {
             Some(start) => start,
@@ -89,9 +90,9 @@ async fn read_requests<'a>(
         };
         ticket.touch();
         let length =
-            frames::length(start, REQUEST_BYTES).map_err(|Hangup(why)| frames::refuse(None, from, &why))?;
+            frames::length(start, PRODUCE_BYTES).map_err(|Hangup(why)| frames::refuse(None, from, &why))?;
         // This also limits the number of requests, because a decoded one is larger than its bytes.
-        let mut own = open.take(length.max(OPEN_BYTES / 64)).await;
+        let mut own = open.take(length.clamp(OPEN_BYTES / 64, OPEN_BYTES)).await;
         let shared = if length > SMALL_BYTES { broker.requests.take(length).await } else { Share::default() };
         let (header, request) = frames::decode(&frames::read_body(socket, length).await?, from)?;
         metrics::counter!("stonelogd_requests_total", "api" => header.name()).increment(1);
@@ -102,6 +103,7 @@ async fn read_requests<'a>(
             rights: broker.permissions.rights(&client),
             listener: listener.clone(),
             sessions: sessions.clone(),
+            has_missed_majority: Arc::clone(&has_missed_majority),
             arrived: Instant::now(),
         };
         let is_waiting = matches!(request, Request::Fetch(_) | Request::JoinGroup(_) | Request::SyncGroup(_));

@@ -67,6 +67,12 @@ pub async fn read_body(from: &mut (impl AsyncRead + Unpin), length: usize) -> Re
 
 /// Decodes a request, or logs why that fails.
 pub fn decode(frame: &Bytes, from: SocketAddr) -> Result<(Header, Request), Hangup> {
+    const PRODUCE_KEY: [u8; 2] = [0, 0];
+    if frame.len() > REQUEST_BYTES && !frame.starts_with(&PRODUCE_KEY) {
+        let why =
+            format!("a request has {} bytes, but only Produce may have over {REQUEST_BYTES}", frame.len());
+        return Err(refuse(None, from, &why));
+    }
     requests::decode(frame).map_err(|Undecoded(header, Malformed(why))| refuse(header.as_ref(), from, why))
 }
 

@@ -7,7 +7,10 @@ const fn small_in_tests(small: usize, usual: usize) -> usize {
     if cfg!(test) { small } else { usual }
 }
 
+/// A request other than `Produce`, and one batch.
 pub const REQUEST_BYTES: usize = 16 << 20;
+/// As in Kafka. franz-go fills its requests up to this, and repeats a refused one for ever.
+pub const PRODUCE_BYTES: usize = 100 << 20;
 /// The elements of all arrays in one request.
 pub const REQUEST_ITEMS: usize = 16_384;
 /// The records of one batch after decompression.

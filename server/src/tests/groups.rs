@@ -86,7 +86,7 @@ fn spreading_the_leaders_never_moves_the_coordinator() {
     check("stop nodes", |world| Box::pin(story(world)));
 }
 
-/// Each node gives the last commit, or closes the connection.
+/// Each node gives the last commit, or none.
 #[test]
 fn a_node_that_has_missed_a_commit_gives_no_older_offset() {
     async fn story(world: &mut World) -> Verdict {
@@ -103,8 +103,10 @@ fn a_node_that_has_missed_a_commit_gives_no_older_offset() {
             program.connect().await.unwrap();
             program.commit(&partition, machine.to_string()).await.unwrap();
 
-            let cut_off = client.committed(&address(machine), "g", &partition).await;
-            assert_eq!(cut_off.err(), Some(SILENCE));
+            for refusal in [codes::COORDINATOR_LOAD_IN_PROGRESS, SILENCE] {
+                let cut_off = client.committed(&address(machine), "g", &partition).await;
+                assert_eq!(cut_off.err(), Some(refusal));
+            }
             world.network.heal();
             for node in [machine, 1, 2, 3] {
                 let found = client.committed(&address(node), "g", &partition).await.unwrap();

@@ -290,6 +290,12 @@ class AsWithKafka(Calling):
 
 @only_full
 class UnlikeKafka(Calling):
+    def test_a_producer_goes_on_after_a_batch_of_over_16_mib(self):
+        self.cluster.start(1)
+        self.cluster.create("t", **{"max.message.bytes": str(32 << 20)})
+        errors = self.cluster.produce("t", [bytes(17 << 20), b"v"], {"message.max.bytes": 32 << 20})
+        self.assertEqual((errors, self.cluster.values("t")), (["MSG_SIZE_TOO_LARGE", None], [b"v"]))
+
     def test_a_producer_goes_on_after_a_record_with_too_many_headers(self):
         self.cluster.start(1)
         for library in LIBRARIES:

@@ -299,7 +299,8 @@ INTENDED = {
     "order, once its partition has had another leader.": [unknown_producers],
     "Every node answers OffsetFetch. After `NOT_COORDINATOR`, librdkafka would [leave its new partitions "
     "unread](https://github.com/confluentinc/librdkafka/issues/5586). Only the coordinator checks the member's "
-    "epoch. A node without a majority closes the connection.": [],
+    "epoch. A node without a majority answers `COORDINATOR_LOAD_IN_PROGRESS` once, and then closes the "
+    "connection.": [],
     "A repeated batch gets an append time only if the topic keeps one.": [time_of_a_repeat],
     "A classic EndTxn may repeat a commit of version 2, as Flink does. A commit after a timeout gets "
     "`PRODUCER_FENCED`. So does an InitProducerId whose successor has begun a transaction. "
