@@ -4,12 +4,13 @@
     pip install ./python
     benches/commands.py STONELOGD DIRECTORY
 
-It starts one node on loopback, and needs kcat and GNU time. Each record has 200 bytes.
+It starts its nodes on loopback, and needs kcat and GNU time. Each record has 200 bytes.
 """
 
 from __future__ import annotations
 
 import argparse
+import contextlib
 import socket
 import subprocess
 import tempfile
@@ -73,17 +74,19 @@ def main() -> None:
     parser.add_argument("stonelogd")
     parser.add_argument("directory")
     parser.add_argument("--millions", type=int, nargs="+", default=[1, 10])
+    parser.add_argument("--nodes", type=int, default=1)
     flags = parser.parse_args()
     print("| command | records | a second | MiB |\n|---|---|---|---|")
     for millions in flags.millions:
-        with tempfile.TemporaryDirectory(dir=flags.directory) as home:
-            server = free_address()
-            words = [flags.stonelogd, "--data", f"{home}/data", "--log-level", "warn"]
-            with subprocess.Popen([*words, "--listen", server, "--peer-listen", free_address()]) as node:
-                try:
-                    compare(flags.stonelogd, server, Path(home), millions * 1_000_000)
-                finally:
-                    node.kill()
+        with tempfile.TemporaryDirectory(dir=flags.directory) as home, contextlib.ExitStack() as nodes:
+            servers = [free_address() for _ in range(flags.nodes)]
+            peers = [free_address() for _ in servers]
+            for number, (server, peer) in enumerate(zip(servers, peers), 1):
+                words = [flags.stonelogd, "--id", str(number), "--data", f"{home}/{number}"]
+                words += ["--listen", server, "--peer-listen", peer, "--peers", ",".join(peers)]
+                node = nodes.enter_context(subprocess.Popen([*words, "--log-level", "error"]))
+                nodes.callback(node.kill)
+            compare(flags.stonelogd, servers[0], Path(home), millions * 1_000_000)
 
 
 if __name__ == "__main__":

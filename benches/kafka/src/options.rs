@@ -38,7 +38,8 @@ RECORD-BATCH-PARTITIONS[-zstd][-cold]
                    produces and consumes: 1k-16k-10 has records of 1 KiB, batches of 16 KiB and 10
                    partitions; a batch of `one` has one record; `cold` also consumes from the disk
 latency            from producer to consumer, at 1,000 records a second
-spread-PARTITIONS  the wait of eight producers that send 5,000 small records a second, without lingering
+spread-PARTITIONS[-at-RATE]
+                   the wait of eight producers that send 5,000 or RATE small records a second
 waiting            16 producers that each wait for one small record, in 8 partitions
 txn-1, txn-64      transactions of ten records in three partitions, from one producer and from 64
 disk               the speed of the disk alone

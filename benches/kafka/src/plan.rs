@@ -4,9 +4,11 @@ use anyhow::{Context, Result, bail, ensure};
 
 pub const DEFAULT_ROWS: &str = "disk, idle, 100-one-1, 1k-one-10, 100-16k-1, 1k-16k-1-cold, 1k-16k-10, \
     1k-16k-100-cold, 1k-16k-10-zstd, 1k-1m-1, 100-1m-10, 1k-1m-100, 1k-1m-10-zstd, latency, wide, tools, \
-    spread-1, spread-20, spread-200, spread-1000, first, waiting, \
+    spread-1, spread-20, spread-200, spread-200-at-1000, spread-1000, first, waiting, \
     txn-1, txn-64, pass, keys, updates, catch-up, busy, failover, archive, history, requests, \
     members, registry-tenth, registry";
+/// The records a second of all producers together, unless a row `spread` names a rate.
+pub const USUAL_RATE: usize = 5000;
 
 /// Ends the name of a row that has run with `--disk cloud`.
 pub const ON_CLOUD: &str = "-cloud";
@@ -22,7 +24,10 @@ pub enum Kind {
     Throughput(Shape),
     Latency,
     /// With this many partitions.
-    Spread(usize),
+    Spread {
+        partitions: usize,
+        rate: usize,
+    },
     First,
     Waiting,
     /// With this many producers.
@@ -70,7 +75,12 @@ impl Row {
             "busy" => Kind::Busy,
             "failover" => Kind::Failover,
             _ => match name.strip_prefix("spread-") {
-                Some(partitions) => Kind::Spread(positive(partitions)?),
+                Some(load) => match load.split_once("-at-") {
+                    Some((partitions, rate)) => {
+                        Kind::Spread { partitions: positive(partitions)?, rate: positive(rate)? }
+                    }
+                    None => Kind::Spread { partitions: positive(load)?, rate: USUAL_RATE },
+                },
                 None => Kind::Throughput(Shape::parse(name)?),
             },
         };
@@ -81,7 +91,7 @@ impl Row {
         match self.kind {
             Kind::Disk => false,
             Kind::Throughput(_) | Kind::Latency | Kind::Transactions(_) => true,
-            Kind::Spread(_) | Kind::Waiting => true,
+            Kind::Spread { .. } | Kind::Waiting => true,
             Kind::Tools => nodes == 1,
             Kind::Registry(_) => server == "stonelogd",
             Kind::Archive | Kind::History | Kind::First => nodes == 1 && server == "stonelogd",

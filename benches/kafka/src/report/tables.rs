@@ -94,6 +94,10 @@ fn small(results: &Results) -> String {
             ["wait p50 ms", "wait p99 ms"].map(|name| cell(results.get(server, nodes, row, name))).join(" / ")
         });
         let partitions = row.trim_start_matches("spread-").trim_end_matches(ON_CLOUD);
+        let partitions = match partitions.split_once("-at-") {
+            Some((count, rate)) => format!("{count}, at {rate} a second"),
+            None => partitions.to_string(),
+        };
         format!("{nodes} | {} | {partitions} | {}", disk_of(row), waits.join(" | "))
     });
     table("nodes | disk | partitions | stonelogd | Kafka, syncing | Kafka, defaults", lines)

@@ -75,7 +75,7 @@ impl<'a> Turn<'a> {
         let outcome = match self.row.kind {
             Kind::Throughput(shape) => throughput::measure(&mut self, shape),
             Kind::Latency => latency::measure(&mut self),
-            Kind::Spread(partitions) => small::spread(&mut self, partitions),
+            Kind::Spread { partitions, rate } => small::spread(&mut self, partitions, rate),
             Kind::First => small::first_seconds(&mut self),
             Kind::Waiting => small::waiting(&mut self),
             Kind::Transactions(producers) => transactions::measure(&mut self, producers),

@@ -17,23 +17,22 @@ use crate::client::consumer::Consumer;
 use crate::client::producer::{IN_FLIGHT, Identity, Producer};
 use crate::client::topic::{Leader, Topic};
 use crate::payload::{event, scatter};
+use crate::plan::USUAL_RATE;
 use crate::system::{in_threads, joined};
 
 const RECORD_BYTES: usize = 200;
 const SPREAD_PRODUCERS: usize = 8;
-/// Between two records of all producers together: 5,000 a second.
-const PERIOD: Duration = Duration::from_micros(200);
 /// The row `first` measures this time, and `spread` leaves it out.
 const WARM_UP: Duration = Duration::from_secs(4);
 const WAITING_PRODUCERS: usize = 16;
 const WAITING_PARTITIONS: usize = 8;
 
 /// Eight producers with `linger.ms=0` send each record to a random partition.
-pub fn spread(turn: &mut Turn, partitions: usize) -> Result<()> {
+pub fn spread(turn: &mut Turn, partitions: usize, rate: usize) -> Result<()> {
     let topic = turn.create(partitions, &[])?;
     // Long enough for the server's work that comes every ten seconds.
     let length = WARM_UP + Duration::from_secs_f64(6.0 * turn.seconds);
-    let (all, cost) = send_spread(turn, "spread", &topic, length)?;
+    let (all, cost) = send_spread(turn, "spread", &topic, length, rate)?;
     let mut waits = due_within(&all, WARM_UP..length);
     turn.put("wait p50 ms", percentile(&mut waits, 50));
     turn.put("wait p99 ms", percentile(&mut waits, 99));
@@ -59,7 +58,7 @@ pub fn first_seconds(turn: &mut Turn) -> Result<()> {
 
 fn measure_first(turn: &mut Turn, phase: &str, topic: &Topic, begun: Instant) -> Result<()> {
     turn.put(&format!("{phase} ready s"), begun.elapsed().as_secs_f64());
-    let (all, _) = send_spread(turn, phase, topic, WARM_UP)?;
+    let (all, _) = send_spread(turn, phase, topic, WARM_UP, USUAL_RATE)?;
     let second = Duration::from_secs(1);
     turn.put(&format!("{phase} first p99 ms"), percentile(&mut due_within(&all, Duration::ZERO..second), 99));
     turn.put(&format!("{phase} next p99 ms"), percentile(&mut due_within(&all, second..WARM_UP), 99));
@@ -77,11 +76,18 @@ fn due_within(waits: &[Wait], time: Range<Duration>) -> Vec<f64> {
     waits.iter().filter(|wait| time.contains(&wait.due)).map(|wait| wait.millis).collect()
 }
 
-fn send_spread(turn: &Turn, phase: &str, topic: &Topic, length: Duration) -> Result<(Vec<Wait>, Cost)> {
+fn send_spread(
+    turn: &Turn,
+    phase: &str,
+    topic: &Topic,
+    length: Duration,
+    rate: usize,
+) -> Result<(Vec<Wait>, Cost)> {
     let partitions = topic.starts.len();
     let identities = (0..SPREAD_PRODUCERS).map(|_| Identity::new(topic.first_leader()));
     let identities = identities.collect::<Result<Vec<_>>>()?;
-    let count = length.div_duration_f64(PERIOD) as usize;
+    let period = Duration::from_secs(1).div_f64(rate as f64);
+    let count = length.div_duration_f64(period) as usize;
 
     let mut connections = Vec::new();
     for (producer, identity) in identities.into_iter().enumerate() {
@@ -95,7 +101,9 @@ fn send_spread(turn: &Turn, phase: &str, topic: &Topic, length: Duration) -> Res
     }
     let (waits, cost) = turn.meter(phase, || {
         let begun = Instant::now();
-        in_threads(connections, |(producer, records)| send_when_due(producer, &records, partitions, begun))
+        in_threads(connections, |(producer, records)| {
+            send_when_due(producer, &records, partitions, begun, period)
+        })
     })?;
     verify(topic, count)?;
     Ok((waits.concat(), cost))
@@ -111,9 +119,10 @@ fn send_when_due(
     records: &[usize],
     partitions: usize,
     begun: Instant,
+    period: Duration,
 ) -> Result<Vec<Wait>> {
     const MOST_IN_A_REQUEST: usize = 2000;
-    let due = |record: usize| PERIOD * record as u32;
+    let due = |record: usize| period * record as u32;
     let mut receive = producer.receiver()?;
     std::thread::scope(|scope| {
         // One more request is open in each of the two threads.
