@@ -120,7 +120,6 @@ pub async fn answer(caller: &Caller<'_>, request: Request) -> Result<Reply, Hang
         DescribeProducers => transactions::describing::producers,
         DescribeTransactions => transactions::describing::describe,
         ListTransactions => transactions::describing::list,
-        FindCoordinator => groups::find_coordinator,
         JoinGroup => groups::join,
         SyncGroup => groups::sync,
         Heartbeat => groups::heartbeat,
@@ -156,6 +155,11 @@ pub async fn answer(caller: &Caller<'_>, request: Request) -> Result<Reply, Hang
         Request::DescribeTopicPartitions(request) => {
             let answer = Box::pin(metadata::describe_topic_partitions(caller, request)).await;
             caller.header.frame(&answer.map_err(|refusal| Hangup(refusal.message))?)
+        },
+        Request::FindCoordinator(request) => {
+            // After any code, Java would ask this node again, for as long as it is cut off.
+            Box::pin(caller.broker.registry.catch_up()).await.map_err(|refusal| Hangup(refusal.message))?;
+            caller.header.frame(&Box::pin(groups::find_coordinator(caller, request)).await)
         },
         Request::OffsetFetch(request) => {
             let answer = Box::pin(offsets::fetch(caller, request)).await?;

@@ -107,6 +107,11 @@ fn a_node_that_has_missed_a_commit_gives_no_older_offset() {
                 let cut_off = client.committed(&address(machine), "g", &partition).await;
                 assert_eq!(cut_off.err(), Some(refusal));
             }
+            let request =
+                with!(FindCoordinatorRequest { key: "g".into(), coordinator_keys: vec!["g".into()] });
+            let found =
+                client.call::<FindCoordinatorResponse>(&address(machine), "FindCoordinator", &request).await;
+            assert_eq!(found.err(), Some(SILENCE));
             world.network.heal();
             for node in [machine, 1, 2, 3] {
                 let found = client.committed(&address(node), "g", &partition).await.unwrap();

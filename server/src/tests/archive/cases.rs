@@ -106,8 +106,12 @@ fn a_small_disk_makes_a_gap_and_stops_no_producer() {
 fn a_pruning_frees_what_has_expired_and_keeps_the_rest() {
     async fn story(world: &mut World) -> Verdict {
         let (mut client, partition) = begin(world, 3, 10_000).await?;
-        produce(world, &partition, 300).await;
-        sleep(seconds(3)).await;
+        // A pruning keeps whole pieces. The pauses keep the last one small, wherever the rounds fall.
+        for _ in 0..5 {
+            produce(world, &partition, 60).await;
+            sleep(seconds(1)).await;
+        }
+        sleep(seconds(2)).await;
         // The three replicas have uploaded one copy.
         assert!((300_000..450_000).contains(&bytes_in_bucket(world)), "{}", bytes_in_bucket(world));
         trim(world, &mut client, &partition, 10).await;

@@ -359,7 +359,7 @@ def group_configs(s):
     odd = [[(session, "999")], [(session, "1800001")], [(interval, "49")], [(session, "x")], [(session, None)]]
     odd += [[(session, "5000")], [(session, "9000"), (interval, "9000")], [("no.such.config", "1")]]
     for api in "AlterConfigs", "IncrementalAlterConfigs":
-        for configs in [(interval, " 7000")], [(session, "1700000")], *odd:
+        for configs in [(interval, "7000")], [(session, "1700000")], *odd:
             s.ask(api, note=str(configs), Resources=[resource(group, configs, GROUP)])
         s.ask(api, note="a trial", Resources=[resource(group, [(interval, "8000")], GROUP)], ValidateOnly=True)
         s.ask(api, note="no name", Resources=[resource("", [(interval, "8000")], GROUP)])

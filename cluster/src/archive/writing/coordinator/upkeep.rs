@@ -216,8 +216,7 @@ impl Coordinator<'_> {
             self.write_head(position).await?;
 
             debug_assert!(
-                broken(Rule::LostJournalsRestartLogs)
-                    || losses.iter().all(|loss| handled.is_healed(loss, &position.head)),
+                losses.iter().all(|loss| position.notes.handled.victims(loss, &position.head).is_empty()),
                 "a stream still needs a lost object"
             );
             position.notes.handled = handled;
