@@ -12,7 +12,7 @@ import time
 import unittest
 from pathlib import Path
 
-from confluent_kafka import Producer
+from confluent_kafka import KafkaException, Producer
 from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource
 
 import jvm
@@ -63,7 +63,15 @@ class Processing(Case):
             raise AssertionError(f"{error}\n{self.output.read_text()[-4000:]}") from None
 
     def partitions(self, topic):
-        return self.admin.list_topics(timeout=PATIENCE).topics[topic].partitions
+        def listed():
+            try:
+                return self.admin.list_topics(timeout=PATIENCE)
+            except KafkaException as error:
+                # A node that is cut off gives no metadata, as the manual says.
+                if not self.cluster.cut or error.args[0].name() != "_TRANSPORT":
+                    raise
+
+        return until("a node lists the topics", listed).topics[topic].partitions
 
     def records(self, topic):
         return [it for partition in self.partitions(topic) for it in self.cluster.read(topic, partition)]
