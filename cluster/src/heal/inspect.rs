@@ -28,6 +28,9 @@ use crate::support::rules::{Rule, broken};
 /// record.
 const ENTRY_LIMIT: u32 = 48 << 20;
 
+/// The reason of a fence begins with this if the log lacks its journal. The ledger stores it, so it never changes.
+pub(super) const OF_JOURNAL: &str = "the journal ";
+
 /// How much of a log's files the node can use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Usable {
@@ -178,9 +181,9 @@ fn explain_unknown_end(config: &Config, name: &str, error: &stonelog::Error) -> 
     let journal = shell(&config.directory.join("journal"));
     // `stonelogd status` knows the first text by its words.
     Ok(Opened::LacksJournal(match is_journal_missing(config)? {
-        true => format!("the journal {journal} is missing. If it was moved, put it back"),
+        true => format!("{OF_JOURNAL}{journal} is missing. If it was moved, put it back"),
         false => format!(
-            "the journal {journal} is damaged or another one, or the newest store in {} is lost",
+            "{OF_JOURNAL}{journal} is damaged or another one, or the newest store in {} is lost",
             log.display()
         ),
     }))

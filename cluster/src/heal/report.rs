@@ -10,9 +10,10 @@ use std::sync::Arc;
 use openraft::LogIdOptionExt;
 use openraft::entry::RaftEntry;
 
+use crate::files::ledger::Fence;
 use crate::format::ids::{LogId, Vote, higher};
 use crate::format::messages::health::Report;
-use crate::heal::inspect::{Found, KnownVoters};
+use crate::heal::inspect::{Found, KnownVoters, OF_JOURNAL};
 use crate::net::peers::Peers;
 use crate::replica::group::Shared;
 use crate::replica::storage::store::Store;
@@ -41,8 +42,7 @@ fn read_report(peers: &Peers, found: &Found) -> io::Result<Report> {
         held: found.held(),
         claimed: seen.last.max(committed).max(standing.floor),
         committed,
-        // The power cut after which a log needs its journal has also set its witness back.
-        blind: found.lacks_journal || standing.fence.is_some_and(|fence| fence.blind),
+        blind: is_blind(found, standing.fence.as_ref()),
         voters: Vec::new(),
         removed: peers.admission.removed(),
         first_offset,
@@ -58,6 +58,14 @@ fn read_report(peers: &Peers, found: &Found) -> io::Result<Report> {
         report.claimed = report.claimed.max(unwitnessed_end(store, seen.last, report.vote));
     }
     Ok(report)
+}
+
+/// The power cut after which a log needs its journal has also set its witness back.
+fn is_blind(found: &Found, fence: Option<&Fence>) -> bool {
+    // More damage can hide that the journal is missing. Only a log that opens again has got it back.
+    let has_lacked_journal = fence.is_some_and(|fence| fence.why.starts_with(OF_JOURNAL));
+    let still_lacks_journal = has_lacked_journal && found.store.is_none();
+    found.lacks_journal || still_lacks_journal || fence.is_some_and(|fence| fence.blind)
 }
 
 /// The highest id that the last lost entry can have, if the files prove more entries than the witness has seen.

@@ -125,6 +125,13 @@ fn a_majority_without_its_journals_does_not_follow_a_node_that_lags() {
         sleep(10 * SECOND).await;
         assert!(is_fenced(&scene.world, 1) && is_fenced(&scene.world, 3), "{}", scene.world.states());
 
+        // Without its files, the log no longer shows that it has needed a journal.
+        scene.world.crash(3, false);
+        scene.remove(3, "data/logs/orders", "");
+        scene.world.boot(3);
+        sleep(20 * SECOND).await;
+        assert!(is_fenced(&scene.world, 1) && is_fenced(&scene.world, 3), "{}", scene.world.states());
+
         // One journal is enough.
         for file in files(&old, JOURNAL) {
             scene.world.machine(1).disk.write_file(&file, old.read_file(&file).unwrap()).unwrap();
