@@ -278,30 +278,38 @@ class Directory(Archiving):
         self.says(1, "give the whole ID", "history", self.url, "--cluster", "0" * 32)
         self.assertEqual(self.restored("--cluster", entry.name).values("t"), [b"kept"])
 
-    def test_a_node_goes_on_from_a_snapshot_of_its_disk(self):
+    def return_to_a_snapshot(self, meanwhile):
+        """The bucket is down while the node starts from it, and takes a record."""
         self.cluster.start(1)
-        (node,), kept = self.cluster.nodes, [b"first"]
-        self.cluster.produce("t", kept)
-        # With a restart, the archive has a writer that the snapshot does not know.
-        for restarts in range(2):
-            catch_up(node)
-            node.process.send_signal(signal.SIGSTOP)
-            shutil.copytree(node.data, f"{node.data}.snapshot")
-            node.process.send_signal(signal.SIGCONT)
-            for _ in range(restarts):
-                node.stop(), node.start(), node.wait()
-            self.cluster.produce("t", [b"undone"] * 3)
-            catch_up(node)
-            node.stop()
-            shutil.rmtree(node.data), os.rename(f"{node.data}.snapshot", node.data)
-            os.rename(self.url, f"{self.url}.away"), Path(self.url).touch()
-            Path(node.output).write_text(""), node.start(), node.wait()
-            kept.append(b"after %d restarts" % restarts)
-            self.cluster.produce("t", kept[-1:])
-            os.remove(self.url), os.rename(f"{self.url}.away", self.url)
+        (node,) = self.cluster.nodes
+        self.cluster.produce("t", [b"first"])
         catch_up(node)
-        self.assertIn("the archive goes on from this older data", node.messages())
-        self.assertEqual(self.restored().values("t"), kept)
+        node.process.send_signal(signal.SIGSTOP)
+        shutil.copytree(node.data, f"{node.data}.snapshot")
+        node.process.send_signal(signal.SIGCONT)
+        meanwhile(node)
+        self.cluster.produce("t", [b"undone"])
+        catch_up(node)
+        node.stop()
+        shutil.rmtree(node.data), os.rename(f"{node.data}.snapshot", node.data)
+        os.rename(self.url, f"{self.url}.away"), Path(self.url).touch()
+        Path(node.output).write_text(""), node.start(), node.wait()
+        self.cluster.produce("t", [b"after"])
+        os.remove(self.url), os.rename(f"{self.url}.away", self.url)
+        return node
+
+    def test_a_snapshot_of_the_same_run_archives_again(self):
+        # Both histories then have as many entries, because a start writes one too.
+        catch_up(self.return_to_a_snapshot(lambda _: self.cluster.produce("t", [b"undone"])))
+        self.assertEqual(self.restored().values("t"), [b"first", b"after"])
+
+    def test_a_snapshot_of_an_earlier_run_stops_and_both_pieces_of_advice_work(self):
+        node = self.return_to_a_snapshot(lambda it: (it.stop(), it.start(), it.wait()))
+        until("status names it", lambda: "returned to a snapshot" in " ".join(node.get("/status").split()))
+        self.assertEqual(self.restored().values("t"), [b"first", b"undone"])
+        self.use(f"{self.url}-new")
+        node.stop(), node.start(), catch_up(node)
+        self.assertEqual(self.restored().values("t"), [b"first", b"after"])
 
     def test_a_lost_bundle_fails_the_strict_checks_and_is_uploaded_again(self):
         self.cluster.start(1)

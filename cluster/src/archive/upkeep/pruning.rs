@@ -91,11 +91,6 @@ impl Pruning<'_> {
         if !self.open_losses(archive).is_empty() {
             return Ok(());
         }
-        debug_assert_eq!(
-            archive.pruned.map(|(number, _)| number),
-            Some(checkpoint),
-            "`needed` is of another one"
-        );
         let ends = [
             (Folder::Bundles, first),
             (Folder::Kept, checkpoint + 1),

@@ -161,8 +161,6 @@ fn two_clusters_with_one_id_do_not_take_turns() {
         world.configure(SPARE, "", 1, &[]);
         world.start(SPARE);
         await_status(world, SPARE, 1, "another cluster with this id").await;
-        sleep(seconds(70)).await;
-        await_status(world, SPARE, 1, "another cluster with this id").await;
         assert_eq!(world.status(1).await.code, 0);
         world.wipe(SPARE, State::Unused);
         Ok(())
@@ -171,7 +169,7 @@ fn two_clusters_with_one_id_do_not_take_turns() {
 }
 
 #[test]
-fn a_node_that_returns_to_a_snapshot_of_its_disk_archives_again() {
+fn a_snapshot_from_before_a_restart_leaves_the_newer_archive_alone() {
     async fn story(world: &mut World) -> Verdict {
         turn_on(world, 1000, HOUR_MILLIS);
         found(world, 1, None).await?;
@@ -184,14 +182,18 @@ fn a_node_that_returns_to_a_snapshot_of_its_disk_archives_again() {
         world.start(1);
         sleep(seconds(5)).await;
         world.stop(&[1]).await;
+        let current = world.disk(1).fork();
+        current.process_crash();
+        let newer = world.archive.bucket.contents().objects.clone();
         world.set_disk(1, snapshot);
         world.start(1);
+        sleep(seconds(70)).await;
         await_status(world, 1, 1, "returned to a snapshot").await;
-        produce(world, &partition, 50).await;
+        assert!(world.archive.bucket.contents().objects == newer);
+        world.stop(&[1]).await;
+        world.set_disk(1, current);
+        world.start(1);
         await_status(world, 1, 0, "").await;
-        sleep(seconds(3)).await;
-        let said = restore(world, "", 0, "has the id").await;
-        assert_eq!(restored_records(world, &said).await?, 100);
         Ok(())
     }
     check("the archive is newer", |world| Box::pin(story(world)));

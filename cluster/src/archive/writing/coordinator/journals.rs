@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::{Coordinator, IDLE_INTERVALS, Work, Written};
+use super::{Coordinator, Work, Written};
 use crate::archive::bucket::{Folder, Name};
 use crate::archive::journal::{Checkpoint, Head, Journal, head_distances, seal};
 use crate::archive::reading::index::Archive;
@@ -20,12 +20,10 @@ use crate::archive::writing::notes::{Notes, Saved, StoredAlarm, listed_writer, u
 use crate::support::lock;
 use crate::support::seed::small_in_tests;
 
+/// Going on would prune the newer moments, which may be the only good copy. So the operator decides.
 const FOREIGN: &str = "the archive is newer than this data. Either the disk has returned to a snapshot, or \
-                       another cluster with this id runs on a copy of a data directory. Uploads go on once \
-                       nothing else has written for 30 intervals. If a copy runs, stop it, or give its \
-                       --archive a new prefix";
-/// A cluster that runs writes several journals in this many intervals, even if it is idle.
-const SILENT_INTERVALS: u32 = 5 * IDLE_INTERVALS;
+                       another cluster with this id has run on a copy of a data directory. To go on with this \
+                       data, give --archive a new prefix. To get the newer data, restore from the archive";
 const JUMP: &[u8] = b"The times of the moments go back in the journal with this number.\n";
 
 /// The end of the journal.
@@ -94,10 +92,8 @@ impl Coordinator<'_> {
         };
         // The registry comes second, so that it lists each writer of this cluster that the bucket has shown.
         let (notes, stored_notes) = self.around.notebook.load().await?;
-        if let (Some(last), Some(writer)) = (last, end.writer)
-            && notes.is_foreign(writer)
-        {
-            self.await_silence(last).await?;
+        if end.writer.is_some_and(|writer| notes.is_foreign(writer)) {
+            return Err(io::Error::other(FOREIGN));
         }
         let mut position = Position {
             next: last.map_or(notes.ceiling.max(archive.checkpoint.journal), |last| last + 1),
@@ -123,22 +119,6 @@ impl Coordinator<'_> {
             self.save_notes(&mut position).await?;
         }
         Ok(position)
-    }
-
-    /// Only time tells this cluster's own lost past from a copy that runs. Fails if the journal `last` gets a
-    /// successor. It also fails with the bucket, because then the copy could not have written either.
-    async fn await_silence(&self, last: u64) -> io::Result<()> {
-        self.set_trouble(Work::Journal, Some(FOREIGN.to_string()));
-        for _ in 0..SILENT_INTERVALS {
-            sleep(self.around.settings.interval).await;
-            if self.around.objects.last_journal(last).await? != Some(last) {
-                return Err(io::Error::other(FOREIGN));
-            }
-        }
-        tracing::warn!(
-            "the archive goes on from this older data. Its earlier moments stay until they expire"
-        );
-        Ok(())
     }
 
     async fn register(
