@@ -11,8 +11,7 @@ use tokio::time::sleep;
 use super::Coordinator;
 use super::classic::Phase;
 use super::group::Protocol;
-use super::stored::versioned;
-use crate::protocol::codec::{Decoded, Writer};
+use crate::protocol::codec::{Decoded, Writer, versioned};
 use crate::registry::Registry;
 
 /// Older releases never read this value, so it needs no format level.

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use super::classic::{ClassicGroup, Member, Phase, Profile};
 use super::group::{Group, Protocol};
 use super::modern::stored as modern;
-use crate::protocol::codec::{Decoded, Malformed, Reader, Writer};
+use crate::protocol::codec::{Decoded, Reader, Writer, versioned};
 pub use crate::registry::room::{GROUP, OFFSET, PENDING};
 
 const LEFT: &str = "left/";
@@ -72,11 +72,6 @@ pub fn parse_offset_key(key: &str) -> Option<(&str, &str, i32)> {
     let (group, rest) = rest.split_at_checked(length.parse().ok()?)?;
     let (topic, partition) = rest.strip_prefix('/')?.split_once('/')?;
     Some((group, topic, partition.parse().ok()?))
-}
-
-pub fn versioned(bytes: &[u8]) -> Decoded<Reader<'_>> {
-    let mut input = Reader::of_stored(bytes);
-    if input.i8()? == 1 { Ok(input) } else { Err(Malformed("a newer version of stonelogd wrote it")) }
 }
 
 /// A committed offset.

@@ -19,6 +19,12 @@ pub struct Reader<'a> {
     items: usize,
 }
 
+/// Reads a value of the registry, from behind its version.
+pub fn versioned(bytes: &[u8]) -> Decoded<Reader<'_>> {
+    let mut input = Reader::of_stored(bytes);
+    if input.i8()? == 1 { Ok(input) } else { Err(Malformed("a newer version of stonelogd wrote it")) }
+}
+
 impl<'a> Reader<'a> {
     pub fn new(bytes: &'a [u8]) -> Reader<'a> {
         Reader { rest: bytes, items: REQUEST_ITEMS }

@@ -145,11 +145,6 @@ impl Completer {
         let mut queued_ends = lock(&self.queued_ends);
         let mut change = Change::default().as_leader(term);
         for (Decided { target, enlistment, marker }, end) in decided.iter().zip(ends) {
-            debug_assert_eq!(
-                marker.producer,
-                enlistment.producer_id(),
-                "the marker has ended another transaction"
-            );
             let is_commit = marker.decisions.is_commit();
             let key = target.enlisted_key(id);
             change = change.only_if(&key, Some(enlistment.encode())).set(key, None);

@@ -5,8 +5,7 @@
 
 use stonelog_cluster::kafka::Decisions;
 
-use crate::groups::stored::versioned;
-use crate::protocol::codec::{Decoded, Reader, Writer};
+use crate::protocol::codec::{Decoded, Reader, Writer, versioned};
 use crate::protocol::codes::{self, Code};
 use crate::support::system::{Rule, broken};
 

@@ -9,8 +9,7 @@ use stonelog_cluster::Change;
 use stonelog_cluster::kafka::{self, Decisions, End};
 
 use super::metadata::{ProducerIdAndEpoch, TransactionMetadata};
-use crate::groups::stored::versioned;
-use crate::protocol::codec::{Decoded, Writer};
+use crate::protocol::codec::{Decoded, Writer, versioned};
 use crate::protocol::codes::Answer;
 use crate::registry::room::{ENLISTED, METADATA};
 use crate::registry::{Registry, unreadable};

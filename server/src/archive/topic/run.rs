@@ -4,8 +4,7 @@
 
 use stonelog_cluster::archive::{MomentNumber, When};
 
-use crate::groups::stored::versioned;
-use crate::protocol::codec::{Decoded, Writer};
+use crate::protocol::codec::{Decoded, Writer, versioned};
 
 /// The name of the new topic follows this.
 pub(super) const RESTORED: &str = "restored/";

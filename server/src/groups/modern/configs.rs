@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use crate::protocol::codec::{Decoded, Malformed, Reader, Writer};
+use crate::protocol::codec::{Decoded, Writer, versioned};
 use crate::protocol::codes::{Answer, INVALID_CONFIG, Refusal};
 use crate::support::timeouts::{GroupTimeouts, LONGEST_SESSION, SHORTEST_INTERVAL, SHORTEST_SESSION};
 use crate::topics::configs::Edit;
@@ -65,10 +65,7 @@ impl GroupConfigs {
 
     pub fn decode(value: Option<&[u8]>) -> Decoded<GroupConfigs> {
         let Some(bytes) = value else { return Ok(GroupConfigs::default()) };
-        let mut input = Reader::of_stored(bytes);
-        if input.i8()? != 1 {
-            return Err(Malformed("a newer version of stonelogd wrote it"));
-        }
+        let mut input = versioned(bytes)?;
         let time = |millis: i32| u64::try_from(millis).ok().map(Duration::from_millis);
         Ok(GroupConfigs { session: time(input.i32()?), interval: time(input.i32()?) })
     }
