@@ -4,7 +4,7 @@ pub mod consumer;
 
 use std::collections::BTreeSet;
 
-use super::{Caller, distinct};
+use super::{Caller, Hangup, distinct};
 use crate::groups::classic::{Claim, ClassicGroup, Join, Phase, Profile};
 use crate::groups::consumers;
 use crate::groups::group::{Group, Protocol, not_found, of_other_type};
@@ -44,7 +44,9 @@ fn coordinator(caller: &Caller<'_>, key_type: i8) -> Answer<Address> {
 pub async fn find_coordinator(
     caller: &Caller<'_>,
     request: FindCoordinatorRequest,
-) -> FindCoordinatorResponse {
+) -> Result<FindCoordinatorResponse, Hangup> {
+    // After any code, Java would ask this node again, for as long as it is cut off.
+    caller.broker.registry.catch_up().await.map_err(|refusal| Hangup(refusal.message))?;
     let (mut found, key_type) = (coordinator(caller, request.key_type), request.key_type);
     if key_type == TRANSACTION && found.is_ok() {
         found = caller.broker.transactions.check_level().await.and(found);
@@ -64,10 +66,10 @@ pub async fn find_coordinator(
     };
     if caller.header.version >= 4 {
         let coordinators = request.coordinator_keys.into_iter().map(for_key).collect();
-        return FindCoordinatorResponse { coordinators, ..Default::default() };
+        return Ok(FindCoordinatorResponse { coordinators, ..Default::default() });
     }
     let FoundCoordinator { node_id, host, port, error_code, error_message, .. } = for_key(request.key);
-    FindCoordinatorResponse { error_code, error_message, node_id, host, port, ..Default::default() }
+    Ok(FindCoordinatorResponse { error_code, error_message, node_id, host, port, ..Default::default() })
 }
 
 pub async fn join(caller: &Caller<'_>, request: JoinGroupRequest) -> JoinGroupResponse {

@@ -156,15 +156,8 @@ pub async fn answer(caller: &Caller<'_>, request: Request) -> Result<Reply, Hang
             let answer = Box::pin(metadata::describe_topic_partitions(caller, request)).await;
             caller.header.frame(&answer.map_err(|refusal| Hangup(refusal.message))?)
         },
-        Request::FindCoordinator(request) => {
-            // After any code, Java would ask this node again, for as long as it is cut off.
-            Box::pin(caller.broker.registry.catch_up()).await.map_err(|refusal| Hangup(refusal.message))?;
-            caller.header.frame(&Box::pin(groups::find_coordinator(caller, request)).await)
-        },
-        Request::OffsetFetch(request) => {
-            let answer = Box::pin(offsets::fetch(caller, request)).await?;
-            caller.header.frame(&answer)
-        },
+        Request::FindCoordinator(it) => caller.header.frame(&Box::pin(groups::find_coordinator(caller, it)).await?),
+        Request::OffsetFetch(request) => caller.header.frame(&Box::pin(offsets::fetch(caller, request)).await?),
         Request::ApiVersions(request) => caller.header.frame(&api_versions(caller, &request)),
         Request::SaslHandshake(_) => caller.header.frame(&session::needless_handshake()),
         Request::SaslAuthenticate(_) => caller.header.frame(&session::needless_authentication()),

@@ -66,7 +66,16 @@ fn a_request_beyond_the_limits_ends_only_its_own_connection() {
     let mut good = connect();
     assert_eq!(good.call(API_VERSIONS, 99, &[0]).unwrap()[..2], [0, 35]);
     let huge_count = sized(b"\0\x03\0\x01\0\0\0\0\0\0\x7f\xff\xff\xff");
-    for bytes in [&[1, 0, 0, 1][..], &[0xff; 4], &[0; 4], &huge_count, &sized(b"\0\x1e\0\x01\0\0\0\0\0\0")] {
+    let above_produce = ((100_u32 << 20) + 1).to_be_bytes();
+    let large_metadata = sized(&[&b"\0\x03\0\x01"[..], &vec![0; 16 << 20]].concat());
+    for bytes in [
+        &above_produce[..],
+        &large_metadata,
+        &[0xff; 4],
+        &[0; 4],
+        &huge_count,
+        &sized(b"\0\x1e\0\x01\0\0\0\0\0\0"),
+    ] {
         let mut bad = connect();
         bad.0.write_all(bytes).unwrap();
         assert_eq!(bad.receive(), None);
