@@ -18,11 +18,6 @@ const VERSION: u8 = 1;
 pub(super) const NEWER: Malformed =
     Malformed("archive: a newer version of Stonelog wrote it. Upgrade this program");
 
-/// A bundle ends with the entry that reaches this size.
-pub(super) fn bundle_bytes() -> usize {
-    small_in_tests(8 << 10, 8 << 20)
-}
-
 /// Each journal whose number is a multiple of the first has a head. Up to release 0.1.4, only the second held.
 pub(super) fn head_distances() -> [u64; 2] {
     small_in_tests([4, 4], [16, 64])

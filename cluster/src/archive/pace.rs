@@ -5,9 +5,13 @@
 
 use std::time::Duration;
 
-use super::journal::bundle_bytes;
 use crate::support::rules::{Rule, broken};
 use crate::support::seed::small_in_tests;
+
+/// On a fast link, a bundle ends with the entry that reaches this size.
+pub(super) fn full_bundle_bytes() -> usize {
+    small_in_tests(8 << 10, 8 << 20)
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Pace {
@@ -33,8 +37,8 @@ impl Pace {
     pub(super) fn bundle_bytes(&self) -> usize {
         let aim = self.limit(0) / 6;
         let fitting = self.last_nanos_per_byte.map_or(0, |nanos| aim.as_nanos() / u128::from(nanos.max(1)));
-        let least = bundle_bytes() / small_in_tests(4, 8);
-        usize::try_from(fitting).unwrap_or(usize::MAX).clamp(least, bundle_bytes())
+        let least = full_bundle_bytes() / small_in_tests(4, 8);
+        usize::try_from(fitting).unwrap_or(usize::MAX).clamp(least, full_bundle_bytes())
     }
 
     pub(super) fn note_timeout(&mut self, bytes: u64, limit: Duration) {
@@ -64,10 +68,10 @@ mod tests {
     fn bundles_are_large_only_while_the_link_is_fast() {
         let mut pace = Pace::default();
         let first = pace.bundle_bytes();
-        assert!(first <= bundle_bytes() / 4);
+        assert!(first <= full_bundle_bytes() / 4);
         pace.note_success(first as u64, Duration::from_millis(50));
-        assert_eq!(pace.bundle_bytes(), bundle_bytes());
-        pace.note_success(bundle_bytes() as u64, pace.limit(0) / 2);
+        assert_eq!(pace.bundle_bytes(), full_bundle_bytes());
+        pace.note_success(full_bundle_bytes() as u64, pace.limit(0) / 2);
         assert!((first + 1..bundle_bytes() / 2).contains(&pace.bundle_bytes()));
         pace.note_timeout(first as u64, pace.limit(0));
         assert_eq!(pace.bundle_bytes(), first);

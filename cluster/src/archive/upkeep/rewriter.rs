@@ -10,7 +10,8 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt};
 
 use crate::archive::bucket::{Folder, Name};
-use crate::archive::journal::{Bundle, Head, Journal, Piece, bundle_bytes, seal};
+use crate::archive::journal::{Bundle, Head, Journal, Piece, seal};
+use crate::archive::pace::full_bundle_bytes;
 use crate::archive::reading::index::Archive;
 use crate::archive::reading::pieces::Wanted;
 use crate::format::codec::length;
@@ -42,7 +43,7 @@ impl<'a> Rewriter<'a> {
 
     /// Returns the pages that replace all before the journal `end`, which has this `head`.
     pub(super) async fn run(mut self, end: u64, head: &Head) -> io::Result<Vec<Name>> {
-        let (mut bundles, mut pieces, full) = (self.archive.bundles(end), 0, bundle_bytes() as u64);
+        let (mut bundles, mut pieces, full) = (self.archive.bundles(end), 0, full_bundle_bytes() as u64);
         while let Some(bundle) = bundles.try_next().await? {
             let needed: Vec<&Piece> = bundle.pieces.iter().filter(|piece| head.needs(piece)).collect();
             if needed.len() == bundle.pieces.len() && bundle.bytes() >= full / 2 {
