@@ -72,7 +72,7 @@ mod tests {
         pace.note_success(first as u64, Duration::from_millis(50));
         assert_eq!(pace.bundle_bytes(), full_bundle_bytes());
         pace.note_success(full_bundle_bytes() as u64, pace.limit(0) / 2);
-        assert!((first + 1..bundle_bytes() / 2).contains(&pace.bundle_bytes()));
+        assert!((first + 1..full_bundle_bytes() / 2).contains(&pace.bundle_bytes()));
         pace.note_timeout(first as u64, pace.limit(0));
         assert_eq!(pace.bundle_bytes(), first);
     }
