@@ -497,6 +497,7 @@ fn start_tasks(
     store.witness.keep_with(shared.witnesses.clone());
     let (raft, applied, store, space) = (raft.clone(), applied.clone(), store.clone(), shared.space.clone());
     let compactor = Compactor {
+        arrivals: Arc::default(),
         config,
         raft,
         applied,

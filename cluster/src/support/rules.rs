@@ -180,6 +180,8 @@ pub enum Rule {
     PrunedObjectsAreNoDamage,
     /// A leader whose clock disagrees with the other nodes deletes nothing by its age.
     WrongClocksDeleteNothing,
+    /// Retention and compaction go on after a clock was ahead.
+    FutureTimesStallNothing,
     /// A partition takes transactions, however many were aborted.
     AbortsHaveNoLimit,
     /// A limit refuses newcomers before the programs that are running.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::cases::{check, create, run};
+use super::cases::{Script, check, create, run};
 use super::clients::admin::Cleanup;
 use super::clients::connection::Partition;
 use super::clients::program::Program;
@@ -116,6 +116,29 @@ fn a_sole_node_warns_when_its_clock_jumps() {
         Ok(())
     }
     check("WARNING: The clock of node 1 has jumped 8 days ahead", |world| Box::pin(story(world)));
+}
+
+#[test]
+fn retention_and_compaction_go_on_after_a_clock_was_ahead() {
+    async fn story(world: &mut World, by_age: bool, compacts: bool) -> Verdict {
+        let cleanup = Cleanup { by_age, compacts, ..Cleanup::default() };
+        found(world, 1, None).await?;
+        take(world, Step::Clock { machine: 1, hours: 365 * 24 }).await?;
+        let request = Request::CreateOn { topic: "a".into(), replicas: vec![vec![1]], cleanup };
+        take(world, Step::Ask(request)).await?;
+        sleep(seconds(3)).await;
+        take(world, Step::Clock { machine: 1, hours: 0 }).await
+    }
+    let scripts: [Script; 3] = [
+        |world| Box::pin(story(world, true, false)),
+        |world| Box::pin(story(world, false, true)),
+        |world| Box::pin(story(world, true, true)),
+    ];
+    for script in scripts {
+        check("the end", script);
+        let broken = run(&Variant::breaking(Rule::FutureTimesStallNothing), script);
+        assert_eq!(broken.verdict.map_err(|violation| violation.invariant), Err(4));
+    }
 }
 
 #[test]

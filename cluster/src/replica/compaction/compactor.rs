@@ -26,9 +26,11 @@ use crate::replica::compaction::schedule::{Due, IN_ACTIVE_SEGMENT, Schedule};
 use crate::replica::compaction::tally::Tally;
 use crate::replica::consensus::admission::Proposal;
 use crate::replica::consensus::rest::Rest;
+use crate::replica::storage::arrivals::{Arrivals, End};
 use crate::replica::storage::machine::{Activity, Applied, Progress, Raft};
 use crate::replica::storage::store::Store;
 use crate::support::io::is_damage;
+use crate::support::lock;
 use crate::support::rules::{Rule, broken};
 use crate::support::seed::small_in_tests;
 
@@ -68,6 +70,7 @@ pub(crate) struct Compactor {
     pub(crate) rest: Arc<Rest>,
     pub(crate) proposer: mpsc::Sender<Box<Proposal>>,
     pub(crate) tally: Arc<Mutex<Tally>>,
+    pub(crate) arrivals: Arc<Mutex<Arrivals>>,
 }
 
 impl From<io::Error> for Activity {
@@ -123,6 +126,16 @@ impl Compactor {
         self.peers.clocks.agreed_millis(own) == own
     }
 
+    /// Followers count too, because each may become the leader.
+    pub(crate) fn note_arrivals(&self) {
+        if broken(Rule::FutureTimesStallNothing) {
+            return;
+        }
+        let now = self.progress();
+        let end = End { index: now.end, offset: now.next_offset };
+        lock(&self.arrivals).note(end, Instant::now(), self.config.disk.now_millis());
+    }
+
     fn progress(&self) -> Progress {
         *self.applied.progress().borrow()
     }
@@ -137,6 +150,7 @@ impl Compactor {
         if !self.is_clock_agreed() {
             return Err(Activity::Waits("the leader's clock disagrees with the other nodes"));
         }
+        let arrivals = lock(&self.arrivals).clone();
         let (kept, now) = {
             let state = self.applied.state();
             (state.kept.clone(), Progress::of(&state))
@@ -146,7 +160,7 @@ impl Compactor {
         let (tally, start) = (self.tally().clone(), self.store.indexes().start);
         let looked = self.store.io.run(move || {
             let (store, config, space, tally) = (&*store, &*config, &*space, &tally);
-            let due = Schedule { store, config, space, tally, kept: &kept, policy, now }.due()?;
+            let due = Schedule { store, config, space, tally, arrivals, kept: &kept, policy, now }.due()?;
             Ok((due, kept, now))
         });
         match looked.await {

@@ -11,6 +11,7 @@ use crate::config::Config;
 use crate::files::space::Space;
 use crate::format::parts::kept::{Kept, THIS_PASS, bytes_of, from_offset, share};
 use crate::replica::compaction::tally::Tally;
+use crate::replica::storage::arrivals::Arrivals;
 use crate::replica::storage::machine::Progress;
 use crate::replica::storage::store::Store;
 use crate::support::compaction::{ActiveSegment, Compaction, WHOLE};
@@ -41,6 +42,7 @@ pub(super) struct Schedule<'a> {
     pub(super) config: &'a Config,
     pub(super) space: &'a Space,
     pub(super) tally: &'a Tally,
+    pub(super) arrivals: Arrivals,
     pub(super) kept: &'a Kept,
     pub(super) policy: Compaction,
     pub(super) now: Progress,
@@ -138,10 +140,15 @@ impl Schedule<'_> {
 
     /// The index below which all entries have this age.
     fn older_than(&self, age: u64) -> io::Result<u64> {
-        match self.config.disk.now_millis().checked_sub(age) {
-            Some(time) if age > 0 => self.store.written_since(Duration::from_millis(time)),
-            time => Ok(if time.is_some() { self.now.end } else { 0 }),
+        if age == 0 {
+            return Ok(self.now.end);
         }
+        let by_timestamp = match self.config.disk.now_millis().checked_sub(age) {
+            Some(time) => self.store.written_since(Duration::from_millis(time))?,
+            None => 0,
+        };
+        let by_arrival = self.arrivals.older_than(Duration::from_millis(age)).index;
+        Ok(by_timestamp.max(by_arrival))
     }
 
     /// A damaged entry here only delays the pass.

@@ -26,11 +26,13 @@ use crate::replica::compaction::schedule::dirty_bytes;
 use crate::replica::compaction::view::entry_of;
 use crate::replica::retention::copies::Copies;
 use crate::replica::retention::duties::compact_bytes;
+use crate::replica::storage::arrivals::Arrivals;
 use crate::replica::storage::growth::segment_for;
 use crate::replica::storage::machine::{Applied, Progress};
 use crate::replica::storage::store::Store;
 use crate::support::compaction::millis;
 use crate::support::io::{Io, damaged, is_damage};
+use crate::support::lock;
 use crate::support::retention::{Limits, Retention};
 use crate::support::rules::{Rule, broken};
 use crate::support::runtime::spawn_in;
@@ -136,6 +138,7 @@ struct Check {
     now: Progress,
     /// Without a clock, no record is too old.
     clock: Option<Duration>,
+    arrivals: Arrivals,
     copies: Copies,
 }
 
@@ -162,6 +165,7 @@ impl Check {
             let time = clock.saturating_sub(age);
             index = index.max(self.store.written_since(time)?);
             offset = offset.max(first_written_since(&self.store, self.pieces(), millis(time))?);
+            offset = offset.max(self.arrivals.older_than(age).offset);
         }
         // The records of a damaged entry stay, until the next intact entry expires too.
         Ok(self.store.offset_at(index, self.now)?.max(offset))
@@ -282,6 +286,7 @@ pub(crate) async fn watch(compactor: Compactor, proposer: mpsc::Sender<Expired>)
     let mut counted = None::<(u64, Copies)>;
     loop {
         pause(config, applied, store).await;
+        compactor.note_arrivals();
         if !config.may_clean.load(Ordering::Acquire) {
             continue;
         }
@@ -304,8 +309,16 @@ pub(crate) async fn watch(compactor: Compactor, proposer: mpsc::Sender<Expired>)
         let clock =
             Some(Duration::from_nanos(config.disk.now_nanos())).filter(|_| compactor.is_clock_agreed());
         let copies = counted.take().filter(|(term, _)| *term == leader.term).unwrap_or_default().1;
-        let mut check =
-            Box::new(Check { store: store.clone(), config: config.clone(), kept, now, clock, copies });
+        let arrivals = lock(&compactor.arrivals).clone();
+        let mut check = Box::new(Check {
+            store: store.clone(),
+            config: config.clone(),
+            kept,
+            now,
+            clock,
+            arrivals,
+            copies,
+        });
         let compared = io.run(move || {
             let expired =
                 Expired { usual: check.first_to_keep(&usual)?, held: check.first_to_keep(&held)?, under };

@@ -1,5 +1,6 @@
 //! The entries of a log on this node's disk, the state that they lead to, and searches in them.
 
+pub(crate) mod arrivals;
 pub(crate) mod growth;
 pub(crate) mod holes;
 pub(crate) mod landmarks;
