@@ -24,7 +24,9 @@ use crate::security::users::live::UsersFile;
 use crate::support::limits::{NODE_PARTITIONS, PARTITIONS, RECENT_BYTES};
 use crate::support::listeners::{Listeners, advertised, resolve, security_protocol, split};
 use crate::support::system::disk;
-use crate::support::timeouts::{GroupTimeouts, LONGEST_SESSION, SHORTEST_INTERVAL, SHORTEST_SESSION};
+use crate::support::timeouts::{
+    DEFAULT_INTERVAL, DEFAULT_SESSION, GroupTimeouts, LONGEST_SESSION, SHORTEST_INTERVAL, SHORTEST_SESSION,
+};
 use crate::topics::configs::Kept;
 use crate::topics::declared::Declared;
 
@@ -366,15 +368,17 @@ impl Flags {
     }
 
     fn group_timeouts(&self) -> Result<GroupTimeouts, String> {
-        let [least_interval, least, longest] = [SHORTEST_INTERVAL, SHORTEST_SESSION, LONGEST_SESSION]
-            .map(|time| u32::try_from(time.as_millis()).unwrap_or(u32::MAX));
+        let millis = |time: Duration| u32::try_from(time.as_millis()).unwrap_or(u32::MAX);
+        let [least_interval, least, longest] =
+            [SHORTEST_INTERVAL, SHORTEST_SESSION, LONGEST_SESSION].map(millis);
         let delay = self.group_initial_rebalance_delay_ms.unwrap_or(3000);
         let delay = within("group-initial-rebalance-delay-ms", delay, 0, i32::MAX.cast_unsigned())?;
         let shortest = self.group_min_session_timeout_ms.unwrap_or(1000);
         let shortest = within("group-min-session-timeout-ms", shortest, least, longest)?;
-        let session = self.group_consumer_session_timeout_ms.unwrap_or(45_000);
+        let session = self.group_consumer_session_timeout_ms.unwrap_or(millis(DEFAULT_SESSION));
         let session = within("group-consumer-session-timeout-ms", session, least, longest)?;
-        let interval = self.group_consumer_heartbeat_interval_ms.unwrap_or(5000.min(session / 3));
+        let interval =
+            self.group_consumer_heartbeat_interval_ms.unwrap_or(millis(DEFAULT_INTERVAL).min(session / 3));
         let interval = within("group-consumer-heartbeat-interval-ms", interval, least_interval, session / 2)?;
         Ok(GroupTimeouts {
             initial_delay: Duration::from_millis(delay.into()),

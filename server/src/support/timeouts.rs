@@ -20,3 +20,6 @@ pub struct GroupTimeouts {
 pub const LONGEST_SESSION: Duration = Duration::from_secs(30 * 60);
 pub const SHORTEST_SESSION: Duration = Duration::from_secs(1);
 pub const SHORTEST_INTERVAL: Duration = Duration::from_millis(50);
+/// The defaults for members of the `consumer` protocol, as in Kafka.
+pub const DEFAULT_SESSION: Duration = Duration::from_secs(45);
+pub const DEFAULT_INTERVAL: Duration = Duration::from_secs(5);

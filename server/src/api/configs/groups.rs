@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use stonelog_cluster::Change;
 
-use super::{Config, OF_DEFAULT, OF_GROUP, config, synonym, wrong};
+use super::{Config, OF_DEFAULT, OF_GROUP, OF_NODE, config, synonym, wrong};
 use crate::broker::Broker;
 use crate::groups::modern::configs::{CONFIGS, GroupConfigs, INTERVAL, SESSION, configs_key};
 use crate::protocol::codes::{self, Answer, Refusal};
 use crate::registry::{unreadable, with_timeout};
 use crate::support::limits::GROUP_CONFIGS_BYTES;
+use crate::support::timeouts::{DEFAULT_INTERVAL, DEFAULT_SESSION};
 use crate::topics::configs::Edit;
 use crate::topics::table::types;
 
@@ -22,18 +23,22 @@ pub fn describe(broker: &Broker, group: &str) -> Answer<Vec<Config>> {
     let own = broker.groups.configs(group)?;
     let flags = broker.settings.groups;
     Ok(vec![
-        describe_one(INTERVAL, own.interval, flags.heartbeat_interval),
-        describe_one(SESSION, own.session, flags.session),
+        describe_one(INTERVAL, own.interval, flags.heartbeat_interval, DEFAULT_INTERVAL),
+        describe_one(SESSION, own.session, flags.session, DEFAULT_SESSION),
     ])
 }
 
-fn describe_one(name: &str, own: Option<Duration>, default: Duration) -> Config {
+fn describe_one(name: &str, own: Option<Duration>, flag: Duration, default: Duration) -> Config {
     let text = |time: Duration| time.as_millis().to_string();
     let mut synonyms = Vec::from_iter(own.map(|own| synonym(name, &text(own), OF_GROUP)));
-    synonyms.push(synonym(&format!("group.{name}"), &text(default), OF_DEFAULT));
-    let source = if own.is_some() { OF_GROUP } else { OF_DEFAULT };
+    let name_on_node = format!("group.{name}");
+    if flag != default {
+        synonyms.push(synonym(&name_on_node, &text(flag), OF_NODE));
+    }
+    synonyms.push(synonym(&name_on_node, &text(default), OF_DEFAULT));
+    let source = synonyms[0].source;
     let documentation = Some("It applies to the members with group.protocol=consumer.".to_string());
-    Config { synonyms, documentation, ..config(name, &text(own.unwrap_or(default)), types::INT, source) }
+    Config { synonyms, documentation, ..config(name, &text(own.unwrap_or(flag)), types::INT, source) }
 }
 
 /// The groups that have configs.

@@ -365,7 +365,7 @@ def group_configs(s):
         s.ask(api, note="no name", Resources=[resource("", [(interval, "8000")], GROUP)])
         s.settle()
         describe(s, group, keys, GROUP)
-        describe(s, group, [interval], GROUP, IncludeSynonyms=True, IncludeDocumentation=True)
+        describe(s, group, keys, GROUP, IncludeSynonyms=True, IncludeDocumentation=True)
         member.stay()
     describe(s, "", keys, GROUP, "no name")
     member.ask("leaves", MemberEpoch=LEAVE)
@@ -374,7 +374,7 @@ def group_configs(s):
     for config in (session, "1", APPEND), ("no.such.config", None, DELETE), *((key, None, DELETE) for key in keys):
         s.ask("IncrementalAlterConfigs", note=str(config), Resources=[resource(group, [config], GROUP)])
         s.settle()
-        describe(s, group, [interval], GROUP)
+        describe(s, group, keys, GROUP)
 
 
 def config_resources(s):
