@@ -75,6 +75,14 @@ pub enum Protocol {
 }
 
 impl TransactionMetadata {
+    /// The age at which an open transaction is aborted. Kafka looks only every 10 s, and Java's producer needs
+    /// that: it leaves a frozen coordinator after 60 s, which is also its default timeout.
+    pub fn lifetime_millis(&self) -> u64 {
+        let timeout = u64::from(self.timeout_millis.unsigned_abs());
+        let grace = (timeout / 6).min(10_000);
+        timeout + grace
+    }
+
     pub fn new(unused_id: i64, timeout_millis: i32) -> TransactionMetadata {
         TransactionMetadata {
             producer: ProducerIdAndEpoch::first(unused_id),
@@ -243,6 +251,12 @@ mod tests {
         }
         assert_eq!(after.end(old, false, false, VERSION_2), Err(codes::INVALID_TXN_STATE));
         assert_eq!(TransactionMetadata::decode(&after.encode()).unwrap(), after);
+    }
+
+    #[test]
+    fn an_abort_comes_at_most_ten_seconds_after_the_timeout() {
+        let lifetime = |timeout| TransactionMetadata::new(1, timeout).lifetime_millis();
+        assert_eq!([1, 6000, 60_000, 900_000].map(lifetime), [1, 7000, 70_000, 910_000]);
     }
 
     #[test]

@@ -305,7 +305,7 @@ impl Transaction {
 
     pub fn has_expired(&self, now: i64) -> bool {
         let Some(metadata) = self.metadata else { return false };
-        self.is_open() && self.age_millis(now) > metadata.timeout_millis.unsigned_abs().into()
+        self.is_open() && self.age_millis(now) > metadata.lifetime_millis()
     }
 
     /// Kafka's name for its state.

@@ -218,6 +218,15 @@ class Cluster:
     def config(self, more=None):
         return {"bootstrap.servers": self.servers, **QUIET, **self.options, **(more or {})}
 
+    def coordinator(self):
+        def leaders():
+            return [node for node in self.nodes if "leads stonelogd:" in node.get("/status")]
+
+        return until("a node coordinates", leaders)[0]
+
+    def has_open_transaction(self):
+        return "\nstonelogd_open_transactions 0\n" not in self.nodes[0].get("/metrics")
+
     def admin(self):
         return AdminClient(self.config())
 

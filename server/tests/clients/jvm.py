@@ -59,7 +59,7 @@ class Kafka:
 
     def __init__(self, config=None, protocol="PLAINTEXT"):
         self.home, self.address, self.process = Path(tempfile.mkdtemp(prefix="kafka-")), address(), None
-        controller = address()
+        controller = self.controller = address()
         self.config = {
             "process.roles": "broker,controller",
             "node.id": 1,
@@ -86,7 +86,7 @@ class Kafka:
         """Does not wait: the start takes seconds, which the caller can use."""
         file = self.home / "server.properties"
         file.write_text("".join(f"{key}={value}\n" for key, value in self.config.items()))
-        done = run(*java("kafka.tools.StorageTool", "format", "-t", "c3RvbmVsb2ctb3JhY2xlIQ", "-c", file))
+        done = run(*java("kafka.tools.StorageTool", "format", "-g", "-t", "c3RvbmVsb2ctb3JhY2xlIQ", "-c", file))
         assert done.returncode == 0, done.stdout + done.stderr
         with open(self.home / "output", "w") as output:
             self.process = subprocess.Popen(java("kafka.Kafka", file), stdout=output, stderr=output)

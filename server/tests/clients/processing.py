@@ -1,6 +1,6 @@
 """What the tests of stream processors share: three nodes, the death of one, and compacted state.
 
-With REAL_KAFKA=1, they use one broker of Apache Kafka instead. That checks the tests themselves.
+With REAL_KAFKA=1, they use three brokers of Apache Kafka instead. That checks the tests themselves.
 """
 
 import collections
@@ -15,24 +15,11 @@ from pathlib import Path
 from confluent_kafka import KafkaException, Producer
 from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource
 
-import jvm
 from harness import PATIENCE, Case, Cluster, until
+from real_kafka import RealKafka
 
 only_full = unittest.skipUnless(os.environ.get("STONELOG_FULL") == "1", "needs STONELOG_FULL=1")
 HOUR = 3_600_000
-
-
-class RealKafka(Cluster):
-    def start(self, _):
-        self.kafka = jvm.Kafka({"log.cleaner.backoff.ms": 100, "group.initial.rebalance.delay.ms": 0})
-        self.kafka.start(), self.kafka.wait()
-
-    def close(self):
-        self.kafka.close(), super().close()
-
-    @property
-    def servers(self):
-        return self.kafka.address
 
 
 class Processing(Case):
@@ -80,10 +67,12 @@ class Processing(Case):
         (configs,) = self.admin.describe_configs([ConfigResource("topic", topic)]).values()
         return configs.result(PATIENCE)["cleanup.policy"].value
 
+    def leader(self, topic):
+        leader = until("a node leads", lambda: max(self.partitions(topic)[0].leader, 0))
+        return self.cluster.nodes[leader - 1]
+
     def kill_leader(self, topic):
-        if self.cluster.nodes:
-            leader = until("a node leads", lambda: max(self.partitions(topic)[0].leader, 0))
-            self.cluster.nodes[leader - 1].fail()
+        self.leader(topic).fail()
 
     def compact_soon(self, topic):
         lag = ConfigEntry("max.compaction.lag.ms", "100", incremental_operation=AlterConfigOpType.SET)

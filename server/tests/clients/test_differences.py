@@ -28,7 +28,8 @@ from differential.session import codes
 from differential.wire import Codec, Connection, Reader, api_names
 from harness import PATIENCE, QUIET, STONELOGD, Case, Cluster, address, run, until
 from members import LIBRARIES, Members
-from processing import RealKafka, only_full
+from processing import only_full
+from real_kafka import RealKafka
 from test_chaos import Relay, thread
 
 NOT_LEADER_OR_FOLLOWER, NOT_ENOUGH_REPLICAS, FETCH_SESSION_ID_NOT_FOUND = 6, 19, 70

@@ -26,13 +26,12 @@ class Killing:
 
     def kill_node(self, number):
         """Kills the coordinator or the leader of a partition, in turns."""
-        leads = "leads stonelogd:" if number % 2 == 0 else f"leads {self.topic}-0:"
-        for node in [node for node in self.cluster.nodes if leads in node.get("/status")][:1]:
-            self.feed()
-            node.fail()
-            self.progress()
-            node.recover()
-            node.wait()
+        node = self.cluster.coordinator() if number % 2 == 0 else self.leader(self.topic)
+        self.feed()
+        node.fail()
+        self.progress()
+        node.recover()
+        node.wait()
 
     def kill_all_in_turn(self):
         self.start()
@@ -43,10 +42,10 @@ class Killing:
             self.start()
 
     def kill_within_a_transaction(self):
-        def is_open(node):
-            return any("\nstonelogd_open_transactions 0\n" not in node.get("/metrics") for _ in range(20))
+        def is_open():
+            return any(self.cluster.has_open_transaction() for _ in range(20))
 
-        self.until("a transaction is open", lambda: self.feed() or all(map(is_open, self.cluster.nodes[:1])))
+        self.until("a transaction is open", lambda: self.feed() or is_open())
         self.process.kill()
         self.process.wait()
 

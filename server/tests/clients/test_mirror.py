@@ -14,7 +14,8 @@ from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource
 import jvm
 import programs
 from harness import PATIENCE, STONELOGD, Cluster, refusal, run
-from processing import Processing, RealKafka, only_full
+from processing import Processing, only_full
+from real_kafka import RealKafka
 from test_tools import CLASSES
 
 PAGE = (jvm.HERE.parents[2] / "docs/server/FROM-KAFKA.md").read_text()

@@ -2,16 +2,19 @@
 
 import contextlib
 import queue
+import signal
 import socket
 import subprocess
 import time
 
 from confluent_kafka import TopicPartition
+from confluent_kafka.admin import NewTopic
 
 import programs
 from harness import PATIENCE, Case, Relay, address, thread, until
 from members import LIBRARIES, Members
 from processing import only_full
+from test_differences import Program
 
 PROTOCOLS = "classic", "consumer"
 
@@ -80,6 +83,20 @@ class SlowLinks(Case):
 
 
 class Silence(Case):
+    @only_full
+    def test_a_transaction_of_java_outlasts_a_frozen_coordinator(self):
+        """Java waits 30 s for that node as a leader, and then 30 s for it as the coordinator."""
+        self.cluster.start(3)
+        admin, frozen = self.cluster.admin(), self.cluster.coordinator()
+        replicas = sorted([1, 2, 3], key=lambda node: node != frozen.id)
+        admin.create_topics([NewTopic("java", 1, replica_assignment=[replicas])])["java"].result(PATIENCE)
+        until("it leads the topic too", lambda: "leads java-0:" in frozen.get("/status"))
+        producer = Program(self, "java", timeout=60_000)
+        self.assertEqual([producer.call("begin"), producer.send()], ["ok"] * 2)
+        time.sleep(1)
+        frozen.process.send_signal(signal.SIGSTOP)
+        self.assertEqual([producer.send(), producer.call("commit")], ["ok"] * 2)
+
     def test_clients_leave_a_coordinator_that_is_cut_from_its_peers(self):
         cut = set()
         relays = [Relay(self.cluster.add(), cut) for _ in range(3)]
