@@ -104,7 +104,11 @@ impl Consumer {
 
     /// Asks a new leader whether it has the records up to the position.
     async fn confirm(&mut self, of: &Partition, old: Position) -> Answered<Position> {
-        if of.epoch < old.epoch.max(old.confirmed_in) {
+        let newest = old.epoch.max(old.confirmed_in);
+        if of.epoch < newest {
+            if self.model.borrow().may_have_lost_future_epoch(newest) {
+                return Ok(NOWHERE);
+            }
             return Err(codes::FENCED_LEADER_EPOCH);
         }
         let same = Position { confirmed_in: of.epoch, ..old };

@@ -309,6 +309,18 @@ impl Model {
 
 /// The checks.
 impl Model {
+    /// Whether a clock that was ahead has set this leader epoch, and a recovery may have lost it. The manual
+    /// then asks for a restart of the client.
+    pub fn may_have_lost_future_epoch(&self, epoch: i32) -> bool {
+        const START_OF_2026: u64 = 1_767_225_600;
+        /// This is more than the elections of a run, and less than any error of a clock.
+        const MARGIN_SECONDS: u64 = 1800;
+        let true_epoch = (self.clock.get() / 1000).saturating_sub(START_OF_2026);
+        let is_ahead = u64::try_from(epoch).is_ok_and(|epoch| epoch > true_epoch + MARGIN_SECONDS);
+        let has_recovered = !self.recoveries.is_empty() || !self.earlier.is_empty();
+        is_ahead && has_recovered
+    }
+
     /// Judges the partitions that the cluster does not list, and the topics that it does.
     pub fn judge_list(&mut self, all: &[Partition]) -> Verdict {
         if let Some(back) = all.iter().find(|partition| self.deletions.get(&partition.id) == Some(&true)) {
