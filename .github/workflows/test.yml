@@ -23,7 +23,9 @@ jobs:
       - run: rustup update stable --no-self-update
       - run: cargo run --example crash
       - run: cargo run --example cluster
-      - run: cargo test --workspace --features object-store --no-fail-fast
+      - run: cargo test --workspace --no-fail-fast
+        env:
+          STONELOG_SLOW: 1
 
   # This job has never run. Only .ci/python has, on Linux.
   wheel:

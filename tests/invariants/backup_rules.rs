@@ -393,6 +393,9 @@ fn ship(backups: &Backups, log: &Log, mut between: impl FnMut(stonelog::Result<B
 /// segments.
 #[test]
 fn an_hour_of_shipping_stores_little_more_than_was_appended() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     let (disk, shelf) = (SimDisk::new(1), Shelf::new());
     let (backups, log) = (shelf.backups(&disk), manual(&disk).segment_bytes(512 << 10).open("/log").unwrap());
     let (mut appended, mut sent) = (0, 0);

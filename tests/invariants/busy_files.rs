@@ -187,6 +187,9 @@ fn run_with_busy(closes_files: bool, at: usize, file: &PathBuf) -> bool {
 
 #[test]
 fn each_call_gets_past_each_busy_file() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     let mut failures = 0;
     for closes_files in [false, true] {
         let mut undisturbed = Programs::new(closes_files);

@@ -133,6 +133,9 @@ fn devices() -> Vec<Capabilities> {
 /// became longer before a power cut, some devices show old bytes in the new part of the file.
 #[test]
 fn on_other_devices() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     for (seed, device) in devices().into_iter().enumerate() {
         let disk = SimDisk::with_capabilities(seed as u64, device);
         let log = open(&disk);

@@ -26,6 +26,9 @@ use testkit::common::{
 /// ordinal, and the lag. In the payload, flips a bit in the first, the middle and the last byte.
 #[test]
 fn bit_flips_in_every_field_of_every_frame() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     for subject in subjects() {
         for store in &subject.rest.stores {
             for frame in &store.frames {
@@ -149,6 +152,9 @@ fn garbage_after_the_last_frame_does_not_prevent_opening() {
 /// Truncates each store at many positions: between frames, and inside frames.
 #[test]
 fn truncated_stores() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     for subject in subjects() {
         for store in &subject.rest.stores {
             let frames = store.frames.iter().map(|frame| frame.position);

@@ -38,6 +38,9 @@ fn crashed() -> Vec<(SimDisk, u64)> {
 /// All durable records must survive. The log must contain only records that the test appended.
 #[test]
 fn records_survive_two_nested_recovery_crashes_at_every_step() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     let mut recoveries = 0u32;
     for (world, durable) in crashed() {
         let undisturbed = open(&world.fork());

@@ -101,6 +101,9 @@ fn append(log: &Log, count: u64) {
 /// The other process also starts new segments, seals them, and shortens their stores.
 #[test]
 fn a_reader_tolerates_writes_between_any_two_reads() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     for (before, more, front) in
         (2..9).flat_map(|before| [(before, 1, 0), (before, 3, 0), (before, 9, 0), (before, 5, 3)])
     {

@@ -72,6 +72,9 @@ fn cuts_are_kept(before: &SimDisk, now: &SimDisk, log: &stonelog::Log, what: &st
 /// Tries every kind of torn end that a crash can leave.
 #[test]
 fn torn_tails_stay() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     let (mut cuts, mut quarantined, mut tried) = (0, 0, 0);
     for seed in 0..12 {
         for crash in 1..9 {

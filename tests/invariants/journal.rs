@@ -36,6 +36,9 @@ fn empty_directory(disk: &SimDisk, directory: &str) {
 
 #[test]
 fn every_crash_keeps_what_each_log_has_acknowledged() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     let disk = SimDisk::new(1);
     let mut members = Members::open(&disk);
     disk.record_moments(true);
@@ -85,6 +88,9 @@ fn a_power_cut_within_the_first_write_to_a_store_of_the_journal_is_no_damage() {
 
 #[test]
 fn a_crash_during_a_replay_loses_nothing() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     let (disk, records) = after_power_cut();
     disk.record_moments(true);
     let members = Members::open(&disk);

@@ -211,6 +211,9 @@ fn blocks(disk: &SimDisk, path: &str) -> impl Iterator<Item = Range<u64>> + use<
 
 #[test]
 fn a_bad_block_stops_only_the_logs_that_lose_a_record() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     let mut lost = 0;
     let seeded = (0..size(1, 12)).map(Loss::Seeded);
     for loss in [Loss::Nothing].into_iter().chain(seeded) {
@@ -303,6 +306,9 @@ fn without_manifest_and_newest_store(disk: &SimDisk) -> SimDisk {
 
 #[test]
 fn a_crash_while_the_journal_repairs_itself_changes_no_outcome() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     let disk = SMALL.until_power_cut(true, Loss::Nothing);
     let zeroed = disk.fork();
     zeroed.zero(used_stores(&disk).last().unwrap(), BLOCK..2 * BLOCK).unwrap();

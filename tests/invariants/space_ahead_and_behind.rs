@@ -45,6 +45,9 @@ fn check(log: &Log, least: u64, most: u64, what: &str) {
 /// Some of these writes only reserve space with zeros.
 #[test]
 fn preallocating_with_zeros_loses_no_record_in_a_crash() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     for sector_bytes in [1, 512, 4096] {
         for unwritten_bytes in [UnwrittenBytes::Never, UnwrittenBytes::Zeros, UnwrittenBytes::Stale] {
             let mut device = Capabilities::default();

@@ -106,6 +106,9 @@ fn mend_and_undo(disk: &SimDisk, before: &Contents, plan: &Plan, name: &str) -> 
 /// yet, or it can be finished.
 #[test]
 fn a_repair_killed_at_any_step_can_be_restarted_or_resumed() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
     for log in LOGS {
         let disk = load(log);
@@ -125,6 +128,9 @@ fn a_repair_killed_at_any_step_can_be_restarted_or_resumed() {
 /// can be interrupted again.
 #[test]
 fn a_resumed_repair_survives_another_kill() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     let mut tried = 0;
     for log in ["frame-crc-unclean", "head-zeroed-sealed"] {
         let disk = load(log);

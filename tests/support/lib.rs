@@ -25,7 +25,7 @@ pub mod waits;
 pub mod world;
 
 pub use property::size;
-pub use skip::skip;
+pub use skip::{skip, skips_slow_test};
 pub use world::losses;
 
 pub const DIRECTORY: &str = "/log";

@@ -18,3 +18,15 @@ pub fn skip(need: &str, why: impl Display) {
     // The harness hides what `eprintln!` prints in a test that passes.
     let _ = writeln!(std::io::stderr(), "{message}");
 }
+
+/// A test that takes many seconds begins with this. It returns whether the test must end at once.
+///
+/// `STONELOG_SLOW=1` runs those tests, and so do `STONELOG_FULL=1` and any mutant.
+pub fn skips_slow_test() -> bool {
+    let is_set = |name: &&str| std::env::var_os(name).is_some_and(|value| value != "0");
+    if ["STONELOG_SLOW", "STONELOG_FULL", "STONELOG_MUTANT"].iter().any(is_set) {
+        return false;
+    }
+    skip("time", "set STONELOG_SLOW=1");
+    true
+}

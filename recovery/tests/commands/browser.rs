@@ -63,6 +63,9 @@ fn texts<'a>(document: &'a str, mark: &str) -> Vec<&'a str> {
 
 #[test]
 fn a_browser_shows_the_map_and_the_source_of_recovered_records() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     let Some(browser) = browser() else {
         return testkit::skip("chromium", "put it into the PATH, or name it in CHROME");
     };

@@ -112,6 +112,9 @@ fn explain_shows_the_checksum_mismatch_of_a_flipped_byte() {
 
 #[test]
 fn explain_and_check_agree_on_damaged_offsets() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     let home = tempfile::tempdir().unwrap();
     for kind in [
         "many",
@@ -176,6 +179,9 @@ fn explain_shows_every_finding_at_its_position() {
 /// changes nothing, and does not panic.
 #[test]
 fn every_kind_of_place_is_explained() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     let mut kinds = BTreeSet::new();
     for entry in fs::read_dir(GOLDEN).unwrap() {
         let log = entry.unwrap().path();

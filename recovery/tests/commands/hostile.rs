@@ -46,6 +46,9 @@ fn weigh(disk: &SimDisk, told: &str) {
 
 #[test]
 fn seeds_of_repair() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     for (path, bytes) in seeds().into_iter().step_by(property::size(24, 1)) {
         println!("cargo fuzz run --fuzz-dir tests/fuzz -s none repair {}", path.display());
         repair::repair(&bytes);
@@ -67,6 +70,9 @@ proptest! {
 /// without a manifest.
 #[test]
 fn crafted_stores() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     weigh_crafted_stores(property::size(8 << 10, 64 << 10));
 }
 

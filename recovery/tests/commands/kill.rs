@@ -147,6 +147,9 @@ fn total(
 
 #[test]
 fn a_repair_killed_at_any_syscall_can_be_restarted_or_resumed() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     let counts = KINDS.iter().map(|kind| {
         let case = Case::of(kind);
         let make = || case.practice.copy();
@@ -158,6 +161,9 @@ fn a_repair_killed_at_any_syscall_can_be_restarted_or_resumed() {
 
 #[test]
 fn a_resumed_repair_survives_another_kill() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     let case = Case::of("manifest-missing");
     let mut counts = Vec::new();
     for step in 1.. {
@@ -190,6 +196,9 @@ fn a_resumed_repair_survives_another_kill() {
 
 #[test]
 fn an_undo_killed_at_any_syscall_can_be_resumed() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     let counts = KINDS.iter().map(|kind| {
         let case = Case::of(kind);
         let repaired = case.practice.copy();

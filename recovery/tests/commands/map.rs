@@ -46,6 +46,9 @@ fn number(value: &Value) -> u64 {
 
 #[test]
 fn every_cell_agrees_with_the_findings() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     let home = tempfile::tempdir().unwrap();
     let mut states = BTreeSet::new();
     for log in logs(home.path()) {
@@ -184,6 +187,9 @@ fn page(path: &str) -> (String, Value) {
 
 #[test]
 fn the_html_page_is_self_contained() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     let home = tempfile::tempdir().unwrap();
     for log in logs(home.path()) {
         let path = log.to_str().unwrap();

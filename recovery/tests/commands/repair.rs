@@ -224,6 +224,9 @@ fn rewrite(path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
 
 #[test]
 fn a_plan_is_valid_while_the_log_content_is_unchanged() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     for kind in ["many", "missing-active-store", "killed", "manifest-missing"] {
         let (practice, arguments) = planned(kind);
         let mut files: Vec<PathBuf> = contents(&practice.directory).into_keys().collect();

@@ -241,6 +241,9 @@ fn logs() -> Vec<(String, PathBuf, Vec<Bench>)> {
 
 #[test]
 fn every_document_and_line_follows_its_schema() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     let mut judge = Judge::default();
     for (_, directory, _bench) in logs() {
         for (name, arguments, lines) in SCHEMAS {
@@ -271,6 +274,9 @@ fn files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 /// Copies every log, repairs the copy, accepts the losses, and undoes the repair.
 #[test]
 fn repair_and_undo_output_follows_its_schema() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     let mut judge = Judge::default();
     let mut lost = 0;
     for (told, directory, _bench) in logs() {

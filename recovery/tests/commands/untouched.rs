@@ -109,6 +109,9 @@ fn look(practice: &Practice, when: &str) {
 
 #[test]
 fn looking_changes_nothing() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     for_each_kind("cargo test -p log-repair untouched::looking", |kind| {
         let practice = Practice::new(kind);
         look(&practice, "as it was made");
@@ -167,6 +170,9 @@ fn run_read_only(way: &[&str], practice: &Practice, arguments: &[String]) -> Ran
 /// On a read-only filesystem, every command prints the same as on any other filesystem.
 #[test]
 fn a_log_on_read_only_media_can_be_inspected() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     let way = match namespace() {
         Ok(way) => way,
         Err(why) => return testkit::skip("mounts", why),
@@ -286,6 +292,9 @@ fn a_log_in_use_is_inspected_without_locks_or_changes() {
 #[test]
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 fn no_system_call_changes_anything() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     use crate::support::trace::{Blow, End, follow};
     for kind in ["killed", "many", "manifest-missing"] {
         let practice = Practice::new(kind);

@@ -121,6 +121,9 @@ fn url(path: &Path) -> String {
 
 #[test]
 fn every_log_is_healthy_also_after_new_records() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     for release in RELEASES {
         let home = unpack(release, "logs");
         for (_, name, offsets) in LOGS.into_iter().filter(|log| since(log.0).contains(&release)) {
@@ -275,6 +278,9 @@ fn a_repair_takes_damaged_snapshots_from_every_backup() {
 
 #[test]
 fn every_backup_can_be_verified_restored_and_continued() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     for release in since("fb34738d") {
         for kind in ["directory", "objects"].into_iter().take(KINDS) {
             eprintln!("{release}: {kind}");

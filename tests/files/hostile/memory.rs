@@ -53,6 +53,9 @@ fn an_idle_log_gives_its_buffers_back() {
 
 #[test]
 fn a_scan_stays_within_its_memory_limit() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     for size in [1 << 20, 6 << 20] {
         for (name, bytes) in craft::all(size) {
             let extent = craft::extent(&bytes);
@@ -108,6 +111,9 @@ fn manifests() -> Vec<(&'static str, Vec<u8>)> {
 
 #[test]
 fn manifest_memory_is_proportional_to_the_file_size() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     for (name, bytes) in manifests() {
         let disk = SimDisk::new(1);
         disk.write_file(path(manifest::FILE_NAME), &bytes).unwrap();

@@ -374,6 +374,9 @@ fn run(seeds: Range<u64>, calls: u64, mut call: impl FnMut(&mut World)) -> Seen 
 
 #[test]
 fn each_call_gives_the_result_of_the_model() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     let seen = run(seeds(0..size(30, 600)), 6000, World::call);
     assert!(seen.refusals > 0 && seen.drops > 0 && seen.full_disks > 0, "{seen:?}");
     assert!(seen.reasons > 0 && seen.late_jobs > 0, "{seen:?}");
@@ -381,6 +384,9 @@ fn each_call_gives_the_result_of_the_model() {
 
 #[test]
 fn a_crash_at_any_write_keeps_every_promise() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     let seen = run(seeds(0..size(3, 60)), size(500, 3000), |world| {
         // Most calls are alike. Those that begin or delete a segment have many more writes.
         let is_sampled = world.dice.roll(size(100, 60)) == 0;

@@ -167,6 +167,9 @@ proptest! {
 
 #[test]
 fn one_failed_read_does_not_make_a_journal_give_up_its_logs() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     for nth in 1..=4 {
         let text = format!(
             "seed=14222 durability=manual segment=8192 journal no-fallocate \

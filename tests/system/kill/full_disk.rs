@@ -43,6 +43,9 @@ fn a_full_tmpfs() {
 
 #[test]
 fn a_full_ext4() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     run_in(Filesystem::Ext4, 16, "full_disk::inside", HINT);
 }
 

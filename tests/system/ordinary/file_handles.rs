@@ -74,6 +74,9 @@ fn live(place: &Path, read_mode: ReadMode, segments: u64, cuts: u64) -> usize {
 
 #[test]
 fn a_log_of_many_segments_needs_few_handles() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     alone(|place| {
         limit_handles(128);
         for read_mode in [ReadMode::Mapped, ReadMode::Buffered] {
@@ -212,6 +215,9 @@ fn open_fails_cleanly_when_file_handles_run_out() {
 /// [`Error::OutOfRange`], even if the log closes files at the same time.
 #[test]
 fn reads_race_with_truncations_of_the_front() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     alone(|place| {
         limit_handles(64);
         for read_mode in [ReadMode::Mapped, ReadMode::Buffered] {

@@ -18,11 +18,17 @@ const RECORD_BYTES: usize = 60_000;
 
 #[test]
 fn no_record_is_overwritten_on_ext2() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     filesystem::on(Filesystem::Ext2, 1500, |place| append_and_copy(place));
 }
 
 #[test]
 fn no_record_is_overwritten_on_ext3() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     filesystem::on(Filesystem::Ext3, 1500, |place| append_and_copy(place));
 }
 

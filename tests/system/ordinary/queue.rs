@@ -118,6 +118,9 @@ fn kill_often(place: &Path, max_bytes: u64) {
 
 #[test]
 fn a_queue_keeps_its_size_and_its_jobs_across_kills() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     filesystem::on(Filesystem::Ext4, 8, |place| kill_often(place, MIB));
 }
 
@@ -184,11 +187,17 @@ fn drain_tiny_jobs(place: &Path) {
 
 #[test]
 fn tiny_jobs_drain_from_a_full_tmpfs() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     filesystem::on(Filesystem::Tmpfs, 12, |place| drain_tiny_jobs(place));
 }
 
 #[test]
 fn tiny_jobs_drain_from_a_full_ext4() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     filesystem::on(Filesystem::Ext4, testkit::size(8, 16), |place| drain_tiny_jobs(place));
 }
 
@@ -215,6 +224,9 @@ fn retried_jobs_drain_on_tmpfs() {
 
 #[test]
 fn retried_jobs_drain_on_ext4() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     filesystem::on(Filesystem::Ext4, 12, |place| retry_small_jobs_before_large_ones(place));
 }
 

@@ -79,6 +79,9 @@ fn uuid_of(bench: &Bench) -> String {
 #[test]
 #[cfg(target_os = "linux")]
 fn an_image_of_a_filesystem() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     let bench = Bench::closed(3000);
     let image = bench.directory.with_file_name("ext4");
     fs::write(&image, []).unwrap();

@@ -185,6 +185,9 @@ fn manifest_data_is_salvaged_or_reported_as_unknown() {
 
 #[test]
 fn without_manifest_indexes_heads_or_bases() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     for without in 0..16 {
         for bench in [Bench::closed(300), Bench::killed(300)] {
             if without & 1 != 0 {
@@ -328,6 +331,9 @@ fn an_unfinished_batch_is_salvaged_only_on_request() {
 /// salvage what_random`.
 #[test]
 fn salvage_recovers_what_random_damage_left_intact() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     let home = tempfile::tempdir().unwrap();
     let (closed, killed) = (Bench::closed(250), Bench::killed(250));
     let mut state = 0x5707_e106_u64;
@@ -430,6 +436,9 @@ fn frames(bytes: &[u8]) -> Vec<Frame> {
 /// new log, in the log of unplaced records, or in the report.
 #[test]
 fn every_kind_of_damage() {
+    if testkit::skips_slow_test() {
+        return;
+    }
     let nothing_there = BTreeSet::from(["unfinished-beginning"]);
     let mut kinds = 0;
     for entry in fs::read_dir(GOLDEN).unwrap() {
