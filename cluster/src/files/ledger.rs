@@ -27,12 +27,31 @@ const VERSION: u8 = 1;
 /// The number of runs whose last generation the ledger keeps.
 const RUNS: usize = 256;
 
+/// The reason of a fence begins with this if the log lacks its journal. The ledger stores it, so it never changes.
+pub(crate) const OF_JOURNAL: &str = "the journal ";
+
 /// Why a node takes no part in a log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Fence {
     pub(crate) why: String,
     /// Whether the witness went back together with the log, so that it says nothing about the loss.
     pub(crate) blind: bool,
+}
+
+impl Fence {
+    pub(crate) fn is_of_journal(&self) -> bool {
+        self.why.starts_with(OF_JOURNAL)
+    }
+
+    /// Keeps this reason, unless only the other one casts doubt on the witness.
+    fn merged_with(mut self, other: Option<Fence>) -> Fence {
+        let Some(other) = other else { return self };
+        self.blind |= other.blind;
+        if other.is_of_journal() && !self.is_of_journal() && !self.blind {
+            self.why = other.why;
+        }
+        self
+    }
 }
 
 /// How far a node can trust its copy of one log.
@@ -86,8 +105,17 @@ impl Book {
         self.logs.entry(CATALOGUE.to_string()).or_default();
         let fences = self.logs.values_mut().map(|standing| &mut standing.fence).chain([&mut self.others]);
         for old in fences.filter(|old| !old.as_ref().is_some_and(|old| old.blind)) {
-            *old = Some(fence.clone());
+            *old = Some(fence.clone().merged_with(old.take()));
         }
+    }
+
+    fn fence(&mut self, log: &str, fence: Fence) {
+        let mut standing = self.standing(log);
+        standing.fence = Some(match standing.fence {
+            Some(old) => old.merged_with(Some(fence)),
+            None => fence,
+        });
+        self.logs.insert(log.to_string(), standing);
     }
 
     fn encode(&self) -> Vec<u8> {
@@ -319,12 +347,7 @@ impl Ledger {
 
     /// Fences one log, unless it is fenced already.
     pub(crate) fn fence(&self, log: &str, fence: Fence) {
-        self.change_fences(|book| {
-            let mut standing = book.standing(log);
-            let is_blind = fence.blind;
-            standing.fence.get_or_insert(fence).blind |= is_blind;
-            book.logs.insert(log.to_string(), standing);
-        });
+        self.change_fences(|book| book.fence(log, fence));
     }
 
     pub(crate) fn fence_all(&self, fence: Fence) {
@@ -425,5 +448,22 @@ pub(crate) fn older_copy(member: u64) -> Fence {
     Fence {
         why: format!("the data directory is an old copy: node {member} has seen a newer one"),
         blind: true,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_other_fence_hides_a_lost_journal() {
+        let fence = |why: &str| Fence { why: why.to_string(), blind: false };
+        let of_journal = fence("the journal /data/journal is missing");
+        let mut book = Book::default();
+        book.fence("a", fence("an earlier cause"));
+        book.fence("a", of_journal.clone());
+        book.fence("a", fence("a later cause"));
+        book.fence_all(fence("a cause for all logs"));
+        assert_eq!(book.standing("a").fence, Some(of_journal));
     }
 }

@@ -12,6 +12,7 @@ use stonelog::disk::retry_interrupted;
 use stonelog::{DamagePolicy, Options, ReadMode};
 
 use crate::config::Config;
+use crate::files::ledger::OF_JOURNAL;
 use crate::files::logs::{check_own_directory, log_directory, logs};
 use crate::files::sidecar::Sidecar;
 use crate::files::tree::files_in;
@@ -27,9 +28,6 @@ use crate::support::rules::{Rule, broken};
 /// The maximum size of an encoded Raft entry, in bytes. Each entry is stored as one Stonelog
 /// record.
 const ENTRY_LIMIT: u32 = 48 << 20;
-
-/// The reason of a fence begins with this if the log lacks its journal. The ledger stores it, so it never changes.
-pub(super) const OF_JOURNAL: &str = "the journal ";
 
 /// How much of a log's files the node can use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -13,7 +13,7 @@ use openraft::entry::RaftEntry;
 use crate::files::ledger::Fence;
 use crate::format::ids::{LogId, Vote, higher};
 use crate::format::messages::health::Report;
-use crate::heal::inspect::{Found, KnownVoters, OF_JOURNAL};
+use crate::heal::inspect::{Found, KnownVoters};
 use crate::net::peers::Peers;
 use crate::replica::group::Shared;
 use crate::replica::storage::store::Store;
@@ -63,7 +63,7 @@ fn read_report(peers: &Peers, found: &Found) -> io::Result<Report> {
 /// The power cut after which a log needs its journal has also set its witness back.
 fn is_blind(found: &Found, fence: Option<&Fence>) -> bool {
     // More damage can hide that the journal is missing. Only a log that opens again has got it back.
-    let has_lacked_journal = fence.is_some_and(|fence| fence.why.starts_with(OF_JOURNAL));
+    let has_lacked_journal = fence.is_some_and(Fence::is_of_journal);
     let still_lacks_journal = has_lacked_journal && found.store.is_none();
     found.lacks_journal || still_lacks_journal || fence.is_some_and(|fence| fence.blind)
 }
