@@ -4,7 +4,7 @@ use anyhow::{Context, Result, bail, ensure};
 
 pub const DEFAULT_ROWS: &str = "disk, idle, 100-one-1, 1k-one-10, 100-16k-1, 1k-16k-1-cold, 1k-16k-10, \
     1k-16k-100-cold, 1k-16k-10-zstd, 1k-1m-1, 100-1m-10, 1k-1m-100, 1k-1m-10-zstd, latency, wide, tools, \
-    spread-1, spread-20, spread-200, spread-200-at-1000, spread-1000, first, waiting, \
+    spread-1, spread-20, spread-200, spread-200-at-250, spread-1000, first, waiting, \
     txn-1, txn-64, pass, keys, updates, catch-up, busy, failover, archive, history, requests, \
     members, registry-tenth, registry";
 /// The records a second of all producers together, unless a row `spread` names a rate.
