@@ -146,6 +146,7 @@ class Group:
         self.members, self.generation, self.protocol = [], 0, None  # The first member is the leader.
         # A leader that has restarted with JoinGroup before version 9 is not told that it leads.
         self.is_leader_told = True
+        self.has_assignments = False
 
     def version(self, api, member):
         first_static = {"JoinGroup": 5, "SyncGroup": 3, "Heartbeat": 3, "LeaveGroup": 3, "OffsetCommit": 7}
@@ -207,6 +208,7 @@ class Group:
         leader, *followers = self.members
         early = [self.sync(member, "a follower") for member in followers]
         given = [member for member in self.members if s.chance(0.9)]
+        self.has_assignments = bool(given)
         assignments = [{"MemberId": member.id, "Assignment": s.randbytes(5)} for member in given]
         for receive in self.sync(leader, "the leader", Assignments=assignments), *early:
             receive()
@@ -254,7 +256,9 @@ class Group:
             self.join(member, "a follower joins again")()
 
     def restart(self):
-        static = [member for member in self.members if member.instance]
+        # Beside an untold leader, stonelogd rebalances at its next tick if a partition has no owner.
+        members = self.members if self.has_assignments else self.members[1:]
+        static = [member for member in members if member.instance]
         if static:
             member = self.s.choice(static)
             old, member.id = dataclasses.replace(member), ""

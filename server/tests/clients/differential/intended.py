@@ -326,7 +326,8 @@ INTENDED = {
         missing_times,
     ],
     "After a static leader has restarted with JoinGroup 8 or older, any member's join starts a "
-    "rebalance. A request that names a group twice gets one answer for it.": [untold_leader, repeated_groups],
+    "rebalance. So does a partition above all assigned ones. "
+    "A request that names a group twice gets one answer for it.": [untold_leader, repeated_groups],
     "A classic session can be as short as 1 second. `--group-min-session-timeout-ms 6000` gives Kafka's "
     "limit.": [short_sessions],
     "With `group.protocol=consumer`, a static "
