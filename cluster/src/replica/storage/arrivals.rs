@@ -54,8 +54,10 @@ impl Arrivals {
 
     /// Removes a mark whose neighbours are close for their age. Its entries then count from the next mark.
     fn thin_out(&mut self) {
-        let are_close =
-            |three: &[Mark]| (three[2].at - three[0].at) * PRECISION <= self.elapsed - three[2].at;
+        let are_close = |three: &[Mark]| match three {
+            [before, _, after] => (after.at - before.at) * PRECISION <= self.elapsed - after.at,
+            _ => false,
+        };
         if let Some(first) = self.marks.windows(3).position(are_close) {
             self.marks.remove(first + 1);
         }

@@ -36,7 +36,7 @@ fn describe_one(name: &str, own: Option<Duration>, flag: Duration, default: Dura
         synonyms.push(synonym(&name_on_node, &text(flag), OF_NODE));
     }
     synonyms.push(synonym(&name_on_node, &text(default), OF_DEFAULT));
-    let source = synonyms[0].source;
+    let source = synonyms.first().map_or(OF_DEFAULT, |first| first.source);
     let documentation = Some("It applies to the members with group.protocol=consumer.".to_string());
     Config { synonyms, documentation, ..config(name, &text(own.unwrap_or(flag)), types::INT, source) }
 }
