@@ -101,7 +101,10 @@ def test_retention_spares_what_a_consumer_holds():
         log.append_batch([b"a", b"b", b"c"])
         assert not log.retain()
         consumer.remove()
-        assert (log.retain(), log.offsets) == (range(2), range(2, 3))
+        deleted = log.retain()
+        # Retention also runs in the background, and can come first.
+        assert (deleted.start, deleted.stop) in [(0, 2), (2, 2)]
+        assert log.offsets == range(2, 3)
 
 
 def test_a_follower_waits_for_records_until_the_log_is_closed(log):

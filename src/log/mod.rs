@@ -369,7 +369,8 @@ impl Log {
 
     /// Deletes old records according to [`Options::retention`], and returns their offsets. If the
     /// call deletes all records, it also deletes the active segment. Retention also runs
-    /// automatically whenever the log seals a segment. See [`Retention`](crate::Retention).
+    /// in the background, after the log opens or seals a segment. The result omits the records that
+    /// such a run has deleted. See [`Retention`](crate::Retention).
     ///
     /// # Errors
     /// See [`Log::truncate_front`].

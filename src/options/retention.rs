@@ -42,7 +42,7 @@ pub(crate) fn most_uncommitted(share: u64) -> u64 {
 /// // This log keeps its last two records.
 /// let log = Options::new().retention(Retention::new().max_records(2)).open(directory.path())?;
 /// log.append_batch(["one", "two", "three"])?;
-/// assert_eq!(log.retain()?, 0..1);
+/// log.retain()?;
 /// assert_eq!(log.offsets(), 1..3);
 /// # log.close()
 /// # }
