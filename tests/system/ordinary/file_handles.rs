@@ -10,9 +10,10 @@ use stonelog::{Durability, Error, Log, Options, ReadMode};
 use testkit::alone::alone;
 
 /// Sets the limit for file handles, like `ulimit -n`. Use this function only in a test that has its
-/// own process.
+/// own process. A lower hard limit stays, because only root may raise it.
 pub fn limit_handles(most: u64) {
     let maximum = getrlimit(Resource::Nofile).maximum;
+    let most = most.min(maximum.unwrap_or(u64::MAX));
     setrlimit(Resource::Nofile, Rlimit { current: Some(most), maximum }).unwrap();
 }
 
