@@ -256,7 +256,11 @@ class Chaos(Grouped):
             self.members.await_rest(self.partitions)
         except AssertionError:
             print(self.tool("consumer-groups", "--group g --describe --members --verbose"))
-            print(self.members.owners(), self.members.libraries)
+            print(self.members.libraries)
+            # These tell whether a second owner came after the first one had missed its session.
+            print(*(" ".join(event) for event in self.members.events() if event[1] != "read"), sep="\n")
+            for node in self.cluster.nodes:
+                print(*(line for line in node.messages().splitlines() if "member has expired" in line), sep="\n")
             raise
 
     def test_chaos_among_twenty_members_skips_no_record(self):
