@@ -171,7 +171,10 @@ async fn write_replies(
         let reply = tokio::select! {
             biased;
             reply = reply => reply,
-            _ = has_ended.changed(), if is_waiting => Err(Hangup("the connection is closing".to_string())),
+            _ = has_ended.changed(), if is_waiting => {
+                outcome = Err(Hangup("the connection is closing".to_string()));
+                continue;
+            }
         };
         drop(_shares);
         let (replies, ended) = line.with_answered(reply);
@@ -179,11 +182,16 @@ async fn write_replies(
         if outcome.is_ok() && !replies.is_empty() {
             outcome = send(broker, &mut socket, from, replies).await;
         }
-        outcome = outcome.and(ended);
+        // The client must learn at once that this node hangs up, so that it asks another one.
+        if ended.is_err() {
+            outcome = outcome.and(ended);
+            break;
+        }
         if outcome.is_err() {
             line.close();
         }
     }
     let _ = tokio::time::timeout(LINGER, socket.shutdown()).await;
+    line.abandon().await;
     outcome
 }

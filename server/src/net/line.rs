@@ -62,6 +62,20 @@ impl<'a> Line<'a> {
         self.queue.close();
     }
 
+    /// Sees each `Produce` through, and begins no other request. The client repeats those on another
+    /// connection, so a late commit here could undo a newer one.
+    pub async fn abandon(mut self) {
+        self.close();
+        while let Some(row) = self.row().await {
+            for pending in row {
+                if let Work::Produce(reply) = pending.work {
+                    // Nobody can get this answer.
+                    let _ = reply.await;
+                }
+            }
+        }
+    }
+
     /// Call this only when the last request is answered.
     pub async fn next(&mut self) -> Option<Pending<Replying<'a>>> {
         if self.begun.is_empty() {
@@ -159,6 +173,31 @@ mod tests {
             assert!(pending.work.await.is_ok());
         }
         assert_eq!(*events.lock().unwrap(), "aAaAccCCmmMMaAcC");
+    }
+
+    #[tokio::test]
+    async fn an_abandoned_line_only_sees_the_producers_through() {
+        let events = &Mutex::new(String::new());
+        let run = |kind| {
+            let reply = async move {
+                tokio::task::yield_now().await;
+                events.lock().unwrap().push(kind);
+                Err(Hangup(String::new()))
+            };
+            reply.boxed()
+        };
+        let (queue, queued) = mpsc::unbounded_channel();
+        for kind in "apcmqa".chars() {
+            let work = match kind {
+                'a' => Work::Alone(run(kind)),
+                'm' => Work::Metadata(run(kind)),
+                'c' => Work::Commit(run(kind).map(|reply| ready(reply).boxed()).boxed()),
+                _ => Work::Produce(run(kind)),
+            };
+            assert!(queue.send(Pending { work, is_waiting: false, _shares: Default::default() }).is_ok());
+        }
+        Line::new(queued).abandon().await;
+        assert_eq!(*events.lock().unwrap(), "pq");
     }
 
     #[tokio::test]

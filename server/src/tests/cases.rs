@@ -15,7 +15,7 @@ use super::judge::losses::unwrapped;
 use super::steps::faults::spoil;
 use super::steps::write;
 use super::story::Setup;
-use super::world::{SPARE, State, World, address, seconds};
+use super::world::{MACHINES, SPARE, State, World, address, seconds};
 use super::{Report, Variant, found, recovery, simulate};
 use crate::protocol::messages::{FindCoordinatorRequest, MetadataRequest};
 use crate::protocol::wire::Encode;
@@ -297,9 +297,31 @@ fn the_waits_for_an_election_do_not_add_up() {
         let other = FindCoordinatorRequest::default();
         let pair: [(&str, &dyn Encode); 2] = [("Metadata", &metadata), ("FindCoordinator", &other)];
         let begun = Instant::now();
-        world.client().pipeline(&address(1), &pair.repeat(20)).await;
+        assert_eq!(world.client().pipeline(&address(1), &pair.repeat(20)).await, 40);
         assert!((seconds(1) / 2..seconds(2)).contains(&begun.elapsed()), "{:?}", begun.elapsed());
         Ok(())
     }
     check("the end", |world| Box::pin(story(world)));
+}
+
+/// librdkafka sends dozens of these requests while it looks for a coordinator.
+#[test]
+fn a_node_without_a_majority_hangs_up_at_the_first_of_many_requests() {
+    async fn story(world: &mut World) -> Verdict {
+        found(world, 3, None).await?;
+        world.network.split(MACHINES, |node| node == 1);
+        world.history.note("a node is cut off");
+        sleep(seconds(5)).await;
+        let metadata = MetadataRequest::default();
+        let other = FindCoordinatorRequest::default();
+        let pair: [(&str, &dyn Encode); 2] = [("Metadata", &metadata), ("FindCoordinator", &other)];
+        for first in 0..2 {
+            let begun = Instant::now();
+            assert_eq!(world.client().pipeline(&address(1), &pair.repeat(20)[first..]).await, 0);
+            assert!(begun.elapsed() < seconds(4), "{:?}", begun.elapsed());
+        }
+        world.network.heal();
+        Ok(())
+    }
+    check("a node is cut off", |world| Box::pin(story(world)));
 }

@@ -105,16 +105,18 @@ impl Client {
         (version, head.0)
     }
 
-    /// Sends all requests at once, and waits for all answers.
-    pub async fn pipeline(&self, to: &str, requests: &[(&str, &dyn Encode)]) {
+    /// Sends all requests at once, and counts the answers until the last one, or the end of the connection.
+    pub async fn pipeline(&self, to: &str, requests: &[(&str, &dyn Encode)]) -> usize {
         let mut stream = TcpStream::connect_as(self.user, to).unwrap();
         for (api, request) in requests {
             stream.write_all(&Writer::default().bytes(&self.encode(api, *request).1).0).await.unwrap();
         }
-        for _ in requests {
-            let mut answer = vec![0; stream.read_u32().await.unwrap() as usize];
+        for answered in 0..requests.len() {
+            let Ok(length) = stream.read_u32().await else { return answered };
+            let mut answer = vec![0; length as usize];
             stream.read_exact(&mut answer).await.unwrap();
         }
+        requests.len()
     }
 
     pub async fn call<A: Decode>(&mut self, to: &str, api: &str, request: &dyn Encode) -> Answered<A> {
