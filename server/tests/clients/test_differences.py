@@ -337,8 +337,8 @@ class UnlikeKafka(Calling):
         until("another one does", coordinators)
 
         def answer():
-            # FindCoordinator can go to the node that is cut off. franz-go passes its error on.
-            return (found := client.call("committed")) != "COORDINATOR_NOT_AVAILABLE" and found
+            # FindCoordinator can go to the node that is cut off, which hangs up. franz-go passes that on.
+            return (found := client.call("committed")) != "EOF" and found
 
         self.assertEqual(until("it finds a coordinator", answer), "7")
 
