@@ -9,3 +9,8 @@ mod f9fe43e2;
 mod release_5e246bc1;
 #[path = "754884cf.rs"]
 mod release_754884cf;
+#[path = "993eb8ce.rs"]
+mod release_993eb8ce;
+#[cfg(unix)]
+#[path = "993eb8ce_frames.rs"]
+mod release_993eb8ce_frames;

@@ -11,4 +11,7 @@ mod queues;
 mod release_5e246bc1;
 #[path = "754884cf.rs"]
 mod release_754884cf;
+#[path = "993eb8ce.rs"]
+mod release_993eb8ce;
+mod shared;
 mod stored;

@@ -25,7 +25,7 @@ fn job(id: u64, bytes: usize) -> Vec<u8> {
 }
 
 /// A simulated disk has a clock that the test can set, and thousands of syncs cost nothing there.
-fn load(directory: &Path, millis: u64) -> SimDisk {
+pub(crate) fn load(directory: &Path, millis: u64) -> SimDisk {
     let disk = SimDisk::new(1);
     disk.set_now_millis(millis);
     disk.create_dir(Path::new("/queue")).unwrap();

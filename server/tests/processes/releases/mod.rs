@@ -12,5 +12,7 @@ mod placed;
 mod release_5e246bc1;
 #[path = "754884cf.rs"]
 mod release_754884cf;
+#[path = "993eb8ce.rs"]
+mod release_993eb8ce;
 mod stored;
 mod topics;
