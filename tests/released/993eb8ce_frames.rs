@@ -88,7 +88,8 @@ impl Peer {
         self.socket.read_exact(&mut length).ok()?;
         let mut frame = vec![0; u32::from_le_bytes(length) as usize];
         self.socket.read_exact(&mut frame).unwrap();
-        if frame[0] == WARNING { self.next() } else { Some(frame) }
+        // A warning is only logged, and an owner ignores the end of a wait that it does not know.
+        if [WARNING, END_WAIT].contains(&frame[0]) { self.next() } else { Some(frame) }
     }
 
     fn greeting(home: &Path, role: &[u8], greeting: &[u8]) -> Peer {
