@@ -10,6 +10,7 @@ use std::time::Duration;
 use super::claim::Claim;
 use super::handle::Handle;
 use super::request::{Held, Reason, Request, Return};
+use super::settings::LONGEST_DELAY;
 use crate::error::{Error, Result};
 use crate::format::names::shell;
 use crate::sharing::{Mode, now};
@@ -100,8 +101,8 @@ impl Job {
         self.give_back(Return::SetAside(Reason::new(&reason.to_string())), Mode::Async)
     }
 
-    /// Gives the job back, to come again after `delay`, which is cut to 30 days. Other jobs run meanwhile.
-    /// After its last attempt, the job is set aside instead.
+    /// Gives the job back, to come again after `delay`. Other jobs run meanwhile. After its last attempt, the
+    /// job is set aside instead. A delay above 30 days is cut to 30 days, and the queue logs a warning.
     ///
     /// The delay follows the system's clock, as [that of a push](crate::Queue::push_delayed) does. A power
     /// cut within a second can end it.
@@ -109,7 +110,7 @@ impl Job {
     /// # Errors
     /// See [`Job::ack`].
     pub fn retry_after(self, delay: Duration) -> Result<()> {
-        now(self.give_back(Return::After(delay), Mode::Blocking))
+        now(self.give_back_for(delay, Mode::Blocking))
     }
 
     /// Like [`Job::retry_after`], without blocking the thread.
@@ -117,7 +118,7 @@ impl Job {
     /// # Errors
     /// See [`Job::ack`].
     pub async fn retry_after_async(self, delay: Duration) -> Result<()> {
-        self.give_back(Return::After(delay), Mode::Async).await
+        self.give_back_for(delay, Mode::Async).await
     }
 
     /// Gives this worker the whole [time limit](crate::QueueOptions::time_limit) again, from now on.
@@ -143,6 +144,15 @@ impl Job {
             return Err(Error::Forked { directory: self.handle.directory().to_path_buf() });
         }
         Ok(self.claim.taken.held())
+    }
+
+    fn give_back_for(self, delay: Duration, mode: Mode) -> impl Future<Output = Result<()>> + Send {
+        if delay > LONGEST_DELAY {
+            tracing::warn!(directory = %self.handle.directory().display(), id = self.id(), ?delay,
+                "the delay of retry_after is cut to 30 days, the longest one. To wait longer, delay the job \
+                 again when it comes");
+        }
+        self.give_back(Return::After(delay), mode)
     }
 
     fn give_back(mut self, how: Return, mode: Mode) -> impl Future<Output = Result<()>> + Send {

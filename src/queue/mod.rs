@@ -189,6 +189,10 @@ impl Queue {
     /// Hands out the oldest job that can run. Returns `None` if there is none within `timeout`, or after
     /// [`Queue::stop`]. `Duration::MAX` waits for ever.
     ///
+    /// With a [backoff](QueueOptions::backoff), a retry is as old as the end of its pause. And after a crash,
+    /// each interrupted job runs alone: before and during its run, the other takes of this process get nothing
+    /// for up to 10 seconds each. So `None` does not prove that no job waits.
+    ///
     /// At most 100,000 jobs can be running, delayed or failed at once. At that limit, new jobs wait.
     ///
     /// # Errors

@@ -4,10 +4,13 @@
 //! waits for the lock, because it can happen in an async task.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use super::pushes::Pushes;
 use super::wait::{Step, Waiters};
+use crate::disk::Background;
+use crate::engine::{Task, pool_of_process};
 use crate::error::{Error, Result};
 use crate::log::{Log, Ticket};
 use crate::queue::claim::{Claim, Lender};
@@ -27,13 +30,16 @@ pub(super) struct Local {
     writer: Mutex<Writer>,
     /// The jobs of dropped claims. The next holder of the lock takes them back.
     dropped: Mutex<Vec<(Held, Return)>>,
+    /// Ends late attempts even if all workers hang, so that the warning comes.
+    expiry: Option<Arc<Task>>,
     takes: AtomicU32,
     is_stopped: AtomicBool,
 }
 
 impl Local {
-    pub(super) fn new(writer: Writer) -> Local {
-        Local {
+    pub(super) fn new(writer: Writer) -> Arc<Local> {
+        Arc::new_cyclic(|local| Local {
+            expiry: expiry_task(&writer, local.clone()),
             log: writer.log.clone(),
             settings: writer.settings,
             takers: Arc::default(),
@@ -42,7 +48,7 @@ impl Local {
             dropped: Mutex::default(),
             takes: AtomicU32::new(0),
             is_stopped: AtomicBool::new(false),
-        }
+        })
     }
 
     /// Runs one call under the lock, and then wakes the calls that it has helped.
@@ -53,6 +59,7 @@ impl Local {
             self.take_back_dropped(&mut writer);
             let outcome = call(&mut writer);
             writer.finish_call();
+            self.watch_time_limit(&writer);
             Ok((outcome, std::mem::take(&mut writer.wakes)))
         });
         let (outcome, wakes) = outcome.inspect_err(|_| self.wake_all())?;
@@ -63,6 +70,24 @@ impl Local {
             self.wake_pushes();
         }
         self.shared_with_waiters(outcome)
+    }
+
+    fn watch_time_limit(&self, writer: &Writer) {
+        let Some(expiry) = &self.expiry else { return };
+        let left = writer.time_to_next_expiry();
+        if left < Duration::MAX {
+            expiry.demand_within(left);
+        }
+    }
+
+    fn end_late_attempts(self: &Arc<Local>) {
+        let ended = self.call(|writer| {
+            writer.end_late_attempts();
+            Ok(())
+        });
+        if let Err(error) = ended.and_then(|()| self.provide(Needs::Write)) {
+            tracing::debug!(%error, "a queue that is closed or has failed watches no time limit");
+        }
     }
 
     fn lock(&self) -> Result<MutexGuard<'_, Writer>> {
@@ -127,7 +152,8 @@ impl Local {
         let holder = Holder { client: Holder::UNSHARED, take: number, is_borrowed: take.is_borrowed };
         let step = self.call(|writer| match writer.take(take, holder)? {
             batch if batch.jobs.is_empty() => {
-                Ok(Step::Later(writer.time_to_next_delay_end().min(writer.time_to_next_expiry())))
+                let pause = writer.time_to_next_delay_end().min(writer.time_to_next_expiry());
+                Ok(Step::Later(pause.min(batch.held_back.unwrap_or(Duration::MAX))))
             }
             batch => Ok(Step::Done(batch)),
         });
@@ -175,6 +201,21 @@ impl Local {
         self.wake_all();
         closed
     }
+}
+
+/// Without this task, the next call ends the late attempts. So an error here costs nothing else.
+fn expiry_task(writer: &Writer, local: Weak<Local>) -> Option<Arc<Task>> {
+    let has_threads = matches!(writer.log.outer_disk().background(), Background::Threads);
+    if writer.settings.time_limit_millis().is_none() || !has_threads {
+        return None;
+    }
+    let users = writer.log.core().ok()?.shared.tasks.users.clone();
+    Some(Task::new(pool_of_process().ok()?, move || {
+        let _using = users.enter();
+        if let Some(local) = local.upgrade() {
+            local.end_late_attempts();
+        }
+    }))
 }
 
 impl Lender for Local {

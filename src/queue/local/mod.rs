@@ -27,7 +27,7 @@ pub(super) struct Unshared {
 
 impl Unshared {
     pub(super) fn new(writer: Writer) -> Unshared {
-        Unshared { local: Arc::new(Local::new(writer)) }
+        Unshared { local: Local::new(writer) }
     }
 
     pub(super) fn directory(&self) -> &Path {

@@ -18,6 +18,13 @@ const MOST_TAKES_OF_A_CLIENT: usize = 100_000;
 /// `None` if the call would have to wait.
 type Tried = Option<Result<(Vec<u8>, Needs)>>;
 
+enum TriedTake {
+    Answered(Result<(Vec<u8>, Needs)>),
+    /// For at most this time. The take of another process may get a job.
+    HeldBack(Duration),
+    NoJob,
+}
+
 struct WaitingTake {
     call: CallId,
     take: Take,
@@ -52,12 +59,12 @@ impl Waiting {
         let number = (call.id.number & 0xFFFF_FFFF) as u32;
         let holder = Holder { client: call.client, take: number, is_borrowed: take.is_borrowed };
         match try_take(writer, take, holder) {
-            Some(outcome) => answers.answer(call.id, outcome),
-            None if call.may_wait => {
+            TriedTake::Answered(outcome) => answers.answer(call.id, outcome),
+            _ if call.may_wait => {
                 self.takes.push_back(WaitingTake { call: call.id, take, holder });
                 answers.waiting(call.id);
             }
-            None => answers.nothing(call.id),
+            _ => answers.nothing(call.id),
         }
         Ok(())
     }
@@ -104,11 +111,11 @@ impl Waiting {
         /// The clock of the delays can jump.
         const LONGEST_SLEEP: Duration = Duration::from_secs(10);
         self.serve_pushes(writer, answers);
-        self.serve_takes(writer, answers);
+        let held_back = self.serve_takes(writer, answers);
         if writer.wakes.pushers && !self.pushes.is_empty() {
             return Duration::ZERO;
         }
-        match writer.time_to_next_delay_end() {
+        match writer.time_to_next_delay_end().min(held_back) {
             pause if pause == Duration::MAX || self.takes.is_empty() => Duration::MAX,
             pause => pause.min(LONGEST_SLEEP),
         }
@@ -128,26 +135,38 @@ impl Waiting {
         }
     }
 
-    fn serve_takes(&mut self, writer: &mut Writer, answers: &mut Answers) {
+    /// Returns how long until a take is no longer held back.
+    fn serve_takes(&mut self, writer: &mut Writer, answers: &mut Answers) -> Duration {
         let mut place = 0;
+        let mut held_back = Duration::MAX;
         while let Some(waiting) = self.takes.get(place) {
             match try_take(writer, waiting.take, waiting.holder) {
-                Some(outcome) => {
+                TriedTake::Answered(outcome) => {
                     answers.answer(waiting.call, outcome);
                     self.takes.remove(place);
+                    // The earlier takes may have waited for the suspect that this one has got.
+                    if place > 0 {
+                        held_back = Duration::ZERO;
+                    }
                 }
-                // Another process may be free to run one.
-                None if writer.has_ready_suspects() => place += 1,
-                None => return,
+                TriedTake::HeldBack(time) => {
+                    held_back = held_back.min(time);
+                    place += 1;
+                }
+                TriedTake::NoJob => break,
             }
         }
+        held_back
     }
 }
 
-fn try_take(writer: &mut Writer, take: Take, holder: Holder) -> Tried {
+fn try_take(writer: &mut Writer, take: Take, holder: Holder) -> TriedTake {
     let taken = writer.take(take, holder);
     writer.finish_call();
-    taken.map(|batch| (!batch.jobs.is_empty()).then(|| (encode_jobs(&batch.jobs), batch.needs))).transpose()
+    match taken {
+        Ok(batch) if batch.jobs.is_empty() => batch.held_back.map_or(TriedTake::NoJob, TriedTake::HeldBack),
+        taken => TriedTake::Answered(taken.map(|batch| (encode_jobs(&batch.jobs), batch.needs))),
+    }
 }
 
 fn try_push(writer: &mut Writer, push: &Push<&[u8]>, origin: Origin, is_first: bool) -> Tried {

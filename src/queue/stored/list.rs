@@ -34,7 +34,7 @@ impl JobState {
 
     fn of(status: &Status) -> JobState {
         match status.stage {
-            Stage::Waiting => JobState::Waiting,
+            Stage::Waiting | Stage::Due(_) => JobState::Waiting,
             Stage::Delayed(_) => JobState::Delayed,
             Stage::Running(_) => JobState::Running,
             Stage::Failed => JobState::Failed,
@@ -148,7 +148,7 @@ pub(crate) fn page(log: &Log, state: &State, query: Query) -> Result<Page> {
 }
 
 fn describe(job: &StoredJob, status: &Status, text: Option<String>) -> JobInfo {
-    let failure = status.failure.filter(|_| status.holder().is_none());
+    let failure = status.last_failure().filter(|_| status.holder().is_none());
     let reason = failure.and_then(|failure| match failure.cause {
         Cause::Worker => text,
         Cause::Crash => Some("its process crashed, or closed the queue, while the job was running".into()),

@@ -6,6 +6,7 @@ pub(super) mod backlog;
 pub(super) mod foreign;
 pub(super) mod list;
 pub(super) mod read;
+pub(super) mod ready;
 mod reasons;
 pub(super) mod recognise;
 pub(super) mod record;

@@ -51,7 +51,7 @@ impl Reasons {
     /// Removes the text of `job`, if its new status has outdated it.
     pub(super) fn follow(&mut self, job: &Tracked) {
         let Some(reason) = self.of(job.id) else { return };
-        let fits = reason.attempts == job.status.attempts && job.status.failure.is_some();
+        let fits = reason.attempts == job.status.attempts && job.status.last_failure().is_some();
         if !fits && job.status.holder().is_none() {
             self.remove(&(job.id..job.id + 1));
         }

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::backlog::Backlog;
+use super::ready::Ready;
 use super::reasons::Reasons;
 use super::record::{self, Event, JobHeader, Listing, Outcome, ReasonAt, Receipt, Run, Totals, Tracked};
 use super::status::{Stage, Status};
@@ -25,11 +26,8 @@ pub(crate) struct State {
     /// The jobs that are running or delayed, or that will run again.
     started: BTreeMap<u64, Tracked>,
     failed: BTreeMap<u64, Tracked>,
-    /// The ids in `started` that can be handed out now, except the suspects.
-    ready: BTreeSet<u64>,
-    ready_suspects: BTreeSet<u64>,
-    /// The client and the id of each running suspect.
-    running_suspects: BTreeSet<(u32, u64)>,
+    /// The jobs in `started` that can be handed out now.
+    pub(crate) ready: Ready,
     /// The end of the delay, and the id, of each delayed job in `started`.
     delayed: BTreeSet<(u64, u64)>,
     /// No delay has started after this time.
@@ -134,18 +132,10 @@ impl State {
                 self.failed.insert(job.id, job);
                 return;
             }
-            Stage::Waiting if job.status.is_suspect() => {
-                self.ready_suspects.insert(job.id);
-            }
-            Stage::Waiting => {
-                self.ready.insert(job.id);
-            }
+            Stage::Waiting | Stage::Due(_) => self.ready.insert(&job),
             Stage::Delayed(delay) => {
                 self.delayed.insert((delay.end_millis(), job.id));
                 self.latest_delay_millis = self.latest_delay_millis.max(delay.start_millis());
-            }
-            Stage::Running(holder) if job.status.is_suspect() => {
-                self.running_suspects.insert((holder.client, job.id));
             }
             Stage::Running(_) => {}
         }
@@ -186,11 +176,12 @@ impl State {
                 continue;
             };
             match job.status.stage {
-                Stage::Delayed(delay) => self.delayed.remove(&(delay.end_millis(), id)),
-                Stage::Running(holder) => self.running_suspects.remove(&(holder.client, id)),
-                _ if job.status.is_suspect() => self.ready_suspects.remove(&id),
-                _ => self.ready.remove(&id),
-            };
+                Stage::Delayed(delay) => {
+                    self.delayed.remove(&(delay.end_millis(), id));
+                }
+                Stage::Waiting | Stage::Due(_) => self.ready.remove(&job),
+                Stage::Running(_) | Stage::Failed => {}
+            }
             id += 1;
         }
     }
@@ -204,8 +195,10 @@ impl State {
         let delayed = self.delayed.len();
         while let Some(&(_, id)) = self.delayed.first().filter(|(end, _)| *end <= clock_millis)
             && let Some(job) = self.tracked(id)
+            && let Stage::Delayed(delay) = job.status.stage
         {
-            self.set_stage(job, Stage::Waiting);
+            let forgets = mutant::on(Mutant::QueueDueTimeForgotten);
+            self.set_stage(job, if forgets { Stage::Waiting } else { Stage::Due(delay) });
         }
         has_gone_back || self.delayed.len() < delayed
     }
@@ -254,7 +247,7 @@ impl State {
     }
 
     pub(crate) fn running_jobs(&self) -> u64 {
-        (self.started.len() - self.ready.len() - self.ready_suspects.len() - self.delayed.len()) as u64
+        (self.started.len() - self.ready.jobs() - self.delayed.len()) as u64
     }
 
     /// How many ids the queue knows the fate of. Unless damage hides records, that is all of them.
@@ -285,23 +278,9 @@ impl State {
         self.failed.values().next().copied()
     }
 
-    pub(crate) fn runs_suspect(&self, client: u32) -> bool {
-        self.running_suspects.range((client, 0)..=(client, u64::MAX)).next().is_some()
-    }
-
-    pub(crate) fn has_ready_suspects(&self) -> bool {
-        !self.ready_suspects.is_empty()
-    }
-
-    /// The oldest tracked job that can run now.
-    pub(crate) fn oldest_returned(&self, with_suspects: bool) -> Option<Tracked> {
-        let suspect = self.ready_suspects.first().filter(|_| with_suspects);
-        self.tracked(*self.ready.first().into_iter().chain(suspect).min()?)
-    }
-
-    /// The oldest job that can run now.
-    pub(crate) fn oldest_ready(&self, with_suspects: bool) -> Option<Location> {
-        self.older_or_backlog(self.oldest_returned(with_suspects))
+    /// Whether a job can run now.
+    pub(crate) fn has_ready(&self) -> bool {
+        self.ready.jobs() > 0 || self.backlog.jobs() > 0
     }
 
     /// The oldest job that has not failed.
@@ -316,7 +295,7 @@ impl State {
         self.older_or_backlog(oldest.copied())
     }
 
-    fn older_or_backlog(&self, job: Option<Tracked>) -> Option<Location> {
+    pub(crate) fn older_or_backlog(&self, job: Option<Tracked>) -> Option<Location> {
         let backlog = self.backlog.runs().next().cloned().map(Location::Backlog);
         job.map(Location::Tracked).into_iter().chain(backlog).min_by_key(Location::id)
     }

@@ -51,8 +51,26 @@ impl QueueStats {
     }
 }
 
+/// Remembers when one job was pushed, so that asking for the same job again reads nothing.
+#[derive(Debug, Default)]
+pub(crate) struct PushTime {
+    id: Option<u64>,
+    millis: Option<u64>,
+}
+
+impl PushTime {
+    /// `None` if the job is lost.
+    pub(crate) fn pushed_millis(&mut self, log: &Log, location: &Location) -> Result<Option<u64>> {
+        if self.id != Some(location.id()) {
+            self.millis = pushed_millis(log, location)?;
+            self.id = Some(location.id());
+        }
+        Ok(self.millis)
+    }
+}
+
 /// When the job at `location` was pushed. `None` if it is lost.
-pub(crate) fn pushed_millis(log: &Log, location: &Location) -> Result<Option<u64>> {
+fn pushed_millis(log: &Log, location: &Location) -> Result<Option<u64>> {
     let job = match location {
         Location::Tracked(job) => read::tracked_job(log, job)?,
         Location::Backlog(run) => RunReader::new(log, run).next()?,

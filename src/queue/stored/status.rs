@@ -68,6 +68,8 @@ pub(crate) enum Stage {
     Waiting,
     Running(Holder),
     Delayed(Delay),
+    /// Its delay has ended. It is stored as `Delayed`, so that no checkpoint forgets since when it can run.
+    Due(Delay),
     Failed,
 }
 
@@ -113,6 +115,24 @@ impl Status {
         }
     }
 
+    pub(crate) fn delay(&self) -> Option<Delay> {
+        match self.stage {
+            Stage::Delayed(delay) | Stage::Due(delay) => Some(delay),
+            _ => None,
+        }
+    }
+
+    /// From when a job that has failed can run again.
+    pub(super) fn due_millis(&self) -> u64 {
+        let failed_millis = self.failure.map_or(0, |failure| u64::from(failure.seconds) * 1000);
+        self.delay().map_or(failed_millis, Delay::end_millis)
+    }
+
+    /// The failure to show. `retry_failed` can leave one that only marks the job as handed out.
+    pub(super) fn last_failure(&self) -> Option<Failure> {
+        self.failure.filter(|_| self.attempts > 0 || self.stage == Stage::Failed)
+    }
+
     /// Whether the job may have killed its process.
     pub(crate) fn is_suspect(&self) -> bool {
         self.crashes > 0
@@ -131,7 +151,9 @@ impl Status {
                 (1, holder.is_borrowed, word(holder.take, holder.client))
             }
             Stage::Waiting | Stage::Running(_) => (0, false, failure),
-            Stage::Delayed(delay) => (2, is_late, word(delay.start_seconds, delay.millis)),
+            Stage::Delayed(delay) | Stage::Due(delay) => {
+                (2, is_late, word(delay.start_seconds, delay.millis))
+            }
             Stage::Failed => (3, false, failure),
         };
         let flag = if has_flag { FLAG } else { 0 };
@@ -154,7 +176,7 @@ impl Status {
             Stage::Running(_) => None,
             Stage::Delayed(_) if has_flag => Some(Cause::TimeLimit),
             Stage::Delayed(_) if crashes > 0 => Some(Cause::Crash),
-            Stage::Delayed(_) => (attempts > 0).then_some(Cause::Worker),
+            Stage::Delayed(_) | Stage::Due(_) => (attempts > 0).then_some(Cause::Worker),
             Stage::Waiting | Stage::Failed => {
                 [Cause::Worker, Cause::Crash, Cause::TimeLimit].into_iter().find(|it| *it as u32 == high)
             }

@@ -130,6 +130,7 @@ impl Writer {
         }
         self.state.track(returned);
         self.timers.stop(job.id);
+        self.isolation.stop(job.id);
         self.wakes.takers = true;
         self.wakes.pushers = true;
         returned
@@ -151,6 +152,13 @@ impl Writer {
         }
     }
 
+    pub(super) fn start_isolation(&mut self, id: u64, holder: Holder, crashes: u8, age_millis: u64) {
+        if self.follows_backoff(holder) {
+            let start_millis = i128::from(self.log.outer_disk().steady_millis()) - i128::from(age_millis);
+            self.isolation.start(id, holder.client, crashes, start_millis);
+        }
+    }
+
     /// The job whose time limit ends first, and the time that it has left.
     fn next_to_expire(&self) -> Option<(u64, Duration)> {
         let limit = self.settings.time_limit_millis()?;
@@ -163,8 +171,13 @@ impl Writer {
     }
 
     pub(in crate::queue) fn end_late_attempts(&mut self) {
+        let mut late = Vec::new();
         while let Some((id, Duration::ZERO)) = self.next_to_expire() {
             self.timers.stop(id);
+            late.push(id);
+        }
+        self.warn_of_late_jobs(&late);
+        for id in late {
             self.end_attempt_or_warn(id, Ending::TimeLimit);
         }
     }

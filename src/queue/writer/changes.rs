@@ -9,7 +9,7 @@ use crate::queue::request::{Change, IDS_IN_A_CHANGE};
 use crate::queue::stored::read::RunReader;
 use crate::queue::stored::record::{Caller, Event, Receipt, Tracked};
 use crate::queue::stored::state::Location;
-use crate::queue::stored::status::{Stage, Status};
+use crate::queue::stored::status::{Cause, Failure, Stage, Status};
 use crate::support::mutant::{self, Mutant};
 
 /// Clearing reads each job for its size. Other calls get their turn after this much.
@@ -25,7 +25,7 @@ impl Writer {
         }
         self.keep_reserve();
         let mut events = match change {
-            Change::RetryFailed(ids) => self.failed_among(ids).map(retried).collect(),
+            Change::RetryFailed(ids) => self.failed_among(ids).map(|job| retried(job, caller)).collect(),
             Change::DiscardFailed(ids) => self.ends_of(self.failed_among(ids).map(|job| job.id).collect())?,
             Change::Cancel(ids) => self.ends_of(distinct(ids).filter(|id| self.is_idle(*id)).collect())?,
             Change::ClearBelow(end) => self.oldest_ends(*end)?,
@@ -92,8 +92,13 @@ impl Writer {
     }
 }
 
-fn retried(job: Tracked) -> Event<'static> {
-    Event::Status(Tracked { status: Status::NEW, ..job })
+/// In a shared queue, a late worker can still claim the job. So it keeps a failure, without which a move would
+/// put it back into the backlog. See [`Writer::is_as_pushed`].
+fn retried(job: Tracked, caller: Option<Caller>) -> Event<'static> {
+    let is_marked = caller.is_some() && !mutant::on(Mutant::QueueRetriedLooksNew);
+    let seconds = job.status.failure.map_or(0, |failure| failure.seconds);
+    let failure = is_marked.then_some(Failure { cause: Cause::Worker, seconds });
+    Event::Status(Tracked { status: Status { failure, ..Status::NEW }, ..job })
 }
 
 fn distinct(ids: &[u64]) -> impl Iterator<Item = u64> {

@@ -5,9 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Writer;
-use super::failure::Ending;
+use super::failure::{Ending, Interrupted};
 use crate::error::Result;
 use crate::queue::request::Restated;
+use crate::queue::stored::read::StoredJob;
 use crate::queue::stored::record::{Caller, Event, Tracked};
 use crate::queue::stored::status::{Holder, Stage, Status};
 use crate::support::mutant::{self, Mutant};
@@ -31,7 +32,7 @@ impl Writer {
             if living.contains(&client) && !mutant::on(Mutant::QueueLivingRobbed) {
                 continue;
             }
-            let ending = Ending::Crash { was_alone: jobs.len() == 1 };
+            let ending = Ending::Crash(interrupted(&jobs));
             for job in jobs {
                 if client == Holder::UNSHARED && self.settings.backoff().is_none() {
                     // The next opening would decide the same, so a full queue need not pay for a record.
@@ -69,23 +70,41 @@ impl Writer {
         self.keep_reserve();
         let before = self.state.tracked(id).map_or(Status::NEW, |job| job.status);
         if before.holder() != Some(holder) {
-            // A failed write or sync has lost the record of this attempt, unless the queue counts it.
-            let is_uncounted = before.attempts < restated.attempts;
-            let is_lost = is_uncounted || holder.is_borrowed && before.stage == Stage::Waiting;
-            let Some(job) = self.read_by_id(id)?.filter(|_| is_lost) else { return Ok(()) };
+            let Some(job) = self.read_by_id(id)? else { return Ok(()) };
+            let trusts_count = mutant::on(Mutant::QueueEndedAttemptRevived);
+            let is_lost =
+                if trusts_count { before.attempts < restated.attempts } else { self.is_as_pushed(&job) };
+            if !is_lost {
+                return Ok(());
+            }
             let status = Status { attempts: restated.attempts, stage: Stage::Running(holder), ..before };
             self.append_essential(&[Event::Status(Tracked { id, offset: job.offset(), status })])
                 .map(drop)?;
         }
         self.start_timer(id, holder, restated.age_millis);
+        self.start_isolation(id, holder, before.crashes, restated.age_millis);
         Ok(())
     }
 
-    /// Gives the whole time limit to each running job whose age is unknown.
+    /// Whether no record shows that `job` was ever handed out. If a client has it all the same, a failed write
+    /// or sync has lost that attempt.
+    ///
+    /// For any other job, a lost attempt would look like one that has ended, because `retry_failed` resets the
+    /// count. So a shared queue syncs those attempts before it answers, and only the stored [`Holder`] counts.
+    pub(super) fn is_as_pushed(&self, job: &StoredJob) -> bool {
+        let Some(Tracked { status, .. }) = self.state.tracked(job.header.id) else { return true };
+        status.attempts == 0 && status.delay().is_some() && status.delay() == job.header.status.delay()
+    }
+
+    /// Lets each running job whose age is unknown begin now.
     pub(super) fn start_missing_timers(&mut self) {
         for job in self.jobs_of_clients().into_values().flatten() {
-            if let Some(holder) = job.status.holder().filter(|_| !self.timers.has(job.id)) {
+            let Some(holder) = job.status.holder() else { continue };
+            if !self.timers.has(job.id) {
                 self.start_timer(job.id, holder, 0);
+            }
+            if !self.isolation.has(job.id) {
+                self.start_isolation(job.id, holder, job.status.crashes, 0);
             }
         }
     }
@@ -98,4 +117,9 @@ impl Writer {
         let receipt = self.state.receipts.get(&(caller.client, caller.slot))?;
         (receipt.caller == caller).then_some(receipt.result)
     }
+}
+
+fn interrupted(jobs: &[Tracked]) -> Interrupted {
+    let counted = jobs.iter().filter(|job| job.status.holder().is_some_and(|holder| !holder.is_borrowed));
+    Interrupted { jobs: jobs.len(), suspects: counted.filter(|job| job.status.is_suspect()).count() }
 }

@@ -111,7 +111,8 @@ impl Writer {
             Event::Receipt(_) => bytes,
             Event::End { ids, job_bytes, .. } => {
                 self.timers.stop_all(ids);
-                self.wakes.takers |= self.state.has_ready_suspects();
+                self.wakes.takers |= self.has_suspects();
+                self.isolation.stop_all(ids);
                 self.wakes.takers |= self.state.tracked_jobs() >= MOST_TRACKED;
                 self.wakes.pushers = true;
                 bytes + job_bytes

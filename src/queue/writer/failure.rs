@@ -1,7 +1,7 @@
 //! Decides what becomes of a job whose attempt has ended without success. All functions are pure.
 //!
-//! Invariant: with a backoff, a crash sets aside only a job that ran alone, or that was already a suspect.
-//! A process runs one suspect at a time, so a good job never meets the guilty one twice.
+//! Invariant: with a backoff, a crash sets aside only a job that ran alone, or the only suspect that ran.
+//! [`isolation`](super::isolation) sees to it that a suspect runs alone.
 
 use std::time::Duration;
 
@@ -16,7 +16,25 @@ pub(super) enum Ending {
     After(Duration),
     SetAside,
     TimeLimit,
-    Crash { was_alone: bool },
+    Crash(Interrupted),
+}
+
+/// What a process was running when it crashed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Interrupted {
+    pub(super) jobs: usize,
+    pub(super) suspects: usize,
+}
+
+impl Interrupted {
+    /// Whether another job is as likely to be the cause as one that now has this many crashes.
+    fn excuses(self, crashes: u8) -> bool {
+        match crashes {
+            1 => self.jobs > 1,
+            2..MOST_CRASHES => self.suspects > 1,
+            _ => false,
+        }
+    }
 }
 
 pub(super) struct Circumstances {
@@ -51,19 +69,24 @@ fn after_failure(running: Status, ending: Ending, at: &Circumstances) -> Status 
     let attempts = running.attempts;
     let backoff = at.settings.backoff();
     let cause = match ending {
-        Ending::Crash { .. } => Cause::Crash,
+        Ending::Crash(_) => Cause::Crash,
         Ending::TimeLimit => Cause::TimeLimit,
         _ => Cause::Worker,
     };
     let counts_crash = cause == Cause::Crash && backoff.is_some();
     let crashes = if counts_crash { MOST_CRASHES.min(running.crashes + 1) } else { 0 };
-    let may_be_innocent = crashes == 1 && ending == Ending::Crash { was_alone: false };
+    let may_be_innocent = matches!(ending, Ending::Crash(interrupted) if interrupted.excuses(crashes));
     let pause = match ending {
         Ending::After(pause) => pause,
         _ => backoff.map_or(Duration::ZERO, |backoff| backoff.pause(attempts, at.jitter)),
     };
     let is_set_aside = at.settings.is_last(attempts, crashes) && !may_be_innocent && !at.spares_jobs;
-    let stage = if is_set_aside { Stage::Failed } else { stage_for(pause, at.clock_millis) };
+    let stage = match backoff {
+        _ if is_set_aside => Stage::Failed,
+        // Even without a pause, the job needs the time from which it waits.
+        Some(_) if pause.is_zero() => Stage::Due(Delay::new(at.clock_millis, 0)),
+        _ => stage_for(pause, at.clock_millis),
+    };
     Status { attempts, stage, crashes, failure: Some(Failure::new(cause, at.clock_millis)) }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! `push`, `take`, `changes`, `clients` and `attempts` have the calls. `space` decides when jobs move, `moves`
 //! frees the log's front, `events` appends, and `reserve` holds the space that `plan` asks for.
+//! `order` and `isolation` decide which job a take gets.
 //!
 //! Invariant: no method waits for another thread of the program, and only the freeing of space waits for a
 //! sync. So the pushes and acknowledgements of all threads share their syncs.
@@ -11,7 +12,9 @@ mod changes;
 mod clients;
 mod events;
 mod failure;
+mod isolation;
 mod moves;
+mod order;
 mod plan;
 mod push;
 mod reserve;
@@ -30,7 +33,7 @@ use super::stored::list::{self, JobInfo, Query};
 use super::stored::record::Caller;
 use super::stored::replay::Replayed;
 use super::stored::state::State;
-use super::stored::stats::{self, QueueStats};
+use super::stored::stats::{self, PushTime, QueueStats};
 use crate::disk::quota::Quota;
 use crate::error::Result;
 use crate::format::queue::most_segment_bytes;
@@ -39,6 +42,7 @@ use crate::sharing::Needs;
 use crate::support::metrics::{self, QueueMetrics};
 use crate::support::mutant::{self, Mutant};
 use events::Checkpoints;
+use isolation::Isolation;
 use plan::Layout;
 pub(super) use space::too_small;
 use timers::Timers;
@@ -52,6 +56,7 @@ pub(super) struct Writer {
     quota: Arc<Quota>,
     state: State,
     timers: Timers,
+    isolation: Isolation,
     checkpoints: Checkpoints,
     /// The space that is set aside for the records that end jobs.
     reserve_bytes: u64,
@@ -68,8 +73,8 @@ pub(super) struct Writer {
     untried_bytes: u64,
     /// At most this much of the log is useless.
     useless_bytes: u64,
-    /// The id of the oldest job, and when it was pushed.
-    oldest: Option<(u64, Option<u64>)>,
+    oldest: PushTime,
+    first_untried: PushTime,
     metrics: QueueMetrics,
     warnings: Warnings,
     pub(super) wakes: Wakes,
@@ -120,7 +125,8 @@ impl Writer {
             untidy_bytes: u64::MAX,
             untried_bytes: u64::MAX,
             useless_bytes: u64::MAX,
-            oldest: None,
+            oldest: PushTime::default(),
+            first_untried: PushTime::default(),
             metrics: QueueMetrics::of(log.directory()),
             wakes: Wakes::default(),
             state: replayed.state,
@@ -128,6 +134,7 @@ impl Writer {
             settings,
             spares_jobs: false,
             timers: Timers::default(),
+            isolation: Isolation::default(),
             quota,
         }
     }
@@ -179,12 +186,7 @@ impl Writer {
 
     fn oldest_millis(&mut self) -> Result<Option<u64>> {
         let Some(oldest) = self.state.oldest_unfailed() else { return Ok(None) };
-        if let Some((_, pushed_millis)) = self.oldest.filter(|(id, _)| *id == oldest.id()) {
-            return Ok(pushed_millis);
-        }
-        let pushed_millis = stats::pushed_millis(&self.log, &oldest)?;
-        self.oldest = Some((oldest.id(), pushed_millis));
-        Ok(pushed_millis)
+        self.oldest.pushed_millis(&self.log, &oldest)
     }
 
     /// Does what follows each call. The call has taken effect, so a failure here is only logged.

@@ -1,4 +1,4 @@
-//! Hands out jobs, oldest first.
+//! Hands out the jobs that [`order`](super::order) chooses.
 //!
 //! Invariant: keeping the reserve can move jobs. So it never happens between reading a job and noting its
 //! offset.
@@ -6,10 +6,12 @@
 use std::time::Duration;
 
 use super::Writer;
+use super::order::Next;
 use crate::error::Result;
 use crate::queue::request::{Bytes, TOO_MANY_FAILED, Take, Taken, full};
 use crate::queue::settings::MOST_TRACKED;
 use crate::queue::stored::read::{RunReader, StoredJob};
+use crate::queue::stored::ready::Retry;
 use crate::queue::stored::record::{Event, Outcome, Tracked};
 use crate::queue::stored::state::Location;
 use crate::queue::stored::status::{Holder, Stage, Status};
@@ -23,6 +25,8 @@ const MOST_BATCH_BYTES: u64 = 64 << 20;
 pub(in crate::queue) struct Batch {
     pub(in crate::queue) jobs: Vec<Taken>,
     pub(in crate::queue) needs: Needs,
+    /// See [`Next::HeldBack`].
+    pub(in crate::queue) held_back: Option<Duration>,
 }
 
 /// How much of a take is used.
@@ -45,10 +49,10 @@ impl Room {
 }
 
 impl Writer {
-    /// Hands out the oldest jobs that can run, and appends their attempts.
+    /// Hands out the next jobs, and appends their attempts.
     pub(in crate::queue) fn take(&mut self, take: Take, holder: Holder) -> Result<Batch> {
         self.follow_clock();
-        let mut batch = Batch { jobs: Vec::new(), needs: Needs::Nothing };
+        let mut batch = Batch { jobs: Vec::new(), needs: Needs::Nothing, held_back: None };
         match self.fill(&mut batch, take, holder) {
             Err(error) if batch.jobs.is_empty() => return Err(error),
             // The jobs so far are running, so their worker must get them.
@@ -59,10 +63,6 @@ impl Writer {
         Ok(batch)
     }
 
-    pub(in crate::queue) fn has_ready_suspects(&self) -> bool {
-        self.state.has_ready_suspects()
-    }
-
     /// How long until a delay ends.
     pub(in crate::queue) fn time_to_next_delay_end(&self) -> Duration {
         let left = self.state.next_delay_end().map(|end| end.saturating_sub(self.now_millis()));
@@ -71,16 +71,26 @@ impl Writer {
 
     fn fill(&mut self, batch: &mut Batch, take: Take, holder: Holder) -> Result<()> {
         let mut room = Room { take, jobs: 0, bytes: 0, is_full: false };
-        while !room.is_full && self.next_to_take(holder)?.is_some() {
-            self.keep_reserve();
-            let Some(next) = self.next_to_take(holder)? else { break };
-            let jobs = self.read_from(&next, &mut room)?;
+        while !room.is_full {
+            let mut next = self.next_to_take(holder)?;
+            if matches!(next, Next::Job { .. }) {
+                self.keep_reserve();
+                next = self.next_to_take(holder)?;
+            }
+            let jobs = match next {
+                Next::Job { location, before } => self.read_from(&location, before, &mut room)?,
+                Next::HeldBack(time) => {
+                    batch.held_back = Some(time);
+                    break;
+                }
+                Next::Nothing => break,
+            };
             self.begin_attempts(jobs, holder, batch)?;
         }
         Ok(())
     }
 
-    fn next_to_take(&mut self, holder: Holder) -> Result<Option<Location>> {
+    fn next_to_take(&mut self, holder: Holder) -> Result<Next> {
         if self.state.failed_jobs() >= MOST_TRACKED && self.state.backlog.jobs() > 0 {
             let oldest = self.state.oldest_failed().filter(|_| self.settings.drops_oldest());
             let oldest = oldest.ok_or_else(|| full(self.log.directory(), TOO_MANY_FAILED))?;
@@ -88,19 +98,16 @@ impl Writer {
             self.end_tracked(oldest.id, Outcome::Dropped)?;
             self.warn_of_drops();
         }
-        let isolates = self.settings.backoff().is_some() && !holder.is_borrowed;
-        let mut with_suspects = !isolates || !self.state.runs_suspect(holder.client);
-        if mutant::on(Mutant::QueueSuspectsTogether) {
-            with_suspects = true;
-        }
-        if self.state.tracked_jobs() < MOST_TRACKED {
-            return Ok(self.state.oldest_ready(with_suspects));
-        }
-        Ok(self.state.oldest_returned(with_suspects).map(Location::Tracked))
+        self.choose(holder)
     }
 
-    /// Reads the job at `next`. In a run, it also reads those that follow.
-    fn read_from(&mut self, next: &Location, room: &mut Room) -> Result<Vec<StoredJob>> {
+    /// Reads the job at `next`. In a run, it also reads those that follow, until it is the turn of `retry`.
+    fn read_from(
+        &mut self,
+        next: &Location,
+        retry: Option<Retry>,
+        room: &mut Room,
+    ) -> Result<Vec<StoredJob>> {
         let Location::Backlog(run) = next else {
             return Ok(Vec::from_iter(self.read_or_give_up(next)?.filter(|job| room.admit(job))));
         };
@@ -117,6 +124,9 @@ impl Writer {
             }
             // After a gap, the next call counts the lost jobs.
             next = reader.next()?.filter(|job| job.header.id == next_id);
+            if let Some(retry) = retry.filter(|_| !mutant::on(Mutant::QueueBatchOvertakes)) {
+                next = next.filter(|job| !retry.precedes(job.header.pushed_millis, self.now_millis()));
+            }
         }
         Ok(jobs)
     }
@@ -127,6 +137,7 @@ impl Writer {
         let before = self.state.tracked(first.header.id).map_or(Status::NEW, |job| job.status);
         let attempts = before.attempts.saturating_add(u32::from(!holder.is_borrowed));
         let status = Status { attempts, stage: Stage::Running(holder), ..before };
+        let must_be_durable = holder.client != Holder::UNSHARED && !self.is_as_pushed(first);
         let running = jobs.iter().map(|job| Tracked { id: job.header.id, offset: job.offset(), status });
         if holder.needs_record() {
             let events: Vec<Event<'_>> = running.map(Event::Status).collect();
@@ -135,13 +146,16 @@ impl Writer {
             running.for_each(|job| self.state.track(job));
         }
         self.pass(last);
-        if batch.needs != Needs::Sync {
+        if must_be_durable && !mutant::on(Mutant::QueueRetryUnsynced) {
+            batch.needs = Needs::Sync;
+        } else if batch.needs != Needs::Sync {
             batch.needs = self.needs_of(last);
         }
         batch.jobs.reserve(jobs.len());
         for job in jobs {
             let id = job.header.id;
             self.start_timer(id, holder, 0);
+            self.start_isolation(id, holder, status.crashes, 0);
             batch.jobs.push(Taken {
                 id,
                 attempts,

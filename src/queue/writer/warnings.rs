@@ -1,6 +1,8 @@
-//! Tells why a queue drops jobs, or why its calls wait although no worker can help.
+//! Tells why a queue drops jobs or takes them back, or why its calls wait although no worker can help.
 //!
-//! Invariant: each of these warnings comes at most once a minute.
+//! Invariant: a warning of a lasting state comes at most once a minute.
+
+use std::time::Duration;
 
 use super::Writer;
 use crate::error::Error;
@@ -8,6 +10,8 @@ use crate::queue::settings::MOST_TRACKED;
 
 const PAUSE_MILLIS: u64 = 60_000;
 const MOST_FOR_CLIENTS: usize = 100;
+/// All jobs of a large batch are late at once.
+const MOST_NAMED_JOBS: usize = 10;
 
 /// Logs a message. A shared queue also keeps it for a client, because the owner's program may make no calls.
 macro_rules! report {
@@ -74,11 +78,23 @@ impl Writer {
         }
     }
 
+    pub(super) fn warn_of_late_jobs(&mut self, ids: &[u64]) {
+        let Some(limit) = self.settings.time_limit_millis().map(Duration::from_millis) else { return };
+        for &id in ids.iter().take(MOST_NAMED_JOBS) {
+            report!(self, warn, id = id, time_limit = tracing::field::debug(limit);
+                "a job has exceeded its time limit, so this attempt has failed. Its worker is not interrupted. \
+                 Give the job's own calls a timeout, call extend, or raise time_limit");
+        }
+        if ids.len() > MOST_NAMED_JOBS {
+            report!(self, warn, jobs = ids.len() - MOST_NAMED_JOBS; "more jobs have exceeded their time limit");
+        }
+    }
+
     /// A push has no room. That is usual while workers have something to do.
     pub(super) fn warn_if_pushes_stall(&mut self) {
         let failed = self.state.failed_jobs();
         let delayed = self.state.delayed_jobs();
-        let can_none_run = failed + delayed > 0 && self.state.oldest_ready(true).is_none();
+        let can_none_run = failed + delayed > 0 && !self.state.has_ready();
         let is_stalled = can_none_run && failed + delayed > self.state.running_jobs();
         if is_stalled && self.warnings.pushes.begin(self.now_millis()) {
             report!(self, warn, failed = failed, delayed = delayed;

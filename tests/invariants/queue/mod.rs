@@ -1,15 +1,18 @@
 //! The promises of a queue: see "A queue" in docs/library/GUARANTEES.md.
 //!
 //! `worlds` runs random calls against `model`, with crashes at every write. `progress` searches for a queue that
-//! cannot drain. The other modules tell one story each.
+//! cannot drain, and `fairness` for a job that bad ones hold up. The other modules tell one story each.
 
 mod calls;
 mod copies;
 mod damage;
+mod fairness;
 mod model;
+mod processes;
 mod progress;
 mod space;
 mod tasks;
+mod turns;
 mod workers;
 mod worlds;
 

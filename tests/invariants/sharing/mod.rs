@@ -4,8 +4,9 @@
 //! runs random worlds. The other modules tell one story each.
 
 mod appender;
+mod attempts;
 mod garbage;
 mod handover;
-mod machine;
+pub mod machine;
 mod process;
 mod stories;

@@ -31,6 +31,7 @@ mod no_log_yet;
 mod permissions;
 mod prepared_directory;
 mod queue;
+mod queue_warnings;
 mod reading;
 mod removed_directory;
 mod shared_queue;
