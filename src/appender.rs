@@ -15,9 +15,7 @@ use crate::format::names;
 use crate::log::Log;
 use crate::options::Options;
 use crate::queue::is_queue;
-use crate::sharing::{
-    Answers, Call, Client, Garbage, Incoming, Mode, Needs, Repeat, Role, Service, Wait, now,
-};
+use crate::sharing::{Answers, Call, Client, Garbage, Incoming, Mode, Needs, Repeat, Role, Service, now};
 
 /// Appends to a log, together with other processes on this machine. Each append is durable when it returns.
 ///
@@ -107,7 +105,7 @@ impl Appender {
             let mut fields = Decoder(answer);
             Some(fields.u64()?..fields.u64()?)
         };
-        now(link.ask(Call { body, repeat, wait: Wait::default() }, Mode::Blocking, offsets))
+        now(link.ask(Call::new(body, repeat), Mode::Blocking, offsets))
     }
 
     /// Closes the appender for all clones. The other processes see no error. Dropping the last clone does the
@@ -140,7 +138,7 @@ impl Role for Appending {
         &["record", "batch"]
     }
 
-    fn greeting(&self) -> Vec<u8> {
+    fn greeting(&self, _version: u32) -> Vec<u8> {
         Vec::new()
     }
 
@@ -166,6 +164,11 @@ impl Service for Serving {
     }
 
     fn call(&mut self, call: &Incoming<'_>, answers: &mut Answers) -> Result<(), Garbage> {
+        // An append begins with a flag. The other values are for later calls.
+        if let [2..=u8::MAX, ..] = call.body {
+            answers.unknown(call.id);
+            return Ok(());
+        }
         let mut fields = Decoder(call.body);
         let expected = fields.optional().ok_or(Garbage)?;
         let records = fields.list(Decoder::bytes).filter(|_| fields.0.is_empty()).ok_or(Garbage)?;

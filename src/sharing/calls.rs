@@ -4,11 +4,16 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
+use std::path::Path;
 use std::time::Duration;
 
 use super::connection::Connection;
-use super::frames::{Frame, SLOTS};
+use super::errors;
+use super::frames::{FIRST_VERSION, Frame, SLOTS, Slots};
 use crate::error::{Error, Result};
+
+/// A busy client reports its free slots only this often, because each report wakes the owner.
+const REPORT_MILLIS: u64 = 100;
 
 /// Whether a call is sent again if its answer was lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,6 +52,15 @@ pub(crate) struct Call {
     pub(crate) body: Vec<u8>,
     pub(crate) repeat: Repeat,
     pub(crate) wait: Wait,
+    /// The first version of the protocol that has this call. It fails if the owner is older.
+    pub(crate) since_version: u32,
+}
+
+impl Call {
+    /// A call that does not wait, and that all owners know.
+    pub(crate) fn new(body: Vec<u8>, repeat: Repeat) -> Call {
+        Call { body, repeat, wait: Wait::default(), since_version: FIRST_VERSION }
+    }
 }
 
 /// `None` if the call has got nothing in its time.
@@ -68,11 +82,17 @@ struct Pending {
 #[derive(Default)]
 pub(super) struct Calls {
     pub(super) connection: Option<Connection>,
-    is_welcome: bool,
+    /// The agreed version of the protocol. `None` before the `Welcome`.
+    version: Option<u32>,
     next_number: u64,
     pending: BTreeMap<u64, Pending>,
     /// The call in each slot.
     slots: BTreeMap<u8, u64>,
+    /// The slots whose calls have ended since the last `InUse`.
+    freed: Slots,
+    report_at: Option<u64>,
+    /// The calls that the owner is too old for.
+    too_new: Vec<u64>,
     without_slot: BTreeMap<Lane, VecDeque<u64>>,
     /// The calls that wait at the owner.
     waiting: BTreeSet<u64>,
@@ -104,7 +124,8 @@ impl Calls {
     }
 
     pub(super) fn next_deadline(&self) -> u64 {
-        self.deadlines.first().map_or(u64::MAX, |(time, _)| *time)
+        let first_wait = self.deadlines.first().map_or(u64::MAX, |(time, _)| *time);
+        first_wait.min(self.report_at.unwrap_or(u64::MAX))
     }
 
     pub(super) fn start(&mut self, call: Call, done: Done, clock_millis: u64) -> u64 {
@@ -142,8 +163,9 @@ impl Calls {
             return;
         };
         let lacks_slot = matches!(pending.call.repeat, Repeat::InSlot(_)) && pending.slot.is_none();
-        if !self.is_welcome || lacks_slot || pending.sent_to.is_some() {
-            return;
+        let Some(version) = self.version.filter(|_| !lacks_slot && pending.sent_to.is_none()) else { return };
+        if version < pending.call.since_version {
+            return self.too_new.push(number);
         }
         let frame = Frame::Call {
             number,
@@ -164,9 +186,47 @@ impl Calls {
         self.pending.iter().filter(|(_, pending)| test(pending)).map(|(number, _)| *number).collect()
     }
 
-    pub(super) fn welcome(&mut self) {
-        self.is_welcome = true;
+    pub(super) fn welcome(&mut self, version: u32) {
+        self.version = Some(version);
+        // A new owner finds receipts in the log that its predecessor had forgotten.
+        self.report_slots();
         self.numbers_where(|_| true).into_iter().for_each(|number| self.send(number));
+    }
+
+    /// Lets the owner forget the receipts of the calls that have ended.
+    fn report_slots(&mut self) {
+        self.freed = Slots::default();
+        self.report_at = None;
+        if let (Some(connection), Some(2..)) = (&mut self.connection, self.version) {
+            let in_use = self.slots.keys().copied().fold(Slots::default(), Slots::with);
+            connection.queue(&Frame::InUse(in_use).encode());
+        }
+    }
+
+    pub(super) fn report_slots_if_due(&mut self, clock_millis: u64) {
+        if self.freed.count() == 0 {
+            return;
+        }
+        let report_at = *self.report_at.get_or_insert(clock_millis + REPORT_MILLIS);
+        let has_burst_ended = self.slots.is_empty() && self.freed.count() > 4;
+        if has_burst_ended || report_at <= clock_millis {
+            self.report_slots();
+        }
+    }
+
+    /// Ends the calls that the owner is too old for.
+    pub(super) fn fail_too_new(&mut self, directory: &Path) {
+        while let Some(number) = self.too_new.pop() {
+            let error = match self.pending.get(&number) {
+                Some(Pending { is_repeat: true, .. }) => errors::unanswered(
+                    directory,
+                    None,
+                    "has ended, and its successor is too old for this call",
+                ),
+                _ => errors::unknown_call(),
+            };
+            self.finish(number, Err(error));
+        }
     }
 
     pub(super) fn note_waiting(&mut self, number: u64) {
@@ -191,6 +251,7 @@ impl Calls {
         self.finished.push((pending.done, outcome));
         if let (Some(slot), Repeat::InSlot(lane)) = (pending.slot, pending.call.repeat) {
             self.slots.remove(&slot);
+            self.freed = self.freed.with(slot);
             self.fill_slots(lane);
         }
     }
@@ -227,7 +288,8 @@ impl Calls {
 
     pub(super) fn disconnect(&mut self, had_goodbye: bool) {
         let written = self.connection.take().map_or(0, |connection| connection.written);
-        self.is_welcome = false;
+        self.version = None;
+        self.too_new.clear();
         self.waiting.clear();
         for pending in self.pending.values_mut() {
             let has_left = pending.sent_to.take().is_some_and(|end| end <= written);
@@ -246,5 +308,35 @@ impl Calls {
         debug_assert!(self.connection.is_none(), "a late answer would find no call");
         self.without_slot.clear();
         self.numbers_where(|_| true).into_iter().for_each(|number| self.finish(number, Err(error.clone())));
+    }
+}
+
+#[cfg(all(test, not(shuttle)))]
+mod tests {
+    use super::*;
+
+    fn connect(calls: &mut Calls, version: u32) {
+        let [connection, _] = Connection::pair();
+        calls.connection = Some(connection);
+        calls.welcome(version);
+        calls.flush();
+    }
+
+    #[test]
+    fn an_old_owner_never_gets_a_new_call() {
+        let mut calls = Calls::default();
+        let new_call = || Call { since_version: 2, ..Call::new(vec![99], Repeat::InSlot(Lane::Prompt)) };
+        calls.start(new_call(), Box::new(drop), 0);
+        calls.start(new_call(), Box::new(drop), 0);
+        connect(&mut calls, 2);
+        calls.disconnect(false);
+        connect(&mut calls, 1);
+        calls.fail_too_new(Path::new("log"));
+        assert_eq!(calls.connection.unwrap().queued, 0);
+        // Only the first has reached the earlier owner.
+        assert!(matches!(
+            calls.finished[..],
+            [(_, Err(Error::Unanswered { .. })), (_, Err(Error::InvalidOption { .. }))]
+        ));
     }
 }

@@ -31,7 +31,7 @@ pub(super) fn decode(bytes: &[u8], directory: &Path, words: &[&'static str]) -> 
 }
 
 fn decode_variant(it: &mut Decoder<'_>, directory: &Path, words: &[&'static str]) -> Option<Error> {
-    let word = |text: &str| words.iter().copied().find(|word| *word == text);
+    let word = |text: &str| words.iter().copied().chain(["shared"]).find(|word| *word == text);
     Some(match it.u8()? {
         1 => Error::NoSpace { path: directory.to_path_buf(), needed: it.u64()? },
         2 => {
@@ -47,6 +47,16 @@ fn decode_variant(it: &mut Decoder<'_>, directory: &Path, words: &[&'static str]
 
 pub(super) fn unreadable_answer(directory: &Path) -> Error {
     of_owner(directory, "its answer cannot be read")
+}
+
+pub(super) fn unknown_call() -> Error {
+    let why = "the serving process has an older release of Stonelog, which lacks this call. Upgrade all processes \
+               that share the directory";
+    Error::InvalidOption { option: "shared", why: why.to_string() }
+}
+
+pub(super) fn unanswered(directory: &Path, pid: Option<u32>, why: &str) -> Error {
+    Error::Unanswered { directory: directory.to_path_buf(), pid, why: why.to_string() }
 }
 
 fn of_owner(directory: &Path, message: &str) -> Error {

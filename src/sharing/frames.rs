@@ -1,11 +1,17 @@
 //! The frames between a client and the owner: a length, a kind, and fields. All functions are pure.
 //!
-//! Invariant: `Hello` and `Refusal` keep their form in every version, so two releases can always say why they
-//! cannot work together.
+//! Invariants: a frame keeps its form in all later versions. Nobody sends one that the agreed version lacks.
 
 use crate::format::fields::{Decoder, Encoder};
 
-pub(super) const VERSION: u32 = 1;
+pub(crate) const FIRST_VERSION: u32 = 1;
+/// The highest version of the protocol that this release speaks. It also speaks all lower ones.
+pub(super) const VERSION: u32 = 2;
+/// How an owner of version 1 refuses a higher one. Later owners agree on a version instead.
+pub(super) const ONLY_FIRST_VERSION: &str = "the process that serves it speaks protocol 1,";
+/// Says that a client has greeted with version 1, and knows a higher one. No call has this number, so an owner
+/// of version 1 ignores it.
+pub(super) const KNOWS_MORE: Frame<'_> = Frame::EndWait(u64::MAX);
 const MAGIC: [u8; 8] = *b"STONESHR";
 /// Enough to name 100,000 running jobs.
 pub(super) const MOST_HELLO_BYTES: usize = 4 << 20;
@@ -14,6 +20,24 @@ pub(super) const MOST_FRAME_BYTES: usize = 513 << 20;
 /// A client can have this many unanswered calls that must take effect only once.
 pub(super) const SLOTS: u8 = 32;
 
+/// A set of slots, with a bit for each.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Slots(u32);
+
+impl Slots {
+    pub(super) fn with(self, slot: u8) -> Slots {
+        Slots(self.0 | 1 << slot)
+    }
+
+    pub(super) fn count(self) -> u32 {
+        self.0.count_ones()
+    }
+
+    pub(crate) fn others(self) -> impl Iterator<Item = u8> {
+        (0..SLOTS).filter(move |slot| self.0 >> slot & 1 == 0)
+    }
+}
+
 /// Each lone number is that of a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Frame<'a> {
@@ -21,8 +45,10 @@ pub(super) enum Frame<'a> {
     Hello { version: u32, role: &'a str, client: u32, greeting: &'a [u8] },
     Call { number: u64, slot: u8, is_repeat: bool, may_wait: bool, body: &'a [u8] },
     EndWait(u64),
+    // Since version 2. The client needs no receipt of any other slot.
+    InUse(Slots),
     // From the owner.
-    Welcome,
+    Welcome { version: u32 },
     Refusal(&'a str),
     Answer(u64, &'a [u8]),
     Failure(u64, &'a [u8]),
@@ -44,7 +70,7 @@ impl<'a> Frame<'a> {
                 out.u8(2).u64(number).u8(slot).flag(is_repeat).flag(may_wait).bytes(body)
             }
             Frame::EndWait(number) => out.u8(3).u64(number),
-            Frame::Welcome => out.u8(4),
+            Frame::Welcome { version: FIRST_VERSION } => out.u8(4),
             Frame::Refusal(why) => out.u8(5).text(why),
             Frame::Answer(number, body) => out.u8(6).u64(number).bytes(body),
             Frame::Failure(number, error) => out.u8(7).u64(number).bytes(error),
@@ -52,6 +78,8 @@ impl<'a> Frame<'a> {
             Frame::Waiting(number) => out.u8(9).u64(number),
             Frame::Warning(text) => out.u8(10).text(text),
             Frame::Goodbye => out.u8(11),
+            Frame::Welcome { version } => out.u8(12).u32(version),
+            Frame::InUse(slots) => out.u8(13).u32(slots.0),
         };
         if let Some((length, rest)) = out.0.split_first_chunk_mut() {
             *length = u32::try_from(rest.len()).unwrap_or(u32::MAX).to_le_bytes();
@@ -77,7 +105,7 @@ impl<'a> Frame<'a> {
                 body: it.bytes()?,
             },
             3 => Frame::EndWait(it.u64()?),
-            4 => Frame::Welcome,
+            4 => Frame::Welcome { version: FIRST_VERSION },
             5 => Frame::Refusal(it.text()?),
             6 => Frame::Answer(it.u64()?, it.bytes()?),
             7 => Frame::Failure(it.u64()?, it.bytes()?),
@@ -85,6 +113,8 @@ impl<'a> Frame<'a> {
             9 => Frame::Waiting(it.u64()?),
             10 => Frame::Warning(it.text()?),
             11 => Frame::Goodbye,
+            12 => Frame::Welcome { version: it.u32().filter(|version| (2..=VERSION).contains(version))? },
+            13 => Frame::InUse(Slots(it.u32()?)),
             _ => return None,
         };
         it.0.is_empty().then_some(frame)

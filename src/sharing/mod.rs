@@ -6,6 +6,7 @@
 //! 2. It connects to the socket. If nobody listens, it tries the owner's lock. The winner listens first, and
 //!    then opens the log, so the others sleep during the recovery.
 //! 3. It says `Hello`. A new owner answers `Welcome` when all living clients are back, or after a short time.
+//!    Both then speak the highest version that they share.
 //! 4. The owner works in *rounds*: it runs all calls that have arrived, syncs once, and answers them.
 //! 5. When a connection ends, the client goes back to step 2. It sends its unanswered calls again, as far as
 //!    their [`Repeat`] allows. After a `Goodbye` it knows that none of them has run.
@@ -27,6 +28,7 @@ mod owner;
 mod service;
 
 pub(crate) use calls::{Call, Lane, Repeat, Wait};
+pub(crate) use frames::Slots;
 pub(crate) use inherited::Client;
 pub(crate) use link::{Link, Mode, now};
 pub(crate) use service::{Answers, CallId, Garbage, Incoming, Needs, Role, Service};

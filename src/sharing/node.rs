@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::calls::{Calls, Repeat};
 use super::connection::Connection;
 use super::errors;
-use super::frames::{Frame, MOST_FRAME_BYTES, VERSION};
+use super::frames::{FIRST_VERSION, Frame, KNOWS_MORE, MOST_FRAME_BYTES, ONLY_FIRST_VERSION, VERSION};
 use super::owner::Owner;
 use super::service::{Garbage, Role};
 use crate::disk::host::{Host, Interest};
@@ -32,6 +32,8 @@ pub(super) struct Node {
     role: Arc<dyn Role>,
     calls: Arc<Mutex<Calls>>,
     client: u32,
+    /// The version of the next `Hello`.
+    version: u32,
     lock_timeout_millis: u64,
     /// Whether the program's opening has succeeded.
     pub(super) is_open: bool,
@@ -58,6 +60,7 @@ impl Node {
             role,
             calls,
             client,
+            version: VERSION,
             lock_timeout_millis: lock_timeout.as_millis().try_into().unwrap_or(u64::MAX),
             is_open: false,
             owner: None,
@@ -143,12 +146,14 @@ impl Node {
             let service = self.role.serve(host.disk(), host.directory(), self.is_open)?;
             let [of_client, of_owner] = Connection::pair();
             self.owner = Some(Owner::new(host.clone(), self.role.name(), listener, service, of_owner));
+            self.version = VERSION;
             of_client
         } else {
             return Ok(());
         };
-        let greeting = &self.role.greeting();
-        let hello = Frame::Hello { version: VERSION, role: self.role.name(), client: self.client, greeting };
+        let version = std::mem::replace(&mut self.version, VERSION);
+        let greeting = &self.role.greeting(version);
+        let hello = Frame::Hello { version, role: self.role.name(), client: self.client, greeting };
         connection.queue(&hello.encode());
         connection.flush();
         lock(&self.calls).connection = Some(connection);
@@ -185,20 +190,31 @@ impl Node {
             Frame::Waiting(number) => lock(&self.calls).note_waiting(number),
             Frame::Warning(text) => tracing::warn!(directory = %directory.display(), "{text}"),
             Frame::Goodbye => self.disconnect(true),
-            Frame::Welcome => {
+            Frame::Welcome { version } => {
                 self.obstacle = None;
                 let mut calls = lock(&self.calls);
-                calls.welcome();
+                if let (Some(connection), FIRST_VERSION) = (&mut calls.connection, version) {
+                    connection.queue(&KNOWS_MORE.encode());
+                }
+                calls.welcome(version);
                 // One owner after the other may fail at the same call, so that is no progress yet.
                 if calls.expects_answer() {
                     return Ok(());
                 }
             }
+            Frame::Refusal(why) if why.starts_with(ONLY_FIRST_VERSION) => {
+                self.version = FIRST_VERSION;
+                self.connect_at = 0;
+                self.disconnect(true);
+                return Ok(());
+            }
             Frame::Refusal(why) => {
                 let why = format!("cannot share {}: {why}", crate::format::names::shell(directory));
                 self.give_up(&Error::InvalidOption { option: "shared", why });
             }
-            Frame::Hello { .. } | Frame::Call { .. } | Frame::EndWait(_) => return Err(Garbage),
+            Frame::Hello { .. } | Frame::Call { .. } | Frame::EndWait(_) | Frame::InUse(_) => {
+                return Err(Garbage);
+            }
         }
         self.silent_millis = 0;
         self.connect_pause = 0;
@@ -222,6 +238,8 @@ impl Node {
         let clock_millis = self.host.steady_millis();
         let mut calls = lock(&self.calls);
         calls.end_due_waits(clock_millis);
+        calls.fail_too_new(self.host.directory());
+        calls.report_slots_if_due(clock_millis);
         calls.flush();
         let expects_answer = calls.expects_answer();
         drop(calls);
@@ -266,7 +284,7 @@ impl Node {
     }
 
     fn unanswered(&self, pid: Option<u32>, why: &str) -> Error {
-        Error::Unanswered { directory: self.host.directory().to_path_buf(), pid, why: why.to_string() }
+        errors::unanswered(self.host.directory(), pid, why)
     }
 
     /// The client's last step.

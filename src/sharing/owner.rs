@@ -8,7 +8,7 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 
 use super::connection::Connection;
-use super::frames::{Frame, MOST_FRAME_BYTES, MOST_HELLO_BYTES, VERSION};
+use super::frames::{FIRST_VERSION, Frame, KNOWS_MORE, MOST_FRAME_BYTES, MOST_HELLO_BYTES, VERSION};
 use super::service::{Answers, CallId, Garbage, Incoming, Needs, Outgoing, Service};
 use crate::disk::host::{Host, Interest, Socket};
 use crate::error::Result;
@@ -28,12 +28,19 @@ struct Peer {
     connection: Connection,
     /// `None` before its `Hello`.
     client: Option<u32>,
+    /// The highest version of the protocol that both speak.
+    version: u32,
     is_welcome: bool,
 }
 
 impl Peer {
     fn new(connection: Connection) -> Peer {
-        Peer { connection, client: None, is_welcome: false }
+        Peer { connection, client: None, version: FIRST_VERSION, is_welcome: false }
+    }
+
+    fn say_goodbye(mut self) {
+        self.connection.queue(&Frame::Goodbye.encode());
+        self.connection.flush();
     }
 
     fn is_heard(&self) -> bool {
@@ -179,6 +186,12 @@ impl Owner {
                 let id = CallId { connection, number };
                 self.service.call(&Incoming { id, client, slot, is_repeat, may_wait, body }, answers)?;
             }
+            // It meant to greet an older owner. Now it connects again, with its own version.
+            KNOWS_MORE => {
+                self.peers.remove(&connection).into_iter().for_each(Peer::say_goodbye);
+                self.disconnect(connection);
+            }
+            Frame::InUse(slots) => self.service.keep_only_slots(client, slots),
             Frame::EndWait(number) => self.service.end_wait(CallId { connection, number }, answers),
             _ => return Err(Garbage),
         }
@@ -186,7 +199,8 @@ impl Owner {
     }
 
     fn greet(&mut self, id: u64, frame: &[u8]) -> Result<(), Garbage> {
-        let Some(Frame::Hello { version, role, client: client @ 1.., greeting }) = Frame::decode(frame)
+        let Some(Frame::Hello { version: version @ FIRST_VERSION.., role, client: client @ 1.., greeting }) =
+            Frame::decode(frame)
         else {
             return Err(Garbage);
         };
@@ -198,12 +212,14 @@ impl Owner {
             None => {}
         }
         let Some(peer) = self.peers.get_mut(&id) else { return Ok(()) };
-        if let Some(why) = refusal(self.role, role, version) {
+        if role != self.role {
+            let why = format!("another process shares it as {}. Choose another directory", self.role);
             peer.connection.queue(&Frame::Refusal(&why).encode());
             peer.connection.flush();
             return Err(Garbage);
         }
         peer.client = Some(client);
+        peer.version = version.min(VERSION);
         self.census_at = 0;
         self.service.greet(client, greeting)
     }
@@ -246,7 +262,7 @@ impl Owner {
         }
         for peer in self.peers.values_mut().filter(|peer| peer.client.is_some() && !peer.is_welcome) {
             peer.is_welcome = true;
-            peer.connection.queue(&Frame::Welcome.encode());
+            peer.connection.queue(&Frame::Welcome { version: peer.version }.encode());
         }
     }
 
@@ -298,20 +314,7 @@ impl Owner {
         if mutant::on(Mutant::SharingNoGoodbye) {
             return closed;
         }
-        for mut peer in peers.into_values() {
-            peer.connection.queue(&Frame::Goodbye.encode());
-            peer.connection.flush();
-        }
+        peers.into_values().for_each(Peer::say_goodbye);
         closed
     }
-}
-
-fn refusal(own_role: &str, role: &str, version: u32) -> Option<String> {
-    if version != VERSION {
-        return Some(format!(
-            "the process that serves it speaks protocol {VERSION}, and this one {version}. Use the same release of \
-             Stonelog in both"
-        ));
-    }
-    (role != own_role).then(|| format!("another process shares it as {own_role}. Choose another directory"))
 }

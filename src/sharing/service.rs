@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::errors;
-use super::frames::Frame;
+use super::frames::{Frame, Slots};
 use crate::disk::Disk;
 use crate::error::Result;
 use crate::log::Log;
@@ -26,8 +26,8 @@ pub(crate) trait Role: Send + Sync + 'static {
         None
     }
 
-    /// What each owner must know of this client.
-    fn greeting(&self) -> Vec<u8>;
+    /// What each owner must know of this client. A higher `version` can add fields at the end.
+    fn greeting(&self, version: u32) -> Vec<u8>;
 
     /// `is_takeover` is `false` while the program's opening has not returned.
     fn serve(&self, disk: Arc<dyn Disk>, directory: &Path, is_takeover: bool) -> Result<Box<dyn Service>>;
@@ -55,6 +55,9 @@ pub(crate) trait Service: Send {
 
     /// Forgets the waiting calls of a connection.
     fn disconnect(&mut self, _connection: u64) {}
+
+    /// Forgets the results of a client's calls in all other slots.
+    fn keep_only_slots(&mut self, _client: u32, _in_use: Slots) {}
 
     /// Forgets all other clients. Returns those whose death it must learn of at once.
     fn keep_only(&mut self, _living: &BTreeSet<u32>) -> BTreeSet<u32> {
@@ -121,6 +124,11 @@ impl Answers {
             Ok((body, needs)) => self.add(call, &Frame::Answer(call.number, &body), needs),
             Err(error) => self.add(call, &Frame::Failure(call.number, &errors::encode(&error)), Needs::Sync),
         }
+    }
+
+    /// The call is of a later release.
+    pub(crate) fn unknown(&mut self, call: CallId) {
+        self.answer(call, Err(errors::unknown_call()));
     }
 
     /// The call has got nothing in its time.

@@ -1,7 +1,7 @@
 //! The calls to the owner of a shared queue, and its answers, as bytes. All functions are pure.
 //!
 //! Invariant: no message names a client. The owner takes that from the connection, so nobody ends the attempt
-//! of another. A change to these bytes raises the version of the protocol.
+//! of another. A call keeps its bytes for ever. A new one gets a new kind, and raises the protocol's version.
 
 use std::time::Duration;
 
@@ -14,6 +14,9 @@ use crate::queue::settings::{Settings, millis};
 use crate::queue::stored::list::{JobInfo, JobState, Query, millis_of, time_of};
 use crate::queue::stored::stats::QueueStats;
 use crate::queue::stored::status::Holder;
+
+/// Higher kinds of calls belong to later releases.
+pub(super) const LAST_KIND: u8 = 17;
 
 #[derive(Debug)]
 pub(super) enum Message<'a> {
@@ -137,7 +140,8 @@ impl Greeting {
         let jobs = it.list(|it| {
             Some(Restated { held: held(it, client)?, attempts: it.u32()?, age_millis: it.u64()? })
         })?;
-        it.0.is_empty().then_some(Greeting { is_operator, jobs })
+        // The rest belongs to later versions.
+        Some(Greeting { is_operator, jobs })
     }
 }
 

@@ -64,7 +64,7 @@ impl Shared {
         Settings::default().check_sizes(&push.jobs)?;
         let count = push.jobs.len() as u64;
         let wait = Wait { timeout: patience, is_stoppable: false };
-        let call = Call { body: Message::Push(push).encode(), repeat: Repeat::InSlot(Lane::Waiting), wait };
+        let call = Call { wait, ..Call::new(Message::Push(push).encode(), Repeat::InSlot(Lane::Waiting)) };
         let first = self.client.link()?.call(call, mode, decode_first_id).await?;
         Ok(first.map(|first| first..first + count))
     }
@@ -124,7 +124,7 @@ fn prompt(message: &Message<'_>) -> Call {
         Message::Request(Request::Change(_)) => Repeat::InSlot(Lane::Prompt),
         _ => Repeat::Freely,
     };
-    Call { body: message.encode(), repeat, wait: Wait::default() }
+    Call::new(message.encode(), repeat)
 }
 
 impl Member {
@@ -153,7 +153,7 @@ impl Role for Member {
         (self.options.user == User::Forwarder).then_some("forwarder")
     }
 
-    fn greeting(&self) -> Vec<u8> {
+    fn greeting(&self, _version: u32) -> Vec<u8> {
         let clock_millis = self.clock_millis();
         let restated = |(held, attempt): (&Held, &Attempt)| Restated {
             held: *held,

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::messages::{Greeting, Message, encode_reply};
+use super::messages::{Greeting, LAST_KIND, Message, encode_reply};
 use super::waiting::Waiting;
 use crate::error::{Error, Result};
 use crate::log::Log;
@@ -16,7 +16,7 @@ use crate::queue::request::Reply;
 use crate::queue::settings::Settings;
 use crate::queue::stored::record::Caller;
 use crate::queue::writer::{Origin, Writer};
-use crate::sharing::{Answers, CallId, Garbage, Incoming, Needs, Service};
+use crate::sharing::{Answers, CallId, Garbage, Incoming, Needs, Service, Slots};
 
 pub(super) struct Serving {
     /// An error if the queue could not be opened again. The owner then steps down.
@@ -93,6 +93,10 @@ impl Service for Serving {
 
     fn call(&mut self, call: &Incoming<'_>, answers: &mut Answers) -> Result<(), Garbage> {
         let Ok(writer) = &mut self.writer else { return Ok(()) };
+        if call.body.first().is_some_and(|kind| *kind > LAST_KIND) {
+            answers.unknown(call.id);
+            return Ok(());
+        }
         let origin = Origin {
             caller: Some(Caller { client: call.client, slot: call.slot, number: call.id.number }),
             is_repeat: call.is_repeat,
@@ -126,6 +130,12 @@ impl Service for Serving {
     fn disconnect(&mut self, connection: u64) {
         if let Ok(writer) = &mut self.writer {
             self.waiting.remove(writer, |waiting| waiting.connection == connection);
+        }
+    }
+
+    fn keep_only_slots(&mut self, client: u32, in_use: Slots) {
+        if let Ok(writer) = &mut self.writer {
+            in_use.others().for_each(|slot| writer.forget_receipt(client, slot));
         }
     }
 

@@ -27,6 +27,11 @@ impl Writer {
         Plan { segment_bytes: self.segment_bytes, layout: self.layout, load, receipt_bytes }
     }
 
+    /// The reserve pays for each receipt, so this can make room for a push.
+    pub(in crate::queue) fn forget_receipt(&mut self, client: u32, slot: u8) {
+        self.wakes.pushers |= self.state.receipts.remove(&(client, slot)).is_some();
+    }
+
     /// A call looks at the reserve again after this many small records.
     pub(super) fn records_in_a_step(&self) -> u64 {
         self.plan().step_bytes() / record::stored_bytes(0)
