@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::disk;
+use crate::disk::refusal::is_full;
 use crate::position::{InvalidPosition, Misfit, Position};
 
 /// The result of a call that can fail with a Stonelog [`Error`].
@@ -337,11 +338,6 @@ impl std::error::Error for Error {
 
 /// The value of `action` in an [`Error::Io`] for a failed sync.
 const SYNCING: &str = "syncing";
-
-/// Whether the disk or the quota is full.
-fn is_full(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
-}
 
 impl Error {
     /// Returns the error for an impossible state. Debug builds panic instead, so that no test can

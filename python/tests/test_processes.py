@@ -156,12 +156,12 @@ def test_a_long_path_works_also_after_a_chdir():
         assert queue.take().data == b"job"
 
 
-def test_a_deleted_socket_comes_back_with_the_next_owner():
+@pytest.mark.skipif(sys.platform != "linux", reason="other systems cannot wake an idle owner")
+def test_a_deleted_socket_comes_back():
     with owner() as first, stonelog.Queue("queue", shared=True) as queue:
         shutil.rmtree("queue/sharing")
         queue.push(b"job")
-        with pytest.raises(stonelog.LockedError):
-            stonelog.Queue("queue", shared=True)
+        stonelog.Queue("queue", shared=True, lock_timeout=120).close()
         first.kill()
         assert len(queue) == 1
         assert run("print(len(stonelog.Queue('queue', shared=True)))") == "1\n"

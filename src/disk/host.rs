@@ -28,13 +28,19 @@ pub trait Host: Send + Sync + Debug {
     /// Undoes [`Host::enrol`].
     fn withdraw(&self);
 
-    /// The clients that live, also frozen ones.
-    fn living(&self) -> io::Result<BTreeSet<u32>>;
+    /// Looks at the lock files of all clients.
+    fn census(&self) -> io::Result<Census>;
 
-    /// Makes this client the owner until the listener is dropped. Returns `None` if there is one already.
+    /// Makes this client the owner until the listener is dropped. Returns `None` if there is one already. On a
+    /// full disk, nobody may be able to reach the listener.
     fn elect(&self) -> io::Result<Option<Arc<dyn Socket>>>;
 
-    /// Returns `None` if no owner listens.
+    /// Makes the owner's missing files. Returns a new listener if nobody could reach the given one.
+    fn mend(&self, _listener: &dyn Socket) -> io::Result<Option<Arc<dyn Socket>>> {
+        Ok(None)
+    }
+
+    /// Returns `None` if no owner listens. If it can, it then wakes an owner whose socket is missing.
     fn connect(&self) -> io::Result<Option<Arc<dyn Socket>>>;
 
     /// Only for messages.
@@ -60,6 +66,15 @@ pub trait Host: Send + Sync + Debug {
     fn park(&self) {
         thread::park();
     }
+}
+
+/// What the lock files say. A client without a file has withdrawn, or somebody has deleted its file.
+#[derive(Debug, Default)]
+pub struct Census {
+    /// Also the frozen clients.
+    pub living: BTreeSet<u32>,
+    /// The clients that have died since the last census.
+    pub dead: BTreeSet<u32>,
 }
 
 /// A listener, or one end of a connection. A call that would have to wait fails with `WouldBlock`.

@@ -2,14 +2,13 @@
 //!
 //! Invariant: each client wins its own election, so the log's lock keeps out the second.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
 use crate::disk::Disk;
-use crate::disk::host::{Host, Interest, Socket};
+use crate::disk::host::{Census, Host, Interest, Socket};
 
 #[derive(Debug)]
 pub(super) struct Alone {
@@ -48,8 +47,8 @@ impl Host for Alone {
 
     fn withdraw(&self) {}
 
-    fn living(&self) -> io::Result<BTreeSet<u32>> {
-        Ok(BTreeSet::new())
+    fn census(&self) -> io::Result<Census> {
+        Ok(Census::default())
     }
 
     fn elect(&self) -> io::Result<Option<Arc<dyn Socket>>> {

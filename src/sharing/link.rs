@@ -16,6 +16,7 @@ use super::errors;
 use super::node::{Node, TICK_MILLIS};
 use super::service::Role;
 use crate::disk::host::Host;
+use crate::disk::refusal::is_full;
 use crate::disk::{Disk, Origin, retry_interrupted};
 use crate::engine::Waiter;
 use crate::error::{Error, Result};
@@ -315,7 +316,7 @@ fn enrol(host: &dyn Host, disk: &dyn Disk, role: &dyn Role) -> Result<u32> {
     let failed = |error| errors::of_host(host.directory(), error);
     for _ in 0..TRIES {
         let client = match role.sole_name() {
-            Some(name) if host.living().map_err(failed)?.contains(&SOLE_CLIENT) => {
+            Some(name) if host.census().map_err(failed)?.living.contains(&SOLE_CLIENT) => {
                 let directory = crate::format::names::shell(host.directory());
                 let why =
                     format!("{directory} already has a {name}, and can have only one. Stop that one first");
@@ -326,6 +327,8 @@ fn enrol(host: &dyn Host, disk: &dyn Disk, role: &dyn Role) -> Result<u32> {
         };
         match retry_interrupted(|| host.enrol(client)) {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
+            // As the owner, it can make room for its file.
+            Err(error) if is_full(&error) => return Ok(client),
             enrolled => return enrolled.map(|_| client).map_err(failed),
         }
     }

@@ -10,9 +10,11 @@
 //! 4. The owner works in *rounds*: it runs all calls that have arrived, syncs once, and answers them.
 //! 5. When a connection ends, the client goes back to step 2. It sends its unanswered calls again, as far as
 //!    their [`Repeat`] allows. After a `Goodbye` it knows that none of them has run.
+//! 6. An owner makes its deleted files again. If it cannot serve all, it says `Goodbye`, and stays a client.
 //!
 //! `link` has the calls of the program, and `node` the steps of the background thread. `calls` is the client's
 //! state, and `owner` the owner's. None of the last three waits, so the simulation runs them as they are.
+//! `search` decides when a client tries again, and `health` when an owner hands over.
 //!
 //! Invariant: nobody takes the log from a living owner. If that is frozen, calls end with an error.
 
@@ -21,10 +23,13 @@ mod calls;
 mod connection;
 mod errors;
 mod frames;
+mod health;
 mod inherited;
 mod link;
+mod lock_file;
 mod node;
 mod owner;
+mod search;
 mod service;
 
 pub(crate) use calls::{Call, Lane, Repeat, Wait};

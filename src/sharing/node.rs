@@ -10,20 +10,20 @@ use super::calls::{Calls, Repeat};
 use super::connection::Connection;
 use super::errors;
 use super::frames::{FIRST_VERSION, Frame, KNOWS_MORE, MOST_FRAME_BYTES, ONLY_FIRST_VERSION, VERSION};
+use super::lock_file::LockFile;
 use super::owner::Owner;
+use super::search::{Search, Stage};
 use super::service::{Garbage, Role};
-use crate::disk::host::{Host, Interest};
+use crate::disk::host::{Host, Interest, Socket};
+use crate::disk::refusal::is_full;
 use crate::error::{Error, Result};
 use crate::support::mutant::{self, Mutant};
 use crate::support::sync::{Mutex, lock};
 
-/// Calls end after this much silence, or after `lock_timeout` if that is longer.
-const PATIENCE_MILLIS: u64 = 10_000;
-/// An opening waits at least this long for the log's lock, which a dying owner may still have.
-const LOCK_PATIENCE_MILLIS: u64 = 2000;
 /// The silence is counted in such steps. So the time in which this process is frozen hardly counts.
 pub(super) const TICK_MILLIS: u64 = 500;
-const LONGEST_PAUSE_MILLIS: u64 = 100;
+/// If a client serves again this soon after it has handed over, the others are probably no better off.
+const RELAPSE_MILLIS: u64 = 60_000;
 /// Names the connection to the owner in a wait.
 const TO_OWNER: u64 = u64::MAX;
 
@@ -31,17 +31,15 @@ pub(super) struct Node {
     host: Arc<dyn Host>,
     role: Arc<dyn Role>,
     calls: Arc<Mutex<Calls>>,
-    client: u32,
+    lock_file: LockFile,
     /// The version of the next `Hello`.
     version: u32,
     lock_timeout_millis: u64,
     /// Whether the program's opening has succeeded.
     pub(super) is_open: bool,
     owner: Option<Owner>,
-    /// Why this client could neither connect nor serve, when it last tried.
-    obstacle: Option<Error>,
-    connect_at: u64,
-    connect_pause: u64,
+    search: Search,
+    handed_over_at: Option<u64>,
     silent_millis: u64,
     /// `None` if no answer was expected then.
     last_tick: Option<u64>,
@@ -59,14 +57,13 @@ impl Node {
             host,
             role,
             calls,
-            client,
+            lock_file: LockFile::of(client),
             version: VERSION,
             lock_timeout_millis: lock_timeout.as_millis().try_into().unwrap_or(u64::MAX),
             is_open: false,
             owner: None,
-            obstacle: None,
-            connect_at: 0,
-            connect_pause: 0,
+            search: Search::default(),
+            handed_over_at: None,
             silent_millis: 0,
             last_tick: None,
         }
@@ -87,16 +84,17 @@ impl Node {
         let calls = lock(&self.calls);
         let times = [
             calls.connection.as_ref().is_some_and(Connection::has_input).then_some(0),
-            self.wants_connection(&calls).then_some(self.connect_at),
+            self.connects_at(&calls),
             calls.expects_answer().then_some(clock_millis + TICK_MILLIS),
             self.owner.as_ref().map(|owner| owner.next_round_at(clock_millis)),
         ];
         times.into_iter().flatten().fold(calls.next_deadline(), u64::min)
     }
 
-    /// An idle client connects too, because a new owner waits for it. After a failure, only a call is worth it.
-    fn wants_connection(&self, calls: &Calls) -> bool {
-        calls.connection.is_none() && (!calls.is_empty() || self.is_open && self.obstacle.is_none())
+    fn connects_at(&self, calls: &Calls) -> Option<u64> {
+        let has_calls = !calls.is_empty();
+        (calls.connection.is_none() && (has_calls || self.is_open))
+            .then(|| self.search.next_try_at(has_calls))
     }
 
     pub(super) fn step(&mut self, ready: &[u64]) {
@@ -112,52 +110,91 @@ impl Node {
     }
 
     fn exchange(&mut self, ready: &[u64]) {
-        let wants_connection = self.wants_connection(&lock(&self.calls));
-        if wants_connection && self.connect_at <= self.host.steady_millis() {
+        let connects_at = self.connects_at(&lock(&self.calls));
+        if connects_at.is_some_and(|time| time <= self.host.steady_millis()) {
             if let Err(error) = self.connect() {
-                self.obstacle = Some(error);
+                self.search.note_failure(error, self.host.steady_millis());
             }
-            self.connect_at = self.host.steady_millis() + self.connect_pause;
-            self.connect_pause = (self.connect_pause * 2).clamp(1, LONGEST_PAUSE_MILLIS);
+            self.search.note_try(self.host.steady_millis());
         }
-        if let Some(Err(error)) = self.owner.as_mut().map(|owner| owner.round(ready)) {
+        if let Some(Err(error)) = self.owner.as_mut().map(|owner| owner.round(ready, &mut self.lock_file)) {
             tracing::error!(%error, directory = %self.host.directory().display(),
                 "this process stops serving the others, so that the log is recovered");
-            self.obstacle = Some(error);
             self.disconnect(false);
+            self.search.note_failure(error, self.host.steady_millis());
         }
         if (self.owner.is_some() || ready.contains(&TO_OWNER)) && self.receive().is_err() {
             self.give_up(&errors::unreadable_answer(self.host.directory()));
         }
+        if let Some(reason) = self.owner.as_mut().and_then(|owner| owner.reason_to_hand_over(&self.lock_file))
+        {
+            self.hand_over(reason);
+        }
         self.follow_clock();
+    }
+
+    /// Closes the log, and stays a client.
+    fn hand_over(&mut self, reason: Error) {
+        if let Some(Err(error)) = self.owner.take().map(Owner::close) {
+            tracing::warn!(%error, directory = %self.host.directory().display(),
+                "the log could not be closed cleanly, so the next process recovers it");
+        }
+        // The last answers come before the `Goodbye`.
+        while lock(&self.calls).connection.is_some() {
+            if self.receive().is_err() {
+                self.disconnect(false);
+            }
+        }
+        let clock_millis = self.host.steady_millis();
+        self.handed_over_at = Some(clock_millis);
+        self.search.note_handover(reason, clock_millis);
     }
 
     fn connect(&mut self) -> Result<()> {
         let host = self.host.clone();
         let failed = |error| errors::of_host(host.directory(), error);
-        if host.enrol(self.client).map_err(failed)? {
-            // An owner may have taken this client for dead, and have forgotten its slots.
-            let error = self.unanswered(None, "has changed, and somebody has deleted files in sharing/");
-            lock(&self.calls).fail_repeats(|repeat| repeat != Repeat::Freely, &error);
+        self.lock_file
+            .renew(host.as_ref())
+            .or_else(|error| if is_full(&error) { Ok(()) } else { Err(failed(error)) })?;
+        let has_calls = !lock(&self.calls).is_empty();
+        match host.connect().map_err(failed)? {
+            // A takeover could cost it its jobs, so it does not begin.
+            Some(_) if self.lock_file.is_missing && !self.is_open => self.reach(Stage::NoLockFile),
+            Some(socket) => self.greet(Connection::new(socket)),
+            None if !self.search.may_serve(has_calls, host.steady_millis()) => {}
+            None => match host.elect().map_err(failed)? {
+                Some(listener) => self.serve(listener)?,
+                None if self.lock_file.is_missing => self.reach(Stage::NoLockFile),
+                None => self.reach(Stage::NoSocket),
+            },
         }
-        let mut connection = if let Some(socket) = host.connect().map_err(failed)? {
-            Connection::new(socket)
-        } else if let Some(listener) = host.elect().map_err(failed)? {
-            let service = self.role.serve(host.disk(), host.directory(), self.is_open)?;
-            let [of_client, of_owner] = Connection::pair();
-            self.owner = Some(Owner::new(host.clone(), self.role.name(), listener, service, of_owner));
-            self.version = VERSION;
-            of_client
-        } else {
-            return Ok(());
-        };
+        Ok(())
+    }
+
+    fn reach(&mut self, stage: Stage) {
+        self.search.note_stage(stage, self.host.steady_millis());
+    }
+
+    fn serve(&mut self, listener: Arc<dyn Socket>) -> Result<()> {
+        let service = self.role.serve(self.host.disk(), self.host.directory(), self.is_open)?;
+        let [of_client, of_owner] = Connection::pair();
+        let mut owner = Owner::new(self.host.clone(), self.role.name(), listener, service, of_owner);
+        owner.has_relapsed =
+            self.handed_over_at.is_some_and(|time| self.host.steady_millis() < time + RELAPSE_MILLIS);
+        self.owner = Some(owner);
+        self.version = VERSION;
+        self.greet(of_client);
+        Ok(())
+    }
+
+    fn greet(&mut self, mut connection: Connection) {
         let version = std::mem::replace(&mut self.version, VERSION);
         let greeting = &self.role.greeting(version);
-        let hello = Frame::Hello { version, role: self.role.name(), client: self.client, greeting };
+        let hello = Frame::Hello { version, role: self.role.name(), client: self.lock_file.client, greeting };
         connection.queue(&hello.encode());
         connection.flush();
         lock(&self.calls).connection = Some(connection);
-        Ok(())
+        self.reach(Stage::Connected);
     }
 
     fn receive(&mut self) -> Result<(), Garbage> {
@@ -190,48 +227,57 @@ impl Node {
             Frame::Waiting(number) => lock(&self.calls).note_waiting(number),
             Frame::Warning(text) => tracing::warn!(directory = %directory.display(), "{text}"),
             Frame::Goodbye => self.disconnect(true),
-            Frame::Welcome { version } => {
-                self.obstacle = None;
-                let mut calls = lock(&self.calls);
-                if let (Some(connection), FIRST_VERSION) = (&mut calls.connection, version) {
-                    connection.queue(&KNOWS_MORE.encode());
-                }
-                calls.welcome(version);
-                // One owner after the other may fail at the same call, so that is no progress yet.
-                if calls.expects_answer() {
-                    return Ok(());
-                }
-            }
+            Frame::Welcome { version } => self.welcome(version),
             Frame::Refusal(why) if why.starts_with(ONLY_FIRST_VERSION) => {
                 self.version = FIRST_VERSION;
-                self.connect_at = 0;
+                self.search.try_at_once();
                 self.disconnect(true);
                 return Ok(());
             }
             Frame::Refusal(why) => {
                 let why = format!("cannot share {}: {why}", crate::format::names::shell(directory));
                 self.give_up(&Error::InvalidOption { option: "shared", why });
+                return Ok(());
             }
             Frame::Hello { .. } | Frame::Call { .. } | Frame::EndWait(_) | Frame::InUse(_) => {
                 return Err(Garbage);
             }
         }
-        self.silent_millis = 0;
-        self.connect_pause = 0;
+        // One owner after the other may send these, and then fail at the same call.
+        let is_preliminary = matches!(frame, Frame::Welcome { .. } | Frame::Waiting(_) | Frame::Warning(_));
+        if !is_preliminary || !lock(&self.calls).expects_answer() {
+            self.silent_millis = 0;
+            self.search.note_progress();
+        }
         Ok(())
     }
 
+    fn welcome(&mut self, version: u32) {
+        self.reach(Stage::Welcome);
+        // Until now, only the lock file has kept the receipts. From now on, the connection does.
+        if let Err(error) = self.lock_file.renew(self.host.as_ref()) {
+            tracing::debug!(%error, "this client goes on without a lock file");
+        }
+        let mut calls = lock(&self.calls);
+        if std::mem::take(&mut self.lock_file.was_missing) {
+            let error = self.unanswered("has changed, and this process had lost its file in sharing/");
+            calls.fail_repeats(|repeat| repeat != Repeat::Freely, &error);
+        }
+        if let (Some(connection), FIRST_VERSION) = (&mut calls.connection, version) {
+            connection.queue(&KNOWS_MORE.encode());
+        }
+        calls.welcome(version);
+    }
+
     fn disconnect(&mut self, had_goodbye: bool) {
+        self.reach(Stage::Disconnected);
         self.owner = None;
         let mut calls = lock(&self.calls);
         calls.disconnect(had_goodbye);
         if mutant::on(Mutant::SharingAppendRepeated) {
             return;
         }
-        calls.fail_repeats(
-            |repeat| repeat == Repeat::Never,
-            &self.unanswered(None, "ended before it answered"),
-        );
+        calls.fail_repeats(|repeat| repeat == Repeat::Never, &self.unanswered("ended before it answered"));
     }
 
     fn follow_clock(&mut self) {
@@ -246,31 +292,21 @@ impl Node {
         let passed = self.last_tick.map_or(0, |last| clock_millis.saturating_sub(last).min(2 * TICK_MILLIS));
         self.last_tick = expects_answer.then_some(clock_millis);
         self.silent_millis = if expects_answer { self.silent_millis + passed } else { 0 };
-        if !expects_answer || self.silent_millis < self.patience_millis() {
-            return;
-        }
-        if let Some(obstacle) = self.obstacle.clone() {
-            return self.give_up(&obstacle);
-        }
-        let seconds = self.patience_millis() / 1000;
-        let why = format!("has not answered for {seconds} s. If it is frozen, let it go on, or end it");
-        self.give_up(&self.unanswered(self.host.owner_process(), &why));
-        // When the owner wakes, a new `Hello` must tell it which answers never arrived.
-        self.obstacle = None;
-    }
-
-    fn patience_millis(&self) -> u64 {
-        match self.obstacle.as_ref().filter(|_| !self.is_open) {
-            Some(Error::Locked { .. }) => self.lock_timeout_millis.max(LOCK_PATIENCE_MILLIS),
-            Some(_) => 0,
-            None => self.lock_timeout_millis.max(PATIENCE_MILLIS),
+        let patience_millis = self.search.patience_millis(self.is_open, self.lock_timeout_millis);
+        if expects_answer && self.silent_millis >= patience_millis {
+            self.end_calls(&self.search.diagnosis(self.host.as_ref(), patience_millis));
         }
     }
 
-    /// Ends the connection and all calls.
     fn give_up(&mut self, error: &Error) {
+        self.end_calls(error);
+        self.search.note_failure(error.clone(), self.host.steady_millis());
+    }
+
+    /// Also ends the connection. So if the owner wakes, a new `Hello` tells it which answers never arrived.
+    fn end_calls(&mut self, error: &Error) {
+        self.reach(Stage::Disconnected);
         self.owner = None;
-        self.obstacle = Some(error.clone());
         self.silent_millis = 0;
         self.last_tick = None;
         let mut calls = lock(&self.calls);
@@ -278,13 +314,13 @@ impl Node {
         // Some errors would tell the program that nothing was stored.
         if self.is_open && !matches!(error, Error::Unanswered { .. }) {
             let why = format!("gave no answer, and no other could take over ({error})");
-            calls.fail_repeats(|_| true, &self.unanswered(None, &why));
+            calls.fail_repeats(|_| true, &self.unanswered(&why));
         }
         calls.fail_all(error);
     }
 
-    fn unanswered(&self, pid: Option<u32>, why: &str) -> Error {
-        errors::unanswered(self.host.directory(), pid, why)
+    fn unanswered(&self, why: &str) -> Error {
+        errors::unanswered(self.host.directory(), None, why)
     }
 
     /// The client's last step.

@@ -8,10 +8,13 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 
 use super::connection::Connection;
+use super::errors;
 use super::frames::{FIRST_VERSION, Frame, KNOWS_MORE, MOST_FRAME_BYTES, MOST_HELLO_BYTES, VERSION};
+use super::health::{Health, Others};
+use super::lock_file::LockFile;
 use super::service::{Answers, CallId, Garbage, Incoming, Needs, Outgoing, Service};
-use crate::disk::host::{Host, Interest, Socket};
-use crate::error::Result;
+use crate::disk::host::{Census, Host, Interest, Socket};
+use crate::error::{Error, Result};
 use crate::support::mutant::{self, Mutant};
 
 /// The numbers that name sockets in a wait. Connections to other processes get the later ones.
@@ -21,7 +24,8 @@ const MOST_UNREAD_BYTES: usize = 4 << 20;
 const MOST_CALLS_IN_A_ROUND: usize = 1024;
 /// A new owner waits this long for the living clients to say what they have.
 const GATHER_MILLIS: u64 = 100;
-/// How often it looks at the locks of absent clients, and tries again after a failed `accept`.
+/// How often it looks at the locks of absent clients, and at most at its own files. It also tries this often
+/// what has failed.
 const LONGEST_PAUSE_MILLIS: u64 = 100;
 
 struct Peer {
@@ -62,6 +66,15 @@ pub(super) struct Owner {
     census_at: u64,
     census_pause: u64,
     service_at: u64,
+    mends_from: u64,
+    /// Whether a call may have freed space since the service last lent some.
+    may_have_space: bool,
+    has_absent: bool,
+    /// The clients that are known to have died, while the others gather.
+    dead: BTreeSet<u32>,
+    health: Health,
+    /// Whether this process has lately handed over, and the lock has come back.
+    pub(super) has_relapsed: bool,
 }
 
 impl Owner {
@@ -76,6 +89,7 @@ impl Owner {
         peers.insert(OWN_CLIENT, Peer::new(own_client));
         Owner {
             gathers_until: host.steady_millis() + GATHER_MILLIS,
+            health: Health::new(host.steady_millis()),
             service,
             listener,
             peers,
@@ -86,6 +100,11 @@ impl Owner {
             census_at: 0,
             census_pause: 1,
             service_at: 0,
+            mends_from: 0,
+            may_have_space: true,
+            has_absent: false,
+            dead: BTreeSet::new(),
+            has_relapsed: false,
         }
     }
 
@@ -105,11 +124,17 @@ impl Owner {
             return 0;
         }
         let accept_at = if self.accepts_from > clock_millis { self.accepts_from } else { u64::MAX };
-        self.census_at.min(self.service_at).min(accept_at)
+        let mend_at = self.health.failures.any().map_or(u64::MAX, |_| self.mends_from);
+        self.census_at.min(self.service_at).min(accept_at).min(mend_at)
     }
 
     /// After an error, the owner must step down. The calls of this round then get no answer.
-    pub(super) fn round(&mut self, ready: &[u64]) -> Result<()> {
+    pub(super) fn round(&mut self, ready: &[u64], lock_file: &mut LockFile) -> Result<()> {
+        let clock_millis = self.host.steady_millis();
+        let was_well = self.health.failures.any().is_none();
+        if self.mends_from <= clock_millis {
+            self.mend(lock_file);
+        }
         if ready.contains(&LISTENER) {
             self.accept();
         }
@@ -127,10 +152,66 @@ impl Owner {
         }
         let pause = self.service.end_round(&mut answers).as_millis().try_into().unwrap_or(u64::MAX);
         self.service_at = self.host.steady_millis().saturating_add(pause);
+        self.may_have_space |= !answers.outgoing.is_empty();
+        self.leave_to_successor(&mut answers);
+        if let Some(error) = self.health.failures.any().filter(|_| was_well && !self.has_relapsed) {
+            tracing::warn!(%error, directory = %self.host.directory().display(),
+                "this process cannot serve all others. It hands over if that helps");
+        }
         self.send(answers)
     }
 
+    /// Makes the files that somebody has deleted, or that a full disk has denied.
+    fn mend(&mut self, lock_file: &mut LockFile) {
+        let mut create = || {
+            let renewed = lock_file.renew(self.host.as_ref());
+            if let Some(listener) = self.host.mend(self.listener.as_ref())? {
+                self.listener = listener;
+                // The clients could not come before.
+                if self.gathers_until > 0 {
+                    self.gathers_until = self.host.steady_millis() + GATHER_MILLIS;
+                }
+            }
+            renewed
+        };
+        // Another program can take the space that is lent, so an idle owner does not go on lending.
+        let created = if self.may_have_space { self.service.with_space(&mut create) } else { create() };
+        self.may_have_space = created.is_ok();
+        self.health.failures.listen =
+            created.err().map(|error| errors::of_host(self.host.directory(), error));
+        self.mends_from = self.host.steady_millis() + LONGEST_PAUSE_MILLIS;
+        if self.health.failures.accept.is_some() {
+            self.accept();
+        }
+        if self.health.failures.any().is_some() {
+            // Only its lock file tells of a client that cannot connect.
+            self.census_at = 0;
+        }
+    }
+
+    /// Leaves a call unanswered if another process may be able to run it.
+    fn leave_to_successor(&mut self, answers: &mut Answers) {
+        let has_others = !self.is_alone() || self.has_absent || self.health.failures.accept.is_some();
+        for (call, error) in std::mem::take(&mut answers.for_successor) {
+            if !has_others || self.has_relapsed {
+                answers.fail(call, &error);
+            }
+            if has_others {
+                self.health.failures.call = Some(error);
+            }
+        }
+    }
+
+    pub(super) fn reason_to_hand_over(&mut self, lock_file: &LockFile) -> Option<Error> {
+        let others = Others { connected: self.peers.len().saturating_sub(1), has_absent: self.has_absent };
+        let reason = self.health.reason_to_hand_over(others, self.host.steady_millis())?;
+        // Its successor would take it for dead.
+        let would_lose_jobs = lock_file.is_missing && self.service.workers().contains(&lock_file.client);
+        (!would_lose_jobs || self.health.failures.call.is_some()).then_some(reason)
+    }
+
     fn accept(&mut self) {
+        self.health.failures.accept = None;
         for _ in 0..MOST_CALLS_IN_A_ROUND {
             match self.listener.accept() {
                 Ok(socket) => {
@@ -140,10 +221,7 @@ impl Owner {
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return,
                 Err(error) => {
-                    if self.accepts_from == 0 {
-                        tracing::warn!(%error, directory = %self.host.directory().display(),
-                            "another process cannot connect. Check the limit of open files (ulimit -n)");
-                    }
+                    self.health.failures.accept = Some(errors::of_host(self.host.directory(), error));
                     self.accepts_from = self.host.steady_millis() + LONGEST_PAUSE_MILLIS;
                     return;
                 }
@@ -236,17 +314,10 @@ impl Owner {
     fn count_clients(&mut self) {
         let mut connected = BTreeSet::new();
         connected.extend(self.peers.values().filter_map(|peer| peer.client));
-        let mut must_watch = true;
-        match self.host.living() {
-            Ok(mut living) => {
-                living.extend(&connected);
-                must_watch = !self.service.keep_only(&living).is_subset(&connected);
-                if living == connected {
-                    self.gathers_until = 0;
-                }
-            }
-            Err(error) => tracing::debug!(%error, "the clients could not be counted, so all count as living"),
-        }
+        let census = self.host.census().map_err(|error| errors::of_host(self.host.directory(), error));
+        self.health.failures.census = census.as_ref().err().cloned();
+        // Without a census, all count as living.
+        let mut must_watch = census.map_or(true, |census| self.forget_dead(census, &connected));
         if mutant::on(Mutant::SharingAbsentUnwatched) {
             must_watch = false;
         }
@@ -257,6 +328,7 @@ impl Owner {
             self.census_at = self.census_at.min(self.gathers_until);
             return;
         }
+        self.gathers_until = 0;
         if !must_watch {
             self.census_at = u64::MAX;
         }
@@ -264,6 +336,24 @@ impl Owner {
             peer.is_welcome = true;
             peer.connection.queue(&Frame::Welcome { version: peer.version }.encode());
         }
+    }
+
+    /// Returns whether a worker is absent.
+    fn forget_dead(&mut self, census: Census, connected: &BTreeSet<u32>) -> bool {
+        let mut living = census.living;
+        living.extend(connected);
+        self.has_absent = living != *connected;
+        let workers = self.service.workers();
+        if self.host.steady_millis() < self.gathers_until {
+            // A worker without a file may be on its way: somebody can have deleted that.
+            self.dead.extend(census.dead);
+            living.extend(workers.difference(&self.dead));
+        }
+        self.service.keep_only(&living);
+        if living == *connected {
+            self.gathers_until = 0;
+        }
+        workers.intersection(&living).any(|worker| !connected.contains(worker))
     }
 
     fn send(&mut self, answers: Answers) -> Result<()> {

@@ -3,14 +3,15 @@
 //! Invariant: a service answers each call once, unless its connection ends first.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::errors;
 use super::frames::{Frame, Slots};
-use crate::disk::Disk;
-use crate::error::Result;
+use crate::disk::{Disk, is_passing};
+use crate::error::{Error, Result};
 use crate::log::Log;
 
 /// The part of a client that knows what is shared.
@@ -59,9 +60,17 @@ pub(crate) trait Service: Send {
     /// Forgets the results of a client's calls in all other slots.
     fn keep_only_slots(&mut self, _client: u32, _in_use: Slots) {}
 
-    /// Forgets all other clients. Returns those whose death it must learn of at once.
-    fn keep_only(&mut self, _living: &BTreeSet<u32>) -> BTreeSet<u32> {
+    /// Forgets all other clients.
+    fn keep_only(&mut self, _living: &BTreeSet<u32>) {}
+
+    /// The clients whose death it must learn of at once.
+    fn workers(&self) -> BTreeSet<u32> {
         BTreeSet::new()
+    }
+
+    /// Runs `create`, and lends it what space it can, if the disk is full.
+    fn with_space(&mut self, create: &mut dyn FnMut() -> io::Result<()>) -> io::Result<()> {
+        create()
     }
 
     /// Serves the waiting calls. Returns when it needs the next round.
@@ -116,19 +125,28 @@ pub(super) struct Outgoing {
 pub(crate) struct Answers {
     pub(super) outgoing: Vec<Outgoing>,
     pub(super) bytes: usize,
+    /// The calls that have failed only because this process lacks descriptors or memory.
+    pub(super) for_successor: Vec<(CallId, Error)>,
 }
 
 impl Answers {
     pub(crate) fn answer(&mut self, call: CallId, outcome: Result<(Vec<u8>, Needs)>) {
         match outcome {
             Ok((body, needs)) => self.add(call, &Frame::Answer(call.number, &body), needs),
-            Err(error) => self.add(call, &Frame::Failure(call.number, &errors::encode(&error)), Needs::Sync),
+            Err(error) if matches!(&error, Error::Io { source, .. } if is_passing(source)) => {
+                self.for_successor.push((call, error));
+            }
+            Err(error) => self.fail(call, &error),
         }
+    }
+
+    pub(super) fn fail(&mut self, call: CallId, error: &Error) {
+        self.add(call, &Frame::Failure(call.number, &errors::encode(error)), Needs::Sync);
     }
 
     /// The call is of a later release.
     pub(crate) fn unknown(&mut self, call: CallId) {
-        self.answer(call, Err(errors::unknown_call()));
+        self.fail(call, &errors::unknown_call());
     }
 
     /// The call has got nothing in its time.

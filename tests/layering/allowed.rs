@@ -126,6 +126,7 @@ pub(super) const PURE: &[&str] = &[
     "queue/writer/isolation.rs",
     "queue/writer/timers.rs",
     "sharing/frames.rs",
+    "sharing/health.rs",
     "recovery/plan.rs",
     "recovery/assessment.rs",
     "recovery/damage.rs",

@@ -3,6 +3,7 @@
 //! Invariant: the settings belong to the queue. Only an opening changes them, and a takeover never does.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -139,14 +140,21 @@ impl Service for Serving {
         }
     }
 
-    fn keep_only(&mut self, living: &BTreeSet<u32>) -> BTreeSet<u32> {
+    fn keep_only(&mut self, living: &BTreeSet<u32>) {
         self.operators.retain(|client| living.contains(client));
-        let mut workers = BTreeSet::new();
         if let Ok(writer) = &mut self.writer {
             writer.keep_only_clients(living);
-            workers.extend(writer.jobs_of_clients().into_keys());
         }
+    }
+
+    fn workers(&self) -> BTreeSet<u32> {
+        let mut workers = BTreeSet::new();
+        workers.extend(self.writer.iter().flat_map(|writer| writer.jobs_of_clients().into_keys()));
         workers
+    }
+
+    fn with_space(&mut self, create: &mut dyn FnMut() -> io::Result<()>) -> io::Result<()> {
+        self.writer()?.lend_reserve(create)
     }
 
     fn end_round(&mut self, answers: &mut Answers) -> Duration {

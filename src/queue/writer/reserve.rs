@@ -4,9 +4,12 @@
 //! queue and a full disk are one case. Free space counts only when it is in the reserve. Invariant: a push is
 //! accepted, and segments become larger, only while the reserve pays for them.
 
+use std::io;
+
 use super::Writer;
 use super::plan::{Layout, Load, Plan, Shape};
 use crate::disk::quota::{BLOCK_BYTES, in_blocks};
+use crate::disk::refusal::is_full;
 use crate::error::{Error, Result};
 use crate::format::names;
 use crate::format::queue::{HEADER_BYTES, SMALLEST_SEGMENT, segment_bytes};
@@ -143,6 +146,30 @@ impl Writer {
         }
         self.reserve_bytes = core.set_reserve(self.reserve_bytes.saturating_sub(bytes))?;
         Ok(true)
+    }
+
+    /// Frees the reserve until `create` succeeds, and then takes it back. To make an empty file, xfs wants about
+    /// 200 KiB of free space, but uses almost none.
+    pub(in crate::queue) fn lend_reserve(
+        &mut self,
+        create: &mut dyn FnMut() -> io::Result<()>,
+    ) -> io::Result<()> {
+        const STEP_BYTES: u64 = 64 << 10;
+        /// If this does not help, the disk lacks something else, or another program takes the space.
+        const MOST_STEPS: usize = 16;
+        let mut created = create();
+        let mut steps = 0;
+        while created.as_ref().is_err_and(is_full)
+            && steps < MOST_STEPS
+            && self.release_reserve(STEP_BYTES)?
+        {
+            steps += 1;
+            created = create();
+        }
+        if steps > 0 {
+            self.refill_reserve()?;
+        }
+        created
     }
 
     /// Takes back the space that the log has set aside for speed, until the next push is accepted.

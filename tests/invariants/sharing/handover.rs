@@ -5,13 +5,15 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
 use stonelog::disk::sim::{Fault, FaultError, Operation};
+use stonelog::internals::open_for_operator;
 use stonelog::{Error, Job, Queue, QueueOptions, WhenFull};
-use testkit::size;
+use testkit::{DIRECTORY, size};
 
 use super::machine::{Machine, poll};
 
@@ -19,7 +21,12 @@ const A_MOMENT: Duration = Duration::from_millis(30);
 
 /// Each job begins with a tag of its own.
 #[derive(Default)]
-struct Judge {
+pub struct Judge {
+    /// A push or a cancellation may then be `Unanswered`. It still takes effect at most once.
+    pub has_deleted_files: bool,
+    /// Workers then set some jobs aside.
+    pub has_operator: bool,
+    pub unanswered: u64,
     next_tag: u64,
     /// The id of each tag, or `None` if its push was refused.
     ids: BTreeMap<u64, Option<u64>>,
@@ -31,6 +38,12 @@ struct Judge {
 }
 
 impl Judge {
+    fn note_error(&mut self, error: &Error) {
+        let is_of_file = matches!(error, Error::Unanswered { why, .. } if why.contains("lost its file"));
+        assert!(self.has_deleted_files && is_of_file, "{error}");
+        self.unanswered += 1;
+    }
+
     fn note_id(&mut self, tag: u64, id: Option<u64>) {
         match self.ids.insert(tag, id) {
             Some(earlier) => assert_eq!(earlier, id, "tag {tag} was stored twice, or in spite of a refusal"),
@@ -83,7 +96,11 @@ impl Program {
             [tag.to_le_bytes().to_vec(), vec![7; self.machine.roll(self.longest_job) as usize]].concat();
         let id = match self.queue.push_delayed_async(job, delay).await {
             Err(Error::QueueFull { .. }) => None,
-            pushed => Some(pushed.unwrap()),
+            Err(error) => {
+                self.judge.borrow_mut().note_error(&error);
+                return None;
+            }
+            Ok(id) => Some(id),
         };
         self.judge.borrow_mut().note_id(tag, id);
         id
@@ -92,7 +109,10 @@ impl Program {
     async fn push_and_cancel(&self) {
         let Some(id) = self.push(Duration::from_secs(100_000)).await else { return };
         self.judge.borrow_mut().unfinished.remove(&id);
-        assert_eq!(self.queue.cancel_async([id]).await.unwrap(), 1);
+        match self.queue.cancel_async([id]).await {
+            Ok(cancelled) => assert_eq!(cancelled, 1),
+            Err(error) => return self.judge.borrow_mut().note_error(&error),
+        }
         self.judge.borrow_mut().finished.insert(id);
     }
 
@@ -108,31 +128,34 @@ impl Program {
             job.extend_async().await.unwrap();
         }
         let ids: Vec<u64> = jobs.iter().map(Job::id).collect();
-        if self.machine.roll(3) > 0 {
+        let sets_aside = self.judge.borrow().has_operator && self.machine.roll(2) == 0;
+        if !sets_aside && self.machine.roll(3) > 0 {
             self.judge.borrow_mut().unfinished.retain(|id| !ids.contains(id));
             self.queue.ack_batch_async(jobs).await.unwrap();
             return self.judge.borrow_mut().finished.extend(ids);
         }
         self.judge.borrow_mut().holders.retain(|id, _| !ids.contains(id));
         // Any second job is dropped.
-        if let Some(job) = jobs.into_iter().next() {
-            job.fail_async("on purpose").await.unwrap();
+        match jobs.into_iter().next() {
+            Some(job) if sets_aside => job.set_aside_async("for the operator").await.unwrap(),
+            Some(job) => job.fail_async("on purpose").await.unwrap(),
+            None => {}
         }
     }
 }
 
 type Task = Pin<Box<dyn Future<Output = ()>>>;
 
-struct World {
-    machine: Machine,
-    judge: Rc<RefCell<Judge>>,
+pub struct World {
+    pub machine: Machine,
+    pub judge: Rc<RefCell<Judge>>,
     tasks: Vec<(usize, Task)>,
     queues: BTreeMap<usize, Queue>,
     longest_job: u64,
 }
 
 impl World {
-    fn new(seed: u64, longest_job: u64) -> World {
+    pub fn new(seed: u64, longest_job: u64) -> World {
         World {
             machine: Machine::new(seed),
             judge: Rc::default(),
@@ -142,7 +165,7 @@ impl World {
         }
     }
 
-    fn start(&mut self, tasks: usize, calls: u64) {
+    pub fn start(&mut self, tasks: usize, calls: u64) {
         let process = self.machine.state().processes.len();
         let options = QueueOptions::new().max_bytes(1 << 20, WhenFull::Wait(A_MOMENT)).max_attempts(u32::MAX);
         let opened = self.machine.try_open(options);
@@ -158,7 +181,7 @@ impl World {
     }
 
     /// Returns `false` when all programs have ended.
-    fn advance(&mut self) -> bool {
+    pub fn advance(&mut self) -> bool {
         let machine = &self.machine;
         let clock = machine.clock();
         self.tasks.retain_mut(|(process, task)| {
@@ -171,6 +194,33 @@ impl World {
             machine.turn();
         }
         !self.tasks.is_empty()
+    }
+
+    /// An operator's command retries, discards or cancels each job. Returns how many it has changed.
+    pub fn operate(&mut self) -> u64 {
+        let queue = open_for_operator(self.machine.spawn(), Path::new(DIRECTORY)).unwrap();
+        let mut judge = self.judge.borrow_mut();
+        let mut changed = 0;
+        for id in judge.unfinished.clone() {
+            let (count, has_ended) = match self.machine.roll(4) {
+                0 => (queue.cancel([id]), true),
+                1 => (queue.discard_failed([id]), true),
+                _ => (queue.retry_failed([id]), false),
+            };
+            if count.unwrap() == 0 {
+                continue;
+            }
+            changed += 1;
+            assert!(
+                judge.holders.get(&id).is_none_or(|it| self.machine.is_dead(*it)),
+                "a worker has job {id}"
+            );
+            if has_ended {
+                judge.unfinished.remove(&id);
+                judge.finished.insert(id);
+            }
+        }
+        changed
     }
 
     fn disturb(&mut self, has_failing_disk: bool) {
@@ -200,14 +250,19 @@ impl World {
     }
 
     /// The living processes stay, and have no jobs. Returns how many pushes were refused.
-    fn finish(mut self) -> usize {
+    pub fn finish(mut self) -> usize {
         while self.advance() {}
         self.machine.state().fatal_steps.clear();
         self.machine.state().disk.clear_faults();
-        self.machine.pass(200_000_000);
+        self.machine.state().heal();
+        // An idle client that has failed to serve looks for an owner each second.
         let process = self.machine.state().processes.len();
         let queue = self.machine.open();
+        self.machine.pass(200_000_000);
         let mut judge = self.judge.borrow_mut();
+        if judge.has_operator {
+            queue.retry_failed(queue.failed().map(|job| job.unwrap().id)).unwrap();
+        }
         while let Some(job) = queue.take(Duration::ZERO).unwrap() {
             judge.note_take(&self.machine, process, &job);
             judge.unfinished.remove(&job.id());

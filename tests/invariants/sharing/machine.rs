@@ -18,6 +18,18 @@ pub const SOCKET_BYTES: usize = 20_000;
 #[derive(Clone)]
 pub struct Machine(Arc<Mutex<State>>);
 
+/// What can go wrong besides a death. It lasts until [`State::heal`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Mishap {
+    /// Of the owner, or else of the process that takes the step.
+    NoDescriptors,
+    /// In `sharing/`, except while a queue lends its reserve. That is a full xfs.
+    NoNewFiles,
+    DeletedSocket,
+    DeletedClientFiles,
+    DeletedSpareFiles,
+}
+
 pub struct State {
     pub dice: Dice,
     pub clock: u64,
@@ -31,6 +43,18 @@ pub struct State {
     pub steps: u64,
     /// Whoever is about to take one of these steps dies.
     pub fatal_steps: Vec<u64>,
+    /// Each happens just before its step.
+    pub mishaps: Vec<(u64, Mishap)>,
+    pub has_socket: bool,
+    pub has_spare_files: bool,
+    pub allows_new_files: bool,
+    pub is_reserve_lent: bool,
+    /// Each process has the descriptors for the log, and no more.
+    pub refuses_connections: bool,
+    /// Whether a client can wake an owner that has no socket, as on Linux.
+    pub has_wakeups: bool,
+    /// Each write to a store finds no space, as on a full btrfs.
+    pub refuses_overwrites: bool,
     /// The owner dies before it next writes to a socket.
     pub kills_before_answer: bool,
     /// What another program does while a blocking call waits.
@@ -41,7 +65,11 @@ pub struct State {
 pub struct ProcessState {
     pub is_dead: bool,
     pub frozen_until: u64,
+    pub lacks_descriptors: bool,
+    /// The number in the name of its lock file, while that exists.
     pub client: Option<u32>,
+    /// A listener shares the owner's lock with its replacement.
+    pub listeners: u32,
     pub turn: Option<Box<dyn FnMut() -> bool + Send>>,
     pub watched: Vec<Watch>,
     pub wakes_at: u64,
@@ -68,12 +96,29 @@ pub struct End {
 impl State {
     pub fn kill(&mut self, process: usize) {
         self.processes[process].is_dead = true;
-        self.processes[process].client = None;
         self.ends.iter_mut().filter(|end| end.process == process).for_each(|end| end.is_closed = true);
         if self.owner == Some(process) {
             self.disk = killed(&self.disk);
             self.stop_listening();
         }
+    }
+
+    pub fn suffer(&mut self, mishap: Mishap, process: usize) {
+        match mishap {
+            Mishap::NoDescriptors => self.processes[self.owner.unwrap_or(process)].lacks_descriptors = true,
+            Mishap::NoNewFiles => self.allows_new_files = false,
+            Mishap::DeletedSocket => self.has_socket = false,
+            Mishap::DeletedClientFiles => self.processes.iter_mut().for_each(|process| process.client = None),
+            Mishap::DeletedSpareFiles => self.has_spare_files = false,
+        }
+    }
+
+    pub fn heal(&mut self) {
+        self.mishaps.clear();
+        self.allows_new_files = true;
+        self.refuses_overwrites = false;
+        self.refuses_connections = false;
+        self.processes.iter_mut().for_each(|process| process.lacks_descriptors = false);
     }
 
     pub fn stop_listening(&mut self) {
@@ -85,6 +130,10 @@ impl State {
     pub fn step(&mut self, process: usize) -> bool {
         if !self.processes[process].is_dead {
             self.steps += 1;
+            while let Some(place) = self.mishaps.iter().position(|(step, _)| *step == self.steps) {
+                let (_, mishap) = self.mishaps.remove(place);
+                self.suffer(mishap, process);
+            }
             if self.fatal_steps.contains(&self.steps) {
                 self.kill(process);
             }
@@ -125,6 +174,14 @@ impl Machine {
             elections: 0,
             steps: 0,
             fatal_steps: Vec::new(),
+            mishaps: Vec::new(),
+            has_socket: false,
+            has_spare_files: false,
+            allows_new_files: true,
+            is_reserve_lent: false,
+            refuses_connections: false,
+            has_wakeups: true,
+            refuses_overwrites: false,
             kills_before_answer: false,
             before_next_turn: None,
         })))

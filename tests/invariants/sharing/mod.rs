@@ -1,12 +1,15 @@
 //! Several processes share a queue or a log: see "Several processes" in docs/library/GUARANTEES.md.
 //!
 //! `machine` simulates the processes, their sockets and their clock. `handover` kills one at each step, and
-//! runs random worlds. The other modules tell one story each.
+//! runs random worlds. `mishaps` disturbs each step of a takeover. The other modules tell stories.
 
 mod appender;
 mod attempts;
 mod garbage;
 mod handover;
 pub mod machine;
+mod mishaps;
 mod process;
+mod sickness;
 mod stories;
+mod versions;

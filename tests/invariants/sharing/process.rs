@@ -1,17 +1,16 @@
 //! The disk, the host and the sockets of one process of a [`Machine`].
 
 use std::any::Any;
-use std::collections::BTreeSet;
 use std::io::{self, ErrorKind, Read};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use stonelog::disk::host::{Host, Interest, Socket};
+use stonelog::disk::host::{Census, Host, Interest, Socket};
 use stonelog::disk::sim::SimDisk;
 use stonelog::disk::wrap::{Call, DiskHooks, FileHooks};
-use stonelog::disk::{Disk, DiskFile};
+use stonelog::disk::{Disk, DiskFile, OpenMode};
 use stonelog::{Queue, QueueOptions};
 use testkit::DIRECTORY;
 
@@ -50,8 +49,18 @@ impl Process {
         if state.step(self.number) { step(&mut state) } else { Err(io::Error::other("it is dead")) }
     }
 
+    /// A client keeps descriptors for its connection, so only an owner's work needs this.
+    fn check_descriptors(&self, state: &State) -> io::Result<()> {
+        if state.processes[self.number].lacks_descriptors { Err(no_descriptor()) } else { Ok(()) }
+    }
+
     fn socket(&self, end: Option<usize>) -> Arc<dyn Socket> {
         Arc::new(SimSocket { process: self.clone(), end })
+    }
+
+    fn listener(&self, state: &mut State) -> Arc<dyn Socket> {
+        state.processes[self.number].listeners += 1;
+        self.socket(None)
     }
 
     /// Only the owner's disk is replaced at its death, so only its calls are steps.
@@ -61,6 +70,19 @@ impl Process {
             state.step(self.number);
         }
     }
+}
+
+fn no_descriptor() -> io::Error {
+    const EMFILE: i32 = 24;
+    if cfg!(unix) {
+        io::Error::from_raw_os_error(EMFILE)
+    } else {
+        io::Error::new(ErrorKind::OutOfMemory, "Too many open files")
+    }
+}
+
+fn check_space(has_space: bool) -> io::Result<()> {
+    if has_space { Ok(()) } else { Err(io::Error::new(ErrorKind::StorageFull, "no space left")) }
 }
 
 impl Host for Process {
@@ -73,15 +95,40 @@ impl Host for Process {
     }
 
     fn enrol(&self, client: u32) -> io::Result<bool> {
-        self.step(|state| Ok(state.processes[self.number].client.replace(client).is_none()))
+        self.step(|state| {
+            state.has_spare_files |= state.allows_new_files;
+            let file = &mut state.processes[self.number].client;
+            check_space(file.is_some() || state.has_spare_files || state.is_reserve_lent)?;
+            Ok(file.replace(client).is_none())
+        })
     }
 
     fn withdraw(&self) {
-        self.machine.state().processes[self.number].client = None;
+        let process = &mut self.machine.state().processes[self.number];
+        process.client.take_if(|_| !process.is_dead);
     }
 
-    fn living(&self) -> io::Result<BTreeSet<u32>> {
-        Ok(self.machine.state().processes.iter().filter_map(|process| process.client).collect())
+    fn census(&self) -> io::Result<Census> {
+        self.step(|state| {
+            self.check_descriptors(state)?;
+            let dead =
+                state.processes.iter_mut().filter_map(|it| it.client.take_if(|_| it.is_dead)).collect();
+            Ok(Census { dead, living: state.processes.iter().filter_map(|it| it.client).collect() })
+        })
+    }
+
+    fn mend(&self, _: &dyn Socket) -> io::Result<Option<Arc<dyn Socket>>> {
+        self.step(|state| {
+            state.has_spare_files |= state.allows_new_files || state.is_reserve_lent;
+            if state.has_socket {
+                return check_space(state.has_spare_files).map(|()| None);
+            }
+            self.check_descriptors(state)?;
+            check_space(state.allows_new_files || state.is_reserve_lent)?;
+            state.has_socket = true;
+            state.backlog.drain(..).for_each(|end| state.ends[end].is_closed = true);
+            Ok(Some(self.listener(state)))
+        })
     }
 
     fn elect(&self) -> io::Result<Option<Arc<dyn Socket>>> {
@@ -91,13 +138,18 @@ impl Host for Process {
             }
             state.owner = Some(self.number);
             state.elections += 1;
-            Ok(Some(self.socket(None)))
+            state.has_socket = state.allows_new_files;
+            Ok(Some(self.listener(state)))
         })
     }
 
     fn connect(&self) -> io::Result<Option<Arc<dyn Socket>>> {
         self.step(|state| {
             let Some(owner) = state.owner else { return Ok(None) };
+            if !state.has_socket {
+                state.processes[owner].has_rung |= state.has_wakeups;
+                return Ok(None);
+            }
             let end = state.ends.len();
             state.ends.extend([self.number, owner].map(|process| End { process, ..End::default() }));
             state.backlog.push_back(end + 1);
@@ -158,6 +210,12 @@ struct SimSocket {
 impl Socket for SimSocket {
     fn accept(&self) -> io::Result<Arc<dyn Socket>> {
         let mut state = self.process.machine.state();
+        if !state.backlog.is_empty() {
+            self.process.check_descriptors(&state)?;
+            if state.refuses_connections {
+                return Err(no_descriptor());
+            }
+        }
         let end = if state.owner == Some(self.process.number) { state.backlog.pop_front() } else { None };
         end.map(|end| self.process.socket(Some(end))).ok_or(ErrorKind::WouldBlock.into())
     }
@@ -214,8 +272,13 @@ impl Drop for SimSocket {
         let mut state = self.process.machine.state();
         match self.end {
             Some(end) => state.ends[end].is_closed = true,
-            None if state.owner == Some(self.process.number) => state.stop_listening(),
-            None => {}
+            None => {
+                let number = self.process.number;
+                state.processes[number].listeners -= 1;
+                if state.owner == Some(number) && state.processes[number].listeners == 0 {
+                    state.stop_listening();
+                }
+            }
         }
     }
 }
@@ -236,8 +299,24 @@ impl DiskHooks for ProcessDisk {
         run()
     }
 
-    fn wrap_file(&self, file: Arc<dyn DiskFile>, _: &Path) -> Arc<dyn DiskFile> {
-        Arc::new(ProcessFile { process: self.process.clone(), file })
+    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
+        self.process.note(if mode == OpenMode::Read { Call::Read } else { Call::Write });
+        self.process.check_descriptors(&self.process.machine.state())?;
+        let is_store = path.extension().is_some_and(|it| it == "store");
+        Ok(Arc::new(ProcessFile {
+            process: self.process.clone(),
+            file: self.disk.open(path, mode)?,
+            is_store,
+            is_reserve: path.ends_with("MANIFEST.next"),
+        }))
+    }
+
+    fn free_space(&self, directory: &Path) -> io::Result<Option<u64>> {
+        if self.process.machine.state().allows_new_files {
+            self.disk.free_space(directory)
+        } else {
+            Ok(Some(0))
+        }
     }
 
     fn sharing_host(&self, _: &Path) -> io::Result<Option<Arc<dyn Host>>> {
@@ -257,6 +336,8 @@ impl DiskHooks for ProcessDisk {
 struct ProcessFile {
     process: Process,
     file: Arc<dyn DiskFile>,
+    is_store: bool,
+    is_reserve: bool,
 }
 
 impl FileHooks for ProcessFile {
@@ -267,5 +348,20 @@ impl FileHooks for ProcessFile {
     fn around<T>(&self, call: Call, run: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         self.process.note(call);
         run()
+    }
+
+    fn set_length(&self, length: u64) -> io::Result<()> {
+        self.process.machine.state().is_reserve_lent |= self.is_reserve;
+        self.around(Call::Write, || self.file.set_length(length))
+    }
+
+    fn reserve(&self, length: u64) -> io::Result<()> {
+        self.process.machine.state().is_reserve_lent = false;
+        self.around(Call::Write, || self.file.reserve(length))
+    }
+
+    fn write_at(&self, bytes: &[u8], position: u64) -> io::Result<usize> {
+        check_space(!self.is_store || !self.process.machine.state().refuses_overwrites)?;
+        self.around(Call::Write, || self.file.write_at(bytes, position))
     }
 }

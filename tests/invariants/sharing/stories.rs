@@ -13,7 +13,7 @@ use crate::queue::{MIB, take};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn three(options: QueueOptions) -> (Machine, [Queue; 3]) {
+pub fn three(options: QueueOptions) -> (Machine, [Queue; 3]) {
     let machine = Machine::new(1);
     let queues = [machine.try_open(options).unwrap(), machine.open(), machine.open()];
     (machine, queues)
@@ -255,4 +255,24 @@ fn a_disk_without_sockets_serves_one_process() {
     queue.push("job").unwrap();
     take(&queue).ack().unwrap();
     assert!(queue.take(SECOND / 100).unwrap().is_none());
+}
+
+#[test]
+fn the_receipts_of_idle_clients_take_no_room() {
+    let machine = Machine::new(1);
+    let owner = machine.try_open(QueueOptions::new().max_bytes(MIB, WhenFull::Refuse)).unwrap();
+    let capacity = |queue: &Queue| {
+        while queue.push([7; 20_000]).is_ok() {}
+        queue.clear().unwrap()
+    };
+    let before = capacity(&owner);
+    let clients: Vec<Queue> = (0..120).map(|_| machine.open()).collect();
+    for client in &clients {
+        let pushes: Vec<_> = (0..32).map(|_| begin(client.push_async("job"))).collect();
+        assert!(pushes.into_iter().all(|push| machine.finish(push).is_ok()));
+        owner.clear().unwrap();
+    }
+    assert!(capacity(&owner) + 1 >= before);
+    machine.kill(0);
+    assert!(capacity(&clients[0]) + 1 >= before);
 }

@@ -7,8 +7,11 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, WaitOptions, geteuid, kill_process, waitpid};
-use stonelog::{Queue, QueueOptions};
+use rustix::fs::{FallocateFlags, fallocate};
+use rustix::process::{
+    Pid, Resource, Rlimit, Signal, WaitOptions, geteuid, kill_process, setrlimit, waitpid,
+};
+use stonelog::{Appender, Options, Queue, QueueOptions};
 use testkit::alone::{self, alone};
 
 use super::filesystem::{self, Filesystem};
@@ -24,9 +27,14 @@ fn open(place: &Path) -> stonelog::Result<Queue> {
 
 /// Starts a process that serves the queue until it is killed.
 fn serve(place: &Path) -> Pid {
+    hold(|| open(place).unwrap())
+}
+
+/// Starts a process that keeps what `make` returns, until it is killed.
+fn hold<T>(make: impl FnOnce() -> T) -> Pid {
     let (mut reader, mut writer) = std::io::pipe().unwrap();
     let child = fork(move || {
-        let _queue = open(place).unwrap();
+        let _held = make();
         writer.write_all(b"x").unwrap();
         loop {
             std::thread::park();
@@ -69,7 +77,10 @@ fn only_writers_connect_and_root_leaves_nothing_in_their_way() {
         });
         kill(root);
         as_user(SERVICE, || open(place).unwrap().take(Duration::ZERO).unwrap().unwrap().ack().unwrap());
-        assert_eq!(fs::read_dir(place.join("queue/sharing")).unwrap().count(), 0);
+        for entry in fs::read_dir(place.join("queue/sharing")).unwrap().map(Result::unwrap) {
+            assert!(entry.file_name().to_string_lossy().starts_with("spare-"), "{entry:?}");
+            as_user(SERVICE, || drop(fs::File::options().write(true).open(entry.path()).unwrap()));
+        }
     });
 }
 
@@ -103,7 +114,8 @@ fn sharing_follows_no_link() {
     open(place).unwrap();
     assert_eq!(other.accept().unwrap_err().kind(), ErrorKind::WouldBlock);
 
-    fs::rename(place.join("queue/sharing"), place.join("elsewhere")).unwrap();
+    fs::remove_dir_all(place.join("queue/sharing")).unwrap();
+    fs::create_dir(place.join("elsewhere")).unwrap();
     symlink(place.join("elsewhere"), place.join("queue/sharing")).unwrap();
     assert!(open(place).is_err());
     assert_eq!(fs::read_dir(place.join("elsewhere")).unwrap().count(), 0);
@@ -162,4 +174,123 @@ fn a_takeover_works_on_a_full_tmpfs() {
 #[test]
 fn a_takeover_works_on_a_full_ext4() {
     filesystem::on(Filesystem::Ext4, 8, |place| take_over_when_full(place));
+}
+
+/// Only a hang takes this long.
+const PATIENCE: Duration = Duration::from_secs(120);
+
+fn patient() -> QueueOptions {
+    QueueOptions::new().shared(true).lock_timeout(PATIENCE)
+}
+
+fn appender(place: &Path) -> Appender {
+    Options::new().lock_timeout(PATIENCE).open_appender(place.join("log")).unwrap()
+}
+
+/// Each call takes what has become free.
+fn filler(place: &Path) -> impl Fn() {
+    let file = fs::File::options().create(true).append(true).open(place.join("filler")).unwrap();
+    move || {
+        for bytes in (12..27).rev().map(|power| 1 << power) {
+            while fallocate(&file, FallocateFlags::empty(), file.metadata().unwrap().len(), bytes).is_ok() {}
+        }
+    }
+}
+
+/// A takeover, a new worker and a restart each finish a job.
+fn drain_without_new_files(place: &Path) {
+    let open = || patient().open(place.join("queue")).unwrap();
+    let work = |queue: &Queue| queue.take(PATIENCE).unwrap().unwrap().ack().unwrap();
+    let fill = filler(place);
+    let owner = hold(open);
+    let client = open();
+    client.push_batch(["a", "b", "c"]).unwrap();
+    fill();
+    assert_eq!(fs::File::create(place.join("new")).unwrap_err().kind(), ErrorKind::StorageFull);
+    kill(owner);
+    work(&client);
+    fill();
+    work(&open());
+    drop(client);
+    fill();
+    let [_idle, worker] = [open(), open()];
+    work(&worker);
+    assert_eq!(worker.stats().unwrap(), Default::default());
+}
+
+#[test]
+fn a_queue_drains_on_a_full_xfs() {
+    filesystem::on(Filesystem::Xfs, 320, |place| drain_without_new_files(place));
+}
+
+#[test]
+fn a_queue_can_become_shared_on_a_full_xfs() {
+    filesystem::on(Filesystem::Xfs, 320, |place| {
+        Queue::open(place.join("queue")).unwrap().push("job").unwrap();
+        filler(place)();
+        let [_idle, worker] = [(); 2].map(|()| patient().open(place.join("queue")).unwrap());
+        assert!(place.join("queue/sharing/socket").exists());
+        worker.take(PATIENCE).unwrap().unwrap().ack().unwrap();
+    });
+}
+
+#[test]
+fn appenders_use_the_space_of_their_log_on_a_full_xfs() {
+    filesystem::on(Filesystem::Xfs, 320, |place| {
+        let owner = hold(|| appender(place));
+        appender(place).append("before").unwrap();
+        filler(place)();
+        // More processes than spare files come and die.
+        (0..40).for_each(|_| kill(hold(|| appender(place))));
+        let client = appender(place);
+        assert_eq!(client.append("of a new process").unwrap(), 1);
+        fs::File::create(place.join("filler")).unwrap();
+        kill(owner);
+        assert_eq!(client.append("after a takeover").unwrap(), 2);
+    });
+}
+
+#[test]
+fn an_idle_owner_makes_its_deleted_files_again() {
+    let place = tempfile::tempdir().unwrap();
+    let place = place.path();
+    let open = || patient().open(place.join("queue")).unwrap();
+    let _owners = (open(), appender(place));
+    for (number, name) in (0..).zip(["sharing/socket", "sharing"]) {
+        for log in ["queue", "log"] {
+            fs::rename(place.join(log).join(name), place.join(format!("removed-{log}-{number}"))).unwrap();
+        }
+        assert_eq!([open().push("job").unwrap(), appender(place).append("record").unwrap()], [number; 2]);
+    }
+}
+
+#[test]
+fn an_owner_that_leaks_all_descriptors_holds_up_nobody() {
+    alone(|place| {
+        let open = || patient().open(place.join("queue")).unwrap();
+        let owner = open();
+        owner.push("job").unwrap();
+        let worker = hold(|| open().take(PATIENCE).unwrap().unwrap());
+        let (mut reader, mut writer) = std::io::pipe().unwrap();
+        let newcomer = fork(|| {
+            reader.read_exact(&mut [0]).unwrap();
+            let queue = open();
+            queue.push("of the newcomer").unwrap();
+            // It serves until the first owner has finished both jobs.
+            while queue.stats().unwrap() != Default::default() {
+                std::thread::sleep(Duration::from_millis(20));
+            }
+        });
+        let limit = rustix::process::getrlimit(Resource::Nofile);
+        setrlimit(Resource::Nofile, Rlimit { current: Some(256), ..limit }).unwrap();
+        let leak = || std::iter::from_fn(|| fs::File::open("/dev/null").ok()).collect::<Vec<_>>();
+        let mut leaked = leak();
+        kill(worker);
+        let job = owner.take(PATIENCE).unwrap().unwrap();
+        leaked.extend(leak());
+        writer.write_all(b"x").unwrap();
+        let next = owner.take(PATIENCE).unwrap().unwrap();
+        owner.ack_batch([job, next]).unwrap();
+        wait(newcomer);
+    });
 }

@@ -3,7 +3,6 @@
 //! Invariants: only who may write the log's files can enter the folder, so all in it can be open to everyone.
 //! No call follows a symbolic link, because root may run it in another user's directory.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
@@ -11,10 +10,15 @@ use rustix::fs::{AtFlags, Dir, FlockOperation, Gid, Mode, OFlags, Stat, Uid};
 use rustix::io::Errno;
 
 use crate::disk::fork::Unshared;
+use crate::disk::host::Census;
 use crate::disk::os::permissions::{Permissions, mode_of};
+use crate::disk::refusal::is_full;
 
 pub(super) const NAME: &str = "sharing";
 const CLIENT_PREFIX: &str = "client-";
+/// A full xfs makes no new file, but it still links one. This many names also give the folder a block of its
+/// own, with room for the links.
+const SPARE_FILES: u32 = 32;
 pub(super) const PLAIN: OFlags = OFlags::NOFOLLOW.union(OFlags::NONBLOCK).union(OFlags::CLOEXEC);
 pub(super) const FOR_EVERYONE: u32 = 0o666;
 
@@ -77,19 +81,77 @@ impl Folder {
         try_lock(self, FlockOperation::NonBlockingLockExclusive)
     }
 
-    pub(super) fn enrol(self, client: u32) -> io::Result<Enrolment> {
+    pub(super) fn enrol(&self, client: u32) -> io::Result<Enrolment> {
         let name = format!("{CLIENT_PREFIX}{client:08x}");
-        let mode = mode_of(FOR_EVERYONE);
-        let created = rustix::fs::openat(&self, &name, PLAIN | OFlags::CREATE | OFlags::EXCL, mode)?;
-        rustix::fs::fchmod(created, mode)?;
-        let locked = self
-            .open_file(&name)
-            .and_then(|file| Ok(try_lock(&*file, FlockOperation::NonBlockingLockExclusive)?.then_some(file)));
-        let file = locked.or_else(|error| if is_gone(&error) { Ok(None) } else { Err(error) })?;
+        let file = match self.create(&name) {
+            Ok(()) => self.lock_file(&name)?,
+            Err(error) if is_full(&error) => Some(self.link_spare(&name)?.ok_or(error)?),
+            Err(error) => return Err(error),
+        };
         // Until it is locked, an owner takes the file for that of a dead client, and removes it.
-        let enrolment =
-            file.map(|file| Enrolment { folder: self, name, file }).filter(Enrolment::is_in_place);
-        enrolment.ok_or_else(|| io::ErrorKind::AlreadyExists.into())
+        let file = file.filter(|file| is_named(file.as_fd(), self.as_fd(), &name));
+        file.map(|file| Enrolment { name, file }).ok_or_else(|| io::ErrorKind::AlreadyExists.into())
+    }
+
+    fn create(&self, name: &str) -> io::Result<()> {
+        let mode = mode_of(FOR_EVERYONE);
+        let created = rustix::fs::openat(self, name, PLAIN | OFlags::CREATE | OFlags::EXCL, mode)?;
+        Ok(rustix::fs::fchmod(created, mode)?)
+    }
+
+    /// Returns `None` if the file is gone, or is that of another client.
+    fn lock_file(&self, name: &str) -> io::Result<Option<Unshared<OwnedFd>>> {
+        let file = match self.open_file(name) {
+            Err(error) if is_gone(&error) || error.kind() == io::ErrorKind::PermissionDenied => {
+                return Ok(None);
+            }
+            opened => opened?,
+        };
+        Ok(try_lock(&*file, FlockOperation::NonBlockingLockExclusive)?.then_some(file))
+    }
+
+    /// Locks a spare file, and gives it `name` too. Returns `None` if none is free.
+    fn link_spare(&self, name: &str) -> io::Result<Option<Unshared<OwnedFd>>> {
+        // This frees those of dead clients.
+        self.census()?;
+        for spare in (0..SPARE_FILES).map(spare_name) {
+            let Some(file) = self.lock_file(&spare)? else { continue };
+            // With another name, the lock would make a dead client count as living.
+            if rustix::fs::fstat(&*file)?.st_nlink == 1 {
+                rustix::fs::linkat(self, &spare, self, name, AtFlags::empty())?;
+                return Ok(Some(file));
+            }
+        }
+        Ok(None)
+    }
+
+    pub(super) fn make_spares(&self) -> io::Result<()> {
+        let has_last =
+            rustix::fs::statat(self, spare_name(SPARE_FILES - 1), AtFlags::SYMLINK_NOFOLLOW).is_ok();
+        // The log needs the last inodes more.
+        if has_last || self.free_inodes().is_some_and(|free| free < u64::from(4 * SPARE_FILES)) {
+            return Ok(());
+        }
+        let mut errors = (0..SPARE_FILES).filter_map(|number| self.create(&spare_name(number)).err());
+        errors.find(|error| error.kind() != io::ErrorKind::AlreadyExists).map_or(Ok(()), Err)
+    }
+
+    /// Gives up a spare file if the filesystem has no other inode.
+    pub(super) fn free_an_inode(&self) {
+        let is_unused = |name: &String| {
+            rustix::fs::statat(self, name, AtFlags::SYMLINK_NOFOLLOW).is_ok_and(|status| status.st_nlink == 1)
+        };
+        // Other programs may take each inode that it frees, so half of the files stay for the clients.
+        if self.free_inodes() == Some(0)
+            && let Some(name) = (SPARE_FILES / 2..SPARE_FILES).rev().map(spare_name).find(is_unused)
+        {
+            self.remove(&name);
+        }
+    }
+
+    /// `None` if the filesystem does not count them.
+    fn free_inodes(&self) -> Option<u64> {
+        rustix::fs::fstatvfs(self).ok().filter(|status| status.f_files > 0).map(|status| status.f_favail)
     }
 
     fn open_file(&self, name: &str) -> io::Result<Unshared<OwnedFd>> {
@@ -97,8 +159,8 @@ impl Folder {
     }
 
     /// Also removes the files of dead clients.
-    pub(super) fn living(&self) -> io::Result<BTreeSet<u32>> {
-        let mut living = BTreeSet::new();
+    pub(super) fn census(&self) -> io::Result<Census> {
+        let mut census = Census::default();
         for name in self.names()? {
             let Some(client) = client_of(&name) else { continue };
             let file = match self.open_file(&name) {
@@ -107,13 +169,13 @@ impl Folder {
                 opened => opened?,
             };
             if !try_lock(&*file, FlockOperation::NonBlockingLockShared)? {
-                living.insert(client);
-            } else if rustix::fs::fstat(&*file).is_ok_and(|status| status.st_size == 0 && status.st_nlink > 0)
-            {
+                census.living.insert(client);
+            } else if rustix::fs::fstat(&*file)?.st_size == 0 && is_named(file.as_fd(), self.as_fd(), &name) {
+                census.dead.insert(client);
                 self.remove(&name);
             }
         }
-        Ok(living)
+        Ok(census)
     }
 
     /// A file that stays does no harm, and the next owner tries again.
@@ -125,19 +187,37 @@ impl Folder {
 /// The locked file of a living client.
 #[derive(Debug)]
 pub(super) struct Enrolment {
-    folder: Folder,
     name: String,
     file: Unshared<OwnedFd>,
 }
 
 impl Enrolment {
-    pub(super) fn is_in_place(&self) -> bool {
-        rustix::fs::fstat(&*self.file).is_ok_and(|status| status.st_nlink > 0)
+    pub(super) fn is_in_place(&self, log: BorrowedFd<'_>) -> bool {
+        is_named(self.file.as_fd(), log, &format!("{NAME}/{}", self.name))
     }
 
-    pub(super) fn withdraw(self) {
-        self.folder.remove(&self.name);
+    pub(super) fn withdraw(self, log: BorrowedFd<'_>) {
+        // A file that stays is unlocked, so the next census removes it.
+        if let Ok(folder) = Folder::open(log)
+            && self.is_in_place(log)
+        {
+            folder.remove(&self.name);
+        }
     }
+}
+
+/// Whether `name` in `directory` still leads to `file`.
+pub(super) fn is_named(file: BorrowedFd<'_>, directory: BorrowedFd<'_>, name: &str) -> bool {
+    rustix::fs::fstat(file).is_ok_and(|status| leads_to(directory, name, &status))
+}
+
+pub(super) fn leads_to(directory: BorrowedFd<'_>, name: &str, file: &Stat) -> bool {
+    let named = rustix::fs::statat(directory, name, AtFlags::SYMLINK_NOFOLLOW);
+    named.is_ok_and(|named| (named.st_dev, named.st_ino) == (file.st_dev, file.st_ino))
+}
+
+fn spare_name(number: u32) -> String {
+    format!("spare-{number:02}")
 }
 
 fn client_of(name: &str) -> Option<u32> {

@@ -3,9 +3,11 @@
 //! Invariant: nothing here depends on a clock or a process id, so it also works between containers.
 
 mod folder;
+mod listener;
 mod socket;
+mod wakeup;
 
-use std::collections::BTreeSet;
+use std::any::Any;
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
@@ -17,15 +19,20 @@ use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::fs::{Mode, OFlags};
 
 use self::folder::{Enrolment, Folder};
+use self::listener::Listener;
 use self::socket::OsSocket;
+use self::wakeup::Wakeup;
 use super::file::OsFile;
 use super::permissions::Permissions;
 use super::process_id;
 use crate::disk::Disk;
-use crate::disk::host::{Host, Interest, Socket};
+use crate::disk::host::{Census, Host, Interest, Socket};
+use crate::disk::refusal::is_full;
 
 /// macOS counts a timeout in 31 bits of milliseconds.
 const LONGEST_TIMEOUT: Duration = Duration::from_secs(20 * 24 * 60 * 60);
+/// Connecting needs this many descriptors at a time, and so does a census.
+const SPARE_DESCRIPTORS: usize = 2;
 
 #[derive(Debug)]
 pub(super) struct OsHost {
@@ -34,6 +41,8 @@ pub(super) struct OsHost {
     log: OwnedFd,
     path: PathBuf,
     enrolment: Mutex<Option<Enrolment>>,
+    /// The program may use up all other descriptors.
+    spares: Mutex<Vec<OwnedFd>>,
     /// Both ends live equally long, so a write never raises SIGPIPE.
     bell_reader: UnixStream,
     bell_writer: UnixStream,
@@ -42,7 +51,7 @@ pub(super) struct OsHost {
 /// Whether any process shares the log in this directory.
 pub(super) fn has_clients(log: BorrowedFd<'_>) -> bool {
     // Without the folder, or without the right to enter it, the log's own lock decides.
-    Folder::open(log).and_then(|folder| folder.living()).is_ok_and(|living| !living.is_empty())
+    Folder::open(log).and_then(|folder| folder.census()).is_ok_and(|census| !census.living.is_empty())
 }
 
 impl OsHost {
@@ -52,15 +61,51 @@ impl OsHost {
         bell_reader.set_nonblocking(true)?;
         bell_writer.set_nonblocking(true)?;
         let path = std::path::absolute(directory)?;
-        Ok(OsHost { disk, permissions, log, path, enrolment: Mutex::default(), bell_reader, bell_writer })
+        Ok(OsHost {
+            disk,
+            permissions,
+            log,
+            path,
+            enrolment: Mutex::default(),
+            spares: Mutex::default(),
+            bell_reader,
+            bell_writer,
+        })
     }
 
     fn enrolment(&self) -> MutexGuard<'_, Option<Enrolment>> {
         self.enrolment.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn folder(&self) -> io::Result<Folder> {
-        Folder::open(self.log.as_fd())
+    fn folder(&self) -> io::Result<Option<Folder>> {
+        match Folder::open(self.log.as_fd()) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            opened => opened.map(Some),
+        }
+    }
+
+    fn spares(&self) -> MutexGuard<'_, Vec<OwnedFd>> {
+        self.spares.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Closes the spare descriptors while `work` runs.
+    fn with_spares<T>(&self, work: impl FnOnce() -> T) -> T {
+        let mut spares = self.spares();
+        spares.clear();
+        let outcome = work();
+        spares.extend((0..SPARE_DESCRIPTORS).map_while(|_| self.log.try_clone().ok()));
+        outcome
+    }
+
+    /// Locks the folder that replaces a deleted one.
+    fn lock_new_folder(&self) -> io::Result<Arc<Folder>> {
+        let folder = Folder::open_or_create(self.log.as_fd(), self.permissions)?;
+        if !folder.try_lock()? {
+            return Err(io::Error::other(
+                "somebody has deleted sharing/, and another process has the new one",
+            ));
+        }
+        Ok(Arc::new(folder))
     }
 
     /// The owner opens the log by its path, which must not lead to another one.
@@ -85,36 +130,73 @@ impl Host for OsHost {
 
     fn enrol(&self, client: u32) -> io::Result<bool> {
         let mut enrolment = self.enrolment();
-        if enrolment.as_ref().is_some_and(Enrolment::is_in_place) {
+        if enrolment.as_ref().is_some_and(|it| it.is_in_place(self.log.as_fd())) {
             return Ok(false);
         }
-        *enrolment = Some(Folder::open_or_create(self.log.as_fd(), self.permissions)?.enrol(client)?);
-        Ok(true)
+        self.with_spares(|| {
+            *enrolment = None;
+            let folder = Folder::open_or_create(self.log.as_fd(), self.permissions)?;
+            *enrolment = Some(folder.enrol(client)?);
+            // An owner of an older release makes none.
+            if let Err(error) = folder.make_spares() {
+                tracing::debug!(%error, "the spare lock files could not be made yet");
+            }
+            Ok(true)
+        })
     }
 
     fn withdraw(&self) {
-        self.enrolment().take().into_iter().for_each(Enrolment::withdraw);
+        self.spares().clear();
+        self.enrolment().take().into_iter().for_each(|it| it.withdraw(self.log.as_fd()));
     }
 
-    fn living(&self) -> io::Result<BTreeSet<u32>> {
-        match self.folder() {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(BTreeSet::new()),
-            folder => folder?.living(),
-        }
+    fn census(&self) -> io::Result<Census> {
+        self.with_spares(|| self.folder()?.map_or_else(|| Ok(Census::default()), |folder| folder.census()))
     }
 
     fn elect(&self) -> io::Result<Option<Arc<dyn Socket>>> {
         self.check_path()?;
-        let folder = self.folder()?;
+        // Without the folder, the log's own lock decides.
+        let Some(folder) = self.folder()?.map(Arc::new) else {
+            return Ok(Some(Arc::new(Listener::default())));
+        };
         if !folder.try_lock()? {
             return Ok(None);
         }
-        Ok(Some(Arc::new(OsSocket::listen(folder, &self.path.join(folder::NAME))?)))
+        let unbound = Listener::without_socket(folder.clone());
+        let listener = match unbound.bind(folder, &self.path) {
+            Err(error) if is_full(&error) || error.kind() == io::ErrorKind::NotFound => unbound,
+            bound => bound?,
+        };
+        Ok(Some(Arc::new(listener)))
+    }
+
+    fn mend(&self, listener: &dyn Socket) -> io::Result<Option<Arc<dyn Socket>>> {
+        let listener = Listener::of(listener).ok_or(io::ErrorKind::InvalidInput)?;
+        if listener.wakeup.get().is_none()
+            && let Ok(wakeup) = Wakeup::listen(self.log.as_fd())
+        {
+            listener.wakeup.get_or_init(|| wakeup);
+        }
+        let folder = listener.folder_in(self.log.as_fd()).map_or_else(|| self.lock_new_folder(), Ok)?;
+        if listener.listens_in(&folder) {
+            return folder.make_spares().map(|()| None);
+        }
+        folder.free_an_inode();
+        Ok(Some(Arc::new(listener.bind(folder, &self.path)?)))
     }
 
     fn connect(&self) -> io::Result<Option<Arc<dyn Socket>>> {
-        let socket = OsSocket::connect(&self.folder()?, &self.path.join(folder::NAME))?;
-        Ok(socket.map(|socket| Arc::new(socket) as Arc<dyn Socket>))
+        let path = self.path.join(folder::NAME);
+        let connect = || self.folder()?.map_or(Ok(None), |folder| OsSocket::connect(folder, &path));
+        let Some(socket) = self.with_spares(connect)? else {
+            // It fails if there is no owner, which is the usual reason.
+            let _ = Wakeup::send(self.log.as_fd());
+            return Ok(None);
+        };
+        // The end of the connection frees one.
+        self.spares().truncate(SPARE_DESCRIPTORS - 1);
+        Ok(Some(Arc::new(socket)))
     }
 
     fn owner_process(&self) -> Option<u32> {
@@ -124,15 +206,18 @@ impl Host for OsHost {
 
     fn wait(&self, interests: &[Interest], timeout: Duration) -> Vec<bool> {
         let bell = self.bell_reader.as_fd();
-        let mut watched = Vec::with_capacity(interests.len() + 1);
+        let mut watched = Vec::with_capacity(interests.len() + 2);
         for interest in interests {
             let mut flags = PollFlags::empty();
             flags.set(PollFlags::IN, interest.reads);
             flags.set(PollFlags::OUT, interest.writes);
-            let descriptor = OsSocket::descriptor_of(interest.socket.as_ref());
-            debug_assert!(descriptor.is_some(), "the socket is of another host");
-            watched.push(PollFd::from_borrowed_fd(descriptor.unwrap_or(bell), flags));
+            watched.push(match descriptor_of(interest.socket.as_ref()) {
+                Some(descriptor) => PollFd::from_borrowed_fd(descriptor, flags),
+                None => PollFd::from_borrowed_fd(bell, PollFlags::IN),
+            });
         }
+        let wakeup = interests.iter().find_map(|it| Listener::of(it.socket.as_ref())?.wakeup.get());
+        watched.extend(wakeup.map(|wakeup| PollFd::new(wakeup, PollFlags::IN)));
         watched.push(PollFd::from_borrowed_fd(bell, PollFlags::IN));
         let timeout = Timespec::try_from(timeout.min(LONGEST_TIMEOUT)).ok();
         // After an error, such as a signal, the caller tries all sockets.
@@ -142,6 +227,11 @@ impl Host for OsHost {
             // Bytes that stay only end the next wait too.
             let _ = (&self.bell_reader).read(&mut [0; 512]);
         }
+        if let Some(wakeup) = wakeup
+            && ready.pop() == Some(true)
+        {
+            wakeup.clear();
+        }
         ready
     }
 
@@ -149,4 +239,10 @@ impl Host for OsHost {
         // If the socket is full, the reader wakes anyway.
         let _ = (&self.bell_writer).write(&[0]);
     }
+}
+
+/// `None` for a listener without a socket.
+fn descriptor_of(socket: &dyn Socket) -> Option<BorrowedFd<'_>> {
+    let any: &dyn Any = socket;
+    any.downcast_ref::<OsSocket>().or_else(|| Listener::of(socket)?.socket()).map(OsSocket::as_fd)
 }

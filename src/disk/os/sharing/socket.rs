@@ -3,7 +3,6 @@
 //! Invariants: only the holder of the folder's lock removes or creates the socket. A forked child keeps none of
 //! these descriptors, so the others notice when its parent dies.
 
-use std::any::Any;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::path::{Path, PathBuf};
@@ -18,7 +17,7 @@ use crate::disk::fork::Unshared;
 use crate::disk::host::Socket;
 use crate::disk::os::permissions::mode_of;
 
-const NAME: &str = "socket";
+pub(super) const NAME: &str = "socket";
 const BACKLOG: i32 = 4096;
 
 /// If a fork races with `accept`, the child has a copy of the descriptor. The shutdown ends that one too.
@@ -41,13 +40,11 @@ impl Drop for Descriptor {
 #[derive(Debug)]
 pub(super) struct OsSocket {
     descriptor: Unshared<Descriptor>,
-    /// A listener holds the folder's lock.
-    locked: Option<Folder>,
 }
 
 impl OsSocket {
     /// `path` is that of the folder, which must be locked.
-    pub(super) fn listen(folder: Folder, path: &Path) -> io::Result<OsSocket> {
+    pub(super) fn listen(folder: &Folder, path: &Path) -> io::Result<OsSocket> {
         folder.remove(NAME);
         let descriptor = Unshared::open(system::socket)?;
         let address = address(&short_path(folder.as_fd()).unwrap_or_else(|| path.into()).join(NAME))?;
@@ -58,28 +55,30 @@ impl OsSocket {
             other => other.into(),
         })?;
         let mode = mode_of(FOR_EVERYONE);
-        match system::pin(&folder)? {
+        match system::pin(folder)? {
             Some((_pinned, short)) => rustix::fs::chmod(short, mode)?,
-            None => match rustix::fs::chmodat(&folder, NAME, mode, AtFlags::SYMLINK_NOFOLLOW) {
+            None => match rustix::fs::chmodat(folder, NAME, mode, AtFlags::SYMLINK_NOFOLLOW) {
                 // Linux without /proc. Only this user can connect then.
                 Err(Errno::OPNOTSUPP) => {}
                 changed => changed?,
             },
         }
         rustix::net::listen(&descriptor.0, BACKLOG)?;
-        Ok(OsSocket { descriptor, locked: Some(folder) })
+        Ok(OsSocket { descriptor })
     }
 
     /// Returns `None` if nobody listens yet, or any more.
-    pub(super) fn connect(folder: &Folder, path: &Path) -> io::Result<Option<OsSocket>> {
+    pub(super) fn connect(folder: Folder, path: &Path) -> io::Result<Option<OsSocket>> {
         let connect = || {
-            check_socket(&rustix::fs::statat(folder, NAME, AtFlags::SYMLINK_NOFOLLOW)?)?;
-            let pinned = system::pin(folder)?;
+            check_socket(&rustix::fs::statat(&folder, NAME, AtFlags::SYMLINK_NOFOLLOW)?)?;
+            let pinned = system::pin(&folder)?;
+            // The socket may need its descriptor.
+            drop(folder);
             let address =
                 address(&pinned.as_ref().map_or_else(|| path.join(NAME), |(_, short)| short.clone()))?;
             let descriptor = Unshared::open(system::socket)?;
             rustix::net::connect(&descriptor.0, &address)?;
-            Ok(Some(OsSocket { descriptor, locked: None }))
+            Ok(Some(OsSocket { descriptor }))
         };
         connect().or_else(|error: io::Error| match Errno::from_io_error(&error) {
             Some(Errno::NOENT | Errno::NOTSOCK | Errno::CONNREFUSED | Errno::ACCESS | Errno::AGAIN) => {
@@ -88,26 +87,18 @@ impl OsSocket {
             _ => Err(error),
         })
     }
-
-    pub(super) fn descriptor_of(socket: &dyn Socket) -> Option<BorrowedFd<'_>> {
-        let socket: &dyn Any = socket;
-        socket.downcast_ref::<OsSocket>().map(|socket| socket.descriptor.0.as_fd())
-    }
 }
 
-impl Drop for OsSocket {
-    fn drop(&mut self) {
-        // Many tools cannot copy a directory with a socket.
-        if let Some(folder) = &self.locked {
-            folder.remove(NAME);
-        }
+impl AsFd for OsSocket {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.descriptor.0.as_fd()
     }
 }
 
 impl Socket for OsSocket {
     fn accept(&self) -> io::Result<Arc<dyn Socket>> {
         let descriptor = Unshared::open(|| system::accept(&self.descriptor))?;
-        Ok(Arc::new(OsSocket { descriptor, locked: None }))
+        Ok(Arc::new(OsSocket { descriptor }))
     }
 
     fn read(&self, buffer: &mut [u8]) -> io::Result<usize> {
@@ -173,9 +164,12 @@ mod system {
     pub(super) const NO_SIGNAL: SendFlags = SendFlags::empty();
 
     pub(super) fn socket() -> io::Result<Descriptor> {
-        prepared(rustix::net::socket(AddressFamily::UNIX, SocketType::STREAM, None)?)
+        let socket = prepared(rustix::net::socket(AddressFamily::UNIX, SocketType::STREAM, None)?)?;
+        rustix::net::sockopt::set_socket_nosigpipe(&socket.0, true)?;
+        Ok(socket)
     }
 
+    /// The connection inherits `SO_NOSIGPIPE`. Setting it would fail if the client has already left.
     pub(super) fn accept(listener: &Descriptor) -> io::Result<Descriptor> {
         prepared(rustix::net::accept(&listener.0)?)
     }
@@ -183,7 +177,6 @@ mod system {
     fn prepared(socket: OwnedFd) -> io::Result<Descriptor> {
         rustix::io::fcntl_setfd(&socket, rustix::io::FdFlags::CLOEXEC)?;
         rustix::io::ioctl_fionbio(&socket, true)?;
-        rustix::net::sockopt::set_socket_nosigpipe(&socket, true)?;
         Ok(Descriptor(socket))
     }
 
