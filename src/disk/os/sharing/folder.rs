@@ -136,19 +136,6 @@ impl Folder {
         errors.find(|error| error.kind() != io::ErrorKind::AlreadyExists).map_or(Ok(()), Err)
     }
 
-    /// Gives up a spare file if the filesystem has no other inode.
-    pub(super) fn free_an_inode(&self) {
-        let is_unused = |name: &String| {
-            rustix::fs::statat(self, name, AtFlags::SYMLINK_NOFOLLOW).is_ok_and(|status| status.st_nlink == 1)
-        };
-        // Other programs may take each inode that it frees, so half of the files stay for the clients.
-        if self.free_inodes() == Some(0)
-            && let Some(name) = (SPARE_FILES / 2..SPARE_FILES).rev().map(spare_name).find(is_unused)
-        {
-            self.remove(&name);
-        }
-    }
-
     /// `None` if the filesystem does not count them.
     fn free_inodes(&self) -> Option<u64> {
         rustix::fs::fstatvfs(self).ok().filter(|status| status.f_files > 0).map(|status| status.f_favail)

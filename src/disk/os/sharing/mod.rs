@@ -182,7 +182,6 @@ impl Host for OsHost {
         if listener.listens_in(&folder) {
             return folder.make_spares().map(|()| None);
         }
-        folder.free_an_inode();
         Ok(Some(Arc::new(listener.bind(folder, &self.path)?)))
     }
 
