@@ -22,8 +22,10 @@ jobs:
       - uses: actions/checkout@v4
       - run: rustup update stable --no-self-update
       - run: cargo run --example crash
+      # The cluster and the server are not built for Windows.
       - run: cargo run --example cluster
-      - run: cargo test --workspace --no-fail-fast
+        if: runner.os != 'Windows'
+      - run: cargo test ${{ runner.os != 'Windows' && '--workspace' || '' }} --no-fail-fast
         env:
           STONELOG_SLOW: 1
 
@@ -45,7 +47,7 @@ jobs:
         with:
           args: --release --locked --manifest-path python/Cargo.toml --out dist
           manylinux: auto
-      - run: pip install pytest
+      - run: pip install pytest flask gunicorn gevent
       - run: pip install --no-index --find-links dist stonelog
       - run: pytest python/tests --ignore python/tests/test_rust.py
       - uses: actions/upload-artifact@v4

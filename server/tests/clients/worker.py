@@ -7,6 +7,7 @@ Each worker goes through all tests, and runs those that it claims first in the d
 
 import itertools
 import sys
+import time
 import unittest
 from collections.abc import Iterator
 from pathlib import Path
@@ -34,7 +35,9 @@ class Runner(unittest.TextTestRunner):
                     Path(sys.argv[1], name).touch(exist_ok=False)
                 except FileExistsError:
                     continue
+                begun = time.monotonic()
                 unittest.TestSuite(group).run(result)
+                print(f"{time.monotonic() - begun:.0f} s for {name}")
                 # The suite has torn its class down, and the next one must not do that again.
                 result._previousTestClass = None
 
