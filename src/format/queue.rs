@@ -12,6 +12,8 @@ pub(crate) const CHECKPOINT: u8 = 5;
 /// A MANIFEST has version 4 if this named value begins with [`VALUE_MAGIC`].
 pub(crate) const VALUE_KEY: &str = "queue/settings";
 pub(crate) const VALUE_MAGIC: [u8; 8] = *b"STONEQUE";
+/// This named value changes together with the settings, so a client can tell that damage has undone a change.
+pub(crate) const REVISION_KEY: &str = "queue/revision";
 
 /// The segments of the smallest queue.
 pub(crate) const SMALLEST_SEGMENT: u64 = 32 << 10;

@@ -39,7 +39,7 @@ impl Handle {
         let kind = if options.is_shared {
             Kind::Shared(Box::new(Shared::open(options, directory)?))
         } else {
-            Kind::Unshared(Unshared::new(open(&options, directory)?))
+            Kind::Unshared(Unshared::new(open(&options, directory)?.writer))
         };
         Ok(Handle { kind, patience, is_stopped: AtomicBool::new(false) })
     }

@@ -44,14 +44,24 @@ pub(super) fn stored_settings(disk: &Arc<dyn Disk>, directory: &Path) -> Result<
     Settings::decode(value).map(Some).ok_or(Error::NotAQueue { directory: directory.to_path_buf(), why })
 }
 
+pub(super) struct Opened {
+    pub(super) writer: Writer,
+    /// Whether a repair has lost named values. The stored settings can then be gone, or be earlier ones.
+    pub(super) has_lost_values: bool,
+    /// Whether the last checkpoint before this opening had a `max_bytes`.
+    pub(super) had_size: bool,
+}
+
 /// The jobs of a shared queue stay running, until its owner knows which clients live.
-pub(super) fn open(options: &QueueOptions, directory: &Path) -> Result<Writer> {
+pub(super) fn open(options: &QueueOptions, directory: &Path) -> Result<Opened> {
     check_directory(options, directory)?;
     let (log, quota) = open_or_repair(options, directory)?;
     let replayed = replay(&log)?;
     let repaired = log.repaired()?;
     let is_uncertain =
         replayed.is_uncertain || repaired.as_ref().is_some_and(|it| it.uncertain_from.is_some());
+    let has_lost_values = repaired.as_ref().is_some_and(|it| it.lost_values);
+    let had_size = (1..u64::MAX).contains(&replayed.state.totals.max_bytes);
     shrink_quarantine(&log, options.settings.max_bytes() / 32)?;
     if let Some(foreign) = &replayed.foreign {
         tracing::warn!(directory = %log.directory().display(), offset = foreign.first_offset,
@@ -85,7 +95,7 @@ pub(super) fn open(options: &QueueOptions, directory: &Path) -> Result<Writer> {
     }
     // No call may report success after a failed sync.
     log.core()?.check_writable()?;
-    Ok(writer)
+    Ok(Opened { writer, has_lost_values, had_size })
 }
 
 fn open_or_repair(options: &QueueOptions, directory: &Path) -> Result<(Log, Arc<Quota>)> {

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::settings::{Backoff, LARGEST_JOB, Settings, WhenFull};
+use super::settings::{Backoff, Given, LARGEST_JOB, Settings, WhenFull};
 use crate::disk::Disk;
 #[cfg(doc)]
 use crate::error::Error;
@@ -33,6 +33,7 @@ const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone)]
 pub struct QueueOptions {
     pub(super) settings: Settings,
+    pub(super) resets_attempts: bool,
     pub(super) is_shared: bool,
     pub(super) user: User,
     pub(super) log: Options,
@@ -57,6 +58,7 @@ impl QueueOptions {
     pub fn new() -> QueueOptions {
         QueueOptions {
             settings: Settings::default(),
+            resets_attempts: false,
             is_shared: false,
             user: User::Program,
             log: Options::new(),
@@ -67,7 +69,8 @@ impl QueueOptions {
     ///
     /// Jobs can fill about half of 1 MiB, and four fifths of a large size. The rest is kept for
     /// acknowledgements and for a recovery. A job or a batch can have at most a 16th of the size.
-    /// `u64::MAX` removes the size of a shared queue.
+    /// `u64::MAX` removes the size of a shared queue. The default for a full queue is
+    /// `WhenFull::Wait(Duration::MAX)`.
     ///
     /// A job takes its bytes and about 50 more, but at least 120. Each push to a shared queue takes
     /// 48 more. `quarantine/` and the reasons of failures each take at most a 32nd of the size.
@@ -82,9 +85,18 @@ impl QueueOptions {
     }
 
     /// Sets how often a job is handed out before it is [set aside](crate::Queue::failed). With `u32::MAX`, a
-    /// job never is.
+    /// job never is. See also [`default_max_attempts`](Self::default_max_attempts).
     pub fn max_attempts(mut self, attempts: u32) -> QueueOptions {
         self.settings.max_attempts = Some(attempts);
+        self.resets_attempts = false;
+        self
+    }
+
+    /// Removes the [`max_attempts`](Self::max_attempts) that a shared queue has stored, so that the default
+    /// applies again. The opening fails if there is one, and a process of release 0.1.6 serves the queue.
+    pub fn default_max_attempts(mut self) -> QueueOptions {
+        self.settings.max_attempts = None;
+        self.resets_attempts = true;
         self
     }
 
@@ -93,18 +105,21 @@ impl QueueOptions {
     /// zeros turn it off.
     ///
     /// Unless you set [`max_attempts`](Self::max_attempts), a job is then tried until its pauses add up to a
-    /// day, or until its process has crashed in five attempts in a row. After a crash, each process runs only
-    /// one of the interrupted jobs at a time. So a job that kills its process takes no other along.
+    /// day, or until its process has crashed in five attempts in a row. A retry waits behind the jobs that
+    /// were pushed before its pause ended. After a crash, each interrupted job runs alone in its process: see
+    /// [`Queue::take`](crate::Queue::take). So a job that kills its process takes no other along.
     ///
     /// A first crash sets a job aside only if it ran alone. So a job can get one attempt more than
-    /// `max_attempts`, as it can if `log-repair queue` finds the crash.
+    /// `max_attempts`, as it can if `log-repair queue` finds the crash. Interrupted jobs can get a few more if
+    /// one of them runs for over ten minutes.
     pub fn backoff(mut self, first: Duration, longest: Duration) -> QueueOptions {
         self.settings.backoff = Some(Backoff { first, longest });
         self
     }
 
-    /// Sets how long a worker may have a job. Then the attempt has failed, and another worker can get the job.
-    /// The first one is not interrupted, but its calls for that job return [`Error::JobExpired`].
+    /// Sets how long a worker may have a job. Then the attempt has failed, the queue logs a warning, and
+    /// another worker can get the job. The first one is not interrupted, but its calls for that job return
+    /// [`Error::JobExpired`].
     ///
     /// [`Job::extend`](crate::Job::extend) begins the time again. `Duration::MAX` turns the limit off.
     ///
@@ -130,13 +145,14 @@ impl QueueOptions {
     ///
     /// # Rare cases
     ///
+    /// - If damage costs the stored options, the running processes restore them. The queue warns, because
+    ///   otherwise only an opening can give them again.
     /// - A long repair or rewrite of the queue looks to the others like a frozen process.
     /// - A process that takes over waits 100 ms for the others to name their jobs. If one is frozen
     ///   for longer, its time limits begin again. If a write or a sync has failed just before,
     ///   another worker may also get the jobs that it took last.
-    /// - If somebody deletes the folder `sharing/`, new processes get [`Error::Locked`] until the
-    ///   serving one ends. At that takeover, running jobs can come again, and unanswered pushes
-    ///   return [`Error::Unanswered`].
+    /// - If somebody deletes files in `sharing/`, unanswered pushes can return [`Error::Unanswered`] at the
+    ///   next takeover, and the jobs of a frozen worker come again.
     pub fn shared(mut self, shared: bool) -> QueueOptions {
         self.is_shared = shared;
         self
@@ -158,6 +174,10 @@ impl QueueOptions {
     pub fn disk(mut self, disk: Arc<dyn Disk>) -> QueueOptions {
         self.log = self.log.disk(disk);
         self
+    }
+
+    pub(super) fn given(&self) -> Given {
+        Given { settings: self.settings, resets_attempts: self.resets_attempts }
     }
 
     pub(super) fn of_log(&self) -> Options {

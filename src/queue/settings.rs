@@ -70,9 +70,32 @@ pub(super) struct Settings {
     pub(super) time_limit: Option<Duration>,
 }
 
+/// What an opening of a shared queue changes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Given {
+    pub(super) settings: Settings,
+    /// No number stands for the default of `max_attempts`, because that depends on the backoff.
+    pub(super) resets_attempts: bool,
+}
+
+impl Given {
+    pub(super) fn over(self, mut stored: Settings) -> Settings {
+        if self.resets_attempts {
+            stored.max_attempts = None;
+        }
+        self.settings.over(stored)
+    }
+
+    /// What both openings change together.
+    pub(super) fn after(self, earlier: Given) -> Given {
+        let resets_attempts = self.resets_attempts || earlier.resets_attempts;
+        Given { settings: self.over(earlier.settings), resets_attempts }
+    }
+}
+
 impl Settings {
     /// Takes each omitted option from `stored`.
-    pub(super) fn over(self, stored: Settings) -> Settings {
+    fn over(self, stored: Settings) -> Settings {
         Settings {
             max_bytes: self.max_bytes.or(stored.max_bytes),
             when_full: self.when_full.or(stored.when_full),

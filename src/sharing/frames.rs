@@ -56,6 +56,8 @@ pub(super) enum Frame<'a> {
     Waiting(u64),
     Warning(&'a str),
     Goodbye,
+    // Since version 2.
+    Settings(&'a [u8]),
 }
 
 impl<'a> Frame<'a> {
@@ -80,6 +82,7 @@ impl<'a> Frame<'a> {
             Frame::Goodbye => out.u8(11),
             Frame::Welcome { version } => out.u8(12).u32(version),
             Frame::InUse(slots) => out.u8(13).u32(slots.0),
+            Frame::Settings(settings) => out.u8(14).bytes(settings),
         };
         if let Some((length, rest)) = out.0.split_first_chunk_mut() {
             *length = u32::try_from(rest.len()).unwrap_or(u32::MAX).to_le_bytes();
@@ -115,6 +118,7 @@ impl<'a> Frame<'a> {
             11 => Frame::Goodbye,
             12 => Frame::Welcome { version: it.u32().filter(|version| (2..=VERSION).contains(version))? },
             13 => Frame::InUse(Slots(it.u32()?)),
+            14 => Frame::Settings(it.bytes()?),
             _ => return None,
         };
         it.0.is_empty().then_some(frame)

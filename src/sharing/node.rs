@@ -226,6 +226,7 @@ impl Node {
             Frame::Nothing(number) => lock(&self.calls).answer(number, Ok(None)),
             Frame::Waiting(number) => lock(&self.calls).note_waiting(number),
             Frame::Warning(text) => tracing::warn!(directory = %directory.display(), "{text}"),
+            Frame::Settings(settings) => self.role.learn_settings(settings)?,
             Frame::Goodbye => self.disconnect(true),
             Frame::Welcome { version } => self.welcome(version),
             Frame::Refusal(why) if why.starts_with(ONLY_FIRST_VERSION) => {
@@ -244,7 +245,10 @@ impl Node {
             }
         }
         // One owner after the other may send these, and then fail at the same call.
-        let is_preliminary = matches!(frame, Frame::Welcome { .. } | Frame::Waiting(_) | Frame::Warning(_));
+        let is_preliminary = matches!(
+            frame,
+            Frame::Welcome { .. } | Frame::Settings(_) | Frame::Waiting(_) | Frame::Warning(_)
+        );
         if !is_preliminary || !lock(&self.calls).expects_answer() {
             self.silent_millis = 0;
             self.search.note_progress();

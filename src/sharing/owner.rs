@@ -35,11 +35,18 @@ struct Peer {
     /// The highest version of the protocol that both speak.
     version: u32,
     is_welcome: bool,
+    told_settings: Vec<u8>,
 }
 
 impl Peer {
     fn new(connection: Connection) -> Peer {
-        Peer { connection, client: None, version: FIRST_VERSION, is_welcome: false }
+        Peer {
+            connection,
+            client: None,
+            version: FIRST_VERSION,
+            is_welcome: false,
+            told_settings: Vec::new(),
+        }
     }
 
     fn say_goodbye(mut self) {
@@ -358,6 +365,7 @@ impl Owner {
 
     fn send(&mut self, answers: Answers) -> Result<()> {
         self.service.log()?.core()?.check_writable()?;
+        self.tell_settings();
         if let Some(first) = answers.outgoing.first() {
             self.pass_on_warnings(first.connection);
         }
@@ -375,6 +383,16 @@ impl Owner {
         }
         self.deliver(synced);
         Ok(())
+    }
+
+    fn tell_settings(&mut self) {
+        let settings = self.service.settings();
+        for peer in self.peers.values_mut().filter(|peer| peer.is_welcome && peer.version > FIRST_VERSION) {
+            if peer.told_settings != settings && peer.is_heard() {
+                peer.connection.queue(&Frame::Settings(settings).encode());
+                peer.told_settings = settings.to_vec();
+            }
+        }
     }
 
     /// The owner's program may make no calls, and show no warnings. So one client that does gets them too.

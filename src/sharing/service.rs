@@ -30,6 +30,11 @@ pub(crate) trait Role: Send + Sync + 'static {
     /// What each owner must know of this client. A higher `version` can add fields at the end.
     fn greeting(&self, version: u32) -> Vec<u8>;
 
+    /// Gets [`Service::settings`], from an owner of version 2 or later.
+    fn learn_settings(&self, _settings: &[u8]) -> Result<(), Garbage> {
+        Ok(())
+    }
+
     /// `is_takeover` is `false` while the program's opening has not returned.
     fn serve(&self, disk: Arc<dyn Disk>, directory: &Path, is_takeover: bool) -> Result<Box<dyn Service>>;
 
@@ -76,6 +81,11 @@ pub(crate) trait Service: Send {
     /// Serves the waiting calls. Returns when it needs the next round.
     fn end_round(&mut self, _answers: &mut Answers) -> Duration {
         Duration::MAX
+    }
+
+    /// Each client gets these bytes after its welcome, and whenever they change.
+    fn settings(&self) -> &[u8] {
+        &[]
     }
 
     /// What it has logged since the last call.

@@ -5,33 +5,43 @@
 
 use std::time::Duration;
 
+use super::known_settings::KnownSettings;
 use crate::format::fields::{Decoder, Encoder};
 use crate::options::MAX_OFFSET;
 use crate::queue::request::{
     Bytes, Change, Held, IDS_IN_A_CHANGE, Push, Reason, Reply, Request, Restated, Return, Take, Taken,
 };
-use crate::queue::settings::{Settings, millis};
+use crate::queue::settings::{Given, Settings, millis};
 use crate::queue::stored::list::{JobInfo, JobState, Query, millis_of, time_of};
 use crate::queue::stored::stats::QueueStats;
 use crate::queue::stored::status::Holder;
 
 /// Higher kinds of calls belong to later releases.
-pub(super) const LAST_KIND: u8 = 17;
+pub(super) const LAST_KIND: u8 = 18;
 
 #[derive(Debug)]
 pub(super) enum Message<'a> {
     /// The options that an opening was given.
-    Configure(Settings),
+    Configure(Given),
     Push(Push<&'a [u8]>),
     Take(Take),
     Request(Request),
 }
 
 impl<'a> Message<'a> {
+    /// The first version of the protocol that has this call.
+    pub(super) fn since_version(&self) -> u32 {
+        match self {
+            Message::Configure(given) if given.resets_attempts => 2,
+            _ => 1,
+        }
+    }
+
     pub(super) fn encode(&self) -> Vec<u8> {
         let out = &mut Encoder(Vec::with_capacity(256));
         match self {
-            Message::Configure(settings) => out.u8(1).bytes(&settings.encode()),
+            Message::Configure(given) if given.resets_attempts => out.u8(18).bytes(&given.settings.encode()),
+            Message::Configure(given) => out.u8(1).bytes(&given.settings.encode()),
             Message::Push(push) => {
                 out.u8(2).u64(millis(push.delay)).list(&push.jobs, |out, job| out.bytes(job))
             }
@@ -44,7 +54,10 @@ impl<'a> Message<'a> {
     pub(super) fn decode(bytes: &'a [u8], client: u32) -> Option<Message<'a>> {
         let it = &mut Decoder(bytes);
         let message = match it.u8()? {
-            1 => Message::Configure(Settings::decode(it.bytes()?)?),
+            kind @ (1 | 18) => Message::Configure(Given {
+                settings: Settings::decode(it.bytes()?)?,
+                resets_attempts: kind == 18,
+            }),
             2 => Message::Push(Push {
                 delay: Duration::from_millis(it.u64()?),
                 jobs: it.list(Decoder::bytes)?,
@@ -124,14 +137,19 @@ fn held(it: &mut Decoder<'_>, client: u32) -> Option<Held> {
 pub(super) struct Greeting {
     pub(super) is_operator: bool,
     pub(super) jobs: Vec<Restated>,
+    /// Since version 2.
+    pub(super) known: Option<KnownSettings>,
 }
 
 impl Greeting {
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut out = Encoder::default();
         out.flag(self.is_operator);
-        out.list(&self.jobs, |out, job| put_held(out, &job.held).u32(job.attempts).u64(job.age_millis))
-            .finish()
+        out.list(&self.jobs, |out, job| put_held(out, &job.held).u32(job.attempts).u64(job.age_millis));
+        if let Some(known) = self.known {
+            out.raw(&known.encode());
+        }
+        out.finish()
     }
 
     pub(super) fn decode(bytes: &[u8], client: u32) -> Option<Greeting> {
@@ -140,8 +158,9 @@ impl Greeting {
         let jobs = it.list(|it| {
             Some(Restated { held: held(it, client)?, attempts: it.u32()?, age_millis: it.u64()? })
         })?;
+        let known = if it.0.is_empty() { None } else { Some(KnownSettings::decode(it)?) };
         // The rest belongs to later versions.
-        Some(Greeting { is_operator, jobs })
+        Some(Greeting { is_operator, jobs, known })
     }
 }
 

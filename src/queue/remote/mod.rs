@@ -3,6 +3,7 @@
 //! [`sharing`](crate::sharing) has the protocol. Invariant: a client names a job in each greeting, from the
 //! answer to its take until the answer to its end. An owner takes back all others.
 
+mod known_settings;
 mod messages;
 mod service;
 mod waiting;
@@ -14,15 +15,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::claim::{Claim, Lender};
-use super::open::check_directory;
+use super::open::{check_directory, stored_settings};
 use super::options::{QueueOptions, User};
 use super::request::{Held, Push, Reply, Request, Restated, Return, TOO_MANY_DELAYED, TOO_MANY_FAILED, Take};
-use super::settings::Settings;
+use super::settings::{Given, Settings};
 use crate::disk::Disk;
 use crate::error::Result;
-use crate::sharing::{Call, Client, Lane, Link, Mode, Repeat, Role, Service, Wait, now};
+use crate::format::fields::Decoder;
+use crate::sharing::{Call, Client, Garbage, Lane, Link, Mode, Repeat, Role, Service, Wait, now};
 use crate::support::sort;
 use crate::support::sync::{Mutex, lock};
+use known_settings::KnownSettings;
 use messages::{Greeting, Message, decode_first_id, decode_jobs, decode_reply};
 use service::Serving;
 
@@ -33,6 +36,7 @@ pub(super) struct Shared {
 struct Member {
     options: QueueOptions,
     held: Mutex<BTreeMap<Held, Attempt>>,
+    known: Mutex<KnownSettings>,
 }
 
 struct Attempt {
@@ -44,8 +48,14 @@ struct Attempt {
 impl Shared {
     pub(super) fn open(options: QueueOptions, directory: &Path) -> Result<Shared> {
         check_directory(&options, directory)?;
-        let configure = prompt(&Message::Configure(options.settings));
-        let client = Client::new(options.log.clone(), directory, Member { options, held: Mutex::default() })?;
+        let mut given = options.given();
+        if given.resets_attempts {
+            // An owner of version 1 lacks that call, so ask only if there may be something to reset.
+            let stored = stored_settings(&options.log.disk, directory);
+            given.resets_attempts = !matches!(stored, Ok(Some(Settings { max_attempts: None, .. })));
+        }
+        let configure = prompt(&Message::Configure(given));
+        let client = Client::new(options.log.clone(), directory, Member::new(options))?;
         now(client.link()?.ask(configure, Mode::Blocking, decode_reply))?;
         Ok(Shared { client })
     }
@@ -124,10 +134,15 @@ fn prompt(message: &Message<'_>) -> Call {
         Message::Request(Request::Change(_)) => Repeat::InSlot(Lane::Prompt),
         _ => Repeat::Freely,
     };
-    Call::new(message.encode(), repeat)
+    Call { since_version: message.since_version(), ..Call::new(message.encode(), repeat) }
 }
 
 impl Member {
+    fn new(options: QueueOptions) -> Member {
+        let known = KnownSettings { revision: 0, settings: options.settings };
+        Member { options, held: Mutex::default(), known: Mutex::new(known) }
+    }
+
     fn forget(&self, jobs: &[Held]) {
         let mut held = lock(&self.held);
         for job in jobs {
@@ -153,7 +168,7 @@ impl Role for Member {
         (self.options.user == User::Forwarder).then_some("forwarder")
     }
 
-    fn greeting(&self, _version: u32) -> Vec<u8> {
+    fn greeting(&self, version: u32) -> Vec<u8> {
         let clock_millis = self.clock_millis();
         let restated = |(held, attempt): (&Held, &Attempt)| Restated {
             held: *held,
@@ -161,19 +176,27 @@ impl Role for Member {
             age_millis: clock_millis.saturating_sub(attempt.since_millis),
         };
         let jobs = lock(&self.held).iter().map(restated).collect();
-        Greeting { is_operator: self.options.user == User::Operator, jobs }.encode()
+        let known = (version >= 2).then(|| *lock(&self.known));
+        Greeting { is_operator: self.options.user == User::Operator, jobs, known }.encode()
+    }
+
+    fn learn_settings(&self, settings: &[u8]) -> Result<(), Garbage> {
+        *lock(&self.known) = KnownSettings::decode(&mut Decoder(settings)).ok_or(Garbage)?;
+        Ok(())
     }
 
     fn serve(&self, disk: Arc<dyn Disk>, directory: &Path, is_takeover: bool) -> Result<Box<dyn Service>> {
         let options =
             QueueOptions { log: self.options.log.of_owner(disk, is_takeover), ..self.options.clone() };
+        let given = if is_takeover { Given::default() } else { options.given() };
+        let known = *lock(&self.known);
         let serving =
-            Serving::open(options, directory, is_takeover).map_err(|error| error.of_queue(directory))?;
+            Serving::open(options, directory, given, known).map_err(|error| error.of_queue(directory))?;
         Ok(Box::new(serving))
     }
 
     fn for_child(&self) -> Member {
-        Member { options: self.options.clone(), held: Mutex::default() }
+        Member::new(self.options.clone())
     }
 }
 

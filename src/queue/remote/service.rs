@@ -7,14 +7,15 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use super::known_settings::{KnownSettings, Restoration};
 use super::messages::{Greeting, LAST_KIND, Message, encode_reply};
 use super::waiting::Waiting;
 use crate::error::{Error, Result};
 use crate::log::Log;
-use crate::queue::open::{open, stored_settings};
+use crate::queue::open::{Opened, open, stored_settings};
 use crate::queue::options::QueueOptions;
 use crate::queue::request::Reply;
-use crate::queue::settings::Settings;
+use crate::queue::settings::{Given, Settings};
 use crate::queue::stored::record::Caller;
 use crate::queue::writer::{Origin, Writer};
 use crate::sharing::{Answers, CallId, Garbage, Incoming, Needs, Service, Slots};
@@ -26,30 +27,69 @@ pub(super) struct Serving {
     directory: PathBuf,
     waiting: Waiting,
     operators: BTreeSet<u32>,
+    /// The encoded [`KnownSettings`] for the clients.
+    told: Vec<u8>,
+    restoration: Restoration,
+}
+
+fn warn_of_restoration(directory: &Path) {
+    tracing::warn!(directory = %directory.display(),
+        "damage had cost the queue's options. A running process has restored them");
 }
 
 impl Serving {
-    pub(super) fn open(options: QueueOptions, directory: &Path, is_takeover: bool) -> Result<Serving> {
-        let given = options.settings;
-        let disk = options.log.disk.clone();
-        let wanted = || {
-            let stored = stored_settings(&disk, directory)?;
-            Ok::<_, Error>(
-                stored.map_or(given, |stored| if is_takeover { stored } else { given.over(stored) }),
-            )
-        };
-        let writer = open(&QueueOptions { settings: wanted()?, ..options.clone() }, directory)?;
+    /// `known` is what this process has learnt as a client.
+    pub(super) fn open(
+        options: QueueOptions,
+        directory: &Path,
+        given: Given,
+        known: KnownSettings,
+    ) -> Result<Serving> {
+        let stored = stored_settings(&options.log.disk, directory)?;
+        let settings = given.over(stored.unwrap_or(known.settings));
+        let opened = open(&QueueOptions { settings, ..options.clone() }, directory)?;
+
+        // A repair can have changed them.
+        let stored = stored_settings(&options.log.disk, directory)?;
+        let revision = opened.writer.revision()?;
+        let is_restored = known.revision > revision;
+        let settings = given.over(stored.filter(|_| !is_restored).unwrap_or(known.settings));
+        let has_lost_size = stored.is_none() && opened.had_size && settings.max_bytes.is_none();
+        if is_restored {
+            warn_of_restoration(directory);
+        } else if opened.has_lost_values || has_lost_size {
+            tracing::warn!(directory = %directory.display(),
+                "the queue may have lost its options, such as max_bytes. Unless a running process restores \
+                 them, open the queue once with all of them");
+        }
+
         let mut serving = Serving {
-            writer: Ok(writer),
+            writer: Ok(opened.writer),
             options,
             directory: directory.to_path_buf(),
             waiting: Waiting::default(),
             operators: BTreeSet::new(),
+            told: Vec::new(),
+            restoration: Restoration::new(revision.max(known.revision), given),
         };
-        // A repair can have brought back the settings.
-        serving.configure(wanted()?)?;
+        serving.configure(settings)?;
         serving.log()?.sync()?;
         Ok(serving)
+    }
+
+    fn hear(&mut self, client: u32, known: KnownSettings) -> Result<()> {
+        if let Some(restored) = self.restoration.hear(client, known) {
+            self.configure(restored)?;
+            warn_of_restoration(&self.directory);
+        }
+        Ok(())
+    }
+
+    fn apply_opening(&mut self, given: Given) -> Result<()> {
+        let settings = given.over(self.writer()?.settings);
+        self.configure(settings)?;
+        self.restoration.note_opening(given);
+        Ok(())
     }
 
     fn writer(&mut self) -> Result<&mut Writer> {
@@ -59,18 +99,23 @@ impl Serving {
     /// After an error, the queue goes on with its earlier settings.
     fn configure(&mut self, settings: Settings) -> Result<()> {
         let earlier = self.writer()?.settings;
+        let least_revision = self.restoration.best_revision;
         if settings.max_bytes() == earlier.max_bytes() {
-            return self.writer()?.share(settings);
+            self.writer()?.share(settings, least_revision)?;
+        } else {
+            // The log's own limits follow from the size.
+            self.writer()?.close()?;
+            self.reopen(settings, least_revision).or_else(|error| self.reopen(earlier, 0).and(Err(error)))?;
         }
-        // The log's own limits follow from the size.
-        self.writer()?.close()?;
-        self.reopen(settings).or_else(|error| self.reopen(earlier).and(Err(error)))
+        self.told = KnownSettings { revision: self.writer()?.revision()?, settings }.encode();
+        Ok(())
     }
 
-    fn reopen(&mut self, settings: Settings) -> Result<()> {
+    fn reopen(&mut self, settings: Settings, least_revision: u64) -> Result<()> {
         self.writer = Err(Error::Closed);
         let opened = open(&QueueOptions { settings, ..self.options.clone() }, &self.directory);
-        self.writer = opened.and_then(|mut writer| writer.share(settings).map(|()| writer));
+        self.writer = opened
+            .and_then(|Opened { mut writer, .. }| writer.share(settings, least_revision).map(|()| writer));
         self.writer().map(drop)
     }
 }
@@ -82,6 +127,10 @@ impl Service for Serving {
 
     fn greet(&mut self, client: u32, greeting: &[u8]) -> Result<(), Garbage> {
         let greeting = Greeting::decode(greeting, client).ok_or(Garbage)?;
+        if let Some(Err(error)) = greeting.known.map(|known| self.hear(client, known)) {
+            tracing::warn!(%error, directory = %self.directory.display(),
+                "the queue cannot get back its lost options. Open it once with all of them");
+        }
         let Ok(writer) = &mut self.writer else { return Ok(()) };
         if greeting.is_operator {
             self.operators.insert(client);
@@ -106,10 +155,7 @@ impl Service for Serving {
         let outcome = match Message::decode(call.body, call.client).ok_or(Garbage)? {
             Message::Push(push) => return self.waiting.push(writer, call, &push, origin, answers),
             Message::Take(take) => return self.waiting.take(writer, call, take, answers),
-            Message::Configure(given) => {
-                let settings = given.over(writer.settings);
-                self.configure(settings).map(|()| (Reply::Done, Needs::Sync))
-            }
+            Message::Configure(given) => self.apply_opening(given).map(|()| (Reply::Done, Needs::Sync)),
             Message::Request(request) => {
                 let applied = writer.apply(&request, origin);
                 writer.finish_call();
@@ -142,6 +188,7 @@ impl Service for Serving {
 
     fn keep_only(&mut self, living: &BTreeSet<u32>) {
         self.operators.retain(|client| living.contains(client));
+        self.restoration.keep_only(living);
         if let Ok(writer) = &mut self.writer {
             writer.keep_only_clients(living);
         }
@@ -162,6 +209,10 @@ impl Service for Serving {
         writer.end_late_attempts();
         let pause = self.waiting.serve(writer, answers);
         pause.min(writer.time_to_next_expiry())
+    }
+
+    fn settings(&self) -> &[u8] {
+        &self.told
     }
 
     fn take_warnings(&mut self) -> Vec<String> {

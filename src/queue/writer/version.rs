@@ -4,8 +4,9 @@
 //! the queue, and changes nothing.
 
 use super::Writer;
+use crate::change::Change;
 use crate::error::Result;
-use crate::format::queue::{VALUE_KEY, VALUE_MAGIC};
+use crate::format::queue::{REVISION_KEY, VALUE_KEY, VALUE_MAGIC};
 use crate::queue::settings::Settings;
 use crate::support::mutant::{self, Mutant};
 
@@ -14,7 +15,8 @@ impl Writer {
         if mutant::on(Mutant::QueueVersionKept) || self.log.meta(VALUE_KEY)?.is_some() {
             return Ok(());
         }
-        self.store_value(&[])
+        self.log.put_meta(VALUE_KEY, VALUE_MAGIC)?;
+        self.refill_reserve()
     }
 
     /// A repair or an import can have left out the value, so the records count too.
@@ -26,9 +28,9 @@ impl Writer {
     }
 
     /// Stores the settings of a shared queue, and follows them. Another size needs a new opening.
-    pub(in crate::queue) fn share(&mut self, settings: Settings) -> Result<()> {
+    pub(in crate::queue) fn share(&mut self, settings: Settings, least_revision: u64) -> Result<()> {
         debug_assert_eq!(settings.max_bytes(), self.settings.max_bytes());
-        self.store_value(&settings.encode())?;
+        self.store_settings(settings, least_revision)?;
         self.settings = settings;
         self.start_missing_timers();
         self.wakes.takers = true;
@@ -36,12 +38,25 @@ impl Writer {
         Ok(())
     }
 
-    fn store_value(&mut self, settings: &[u8]) -> Result<()> {
-        let value = [&VALUE_MAGIC, settings].concat();
-        if self.log.meta(VALUE_KEY)?.as_ref() == Some(&value) {
+    /// It rises with each change of the stored settings, and is 0 if there are none.
+    pub(in crate::queue) fn revision(&self) -> Result<u64> {
+        if self.log.meta(VALUE_KEY)?.is_none_or(|value| value == VALUE_MAGIC) {
+            return Ok(0);
+        }
+        let stored = self.log.meta(REVISION_KEY)?.and_then(|value| value.try_into().ok());
+        // Release 0.1.6 stores no revision.
+        Ok(stored.map_or(1, u64::from_le_bytes))
+    }
+
+    fn store_settings(&mut self, settings: Settings, least_revision: u64) -> Result<()> {
+        let value = [&VALUE_MAGIC[..], &settings.encode()].concat();
+        let earlier = self.revision()?;
+        if self.log.meta(VALUE_KEY)?.as_ref() == Some(&value) && earlier >= least_revision {
             return Ok(());
         }
-        self.log.put_meta(VALUE_KEY, value)?;
+        // The time keeps it above a lost revision that only a frozen client knows.
+        let revision = earlier.max(least_revision).saturating_add(1).max(self.now_millis());
+        self.log.change(Change::values().put(VALUE_KEY, value).put(REVISION_KEY, revision.to_le_bytes()))?;
         self.refill_reserve()
     }
 }

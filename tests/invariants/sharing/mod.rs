@@ -10,6 +10,7 @@ mod handover;
 pub mod machine;
 mod mishaps;
 mod process;
+mod settings;
 mod sickness;
 mod stories;
 mod versions;
