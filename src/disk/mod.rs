@@ -28,6 +28,8 @@ pub use handles::{Closing, Pool};
 pub use map::Map;
 pub(crate) use map::MapSlice;
 pub use os::OsDisk;
+#[cfg(unix)]
+pub(crate) use os::ownership::OtherOwner;
 pub(crate) use refusal::{is_busy, is_out_of_handles, is_passing, is_refusal};
 #[cfg(feature = "sim")]
 pub use sim::SimDisk;

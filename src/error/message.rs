@@ -21,7 +21,13 @@ impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Error::Io { action, path, position, source } => {
-                write!(f, "{action} {} failed{}: {source}. {}", shell(path), At(*position), advice(source))
+                write!(f, "{action} {} failed{}: {source}. ", shell(path), At(*position))?;
+                // The error cannot carry the owner: a `source` with a text would lose its errno.
+                #[cfg(unix)]
+                if let Some(other) = crate::disk::OtherOwner::behind(source, path) {
+                    return f.write_str(&owner_advice(&other));
+                }
+                f.write_str(advice(source))
             }
             Error::NoSpace { path, needed } => write!(
                 f,
@@ -269,6 +275,17 @@ fn size_advice(what: &str, limit: u64) -> &'static str {
         "manifest" => "Remove old records with truncate_front, and raise Options::segment_bytes",
         _ => "Split the data",
     }
+}
+
+#[cfg(unix)]
+fn owner_advice(other: &crate::disk::OtherOwner) -> String {
+    let owner = if other.owner == 0 { "root".to_string() } else { format!("user {}", other.owner) };
+    let user = other.this_user;
+    format!(
+        "This process has no permission: it runs as user {user}, but files there belong to {owner}. If user \
+         {user} should own them, run as root: chown -R {user} {}",
+        shell(&other.directory)
+    )
 }
 
 /// Returns advice that tells the user how to fix an OS error.

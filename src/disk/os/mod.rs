@@ -27,6 +27,8 @@ mod limits;
 mod lock;
 #[cfg(unix)]
 mod log_disk;
+#[cfg(unix)]
+pub(super) mod ownership;
 #[cfg_attr(windows, allow(dead_code, reason = "Windows has no file modes"))]
 mod permissions;
 mod process_id;

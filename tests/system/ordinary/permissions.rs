@@ -1,9 +1,11 @@
 //! By default, only the user who runs the log can open its files.
 
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::Path;
 
-use stonelog::{Error, Log, Options};
+use stonelog::{Appender, Error, Log, Options, Queue, QueueOptions};
+
+use super::forked::{fork, wait};
 
 /// Returns the permissions of a directory and of everything in it.
 fn modes(directory: &Path) -> Vec<(String, u32)> {
@@ -74,5 +76,61 @@ fn a_user_without_permission_is_told_what_failed() {
         assert_eq!(log.read(0).unwrap().len(), 5);
         assert!(!matches!(log.append([7; 1000]).unwrap_err(), Error::Poisoned { .. }));
         assert_eq!(log.offsets().end, end);
+    });
+}
+
+const SERVICE: u32 = 12_345;
+type Opening = fn(&Path) -> stonelog::Result<()>;
+const OPENINGS: [Opening; 5] = [
+    |directory| Queue::open(directory).map(drop),
+    |directory| QueueOptions::new().shared(true).open(directory).map(drop),
+    |directory| Log::open(directory).map(drop),
+    |directory| Appender::open(directory).map(drop),
+    |directory| Log::open(directory).or_else(|_| Log::open_read_only(directory)).map(drop),
+];
+
+#[allow(unsafe_code, reason = "setuid for all threads has no safe form")]
+fn as_service(work: impl FnOnce()) {
+    wait(fork(|| {
+        // SAFETY: `setuid` takes a number, and does not access memory.
+        assert_eq!(unsafe { libc::setuid(SERVICE) }, 0);
+        work();
+    }));
+}
+
+fn check_that_the_advice_helps(open: Opening, directory: &Path) {
+    let command = format!("chown -R {SERVICE} {}", directory.canonicalize().unwrap().display());
+    as_service(|| {
+        let error = open(directory).unwrap_err();
+        let message = error.to_string();
+        assert!(message.contains("belong to root") && message.ends_with(&command), "{message}");
+        assert!(matches!(error, Error::Io { source, .. } if source.raw_os_error() == Some(libc::EACCES)));
+    });
+    assert!(std::process::Command::new("sh").args(["-c", &command]).status().unwrap().success());
+    as_service(|| open(directory).unwrap());
+}
+
+#[test]
+fn a_service_is_told_how_to_get_the_files_that_root_has_created() {
+    if !rustix::process::geteuid().is_root() {
+        return testkit::skip("root", "the test changes its user");
+    }
+    testkit::alone::alone(|place| {
+        chown(place, Some(SERVICE), None).unwrap();
+        for (number, open) in OPENINGS.into_iter().enumerate() {
+            let [empty, missing] = ["empty", "missing"].map(|name| place.join(format!("{name}-{number}")));
+            as_service(|| std::fs::create_dir(&empty).unwrap());
+            open(&empty).unwrap();
+            check_that_the_advice_helps(open, &empty);
+            open(&missing).unwrap();
+            as_service(|| {
+                let message = open(&missing.join("below")).unwrap_err().to_string();
+                assert!(
+                    !message.contains("chown"),
+                    "it would give away a directory above the log: {message}"
+                );
+            });
+            check_that_the_advice_helps(open, &missing);
+        }
     });
 }
