@@ -113,6 +113,7 @@ pub mod internals {
     pub use crate::repair::words::{count, records, uuid};
     pub use crate::segment::store;
     pub use crate::support::hex::from_hex;
+    pub use crate::support::inbox::Inbox;
 
     /// The manifest lists the log's segments. The manifest file contains a sequence of edits.
     pub mod manifest {

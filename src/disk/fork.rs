@@ -9,18 +9,17 @@
 //! in the child. See [`Unshared`].
 //!
 //! Invariants: the handler uses only atomics and async-signal-safe system calls. Before Stonelog
-//! locks a file, it adds the file to the fork handler's registry.
+//! locks a file, it adds the file to the fork handler's registry. It unlocks the file before it
+//! removes it from there.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::Ordering;
 
 use arc_swap::ArcSwapOption;
 
 #[cfg(unix)]
 pub(super) use self::unix::Unshared;
-
-/// A forked child increments this counter, so parent and child see different values.
-static GENERATION: AtomicU32 = AtomicU32::new(0);
+use crate::support::GENERATION;
 
 /// The process that opened a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -128,10 +127,11 @@ mod unix {
     /// In `REGISTRY`, all elements at or after this index are unused.
     static UNUSED_FROM: AtomicUsize = AtomicUsize::new(0);
 
-    /// A guard for one file descriptor. Dropping the guard clears the descriptor's bit in
-    /// `REGISTRY`.
+    /// A guard for one file descriptor. Dropping the guard ends the descriptor's lock or
+    /// connection, and clears its bit in `REGISTRY`.
     #[derive(Debug)]
     struct Entry {
+        file: RawFd,
         word: &'static AtomicU64,
         bit: u64,
         origin: Origin,
@@ -144,7 +144,7 @@ mod unix {
                 return Err(io::Error::other(format!("file descriptor {file} must be below {MOST_FILES}")));
             };
             UNUSED_FROM.fetch_max(number / 64 + 1, Ordering::SeqCst);
-            let entry = Entry { word, bit: 1 << (number % 64), origin: Origin::here() };
+            let entry = Entry { file, word, bit: 1 << (number % 64), origin: Origin::here() };
             word.fetch_or(entry.bit, Ordering::SeqCst);
             Ok(entry)
         }
@@ -155,6 +155,8 @@ mod unix {
             // Do not clear the bit in a forked child. The fork handler has already cleared the bit,
             // and another file may have reused the descriptor.
             if self.origin.is_here() {
+                // A child that is forked between here and the `close` keeps its copy for ever.
+                raw::release_all_copies(self.file);
                 self.word.fetch_and(!self.bit, Ordering::SeqCst);
             }
         }

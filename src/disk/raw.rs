@@ -96,6 +96,18 @@ pub(super) fn on_fork(
     }
 }
 
+/// Ends the lock or the connection of the open descriptor `handle`. Unlike `close`, this also holds
+/// for its copies in other processes.
+#[cfg(unix)]
+pub(super) fn release_all_copies(handle: std::os::fd::RawFd) {
+    // SAFETY: these calls take only integers, and do not write to the program's memory. Each does
+    // nothing if the descriptor is of the other kind, so their errors do not matter.
+    unsafe {
+        libc::flock(handle, libc::LOCK_UN);
+        libc::shutdown(handle, libc::SHUT_RDWR);
+    }
+}
+
 /// Redirects the file descriptor `number` to the directory `/`. The original file is closed, but
 /// its descriptor number stays in use. Reads, writes and locks on this descriptor then fail. After
 /// a plain `close`, an unrelated file could get the same descriptor number. Dropping the original

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path as FilePath, PathBuf};
-use std::sync::{Arc, mpsc};
+use std::sync::Arc;
 use std::time::Duration;
 
 use object_store::path::Path;
@@ -17,6 +17,7 @@ use crate::backup::bytes::Bytes;
 use crate::backup::vault::Trouble;
 use crate::error::{Error, Result};
 use crate::format::scan::Source;
+use crate::support::inbox::Inbox;
 use crate::support::mutant::{self, Mutant};
 use crate::support::sync::scoped;
 
@@ -53,20 +54,20 @@ fn failed(action: &'static str, path: &Path, error: object_store::Error) -> Erro
 impl Remote {
     pub(super) fn start(store: Arc<dyn ObjectStore>, prefix: Path, part_bytes: u64) -> Result<Remote> {
         let failed = |error| Error::io("starting", FilePath::new("a thread for requests"), None, error);
-        let (sender, receiver) = mpsc::channel();
+        let started = Arc::new(Inbox::default());
+        let inbox = started.clone();
         // The thread builds and drops the runtime. Dropping it inside another runtime would panic.
         let run = move || match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-            Err(error) => drop(sender.send(Err(error))),
+            Err(error) => inbox.put(Err(error)),
             Ok(runtime) => {
                 let life = runtime.spawn(std::future::pending::<()>());
-                if sender.send(Ok((runtime.handle().clone(), life.abort_handle()))).is_ok() {
-                    let _ = runtime.block_on(life);
-                }
+                inbox.put(Ok((runtime.handle().clone(), life.abort_handle())));
+                let _ = runtime.block_on(life);
             }
         };
         scoped::Builder::new().name("stonelog-objects".to_string()).spawn(run).map_err(failed)?;
-        let (runtime, life) =
-            receiver.recv().map_err(std::io::Error::other).and_then(|it| it).map_err(failed)?;
+        let outcome = started.take_all(PATIENCE).pop();
+        let (runtime, life) = outcome.unwrap_or(Err(std::io::ErrorKind::TimedOut.into())).map_err(failed)?;
         Ok(Remote { store, prefix, part_bytes, runtime, life })
     }
 
@@ -76,17 +77,19 @@ impl Remote {
         bytes: u64,
         request: impl Future<Output = Answer<T>> + Send + 'static,
     ) -> Answer<T> {
-        let (sender, receiver) = mpsc::channel();
-        let task = self.runtime.spawn(async move { drop(sender.send(request.await)) });
+        let ended = Arc::new(Inbox::default());
+        let inbox = ended.clone();
+        let task = self.runtime.spawn(request);
+        let running = task.abort_handle();
+        self.runtime.spawn(async move { inbox.put(task.await) });
         let patience = PATIENCE.saturating_add(Duration::from_secs(bytes / SLOWEST_BYTES));
-        receiver.recv_timeout(patience).unwrap_or_else(|error| {
-            task.abort();
-            let why = match error {
-                mpsc::RecvTimeoutError::Timeout => format!("no answer within {} s", patience.as_secs()),
-                mpsc::RecvTimeoutError::Disconnected => "the request panicked".to_string(),
-            };
-            Err(object_store::Error::Generic { store: "storage", source: why.into() })
-        })
+        let why = match ended.take_all(patience).pop() {
+            Some(Ok(answer)) => return answer,
+            Some(Err(_)) => "the request panicked".to_string(),
+            None => format!("no answer within {} s", patience.as_secs()),
+        };
+        running.abort();
+        Err(object_store::Error::Generic { store: "storage", source: why.into() })
     }
 
     fn object(&self, folder: &str, name: &str) -> Path {

@@ -1,6 +1,6 @@
 //! The locks, atomics, and threads of the engine.
 //!
-//! Invariant: in a normal build, this module only re-exports types from `std` and `arc_swap`. With
+//! Invariant: a normal build only re-exports types from `std`, `arc_swap` and `parking.rs`. With
 //! `--cfg shuttle`, the types come from the `shuttle` crate instead. Shuttle runs a test many
 //! times, each time with a different thread schedule.
 //!
@@ -50,9 +50,14 @@ pub(crate) mod atomic {
 
 #[cfg(not(shuttle))]
 pub(crate) mod thread {
+    pub(crate) use std::thread::{Builder, ThreadId, sleep, yield_now};
+    #[cfg(not(any(target_vendor = "apple", debug_assertions)))]
+    pub(crate) use std::thread::{Thread, current, park, park_timeout};
+
     /// Waits for a short time.
-    pub(crate) use std::thread::park_timeout as nap;
-    pub(crate) use std::thread::{Builder, Thread, ThreadId, current, park, park_timeout, sleep, yield_now};
+    pub(crate) use self::park_timeout as nap;
+    #[cfg(any(target_vendor = "apple", debug_assertions))]
+    pub(crate) use crate::support::parking::{Thread, current, park, park_timeout};
 }
 
 /// Scoped threads from `std`. Shuttle tests use a simulated disk, where the log starts no scoped

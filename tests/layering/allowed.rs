@@ -104,7 +104,9 @@ pub(super) const RESERVED: &[(&str, &[&str])] = &[
     ("SystemTime", &["disk/os/", "log/times.rs", "backup/choose.rs", "queue/list.rs"]),
     // Only background work, metrics, time-outs and the wait before a commit depend on elapsed time.
     ("Instant", &["support/", "engine/threads.rs", "engine/commit_delay.rs"]),
-    ("std::thread", &["support/sync.rs"]),
+    ("std::thread", &["support/sync.rs", "support/parking.rs"]),
+    // Its channels park in a way that does not survive a fork on macOS. Use `Inbox`.
+    ("mpsc", &[]),
     ("shuttle::", &["support/sync.rs"]),
     // shuttle never runs the fork handler. So the fork handler can use `arc_swap` directly.
     ("arc_swap", &["support/sync.rs", "disk/fork.rs"]),

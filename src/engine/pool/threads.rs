@@ -166,9 +166,7 @@ impl Pool {
     pub(crate) fn start() -> io::Result<Arc<Pool>> {
         let shared = Arc::new(Shared::default());
         let supervised = shared.clone();
-        let supervisor =
-            thread::Builder::new().name("stonelog-pool".to_string()).spawn(move || supervised.supervise())?;
-        shared.lock().supervisor = Some(supervisor.thread().clone());
+        thread::Builder::new().name("stonelog-pool".to_string()).spawn(move || supervised.supervise())?;
         Ok(Arc::new(Pool { shared }))
     }
 }
@@ -383,6 +381,8 @@ impl Shared {
             if state.ended {
                 return;
             }
+            // Before its first look, nobody needs to wake it.
+            state.supervisor.get_or_insert_with(thread::current);
             let now = Instant::now();
             let mut due = Vec::new();
             while let Some(first) = state.deadlines.first_entry()

@@ -147,6 +147,61 @@ fn use_log(directory: &Path, offset: u64) {
     log.close().unwrap();
 }
 
+/// The system call alone runs no fork handler. So this child keeps all descriptors, as one does that
+/// is forked just while they are closed.
+#[test]
+#[cfg(target_os = "linux")]
+fn a_child_that_keeps_its_descriptors_keeps_no_lock() {
+    alone(|place| {
+        let open_all = || {
+            let queue = stonelog::QueueOptions::new().shared(true).open(place.join("queue")).unwrap();
+            (
+                queue,
+                stonelog::Appender::open(place.join("audit")).unwrap(),
+                Log::open(place.join("log")).unwrap(),
+            )
+        };
+        let owners = open_all();
+        // SAFETY: the child makes only system calls that take numbers, until a signal ends it.
+        let child = unsafe {
+            let child = libc::syscall(libc::SYS_clone, libc::SIGCHLD, 0, 0, 0, 0);
+            if child == 0 {
+                libc::alarm(PATIENCE);
+                loop {
+                    libc::pause();
+                }
+            }
+            i32::try_from(child).unwrap()
+        };
+        assert!(child > 0);
+        drop(owners);
+        let descriptors = std::fs::read_dir(format!("/proc/{child}/fdinfo")).unwrap();
+        let states: String =
+            descriptors.map(|it| std::fs::read_to_string(it.unwrap().path()).unwrap()).collect();
+        let reopened = catch_unwind(open_all);
+        // SAFETY: this takes only numbers.
+        unsafe { libc::kill(child, libc::SIGKILL) };
+        assert!(reopened.is_ok() && !states.contains("FLOCK"), "{states}");
+    });
+}
+
+/// On macOS, the parking of `std` kills a child whose thread has parked before the fork. That
+/// parking would use up the wake-up, and the child would hang.
+#[test]
+#[cfg(any(target_os = "macos", all(target_os = "linux", debug_assertions)))]
+fn an_inherited_queue_waits_without_the_parking_of_std() {
+    alone(|place| {
+        let queue = stonelog::QueueOptions::new().shared(true).open(place.join("queue")).unwrap();
+        let take = || assert!(queue.take(std::time::Duration::from_millis(30)).unwrap().is_none());
+        take();
+        wait(fork(|| {
+            std::thread::current().unpark();
+            take();
+            std::thread::park();
+        }));
+    });
+}
+
 /// A program crashes, but a child of the old process still runs. A new process of the program must
 /// be able to open the log.
 #[test]
