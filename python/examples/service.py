@@ -13,6 +13,7 @@ import flask
 
 import stonelog
 
+# In your own service, pass an absolute path, so that all processes open the same queue.
 mails = stonelog.Queue("mails", shared=True, backoff=True, time_limit=300)
 app = flask.Flask(__name__)
 

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
 
-use crate::calls::{blocking, on_own_thread};
 use crate::log::Settings;
 use crate::slot::Slot;
 use crate::units::{self, Offsets, duration};
+use crate::waiting::{on_own_thread, waiting};
 
 #[pyclass(frozen, module = "stonelog._native")]
 pub struct Appender {
@@ -29,7 +29,7 @@ impl Appender {
 
     fn close(&self, py: Python<'_>) -> PyResult<()> {
         let Some(appender) = self.appender.take_if_any() else { return Ok(()) };
-        blocking(py, move || appender.close())
+        waiting(py, move || appender.close())
     }
 
     fn append_batch(
@@ -38,7 +38,8 @@ impl Appender {
         records: Vec<PyBackedBytes>,
         expected: Option<u64>,
     ) -> PyResult<Offsets> {
-        let offsets = self.appender.call(py, |appender| match expected {
+        let appender = self.appender.get()?;
+        let offsets = waiting(py, move || match expected {
             Some(expected) => appender.append_at(expected, &records),
             None => appender.append_batch(&records),
         });

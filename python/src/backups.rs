@@ -7,9 +7,9 @@ use std::path::PathBuf;
 use pyo3::prelude::*;
 use stonelog::RestorePoint;
 
-use crate::calls::on_own_thread;
 use crate::log::{Log, set};
 use crate::units::{self, Micros, Offsets, Seconds, duration};
+use crate::waiting::on_own_thread;
 
 /// The number, the offsets, and the offsets that are missing.
 type Copied = (u64, Offsets, Offsets);

@@ -3,7 +3,6 @@
 //! Invariant: each call releases the GIL, and turns a panic into a usual exception.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use pyo3::prelude::*;
@@ -14,7 +13,7 @@ use crate::warnings::deliver_warnings;
 /// Python handles a signal only between two slices of a wait.
 pub const SLICE: Duration = Duration::from_millis(50);
 
-fn without_panic<T, E: Into<Failure>>(work: impl FnOnce() -> Result<T, E>) -> Result<T, Failure> {
+pub fn without_panic<T, E: Into<Failure>>(work: impl FnOnce() -> Result<T, E>) -> Result<T, Failure> {
     match catch_unwind(AssertUnwindSafe(work)) {
         Ok(outcome) => outcome.map_err(Into::into),
         Err(panic) => Err(Failure::of_panic(panic.as_ref())),
@@ -66,48 +65,4 @@ pub fn in_slices<T: Send, E: Into<Failure>>(
         }
         py.check_signals()?;
     }
-}
-
-/// Calls `attempt` with short timeouts, while it fails with an error that `may_pass`.
-pub fn retrying<T: Send>(
-    py: Python<'_>,
-    deadline: Deadline,
-    may_pass: fn(&stonelog::Error) -> bool,
-    attempt: impl Fn(Duration) -> stonelog::Result<T> + Sync,
-) -> PyResult<T> {
-    loop {
-        let once = || match attempt(deadline.left().min(SLICE)) {
-            Err(error) if may_pass(&error) && !deadline.has_passed() => Ok(None),
-            outcome => outcome.map(Some),
-        };
-        if let Some(value) = blocking(py, once)? {
-            return Ok(value);
-        }
-        py.check_signals()?;
-    }
-}
-
-/// Whether an opening waits after this error.
-pub fn is_locked(error: &stonelog::Error) -> bool {
-    match error {
-        stonelog::Error::Io { source, .. } => source.kind() == std::io::ErrorKind::ResourceBusy,
-        other => matches!(other, stonelog::Error::Locked { .. }),
-    }
-}
-
-/// Runs long `work` on a thread of its own. After Ctrl-C, it goes on there until it or the process ends.
-pub fn on_own_thread<T: Send + 'static>(
-    py: Python<'_>,
-    work: impl FnOnce() -> stonelog::Result<T> + Send + 'static,
-) -> PyResult<T> {
-    let (sender, receiver) = mpsc::channel();
-    let thread = std::thread::Builder::new().name("stonelog-call".to_string());
-    thread.spawn(move || drop(sender.send(without_panic(work))))?;
-    let receive = move |slice| match receiver.recv_timeout(slice) {
-        Ok(outcome) => outcome.map(Some),
-        Err(RecvTimeoutError::Timeout) => Ok(None),
-        Err(RecvTimeoutError::Disconnected) => Err(Failure::Panic("a thread has vanished".to_string())),
-    };
-    let value = in_slices(py, Deadline(None), receive)?;
-    value.ok_or_else(|| Failure::Panic("an endless wait has ended".to_string()).into_exception(py))
 }

@@ -137,8 +137,13 @@ fn errno_of_library(error: &Error) -> Errno {
 fn of_library<'py>(py: Python<'py>, error: &Error) -> Exception<'py> {
     let message = &in_python_terms(&error.to_string());
     match error {
-        Error::Io { .. } | Error::NoSpace { .. } | Error::NoLog { .. } | Error::Poisoned { .. } => {
+        Error::Io { .. } | Error::NoSpace { .. } | Error::NoLog { .. } => {
             of_disk(py, errno_of_library(error), message)
+        }
+        Error::Poisoned { .. } => {
+            let exception = of_disk(py, errno_of_library(error), message)?;
+            exception.setattr("_is_poisoned", true)?;
+            Ok(exception)
         }
         Error::Damaged(damage) => {
             let offset = damage.offsets.as_ref().map(|offsets| offsets.start);

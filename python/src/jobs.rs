@@ -17,6 +17,7 @@ use crate::pending::Pending;
 use crate::sleeping::sleep_on;
 use crate::slot::Slot;
 use crate::units::{Micros, Seconds, duration, micros};
+use crate::waiting::waiting;
 
 const HAS_ENDED: &str = "this job was already acknowledged or given back";
 
@@ -78,7 +79,7 @@ impl Taken {
 
     fn ack(&self, py: Python<'_>, place: usize) -> PyResult<()> {
         let job = self.remove(place)?;
-        blocking(py, || job.ack())
+        waiting(py, move || job.ack())
     }
 
     fn start_ack(&self, place: usize) -> PyResult<Pending> {
@@ -87,7 +88,7 @@ impl Taken {
 
     fn retry_after(&self, py: Python<'_>, place: usize, delay: Seconds) -> PyResult<()> {
         let job = self.remove(place)?;
-        blocking(py, || job.retry_after(duration(delay)))
+        waiting(py, move || job.retry_after(duration(delay)))
     }
 
     fn start_retry_after(&self, place: usize, delay: Seconds) -> PyResult<Pending> {
@@ -96,7 +97,7 @@ impl Taken {
 
     fn fail(&self, py: Python<'_>, place: usize, reason: String) -> PyResult<()> {
         let job = self.remove(place)?;
-        blocking(py, || job.fail(reason))
+        waiting(py, move || job.fail(reason))
     }
 
     fn start_fail(&self, place: usize, reason: String) -> PyResult<Pending> {
@@ -105,7 +106,7 @@ impl Taken {
 
     fn set_aside(&self, py: Python<'_>, place: usize, reason: String) -> PyResult<()> {
         let job = self.remove(place)?;
-        blocking(py, || job.set_aside(reason))
+        waiting(py, move || job.set_aside(reason))
     }
 
     fn start_set_aside(&self, place: usize, reason: String) -> PyResult<Pending> {
@@ -157,6 +158,11 @@ const IS_IN_USE: &str = "another thread is reading these jobs";
 type Items<T> = Arc<Slot<Box<dyn Iterator<Item = stonelog::Result<T>> + Send>>>;
 type AsyncItems = Pin<Box<dyn Stream<Item = stonelog::Result<JobInfo>> + Send>>;
 
+fn next_of<T: Send + 'static>(py: Python<'_>, items: &Items<T>) -> PyResult<Option<T>> {
+    let mut items = items.lend()?;
+    waiting(py, move || items.value().next().transpose())
+}
+
 /// Python uses only one of its two forms.
 #[pyclass(frozen, module = "stonelog._native")]
 pub struct Listing {
@@ -176,8 +182,7 @@ impl Listing {
 #[pymethods]
 impl Listing {
     fn next(&self, py: Python<'_>) -> PyResult<Option<Row>> {
-        let mut jobs = self.iterator.lend()?;
-        Ok(blocking(py, || jobs.value().next().transpose())?.map(row))
+        Ok(next_of(py, &self.iterator)?.map(row))
     }
 
     fn start_next(&self) -> PyResult<Pending> {
@@ -204,8 +209,7 @@ impl FailedJobs {
 #[pymethods]
 impl FailedJobs {
     fn next(&self, py: Python<'_>) -> PyResult<Option<FailedRow>> {
-        let mut jobs = self.jobs.lend()?;
-        let job = blocking(py, || jobs.value().next().transpose())?;
+        let job = next_of(py, &self.jobs)?;
         Ok(job.map(|job| (job.id, job.attempts, job.bytes, job.failed_at.map(micros), job.reason)))
     }
 }

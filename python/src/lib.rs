@@ -7,6 +7,7 @@ mod appender;
 mod backups;
 mod calls;
 mod errors;
+mod greenlets;
 mod jobs;
 mod log;
 mod pending;
@@ -16,6 +17,7 @@ mod sleeping;
 mod slot;
 mod snapshots;
 mod units;
+mod waiting;
 mod warnings;
 
 use pyo3::prelude::*;
@@ -36,6 +38,7 @@ mod _native {
         queue::Queue,
         reading::{Consumer, Follower, Records},
         snapshots::{Snapshot, SnapshotWriter},
+        waiting::pause,
         warnings::deliver_warnings,
     };
 

@@ -9,12 +9,14 @@ use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
 use stonelog::{Change, Durability, Options, ReadMode, Retention};
 
-use crate::calls::{Deadline, blocking, is_locked, retrying};
+use crate::calls::Deadline;
+use crate::greenlets;
 use crate::pending::Pending;
 use crate::reading::{Bytes, Consumer, Follower, Records};
 use crate::slot::Slot;
 use crate::snapshots::{Snapshot, SnapshotWriter};
 use crate::units::{self, Micros, Offsets, Seconds, duration};
+use crate::waiting::{on_own_thread, open_when_free, waiting};
 
 /// The keyword arguments of `Log`, in a dictionary. `Appender` omits some.
 #[derive(FromPyObject)]
@@ -83,9 +85,15 @@ type Values = Vec<(String, Option<PyBackedBytes>)>;
 #[pyclass(frozen, module = "stonelog._native")]
 pub struct Log {
     pub log: Arc<Slot<stonelog::Log>>,
+    syncs_each_append: bool,
 }
 
 impl Log {
+    /// An append without a sync is much faster than a switch to another greenlet.
+    fn append_switches(&self, py: Python<'_>) -> PyResult<bool> {
+        Ok(self.syncs_each_append && greenlets::can_switch(py)?)
+    }
+
     fn change(&self, py: Python<'_>, mut change: Change, values: Values) -> PyResult<()> {
         for (key, value) in values {
             change = match value {
@@ -101,20 +109,29 @@ impl Log {
 impl Log {
     #[new]
     fn new(py: Python<'_>, directory: PathBuf, settings: Settings) -> PyResult<Log> {
-        let open = |slice| {
-            let options = settings.options().lock_timeout(slice);
+        let options = settings.options();
+        let open = move |slice| {
+            let options = options.lock_timeout(slice);
             if settings.read_only { options.open_read_only(&directory) } else { options.open(&directory) }
         };
-        let log = retrying(py, Deadline::after(duration(settings.lock_timeout)), is_locked, open)?;
-        Ok(Log { log: Slot::new(log, "the log is closed. Open it again") })
+        let log = open_when_free(py, Deadline::after(duration(settings.lock_timeout)), open)?;
+        Ok(Log {
+            log: Slot::new(log, "the log is closed. Open it again"),
+            syncs_each_append: settings.sync_after == 0.0,
+        })
     }
 
     fn close(&self, py: Python<'_>) -> PyResult<()> {
         let Some(log) = self.log.take_if_any() else { return Ok(()) };
-        blocking(py, move || log.close())
+        waiting(py, move || log.close())
     }
 
     fn append(&self, py: Python<'_>, record: &[u8]) -> PyResult<u64> {
+        if self.append_switches(py)? {
+            let log = self.log.get()?;
+            let record = record.to_vec();
+            return on_own_thread(py, move || log.append(record));
+        }
         self.log.call(py, |log| log.append(record))
     }
 
@@ -124,10 +141,14 @@ impl Log {
         records: Vec<PyBackedBytes>,
         expected: Option<u64>,
     ) -> PyResult<Offsets> {
-        let append = |log: &stonelog::Log| match expected {
+        let append = move |log: &stonelog::Log| match expected {
             Some(expected) => log.append_at(expected, &records),
             None => log.append_batch(&records),
         };
+        if self.append_switches(py)? {
+            let log = self.log.get()?;
+            return on_own_thread(py, move || append(&log)).map(units::offsets);
+        }
         self.log.call(py, append).map(units::offsets)
     }
 
@@ -145,7 +166,8 @@ impl Log {
     }
 
     fn sync(&self, py: Python<'_>) -> PyResult<()> {
-        self.log.call(py, stonelog::Log::sync)
+        let log = self.log.get()?;
+        waiting(py, move || log.sync())
     }
 
     fn start_sync(&self, py: Python<'_>) -> PyResult<Pending> {

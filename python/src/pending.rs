@@ -3,12 +3,13 @@
 //! Invariant: a waker only sends a number. A Python thread receives it, and wakes the event loop.
 
 use std::pin::Pin;
-use std::sync::mpsc::{self, Receiver, Sender};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
+use std::time::Duration;
 
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
+use stonelog::internals::Inbox;
 
 use crate::calls::blocking;
 use crate::slot::Slot;
@@ -20,37 +21,36 @@ type Work = Pin<Box<dyn Future<Output = stonelog::Result<Output>> + Send>>;
 /// The numbers of the calls that can go on.
 #[pyclass(frozen, module = "stonelog._native")]
 pub struct Wakes {
-    sender: Sender<u64>,
-    receiver: Mutex<Receiver<u64>>,
+    numbers: Arc<Inbox<u64>>,
+}
+
+impl Wakes {
+    pub fn waker(&self, number: u64) -> Waker {
+        Waker::from(Arc::new(NumberWaker { numbers: self.numbers.clone(), number }))
+    }
 }
 
 #[pymethods]
 impl Wakes {
     #[new]
     fn new() -> Wakes {
-        let (sender, receiver) = mpsc::channel();
-        Wakes { sender, receiver: Mutex::new(receiver) }
+        Wakes { numbers: Arc::default() }
     }
 
     /// Waits for at least one number.
     fn receive(&self, py: Python<'_>) -> Vec<u64> {
-        py.detach(|| {
-            let receiver = self.receiver.lock().unwrap_or_else(PoisonError::into_inner);
-            let first = receiver.recv().ok();
-            first.into_iter().chain(receiver.try_iter()).collect()
-        })
+        py.detach(|| self.numbers.take_all(Duration::MAX))
     }
 }
 
 struct NumberWaker {
-    sender: Sender<u64>,
+    numbers: Arc<Inbox<u64>>,
     number: u64,
 }
 
 impl Wake for NumberWaker {
     fn wake(self: Arc<Self>) {
-        // Without a receiver, nobody waits.
-        let _ = self.sender.send(self.number);
+        self.numbers.put(self.number);
     }
 }
 
@@ -78,7 +78,7 @@ impl Pending {
 impl Pending {
     /// Returns the result in a tuple. Otherwise returns `None`, and `wakes` gets `number` later.
     fn poll(&self, py: Python<'_>, wakes: &Wakes, number: u64) -> PyResult<Option<(Py<PyAny>,)>> {
-        let waker = Waker::from(Arc::new(NumberWaker { sender: wakes.sender.clone(), number }));
+        let waker = wakes.waker(number);
         let mut work = self.work.lend()?;
         let poll = || match work.value().as_mut().poll(&mut Context::from_waker(&waker)) {
             Poll::Ready(outcome) => outcome.map(Some),

@@ -11,14 +11,16 @@ use pyo3::pybacked::PyBackedBytes;
 use stonelog::internals::{push_within, try_push, with_size};
 use stonelog::{Error, Job, QueueOptions, WhenFull};
 
-use crate::calls::{Deadline, SLICE, blocking, is_locked, on_own_thread, retrying};
+use crate::calls::{Deadline, SLICE, blocking};
 use crate::errors::Failure;
+use crate::greenlets;
 use crate::jobs::{FailedJobs, Listing, Taken, state_named};
 use crate::log::set;
 use crate::pending::Pending;
 use crate::sleeping::sleep_on;
 use crate::slot::Slot;
 use crate::units::{self, Offsets, Seconds, duration};
+use crate::waiting::{on_own_thread, open_when_free, waiting};
 use crate::warnings::woken_by_warnings;
 
 /// The keyword arguments of `Queue`, in a dictionary. `None` is an omitted one.
@@ -108,6 +110,17 @@ fn copies(jobs: &[PyBackedBytes]) -> Vec<Vec<u8>> {
     jobs.iter().map(|job| job.to_vec()).collect()
 }
 
+impl Queue {
+    fn call<T: Send + 'static>(
+        &self,
+        py: Python<'_>,
+        work: impl FnOnce(&stonelog::Queue) -> stonelog::Result<T> + Send + 'static,
+    ) -> PyResult<T> {
+        let queue = self.queue.get()?;
+        waiting(py, move || work(&queue))
+    }
+}
+
 #[pymethods]
 impl Queue {
     #[new]
@@ -120,14 +133,14 @@ impl Queue {
             let queue = on_own_thread(py, move || options.lock_timeout(lock_timeout).open(directory))?;
             return Ok(Queue { queue: Slot::inheritable(queue, IS_CLOSED) });
         }
-        let open = |slice| options.clone().lock_timeout(slice).open(&directory);
-        let queue = retrying(py, Deadline::after(lock_timeout), is_locked, open)?;
+        let open = move |slice| options.lock_timeout(slice).open(directory);
+        let queue = open_when_free(py, Deadline::after(lock_timeout), open)?;
         Ok(Queue { queue: Slot::new(queue, IS_CLOSED) })
     }
 
     fn close(&self, py: Python<'_>) -> PyResult<()> {
         let Some(queue) = self.queue.take_if_any() else { return Ok(()) };
-        blocking(py, move || queue.close())
+        waiting(py, move || queue.close())
     }
 
     fn push(
@@ -139,10 +152,12 @@ impl Queue {
     ) -> PyResult<Offsets> {
         let queue = self.queue.get()?;
         let slices = jobs.iter().map(|job| &**job).collect();
-        let ids = match blocking(py, || try_push(&queue, slices, duration(delay)))? {
-            Some(ids) => ids,
-            None => sleep_on(py, push_within(&queue, copies(&jobs), duration(delay), duration(timeout)))?,
-        };
+        if !greenlets::can_switch(py)?
+            && let Some(ids) = blocking(py, || try_push(&queue, slices, duration(delay)))?
+        {
+            return Ok(units::offsets(ids));
+        }
+        let ids = sleep_on(py, push_within(&queue, copies(&jobs), duration(delay), duration(timeout)))?;
         Ok(units::offsets(ids))
     }
 
@@ -157,6 +172,9 @@ impl Queue {
     fn take(&self, py: Python<'_>, wanted: Wanted, timeout: Seconds) -> PyResult<Taken> {
         let queue = self.queue.get()?;
         let deadline = Deadline::after(duration(timeout));
+        if greenlets::can_switch(py)? {
+            return sleep_on(py, take_async(queue, wanted, deadline.left())).map(Taken::new);
+        }
         // A busy worker gets its jobs here, without the help of a background thread.
         let mut jobs = blocking(py, || match wanted {
             (jobs, bytes, false) => queue.take_batch(jobs, bytes, deadline.left().min(SLICE)),
@@ -175,7 +193,7 @@ impl Queue {
 
     fn ack(&self, py: Python<'_>, places: Places<'_>) -> PyResult<()> {
         let jobs = jobs_in(places)?;
-        self.queue.call(py, |queue| queue.ack_batch(jobs))
+        self.call(py, |queue| queue.ack_batch(jobs))
     }
 
     fn start_ack(&self, places: Places<'_>) -> PyResult<Pending> {
@@ -192,7 +210,7 @@ impl Queue {
     }
 
     fn cancel(&self, py: Python<'_>, ids: Vec<u64>) -> PyResult<u64> {
-        self.queue.call(py, |queue| queue.cancel(ids))
+        self.call(py, |queue| queue.cancel(ids))
     }
 
     fn start_cancel(&self, ids: Vec<u64>) -> PyResult<Pending> {
@@ -201,7 +219,7 @@ impl Queue {
     }
 
     fn clear(&self, py: Python<'_>) -> PyResult<u64> {
-        self.queue.call(py, stonelog::Queue::clear)
+        self.call(py, stonelog::Queue::clear)
     }
 
     fn start_clear(&self) -> PyResult<Pending> {
@@ -218,16 +236,16 @@ impl Queue {
     }
 
     fn retry_failed(&self, py: Python<'_>, ids: Vec<u64>) -> PyResult<u64> {
-        self.queue.call(py, |queue| queue.retry_failed(ids))
+        self.call(py, |queue| queue.retry_failed(ids))
     }
 
     fn discard_failed(&self, py: Python<'_>, ids: Vec<u64>) -> PyResult<u64> {
-        self.queue.call(py, |queue| queue.discard_failed(ids))
+        self.call(py, |queue| queue.discard_failed(ids))
     }
 
     /// The second part is the age of the oldest job.
     fn stats(&self, py: Python<'_>) -> PyResult<(Counts, Option<Seconds>)> {
-        let stats = self.queue.call(py, stonelog::Queue::stats)?;
+        let stats = self.call(py, stonelog::Queue::stats)?;
         let counts = Counts {
             waiting: stats.waiting,
             delayed: stats.delayed,

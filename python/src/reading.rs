@@ -13,6 +13,7 @@ use stonelog::{Position, Record};
 
 use crate::calls::{Deadline, SLICE, blocking, in_slices};
 use crate::errors::Failure;
+use crate::greenlets;
 use crate::pending::Pending;
 use crate::sleeping::sleep_until;
 use crate::slot::Slot;
@@ -106,7 +107,8 @@ impl Follower {
         let mut follower = self.follower.lend()?;
         let follower = follower.value();
         let deadline = Deadline::after(duration(timeout));
-        let mut record = blocking(py, || wait_for(follower, deadline.left().min(SLICE)))?;
+        let slice = if greenlets::can_switch(py)? { Duration::ZERO } else { SLICE };
+        let mut record = blocking(py, || wait_for(follower, deadline.left().min(slice)))?;
         if record.is_none() && !deadline.has_passed() {
             record = sleep_until(py, deadline, async { follower.next().await.transpose() })?.flatten();
             if record.is_none() {

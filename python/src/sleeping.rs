@@ -1,18 +1,18 @@
-//! Lets a thread of Python sleep until a future can go on, with no timer.
+//! Lets a thread or a greenlet of Python sleep until a future can go on, with no timer.
 //!
 //! Invariant: the main thread sleeps in a call that a signal ends, so Ctrl-C still works. Where there is no
 //! such call, it wakes after each slice.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
-use std::thread::{self, Thread};
 use std::time::Duration;
 
 use pyo3::prelude::*;
+use stonelog::internals::Inbox;
 
 use crate::calls::{Deadline, SLICE, blocking};
 use crate::errors::Failure;
+use crate::greenlets::{self, Greenlet};
 use crate::warnings::woken_by_warnings;
 
 pub fn sleep_on<T: Send>(
@@ -29,20 +29,42 @@ pub fn sleep_until<T: Send>(
     deadline: Deadline,
     future: impl Future<Output = stonelog::Result<T>> + Send,
 ) -> PyResult<Option<T>> {
+    if greenlets::can_switch(py)? {
+        let greenlet = Greenlet::current(py)?;
+        return poll_until(py, deadline, future, &greenlet.waker()?, |time| greenlet.sleep(time));
+    }
     let sleeper = Arc::new(Sleeper::of_this_thread(py)?);
-    let waker = Waker::from(sleeper.clone());
+    poll_until(py, deadline, future, &Waker::from(sleeper.clone()), |time| {
+        py.detach(|| sleeper.sleep(time));
+        Ok(())
+    })
+}
+
+fn poll_until<T: Send>(
+    py: Python<'_>,
+    deadline: Deadline,
+    future: impl Future<Output = stonelog::Result<T>> + Send,
+    waker: &Waker,
+    sleep: impl Fn(Duration) -> PyResult<()>,
+) -> PyResult<Option<T>> {
+    let process = std::process::id();
     let mut future = Box::pin(woken_by_warnings(future));
-    let mut poll = || match future.as_mut().poll(&mut Context::from_waker(&waker)) {
-        Poll::Ready(outcome) => outcome.map(Some),
-        Poll::Pending => Ok(None),
-    };
     loop {
-        let value = blocking(py, &mut poll)?;
+        let value = blocking(py, || match future.as_mut().poll(&mut Context::from_waker(waker)) {
+            Poll::Ready(outcome) => outcome.map(Some),
+            Poll::Pending => Ok(None),
+        })?;
         if value.is_some() || deadline.has_passed() {
             return Ok(value);
         }
         py.check_signals()?;
-        py.detach(|| sleeper.sleep(deadline.left()));
+        let slept = sleep(deadline.left());
+        // Unlike a thread, a greenlet lives on in a forked child. But the call belongs to the parent.
+        if std::process::id() != process {
+            std::mem::forget(future);
+            return slept.and(Err(Failure::Forked.into()));
+        }
+        slept?;
         // Before the next poll, so that an interrupted take costs no attempt.
         py.check_signals()?;
     }
@@ -50,9 +72,8 @@ pub fn sleep_until<T: Send>(
 
 enum Sleeper {
     Parked {
-        thread: Thread,
+        wakes: Inbox<()>,
         longest: Duration,
-        is_woken: AtomicBool,
     },
     #[cfg(unix)]
     Reading(socket::Pair),
@@ -60,7 +81,7 @@ enum Sleeper {
 
 impl Sleeper {
     fn of_this_thread(py: Python<'_>) -> PyResult<Sleeper> {
-        let parked = |longest| Sleeper::Parked { thread: thread::current(), longest, is_woken: false.into() };
+        let parked = |longest| Sleeper::Parked { wakes: Inbox::default(), longest };
         if !py.import("stonelog._tasks")?.call_method0("handles_signals")?.is_truthy()? {
             return Ok(parked(Duration::MAX));
         }
@@ -74,9 +95,7 @@ impl Sleeper {
 
     fn sleep(&self, time: Duration) {
         match self {
-            // A handler of `logging` can wait in the library too, and use up the thread's own wake-up.
-            Sleeper::Parked { is_woken, .. } if is_woken.swap(false, Ordering::AcqRel) => {}
-            Sleeper::Parked { longest, .. } => thread::park_timeout(time.min(*longest)),
+            Sleeper::Parked { wakes, longest } => drop(wakes.take_all(time.min(*longest))),
             #[cfg(unix)]
             Sleeper::Reading(pair) => pair.sleep(time),
         }
@@ -86,10 +105,7 @@ impl Sleeper {
 impl Wake for Sleeper {
     fn wake(self: Arc<Self>) {
         match &*self {
-            Sleeper::Parked { thread, is_woken, .. } => {
-                is_woken.store(true, Ordering::Release);
-                thread.unpark();
-            }
+            Sleeper::Parked { wakes, .. } => wakes.put(()),
             #[cfg(unix)]
             Sleeper::Reading(pair) => pair.wake(),
         }

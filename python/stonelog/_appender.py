@@ -6,27 +6,12 @@ is just serving for others would get an error.
 
 from __future__ import annotations
 
-import atexit
-import logging
 import os
-import weakref
 from collections.abc import Iterable
 
 from . import _arguments as check
-from . import _native
+from . import _exiting, _native
 from ._arguments import Buffer, Directory, Duration
-from ._errors import Error
-
-_open_appenders: weakref.WeakSet[Appender] = weakref.WeakSet()
-
-
-@atexit.register
-def _close_all() -> None:
-    for appender in list(_open_appenders):
-        try:
-            appender.close()
-        except Error as error:
-            logging.getLogger("stonelog").error("%r was not closed cleanly: %s", appender, error)
 
 
 class Appender:
@@ -60,7 +45,7 @@ class Appender:
         }
         self._directory = os.fsdecode(directory)
         self._appender = _native.Appender(self._directory, settings)
-        _open_appenders.add(self)
+        _exiting.appenders.add(self)
 
     def __repr__(self) -> str:
         return f"Appender({self._directory!r})"

@@ -12,6 +12,8 @@ class Error(Exception):
 class DiskError(Error, OSError):
     """The disk is full, or has failed. After `errno.ENOSPC`, free some space and try again."""
 
+    _is_poisoned = False
+
 
 class DamagedError(Error):
     """Stored data is damaged, or a repair has given it up. Run `log-repair check`."""

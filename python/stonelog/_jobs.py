@@ -64,9 +64,37 @@ def failed_job(row: _native._FailedRow) -> FailedJob:
     return FailedJob(*row[:3], _time(failed), reason)
 
 
+def _members(error: BaseException) -> Sequence[BaseException]:
+    # By its name, because before Python 3.11 the class comes from the package `exceptiongroup`.
+    is_group = any(kind.__name__ == "BaseExceptionGroup" for kind in type(error).__mro__)
+    return getattr(error, "exceptions", ()) if is_group else ()
+
+
+def _leaves(group: BaseException) -> Iterator[BaseException]:
+    unvisited = [group]
+    while unvisited:
+        error = unvisited.pop()
+        if members := _members(error):
+            unvisited.extend(reversed(members))
+        else:
+            yield error
+
+
+def _summary(error: BaseException) -> str:
+    return "".join(traceback.format_exception_only(type(error), error)).strip()
+
+
+def _description(error: BaseException) -> str:
+    if not _members(error):
+        return _summary(error)
+    # The real errors come first, and each only once, because the queue cuts a long reason.
+    summaries = dict.fromkeys(map(_summary, _leaves(error)))
+    return f"{'; '.join(summaries)}; in {_summary(error)}"
+
+
 def _text(reason: Reason | None) -> str:
     if isinstance(reason, BaseException):
-        reason = "".join(traceback.format_exception_only(type(reason), reason)).strip()
+        reason = _description(reason)
     # A lone surrogate, as in some file names, is no UTF-8.
     return str(reason or "").encode(errors="backslashreplace").decode()
 
@@ -133,7 +161,10 @@ class Job:
         await finish(self._taken.start_set_aside(self._end(), text))
 
     def retry_after(self, delay: Duration) -> None:
-        """Gives the job back. It comes again after `delay`, unless this was its last attempt."""
+        """Gives the job back. It comes again after `delay`, unless this was its last attempt.
+
+        A delay above 30 days is cut to 30 days, with a warning.
+        """
         seconds = check.as_seconds("delay", delay)
         self._taken.retry_after(self._end(), seconds)
 

@@ -6,39 +6,23 @@ would raise exceptions in daemon threads.
 
 from __future__ import annotations
 
-import atexit
 import contextlib
 import io
 import itertools
-import logging
 import math
 import os
-import weakref
 from collections.abc import Iterable, Iterator, Mapping, MutableMapping
 from datetime import datetime
 from typing import Literal
 
 from . import _arguments as check
-from . import _native, _snapshots
+from . import _exiting, _native, _snapshots
 from ._arguments import Buffer, Directory, Duration
-from ._errors import ClosedError, Error, ForkedError, UsageError
+from ._errors import UsageError
 from ._following import Consumer, Follower
 from ._snapshots import Snapshot
 from ._tasks import finish
 from ._values import Values, as_changes
-
-_unsynced_logs: weakref.WeakSet[Log] = weakref.WeakSet()
-
-
-@atexit.register
-def _sync_all() -> None:
-    for log in list(_unsynced_logs):
-        try:
-            with contextlib.suppress(ClosedError, ForkedError):
-                log.sync()
-        except Error as error:
-            logging.getLogger("stonelog").error("%r was not synced at the exit: %s", log, error)
-    _native.deliver_warnings()
 
 
 def _sync_after(durability: Literal["always", "manual"] | Duration) -> float:
@@ -109,7 +93,7 @@ class Log:
         self._is_read_only = read_only
         self._log = _native.Log(self._directory, settings)
         if settings["sync_after"] and not read_only:
-            _unsynced_logs.add(self)
+            _exiting.unsynced_logs.add(self)
 
     def __repr__(self) -> str:
         return f"Log({self._directory!r})"

@@ -23,6 +23,7 @@ __all__ = [
     "Wakes",
     "deliver_warnings",
     "panic_for_test",
+    "pause",
     "run_log_repair",
 ]
 
@@ -41,6 +42,7 @@ VERSION: str
 
 def deliver_warnings() -> None: ...
 def panic_for_test() -> None: ...
+def pause(seconds: float) -> None: ...
 def run_log_repair(arguments: list[str]) -> int: ...
 
 @final

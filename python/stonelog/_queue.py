@@ -15,16 +15,18 @@ from datetime import timedelta
 from typing import Literal, overload
 
 from . import _arguments as check
-from . import _jobs, _native
+from . import _exiting, _jobs, _native
 from ._arguments import Buffer, Directory, Duration
 from ._errors import ClosedError
 from ._jobs import Batch, FailedJob, Job, JobInfo
+from ._loops import Loop
 from ._tasks import finish
 
 # Pickles of earlier releases look for FailedJob here.
 __all__ = ["FailedJob", "Queue", "QueueStats"]
 
 _ONE_JOB = (1, sys.maxsize, False)
+_IS_STOPPED = "the queue is stopped, so it hands out no more jobs"
 _NO_SIZE = (1 << 64) - 1
 
 
@@ -80,8 +82,14 @@ def _times(delay: Duration, timeout: Duration | None) -> tuple[float, float]:
 def _job_of(taken: _native.Taken, timeout: Duration | None) -> Job | None:
     job = _jobs.only_job(taken)
     if job is None and timeout is None:
-        raise ClosedError("the queue is stopped, so it hands out no more jobs")
+        raise ClosedError(_IS_STOPPED)
     return job
+
+
+def _unless_stopped(batch: Batch) -> Batch:
+    if not batch:
+        raise ClosedError(_IS_STOPPED)
+    return batch
 
 
 def _ids(ids: Iterable[int]) -> list[int]:
@@ -93,16 +101,20 @@ class Queue:
 
     `for job in queue` and `async for job in queue` wait for jobs until `stop` or `close`. Use
     `with job:` in the loop. A job that the body does not end stays running until the next arrives.
+    If the serving process is frozen, the disk is full, or too many jobs have failed, a single take
+    raises an error. But these loops and `batches` log a warning, and go on waiting.
 
     Args:
         shared: Lets any number of processes open the queue, if all pass it. It then survives a
             fork, and stores the next five options. An omitted one keeps its stored value, and a
-            given one changes it for all processes.
+            given one changes it for all processes. `None` brings its default back.
         backoff: Lets a job pause after each failure. With `True`, the pause doubles from a second
             to ten minutes. You can also pass `(first, longest)`. By default there is none.
+            A retry waits behind the jobs that were pushed before it became due.
         max_attempts: How often a job is handed out before it is set aside. The default is 5. With
             a backoff, a job is tried for a day, or until it has crashed five times in a row.
         time_limit: How long a worker may have a job, before another gets it. The default is `None`.
+            It does not interrupt the late worker.
         max_bytes: A size that the directory never exceeds, from 1 MiB up. The default is `None`.
         when_full: What a push does at that size: "wait" (the default), "refuse" or "drop_oldest".
         lock_timeout: How long to wait while another process has the queue. `None` waits for ever.
@@ -120,7 +132,7 @@ class Queue:
         max_attempts: int | _Omitted = _OMITTED,
         time_limit: Duration | _Omitted | None = _OMITTED,
         max_bytes: int | _Omitted | None = _OMITTED,
-        when_full: Literal["wait", "refuse", "drop_oldest"] | _Omitted = _OMITTED,
+        when_full: Literal["wait", "refuse", "drop_oldest"] | _Omitted | None = _OMITTED,
         lock_timeout: Duration | None = 0,
         file_mode: int | None = None,
     ) -> None:
@@ -140,12 +152,13 @@ class Queue:
         elif not isinstance(max_bytes, _Omitted):
             settings["max_bytes"] = check.as_optional_number("max_bytes", max_bytes)
         if not isinstance(when_full, _Omitted):
-            settings["when_full"] = str(when_full)
+            settings["when_full"] = "wait" if when_full is None else str(when_full)
         self._directory = os.fsdecode(directory)
         self._queue = _native.Queue(self._directory, settings)
         self._is_stopped = False
         self._shared_path = os.path.realpath(self._directory) if shared else None
         self._lock_timeout = lock_timeout
+        _exiting.queues.add(self)
 
     def __getstate__(self) -> tuple[str, Duration | None]:
         if self._shared_path is None:
@@ -159,6 +172,7 @@ class Queue:
     def __copy__(self) -> Queue:
         copy = object.__new__(type(self))
         vars(copy).update(vars(self))
+        _exiting.queues.add(copy)
         return copy
 
     def __repr__(self) -> str:
@@ -291,19 +305,32 @@ class Queue:
         """Like `ack_batch`. If the task is cancelled, the jobs may come again."""
         await finish(self._queue.start_ack(_jobs.places_of(jobs)))
 
-    def __iter__(self) -> Iterator[Job]:
-        while True:
-            try:
-                yield self.take()
-            except ClosedError:
-                return
+    def _new_loop(self) -> Loop:
+        return Loop(is_shared=self._shared_path is not None)
 
-    async def __aiter__(self) -> AsyncIterator[Job]:
-        while True:
-            try:
-                yield await self.take_async()
-            except ClosedError:
-                return
+    def __iter__(self) -> Iterator[Job]:
+        return self._new_loop().run(self.take)
+
+    def __aiter__(self) -> AsyncIterator[Job]:
+        return self._new_loop().run_async(self.take_async)
+
+    def batches(
+        self, max_jobs: int, *, max_bytes: int | None = None, borrow: bool = False
+    ) -> Iterator[Batch]:
+        """Like `for job in queue`, with `take_batch`, or with `borrow_batch` if `borrow` is set."""
+        take = self.borrow_batch if borrow else self.take_batch
+        return self._new_loop().run(lambda: _unless_stopped(take(max_jobs, max_bytes=max_bytes)))
+
+    def batches_async(
+        self, max_jobs: int, *, max_bytes: int | None = None, borrow: bool = False
+    ) -> AsyncIterator[Batch]:
+        """Like `batches`, for `async for`."""
+        take = self.borrow_batch_async if borrow else self.take_batch_async
+
+        async def next_batch() -> Batch:
+            return _unless_stopped(await take(max_jobs, max_bytes=max_bytes))
+
+        return self._new_loop().run_async(next_batch)
 
     def __len__(self) -> int:
         """The number of waiting jobs."""

@@ -1,6 +1,6 @@
 """Awaits the library's futures in asyncio. `src/pending.rs` is the other half.
 
-One daemon thread passes each wake-up on to its event loop.
+One daemon thread passes each wake-up on to its event loop, or to its greenlet.
 Invariant: only the awaiting task takes a result. So a cancelled task loses no record and no job.
 """
 
@@ -11,7 +11,10 @@ import contextlib
 import itertools
 import math
 import os
+import sys
 import threading
+import weakref
+from collections.abc import Callable
 from typing import TypeVar
 
 from . import _native
@@ -19,12 +22,23 @@ from . import _native
 T = TypeVar("T")
 
 
+def _start_thread(run: Callable[[], None]) -> None:
+    monkey = sys.modules.get("gevent.monkey")
+    if monkey is None:
+        threading.Thread(target=run, name="stonelog-asyncio", daemon=True).start()
+    else:
+        # A patched thread is a greenlet, which would stop all others while it waits.
+        monkey.get_original("_thread", "start_new_thread")(run, ())
+
+
 class _Dispatcher:
     def __init__(self) -> None:
         self.wakes = _native.Wakes()
         self.numbers = itertools.count()
         self.sleeping: dict[int, asyncio.Future[None]] = {}
-        threading.Thread(target=self._run, name="stonelog-asyncio", daemon=True).start()
+        self.greenlets: weakref.WeakValueDictionary[int, Callable[[], None]]
+        self.greenlets = weakref.WeakValueDictionary()
+        _start_thread(self._run)
 
     def _run(self) -> None:
         while True:
@@ -33,6 +47,8 @@ class _Dispatcher:
                 future = self.sleeping.get(number)
                 if future is not None:
                     by_loop.setdefault(future.get_loop(), []).append(future)
+                elif wake := self.greenlets.get(number):
+                    wake()
             for loop, futures in by_loop.items():
                 # The loop may have been closed.
                 with contextlib.suppress(RuntimeError):
@@ -49,7 +65,7 @@ def _wake(futures: list[asyncio.Future[None]]) -> None:
 _dispatchers: dict[int, _Dispatcher] = {}
 
 
-def _dispatcher() -> _Dispatcher:
+def own_dispatcher() -> _Dispatcher:
     process = os.getpid()
     return _dispatchers.get(process) or _dispatchers.setdefault(process, _Dispatcher())
 
@@ -63,7 +79,7 @@ async def finish(pending: _native.Pending[T]) -> T:
 
 async def finish_within(pending: _native.Pending[T], timeout: float) -> tuple[T] | None:
     """Like `finish`, but returns `None` after `timeout`, and else the result in a tuple."""
-    dispatcher = _dispatcher()
+    dispatcher = own_dispatcher()
     number = next(dispatcher.numbers)
     loop = asyncio.get_running_loop()
     deadline = loop.time() + timeout

@@ -3,10 +3,12 @@
 import asyncio
 import functools
 import signal
+import sys
 from datetime import datetime, timedelta, timezone
 
 import pytest
 from conftest import PATIENCE, start
+from test_queue import LARGE, fill
 
 import stonelog
 
@@ -35,6 +37,40 @@ def test_an_exception_is_the_reason_and_the_job_pauses(opened):
         assert before <= job.failed_at <= job.due_at - timedelta(minutes=45)
         [failed] = queue.failed()
         assert (failed, failed.reason) == (stonelog.FailedJob(1, 1, b"b"), "KeyError: 'user'")
+
+
+@pytest.mark.skipif(sys.version_info < (3, 11), reason="it needs TaskGroup")
+@pytest.mark.parametrize("is_batch", [False, True])
+def test_the_reason_has_the_real_errors_of_a_task_group(queue, is_batch):
+    async def fail(error):
+        raise error
+
+    async def main():
+        taken = queue.take_batch(1) if is_batch else queue.take()
+        async with taken, asyncio.TaskGroup() as group:
+            for _ in range(100):
+                group.create_task(fail(OSError("no route")))
+            group.create_task(fail(ExceptionGroup("inner", [KeyError("user")])))
+
+    queue.push(b"job")
+    with pytest.raises(ExceptionGroup):
+        asyncio.run(main())
+    [job] = queue.jobs()
+    assert job.reason.startswith("OSError: no route; KeyError: 'user'; in ExceptionGroup: ")
+
+
+def test_none_lets_a_full_queue_wait_again(opened):
+    opened(max_bytes=1 << 20, when_full="drop_oldest").close()
+
+    async def push_and_clear(queue):
+        push = asyncio.ensure_future(queue.push_async(LARGE))
+        assert await asyncio.wait([push], timeout=0.05) == (set(), {push})
+        await queue.clear_async()
+        await push
+
+    with opened(max_bytes=1 << 20, when_full=None) as queue:
+        fill(queue)
+        asyncio.run(push_and_clear(queue))
 
 
 def test_a_batch_can_end_in_parts(opened):
