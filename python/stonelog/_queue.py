@@ -110,7 +110,8 @@ class Queue:
             given one changes it for all processes. `None` brings its default back.
         backoff: Lets a job pause after each failure. With `True`, the pause doubles from a second
             to ten minutes. You can also pass `(first, longest)`. By default there is none.
-            A retry waits behind the jobs that were pushed before it became due.
+            A retry waits behind the jobs that were pushed before it became due. After a crash,
+            each interrupted job runs alone: its process gets no other job for up to 10 seconds.
         max_attempts: How often a job is handed out before it is set aside. The default is 5. With
             a backoff, a job is tried for a day, or until it has crashed five times in a row.
         time_limit: How long a worker may have a job, before another gets it. The default is `None`.

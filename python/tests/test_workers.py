@@ -59,6 +59,19 @@ def test_the_reason_has_the_real_errors_of_a_task_group(queue, is_batch):
     assert job.reason.startswith("OSError: no route; KeyError: 'user'; in ExceptionGroup: ")
 
 
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_retry_after_90_days_is_cut_with_a_warning(opened, is_async, caplog):
+    with opened() as queue:
+        queue.push(b"job")
+        if is_async:
+            asyncio.run(queue.take().retry_after_async(timedelta(days=90)))
+        else:
+            queue.take().retry_after(timedelta(days=90))
+        assert "30 days" in caplog.text
+        [job] = queue.jobs("delayed")
+        assert round((job.due_at - job.pushed_at) / timedelta(days=1)) == 30
+
+
 def test_none_lets_a_full_queue_wait_again(opened):
     opened(max_bytes=1 << 20, when_full="drop_oldest").close()
 
