@@ -120,7 +120,7 @@ def test_signals_asyncio_and_forks_still_work():
         queue = stonelog.Queue("queue", shared=True)
         signal.signal(signal.SIGINT, signal.default_int_handler)
         try:
-            gevent.spawn_later(0.05, gevent.get_hub().loop.run_callback, os.kill, os.getpid(), 2)
+            gevent.spawn_later(0.05, lambda: (signal.raise_signal(signal.SIGINT), gevent.sleep()))
             gevent.get_hub().exception_stream = None
             queue.take()
         except KeyboardInterrupt:
