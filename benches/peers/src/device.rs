@@ -16,7 +16,9 @@ use crate::run::chosen_subjects;
 use crate::subject::Mode;
 
 const RECORD_BYTES: usize = 128;
-const RECORDS: u64 = 2000;
+/// These are not counted. A file that grows costs more, such as SQLite's WAL before its first checkpoint.
+const FIRST_RECORDS: u64 = 5000;
+const RECORDS: u64 = 10_000;
 /// Background work that the appends have caused ends within this time.
 const SETTLING: Duration = Duration::from_secs(20);
 const WITH_RETENTION: &str = "stonelog, with retention";
@@ -88,8 +90,11 @@ fn measure(name: &str, arguments: &Arguments) -> Result<()> {
     let directory = tempfile::tempdir_in(&arguments.directory)?;
     let append = open(name, directory.path())?;
     let mut payloads = Payloads::new(RECORD_BYTES);
+    for number in 0..FIRST_RECORDS {
+        append(payloads.one(number))?;
+    }
     let before = device_bytes(directory.path())?;
-    for number in 0..RECORDS {
+    for number in FIRST_RECORDS..FIRST_RECORDS + RECORDS {
         append(payloads.one(number))?;
     }
     println!("{}", (device_bytes(directory.path())? - before) / RECORDS);
