@@ -123,7 +123,7 @@ Examples:
 fn print_completions(shell: clap_complete::Shell) -> Result<(), String> {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut Arguments::command(), "stonelogd", &mut script);
-    print(&String::from_utf8_lossy(&script)).map_err(|error| format!("cannot print: {error}"))
+    remote::unless_pipe_closed(print(&String::from_utf8_lossy(&script)))
 }
 
 fn password() -> Result<String, String> {
@@ -155,7 +155,7 @@ async fn run(arguments: Arguments) -> Result<u8, String> {
         Some(Command::Completions { shell }) => print_completions(shell),
         Some(Command::AddUser { name, users }) => edit::add(&users, &name, &password()?),
         Some(Command::RemoveUser { name, users }) => edit::remove(&users, &name),
-        Some(Command::ListUsers { users }) => edit::list(&users),
+        Some(Command::ListUsers { users }) => remote::print(&edit::list(&users)?),
         Some(Command::Repair(repair)) => return Ok(repair.run()),
         Some(Command::Offline(command)) => command.run().await,
     };

@@ -2,6 +2,7 @@
 //!
 //! Invariant: a password leaves this machine only within TLS, unless the user says `--insecure`.
 
+use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -79,9 +80,25 @@ pub struct Target {
 }
 
 /// Prints text from a node. Control characters could change the terminal.
+fn print_plainly(text: &str) -> io::Result<()> {
+    system::print(&text.replace(|it: char| it.is_control() && it != '\n', "?"))
+}
+
 pub(super) fn print(text: &str) -> Result<(), String> {
-    let text = text.replace(|it: char| it.is_control() && it != '\n', "?");
-    system::print(&text).map_err(|error| format!("cannot print: {error}"))
+    unless_pipe_closed(print_plainly(text))
+}
+
+/// Fails also for a closed pipe, because a command must show what it destroys.
+pub(super) fn print_plan(text: &str) -> Result<(), String> {
+    print_plainly(text).map_err(|error| format!("cannot print the plan, so nothing is changed: {error}"))
+}
+
+/// A program such as `head` has seen enough. The command goes on, so its exit code keeps its meaning.
+pub(super) fn unless_pipe_closed(printed: io::Result<()>) -> Result<(), String> {
+    match printed {
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(format!("cannot print: {error}")),
+        _ => Ok(()),
+    }
 }
 
 pub(super) fn print_json(value: &serde_json::Value) -> Result<(), String> {
@@ -316,6 +333,10 @@ impl Target {
     pub(super) async fn connect(&self, address: &str) -> Result<(Socket, Option<Login>), Failure> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
+        // Otherwise, the kernel keeps sending a request that we have given up, and fills a slow link with it.
+        #[cfg(not(test))]
+        #[allow(deprecated, reason = "a time of zero never blocks, and tokio 1.45 has no other call for it")]
+        stream.set_linger(Some(Duration::ZERO))?;
         let mut login = None;
         if let Some(user) = self.user.clone() {
             if self.ca.is_none() && !self.insecure && !stream.peer_addr()?.ip().is_loopback() {

@@ -2,12 +2,14 @@
 #![cfg(unix)]
 
 mod certificates;
+mod forwarding;
 mod groups;
 mod journal;
 mod limits;
 mod members;
 mod monitoring;
 mod operator;
+mod pipes;
 mod producing;
 mod raw;
 mod records;

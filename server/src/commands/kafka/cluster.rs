@@ -19,7 +19,7 @@ use crate::registry::Address;
 
 pub const PATIENCE: Duration = Duration::from_secs(30);
 /// A frozen node must not take the whole patience, and a slow one gets more time with each attempt.
-pub const FIRST_SILENCE: Duration = Duration::from_secs(5);
+const FIRST_SILENCE: Duration = Duration::from_secs(5);
 /// The repetition of these would fail, or report something else. So they wait as long as they can.
 const CHANGES: [&str; 2] = ["Create", "Delete"];
 const PAUSE: Duration = Duration::from_millis(250);
@@ -51,9 +51,7 @@ pub struct Cluster<'a> {
     /// How long a request is retried.
     pub patience: Duration,
     /// How long a node may be silent in the first attempt.
-    pub first_silence: Duration,
-    /// The number of requests to leaders that had to be sent again.
-    pub repetitions: u64,
+    first_silence: Duration,
     connections: BTreeMap<String, Connection>,
     /// The nodes whose last request has failed.
     silent: BTreeSet<String>,
@@ -74,7 +72,6 @@ impl<'a> Cluster<'a> {
             patience: PATIENCE,
             connections: BTreeMap::new(),
             first_silence: FIRST_SILENCE,
-            repetitions: 0,
             silent: BTreeSet::new(),
             contact: String::new(),
             addresses: BTreeMap::new(),
@@ -94,8 +91,13 @@ impl<'a> Cluster<'a> {
         Err(errors.join("\n"))
     }
 
+    /// The cluster may only be slow. So the nodes get more time as an outage goes on.
+    pub fn allow_for(&mut self, outage: Option<Duration>) {
+        self.first_silence = PATIENCE.min(FIRST_SILENCE + outage.unwrap_or_default());
+    }
+
     /// For an attempt that follows one which began at `begun`.
-    fn silence(&self, begun: Instant) -> Duration {
+    pub fn silence(&self, begun: Instant) -> Duration {
         PATIENCE.min(self.first_silence + begun.elapsed())
     }
 
@@ -306,42 +308,73 @@ impl<'a> Cluster<'a> {
         let mut outcomes: BTreeMap<_, _> = partitions.into_iter().map(unasked).collect();
         let begun = Instant::now();
         loop {
-            let open = self.open_by_leader(wanted.topic(), &outcomes);
-            outcomes.extend(self.ask_at_once(wanted, &open, self.silence(begun)).await);
+            let open = Vec::from_iter(outcomes.iter().filter(|(_, it)| is_open(it)).map(|(at, _)| *at));
+            outcomes.extend(self.ask_leaders_once(wanted, &open, self.silence(begun)).await);
             if !outcomes.values().any(is_open) || self.pause(begun, String::new()).await.is_err() {
                 return outcomes;
             }
-            self.repetitions += 1;
-            let Ok(topics) = self.refresh(Some(&[wanted.topic()]), false, self.first_silence).await else {
-                continue;
-            };
-            let mut codes = topics.iter().map(|topic| topic.error_code);
-            if let Some(code) = codes.find(|code| *code != codes::NONE && !RETRIABLE.contains(code)) {
-                outcomes.values_mut().filter(|it| is_open(it)).for_each(|it| *it = Err(Failed::of(code)));
+            if let Err(failed) = self.find_leaders(wanted.topic()).await {
+                outcomes.values_mut().filter(|it| is_open(it)).for_each(|it| *it = Err(failed.clone()));
             }
         }
     }
 
-    /// The partitions that need another attempt.
-    fn open_by_leader<T>(
-        &self,
-        topic: &str,
-        outcomes: &BTreeMap<i32, Result<T, Failed>>,
-    ) -> BTreeMap<i32, Vec<i32>> {
+    /// Fails only if the answer shows that no retry can help.
+    pub async fn find_leaders(&mut self, topic: &str) -> Result<(), Failed> {
+        let topics = self.refresh(Some(&[topic]), false, self.first_silence).await.unwrap_or_default();
+        let mut codes = topics.iter().map(|topic| topic.error_code);
+        let lasting = codes.find(|code| *code != codes::NONE && !RETRIABLE.contains(code));
+        lasting.map_or(Ok(()), |code| Err(Failed::of(code)))
+    }
+
+    fn by_leader(&self, topic: &str, partitions: &[i32]) -> BTreeMap<i32, Vec<i32>> {
         let mut by_leader = BTreeMap::<i32, Vec<i32>>::new();
-        for (partition, _) in outcomes.iter().filter(|(_, outcome)| is_open(outcome)) {
+        for partition in partitions {
             let leader = self.leaders.get(topic).and_then(|leaders| leaders.get(partition));
             by_leader.entry(leader.copied().unwrap_or(-1)).or_default().push(*partition);
         }
         by_leader
     }
 
-    async fn ask_at_once<R: ForLeaders>(
+    /// Connects to the leaders, and returns the partitions for which that fails. A new connection must answer a
+    /// small request. So no large one goes to a frozen node again and again.
+    pub async fn reach_leaders(
+        &mut self,
+        topic: &str,
+        partitions: &[i32],
+        silence: Duration,
+    ) -> Vec<(i32, Failed)> {
+        self.connections.retain(|_, connection| !connection.is_closed());
+        let mut by_leader = self.by_leader(topic, partitions);
+        by_leader.retain(|id, _| !self.addresses.get(id).is_some_and(|it| self.connections.contains_key(it)));
+        let request = metadata_request(Some(&[]), false);
+        let mut calls = Vec::new();
+        for leader in by_leader.keys() {
+            let address = self.addresses.get(leader).cloned();
+            calls.push(self.begin::<MetadataResponse>(
+                address,
+                ("Metadata", METADATA_VERSION, &request),
+                silence,
+            ));
+        }
+        let mut failures = Vec::new();
+        for (answer, partitions) in join_all(calls).await.into_iter().zip(by_leader.into_values()) {
+            if let Err(why) = answer.map(|answer| self.finish(answer)) {
+                let failed = Failed { code: codes::LEADER_NOT_AVAILABLE, why };
+                failures.extend(partitions.into_iter().map(|partition| (partition, failed.clone())));
+            }
+        }
+        failures
+    }
+
+    /// Sends one request to each leader, all at the same time.
+    pub async fn ask_leaders_once<R: ForLeaders>(
         &mut self,
         wanted: &R,
-        by_leader: &BTreeMap<i32, Vec<i32>>,
+        partitions: &[i32],
         silence: Duration,
     ) -> Vec<(i32, Result<R::Item, Failed>)> {
+        let by_leader = self.by_leader(wanted.topic(), partitions);
         let requests = Vec::from_iter(by_leader.values().map(|partitions| wanted.request(partitions)));
         let mut calls = Vec::new();
         for (leader, request) in by_leader.keys().zip(&requests) {

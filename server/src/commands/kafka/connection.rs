@@ -6,6 +6,7 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
@@ -72,6 +73,11 @@ impl Connection {
             return Err(format!("{}: wrong user or password", self.address));
         }
         Ok(())
+    }
+
+    /// Whether the node has hung up since the last call. It never sends anything unasked.
+    pub fn is_closed(&mut self) -> bool {
+        self.socket.read_u8().now_or_never().is_some()
     }
 
     pub async fn call<A: Decode>(&mut self, (api, version, request): Request<'_>) -> Result<A, String> {

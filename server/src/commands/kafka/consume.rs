@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::answers::{Failed, all_of, in_partition};
 use super::cluster::{Cluster, ForLeaders};
 use super::lines;
-use super::output::{counted, note, shown};
+use super::output::{Warning, counted, note, shown};
 use super::position::{Position, PositionFlags, committed_ends, first_offsets, known, next_offsets};
 use crate::archive::text::time;
 use crate::commands::archive::readable;
@@ -76,7 +76,8 @@ impl Consume {
         }
         self.note_open_transactions(&mut cluster, &Vec::from_iter(unread.keys().copied())).await;
 
-        let mut printer = Printer { flags: self, left: self.count.unwrap_or(u64::MAX) };
+        let mut printer =
+            Printer { flags: self, left: self.count.unwrap_or(u64::MAX), inexact: Warning::default() };
         let mut refreshed = Instant::now();
         let mut wait_millis = 0;
         loop {
@@ -246,6 +247,7 @@ struct Printer<'a> {
     flags: &'a Consume,
     /// The number of records that it may still print.
     left: u64,
+    inexact: Warning,
 }
 
 impl Printer<'_> {
@@ -261,6 +263,9 @@ impl Printer<'_> {
             let mut text = Vec::new();
             for (offset, record) in wanted.take(usize::try_from(self.left).unwrap_or(usize::MAX)) {
                 let line = self.line(partition, *offset, record);
+                if !is_terminal && !self.flags.json && !self.flags.details {
+                    self.warn_if_inexact(partition, *offset, record, &line);
+                }
                 text.extend(if is_terminal { shown(line).into_bytes() } else { line });
                 text.push(b'\n');
                 self.left -= 1;
@@ -269,6 +274,18 @@ impl Printer<'_> {
             offsets.start = offsets.start.max(batch.next_offset);
         }
         Ok(())
+    }
+
+    fn warn_if_inexact(&mut self, partition: i32, offset: i64, record: &OwnedRecord, line: &[u8]) {
+        let Some(what) = lines::lost_in_text(record, line, self.flags.key_separator.as_deref()) else {
+            return;
+        };
+        self.inexact.once(|| {
+            format!(
+                "partition {partition}, offset {offset}: the record has {what}, which a line of text cannot \
+                 keep. For an exact copy, use --json"
+            )
+        });
     }
 
     fn line(&self, partition: i32, offset: i64, record: &OwnedRecord) -> Vec<u8> {

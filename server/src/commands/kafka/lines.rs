@@ -91,7 +91,7 @@ pub fn to_json(topic: &str, partition: i32, offset: i64, record: &OwnedRecord) -
 pub fn from_json(line: &[u8]) -> Result<(OwnedRecord, Option<i32>), String> {
     let line: Line = serde_json::from_slice(line).map_err(|error| {
         let why = error.to_string().replace(" line 1 ", " ");
-        format!("{why}. A record looks like {{\"key\": \"a\", \"value\": \"b\"}}")
+        format!("{why}. A record looks like {{\"key\": \"a\", \"value\": \"b\"}}, alone on its line")
     })?;
     let encoding = line.encoding;
     let decode = |part: Option<String>| part.map(|text| encoding.decode(text)).transpose();
@@ -111,9 +111,35 @@ pub fn from_text(line: &[u8], separator: Option<&str>) -> Result<OwnedRecord, St
         return Ok(OwnedRecord { value: Some(line.to_vec()), ..OwnedRecord::default() });
     };
     let place = memchr::memmem::find(line, separator.as_bytes());
-    let (key, rest) = line.split_at(place.ok_or_else(|| format!("it lacks the separator {separator:?}"))?);
+    let (key, rest) = line.split_at(place.ok_or_else(|| lacks(line, separator))?);
     let value = rest.strip_prefix(separator.as_bytes()).unwrap_or(rest);
     Ok(OwnedRecord { key: Some(key.to_vec()), value: Some(value.to_vec()), ..OwnedRecord::default() })
+}
+
+fn lacks(line: &[u8], separator: &str) -> String {
+    let advice = if separator.contains('\\') {
+        r". --key-separator takes no escapes. In bash or zsh, type a tab as $'\t'"
+    } else if line.contains(&b'\t') {
+        r", but has a tab. In bash or zsh, type a tab as $'\t'"
+    } else {
+        ""
+    };
+    format!("it lacks the separator {separator:?}{advice}")
+}
+
+/// What `produce` would read differently from the record's `line` of text.
+pub fn lost_in_text(record: &OwnedRecord, line: &[u8], separator: Option<&str>) -> Option<&'static str> {
+    if record.value.is_none() {
+        return Some("a null value");
+    }
+    if line.contains(&b'\n') || line.ends_with(b"\r") {
+        return Some("a line break");
+    }
+    let key_length = memchr::memmem::find(line, separator?.as_bytes());
+    match &record.key {
+        None => Some("a null key"),
+        Some(key) => (key_length != Some(key.len())).then_some("the separator in its key"),
+    }
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use std::io::IsTerminal;
 use serde_json::{Map, Value};
 
 use crate::commands::archive::readable;
-use crate::commands::remote::{Target, print, print_json};
+use crate::commands::remote::{Target, print, print_json, print_plan};
 use crate::support::system::print_error;
 
 /// A longer list shows only this many of its lines.
@@ -72,7 +72,7 @@ impl Output {
         if self.is_json {
             print_error(plan);
         } else {
-            print(plan)?;
+            print_plan(plan)?;
         }
         if consent.yes {
             return Ok(());
@@ -93,6 +93,20 @@ impl Output {
 /// Tells the user something that is no result.
 pub fn note(text: &str) {
     print_error(&format!("stonelogd: {}\n", readable(text)));
+}
+
+/// A note that a command gives only once.
+#[derive(Default)]
+pub struct Warning {
+    is_given: bool,
+}
+
+impl Warning {
+    pub fn once(&mut self, text: impl FnOnce() -> String) {
+        if !std::mem::replace(&mut self.is_given, true) {
+            note(&text());
+        }
+    }
 }
 
 /// Whether a terminal would obey this character, or turn the text around it.

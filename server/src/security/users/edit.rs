@@ -37,14 +37,13 @@ pub fn remove(path: &Path, name: &str) -> Result<(), String> {
     set_lines(path, name, "")
 }
 
-/// Prints the sorted names, one on each line.
-pub fn list(path: &Path) -> Result<(), String> {
+/// The sorted names, one on each line.
+pub fn list(path: &Path) -> Result<String, String> {
     let users = Users::load(path)?;
     for user in &users.repeated {
         warn(&format!("{user:?} has several passwords, and only the last counts. Delete the earlier lines"));
     }
-    let names: String = users.names().map(|name| format!("{}\n", name.escape_debug())).collect();
-    io::stdout().write_all(names.as_bytes()).map_err(|error| format!("cannot print: {error}"))
+    Ok(users.names().map(|name| format!("{}\n", name.escape_debug())).collect())
 }
 
 fn warn(text: &str) {

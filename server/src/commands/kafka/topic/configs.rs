@@ -21,8 +21,8 @@ const LIMITS: [&str; 2] = ["retention.ms", "retention.bytes"];
 const POLICY: &str = "cleanup.policy";
 
 pub struct Config {
-    name: String,
-    value: Option<String>,
+    pub name: String,
+    pub value: Option<String>,
     is_own: bool,
 }
 
@@ -42,12 +42,16 @@ pub fn parse_setting(text: &str) -> Result<(String, String), String> {
     Ok((name.to_string(), value.to_string()))
 }
 
-/// `None` if the user may not see them.
-pub async fn describe(cluster: &mut Cluster<'_>, topic: &str) -> Result<Option<Vec<Config>>, String> {
+/// Those with these names, or all. `None` if the user may not see them.
+pub async fn describe(
+    cluster: &mut Cluster<'_>,
+    topic: &str,
+    names: Option<&[&str]>,
+) -> Result<Option<Vec<Config>>, String> {
     let resource = DescribeConfigsResource {
         resource_type: TOPIC,
         resource_name: topic.to_string(),
-        configuration_keys: None,
+        configuration_keys: names.map(|names| names.iter().map(|name| name.to_string()).collect()),
     };
     let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
     let codes_of = |it: &DescribeConfigsResponse| it.results.iter().map(|it| it.error_code).collect();
@@ -123,7 +127,7 @@ impl Action for SetConfig {
         let mut cluster = Cluster::connect(target).await?;
         // A wrong value fails before the question.
         self.alter(&mut cluster, true).await?;
-        let configs = describe(&mut cluster, &self.topic).await?.unwrap_or_default();
+        let configs = describe(&mut cluster, &self.topic, None).await?.unwrap_or_default();
         let old = |name: &str| configs.iter().find(|it| it.name == name).and_then(|it| it.value.as_deref());
 
         let row = |(name, new): (&str, Option<&str>)| json!({ "config": name, "old": old(name), "new": new });

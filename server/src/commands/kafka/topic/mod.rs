@@ -2,7 +2,7 @@
 //!
 //! Invariant: only `create` creates a topic. A name with a typo is an error for all others.
 
-mod configs;
+pub(super) mod configs;
 mod removing;
 
 use std::time::Duration;
@@ -83,7 +83,7 @@ impl Action for Describe {
     async fn run(&self, target: &Target, output: &mut Output) -> Result<(), String> {
         let mut cluster = Cluster::connect(target).await?;
         let topic = cluster.topic(&self.topic).await?;
-        let mut configs = configs::describe(&mut cluster, &self.topic).await?;
+        let mut configs = configs::describe(&mut cluster, &self.topic, None).await?;
 
         cluster.patience = DESCRIBING_PATIENCE;
         let partitions = choose_partitions(&topic, None)?;

@@ -69,6 +69,40 @@ pub fn lines_of(mut part: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
+/// A sign that the input is not split or encoded as its author thinks. Its bytes are stored anyway.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Oddity {
+    ZeroByte,
+    CarriageReturn,
+    ByteOrderMark,
+}
+
+impl Oddity {
+    pub fn of(line: &[u8]) -> Option<Oddity> {
+        match memchr::memchr2(0, b'\r', line) {
+            Some(_) if line.contains(&0) => Some(Oddity::ZeroByte),
+            Some(_) => Some(Oddity::CarriageReturn),
+            None => line.starts_with("\u{feff}".as_bytes()).then_some(Oddity::ByteOrderMark),
+        }
+    }
+
+    pub fn words(self) -> &'static str {
+        match self {
+            Oddity::ZeroByte => {
+                "has a zero byte, so the input may be UTF-16, or binary. Each LF byte ends a record. Save text as \
+                 UTF-8, and use --json-input for binary records"
+            }
+            Oddity::CarriageReturn => {
+                "has a lone carriage return (CR), which does not end a record. If it should, pass the input \
+                 through `tr '\\r' '\\n'`"
+            }
+            Oddity::ByteOrderMark => {
+                "begins with a byte order mark, which counts as its text. If you have joined files, send each alone"
+            }
+        }
+    }
+}
+
 pub fn without_byte_order_mark(line: &[u8]) -> Result<&[u8], String> {
     if line.starts_with(&[0xff, 0xfe]) || line.starts_with(&[0xfe, 0xff]) {
         return Err("the input is UTF-16. Save it as UTF-8".to_string());

@@ -1,12 +1,19 @@
-//! `produce` and `forward`. Both put records into an `outbox`, and the `sender` empties it.
+//! `produce` and `forward`. Both put records into an `outbox`, and the `sender` empties it in rounds.
+//! `pace` fits the rounds to the link, `request` reads their answers, and `retention` warns of old records.
 //!
 //! Invariant: a record leaves the outbox only when the cluster has stored it, or has refused it for good.
 
 mod forward;
 mod input;
 mod outbox;
+mod pace;
 mod produce;
+mod request;
+mod retention;
 mod sender;
 
 pub use forward::Forward;
 pub use produce::Produce;
+
+#[cfg(test)]
+mod tests;

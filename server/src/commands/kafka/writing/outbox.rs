@@ -1,16 +1,15 @@
 //! The records that wait to be stored, by partition. Each has the number of its line or job. All is pure.
 //!
-//! Invariant: a batch that may be stored is sent again unchanged, so that its partition knows it.
+//! Invariant: a batch that may be stored is sent again unchanged, so that its partition knows it. Only a
+//! refusal splits it. The first part keeps its sequence number, so the partition stores just one of the two.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use stonelog_cluster::kafka::OwnedRecord;
 
 use crate::support::limits::REQUEST_BYTES;
 
 pub const RECORD_BYTES: usize = REQUEST_BYTES - (1 << 20);
-/// It stays below the usual `max.message.bytes`.
-const BATCH_BYTES: usize = 1_000_000;
 /// What a batch adds to a request, and what a record or a header adds to a batch, at most.
 const BATCH_OVERHEAD: usize = 80;
 const RECORD_OVERHEAD: usize = 32;
@@ -19,17 +18,26 @@ const HEADER_OVERHEAD: usize = 8;
 #[derive(Default)]
 pub struct Outbox {
     partitions: BTreeMap<i32, Waiting>,
+    /// The records that may be stored, under sequence numbers that are given up.
+    abandoned: BTreeSet<u64>,
     /// The numbers of the records that the cluster has confirmed.
     pub stored: Vec<u64>,
+    /// The records that can never be stored, each with the reason.
+    pub refused: Vec<(u64, String)>,
+    /// The lowest timestamp that was added.
+    pub oldest_millis: Option<i64>,
 }
 
 #[derive(Default)]
 struct Waiting {
     records: VecDeque<OwnedRecord>,
     numbers: VecDeque<u64>,
-    /// The most records of one batch, after the topic has refused a larger one.
+    /// The most records of one batch, after a refusal. It grows only as records leave, so the traffic stays
+    /// linear however many are refused.
     most: Option<usize>,
-    /// This many of the first records were sent as one batch, and may be stored.
+    /// The length of the last batch, while it has no clear answer.
+    unanswered: Option<usize>,
+    /// This many of the first records may be stored under the partition's next sequence number.
     in_doubt: usize,
 }
 
@@ -37,26 +45,34 @@ fn size_of(record: &OwnedRecord) -> usize {
     record.bytes() + RECORD_OVERHEAD + HEADER_OVERHEAD * record.headers.len()
 }
 
+pub fn size_of_batch(records: &[OwnedRecord]) -> usize {
+    BATCH_OVERHEAD + records.iter().map(size_of).sum::<usize>()
+}
+
 impl Outbox {
-    /// The numbers must rise.
     pub fn add(&mut self, partition: i32, number: u64, record: OwnedRecord) -> Result<(), String> {
         if record.bytes() > RECORD_BYTES || size_of(&record) > REQUEST_BYTES - 1024 {
             return Err(format!("a record can have at most {RECORD_BYTES} bytes"));
         }
+        let timestamp = record.timestamp.filter(|millis| *millis >= 0);
+        self.oldest_millis = self.oldest_millis.into_iter().chain(timestamp).min();
         let waiting = self.partitions.entry(partition).or_default();
         waiting.records.push_back(record);
         waiting.numbers.push_back(number);
         Ok(())
     }
 
-    /// The first records of each partition, as far as they fit into `most_bytes`. The first batch always does.
-    pub fn next_batches(&mut self, most_bytes: usize) -> Vec<(i32, &[OwnedRecord])> {
+    /// One batch for each partition, oldest first, as far as they fit into the round. The first always does.
+    pub fn next_batches(&mut self, round_bytes: usize, batch_bytes: usize) -> Vec<(i32, &[OwnedRecord])> {
+        let mut partitions =
+            Vec::from_iter(self.partitions.iter_mut().filter(|(_, it)| !it.records.is_empty()));
+        partitions.sort_by_key(|(_, waiting)| waiting.numbers.front().copied());
         let mut batches = Vec::new();
         let mut bytes = 0;
-        for (partition, waiting) in self.partitions.iter_mut().filter(|(_, it)| !it.records.is_empty()) {
-            let records = waiting.next_batch(most_bytes.min(BATCH_BYTES));
-            bytes += BATCH_OVERHEAD + records.iter().map(size_of).sum::<usize>();
-            if bytes > most_bytes && !batches.is_empty() {
+        for (partition, waiting) in partitions {
+            let records = waiting.next_batch(round_bytes.min(batch_bytes));
+            bytes += size_of_batch(records);
+            if bytes > round_bytes && !batches.is_empty() {
                 break;
             }
             batches.push((*partition, records));
@@ -64,34 +80,59 @@ impl Outbox {
         batches
     }
 
+    /// No other batch can have the same sequence number now, so this ends each doubt.
     pub fn note_stored(&mut self, partition: i32, count: usize) {
         let waiting = self.partitions.entry(partition).or_default();
+        waiting.unanswered = None;
         waiting.in_doubt = 0;
+        waiting.most = waiting.most.map(|most| most + count);
         waiting.records.drain(..count);
-        self.stored.extend(waiting.numbers.drain(..count));
+        for number in waiting.numbers.drain(..count) {
+            self.abandoned.remove(&number);
+            self.stored.push(number);
+        }
     }
 
     pub fn note_doubt(&mut self, partition: i32, count: usize) {
-        self.partitions.entry(partition).or_default().in_doubt = count;
+        let waiting = self.partitions.entry(partition).or_default();
+        waiting.unanswered = Some(count);
+        waiting.in_doubt = waiting.in_doubt.max(count);
     }
 
-    /// Halves a batch that the topic has refused. If it has one record, removes that, and returns its number.
-    pub fn note_refusal(&mut self, partition: i32, count: usize) -> Option<u64> {
-        let waiting = self.partitions.get_mut(&partition)?;
-        waiting.in_doubt = 0;
-        if count > 1 {
-            waiting.most = Some(count / 2);
-            return None;
+    /// Halves a batch that the topic has refused.
+    pub fn split(&mut self, partition: i32, count: usize) {
+        let waiting = self.partitions.entry(partition).or_default();
+        waiting.unanswered = None;
+        waiting.most = Some(count / 2);
+    }
+
+    /// Removes the first records, because the topic refuses each of them.
+    pub fn refuse(&mut self, partition: i32, count: usize, why: &str) {
+        self.abandon_doubt(partition);
+        let waiting = self.partitions.entry(partition).or_default();
+        waiting.most = Some(2 * count);
+        waiting.records.drain(..count);
+        for number in waiting.numbers.drain(..count) {
+            let why = match self.abandoned.contains(&number) {
+                true => format!("{why}. It may be stored, because an earlier attempt got no answer"),
+                false => why.to_string(),
+            };
+            self.refused.push((number, why));
         }
-        waiting.most = None;
-        waiting.records.pop_front();
-        waiting.numbers.pop_front()
     }
 
-    /// Removes the records with higher numbers, unless they may be stored.
-    pub fn cut_after(&mut self, last: u64) {
+    /// No answer can tell any more whether the records in doubt are stored.
+    pub fn abandon_doubt(&mut self, partition: i32) {
+        let waiting = self.partitions.entry(partition).or_default();
+        self.abandoned.extend(waiting.numbers.iter().take(waiting.in_doubt));
+        waiting.unanswered = None;
+        waiting.in_doubt = 0;
+    }
+
+    /// Removes the records from this number on, unless they are in doubt.
+    pub fn cut_from(&mut self, first: u64) {
         for waiting in self.partitions.values_mut() {
-            let kept = waiting.numbers.partition_point(|number| *number <= last).max(waiting.in_doubt);
+            let kept = waiting.numbers.partition_point(|number| *number < first).max(waiting.in_doubt);
             waiting.records.truncate(kept);
             waiting.numbers.truncate(kept);
         }
@@ -101,8 +142,18 @@ impl Outbox {
         self.partitions.values().filter_map(|waiting| waiting.numbers.front().copied()).min()
     }
 
-    pub fn in_doubt(&self) -> Vec<u64> {
-        self.partitions.values().flat_map(|it| it.numbers.iter().take(it.in_doubt).copied()).collect()
+    pub fn has_doubt_in(&self, partition: i32) -> bool {
+        self.partitions.get(&partition).is_some_and(|waiting| waiting.in_doubt > 0)
+    }
+
+    pub fn has_doubt(&self) -> bool {
+        self.partitions.values().any(|waiting| waiting.in_doubt > 0)
+    }
+
+    /// The records that are not confirmed, and yet may be stored.
+    pub fn uncertain(&self) -> BTreeSet<u64> {
+        let in_doubt = self.partitions.values().flat_map(|it| it.numbers.iter().take(it.in_doubt));
+        in_doubt.chain(&self.abandoned).copied().collect()
     }
 }
 
@@ -113,7 +164,7 @@ impl Waiting {
             bytes += size_of(record);
             bytes <= most_bytes
         });
-        let count = if self.in_doubt > 0 { self.in_doubt } else { fitting.count().max(1) };
+        let count = self.unanswered.unwrap_or_else(|| fitting.count().max(1));
         self.records.make_contiguous().get(..count).unwrap_or_default()
     }
 }

@@ -3,20 +3,25 @@
 //! Invariant: it sends a part of the input only after all lines before it are stored. So an error can say
 //! where to go on.
 
+use std::collections::BTreeMap;
+
 use clap::builder::NonEmptyStringValueParser;
 use stonelog_cluster::kafka::OwnedRecord;
 
-use super::input::{Input, lines_of, without_byte_order_mark};
+use super::input::{Input, Oddity, lines_of, without_byte_order_mark};
 use super::outbox::Outbox;
+use super::pace::Pace;
+use super::retention::Retention;
 use super::sender::Sender;
 use crate::commands::kafka::cluster::Cluster;
 use crate::commands::kafka::lines;
-use crate::commands::kafka::output::{Action, Output, counted, note};
+use crate::commands::kafka::output::{Action, Output, Warning, counted};
 use crate::commands::remote::Target;
 use crate::support::system::{now_millis, random};
 
 /// A message names this many ranges of lines.
 const EXAMPLES: usize = 8;
+const OLD_LINES: &str = "For Kafka, raise retention.ms, or remove the field `timestamp` from the lines";
 
 #[derive(clap::Args)]
 pub struct Produce {
@@ -55,15 +60,24 @@ struct Run<'a> {
     sender: Sender<'a>,
     /// The number of the last line that was read.
     line: u64,
-    has_warned: bool,
+    other_partition: Warning,
+    oddities: BTreeMap<Oddity, Warning>,
 }
 
 impl Action for Produce {
     async fn run(&self, target: &Target, output: &mut Output) -> Result<(), String> {
         output.set("records", 0);
         let cluster = Cluster::connect(target).await?;
-        let sender = Sender::start(cluster, &self.topic, self.partition, random() as u16).await?;
-        let mut run = Run { flags: self, sender, line: 0, has_warned: false };
+        let pace = Pace::for_steady_link();
+        let sender = Sender::start(cluster, &self.topic, self.partition, random() as u16, pace).await?;
+        let mut run = Run {
+            flags: self,
+            sender,
+            line: 0,
+            other_partition: Warning::default(),
+            oddities: BTreeMap::new(),
+        };
+        let mut retention = Retention::new(&self.topic, OLD_LINES);
         let mut input = Input::start()?;
         let mut stored = 0;
         loop {
@@ -75,7 +89,10 @@ impl Action for Produce {
                 Ok(part) => run.parse(&part, &mut outbox).err(),
                 Err(why) => Some((run.line + 1, why)),
             };
-            let fault = run.send(&mut outbox).await.or(fault);
+            if self.json_input {
+                retention.check(&mut run.sender.cluster, outbox.oldest_millis).await;
+            }
+            let fault = send(&mut run.sender, &mut outbox).await.or(fault);
             stored += outbox.stored.len();
             output.set("records", stored);
             if let Some(fault) = fault {
@@ -102,6 +119,15 @@ impl Run<'_> {
             true => lines::from_json(line),
             false => lines::from_text(line, flags.key_separator.as_deref()).map(|record| (record, None)),
         };
+        // Valid JSON shows that the line was read rightly.
+        if (!flags.json_input || parsed.is_err())
+            && let Some(oddity) = Oddity::of(line)
+        {
+            self.oddities
+                .entry(oddity)
+                .or_default()
+                .once(|| format!("line {} {}", self.line, oddity.words()));
+        }
         let (mut record, named) = match parsed {
             // Editors leave blank lines. One is a record only if it needs no key and no JSON.
             Err(_) if line.trim_ascii().is_empty() => return Ok(()),
@@ -122,10 +148,8 @@ impl Run<'_> {
             return self.sender.partitions.binary_search(&named).map(|_| named).map_err(missing);
         }
         let chosen = self.sender.partition_of(record);
-        if let Some(named) = named.filter(|named| *named != chosen && self.flags.partition.is_none())
-            && !std::mem::replace(&mut self.has_warned, true)
-        {
-            note(&format!(
+        if let Some(named) = named.filter(|named| *named != chosen && self.flags.partition.is_none()) {
+            self.other_partition.once(|| format!(
                 "line {} names partition {named}, but goes to {chosen}. A record replaces or deletes its key only \
                  within one partition. To keep the partitions of the lines, use --keep-partitions",
                 self.line
@@ -133,29 +157,28 @@ impl Run<'_> {
         }
         Ok(chosen)
     }
+}
 
-    /// After a refused line, it still sends those before it.
-    async fn send(&mut self, outbox: &mut Outbox) -> Option<Fault> {
-        let mut fault = None;
-        while outbox.first_waiting().is_some() {
-            let troubles = self.sender.round(outbox).await;
-            let failure = outbox.first_waiting().zip(troubles.failure);
-            let has_failed = failure.is_some();
-            fault = fault.into_iter().chain(troubles.refused).chain(failure).min();
-            match &fault {
-                _ if has_failed => break,
-                Some((line, _)) => outbox.cut_after(*line),
-                None => {}
-            }
+/// After a refused line, it still sends those before it. It never sends a line that could then be stored twice.
+pub(super) async fn send(sender: &mut Sender<'_>, outbox: &mut Outbox) -> Option<Fault> {
+    let mut fault = None;
+    while outbox.first_waiting().is_some() {
+        let outcome = sender.round(outbox).await;
+        fault = fault.into_iter().chain(outbox.refused.drain(..)).min();
+        if let Err(why) = outcome {
+            return fault.into_iter().chain(outbox.first_waiting().map(|line| (line, why))).min();
         }
-        fault
+        if let Some((line, _)) = &fault {
+            outbox.cut_from(*line);
+        }
     }
+    fault
 }
 
 /// Partitions get their records at the same time, so lines after the fault can be stored too.
 fn report((line, why): Fault, outbox: &Outbox, output: &mut Output) -> String {
     let later = ranges(outbox.stored.iter().copied().filter(|stored| *stored > line).collect());
-    let uncertain = ranges(outbox.in_doubt());
+    let uncertain = ranges(Vec::from_iter(outbox.uncertain()));
     let mut text =
         format!("line {line}: {why}. The command has stored {} before it", counted(line - 1, "line"));
     if !later.is_empty() {

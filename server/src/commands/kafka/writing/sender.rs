@@ -1,28 +1,26 @@
-//! An idempotent producer for one topic.
+//! An idempotent producer for one topic. A partition has at most one batch under way, so its records keep
+//! their order.
 //!
-//! Invariant: a partition has at most one batch under way, so its records keep their order.
+//! Invariant: a sequence number that may be stored never goes to another record. The partition would take
+//! that record for a repetition, and confirm it without storing it.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-use bytes::Bytes;
 use stonelog_cluster::kafka::{OwnedRecord, Producer, encode_batch};
 use tokio::time::Instant;
 
-use super::outbox::Outbox;
-use crate::commands::kafka::answers::{Failed, check, in_partition};
-use crate::commands::kafka::cluster::{Cluster, ForLeaders, Receiver, TIMEOUT_MILLIS};
+use super::outbox::{Outbox, size_of_batch};
+use super::pace::Pace;
+use super::request::{Batch, Batches, Outcome};
+use crate::commands::kafka::answers::{Failed, RETRIABLE, check, in_partition};
+use crate::commands::kafka::cluster::{Cluster, Receiver};
 use crate::commands::kafka::position::choose_partitions;
-use crate::protocol::codes::{self, Code};
+use crate::protocol::codes;
 use crate::protocol::messages::*;
 use crate::protocol::wire::Uuid;
-
-/// Rounds grow while they are quick. A large one would look like silence on a slow link.
-const ROUND_BYTES: std::ops::RangeInclusive<usize> = 64 << 10..=8 << 20;
-const QUICK_ROUND: Duration = Duration::from_secs(1);
-/// With these, a partition says that it has forgotten the producer.
-const FORGOTTEN: [Code; 3] =
-    [codes::OUT_OF_ORDER_SEQUENCE_NUMBER, codes::UNKNOWN_PRODUCER_ID, codes::INVALID_PRODUCER_EPOCH];
+use crate::support::limits::SLOW_CLIENT;
+use crate::support::system::now_millis;
 
 pub struct Sender<'a> {
     pub cluster: Cluster<'a>,
@@ -32,20 +30,27 @@ pub struct Sender<'a> {
     pub partitions: Vec<i32>,
     /// The records without a key go to the same partition, and so keep their order.
     keyless: u16,
-    /// For the partitions that begin a stream. `None` after one has forgotten it.
+    /// For the partitions that begin a stream. `None` after a stream has ended.
     producer: Option<Producer>,
-    /// The producer and the next sequence number of each partition.
-    streams: BTreeMap<i32, (Producer, i32)>,
-    round_bytes: usize,
+    streams: BTreeMap<i32, Stream>,
+    pace: Pace,
+    /// The start of the first round, while all rounds fail.
+    failing_since: Option<Instant>,
 }
 
-/// What has gone wrong in one round.
-#[derive(Default)]
-pub struct Troubles {
-    /// The records that can never be stored, each with its number.
-    pub refused: Vec<(u64, String)>,
-    /// Its records are still in the outbox. If they are sent again, a forgotten producer can repeat them.
-    pub failure: Option<String>,
+/// The batches of one producer for one partition.
+struct Stream {
+    producer: Producer,
+    next_sequence: i32,
+    /// Whether a batch with that number may be stored.
+    is_in_doubt: bool,
+}
+
+/// What has happened to the topic since the sender's start.
+#[derive(PartialEq, Eq)]
+pub enum TopicChange {
+    Grown,
+    Replaced,
 }
 
 impl<'a> Sender<'a> {
@@ -54,6 +59,7 @@ impl<'a> Sender<'a> {
         topic: &'a str,
         partition: Option<u16>,
         keyless: u16,
+        pace: Pace,
     ) -> Result<Sender<'a>, String> {
         let described = cluster.topic_for_writing(topic).await?;
         let partitions = choose_partitions(&described, partition)?;
@@ -68,7 +74,8 @@ impl<'a> Sender<'a> {
             keyless,
             producer: None,
             streams: BTreeMap::new(),
-            round_bytes: 512 << 10,
+            pace,
+            failing_since: None,
         };
         sender.producer().await?;
         Ok(sender)
@@ -85,10 +92,13 @@ impl<'a> Sender<'a> {
         Ok(*self.producer.insert(Producer { id: answer.producer_id, epoch: answer.producer_epoch }))
     }
 
-    /// Whether the topic is known to be another one now, or to have more partitions.
-    pub async fn is_outdated(&mut self) -> bool {
-        let topic = self.cluster.topic(self.topic).await;
-        topic.is_ok_and(|it| it.topic_id != self.topic_id || it.partitions.len() > self.partitions.len())
+    /// As at the start, this creates a missing topic. If it fails, so does the next round, which tells why.
+    pub async fn topic_change(&mut self) -> Option<TopicChange> {
+        let topic = self.cluster.topic_for_writing(self.topic).await.ok()?;
+        if topic.topic_id != self.topic_id {
+            return Some(TopicChange::Replaced);
+        }
+        (topic.partitions.len() > self.partitions.len()).then_some(TopicChange::Grown)
     }
 
     pub fn partition_of(&self, record: &OwnedRecord) -> i32 {
@@ -96,110 +106,157 @@ impl<'a> Sender<'a> {
         self.partitions.get(number as usize % self.partitions.len()).copied().unwrap_or(0)
     }
 
+    pub fn is_failing(&self) -> bool {
+        self.failing_since.is_some()
+    }
+
     /// Sends the first of the waiting records, with one request to each leader.
-    pub async fn round(&mut self, outbox: &mut Outbox) -> Troubles {
-        let producer = match self.producer().await {
-            Ok(producer) => producer,
-            Err(why) => return Troubles { failure: Some(why), ..Troubles::default() },
+    ///
+    /// It fails if a retry cannot help, or has not helped within the cluster's patience. The records then stay
+    /// in the outbox. Only a round after such an error, or after a refusal, can store one twice.
+    pub async fn round(&mut self, outbox: &mut Outbox) -> Result<(), String> {
+        let begun = *self.failing_since.get_or_insert_with(Instant::now);
+        let batches = self.next_batches(outbox).await?;
+        let mut outcomes = self.send(&batches, begun).await;
+        let mut failures = Vec::new();
+        for (partition, batch) in batches {
+            let missing = || Outcome::Unknown(Failed::of(codes::REQUEST_TIMED_OUT));
+            let outcome = outcomes.remove(&partition).unwrap_or_else(missing);
+            let noted = self.note(outbox, partition, &batch, outcome);
+            failures.extend(noted.err().map(|failed| (partition, failed)));
+        }
+        let worst = failures.into_iter().min_by_key(|(_, failed)| RETRIABLE.contains(&failed.code));
+        let Some((partition, failed)) = worst else {
+            self.failing_since = None;
+            return Ok(());
         };
+        let why = in_partition(self.topic, partition, &failed);
+        if !RETRIABLE.contains(&failed.code) {
+            return Err(why);
+        }
+        self.cluster.pause(begun, why).await?;
+        let found = self.cluster.find_leaders(self.topic).await;
+        found.map_err(|failed| in_partition(self.topic, partition, &failed))
+    }
+
+    async fn next_batches(&mut self, outbox: &mut Outbox) -> Result<BTreeMap<i32, Batch>, String> {
+        // This keeps the invariant, however the records in doubt have left: refused, or with their outbox.
+        let streams = self.streams.len();
+        self.streams.retain(|partition, stream| !stream.is_in_doubt || outbox.has_doubt_in(*partition));
+        if self.streams.len() < streams {
+            self.producer = None;
+        }
+        let producer = self.producer().await?;
         let mut batches = BTreeMap::new();
-        for (partition, records) in outbox.next_batches(self.round_bytes) {
-            let (producer, sequence) = *self.streams.entry(partition).or_insert((producer, 0));
-            batches.insert(partition, (encode_batch(records, producer, sequence), records.len()));
+        for (partition, records) in outbox.next_batches(self.pace.round_bytes, self.pace.batch_bytes) {
+            let new = Stream { producer, next_sequence: 0, is_in_doubt: false };
+            let stream = self.streams.entry(partition).or_insert(new);
+            let encoded = encode_batch(&with_timestamps(records), stream.producer, stream.next_sequence);
+            batches
+                .insert(partition, Batch { encoded, records: records.len(), size: size_of_batch(records) });
         }
-        let begun = Instant::now();
-        let repetitions = self.cluster.repetitions;
-        let wanted = Batches { topic: self.topic, batches: &batches };
-        let outcomes = self.cluster.ask_leaders(&wanted, Vec::from_iter(batches.keys().copied())).await;
-        let was_sent_once = self.cluster.repetitions == repetitions;
-        self.fit_rounds(begun.elapsed(), batches.values().map(|(bytes, _)| bytes.len()).sum());
+        Ok(batches)
+    }
 
-        let mut troubles = Troubles::default();
-        for ((partition, outcome), (_, count)) in outcomes.into_iter().zip(batches.into_values()) {
-            let Err(failed) = outcome else {
-                self.advance(partition, count);
-                outbox.note_stored(partition, count);
-                continue;
-            };
-            if let Some(why) = refusal(&failed) {
-                troubles
-                    .refused
-                    .extend(outbox.note_refusal(partition, count).map(|it| (it, why.to_string())));
-                continue;
+    async fn send(&mut self, batches: &BTreeMap<i32, Batch>, begun: Instant) -> BTreeMap<i32, Outcome> {
+        let silence = self.cluster.silence(begun);
+        let mut partitions = Vec::from_iter(batches.keys().copied());
+        let unreached = self.cluster.reach_leaders(self.topic, &partitions, silence).await;
+        let mut outcomes =
+            BTreeMap::from_iter(unreached.into_iter().map(|(at, why)| (at, Outcome::NotStored(why))));
+        partitions.retain(|partition| !outcomes.contains_key(partition));
+        if partitions.is_empty() {
+            return outcomes;
+        }
+
+        let bytes = partitions.iter().filter_map(|it| batches.get(it)).map(|batch| batch.size).sum();
+        let wanted = Batches { topic: self.topic, batches };
+        let sent = Instant::now();
+        let wait = silence + self.pace.extra_wait(bytes);
+        let answers = self.cluster.ask_leaders_once(&wanted, &partitions, wait).await;
+        match answers.iter().all(|(_, answer)| answer.is_ok()) {
+            true => self.pace.note_answer(bytes, sent.elapsed()),
+            false => self.pace.note_no_answer(bytes, sent.elapsed()),
+        }
+        let unknown = |mut failed: Failed| {
+            if (SLOW_CLIENT..wait).contains(&sent.elapsed()) {
+                failed.why = format!(
+                    "the connection has ended within a request of {bytes} bytes. The link may be too slow for \
+                     it, because stonelogd allows a request {} s",
+                    SLOW_CLIENT.as_secs()
+                );
             }
-            if FORGOTTEN.contains(&failed.code) && self.forget_stream(partition) && was_sent_once {
-                continue;
-            }
-            if !was_sent_once || failed.code != codes::TOPIC_AUTHORIZATION_FAILED {
-                outbox.note_doubt(partition, count);
-            }
-            troubles.failure.get_or_insert_with(|| in_partition(self.topic, partition, &failed));
-        }
-        troubles
-    }
-
-    fn fit_rounds(&mut self, time: Duration, bytes: usize) {
-        let fitting = if time > QUICK_ROUND { self.round_bytes / 2 } else { self.round_bytes.max(3 * bytes) };
-        self.round_bytes = fitting.clamp(*ROUND_BYTES.start(), *ROUND_BYTES.end());
-    }
-
-    /// Returns whether a new stream can help, because this one has stored something.
-    fn forget_stream(&mut self, partition: i32) -> bool {
-        self.producer = None;
-        self.streams.remove(&partition).is_some_and(|(_, sequence)| sequence > 0)
-    }
-
-    /// Sequence numbers begin again at 0 after `i32::MAX`.
-    fn advance(&mut self, partition: i32, count: usize) {
-        if let Some((_, sequence)) = self.streams.get_mut(&partition) {
-            *sequence = sequence.wrapping_add(i32::try_from(count).unwrap_or(i32::MAX)) & i32::MAX;
-        }
-    }
-}
-
-/// Why the topic refuses a record, if the failure is that.
-fn refusal(failed: &Failed) -> Option<&'static str> {
-    match failed.code {
-        codes::MESSAGE_TOO_LARGE => Some("the record is larger than the topic's max.message.bytes"),
-        codes::RECORD_LIST_TOO_LARGE => Some("the record is larger than the topic's segment.bytes"),
-        codes::INVALID_RECORD => Some("the record is refused. In a compacted topic, each needs a key"),
-        codes::INVALID_TIMESTAMP => {
-            Some("the topic's message.timestamp configs refuse the time of the record")
-        }
-        _ => None,
-    }
-}
-
-struct Batches<'a> {
-    topic: &'a str,
-    /// Each with the number of its records.
-    batches: &'a BTreeMap<i32, (Bytes, usize)>,
-}
-
-impl ForLeaders for Batches<'_> {
-    const API: (&'static str, i16) = ("Produce", 8);
-    type Request = ProduceRequest;
-    type Response = ProduceResponse;
-    type Item = ();
-
-    fn topic(&self) -> &str {
-        self.topic
-    }
-
-    fn request(&self, partitions: &[i32]) -> ProduceRequest {
-        let data = |index: &i32| {
-            Some(PartitionProduceData { index: *index, records: self.batches.get(index)?.0.clone() })
+            Outcome::Unknown(failed)
         };
-        let partition_data = partitions.iter().filter_map(data).collect();
-        let topic_data =
-            vec![TopicProduceData { name: self.topic.to_string(), topic_id: None, partition_data }];
-        ProduceRequest { transactional_id: None, acks: -1, timeout_ms: TIMEOUT_MILLIS, topic_data }
+        outcomes.extend(
+            answers.into_iter().map(|(partition, answer)| (partition, answer.unwrap_or_else(unknown))),
+        );
+        outcomes
     }
 
-    fn split(response: ProduceResponse) -> Vec<(i32, Code, ())> {
-        let partitions = response.responses.into_iter().flat_map(|topic| topic.partition_responses);
-        partitions.map(|it| (it.index, it.error_code, ())).collect()
+    fn note(
+        &mut self,
+        outbox: &mut Outbox,
+        partition: i32,
+        batch: &Batch,
+        outcome: Outcome,
+    ) -> Result<(), Failed> {
+        let Some(stream) = self.streams.get_mut(&partition) else { return Ok(()) };
+        let count = batch.records;
+        match outcome {
+            Outcome::Stored => {
+                stream.advance(count);
+                outbox.note_stored(partition, count);
+            }
+            Outcome::TooLarge(why) | Outcome::Invalid { why, .. } if count == 1 => {
+                outbox.refuse(partition, 1, why)
+            }
+            Outcome::TooLarge(_) => {
+                self.pace.note_too_large(batch.size);
+                outbox.split(partition, count);
+            }
+            Outcome::Invalid { first: 0, .. } => outbox.split(partition, count),
+            Outcome::Invalid { why, first } => outbox.refuse(partition, first.min(count), why),
+            Outcome::Forgotten(failed) => {
+                // A new stream would fare no better than one that has stored nothing.
+                let may_go_on = stream.next_sequence > 0 && !stream.is_in_doubt;
+                self.streams.remove(&partition);
+                self.producer = None;
+                outbox.abandon_doubt(partition);
+                if !may_go_on {
+                    return Err(failed);
+                }
+            }
+            Outcome::NotStored(failed) => return Err(failed),
+            Outcome::Unknown(failed) => {
+                stream.is_in_doubt = true;
+                outbox.note_doubt(partition, count);
+                return Err(failed);
+            }
+        }
+        Ok(())
     }
+}
+
+impl Stream {
+    /// Sequence numbers begin again at 0 after `i32::MAX`.
+    fn advance(&mut self, count: usize) {
+        self.next_sequence =
+            self.next_sequence.wrapping_add(i32::try_from(count).unwrap_or(i32::MAX)) & i32::MAX;
+        self.is_in_doubt = false;
+    }
+}
+
+/// A record without a timestamp gets the time of each attempt, so it does not age during an outage.
+fn with_timestamps(records: &[OwnedRecord]) -> Cow<'_, [OwnedRecord]> {
+    if records.iter().all(|record| record.timestamp.is_some()) {
+        return records.into();
+    }
+    let now = Some(now_millis());
+    records
+        .iter()
+        .map(|record| OwnedRecord { timestamp: record.timestamp.or(now), ..record.clone() })
+        .collect()
 }
 
 /// MurmurHash2 with Kafka's seed. So a key goes to the same partition as from the Java client.

@@ -1,0 +1,175 @@
+//! Runs the senders of `produce` and `forward` against a model of a `broker`, in simulated time. `orders`
+//! tries each order of faults, and `links` checks the speed and the traffic.
+//!
+//! Invariant: each run is judged by what the broker has really stored.
+
+mod broker;
+mod links;
+mod orders;
+
+use std::collections::BTreeSet;
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use clap::{Args, FromArgMatches};
+use stonelog_cluster::kafka::OwnedRecord;
+use stonelog_cluster::sim::{Stream, Tasks, try_seeded};
+use tokio::task::LocalSet;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::forward::BATCH_BYTES;
+use super::forward::stop::Stop;
+use super::forward::uplink::Uplink;
+use super::outbox::Outbox;
+use super::pace::Pace;
+use super::produce;
+use super::sender::Sender;
+use crate::commands::kafka::cluster::Cluster;
+use crate::commands::remote::Target;
+use crate::support::system::{disk, spawn};
+use broker::Broker;
+
+/// The sockets are simulated too.
+static TARGET: LazyLock<Target> = LazyLock::new(|| {
+    let flags = Target::augment_args(clap::Command::new("test")).mut_args(|flag| flag.env(None));
+    Target::from_arg_matches(&flags.get_matches_from(["test"])).unwrap()
+});
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Command {
+    Produce,
+    Forward,
+    /// It gets a signal after this many seconds.
+    StoppedForward(u64),
+}
+
+/// The records have the numbers from 0, and take turns on the partitions.
+#[derive(Debug, Clone, Copy)]
+struct Load {
+    outboxes: u64,
+    records_each: u64,
+    record_bytes: usize,
+}
+
+/// What the command tells its user or its queue.
+#[derive(Debug, Default)]
+struct Told {
+    stored: BTreeSet<u64>,
+    refused: BTreeSet<u64>,
+    uncertain: BTreeSet<u64>,
+    failed_line: Option<u64>,
+}
+
+struct Run {
+    told: Told,
+    broker: Broker,
+    time: Duration,
+    messages: String,
+}
+
+impl Load {
+    fn outbox(self, index: u64, partitions: usize) -> Outbox {
+        let mut outbox = Outbox::default();
+        for number in index * self.records_each..(index + 1) * self.records_each {
+            let mut value = vec![0; self.record_bytes];
+            value[..8].copy_from_slice(&number.to_le_bytes());
+            let record = OwnedRecord { value: Some(value), ..OwnedRecord::default() };
+            outbox.add(number as i32 % partitions as i32, number, record).unwrap();
+        }
+        outbox
+    }
+}
+
+async fn produce(load: Load) -> Told {
+    let cluster = Cluster::connect(&TARGET).await.unwrap();
+    let mut sender = Sender::start(cluster, "t", None, 0, Pace::for_steady_link()).await.unwrap();
+    let mut told = Told::default();
+    for index in 0..load.outboxes {
+        let mut outbox = load.outbox(index, sender.partitions.len());
+        let fault = produce::send(&mut sender, &mut outbox).await;
+        told.stored.extend(&outbox.stored);
+        if let Some((line, _)) = fault {
+            return Told { failed_line: Some(line), uncertain: outbox.uncertain(), ..told };
+        }
+    }
+    told
+}
+
+async fn forward(load: Load, stop: Stop) -> Told {
+    let mut uplink = Uplink::new(&TARGET, "t", 0, BATCH_BYTES as usize, stop);
+    let mut told = Told::default();
+    for index in 0..load.outboxes {
+        let Some(sender) = uplink.connect().await else { break };
+        let mut outbox = load.outbox(index, sender.partitions.len());
+        while uplink.step(&mut outbox).await {}
+        told.stored.extend(outbox.stored);
+        for (number, why) in outbox.refused {
+            told.refused.insert(number);
+            told.uncertain.extend(why.contains("may be stored").then_some(number));
+        }
+    }
+    told
+}
+
+async fn execute(command: Command, load: Load) -> Told {
+    let stop = Stop::new();
+    match command {
+        Command::Produce => produce(load).await,
+        Command::Forward => forward(load, stop).await,
+        Command::StoppedForward(seconds) => {
+            let forwarder = spawn(forward(load, stop.clone()));
+            sleep(Duration::from_secs(seconds)).await;
+            stop.request();
+            forwarder.await.unwrap()
+        }
+    }
+}
+
+fn run(command: Command, load: Load, broker: Broker) -> Run {
+    let case = format!("{command:?}, {load:?}, {} partitions, {:?}", broker.logs.len(), broker.events);
+    let whole = async {
+        let broker = broker.start().await;
+        let process = Tasks::on(disk(), None, Stream::new(0, "command"));
+        let begun = Instant::now();
+        let told = timeout(Duration::from_secs(7200), process.run(execute(command, load))).await;
+        let messages = process.take_output().replace('\n', " ");
+        let told = told.unwrap_or_else(|_| panic!("no end: {case}: {messages}")).unwrap();
+        Run { told, broker: broker.take(), time: begun.elapsed(), messages }
+    };
+    let run = try_seeded(0, async { LocalSet::new().run_until(whole).await }).unwrap();
+    if let Some(broken) = run.broken_promise(command, load.outboxes * load.records_each) {
+        panic!("{broken}: {case}\n{:?}\n{:?}", run.told, run.broker.logs);
+    }
+    run
+}
+
+impl Run {
+    fn in_logs(&self) -> BTreeSet<u64> {
+        self.broker.logs.iter().flatten().copied().collect()
+    }
+
+    fn has_repetitions(&self) -> bool {
+        self.broker.logs.concat().len() > self.in_logs().len()
+    }
+
+    fn broken_promise(&self, command: Command, records: u64) -> Option<&'static str> {
+        let Told { stored, refused, uncertain, failed_line } = &self.told;
+        let is_stopped = matches!(command, Command::StoppedForward(_));
+        let is_ordered = |log: &Vec<u64>| {
+            let mut seen = BTreeSet::new();
+            log.iter().filter(|it| stored.contains(it) && seen.insert(**it)).is_sorted()
+        };
+        let first_open = (0..records).find(|it| !stored.contains(it) && !refused.contains(it));
+        let is_all_told =
+            self.in_logs().is_subset(&(stored | uncertain)) || self.messages.contains("may arrive twice");
+        let promises = [
+            (stored.is_subset(&self.in_logs()), "a confirmed record is nowhere"),
+            (is_all_told, "a record is stored without a word"),
+            (refused.is_subset(&self.broker.blamed), "a good record is set aside"),
+            (self.broker.logs.iter().all(is_ordered), "the order has changed"),
+            (is_stopped || first_open == *failed_line, "a record is left out"),
+            (command != Command::Produce || !self.has_repetitions(), "a line is stored twice"),
+        ];
+        promises.into_iter().find(|(holds, _)| !holds).map(|(_, broken)| broken)
+    }
+}

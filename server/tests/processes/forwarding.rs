@@ -1,0 +1,161 @@
+//! `stonelogd forward`, with a real queue and a real node. The unit tests have its faults and slow links.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use nodekit::{Process, Signal};
+use stonelog::{JobState, Queue, QueueOptions};
+
+use crate::server::{Server, stonelogd, until};
+
+struct Forwarder {
+    process: Process,
+    log: PathBuf,
+}
+
+impl Forwarder {
+    fn start(server: &Server, directory: &Path, flags: &[&str]) -> Forwarder {
+        let log = server.path("forward.log");
+        let mut command = stonelogd();
+        command.arg("forward").arg(directory).args(["t", "--server", &server.address]).args(flags);
+        Forwarder { process: Process::start(command.stderr(fs::File::create(&log).unwrap())), log }
+    }
+
+    fn messages(&self) -> String {
+        fs::read_to_string(&self.log).unwrap().replace('\n', " ")
+    }
+
+    fn says(&self, words: &str) {
+        until(&format!("the forwarder says {words:?}"), || self.messages().contains(words).then_some(()));
+    }
+
+    fn ends_with(mut self, code: i32) -> String {
+        let status = until("the forwarder ends", || self.process.outcome());
+        assert_eq!(status.code(), Some(code), "{}", self.messages());
+        self.messages()
+    }
+}
+
+fn open(directory: &Path) -> Queue {
+    QueueOptions::new().shared(true).open(directory).unwrap()
+}
+
+fn ok(server: &Server, line: &str) -> String {
+    let output = server.command(&Vec::from_iter(line.split(' ')));
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+fn drain(server: &Server, flags: &[&str]) -> String {
+    Forwarder::start(server, &server.path("queue"), &[flags, &["--until-empty"]].concat()).ends_with(0)
+}
+
+fn push_and_wait(queue: &Queue, job: &str) {
+    queue.push(job.as_bytes()).unwrap();
+    until("the queue is empty", || queue.jobs(None).next().is_none().then_some(()));
+}
+
+#[test]
+fn jobs_without_keys_for_a_compacted_topic_get_a_short_warning_with_advice() {
+    let server = Server::alone(&[]);
+    ok(&server, "topic create t cleanup.policy=compact");
+    let queue = open(&server.path("queue"));
+    queue.push_batch(vec![b"job"; 600]).unwrap();
+    let messages = drain(&server, &[]);
+    assert!(
+        messages.contains("each needs a key") && messages.contains("log-repair queue retry"),
+        "{messages}"
+    );
+    assert!(messages.matches("is set aside").count() < 60, "{messages}");
+    assert_eq!(queue.jobs(Some(JobState::Failed)).count(), 600);
+}
+
+#[test]
+fn old_records_get_a_warning_if_kafka_would_delete_them() {
+    let server = Server::alone(&[]);
+    let queue = open(&server.path("queue"));
+    let cases = [
+        ("retention.ms=3600000", 1),
+        ("retention.ms=-1", 0),
+        ("retention.ms=3600000 cleanup.policy=compact", 0),
+        ("retention.ms=3600000 message.timestamp.type=LogAppendTime", 0),
+    ];
+    for (configs, warnings) in cases {
+        ok(&server, &format!("topic create t {configs}"));
+        queue
+            .push_batch(vec![br#"{"key": "k", "value": "v", "timestamp": 5, "partition": 7}"#; 100])
+            .unwrap();
+        let messages = drain(&server, &["--json-input"]);
+        assert_eq!(messages.matches("retention.ms is 1h").count(), warnings, "{configs}: {messages}");
+        assert_eq!(messages.matches("names partition 7").count(), 1, "{messages}");
+        ok(&server, "topic delete t --yes");
+    }
+}
+
+#[test]
+fn a_record_can_get_the_time_of_sending() {
+    let server = Server::alone(&[]);
+    open(&server.path("queue")).push(b"job").unwrap();
+    std::thread::sleep(Duration::from_millis(2));
+    drain(&server, &["--send-time", "--batch-bytes=1"]);
+    let record: serde_json::Value = serde_json::from_str(&ok(&server, "consume t --json")).unwrap();
+    let (_, pushed) = record["headers"][0][1].as_str().unwrap().rsplit_once(':').unwrap();
+    assert!(record["timestamp"].as_u64().unwrap() > pushed.parse::<u64>().unwrap(), "{record}");
+}
+
+#[test]
+fn the_forwarder_ends_with_the_reason_when_its_queue_is_replaced() {
+    let server = Server::alone(&[]);
+    let link = server.path("link");
+    let replacements: [&dyn Fn(&Path); 3] = [
+        &|directory| fs::rename(directory, server.path("old")).unwrap(),
+        &|directory| until("it is deleted", || fs::remove_dir_all(directory).ok()),
+        &|_| {
+            drop(open(&server.path("new")));
+            std::os::unix::fs::symlink("new", server.path("new-link")).unwrap();
+            fs::rename(server.path("new-link"), &link).unwrap();
+        },
+    ];
+    std::os::unix::fs::symlink("queue", &link).unwrap();
+    for replace in replacements {
+        let queue = open(&server.path("queue"));
+        let forwarder = Forwarder::start(&server, &link, &[]);
+        push_and_wait(&queue, "job");
+        replace(&server.path("queue"));
+        let messages = forwarder.ends_with(1);
+        assert!(messages.contains("was replaced, moved or deleted"), "{messages}");
+    }
+}
+
+#[test]
+fn a_topic_that_vanishes_is_created_again() {
+    let server = Server::alone(&[]);
+    let queue = open(&server.path("queue"));
+    let forwarder = Forwarder::start(&server, &server.path("queue"), &[]);
+    push_and_wait(&queue, "first");
+    ok(&server, "topic delete t --yes");
+    push_and_wait(&queue, "second");
+    assert_eq!(ok(&server, "consume t"), "second\n");
+    forwarder.process.signal(Signal::TERM);
+    assert!(forwarder.ends_with(0).contains("forwarded 2 jobs"));
+}
+
+#[test]
+fn a_second_signal_ends_the_wait_for_a_frozen_node() {
+    let server = Server::alone(&[]);
+    let queue = open(&server.path("queue"));
+    let forwarder = Forwarder::start(&server, &server.path("queue"), &[]);
+    push_and_wait(&queue, "first");
+    server.signal(Signal::STOP);
+    // The node can still answer just after the signal, so more jobs follow.
+    until("an outage begins", || {
+        queue.push(b"more").unwrap();
+        forwarder.messages().rsplit("forwarding again").next()?.contains("cannot forward").then_some(())
+    });
+    forwarder.process.signal(Signal::TERM);
+    forwarder.says("to finish the batch");
+    forwarder.process.signal(Signal::INT);
+    assert!(forwarder.ends_with(1).contains("ended by a second signal"));
+    assert_eq!(until("a job returns", || queue.take(Duration::ZERO).unwrap()).attempts(), 1);
+}
