@@ -39,7 +39,7 @@ mod _native {
         reading::{Consumer, Follower, Records},
         snapshots::{Snapshot, SnapshotWriter},
         waiting::pause,
-        warnings::deliver_warnings,
+        warnings::{deliver_warnings, wait_for_warning},
     };
 
     #[pymodule_init]

@@ -34,6 +34,8 @@ struct Settings {
     #[pyo3(default)]
     max_attempts: Option<u32>,
     #[pyo3(default)]
+    resets_max_attempts: bool,
+    #[pyo3(default)]
     backoff: Option<(Seconds, Seconds)>,
     #[pyo3(default)]
     time_limit: Option<Seconds>,
@@ -49,6 +51,9 @@ impl Settings {
         let when_full = when_full.filter(|_| self.shared || self.max_bytes.is_some());
         let mut options = with_size(QueueOptions::new().shared(self.shared), self.max_bytes, when_full);
         options = set(options, self.max_attempts, QueueOptions::max_attempts);
+        if self.resets_max_attempts {
+            options = options.default_max_attempts();
+        }
         options = set(options, self.time_limit.map(duration), QueueOptions::time_limit);
         if let Some((first, longest)) = self.backoff {
             options = options.backoff(duration(first), duration(longest));

@@ -9,11 +9,13 @@ use std::fmt::{self, Write};
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Waker;
+use std::time::Duration;
 
 use pyo3::exceptions::PyException;
 use pyo3::prelude::*;
+use stonelog::internals::Inbox;
 use tracing::field::Field;
 use tracing::level_filters::LevelFilter;
 use tracing::span::{Attributes, Id, Record};
@@ -26,10 +28,13 @@ const MOST_WAITING: usize = 1000;
 
 static WAITING: Mutex<Vec<(Level, String)>> = Mutex::new(Vec::new());
 static HAS_WAITING: AtomicBool = AtomicBool::new(false);
+static DELIVERIES: AtomicU64 = AtomicU64::new(0);
 
 /// One call that sleeps for long, by its process and its number. A forked child inherits those of its parent.
 type Listener = (u32, u64);
 static LISTENERS: Mutex<BTreeMap<Listener, Waker>> = Mutex::new(BTreeMap::new());
+/// What ends [`wait_until_stored`], by its process.
+static WATCHERS: Mutex<BTreeMap<u32, Arc<Inbox<()>>>> = Mutex::new(BTreeMap::new());
 
 fn briefly<T>(store: &Mutex<T>) -> Option<MutexGuard<'_, T>> {
     for _ in 0..1000 {
@@ -53,6 +58,7 @@ pub fn deliver_warnings(py: Python<'_>) -> PyResult<()> {
     if !HAS_WAITING.swap(false, Ordering::Acquire) {
         return Ok(());
     }
+    DELIVERIES.fetch_add(1, Ordering::Relaxed);
     let mut all =
         briefly(&WAITING).map(|mut waiting| std::mem::take(&mut *waiting)).unwrap_or_default().into_iter();
     let delivered = deliver_each(py, &mut all);
@@ -76,6 +82,29 @@ fn deliver_each(py: Python<'_>, all: &mut impl Iterator<Item = (Level, String)>)
         }
     }
     Ok(())
+}
+
+/// Waits for a warning that no call delivers within a second. Only one thread of a process may call it.
+#[pyfunction]
+pub fn wait_for_warning(py: Python<'_>) {
+    loop {
+        let deliveries = DELIVERIES.load(Ordering::Relaxed);
+        wait_until_stored(py);
+        py.detach(|| std::thread::sleep(Duration::from_secs(1)));
+        if DELIVERIES.load(Ordering::Relaxed) == deliveries {
+            return;
+        }
+    }
+}
+
+fn wait_until_stored(py: Python<'_>) {
+    let stored = Arc::new(Inbox::default());
+    let Some(mut watchers) = briefly(&WATCHERS) else { return };
+    watchers.insert(std::process::id(), stored.clone());
+    drop(watchers);
+    if !HAS_WAITING.load(Ordering::Acquire) {
+        py.detach(|| stored.take_all(Duration::MAX));
+    }
 }
 
 /// While `future` waits, a warning can wake it. Its next poll then delivers that warning.
@@ -139,6 +168,9 @@ impl Subscriber for Collector {
             waiting.push((*event.metadata().level(), text));
         }
         HAS_WAITING.store(true, Ordering::Release);
+        if let Some(watcher) = briefly(&WATCHERS).and_then(|mut all| all.remove(&std::process::id())) {
+            watcher.put(());
+        }
         if *event.metadata().level() <= Level::WARN
             && let Some(listener) = newest_listener()
         {

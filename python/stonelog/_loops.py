@@ -6,9 +6,13 @@ Invariant: a loop keeps no reference to what it has given out, so a dropped job 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import errno
 import logging
 import math
+import os
+import sys
+import threading
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from typing import TypeVar
@@ -22,6 +26,28 @@ T = TypeVar("T")
 _PAUSE_SECONDS = 0.25
 _SECONDS_BETWEEN_WARNINGS = 60
 _SHORTAGES = (errno.ENOSPC, errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EBUSY)
+
+# By the id of the process, because a forked child lacks the thread of its parent.
+_warning_threads: dict[int, threading.Thread] = {}
+
+
+def _deliver_late_warnings() -> None:
+    while True:
+        _native.wait_for_warning()
+        _native.deliver_warnings()
+
+
+def _start_warning_thread() -> None:
+    """A worker whose job hangs makes no call that could deliver the warning about that."""
+    monkey = sys.modules.get("gevent.monkey")
+    if monkey is not None and monkey.is_anything_patched():
+        # The handlers of `logging` may have sockets that belong to the main thread.
+        return
+    thread = threading.Thread(target=_deliver_late_warnings, name="stonelog-warnings", daemon=True)
+    if _warning_threads.setdefault(os.getpid(), thread) is thread:
+        # Python starts no thread while it ends. The calls still deliver the warnings then.
+        with contextlib.suppress(RuntimeError):
+            thread.start()
 
 
 def _can_pass(error: Error, is_shared: bool) -> bool:
@@ -40,6 +66,7 @@ class Loop:
     def __init__(self, is_shared: bool) -> None:
         self._is_shared = is_shared
         self._warned_at: dict[type[Error], float] = {}
+        _start_warning_thread()
 
     def _warn_or_raise(self, error: Error) -> None:
         if not _can_pass(error, self._is_shared):

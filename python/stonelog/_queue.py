@@ -130,7 +130,7 @@ class Queue:
         *,
         shared: bool = False,
         backoff: bool | tuple[Duration, Duration] | _Omitted | None = _OMITTED,
-        max_attempts: int | _Omitted = _OMITTED,
+        max_attempts: int | _Omitted | None = _OMITTED,
         time_limit: Duration | _Omitted | None = _OMITTED,
         max_bytes: int | _Omitted | None = _OMITTED,
         when_full: Literal["wait", "refuse", "drop_oldest"] | _Omitted | None = _OMITTED,
@@ -144,7 +144,9 @@ class Queue:
         }
         if not isinstance(backoff, _Omitted):
             settings["backoff"] = _pauses(backoff)
-        if not isinstance(max_attempts, _Omitted):
+        if max_attempts is None:
+            settings["resets_max_attempts"] = True
+        elif not isinstance(max_attempts, _Omitted):
             settings["max_attempts"] = check.as_number("max_attempts", max_attempts, 32)
         if not isinstance(time_limit, _Omitted):
             settings["time_limit"] = check.as_timeout("time_limit", time_limit)

@@ -110,6 +110,21 @@ def test_a_loop_warns_once_and_waits_until_its_end(end, caplog):
     assert caplog.text.count("and waits: on purpose") == 1
 
 
+@pytest.mark.parametrize("is_shared", [False, True])
+def test_a_sole_worker_that_hangs_logs_its_time_limit(is_shared):
+    said = run(f"""
+        import logging, logging.handlers, queue
+        records = queue.Queue()
+        logging.getLogger("stonelog").addHandler(logging.handlers.QueueHandler(records))
+        jobs = stonelog.Queue("queue", shared={is_shared}, time_limit=0.2)
+        jobs.push(b"job")
+        for job in jobs:
+            print(records.get().getMessage())
+            break
+    """)
+    assert "time limit" in said
+
+
 def test_a_loop_raises_what_only_a_new_opening_can_mend():
     said = run("""
         import contextlib, logging, resource

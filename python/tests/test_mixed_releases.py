@@ -88,6 +88,20 @@ def test_appenders_take_over_from_each_other(start, releases):
     assert client("shared.append(b'c')") == 2
 
 
+def test_a_new_call_asks_for_an_upgrade_only_while_the_release_serves(start):
+    reset = "stonelog.Queue('queue', shared=True, max_attempts=None).close()"
+    old, new = start("old"), start("new")
+    assert new(reset) is None, "there is nothing to reset yet"
+    assert old("stonelog.Queue('queue', shared=True, max_attempts=1).close()") is None
+    assert "Upgrade" in new(reset)
+
+    old.kill()
+    assert new("shared.push(b'a')") == 0
+    old = start("old")
+    assert new(reset) is None
+    assert old("shared.take().fail('once'), shared.take(0).attempts") == (None, 2)
+
+
 def import_the_release():
     for name in [name for name in sys.modules if name.partition(".")[0] == "stonelog"]:
         del sys.modules[name]

@@ -72,6 +72,16 @@ def test_a_retry_after_90_days_is_cut_with_a_warning(opened, is_async, caplog):
         assert round((job.due_at - job.pushed_at) / timedelta(days=1)) == 30
 
 
+def test_none_brings_the_five_attempts_back(opened):
+    opened(max_attempts=1).close()
+    opened(max_attempts=None).close()
+    with opened() as queue:
+        queue.push(b"job")
+        while job := queue.take(0):
+            job.fail("again")
+        assert [job.attempts for job in queue.failed()] == [5]
+
+
 def test_none_lets_a_full_queue_wait_again(opened):
     opened(max_bytes=1 << 20, when_full="drop_oldest").close()
 
