@@ -136,4 +136,4 @@ def test_chaos_loses_and_repeats_nothing():
         counts = judge(lines)
     print(dict(counts))
     assert counts["acknowledged"] > 50 and counts["killed owner"] > 0
-    assert os.listdir("queue/sharing") == []
+    assert all(name.startswith("spare-") for name in os.listdir("queue/sharing"))

@@ -31,7 +31,7 @@ pub(super) fn reserve(handle: &File, file: &dyn DiskFile, length: u64) -> io::Re
         return Err(io::ErrorKind::FileTooLarge.into());
     }
     let old = file.length()?;
-    let reserved = match allocate(handle, length) {
+    let reserved = match allocate(handle, old, length) {
         Err(error) if error.kind() == io::ErrorKind::Unsupported => extend_with_zeros(file, old, length),
         reserved => reserved,
     };
@@ -43,10 +43,22 @@ pub(super) fn reserve(handle: &File, file: &dyn DiskFile, length: u64) -> io::Re
 
 /// Reserves space for all bytes below `length`, including holes. The file never gets shorter.
 #[cfg(target_os = "linux")]
-fn allocate(handle: &File, length: u64) -> io::Result<()> {
+fn allocate(handle: &File, old: u64, length: u64) -> io::Result<()> {
+    use std::os::unix::fs::MetadataExt;
+
     use rustix::fs::{FallocateFlags, fallocate};
     use rustix::io::Errno;
-    fallocate(handle, FallocateFlags::empty(), 0, length).map_err(|error| match error {
+    let allocate_from = |start| fallocate(handle, FallocateFlags::empty(), start, length - start);
+    let mut allocated = allocate_from(0);
+    // xfs wants free space for the whole range, also for the blocks that the file has.
+    if matches!(allocated, Err(Errno::NOSPC | Errno::DQUOT)) && (1..length).contains(&old) {
+        // Blocks after the end would hide a hole.
+        handle.set_len(old)?;
+        if handle.metadata()?.blocks().saturating_mul(512) >= old {
+            allocated = allocate_from(old);
+        }
+    }
+    allocated.map_err(|error| match error {
         Errno::OPNOTSUPP | Errno::NOSYS => io::ErrorKind::Unsupported.into(),
         error => error.into(),
     })
@@ -55,7 +67,7 @@ fn allocate(handle: &File, length: u64) -> io::Result<()> {
 /// Other systems get zeros. `F_PREALLOCATE` on macOS counts from the last allocated block instead
 /// of the file's start, and ZFS on FreeBSD rejects `posix_fallocate`.
 #[cfg(not(target_os = "linux"))]
-fn allocate(_handle: &File, _length: u64) -> io::Result<()> {
+fn allocate(_handle: &File, _old: u64, _length: u64) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
 

@@ -224,6 +224,18 @@ fn a_queue_drains_on_a_full_xfs() {
 }
 
 #[test]
+fn a_takeover_on_a_full_xfs_takes_its_reserve_back() {
+    filesystem::on(Filesystem::Xfs, 320, |place| {
+        let reserve = || fs::metadata(place.join("queue/MANIFEST.next")).unwrap().len();
+        patient().open(place.join("queue")).unwrap().push("job").unwrap();
+        let before = reserve();
+        filler(place)();
+        let _queue = patient().open(place.join("queue")).unwrap();
+        assert!(reserve() > before / 4 * 3, "{} of {before}", reserve());
+    });
+}
+
+#[test]
 fn a_queue_can_become_shared_on_a_full_xfs() {
     filesystem::on(Filesystem::Xfs, 320, |place| {
         Queue::open(place.join("queue")).unwrap().push("job").unwrap();
