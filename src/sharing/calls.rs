@@ -77,6 +77,8 @@ struct Pending {
     sent_to: Option<u64>,
     /// Whether it may have arrived over an earlier connection.
     is_repeat: bool,
+    /// When an owner first failed during this call, since the call last waited.
+    fails_since: Option<u64>,
 }
 
 #[derive(Default)]
@@ -136,7 +138,15 @@ impl Calls {
         let wait_until = (!call.wait.timeout.is_zero()).then(|| clock_millis.saturating_add(timeout));
         self.deadlines.extend(wait_until.map(|time| (time, number)));
         let repeat = call.repeat;
-        let pending = Pending { call, done, slot: None, wait_until, sent_to: None, is_repeat: false };
+        let pending = Pending {
+            call,
+            done,
+            slot: None,
+            wait_until,
+            sent_to: None,
+            is_repeat: false,
+            fails_since: None,
+        };
         self.pending.insert(number, pending);
         if let Repeat::InSlot(lane) = repeat {
             self.without_slot.entry(lane).or_default().push_back(number);
@@ -230,7 +240,10 @@ impl Calls {
     }
 
     pub(super) fn note_waiting(&mut self, number: u64) {
-        if self.pending.get(&number).is_some_and(|it| it.wait_until.is_some() && it.sent_to.is_some()) {
+        if let Some(pending) =
+            self.pending.get_mut(&number).filter(|it| it.wait_until.is_some() && it.sent_to.is_some())
+        {
+            pending.fails_since = None;
             self.waiting.insert(number);
         }
     }
@@ -294,6 +307,22 @@ impl Calls {
         for pending in self.pending.values_mut() {
             let has_left = pending.sent_to.take().is_some_and(|end| end <= written);
             pending.is_repeat |= has_left && !had_goodbye;
+        }
+    }
+
+    /// Like [`Calls::disconnect`], if the owner's log has failed. A call can make each successor fail too, while
+    /// other calls succeed. So each call has its own patience.
+    pub(super) fn lose_owner(&mut self, error: &Error, clock_millis: u64, patience_millis: u64) {
+        let is_under_way =
+            |(number, it): &(&u64, &mut Pending)| it.sent_to.is_some() && !self.waiting.contains(number);
+        for (_, pending) in self.pending.iter_mut().filter(is_under_way) {
+            pending.fails_since.get_or_insert(clock_millis);
+        }
+        self.disconnect(false);
+        self.fail_repeats(|repeat| repeat == Repeat::Never, error);
+        let is_overdue = |since| clock_millis.saturating_sub(since) >= patience_millis;
+        for number in self.numbers_where(|it| it.fails_since.is_some_and(is_overdue)) {
+            self.finish(number, Err(error.clone()));
         }
     }
 

@@ -72,3 +72,11 @@ pub(super) fn of_host(directory: &Path, error: io::Error) -> Error {
         format!("cannot share {}: {error}. Choose another directory", crate::format::names::shell(directory));
     Error::InvalidOption { option: "shared", why }
 }
+
+/// The advice of a poisoned log does not fit, because each takeover opens the log again.
+pub(super) fn cause_of(failure: &Error) -> &Error {
+    match failure {
+        Error::Poisoned { cause } => cause_of(cause),
+        other => other,
+    }
+}

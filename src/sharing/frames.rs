@@ -58,6 +58,8 @@ pub(super) enum Frame<'a> {
     Goodbye,
     // Since version 2.
     Settings(&'a [u8]),
+    // Since version 2. Why the owner's log has failed. The unanswered calls may have run.
+    Stopping(&'a str),
 }
 
 impl<'a> Frame<'a> {
@@ -83,6 +85,7 @@ impl<'a> Frame<'a> {
             Frame::Welcome { version } => out.u8(12).u32(version),
             Frame::InUse(slots) => out.u8(13).u32(slots.0),
             Frame::Settings(settings) => out.u8(14).bytes(settings),
+            Frame::Stopping(why) => out.u8(15).text(why),
         };
         if let Some((length, rest)) = out.0.split_first_chunk_mut() {
             *length = u32::try_from(rest.len()).unwrap_or(u32::MAX).to_le_bytes();
@@ -119,6 +122,7 @@ impl<'a> Frame<'a> {
             12 => Frame::Welcome { version: it.u32().filter(|version| (2..=VERSION).contains(version))? },
             13 => Frame::InUse(Slots(it.u32()?)),
             14 => Frame::Settings(it.bytes()?),
+            15 => Frame::Stopping(it.text()?),
             _ => return None,
         };
         it.0.is_empty().then_some(frame)

@@ -120,7 +120,7 @@ impl Node {
         if let Some(Err(error)) = self.owner.as_mut().map(|owner| owner.round(ready, &mut self.lock_file)) {
             tracing::error!(%error, directory = %self.host.directory().display(),
                 "this process stops serving the others, so that the log is recovered");
-            self.disconnect(false);
+            self.lose_owner(&errors::cause_of(&error).to_string());
             self.search.note_failure(error, self.host.steady_millis());
         }
         if (self.owner.is_some() || ready.contains(&TO_OWNER)) && self.receive().is_err() {
@@ -227,6 +227,10 @@ impl Node {
             Frame::Waiting(number) => lock(&self.calls).note_waiting(number),
             Frame::Warning(text) => tracing::warn!(directory = %directory.display(), "{text}"),
             Frame::Settings(settings) => self.role.learn_settings(settings)?,
+            Frame::Stopping(why) => {
+                self.lose_owner(why);
+                return Ok(());
+            }
             Frame::Goodbye => self.disconnect(true),
             Frame::Welcome { version } => self.welcome(version),
             Frame::Refusal(why) if why.starts_with(ONLY_FIRST_VERSION) => {
@@ -259,7 +263,9 @@ impl Node {
     fn welcome(&mut self, version: u32) {
         self.reach(Stage::Welcome);
         // Until now, only the lock file has kept the receipts. From now on, the connection does.
-        if let Err(error) = self.lock_file.renew(self.host.as_ref()) {
+        if !mutant::on(Mutant::SharingFileUnchecked)
+            && let Err(error) = self.lock_file.renew(self.host.as_ref())
+        {
             tracing::debug!(%error, "this client goes on without a lock file");
         }
         let mut calls = lock(&self.calls);
@@ -271,6 +277,16 @@ impl Node {
             connection.queue(&KNOWS_MORE.encode());
         }
         calls.welcome(version);
+    }
+
+    /// The log of the owner has failed, in this process or in another.
+    fn lose_owner(&mut self, why: &str) {
+        self.owner.take().into_iter().for_each(|owner| owner.stop(why));
+        self.reach(Stage::Disconnected);
+        let error = self.unanswered(&format!("failed before it answered ({why})"));
+        let patience_millis = self.search.patience_millis(self.is_open, self.lock_timeout_millis);
+        let clock_millis = self.host.steady_millis();
+        lock(&self.calls).lose_owner(&error, clock_millis, patience_millis);
     }
 
     fn disconnect(&mut self, had_goodbye: bool) {

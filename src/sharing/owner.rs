@@ -49,8 +49,8 @@ impl Peer {
         }
     }
 
-    fn say_goodbye(mut self) {
-        self.connection.queue(&Frame::Goodbye.encode());
+    fn end_with(mut self, frame: Frame<'_>) {
+        self.connection.queue(&frame.encode());
         self.connection.flush();
     }
 
@@ -182,7 +182,8 @@ impl Owner {
             renewed
         };
         // Another program can take the space that is lent, so an idle owner does not go on lending.
-        let created = if self.may_have_space { self.service.with_space(&mut create) } else { create() };
+        let may_lend = self.may_have_space && !mutant::on(Mutant::SharingNothingLent);
+        let created = if may_lend { self.service.with_space(&mut create) } else { create() };
         self.may_have_space = created.is_ok();
         self.health.failures.listen =
             created.err().map(|error| errors::of_host(self.host.directory(), error));
@@ -210,6 +211,9 @@ impl Owner {
     }
 
     pub(super) fn reason_to_hand_over(&mut self, lock_file: &LockFile) -> Option<Error> {
+        if mutant::on(Mutant::SharingSickOwnerStays) {
+            return None;
+        }
         let others = Others { connected: self.peers.len().saturating_sub(1), has_absent: self.has_absent };
         let reason = self.health.reason_to_hand_over(others, self.host.steady_millis())?;
         // Its successor would take it for dead.
@@ -273,9 +277,10 @@ impl Owner {
             }
             // It meant to greet an older owner. Now it connects again, with its own version.
             KNOWS_MORE => {
-                self.peers.remove(&connection).into_iter().for_each(Peer::say_goodbye);
+                self.peers.remove(&connection).into_iter().for_each(|peer| peer.end_with(Frame::Goodbye));
                 self.disconnect(connection);
             }
+            Frame::InUse(_) if mutant::on(Mutant::SharingReceiptsKept) => {}
             Frame::InUse(slots) => self.service.keep_only_slots(client, slots),
             Frame::EndWait(number) => self.service.end_wait(CallId { connection, number }, answers),
             _ => return Err(Garbage),
@@ -351,7 +356,7 @@ impl Owner {
         living.extend(connected);
         self.has_absent = living != *connected;
         let workers = self.service.workers();
-        if self.host.steady_millis() < self.gathers_until {
+        if self.host.steady_millis() < self.gathers_until && !mutant::on(Mutant::SharingFilelessRobbed) {
             // A worker without a file may be on its way: somebody can have deleted that.
             self.dead.extend(census.dead);
             living.extend(workers.difference(&self.dead));
@@ -413,6 +418,15 @@ impl Owner {
         self.peers.values_mut().for_each(|peer| peer.connection.flush());
     }
 
+    /// Drops a log that has failed, and tells the clients why.
+    pub(super) fn stop(self, why: &str) {
+        let Owner { service, listener, peers, .. } = self;
+        drop(service);
+        drop(listener);
+        let newer = peers.into_values().filter(|peer| peer.version > FIRST_VERSION);
+        newer.for_each(|peer| peer.end_with(Frame::Stopping(why)));
+    }
+
     /// Closes the log, and tells the clients that their unanswered calls have not run.
     pub(super) fn close(self) -> Result<()> {
         let Owner { mut service, listener, peers, .. } = self;
@@ -422,7 +436,7 @@ impl Owner {
         if mutant::on(Mutant::SharingNoGoodbye) {
             return closed;
         }
-        peers.into_values().for_each(Peer::say_goodbye);
+        peers.into_values().for_each(|peer| peer.end_with(Frame::Goodbye));
         closed
     }
 }

@@ -5,6 +5,7 @@
 use super::errors;
 use crate::disk::host::Host;
 use crate::error::Error;
+use crate::support::mutant::{self, Mutant};
 
 /// Calls end after this much silence, or after `lock_timeout` if that is longer.
 const PATIENCE_MILLIS: u64 = 10_000;
@@ -49,7 +50,8 @@ impl Search {
         match self.failure {
             _ if has_calls => self.tried_at + self.pause.min(LONGEST_PAUSE_MILLIS),
             // It would only be refused again.
-            Some(Error::InvalidOption { .. }) => u64::MAX,
+            Some(Error::InvalidOption { option: "shared", .. }) => u64::MAX,
+            Some(_) if mutant::on(Mutant::SharingIdleStaysAway) => u64::MAX,
             _ => self.tried_at + self.pause,
         }
     }
@@ -121,19 +123,11 @@ impl Search {
                 "Its file sharing/socket is deleted, or could not be made. Restart that process, and keep \
                  cleaners out of the directory"
             }
-            (_, Some(failure)) => return cause_of(failure).clone(),
+            (_, Some(failure)) => return errors::cause_of(failure).clone(),
             _ if is_full => return no_space,
             _ => "One process after the other has stopped serving. Their logs say why",
         };
         let why = format!("has not answered for {} s. {advice}", patience_millis / 1000);
         errors::unanswered(directory, host.owner_process(), &why)
-    }
-}
-
-/// The advice of a poisoned log does not fit, because each takeover opens the log again.
-fn cause_of(failure: &Error) -> &Error {
-    match failure {
-        Error::Poisoned { cause } => cause_of(cause),
-        other => other,
     }
 }

@@ -225,6 +225,12 @@ mutants! {
     SharingAnswersEarly "sharing-answers-early" "an owner answers before its sync",
     SharingAppendRepeated "sharing-append-repeated" "an append whose answer was lost is sent again",
     SharingNoGoodbye "sharing-no-goodbye" "an owner closes without telling its clients",
+    SharingFileUnchecked "sharing-file-unchecked" "a client repeats a push although its lock file was deleted",
+    SharingFilelessRobbed "sharing-fileless-robbed" "a new owner does not wait for a worker whose lock file was deleted",
+    SharingSickOwnerStays "sharing-sick-owner-stays" "an owner without descriptors never hands over",
+    SharingNothingLent "sharing-nothing-lent" "a queue keeps its reserve although its socket needs space",
+    SharingIdleStaysAway "sharing-idle-stays-away" "after a failed takeover, only a call connects again",
+    SharingReceiptsKept "sharing-receipts-kept" "a receipt stays while its client lives",
     SharingAbsentUnwatched "sharing-absent-unwatched" "an owner does not notice the death of a client that never came back",
 }
 

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use stonelog::{Options, QueueOptions, WhenFull};
+use stonelog::{Error, Options, QueueOptions, WhenFull};
 use testkit::DIRECTORY;
 
-use super::machine::{Machine, Mishap, begin};
+use super::machine::{Machine, Mishap, begin, poll};
 use super::stories::three;
 use crate::queue::{MIB, take};
 
@@ -116,4 +116,63 @@ fn the_reserve_pays_for_all_missing_files() {
     machine.state().suffer(Mishap::DeletedSpareFiles, 0);
     take(&machine.open()).ack().unwrap();
     assert!(!machine.state().is_reserve_lent);
+}
+
+#[test]
+fn a_push_that_poisons_each_owner_ends_although_other_calls_succeed() {
+    let (machine, [_owner, client, _other]) = three(QueueOptions::new());
+    machine.state().refuses_overwrites = true;
+    let end = machine.clock() + 12_000;
+    let mut push = begin(client.push_async("job"));
+    let mut others = Vec::new();
+    while poll(push.as_mut()).is_pending() {
+        assert!(machine.clock() < end);
+        others.push(begin(client.stats_async()));
+        machine.pass(2000);
+    }
+    assert!(matches!(poll(others[0].as_mut()), std::task::Poll::Ready(Ok(_))));
+}
+
+#[test]
+fn an_append_that_poisons_the_owner_asks_for_space() {
+    let machine = Machine::new(1);
+    let [owner, client] =
+        [(); 2].map(|()| Options::new().disk(machine.spawn()).open_appender(DIRECTORY).unwrap());
+    owner.append("before").unwrap();
+    machine.state().refuses_overwrites = true;
+    let error = client.append("record").unwrap_err();
+    assert!(matches!(&error, Error::Unanswered { why, .. } if why.contains("space")), "{error}");
+}
+
+#[test]
+fn a_push_is_not_repeated_if_its_lock_file_vanishes_before_the_welcome() {
+    let (machine, [_owner, pusher, successor]) = three(QueueOptions::new());
+    let push = begin(pusher.push_async("once"));
+    machine.freeze(1, u64::MAX);
+    machine.state().kills_before_answer = true;
+    machine.pass(1000);
+    // The pusher connects. Its `Hello` arrives only after the successor's next census.
+    let ends = machine.state().ends.len();
+    while machine.state().ends.len() == ends {
+        machine.turn_of(1);
+    }
+    let hello = std::mem::take(&mut machine.state().ends[ends + 1].inbox);
+    machine.state().suffer(Mishap::DeletedClientFiles, 0);
+    machine.open();
+    machine.state().ends[ends + 1].inbox = hello;
+    machine.freeze(1, 0);
+    assert!(matches!(machine.finish(push), Err(Error::Unanswered { .. })));
+    assert_eq!(successor.stats().unwrap().waiting, 1);
+}
+
+#[test]
+fn a_worker_keeps_its_job_if_its_lock_file_is_deleted() {
+    let (machine, [owner, worker, other]) = three(QueueOptions::new());
+    owner.push("job").unwrap();
+    let job = take(&worker);
+    machine.state().suffer(Mishap::DeletedClientFiles, 0);
+    machine.freeze(1, 50);
+    machine.kill(0);
+    assert!(other.take(SOON).unwrap().is_none());
+    job.ack().unwrap();
 }
