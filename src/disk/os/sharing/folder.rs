@@ -126,8 +126,7 @@ impl Folder {
     }
 
     pub(super) fn make_spares(&self) -> io::Result<()> {
-        let has_last =
-            rustix::fs::statat(self, spare_name(SPARE_FILES - 1), AtFlags::SYMLINK_NOFOLLOW).is_ok();
+        let has_last = Inode::at(self.as_fd(), &spare_name(SPARE_FILES - 1)).is_ok();
         // The log needs the last inodes more.
         if has_last || self.free_inodes().is_some_and(|free| free < u64::from(4 * SPARE_FILES)) {
             return Ok(());
@@ -195,12 +194,25 @@ impl Enrolment {
 
 /// Whether `name` in `directory` still leads to `file`.
 pub(super) fn is_named(file: BorrowedFd<'_>, directory: BorrowedFd<'_>, name: &str) -> bool {
-    rustix::fs::fstat(file).is_ok_and(|status| leads_to(directory, name, &status))
+    rustix::fs::fstat(file)
+        .is_ok_and(|status| Inode::at(directory, name).is_ok_and(|it| it == Inode::of(&status)))
 }
 
-pub(super) fn leads_to(directory: BorrowedFd<'_>, name: &str, file: &Stat) -> bool {
-    let named = rustix::fs::statat(directory, name, AtFlags::SYMLINK_NOFOLLOW);
-    named.is_ok_and(|named| (named.st_dev, named.st_ino) == (file.st_dev, file.st_ino))
+/// Tells a file from another one of the same name. The types of its numbers differ by system.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Inode {
+    device: i128,
+    number: i128,
+}
+
+impl Inode {
+    fn of(status: &Stat) -> Inode {
+        Inode { device: status.st_dev.into(), number: status.st_ino.into() }
+    }
+
+    pub(super) fn at(directory: BorrowedFd<'_>, name: &str) -> io::Result<Inode> {
+        Ok(Inode::of(&rustix::fs::statat(directory, name, AtFlags::SYMLINK_NOFOLLOW)?))
+    }
 }
 
 fn spare_name(number: u32) -> String {

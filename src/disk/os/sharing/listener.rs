@@ -8,9 +8,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
-use rustix::fs::{AtFlags, Stat};
-
-use super::folder::{self, Folder, is_named, leads_to};
+use super::folder::{self, Folder, Inode, is_named};
 use super::socket::{self, OsSocket};
 use super::wakeup::Wakeup;
 use crate::disk::host::Socket;
@@ -20,7 +18,7 @@ pub(super) struct Listener {
     // The fields are dropped in this order, so the next owner finds all names free.
     pub(super) wakeup: Arc<OnceLock<Wakeup>>,
     /// The socket, and its file.
-    bound: Option<(OsSocket, Stat)>,
+    bound: Option<(OsSocket, Inode)>,
     locked: Option<Arc<Folder>>,
 }
 
@@ -37,7 +35,7 @@ impl Listener {
     /// A replacement that has a socket in `locked`. `path` is that of the log.
     pub(super) fn bind(&self, locked: Arc<Folder>, path: &Path) -> io::Result<Listener> {
         let socket = OsSocket::listen(&locked, &path.join(folder::NAME))?;
-        let file = rustix::fs::statat(&*locked, socket::NAME, AtFlags::SYMLINK_NOFOLLOW)?;
+        let file = Inode::at(locked.as_fd(), socket::NAME)?;
         Ok(Listener { wakeup: self.wakeup.clone(), bound: Some((socket, file)), locked: Some(locked) })
     }
 
@@ -47,7 +45,9 @@ impl Listener {
     }
 
     pub(super) fn listens_in(&self, folder: &Folder) -> bool {
-        self.bound.as_ref().is_some_and(|(_, file)| leads_to(folder.as_fd(), socket::NAME, file))
+        self.bound
+            .as_ref()
+            .is_some_and(|(_, file)| Inode::at(folder.as_fd(), socket::NAME).is_ok_and(|it| it == *file))
     }
 
     pub(super) fn socket(&self) -> Option<&OsSocket> {
