@@ -73,10 +73,11 @@ pub(super) fn of_host(directory: &Path, error: io::Error) -> Error {
     Error::InvalidOption { option: "shared", why }
 }
 
-/// The advice of a poisoned log does not fit, because each takeover opens the log again.
-pub(super) fn cause_of(failure: &Error) -> &Error {
+/// The advice of a poisoned log does not fit, because each takeover opens the log again. Nor can a client
+/// truncate the log.
+pub(super) fn cause_of(failure: &Error, directory: &Path) -> Error {
     match failure {
-        Error::Poisoned { cause } => cause_of(cause),
-        other => other,
+        Error::Poisoned { cause } => cause_of(cause, directory),
+        other => other.clone().of_queue(directory),
     }
 }

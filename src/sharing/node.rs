@@ -120,7 +120,7 @@ impl Node {
         if let Some(Err(error)) = self.owner.as_mut().map(|owner| owner.round(ready, &mut self.lock_file)) {
             tracing::error!(%error, directory = %self.host.directory().display(),
                 "this process stops serving the others, so that the log is recovered");
-            self.lose_owner(&errors::cause_of(&error).to_string());
+            self.lose_owner(&errors::cause_of(&error, self.host.directory()).to_string());
             self.search.note_failure(error, self.host.steady_millis());
         }
         if (self.owner.is_some() || ready.contains(&TO_OWNER)) && self.receive().is_err() {

@@ -123,7 +123,7 @@ impl Search {
                 "Its file sharing/socket is deleted, or could not be made. Restart that process, and keep \
                  cleaners out of the directory"
             }
-            (_, Some(failure)) => return errors::cause_of(failure).clone(),
+            (_, Some(failure)) => return errors::cause_of(failure, directory),
             _ if is_full => return no_space,
             _ => "One process after the other has stopped serving. Their logs say why",
         };

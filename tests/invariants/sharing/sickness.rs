@@ -87,6 +87,7 @@ fn if_each_successor_is_poisoned_each_error_asks_for_space() {
     for push in queues.each_ref().map(|queue| begin(queue.push_async("job"))) {
         let message = machine.finish(push).unwrap_err().to_string();
         assert!(message.contains("space") && !message.contains("frozen"), "{message}");
+        assert!(!message.contains("truncate_front"), "{message}");
     }
     drop(waiting);
     machine.state().heal();
