@@ -56,7 +56,7 @@ def compare(program: str, server: str, home: Path, records: int) -> None:
     fill(home, records)
     rows = {
         "produce": ours("produce one"),
-        "forward": ours("forward --until-empty", str(home / "queue"), "one"),
+        "forward": ours("forward --until-empty --batch-bytes 1000000", str(home / "queue"), "one"),
     }
     if records <= 1_000_000:
         subprocess.run(ours("topic create many --partitions 100"), check=True, capture_output=True)
