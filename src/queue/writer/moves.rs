@@ -58,16 +58,21 @@ impl Writer {
         if !mutant::on(Mutant::QueueDeletedUnsynced) {
             self.log.sync()?;
         }
-        debug_assert!(
-            self.state.first_needed_offset().is_none_or(|job| job >= front),
-            "a job would be deleted"
-        );
+        self.assert_is_unneeded(front);
         self.log.truncate_front(front)?;
         self.log.core()?.remove_files();
         self.measure_segments();
         self.wakes.pushers = true;
         self.refill_reserve()?;
         Ok(true)
+    }
+
+    /// After a power cut, the records from `front` on must give the whole state.
+    fn assert_is_unneeded(&self, front: u64) {
+        let kept = front..self.log.durable_end();
+        let has_checkpoint = self.checkpoints.offset.is_some_and(|offset| kept.contains(&offset));
+        assert!(has_checkpoint, "no durable checkpoint would keep the counts");
+        assert!(kept.end >= self.log.offsets().end, "the end or the copy of a job may not be durable");
     }
 
     /// Whether the reserve pays for moving `first`. Half a move would free nothing, and use up the space with
