@@ -11,7 +11,8 @@
 //! | below the floor | needs a [`Remedy`] | first moves the segments that it can pay for, then goes on |
 
 use crate::disk::quota::{BLOCK_BYTES, in_blocks};
-use crate::format::frame::TIME_BYTES;
+use crate::format::frame::{TIME_BYTES, frame_bytes};
+use crate::format::queue::{HEADER_BYTES, SMALLEST_SEGMENT};
 use crate::segment::store::{FIRST_FRAME, FIRST_RESERVE};
 
 /// An opening replays about this much, unless thousands of jobs are tracked.
@@ -25,6 +26,12 @@ const RECOVERIES: u64 = 4;
 /// Each opening lays the reserve anew, so it holds at most this much for tiny jobs. More of them cost a few
 /// passes on a full disk.
 const MOST_FOR_TINY_JOBS: u64 = 32 << 20;
+
+const _: () = {
+    let small_record = frame_bytes(0) + HEADER_BYTES as u64 + TIME_BYTES as u64;
+    assert!(2 * small_record <= LIFE_BYTES, "a life must pay for an attempt and an end");
+    assert!(CUT_BYTES < SMALLEST_SEGMENT, "deleting a segment must free more than a new one costs");
+};
 
 /// One segment of the log.
 #[derive(Debug, Clone, Copy)]
@@ -48,6 +55,7 @@ pub(super) struct Layout {
 impl Layout {
     /// Adds a segment, whose records a pass would write into segments of `segment_bytes`.
     pub(super) fn with(self, shape: Shape, segment_bytes: u64) -> Layout {
+        debug_assert!(segment_bytes >= SMALLEST_SEGMENT);
         let cuts = (shape.bytes.saturating_sub(1) / segment_bytes).min(shape.records.saturating_sub(1));
         let index = if shape.lacks_index { in_blocks(shape.records.min(shape.bytes) / 4 * 9 + 1) } else { 0 };
         Layout {
@@ -111,6 +119,7 @@ impl Plan {
 
     /// The least reserve with which these jobs can move.
     pub(super) fn needed_to_move(&self, load: Load) -> u64 {
+        assert!(load.largest_bytes <= load.bytes, "the largest job is not part of its load");
         let times_and_index = (load.bytes - load.largest_bytes) / 16;
         // The log keeps room to copy its last two commits after a crash. A seal makes that one.
         let recovery = load.largest_bytes.max(3 * self.step_bytes()).min(load.bytes);
@@ -133,7 +142,10 @@ impl Plan {
 
     /// With this, most jobs of a full queue end without a pass.
     fn working_room(&self) -> u64 {
-        self.segment_bytes / 4 * 3 + 6 * BLOCK_BYTES
+        let room = self.segment_bytes / 4 * 3 + 6 * BLOCK_BYTES;
+        // A pass stops at half of this. With less, the next step would need another pass.
+        debug_assert!(room / 2 > self.step_bytes());
+        room
     }
 
     /// A pass can stop here. An empty queue accepts a push with this, if it has no more.
@@ -238,4 +250,137 @@ pub(super) enum Remedy {
 /// The counts come from the disk, so they can have any value.
 fn sum<const N: usize>(parts: [u64; N]) -> u64 {
     parts.into_iter().fold(0, u64::saturating_add)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::quota::for_files;
+    use crate::format::queue::segment_bytes;
+    use crate::queue::request::IDS_IN_A_CHANGE;
+    use crate::queue::settings::Settings;
+    use crate::queue::stored::record::stored_bytes;
+
+    const MIB: u64 = 1 << 20;
+    const SIZES: [u64; 6] = [MIB, MIB + 5000, 3 * MIB, 32 * MIB, 256 * MIB, 4096 * MIB];
+
+    /// A queue whose segments have these jobs, and `waste` in other records.
+    fn plan(max_bytes: u64, jobs: u64, job_bytes: u64, waste: u64) -> Plan {
+        let load = Load { jobs, bytes: jobs * job_bytes, largest_bytes: job_bytes };
+        let segment_bytes = segment_bytes(max_bytes, load.bytes);
+        let mut layout = Layout::default();
+        let mut left = load.bytes + jobs * u64::from(TIME_BYTES) + waste;
+        while left > 0 {
+            let part = left.min(job_bytes.max(segment_bytes - FIRST_FRAME));
+            let shape = Shape { bytes: FIRST_FRAME + part, records: part / job_bytes, lacks_index: false };
+            layout = layout.with(shape, segment_bytes);
+            left -= part;
+        }
+        Plan { segment_bytes, layout, load, receipt_bytes: 0 }
+    }
+
+    fn half_full_queues() -> impl Iterator<Item = Plan> {
+        SIZES.into_iter().flat_map(|size| [48, 1000, 60_000].map(|job| plan(size, size / 2 / job, job, 0)))
+    }
+
+    fn needed_bytes(plan: &Plan) -> u64 {
+        plan.layout.bytes + plan.whole() + plan.step_bytes() + plan.left_free()
+    }
+
+    #[test]
+    fn the_floor_pays_for_the_largest_segment_and_each_level_leaves_a_step() {
+        for plan in half_full_queues() {
+            let to_move = plan.needed_to_move(plan.most_in(plan.layout.largest_bytes));
+            let levels = [plan.layout.largest_bytes, to_move, plan.floor(), plan.enough(), plan.whole()];
+            assert!(levels.is_sorted_by(|low, high| low + plan.step_bytes() <= *high), "{levels:?}");
+        }
+    }
+
+    #[test]
+    fn the_records_of_a_change_and_its_receipt_fit_into_a_step() {
+        let bytes = (IDS_IN_A_CHANGE as u64 + 1) * (stored_bytes(0) + u64::from(TIME_BYTES));
+        assert!(bytes <= plan(MIB, 0, 0, 0).step_bytes());
+    }
+
+    #[test]
+    fn an_empty_queue_has_room_for_its_largest_job() {
+        for size in SIZES {
+            let largest = Settings { max_bytes: Some(size), ..Settings::default() }.most_job_bytes();
+            let pushed = plan(size, 0, 0, 0).after_push(Load::default().with_job(largest + stored_bytes(0)));
+            assert!(needed_bytes(&pushed) <= for_files(size), "{pushed:?}");
+        }
+    }
+
+    #[test]
+    fn jobs_can_fill_half_of_a_small_size_and_four_fifths_of_a_large_one() {
+        for size in SIZES {
+            let bytes = if size < 32 * MIB { size / 2 } else { size / 5 * 4 };
+            let plan = plan(size, bytes / 1000, 1000, 0);
+            assert!(needed_bytes(&plan) <= for_files(size), "{plan:?}");
+        }
+    }
+
+    #[test]
+    fn a_push_leaves_the_space_with_which_tiny_jobs_end() {
+        for plan in half_full_queues() {
+            let beyond_floor = plan.whole() - plan.floor() + plan.left_free();
+            assert!(plan.load.bytes + beyond_floor >= plan.load.jobs * LIFE_BYTES, "{plan:?}");
+        }
+    }
+
+    #[test]
+    fn the_floor_pays_for_receipts_cuts_and_missing_indexes() {
+        let plan = plan(MIB, 100, 1000, 0);
+        assert!(Plan { receipt_bytes: 1000, ..plan }.floor() >= plan.floor() + 3 * 1000);
+        let floor = |records, lacks_index| {
+            let shape = Shape { bytes: 4 * plan.segment_bytes, records, lacks_index };
+            Plan { layout: plan.layout.with(shape, plan.segment_bytes), ..plan }.floor()
+        };
+        assert_eq!(floor(2000, false) - floor(1, false), 3 * CUT_BYTES);
+        assert_eq!(floor(2000, true) - floor(2000, false), 2 * BLOCK_BYTES);
+    }
+
+    #[test]
+    fn a_queue_is_untidy_only_if_a_pass_frees_more_than_it_writes() {
+        assert!(half_full_queues().all(|plan| plan.waste() == 0));
+        for (jobs, waste, is_untidy) in [(1, MIB, false), (1, 3 * MIB, true), (4000, 3 * MIB, false)] {
+            let plan = plan(u64::MAX, jobs, 1000, waste);
+            assert_eq!((plan.waste(), plan.is_untidy()), (waste, is_untidy));
+        }
+    }
+
+    #[test]
+    fn a_push_moves_jobs_only_if_that_frees_enough() {
+        for (waste, front, oldest, has_backlog, expected) in [
+            (0, Front::FewJobs, Oldest::Stays, false, Remedy::Wait),
+            (0, Front::FewJobs, Oldest::AtFront, true, Remedy::Drop),
+            (10_000, Front::FewJobs, Oldest::AtFront, true, Remedy::Move),
+            (10_000, Front::ManyJobs, Oldest::Behind, true, Remedy::Drop),
+            (40_000, Front::ManyJobs, Oldest::Behind, true, Remedy::Move),
+            (40_000, Front::ManyJobs, Oldest::AtFront, true, Remedy::Move),
+            (40_000, Front::ManyJobs, Oldest::Stays, false, Remedy::Move),
+            (40_000, Front::ManyJobs, Oldest::Stays, true, Remedy::Wait),
+            (300_000, Front::ManyJobs, Oldest::Stays, true, Remedy::Move),
+            (300_000, Front::Stays, Oldest::Stays, false, Remedy::Wait),
+        ] {
+            let plan = plan(MIB, 400, 1000, waste);
+            let full =
+                Full { max_bytes: MIB, front, oldest, has_backlog, useless_bytes: waste, dropped_bytes: 0 };
+            assert_eq!(plan.remedy(full), expected, "{full:?}");
+            assert_ne!(plan.remedy(Full { useless_bytes: 0, ..full }), Remedy::Move, "a pass repeats");
+        }
+    }
+
+    #[test]
+    fn forged_counts_overflow_nothing() {
+        let honest = plan(MIB, 100, 1000, 0);
+        for case in 0..8 {
+            let [jobs, bytes, largest_bytes] =
+                [1, 2, 4].map(|bit| if case & bit == 0 { 0 } else { u64::MAX });
+            let forged = Plan { load: Load { jobs, bytes, largest_bytes }, ..honest };
+            let plan = forged.after_push(Load::default().with_job(1000));
+            assert!((honest.floor()..2 * MOST_FOR_TINY_JOBS).contains(&plan.whole()), "{plan:?}");
+            assert!(plan.waste() <= plan.layout.bytes && plan.left_free() >= plan.segment_bytes);
+        }
+    }
 }
