@@ -213,6 +213,7 @@ mutants! {
     QueueEndedAttemptRevived "queue-attempt-revived" "a new owner gives a retried job back to a late worker",
     QueueRetriedLooksNew "queue-retried-looks-new" "after a move, a retried job looks as if it was never handed out",
     QueueRetryUnsynced "queue-retry-unsynced" "a failed sync can lose the second attempt of a living worker",
+    QueueReturnUnwritten "queue-return-unwritten" "a kill counts against a job whose time limit had ended",
     QueueLateWorkerHeard "queue-late-worker-heard" "a late worker ends the attempt that has replaced its own",
     QueueRunningCancelled "queue-running-cancelled" "a job is cancelled while a worker has it",
     QueueStepEndsDelay "queue-step-ends-delay" "a small step of the clock ends a delay",

@@ -85,7 +85,7 @@ impl Local {
             writer.end_late_attempts();
             Ok(())
         });
-        if let Err(error) = ended.and_then(|()| self.provide(Needs::Write)) {
+        if let Err(error) = ended {
             tracing::debug!(%error, "a queue that is closed or has failed watches no time limit");
         }
     }

@@ -114,6 +114,17 @@ impl Writer {
         }
     }
 
+    /// Hands such ends to the system. Otherwise, a kill would count as a crash of jobs that no longer ran, and
+    /// their pauses would begin again.
+    pub(super) fn write_or_warn(&mut self) {
+        if mutant::on(Mutant::QueueReturnUnwritten) {
+            return;
+        }
+        if let Err(error) = self.log.core().and_then(|core| core.reads.write_for_readers()) {
+            self.failed_upkeep("storing that a job is back in the queue", &error);
+        }
+    }
+
     /// Changes only the memory.
     pub(super) fn take_back(&mut self, job: Tracked, ending: Ending) -> Tracked {
         let random = self.settings.backoff().map_or(0, |_| self.log.outer_disk().random());
@@ -176,10 +187,12 @@ impl Writer {
             self.timers.stop(id);
             late.push(id);
         }
-        self.warn_of_late_jobs(&late);
-        for id in late {
-            self.end_attempt_or_warn(id, Ending::TimeLimit);
+        if late.is_empty() {
+            return;
         }
+        self.warn_of_late_jobs(&late);
+        late.into_iter().for_each(|id| self.end_attempt_or_warn(id, Ending::TimeLimit));
+        self.write_or_warn();
     }
 
     /// Ends the attempts and the delays whose time is up.

@@ -42,6 +42,10 @@ impl Writer {
                     self.end_attempt_or_warn(job.id, ending);
                 }
             }
+            // The opening of an unshared queue does that itself.
+            if client != Holder::UNSHARED {
+                self.write_or_warn();
+            }
         }
     }
 

@@ -220,7 +220,7 @@ impl World<'_> {
         let from = self.jobs.get_mut(&id).unwrap().ready_from.take();
         assert!(from.is_some_and(|from| from <= now), "job {id} is not ready");
         for (other, job) in self.jobs.iter_mut().filter(|(_, job)| self.workers[worker].may_take(job, now)) {
-            assert!(job.passed_by.insert(id), "job {id} runs twice while job {other} waits");
+            assert!(job.passed_by.insert(id), "job {id} runs twice while job {other} waits: {job:?}");
             assert!(from <= job.ready_from, "job {id}, ready from {from:?}, overtakes job {other}: {job:?}");
         }
     }
@@ -267,7 +267,7 @@ impl World<'_> {
 #[test]
 fn bad_jobs_hold_up_no_healthy_one() {
     let mut seen = Seen::default();
-    for seed in seeds(0..size(16, 2000)) {
+    for seed in seeds(0..size(32, 1000)) {
         println!("seed {seed}");
         World::new(seed, &mut seen).run();
     }

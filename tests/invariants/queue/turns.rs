@@ -108,6 +108,22 @@ fn of_sixteen_jobs_only_the_two_that_kill_their_process_are_set_aside() {
 }
 
 #[test]
+fn a_kill_does_not_count_against_a_job_whose_time_limit_had_ended() {
+    let options = with_backoff().time_limit(SECOND);
+    for seed in 0..10 {
+        let mut processes = Processes::new(seed, seed % 2 == 1);
+        let mut process = processes.start(&options);
+        process.queue.push("").unwrap();
+        let _hung = take(&process.queue);
+        processes.pass(SECOND);
+        assert_eq!(process.queue.stats().unwrap().delayed, 1);
+        processes.restart(&mut process, &options);
+        let job = process.queue.jobs(None).next().unwrap().unwrap();
+        assert_eq!(job.reason.unwrap(), "it exceeded its time limit");
+    }
+}
+
+#[test]
 fn a_suspect_that_hangs_holds_up_the_others_for_a_bounded_time() {
     for mut processes in Processes::of_each_kind() {
         let queue = with_suspects(&mut processes, &with_backoff(), 2).queue;
