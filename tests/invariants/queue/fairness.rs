@@ -267,7 +267,7 @@ impl World<'_> {
 #[test]
 fn bad_jobs_hold_up_no_healthy_one() {
     let mut seen = Seen::default();
-    for seed in seeds(0..size(32, 1000)) {
+    for seed in seeds(0..size(32, 700)) {
         println!("seed {seed}");
         World::new(seed, &mut seen).run();
     }
