@@ -93,7 +93,11 @@ pub fn restore(
 /// # Errors
 /// Fails at any damage, and as [`restore`] does.
 pub fn verify(disk: &Arc<dyn Disk>, directories: &[PathBuf], terms: &dyn Terms) -> Done {
-    verify_with(disk, directories, terms, &print)
+    // The exit code must tell of the backups, even if nobody reads the rest.
+    verify_with(disk, directories, terms, &|text| match print(text) {
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+        printed => printed,
+    })
 }
 
 pub(crate) fn verify_with(
