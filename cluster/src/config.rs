@@ -8,6 +8,7 @@ use std::time::Duration;
 use stonelog::Journal;
 use stonelog::disk::{Disk, OsDisk};
 
+use crate::files::journal::Absence;
 use crate::format::names::split;
 use crate::format::state::CATALOGUE;
 use crate::net::gate::Secrets;
@@ -46,6 +47,8 @@ pub struct Config {
     pub(crate) log_without_journal: Option<String>,
     /// Only the configuration of a running node has one.
     pub(crate) journal: OnceLock<Journal>,
+    /// Set instead, if the node has started without the journal that its logs need.
+    pub(crate) awaited_journal: OnceLock<Absence>,
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) transport: Option<Arc<dyn Transport>>,
 }
@@ -81,6 +84,7 @@ impl Config {
             shares_syncs: false,
             log_without_journal: None,
             journal: OnceLock::new(),
+            awaited_journal: OnceLock::new(),
             disk: Arc::new(OsDisk),
             transport: None,
         }

@@ -28,7 +28,9 @@ pub use beside_writer::{Inspected, inspect_beside_writer};
 pub use findings::{Findings, Listing, SegmentFindings, StoreFindings, UnnamedStore};
 pub use inspect::{Depth, inspect};
 pub use plan::{Copy, CopyPiece, Moved, Plan, Planned, plan};
-pub use redo::{JournalCache, abandon_journal, replay_journal, through_journal};
+pub use redo::{
+    JournalCache, WITHOUT_JOURNAL, abandon_journal, replay_journal, through_journal, uncopied_journal_file,
+};
 pub use report::{CutTail, Recovery};
 pub use reserved::Shortened;
 

@@ -24,6 +24,9 @@ use crate::support::mutant::{self, Mutant};
 pub use super::assessment::{Assessment, DamageFound, DamageKind, Placed, Proof, Verdict};
 pub use super::damage::{Gap, gaps};
 
+/// Follows each advice to put files back, without the full stop. Half a copy can look like an earlier crash.
+pub const COPY_THEN_RENAME: &str = "Copy it beside its place, and rename it when the copy is complete";
+
 /// The result of looking for a segment's store file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StoreFile {
@@ -329,7 +332,7 @@ fn check_journal(state: &State) -> Option<DamageFound> {
     let link = state.journal.as_ref().filter(|_| state.closed.is_none())?;
     let what = format!(
         "the log was not closed, and its journal {} is missing, damaged or another one. So any number of its \
-         newest records can be missing. If the log or the journal was moved, put it back",
+         newest records can be missing. If the log or the journal was moved, put it back. {COPY_THEN_RENAME}",
         names::shell(Path::new(&link.path))
     );
     Some(DamageFound { kind: DamageKind::Journal, id: state.last_id, position: None, offsets: None, what })

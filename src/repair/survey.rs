@@ -5,11 +5,13 @@
 //! So a store with no other damage counts as intact. The survey changes no files.
 //! [`plan`](super::plan()) turns the survey's results into repair steps.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::Path;
 
 use super::files::corrected_view::{Arrangement, View};
+use super::files::journal_place::JournalPlace;
 use super::files::places::{FileAt, Places, Reach, store_at};
 use super::files::reserved_names::refuse_unfinished_import;
 use super::offsets::{self, Rules};
@@ -26,7 +28,7 @@ use crate::error::Result;
 use crate::format::names;
 use crate::format::scan::{Defect, Run};
 use crate::manifest::{self, OffsetRanges, Reading, Seal, State, Tail};
-use crate::recovery::redo::{Fate, JournalFiles, Redo};
+use crate::recovery::redo::{Fate, JournalFiles, LostStores, Redo};
 use crate::recovery::verdict::Verdict;
 use crate::recovery::{
     Before, find_positions, inspect_again, inspect_as, list, lost_edit, position_after, sectors, verdict,
@@ -180,6 +182,16 @@ impl Survey {
     /// Whether files are missing that can have had any number of records after the known ones.
     pub(super) fn lacks_its_end(&self) -> bool {
         self.open_end || self.findings.assessment.as_ref().is_some_and(|it| !it.loss_is_bounded)
+    }
+
+    /// The log may have synced records in these stores after its last write to the journal. Only a Seal or
+    /// a later store bounds them.
+    fn knows_end_of(&self, lost: &LostStores) -> bool {
+        self.scanned.iter().any(|segment| match Some(segment.id).cmp(&lost.last_id()) {
+            Ordering::Less => false,
+            Ordering::Equal => segment.state.seal.is_some(),
+            Ordering::Greater => segment.store.base().is_some(),
+        })
     }
 
     fn damaged_segments(&self) -> BTreeSet<u64> {
@@ -341,7 +353,19 @@ pub(super) fn survey_inside(
     seen: &[SegmentFindings],
 ) -> Result<Survey> {
     let disk = redo.view(inside, directory);
-    let mut survey = places.unless_refused(&disk, directory, |reach| survey_in(reach, basis, seen))?;
+    let search =
+        |places: &Places| places.unless_refused(&disk, directory, |reach| survey_in(reach, basis, seen));
+    let mut survey = match redo.lost_stores(directory) {
+        None => search(places)?,
+        Some((path, lost)) => {
+            let journal = JournalPlace { path, bytes: lost.bytes().into() };
+            let mut survey = search(&journal.after(places))?;
+            journal.copy_into(&mut survey.arranged, places);
+            survey.open_end |= !survey.knows_end_of(lost);
+            survey.was_damaged = true;
+            survey
+        }
+    };
     // A rebuilt MANIFEST has no link, so its assessment knows nothing of the journal.
     let has_lost_link = redo.fate().is_none() && survey.rebuilt.is_some() && survey.findings.listing.journal;
     if has_lost_link {

@@ -219,13 +219,9 @@ fn a_bad_block_stops_only_the_logs_that_lose_a_record() {
     for loss in [Loss::Nothing].into_iter().chain(seeded) {
         let disk = SMALL.until_power_cut(true, loss);
         for path in files(&disk) {
-            // Without its first block, nothing shows that a store was still empty.
-            let is_spare = path.ends_with(".store") && !used_stores(&disk).contains(&path);
             for block in blocks(&disk, &path) {
                 let outcome = SMALL.check_block(&disk, &path, block.clone(), false);
-                if !is_spare {
-                    outcome.check_is_exact(&format!("{block:?} of {path}"));
-                }
+                outcome.check_is_exact(&format!("{block:?} of {path}"));
                 lost += outcome.lost.len();
             }
         }
@@ -264,6 +260,80 @@ fn a_bad_block_among_the_parts_of_unopened_logs_costs_only_its_records() {
     }
     disk.remove_file(&path).unwrap();
     assert_eq!(SMALL.repair_in_each_order(&disk, "no PARTS").damaged_logs.len(), SMALL.logs);
+}
+
+#[test]
+fn a_bad_block_in_a_prepared_store_costs_nothing() {
+    let disk = SMALL.until_power_cut(false, Loss::Nothing);
+    let mut spares = files(&disk);
+    spares.retain(|path| path.ends_with(".store") && used_bytes(&disk, path) < 512);
+    assert!(!spares.is_empty());
+    for (path, is_unreadable) in spares.iter().flat_map(|path| [(path, false), (path, true)]) {
+        assert_eq!(SMALL.check_block(&disk, path, 0..BLOCK, is_unreadable), Outcome::default(), "{path}");
+    }
+}
+
+/// Log 1, which shares each commit.
+fn sole_member() -> (SimDisk, Arc<Timers>, Log) {
+    let disk = SimDisk::new(1);
+    let timers = Arc::new(Timers { disk: disk.clone(), remainder: NO_TIMER.into() });
+    let options = SMALL.options(&disk).disk(timers.clone());
+    let journal = options.clone().open_journal(JOURNAL).unwrap();
+    journal.share_always();
+    let log = options.journal(&journal).open(directory(1)).unwrap();
+    (disk, timers, log)
+}
+
+/// Its few records fit into the first block, so it then looks like a prepared store.
+#[test]
+fn a_bad_block_never_hides_that_a_store_was_just_begun() {
+    let (disk, timers, log) = sole_member();
+    let append = || log.append(SMALL.record(1, log.offsets().end)).unwrap();
+    while append() < 25 {}
+    timers.remainder.store(NO_BACKGROUND_WORK, Ordering::Relaxed);
+    while used_stores(&disk).len() < 2 {
+        append();
+    }
+
+    let crashed = after(&disk, Loss::Nothing);
+    let newest = used_stores(&crashed).pop().unwrap();
+    assert!(used_bytes(&crashed, &newest) < BLOCK);
+    crashed.zero(newest, 0..BLOCK).unwrap();
+    let opened = SMALL.options(&crashed).open(directory(1));
+    assert!(matches!(opened, Err(Error::Damaged(_))), "{opened:?}");
+}
+
+#[test]
+fn a_lost_store_costs_no_record_that_the_journal_has() {
+    let mut saved = 0;
+    for (rounds, loss) in [(16, Loss::Nothing), (16, Loss::Everything), (50, Loss::Nothing)] {
+        let load = Load { logs: 3, rounds, ..SMALL };
+        let disk = load.until_power_cut(false, loss);
+        let records_in = |path: &String| load.records_at(&disk, path, &(0..used_bytes(&disk, path)));
+        let in_journal: Records = used_stores(&disk).iter().flat_map(records_in).collect();
+        for name in disk.file_names(directory(1)).into_iter().filter(|name| name.ends_with(".store")) {
+            let path = format!("{}/{name}", directory(1));
+            let what = format!("{rounds} rounds, without {path}");
+            let damaged = disk.fork();
+            damaged.remove_file(&path).unwrap();
+            let refused = load.options(&damaged).open(directory(1)).unwrap_err().to_string();
+            assert!(refused.contains(&name) && !refused.contains("journal"), "{what}: {refused}");
+
+            let outcome = load.repair(&damaged.fork(), &what);
+            assert_eq!(outcome.lost, &records_in(&path) - &in_journal, "{what}");
+            saved += (&records_in(&path) & &in_journal).len();
+            // The journal owes a sealed store nothing, so opening the log ends the chance to use it.
+            if disk.read_file(path.replace(".store", ".index")).is_none() {
+                assert_eq!(load.repair_in_each_order(&damaged, &what), outcome, "{what}");
+                assert!(outcome.logs_without_end.contains(&1), "{what}: it can have had larger commits");
+            }
+
+            // The rest is in the store, which a search finds under any name.
+            damaged.write_file(format!("{}/found", directory(1)), disk.read_file(&path).unwrap()).unwrap();
+            assert_eq!(load.repair(&damaged, &what).lost, Records::new(), "{what}");
+        }
+    }
+    assert!(saved > 20, "{saved}");
 }
 
 #[test]
@@ -342,12 +412,7 @@ fn no_backup_of_a_log_that_lacks_records_succeeds() {
 /// The first store has lost its end with the journal, and the second one its base sector.
 #[test]
 fn a_log_without_its_journal_gives_no_record_a_wrong_offset() {
-    let disk = SimDisk::new(1);
-    let timers = Arc::new(Timers { disk: disk.clone(), remainder: NO_TIMER.into() });
-    let options = SMALL.options(&disk).disk(timers.clone());
-    let journal = options.clone().open_journal(JOURNAL).unwrap();
-    journal.share_always();
-    let log = options.journal(&journal).open(directory(1)).unwrap();
+    let (disk, timers, log) = sole_member();
     let append = || log.append(SMALL.record(1, log.offsets().end)).unwrap();
     while append() < 5 {}
     timers.remainder.store(NO_BACKGROUND_WORK, Ordering::Relaxed);

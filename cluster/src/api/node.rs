@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use stonelog::disk::{Disk, DiskLock, LockAttempt, retry_interrupted};
+use stonelog::internals::recovery::verdict::COPY_THEN_RENAME;
 use tokio::time::Instant;
 
 use crate::api::log::ReplicatedLog;
@@ -15,7 +16,6 @@ use crate::files::identity::Identity;
 use crate::files::ledger::{Fence, Ledger};
 use crate::files::space::Space;
 use crate::files::{journal, witnesses};
-use crate::heal::inspect::awaits_journal;
 use crate::host::core::Host;
 use crate::host::placement::layout::admit;
 use crate::net::gate::{Gate, KEYS};
@@ -321,20 +321,29 @@ fn prepare(config: &Config, run: u64) -> io::Result<Prepared> {
     space.spend(|| ledger.save())?;
     let identity = space.spend(|| Identity::start(&file, config.id, &**disk))?;
     let gate = space.spend(|| open_gate(config))?;
-    if config.shares_syncs && awaits_journal(config)? {
+    open_journal(config, &ledger)?;
+    Ok(Prepared { lock, identity, ledger, space, gate })
+}
+
+fn open_journal(config: &Config, ledger: &Ledger) -> io::Result<()> {
+    if !config.shares_syncs && !ledger.has_missed_journal() {
+        return Ok(());
+    }
+    if let Some(absence) = journal::absence(&config.disk, &config.directory, ledger)? {
         tracing::warn!(
-            "the folder `journal` is missing, and some logs need it. If it was moved, put it back. Until the \
-             next start, each log syncs by itself, which is slower"
+            "the folder `journal` is missing or incomplete, and some logs need it. If it was moved, put it back. \
+             {COPY_THEN_RENAME}. Then restart the node. Until then, each log syncs by itself, which is slower"
         );
+        config.awaited_journal.get_or_init(|| absence);
     } else if config.shares_syncs
-        && let Some(opened) = journal::open(disk, &config.directory, config.segment_bytes)
+        && let Some(opened) = journal::open(&config.disk, &config.directory, config.segment_bytes)
     {
         if small_in_tests(config.id % 2 == 1, false) {
             opened.share_always();
         }
         config.journal.get_or_init(|| opened);
     }
-    Ok(Prepared { lock, identity, ledger, space, gate })
+    Ok(())
 }
 
 /// A node that once had secrets keeps its key, because the other members may still ask for it.

@@ -29,6 +29,9 @@ const RUNS: usize = 256;
 
 /// The reason of a fence begins with this if the log lacks its journal. The ledger stores it, so it never changes.
 pub(crate) const OF_JOURNAL: &str = "the journal ";
+/// One of these follows the journal's path if it has been away. `stonelogd status` knows their words too.
+pub(crate) const JOURNAL_IS_MISSING: &str = " is missing. If it was moved, put it back";
+pub(crate) const JOURNAL_IS_BACK: &str = " is back, but its copy may be unfinished";
 
 /// Why a node takes no part in a log.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,6 +44,10 @@ pub(crate) struct Fence {
 impl Fence {
     pub(crate) fn is_of_journal(&self) -> bool {
         self.why.starts_with(OF_JOURNAL)
+    }
+
+    fn has_missed_journal(&self) -> bool {
+        [JOURNAL_IS_MISSING, JOURNAL_IS_BACK].iter().any(|words| self.why.contains(words))
     }
 
     /// Keeps this reason, unless only the other one casts doubt on the witness.
@@ -314,6 +321,11 @@ impl Ledger {
 
     pub(crate) fn standing(&self, log: &str) -> Standing {
         self.book.borrow().standing(log)
+    }
+
+    /// Whether a log is still fenced because the journal was away.
+    pub(crate) fn has_missed_journal(&self) -> bool {
+        self.logs().iter().filter_map(|log| self.standing(log).fence).any(|fence| fence.has_missed_journal())
     }
 
     pub(crate) fn is_fenced(&self, log: &str) -> bool {

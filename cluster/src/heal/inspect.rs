@@ -9,17 +9,19 @@ use std::sync::{Arc, Mutex};
 
 use openraft::LogIdOptionExt;
 use stonelog::disk::retry_interrupted;
+use stonelog::internals::recovery::WITHOUT_JOURNAL;
 use stonelog::{DamagePolicy, Options, ReadMode};
 
 use crate::config::Config;
+use crate::files::journal::{self, Absence};
 use crate::files::ledger::OF_JOURNAL;
-use crate::files::logs::{check_own_directory, log_directory, logs};
+use crate::files::logs::{check_own_directory, log_directory};
 use crate::files::sidecar::Sidecar;
-use crate::files::tree::files_in;
 use crate::files::witness::{Seen, Witness};
 use crate::format::ids::LogId;
 use crate::format::state::State;
 use crate::heal::aside::set_aside_state;
+use crate::heal::missing::Missing;
 use crate::replica::storage::machine::{Applied, Files, load};
 use crate::replica::storage::store::Store;
 use crate::support::io::{Io, damage, is_damage, shell};
@@ -30,12 +32,14 @@ use crate::support::rules::{Rule, broken};
 const ENTRY_LIMIT: u32 = 48 << 20;
 
 /// How much of a log's files the node can use.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Usable {
     /// The entries below this index. The entry at the index is damaged, and cannot be fetched.
     Below(u64),
     /// Nothing, because the files cannot be mended.
     Nothing,
+    /// Nothing, even if these files are back.
+    Lacks(Missing),
 }
 
 impl Usable {
@@ -58,6 +62,8 @@ pub(crate) struct Found {
     pub(crate) loss: Option<String>,
     /// Whether the log needs the node's journal, and that cannot show where the log ended.
     pub(crate) lacks_journal: bool,
+    /// The files whose absence is the loss.
+    pub(crate) missing: Option<Missing>,
     /// The names of the damaged state files that were moved to `damaged/`.
     pub(crate) discarded: Vec<String>,
     pub(super) voters: Mutex<Option<KnownVoters>>,
@@ -92,6 +98,7 @@ enum Opened {
     Store(Arc<Store>),
     /// The front may be intact. See [`Found::lacks_journal`].
     LacksJournal(String),
+    Lacks(Missing),
     Unusable(String),
 }
 
@@ -108,20 +115,24 @@ pub(crate) fn inspect(config: &Config, name: &str, must_exist: bool, usable: Usa
     let describe = |what: &str| format!("the log in {} {what}", directory(config, name).display());
     let is_missing = must_exist && !has_file(config, name, "MANIFEST")?;
     let opened = match usable {
-        _ if is_missing => Opened::Unusable(describe("is missing, or its MANIFEST is")),
+        Usable::Lacks(missing) => Opened::Lacks(missing),
+        _ if is_missing => Opened::Lacks(Missing::Manifest),
         Usable::Nothing => Opened::Unusable(describe("cannot be mended")),
         Usable::Below(limit) => match open(config, name, &witness, limit) {
             Err(error) if is_damage(&error) => Opened::Unusable(error.to_string()),
             opened => opened?,
         },
     };
-    let lacks_journal = matches!(opened, Opened::LacksJournal(_));
+    let missing = if let Opened::Lacks(missing) = &opened { Some(missing.clone()) } else { None };
+    let lacks_journal =
+        matches!(opened, Opened::LacksJournal(_)) || missing.as_ref().is_some_and(Missing::involves_journal);
     let (store, loss) = match opened {
         Opened::Store(store) => {
             let loss = compare(&store, &checkpoint, &snapshot)?;
             (Some(store), loss.as_deref().map(describe))
         }
         Opened::LacksJournal(why) | Opened::Unusable(why) => (None, Some(why)),
+        Opened::Lacks(missing) => (None, Some(missing.describe(config, &directory(config, name))?)),
     };
     Ok(Found {
         name: name.to_string(),
@@ -132,6 +143,7 @@ pub(crate) fn inspect(config: &Config, name: &str, must_exist: bool, usable: Usa
         applied: Arc::new(Applied::new(State::newer(snapshot, checkpoint))),
         loss,
         lacks_journal,
+        missing,
         discarded,
         voters: Mutex::default(),
     })
@@ -153,10 +165,14 @@ pub(super) fn open_store(config: &Config, name: &str, witness: &Arc<Witness>) ->
     match open(config, name, witness, u64::MAX)? {
         Opened::Store(store) => Ok(store),
         Opened::LacksJournal(why) | Opened::Unusable(why) => Err(damage(why)),
+        Opened::Lacks(missing) => Err(damage(missing.describe(config, &directory(config, name))?)),
     }
 }
 
 fn open(config: &Config, name: &str, witness: &Arc<Witness>, limit: u64) -> io::Result<Opened> {
+    if let Some(missing) = Missing::awaited_journal(config, &directory(config, name))? {
+        return Ok(Opened::Lacks(missing));
+    }
     let options = match config.journal_of(name) {
         Some(journal) => options(config).journal(journal),
         None => options(config),
@@ -173,36 +189,25 @@ fn open(config: &Config, name: &str, witness: &Arc<Witness>, limit: u64) -> io::
 
 fn explain_unknown_end(config: &Config, name: &str, error: &stonelog::Error) -> io::Result<Opened> {
     let log = directory(config, name);
+    if matches!(error, stonelog::Error::ReadOnly { why: WITHOUT_JOURNAL }) {
+        let is_missing = journal::is_missing(&*config.disk, &config.directory)?;
+        return Ok(Opened::Lacks(if is_missing {
+            Missing::Journal(Absence::Missing)
+        } else {
+            Missing::JournalEnd
+        }));
+    }
+    if let Some(missing) = Missing::store(config, &log)? {
+        return Ok(Opened::Lacks(missing));
+    }
     if !is_linked(config, name)? {
         return Ok(Opened::Unusable(format!("{}: {error}", log.display())));
     }
-    let journal = shell(&config.directory.join("journal"));
-    // `stonelogd status` knows the first text by its words.
-    Ok(Opened::LacksJournal(match is_journal_missing(config)? {
-        true => format!("{OF_JOURNAL}{journal} is missing. If it was moved, put it back"),
-        false => format!(
-            "{OF_JOURNAL}{journal} is damaged or another one, or the newest store in {} is lost",
-            log.display()
-        ),
-    }))
-}
-
-/// Whether the node's journal is gone, although a log needs it. A new journal would be in the way of
-/// putting the old one back.
-pub(crate) fn awaits_journal(config: &Config) -> io::Result<bool> {
-    if !is_journal_missing(config)? {
-        return Ok(false);
-    }
-    for name in logs(&config.disk, &config.directory).map_err(io::Error::other)? {
-        if is_linked(config, &name)? {
-            return Ok(true);
-        }
-    }
-    Ok(false)
-}
-
-fn is_journal_missing(config: &Config) -> io::Result<bool> {
-    Ok(files_in(&*config.disk, &config.directory.join("journal"))?.is_empty())
+    Ok(Opened::LacksJournal(format!(
+        "{OF_JOURNAL}{} cannot replace the newest store in {}, which is damaged",
+        shell(&config.directory.join(journal::FOLDER)),
+        log.display()
+    )))
 }
 
 fn is_linked(config: &Config, name: &str) -> io::Result<bool> {

@@ -4,7 +4,7 @@
 //!
 //! A **loss**: the log's end or its vote is gone. `host::lifecycle` takes these steps:
 //!
-//! 1. `inspect` finds the loss, and changes no entry. The node saves a fence.
+//! 1. `inspect` finds the loss, and changes no entry. The node saves a fence, and remembers what is `missing`.
 //! 2. `survey` gets a `report` from each voter, and `verdict` decides on a floor. The node saves that too.
 //! 3. `loss` cuts the log to its intact front. Only files that cannot be opened move `aside`.
 //! 4. The fence ends, and `align` fits the log to its snapshot. Raft sends the rest, and replaces the entries
@@ -24,6 +24,7 @@ pub(crate) mod health;
 pub(crate) mod holes;
 pub(crate) mod inspect;
 pub(crate) mod loss;
+pub(crate) mod missing;
 pub(crate) mod monitors;
 pub(crate) mod refill;
 mod remains;

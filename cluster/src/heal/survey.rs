@@ -137,14 +137,21 @@ fn stranded(shared: &Shared, removed: &BTreeSet<u64>) -> String {
     )
 }
 
+const PUT_BACK: &str = "If you have the lost files, copy them beside their place, stop the node, rename them, and \
+                        start it";
+
 fn gone(shared: &Shared, found: &Found, held: Option<LogId>) -> String {
     let is_alone = shared.map.others(&found.name, &shared.peers).is_empty();
     // On a sole node, `start-alone` would give the lost offsets to new records.
     let repair = commands("repair", &shared.config.directory, "");
-    let advice = match (is_alone, found.lacks_journal) {
-        (true, true) => format!("To give them up, stop the node, and run {repair}"),
+    let last_resort = match (is_alone, found.lacks_journal) {
+        (true, true) => format!("To give the entries up, stop the node, and run {repair}"),
         (true, false) => format!("Stop the node, and run {repair}"),
-        (false, _) => "Bring the lost files back, or accept the loss with start-alone".to_string(),
+        (false, _) => "To accept the loss, use start-alone".to_string(),
+    };
+    let advice = match is_alone && found.missing.is_none() {
+        true => last_resort,
+        false => format!("{PUT_BACK}. {last_resort}"),
     };
     if found.lacks_journal {
         return format!("The newest entries may have no other copy. {advice}");

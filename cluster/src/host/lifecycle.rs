@@ -47,7 +47,8 @@ const REPLACE: &str = "If the other members have all records of this log, empty 
                        node. Then start the node once with Config::replace_member";
 /// The pause before a node asks the other nodes again.
 const ASK_AGAIN: Duration = Duration::from_millis(200);
-/// If entries are gone everywhere, the node looks at its files again after this pause.
+/// If entries are gone everywhere, the node looks at its files again after this pause. See
+/// `heal::missing` for the exception.
 const LOOK_AGAIN: Duration = Duration::from_secs(5);
 /// The pause after a failed attempt to mend the files.
 const MEND_AGAIN: Duration = Duration::from_secs(10);
@@ -157,10 +158,11 @@ impl Run<'_> {
         self.health.repairs().is_mending = false;
         let (config, name) = (self.node.shared.config.clone(), self.name.to_string());
         let (listed, usable) =
-            (self.node.shared.peers.ledger.lists(self.name), pending.usable.unwrap_or(Usable::ALL));
+            (self.node.shared.peers.ledger.lists(self.name), pending.usable.clone().unwrap_or(Usable::ALL));
         let found = self.node.tasks.on_files(move || inspect::inspect(&config, &name, listed, usable));
         let found = Arc::new(found.await.map_err(failure)?);
-        pending.usable = pending.usable.filter(|_| found.loss.is_some());
+        let earlier = pending.usable.take().filter(|_| found.loss.is_some());
+        pending.usable = found.missing.clone().map(Usable::Lacks).or(earlier);
         for file in &found.discarded {
             tracing::warn!(name: "stonelog.cluster.damage",
                 log = self.name, file, "a damaged file was discarded");
@@ -272,8 +274,8 @@ impl Run<'_> {
             self.begin(found, floor).await.map_err(failure)?;
         }
         let (store, None) = (&found.store, peers.ledger.standing(self.name).fence) else {
-            self.rejoin(found).await?;
-            pending.usable = None;
+            self.rejoin(found, pending).await?;
+            pending.usable.take_if(|usable| !matches!(usable, Usable::Lacks(_)));
             return Ok(());
         };
         let Some(store) = store else { return Err(Failure::Other("the log is not open".to_string())) };
@@ -338,7 +340,7 @@ impl Run<'_> {
     }
 
     /// Keeps a fenced log out of Raft until the other voters have answered. Then lifts the fence.
-    async fn rejoin(&self, found: &Arc<Found>) -> Result<(), Failure> {
+    async fn rejoin(&self, found: &Arc<Found>, pending: &mut Pending) -> Result<(), Failure> {
         let (shared, peers) = (&self.node.shared, &self.node.shared.peers);
         let fence = peers.ledger.standing(self.name).fence;
         // The fence keeps its first reason. But the journal may have been moved or put back since.
@@ -388,6 +390,8 @@ impl Run<'_> {
             standing.fence.is_some() && standing.floor == floor,
             "the ledger guards what the files forget"
         );
+        // From here on, the floor also guards against half a copy.
+        pending.usable.take_if(|usable| matches!(usable, Usable::Lacks(_)));
         let (config, files, own) = (shared.config.clone(), found.clone(), peers.raft());
         self.node.tasks.on_files(move || accept_loss(&config, &files, own, vote)).await.map_err(failure)?;
         if let Way::Refill { .. } = way {

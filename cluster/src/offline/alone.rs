@@ -18,6 +18,7 @@ use crate::files::{recovered, unfinished};
 use crate::format::names;
 use crate::format::recovery::RecoveryReport;
 use crate::format::state::CATALOGUE;
+use crate::offline::journal;
 use crate::offline::lock::Stopped;
 use crate::offline::overlay::Overlay;
 use crate::offline::owner::Owner;
@@ -26,7 +27,7 @@ use crate::offline::progress::Progress;
 use crate::offline::share::{is_named, lacking, refusal_to_leave};
 use crate::offline::takeover::{TakenOver, take_over};
 use crate::support::error::{Error, Result};
-use crate::support::io::{commands, damaged, is_damage};
+use crate::support::io::{commands, damage, damaged, is_damage};
 
 const ACTION: &str = "making the node the only member";
 
@@ -90,6 +91,7 @@ impl StartAlone<'_> {
         let failed = Error::io(ACTION);
         unfinished::refuse_repair(&**self.disk, self.directory).map_err(&failed)?;
         let old = self.load_identity()?;
+        self.refuse_without_journal(&old).map_err(&failed)?;
         let identities = Identities { new: self.new_identity(&old), old };
         let (keys, mut report) = self.rehearse_all(&identities)?;
 
@@ -111,6 +113,18 @@ impl StartAlone<'_> {
         }
         report.lists_all_logs = true;
         Ok(NewCluster { positions, report })
+    }
+
+    fn refuse_without_journal(&self, identity: &Identity) -> io::Result<()> {
+        if !journal::is_awaited(self.disk, self.directory)? {
+            return Ok(());
+        }
+        let flags = if identity.peers.is_empty() { "" } else { " --start-alone" };
+        Err(damage(format!(
+            "the journal is missing or incomplete. Nothing was changed. {}. If it is lost, run {}",
+            journal::advice(self.directory),
+            commands("repair", self.directory, flags)
+        )))
     }
 
     fn load_identity(&self) -> Result<Identity> {

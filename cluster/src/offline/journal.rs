@@ -8,10 +8,23 @@ use std::sync::Arc;
 
 use stonelog::disk::{Disk, retry_interrupted};
 use stonelog::internals::names::JOURNAL;
+use stonelog::internals::recovery::JournalCache;
+use stonelog::internals::recovery::verdict::COPY_THEN_RENAME;
 
+use crate::files::journal::{FOLDER, absence};
+use crate::files::ledger::Ledger;
 use crate::support::io::shell;
 
-const FOLDER: &str = "journal";
+/// Whether a start has missed the journal, and the next one would not take it either.
+pub(super) fn is_awaited(disk: &Arc<dyn Disk>, directory: &Path) -> io::Result<bool> {
+    let ledger = Ledger::load(disk, directory, 0, false)?;
+    Ok(ledger.has_missed_journal() && absence(disk, directory, &ledger)?.is_some())
+}
+
+/// Half a copy of the journal proves the end of no log.
+pub(super) fn cache(disk: &Arc<dyn Disk>, directory: &Path) -> io::Result<JournalCache> {
+    Ok(if is_awaited(disk, directory)? { JournalCache::doubted() } else { JournalCache::default() })
+}
 
 /// Whether the log `key` names a journal, and the node has none.
 pub(super) fn is_missed_by(disk: &Arc<dyn Disk>, directory: &Path, key: &str) -> io::Result<bool> {
@@ -24,7 +37,7 @@ pub(super) fn is_missed_by(disk: &Arc<dyn Disk>, directory: &Path, key: &str) ->
 pub(super) fn advice(directory: &Path) -> String {
     format!(
         "If the journal was moved, put it back first, and run this command again. It belongs in {}, and has \
-         the newest records",
+         the newest records. {COPY_THEN_RENAME}",
         shell(&directory.join(FOLDER))
     )
 }

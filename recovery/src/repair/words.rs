@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use stonelog::internals::names;
+use stonelog::internals::recovery::verdict::COPY_THEN_RENAME;
 use stonelog::repair::{Basis, Cause, How, Plan, Rebuilt, Recovered, Survey};
 
 use crate::output;
@@ -19,8 +20,9 @@ pub(super) fn happened(plan: &Plan, survey: &Survey, basis: Basis) -> String {
     }
     // The lost writes make intact stores look damaged.
     if survey.lacks_journal && survey.rebuilt.is_none() {
-        return "The log's shared journal is missing or damaged. If it was moved, put it back first."
-            .to_string();
+        return format!(
+            "The log's shared journal is missing or damaged. If it was moved, put it back first. {COPY_THEN_RENAME}."
+        );
     }
     let mut clauses: Vec<String> = Vec::new();
     clauses.extend(survey.rebuilt.as_ref().map(manifest));
@@ -124,7 +126,7 @@ pub(super) fn warnings(plan: &Plan) -> Vec<String> {
             ),
             Cause::OtherLog { id, uuid } => warnings.push(format!(
                 "{} contains records of log {}. The repair keeps the file in repair/. If the other log \
-                 needs this file, copy it to that log's directory",
+                 needs this file, repair that log with --search and this directory",
                 names::store(*id),
                 output::uuid(uuid)
             )),

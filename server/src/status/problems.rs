@@ -278,23 +278,29 @@ fn of_transactions<'a>(now: &'a Snapshot, viewer: &Viewer<'_>, server: &str) -> 
     problems.collect()
 }
 
-/// A node says this only in the text of its failure, which all releases can pass on.
-fn misses_journal(failure: &str) -> bool {
-    failure.contains("is missing. If it was moved, put it back")
-}
+/// A node says these only in the text of its failure, which all releases can pass on.
+const JOURNAL_IS_MISSING: &str = "is missing. If it was moved, put it back";
+const JOURNAL_IS_BACK: &str = "is back, but its copy may be unfinished";
 
 /// The harmless step comes before any repair.
 fn put_journal_back<'a>(problem: Problem<'a>, member: &Member) -> Problem<'a> {
-    let mut failures =
-        problem.places.iter().filter_map(|place| place.state.on(member.id)?.failure.as_deref());
     let Some(report) = &member.report else { return problem };
-    if !failures.any(misses_journal) {
+    let failures = problem.places.iter().filter_map(|place| place.state.on(member.id)?.failure.as_deref());
+    let says = |words| failures.clone().any(|failure| failure.contains(words));
+    let [journal, beside] =
+        ["journal", "journal.copy"].map(|name| shell(&Path::new(&report.directory).join(name)));
+    let first = if says(JOURNAL_IS_BACK) {
+        format!("First make sure that the copy at {journal} is complete. If it has stopped, move it away.")
+    } else if says(JOURNAL_IS_MISSING) {
+        format!("First put the journal back at {journal}.")
+    } else {
         return problem;
-    }
-    let journal = shell(&Path::new(&report.directory).join("journal"));
+    };
     problem
-        .say(format!("First put the journal back at {journal}. Then nothing is lost."))
-        .say("The node can keep running. Go on only if the journal is gone for good.")
+        .say(first)
+        .say(format!("To copy the journal, write it to {beside}, and rename that when it is complete."))
+        .say(format!("After the copy, restart node {}. Then nothing is lost.", member.id))
+        .say("Go on only if the journal is gone for good.")
 }
 
 /// The option that names the data directory of a node.

@@ -151,6 +151,9 @@ class Healing(SmallDisk):
         self.node.start()
         self.until_status_says(f"First put the journal back at {self.data}/journal")
         run("mv", self.data / "away", self.data / "journal", check=True)
+        self.until_status_says("After the copy, restart node 1")
+        self.node.stop()
+        self.node.start()
         self.until_whole()
         self.check_records()
 

@@ -152,6 +152,14 @@ impl Core {
         self.upkeep.seal_active(&mut *self.upkeep.changing()?)
     }
 
+    /// Returns when each segment before the active one has its durable Seal.
+    pub(crate) fn await_seals(&self) -> Result<()> {
+        if self.writer.tail().rolled().is_empty() {
+            return Ok(());
+        }
+        self.upkeep.seal_rolled(&mut *self.upkeep.changing()?)
+    }
+
     /// Frees the space of the records that were removed before the log was opened.
     pub(crate) fn reclaim(&self) -> Result<()> {
         self.upkeep.reclaim_all()

@@ -19,7 +19,7 @@ use crate::manifest::log_directory::{self, durable_directory};
 use crate::manifest::{Epoch, Reading, State};
 use crate::options::Options;
 use crate::recovery::apply::{Applied, apply, make_room};
-use crate::recovery::redo::{PartSource, Redo};
+use crate::recovery::redo::{Fate, PartSource, Redo, WITHOUT_JOURNAL};
 use crate::recovery::verdict::Verdict;
 use crate::recovery::{self, Depth, Findings, Plan, Planned, Recovery, Thrift, refuse_unfinished};
 use crate::segment::store::Store;
@@ -53,6 +53,11 @@ pub(crate) fn open(options: &Options, directory: &Path, source: &dyn PartSource)
     let (parts, recovery) = match planned {
         Planned::Begin if !options.creates => return Err(no_log()),
         Planned::Begin => begin(options, directory)?,
+        // A recovery would remove the link, and so give up the journal's writes.
+        Planned::Proceed(_) if redo.fate() == Some(Fate::LacksStore) => {
+            let why = "a store is missing, and the shared journal has records of it. Run log-repair plan";
+            as_inspected(&Options { disk: view, ..options.clone() }, directory, &findings, why)?
+        }
         Planned::Proceed(plan) => {
             redo.replay(disk, directory)?;
             replayed = redo.member();
@@ -62,6 +67,7 @@ pub(crate) fn open(options: &Options, directory: &Path, source: &dyn PartSource)
             tracing::error!(%damage, "the number of lost records is unknown, so the log is read-only");
             let why = "acknowledged records are missing, and their number is unknown. To copy the intact records, \
                        use log-repair salvage";
+            let why = if redo.fate() == Some(Fate::EndUnknown) { WITHOUT_JOURNAL } else { why };
             as_inspected(&Options { disk: view, ..options.clone() }, directory, &findings, why)?
         }
     };

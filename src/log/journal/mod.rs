@@ -12,7 +12,8 @@
 //!    Then the log's MANIFEST gets a *link*. From now on, the log is damaged without its journal.
 //! 2. **Commit** (`engine/write/member.rs`, [`running`]). The log writes its store, and puts it into its
 //!    *backlog*. Then it appends the same bytes to the journal, and waits only for that sync. If the
-//!    journal is full or fails, the log syncs its store instead.
+//!    journal is full or fails, the log syncs its store instead. The first commit in a store of the
+//!    journal also waits until the store before it is sealed.
 //! 3. **Summary** ([`members`]). After some blocks, and when the writes stop, the journal repeats all
 //!    Joins. Each says where the member's last shared commit has ended.
 //! 4. **Checkpoint** ([`checkpoint`]). The journal syncs all backlogs, and writes a summary which says
@@ -69,6 +70,7 @@ use upkeep::JournalUpkeep;
 ///
 /// After a crash, a log needs its journal until it has been opened again. It finds the journal by a
 /// relative path, so move or copy them only together. A log that was closed needs no journal.
+/// Half a copy can look like an earlier crash. So copy to another name, and then rename the copy.
 ///
 /// ```
 /// # fn main() -> stonelog::Result<()> {
@@ -106,7 +108,7 @@ use upkeep::JournalUpkeep;
 ///   its logs before the repair does not change that.
 /// - A *summary* says where each log has ended so far. If one follows the bad block, only the logs
 ///   that have lost a record are damaged. Later damage leaves the end of all logs unknown. So does
-///   the loss of an empty store that the journal has prepared.
+///   a missing file of its newest stores, even an empty one.
 /// - The journal writes a summary between its commits, and half a second after a write. With more
 ///   than 50 logs, it waits 10 ms for each, but at most ten seconds.
 /// - If you delete or move a journal that is in use, it notices that by its next summary. It then

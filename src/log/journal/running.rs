@@ -194,7 +194,9 @@ fn append_durably(log: &Log, records: &[&[u8]]) -> Result<()> {
     if mutant::on(Mutant::JournalUnsynced) {
         return log.submit_batch(records).wait().map(drop);
     }
-    log.append_batch(records).map(drop)
+    log.append_batch(records)?;
+    // So the MANIFEST proves that no store after the first unsealed one has an acknowledged write.
+    log.core()?.await_seals()
 }
 
 /// The member of an encoded write, and the place after its last frame.

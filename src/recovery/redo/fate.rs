@@ -38,8 +38,10 @@ pub(super) fn coverage(join: &Join, intact: Option<&RangeInclusive<u64>>) -> Cov
 pub(super) enum Stores {
     /// Each store that needs a write is in its place. The frames were not read, or cannot be judged.
     InPlace,
-    /// A repair may find such a store elsewhere, but then without the writes.
-    Misplaced,
+    /// Such a store is not in its place. The MANIFEST lists it, and so shows the damage.
+    Lost,
+    /// Such a store is not in its place, and only the journal knows of it.
+    Unlisted,
     /// The frames have no gap below `valid_end`, and prove that the log has reached `proven_end`.
     Read { valid_end: u64, proven_end: u64 },
 }
@@ -50,13 +52,16 @@ pub(crate) enum Fate {
     Unharmed,
     /// The log lacks records, and its frames show which. It is damaged like a log without a journal.
     HasGaps,
+    /// The journal has lost nothing, but a store for its writes is gone. A repair saves those writes.
+    LacksStore,
     /// Any number of its newest records can be missing.
     EndUnknown,
 }
 
 pub(super) fn fate(coverage: Coverage, stores: Stores) -> Fate {
     match (coverage, stores) {
-        (Coverage::Unknown, _) | (_, Stores::Misplaced) => Fate::EndUnknown,
+        (Coverage::Complete, Stores::Lost) => Fate::LacksStore,
+        (Coverage::Unknown, _) | (_, Stores::Lost | Stores::Unlisted) => Fate::EndUnknown,
         (Coverage::Complete | Coverage::GapsBefore(None), _) => Fate::Unharmed,
         (Coverage::GapsBefore(Some(_)), Stores::InPlace) => Fate::EndUnknown,
         (Coverage::GapsBefore(Some(end)), Stores::Read { valid_end, proven_end }) => match end.offset() {

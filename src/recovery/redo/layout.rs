@@ -19,8 +19,8 @@ use crate::recovery::beside_writer::{Inspected, inspect_beside_writer};
 use crate::recovery::findings::{Findings, SegmentFindings};
 use crate::recovery::inspect::{Depth, inspect_as, sectors};
 use crate::recovery::plan::lost_edit;
-use crate::recovery::unfinished;
-use crate::segment::store::{BASE_POSITION, Head, Origin, SECTOR, parse_base};
+use crate::recovery::{unfinished, verdict};
+use crate::segment::store::{BASE_POSITION, FIRST_FRAME, Head, Origin, SECTOR, parse_base};
 use crate::support::mutant::{self, Mutant};
 
 /// The files of a journal's log.
@@ -39,13 +39,35 @@ pub(super) fn find(disk: &dyn Disk, directory: &Path) -> Result<Layout> {
     let disk = &View::new(disk, directory, Hidden::None, corrected_sectors(disk, directory)?);
     let Inspected { mut findings, is_disturbed } = inspect_beside_writer(disk, directory)?;
     let has_manifest = findings.manifest.state().is_some_and(|state| lost_edit(&findings, state).is_none());
-    if !has_manifest {
+    if has_manifest {
+        ignore_damaged_spares(&mut findings);
+    } else {
         findings = inspect_stores(disk, findings)?;
     }
     let is_end_proven = (has_manifest || ends_with_spares(&findings.segments))
         && is_loss_bounded(&findings)
         && unfinished::pending(disk, directory)?.is_none();
     Ok(Layout { findings, has_manifest, is_end_proven, is_disturbed })
+}
+
+/// No store after the first unsealed one has an acknowledged write, so its damage hides none. But a file
+/// that is missing or short still counts: it may be part of an unfinished copy, with an older MANIFEST.
+fn ignore_damaged_spares(findings: &mut Findings) {
+    let Findings { manifest, segments, unnamed, assessment, .. } = findings;
+    let Some(state) = manifest.state() else { return };
+    let Some((active, _)) = state.unsealed().next() else { return };
+    let is_spare = |segment: &&SegmentFindings| {
+        segment.id > active
+            && segment.state.born.is_none()
+            && segment.store.length().is_some_and(|length| length >= FIRST_FRAME)
+            && segment.store.base().is_none()
+            && segment.scan.as_ref().is_some_and(|scan| scan.runs.is_empty())
+    };
+    let spares = segments.iter().rev().take_while(is_spare).count();
+    let used = segments.get(..segments.len() - spares).unwrap_or_default();
+    if assessment.as_ref().is_some_and(|assessment| !assessment.loss_is_bounded) {
+        *assessment = Some(verdict::assess(state, used, unnamed));
+    }
 }
 
 fn is_loss_bounded(findings: &Findings) -> bool {

@@ -10,22 +10,26 @@
 mod fate;
 mod frames;
 mod layout;
+mod lost_stores;
 mod part;
 pub(crate) mod parts_file;
 mod patches;
 mod reading;
 mod source;
+mod unfinished_copy;
 mod view;
 
 use std::ops::Deref;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 pub(crate) use fate::{Coverage, Directory, Fate, Need, need};
+pub(crate) use lost_stores::LostStores;
 pub(crate) use part::{Part, Wanted};
 pub(crate) use reading::{Contents, read};
 pub use source::JournalCache;
 pub(crate) use source::{JournalFiles, PartSource};
+pub use unfinished_copy::uncopied_journal_file;
 
 use crate::disk::wrap::AsDisk;
 use crate::disk::{self, Disk, Entered, OpenMode};
@@ -36,9 +40,14 @@ use crate::manifest::file::{Failure, ManifestFile};
 use crate::manifest::link::{self, Linked};
 use crate::manifest::{self, Reading, State, log_directory};
 use crate::recovery::inspect::{Depth, inspect};
+use crate::recovery::verdict::COPY_THEN_RENAME;
 use crate::support::mutant::{self, Mutant};
 use patches::{LinkedLog, Patches};
 use view::{Hidden, View};
+
+/// The reason in [`Error::ReadOnly`] if the log's journal cannot show where the log ended.
+pub const WITHOUT_JOURNAL: &str = "acknowledged records are missing, and their number is unknown, because the \
+                                   shared journal is missing or damaged. Run log-repair check";
 
 /// What a log needs from its journal.
 #[derive(Debug, Clone)]
@@ -74,14 +83,14 @@ impl Redo {
         // A writer may have closed the log meanwhile, so that the journal has forgotten it. Then the
         // MANIFEST has no link any more, or another one, which the view hides.
         let hidden = match fate {
-            Fate::Unharmed | Fate::HasGaps => Hidden::All,
+            Fate::Unharmed | Fate::HasGaps | Fate::LacksStore => Hidden::All,
             Fate::EndUnknown => Hidden::AllBut(link.member),
         };
         Ok(Redo { linked: Some((link, fate)), hidden, patches })
     }
 
     fn without_link(hidden: Hidden) -> Redo {
-        Redo { linked: None, hidden, patches: Patches::new() }
+        Redo { linked: None, hidden, patches: Patches::default() }
     }
 
     /// The log's number in its journal, if it has a link.
@@ -94,18 +103,25 @@ impl Redo {
         self.linked.as_ref().map(|(_, fate)| *fate)
     }
 
+    /// The journal's path, and its writes for the stores that the log in `directory` has lost.
+    pub(crate) fn lost_stores(&self, directory: &Path) -> Option<(PathBuf, &LostStores)> {
+        let (link, _) = self.linked.as_ref()?;
+        self.patches.lost.last_id().map(|_| (link.target(directory), &self.patches.lost))
+    }
+
     /// Says what the journal has done to the log, if anything.
     pub(crate) fn cause(&self) -> Option<String> {
         let (link, fate) = self.linked.as_ref()?;
         let journal = names::shell(Path::new(&link.path));
         match fate {
-            Fate::Unharmed => None,
+            Fate::Unharmed | Fate::LacksStore => None,
             Fate::HasGaps => {
                 Some(format!("the log's shared journal {journal} is damaged, and has lost records"))
             }
             Fate::EndUnknown => Some(format!(
                 "the log's shared journal {journal} is missing or damaged, so any number of its newest \
-                 records can be missing. If the log or the journal was moved, put it back first"
+                 records can be missing. If the log or the journal was moved, put it back first. \
+                 {COPY_THEN_RENAME}"
             )),
         }
     }
@@ -122,7 +138,12 @@ impl Redo {
 
     /// Wraps the disk that reaches the log's files.
     pub(crate) fn view<D: Deref<Target: AsDisk>>(&self, inside: D, directory: &Path) -> View<D> {
-        View::new(inside, directory, self.hidden, self.patches.clone())
+        View::new(inside, directory, self.hidden, self.patches.in_place.clone())
+    }
+
+    fn enter(&self, log: &Entered) -> Entered {
+        let disk = Arc::new(self.view(log.disk.clone(), &log.directory));
+        Entered { disk, directory: log.directory.clone() }
     }
 
     /// Writes the log's part into its stores, and syncs them. The caller must have the log's lock.
@@ -130,7 +151,7 @@ impl Redo {
     /// It also writes the bytes that a store seems to have. After a failed sync, the page cache can
     /// show bytes that the disk lacks.
     pub(crate) fn replay(&self, inside: &dyn Disk, directory: &Path) -> Result<()> {
-        for (id, patch) in &self.patches {
+        for (id, patch) in &self.patches.in_place {
             let path = directory.join(names::store(*id));
             let file = disk::retry_interrupted(|| inside.open(&path, OpenMode::ReadWrite))
                 .map_err(|error| Error::io("opening", &path, None, error))?;
@@ -152,23 +173,23 @@ impl Redo {
 /// # Errors
 /// Fails if the system refuses a read.
 pub fn through_journal(outside: &dyn Disk, log: &Entered) -> Result<Entered> {
-    through(outside, log, &JournalFiles)
+    Ok(Redo::find(outside, log.disk.as_ref(), &log.directory, &JournalFiles)?.enter(log))
 }
 
 impl JournalCache {
-    /// Like [`through_journal`].
+    /// Like [`through_journal`], for a copy of the files. Also returns the journal's frames of lost stores,
+    /// which a repair finds in any file beside the log.
     ///
     /// # Errors
     /// Fails if the system refuses a read.
-    pub fn through(&self, outside: &dyn Disk, log: &Entered) -> Result<Entered> {
-        through(outside, log, self)
+    pub fn through(&self, outside: &dyn Disk, log: &Entered) -> Result<(Entered, Vec<u8>)> {
+        let mut redo = Redo::find(outside, log.disk.as_ref(), &log.directory, self)?;
+        if redo.fate() == Some(Fate::LacksStore) {
+            // Without the link, a repair would take the last of those frames for the end of the log.
+            redo.hidden = Hidden::None;
+        }
+        Ok((redo.enter(log), redo.patches.lost.bytes()))
     }
-}
-
-fn through(outside: &dyn Disk, log: &Entered, source: &dyn PartSource) -> Result<Entered> {
-    let redo = Redo::find(outside, log.disk.as_ref(), &log.directory, source)?;
-    let disk = Arc::new(redo.view(log.disk.clone(), &log.directory));
-    Ok(Entered { disk, directory: log.directory.clone() })
 }
 
 /// Writes into the stores of a log what its journal has for them. No program may have the log open.

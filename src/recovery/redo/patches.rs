@@ -7,7 +7,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::fate::{Coverage, Fate, Stores, fate};
-use super::part::Part;
+use super::lost_stores::LostStores;
+use super::part::{Part, Writes};
 use super::view::{Hidden, Patch, View};
 use crate::disk::{self, Disk, OpenMode};
 use crate::error::Result;
@@ -17,12 +18,17 @@ use crate::format::redo::{Link, Mark};
 use crate::manifest::{self, Reading};
 use crate::recovery::beside_writer::{Inspected, inspect_beside_writer};
 use crate::recovery::findings::Findings;
-use crate::recovery::inspect::sectors;
+use crate::recovery::inspect::{list, sectors};
 use crate::segment::store::{BASE_POSITION, Base, encode_base};
 use crate::support::mutant::{self, Mutant};
 
-/// By the id of the store.
-pub(super) type Patches = BTreeMap<u64, Patch>;
+/// The writes of a part that its log may lack.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Patches {
+    /// By the id of the store.
+    pub(super) in_place: BTreeMap<u64, Patch>,
+    pub(super) lost: LostStores,
+}
 
 /// The files of a log with a link.
 pub(super) struct LinkedLog<'a> {
@@ -45,7 +51,7 @@ impl LinkedLog<'_> {
         part.stores.entry(end.store).or_default();
         part.bases.insert(end.store, end.base);
         let (stores, patches) = self.patches_of(&part)?;
-        if stores == Stores::Misplaced {
+        if stores != Stores::InPlace {
             return Ok((fate(part.coverage, stores), patches));
         }
         if mutant::on(Mutant::SummaryEndIgnored) {
@@ -68,7 +74,7 @@ impl LinkedLog<'_> {
     }
 
     fn inspect(&self, patches: &Patches) -> Result<Inspected> {
-        let view = View::new(self.disk, self.directory, Hidden::All, patches.clone());
+        let view = View::new(self.disk, self.directory, Hidden::All, patches.in_place.clone());
         inspect_beside_writer(&view, self.directory)
     }
 
@@ -84,14 +90,15 @@ impl LinkedLog<'_> {
     /// Makes a patch for each store that needs writes of `part`.
     fn patches_of(&self, part: &Part) -> Result<(Stores, Patches)> {
         let LinkedLog { disk, directory, link } = *self;
-        let mut patches = Patches::new();
-        let mut misplaced = Vec::new();
+        let mut in_place = BTreeMap::new();
+        let mut lost = BTreeMap::new();
         let mut without_base = Vec::new();
         for (id, writes) in &part.stores {
             let store = sectors(disk, directory, *id, (&link.uuid, *id))?;
             let is_anothers = store.head().is_some_and(|head| head.uuid != link.uuid || head.id != *id);
             if store.length().is_none() || is_anothers {
-                misplaced.push(*id);
+                lost.insert(*id, writes.clone());
+                without_base.push(*id);
                 continue;
             }
             if store.base().is_none() {
@@ -99,24 +106,34 @@ impl LinkedLog<'_> {
             }
             let path = directory.join(names::store(*id));
             let identity = disk::retry_interrupted(|| disk.open(&path, OpenMode::Read)?.identity());
-            patches.insert(*id, Patch { identity: identity.ok().flatten(), writes: writes.clone() });
+            in_place.insert(*id, Patch { identity: identity.ok().flatten(), writes: writes.clone() });
         }
         // The MANIFEST comes last, so that it knows of each store that a writer has deleted meanwhile.
-        if let Reading::Whole { state, .. } = manifest::read_beside_writer(disk, directory)? {
-            // The log syncs a store before it seals or drops it. An id above `last_id` shows a lost edit.
-            let is_unsealed = |id: &u64| state.segments.get(id).is_some_and(|segment| segment.seal.is_none());
-            let is_needed = |id: &u64| is_unsealed(id) || *id > state.last_id;
-            patches.retain(|id, _| is_needed(id));
-            misplaced.retain(is_needed);
-            for id in without_base {
-                if let (Some(patch), Some(offset)) = (patches.get_mut(&id), part.bases.get(&id)) {
-                    let base = Base { offset: *offset, epoch: state.history.current().id };
-                    add_base_sector(patch, base, Seed::of_segment(&link.uuid, id));
-                }
+        let Reading::Whole { state, .. } = manifest::read_beside_writer(disk, directory)? else {
+            let stores = if lost.is_empty() { Stores::InPlace } else { Stores::Unlisted };
+            // A store below the others may have been dropped on purpose.
+            let first = list(disk, directory)?.stores.into_keys().next();
+            lost.retain(|id, _| Some(*id) > first);
+            return Ok((stores, Patches { in_place, lost: LostStores(lost) }));
+        };
+        // The log syncs a store before it seals or drops it. An id above `last_id` shows a lost edit.
+        let is_unsealed = |id: &u64| state.segments.get(id).is_some_and(|segment| segment.seal.is_none());
+        let is_needed = |id: &u64| is_unsealed(id) || *id > state.last_id;
+        in_place.retain(|id, _| is_needed(id));
+        lost.retain(|id, _| is_needed(id) || state.segments.contains_key(id));
+        for id in without_base {
+            let writes = in_place.get_mut(&id).map(|patch| &mut patch.writes).or(lost.get_mut(&id));
+            if let (Some(writes), Some(offset)) = (writes, part.bases.get(&id)) {
+                let base = Base { offset: *offset, epoch: state.history.current().id };
+                add_base_sector(writes, base, Seed::of_segment(&link.uuid, id));
             }
         }
-        let stores = if misplaced.is_empty() { Stores::InPlace } else { Stores::Misplaced };
-        Ok((stores, patches))
+        let stores = match lost.keys().rfind(|id| is_needed(id)) {
+            None => Stores::InPlace,
+            Some(id) if *id > state.last_id => Stores::Unlisted,
+            Some(_) => Stores::Lost,
+        };
+        Ok((stores, Patches { in_place, lost: LostStores(lost) }))
     }
 }
 
@@ -147,10 +164,10 @@ fn is_free(inspected: &Inspected, mark: Mark) -> bool {
 
 /// A store without a base sector is taken to begin where the one before it ends. In an older copy of the
 /// log, that one can be short, so the journal's records would get wrong offsets.
-fn add_base_sector(patch: &mut Patch, base: Base, seed: Seed) {
+fn add_base_sector(writes: &mut Arc<Writes>, base: Base, seed: Seed) {
     if mutant::on(Mutant::JournalBaseUnused) {
         return;
     }
-    let writes = Arc::make_mut(&mut patch.writes);
+    let writes = Arc::make_mut(writes);
     writes.entry(BASE_POSITION).or_insert_with(|| encode_base(base, seed).to_vec());
 }

@@ -9,6 +9,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use super::fate::Coverage;
 use super::part::{Part, Wanted};
 use super::reading;
 use crate::disk::Disk;
@@ -35,6 +36,7 @@ type Parts = BTreeMap<u64, Arc<Part>>;
 #[derive(Clone, Default)]
 pub struct JournalCache {
     by_directory: Arc<Mutex<BTreeMap<PathBuf, Parts>>>,
+    is_doubted: bool,
 }
 
 impl fmt::Debug for JournalCache {
@@ -45,6 +47,21 @@ impl fmt::Debug for JournalCache {
 
 impl PartSource for JournalCache {
     fn part(&self, disk: &dyn Disk, journal: &Path, member: u64) -> Result<Option<Arc<Part>>> {
+        let mut part = self.find(disk, journal, member)?;
+        if let Some(part) = part.as_mut().filter(|_| self.is_doubted) {
+            Arc::make_mut(part).coverage = Coverage::Unknown;
+        }
+        Ok(part)
+    }
+}
+
+impl JournalCache {
+    /// For a journal that may have lost its end. Its writes count, but it proves the end of no log.
+    pub fn doubted() -> JournalCache {
+        JournalCache { is_doubted: true, ..JournalCache::default() }
+    }
+
+    fn find(&self, disk: &dyn Disk, journal: &Path, member: u64) -> Result<Option<Arc<Part>>> {
         let mut by_directory = self.by_directory.lock().unwrap_or_else(PoisonError::into_inner);
         // A path with `..` differs for each log, so the other journals are searched too.
         if let Some(part) = by_directory.values().find_map(|parts| parts.get(&member)) {

@@ -23,7 +23,7 @@ pub(super) enum Hidden {
     All,
     /// Nothing proves the end of this member.
     AllBut(u64),
-    /// It is unknown which link the log had.
+    /// It is unknown which link the log had, or a copy must keep it.
     None,
 }
 

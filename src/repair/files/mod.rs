@@ -2,6 +2,7 @@
 
 pub(super) mod converted;
 pub(super) mod corrected_view;
+pub(super) mod journal_place;
 pub(super) mod places;
 pub(super) mod reserved_names;
 pub(super) mod virtual_file;

@@ -67,6 +67,11 @@ impl Places {
         self.0.iter().find_map(|place| place.failure.get()).map_or(Ok(()), |error| Err(error.clone()))
     }
 
+    /// Whether `file` is in one of these places, or in the log's directory.
+    pub(super) fn include(&self, file: &FileAt) -> bool {
+        file.place.is_none_or(|number| number < self.0.len())
+    }
+
     /// Whether the list is empty. If so, the search covers only the log's directory.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()

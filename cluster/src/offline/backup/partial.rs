@@ -86,10 +86,25 @@ pub(super) fn copy(
 ) -> io::Result<()> {
     let folder = Path::new("logs").join(key);
     // The copy has no journal, so it gets the writes that only the node's journal has.
-    let log = journal.through(&**disk, &Entered { disk: disk.clone(), directory: from.join(&folder) })?;
+    let (log, frames) =
+        journal.through(&**disk, &Entered { disk: disk.clone(), directory: from.join(&folder) })?;
     copy_folder(&*log.disk, from, to, &folder, |_| true)?;
+    save_frames(&**disk, &to.join(&folder), &frames)?;
     let states = ["snapshot", "checkpoint", "witness"].map(|kind| format!("{key}.{kind}"));
     copy_folder(&**disk, from, to, Path::new("state"), |name| states.contains(name))
+}
+
+/// Keeps what the journal has of lost stores where a repair of the log in `directory` searches.
+fn save_frames(disk: &dyn Disk, directory: &Path, frames: &[u8]) -> io::Result<()> {
+    if frames.is_empty() {
+        return Ok(());
+    }
+    // A log that was restored earlier can still have such a file.
+    let path = directory.join(format!("from-journal-{:016x}", disk.random()));
+    let file = retry_interrupted(|| disk.open(&path, OpenMode::CreateNew))?;
+    write_all_at(&*file, frames, 0)?;
+    sync_file(disk, &*file)?;
+    sync_dir(disk, directory)
 }
 
 fn copy_folder(

@@ -83,7 +83,7 @@ pub(crate) fn save(
         progress,
         has_earlier,
         share,
-        journal: JournalCache::default(),
+        journal: journal::cache(disk, from).map_err(&failed)?,
         checked: BTreeSet::new(),
         skipped: BTreeSet::new(),
         saved: BTreeMap::new(),

@@ -67,6 +67,8 @@ pub(super) struct Examined {
     known_end: u64,
     /// Whether it may have had any number of further entries.
     is_end_unknown: bool,
+    /// See [`Cure::may_exceed_witness`].
+    may_exceed_witness: bool,
     pub(super) replay: Replay,
     pub(super) finding: Finding,
 }
@@ -123,6 +125,7 @@ pub(super) fn examine(
         has_intact_entries: replay.next.index > base.end(),
         known_end: proven_end.max(log.offsets().end),
         is_end_unknown,
+        may_exceed_witness: cure.may_exceed_witness,
         config,
         log,
         files,
@@ -286,7 +289,7 @@ impl Examined {
         // A checkpoint can be later than the last intact entry.
         let intact = self.replay.next.max(Place::after(&self.replay.state));
         let lost_entries = self.known_end.saturating_sub(intact.index);
-        let is_end_lost = lost_entries > 0 || self.is_end_unknown || self.finding.lacks_journal;
+        let is_end_lost = lost_entries > 0 || self.is_end_unknown || self.may_exceed_witness;
         let next_offset = if is_end_lost {
             self.choose_next_offset(intact.offset, lost_entries, hints)?
         } else {
@@ -322,7 +325,7 @@ impl Examined {
             self.finding.loss.lost_end = Some(LostEnd::Unknown(offset));
             return Ok(offset);
         }
-        let in_journal = if self.finding.lacks_journal { MOST_JOURNAL_RECORDS } else { 0 };
+        let in_journal = if self.may_exceed_witness { MOST_JOURNAL_RECORDS } else { 0 };
         let beyond_all =
             offset.saturating_add(lost_entries.saturating_mul(MOST_RECORDS)).saturating_add(in_journal);
         self.finding.loss.lost_end = Some(LostEnd::Skipped(offset..beyond_all));

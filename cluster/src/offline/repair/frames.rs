@@ -9,8 +9,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use stonelog::disk::{Disk, OpenMode, read_up_to};
+use stonelog::internals::names;
 use stonelog::internals::recovery::JournalCache;
-use stonelog::repair::{Action, Basis, Places, Plan, Session, Survey, plan};
+use stonelog::repair::{Action, Basis, Cause, Places, Plan, Session, Survey, plan};
 
 use crate::support::io::shell;
 
@@ -25,6 +26,8 @@ pub(crate) struct Cure {
     pub(super) is_end_unknown: bool,
     /// Whether the node's journal may have had more entries, and has lost them.
     pub(super) lacks_journal: bool,
+    /// Whether the log has used the journal, and has lost its end. The witness may then be behind too.
+    pub(super) may_exceed_witness: bool,
 }
 
 /// Makes the log in `directory` fit to be opened. Other files prove that it had the entries below
@@ -72,7 +75,9 @@ pub(crate) fn cure(
     let recovered = plan.recovered.iter().map(|recovered| recovered.offsets.clone()).collect();
     // Without the MANIFEST, a store that is cut off or gone looks like the end of the log.
     let is_end_unknown = plan.loss.open_from.is_some() || survey.rebuilt.is_some();
-    Ok(Cure { damage, recovered, is_end_unknown, lacks_journal: survey.lacks_journal })
+    let has_lost_last_store = survey.findings.listing.journal && survey.open_end && survey.rebuilt.is_none();
+    let may_exceed_witness = survey.lacks_journal || has_lost_last_store;
+    Ok(Cure { damage, recovered, is_end_unknown, lacks_journal: survey.lacks_journal, may_exceed_witness })
 }
 
 /// Renames a `LOCK` that has no process id in it. It may be a misnamed store, so the search must see it.
@@ -126,8 +131,21 @@ fn describe(survey: &Survey, plan: &Plan) -> Vec<String> {
     if is_hit || (survey.was_damaged && damage.is_empty()) {
         damage.push("A store is damaged or missing.".to_string());
     }
+    damage.extend(missing_stores(plan));
     if plan.has_unplaced {
         damage.push("Some intact entries have no known place. They stay in the old files.".to_string());
     }
     damage
+}
+
+fn missing_stores(plan: &Plan) -> Option<String> {
+    let mut ids = plan.causes.iter().filter_map(|cause| match cause {
+        Cause::Missing { id } => Some(*id),
+        _ => None,
+    });
+    let first = names::store(ids.next()?);
+    Some(match ids.count() {
+        0 => format!("The file {first} is missing."),
+        more => format!("The file {first} and {more} more are missing."),
+    })
 }

@@ -9,7 +9,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use stonelog::disk::{Disk, retry_interrupted};
-use stonelog::internals::recovery::JournalCache;
 
 use super::options::{RepairOptions, RepairReport, check_local};
 use super::output::Output;
@@ -253,7 +252,7 @@ impl<'a> Command<'a> {
             leaves_cluster: options.start_alone,
             lost: &options.lost,
             progress,
-            journal: JournalCache::default(),
+            journal: journal::cache(self.disk, &options.directory)?,
         };
         let mut exchange = match options.apply {
             true => Some(Exchange::begin(self.disk, self.directory())?),

@@ -56,6 +56,12 @@ async fn move_away_and_back(world: &mut World, stops_first: bool) -> Verdict {
     }
     assert!(files(&world.disk(1), Path::new(JOURNAL)).is_empty(), "a new journal is in the way");
     copy_tree(&away, JOURNAL, &world.disk(1), JOURNAL);
+    if !stops_first {
+        sleep(seconds(10)).await;
+        let status = unwrapped(&world.status(1).await.output);
+        assert!(status.contains("is back") && status.contains("After the copy, restart node 1"), "{status}");
+        world.stop(&[1]).await;
+    }
     // The operator knows of no damage, and so repairs nothing.
     Ok(())
 }

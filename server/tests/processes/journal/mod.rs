@@ -10,7 +10,7 @@ use std::path::Path;
 use nodekit::Signal;
 use serde_json::Value;
 
-use crate::operator::{advice, data, repair, restart, run};
+use crate::operator::{advice, data, files, repair, restart, run};
 use crate::raw::Raw;
 use crate::server::{Server, stonelogd, until};
 use power_cut::{POWER_CUT, busy, produce, value};
@@ -190,6 +190,62 @@ fn a_journal_that_was_moved_away_can_be_put_back_as_advised() {
 
     fs::rename(server.path("away"), data(&server).join("journal")).unwrap();
     assert_loses_only(&mut server, POWER_CUT.end, &Records::new());
+}
+
+fn until_status_says(server: &Server, words: &str) {
+    until(words, || {
+        let status = server.http("GET /status", "")?;
+        Vec::from_iter(status.split_whitespace()).join(" ").contains(words).then_some(())
+    });
+}
+
+#[test]
+fn half_a_copy_of_the_journal_costs_nothing() {
+    let mut server = POWER_CUT.server();
+    let (newest, position) = POWER_CUT.place_of(value(PARTITIONS - 1, POWER_CUT.end - 1).as_bytes());
+    let whole = fs::read(data(&server).join(newest)).unwrap();
+    fs::write(data(&server).join(newest), &whole[..position]).unwrap();
+    fs::rename(data(&server).join("journal"), server.path("half")).unwrap();
+    server.start();
+    until_status_says(&server, "First put the journal back");
+
+    fs::rename(server.path("half"), data(&server).join("journal")).unwrap();
+    until_status_says(&server, "its copy may be unfinished");
+    until_status_says(&server, "After the copy, restart node 1");
+    assert!(!server.command(&["status", "--strict"]).status.success());
+    server.terminate();
+    server.start();
+    until_status_says(&server, "was missing or cut short");
+
+    fs::write(data(&server).join(newest), whole).unwrap();
+    server.terminate();
+    assert_loses_only(&mut server, POWER_CUT.end, &Records::new());
+}
+
+#[test]
+fn a_bad_block_in_a_prepared_store_stops_no_partition() {
+    let mut server = POWER_CUT.server();
+    let mut spares = files(&data(&server).join("journal"));
+    spares.retain(|_, bytes| bytes.starts_with(b"STONELOG") && bytes[512..].iter().all(|byte| *byte == 0));
+    change(&server, spares.keys().next_back().unwrap(), |bytes| bytes[..BLOCK].fill(0));
+    assert_loses_only(&mut server, POWER_CUT.end, &Records::new());
+}
+
+#[test]
+fn a_lost_store_is_named_and_costs_no_record_that_the_journal_has() {
+    let mut server = POWER_CUT.server();
+    let writes = reading::unsynced(&data(&server));
+    let name = format!("{:016x}.store", writes.iter().rfind(|write| write.log == "orders-7").unwrap().store);
+    fs::remove_file(data(&server).join("logs/orders-7").join(&name)).unwrap();
+    server.start();
+    until_status_says(&server, &name);
+    server.terminate();
+
+    let plan = repair(&server, "stonelogd repair");
+    assert!(plan.contains(&name) && !plan.contains("journal is"), "{plan}");
+    let lost = start_and_read(&mut server, POWER_CUT.end);
+    assert!(lost.iter().all(|record| record.0 == 7 && !POWER_CUT.unsynced.contains_key(record)), "{lost:?}");
+    assert!(produce(&server, 0).iter().all(|next| *next >= POWER_CUT.end));
 }
 
 #[test]

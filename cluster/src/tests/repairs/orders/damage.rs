@@ -38,7 +38,7 @@ impl Damage {
     }
 }
 
-fn used(bytes: &[u8]) -> usize {
+pub(super) fn used(bytes: &[u8]) -> usize {
     bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
 }
 
@@ -89,7 +89,11 @@ impl PowerCut {
         let (newest, last_position) = places(&self.sim, JOURNAL, &last_record).remove(0);
         let (oldest, first_join) = places(&self.sim, JOURNAL, b"logs/a").remove(0);
         let (middle, in_record) = places(&self.sim, JOURNAL, &value("b", END - 3)).remove(0);
+        let spare = journal.keys().find(|path| **path > newest && self.is_spare(path)).unwrap();
+        let (of_log, _) = places(&self.sim, "/node/logs/a", &value("a", 0)).remove(0);
         let known = vec![
+            Damage::ZeroBlock(spare.clone(), 0),
+            Damage::Remove(vec![of_log]),
             Damage::ZeroBlock(oldest, first_join - first_join % BLOCK),
             Damage::FlipBit(middle, in_record),
             Damage::Remove(Vec::new()),
@@ -114,6 +118,10 @@ impl PowerCut {
         [known, others]
     }
 
+    fn is_spare(&self, path: &Path) -> bool {
+        path.extension().is_some_and(|it| it == "store") && used(&self.sim.read_file(path).unwrap()) < BLOCK
+    }
+
     /// The records that `damage` may cost. `None` if it hits more than frames.
     pub(super) fn at_stake(&self, damage: &Damage) -> Option<Records> {
         /// The headers of a record, of its entry and of two frames take fewer bytes.
@@ -121,6 +129,10 @@ impl PowerCut {
         match damage {
             Damage::FlipBit(..) => Some(Records::new()),
             Damage::Remove(paths) if paths.is_empty() => Some(Records::new()),
+            Damage::Remove(paths) if !paths[0].starts_with(JOURNAL) => {
+                Some((0..FIRST_UNSYNCED).map(|offset| ("a", offset)).collect())
+            }
+            Damage::ZeroBlock(path, _) if self.is_spare(path) => Some(Records::new()),
             Damage::ZeroBlock(path, start) if *start >= 2 * BLOCK => {
                 let bytes = self.sim.read_file(path).unwrap();
                 let reach = VALUE_BYTES + AROUND;

@@ -3,6 +3,7 @@
 //! Each record that the best order gives back can still be had after any other. No step calls a log whole
 //! before a repair has named its loss, and no offset is used twice.
 
+mod copies;
 mod damage;
 mod steps;
 

@@ -133,6 +133,7 @@ fn a_majority_without_its_journals_does_not_follow_a_node_that_lags() {
         assert!(is_fenced(&scene.world, 1) && is_fenced(&scene.world, 3), "{}", scene.world.states());
 
         // One journal is enough.
+        scene.world.crash(1, false);
         for file in files(&old, JOURNAL) {
             scene.world.machine(1).disk.write_file(&file, old.read_file(&file).unwrap()).unwrap();
         }
