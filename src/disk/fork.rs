@@ -79,10 +79,10 @@ mod unix {
     /// An open file that is closed automatically in a forked child.
     #[derive(Debug)]
     pub(in crate::disk) struct Unshared<T> {
-        // `_entry` must be dropped before `file`. Otherwise, the registry would still list the
+        // `entry` must be dropped before `file`. Otherwise, the registry would still list the
         // closed descriptor. If another file reused that descriptor, a forked child would close the
         // wrong file.
-        _entry: Entry,
+        entry: Entry,
         file: T,
     }
 
@@ -102,7 +102,7 @@ mod unix {
                 let begun = BEGUN.load(Ordering::SeqCst);
                 let is_quiet = ENDED.load(Ordering::SeqCst) == begun;
                 let file = open()?;
-                let unshared = Unshared { _entry: Entry::new(file.as_raw_fd())?, file };
+                let unshared = Unshared { entry: Entry::new(file.as_raw_fd())?, file };
                 // A concurrent fork may have copied the descriptor before it was registered. The
                 // child would keep that copy open. So if a fork overlapped with `open`, close the
                 // file and try again.
@@ -112,6 +112,12 @@ mod unix {
                 drop(unshared);
                 thread::yield_now();
             }
+        }
+
+        /// For a file whose lock has a guard of its own. A reader of it then never calls `flock`.
+        pub(in crate::disk) fn without_release(mut self) -> Unshared<T> {
+            self.entry.releases = false;
+            self
         }
     }
 
@@ -132,6 +138,7 @@ mod unix {
     #[derive(Debug)]
     struct Entry {
         file: RawFd,
+        releases: bool,
         word: &'static AtomicU64,
         bit: u64,
         origin: Origin,
@@ -144,7 +151,7 @@ mod unix {
                 return Err(io::Error::other(format!("file descriptor {file} must be below {MOST_FILES}")));
             };
             UNUSED_FROM.fetch_max(number / 64 + 1, Ordering::SeqCst);
-            let entry = Entry { file, word, bit: 1 << (number % 64), origin: Origin::here() };
+            let entry = Entry { file, releases: true, word, bit: 1 << (number % 64), origin: Origin::here() };
             word.fetch_or(entry.bit, Ordering::SeqCst);
             Ok(entry)
         }
@@ -156,7 +163,9 @@ mod unix {
             // and another file may have reused the descriptor.
             if self.origin.is_here() {
                 // A child that is forked between here and the `close` keeps its copy for ever.
-                raw::release_all_copies(self.file);
+                if self.releases {
+                    raw::release_all_copies(self.file);
+                }
                 self.word.fetch_and(!self.bit, Ordering::SeqCst);
             }
         }

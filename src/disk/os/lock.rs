@@ -34,7 +34,7 @@ pub(super) struct LogDirectory {
 
 impl LogDirectory {
     pub(super) fn new(file: Unshared<File>) -> Arc<LogDirectory> {
-        Arc::new(LogDirectory { file, is_locked: AtomicBool::new(false) })
+        Arc::new(LogDirectory { file: file.without_release(), is_locked: AtomicBool::new(false) })
     }
 
     /// Tries to lock the directory. Returns `None` if the filesystem cannot lock directories.
