@@ -326,8 +326,9 @@ INTENDED = {
         missing_times,
     ],
     "After a static leader has restarted with JoinGroup 8 or older, any member's join starts a "
-    "rebalance. So does a partition above all assigned ones. "
-    "A request that names a group twice gets one answer for it.": [untold_leader, repeated_groups],
+    "rebalance. That leader no longer watches for new partitions, so the server does. It starts a "
+    "rebalance if no member is assigned the last partition of a subscribed topic.": [untold_leader],
+    "A request that names a group twice gets one answer for it.": [repeated_groups],
     "A classic session can be as short as 1 second. `--group-min-session-timeout-ms 6000` gives Kafka's "
     "limit.": [short_sessions],
     "With `group.protocol=consumer`, a static "
