@@ -19,6 +19,7 @@ from confluent_kafka import KafkaError, KafkaException, Producer, TopicPartition
 
 import programs
 from harness import PATIENCE, Case, Relay, thread, until
+from processing import only_full
 
 TOPIC, PARTITIONS = "chaos", 4
 
@@ -247,6 +248,7 @@ class Chaos(Case):
     def test_chaos(self):
         self.survive(self.start_librdkafka, seconds=40)
 
+    @only_full
     def test_chaos_with_java(self):
         self.survive(self.start_java, seconds=1)
 

@@ -14,6 +14,7 @@ from differential import acls
 from guarded import Guarded, ask
 from harness import PATIENCE, STONELOGD, Case, run, until
 from members import LIBRARIES, Members
+from processing import only_full
 from test_archive import catch_up
 from viewing import data
 
@@ -263,6 +264,7 @@ class Chaos(Grouped):
                 print(*(line for line in node.messages().splitlines() if "member has expired" in line), sep="\n")
             raise
 
+    @only_full
     def test_chaos_among_twenty_members_skips_no_record(self):
         """A node is down for far less than a session. So only a member that was killed loses its partitions."""
         seed = int(os.environ.get("STONELOG_SEED") or random.randrange(10**6))
