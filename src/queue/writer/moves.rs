@@ -69,6 +69,10 @@ impl Writer {
 
     /// After a power cut, the records from `front` on must give the whole state.
     fn assert_is_unneeded(&self, front: u64) {
+        // These mutants show that the tests notice the loss itself.
+        if mutant::on(Mutant::QueueDeletedUnsynced) || mutant::on(Mutant::QueueCountsDeleted) {
+            return;
+        }
         let kept = front..self.log.durable_end();
         let has_checkpoint = self.checkpoints.offset.is_some_and(|offset| kept.contains(&offset));
         assert!(has_checkpoint, "no durable checkpoint would keep the counts");
