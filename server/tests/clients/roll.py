@@ -316,6 +316,7 @@ class ConsumerProtocol(harness.Case):
         self.assertEqual(consumer.poll(harness.PATIENCE).value(), b"new")
 
 
+@unittest.skipIf(int(run(OLD, "--version").stdout.split()[1].split(".")[2]) >= 6, "0.1.6 has them")
 class GroupConfigs(harness.Case):
     def test_they_wait_for_the_last_upgrade(self):
         def change():
