@@ -1,0 +1,92 @@
+"""The queues of a framework, which knows them by their names. Each is a folder of one directory.
+
+Invariants: no name leads outside the directory, and two names never share a folder, even where
+the filesystem ignores case. A folder that starts with a dot is no queue.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from typing import Any
+from urllib.parse import unquote
+
+from ._arguments import Directory
+from ._errors import UsageError
+from ._queue import Queue
+
+MAX_TRACKED_JOBS = 2_000_000
+_LONGEST_FOLDER = 255
+_UNSAFE_BYTE = re.compile(rb"\A\.|[^a-z0-9_.-]")
+
+# By their paths. A framework makes many of its own objects, and each `Queue` costs a thread.
+_open_queues: dict[str, Queue] = {}
+
+
+def _escaped(name: str) -> str:
+    encoded = name.encode(errors="surrogatepass")
+    return _UNSAFE_BYTE.sub(lambda byte: b"%%%02X" % ord(byte[0]), encoded).decode()
+
+
+def folder_of(name: str) -> str:
+    if not isinstance(name, str) or not name:
+        raise UsageError(f"the name of a queue is {name!r}. Pass a text that is not empty")
+    folder = _escaped(name)
+    if len(folder) > _LONGEST_FOLDER:
+        raise UsageError(f"the queue {name[:40]!r}... has too long a name for a folder. Shorten it")
+    return folder
+
+
+class NamedQueues:
+    """Opens shared queues with `options`, each only once in a process."""
+
+    def __init__(self, directory: Directory, **options: Any) -> None:
+        path = os.fsdecode(directory)
+        if not os.path.isabs(path):
+            raise UsageError(
+                f"the directory {path!r} is relative. "
+                "Pass an absolute path, so that all processes open the same queues"
+            )
+        self.directory = path
+        self._options = {"shared": True, "max_tracked_jobs": MAX_TRACKED_JOBS, **options}
+
+    def path_of(self, name: str) -> str:
+        return os.path.join(self.directory, folder_of(name))
+
+    def open(self, name: str) -> Queue:
+        """Creates the queue if it is missing."""
+        path = self.path_of(name)
+        queue = _open_queues.get(path)
+        if queue is not None:
+            return queue
+        # There is no lock, because a fork could leave it locked.
+        new = Queue(path, **self._options)
+        queue = _open_queues.setdefault(path, new)
+        if queue is not new:
+            new.close()
+        return queue
+
+    def find(self, name: str) -> Queue | None:
+        """Like `open`, but creates no queue."""
+        is_known = self.path_of(name) in _open_queues or self._exists(name)
+        return self.open(name) if is_known else None
+
+    def _exists(self, name: str) -> bool:
+        try:
+            os.stat(os.path.join(self.path_of(name), "MANIFEST"))
+        except (FileNotFoundError, NotADirectoryError):
+            return False
+        return True
+
+    def names(self) -> list[str]:
+        try:
+            folders = os.listdir(self.directory)
+        except FileNotFoundError:
+            return []
+        names = (unquote(folder) for folder in folders if _escaped(unquote(folder)) == folder)
+        return sorted(filter(self._exists, names))
+
+    def close(self, name: str) -> None:
+        queue = _open_queues.pop(self.path_of(name), None)
+        if queue is not None:
+            queue.close()
