@@ -9,6 +9,9 @@ pub(crate) const FIRST_VERSION: u32 = 1;
 pub(super) const VERSION: u32 = 2;
 /// How an owner of version 1 refuses a higher one. Later owners agree on a version instead.
 pub(super) const ONLY_FIRST_VERSION: &str = "the process that serves it speaks protocol 1,";
+/// How an owner refuses version 1, once the format has risen.
+pub(super) const NO_FIRST_VERSION: &str =
+    "it has a newer format than this release can read. Upgrade Stonelog in this program";
 /// Says that a client has greeted with version 1, and knows a higher one. No call has this number, so an owner
 /// of version 1 ignores it.
 pub(super) const KNOWS_MORE: Frame<'_> = Frame::EndWait(u64::MAX);

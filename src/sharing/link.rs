@@ -61,7 +61,18 @@ struct Life {
     has_new_calls: bool,
     /// A waker that this thread runs can drop the last handle.
     stepping: Option<ThreadId>,
-    closers: Vec<Thread>,
+    duty: Duty,
+    /// The threads that wait for another `phase` or `duty`.
+    watchers: Vec<Thread>,
+}
+
+/// Whether this client may be the owner.
+#[derive(Default, PartialEq, Eq)]
+enum Duty {
+    #[default]
+    MayServe,
+    Resigning,
+    Resigned,
 }
 
 #[derive(Default)]
@@ -124,12 +135,18 @@ impl<R: Role> Link<R> {
         if self.leave_if_due(&mut node) {
             return false;
         }
+        let may_serve = lock(&self.life).duty == Duty::MayServe;
+        node.set_may_serve(may_serve);
         self.step(&mut node, ready);
         if self.leave_if_due(&mut node) {
             return false;
         }
         let clock_millis = self.host.steady_millis();
         let mut life = lock(&self.life);
+        if life.duty == Duty::Resigning && !may_serve && !node.is_owner() {
+            life.duty = Duty::Resigned;
+            life.watchers.drain(..).for_each(|watcher| watcher.unpark());
+        }
         life.wakes_at = node.next_step_at(clock_millis);
         // While calls come, it wakes by itself to count the silence. So they need not wake it.
         if std::mem::take(&mut life.has_new_calls) {
@@ -164,7 +181,7 @@ impl<R: Role> Link<R> {
         let left = node.leave();
         let mut life = lock(&self.life);
         life.phase = Phase::Closed(left);
-        life.closers.drain(..).for_each(|closer| closer.unpark());
+        life.watchers.drain(..).for_each(|watcher| watcher.unpark());
         true
     }
 
@@ -287,6 +304,25 @@ impl<R: Role> Link<R> {
         self.host.ring();
     }
 
+    /// With `false`, it returns when this client is not the owner. It then stays a client until it may serve
+    /// again, so its process can be frozen without stopping the others.
+    #[allow(dead_code)]
+    pub(crate) fn set_may_serve(&self, may_serve: bool) {
+        let mut life = lock(&self.life);
+        life.duty = if may_serve { Duty::MayServe } else { Duty::Resigning };
+        life.watchers.drain(..).for_each(|watcher| watcher.unpark());
+        self.host.ring();
+        while life.duty == Duty::Resigning
+            && !matches!(life.phase, Phase::Closed(_))
+            && life.stepping != Some(thread::current().id())
+        {
+            life.watchers.push(thread::current());
+            drop(life);
+            self.host.park();
+            life = lock(&self.life);
+        }
+    }
+
     /// Ends all waits, lets the other calls finish, and leaves.
     pub(super) fn close(&self) -> Result<()> {
         let mut life = lock(&self.life);
@@ -299,7 +335,7 @@ impl<R: Role> Link<R> {
             if let Phase::Closed(outcome) = &life.phase {
                 return outcome.clone();
             }
-            life.closers.push(thread::current());
+            life.watchers.push(thread::current());
             drop(life);
             self.host.park();
             life = lock(&self.life);

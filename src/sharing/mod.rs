@@ -14,7 +14,8 @@
 //!
 //! `link` has the calls of the program, and `node` the steps of the background thread. `calls` is the client's
 //! state, and `owner` the owner's. None of the last three waits, so the simulation runs them as they are.
-//! `search` decides when a client tries again, and `health` when an owner hands over.
+//! `search` decides when a client tries again, and `health` when an owner hands over. `releases` tells whether
+//! the format may rise.
 //!
 //! Invariant: nobody takes the log from a living owner. If that is frozen, calls end with an error.
 
@@ -29,6 +30,7 @@ mod link;
 mod lock_file;
 mod node;
 mod owner;
+mod releases;
 mod search;
 mod service;
 
@@ -36,4 +38,5 @@ pub(crate) use calls::{Call, Lane, Repeat, Wait};
 pub(crate) use frames::Slots;
 pub(crate) use inherited::Client;
 pub(crate) use link::{Link, Mode, now};
+pub(crate) use releases::Releases;
 pub(crate) use service::{Answers, CallId, Garbage, Incoming, Needs, Role, Service};

@@ -9,9 +9,12 @@ use std::time::Duration;
 use super::calls::{Calls, Repeat};
 use super::connection::Connection;
 use super::errors;
-use super::frames::{FIRST_VERSION, Frame, KNOWS_MORE, MOST_FRAME_BYTES, ONLY_FIRST_VERSION, VERSION};
+use super::frames::{
+    FIRST_VERSION, Frame, KNOWS_MORE, MOST_FRAME_BYTES, NO_FIRST_VERSION, ONLY_FIRST_VERSION, VERSION,
+};
 use super::lock_file::LockFile;
 use super::owner::Owner;
+use super::releases::Releases;
 use super::search::{Search, Stage};
 use super::service::{Garbage, Role};
 use crate::disk::host::{Host, Interest, Socket};
@@ -38,6 +41,7 @@ pub(super) struct Node {
     /// Whether the program's opening has succeeded.
     pub(super) is_open: bool,
     owner: Option<Owner>,
+    may_serve: bool,
     search: Search,
     handed_over_at: Option<u64>,
     silent_millis: u64,
@@ -62,6 +66,7 @@ impl Node {
             lock_timeout_millis: lock_timeout.as_millis().try_into().unwrap_or(u64::MAX),
             is_open: false,
             owner: None,
+            may_serve: true,
             search: Search::default(),
             handed_over_at: None,
             silent_millis: 0,
@@ -71,6 +76,18 @@ impl Node {
 
     pub(super) fn serves_only_itself(&self) -> bool {
         self.owner.as_ref().is_some_and(Owner::is_alone)
+    }
+
+    pub(super) fn is_owner(&self) -> bool {
+        self.owner.is_some()
+    }
+
+    /// It takes effect in the next step.
+    pub(super) fn set_may_serve(&mut self, may_serve: bool) {
+        if may_serve && !self.may_serve {
+            self.search.try_at_once();
+        }
+        self.may_serve = may_serve;
     }
 
     /// The sockets to wait for, each with the number that [`Node::step`] knows it by.
@@ -130,11 +147,21 @@ impl Node {
         {
             self.hand_over(reason);
         }
+        if self.is_owner() && !self.may_serve {
+            self.stop_serving();
+        }
         self.follow_clock();
     }
 
-    /// Closes the log, and stays a client.
     fn hand_over(&mut self, reason: Error) {
+        self.stop_serving();
+        let clock_millis = self.host.steady_millis();
+        self.handed_over_at = Some(clock_millis);
+        self.search.note_handover(reason, clock_millis);
+    }
+
+    /// Closes the log, and stays a client.
+    fn stop_serving(&mut self) {
         if let Some(Err(error)) = self.owner.take().map(Owner::close) {
             tracing::warn!(%error, directory = %self.host.directory().display(),
                 "the log could not be closed cleanly, so the next process recovers it");
@@ -145,9 +172,6 @@ impl Node {
                 self.disconnect(false);
             }
         }
-        let clock_millis = self.host.steady_millis();
-        self.handed_over_at = Some(clock_millis);
-        self.search.note_handover(reason, clock_millis);
     }
 
     fn connect(&mut self) -> Result<()> {
@@ -161,6 +185,7 @@ impl Node {
             // A takeover could cost it its jobs, so it does not begin.
             Some(_) if self.lock_file.is_missing && !self.is_open => self.reach(Stage::NoLockFile),
             Some(socket) => self.greet(Connection::new(socket)),
+            None if !self.may_serve => self.reach(Stage::NoOwner),
             None if !self.search.may_serve(has_calls, host.steady_millis()) => {}
             None => match host.elect().map_err(failed)? {
                 Some(listener) => self.serve(listener)?,
@@ -176,9 +201,13 @@ impl Node {
     }
 
     fn serve(&mut self, listener: Arc<dyn Socket>) -> Result<()> {
-        let service = self.role.serve(self.host.disk(), self.host.directory(), self.is_open)?;
+        let releases = Releases::new(self.host.clone());
+        releases.note_hello(self.lock_file.client, VERSION);
+        let service =
+            self.role.serve(self.host.disk(), self.host.directory(), self.is_open, releases.clone())?;
         let [of_client, of_owner] = Connection::pair();
-        let mut owner = Owner::new(self.host.clone(), self.role.name(), listener, service, of_owner);
+        let mut owner =
+            Owner::new(self.host.clone(), self.role.name(), listener, service, releases, of_owner);
         owner.has_relapsed =
             self.handed_over_at.is_some_and(|time| self.host.steady_millis() < time + RELAPSE_MILLIS);
         self.owner = Some(owner);
@@ -236,6 +265,11 @@ impl Node {
             Frame::Refusal(why) if why.starts_with(ONLY_FIRST_VERSION) => {
                 self.version = FIRST_VERSION;
                 self.search.try_at_once();
+                self.disconnect(true);
+                return Ok(());
+            }
+            // It has expected an old owner.
+            Frame::Refusal(NO_FIRST_VERSION) => {
                 self.disconnect(true);
                 return Ok(());
             }

@@ -9,9 +9,12 @@ use std::sync::Arc;
 
 use super::connection::Connection;
 use super::errors;
-use super::frames::{FIRST_VERSION, Frame, KNOWS_MORE, MOST_FRAME_BYTES, MOST_HELLO_BYTES, VERSION};
+use super::frames::{
+    FIRST_VERSION, Frame, KNOWS_MORE, MOST_FRAME_BYTES, MOST_HELLO_BYTES, NO_FIRST_VERSION, VERSION,
+};
 use super::health::{Health, Others};
 use super::lock_file::LockFile;
+use super::releases::Releases;
 use super::service::{Answers, CallId, Garbage, Incoming, Needs, Outgoing, Service};
 use crate::disk::host::{Census, Host, Interest, Socket};
 use crate::error::{Error, Result};
@@ -67,6 +70,7 @@ pub(super) struct Owner {
     peers: BTreeMap<u64, Peer>,
     host: Arc<dyn Host>,
     role: &'static str,
+    releases: Releases,
     last_connection: u64,
     accepts_from: u64,
     gathers_until: u64,
@@ -90,6 +94,7 @@ impl Owner {
         role: &'static str,
         listener: Arc<dyn Socket>,
         service: Box<dyn Service>,
+        releases: Releases,
         own_client: Connection,
     ) -> Owner {
         let mut peers = BTreeMap::new();
@@ -102,6 +107,7 @@ impl Owner {
             peers,
             host,
             role,
+            releases,
             last_connection: OWN_CLIENT,
             accepts_from: 0,
             census_at: 0,
@@ -276,10 +282,7 @@ impl Owner {
                 self.service.call(&Incoming { id, client, slot, is_repeat, may_wait, body }, answers)?;
             }
             // It meant to greet an older owner. Now it connects again, with its own version.
-            KNOWS_MORE => {
-                self.peers.remove(&connection).into_iter().for_each(|peer| peer.end_with(Frame::Goodbye));
-                self.disconnect(connection);
-            }
+            KNOWS_MORE => self.dismiss(connection, Frame::Goodbye),
             Frame::InUse(_) if mutant::on(Mutant::SharingReceiptsKept) => {}
             Frame::InUse(slots) => self.service.keep_only_slots(client, slots),
             Frame::EndWait(number) => self.service.end_wait(CallId { connection, number }, answers),
@@ -308,14 +311,29 @@ impl Owner {
             peer.connection.flush();
             return Err(Garbage);
         }
+        if version == FIRST_VERSION && self.service.refuses_old_clients() {
+            self.dismiss(id, Frame::Refusal(NO_FIRST_VERSION));
+            return Ok(());
+        }
+        self.releases.note_hello(client, version);
         peer.client = Some(client);
         peer.version = version.min(VERSION);
         self.census_at = 0;
         self.service.greet(client, greeting)
     }
 
+    fn dismiss(&mut self, id: u64, last: Frame<'_>) {
+        if let Some(peer) = self.peers.get_mut(&id) {
+            peer.connection.queue(&last.encode());
+            peer.connection.flush();
+        }
+        self.disconnect(id);
+    }
+
     fn disconnect(&mut self, id: u64) {
-        self.peers.remove(&id);
+        if let Some(client) = self.peers.remove(&id).and_then(|peer| peer.client) {
+            self.releases.note_disconnection(client);
+        }
         self.service.disconnect(id);
         // The lock of a dying process can outlast its connection by a moment.
         self.census_at = 0;

@@ -26,6 +26,8 @@ pub(super) enum Stage {
     Failed,
     /// The disk has no room for this client's lock file.
     NoLockFile,
+    /// Nobody listens, and this client must not serve.
+    NoOwner,
     /// There is an owner, and it does not listen.
     NoSocket,
     Connected,
@@ -118,6 +120,7 @@ impl Search {
             (Stage::Connected, _) if has_lasted => {
                 "If it is frozen, let it go on, or end it. It may also have too many open files"
             }
+            (Stage::NoOwner, _) => "This process has stopped serving, and no other has taken over",
             (Stage::NoLockFile, _) => return no_space,
             (Stage::NoSocket, _) if has_lasted && !is_full => {
                 "Its file sharing/socket is deleted, or could not be made. Restart that process, and keep \

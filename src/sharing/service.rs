@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use super::errors;
 use super::frames::{Frame, Slots};
+use super::releases::Releases;
 use crate::disk::{Disk, is_passing};
 use crate::error::{Error, Result};
 use crate::log::Log;
@@ -36,7 +37,13 @@ pub(crate) trait Role: Send + Sync + 'static {
     }
 
     /// `is_takeover` is `false` while the program's opening has not returned.
-    fn serve(&self, disk: Arc<dyn Disk>, directory: &Path, is_takeover: bool) -> Result<Box<dyn Service>>;
+    fn serve(
+        &self,
+        disk: Arc<dyn Disk>,
+        directory: &Path,
+        is_takeover: bool,
+        releases: Releases,
+    ) -> Result<Box<dyn Service>>;
 
     /// The role of a forked child. It must take no lock of `self`.
     fn for_child(&self) -> Self
@@ -54,6 +61,11 @@ pub(crate) trait Service: Send {
 
     fn greet(&mut self, _client: u32, _greeting: &[u8]) -> Result<(), Garbage> {
         Ok(())
+    }
+
+    /// Whether the format has risen. See [`Releases`].
+    fn refuses_old_clients(&self) -> bool {
+        false
     }
 
     /// Answers this call now, if it waits.

@@ -185,7 +185,13 @@ impl Role for Member {
         Ok(())
     }
 
-    fn serve(&self, disk: Arc<dyn Disk>, directory: &Path, is_takeover: bool) -> Result<Box<dyn Service>> {
+    fn serve(
+        &self,
+        disk: Arc<dyn Disk>,
+        directory: &Path,
+        is_takeover: bool,
+        _: crate::sharing::Releases,
+    ) -> Result<Box<dyn Service>> {
         let options =
             QueueOptions { log: self.options.log.of_owner(disk, is_takeover), ..self.options.clone() };
         let given = if is_takeover { Given::default() } else { options.given() };

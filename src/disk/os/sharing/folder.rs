@@ -21,6 +21,8 @@ const CLIENT_PREFIX: &str = "client-";
 const SPARE_FILES: u32 = 32;
 pub(super) const PLAIN: OFlags = OFlags::NOFOLLOW.union(OFlags::NONBLOCK).union(OFlags::CLOEXEC);
 pub(super) const FOR_EVERYONE: u32 = 0o666;
+/// The mode of a lock file. Release 0.1.6 leaves out the last bit, and no usual `chmod` sets only that one.
+const MARKED: u32 = 0o667;
 
 #[derive(Debug)]
 pub(super) struct Folder(Unshared<OwnedFd>);
@@ -82,7 +84,7 @@ impl Folder {
     }
 
     pub(super) fn enrol(&self, client: u32) -> io::Result<Enrolment> {
-        let name = format!("{CLIENT_PREFIX}{client:08x}");
+        let name = client_name(client);
         let file = match self.create(&name) {
             Ok(()) => self.lock_file(&name)?,
             Err(error) if is_full(&error) => Some(self.link_spare(&name)?.ok_or(error)?),
@@ -94,7 +96,7 @@ impl Folder {
     }
 
     fn create(&self, name: &str) -> io::Result<()> {
-        let mode = mode_of(FOR_EVERYONE);
+        let mode = mode_of(MARKED);
         let created = rustix::fs::openat(self, name, PLAIN | OFlags::CREATE | OFlags::EXCL, mode)?;
         Ok(rustix::fs::fchmod(created, mode)?)
     }
@@ -213,6 +215,17 @@ impl Inode {
     pub(super) fn at(directory: BorrowedFd<'_>, name: &str) -> io::Result<Inode> {
         Ok(Inode::of(&rustix::fs::statat(directory, name, AtFlags::SYMLINK_NOFOLLOW)?))
     }
+}
+
+pub(super) fn has_unmarked_file(log: BorrowedFd<'_>, client: u32) -> bool {
+    match rustix::fs::statat(log, format!("{NAME}/{}", client_name(client)), AtFlags::SYMLINK_NOFOLLOW) {
+        Ok(status) => Mode::from_raw_mode(status.st_mode) != mode_of(MARKED),
+        Err(error) => error != Errno::NOENT,
+    }
+}
+
+fn client_name(client: u32) -> String {
+    format!("{CLIENT_PREFIX}{client:08x}")
 }
 
 fn spare_name(number: u32) -> String {
