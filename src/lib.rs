@@ -105,8 +105,9 @@ pub mod internals {
     pub use crate::disk::refusal::is_busy;
     pub use crate::format::{frame, names, scan};
     pub use crate::queue::{
-        ForeignRecords, Forwarded, OutsideJobs, open_for_forwarder, open_for_operator, push_within,
-        pushed_millis, queue_stats, try_push, with_size,
+        ForeignRecords, Forwarded, Lateness, OutsideJobs, QueueInternals, QueueReport, QueueSettings,
+        open_for_forwarder, open_for_operator, push_within, pushed_millis, queue_report, queue_stats,
+        try_push, try_push_with, with_size,
     };
     pub use crate::repair::salvage::{Imported, Importer};
     pub use crate::repair::search::{carve, identify::uuid_of_stores};
@@ -153,7 +154,9 @@ pub use options::{
     Options, ReadMode,
 };
 pub use position::{InvalidPosition, Misfit, Position};
-pub use queue::{FailedJob, Job, JobInfo, JobState, Queue, QueueOptions, QueueStats, WhenFull};
+pub use queue::{
+    FailedJob, Job, JobInfo, JobState, PushOptions, Pushed, Queue, QueueOptions, QueueStats, WhenFull,
+};
 pub use recovery::verdict::Verdict;
 pub use recovery::{CutTail, Recovery};
 pub use repair::automatic::Repaired;

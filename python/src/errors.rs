@@ -26,7 +26,7 @@ const FORKED: &str = "the parent process opened this log or queue, or took this 
 /// The advice of the library, and what a user of Python can type instead. The first match counts.
 const TERMS: [(&str, &str); 6] = [
     ("the queue's option shared", "a queue with shared=True"),
-    ("call Log::open", "open it for writing, with create=True"),
+    ("call Log::open or Queue::open", "open it for writing, with create=True"),
     ("Log::meta_keys shows how to skip these keys", "Leave this key as it is"),
     ("Durability::Always", r#"durability="always""#),
     (" Options::", " "),

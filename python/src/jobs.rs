@@ -43,7 +43,7 @@ impl Taken {
         })
     }
 
-    fn remove(&self, place: usize) -> Result<Job, Failure> {
+    pub fn remove(&self, place: usize) -> Result<Job, Failure> {
         self.remove_any(Some(place))?.pop().ok_or(Failure::Unusable(HAS_ENDED))
     }
 
@@ -145,13 +145,38 @@ pub fn state_named(name: &str) -> Result<JobState, Failure> {
     state.ok_or(Error::InvalidOption { option: "state", why }.into())
 }
 
-/// The fields of `JobInfo`, in their order.
-type Row = (u64, &'static str, u32, Vec<u8>, Micros, Option<Micros>, Option<Micros>, Option<String>);
+/// The fields of `JobInfo`.
+#[derive(IntoPyObject)]
+pub struct Row {
+    id: u64,
+    state: &'static str,
+    attempts: u32,
+    data: Vec<u8>,
+    pushed_at: Micros,
+    due_at: Option<Micros>,
+    failed_at: Option<Micros>,
+    reason: Option<String>,
+    priority: i8,
+    key: Option<Vec<u8>>,
+    process_id: Option<u32>,
+    taken_at: Option<Micros>,
+}
 
-fn row(job: JobInfo) -> Row {
-    let JobInfo { id, attempts, bytes, pushed_at, due_at, failed_at, reason, .. } = job;
-    let state = STATES.iter().find(|(_, state)| *state == job.state).map_or("unknown", |(name, _)| name);
-    (id, state, attempts, bytes, micros(pushed_at), due_at.map(micros), failed_at.map(micros), reason)
+pub fn row(job: JobInfo) -> Row {
+    Row {
+        id: job.id,
+        state: STATES.iter().find(|(_, state)| *state == job.state).map_or("unknown", |(name, _)| name),
+        attempts: job.attempts,
+        data: job.bytes,
+        pushed_at: micros(job.pushed_at),
+        due_at: job.due_at.map(micros),
+        failed_at: job.failed_at.map(micros),
+        reason: job.reason,
+        priority: job.priority,
+        key: job.key,
+        process_id: job.process_id,
+        taken_at: job.taken_at.map(micros),
+    }
 }
 
 const IS_IN_USE: &str = "another thread is reading these jobs";

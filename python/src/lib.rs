@@ -3,8 +3,11 @@
 //! Invariants: a thread that waits for the disk or for another thread does not hold the GIL. The library's
 //! background threads never take the GIL, so they work while the interpreter is busy or ending.
 
+mod adapters;
 mod appender;
 mod backups;
+#[cfg(unix)]
+mod bell;
 mod calls;
 mod errors;
 mod greenlets;
@@ -28,8 +31,12 @@ mod _native {
 
     use pyo3::prelude::*;
 
+    #[cfg(unix)]
+    #[pymodule_export]
+    use crate::bell::Bell;
     #[pymodule_export]
     use crate::{
+        adapters::Internals,
         appender::Appender,
         backups::Backups,
         jobs::{FailedJobs, Listing, Taken},

@@ -72,20 +72,29 @@ impl Pending {
         });
         Pending { work: Slot::new(work, "this call has ended") }
     }
+
+    fn poll_for(&self, py: Python<'_>, waker: &Waker) -> PyResult<Option<(Py<PyAny>,)>> {
+        let mut work = self.work.lend()?;
+        let poll = || match work.value().as_mut().poll(&mut Context::from_waker(waker)) {
+            Poll::Ready(outcome) => outcome.map(Some),
+            Poll::Pending => Ok(None),
+        };
+        let Some(output) = blocking(py, poll)? else { return Ok(None) };
+        Ok(Some((output(py)?,)))
+    }
 }
 
 #[pymethods]
 impl Pending {
     /// Returns the result in a tuple. Otherwise returns `None`, and `wakes` gets `number` later.
     fn poll(&self, py: Python<'_>, wakes: &Wakes, number: u64) -> PyResult<Option<(Py<PyAny>,)>> {
-        let waker = wakes.waker(number);
-        let mut work = self.work.lend()?;
-        let poll = || match work.value().as_mut().poll(&mut Context::from_waker(&waker)) {
-            Poll::Ready(outcome) => outcome.map(Some),
-            Poll::Pending => Ok(None),
-        };
-        let Some(output) = blocking(py, poll)? else { return Ok(None) };
-        Ok(Some((output(py)?,)))
+        self.poll_for(py, &wakes.waker(number))
+    }
+
+    /// Like `poll`, but rings `bell`.
+    #[cfg(unix)]
+    fn poll_with(&self, py: Python<'_>, bell: &crate::bell::Bell) -> PyResult<Option<(Py<PyAny>,)>> {
+        self.poll_for(py, &bell.waker())
     }
 
     fn cancel(&self, py: Python<'_>) -> PyResult<()> {

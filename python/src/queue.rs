@@ -8,18 +8,18 @@ use std::time::Duration;
 
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
-use stonelog::internals::{push_within, try_push, with_size};
-use stonelog::{Error, Job, QueueOptions, WhenFull};
+use stonelog::internals::{push_within, try_push_with, with_size};
+use stonelog::{Error, Job, PushOptions, Pushed, QueueOptions, QueueStats, WhenFull};
 
 use crate::calls::{Deadline, SLICE, blocking};
 use crate::errors::Failure;
 use crate::greenlets;
-use crate::jobs::{FailedJobs, Listing, Taken, state_named};
+use crate::jobs::{FailedJobs, Listing, Row, Taken, row, state_named};
 use crate::log::set;
 use crate::pending::Pending;
 use crate::sleeping::sleep_on;
 use crate::slot::Slot;
-use crate::units::{self, Offsets, Seconds, duration};
+use crate::units::{Seconds, duration, seconds};
 use crate::waiting::{on_own_thread, open_when_free, waiting};
 use crate::warnings::woken_by_warnings;
 
@@ -39,6 +39,9 @@ struct Settings {
     backoff: Option<(Seconds, Seconds)>,
     #[pyo3(default)]
     time_limit: Option<Seconds>,
+    #[pyo3(default)]
+    max_tracked_jobs: Option<u64>,
+    create: bool,
     shared: bool,
     lock_timeout: Seconds,
     file_mode: Option<u32>,
@@ -47,10 +50,16 @@ struct Settings {
 impl Settings {
     fn options(&self) -> Result<QueueOptions, Failure> {
         let when_full = self.when_full.as_deref().map(when_full).transpose()?;
-        // Without a size, a queue drops nothing. Only a shared one can have a size that was not given.
-        let when_full = when_full.filter(|_| self.shared || self.max_bytes.is_some());
+        // Without a given limit, a queue drops nothing. Only a shared one can have a stored limit.
+        let has_limit = self.shared || self.max_bytes.is_some() || self.max_tracked_jobs.is_some();
+        let when_full = when_full.map(|when_full| match when_full {
+            WhenFull::DropOldest if !has_limit => WhenFull::Refuse,
+            other => other,
+        });
         let mut options = with_size(QueueOptions::new().shared(self.shared), self.max_bytes, when_full);
         options = set(options, self.max_attempts, QueueOptions::max_attempts);
+        options = set(options, self.max_tracked_jobs, QueueOptions::max_tracked_jobs)
+            .create_if_missing(self.create);
         if self.resets_max_attempts {
             options = options.default_max_attempts();
         }
@@ -72,6 +81,20 @@ fn when_full(name: &str) -> Result<WhenFull, Failure> {
             Err(Error::InvalidOption { option: "when_full", why }.into())
         }
     }
+}
+
+/// The delay, the priority and the key.
+type HowToPush = (Seconds, i8, Option<PyBackedBytes>);
+
+fn push_options((delay, priority, key): HowToPush) -> PushOptions {
+    set(PushOptions::new().delay(duration(delay)).priority(priority), key, PushOptions::key)
+}
+
+/// Its id, and whether it is new.
+type FirstJob = (u64, bool);
+
+fn first_job(pushed: Pushed) -> FirstJob {
+    (pushed.id, pushed.is_new)
 }
 
 /// The most jobs, the most bytes, and whether they are only borrowed.
@@ -104,6 +127,24 @@ struct Counts {
     dropped: u64,
     lost: u64,
     uncounted_losses: u64,
+    oldest: Option<Seconds>,
+    oldest_due: Option<Seconds>,
+    taking_processes: Option<u64>,
+}
+
+fn counts(stats: QueueStats) -> Counts {
+    Counts {
+        waiting: stats.waiting,
+        delayed: stats.delayed,
+        running: stats.running,
+        failed: stats.failed,
+        dropped: stats.dropped,
+        lost: stats.lost,
+        uncounted_losses: stats.uncounted_losses,
+        oldest: stats.oldest.map(seconds),
+        oldest_due: stats.oldest_due.map(seconds),
+        taking_processes: stats.taking_processes,
+    }
 }
 
 #[pyclass(frozen, module = "stonelog._native")]
@@ -116,7 +157,16 @@ fn copies(jobs: &[PyBackedBytes]) -> Vec<Vec<u8>> {
 }
 
 impl Queue {
-    fn call<T: Send + 'static>(
+    /// Closing either one closes both.
+    pub fn share(&self) -> Queue {
+        Queue { queue: self.queue.clone() }
+    }
+
+    pub fn get(&self) -> Result<stonelog::Queue, Failure> {
+        self.queue.get()
+    }
+
+    pub fn call<T: Send + 'static>(
         &self,
         py: Python<'_>,
         work: impl FnOnce(&stonelog::Queue) -> stonelog::Result<T> + Send + 'static,
@@ -152,24 +202,28 @@ impl Queue {
         &self,
         py: Python<'_>,
         jobs: Vec<PyBackedBytes>,
-        delay: Seconds,
+        how: HowToPush,
         timeout: Seconds,
-    ) -> PyResult<Offsets> {
+    ) -> PyResult<FirstJob> {
         let queue = self.queue.get()?;
-        let slices = jobs.iter().map(|job| &**job).collect();
+        let options = push_options(how);
+        let at_once = || match try_push_with(&queue, jobs.iter().map(|job| &**job).collect(), &options) {
+            // The second try waits, or gives this error again.
+            Err(Error::QueueFull { .. }) => Ok(None),
+            outcome => outcome,
+        };
         if !greenlets::can_switch(py)?
-            && let Some(ids) = blocking(py, || try_push(&queue, slices, duration(delay)))?
+            && let Some(pushed) = blocking(py, at_once)?
         {
-            return Ok(units::offsets(ids));
+            return Ok(first_job(pushed));
         }
-        let ids = sleep_on(py, push_within(&queue, copies(&jobs), duration(delay), duration(timeout)))?;
-        Ok(units::offsets(ids))
+        sleep_on(py, push_within(&queue, copies(&jobs), &options, duration(timeout))).map(first_job)
     }
 
-    fn start_push(&self, jobs: Vec<PyBackedBytes>, delay: Seconds, timeout: Seconds) -> PyResult<Pending> {
+    fn start_push(&self, jobs: Vec<PyBackedBytes>, how: HowToPush, timeout: Seconds) -> PyResult<Pending> {
         let queue = self.queue.get()?;
         let push = async move {
-            push_within(&queue, copies(&jobs), duration(delay), duration(timeout)).await.map(units::offsets)
+            push_within(&queue, copies(&jobs), &push_options(how), duration(timeout)).await.map(first_job)
         };
         Ok(Pending::new(woken_by_warnings(push)))
     }
@@ -248,18 +302,30 @@ impl Queue {
         self.call(py, |queue| queue.discard_failed(ids))
     }
 
-    /// The second part is the age of the oldest job.
-    fn stats(&self, py: Python<'_>) -> PyResult<(Counts, Option<Seconds>)> {
-        let stats = self.call(py, stonelog::Queue::stats)?;
-        let counts = Counts {
-            waiting: stats.waiting,
-            delayed: stats.delayed,
-            running: stats.running,
-            failed: stats.failed,
-            dropped: stats.dropped,
-            lost: stats.lost,
-            uncounted_losses: stats.uncounted_losses,
-        };
-        Ok((counts, stats.oldest.map(|age| age.as_secs_f64())))
+    fn job(&self, py: Python<'_>, id: u64) -> PyResult<Option<Row>> {
+        Ok(self.call(py, move |queue| queue.job(id))?.map(row))
+    }
+
+    fn start_job(&self, id: u64) -> PyResult<Pending> {
+        let queue = self.queue.get()?;
+        Ok(Pending::new(async move { Ok(queue.job_async(id).await?.map(row)) }))
+    }
+
+    fn run_now(&self, py: Python<'_>, ids: Vec<u64>) -> PyResult<u64> {
+        self.call(py, |queue| queue.run_now(ids))
+    }
+
+    fn start_run_now(&self, ids: Vec<u64>) -> PyResult<Pending> {
+        let queue = self.queue.get()?;
+        Ok(Pending::new(async move { queue.run_now_async(ids).await }))
+    }
+
+    fn stats(&self, py: Python<'_>) -> PyResult<Counts> {
+        self.call(py, stonelog::Queue::stats).map(counts)
+    }
+
+    fn start_stats(&self) -> PyResult<Pending> {
+        let queue = self.queue.get()?;
+        Ok(Pending::new(async move { queue.stats_async().await.map(counts) }))
     }
 }

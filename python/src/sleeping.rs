@@ -107,13 +107,13 @@ impl Wake for Sleeper {
         match &*self {
             Sleeper::Parked { wakes, .. } => wakes.put(()),
             #[cfg(unix)]
-            Sleeper::Reading(pair) => pair.wake(),
+            Sleeper::Reading(pair) => pair.ring(),
         }
     }
 }
 
 #[cfg(unix)]
-mod socket {
+pub mod socket {
     use std::io::{self, Read, Write};
     use std::os::unix::net::UnixStream;
     use std::time::Duration;
@@ -123,7 +123,7 @@ mod socket {
 
     /// Both ends live equally long, so a write never raises SIGPIPE.
     pub struct Pair {
-        reader: UnixStream,
+        pub reader: UnixStream,
         writer: UnixStream,
     }
 
@@ -142,7 +142,7 @@ mod socket {
             let _ = (&self.reader).read(&mut [0; 64]);
         }
 
-        pub fn wake(&self) {
+        pub fn ring(&self) {
             // If the socket is full, the reader wakes anyway.
             let _ = (&self.writer).write(&[0]);
         }

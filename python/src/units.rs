@@ -13,6 +13,10 @@ pub fn duration(seconds: Seconds) -> Duration {
     Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX)
 }
 
+pub fn seconds(time: Duration) -> Seconds {
+    if time == Duration::MAX { Seconds::INFINITY } else { time.as_secs_f64() }
+}
+
 pub fn time(micros: Micros) -> SystemTime {
     SystemTime::UNIX_EPOCH + Duration::from_micros(micros)
 }

@@ -27,7 +27,7 @@ from ._errors import (
     UsageError,
 )
 from ._following import Consumer, Follower
-from ._jobs import Batch, FailedJob, Job, JobInfo
+from ._jobs import Batch, FailedJob, Job, JobInfo, Pushed
 from ._log import Log
 from ._queue import Queue, QueueStats
 from ._snapshots import Snapshot
@@ -56,6 +56,7 @@ __all__ = [
     "LockedError",
     "Log",
     "OffsetError",
+    "Pushed",
     "Queue",
     "QueueFullError",
     "QueueStats",

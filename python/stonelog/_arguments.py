@@ -24,6 +24,7 @@ Directory = Union[str, "os.PathLike[str]"]
 Duration = Union[float, timedelta]
 
 _EPOCH = datetime.fromtimestamp(0, timezone.utc)
+_PRIORITIES = range(-128, 128)
 _MICROSECOND = timedelta(microseconds=1)
 
 
@@ -56,6 +57,26 @@ def as_number(name: str, value: int, bits: int = 64) -> int:
 
 def as_optional_number(name: str, value: int | None, bits: int = 64) -> int | None:
     return None if value is None else as_number(name, value, bits)
+
+
+def as_priority(value: int) -> int:
+    try:
+        priority = operator.index(value)
+    except TypeError:
+        raise TypeError(f"priority must be an int, not {type(value).__name__}") from None
+    if priority not in _PRIORITIES:
+        raise UsageError(f"priority is {priority}. Pass a number from -128 to 127")
+    return priority
+
+
+def as_key(key: str | Buffer) -> bytes:
+    try:
+        return key.encode() if isinstance(key, str) else as_bytes(key)
+    except UnicodeEncodeError:
+        raise UsageError(f"key is {key!r}, which UTF-8 cannot encode. Pass bytes") from None
+    except TypeError:
+        kind = type(key).__name__
+        raise TypeError(f"key must be str or bytes, not {kind}. Pass str(key)") from None
 
 
 def as_offset(name: str, value: int) -> int:

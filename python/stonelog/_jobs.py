@@ -37,6 +37,20 @@ class JobInfo:
     """When its last attempt has failed."""
     reason: str | None
     """Why. It is `None` if the worker gave no reason, or the queue had no room for it."""
+    priority: int = field(default=0, compare=False)
+    key: bytes | None = field(default=None, compare=False)
+    """A `str` was stored as UTF-8."""
+    process_id: int | None = field(default=None, compare=False)
+    """The process that has this running job, by the id in its own container."""
+    taken_at: datetime | None = field(default=None, compare=False)
+    """When that has taken it. Both are `None` beside processes of release 0.1.6."""
+
+
+class Pushed(int):
+    """The id that a push with a key returns."""
+
+    is_new: bool
+    """It is `False` if the push has stored nothing, because the job with this id has its key."""
 
 
 @dataclass(frozen=True)
@@ -55,8 +69,9 @@ def _time(micros: int | None) -> datetime | None:
 
 
 def job_info(row: _native._Row) -> JobInfo:
-    pushed, due, failed, reason = row[4:]
-    return JobInfo(*row[:4], check.time_of(pushed), _time(due), _time(failed), reason)
+    for name in ("pushed_at", "due_at", "failed_at", "taken_at"):
+        row[name] = _time(row[name])
+    return JobInfo(**row)
 
 
 def failed_job(row: _native._FailedRow) -> FailedJob:

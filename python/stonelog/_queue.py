@@ -10,15 +10,16 @@ import enum
 import os
 import sys
 from collections.abc import AsyncIterator, Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import timedelta
-from typing import Literal, overload
+from typing import Any, Literal, overload
 
 from . import _arguments as check
 from . import _exiting, _jobs, _native
 from ._arguments import Buffer, Directory, Duration
 from ._errors import ClosedError
-from ._jobs import Batch, FailedJob, Job, JobInfo
+from ._internals import QueueInternals
+from ._jobs import Batch, FailedJob, Job, JobInfo, Pushed
 from ._loops import Loop
 from ._tasks import finish
 
@@ -27,6 +28,7 @@ __all__ = ["FailedJob", "Queue", "QueueStats"]
 
 _ONE_JOB = (1, sys.maxsize, False)
 _IS_STOPPED = "the queue is stopped, so it hands out no more jobs"
+_USUAL_MAX_TRACKED_JOBS = 100_000
 _NO_SIZE = (1 << 64) - 1
 
 
@@ -58,25 +60,52 @@ class QueueStats:
     """How often damage has hidden whether more jobs were lost."""
     oldest: timedelta | None
     """The age of the oldest job that is waiting or running."""
+    oldest_due: timedelta | None = field(default=None, compare=False)
+    """The longest time that a job which could run has waited for a worker. Delays do not count."""
+    taking_processes: int | None = field(default=None, compare=False)
+    """The processes that have a job, wait for one, or have asked for one in the last minute.
+
+    It is `None` if a process of release 0.1.6 serves the queue.
+    """
 
 
 def _pauses(backoff: bool | tuple[Duration, Duration] | None) -> tuple[float, float]:
     if backoff is None or isinstance(backoff, bool):
         return (1, 600) if backoff else (0, 0)
     if not isinstance(backoff, (tuple, list)) or len(backoff) != 2:
-        raise TypeError(f"backoff is {backoff!r}. Pass True, or the pauses (first, longest)")
+        raise TypeError(
+            f"backoff is {backoff!r}. Pass True, or the pauses (first, longest)"
+        )
     first, longest = backoff
     return check.as_seconds("backoff", first), check.as_seconds("backoff", longest)
 
 
-def _wanted(max_jobs: int, max_bytes: int | None, is_borrowed: bool) -> tuple[int, int, bool]:
+def _wanted(
+    max_jobs: int, max_bytes: int | None, is_borrowed: bool
+) -> tuple[int, int, bool]:
     jobs = check.as_number("max_jobs", max_jobs)
     size = sys.maxsize if max_bytes is None else check.as_number("max_bytes", max_bytes)
     return min(jobs, sys.maxsize), min(size, sys.maxsize), is_borrowed
 
 
-def _times(delay: Duration, timeout: Duration | None) -> tuple[float, float]:
-    return check.as_seconds("delay", delay), check.as_timeout("timeout", timeout)
+def _how(
+    delay: Duration, priority: int, key: str | bytes | None = None
+) -> _native._HowToPush:
+    checked_key = None if key is None else check.as_key(key)
+    return check.as_seconds("delay", delay), check.as_priority(priority), checked_key
+
+
+def _pushed(job_id: int, is_new: bool) -> Pushed:
+    pushed = Pushed(job_id)
+    pushed.is_new = is_new
+    return pushed
+
+
+def _stats(counts: dict[str, Any]) -> QueueStats:
+    for name in ("oldest", "oldest_due"):
+        if counts[name] is not None:
+            counts[name] = timedelta(seconds=counts[name])
+    return QueueStats(**counts)
 
 
 def _job_of(taken: _native.Taken, timeout: Duration | None) -> Job | None:
@@ -96,7 +125,7 @@ def _ids(ids: Iterable[int]) -> list[int]:
     return [check.as_number("an id", each) for each in ids]
 
 
-class Queue:
+class Queue(QueueInternals):
     """A durable queue in a directory. Any number of threads and tasks share its jobs.
 
     `for job in queue` and `async for job in queue` wait for jobs until `stop` or `close`. Use
@@ -106,7 +135,7 @@ class Queue:
 
     Args:
         shared: Lets any number of processes open the queue, if all pass it. It then survives a
-            fork, and stores the next five options. An omitted one keeps its stored value, and a
+            fork, and stores the next six options. An omitted one keeps its stored value, and a
             given one changes it for all processes. `None` brings its default back.
         backoff: Lets a job pause after each failure. With `True`, the pause doubles from a second
             to ten minutes. You can also pass `(first, longest)`. By default there is none.
@@ -117,7 +146,11 @@ class Queue:
         time_limit: How long a worker may have a job, before another gets it. The default is `None`.
             It does not interrupt the late worker.
         max_bytes: A size that the directory never exceeds, from 1 MiB up. The default is `None`.
-        when_full: What a push does at that size: "wait" (the default), "refuse" or "drop_oldest".
+        max_tracked_jobs: How many jobs can be running, delayed or failed, wait for a retry, or have
+            a priority or a key. From 100 to 10,000,000, and 100,000 by default. Each takes about
+            160 bytes of memory besides its key. Other jobs take none, and have no limit.
+        when_full: What a push does at those two: "wait" (the default), "refuse" or "drop_oldest".
+        create: With `False`, a missing queue raises `DiskError`, and nothing is created.
         lock_timeout: How long to wait while another process has the queue. `None` waits for ever.
             If the process that serves a shared queue is frozen, calls raise `UnansweredError`
             after this time, but not before 10 seconds.
@@ -133,12 +166,17 @@ class Queue:
         max_attempts: int | _Omitted | None = _OMITTED,
         time_limit: Duration | _Omitted | None = _OMITTED,
         max_bytes: int | _Omitted | None = _OMITTED,
-        when_full: Literal["wait", "refuse", "drop_oldest"] | _Omitted | None = _OMITTED,
+        when_full: Literal["wait", "refuse", "drop_oldest"]
+        | _Omitted
+        | None = _OMITTED,
+        max_tracked_jobs: int | _Omitted | None = _OMITTED,
+        create: bool = True,
         lock_timeout: Duration | None = 0,
         file_mode: int | None = None,
     ) -> None:
         settings: dict[str, object] = {
             "shared": bool(shared),
+            "create": bool(create),
             "lock_timeout": check.as_timeout("lock_timeout", lock_timeout),
             "file_mode": check.as_optional_number("file_mode", file_mode, 32),
         }
@@ -156,21 +194,36 @@ class Queue:
             settings["max_bytes"] = check.as_optional_number("max_bytes", max_bytes)
         if not isinstance(when_full, _Omitted):
             settings["when_full"] = "wait" if when_full is None else str(when_full)
+        if not isinstance(max_tracked_jobs, _Omitted):
+            jobs = (
+                _USUAL_MAX_TRACKED_JOBS
+                if max_tracked_jobs is None
+                else max_tracked_jobs
+            )
+            settings["max_tracked_jobs"] = check.as_number("max_tracked_jobs", jobs)
         self._directory = os.fsdecode(directory)
         self._queue = _native.Queue(self._directory, settings)
+        self._internals = _native.Internals(self._queue)
+        self._creates = bool(create)
         self._is_stopped = False
         self._shared_path = os.path.realpath(self._directory) if shared else None
         self._lock_timeout = lock_timeout
         _exiting.queues.add(self)
 
-    def __getstate__(self) -> tuple[str, Duration | None]:
+    def __getstate__(self) -> tuple[Any, ...]:
         if self._shared_path is None:
-            raise TypeError("only a Queue with shared=True can be passed to another process")
-        return self._shared_path, self._lock_timeout
+            raise TypeError(
+                "only a Queue with shared=True can be passed to another process"
+            )
+        state = self._shared_path, self._lock_timeout
+        # Release 0.1.6 writes and reads only these two.
+        return state if self._creates else (*state, False)
 
-    def __setstate__(self, state: tuple[str, Duration | None]) -> None:
-        path, lock_timeout = state
-        Queue.__init__(self, path, shared=True, lock_timeout=lock_timeout)
+    def __setstate__(self, state: tuple[Any, ...]) -> None:
+        path, lock_timeout, *creates = state
+        Queue.__init__(
+            self, path, shared=True, create=all(creates), lock_timeout=lock_timeout
+        )
 
     def __copy__(self) -> Queue:
         copy = object.__new__(type(self))
@@ -204,39 +257,120 @@ class Queue:
         """Whether `stop` was called."""
         return self._is_stopped
 
-    def push(self, job: Buffer, *, delay: Duration = 0, timeout: Duration | None = None) -> int:
+    @overload
+    def push(
+        self,
+        job: Buffer,
+        *,
+        delay: Duration = 0,
+        priority: int = 0,
+        key: str | bytes,
+        timeout: Duration | None = None,
+    ) -> Pushed: ...
+    @overload
+    def push(
+        self,
+        job: Buffer,
+        *,
+        delay: Duration = 0,
+        priority: int = 0,
+        key: None = None,
+        timeout: Duration | None = None,
+    ) -> int: ...
+    def push(
+        self,
+        job: Buffer,
+        *,
+        delay: Duration = 0,
+        priority: int = 0,
+        key: str | bytes | None = None,
+        timeout: Duration | None = None,
+    ) -> int:
         """Durably adds a copy of a bytes-like object, and returns its id.
 
-        No worker gets it before `delay` has passed, which can be up to 30 days.
         Raises `QueueFullError` if a full queue refuses, or has no room within `timeout`.
+
+        Args:
+            delay: No worker gets the job before this has passed. It can be up to ten years.
+            priority: From -128 to 127. The job runs before all that have a lower one.
+            key: While a job with this key waits, is delayed or runs, the push stores nothing. It
+                returns that job's id, whose `is_new` is then `False`. A key has 1 to 255 bytes.
         """
-        first, _ = self._queue.push([check.as_bytes(job)], *_times(delay, timeout))
-        return first
+        seconds = check.as_timeout("timeout", timeout)
+        first, is_new = self._queue.push(
+            [check.as_bytes(job)], _how(delay, priority, key), seconds
+        )
+        return first if key is None else _pushed(first, is_new)
 
     def push_batch(
-        self, jobs: Iterable[Buffer], *, delay: Duration = 0, timeout: Duration | None = None
+        self,
+        jobs: Iterable[Buffer],
+        *,
+        delay: Duration = 0,
+        priority: int = 0,
+        timeout: Duration | None = None,
     ) -> range:
-        """Like `push`. All or none of the jobs survive a crash."""
-        return range(*self._queue.push(check.as_batch(jobs), *_times(delay, timeout)))
+        """Like `push`, without a key. All or none of the jobs survive a crash."""
+        batch = check.as_batch(jobs)
+        seconds = check.as_timeout("timeout", timeout)
+        first, _ = self._queue.push(batch, _how(delay, priority), seconds)
+        return range(first, first + len(batch))
 
+    @overload
     async def push_async(
-        self, job: Buffer, *, delay: Duration = 0, timeout: Duration | None = None
+        self,
+        job: Buffer,
+        *,
+        delay: Duration = 0,
+        priority: int = 0,
+        key: str | bytes,
+        timeout: Duration | None = None,
+    ) -> Pushed: ...
+    @overload
+    async def push_async(
+        self,
+        job: Buffer,
+        *,
+        delay: Duration = 0,
+        priority: int = 0,
+        key: None = None,
+        timeout: Duration | None = None,
+    ) -> int: ...
+    async def push_async(
+        self,
+        job: Buffer,
+        *,
+        delay: Duration = 0,
+        priority: int = 0,
+        key: str | bytes | None = None,
+        timeout: Duration | None = None,
     ) -> int:
         """Like `push`. Jobs are stored in the order in which their pushes begin.
 
         If the task is cancelled, the job may still be pushed.
         """
-        first, _ = await finish(
-            self._queue.start_push([check.as_bytes(job)], *_times(delay, timeout))
+        seconds = check.as_timeout("timeout", timeout)
+        pending = self._queue.start_push(
+            [check.as_bytes(job)], _how(delay, priority, key), seconds
         )
-        return first
+        first, is_new = await finish(pending)
+        return first if key is None else _pushed(first, is_new)
 
     async def push_batch_async(
-        self, jobs: Iterable[Buffer], *, delay: Duration = 0, timeout: Duration | None = None
+        self,
+        jobs: Iterable[Buffer],
+        *,
+        delay: Duration = 0,
+        priority: int = 0,
+        timeout: Duration | None = None,
     ) -> range:
         """Like `push_batch`. If the task is cancelled, the jobs may still be pushed."""
-        times = _times(delay, timeout)
-        return range(*await finish(self._queue.start_push(check.as_batch(jobs), *times)))
+        batch = check.as_batch(jobs)
+        seconds = check.as_timeout("timeout", timeout)
+        first, _ = await finish(
+            self._queue.start_push(batch, _how(delay, priority), seconds)
+        )
+        return range(first, first + len(batch))
 
     @overload
     def take(self, timeout: None = None) -> Job: ...
@@ -256,11 +390,17 @@ class Queue:
     async def take_async(self, timeout: Duration) -> Job | None: ...
     async def take_async(self, timeout: Duration | None = None) -> Job | None:
         """Like `take`. A cancelled task loses no job, and uses none of its attempts."""
-        taken = await finish(self._queue.start_take(_ONE_JOB, check.as_timeout("timeout", timeout)))
+        taken = await finish(
+            self._queue.start_take(_ONE_JOB, check.as_timeout("timeout", timeout))
+        )
         return _job_of(taken, timeout)
 
     def take_batch(
-        self, max_jobs: int, *, max_bytes: int | None = None, timeout: Duration | None = None
+        self,
+        max_jobs: int,
+        *,
+        max_bytes: int | None = None,
+        timeout: Duration | None = None,
     ) -> Batch:
         """Takes up to `max_jobs` with up to `max_bytes` together, and at most 64 MiB.
 
@@ -268,18 +408,30 @@ class Queue:
         `timeout` or `stop`.
         """
         wanted = _wanted(max_jobs, max_bytes, is_borrowed=False)
-        return Batch(self._queue, self._queue.take(wanted, check.as_timeout("timeout", timeout)))
+        return Batch(
+            self._queue, self._queue.take(wanted, check.as_timeout("timeout", timeout))
+        )
 
     async def take_batch_async(
-        self, max_jobs: int, *, max_bytes: int | None = None, timeout: Duration | None = None
+        self,
+        max_jobs: int,
+        *,
+        max_bytes: int | None = None,
+        timeout: Duration | None = None,
     ) -> Batch:
         """Like `take_batch`."""
         wanted = _wanted(max_jobs, max_bytes, is_borrowed=False)
-        taken = await finish(self._queue.start_take(wanted, check.as_timeout("timeout", timeout)))
+        taken = await finish(
+            self._queue.start_take(wanted, check.as_timeout("timeout", timeout))
+        )
         return Batch(self._queue, taken)
 
     def borrow_batch(
-        self, max_jobs: int, *, max_bytes: int | None = None, timeout: Duration | None = None
+        self,
+        max_jobs: int,
+        *,
+        max_bytes: int | None = None,
+        timeout: Duration | None = None,
     ) -> Batch:
         """Like `take_batch`, for work whose failure is not the jobs' fault, such as an upload.
 
@@ -287,14 +439,22 @@ class Queue:
         their places at once. So one worker gets all jobs in order, however often it fails.
         """
         wanted = _wanted(max_jobs, max_bytes, is_borrowed=True)
-        return Batch(self._queue, self._queue.take(wanted, check.as_timeout("timeout", timeout)))
+        return Batch(
+            self._queue, self._queue.take(wanted, check.as_timeout("timeout", timeout))
+        )
 
     async def borrow_batch_async(
-        self, max_jobs: int, *, max_bytes: int | None = None, timeout: Duration | None = None
+        self,
+        max_jobs: int,
+        *,
+        max_bytes: int | None = None,
+        timeout: Duration | None = None,
     ) -> Batch:
         """Like `borrow_batch`."""
         wanted = _wanted(max_jobs, max_bytes, is_borrowed=True)
-        taken = await finish(self._queue.start_take(wanted, check.as_timeout("timeout", timeout)))
+        taken = await finish(
+            self._queue.start_take(wanted, check.as_timeout("timeout", timeout))
+        )
         return Batch(self._queue, taken)
 
     def ack_batch(self, jobs: Iterable[Job]) -> None:
@@ -322,7 +482,9 @@ class Queue:
     ) -> Iterator[Batch]:
         """Like `for job in queue`, with `take_batch`, or with `borrow_batch` if `borrow` is set."""
         take = self.borrow_batch if borrow else self.take_batch
-        return self._new_loop().run(lambda: _unless_stopped(take(max_jobs, max_bytes=max_bytes)))
+        return self._new_loop().run(
+            lambda: _unless_stopped(take(max_jobs, max_bytes=max_bytes))
+        )
 
     def batches_async(
         self, max_jobs: int, *, max_bytes: int | None = None, borrow: bool = False
@@ -341,8 +503,21 @@ class Queue:
 
     def stats(self) -> QueueStats:
         """Counts the jobs."""
-        counts, oldest = self._queue.stats()
-        return QueueStats(**counts, oldest=None if oldest is None else timedelta(seconds=oldest))
+        return _stats(self._queue.stats())
+
+    async def stats_async(self) -> QueueStats:
+        """Like `stats`."""
+        return _stats(await finish(self._queue.start_stats()))
+
+    def job(self, job_id: int, /) -> JobInfo | None:
+        """Looks up one job, whatever the backlog. It is `None` if it has ended, or never was."""
+        row = self._queue.job(check.as_number("an id", job_id))
+        return None if row is None else _jobs.job_info(row)
+
+    async def job_async(self, job_id: int, /) -> JobInfo | None:
+        """Like `job`."""
+        row = await finish(self._queue.start_job(check.as_number("an id", job_id)))
+        return None if row is None else _jobs.job_info(row)
 
     def jobs(
         self, state: Literal["waiting", "delayed", "running", "failed"] | None = None
@@ -357,6 +532,14 @@ class Queue:
         listing = self._queue.jobs(state)
         while row := await finish(listing.start_next()):
             yield _jobs.job_info(row)
+
+    def run_now(self, ids: Iterable[int]) -> int:
+        """Ends the delay or the backoff of these jobs. Returns how many of them were delayed."""
+        return self._queue.run_now(_ids(ids))
+
+    async def run_now_async(self, ids: Iterable[int]) -> int:
+        """Like `run_now`."""
+        return await finish(self._queue.start_run_now(_ids(ids)))
 
     def cancel(self, ids: Iterable[int]) -> int:
         """Removes jobs for good, unless they are running or have ended. Returns how many.

@@ -210,7 +210,7 @@ def test_bad_input_names_its_cause(opened):
         for call, cause in [
             (lambda: queue.take_batch(0), "max_jobs"),
             (lambda: queue.borrow_batch(1, max_bytes=0), "max_bytes"),
-            (lambda: queue.push(b"x", delay=timedelta(days=31)), "30 days"),
+            (lambda: queue.push(b"x", delay=timedelta(days=3654)), "ten years"),
             (lambda: queue.push(b"x", delay=-1), "delay"),
             (lambda: queue.cancel([0, 7]), "never had a job 7"),
             (lambda: queue.jobs("done"), "delayed"),

@@ -37,7 +37,8 @@ impl fmt::Display for Error {
             ),
             Error::NoLog { directory } => write!(
                 f,
-                "there is no log in {}. Check the path, and that its disk is mounted. To create a log, call Log::open",
+                "there is no log in {}. Check the path, and that its disk is mounted. To create a log or a \
+                 queue, call Log::open or Queue::open",
                 shell(directory)
             ),
             Error::Locked { path, pid } => write!(

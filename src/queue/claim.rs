@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use super::request::{Held, Return, Taken};
+use super::request::{Held, Reply, Return, Taken};
 use crate::disk::Origin;
 
 /// Whoever has handed out a job.
@@ -20,11 +20,23 @@ pub(super) struct Claim {
     pub(super) on_drop: Option<Return>,
 }
 
-impl Claim {
-    pub(super) fn of_each(jobs: Vec<Taken>, lender: Arc<dyn Lender>) -> Vec<Claim> {
+/// A reply in the hands of its caller.
+pub(super) struct Answer {
+    /// It is [`Reply::Done`] if there are claims.
+    pub(super) reply: Reply,
+    pub(super) claims: Vec<Claim>,
+}
+
+impl Answer {
+    pub(super) const NOTHING: Answer = Answer { reply: Reply::Nothing, claims: Vec::new() };
+
+    pub(super) fn new(reply: Reply, lender: Arc<dyn Lender>) -> Answer {
+        let (Reply::Taken(jobs) | Reply::Granted(jobs)) = reply else {
+            return Answer { reply, claims: Vec::new() };
+        };
         let origin = Origin::here();
         let claim = |taken| Claim { lender: lender.clone(), origin, taken, on_drop: Some(Return::Unseen) };
-        jobs.into_iter().map(claim).collect()
+        Answer { reply: Reply::Done, claims: jobs.into_iter().map(claim).collect() }
     }
 }
 

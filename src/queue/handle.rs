@@ -2,23 +2,25 @@
 //!
 //! Invariant: arguments are checked here, so both kinds refuse the same input.
 
+use std::borrow::Cow;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use super::claim::Claim;
+use super::claim::{Answer, Claim};
 use super::local::Unshared;
 use super::open::open;
 use super::options::QueueOptions;
+use super::push_options::Pushed;
 use super::remote::Shared;
-use super::request::{AT_MAX_BYTES, Change, IDS_IN_A_CHANGE, Push, Reply, Request, Take, full};
-use super::settings::LONGEST_DELAY;
+use super::request::{AT_MAX_BYTES, Change, Command, IDS_IN_A_CHANGE, Push, Reply, Request, Take, full};
+use super::settings::Settings;
 use super::stored::list::{JobInfo, Query};
 use super::stored::stats::QueueStats;
 use crate::error::{Error, Result};
 use crate::format::names::shell;
-use crate::sharing::{Mode, now};
+use crate::sharing::Mode;
 
 pub(super) struct Handle {
     kind: Kind,
@@ -39,6 +41,7 @@ impl Handle {
         let kind = if options.is_shared {
             Kind::Shared(Box::new(Shared::open(options, directory)?))
         } else {
+            let options = QueueOptions { settings: options.given().over(Settings::default()), ..options };
             Kind::Unshared(Unshared::new(open(&options, directory)?.writer))
         };
         Ok(Handle { kind, patience, is_stopped: AtomicBool::new(false) })
@@ -51,26 +54,43 @@ impl Handle {
         }
     }
 
-    pub(super) fn push(&self, push: Push<&[u8]>) -> Result<Range<u64>> {
-        self.try_push(push, self.patience)?.ok_or_else(|| full(self.directory(), AT_MAX_BYTES))
-    }
-
-    /// Returns `None` if there was no room in time.
-    pub(super) fn try_push(&self, push: Push<&[u8]>, patience: Duration) -> Result<Option<Range<u64>>> {
-        check_delay(push.delay)?;
+    /// The only way to the writer. `timeout` is how long the command waits for a job or for room.
+    pub(super) async fn call(&self, command: Command<'_>, timeout: Duration, mode: Mode) -> Result<Answer> {
         match &self.kind {
-            Kind::Unshared(queue) => queue.push(&push, patience),
-            Kind::Shared(queue) => now(queue.push(push, patience, Mode::Blocking)),
+            Kind::Unshared(queue) => queue.call(command, timeout, mode).await,
+            Kind::Shared(queue) => queue.call(command, timeout, mode).await,
         }
     }
 
-    pub(super) async fn push_async(&self, push: Push<Vec<u8>>, patience: Duration) -> Result<Range<u64>> {
-        check_delay(push.delay)?;
-        let ids = match &self.kind {
-            Kind::Unshared(queue) => queue.push_async(push, patience).await?,
-            Kind::Shared(queue) => queue.push(push.slices(), patience, Mode::Async).await?,
-        };
-        ids.ok_or_else(|| full(self.directory(), AT_MAX_BYTES))
+    pub(super) async fn push(
+        &self,
+        push: Push<Cow<'_, [u8]>>,
+        patience: Duration,
+        mode: Mode,
+    ) -> Result<Pushed> {
+        self.try_push(push, patience, mode).await?.ok_or_else(|| full(self.directory(), AT_MAX_BYTES))
+    }
+
+    pub(super) async fn push_batch(&self, push: Push<Cow<'_, [u8]>>, mode: Mode) -> Result<Range<u64>> {
+        push.options.check_for_batch()?;
+        let count = push.jobs.len() as u64;
+        let first = self.push(push, self.patience, mode).await?;
+        Ok(first.id..first.id + count)
+    }
+
+    /// Returns `None` if the queue's size had no room in time.
+    pub(super) async fn try_push(
+        &self,
+        push: Push<Cow<'_, [u8]>>,
+        patience: Duration,
+        mode: Mode,
+    ) -> Result<Option<Pushed>> {
+        push.options.check(push.jobs.len())?;
+        match self.call(Command::Push(push), patience, mode).await?.reply {
+            Reply::Pushed(pushed) => Ok(Some(pushed)),
+            Reply::Nothing => Ok(None),
+            _ => Err(self.wrong_reply()),
+        }
     }
 
     pub(super) async fn take(&self, take: Take, timeout: Duration, mode: Mode) -> Result<Vec<Claim>> {
@@ -79,17 +99,17 @@ impl Handle {
             let why = "it is 0, so the batch could have no job. Ask for 1 or more".to_string();
             return Err(Error::InvalidOption { option, why });
         }
-        match &self.kind {
-            _ if self.is_stopped() => Ok(Vec::new()),
-            Kind::Unshared(queue) => queue.take(take, timeout, mode).await,
-            Kind::Shared(queue) => queue.take(take, timeout, mode).await,
+        if self.is_stopped() {
+            return Ok(Vec::new());
         }
+        Ok(self.call(Request::Take(take).into(), timeout, mode).await?.claims)
     }
 
+    /// For a request that does not wait, and gets no job.
     pub(super) async fn request(&self, request: Request, mode: Mode) -> Result<Reply> {
-        match &self.kind {
-            Kind::Unshared(queue) => queue.request(request, mode).await,
-            Kind::Shared(queue) => queue.request(request, mode).await,
+        match self.call(request.into(), Duration::ZERO, mode).await?.reply {
+            Reply::Nothing => Err(self.wrong_reply()),
+            reply => Ok(reply),
         }
     }
 
@@ -122,7 +142,12 @@ impl Handle {
         Ok(jobs)
     }
 
-    fn wrong_reply(&self) -> Error {
+    pub(super) async fn job(&self, id: u64, mode: Mode) -> Result<Option<JobInfo>> {
+        let mut page = self.page(Query { state: None, from_id: id, most_jobs: 1 }, mode).await?;
+        Ok(page.pop().filter(|job| job.id == id))
+    }
+
+    pub(super) fn wrong_reply(&self) -> Error {
         Error::Internal { path: self.directory().to_path_buf(), what: "an answer does not fit its call" }
     }
 
@@ -185,13 +210,4 @@ impl Handle {
             Kind::Shared(queue) => queue.close(),
         }
     }
-}
-
-fn check_delay(delay: Duration) -> Result<()> {
-    if delay <= LONGEST_DELAY {
-        return Ok(());
-    }
-    let why =
-        format!("{delay:?} is above the longest delay, 30 days. Nothing was pushed. Push the job later");
-    Err(Error::InvalidOption { option: "delay", why })
 }

@@ -104,7 +104,7 @@ impl Job {
     /// Gives the job back, to come again after `delay`. Other jobs run meanwhile. After its last attempt, the
     /// job is set aside instead. A delay above 30 days is cut to 30 days, and the queue logs a warning.
     ///
-    /// The delay follows the system's clock, as [that of a push](crate::Queue::push_delayed) does. A power
+    /// The delay follows the system's clock, as [that of a push](crate::PushOptions::delay) does. A power
     /// cut within a second can end it.
     ///
     /// # Errors
@@ -155,7 +155,7 @@ impl Job {
         self.give_back(Return::After(delay), mode)
     }
 
-    fn give_back(mut self, how: Return, mode: Mode) -> impl Future<Output = Result<()>> + Send {
+    pub(super) fn give_back(mut self, how: Return, mode: Mode) -> impl Future<Output = Result<()>> + Send {
         self.claim.on_drop = Some(how.clone());
         async move { self.end(Request::GiveBack(self.held()?, how), mode).await }
     }
@@ -164,6 +164,21 @@ impl Job {
         let reply = self.handle.request(request, mode).await?;
         self.claim.on_drop = None;
         self.handle.check_done(reply)
+    }
+
+    pub(super) fn ack_and_take(mut self) -> Result<Option<Job>> {
+        if self.handle.is_stopped() {
+            return self.ack().map(|()| None);
+        }
+        let command = Request::AckAndTake(self.held()?).into();
+        let mut answer = match now(self.handle.call(command, Duration::ZERO, Mode::Blocking)) {
+            // The owner is of release 0.1.6.
+            Err(Error::InvalidOption { option: "shared", .. }) => return self.ack().map(|()| None),
+            answer => answer?,
+        };
+        self.claim.on_drop = None;
+        self.handle.check_done(answer.reply)?;
+        Ok(answer.claims.pop().map(|claim| Job::new(claim, self.handle.clone())))
     }
 
     pub(super) async fn ack_all(handle: &Arc<Handle>, mut jobs: Vec<Job>, mode: Mode) -> Result<()> {

@@ -1,11 +1,12 @@
 //! A durable queue of jobs, in the records of a log.
 //!
-//! This file and `job` have the public calls. `handle` leads each one to the `writer`: through `local`, or
-//! through `remote` if the queue is shared. The writer appends a record and applies it to the state. `stored`
-//! has the records, the state, and how an opening rebuilds it.
+//! This file and `job` have the public calls. Each is a command of `request`. `handle` leads it through `local`,
+//! or through `remote` if the queue is shared, to `waiting` and the `writer`. That appends a record and applies
+//! it to the state. `stored` has the records, the state, and how an opening rebuilds it.
 //!
 //! Invariant: a push or an acknowledgement reports success only after its record is durable.
 
+mod adapters;
 mod claim;
 mod handle;
 mod job;
@@ -15,15 +16,21 @@ mod open;
 mod operator;
 mod options;
 mod pages;
+mod push_options;
 mod remote;
+mod report;
 mod request;
 mod settings;
 mod stored;
+mod waiting;
 mod writer;
 
+pub use adapters::{Lateness, QueueInternals, push_within, try_push, try_push_with};
 pub use job::{Job, pushed_millis};
 pub use operator::{Forwarded, OutsideJobs, open_for_forwarder, open_for_operator};
 pub use options::{QueueOptions, with_size};
+pub use push_options::{PushOptions, Pushed};
+pub use report::{QueueReport, QueueSettings, queue_report};
 pub use settings::WhenFull;
 pub use stored::foreign::ForeignRecords;
 pub use stored::list::{FailedJob, JobInfo, JobState};
@@ -91,9 +98,9 @@ use stored::list::{PAGE_JOBS, Query};
 ///
 /// # Memory
 ///
-/// Memory grows only with the running, delayed and failed jobs, and with the gaps that delayed and
-/// cancelled jobs leave among the waiting ones. Opening the queue replays about 256 KiB of records,
-/// or 256 bytes for each running, delayed or failed job.
+/// Memory grows only with the [tracked jobs](QueueOptions::max_tracked_jobs), and with the gaps that
+/// those and cancelled jobs leave among the others. Opening the queue replays about 256 KiB of records,
+/// or 256 bytes for each tracked job.
 #[derive(Clone)]
 pub struct Queue {
     handle: Arc<Handle>,
@@ -107,8 +114,8 @@ impl QueueOptions {
     /// # Errors
     /// [`Error::Locked`] if the queue is open, unless both openings are shared. [`Error::NotAQueue`] if the
     /// directory has a plain log with records.
-    /// [`Error::InvalidOption`] if the size is too small for the jobs that are already there. Also
-    /// the errors of [`Options::open`](crate::Options::open).
+    /// [`Error::InvalidOption`] if the size or `max_tracked_jobs` is too small for the jobs that are already
+    /// there. Also the errors of [`Options::open`](crate::Options::open).
     pub fn open(self, directory: impl AsRef<Path>) -> Result<Queue> {
         let directory = directory.as_ref();
         let handle = Handle::open(self, directory).map_err(|error| error.of_queue(directory))?;
@@ -134,7 +141,7 @@ impl Queue {
     /// not in the queue. After [`Error::Poisoned`] or [`Error::Io`], it may be there when you open the queue
     /// again. After [`Error::Unanswered`], it may be there too.
     pub fn push(&self, job: impl AsRef<[u8]>) -> Result<u64> {
-        Ok(self.handle.push(Push::of([job.as_ref()]))?.start)
+        Ok(self.push_with(job, &PushOptions::new())?.id)
     }
 
     /// Adds several jobs with one sync, and returns their ids. A crash keeps all of them or none.
@@ -142,19 +149,38 @@ impl Queue {
     /// # Errors
     /// See [`Queue::push`].
     pub fn push_batch(&self, jobs: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Result<Range<u64>> {
-        self.handle.push(Push::of(jobs).slices())
+        self.push_batch_with(jobs, &PushOptions::new())
     }
 
-    /// Like [`Queue::push`], for a job that no worker gets before `delay` has passed. The delay is durable too.
-    ///
-    /// It follows the system's clock. If that goes back to before the push, the delay begins again. If it goes
-    /// back over a day further, the delay ends.
+    /// Like [`Queue::push`], for a job that no worker gets before its [delay](PushOptions::delay) has passed.
     ///
     /// # Errors
-    /// [`Error::InvalidOption`] for more than 30 days. [`Error::QueueFull`] if 95,000 jobs are delayed, running
-    /// or failed. See also [`Queue::push`].
+    /// See [`Queue::push_with`].
     pub fn push_delayed(&self, job: impl AsRef<[u8]>, delay: Duration) -> Result<u64> {
-        Ok(self.handle.push(Push { jobs: vec![job.as_ref()], delay })?.start)
+        Ok(self.push_with(job, &PushOptions::new().delay(delay))?.id)
+    }
+
+    /// Like [`Queue::push`], with a delay, a priority or a key. If it finds its key, that job is durable too.
+    ///
+    /// # Errors
+    /// [`Error::InvalidOption`] for a bad key or delay, or if the options need a newer release than another
+    /// process of the queue has. [`Error::QueueFull`] at [`max_tracked_jobs`](QueueOptions::max_tracked_jobs).
+    /// See also [`Queue::push`].
+    pub fn push_with(&self, job: impl AsRef<[u8]>, options: &PushOptions) -> Result<Pushed> {
+        now(self.handle.push(Push::new([job.as_ref()], options), self.handle.patience, Mode::Blocking))
+    }
+
+    /// Like [`Queue::push_batch`], with one delay and one priority for all jobs.
+    ///
+    /// # Errors
+    /// [`Error::InvalidOption`] if the options have a key. See also [`Queue::push_with`].
+    pub fn push_batch_with(
+        &self,
+        jobs: impl IntoIterator<Item = impl AsRef<[u8]>>,
+        options: &PushOptions,
+    ) -> Result<Range<u64>> {
+        let jobs: Vec<_> = jobs.into_iter().collect();
+        now(self.handle.push_batch(Push::new(jobs.iter().map(AsRef::as_ref), options), Mode::Blocking))
     }
 
     /// Like [`Queue::push`], without blocking the thread. If the future is dropped, the job may be in the
@@ -174,8 +200,7 @@ impl Queue {
         &self,
         jobs: impl IntoIterator<Item = impl AsRef<[u8]>>,
     ) -> Result<Range<u64>> {
-        let jobs = jobs.into_iter().map(|job| job.as_ref().to_vec()).collect();
-        push_within(self, jobs, Duration::ZERO, self.handle.patience).await
+        self.push_batch_with_async(jobs, &PushOptions::new()).await
     }
 
     /// Like [`Queue::push_delayed`], without blocking the thread.
@@ -183,21 +208,43 @@ impl Queue {
     /// # Errors
     /// See [`Queue::push_delayed`].
     pub async fn push_delayed_async(&self, job: impl AsRef<[u8]>, delay: Duration) -> Result<u64> {
-        Ok(push_within(self, vec![job.as_ref().to_vec()], delay, self.handle.patience).await?.start)
+        Ok(self.push_with_async(job, &PushOptions::new().delay(delay)).await?.id)
     }
 
-    /// Hands out the oldest job that can run. Returns `None` if there is none within `timeout`, or after
-    /// [`Queue::stop`]. `Duration::MAX` waits for ever.
+    /// Like [`Queue::push_with`], without blocking the thread.
+    ///
+    /// # Errors
+    /// See [`Queue::push_with`].
+    pub async fn push_with_async(&self, job: impl AsRef<[u8]>, options: &PushOptions) -> Result<Pushed> {
+        let push = Push::new([job.as_ref().to_vec()], options);
+        self.handle.push(push, self.handle.patience, Mode::Async).await
+    }
+
+    /// Like [`Queue::push_batch_with`], without blocking the thread.
+    ///
+    /// # Errors
+    /// See [`Queue::push_batch_with`].
+    pub async fn push_batch_with_async(
+        &self,
+        jobs: impl IntoIterator<Item = impl AsRef<[u8]>>,
+        options: &PushOptions,
+    ) -> Result<Range<u64>> {
+        let push = Push::new(jobs.into_iter().map(|job| job.as_ref().to_vec()), options);
+        self.handle.push_batch(push, Mode::Async).await
+    }
+
+    /// Hands out the oldest job of the highest priority that can run. Returns `None` if there is none within
+    /// `timeout`, or after [`Queue::stop`]. `Duration::MAX` waits for ever.
     ///
     /// With a [backoff](QueueOptions::backoff), a retry is as old as the end of its pause. And after a crash,
     /// each interrupted job runs alone: before and during its run, the other takes of this process get nothing
     /// for up to 10 seconds each. So `None` does not prove that no job waits.
     ///
-    /// At most 100,000 jobs can be running, delayed or failed at once. At that limit, new jobs wait.
+    /// At [`max_tracked_jobs`](QueueOptions::max_tracked_jobs), only the jobs that count towards it can run.
     ///
     /// # Errors
-    /// [`Error::Closed`] when another thread [closes](Queue::close) the queue. [`Error::QueueFull`] if all of
-    /// those 100,000 have failed, unless the queue drops its oldest jobs. Also [`Error::Poisoned`], and errors
+    /// [`Error::Closed`] when another thread [closes](Queue::close) the queue. [`Error::QueueFull`] if failed
+    /// jobs fill that limit, unless the queue drops its oldest jobs. Also [`Error::Poisoned`], and errors
     /// of the disk. A damaged job gives no error: the queue [counts it](QueueStats::lost), and goes on.
     pub fn take(&self, timeout: Duration) -> Result<Option<Job>> {
         let claim = now(self.handle.take(Take::ONE, timeout, Mode::Blocking))?.pop();
@@ -292,6 +339,23 @@ impl Queue {
         self.handle.is_stopped()
     }
 
+    /// Returns the job with this id, without taking it. `None` if it has ended, or no push has got this id.
+    /// It reads only a few records, whatever the backlog.
+    ///
+    /// # Errors
+    /// See [`Queue::stats`].
+    pub fn job(&self, id: u64) -> Result<Option<JobInfo>> {
+        now(self.handle.job(id, Mode::Blocking))
+    }
+
+    /// Like [`Queue::job`], without blocking the thread.
+    ///
+    /// # Errors
+    /// See [`Queue::stats`].
+    pub async fn job_async(&self, id: u64) -> Result<Option<JobInfo>> {
+        self.handle.job(id, Mode::Async).await
+    }
+
     /// Lists the jobs in a state, or all jobs for `None`, oldest first. It takes none, and holds about 1 MiB of
     /// them at a time. A job that changes meanwhile may be missed. The list ends after an error.
     pub fn jobs(&self, state: Option<JobState>) -> impl Iterator<Item = Result<JobInfo>> + Send + use<> {
@@ -304,6 +368,25 @@ impl Queue {
         state: Option<JobState>,
     ) -> impl futures_core::Stream<Item = Result<JobInfo>> + Send + Unpin + use<> {
         JobStream::new(self.handle.clone(), Query { state, from_id: 0, most_jobs: PAGE_JOBS })
+    }
+
+    /// Ends the delay or the backoff of these jobs. Returns how many of `ids` were delayed. They keep their
+    /// priorities and attempts. The change is durable when this call returns.
+    ///
+    /// # Errors
+    /// [`Error::InvalidOption`] if a process of release 0.1.6 serves the queue. After the errors of
+    /// [`Job::ack`], some of the jobs may have changed.
+    pub fn run_now(&self, ids: impl IntoIterator<Item = u64>) -> Result<u64> {
+        now(self.handle.change(ids.into_iter(), Change::RunNow, Mode::Blocking))
+    }
+
+    /// Like [`Queue::run_now`], without blocking the thread.
+    ///
+    /// # Errors
+    /// See [`Queue::run_now`].
+    pub async fn run_now_async(&self, ids: impl IntoIterator<Item = u64>) -> Result<u64> {
+        let ids: Vec<u64> = ids.into_iter().collect();
+        self.handle.change(ids.into_iter(), Change::RunNow, Mode::Async).await
     }
 
     /// Removes jobs for ever, and returns how many. It leaves out those that are running or have ended. The
@@ -366,7 +449,7 @@ impl Queue {
         now(self.handle.change(ids.into_iter(), Change::DiscardFailed, Mode::Blocking))
     }
 
-    /// Returns the counts of the jobs, and the age of the oldest one.
+    /// Returns the counts of the jobs, how long they have waited, and how many processes take them.
     ///
     /// # Errors
     /// [`Error::Closed`], [`Error::Poisoned`] and [`Error::Io`].
@@ -390,27 +473,6 @@ impl Queue {
     pub fn close(&self) -> Result<()> {
         self.handle.close()
     }
-}
-
-/// Like [`Queue::push_batch_async`], but waits for room as long as the caller says.
-///
-/// # Errors
-/// See [`Queue::push`].
-pub async fn push_within(
-    queue: &Queue,
-    jobs: Vec<Vec<u8>>,
-    delay: Duration,
-    patience: Duration,
-) -> Result<Range<u64>> {
-    queue.handle.push_async(Push { jobs, delay }, patience).await
-}
-
-/// Like [`Queue::push_batch`], but returns `None` at once if the queue has reached its size.
-///
-/// # Errors
-/// See [`Queue::push_delayed`].
-pub fn try_push(queue: &Queue, jobs: Vec<&[u8]>, delay: Duration) -> Result<Option<Range<u64>>> {
-    queue.handle.try_push(Push { jobs, delay }, Duration::ZERO)
 }
 
 impl fmt::Debug for Queue {

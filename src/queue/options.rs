@@ -129,13 +129,32 @@ impl QueueOptions {
         self
     }
 
+    /// Sets how many jobs the queue can *track*, from 100 to 10,000,000. The default is 100,000. It tracks each
+    /// job that is running, delayed or failed, waits for a retry, or has a priority or a key. Such a job takes
+    /// about 160 bytes of memory besides its key. Other jobs take none, and have no limit.
+    ///
+    /// At the limit, only tracked jobs are handed out, and a push with a priority or a key obeys [`WhenFull`].
+    /// Delayed pushes can use 95 % of it. The opening fails if the queue already tracks more jobs. With any
+    /// value but the default, release 0.1.6 can no longer open the queue.
+    pub fn max_tracked_jobs(mut self, jobs: u64) -> QueueOptions {
+        self.settings.max_tracked_jobs = Some(jobs);
+        self
+    }
+
+    /// With `false`, opening a directory without a queue creates nothing, and returns [`Error::NoLog`]. So a
+    /// worker with a wrong path does not wait at an empty queue. The default is `true`.
+    pub fn create_if_missing(mut self, create: bool) -> QueueOptions {
+        self.log = self.log.create_if_missing(create);
+        self
+    }
+
     /// Lets any number of processes on this machine open the queue, if all of them set this. One serves the
     /// others. When it ends or dies, another one takes over, and no call fails. A forked child can go on using
     /// the queue, but not its parent's jobs.
     ///
-    /// A shared queue stores `max_bytes`, `max_attempts`, `backoff` and `time_limit`. An omitted one keeps its
-    /// stored value, and a given one changes it for all processes. The time of [`WhenFull::Wait`] belongs to
-    /// each process, and has no limit if `max_bytes` is omitted.
+    /// A shared queue stores `max_bytes`, `max_attempts`, `backoff`, `time_limit` and `max_tracked_jobs`. An
+    /// omitted one keeps its stored value, and a given one changes it for all processes. The time of
+    /// [`WhenFull::Wait`] belongs to each process, and has no limit if `max_bytes` is omitted.
     ///
     /// If the serving process is frozen, calls return [`Error::Unanswered`] after 10 seconds, or after a longer
     /// [`lock_timeout`](Self::lock_timeout). A call that was already waiting for a job or for room first waits

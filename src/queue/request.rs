@@ -3,9 +3,12 @@
 //! Invariant: a request about a running job names its [`Holder`]. So a late or repeated one never disturbs
 //! the next attempt.
 
+use std::borrow::Cow;
 use std::path::Path;
 use std::time::Duration;
 
+use super::push_options::{PushOptions, Pushed};
+use super::settings::Settings;
 use super::stored::list::{JobInfo, Query};
 use super::stored::read::StoredJob;
 use super::stored::record;
@@ -19,10 +22,12 @@ const LONGEST_REASON: usize = 1000;
 
 pub(super) const AT_MAX_BYTES: &str =
     "it has reached max_bytes, so nothing was pushed. Finish jobs, discard failed ones, or raise the size";
-pub(super) const TOO_MANY_FAILED: &str =
-    "it has 100,000 failed jobs. Retry or discard them, and then take again";
-pub(super) const TOO_MANY_DELAYED: &str = "95,000 jobs are delayed, running or failed, so it takes no delayed \
-                                           push. Push without a delay, or cancel some of those";
+pub(super) const AT_MAX_TRACKED: &str = "it has reached max_tracked_jobs, so this job with a priority or a key was \
+                                         not pushed. Finish jobs, discard failed ones, or raise max_tracked_jobs";
+pub(super) const TOO_MANY_FAILED: &str = "failed jobs fill max_tracked_jobs, which by default allows 100,000 \
+                                          failed jobs. Retry or discard them, and then take again";
+pub(super) const TOO_MANY_DELAYED: &str = "95 % of max_tracked_jobs are in use, by default 95,000, so it takes no \
+                                           delayed push. Raise max_tracked_jobs, or cancel delayed or failed jobs";
 
 pub(super) fn full(directory: &Path, why: &'static str) -> Error {
     Error::QueueFull { directory: directory.to_path_buf(), why }
@@ -32,21 +37,27 @@ pub(super) fn full(directory: &Path, why: &'static str) -> Error {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Push<Job> {
     pub(super) jobs: Vec<Job>,
-    pub(super) delay: Duration,
+    pub(super) options: PushOptions,
 }
 
-impl<Job: AsRef<[u8]>> Push<Job> {
-    pub(super) fn of(jobs: impl IntoIterator<Item = Job>) -> Push<Job> {
-        Push { jobs: jobs.into_iter().collect(), delay: Duration::ZERO }
+impl<'a> Push<Cow<'a, [u8]>> {
+    pub(super) fn new(
+        jobs: impl IntoIterator<Item = impl Into<Cow<'a, [u8]>>>,
+        options: &PushOptions,
+    ) -> Self {
+        Push { jobs: jobs.into_iter().map(Into::into).collect(), options: options.clone() }
     }
 
     pub(super) fn slices(&self) -> Push<&[u8]> {
-        Push { jobs: self.jobs.iter().map(AsRef::as_ref).collect(), delay: self.delay }
+        Push { jobs: self.jobs.iter().map(AsRef::as_ref).collect(), options: self.options.clone() }
     }
+}
 
-    pub(super) fn copies(&self) -> Push<Vec<u8>> {
-        Push { jobs: self.jobs.iter().map(|job| job.as_ref().to_vec()).collect(), delay: self.delay }
-    }
+/// The limit that keeps a push out.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Lack {
+    Bytes,
+    Tracking,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -114,6 +125,15 @@ pub(super) struct Restated {
     pub(super) attempts: u32,
     /// Since the job was taken or extended.
     pub(super) age_millis: u64,
+    /// Since 1970. A client of release 0.1.6 does not tell it.
+    pub(super) taken_millis: Option<u64>,
+}
+
+/// Tells processes apart, even those of two containers that have the same id.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Identity {
+    pub(super) process_id: u32,
+    pub(super) random: u64,
 }
 
 /// A worker's text, of a bounded length. It is empty if the worker gave none.
@@ -139,6 +159,8 @@ pub(super) enum Return {
     Failed(Reason),
     After(Duration),
     SetAside(Reason),
+    /// A supervisor has stopped its worker.
+    TimeLimit,
 }
 
 /// A change to jobs that no worker has. Its result is the number of jobs that it has changed.
@@ -147,13 +169,22 @@ pub(super) enum Change {
     RetryFailed(Vec<u64>),
     DiscardFailed(Vec<u64>),
     Cancel(Vec<u64>),
+    RunNow(Vec<u64>),
     /// Cancels some of the jobs below this id, unless there is none.
     ClearBelow(u64),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Request {
+    Take(Take),
+    /// Waits as a take does, but takes nothing.
+    AwaitJob {
+        is_borrowed: bool,
+        /// Whether another command is sure to follow, so that the later waiters can sleep until then.
+        will_take: bool,
+    },
     Ack(Vec<Held>),
+    AckAndTake(Held),
     GiveBack(Held, Return),
     Extend(Held),
     Change(Change),
@@ -161,15 +192,56 @@ pub(super) enum Request {
     Sync,
     List(Query),
     Stats,
+    Settings,
     NextId,
+    /// Gets a number, or `Done` if no job has the key.
+    IdOfKey(Vec<u8>),
+    /// Gives the caller the token by which its supervisor names it.
+    Supervise(u64),
+    /// Gets the late job of the process with this token, or `Late` if that attempt has ended. Otherwise it gets
+    /// the milliseconds until a job can be late, or `Done` without a time limit.
+    SeizeLate(u64),
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// Any call to the writer. Only a push borrows from its caller.
+#[derive(Debug)]
+pub(super) enum Command<'a> {
+    Push(Push<Cow<'a, [u8]>>),
+    Request(Request),
+}
+
+impl Command<'_> {
+    pub(super) fn into_owned(self) -> Command<'static> {
+        match self {
+            Command::Push(push) => {
+                Command::Push(Push::new(push.jobs.into_iter().map(Cow::into_owned), &push.options))
+            }
+            Command::Request(request) => Command::Request(request),
+        }
+    }
+}
+
+impl From<Request> for Command<'_> {
+    fn from(request: Request) -> Self {
+        Command::Request(request)
+    }
+}
+
+#[derive(Debug)]
 pub(super) enum Reply {
     Done,
+    /// There was no job, or no room, in time.
+    Nothing,
+    /// It names the first job.
+    Pushed(Pushed),
+    /// The jobs of a take.
+    Taken(Vec<Taken>),
+    /// The jobs of any other request.
+    Granted(Vec<Taken>),
     /// The caller no longer has the job with this id. Its other jobs are done.
     Late(u64),
     Number(u64),
     Jobs(Vec<JobInfo>),
     Stats(QueueStats),
+    Settings(Settings),
 }

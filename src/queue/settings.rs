@@ -2,23 +2,26 @@
 //!
 //! A shared queue stores them. Invariant: an empty queue has room for the largest job that it allows.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::stored::record;
-use super::stored::status::LONGEST_DELAY_MILLIS;
 use crate::error::{Error, Result};
 use crate::format::fields::{Decoder, Encoder};
 
 const MIB: u64 = 1 << 20;
 pub(super) const LARGEST_JOB: u32 = 16 << 20;
-/// The most jobs that can be running, delayed or failed at once. Each takes memory, and room in a checkpoint.
+/// The default of `max_tracked_jobs`. Each such job takes memory, and room in a checkpoint.
 pub(super) const MOST_TRACKED: u64 = 100_000;
-/// A delayed push leaves the rest of those to the jobs that are ready.
-pub(super) const MOST_TRACKED_FOR_DELAYS: u64 = 95_000;
-pub(super) const LONGEST_DELAY: Duration = Duration::from_millis(LONGEST_DELAY_MILLIS as u64);
+const LIMITS_OF_TRACKED: RangeInclusive<u64> = 100..=10_000_000;
+const DAY_SECONDS: u64 = 24 * 60 * 60;
+/// The longest pause after an attempt.
+pub(super) const LONGEST_DELAY: Duration = Duration::from_secs(30 * DAY_SECONDS);
+/// Ten years, with three leap days.
+pub(super) const LONGEST_PUSH_DELAY: Duration = Duration::from_secs(3653 * DAY_SECONDS);
 const USUAL_ATTEMPTS: u32 = 5;
 /// With a backoff and no `max_attempts`, the pauses of a job add up to at least this.
-const OUTAGE: Duration = Duration::from_secs(24 * 60 * 60);
+const OUTAGE: Duration = Duration::from_secs(DAY_SECONDS);
 
 /// What a push does if the queue has reached its size. See
 /// [`QueueOptions::max_bytes`](crate::QueueOptions::max_bytes).
@@ -68,6 +71,7 @@ pub(super) struct Settings {
     pub(super) max_attempts: Option<u32>,
     pub(super) backoff: Option<Backoff>,
     pub(super) time_limit: Option<Duration>,
+    pub(super) max_tracked_jobs: Option<u64>,
 }
 
 /// What an opening of a shared queue changes.
@@ -79,17 +83,34 @@ pub(super) struct Given {
 }
 
 impl Given {
-    pub(super) fn over(self, mut stored: Settings) -> Settings {
-        if self.resets_attempts {
-            stored.max_attempts = None;
-        }
-        self.settings.over(stored)
+    /// The default limit is left out, so that release 0.1.6 can read the result.
+    pub(super) fn over(self, stored: Settings) -> Settings {
+        let mut settings = self.after(Given { settings: stored, resets_attempts: false }).settings;
+        settings.max_tracked_jobs = settings.max_tracked_jobs.filter(|jobs| *jobs != MOST_TRACKED);
+        settings
     }
 
     /// What both openings change together.
-    pub(super) fn after(self, earlier: Given) -> Given {
+    pub(super) fn after(self, mut earlier: Given) -> Given {
+        if self.resets_attempts {
+            earlier.settings.max_attempts = None;
+        }
         let resets_attempts = self.resets_attempts || earlier.resets_attempts;
-        Given { settings: self.over(earlier.settings), resets_attempts }
+        Given { settings: self.settings.over(earlier.settings), resets_attempts }
+    }
+
+    /// Whether an owner of release 0.1.6 could not follow it.
+    pub(super) fn needs_new_release(self) -> bool {
+        self.resets_attempts || self.settings.max_tracked_jobs.is_some()
+    }
+
+    /// Leaves out the defaults that `stored` has anyway.
+    pub(super) fn without_idle_resets(mut self, stored: Settings) -> Given {
+        self.resets_attempts &= stored.max_attempts.is_some();
+        if stored.max_tracked_jobs.is_none() && self.settings.most_tracked() == MOST_TRACKED {
+            self.settings.max_tracked_jobs = None;
+        }
+        self
     }
 }
 
@@ -102,11 +123,21 @@ impl Settings {
             max_attempts: self.max_attempts.or(stored.max_attempts),
             backoff: self.backoff.or(stored.backoff),
             time_limit: self.time_limit.or(stored.time_limit),
+            max_tracked_jobs: self.max_tracked_jobs.or(stored.max_tracked_jobs),
         }
     }
 
     pub(super) fn max_bytes(&self) -> u64 {
         self.max_bytes.unwrap_or(u64::MAX)
+    }
+
+    pub(super) fn most_tracked(&self) -> u64 {
+        self.max_tracked_jobs.unwrap_or(MOST_TRACKED)
+    }
+
+    /// A delayed push leaves the rest to the jobs that are ready.
+    pub(super) fn most_tracked_for_delays(&self) -> u64 {
+        self.most_tracked() - self.most_tracked() / 20
     }
 
     pub(super) fn drops_oldest(&self) -> bool {
@@ -148,6 +179,11 @@ impl Settings {
         if self.max_bytes() < MIB {
             let why = format!("{} is below the smallest size of a queue, {MIB}", self.max_bytes());
             return Err(Error::InvalidOption { option: "max_bytes", why });
+        }
+        if !LIMITS_OF_TRACKED.contains(&self.most_tracked()) {
+            let (least, most) = LIMITS_OF_TRACKED.into_inner();
+            let why = format!("it is {}. Give a number from {least} to {most}", self.most_tracked());
+            return Err(Error::InvalidOption { option: "max_tracked_jobs", why });
         }
         if self.max_attempts == Some(0) {
             let why = format!("it is 0, so no job could run. To retry a job for ever, use {}", u32::MAX);
@@ -194,7 +230,12 @@ impl Settings {
         out.optional(self.max_bytes).optional(when_full).optional(self.max_attempts.map(u64::from));
         out.optional(self.backoff.map(|backoff| millis(backoff.first)));
         out.optional(self.backoff.map(|backoff| millis(backoff.longest)));
-        out.optional(self.time_limit.map(millis)).finish()
+        out.optional(self.time_limit.map(millis));
+        // Release 0.1.6 refuses any further field.
+        if let Some(jobs) = self.max_tracked_jobs {
+            out.u64(jobs);
+        }
+        out.finish()
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Option<Settings> {
@@ -212,7 +253,8 @@ impl Settings {
         let longest = fields.optional()?.map(Duration::from_millis);
         let backoff = first.zip(longest).map(|(first, longest)| Backoff { first, longest });
         let time_limit = fields.optional()?.map(Duration::from_millis);
-        let settings = Settings { max_bytes, when_full, max_attempts, backoff, time_limit };
+        let max_tracked_jobs = fields.u64();
+        let settings = Settings { max_bytes, when_full, max_attempts, backoff, time_limit, max_tracked_jobs };
         (fields.0.is_empty() && settings.check().is_ok()).then_some(settings)
     }
 }

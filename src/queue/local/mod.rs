@@ -3,104 +3,156 @@
 //! Invariant: only the program's handles own an [`Unshared`], and no background thread does. So when the
 //! program drops the last one, the queue is closed at once, and can be opened again.
 
-mod calls;
-mod pushes;
-mod pushing;
-mod wait;
+mod rounds;
 
-use std::ops::Range;
+use std::future::poll_fn;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::task::Poll;
 use std::time::Duration;
 
-use super::claim::Claim;
-use super::request::{Push, Reply, Request, Take};
+use super::claim::Answer;
+use super::request::{Command, Reply, Request};
 use super::writer::Writer;
+use crate::engine::Waiter;
 use crate::error::{Error, Result};
-use crate::sharing::Mode;
-use calls::Local;
-use wait::in_background;
+use crate::sharing::{Mode, Needs};
+use crate::support::sync::atomic::Ordering;
+use crate::support::sync::deadline::Deadline;
+use crate::support::sync::{Mutex, lock, thread};
+use rounds::{Local, Message, Slot, Unsynced};
 
 pub(super) struct Unshared {
     local: Arc<Local>,
+    commands: AtomicU64,
+}
+
+/// A command that has no outcome yet. If this is dropped, the command waits no longer.
+struct Pending<'a> {
+    local: &'a Arc<Local>,
+    number: u64,
+    /// `None` when the caller has the outcome.
+    slot: Option<Arc<Mutex<Slot>>>,
+}
+
+impl Pending<'_> {
+    fn begin<'a>(&self, command: Command<'a>, timeout: Duration) -> Message<'a> {
+        let slot = self.slot.as_ref().map(Arc::downgrade).unwrap_or_default();
+        Message::Begin { number: self.number, command, may_wait: !timeout.is_zero(), slot }
+    }
+
+    fn outcome_or_wake(&mut self, waiter: impl FnOnce() -> Waiter) -> Option<Result<Unsynced>> {
+        let mut slot = lock(self.slot.as_ref()?);
+        let Some(outcome) = slot.outcome.take() else {
+            slot.waiter = Some(waiter());
+            return None;
+        };
+        drop(slot);
+        self.slot = None;
+        Some(outcome)
+    }
+
+    /// A command whose time is up still waits for its outcome. So a push that reports no room has stored nothing.
+    fn run_here(mut self, command: Command<'_>, timeout: Duration) -> Result<Unsynced> {
+        self.local.round(Some(self.begin(command, timeout)));
+        let mut deadline = None;
+        loop {
+            if let Some(outcome) = self.outcome_or_wake(|| Waiter::Thread(thread::current())) {
+                return outcome;
+            }
+            match deadline.get_or_insert_with(|| Deadline::after(timeout)).left() {
+                Duration::ZERO => {
+                    self.local.round(Some(Message::EndWait(self.number)));
+                    deadline = Some(Deadline::after(Duration::MAX));
+                }
+                left => thread::park_timeout(left),
+            }
+        }
+    }
+
+    async fn run_in_background(mut self, command: Command<'_>, timeout: Duration) -> Result<Unsynced> {
+        let number = self.number;
+        self.local.post(self.begin(command.into_owned(), timeout));
+        let _alarm = match timeout {
+            Duration::ZERO | Duration::MAX => None,
+            _ => Some(self.local.post_after(timeout, move || Message::EndWait(number))?),
+        };
+        let answered = poll_fn(|context| {
+            self.local.log.core()?;
+            self.outcome_or_wake(|| Waiter::Task(context.waker().clone())).map_or(Poll::Pending, Poll::Ready)
+        });
+        answered.await
+    }
+}
+
+impl Drop for Pending<'_> {
+    fn drop(&mut self) {
+        if self.slot.take().is_some() {
+            self.local.post(Message::EndWait(self.number));
+        }
+    }
 }
 
 impl Unshared {
     pub(super) fn new(writer: Writer) -> Unshared {
-        Unshared { local: Local::new(writer) }
+        Unshared { local: Local::new(writer), commands: AtomicU64::new(0) }
     }
 
     pub(super) fn directory(&self) -> &Path {
         self.local.log.directory()
     }
 
-    /// Fails in a forked child, which must not touch any lock.
-    fn local(&self) -> Result<&Arc<Local>> {
-        self.local.log.core()?;
-        Ok(&self.local)
-    }
-
-    /// Returns `None` if there was no room in time.
-    pub(super) fn push(&self, push: &Push<&[u8]>, patience: Duration) -> Result<Option<Range<u64>>> {
-        let local = self.local()?;
-        local.settings.check_sizes(&push.jobs)?;
-        let Some(pushed) = pushing::push(local, push, self.allowed(patience))? else { return Ok(None) };
-        local.shared_with_waiters(pushed.ticket.map_or(Ok(()), |ticket| ticket.wait().map(drop)))?;
-        Ok(Some(pushed.ids))
-    }
-
-    pub(super) async fn push_async(
-        &self,
-        push: Push<Vec<u8>>,
-        patience: Duration,
-    ) -> Result<Option<Range<u64>>> {
-        let local = self.local()?;
-        local.settings.check_sizes(&push.slices().jobs)?;
-        let Some(pushed) = pushing::push_async(local, push, self.allowed(patience)).await? else {
-            return Ok(None);
+    pub(super) async fn call(&self, command: Command<'_>, timeout: Duration, mode: Mode) -> Result<Answer> {
+        let Command::Request(Request::Take(take)) = command else {
+            return self.run(command, timeout, mode).await;
         };
-        if let Some(ticket) = pushed.ticket {
-            local.shared_with_waiters(ticket.await)?;
+        // The worker takes its job itself. So no attempt begins for a task that is not polled.
+        let deadline = Deadline::after(timeout);
+        loop {
+            let answer = self.run(Request::Take(take).into(), Duration::ZERO, mode).await?;
+            if !matches!(answer.reply, Reply::Nothing) || deadline.left().is_zero() {
+                return Ok(answer);
+            }
+            let wait = Request::AwaitJob { is_borrowed: take.is_borrowed, will_take: true };
+            self.run(wait.into(), deadline.left(), mode).await?;
+            if self.local.is_stopped.load(Ordering::SeqCst) {
+                return Ok(answer);
+            }
         }
-        Ok(Some(pushed.ids))
     }
 
-    fn allowed(&self, patience: Duration) -> Duration {
-        if self.local.settings.patience().is_some() { patience } else { Duration::ZERO }
+    async fn run(&self, command: Command<'_>, timeout: Duration, mode: Mode) -> Result<Answer> {
+        // This fails in a forked child, which must not touch any lock.
+        let core = self.local.log.core()?;
+        let outcome = self.run_and_sync(command, timeout, mode).await;
+        // If the log has failed, the waiting calls must learn that too.
+        if outcome.is_err() && self.local.log.core().is_ok() && core.check_writable().is_err() {
+            self.local.post(Message::Look);
+        }
+        outcome.map_err(|error| error.of_queue(self.directory()))
     }
 
-    pub(super) async fn take(&self, take: Take, timeout: Duration, mode: Mode) -> Result<Vec<Claim>> {
-        let local = self.local()?;
-        let claims = match mode {
-            Mode::Blocking => local.takers.wait(timeout, || local.try_take(take))?,
-            Mode::Async => {
-                let taking = local.clone();
-                local.takers.wait_async(&local.log, timeout, move || taking.try_take(take)).await?
-            }
+    async fn run_and_sync(&self, command: Command<'_>, timeout: Duration, mode: Mode) -> Result<Answer> {
+        let number = self.commands.fetch_add(1, Ordering::Relaxed);
+        let pending = Pending { local: &self.local, number, slot: Some(Arc::default()) };
+        let Unsynced { answer, needs, ticket } = match mode {
+            Mode::Blocking => pending.run_here(command, timeout)?,
+            Mode::Async => pending.run_in_background(command, timeout).await?,
         };
-        Ok(claims.unwrap_or_default())
-    }
-
-    pub(super) async fn request(&self, request: Request, mode: Mode) -> Result<Reply> {
-        let local = self.local()?;
-        let (reply, ticket) = match mode {
-            Mode::Blocking => local.apply(&request)?,
-            Mode::Async => {
-                let applying = local.clone();
-                in_background(&local.log, move || applying.apply(&request)).await?
-            }
-        };
-        let synced = match (ticket, mode) {
-            (None, _) => return Ok(reply),
-            (Some(ticket), Mode::Blocking) => ticket.wait(),
-            (Some(ticket), Mode::Async) => ticket.await,
-        };
-        local.shared_with_waiters(synced).map(|_| reply)
+        match (ticket, mode) {
+            _ if needs != Needs::Sync => {}
+            (Some(ticket), Mode::Blocking) => ticket.wait().map(drop)?,
+            (Some(ticket), Mode::Async) => ticket.await.map(drop)?,
+            (None, Mode::Blocking) => self.local.log.sync()?,
+            (None, Mode::Async) => self.local.log.start_sync()?.await?,
+        }
+        Ok(answer)
     }
 
     pub(super) fn stop(&self) {
-        // A forked child has no take to end.
-        self.local().into_iter().for_each(|local| local.stop());
+        self.local.is_stopped.store(true, Ordering::SeqCst);
+        self.local.post(Message::Look);
     }
 
     pub(super) fn close(&self) -> Result<()> {

@@ -3,50 +3,56 @@
 //! Invariant: no message names a client. The owner takes that from the connection, so nobody ends the attempt
 //! of another. A call keeps its bytes for ever. A new one gets a new kind, and raises the protocol's version.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use super::known_settings::KnownSettings;
 use crate::format::fields::{Decoder, Encoder};
 use crate::options::MAX_OFFSET;
+use crate::queue::push_options::{PushOptions, Pushed};
 use crate::queue::request::{
-    Bytes, Change, Held, IDS_IN_A_CHANGE, Push, Reason, Reply, Request, Restated, Return, Take, Taken,
+    Bytes, Change, Command, Held, IDS_IN_A_CHANGE, Identity, Push, Reason, Reply, Request, Restated, Return,
+    Take, Taken,
 };
 use crate::queue::settings::{Given, Settings, millis};
 use crate::queue::stored::list::{JobInfo, JobState, Query, millis_of, time_of};
 use crate::queue::stored::stats::QueueStats;
 use crate::queue::stored::status::Holder;
 
+/// Version 1 of the protocol has the kinds of calls up to this one.
+const LAST_OF_FIRST_VERSION: u8 = 17;
 /// Higher kinds of calls belong to later releases.
-pub(super) const LAST_KIND: u8 = 18;
+pub(super) const LAST_KIND: u8 = 27;
 
 #[derive(Debug)]
 pub(super) enum Message<'a> {
     /// The options that an opening was given.
     Configure(Given),
-    Push(Push<&'a [u8]>),
-    Take(Take),
-    Request(Request),
+    Command(Command<'a>),
+}
+
+/// The first version of the protocol that has this encoded call.
+pub(super) fn since_version(call: &[u8]) -> u32 {
+    if call.first().is_some_and(|kind| *kind > LAST_OF_FIRST_VERSION) { 2 } else { 1 }
 }
 
 impl<'a> Message<'a> {
-    /// The first version of the protocol that has this call.
-    pub(super) fn since_version(&self) -> u32 {
-        match self {
-            Message::Configure(given) if given.resets_attempts => 2,
-            _ => 1,
-        }
-    }
-
     pub(super) fn encode(&self) -> Vec<u8> {
         let out = &mut Encoder(Vec::with_capacity(256));
         match self {
-            Message::Configure(given) if given.resets_attempts => out.u8(18).bytes(&given.settings.encode()),
-            Message::Configure(given) => out.u8(1).bytes(&given.settings.encode()),
-            Message::Push(push) => {
-                out.u8(2).u64(millis(push.delay)).list(&push.jobs, |out, job| out.bytes(job))
+            Message::Configure(given) if given.needs_new_release() => {
+                out.u8(18).bytes(&given.settings.encode()).flag(given.resets_attempts)
             }
-            Message::Take(take) => out.u8(3).u64(take.most_jobs).u64(take.most_bytes).flag(take.is_borrowed),
-            Message::Request(request) => put_request(out, request),
+            Message::Configure(given) => out.u8(1).bytes(&given.settings.encode()),
+            Message::Command(Command::Push(Push { jobs, options })) => {
+                if options.needs_new_release() {
+                    put_priority_and_key(out.u8(19), options.priority, options.key.as_deref());
+                } else {
+                    out.u8(2);
+                }
+                out.u64(millis(options.delay)).list(jobs, |out, job| out.bytes(job))
+            }
+            Message::Command(Command::Request(request)) => put_request(out, request),
         };
         out.finish()
     }
@@ -56,21 +62,32 @@ impl<'a> Message<'a> {
         let message = match it.u8()? {
             kind @ (1 | 18) => Message::Configure(Given {
                 settings: Settings::decode(it.bytes()?)?,
-                resets_attempts: kind == 18,
+                resets_attempts: kind == 18 && it.flag()?,
             }),
-            2 => Message::Push(Push {
-                delay: Duration::from_millis(it.u64()?),
-                jobs: it.list(Decoder::bytes)?,
-            }),
-            3 => Message::Take(Take { most_jobs: it.u64()?, most_bytes: it.u64()?, is_borrowed: it.flag()? }),
-            kind => Message::Request(request(kind, it, client)?),
+            kind @ (2 | 19) => {
+                let (priority, key) = if kind == 19 { priority_and_key(it)? } else { (0, None) };
+                let options = PushOptions { delay: Duration::from_millis(it.u64()?), priority, key };
+                let jobs = it.list(|it| it.bytes().map(Cow::Borrowed))?;
+                options.check(jobs.len()).ok()?;
+                Message::Command(Command::Push(Push { jobs, options }))
+            }
+            kind => Message::Command(request(kind, it, client)?.into()),
         };
         it.0.is_empty().then_some(message)
     }
 }
 
+fn put_priority_and_key<'a>(out: &'a mut Encoder, priority: i8, key: Option<&[u8]>) -> &'a mut Encoder {
+    out.raw(&priority.to_le_bytes()).bytes(key.unwrap_or_default())
+}
+
+fn priority_and_key(it: &mut Decoder<'_>) -> Option<(i8, Option<Vec<u8>>)> {
+    Some((i8::from_le_bytes(it.array()?), Some(it.bytes()?.to_vec()).filter(|key| !key.is_empty())))
+}
+
 fn put_request<'a>(out: &'a mut Encoder, request: &Request) -> &'a mut Encoder {
     match request {
+        Request::Take(take) => out.u8(3).u64(take.most_jobs).u64(take.most_bytes).flag(take.is_borrowed),
         Request::Ack(jobs) => out.u8(4).list(jobs, put_held),
         Request::GiveBack(held, Return::Unseen) => put_held(out.u8(5), held),
         Request::GiveBack(held, Return::Failed(reason)) => put_held(out.u8(6), held).text(reason.as_str()),
@@ -87,12 +104,21 @@ fn put_request<'a>(out: &'a mut Encoder, request: &Request) -> &'a mut Encoder {
         }
         Request::Stats => out.u8(16),
         Request::NextId => out.u8(17),
+        Request::Change(Change::RunNow(ids)) => out.u8(20).list(ids, |out, id| out.u64(*id)),
+        Request::AwaitJob { is_borrowed, .. } => out.u8(21).flag(*is_borrowed),
+        Request::AckAndTake(held) => put_held(out.u8(22), held),
+        Request::Settings => out.u8(23),
+        Request::IdOfKey(key) => out.u8(24).bytes(key),
+        Request::Supervise(token) => out.u8(25).u64(*token),
+        Request::SeizeLate(token) => out.u8(26).u64(*token),
+        Request::GiveBack(held, Return::TimeLimit) => put_held(out.u8(27), held),
     }
 }
 
 fn request(kind: u8, it: &mut Decoder<'_>, client: u32) -> Option<Request> {
     let ids = |it: &mut Decoder<'_>| it.list(Decoder::u64).filter(|ids| ids.len() <= IDS_IN_A_CHANGE);
     Some(match kind {
+        3 => Request::Take(Take { most_jobs: it.u64()?, most_bytes: it.u64()?, is_borrowed: it.flag()? }),
         4 => {
             let jobs = it.list(|it| held(it, client))?;
             // A job that came twice would be counted twice.
@@ -112,6 +138,15 @@ fn request(kind: u8, it: &mut Decoder<'_>, client: u32) -> Option<Request> {
         15 => Request::List(Query { state: state(it.u8()?), from_id: it.u64()?, most_jobs: it.u32()? }),
         16 => Request::Stats,
         17 => Request::NextId,
+        20 => Request::Change(Change::RunNow(ids(it)?)),
+        // Another process can freeze before its take.
+        21 => Request::AwaitJob { is_borrowed: it.flag()?, will_take: false },
+        22 => Request::AckAndTake(held(it, client)?),
+        23 => Request::Settings,
+        24 => Request::IdOfKey(it.bytes()?.to_vec()),
+        25 => Request::Supervise(it.u64()?),
+        26 => Request::SeizeLate(it.u64()?),
+        27 => Request::GiveBack(held(it, client)?, Return::TimeLimit),
         _ => return None,
     })
 }
@@ -138,7 +173,14 @@ pub(super) struct Greeting {
     pub(super) is_operator: bool,
     pub(super) jobs: Vec<Restated>,
     /// Since version 2.
-    pub(super) known: Option<KnownSettings>,
+    pub(super) details: Option<Details>,
+}
+
+pub(super) struct Details {
+    pub(super) known: KnownSettings,
+    pub(super) identity: Identity,
+    /// See [`Request::Supervise`].
+    pub(super) token: Option<u64>,
 }
 
 impl Greeting {
@@ -146,8 +188,11 @@ impl Greeting {
         let mut out = Encoder::default();
         out.flag(self.is_operator);
         out.list(&self.jobs, |out, job| put_held(out, &job.held).u32(job.attempts).u64(job.age_millis));
-        if let Some(known) = self.known {
-            out.raw(&known.encode());
+        if let Some(Details { known, identity, token }) = self.details {
+            out.raw(&known.encode()).u32(identity.process_id).u64(identity.random).optional(token);
+            for job in &self.jobs {
+                out.optional(job.taken_millis);
+            }
         }
         out.finish()
     }
@@ -155,61 +200,74 @@ impl Greeting {
     pub(super) fn decode(bytes: &[u8], client: u32) -> Option<Greeting> {
         let it = &mut Decoder(bytes);
         let is_operator = it.flag()?;
-        let jobs = it.list(|it| {
-            Some(Restated { held: held(it, client)?, attempts: it.u32()?, age_millis: it.u64()? })
+        let mut jobs = it.list(|it| {
+            Some(Restated {
+                held: held(it, client)?,
+                attempts: it.u32()?,
+                age_millis: it.u64()?,
+                taken_millis: None,
+            })
         })?;
-        let known = if it.0.is_empty() { None } else { Some(KnownSettings::decode(it)?) };
+        if it.0.is_empty() {
+            return Some(Greeting { is_operator, jobs, details: None });
+        }
+        let details = Details {
+            known: KnownSettings::decode(it)?,
+            identity: Identity { process_id: it.u32()?, random: it.u64()? },
+            token: it.optional()?,
+        };
+        for job in &mut jobs {
+            job.taken_millis = it.optional()?;
+        }
         // The rest belongs to later versions.
-        Some(Greeting { is_operator, jobs, known })
+        Some(Greeting { is_operator, jobs, details: Some(details) })
     }
 }
 
-pub(super) fn encode_jobs(jobs: &[Taken]) -> Vec<u8> {
-    let mut out = Encoder::default();
-    out.list(jobs, |out, job| {
-        put_held(out, &job.held()).u32(job.attempts).u64(job.pushed_millis).bytes(job.payload())
-    })
-    .finish()
+fn put_taken<'a>(out: &'a mut Encoder, job: &Taken) -> &'a mut Encoder {
+    put_held(out, &job.held()).u32(job.attempts).u64(job.pushed_millis).bytes(job.payload())
 }
 
-pub(super) fn decode_jobs(bytes: &[u8]) -> Option<Vec<Taken>> {
-    Decoder(bytes).list(|it| {
-        // A client never sends its number back, so any will do.
-        let Held { id, holder, .. } = held(it, u32::MAX)?;
-        Some(Taken {
-            id,
-            holder,
-            attempts: it.u32()?,
-            pushed_millis: it.u64()?,
-            bytes: Bytes::Received(it.bytes()?.to_vec()),
-        })
+fn taken(it: &mut Decoder<'_>) -> Option<Taken> {
+    // A client never sends its number back, so any will do.
+    let Held { id, holder, .. } = held(it, u32::MAX)?;
+    Some(Taken {
+        id,
+        holder,
+        attempts: it.u32()?,
+        pushed_millis: it.u64()?,
+        bytes: Bytes::Received(it.bytes()?.to_vec()),
     })
 }
 
-pub(super) fn encode_first_id(id: u64) -> Vec<u8> {
-    Encoder::default().u64(id).finish()
-}
-
-pub(super) fn decode_first_id(bytes: &[u8]) -> Option<u64> {
-    id(&mut Decoder(bytes))
-}
-
-pub(super) fn encode_reply(reply: &Reply) -> Vec<u8> {
-    let mut out = Encoder::default();
+/// `None` for the reply that has a frame of its own. Each release ignores fields after those that it knows.
+pub(super) fn encode_reply(reply: &Reply) -> Option<Vec<u8>> {
+    let out = &mut Encoder::default();
     match reply {
+        Reply::Nothing => return None,
+        Reply::Pushed(pushed) => out.u64(pushed.to_number()),
+        Reply::Taken(jobs) => out.list(jobs, put_taken),
         Reply::Done => out.u8(1),
         Reply::Late(id) => out.u8(2).u64(*id),
         Reply::Number(number) => out.u8(3).u64(*number),
-        Reply::Jobs(jobs) => out.u8(4).list(jobs, put_info),
-        Reply::Stats(stats) => {
-            out.u8(5).u64(stats.waiting).u64(stats.delayed).u64(stats.running).u64(stats.failed);
-            out.u64(stats.dropped)
-                .u64(stats.lost)
-                .u64(stats.uncounted_losses)
-                .optional(stats.oldest.map(millis))
-        }
+        Reply::Jobs(jobs) => put_page(out.u8(4), jobs),
+        Reply::Stats(stats) => put_stats(out.u8(5), stats),
+        Reply::Granted(jobs) => out.u8(6).list(jobs, put_taken),
+        Reply::Settings(settings) => out.u8(7).bytes(&settings.encode()),
     };
-    out.finish()
+    Some(out.finish())
+}
+
+/// The replies to a push and to a take do not begin with their kind.
+pub(super) fn decoder_for(command: &Command<'_>) -> fn(&[u8]) -> Option<Reply> {
+    match command {
+        Command::Push(_) => |bytes| {
+            let pushed = Pushed::from_number(Decoder(bytes).u64()?);
+            (pushed.id <= MAX_OFFSET).then_some(Reply::Pushed(pushed))
+        },
+        Command::Request(Request::Take(_)) => |bytes| Decoder(bytes).list(taken).map(Reply::Taken),
+        Command::Request(_) => decode_reply,
+    }
 }
 
 pub(super) fn decode_reply(bytes: &[u8]) -> Option<Reply> {
@@ -218,19 +276,64 @@ pub(super) fn decode_reply(bytes: &[u8]) -> Option<Reply> {
         1 => Reply::Done,
         2 => Reply::Late(it.u64()?),
         3 => Reply::Number(it.u64()?),
-        4 => Reply::Jobs(it.list(info)?),
-        5 => Reply::Stats(QueueStats {
-            waiting: it.u64()?,
-            delayed: it.u64()?,
-            running: it.u64()?,
-            failed: it.u64()?,
-            dropped: it.u64()?,
-            lost: it.u64()?,
-            uncounted_losses: it.u64()?,
-            oldest: it.optional()?.map(Duration::from_millis),
-        }),
+        4 => Reply::Jobs(page(it)?),
+        5 => Reply::Stats(stats(it)?),
+        6 => Reply::Granted(it.list(taken)?),
+        7 => Reply::Settings(Settings::decode(it.bytes()?)?),
         _ => return None,
     })
+}
+
+fn put_stats<'a>(out: &'a mut Encoder, stats: &QueueStats) -> &'a mut Encoder {
+    out.u64(stats.waiting).u64(stats.delayed).u64(stats.running).u64(stats.failed);
+    out.u64(stats.dropped).u64(stats.lost).u64(stats.uncounted_losses).optional(stats.oldest.map(millis));
+    out.optional(stats.oldest_due.map(millis)).optional(stats.taking_processes)
+}
+
+fn stats(it: &mut Decoder<'_>) -> Option<QueueStats> {
+    let mut stats = QueueStats {
+        waiting: it.u64()?,
+        delayed: it.u64()?,
+        running: it.u64()?,
+        failed: it.u64()?,
+        dropped: it.u64()?,
+        lost: it.u64()?,
+        uncounted_losses: it.u64()?,
+        oldest: it.optional()?.map(Duration::from_millis),
+        ..QueueStats::default()
+    };
+    if it.0.is_empty() {
+        // Version 1 ends here. An alarm must rather ring too early than never.
+        stats.oldest_due = stats.oldest.filter(|_| stats.waiting > stats.delayed);
+    } else {
+        stats.oldest_due = it.optional()?.map(Duration::from_millis);
+        stats.taking_processes = it.optional()?;
+    }
+    Some(stats)
+}
+
+/// The fields that version 1 lacks follow the list, if any job has one.
+fn put_page<'a>(out: &'a mut Encoder, jobs: &[JobInfo]) -> &'a mut Encoder {
+    out.list(jobs, put_info);
+    if jobs.iter().any(|job| job.priority != 0 || job.key.is_some() || job.state == JobState::Running) {
+        for job in jobs {
+            put_priority_and_key(out, job.priority, job.key.as_deref());
+            out.optional(job.process_id.map(u64::from)).optional(job.taken_at.map(millis_of));
+        }
+    }
+    out
+}
+
+fn page(it: &mut Decoder<'_>) -> Option<Vec<JobInfo>> {
+    let mut jobs = it.list(info)?;
+    if !it.0.is_empty() {
+        for job in &mut jobs {
+            (job.priority, job.key) = priority_and_key(it)?;
+            job.process_id = it.optional()?.map(u32::try_from).transpose().ok()?;
+            job.taken_at = it.optional()?.map(time_of);
+        }
+    }
+    Some(jobs)
 }
 
 fn put_info<'a>(out: &'a mut Encoder, job: &JobInfo) -> &'a mut Encoder {
@@ -249,5 +352,9 @@ fn info(it: &mut Decoder<'_>) -> Option<JobInfo> {
         due_at: it.optional()?.map(time_of),
         failed_at: it.optional()?.map(time_of),
         reason: Some(it.text()?.to_string()).filter(|text| !text.is_empty()),
+        priority: 0,
+        key: None,
+        process_id: None,
+        taken_at: None,
     })
 }

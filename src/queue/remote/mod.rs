@@ -6,27 +6,29 @@
 mod known_settings;
 mod messages;
 mod service;
-mod waiting;
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use super::claim::{Claim, Lender};
+use super::claim::{Answer, Lender};
 use super::open::{check_directory, stored_settings};
 use super::options::{QueueOptions, User};
-use super::request::{Held, Push, Reply, Request, Restated, Return, TOO_MANY_DELAYED, TOO_MANY_FAILED, Take};
+use super::request::{
+    AT_MAX_TRACKED, Command, Held, Identity, Reply, Request, Restated, Return, TOO_MANY_DELAYED,
+    TOO_MANY_FAILED, Taken,
+};
 use super::settings::{Given, Settings};
-use crate::disk::Disk;
+use crate::disk::{Disk, OsDisk};
 use crate::error::Result;
 use crate::format::fields::Decoder;
 use crate::sharing::{Call, Client, Garbage, Lane, Link, Mode, Repeat, Role, Service, Wait, now};
 use crate::support::sort;
 use crate::support::sync::{Mutex, lock};
 use known_settings::KnownSettings;
-use messages::{Greeting, Message, decode_first_id, decode_jobs, decode_reply};
+use messages::{Details, Greeting, Message, decode_reply, decoder_for, since_version};
 use service::Serving;
 
 pub(super) struct Shared {
@@ -37,22 +39,27 @@ struct Member {
     options: QueueOptions,
     held: Mutex<BTreeMap<Held, Attempt>>,
     known: Mutex<KnownSettings>,
+    /// See [`Request::Supervise`].
+    token: Mutex<Option<u64>>,
 }
 
 struct Attempt {
     number: u32,
     /// When the job was taken or extended.
     since_millis: u64,
+    /// Since 1970.
+    taken_millis: u64,
 }
 
 impl Shared {
     pub(super) fn open(options: QueueOptions, directory: &Path) -> Result<Shared> {
         check_directory(&options, directory)?;
         let mut given = options.given();
-        if given.resets_attempts {
-            // An owner of version 1 lacks that call, so ask only if there may be something to reset.
-            let stored = stored_settings(&options.log.disk, directory);
-            given.resets_attempts = !matches!(stored, Ok(Some(Settings { max_attempts: None, .. })));
+        // An owner of version 1 lacks that call, so ask only if there may be something to change.
+        if given.needs_new_release()
+            && let Ok(Some(stored)) = stored_settings(&options.log.disk, directory)
+        {
+            given = given.without_idle_resets(stored);
         }
         let configure = prompt(&Message::Configure(given));
         let client = Client::new(options.log.clone(), directory, Member::new(options))?;
@@ -64,59 +71,33 @@ impl Shared {
         &self.client.directory
     }
 
-    pub(super) async fn push(
+    pub(super) async fn call(
         &self,
-        push: Push<&[u8]>,
-        patience: Duration,
+        mut command: Command<'_>,
+        timeout: Duration,
         mode: Mode,
-    ) -> Result<Option<Range<u64>>> {
-        // Only the owner knows the size. These limits keep the frame within its own.
-        Settings::default().check_sizes(&push.jobs)?;
-        let count = push.jobs.len() as u64;
-        let wait = Wait { timeout: patience, is_stoppable: false };
-        let call = Call { wait, ..Call::new(Message::Push(push).encode(), Repeat::InSlot(Lane::Waiting)) };
-        let first = self.client.link()?.call(call, mode, decode_first_id).await?;
-        Ok(first.map(|first| first..first + count))
-    }
-
-    pub(super) async fn take(&self, take: Take, timeout: Duration, mode: Mode) -> Result<Vec<Claim>> {
+    ) -> Result<Answer> {
         let link = self.client.link()?;
-        let lender = link.clone();
-        let claim = move |answer: &[u8]| {
-            let jobs = decode_jobs(answer)?;
-            let since_millis = lender.role.clock_millis();
-            let attempts =
-                jobs.iter().map(|job| (job.held(), Attempt { number: job.attempts, since_millis }));
-            lock(&lender.role.held).extend(attempts);
-            Some(Claim::of_each(jobs, lender))
-        };
-        let call = Call { wait: Wait { timeout, is_stoppable: true }, ..prompt(&Message::Take(take)) };
-        Ok(link.call(call, mode, claim).await?.unwrap_or_default())
-    }
-
-    pub(super) async fn request(&self, mut request: Request, mode: Mode) -> Result<Reply> {
-        let link = self.client.link()?;
-        match &mut request {
-            Request::Ack(jobs) if !jobs.is_sorted() => sort::by(jobs, Held::cmp),
-            Request::Extend(held) => {
-                if let Some(attempt) = lock(&link.role.held).get_mut(held) {
-                    attempt.since_millis = link.role.clock_millis();
-                }
-            }
-            _ => {}
+        let mut ending = Vec::new();
+        match &mut command {
+            // Only the owner knows the size. These limits keep the frame within its own.
+            Command::Push(push) => Settings::default().check_sizes(&push.slices().jobs)?,
+            Command::Request(request) => ending = link.role.prepare(request),
         }
-        let ending = match &request {
-            Request::Ack(jobs) => jobs.clone(),
-            Request::GiveBack(held, _) => vec![*held],
-            _ => Vec::new(),
+        let decode = decoder_for(&command);
+        let lender = link.clone();
+        // The caller may wake only after the next greeting, which must name exactly the jobs that it has.
+        let receive = move |bytes: &[u8]| {
+            lender.role.forget(&ending);
+            let reply = decode(bytes)?;
+            if let Reply::Taken(jobs) | Reply::Granted(jobs) = &reply {
+                lender.role.remember(jobs);
+            }
+            Some(Answer::new(reply, lender))
         };
-        let member = link.role.clone();
-        // The caller may wake only after the next greeting, which would claim these jobs again.
-        let decode = move |answer: &[u8]| {
-            member.forget(&ending);
-            decode_reply(answer)
-        };
-        link.ask(prompt(&Message::Request(request)), mode, decode).await
+        let wait = Wait { timeout, is_stoppable: !matches!(command, Command::Push(_)) };
+        let call = Call { wait, ..prompt(&Message::Command(command)) };
+        Ok(link.call(call, mode, receive).await?.unwrap_or(Answer::NOTHING))
     }
 
     pub(super) fn stop(&self) {
@@ -131,16 +112,56 @@ impl Shared {
 /// A call that does not wait.
 fn prompt(message: &Message<'_>) -> Call {
     let repeat = match message {
-        Message::Request(Request::Change(_)) => Repeat::InSlot(Lane::Prompt),
+        Message::Command(Command::Push(_)) => Repeat::InSlot(Lane::Waiting),
+        Message::Command(Command::Request(Request::Change(_))) => Repeat::InSlot(Lane::Prompt),
         _ => Repeat::Freely,
     };
-    Call { since_version: message.since_version(), ..Call::new(message.encode(), repeat) }
+    let body = message.encode();
+    Call { since_version: since_version(&body), ..Call::new(body, repeat) }
+}
+
+/// It is the same for all clients in this process. A forked child differs by its id.
+fn identity(disk: &dyn Disk) -> Identity {
+    // No lock, which a fork could inherit. A simulated disk must not lose a random number to the first caller.
+    static RANDOM: AtomicU64 = AtomicU64::new(0);
+    let drawn = OsDisk.random().max(1);
+    let earlier = RANDOM.compare_exchange(0, drawn, Ordering::Relaxed, Ordering::Relaxed).err();
+    Identity { process_id: disk.process_id(), random: earlier.unwrap_or(drawn) }
 }
 
 impl Member {
     fn new(options: QueueOptions) -> Member {
         let known = KnownSettings { revision: 0, settings: options.settings };
-        Member { options, held: Mutex::default(), known: Mutex::new(known) }
+        Member { options, held: Mutex::default(), known: Mutex::new(known), token: Mutex::default() }
+    }
+
+    /// Notes what the next greeting must say of a request. Returns the attempts that end with its answer.
+    fn prepare(&self, request: &mut Request) -> Vec<Held> {
+        match request {
+            Request::Ack(jobs) => {
+                if !jobs.is_sorted() {
+                    sort::by(jobs, Held::cmp);
+                }
+                return jobs.clone();
+            }
+            Request::AckAndTake(held) | Request::GiveBack(held, _) => return vec![*held],
+            Request::Extend(held) => {
+                if let Some(attempt) = lock(&self.held).get_mut(held) {
+                    attempt.since_millis = self.clock_millis();
+                }
+            }
+            Request::Supervise(token) => *lock(&self.token) = Some(*token),
+            _ => {}
+        }
+        Vec::new()
+    }
+
+    fn remember(&self, jobs: &[Taken]) {
+        let since_millis = self.clock_millis();
+        let taken_millis = self.options.log.disk.now_millis();
+        let attempt =
+            |job: &Taken| (job.held(), Attempt { number: job.attempts, since_millis, taken_millis });
+        lock(&self.held).extend(jobs.iter().map(attempt));
     }
 
     fn forget(&self, jobs: &[Held]) {
@@ -161,7 +182,15 @@ impl Role for Member {
     }
 
     fn words(&self) -> &'static [&'static str] {
-        &[TOO_MANY_FAILED, TOO_MANY_DELAYED, "job", "batch of jobs", "max_bytes"]
+        &[
+            AT_MAX_TRACKED,
+            TOO_MANY_FAILED,
+            TOO_MANY_DELAYED,
+            "job",
+            "batch of jobs",
+            "max_bytes",
+            "max_tracked_jobs",
+        ]
     }
 
     fn sole_name(&self) -> Option<&'static str> {
@@ -174,10 +203,15 @@ impl Role for Member {
             held: *held,
             attempts: attempt.number,
             age_millis: clock_millis.saturating_sub(attempt.since_millis),
+            taken_millis: Some(attempt.taken_millis),
         };
         let jobs = lock(&self.held).iter().map(restated).collect();
-        let known = (version >= 2).then(|| *lock(&self.known));
-        Greeting { is_operator: self.options.user == User::Operator, jobs, known }.encode()
+        let details = (version >= 2).then(|| Details {
+            known: *lock(&self.known),
+            identity: identity(self.options.log.disk.as_ref()),
+            token: *lock(&self.token),
+        });
+        Greeting { is_operator: self.options.user == User::Operator, jobs, details }.encode()
     }
 
     fn learn_settings(&self, settings: &[u8]) -> Result<(), Garbage> {
@@ -209,6 +243,7 @@ impl Role for Member {
 impl Lender for Link<Member> {
     fn take_back(self: Arc<Self>, held: Held, how: Return) {
         let member = self.role.clone();
-        self.send(prompt(&Message::Request(Request::GiveBack(held, how))), move || member.forget(&[held]));
+        let call = prompt(&Message::Command(Request::GiveBack(held, how).into()));
+        self.send(call, move || member.forget(&[held]));
     }
 }

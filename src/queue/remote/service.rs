@@ -9,15 +9,15 @@ use std::time::Duration;
 
 use super::known_settings::{KnownSettings, Restoration};
 use super::messages::{Greeting, LAST_KIND, Message, encode_reply};
-use super::waiting::Waiting;
 use crate::error::{Error, Result};
 use crate::log::Log;
 use crate::queue::open::{Opened, open, stored_settings};
 use crate::queue::options::QueueOptions;
-use crate::queue::request::Reply;
+use crate::queue::request::{Command, Reply};
 use crate::queue::settings::{Given, Settings};
 use crate::queue::stored::record::Caller;
-use crate::queue::writer::{Origin, Writer};
+use crate::queue::waiting::{Entry, Waiting};
+use crate::queue::writer::{Applied, Origin, Writer};
 use crate::sharing::{Answers, CallId, Garbage, Incoming, Needs, Service, Slots};
 
 pub(super) struct Serving {
@@ -25,7 +25,7 @@ pub(super) struct Serving {
     writer: Result<Writer>,
     options: QueueOptions,
     directory: PathBuf,
-    waiting: Waiting,
+    waiting: Waiting<CallId>,
     operators: BTreeSet<u32>,
     /// The encoded [`KnownSettings`] for the clients.
     told: Vec<u8>,
@@ -35,6 +35,27 @@ pub(super) struct Serving {
 fn warn_of_restoration(directory: &Path) {
     tracing::warn!(directory = %directory.display(),
         "damage had cost the queue's options. A running process has restored them");
+}
+
+/// Bounds the memory that the waiting calls of one client can take.
+fn check_share_of_line(
+    waiting: &Waiting<CallId>,
+    call: &Incoming<'_>,
+    command: &Command<'_>,
+) -> Result<(), Garbage> {
+    /// No more than these could all get a job.
+    const MOST_TAKES: usize = 100_000;
+    let is_own = |entry: &&Entry<'_, CallId>| entry.id.connection == call.id.connection;
+    let is_too_much = match command {
+        Command::Push(_) => waiting
+            .pushes()
+            .filter(is_own)
+            .filter_map(|push| push.origin.caller)
+            .any(|it| it.slot == call.slot),
+        Command::Request(_) if !call.may_wait || waiting.all().len() < MOST_TAKES => false,
+        Command::Request(_) => waiting.takes().filter(is_own).count() >= MOST_TAKES,
+    };
+    if is_too_much || waiting.has(call.id) { Err(Garbage) } else { Ok(()) }
 }
 
 impl Serving {
@@ -67,7 +88,7 @@ impl Serving {
             writer: Ok(opened.writer),
             options,
             directory: directory.to_path_buf(),
-            waiting: Waiting::default(),
+            waiting: Waiting::new(),
             operators: BTreeSet::new(),
             told: Vec::new(),
             restoration: Restoration::new(revision.max(known.revision), given),
@@ -92,6 +113,15 @@ impl Serving {
         Ok(())
     }
 
+    fn send_outcomes(&mut self, answers: &mut Answers) {
+        for (call, outcome) in self.waiting.outcomes.drain(..) {
+            match outcome.map(|applied| Some((encode_reply(&applied.reply)?, applied.needs))).transpose() {
+                Some(outcome) => answers.answer(call, outcome),
+                None => answers.nothing(call),
+            }
+        }
+    }
+
     fn writer(&mut self) -> Result<&mut Writer> {
         self.writer.as_mut().map_err(|error| error.clone())
     }
@@ -105,7 +135,12 @@ impl Serving {
         } else {
             // The log's own limits follow from the size.
             self.writer()?.close()?;
-            self.reopen(settings, least_revision).or_else(|error| self.reopen(earlier, 0).and(Err(error)))?;
+            let processes = std::mem::take(&mut self.writer()?.processes);
+            let reopened = self
+                .reopen(settings, least_revision)
+                .or_else(|error| self.reopen(earlier, 0).and(Err(error)));
+            self.writer()?.processes = processes;
+            reopened?;
         }
         self.told = KnownSettings { revision: self.writer()?.revision()?, settings }.encode();
         Ok(())
@@ -127,7 +162,7 @@ impl Service for Serving {
 
     fn greet(&mut self, client: u32, greeting: &[u8]) -> Result<(), Garbage> {
         let greeting = Greeting::decode(greeting, client).ok_or(Garbage)?;
-        if let Some(Err(error)) = greeting.known.map(|known| self.hear(client, known)) {
+        if let Some(Err(error)) = greeting.details.as_ref().map(|details| self.hear(client, details.known)) {
             tracing::warn!(%error, directory = %self.directory.display(),
                 "the queue cannot get back its lost options. Open it once with all of them");
         }
@@ -136,6 +171,10 @@ impl Service for Serving {
             self.operators.insert(client);
         } else {
             writer.spares_jobs = false;
+        }
+        if let Some(details) = greeting.details {
+            writer.processes.introduce(client, details.identity);
+            details.token.into_iter().for_each(|token| writer.processes.supervise(client, token));
         }
         writer.restate(client, &greeting.jobs);
         Ok(())
@@ -152,32 +191,37 @@ impl Service for Serving {
             is_repeat: call.is_repeat,
             is_operator: self.operators.contains(&call.client),
         };
-        let outcome = match Message::decode(call.body, call.client).ok_or(Garbage)? {
-            Message::Push(push) => return self.waiting.push(writer, call, &push, origin, answers),
-            Message::Take(take) => return self.waiting.take(writer, call, take, answers),
-            Message::Configure(given) => self.apply_opening(given).map(|()| (Reply::Done, Needs::Sync)),
-            Message::Request(request) => {
-                let applied = writer.apply(&request, origin);
-                writer.finish_call();
-                applied.map(|applied| (applied.reply, applied.needs))
+        match Message::decode(call.body, call.client).ok_or(Garbage)? {
+            Message::Command(command) => {
+                check_share_of_line(&self.waiting, call, &command)?;
+                self.waiting.begin(writer, Entry { id: call.id, command, origin }, call.may_wait);
             }
-        };
-        answers.answer(call.id, outcome.map(|(reply, needs)| (encode_reply(&reply), needs)));
+            Message::Configure(given) => {
+                let outcome = self.apply_opening(given).map(|()| Applied::new(Reply::Done, Needs::Sync));
+                self.waiting.outcomes.push((call.id, outcome));
+            }
+        }
+        self.send_outcomes(answers);
+        if self.waiting.has(call.id) {
+            answers.waiting(call.id);
+        }
         Ok(())
     }
 
     fn end_wait(&mut self, call: CallId, answers: &mut Answers) {
-        if let Ok(writer) = &mut self.writer
-            && self.waiting.remove(writer, |waiting| waiting == call)
-        {
-            answers.nothing(call);
+        if let Ok(writer) = &mut self.writer {
+            self.waiting.end_wait(writer, call);
+            self.send_outcomes(answers);
         }
     }
 
     fn disconnect(&mut self, connection: u64) {
-        if let Ok(writer) = &mut self.writer {
-            self.waiting.remove(writer, |waiting| waiting.connection == connection);
+        let Ok(writer) = &mut self.writer else { return };
+        let calls = self.waiting.all().map(|entry| entry.id).filter(|call| call.connection == connection);
+        for call in calls.collect::<Vec<CallId>>() {
+            self.waiting.end_wait(writer, call);
         }
+        self.waiting.outcomes.retain(|(call, _)| call.connection != connection);
     }
 
     fn keep_only_slots(&mut self, client: u32, in_use: Slots) {
@@ -207,8 +251,9 @@ impl Service for Serving {
     fn end_round(&mut self, answers: &mut Answers) -> Duration {
         let Ok(writer) = &mut self.writer else { return Duration::MAX };
         writer.end_late_attempts();
-        let pause = self.waiting.serve(writer, answers);
-        pause.min(writer.time_to_next_expiry())
+        let pause = self.waiting.serve(writer).min(writer.time_to_next_expiry());
+        self.send_outcomes(answers);
+        pause
     }
 
     fn settings(&self) -> &[u8] {

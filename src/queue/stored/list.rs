@@ -43,7 +43,7 @@ impl JobState {
 }
 
 /// A job as [`Queue::jobs`](crate::Queue::jobs) shows it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Eq)]
 #[non_exhaustive]
 pub struct JobInfo {
     /// See [`Job::id`](crate::Job::id).
@@ -62,6 +62,26 @@ pub struct JobInfo {
     pub failed_at: Option<SystemTime>,
     /// Why its last attempt has failed. `None` if the worker gave no reason, or the queue had no room for it.
     pub reason: Option<String>,
+    /// See [`PushOptions::priority`](crate::PushOptions::priority).
+    pub priority: i8,
+    /// See [`PushOptions::key`](crate::PushOptions::key).
+    pub key: Option<Vec<u8>>,
+    /// The process that has this running job, by the id in its own container. `None` if that process or the
+    /// serving one has release 0.1.6, or if it has been frozen since a takeover. Comparisons ignore it.
+    pub process_id: Option<u32>,
+    /// When that process has taken it. It can be unknown for the same reasons. Comparisons ignore it.
+    pub taken_at: Option<SystemTime>,
+}
+
+impl PartialEq for JobInfo {
+    fn eq(&self, other: &JobInfo) -> bool {
+        let plain =
+            |it: &JobInfo| (it.id, it.state, it.attempts, it.pushed_at, it.due_at, it.failed_at, it.priority);
+        plain(self) == plain(other)
+            && self.bytes == other.bytes
+            && self.reason == other.reason
+            && self.key == other.key
+    }
 }
 
 /// A job that was set aside. See [`Queue::failed`](crate::Queue::failed).
@@ -167,6 +187,10 @@ fn describe(job: &StoredJob, status: &Status, text: Option<String>) -> JobInfo {
         due_at,
         failed_at: failure.map(|failure| time_of(u64::from(failure.seconds) * 1000)),
         reason,
+        priority: 0,
+        key: None,
+        process_id: None,
+        taken_at: None,
     }
 }
 

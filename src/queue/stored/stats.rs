@@ -8,14 +8,15 @@ use std::time::Duration;
 
 use super::read::{self, RunReader};
 use super::recognise;
-use super::replay::replay;
+use super::replay::{Replayed, replay};
 use super::state::{Location, State};
+use super::status::Stage;
 use crate::disk::Disk;
 use crate::error::Result;
 use crate::log::Log;
 
 /// The counts of a queue. See [`Queue::stats`](crate::Queue::stats).
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Eq, Default)]
 #[non_exhaustive]
 pub struct QueueStats {
     /// The jobs that wait for a worker, including the delayed ones.
@@ -34,6 +35,23 @@ pub struct QueueStats {
     pub uncounted_losses: u64,
     /// The time since the push of the oldest job that is waiting or running.
     pub oldest: Option<Duration>,
+    /// The longest time that a job which could run has waited for a worker. It counts from the push, or from
+    /// the last failure, or from the end of the delay. `None` if no such job waits. Comparisons ignore it.
+    ///
+    /// If a process of release 0.1.6 serves the queue, it is `oldest` while such a job waits.
+    pub oldest_due: Option<Duration>,
+    /// The processes that have a job, wait for one, or have asked for one in the last minute. `None` if a
+    /// process of release 0.1.6 serves the queue. Comparisons ignore it.
+    pub taking_processes: Option<u64>,
+}
+
+impl PartialEq for QueueStats {
+    fn eq(&self, other: &QueueStats) -> bool {
+        let counts = |it: &QueueStats| {
+            [it.waiting, it.delayed, it.running, it.failed, it.dropped, it.lost, it.uncounted_losses]
+        };
+        counts(self) == counts(other) && self.oldest == other.oldest
+    }
 }
 
 impl QueueStats {
@@ -47,6 +65,8 @@ impl QueueStats {
             lost: state.totals.lost,
             uncounted_losses: state.totals.uncounted_losses.into(),
             oldest,
+            oldest_due: None,
+            taking_processes: None,
         }
     }
 }
@@ -78,6 +98,16 @@ fn pushed_millis(log: &Log, location: &Location) -> Result<Option<u64>> {
     Ok(job.map(|job| job.header.pushed_millis))
 }
 
+/// Since when a job has been ready without a worker taking it.
+pub(crate) fn due_millis(log: &Log, state: &State, push_time: &mut PushTime) -> Result<Option<u64>> {
+    let ready =
+        || state.all_tracked().filter(|job| matches!(job.status.stage, Stage::Waiting | Stage::Due(_)));
+    let first_due = ready().map(|job| job.status.due_millis()).filter(|due| *due > 0).min();
+    let undelayed = state.older_or_backlog(ready().find(|job| job.status.due_millis() == 0).copied());
+    let first_pushed = undelayed.map(|job| push_time.pushed_millis(log, &job)).transpose()?;
+    Ok(first_due.into_iter().chain(first_pushed.flatten()).min())
+}
+
 pub(crate) fn age(pushed_millis: u64, now_millis: u64) -> Duration {
     Duration::from_millis(now_millis.saturating_sub(pushed_millis))
 }
@@ -89,15 +119,16 @@ pub(crate) fn age(pushed_millis: u64, now_millis: u64) -> Duration {
 /// Those of [`Options::open_read_only`](crate::Options::open_read_only), and
 /// [`Error::NotAQueue`](crate::Error::NotAQueue) if a later release has written the queue.
 pub fn queue_stats(disk: Arc<dyn Disk>, directory: &Path) -> Result<Option<QueueStats>> {
-    recognise::read_if_queue(disk, directory, stats_of)
+    recognise::read_if_queue(disk, directory, |log| stats_of(log, &mut replay(log)?))
 }
 
-fn stats_of(log: &Log) -> Result<QueueStats> {
-    let mut replayed = replay(log)?;
+pub(crate) fn stats_of(log: &Log, replayed: &mut Replayed) -> Result<QueueStats> {
     let now_millis = log.outer_disk().now_millis();
     replayed.state.end_delays(now_millis);
     let oldest = replayed.state.oldest_unfailed().map(|oldest| pushed_millis(log, &oldest)).transpose()?;
     let mut stats = QueueStats::of(&replayed.state, oldest.flatten().map(|pushed| age(pushed, now_millis)));
+    stats.oldest_due =
+        due_millis(log, &replayed.state, &mut PushTime::default())?.map(|due| age(due, now_millis));
     stats.uncounted_losses += u64::from(replayed.is_uncertain);
     Ok(stats)
 }

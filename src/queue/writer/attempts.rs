@@ -70,6 +70,7 @@ impl Writer {
         }
         let (ending, text) = match how {
             Return::Unseen => (Ending::Unseen, ""),
+            Return::TimeLimit => (Ending::TimeLimit, ""),
             Return::After(pause) => (Ending::After(*pause), ""),
             Return::Failed(_) if held.holder.is_borrowed => (Ending::Failed, ""),
             Return::Failed(reason) => (Ending::Failed, reason.as_str()),
@@ -159,7 +160,9 @@ impl Writer {
         if self.has_time_limit(holder) {
             // A take that sleeps must now watch this time.
             self.wakes.takers |= self.timers.is_empty();
-            self.timers.start(id, self.log.outer_disk().steady_millis(), age_millis);
+            let start_millis =
+                self.log.outer_disk().steady_millis().saturating_add(self.grace_millis(holder));
+            self.timers.start(id, start_millis, age_millis);
         }
     }
 

@@ -1,4 +1,4 @@
-//! Retries, discards and cancels jobs that no worker has.
+//! Retries, discards and cancels jobs that no worker has, and ends their delays.
 //!
 //! Invariant: the records of one change and its receipt are one batch. So a repeated call changes nothing.
 
@@ -9,7 +9,7 @@ use crate::queue::request::{Change, IDS_IN_A_CHANGE};
 use crate::queue::stored::read::RunReader;
 use crate::queue::stored::record::{Caller, Event, Receipt, Tracked};
 use crate::queue::stored::state::Location;
-use crate::queue::stored::status::{Cause, Failure, Stage, Status};
+use crate::queue::stored::status::{Cause, Delay, Failure, Stage, Status};
 use crate::support::mutant::{self, Mutant};
 
 /// Clearing reads each job for its size. Other calls get their turn after this much.
@@ -23,11 +23,16 @@ impl Writer {
         if let Some(result) = caller.and_then(|caller| self.earlier_result(caller)) {
             return Ok(result);
         }
+        self.follow_clock();
         self.keep_reserve();
         let mut events = match change {
             Change::RetryFailed(ids) => self.failed_among(ids).map(|job| retried(job, caller)).collect(),
             Change::DiscardFailed(ids) => self.ends_of(self.failed_among(ids).map(|job| job.id).collect())?,
             Change::Cancel(ids) => self.ends_of(distinct(ids).filter(|id| self.is_idle(*id)).collect())?,
+            Change::RunNow(ids) => {
+                let now_millis = self.now_millis();
+                distinct(ids).filter_map(|id| made_due(self.state.tracked(id)?, now_millis)).collect()
+            }
             Change::ClearBelow(end) => self.oldest_ends(*end)?,
         };
         let jobs = |event: &Event<'_>| match event {
@@ -99,6 +104,15 @@ fn retried(job: Tracked, caller: Option<Caller>) -> Event<'static> {
     let seconds = job.status.failure.map_or(0, |failure| failure.seconds);
     let failure = is_marked.then_some(Failure { cause: Cause::Worker, seconds });
     Event::Status(Tracked { status: Status { failure, ..Status::NEW }, ..job })
+}
+
+/// `None` unless the job is delayed.
+fn made_due(job: Tracked, now_millis: u64) -> Option<Event<'static>> {
+    let Stage::Delayed(delay) = job.status.stage else { return None };
+    // The start of a pause is also the stored time of the failure.
+    let start_millis = job.status.failure.map_or(now_millis, |_| delay.start_millis().min(now_millis));
+    let stage = Stage::Due(Delay::new(start_millis, (now_millis - start_millis).into()));
+    Some(Event::Status(Tracked { status: Status { stage, ..job.status }, ..job }))
 }
 
 fn distinct(ids: &[u64]) -> impl Iterator<Item = u64> {

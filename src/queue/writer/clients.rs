@@ -27,6 +27,7 @@ impl Writer {
 
     /// Takes back the jobs of all other clients, and forgets their calls.
     pub(in crate::queue) fn keep_only_clients(&mut self, living: &BTreeSet<u32>) {
+        self.processes.keep_only(living);
         self.state.receipts.retain(|(client, _), _| living.contains(client));
         for (client, jobs) in self.jobs_of_clients() {
             if living.contains(&client) && !mutant::on(Mutant::QueueLivingRobbed) {
@@ -62,6 +63,10 @@ impl Writer {
             }
         }
         for job in restated {
+            if let Some(taken_millis) = job.taken_millis {
+                self.processes.note_take(job.held.holder, taken_millis);
+            }
+            self.watch(client, [job.held], job.age_millis);
             if let Err(error) = self.confirm(job) {
                 self.failed_upkeep("storing that a worker still has its job", &error);
             }

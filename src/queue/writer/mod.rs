@@ -2,7 +2,7 @@
 //!
 //! `push`, `take`, `changes`, `clients` and `attempts` have the calls. `space` decides when jobs move, `moves`
 //! frees the log's front, `events` appends, and `reserve` holds the space that `plan` asks for.
-//! `order` and `isolation` decide which job a take gets.
+//! `requests` leads each command to its call. `order` and `isolation` decide which job a take gets.
 //!
 //! Invariant: no method waits for another thread of the program, and only the freeing of space waits for a
 //! sync. So the pushes and acknowledgements of all threads share their syncs.
@@ -16,9 +16,12 @@ mod isolation;
 mod moves;
 mod order;
 mod plan;
+mod processes;
 mod push;
+mod requests;
 mod reserve;
 mod space;
+mod supervision;
 mod take;
 mod timers;
 mod version;
@@ -27,23 +30,22 @@ mod warnings;
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::request::{Reply, Request, Return};
 use super::settings::Settings;
-use super::stored::list::{self, JobInfo, Query};
 use super::stored::record::Caller;
 use super::stored::replay::Replayed;
 use super::stored::state::State;
-use super::stored::stats::{self, PushTime, QueueStats};
+use super::stored::stats::{PushTime, QueueStats};
 use crate::disk::quota::Quota;
 use crate::error::Result;
 use crate::format::queue::most_segment_bytes;
 use crate::log::{Log, Ticket};
-use crate::sharing::Needs;
 use crate::support::metrics::{self, QueueMetrics};
 use crate::support::mutant::{self, Mutant};
 use events::Checkpoints;
 use isolation::Isolation;
 use plan::Layout;
+use processes::Processes;
+pub(super) use requests::{Applied, Tried};
 pub(super) use space::too_small;
 use timers::Timers;
 use warnings::Warnings;
@@ -55,6 +57,7 @@ pub(super) struct Writer {
     pub(super) spares_jobs: bool,
     quota: Arc<Quota>,
     state: State,
+    pub(super) processes: Processes,
     timers: Timers,
     isolation: Isolation,
     checkpoints: Checkpoints,
@@ -88,8 +91,10 @@ pub(super) struct Wakes {
 }
 
 /// Jobs that the log has accepted.
-pub(super) struct Pushed {
+pub(super) struct Accepted {
     pub(super) ids: Range<u64>,
+    /// Otherwise, `ids` names the job that has the key.
+    pub(super) is_new: bool,
     /// `None` if there were no jobs.
     pub(super) ticket: Option<Ticket>,
 }
@@ -102,14 +107,6 @@ pub(super) struct Origin {
     /// Whether an earlier owner may have got this call.
     pub(super) is_repeat: bool,
     pub(super) is_operator: bool,
-}
-
-/// A request that has taken effect in memory.
-pub(super) struct Applied {
-    pub(super) reply: Reply,
-    pub(super) needs: Needs,
-    /// If there is one, it stands for the sync.
-    pub(super) ticket: Option<Ticket>,
 }
 
 impl Writer {
@@ -128,6 +125,7 @@ impl Writer {
             oldest: PushTime::default(),
             first_untried: PushTime::default(),
             metrics: QueueMetrics::of(log.directory()),
+            processes: Processes::unshared(log.outer_disk().process_id()),
             wakes: Wakes::default(),
             state: replayed.state,
             log,
@@ -137,51 +135,6 @@ impl Writer {
             isolation: Isolation::default(),
             quota,
         }
-    }
-
-    pub(super) fn apply(&mut self, request: &Request, origin: Origin) -> Result<Applied> {
-        self.end_late_attempts();
-        let (reply, needs) = match request {
-            Request::Ack(jobs) => {
-                let (reply, ticket) = self.ack(jobs, origin.is_repeat)?;
-                if mutant::on(Mutant::QueueAckUnsynced) {
-                    return Ok(Applied { reply, needs: Needs::Nothing, ticket: None });
-                }
-                return Ok(Applied { reply, needs: Needs::Sync, ticket });
-            }
-            Request::GiveBack(held, how) => {
-                let needs = if matches!(how, Return::SetAside(_)) { Needs::Sync } else { Needs::Write };
-                (self.give_back(held, how, origin.is_repeat)?, needs)
-            }
-            Request::Extend(held) => (self.extend(held), Needs::Nothing),
-            Request::Change(change) => {
-                // A client's later `Sync` may reach another owner, who knows nothing of a failed write.
-                let needs = if origin.caller.is_some() { Needs::Sync } else { Needs::Nothing };
-                (Reply::Number(self.change(change, origin.caller)?), needs)
-            }
-            Request::Sync => (Reply::Done, Needs::Sync),
-            Request::List(query) => (Reply::Jobs(self.list(*query)?), Needs::Nothing),
-            Request::Stats => (Reply::Stats(self.stats()?), Needs::Nothing),
-            Request::NextId => (Reply::Number(self.state.totals.next_id), Needs::Nothing),
-        };
-        Ok(Applied { reply, needs, ticket: None })
-    }
-
-    fn list(&mut self, query: Query) -> Result<Vec<JobInfo>> {
-        self.follow_clock();
-        let page = list::page(&self.log, &self.state, query)?;
-        for id in page.unreadable {
-            // This counts the job as lost.
-            self.read_by_id(id)?;
-        }
-        Ok(page.jobs)
-    }
-
-    fn stats(&mut self) -> Result<QueueStats> {
-        self.follow_clock();
-        let now_millis = self.now_millis();
-        let oldest = self.oldest_millis()?.map(|pushed| stats::age(pushed, now_millis));
-        Ok(QueueStats::of(&self.state, oldest))
     }
 
     fn oldest_millis(&mut self) -> Result<Option<u64>> {

@@ -5,11 +5,10 @@
 
 use super::failure::stage_for;
 use super::plan::{Front, Full, Load, Oldest, Remedy};
-use super::{Origin, Pushed, Writer};
+use super::{Accepted, Origin, Writer};
 use crate::error::{Error, Result};
 use crate::queue::leftovers;
-use crate::queue::request::{Push, TOO_MANY_DELAYED, full};
-use crate::queue::settings::MOST_TRACKED_FOR_DELAYS;
+use crate::queue::request::{Lack, Push, TOO_MANY_DELAYED, full};
 use crate::queue::stored::read::RunReader;
 use crate::queue::stored::record::{self, Event, JobHeader, Outcome, Receipt, Run};
 use crate::queue::stored::state::Location;
@@ -33,21 +32,29 @@ struct Effort {
 }
 
 impl Writer {
-    /// Returns `None` if the queue's size has no room.
-    pub(in crate::queue) fn push(&mut self, push: &Push<&[u8]>, origin: Origin) -> Result<Option<Pushed>> {
+    /// No record has a key yet.
+    pub(super) fn id_of_key(&mut self, _key: &[u8]) -> Result<Option<u64>> {
+        Ok(None)
+    }
+
+    pub(in crate::queue) fn push(
+        &mut self,
+        push: &Push<&[u8]>,
+        origin: Origin,
+    ) -> Result<Result<Accepted, Lack>> {
         if push.jobs.is_empty() {
             let next_id = self.state.totals.next_id;
-            return Ok(Some(Pushed { ids: next_id..next_id, ticket: None }));
+            return Ok(Ok(Accepted { ids: next_id..next_id, is_new: true, ticket: None }));
         }
         let tracked_then = self.state.tracked_jobs() + push.jobs.len() as u64;
-        if !push.delay.is_zero() && tracked_then > MOST_TRACKED_FOR_DELAYS {
+        if !push.options.delay.is_zero() && tracked_then > self.settings.most_tracked_for_delays() {
             return Err(full(self.log.directory(), TOO_MANY_DELAYED));
         }
         let may_drop = self.settings.drops_oldest() && !origin.is_operator;
         let mut effort = None;
         loop {
             let shortage = match self.try_push(push, origin)? {
-                Ok(pushed) => return Ok(Some(pushed)),
+                Ok(pushed) => return Ok(Ok(pushed)),
                 Err(shortage) => shortage,
             };
             let move_before = self.log.offsets().end;
@@ -58,13 +65,13 @@ impl Writer {
             }
             self.warn_if_pushes_stall();
             return match shortage {
-                Shortage::Size => Ok(None),
+                Shortage::Size => Ok(Err(Lack::Bytes)),
                 Shortage::Disk(error) => Err(error),
             };
         }
     }
 
-    fn try_push(&mut self, push: &Push<&[u8]>, origin: Origin) -> Result<Result<Pushed, Shortage>> {
+    fn try_push(&mut self, push: &Push<&[u8]>, origin: Origin) -> Result<Result<Accepted, Shortage>> {
         let refusals = self.quota.refusals();
         match self.append_jobs(push, origin) {
             Ok(pushed) => Ok(pushed.ok_or(Shortage::Size)),
@@ -75,7 +82,7 @@ impl Writer {
     }
 
     /// Returns `None` if the jobs would leave too little of the queue's size.
-    fn append_jobs(&mut self, push: &Push<&[u8]>, origin: Origin) -> Result<Option<Pushed>> {
+    fn append_jobs(&mut self, push: &Push<&[u8]>, origin: Origin) -> Result<Option<Accepted>> {
         let jobs = &push.jobs;
         let load =
             jobs.iter().map(|job| record::stored_bytes(job.len())).fold(Load::default(), Load::with_job);
@@ -90,7 +97,7 @@ impl Writer {
         let first = self.state.totals.next_id;
         let ids = first..first + jobs.len() as u64;
         let pushed_millis = self.now_millis();
-        let status = Status { stage: stage_for(push.delay, pushed_millis), ..Status::NEW };
+        let status = Status { stage: stage_for(push.options.delay, pushed_millis), ..Status::NEW };
         let event = |(id, payload)| {
             let header = JobHeader { id, pushed_millis, status, is_copy: false };
             Event::Job { header, payload }
@@ -99,9 +106,9 @@ impl Writer {
         events.extend(origin.caller.map(|caller| Event::Receipt(Receipt { caller, result: first })));
         let ticket = self.append(&events)?;
         if mutant::on(Mutant::QueuePushUnsynced) {
-            return Ok(Some(Pushed { ids, ticket: None }));
+            return Ok(Some(Accepted { ids, is_new: true, ticket: None }));
         }
-        Ok(Some(Pushed { ids, ticket: Some(ticket) }))
+        Ok(Some(Accepted { ids, is_new: true, ticket: Some(ticket) }))
     }
 
     /// Takes one step. Returns whether the push should try again.

@@ -90,7 +90,7 @@ impl Writer {
         Ok(())
     }
 
-    fn next_to_take(&mut self, holder: Holder) -> Result<Next> {
+    pub(super) fn next_to_take(&mut self, holder: Holder) -> Result<Next> {
         if self.state.failed_jobs() >= MOST_TRACKED && self.state.backlog.jobs() > 0 {
             let oldest = self.state.oldest_failed().filter(|_| self.settings.drops_oldest());
             let oldest = oldest.ok_or_else(|| full(self.log.directory(), TOO_MANY_FAILED))?;

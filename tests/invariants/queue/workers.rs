@@ -289,7 +289,7 @@ fn bad_input_names_its_cause_and_loses_nothing() {
     for (outcome, cause) in [
         (queue.take_batch(0, 100, NOW).map(drop), "max_jobs: it is 0"),
         (queue.borrow_batch(1, 0, NOW).map(drop), "max_bytes: it is 0"),
-        (queue.push_delayed("x", 30 * 24 * HOUR + SECOND).map(drop), "30 days"),
+        (queue.push_delayed("x", 3653 * 24 * HOUR + SECOND).map(drop), "ten years"),
         (queue.cancel([0, 2]).map(drop), "never had a job 2"),
         (other().open("/other").unwrap().ack_batch([take(&queue)]), "another Queue"),
         (other().backoff(HOUR, SECOND).open("/other").map(drop), "backoff"),

@@ -1,0 +1,72 @@
+"""The calls of a queue that only this package's worker and back ends make.
+
+Invariant: nothing here is promised, so each name begins with an underscore.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, TypeVar
+
+from . import _arguments as check
+from . import _jobs, _native
+from ._arguments import Duration
+from ._jobs import Job
+from ._tasks import finish
+
+Q = TypeVar("Q", bound="QueueInternals")
+
+
+class QueueInternals:
+    _queue: _native.Queue
+    _internals: _native.Internals
+
+    def _id_of_key(self, key: str | bytes) -> int | None:
+        """The job that a push with this key would find."""
+        return self._internals.id_of_key(check.as_key(key))
+
+    def _settings(self) -> dict[str, Any]:
+        """The options that the queue follows now, with times in seconds."""
+        return self._internals.settings()
+
+    @staticmethod
+    def _wait_any(queues: Sequence[Q], timeout: Duration | None = None) -> Q | None:
+        """Waits until a take from one of the queues would get a job, but takes none.
+
+        Returns `None` after `timeout`, or when one of them is stopped.
+        """
+        natives = [queue._queue for queue in queues]
+        place = _native.Internals.wait_any(
+            natives, check.as_timeout("timeout", timeout)
+        )
+        return None if place is None else queues[place]
+
+    async def _wait_async(self, timeout: Duration | None = None) -> bool:
+        """Like `_wait_any`, for this queue."""
+        return await finish(
+            self._internals.start_wait(check.as_timeout("timeout", timeout))
+        )
+
+    def _ack_and_take(self, job: Job) -> Job | None:
+        """Acknowledges a job, and takes the next one if there is any, in one call."""
+        return _jobs.only_job(self._internals.ack_and_take(job._taken, job._end()))
+
+    def _give_back(self, job: Job) -> None:
+        """Returns a job that has not started to its place. Its attempt does not count."""
+        self._internals.give_back(job._taken, job._end())
+
+    def _supervise(self, token: int) -> None:
+        """Leaves the late jobs of this process to the supervisor that knows `token`, for 30 s."""
+        self._internals.supervise(token)
+
+    def _seize_late(self, token: int) -> Job | float:
+        """Takes over the late job of a supervised process, or says how many seconds it has left.
+
+        Zero means that it still works on a late job, whose attempt has already ended.
+        """
+        taken, left = self._internals.seize_late(token)
+        return _jobs.only_job(taken) or left
+
+    def _time_out(self, job: Job) -> None:
+        """Lets a job fail as its time limit would."""
+        self._internals.time_out(job._taken, job._end())

@@ -1,0 +1,138 @@
+//! The calls that only Stonelog's own programs and its Python package make. They can change in any release.
+//!
+//! Invariant: each is one command of the queue, so no adapter keeps a second state of its jobs.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use super::Queue;
+use super::job::Job;
+use super::push_options::{PushOptions, Pushed};
+use super::report::QueueSettings;
+use super::request::{Push, Reply, Request, Return};
+use crate::error::Result;
+use crate::sharing::{Mode, now};
+
+/// What a supervisor learns of a worker. See [`QueueInternals::seize_late`].
+#[derive(Debug)]
+pub enum Lateness {
+    /// No job of it can be late before this time.
+    AskAgainIn(Duration),
+    /// The attempt now belongs to the caller, who stops the worker, and then ends the job.
+    Seized(Job),
+    /// It still works on a late job, whose attempt has already ended.
+    Expired,
+}
+
+/// All methods have the errors of [`Job::ack`].
+pub trait QueueInternals {
+    /// The job that a push with this key would find.
+    fn id_of_key(&self, key: &[u8]) -> Result<Option<u64>>;
+
+    /// The options that the queue follows now.
+    fn settings(&self) -> Result<QueueSettings>;
+
+    /// Waits until a take would get a job, but takes none. Gives `false` after `timeout` or [`Queue::stop`].
+    fn wait_for_job(&self, timeout: Duration) -> impl Future<Output = Result<bool>> + Send;
+
+    /// Acknowledges a job, and takes the next one if there is any, in one call. After an error it took none.
+    fn ack_and_take(&self, job: Job) -> Result<Option<Job>>;
+
+    /// Returns a job that has not started to its place. Its attempt does not count.
+    fn give_back(&self, job: Job) -> Result<()>;
+
+    /// Says that a supervisor knows this process by `token`. Call it before the first take. The queue then ends
+    /// a late attempt of this process only 30 seconds after its time limit.
+    fn supervise(&self, token: u64) -> Result<()>;
+
+    /// Takes over the attempt of a supervised process, if it has exceeded its time limit.
+    fn seize_late(&self, token: u64) -> Result<Lateness>;
+
+    /// Lets a job fail as its time limit would.
+    fn time_out(&self, job: Job) -> Result<()>;
+}
+
+impl QueueInternals for Queue {
+    fn id_of_key(&self, key: &[u8]) -> Result<Option<u64>> {
+        if PushOptions::new().key(key).check(1).is_err() {
+            return Ok(None);
+        }
+        match now(self.handle.request(Request::IdOfKey(key.to_vec()), Mode::Blocking))? {
+            Reply::Number(id) => Ok(Some(id)),
+            other => self.handle.check_done(other).map(|()| None),
+        }
+    }
+
+    fn settings(&self) -> Result<QueueSettings> {
+        match now(self.handle.request(Request::Settings, Mode::Blocking))? {
+            Reply::Settings(settings) => Ok(QueueSettings::of(&settings)),
+            _ => Err(self.handle.wrong_reply()),
+        }
+    }
+
+    async fn wait_for_job(&self, timeout: Duration) -> Result<bool> {
+        if self.is_stopped() {
+            return Ok(false);
+        }
+        let request = Request::AwaitJob { is_borrowed: false, will_take: false };
+        Ok(matches!(self.handle.call(request.into(), timeout, Mode::Async).await?.reply, Reply::Done))
+    }
+
+    fn ack_and_take(&self, job: Job) -> Result<Option<Job>> {
+        job.ack_and_take()
+    }
+
+    fn give_back(&self, job: Job) -> Result<()> {
+        now(job.give_back(Return::Unseen, Mode::Blocking))
+    }
+
+    fn supervise(&self, token: u64) -> Result<()> {
+        self.handle.check_done(now(self.handle.request(Request::Supervise(token), Mode::Blocking))?)
+    }
+
+    fn seize_late(&self, token: u64) -> Result<Lateness> {
+        let mut answer =
+            now(self.handle.call(Request::SeizeLate(token).into(), Duration::ZERO, Mode::Blocking))?;
+        match (answer.claims.pop(), answer.reply) {
+            (Some(claim), _) => Ok(Lateness::Seized(Job::new(claim, self.handle.clone()))),
+            (None, Reply::Number(millis)) => Ok(Lateness::AskAgainIn(Duration::from_millis(millis))),
+            (None, Reply::Done) => Ok(Lateness::AskAgainIn(Duration::MAX)),
+            (None, Reply::Late(_)) => Ok(Lateness::Expired),
+            (None, _) => Err(self.handle.wrong_reply()),
+        }
+    }
+
+    fn time_out(&self, job: Job) -> Result<()> {
+        now(job.give_back(Return::TimeLimit, Mode::Blocking))
+    }
+}
+
+/// Like [`Queue::push_with_async`], but waits for room as long as the caller says. The id is that of the first job.
+///
+/// # Errors
+/// See [`Queue::push_with`].
+pub async fn push_within(
+    queue: &Queue,
+    jobs: Vec<Vec<u8>>,
+    options: &PushOptions,
+    patience: Duration,
+) -> Result<Pushed> {
+    queue.handle.push(Push::new(jobs, options), patience, Mode::Async).await
+}
+
+/// Like [`push_within`], but blocks, and returns `None` at once if the queue has reached its size.
+///
+/// # Errors
+/// See [`Queue::push_with`].
+pub fn try_push_with(queue: &Queue, jobs: Vec<&[u8]>, options: &PushOptions) -> Result<Option<Pushed>> {
+    now(queue.handle.try_push(Push::new(jobs, options), Duration::ZERO, Mode::Blocking))
+}
+
+/// Like [`try_push_with`], with only a delay.
+///
+/// # Errors
+/// See [`Queue::push_delayed`].
+pub fn try_push(queue: &Queue, jobs: Vec<&[u8]>, delay: Duration) -> Result<Option<Range<u64>>> {
+    let count = jobs.len() as u64;
+    Ok(try_push_with(queue, jobs, &PushOptions::new().delay(delay))?.map(|first| first.id..first.id + count))
+}
