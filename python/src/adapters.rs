@@ -95,6 +95,10 @@ impl Internals {
         self.queue.call(py, |queue| queue.give_back(job))
     }
 
+    fn step_back(&self, py: Python<'_>, steps_back: bool) -> PyResult<()> {
+        self.queue.call(py, move |queue| queue.step_back(steps_back))
+    }
+
     fn supervise(&self, py: Python<'_>, token: u64) -> PyResult<()> {
         self.queue.call(py, move |queue| queue.supervise(token))
     }

@@ -70,3 +70,7 @@ class QueueInternals:
     def _time_out(self, job: Job) -> None:
         """Lets a job fail as its time limit would."""
         self._internals.time_out(job._taken, job._end())
+
+    def _step_back(self, steps_back: bool) -> None:
+        """With `True`, this process hands the queue over, and does not serve it until `False`."""
+        self._internals.step_back(steps_back)

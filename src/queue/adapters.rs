@@ -1,6 +1,6 @@
 //! The calls that only Stonelog's own programs and its Python package make. They can change in any release.
 //!
-//! Invariant: each is one command of the queue, so no adapter keeps a second state of its jobs.
+//! Invariant: the queue decides, so no adapter keeps a second state of its jobs.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -50,6 +50,10 @@ pub trait QueueInternals {
 
     /// Lets a job fail as its time limit would.
     fn time_out(&self, job: Job) -> Result<()>;
+
+    /// With `true`, this process hands a shared queue over, and does not serve it again until `false`. It can
+    /// then be frozen without stopping the others.
+    fn step_back(&self, steps_back: bool) -> Result<()>;
 }
 
 impl QueueInternals for Queue {
@@ -104,6 +108,10 @@ impl QueueInternals for Queue {
 
     fn time_out(&self, job: Job) -> Result<()> {
         now(job.give_back(Return::TimeLimit, Mode::Blocking))
+    }
+
+    fn step_back(&self, steps_back: bool) -> Result<()> {
+        self.handle.set_may_serve(!steps_back)
     }
 }
 

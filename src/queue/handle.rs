@@ -192,6 +192,13 @@ impl Handle {
         }
     }
 
+    pub(super) fn set_may_serve(&self, may_serve: bool) -> Result<()> {
+        match &self.kind {
+            Kind::Unshared(_) => Ok(()),
+            Kind::Shared(queue) => queue.set_may_serve(may_serve),
+        }
+    }
+
     pub(super) fn stop(&self) {
         self.is_stopped.store(true, Ordering::SeqCst);
         match &self.kind {

@@ -136,6 +136,15 @@ pub(super) struct Identity {
     pub(super) random: u64,
 }
 
+/// The part that a client has in stopping late jobs.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Supervision {
+    /// See [`Request::Supervise`].
+    pub(super) token: Option<u64>,
+    /// Whether it has ever sent [`Request::SeizeLate`].
+    pub(super) is_supervisor: bool,
+}
+
 /// A worker's text, of a bounded length. It is empty if the worker gave none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Reason(String);

@@ -306,7 +306,6 @@ impl<R: Role> Link<R> {
 
     /// With `false`, it returns when this client is not the owner. It then stays a client until it may serve
     /// again, so its process can be frozen without stopping the others.
-    #[allow(dead_code)]
     pub(crate) fn set_may_serve(&self, may_serve: bool) {
         let mut life = lock(&self.life);
         life.duty = if may_serve { Duty::MayServe } else { Duty::Resigning };

@@ -12,7 +12,7 @@ use crate::options::MAX_OFFSET;
 use crate::queue::push_options::{PushOptions, Pushed};
 use crate::queue::request::{
     Bytes, Change, Command, Held, IDS_IN_A_CHANGE, Identity, Push, Reason, Reply, Request, Restated, Return,
-    Take, Taken,
+    Supervision, Take, Taken,
 };
 use crate::queue::settings::{Given, Settings, millis};
 use crate::queue::stored::list::{JobInfo, JobState, Query, millis_of, time_of};
@@ -179,8 +179,7 @@ pub(super) struct Greeting {
 pub(super) struct Details {
     pub(super) known: KnownSettings,
     pub(super) identity: Identity,
-    /// See [`Request::Supervise`].
-    pub(super) token: Option<u64>,
+    pub(super) supervision: Supervision,
 }
 
 impl Greeting {
@@ -188,8 +187,9 @@ impl Greeting {
         let mut out = Encoder::default();
         out.flag(self.is_operator);
         out.list(&self.jobs, |out, job| put_held(out, &job.held).u32(job.attempts).u64(job.age_millis));
-        if let Some(Details { known, identity, token }) = self.details {
-            out.raw(&known.encode()).u32(identity.process_id).u64(identity.random).optional(token);
+        if let Some(Details { known, identity, supervision }) = self.details {
+            out.raw(&known.encode()).u32(identity.process_id).u64(identity.random);
+            out.optional(supervision.token).flag(supervision.is_supervisor);
             for job in &self.jobs {
                 out.optional(job.taken_millis);
             }
@@ -214,7 +214,7 @@ impl Greeting {
         let details = Details {
             known: KnownSettings::decode(it)?,
             identity: Identity { process_id: it.u32()?, random: it.u64()? },
-            token: it.optional()?,
+            supervision: Supervision { token: it.optional()?, is_supervisor: it.flag()? },
         };
         for job in &mut jobs {
             job.taken_millis = it.optional()?;

@@ -17,7 +17,7 @@ use super::claim::{Answer, Lender};
 use super::open::{check_directory, stored_settings};
 use super::options::{QueueOptions, User};
 use super::request::{
-    AT_MAX_TRACKED, Command, Held, Identity, Reply, Request, Restated, Return, TOO_MANY_DELAYED,
+    AT_MAX_TRACKED, Command, Held, Identity, Reply, Request, Restated, Return, Supervision, TOO_MANY_DELAYED,
     TOO_MANY_FAILED, Taken,
 };
 use super::settings::{Given, Settings};
@@ -39,8 +39,7 @@ struct Member {
     options: QueueOptions,
     held: Mutex<BTreeMap<Held, Attempt>>,
     known: Mutex<KnownSettings>,
-    /// See [`Request::Supervise`].
-    token: Mutex<Option<u64>>,
+    supervision: Mutex<Supervision>,
 }
 
 struct Attempt {
@@ -100,6 +99,10 @@ impl Shared {
         Ok(link.call(call, mode, receive).await?.unwrap_or(Answer::NOTHING))
     }
 
+    pub(super) fn set_may_serve(&self, may_serve: bool) -> Result<()> {
+        self.client.link().map(|link| link.set_may_serve(may_serve))
+    }
+
     pub(super) fn stop(&self) {
         self.client.own_link().iter().for_each(|link| link.stop());
     }
@@ -132,7 +135,7 @@ fn identity(disk: &dyn Disk) -> Identity {
 impl Member {
     fn new(options: QueueOptions) -> Member {
         let known = KnownSettings { revision: 0, settings: options.settings };
-        Member { options, held: Mutex::default(), known: Mutex::new(known), token: Mutex::default() }
+        Member { options, held: Mutex::default(), known: Mutex::new(known), supervision: Mutex::default() }
     }
 
     /// Notes what the next greeting must say of a request. Returns the attempts that end with its answer.
@@ -150,7 +153,8 @@ impl Member {
                     attempt.since_millis = self.clock_millis();
                 }
             }
-            Request::Supervise(token) => *lock(&self.token) = Some(*token),
+            Request::Supervise(token) => lock(&self.supervision).token = Some(*token),
+            Request::SeizeLate(_) => lock(&self.supervision).is_supervisor = true,
             _ => {}
         }
         Vec::new()
@@ -209,7 +213,7 @@ impl Role for Member {
         let details = (version >= 2).then(|| Details {
             known: *lock(&self.known),
             identity: identity(self.options.log.disk.as_ref()),
-            token: *lock(&self.token),
+            supervision: *lock(&self.supervision),
         });
         Greeting { is_operator: self.options.user == User::Operator, jobs, details }.encode()
     }

@@ -173,8 +173,7 @@ impl Service for Serving {
             writer.spares_jobs = false;
         }
         if let Some(details) = greeting.details {
-            writer.processes.introduce(client, details.identity);
-            details.token.into_iter().for_each(|token| writer.processes.supervise(client, token));
+            writer.processes.introduce(client, details.identity, details.supervision);
         }
         writer.restate(client, &greeting.jobs);
         Ok(())

@@ -38,7 +38,7 @@ impl Writer {
         }
     }
 
-    fn has_time_limit(&self, holder: Holder) -> bool {
+    pub(super) fn has_time_limit(&self, holder: Holder) -> bool {
         !holder.is_borrowed && self.settings.time_limit_millis().is_some()
     }
 

@@ -58,7 +58,10 @@ impl Writer {
         }
         for job in self.jobs_of_clients().remove(&client).unwrap_or_default() {
             // The answer to its take was lost.
-            if !known.contains(&(job.id, job.status.holder())) && !mutant::on(Mutant::QueueTakeStranded) {
+            if !known.contains(&(job.id, job.status.holder()))
+                && !self.keep_for_supervisor(&job)
+                && !mutant::on(Mutant::QueueTakeStranded)
+            {
                 self.end_attempt_or_warn(job.id, Ending::Unseen);
             }
         }

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::queue::request::{Held, Identity};
+use crate::queue::request::{Held, Identity, Supervision};
 use crate::queue::stored::status::Holder;
 
 /// A worker that asks for jobs without waiting counts as taking for this long.
@@ -25,11 +25,13 @@ struct Process {
     identity: Option<Identity>,
     /// When it last asked for a job, by the steady clock.
     asked_millis: Option<u64>,
-    supervision: Option<Supervision>,
+    watched: Option<Watched>,
+    /// For a supervisor, the attempts that it has seized without getting the answer.
+    unclaimed: Option<BTreeSet<Holder>>,
 }
 
 #[derive(Debug)]
-struct Supervision {
+struct Watched {
     token: u64,
     /// When the time limit of each job has begun, by the steady clock. It stays until the process lets go of
     /// the job, even if the attempt has ended.
@@ -39,12 +41,17 @@ struct Supervision {
 impl Processes {
     pub(super) fn unshared(process_id: u32) -> Processes {
         let mut processes = Processes::default();
-        processes.introduce(Holder::UNSHARED, Identity { process_id, random: 0 });
+        processes.introduce(Holder::UNSHARED, Identity { process_id, random: 0 }, Supervision::default());
         processes
     }
 
-    pub(in crate::queue) fn introduce(&mut self, client: u32, identity: Identity) {
-        self.by_client.entry(client).or_default().identity = Some(identity);
+    pub(in crate::queue) fn introduce(&mut self, client: u32, identity: Identity, supervision: Supervision) {
+        let process = self.by_client.entry(client).or_default();
+        process.identity = Some(identity);
+        process.unclaimed = supervision.is_supervisor.then(BTreeSet::new);
+        if let Some(token) = supervision.token {
+            self.supervise(client, token);
+        }
     }
 
     pub(super) fn keep_only(&mut self, living: &BTreeSet<u32>) {
@@ -94,24 +101,28 @@ impl Processes {
         self.takes.extend(running.filter_map(|holder| Some((holder, *earlier.get(&holder)?))));
     }
 
-    pub(in crate::queue) fn supervise(&mut self, client: u32, token: u64) {
-        self.by_client.entry(client).or_default().supervision =
-            Some(Supervision { token, starts: BTreeMap::new() });
+    pub(super) fn supervise(&mut self, client: u32, token: u64) {
+        self.by_client.entry(client).or_default().watched = Some(Watched { token, starts: BTreeMap::new() });
     }
 
     pub(super) fn is_supervised(&self, client: u32) -> bool {
-        self.by_client.get(&client).is_some_and(|process| process.supervision.is_some())
+        self.by_client.get(&client).is_some_and(|process| process.watched.is_some())
     }
 
     /// `None` unless the client is supervised.
     pub(super) fn starts_of(&mut self, client: u32) -> Option<&mut BTreeMap<Held, i128>> {
-        Some(&mut self.by_client.get_mut(&client)?.supervision.as_mut()?.starts)
+        Some(&mut self.by_client.get_mut(&client)?.watched.as_mut()?.starts)
+    }
+
+    /// `None` unless the client has greeted as a supervisor.
+    pub(super) fn unclaimed_of(&mut self, client: u32) -> Option<&mut BTreeSet<Holder>> {
+        self.by_client.get_mut(&client)?.unclaimed.as_mut()
     }
 
     /// The start and the attempt of the job whose time limit ends first.
     pub(super) fn oldest_supervised(&self, token: u64) -> Option<(i128, Held)> {
-        let all = self.by_client.values().filter_map(|process| process.supervision.as_ref());
-        let starts = all.filter(|supervision| supervision.token == token).flat_map(|it| &it.starts);
+        let all = self.by_client.values().filter_map(|process| process.watched.as_ref());
+        let starts = all.filter(|watched| watched.token == token).flat_map(|it| &it.starts);
         starts.filter(|(held, _)| !held.holder.is_borrowed).map(|(held, start)| (*start, *held)).min()
     }
 }

@@ -46,6 +46,7 @@ impl Origin {
 
 impl Writer {
     pub(in crate::queue) fn run(&mut self, command: &Command<'_>, origin: Origin) -> Result<Tried> {
+        self.end_late_attempts();
         let tried = match command {
             Command::Push(push) => self.run_push(&push.slices(), origin),
             Command::Request(request) => self.apply(request, origin),
@@ -55,14 +56,13 @@ impl Writer {
     }
 
     fn apply(&mut self, request: &Request, origin: Origin) -> Result<Tried> {
-        self.end_late_attempts();
         let (reply, needs) = match request {
             Request::Take(take) => return self.run_take(*take, origin),
             Request::AwaitJob { is_borrowed, .. } => return self.look_for_job(*is_borrowed, origin),
             Request::Ack(jobs) => return self.run_ack(jobs, origin).map(Tried::Done),
             Request::AckAndTake(held) => (self.ack_and_take(*held, origin)?, Needs::Sync),
             Request::GiveBack(held, how) => {
-                self.unwatch(origin.client(), &[*held]);
+                self.note_end_of_work(&[*held], origin);
                 let needs = if matches!(how, Return::SetAside(_)) { Needs::Sync } else { Needs::Write };
                 (self.give_back(held, how, origin.is_repeat)?, needs)
             }
@@ -106,6 +106,8 @@ impl Writer {
         }
         self.settings.check_sizes(&push.jobs)?;
         let Some(key) = &push.options.key else { return Ok(true) };
+        // A job that is set aside frees its key.
+        self.end_late_attempts();
         Ok(self.id_of_key(key)?.is_none())
     }
 
@@ -172,10 +174,14 @@ impl Writer {
         })
     }
 
-    fn run_ack(&mut self, jobs: &[Held], origin: Origin) -> Result<Applied> {
+    fn note_end_of_work(&mut self, jobs: &[Held], origin: Origin) {
         self.unwatch(origin.client(), jobs);
         // After a long job, its worker would otherwise not count until its next take.
         self.note_taking(origin);
+    }
+
+    fn run_ack(&mut self, jobs: &[Held], origin: Origin) -> Result<Applied> {
+        self.note_end_of_work(jobs, origin);
         let (reply, ticket) = self.ack(jobs, origin.is_repeat)?;
         if mutant::on(Mutant::QueueAckUnsynced) {
             return Ok(Applied::new(reply, Needs::Nothing));

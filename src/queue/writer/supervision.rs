@@ -32,6 +32,22 @@ impl Writer {
         }
     }
 
+    /// The answer with this job was lost. If it went to a supervisor, the late worker may still run the job. So
+    /// the attempt then goes on until the supervisor asks again. Returns whether it does.
+    pub(super) fn keep_for_supervisor(&mut self, job: &Tracked) -> bool {
+        let Some(holder) = job.status.holder().filter(|holder| self.has_time_limit(*holder)) else {
+            return false;
+        };
+        let Some(unclaimed) = self.processes.unclaimed_of(holder.client) else { return false };
+        unclaimed.insert(holder);
+        self.start_grace(job.id);
+        true
+    }
+
+    fn start_grace(&mut self, id: u64) {
+        self.timers.start(id, self.log.outer_disk().steady_millis().saturating_add(GRACE_MILLIS), 0);
+    }
+
     /// See [`Request::SeizeLate`](crate::queue::request::Request::SeizeLate).
     pub(super) fn seize_late(&mut self, token: u64, supervisor: Holder) -> Result<Reply> {
         let Some(limit) = self.settings.time_limit_millis() else { return Ok(Reply::Done) };
@@ -45,12 +61,14 @@ impl Writer {
         }
         let id = held.id;
         self.keep_reserve();
-        let running = self.state.tracked(id).filter(|job| job.status.holder() == Some(held.holder));
+        let unclaimed = self.processes.unclaimed_of(supervisor.client);
+        let can_seize = |holder| holder == held.holder || unclaimed.is_some_and(|it| it.remove(&holder));
+        let running = self.state.tracked(id).filter(|job| job.status.holder().is_some_and(can_seize));
         let Some(running) = running else { return Ok(Reply::Late(id)) };
         let Some(job) = self.read_by_id(id)? else { return Ok(Reply::Late(id)) };
         let status = Status { stage: Stage::Running(supervisor), ..running.status };
         self.append_essential(&[Event::Status(Tracked { status, ..running })]).map(drop)?;
-        self.timers.start(id, clock_millis.saturating_add(GRACE_MILLIS), 0);
+        self.start_grace(id);
         self.isolation.stop(id);
         self.note_take(supervisor);
         Ok(Reply::Granted(vec![Taken {

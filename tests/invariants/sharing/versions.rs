@@ -52,7 +52,7 @@ impl Client<'_> {
 fn check_later_client(machine: &Machine, role: &str, known_call: &[u8]) {
     let client = Client::connect(machine);
     // No jobs, no known settings, no supervisor, and then fields of the later version.
-    let greeting = [&[0; 13][..], &sized(&[0; 54]), &[0; 21], &[7; 100]].concat();
+    let greeting = [&[0; 13][..], &sized(&[0; 54]), &[0; 22], &[7; 100]].concat();
     assert!(client.greet(200, role, &greeting).contains(&vec![12, 2, 0, 0, 0]));
     let failure = client.call(&[200, 1, 2, 3]);
     assert!(failure[0] == 7 && String::from_utf8_lossy(&failure).contains("Upgrade"), "{failure:?}");
