@@ -23,6 +23,15 @@ impl Encoder {
         self.raw(&value.to_le_bytes())
     }
 
+    /// Seven bits in each byte, the lowest first. The high bit says that more follow.
+    pub(crate) fn varint(&mut self, mut value: u64) -> &mut Encoder {
+        while value > 0x7F {
+            self.0.push((value & 0x7F) as u8 | 0x80);
+            value >>= 7;
+        }
+        self.u8((value & 0x7F) as u8)
+    }
+
     pub(crate) fn optional(&mut self, value: Option<u64>) -> &mut Encoder {
         self.flag(value.is_some()).u64(value.unwrap_or(0))
     }
@@ -82,6 +91,18 @@ impl<'a> Decoder<'a> {
 
     pub(crate) fn u64(&mut self) -> Option<u64> {
         self.array().map(u64::from_le_bytes)
+    }
+
+    pub(crate) fn varint(&mut self) -> Option<u64> {
+        let mut value = 0;
+        for shift in (0..u64::BITS).step_by(7) {
+            let byte = self.u8()?;
+            value |= u64::from(byte & 0x7F) << shift;
+            if byte <= 0x7F {
+                return (u64::from(byte) <= u64::MAX >> shift).then_some(value);
+            }
+        }
+        None
     }
 
     pub(crate) fn optional(&mut self) -> Option<Option<u64>> {

@@ -8,10 +8,15 @@ pub(crate) const MAGIC: [u8; 2] = [0xF5, b'Q'];
 pub(crate) const HEADER_BYTES: usize = 32;
 /// The kind of a checkpoint. The kinds of jobs, and of their attempts and ends, are lower.
 pub(crate) const CHECKPOINT: u8 = 5;
+/// The first and the last kind of the records that version 5 has added.
+pub(crate) const LABELLED_JOB: u8 = 10;
+pub(crate) const PART: u8 = 12;
 
 /// A MANIFEST has version 4 if this named value begins with [`VALUE_MAGIC`].
 pub(crate) const VALUE_KEY: &str = "queue/settings";
 pub(crate) const VALUE_MAGIC: [u8; 8] = *b"STONEQUE";
+/// A MANIFEST has version 5 if this named value begins with [`VALUE_MAGIC`].
+pub(crate) const VERSION_5_KEY: &str = "queue/version-5";
 /// This named value changes together with the settings, so a client can tell that damage has undone a change.
 pub(crate) const REVISION_KEY: &str = "queue/revision";
 
@@ -40,7 +45,7 @@ pub(crate) fn segment_bytes_from(record: &[u8], before: Option<u64>) -> Option<u
         [[_, _, CHECKPOINT, 0..=1, ..], _, job_bytes, max_bytes] => {
             Some(segment_bytes(u64::from_le_bytes(*max_bytes), u64::from_le_bytes(*job_bytes)))
         }
-        [[_, _, 1..CHECKPOINT, 0..64, ..], ..] => before.or(Some(SMALLEST_SEGMENT)),
+        [[_, _, 1..CHECKPOINT | LABELLED_JOB..=PART, ..], ..] => before.or(Some(SMALLEST_SEGMENT)),
         _ => before,
     }
 }

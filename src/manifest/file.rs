@@ -14,14 +14,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::edit::Edit;
-use super::head::{FORMAT_VERSION, Head, LINKED_VERSION, QUEUE_VERSION};
+use super::head::{FORMAT_VERSION, Head, LABELLED_QUEUE_VERSION, LINKED_VERSION, QUEUE_VERSION};
 use super::link;
 use super::reading::{FILE_NAME, MAX_FILE_BYTES, NEXT_NAME, damage, ending_in};
 use super::state::State;
 use crate::disk::{self, Disk, DiskFile, Hold, OpenMode, SECTOR_BYTES};
 use crate::error::{Error, Result};
 use crate::format::frame::{self, Header, Kind, Lag, Seed};
-use crate::format::queue::{VALUE_KEY, VALUE_MAGIC};
+use crate::format::queue::{VALUE_KEY, VALUE_MAGIC, VERSION_5_KEY};
 use crate::format::redo::Link;
 use crate::support::mutant::{self, Mutant};
 
@@ -65,8 +65,12 @@ pub(crate) struct Encoded {
 }
 
 fn version_of(state: &State) -> u32 {
-    let is_newer_queue = state.meta.get(VALUE_KEY).is_some_and(|value| value.starts_with(&VALUE_MAGIC));
-    if is_newer_queue { QUEUE_VERSION } else { FORMAT_VERSION }
+    let has = |key: &str| state.meta.get(key).is_some_and(|value| value.starts_with(&VALUE_MAGIC));
+    match (has(VERSION_5_KEY), has(VALUE_KEY)) {
+        (true, _) => LABELLED_QUEUE_VERSION,
+        (false, true) => QUEUE_VERSION,
+        (false, false) => FORMAT_VERSION,
+    }
 }
 
 impl Encoded {
@@ -302,7 +306,9 @@ impl ManifestFile {
         // Named values change often, so `Meta` edits have a fast path. Other edits are slower,
         // because they are first validated on a clone of the state. `Meta` edits need no
         // validation, because they are always valid while the log is open.
-        let values_only = edits.iter().all(|edit| matches!(edit, Edit::Meta { key, .. } if key != VALUE_KEY));
+        let keeps_version = |key: &str| key != VALUE_KEY && key != VERSION_5_KEY;
+        let values_only =
+            edits.iter().all(|edit| matches!(edit, Edit::Meta { key, .. } if keeps_version(key)));
         if has_room && values_only && self.state.closed.is_none() {
             self.write(&bytes, count)?;
             return edits

@@ -42,7 +42,9 @@ impl Handle {
             Kind::Shared(Box::new(Shared::open(options, directory)?))
         } else {
             let options = QueueOptions { settings: options.given().over(Settings::default()), ..options };
-            Kind::Unshared(Unshared::new(open(&options, directory)?.writer))
+            Kind::Unshared(Unshared::new(
+                open(&options, directory, options.settings.max_tracked_jobs)?.writer,
+            ))
         };
         Ok(Handle { kind, patience, is_stopped: AtomicBool::new(false) })
     }

@@ -11,7 +11,7 @@ use super::options::{QueueOptions, User};
 use super::settings::Settings;
 use super::stored::recognise::{self, Content};
 use super::stored::replay::replay;
-use super::writer::{Writer, too_small};
+use super::writer::{Writer, check_limit, too_small};
 use crate::disk::quota::Quota;
 use crate::disk::{self, Disk};
 use crate::error::{Error, Result};
@@ -53,10 +53,13 @@ pub(super) struct Opened {
 }
 
 /// The jobs of a shared queue stay running, until its owner knows which clients live.
-pub(super) fn open(options: &QueueOptions, directory: &Path) -> Result<Opened> {
+/// `given_limit` is the `max_tracked_jobs` that a program asks for now. A stored one is never refused.
+pub(super) fn open(options: &QueueOptions, directory: &Path, given_limit: Option<u64>) -> Result<Opened> {
     check_directory(options, directory)?;
     let (log, quota) = open_or_repair(options, directory)?;
     let replayed = replay(&log)?;
+    check_limit(&replayed.state, given_limit)?;
+    let stored_limit = replayed.state.totals.most_tracked;
     let repaired = log.repaired()?;
     let is_uncertain =
         replayed.is_uncertain || repaired.as_ref().is_some_and(|it| it.uncertain_from.is_some());
@@ -74,9 +77,14 @@ pub(super) fn open(options: &QueueOptions, directory: &Path) -> Result<Opened> {
 
     let mut writer = Writer::new(log.clone(), options.settings, quota, replayed);
     writer.spares_jobs = options.user == User::Operator;
+    if options.user == User::Operator && !options.is_shared {
+        writer.settings.max_tracked_jobs = stored_limit;
+    }
+    writer.recognise_version_5()?;
     writer.adopt_size()?;
     writer.raise_version_if_needed()?;
     if !options.is_shared {
+        writer.store_limit(writer.settings.most_tracked())?;
         writer.keep_only_clients(&BTreeSet::new());
     }
     let noted = if is_uncertain { writer.note_uncounted_loss() } else { Ok(()) };

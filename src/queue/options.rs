@@ -12,8 +12,8 @@ use crate::error::Error;
 use crate::format::queue::most_segment_bytes;
 use crate::options::{DamagePolicy, Durability, Options, ReadMode};
 
-/// The header of a job or of a checkpoint fits into this.
-const HEADER_ROOM: u32 = 64;
+/// The header and the label of a job, or the header of a checkpoint, fit into this.
+const HEADER_ROOM: u32 = 320;
 /// Records that no call waits for, such as an attempt, are synced after this time.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 

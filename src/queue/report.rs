@@ -73,7 +73,11 @@ pub fn queue_report(disk: Arc<dyn Disk>, directory: &Path) -> Result<Option<Queu
         // Another size shows that a program has since opened the queue for itself.
         let is_current = |stored: &Settings| max_bytes.is_none_or(|bytes| bytes == stored.max_bytes());
         let stored = stored_settings(&disk, directory)?.filter(is_current);
-        let settings = stored.unwrap_or(Settings { max_bytes, ..Settings::default() });
+        let settings = stored.unwrap_or(Settings {
+            max_bytes,
+            max_tracked_jobs: state.totals.most_tracked,
+            ..Settings::default()
+        });
         Ok(QueueReport {
             stats,
             is_shared: stored.is_some(),

@@ -34,7 +34,6 @@ impl Releases {
     }
 
     /// Fails if an old client lives. It looks at all lock files, so it is not for each call.
-    #[allow(dead_code)]
     pub(crate) fn check_all_new(&self) -> Result<()> {
         let directory = self.host.directory();
         let living = self.host.census().map_err(|error| errors::of_host(directory, error))?.living;

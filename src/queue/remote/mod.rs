@@ -228,14 +228,14 @@ impl Role for Member {
         disk: Arc<dyn Disk>,
         directory: &Path,
         is_takeover: bool,
-        _: crate::sharing::Releases,
+        releases: crate::sharing::Releases,
     ) -> Result<Box<dyn Service>> {
         let options =
             QueueOptions { log: self.options.log.of_owner(disk, is_takeover), ..self.options.clone() };
         let given = if is_takeover { Given::default() } else { options.given() };
         let known = *lock(&self.known);
-        let serving =
-            Serving::open(options, directory, given, known).map_err(|error| error.of_queue(directory))?;
+        let serving = Serving::open(options, directory, given, known, releases)
+            .map_err(|error| error.of_queue(directory))?;
         Ok(Box::new(serving))
     }
 

@@ -18,7 +18,8 @@ use crate::queue::settings::{Given, Settings};
 use crate::queue::stored::record::Caller;
 use crate::queue::waiting::{Entry, Waiting};
 use crate::queue::writer::{Applied, Origin, Writer};
-use crate::sharing::{Answers, CallId, Garbage, Incoming, Needs, Service, Slots};
+use crate::sharing::{Answers, CallId, Garbage, Incoming, Needs, Releases, Service, Slots};
+use crate::support::mutant::{self, Mutant};
 
 pub(super) struct Serving {
     /// An error if the queue could not be opened again. The owner then steps down.
@@ -30,6 +31,7 @@ pub(super) struct Serving {
     /// The encoded [`KnownSettings`] for the clients.
     told: Vec<u8>,
     restoration: Restoration,
+    releases: Releases,
 }
 
 fn warn_of_restoration(directory: &Path) {
@@ -65,10 +67,13 @@ impl Serving {
         directory: &Path,
         given: Given,
         known: KnownSettings,
+        releases: Releases,
     ) -> Result<Serving> {
         let stored = stored_settings(&options.log.disk, directory)?;
         let settings = given.over(stored.unwrap_or(known.settings));
-        let opened = open(&QueueOptions { settings, ..options.clone() }, directory)?;
+        let given_limit = given.settings.max_tracked_jobs;
+        let mut opened = open(&QueueOptions { settings, ..options.clone() }, directory, given_limit)?;
+        opened.writer.releases = Some(releases.clone());
 
         // A repair can have changed them.
         let stored = stored_settings(&options.log.disk, directory)?;
@@ -92,6 +97,7 @@ impl Serving {
             operators: BTreeSet::new(),
             told: Vec::new(),
             restoration: Restoration::new(revision.max(known.revision), given),
+            releases,
         };
         serving.configure(settings)?;
         serving.log()?.sync()?;
@@ -107,6 +113,7 @@ impl Serving {
     }
 
     fn apply_opening(&mut self, given: Given) -> Result<()> {
+        self.writer()?.check_limit(given.settings.max_tracked_jobs)?;
         let settings = given.over(self.writer()?.settings);
         self.configure(settings)?;
         self.restoration.note_opening(given);
@@ -148,9 +155,11 @@ impl Serving {
 
     fn reopen(&mut self, settings: Settings, least_revision: u64) -> Result<()> {
         self.writer = Err(Error::Closed);
-        let opened = open(&QueueOptions { settings, ..self.options.clone() }, &self.directory);
-        self.writer = opened
-            .and_then(|Opened { mut writer, .. }| writer.share(settings, least_revision).map(|()| writer));
+        let opened = open(&QueueOptions { settings, ..self.options.clone() }, &self.directory, None);
+        self.writer = opened.and_then(|Opened { mut writer, .. }| {
+            writer.releases = Some(self.releases.clone());
+            writer.share(settings, least_revision).map(|()| writer)
+        });
         self.writer().map(drop)
     }
 }
@@ -205,6 +214,10 @@ impl Service for Serving {
             answers.waiting(call.id);
         }
         Ok(())
+    }
+
+    fn refuses_old_clients(&self) -> bool {
+        self.writer.as_ref().is_ok_and(Writer::has_version_5) && !mutant::on(Mutant::QueueOldClientWelcome)
     }
 
     fn end_wait(&mut self, call: CallId, answers: &mut Answers) {

@@ -1,6 +1,6 @@
 //! The jobs that have never been handed out, as a few runs of ids. All functions are pure.
 //!
-//! Invariant: runs do not overlap. Their number grows with moved, delayed and cancelled jobs, but not with
+//! Invariant: runs do not overlap. Their number grows with moved, tracked and cancelled jobs, but not with
 //! usual pushes.
 
 use std::collections::BTreeMap;
@@ -8,11 +8,14 @@ use std::collections::btree_map::Entry;
 use std::ops::Range;
 
 use super::record::Run;
+use super::sorted::Index;
 
 #[derive(Debug, Default)]
 pub(crate) struct Backlog {
     /// By the end of their ids, which stays while workers take from the front.
     runs: BTreeMap<u64, Run>,
+    /// The offset and the first id of each run.
+    offsets: Index,
     jobs: u64,
 }
 
@@ -35,6 +38,15 @@ impl Backlog {
         self.runs.range(id.saturating_add(1)..).map(|(_, run)| run)
     }
 
+    /// The runs whose offset is below `end`, by that offset.
+    pub(crate) fn runs_before(&self, end: u64) -> impl Iterator<Item = &Run> {
+        self.offsets.ids_below(end).filter_map(|id| self.run_with(id))
+    }
+
+    pub(super) fn first_offset(&self) -> Option<u64> {
+        self.offsets.least_value()
+    }
+
     /// Adds jobs that are not in the backlog.
     pub(crate) fn insert(&mut self, mut run: Run) {
         debug_assert!(self.runs_from(run.ids.start).next().is_none_or(|next| run.ids.end <= next.ids.start));
@@ -44,6 +56,8 @@ impl Backlog {
         {
             let before = before.remove();
             run = Run { ids: before.ids.start..run.ids.end, ..before };
+        } else {
+            self.offsets.insert((run.offset, run.ids.start));
         }
         self.runs.insert(run.ids.end, run);
     }
@@ -58,10 +72,14 @@ impl Backlog {
         {
             let front = Run { ids: run.ids.start..from, ..*run };
             self.jobs -= end.min(ids.end) - run.ids.start.max(from);
+            if front.ids.is_empty() {
+                self.offsets.remove((run.offset, run.ids.start));
+            }
             if ids.end < end {
                 // Each job of a run has an offset of its own.
                 run.offset = run.offset.saturating_add(ids.end - run.ids.start);
                 run.ids.start = ids.end;
+                self.offsets.insert((run.offset, run.ids.start));
             } else {
                 self.runs.remove(&end);
             }
@@ -78,8 +96,11 @@ impl Backlog {
         if let Some((_, run)) = self.runs.range_mut(id + 1..).next()
             && run.ids.start == id
             && !run.are_copies
+            && run.offset < offset
         {
-            run.offset = run.offset.max(offset);
+            self.offsets.remove((run.offset, id));
+            self.offsets.insert((offset, id));
+            run.offset = offset;
         }
     }
 }
@@ -120,5 +141,7 @@ mod tests {
         let runs: Vec<Run> = backlog.runs().cloned().collect();
         assert_eq!(runs, [run(0..3, 100, true), run(5..8, 105, true), run(12..20, 7, false)]);
         assert_eq!(backlog.jobs(), 14);
+        backlog.skip_to(12, 102);
+        assert!(backlog.runs_before(105).eq(&[run(0..3, 100, true), run(12..20, 102, false)]));
     }
 }

@@ -159,7 +159,7 @@ pub(crate) fn page(log: &Log, state: &State, query: Query) -> Result<Page> {
         }
         let Some(next) = tracked.next() else { break };
         let text = state.reasons.of(next.id).map(|at| read::reason(log, &at)).transpose()?;
-        match read::tracked_job(log, next)? {
+        match read::tracked_job(log, &next)? {
             Some(job) => page.add(describe(&job, &next.status, text.flatten())),
             None => page.unreadable.push(next.id),
         }
@@ -187,8 +187,8 @@ fn describe(job: &StoredJob, status: &Status, text: Option<String>) -> JobInfo {
         due_at,
         failed_at: failure.map(|failure| time_of(u64::from(failure.seconds) * 1000)),
         reason,
-        priority: 0,
-        key: None,
+        priority: job.label().priority,
+        key: job.key(status).map(<[u8]>::to_vec),
         process_id: None,
         taken_at: None,
     }

@@ -5,7 +5,9 @@
 
 use std::ops::Range;
 
+use super::label::Label;
 use super::record::{self, Event, HEADER_BYTES, JobHeader, ReasonAt, Run, Tracked, Unknown};
+use super::status::Status;
 use crate::error::{Error, Result};
 use crate::log::{Log, Record, Records};
 use crate::support::mutant::{self, Mutant};
@@ -34,11 +36,13 @@ pub(crate) fn decode<'a>(log: &Log, record: &'a Record) -> Result<Option<Event<'
     match Event::decode(record) {
         Ok(event) => Ok(Some(event)),
         Err(Unknown::Foreign) => Ok(None),
-        Err(Unknown::Newer) => {
-            let why = format!("the record at offset {} needs a newer version of Stonelog", record.offset());
-            Err(Error::NotAQueue { directory: log.directory().to_path_buf(), why })
-        }
+        Err(Unknown::Newer) => Err(too_new(log, record.offset())),
     }
+}
+
+pub(super) fn too_new(log: &Log, offset: u64) -> Error {
+    let why = format!("the record at offset {offset} needs a newer version of Stonelog");
+    Error::NotAQueue { directory: log.directory().to_path_buf(), why }
 }
 
 /// One step of a [`Scan`].
@@ -109,13 +113,16 @@ impl Scan {
 #[derive(Debug, Clone)]
 pub(crate) struct StoredJob {
     pub(crate) header: JobHeader,
+    label_bytes: usize,
     record: Record,
 }
 
 impl StoredJob {
     fn of(log: &Log, record: Record) -> Result<Option<StoredJob>> {
         match decode(log, &record)? {
-            Some(Event::Job { header, .. }) => Ok(Some(StoredJob { header, record })),
+            Some(Event::Job { header, label, .. }) => {
+                Ok(Some(StoredJob { header, label_bytes: label.bytes(), record }))
+            }
             _ => Ok(None),
         }
     }
@@ -125,11 +132,21 @@ impl StoredJob {
     }
 
     pub(crate) fn payload(&self) -> &[u8] {
-        self.record.get(HEADER_BYTES..).unwrap_or_default()
+        self.record.get(HEADER_BYTES + self.label_bytes..).unwrap_or_default()
+    }
+
+    pub(crate) fn label(&self) -> Label<'_> {
+        let bytes = self.record.get(HEADER_BYTES..HEADER_BYTES + self.label_bytes);
+        bytes.and_then(|mut bytes| Label::take(&mut bytes)).unwrap_or_default()
+    }
+
+    /// The key that the job has with this status.
+    pub(crate) fn key(&self, status: &Status) -> Option<&[u8]> {
+        Some(self.label().key).filter(|key| !key.is_empty() && !status.has_lost_key)
     }
 
     pub(crate) fn stored_bytes(&self) -> u64 {
-        record::stored_bytes(self.payload().len())
+        record::stored_bytes(self.label_bytes + self.payload().len())
     }
 }
 
@@ -141,6 +158,34 @@ pub(crate) fn tracked_job(log: &Log, job: &Tracked) -> Result<Option<StoredJob>>
     }
     let Some(record) = record_at(log, job.offset)? else { return Ok(None) };
     Ok(StoredJob::of(log, record)?.filter(|found| found.header.id == job.id))
+}
+
+/// Like [`tracked_job`], for many. It reads ahead while their records are close together.
+pub(crate) struct TrackedReader {
+    scan: Scan,
+}
+
+impl TrackedReader {
+    /// Passing this many records costs less than a read of its own.
+    const NEAR: u64 = 4;
+
+    pub(crate) fn new(log: &Log) -> TrackedReader {
+        TrackedReader { scan: Scan::new(log, u64::MAX..u64::MAX) }
+    }
+
+    pub(crate) fn read(&mut self, job: &Tracked) -> Result<Option<StoredJob>> {
+        if !self.scan.offsets.contains(&job.offset) || job.offset - self.scan.offsets.start > Self::NEAR {
+            self.scan = Scan::new(&self.scan.log, job.offset..u64::MAX);
+        }
+        while self.scan.offsets.contains(&job.offset) {
+            if let Some(Scanned::Record(record)) = self.scan.next()?
+                && record.offset() == job.offset
+            {
+                return Ok(StoredJob::of(&self.scan.log, record)?.filter(|found| found.header.id == job.id));
+            }
+        }
+        Ok(None)
+    }
 }
 
 /// Returns `None` if the text is lost.

@@ -2,9 +2,10 @@
 //!
 //! Invariant: a job's place follows from its stored status alone. So it outlasts a crash and a takeover.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::record::Tracked;
+use super::sorted::{Index, Sorted, merge};
 
 /// A time of the system's clock, which can go back. A time in the future is from before such a step, so it
 /// is earlier than all others. Otherwise, a wrong clock would let one kind of job starve the other.
@@ -21,7 +22,7 @@ impl Time {
 }
 
 /// A job that has failed before, and can run again.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy)]
 pub(crate) struct Retry {
     due_millis: u64,
     pub(crate) id: u64,
@@ -39,60 +40,120 @@ impl Retry {
     }
 }
 
+/// The ready jobs of one priority.
 #[derive(Debug, Default)]
-pub(crate) struct Ready {
-    untried_ids: BTreeSet<u64>,
+pub(crate) struct Level {
+    /// The untried jobs without a delay.
+    undelayed_ids: Sorted<u64>,
+    /// The ids in `due`.
+    due_ids: Sorted<u64>,
+    /// The other untried jobs, by the end of their delay.
+    due: Index,
     /// The ids in `retries`.
-    tried_ids: BTreeSet<u64>,
-    /// By their number of crashes.
-    retries: BTreeMap<u8, BTreeSet<Retry>>,
+    tried_ids: Sorted<u64>,
+    /// By their number of crashes, and then by the time from which they can run.
+    retries: BTreeMap<u8, Index>,
 }
 
-impl Ready {
-    pub(super) fn jobs(&self) -> usize {
-        self.untried_ids.len() + self.tried_ids.len()
+impl Level {
+    fn is_empty(&self) -> bool {
+        self.undelayed_ids.is_empty() && self.due_ids.is_empty() && self.tried_ids.is_empty()
     }
 
-    pub(super) fn insert(&mut self, job: &Tracked) {
-        if let Some(retry) = Retry::of(job) {
-            self.tried_ids.insert(job.id);
-            self.retries_like(job).insert(retry);
+    /// The ids that `job` belongs to, and its index by time.
+    fn places_of(&mut self, job: &Tracked) -> (&mut Sorted<u64>, Option<&mut Index>) {
+        if Retry::of(job).is_some() {
+            (&mut self.tried_ids, Some(self.retries.entry(job.status.crashes).or_default()))
+        } else if job.status.delay().is_some() {
+            (&mut self.due_ids, Some(&mut self.due))
         } else {
-            self.untried_ids.insert(job.id);
+            (&mut self.undelayed_ids, None)
         }
     }
 
-    pub(super) fn remove(&mut self, job: &Tracked) {
-        if let Some(retry) = Retry::of(job) {
-            self.tried_ids.remove(&job.id);
-            let was_there = self.retries_like(job).remove(&retry);
-            debug_assert!(was_there, "the place of a job has changed while it was ready");
-        } else {
-            self.untried_ids.remove(&job.id);
-        }
-    }
-
-    fn retries_like(&mut self, job: &Tracked) -> &mut BTreeSet<Retry> {
-        self.retries.entry(job.status.crashes).or_default()
-    }
-
-    pub(crate) fn has_suspects(&self) -> bool {
-        self.retries.range(1..).any(|(_, suspects)| !suspects.is_empty())
-    }
-
-    pub(crate) fn oldest(&self) -> Option<u64> {
-        self.untried_ids.first().into_iter().chain(self.tried_ids.first()).min().copied()
+    /// Their ids, oldest first.
+    pub(crate) fn untried(&self) -> impl Iterator<Item = u64> {
+        merge(self.undelayed_ids.iter().copied(), self.due_ids.iter().copied(), |id| *id)
     }
 
     pub(crate) fn oldest_untried(&self) -> Option<u64> {
-        self.untried_ids.first().copied()
+        self.untried().next()
+    }
+
+    pub(crate) fn oldest_tried(&self) -> Option<u64> {
+        self.tried_ids.first()
+    }
+
+    pub(crate) fn oldest(&self) -> Option<u64> {
+        self.oldest_untried().into_iter().chain(self.oldest_tried()).min()
     }
 
     /// The retry that became due first, of those with up to `most_crashes`.
     pub(crate) fn first_retry(&self, most_crashes: u8, clock_millis: u64) -> Option<Retry> {
-        let future = Retry { due_millis: clock_millis.saturating_add(1), id: 0 };
-        let first = |retries: &BTreeSet<Retry>| retries.range(future..).next().or(retries.first()).copied();
+        let future = (clock_millis.saturating_add(1), 0);
+        let first = |retries: &Index| retries.iter_from(future).next().copied().or(retries.first());
         let candidates = self.retries.range(..=most_crashes).filter_map(|(_, retries)| first(retries));
-        candidates.min_by_key(|retry| (Time::new(retry.due_millis, clock_millis), retry.id))
+        let (due_millis, id) = candidates.min_by_key(|(due, id)| (Time::new(*due, clock_millis), *id))?;
+        Some(Retry { due_millis, id })
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Ready {
+    /// By priority. None is empty.
+    levels: BTreeMap<i8, Level>,
+    suspects: usize,
+}
+
+impl Ready {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.levels.is_empty()
+    }
+
+    pub(super) fn insert(&mut self, job: &Tracked, priority: i8) {
+        let (ids, by_time) = self.levels.entry(priority).or_default().places_of(job);
+        ids.insert(job.id);
+        if let Some(by_time) = by_time {
+            by_time.insert((job.status.due_millis(), job.id));
+        }
+        self.suspects += usize::from(job.status.is_suspect());
+    }
+
+    pub(super) fn remove(&mut self, job: &Tracked, priority: i8) {
+        let level = self.levels.entry(priority).or_default();
+        let (ids, by_time) = level.places_of(job);
+        let had_id = ids.remove(job.id).is_some();
+        let had_time = by_time.is_none_or(|index| index.remove((job.status.due_millis(), job.id)).is_some());
+        debug_assert!(had_id && had_time, "the place of a job has changed while it was ready");
+        if level.is_empty() {
+            self.levels.remove(&priority);
+        }
+        self.suspects -= usize::from(job.status.is_suspect());
+    }
+
+    pub(crate) fn has_suspects(&self) -> bool {
+        self.suspects > 0
+    }
+
+    pub(crate) fn level(&self, priority: i8) -> Option<&Level> {
+        self.levels.get(&priority)
+    }
+
+    /// The highest priority up to `most` that has a job.
+    pub(crate) fn highest_priority(&self, most: i8) -> Option<i8> {
+        self.levels.range(..=most).next_back().map(|(priority, _)| *priority)
+    }
+
+    /// Since when the first job can run, of those whose status says that.
+    pub(super) fn first_due_millis(&self) -> Option<u64> {
+        let indexes = self.levels.values().flat_map(|level| level.retries.values().chain([&level.due]));
+        indexes.filter_map(|index| index.iter_from((1, 0)).next()).map(|(millis, _)| *millis).min()
+    }
+
+    /// The oldest of the other jobs.
+    pub(super) fn oldest_undated(&self) -> Option<u64> {
+        let retries = self.levels.values().flat_map(|level| level.retries.values());
+        let undelayed = self.levels.values().filter_map(|level| level.undelayed_ids.first());
+        retries.filter_map(|index| index.ids_below(1).next()).chain(undelayed).min()
     }
 }

@@ -2,25 +2,47 @@
 //!
 //! Invariant: a job has at most one text, which belongs to its last attempt that has ended.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::record::{ReasonAt, Tracked};
+use super::sorted::{Index, Keyed, Sorted};
+
+impl Keyed for ReasonAt {
+    type Key = u64;
+
+    fn key(&self) -> u64 {
+        self.id
+    }
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct Reasons {
-    by_id: BTreeMap<u64, ReasonAt>,
+    by_id: Sorted<ReasonAt>,
+    offsets: Index,
     bytes: u64,
     freed_bytes: u64,
 }
 
 impl Reasons {
     pub(crate) fn of(&self, id: u64) -> Option<ReasonAt> {
-        self.by_id.get(&id).copied()
+        self.by_id.get(id).copied()
     }
 
-    pub(crate) fn all(&self) -> impl ExactSizeIterator<Item = &ReasonAt> {
-        self.by_id.values()
+    pub(super) fn all(&self) -> impl Iterator<Item = &ReasonAt> {
+        self.by_id.iter()
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.by_id.len()
+    }
+
+    /// Those whose offset is below `end`, by that offset.
+    pub(crate) fn before(&self, end: u64) -> impl Iterator<Item = ReasonAt> {
+        self.offsets.ids_below(end).filter_map(|id| self.of(id))
+    }
+
+    pub(super) fn first_offset(&self) -> Option<u64> {
+        self.offsets.least_value()
     }
 
     /// The space of their records.
@@ -35,17 +57,20 @@ impl Reasons {
 
     pub(super) fn insert(&mut self, reason: ReasonAt) {
         self.bytes += u64::from(reason.bytes);
-        if let Some(earlier) = self.by_id.insert(reason.id, reason) {
+        if let Some(earlier) = self.by_id.remove(reason.id) {
             self.bytes -= u64::from(earlier.bytes);
+            self.offsets.remove((earlier.offset, earlier.id));
         }
+        self.by_id.insert(reason);
+        self.offsets.insert((reason.offset, reason.id));
     }
 
     pub(crate) fn remove(&mut self, ids: &Range<u64>) {
-        while let Some((&id, reason)) = self.by_id.range(ids.clone()).next() {
+        self.by_id.remove_range(ids, &mut |reason| {
             self.bytes -= u64::from(reason.bytes);
             self.freed_bytes += u64::from(reason.bytes);
-            self.by_id.remove(&id);
-        }
+            self.offsets.remove((reason.offset, reason.id));
+        });
     }
 
     /// Removes the text of `job`, if its new status has outdated it.

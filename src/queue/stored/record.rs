@@ -4,10 +4,11 @@
 
 use std::ops::Range;
 
+use super::label::Label;
 use super::status::Status;
 use crate::format::frame;
 pub(crate) use crate::format::queue::HEADER_BYTES;
-use crate::format::queue::{CHECKPOINT, MAGIC};
+use crate::format::queue::{CHECKPOINT, LABELLED_JOB, MAGIC, PART};
 use crate::options::MAX_OFFSET;
 
 const JOB: u8 = 1;
@@ -18,6 +19,8 @@ const COUNTS: u8 = 6;
 const RUN: u8 = 7;
 const REASON: u8 = 8;
 const RECEIPT: u8 = 9;
+const LABELLED_COPY: u8 = 11;
+const TRACKING: u8 = 13;
 
 /// What precedes the bytes of a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,7 +31,7 @@ pub(crate) struct JobHeader {
     pub(crate) is_copy: bool,
 }
 
-/// A job that is delayed, or has been handed out.
+/// A job that has a label, is delayed, or has been handed out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Tracked {
     pub(crate) id: u64,
@@ -69,6 +72,10 @@ pub(crate) struct Totals {
     pub(crate) largest_bytes: u32,
     /// The size that the queue was last opened with.
     pub(crate) max_bytes: u64,
+    /// Its limit of tracked jobs. `None` below version 5.
+    pub(crate) most_tracked: Option<u64>,
+    /// Where its last whole listing begins. Only version 5 stores that.
+    pub(crate) listing_offset: Option<u64>,
 }
 
 /// Where the text is that says why a job has failed.
@@ -110,6 +117,7 @@ pub(crate) struct Listing {
 pub(crate) enum Event<'a> {
     Job {
         header: JobHeader,
+        label: Label<'a>,
         payload: &'a [u8],
     },
     Status(Tracked),
@@ -124,6 +132,12 @@ pub(crate) enum Event<'a> {
         text: &'a str,
     },
     Receipt(Receipt),
+    /// A part of a listing: where the jobs with these ids are now.
+    Part {
+        ids: Range<u64>,
+        is_last: bool,
+        items: &'a [u8],
+    },
     /// With a listing, it replaces all earlier records but those of the jobs and their reasons.
     Checkpoint {
         totals: Totals,
@@ -236,16 +250,23 @@ impl<'a> Event<'a> {
     /// It is exact, except for a checkpoint or a reason.
     pub(crate) fn least_length(&self) -> usize {
         match self {
-            Event::Job { payload, .. } => HEADER_BYTES + payload.len(),
+            Event::Job { label, payload, .. } => HEADER_BYTES + label.bytes() + payload.len(),
+            Event::Part { items, .. } => HEADER_BYTES + items.len(),
             _ => HEADER_BYTES,
         }
     }
 
     pub(crate) fn encode_into(&self, bytes: &mut Vec<u8>) {
         match self {
-            Event::Job { header, payload } => {
-                let kind = if header.is_copy { COPY } else { JOB };
+            Event::Job { header, label, payload } => {
+                let kind = match (label.is_plain(), header.is_copy) {
+                    (true, false) => JOB,
+                    (true, true) => COPY,
+                    (false, false) => LABELLED_JOB,
+                    (false, true) => LABELLED_COPY,
+                };
                 Header::with_status(kind, header.status, header.id, header.pushed_millis).encode_into(bytes);
+                label.encode_into(bytes);
                 bytes.extend_from_slice(payload);
             }
             Event::Status(job) => Header::of_tracked(job).encode_into(bytes),
@@ -263,6 +284,11 @@ impl<'a> Event<'a> {
                 bytes.extend_from_slice(text.as_bytes());
             }
             Event::Receipt(receipt) => Header::of_receipt(receipt).encode_into(bytes),
+            Event::Part { ids, is_last, items } => {
+                let words = [ids.start, ids.end, 0];
+                Header { kind: PART, variant: u8::from(*is_last), small: 0, words }.encode_into(bytes);
+                bytes.extend_from_slice(items);
+            }
             Event::Checkpoint { totals, receipts, listing } => {
                 encode_checkpoint(totals, receipts, listing.as_ref(), bytes);
             }
@@ -279,14 +305,16 @@ impl<'a> Event<'a> {
     fn parse(mut rest: &'a [u8]) -> Option<Event<'a>> {
         let header = Header::take(&mut rest)?;
         match header.kind {
-            JOB | COPY => {
+            JOB | COPY | LABELLED_JOB | LABELLED_COPY => {
+                let is_plain = matches!(header.kind, JOB | COPY);
+                let label = if is_plain { Label::default() } else { Label::take(&mut rest)? };
                 let header = JobHeader {
                     id: header.id()?,
                     pushed_millis: header.words[1],
                     status: header.status()?,
-                    is_copy: header.kind == COPY,
+                    is_copy: matches!(header.kind, COPY | LABELLED_COPY),
                 };
-                Some(Event::Job { header, payload: rest })
+                Some(Event::Job { header, label, payload: rest })
             }
             STATUS if rest.is_empty() => header.tracked().map(Event::Status),
             END if rest.is_empty() => {
@@ -299,6 +327,11 @@ impl<'a> Event<'a> {
                 Some(Event::Reason { id: header.id()?, attempts: header.small, text })
             }
             RECEIPT if rest.is_empty() => Some(Event::Receipt(header.receipt())),
+            PART => {
+                let [start, end, _] = header.words;
+                let ids = (start <= end && end <= MAX_OFFSET).then_some(start..end)?;
+                Some(Event::Part { ids, is_last: header.flag()?, items: rest })
+            }
             CHECKPOINT => parse_checkpoint(&header, rest),
             _ => None,
         }
@@ -311,6 +344,11 @@ fn encode_checkpoint(totals: &Totals, receipts: &[Receipt], listing: Option<&Lis
     Header { kind: CHECKPOINT, variant, small: totals.largest_bytes, words }.encode_into(bytes);
     let words = [totals.finished, totals.dropped, totals.lost];
     Header { kind: COUNTS, variant: 0, small: totals.uncounted_losses, words }.encode_into(bytes);
+    if let Some(most_tracked) = totals.most_tracked {
+        let variant = u8::from(totals.listing_offset.is_some());
+        let words = [most_tracked, totals.listing_offset.unwrap_or(0), 0];
+        Header { kind: TRACKING, variant, small: 0, words }.encode_into(bytes);
+    }
     for receipt in receipts {
         Header::of_receipt(receipt).encode_into(bytes);
     }
@@ -331,7 +369,7 @@ fn encode_checkpoint(totals: &Totals, receipts: &[Receipt], listing: Option<&Lis
 fn parse_checkpoint(header: &Header, mut rest: &[u8]) -> Option<Event<'static>> {
     let counts = Header::take(&mut rest).filter(|counts| counts.kind == COUNTS)?;
     let [finished, dropped, lost] = counts.words;
-    let totals = Totals {
+    let mut totals = Totals {
         next_id: header.id()?,
         finished,
         dropped,
@@ -340,6 +378,7 @@ fn parse_checkpoint(header: &Header, mut rest: &[u8]) -> Option<Event<'static>> 
         job_bytes: header.words[1],
         largest_bytes: header.small,
         max_bytes: header.words[2],
+        ..Totals::default()
     };
     let mut receipts = Vec::new();
     let mut listing = header.flag()?.then(Listing::default);
@@ -347,6 +386,10 @@ fn parse_checkpoint(header: &Header, mut rest: &[u8]) -> Option<Event<'static>> 
         let item = Header::take(&mut rest)?;
         match (item.kind, &mut listing) {
             (RECEIPT, _) => receipts.push(item.receipt()),
+            (TRACKING, None) => {
+                totals.most_tracked = Some(item.words[0]);
+                totals.listing_offset = item.flag()?.then_some(item.words[1]);
+            }
             (RUN, Some(listing)) => {
                 listing.runs.push(Run { ids: item.ids()?, offset: item.words[2], are_copies: item.flag()? });
             }
@@ -372,7 +415,7 @@ mod tests {
     fn examples() -> Vec<Event<'static>> {
         let failure = |cause| Some(Failure::new(cause, 5_250));
         let stage = Stage::Delayed(Delay::new(5_250, 2000));
-        let delayed = Status { attempts: 3, stage, crashes: 0, failure: failure(Cause::Worker) };
+        let delayed = Status { attempts: 3, stage, failure: failure(Cause::Worker), ..Status::NEW };
         let crashed = Status { crashes: 2, failure: failure(Cause::Crash), ..delayed };
         let late = Status { failure: failure(Cause::TimeLimit), ..delayed };
         let stage = Stage::Running(Holder { client: 7, take: 8, is_borrowed: true });
@@ -390,10 +433,19 @@ mod tests {
             job_bytes: 6,
             largest_bytes: 7,
             max_bytes: 8,
+            ..Totals::default()
         };
         let runs = vec![Run { ids: 4..9, offset: 30, are_copies: true }];
+        let long = Status { stage: Stage::Delayed(Delay::of_push(5_250, 1 << 38)), ..Status::NEW };
+        let newer = Totals { most_tracked: Some(200), listing_offset: Some(0), ..totals };
         vec![
-            Event::Job { header, payload: b"paid" },
+            Event::Job { header, label: Label::default(), payload: b"paid" },
+            Event::Job { header, label: Label { priority: -128, key: b"order 7" }, payload: b"paid" },
+            Event::Status(Tracked { status: long, ..tracked }),
+            Event::Status(Tracked { status: Status { has_lost_key: true, ..borrowed }, ..tracked }),
+            Event::Part { ids: 0..0, is_last: true, items: b"" },
+            Event::Part { ids: 3..9, is_last: false, items: b"items" },
+            Event::Checkpoint { totals: newer, receipts: vec![receipt], listing: None },
             Event::Status(tracked),
             Event::End { ids: 3..5, outcome: Outcome::Dropped, job_bytes: 96 },
             Event::Status(Tracked { status: crashed, ..tracked }),

@@ -1,11 +1,11 @@
-//! Builds the state of a queue from its log: from the last checkpoint with a listing, or else from the start.
+//! Builds the state of a queue from its log: from the last whole listing, or else from the start.
 //!
 //! Invariant: each id is accounted for afterwards. A job that the records no longer show counts as lost, and
 //! if damage may hide more, `uncounted_losses` says so.
 
 use super::foreign::ForeignRecords;
 use super::read::{self, Scan, Scanned};
-use super::record::Event;
+use super::record::{Event, Totals};
 use super::state::State;
 use crate::error::{Error, Result};
 use crate::log::Log;
@@ -27,29 +27,15 @@ pub(crate) struct Replayed {
     pub(crate) is_uncertain: bool,
     pub(crate) foreign: Option<ForeignRecords>,
     has_own_records: bool,
+    /// The first id of the next part, while the replay's listing is not whole.
+    unlisted_from: Option<u64>,
 }
 
+/// After this many damaged listings, a replay begins at the start.
+const LISTINGS_TO_TRY: usize = 3;
+
 pub(crate) fn replay(log: &Log) -> Result<Replayed> {
-    let start = last_listing(log)?.unwrap_or(log.offsets().start);
-    let mut scan = Scan::new(log, start..u64::MAX);
-    let mut replayed = Replayed::default();
-    while let Some(scanned) = scan.next()? {
-        match scanned {
-            Scanned::Record(record) => {
-                match read::decode(log, &record)? {
-                    Some(event) => replayed.apply(&event, record.offset()),
-                    None => ForeignRecords::add(&mut replayed.foreign, record.offset()),
-                }
-                if record.offset() > start {
-                    replayed.bytes += record.len() as u64;
-                }
-            }
-            Scanned::Unreadable(records) => {
-                replayed.unreadable += records;
-                replayed.unreadable_at_end += records;
-            }
-        }
-    }
+    let mut replayed = from_last_listing(log)?;
     if let Some(foreign) = replayed.foreign.filter(|_| !replayed.has_own_records) {
         let why =
             format!("no queue has written the record at offset {}. Open it as a Log", foreign.first_offset);
@@ -57,19 +43,84 @@ pub(crate) fn replay(log: &Log) -> Result<Replayed> {
     }
     replayed.is_uncertain |= replayed.checkpoint.is_none() && !log.offsets().is_empty();
     replayed.count_losses();
-    replayed.state.forget_reasons_without_jobs();
+    replayed.state.finish_replay();
     Ok(replayed)
 }
 
-fn last_listing(log: &Log) -> Result<Option<u64>> {
+fn from_last_listing(log: &Log) -> Result<Replayed> {
+    let mut end = u64::MAX;
+    for _ in 0..LISTINGS_TO_TRY {
+        let Some(start) = last_listing(log, end)? else { break };
+        let replayed = replay_from(log, Some(start))?;
+        if replayed.unlisted_from.is_none() || mutant::on(Mutant::QueueHalfCheckpointTrusted) {
+            return Ok(replayed);
+        }
+        end = start;
+    }
+    replay_from(log, None)
+}
+
+fn replay_from(log: &Log, listing_offset: Option<u64>) -> Result<Replayed> {
+    let start = listing_offset.unwrap_or(log.offsets().start);
+    let mut scan = Scan::new(log, start..u64::MAX);
+    let mut replayed = Replayed { unlisted_from: listing_offset.map(|_| 0), ..Replayed::default() };
+    while let Some(scanned) = scan.next()? {
+        let record = match scanned {
+            Scanned::Record(record) => record,
+            Scanned::Unreadable(records) => {
+                replayed.unreadable += records;
+                replayed.unreadable_at_end += records;
+                continue;
+            }
+        };
+        let offset = record.offset();
+        match read::decode(log, &record)? {
+            Some(Event::Part { ids, is_last, items }) if replayed.unlisted_from == Some(ids.start) => {
+                replayed.state.apply_part(&ids, items).ok_or_else(|| read::too_new(log, offset))?;
+                replayed.unlisted_from = (!is_last).then_some(ids.end);
+                continue;
+            }
+            // A part is missing.
+            Some(Event::Part { .. }) if replayed.unlisted_from.is_some() => break,
+            // This one has seen the last part, which the replay has not.
+            Some(Event::Checkpoint { totals, .. })
+                if replayed.unlisted_from.is_some() && totals.listing_offset == listing_offset =>
+            {
+                break;
+            }
+            Some(event) => replayed.apply(&event, offset),
+            None => ForeignRecords::add(&mut replayed.foreign, offset),
+        }
+        if offset > start {
+            replayed.bytes += record.len() as u64;
+        }
+    }
+    replayed.state.totals.listing_offset = listing_offset;
+    Ok(replayed)
+}
+
+/// Where the last listing begins that was whole before `end`. `None` if the log no longer has it.
+fn last_listing(log: &Log, end: u64) -> Result<Option<u64>> {
     let front = log.offsets().start;
-    let mut end = log.readable_before(u64::MAX);
+    let mut end = log.readable_before(end);
     while end > front {
         let offset = end - 1;
-        if let Some(record) = read::record_at(log, offset)?
-            && let Some(Event::Checkpoint { listing: Some(_), .. }) = read::decode(log, &record)?
-        {
-            return Ok(Some(offset));
+        if let Some(record) = read::record_at(log, offset)? {
+            match read::decode(log, &record)? {
+                Some(Event::Checkpoint { listing: Some(_), .. }) => return Ok(Some(offset)),
+                Some(Event::Checkpoint {
+                    totals: Totals { most_tracked: Some(_), listing_offset, .. },
+                    ..
+                }) => {
+                    return Ok(listing_offset.filter(|start| (front..offset).contains(start)));
+                }
+                Some(Event::Part { ids, .. })
+                    if ids.start == 0 && mutant::on(Mutant::QueueHalfCheckpointTrusted) =>
+                {
+                    return Ok(Some(offset));
+                }
+                _ => {}
+            }
         }
         end = log.readable_before(offset);
     }
@@ -80,7 +131,10 @@ impl Replayed {
     fn apply(&mut self, event: &Event<'_>, offset: u64) {
         match event {
             Event::Job { header, .. } if !header.is_copy => self.unreadable_at_end = 0,
-            Event::Checkpoint { .. } => {
+            Event::Checkpoint { listing, .. } => {
+                if listing.is_some() {
+                    self.unlisted_from = None;
+                }
                 // Its counts include the hidden records. A job that is back because its end is hidden
                 // would then make up for one that is lost.
                 self.is_uncertain |= self.unreadable > 1;

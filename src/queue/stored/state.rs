@@ -1,20 +1,26 @@
 //! What a queue knows about its jobs. All functions are pure.
 //!
 //! A running queue and a replay change the state in the same way, with [`State::apply`]. Invariant: a job
-//! is in exactly one of `backlog`, `started` and `failed`.
+//! is in either `backlog` or `table`, and its id is below the next one.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::backlog::Backlog;
+use super::label::{self, Digest, Label};
+use super::part::{self, Item};
 use super::ready::Ready;
 use super::reasons::Reasons;
 use super::record::{self, Event, JobHeader, Listing, Outcome, ReasonAt, Receipt, Run, Totals, Tracked};
+use super::sorted::merge;
 use super::status::{Stage, Status};
+use super::table::{Entry, Table};
 use crate::support::mutant::{self, Mutant};
 
 /// A clock that is further than this before the start of a delay says nothing about that delay.
 const LARGEST_STEP_MILLIS: u64 = 24 * 60 * 60 * 1000;
+/// One call makes at most this many delayed jobs ready.
+const DELAYS_IN_A_STEP: usize = 20_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct State {
@@ -23,15 +29,9 @@ pub(crate) struct State {
     pub(crate) reasons: Reasons,
     /// By client and slot.
     pub(crate) receipts: BTreeMap<(u32, u8), Receipt>,
-    /// The jobs that are running or delayed, or that will run again.
-    started: BTreeMap<u64, Tracked>,
-    failed: BTreeMap<u64, Tracked>,
-    /// The jobs in `started` that can be handed out now.
-    pub(crate) ready: Ready,
-    /// The end of the delay, and the id, of each delayed job in `started`.
-    delayed: BTreeSet<(u64, u64)>,
-    /// No delay has started after this time.
-    latest_delay_millis: u64,
+    table: Table,
+    /// The delays up to this time have ended, although one step was not enough to make their jobs ready.
+    overdue_millis: Option<u64>,
 }
 
 /// Where a job is.
@@ -63,7 +63,12 @@ impl State {
     /// Applies the record at `offset`. Damage can hide any earlier record, so no event may rely on one.
     pub(crate) fn apply(&mut self, event: &Event<'_>, offset: u64) {
         match event {
-            Event::Job { header, payload } => self.add(header, offset, record::stored_bytes(payload.len())),
+            Event::Job { header, label, .. } => {
+                self.count_space(event);
+                self.add(header, *label, offset);
+            }
+            // Only a replay knows whether the other parts are there. It calls `apply_part`.
+            Event::Part { .. } => {}
             Event::Status(job) => self.track(*job),
             Event::End { ids, outcome, job_bytes } => self.end(ids, *outcome, *job_bytes),
             &Event::Reason { id, attempts, text } => {
@@ -84,12 +89,76 @@ impl State {
         }
     }
 
+    /// Applies the records of one append. The backlog changes once for a whole push or take.
+    pub(crate) fn apply_all(&mut self, events: &[Event<'_>], first_offset: u64) {
+        let applied = self.apply_plain_push(events, first_offset).or_else(|| self.apply_plain_take(events));
+        for (event, offset) in events.iter().zip(first_offset..).skip(applied.unwrap_or(0)) {
+            // A checkpoint only repeats the state.
+            if !matches!(event, Event::Checkpoint { .. }) {
+                self.apply(event, offset);
+            }
+        }
+    }
+
+    /// If `events` begin with new jobs for the backlog, applies those, and returns their number.
+    fn apply_plain_push(&mut self, events: &[Event<'_>], offset: u64) -> Option<usize> {
+        let first = self.totals.next_id;
+        let is_plain = |(event, id): &(&Event<'_>, u64)| {
+            matches!(event, Event::Job { header, label, .. }
+                if header.id == *id && !header.is_copy && is_for_backlog(header, *label))
+        };
+        let jobs = Some(events.iter().zip(first..).take_while(is_plain).count()).filter(|jobs| *jobs > 0)?;
+        events.iter().take(jobs).for_each(|event| self.count_space(event));
+        self.totals.next_id += jobs as u64;
+        self.backlog.insert(Run { ids: first..self.totals.next_id, offset, are_copies: false });
+        Some(jobs)
+    }
+
+    /// The same for the statuses of consecutive jobs of one run.
+    fn apply_plain_take(&mut self, events: &[Event<'_>]) -> Option<usize> {
+        let Event::Status(first) = events.first()? else { return None };
+        let mut jobs = 0;
+        for (event, id) in events.iter().zip(first.id..self.backlog.run_with(first.id)?.ids.end) {
+            match event {
+                Event::Status(job) if job.id == id => {
+                    self.table.insert(Entry { job: *job, label: Digest::default() })
+                }
+                _ => break,
+            }
+            jobs += 1;
+        }
+        self.backlog.remove(&(first.id..first.id + jobs as u64));
+        Some(jobs)
+    }
+
+    /// Replaces the jobs with these ids. Returns `None` if this release cannot read the items.
+    pub(super) fn apply_part(&mut self, ids: &Range<u64>, items: &[u8]) -> Option<()> {
+        self.remove(ids);
+        self.reasons.remove(ids);
+        part::decode(items, ids, |item| match item {
+            Item::Run(run) => self.backlog.insert(run),
+            Item::Job(mut entry, reason) => {
+                if mutant::on(Mutant::QueueKeysUnlisted) {
+                    entry.label.key_hash = 0;
+                }
+                self.table.insert(entry);
+                reason.into_iter().for_each(|reason| self.reasons.insert(reason));
+            }
+        })
+    }
+
+    /// Until then, the state can only apply records and count its jobs.
+    pub(super) fn finish_replay(&mut self) {
+        self.forget_reasons_without_jobs();
+        self.table.build_indexes();
+    }
+
     fn keep(&mut self, receipt: &Receipt) {
         self.receipts.insert((receipt.caller.client, receipt.caller.slot), *receipt);
     }
 
     /// Damage can leave such a text, which nothing would ever free.
-    pub(super) fn forget_reasons_without_jobs(&mut self) {
+    fn forget_reasons_without_jobs(&mut self) {
         let ids = self.reasons.all().map(|reason| reason.id);
         let ids: Vec<u64> = ids.filter(|id| self.tracked(*id).is_none()).collect();
         ids.into_iter().for_each(|id| self.reasons.remove(&(id..id + 1)));
@@ -110,13 +179,17 @@ impl State {
         state
     }
 
-    fn add(&mut self, header: &JobHeader, offset: u64, bytes: u64) {
-        if !header.is_copy {
+    fn count_space(&mut self, event: &Event<'_>) {
+        if let Event::Job { header: JobHeader { is_copy: false, .. }, label, payload } = event {
+            let bytes = record::stored_bytes(label.bytes() + payload.len());
             self.totals.job_bytes = self.totals.job_bytes.saturating_add(bytes);
             self.totals.largest_bytes = self.totals.largest_bytes.max(bytes.try_into().unwrap_or(u32::MAX));
         }
-        if header.status != Status::NEW {
-            return self.track(Tracked { id: header.id, offset, status: header.status });
+    }
+
+    fn add(&mut self, header: &JobHeader, label: Label<'_>, offset: u64) {
+        if !is_for_backlog(header, label) {
+            return self.set(Tracked { id: header.id, offset, status: header.status }, Some(label.digest()));
         }
         let ids = header.id..header.id + 1;
         self.remove(&ids);
@@ -125,21 +198,19 @@ impl State {
 
     /// Sets the status of a job.
     pub(crate) fn track(&mut self, job: Tracked) {
-        self.remove(&(job.id..job.id + 1));
+        self.set(job, None);
+    }
+
+    fn set(&mut self, job: Tracked, label: Option<Digest>) {
         self.reasons.follow(&job);
-        match job.status.stage {
-            Stage::Failed => {
-                self.failed.insert(job.id, job);
-                return;
-            }
-            Stage::Waiting | Stage::Due(_) => self.ready.insert(&job),
-            Stage::Delayed(delay) => {
-                self.delayed.insert((delay.end_millis(), job.id));
-                self.latest_delay_millis = self.latest_delay_millis.max(delay.start_millis());
-            }
-            Stage::Running(_) => {}
+        if job.id >= self.totals.next_id {
+            self.totals.next_id = job.id + 1;
+            return self.table.insert(Entry { job, label: label.unwrap_or_default() });
         }
-        self.started.insert(job.id, job);
+        let was_tracked = self.table.set(job, label);
+        if !was_tracked {
+            self.backlog.remove(&(job.id..job.id + 1));
+        }
     }
 
     fn end(&mut self, ids: &Range<u64>, outcome: Outcome, job_bytes: u64) {
@@ -162,56 +233,46 @@ impl State {
     fn remove(&mut self, ids: &Range<u64>) {
         let are_new = ids.start >= self.totals.next_id;
         self.totals.next_id = self.totals.next_id.max(ids.end);
-        if are_new || self.backlog.remove(ids) == ids.end - ids.start {
-            return;
-        }
-        while let Some((&id, _)) = self.failed.range(ids.clone()).next() {
-            self.failed.remove(&id);
-        }
-        // The ids of a batch have no gaps, so they need no search.
-        let mut id = ids.start;
-        while id < ids.end {
-            let Some(job) = self.started.remove(&id) else {
-                id = self.started.range(id..).next().map_or(ids.end, |(next, _)| *next);
-                continue;
-            };
-            match job.status.stage {
-                Stage::Delayed(delay) => {
-                    self.delayed.remove(&(delay.end_millis(), id));
-                }
-                Stage::Waiting | Stage::Due(_) => self.ready.remove(&job),
-                Stage::Running(_) | Stage::Failed => {}
-            }
-            id += 1;
+        if !are_new && self.table.remove(ids) < ids.end - ids.start {
+            self.backlog.remove(ids);
         }
     }
 
-    /// Makes the delayed jobs ready whose time has come. Returns whether any delay has changed.
-    pub(crate) fn end_delays(&mut self, clock_millis: u64) -> bool {
-        let has_gone_back = clock_millis < self.latest_delay_millis;
+    /// Makes the delayed jobs ready whose time has come.
+    pub(crate) fn end_delays(&mut self, clock_millis: u64) {
+        let has_gone_back = clock_millis < self.table.indexes.latest_delay_millis;
         if has_gone_back {
             self.follow_step_back(clock_millis);
         }
-        let delayed = self.delayed.len();
-        while let Some(&(_, id)) = self.delayed.first().filter(|(end, _)| *end <= clock_millis)
-            && let Some(job) = self.tracked(id)
-            && let Stage::Delayed(delay) = job.status.stage
-        {
-            let forgets = mutant::on(Mutant::QueueDueTimeForgotten);
-            self.set_stage(job, if forgets { Stage::Waiting } else { Stage::Due(delay) });
+        let ids: Vec<u64> = self.table.indexes.delayed.due_ids(clock_millis).take(DELAYS_IN_A_STEP).collect();
+        for id in &ids {
+            if let Some(&Entry { job, .. }) = self.table.pending.get(*id)
+                && let Stage::Delayed(delay) = job.status.stage
+            {
+                let forgets = mutant::on(Mutant::QueueDueTimeForgotten);
+                self.set_stage(job, if forgets { Stage::Waiting } else { Stage::Due(delay) });
+            }
         }
-        has_gone_back || self.delayed.len() < delayed
+        self.overdue_millis = (ids.len() == DELAYS_IN_A_STEP).then_some(clock_millis);
     }
 
     /// A delay that starts in the future begins again now. Otherwise, a clock that was an hour ahead would
     /// add an hour to each backoff.
     fn follow_step_back(&mut self, clock_millis: u64) {
-        self.latest_delay_millis = clock_millis;
-        let delayed: Vec<Tracked> = self.delayed.iter().filter_map(|(_, id)| self.tracked(*id)).collect();
-        for job in delayed {
-            let Stage::Delayed(delay) = job.status.stage else { continue };
-            match delay.start_millis().saturating_sub(clock_millis) {
-                0 => {}
+        self.table.indexes.latest_delay_millis = clock_millis;
+        let with_step = |entry: &Entry| {
+            let Stage::Delayed(delay) = entry.job.status.stage else { return None };
+            let step_millis = delay.start_millis()?.saturating_sub(clock_millis);
+            (step_millis > 0).then_some((entry.job, delay, step_millis))
+        };
+        let mut from_id = 0;
+        loop {
+            let Some((job, delay, step_millis)) = self.table.pending.iter_from(from_id).find_map(with_step)
+            else {
+                return;
+            };
+            from_id = job.id + 1;
+            match step_millis {
                 _ if mutant::on(Mutant::QueueStepEndsDelay) => self.set_stage(job, Stage::Waiting),
                 1..=LARGEST_STEP_MILLIS => {
                     self.set_stage(job, Stage::Delayed(delay.begun_again(clock_millis)))
@@ -226,7 +287,22 @@ impl State {
     }
 
     pub(crate) fn next_delay_end(&self) -> Option<u64> {
-        self.delayed.first().map(|(end, _)| *end)
+        self.table.indexes.delayed.first_end()
+    }
+
+    /// Since when the first job can run, of those whose status says that.
+    pub(super) fn first_due_millis(&self) -> Option<u64> {
+        let overdue = self.next_delay_end().filter(|end| self.is_overdue(*end));
+        self.ready().first_due_millis().into_iter().chain(overdue).min()
+    }
+
+    fn is_overdue(&self, end_millis: u64) -> bool {
+        self.overdue_millis.is_some_and(|clock_millis| end_millis <= clock_millis)
+    }
+
+    /// The tracked jobs that can be handed out now.
+    pub(crate) fn ready(&self) -> &Ready {
+        &self.table.indexes.ready
     }
 
     /// The number of jobs in the queue, in any stage.
@@ -235,19 +311,24 @@ impl State {
     }
 
     pub(crate) fn tracked_jobs(&self) -> u64 {
-        self.started.len() as u64 + self.failed_jobs()
+        self.table.len() as u64
     }
 
     pub(crate) fn failed_jobs(&self) -> u64 {
-        self.failed.len() as u64
+        self.table.failed.len() as u64
     }
 
     pub(crate) fn delayed_jobs(&self) -> u64 {
-        self.delayed.len() as u64
+        let delayed = &self.table.indexes.delayed;
+        (delayed.jobs() - self.overdue_millis.map_or(0, |millis| delayed.due_jobs(millis))) as u64
     }
 
     pub(crate) fn running_jobs(&self) -> u64 {
-        (self.started.len() - self.ready.jobs() - self.delayed.len()) as u64
+        self.table.running.len() as u64
+    }
+
+    pub(crate) fn jobs_of_client(&self, client: u32) -> u64 {
+        self.table.indexes.clients.get(&client).copied().unwrap_or(0)
     }
 
     /// How many ids the queue knows the fate of. Unless damage hides records, that is all of them.
@@ -257,42 +338,74 @@ impl State {
     }
 
     pub(crate) fn tracked(&self, id: u64) -> Option<Tracked> {
-        self.started.get(&id).or_else(|| self.failed.get(&id)).copied()
+        self.table.get(id).map(|entry| self.current(entry.job))
     }
 
-    pub(crate) fn all_tracked(&self) -> impl Iterator<Item = &Tracked> {
-        self.started.values().chain(self.failed.values())
+    fn current(&self, mut job: Tracked) -> Tracked {
+        if let Stage::Delayed(delay) = job.status.stage
+            && self.is_overdue(delay.end_millis())
+        {
+            job.status.stage = Stage::Due(delay);
+        }
+        job
+    }
+
+    pub(crate) fn label(&self, id: u64) -> Digest {
+        self.table.get(id).map(|entry| entry.label).unwrap_or_default()
+    }
+
+    /// The jobs that may hold `key`.
+    pub(crate) fn ids_with_hash_of(&self, key: &[u8]) -> Vec<u64> {
+        let hash = label::hash(key);
+        let pairs = self.table.indexes.keys.iter_from((hash, 0));
+        pairs.take_while(|(other, _)| *other == hash).map(|(_, id)| *id).collect()
+    }
+
+    pub(crate) fn running(&self) -> impl Iterator<Item = Tracked> {
+        self.table.running.iter().map(|entry| entry.job)
     }
 
     /// The tracked jobs from `id` on, by their ids.
-    pub(crate) fn tracked_from(&self, id: u64) -> impl Iterator<Item = &Tracked> {
-        let mut started = self.started.range(id..).map(|(_, job)| job).peekable();
-        let mut failed = self.failed.range(id..).map(|(_, job)| job).peekable();
-        std::iter::from_fn(move || {
-            let next_failed = failed.peek().map_or(u64::MAX, |job| job.id);
-            started.next_if(|job| job.id < next_failed).or_else(|| failed.next())
-        })
+    pub(crate) fn tracked_from(&self, id: u64) -> impl Iterator<Item = Tracked> {
+        self.table.iter_from(id).map(|entry| self.current(entry.job))
+    }
+
+    /// The tracked jobs whose offset is below `end`. The running ones come last, because they may soon end.
+    pub(crate) fn tracked_before(&self, end: u64) -> impl Iterator<Item = Tracked> {
+        let idle = self.table.indexes.offsets.ids_below(end).filter_map(|id| self.tracked(id));
+        idle.chain(self.running().filter(move |job| job.offset < end))
+    }
+
+    pub(crate) fn count_tracked_before(&self, end: u64) -> u64 {
+        let running = self.running().filter(|job| job.offset < end).count();
+        (running + self.table.indexes.offsets.count_below((end, 0))) as u64
     }
 
     pub(crate) fn oldest_failed(&self) -> Option<Tracked> {
-        self.failed.values().next().copied()
+        self.table.failed.first().map(|entry| entry.job)
     }
 
     /// Whether a job can run now.
     pub(crate) fn has_ready(&self) -> bool {
-        self.ready.jobs() > 0 || self.backlog.jobs() > 0
+        !self.ready().is_empty() || self.backlog.jobs() > 0
     }
 
     /// The oldest job that has not failed.
     pub(crate) fn oldest_unfailed(&self) -> Option<Location> {
-        self.older_or_backlog(self.started.values().next().copied())
+        self.older_or_backlog(older(self.table.pending.first(), self.table.running.first()))
     }
 
     /// The oldest job that no worker has.
     pub(crate) fn oldest_idle(&self) -> Option<Location> {
-        let started = self.started.values().find(|job| job.status.holder().is_none());
-        let oldest = started.into_iter().chain(self.failed.values().next()).min_by_key(|job| job.id);
-        self.older_or_backlog(oldest.copied())
+        self.older_or_backlog(self.first_idle_from(0))
+    }
+
+    /// The oldest tracked job from `id` on that no worker has.
+    pub(crate) fn first_idle_from(&self, id: u64) -> Option<Tracked> {
+        older(
+            self.table.pending.iter_from(id).next().copied(),
+            self.table.failed.iter_from(id).next().copied(),
+        )
     }
 
     pub(crate) fn older_or_backlog(&self, job: Option<Tracked>) -> Option<Location> {
@@ -302,28 +415,56 @@ impl State {
 
     /// No job has its bytes or its reason before this offset. `None` if the queue is empty.
     pub(crate) fn first_needed_offset(&self) -> Option<u64> {
-        let runs = self.backlog.runs().map(|run| run.offset);
-        let reasons = self.reasons.all().map(|reason| reason.offset);
-        self.all_tracked().map(|job| job.offset).chain(runs).chain(reasons).min()
+        let others = [
+            self.backlog.first_offset(),
+            self.reasons.first_offset(),
+            self.table.indexes.offsets.least_value(),
+        ];
+        self.running().map(|job| job.offset).chain(others.into_iter().flatten()).min()
     }
 
     pub(crate) fn needs_version_4(&self) -> bool {
         self.reasons.bytes() > 0
             || !self.receipts.is_empty()
-            || self.all_tracked().any(|job| job.status.needs_version_4())
+            || self.table.unordered().any(|entry| entry.job.status.needs_version_4())
     }
 
+    pub(crate) fn needs_version_5(&self) -> bool {
+        let is_newer = |entry: &Entry| entry.label != Digest::default() || entry.job.status.needs_version_5();
+        self.table.unordered().any(is_newer)
+    }
+
+    /// What a listing in parts says of the jobs from `id` on.
+    pub(crate) fn items_from(&self, id: u64) -> impl Iterator<Item = Item> {
+        let rest_of = move |run: &Run| {
+            let skipped = id.saturating_sub(run.ids.start);
+            let ids = run.ids.start + skipped..run.ids.end;
+            Item::Run(Run { ids, offset: run.offset.saturating_add(skipped), ..*run })
+        };
+        let jobs = self.table.iter_from(id).map(|entry| Item::Job(*entry, self.reasons.of(entry.job.id)));
+        merge(jobs, self.backlog.runs_from(id).map(rest_of), |item| item.ids().start)
+    }
+
+    /// The listing of a queue below version 5.
     pub(crate) fn listing(&self) -> Listing {
         Listing {
             runs: self.backlog.runs().cloned().collect(),
-            tracked: self.all_tracked().copied().collect(),
+            tracked: self.tracked_from(0).collect(),
             reasons: self.reasons.all().copied().collect(),
         }
     }
 
-    /// The size of [`State::listing`] in a checkpoint.
+    /// The size of [`State::listing`] in a checkpoint. A listing in parts is smaller.
     pub(crate) fn listing_bytes(&self) -> u64 {
-        let others = self.backlog.runs().len() + self.reasons.all().len();
+        let others = self.backlog.runs().len() + self.reasons.len();
         (others as u64 + self.tracked_jobs()) * record::HEADER_BYTES as u64
     }
+}
+
+fn is_for_backlog(header: &JobHeader, label: Label<'_>) -> bool {
+    header.status == Status::NEW && label.is_plain()
+}
+
+fn older(one: Option<Entry>, other: Option<Entry>) -> Option<Tracked> {
+    one.into_iter().chain(other).map(|entry| entry.job).min_by_key(|job| job.id)
 }

@@ -6,11 +6,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::due::oldest_due_millis;
 use super::read::{self, RunReader};
 use super::recognise;
 use super::replay::{Replayed, replay};
 use super::state::{Location, State};
-use super::status::Stage;
 use crate::disk::Disk;
 use crate::error::Result;
 use crate::log::Log;
@@ -98,16 +98,6 @@ fn pushed_millis(log: &Log, location: &Location) -> Result<Option<u64>> {
     Ok(job.map(|job| job.header.pushed_millis))
 }
 
-/// Since when a job has been ready without a worker taking it.
-pub(crate) fn due_millis(log: &Log, state: &State, push_time: &mut PushTime) -> Result<Option<u64>> {
-    let ready =
-        || state.all_tracked().filter(|job| matches!(job.status.stage, Stage::Waiting | Stage::Due(_)));
-    let first_due = ready().map(|job| job.status.due_millis()).filter(|due| *due > 0).min();
-    let undelayed = state.older_or_backlog(ready().find(|job| job.status.due_millis() == 0).copied());
-    let first_pushed = undelayed.map(|job| push_time.pushed_millis(log, &job)).transpose()?;
-    Ok(first_due.into_iter().chain(first_pushed.flatten()).min())
-}
-
 pub(crate) fn age(pushed_millis: u64, now_millis: u64) -> Duration {
     Duration::from_millis(now_millis.saturating_sub(pushed_millis))
 }
@@ -127,8 +117,7 @@ pub(crate) fn stats_of(log: &Log, replayed: &mut Replayed) -> Result<QueueStats>
     replayed.state.end_delays(now_millis);
     let oldest = replayed.state.oldest_unfailed().map(|oldest| pushed_millis(log, &oldest)).transpose()?;
     let mut stats = QueueStats::of(&replayed.state, oldest.flatten().map(|pushed| age(pushed, now_millis)));
-    stats.oldest_due =
-        due_millis(log, &replayed.state, &mut PushTime::default())?.map(|due| age(due, now_millis));
+    stats.oldest_due = oldest_due_millis(log, &replayed.state)?.map(|due| age(due, now_millis));
     stats.uncounted_losses += u64::from(replayed.is_uncertain);
     Ok(stats)
 }

@@ -1,9 +1,11 @@
 //! What a queue knows of one job beside its bytes, and how that fits into a header. All functions are pure.
 //!
-//! Invariant: without a backoff, a time limit or sharing, a status has a variant from 0 to 3. Release 0.1.5
-//! reads those rightly.
+//! Invariant: without a backoff, a time limit, sharing, a key or a long delay, a status has a variant from 0
+//! to 3. Release 0.1.5 reads those rightly.
 
-/// A longer delay does not fit into a record.
+use crate::support::mutant::{self, Mutant};
+
+/// For a longer delay, a record has room only for the end.
 pub(crate) const LONGEST_DELAY_MILLIS: u32 = 30 * 24 * 60 * 60 * 1000;
 pub(crate) const MOST_CRASHES: u8 = 7;
 
@@ -11,12 +13,16 @@ const STAGE_BITS: u8 = 0b11;
 /// A running job is borrowed. A delayed job has exceeded its time limit.
 const FLAG: u8 = 0b100;
 const CRASHES_SHIFT: u8 = 3;
+const LONG_DELAY: u8 = 1 << 6;
+const LOST_KEY: u8 = 1 << 7;
 
 /// The time in which a job must not be handed out. It has a start, which shows a clock that has gone back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Delay {
     start_seconds: u32,
     millis: u32,
+    /// A long delay keeps its end whatever the clock does. Its numbers cover only its last second.
+    is_long: bool,
 }
 
 impl Delay {
@@ -25,19 +31,33 @@ impl Delay {
         Delay {
             start_seconds: seconds(clock_millis),
             millis: millis.min(LONGEST_DELAY_MILLIS) + (clock_millis % 1000) as u32,
+            is_long: false,
         }
+    }
+
+    /// Only a push can have a long delay, because that leaves no room for the time of a failure.
+    pub(crate) fn of_push(clock_millis: u64, length_millis: u64) -> Delay {
+        if length_millis <= LONGEST_DELAY_MILLIS.into() {
+            return Delay::new(clock_millis, length_millis.into());
+        }
+        Delay { is_long: true, ..Delay::new(clock_millis.saturating_add(length_millis), 0) }
     }
 
     pub(crate) fn begun_again(self, clock_millis: u64) -> Delay {
         Delay::new(clock_millis, self.millis.into())
     }
 
-    pub(crate) fn start_millis(self) -> u64 {
-        u64::from(self.start_seconds) * 1000
+    /// `None` for a long delay.
+    pub(crate) fn start_millis(self) -> Option<u64> {
+        let millis = u64::from(self.start_seconds) * 1000;
+        if self.is_long && mutant::on(Mutant::QueueLongDelayEnds) {
+            return Some(millis.saturating_sub(u64::from(LONGEST_DELAY_MILLIS) * 122));
+        }
+        (!self.is_long).then_some(millis)
     }
 
     pub(crate) fn end_millis(self) -> u64 {
-        self.start_millis() + u64::from(self.millis)
+        u64::from(self.start_seconds) * 1000 + u64::from(self.millis)
     }
 }
 
@@ -103,10 +123,13 @@ pub(crate) struct Status {
     pub(crate) crashes: u8,
     /// How the last attempt has ended. The record of a running job has no room for it.
     pub(crate) failure: Option<Failure>,
+    /// It was retried while another job had its key.
+    pub(crate) has_lost_key: bool,
 }
 
 impl Status {
-    pub(crate) const NEW: Status = Status { attempts: 0, stage: Stage::Waiting, crashes: 0, failure: None };
+    pub(crate) const NEW: Status =
+        Status { attempts: 0, stage: Stage::Waiting, crashes: 0, failure: None, has_lost_key: false };
 
     pub(crate) fn holder(&self) -> Option<Holder> {
         match self.stage {
@@ -142,6 +165,15 @@ impl Status {
         self.encode().0 > STAGE_BITS
     }
 
+    pub(super) fn needs_version_5(&self) -> bool {
+        self.version_5_bits() != 0
+    }
+
+    fn version_5_bits(&self) -> u8 {
+        let long_delay = if self.delay().is_some_and(|delay| delay.is_long) { LONG_DELAY } else { 0 };
+        long_delay | if self.has_lost_key { LOST_KEY } else { 0 }
+    }
+
     /// Returns the variant and the last word of a header.
     pub(super) fn encode(&self) -> (u8, u64) {
         let failure = self.failure.map_or(0, |failure| word(failure.seconds, failure.cause as u32));
@@ -157,19 +189,20 @@ impl Status {
             Stage::Failed => (3, false, failure),
         };
         let flag = if has_flag { FLAG } else { 0 };
-        (stage | flag | self.crashes << CRASHES_SHIFT, detail)
+        (stage | flag | self.crashes << CRASHES_SHIFT | self.version_5_bits(), detail)
     }
 
     pub(super) fn decode(variant: u8, attempts: u32, detail: u64) -> Option<Status> {
         let low = (detail & 0xFFFF_FFFF) as u32;
         let high = (detail >> 32) as u32;
         let has_flag = variant & FLAG != 0;
-        let crashes = Some(variant >> CRASHES_SHIFT).filter(|crashes| *crashes <= MOST_CRASHES)?;
-        let stage = match (variant & STAGE_BITS, has_flag) {
-            (0, false) => Stage::Waiting,
-            (1, _) => Stage::Running(Holder { client: high, take: low, is_borrowed: has_flag }),
-            (2, _) => Stage::Delayed(Delay { start_seconds: low, millis: high }),
-            (3, false) => Stage::Failed,
+        let crashes = variant >> CRASHES_SHIFT & MOST_CRASHES;
+        let is_long = variant & LONG_DELAY != 0;
+        let stage = match (variant & STAGE_BITS, has_flag, is_long) {
+            (0, false, false) => Stage::Waiting,
+            (1, _, false) => Stage::Running(Holder { client: high, take: low, is_borrowed: has_flag }),
+            (2, _, _) => Stage::Delayed(Delay { start_seconds: low, millis: high, is_long }),
+            (3, false, false) => Stage::Failed,
             _ => return None,
         };
         let cause = match stage {
@@ -181,7 +214,8 @@ impl Status {
                 [Cause::Worker, Cause::Crash, Cause::TimeLimit].into_iter().find(|it| *it as u32 == high)
             }
         };
-        Some(Status { attempts, stage, crashes, failure: cause.map(|cause| Failure { cause, seconds: low }) })
+        let failure = cause.map(|cause| Failure { cause, seconds: low });
+        Some(Status { attempts, stage, crashes, failure, has_lost_key: variant & LOST_KEY != 0 })
     }
 }
 

@@ -51,7 +51,11 @@ impl Writer {
             let mut ends = Vec::new();
             for held in part {
                 match self.attempt(held) {
-                    Attempt::Running => add_end(&mut ends, held.id, held.stored_bytes.into()),
+                    Attempt::Running => {
+                        // A worker knows only the job's own bytes.
+                        let label_bytes = self.state.label(held.id).stored_bytes();
+                        add_end(&mut ends, held.id, u64::from(held.stored_bytes) + label_bytes);
+                    }
                     Attempt::Gone if is_repeat || !self.has_time_limit(held.holder) => {}
                     Attempt::Gone | Attempt::Replaced => reply = Reply::Late(held.id),
                 }
@@ -143,7 +147,6 @@ impl Writer {
         self.state.track(returned);
         self.timers.stop(job.id);
         self.isolation.stop(job.id);
-        self.wakes.takers = true;
         self.wakes.pushers = true;
         returned
     }
@@ -158,8 +161,6 @@ impl Writer {
 
     pub(super) fn start_timer(&mut self, id: u64, holder: Holder, age_millis: u64) {
         if self.has_time_limit(holder) {
-            // A take that sleeps must now watch this time.
-            self.wakes.takers |= self.timers.is_empty();
             let start_millis =
                 self.log.outer_disk().steady_millis().saturating_add(self.grace_millis(holder));
             self.timers.start(id, start_millis, age_millis);
@@ -201,7 +202,7 @@ impl Writer {
     /// Ends the attempts and the delays whose time is up.
     pub(super) fn follow_clock(&mut self) {
         self.end_late_attempts();
-        self.wakes.takers |= self.state.end_delays(self.now_millis());
+        self.state.end_delays(self.now_millis());
     }
 }
 

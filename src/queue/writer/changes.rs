@@ -26,7 +26,9 @@ impl Writer {
         self.follow_clock();
         self.keep_reserve();
         let mut events = match change {
-            Change::RetryFailed(ids) => self.failed_among(ids).map(|job| retried(job, caller)).collect(),
+            Change::RetryFailed(ids) => {
+                self.with_unique_keys(self.failed_among(ids).map(|job| retried(job, caller)).collect())?
+            }
             Change::DiscardFailed(ids) => self.ends_of(self.failed_among(ids).map(|job| job.id).collect())?,
             Change::Cancel(ids) => self.ends_of(distinct(ids).filter(|id| self.is_idle(*id)).collect())?,
             Change::RunNow(ids) => {
@@ -99,18 +101,18 @@ impl Writer {
 
 /// In a shared queue, a late worker can still claim the job. So it keeps a failure, without which a move would
 /// put it back into the backlog. See [`Writer::is_as_pushed`].
-fn retried(job: Tracked, caller: Option<Caller>) -> Event<'static> {
+fn retried(job: Tracked, caller: Option<Caller>) -> Tracked {
     let is_marked = caller.is_some() && !mutant::on(Mutant::QueueRetriedLooksNew);
     let seconds = job.status.failure.map_or(0, |failure| failure.seconds);
     let failure = is_marked.then_some(Failure { cause: Cause::Worker, seconds });
-    Event::Status(Tracked { status: Status { failure, ..Status::NEW }, ..job })
+    Tracked { status: Status { failure, has_lost_key: job.status.has_lost_key, ..Status::NEW }, ..job }
 }
 
 /// `None` unless the job is delayed.
 fn made_due(job: Tracked, now_millis: u64) -> Option<Event<'static>> {
     let Stage::Delayed(delay) = job.status.stage else { return None };
     // The start of a pause is also the stored time of the failure.
-    let start_millis = job.status.failure.map_or(now_millis, |_| delay.start_millis().min(now_millis));
+    let start_millis = job.status.failure.and(delay.start_millis()).unwrap_or(now_millis).min(now_millis);
     let stage = Stage::Due(Delay::new(start_millis, (now_millis - start_millis).into()));
     Some(Event::Status(Tracked { status: Status { stage, ..job.status }, ..job }))
 }

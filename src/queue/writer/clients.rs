@@ -17,9 +17,9 @@ impl Writer {
     /// The running jobs of each client.
     pub(in crate::queue) fn jobs_of_clients(&self) -> BTreeMap<u32, Vec<Tracked>> {
         let mut jobs: BTreeMap<u32, Vec<Tracked>> = BTreeMap::new();
-        for job in self.state.all_tracked() {
+        for job in self.state.running() {
             if let Some(holder) = job.status.holder() {
-                jobs.entry(holder.client).or_default().push(*job);
+                jobs.entry(holder.client).or_default().push(job);
             }
         }
         jobs
@@ -105,6 +105,10 @@ impl Writer {
     /// count. So a shared queue syncs those attempts before it answers, and only the stored [`Holder`] counts.
     pub(super) fn is_as_pushed(&self, job: &StoredJob) -> bool {
         let Some(Tracked { status, .. }) = self.state.tracked(job.header.id) else { return true };
+        // Only its label keeps such a job out of the backlog.
+        if status == Status::NEW && !job.label().is_plain() {
+            return true;
+        }
         status.attempts == 0 && status.delay().is_some() && status.delay() == job.header.status.delay()
     }
 

@@ -6,54 +6,16 @@
 use std::ops::Range;
 
 use super::Writer;
-use super::plan::{CHECKPOINT_EVERY_BYTES, Load};
+use super::plan::Load;
 use super::warnings::report;
 use crate::error::{Error, Result};
 use crate::log::Ticket;
-use crate::queue::settings::MOST_TRACKED;
 use crate::queue::stored::read::{self, RunReader, StoredJob};
-use crate::queue::stored::record::{self, Event, HEADER_BYTES, Listing, Outcome};
-use crate::queue::stored::replay::Replayed;
+use crate::queue::stored::record::{self, Event, HEADER_BYTES, Outcome};
 use crate::queue::stored::state::Location;
-use crate::support::mutant::{self, Mutant};
 
-/// Listings take at most this part of what the queue writes.
-const LISTING_SHARE: u64 = 8;
 /// The log gets the reserve in small steps, because another program may take what it does not use.
 const LEAST_RELEASE_BYTES: u64 = 16 << 10;
-
-/// When the last checkpoints were written.
-pub(super) struct Checkpoints {
-    /// The offset of the newest one. The log keeps it, because no other record has the counts.
-    pub(super) offset: Option<u64>,
-    bytes_since: u64,
-    bytes_since_listing: u64,
-    /// Whether the state has something that no record shows.
-    pub(super) is_overdue: bool,
-}
-
-impl Checkpoints {
-    pub(super) fn after(replayed: &Replayed) -> Checkpoints {
-        Checkpoints {
-            offset: replayed.checkpoint,
-            bytes_since: replayed.bytes,
-            bytes_since_listing: replayed.bytes,
-            is_overdue: replayed.checkpoint.is_none()
-                || replayed.unreadable > 0
-                || replayed.foreign.is_some(),
-        }
-    }
-
-    pub(super) fn is_far_back(&self) -> bool {
-        self.bytes_since >= CHECKPOINT_EVERY_BYTES
-    }
-
-    fn note(&mut self, written: &Ticket) {
-        self.offset = Some(written.offsets().start);
-        self.bytes_since = 0;
-        self.is_overdue = false;
-    }
-}
 
 impl Writer {
     /// Appends records, all or none. It does not wait for a sync.
@@ -67,13 +29,10 @@ impl Writer {
         }
         let slices = records.iter().map(|record| bytes.get(record.clone()).unwrap_or_default());
         let ticket = self.log.submit_batch(slices).wait()?;
-        for ((event, record), offset) in events.iter().zip(&records).zip(ticket.offsets()) {
+        for (event, record) in events.iter().zip(&records) {
             self.note(event, record::stored_bytes(record.len() - HEADER_BYTES));
-            // A checkpoint only repeats the state.
-            if !matches!(event, Event::Checkpoint { .. }) {
-                self.state.apply(event, offset);
-            }
         }
+        self.state.apply_all(events, ticket.offsets().start);
         debug_assert!(self.state.accounted_ids() >= self.state.totals.next_id, "a job has vanished");
         Ok(ticket)
     }
@@ -96,86 +55,39 @@ impl Writer {
         }
     }
 
+    /// Like [`Writer::append`], for `bytes` of records that can wait. They leave the reserve whole, as a push does.
+    pub(super) fn append_if_room(&mut self, events: &[Event<'_>], bytes: u64) -> Result<Option<Ticket>> {
+        if !self.has_room_for(bytes)? {
+            return Ok(None);
+        }
+        self.append(events).map(Some).or_else(unless_no_space)
+    }
+
+    pub(super) fn has_room_for(&mut self, bytes: u64) -> Result<bool> {
+        let admitted = self.admit(Load { bytes, ..Load::default() });
+        Ok(admitted.map(Some).or_else(unless_no_space)? == Some(true))
+    }
+
     /// Counts what a record of `bytes` means for the space, and for the waiting calls.
     fn note(&mut self, event: &Event<'_>, bytes: u64) {
         let useless = match event {
-            Event::Job { header, .. } => {
-                self.wakes.takers |= !header.is_copy;
-                0
-            }
-            Event::Status(job) => {
-                self.wakes.takers |= job.status.holder().is_none();
-                bytes
-            }
-            Event::Reason { .. } => 0,
-            Event::Receipt(_) => bytes,
+            Event::Job { .. } | Event::Reason { .. } => 0,
+            Event::Status(_) | Event::Receipt(_) => bytes,
             Event::End { ids, job_bytes, .. } => {
                 self.timers.stop_all(ids);
-                self.wakes.takers |= self.has_suspects();
                 self.isolation.stop_all(ids);
-                self.wakes.takers |= self.state.tracked_jobs() >= MOST_TRACKED;
                 self.wakes.pushers = true;
                 bytes + job_bytes
             }
             // Otherwise, the checkpoint after one pass could be the reason for the next.
-            Event::Checkpoint { .. } => 0,
+            Event::Checkpoint { .. } | Event::Part { .. } => 0,
         };
         let useless = useless + self.state.reasons.take_freed_bytes();
         self.useless_bytes = self.useless_bytes.saturating_add(useless);
         self.untidy_bytes = self.untidy_bytes.saturating_add(bytes.max(useless));
         self.untried_bytes = self.untried_bytes.saturating_add(bytes.max(useless));
-        self.checkpoints.bytes_since += bytes;
-        self.checkpoints.bytes_since_listing += bytes;
-    }
-
-    /// Stores the counts, and where the jobs are if that is cheap enough.
-    pub(super) fn checkpoint(&mut self) -> Result<()> {
-        let listing_bytes = self.state.listing_bytes();
-        let listed = |writer: &Writer| [writer.checkpoint_with(Some(writer.state.listing()))];
-        let most_bytes =
-            self.settings.most_job_bytes().min(self.checkpoints.bytes_since_listing / LISTING_SHARE);
-        let with_listing = if listing_bytes <= self.segment_bytes / 32 {
-            Some(self.append_essential(&listed(self))?)
-        } else if listing_bytes <= most_bytes && self.has_room_for_listing(listing_bytes)? {
-            self.append(&listed(self)).map(Some).or_else(unless_no_space)?
-        } else {
-            None
-        };
-        let Some(ticket) = with_listing else { return self.checkpoint_counts() };
-        self.checkpoints.bytes_since_listing = 0;
-        self.checkpoints.note(&ticket);
-        Ok(())
-    }
-
-    fn checkpoint_with(&self, listing: Option<Listing>) -> Event<'static> {
-        let mut receipts: Vec<_> = self.state.receipts.values().copied().collect();
-        if mutant::on(Mutant::QueueReceiptsUnlisted) {
-            receipts.clear();
-        }
-        Event::Checkpoint { totals: self.state.totals, receipts, listing }
-    }
-
-    /// A long listing only speeds up the next opening, so it does without the reserve.
-    fn has_room_for_listing(&mut self, bytes: u64) -> Result<bool> {
-        let admitted = self.admit(Load { bytes, ..Load::default() });
-        Ok(admitted.map(Some).or_else(unless_no_space)? == Some(true))
-    }
-
-    /// Stores only the counts.
-    pub(super) fn checkpoint_counts(&mut self) -> Result<()> {
-        let ticket = self.append_essential(&[self.checkpoint_with(None)])?;
-        self.checkpoints.note(&ticket);
-        Ok(())
-    }
-
-    pub(super) fn checkpoint_if_due(&mut self) -> Result<()> {
-        let is_due = self.checkpoints.is_overdue || self.checkpoints.is_far_back();
-        if is_due { self.checkpoint() } else { Ok(()) }
-    }
-
-    pub(super) fn checkpoint_if_changed(&mut self) -> Result<()> {
-        let has_changed = self.checkpoints.is_overdue || self.checkpoints.bytes_since > 0;
-        if has_changed { self.checkpoint() } else { Ok(()) }
+        self.appended_bytes += bytes;
+        self.checkpoints.count(event, bytes);
     }
 
     /// Makes it durable that damage may have cost more jobs than were counted.
@@ -226,7 +138,7 @@ impl Writer {
         Ok(job)
     }
 
-    fn give_up(&mut self, ids: Range<u64>) -> Result<()> {
+    pub(super) fn give_up(&mut self, ids: Range<u64>) -> Result<()> {
         // Their size is unknown.
         self.append_essential(&[Event::End { ids: ids.clone(), outcome: Outcome::Lost, job_bytes: 0 }])
             .map(drop)?;

@@ -87,10 +87,10 @@ fn after_failure(running: Status, ending: Ending, at: &Circumstances) -> Status 
         Some(_) if pause.is_zero() => Stage::Due(Delay::new(at.clock_millis, 0)),
         _ => stage_for(pause, at.clock_millis),
     };
-    Status { attempts, stage, crashes, failure: Some(Failure::new(cause, at.clock_millis)) }
+    Status { attempts, stage, crashes, failure: Some(Failure::new(cause, at.clock_millis)), ..running }
 }
 
-pub(super) fn stage_for(pause: Duration, clock_millis: u64) -> Stage {
+fn stage_for(pause: Duration, clock_millis: u64) -> Stage {
     match pause {
         Duration::ZERO => Stage::Waiting,
         _ => Stage::Delayed(Delay::new(clock_millis, millis(pause).into())),

@@ -3,16 +3,21 @@
 //! `push`, `take`, `changes`, `clients` and `attempts` have the calls. `space` decides when jobs move, `moves`
 //! frees the log's front, `events` appends, and `reserve` holds the space that `plan` asks for.
 //! `requests` leads each command to its call. `order` and `isolation` decide which job a take gets.
+//! `keys` and `limit` admit tracked jobs. `copies` and `checkpoints` do the long work in steps.
 //!
 //! Invariant: no method waits for another thread of the program, and only the freeing of space waits for a
 //! sync. So the pushes and acknowledgements of all threads share their syncs.
 
 mod attempts;
 mod changes;
+mod checkpoints;
 mod clients;
+mod copies;
 mod events;
 mod failure;
 mod isolation;
+mod keys;
+mod limit;
 mod moves;
 mod order;
 mod plan;
@@ -39,10 +44,12 @@ use crate::disk::quota::Quota;
 use crate::error::Result;
 use crate::format::queue::most_segment_bytes;
 use crate::log::{Log, Ticket};
+use crate::sharing::Releases;
 use crate::support::metrics::{self, QueueMetrics};
 use crate::support::mutant::{self, Mutant};
-use events::Checkpoints;
+use checkpoints::Checkpoints;
 use isolation::Isolation;
+pub(super) use limit::check_limit;
 use plan::Layout;
 use processes::Processes;
 pub(super) use requests::{Applied, Tried};
@@ -55,6 +62,8 @@ pub(super) struct Writer {
     pub(super) settings: Settings,
     /// Only an operator's command has the queue, and that sets no job aside.
     pub(super) spares_jobs: bool,
+    /// `None` without sharing.
+    pub(super) releases: Option<Releases>,
     quota: Arc<Quota>,
     state: State,
     pub(super) processes: Processes,
@@ -76,6 +85,10 @@ pub(super) struct Writer {
     untried_bytes: u64,
     /// At most this much of the log is useless.
     useless_bytes: u64,
+    /// What this call has appended.
+    appended_bytes: u64,
+    /// The end of the first segment, while its jobs move in steps.
+    moving_before: Option<u64>,
     oldest: PushTime,
     first_untried: PushTime,
     metrics: QueueMetrics,
@@ -86,7 +99,6 @@ pub(super) struct Writer {
 /// Which waiting calls may succeed now.
 #[derive(Debug, Default)]
 pub(super) struct Wakes {
-    pub(super) takers: bool,
     pub(super) pushers: bool,
 }
 
@@ -122,6 +134,9 @@ impl Writer {
             untidy_bytes: u64::MAX,
             untried_bytes: u64::MAX,
             useless_bytes: u64::MAX,
+            appended_bytes: 0,
+            moving_before: None,
+            releases: None,
             oldest: PushTime::default(),
             first_untried: PushTime::default(),
             metrics: QueueMetrics::of(log.directory()),

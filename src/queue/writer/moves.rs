@@ -4,13 +4,12 @@
 //! is deleted, the records that end or replace its jobs are durable, and so is a later checkpoint.
 
 use super::Writer;
+use super::copies::{Copied, Space};
 use super::plan::Load;
 use crate::error::Result;
 use crate::log::SegmentInfo;
-use crate::queue::stored::read::{self, RunReader, StoredJob};
-use crate::queue::stored::record::{Event, JobHeader, ReasonAt, Run, Tracked};
+use crate::queue::stored::read::{RunReader, TrackedReader};
 use crate::queue::stored::state::Location;
-use crate::queue::stored::status::Status;
 use crate::support::mutant::{self, Mutant};
 
 impl Writer {
@@ -20,36 +19,46 @@ impl Writer {
 
     /// Whether at most half of the records of the first segment are jobs, and none is in the backlog.
     pub(super) fn has_few_jobs(&self, first: &SegmentInfo) -> bool {
-        let jobs = self.state.all_tracked().filter(|job| job.offset < first.end).count() as u64;
-        jobs <= (first.end - first.base) / 2 && self.runs_before(first.end).is_empty()
+        let jobs = self.state.count_tracked_before(first.end);
+        jobs <= (first.end - first.base) / 2 && self.first_run_before(first.end).is_none()
     }
 
-    fn runs_before(&self, end: u64) -> Vec<Run> {
-        self.state.backlog.runs().filter(|run| run.offset < end).cloned().collect()
-    }
-
-    fn reasons_before(&self, end: u64) -> Vec<ReasonAt> {
-        self.state.reasons.all().filter(|reason| reason.offset < end).copied().collect()
+    fn has_jobs_before(&mut self, end: u64) -> Result<bool> {
+        // A run only knows where the search for its first job begins, which can be much earlier.
+        while let Some(run) = self.first_run_before(end) {
+            if run.are_copies
+                || self.read_or_give_up(&Location::Backlog(run))?.is_some_and(|job| job.offset() < end)
+            {
+                return Ok(true);
+            }
+        }
+        Ok(self.state.tracked_before(end).next().is_some())
     }
 
     /// Deletes the segments before the first job. Returns whether there were any.
     pub(super) fn delete_finished(&mut self) -> Result<bool> {
+        self.delete_at_most(usize::MAX)
+    }
+
+    /// The same, but it leaves some to the next call if there are many.
+    pub(super) fn delete_some_finished(&mut self) -> Result<bool> {
+        self.delete_at_most(self.plan().segments_to_delete())
+    }
+
+    fn delete_at_most(&mut self, most_segments: usize) -> Result<bool> {
         let segments = self.measure_segments();
         let Some(first) = segments.first() else { return Ok(false) };
-        // A run only knows where the search for its first job begins, which can be much earlier.
-        for run in self.runs_before(first.end).into_iter().filter(|run| !run.are_copies) {
-            if self.read_or_give_up(&Location::Backlog(run))?.is_some_and(|job| job.offset() < first.end) {
-                return Ok(false);
-            }
-        }
-        // This mostly ends at the first job, so a take costs the same beside many delayed ones.
-        if self.state.all_tracked().any(|job| job.offset < first.end) {
+        if self.has_jobs_before(first.end)? {
             return Ok(false);
         }
         let needed = self.state.first_needed_offset().unwrap_or(u64::MAX);
         let last = segments.last().filter(|last| last.sealed).map(|last| last.end);
         let ends = segments.iter().skip(1).map(|next| next.base).chain(last);
-        let Some(front) = ends.take_while(|end| *end <= needed).last() else { return Ok(false) };
+        let mut ends = ends.take_while(|end| *end <= needed);
+        let Some(front) = ends.by_ref().take(most_segments).last() else { return Ok(false) };
+        if ends.next().is_some() {
+            self.untidy_bytes = u64::MAX;
+        }
 
         let is_checkpoint_kept = self.checkpoints.offset.is_some_and(|offset| offset >= front);
         if !is_checkpoint_kept && !mutant::on(Mutant::QueueCountsDeleted) {
@@ -75,6 +84,7 @@ impl Writer {
         }
         let kept = front..self.log.durable_end();
         let has_checkpoint = self.checkpoints.offset.is_some_and(|offset| kept.contains(&offset));
+        assert!(self.state.tracked_before(front).next().is_none(), "a tracked job would be deleted");
         assert!(has_checkpoint, "no durable checkpoint would keep the counts");
         assert!(kept.end >= self.log.offsets().end, "the end or the copy of a job may not be durable");
     }
@@ -96,15 +106,16 @@ impl Writer {
     }
 
     fn load_before(&self, end: u64) -> Result<Load> {
-        let reasons = self.reasons_before(end).into_iter().map(|reason| u64::from(reason.bytes));
+        let reasons = self.state.reasons.before(end).map(|reason| u64::from(reason.bytes));
         let mut load = Load { bytes: reasons.sum(), ..Load::default() };
-        for tracked in self.state.all_tracked().filter(|job| job.offset < end) {
-            if let Some(job) = read::tracked_job(&self.log, tracked)? {
+        let mut reader = TrackedReader::new(&self.log);
+        for tracked in self.state.tracked_before(end) {
+            if let Some(job) = reader.read(&tracked)? {
                 load = load.with_job(job.stored_bytes());
             }
         }
-        for run in self.runs_before(end) {
-            let mut reader = RunReader::new(&self.log, &run);
+        for run in self.state.backlog.runs_before(end) {
+            let mut reader = RunReader::new(&self.log, run);
             while let Some(job) = reader.next()?.filter(|job| job.offset() < end) {
                 load = load.with_job(job.stored_bytes());
             }
@@ -112,62 +123,38 @@ impl Writer {
         Ok(load)
     }
 
-    /// Moves the jobs of the first segment, and deletes it. Returns whether it is gone.
-    pub(super) fn move_first_segment(&mut self) -> Result<bool> {
-        // The copies must go into another segment.
+    /// Returns the end of the first segment. The copies must go into another one.
+    pub(super) fn begin_move(&mut self) -> Result<Option<u64>> {
         if self.log.segments().len() == 1 {
             self.log.seal()?;
         }
-        let Some(end) = self.log.segments().first().map(|first| first.end) else { return Ok(false) };
-        let tracked: Vec<Tracked> =
-            self.state.all_tracked().filter(|job| job.offset < end).copied().collect();
-        for tracked in tracked {
-            if let Some(job) = self.read_or_give_up(&Location::Tracked(tracked))? {
-                self.copy(&job, tracked.status)?;
+        Ok(self.log.segments().first().map(|first| first.end))
+    }
+
+    /// Goes on with the move that is under way, after a call that has appended `call_bytes`.
+    pub(super) fn move_some(&mut self, call_bytes: u64) -> Result<()> {
+        let Some(end) = self.moving_before.take() else { return Ok(()) };
+        let enough = self.appended_bytes.saturating_add(self.plan().bytes_to_move(call_bytes));
+        while self.appended_bytes < enough {
+            match self.copy_some(end, Space::Free)? {
+                Copied::Some => {}
+                Copied::NothingLeft => return self.delete_some_finished().map(drop),
+                Copied::NoRoom => return self.move_next(u64::MAX).map(drop),
             }
         }
-        for run in self.runs_before(end) {
-            self.move_run(&run, end)?;
-        }
-        for reason in self.reasons_before(end) {
-            self.move_reason(reason)?;
-        }
+        self.moving_before = Some(end);
+        Ok(())
+    }
+
+    /// Moves all jobs of the first segment, and deletes it. Returns whether it is gone.
+    pub(super) fn move_first_segment(&mut self) -> Result<bool> {
+        let Some(end) = self.begin_move()? else { return Ok(false) };
+        while self.copy_some(end, Space::Reserve)? == Copied::Some {}
         // A listing after each segment would make a pass grow, so that comes when the call ends.
         if self.checkpoints.is_far_back() {
             self.checkpoint_counts()?;
             self.checkpoints.is_overdue = true;
         }
         self.delete_finished()
-    }
-
-    fn move_run(&mut self, run: &Run, end: u64) -> Result<()> {
-        let mut reader = RunReader::new(&self.log, run);
-        let mut ids = run.ids.clone();
-        while let Some(job) = self.next_of(&mut reader, ids.clone())?.filter(|job| job.offset() < end) {
-            self.copy(&job, Status::NEW)?;
-            self.pass(&job);
-            ids.start = job.header.id + 1;
-        }
-        Ok(())
-    }
-
-    fn move_reason(&mut self, at: ReasonAt) -> Result<()> {
-        let mut text = read::reason(&self.log, &at)?;
-        if mutant::on(Mutant::QueueReasonUnmoved) {
-            text = None;
-        }
-        let Some(text) = &text else {
-            self.state.reasons.remove(&(at.id..at.id + 1));
-            return Ok(());
-        };
-        self.append_essential(&[Event::Reason { id: at.id, attempts: at.attempts, text }]).map(drop)
-    }
-
-    fn copy(&mut self, job: &StoredJob, status: Status) -> Result<()> {
-        let mut header = JobHeader { status, is_copy: true, ..job.header };
-        if mutant::on(Mutant::QueueCopyForgets) {
-            header.status = Status::NEW;
-        }
-        self.append_essential(&[Event::Job { header, payload: job.payload() }]).map(drop)
     }
 }

@@ -26,6 +26,12 @@ const RECOVERIES: u64 = 4;
 /// Each opening lays the reserve anew, so it holds at most this much for tiny jobs. More of them cost a few
 /// passes on a full disk.
 const MOST_FOR_TINY_JOBS: u64 = 32 << 20;
+/// A call copies this many times its own bytes, so a move ends long before the free space does.
+const MOVE_PACE: u64 = 8;
+/// Copying or listing this much takes a few milliseconds. Only a call that is as large itself does more.
+const UPKEEP_BYTES: u64 = 1 << 20;
+/// Deleting this much takes about as long, and a pass over less is short.
+const SHORT_PASS_BYTES: u64 = 8 << 20;
 
 const _: () = {
     let small_record = frame_bytes(0) + HEADER_BYTES as u64 + TIME_BYTES as u64;
@@ -96,7 +102,7 @@ pub(super) struct Plan {
     pub(super) layout: Layout,
     /// All jobs of the queue, with their reasons.
     pub(super) load: Load,
-    /// What the receipts of a shared queue add to each checkpoint.
+    /// What the receipts of a shared queue, and the headers of version 5, add to each checkpoint.
     pub(super) receipt_bytes: u64,
 }
 
@@ -110,6 +116,21 @@ impl Plan {
     /// While space is short, files grow in steps of this size, and the log commits after each.
     pub(super) fn step_bytes(&self) -> u64 {
         in_blocks(self.segment_bytes / 32)
+    }
+
+    /// The size of one part of a listing. The reserve pays for a listing of up to this size.
+    pub(super) fn part_bytes(&self) -> u64 {
+        self.segment_bytes / 32
+    }
+
+    /// How much of a move follows a call that has appended `call_bytes`.
+    pub(super) fn bytes_to_move(&self, call_bytes: u64) -> u64 {
+        let paced = call_bytes.saturating_mul(MOVE_PACE).min(UPKEEP_BYTES);
+        paced.max(call_bytes.saturating_mul(2)).max(self.step_bytes())
+    }
+
+    pub(super) fn segments_to_delete(&self) -> usize {
+        SHORT_PASS_BYTES.div_ceil(self.segment_bytes).try_into().unwrap_or(usize::MAX)
     }
 
     /// The jobs that a segment of `bytes` has at worst.
@@ -187,6 +208,15 @@ impl Plan {
         self.waste().saturating_sub(self.lives()) > self.load.bytes.max(2 * self.segment_bytes)
     }
 
+    /// Whether jobs should move in steps now, because a full queue would have to move them all in one call. No
+    /// worker frees the space of `resting_jobs` soon.
+    pub(super) fn is_near_long_pass(&self, free_bytes: u64, resting_jobs: u64) -> bool {
+        let lives = self.lives().saturating_sub(resting_jobs.saturating_mul(LIFE_BYTES));
+        // The listings that a pass writes take less than this, so they are no reason for another.
+        let least_waste = self.load.bytes / 3;
+        self.load.bytes > SHORT_PASS_BYTES && self.waste().saturating_sub(lives) > least_waste.max(free_bytes)
+    }
+
     /// What a push does next, if it has no room.
     pub(super) fn remedy(&self, full: Full) -> Remedy {
         let least_waste = match full.oldest {
@@ -206,6 +236,11 @@ impl Plan {
             _ => Remedy::Drop,
         }
     }
+}
+
+/// How much of a long listing follows a call that has appended `call_bytes`.
+pub(super) fn bytes_to_list(call_bytes: u64) -> u64 {
+    call_bytes.saturating_mul(4).min(UPKEEP_BYTES).max(call_bytes)
 }
 
 /// A queue that has no room for a push.
@@ -368,6 +403,31 @@ mod tests {
                 Full { max_bytes: MIB, front, oldest, has_backlog, useless_bytes: waste, dropped_bytes: 0 };
             assert_eq!(plan.remedy(full), expected, "{full:?}");
             assert_ne!(plan.remedy(Full { useless_bytes: 0, ..full }), Remedy::Move, "a pass repeats");
+        }
+    }
+
+    #[test]
+    fn upkeep_outpaces_the_calls_in_bounded_steps() {
+        for plan in half_full_queues() {
+            assert!(plan.part_bytes() <= plan.step_bytes() && plan.segments_to_delete() > 0);
+            for call in [0, 48, 90_000, MIB / 2] {
+                assert!((1.max(2 * call)..=MIB).contains(&plan.bytes_to_move(call)));
+                assert!((call..=MIB).contains(&bytes_to_list(call)));
+            }
+        }
+    }
+
+    #[test]
+    fn resting_jobs_move_before_the_size_is_reached() {
+        for (jobs, resting, waste, free, is_near) in [
+            (500_000, 500_000, 40, 30, true),
+            (500_000, 500_000, 40, 50, false),
+            (500_000, 500_000, 20, 10, false),
+            (500_000, 0, 40, 30, false),
+            (5000, 5000, 40, 30, false),
+        ] {
+            let plan = plan(256 * MIB, jobs, 200, waste * MIB);
+            assert_eq!(plan.is_near_long_pass(free * MIB, resting), is_near, "{plan:?}");
         }
     }
 

@@ -3,16 +3,18 @@
 //! Invariant: dropping jobs comes last. It never happens for a full disk, where another program may take
 //! their space as well.
 
-use super::failure::stage_for;
 use super::plan::{Front, Full, Load, Oldest, Remedy};
 use super::{Accepted, Origin, Writer};
 use crate::error::{Error, Result};
 use crate::queue::leftovers;
-use crate::queue::request::{Lack, Push, TOO_MANY_DELAYED, full};
+use crate::queue::push_options::Pushed;
+use crate::queue::request::{Lack, Push};
+use crate::queue::settings::millis;
+use crate::queue::stored::label::Label;
 use crate::queue::stored::read::RunReader;
 use crate::queue::stored::record::{self, Event, JobHeader, Outcome, Receipt, Run};
 use crate::queue::stored::state::Location;
-use crate::queue::stored::status::Status;
+use crate::queue::stored::status::{Delay, Stage, Status};
 use crate::support::mutant::{self, Mutant};
 
 /// What keeps a push out.
@@ -32,11 +34,6 @@ struct Effort {
 }
 
 impl Writer {
-    /// No record has a key yet.
-    pub(super) fn id_of_key(&mut self, _key: &[u8]) -> Result<Option<u64>> {
-        Ok(None)
-    }
-
     pub(in crate::queue) fn push(
         &mut self,
         push: &Push<&[u8]>,
@@ -46,11 +43,20 @@ impl Writer {
             let next_id = self.state.totals.next_id;
             return Ok(Ok(Accepted { ids: next_id..next_id, is_new: true, ticket: None }));
         }
-        let tracked_then = self.state.tracked_jobs() + push.jobs.len() as u64;
-        if !push.options.delay.is_zero() && tracked_then > self.settings.most_tracked_for_delays() {
-            return Err(full(self.log.directory(), TOO_MANY_DELAYED));
+        if let Some(key) = &push.options.key
+            && let Some(id) = self.id_of_key(key)?
+        {
+            return self.accept_as(id, origin).map(Ok);
         }
+        self.check_tracking(push)?;
         let may_drop = self.settings.drops_oldest() && !origin.is_operator;
+        if !self.can_track(push, may_drop) {
+            self.warn_if_pushes_stall();
+            return Ok(Err(Lack::Tracking));
+        }
+        if push.options.needs_new_release() {
+            self.raise_to_version_5()?;
+        }
         let mut effort = None;
         loop {
             let shortage = match self.try_push(push, origin)? {
@@ -71,6 +77,16 @@ impl Writer {
         }
     }
 
+    /// Answers a push whose key the job `id` has. That job may end before a new owner gets the push again.
+    fn accept_as(&mut self, id: u64, origin: Origin) -> Result<Accepted> {
+        if let Some(caller) = origin.caller.filter(|_| !mutant::on(Mutant::QueueFoundKeyUnreceipted)) {
+            self.keep_reserve();
+            let result = Pushed { id, is_new: false }.to_number();
+            self.append_essential(&[Event::Receipt(Receipt { caller, result })]).map(drop)?;
+        }
+        Ok(Accepted { ids: id..id + 1, is_new: false, ticket: None })
+    }
+
     fn try_push(&mut self, push: &Push<&[u8]>, origin: Origin) -> Result<Result<Accepted, Shortage>> {
         let refusals = self.quota.refusals();
         match self.append_jobs(push, origin) {
@@ -84,8 +100,12 @@ impl Writer {
     /// Returns `None` if the jobs would leave too little of the queue's size.
     fn append_jobs(&mut self, push: &Push<&[u8]>, origin: Origin) -> Result<Option<Accepted>> {
         let jobs = &push.jobs;
-        let load =
-            jobs.iter().map(|job| record::stored_bytes(job.len())).fold(Load::default(), Load::with_job);
+        let label =
+            Label { priority: push.options.priority, key: push.options.key.as_deref().unwrap_or_default() };
+        let drops = self.drops_for(push)?;
+        let of_drops = Load { bytes: drops.len() as u64 * record::stored_bytes(0), ..Load::default() };
+        let sizes = jobs.iter().map(|job| record::stored_bytes(label.bytes() + job.len()));
+        let load = sizes.fold(of_drops, Load::with_job);
         if !self.admit(load)? {
             return Ok(None);
         }
@@ -97,14 +117,22 @@ impl Writer {
         let first = self.state.totals.next_id;
         let ids = first..first + jobs.len() as u64;
         let pushed_millis = self.now_millis();
-        let status = Status { stage: stage_for(push.options.delay, pushed_millis), ..Status::NEW };
+        let stage = match millis(push.options.delay) {
+            0 => Stage::Waiting,
+            length => Stage::Delayed(Delay::of_push(pushed_millis, length)),
+        };
+        let status = Status { stage, ..Status::NEW };
         let event = |(id, payload)| {
             let header = JobHeader { id, pushed_millis, status, is_copy: false };
-            Event::Job { header, payload }
+            Event::Job { header, label, payload }
         };
         let mut events: Vec<Event<'_>> = ids.clone().zip(jobs.iter().copied()).map(event).collect();
         events.extend(origin.caller.map(|caller| Event::Receipt(Receipt { caller, result: first })));
+        events.extend_from_slice(&drops);
         let ticket = self.append(&events)?;
+        if !drops.is_empty() {
+            self.warn_of_drops();
+        }
         if mutant::on(Mutant::QueuePushUnsynced) {
             return Ok(Some(Accepted { ids, is_new: true, ticket: None }));
         }

@@ -10,6 +10,7 @@ use crate::error::Result;
 use crate::log::Ticket;
 use crate::queue::push_options::Pushed;
 use crate::queue::request::{Command, Held, Lack, Push, Reply, Request, Return, Take, Taken};
+use crate::queue::stored::due::oldest_due_millis;
 use crate::queue::stored::list::{self, JobInfo, Query, time_of};
 use crate::queue::stored::stats::{self, QueueStats};
 use crate::queue::stored::status::Holder;
@@ -144,7 +145,7 @@ impl Writer {
 
     pub(super) fn note_take(&mut self, holder: Holder) {
         if self.processes.has_stale_takes(self.state.running_jobs()) {
-            self.processes.keep_only_takes(self.state.all_tracked().filter_map(|job| job.status.holder()));
+            self.processes.keep_only_takes(self.state.running().filter_map(|job| job.status.holder()));
         }
         self.processes.note_take(holder, self.now_millis());
     }
@@ -222,8 +223,8 @@ impl Writer {
         self.follow_clock();
         let now_millis = self.now_millis();
         let oldest = self.oldest_millis()?.map(|pushed| stats::age(pushed, now_millis));
-        let due_millis = stats::due_millis(&self.log, &self.state, &mut self.first_untried)?;
-        let workers = self.state.all_tracked().filter_map(|job| Some(job.status.holder()?.client));
+        let due_millis = oldest_due_millis(&self.log, &self.state)?;
+        let workers = self.state.running().filter_map(|job| Some(job.status.holder()?.client));
         Ok(QueueStats {
             oldest_due: due_millis.map(|due| stats::age(due, now_millis)),
             taking_processes: Some(self.processes.taking(workers, self.log.outer_disk().steady_millis())),

@@ -26,7 +26,9 @@ impl Writer {
             bytes: totals.job_bytes.saturating_add(self.state.reasons.bytes()),
             largest_bytes: totals.largest_bytes.into(),
         };
-        let receipt_bytes = (self.state.receipts.len() * HEADER_BYTES) as u64;
+        // The header and the frame of a part, and the item that names it.
+        let headers = if self.has_version_5() { 3 } else { 0 };
+        let receipt_bytes = ((self.state.receipts.len() + headers) * HEADER_BYTES) as u64;
         Plan { segment_bytes: self.segment_bytes, layout: self.layout, load, receipt_bytes }
     }
 

@@ -11,14 +11,29 @@ use crate::support::mutant::{self, Mutant};
 
 impl Writer {
     /// Deletes finished segments, and moves the jobs that keep more than their own size from being deleted.
+    /// Each call does a share of that work which follows from its own size.
     pub(super) fn tidy_if_due(&mut self) -> Result<()> {
-        if self.untidy_bytes < self.segment_bytes / 4 {
-            return Ok(());
+        let tidied = self.tidy_some();
+        self.appended_bytes = 0;
+        tidied
+    }
+
+    fn tidy_some(&mut self) -> Result<()> {
+        let call_bytes = self.appended_bytes;
+        if self.untidy_bytes >= self.segment_bytes / 4 {
+            self.look_for_space()?;
         }
+        self.move_some(call_bytes)?;
+        self.list_some(self.appended_bytes)
+    }
+
+    fn look_for_space(&mut self) -> Result<()> {
         self.untidy_bytes = 0;
-        self.delete_finished()?;
-        if self.plan().is_untidy() {
-            self.move_next(u64::MAX)?;
+        self.delete_some_finished()?;
+        let plan = self.plan();
+        let resting_jobs = self.state.delayed_jobs() + self.state.failed_jobs();
+        if plan.is_untidy() || plan.is_near_long_pass(self.quota.free_bytes(), resting_jobs) {
+            self.moving_before = self.begin_move()?;
         }
         self.checkpoint_if_due()?;
         self.refill_reserve()

@@ -9,10 +9,9 @@ use super::Writer;
 use super::order::Next;
 use crate::error::Result;
 use crate::queue::request::{Bytes, TOO_MANY_FAILED, Take, Taken, full};
-use crate::queue::settings::MOST_TRACKED;
-use crate::queue::stored::read::{RunReader, StoredJob};
+use crate::queue::stored::read::{RunReader, StoredJob, TrackedReader};
 use crate::queue::stored::ready::Retry;
-use crate::queue::stored::record::{Event, Outcome, Tracked};
+use crate::queue::stored::record::{Event, Outcome, Run, Tracked};
 use crate::queue::stored::state::Location;
 use crate::queue::stored::status::{Holder, Stage, Status};
 use crate::sharing::Needs;
@@ -27,6 +26,20 @@ pub(in crate::queue) struct Batch {
     pub(in crate::queue) needs: Needs,
     /// See [`Next::HeldBack`].
     pub(in crate::queue) held_back: Option<Duration>,
+}
+
+/// A job for a take, with its status before that.
+struct Chosen {
+    job: StoredJob,
+    status: Status,
+}
+
+impl Chosen {
+    fn running(&self, holder: Holder) -> Tracked {
+        let attempts = self.status.attempts.saturating_add(u32::from(!holder.is_borrowed));
+        let status = Status { attempts, stage: Stage::Running(holder), ..self.status };
+        Tracked { id: self.job.header.id, offset: self.job.offset(), status }
+    }
 }
 
 /// How much of a take is used.
@@ -78,7 +91,12 @@ impl Writer {
                 next = self.next_to_take(holder)?;
             }
             let jobs = match next {
-                Next::Job { location, before } => self.read_from(&location, before, &mut room)?,
+                Next::Job { location: Location::Backlog(run), before } => {
+                    self.read_run(&run, before, holder, &mut room)?
+                }
+                Next::Job { location: Location::Tracked(job), before } => {
+                    self.read_tracked(job, before, holder, &mut room)?
+                }
                 Next::HeldBack(time) => {
                     batch.held_back = Some(time);
                     break;
@@ -91,7 +109,8 @@ impl Writer {
     }
 
     pub(super) fn next_to_take(&mut self, holder: Holder) -> Result<Next> {
-        if self.state.failed_jobs() >= MOST_TRACKED && self.state.backlog.jobs() > 0 {
+        let is_blocked = self.state.backlog.jobs() > 0 && self.state.ready().is_empty();
+        if is_blocked && self.state.failed_jobs() >= self.settings.most_tracked() {
             let oldest = self.state.oldest_failed().filter(|_| self.settings.drops_oldest());
             let oldest = oldest.ok_or_else(|| full(self.log.directory(), TOO_MANY_FAILED))?;
             self.keep_reserve();
@@ -101,44 +120,74 @@ impl Writer {
         self.choose(holder)
     }
 
-    /// Reads the job at `next`. In a run, it also reads those that follow, until it is the turn of `retry`.
-    fn read_from(
+    /// How many attempts one append may begin.
+    fn most_attempts(&self, holder: Holder) -> u64 {
+        self.records_in_a_step().min(self.room_of_client(holder.client))
+    }
+
+    fn is_after(&self, job: &StoredJob, retry: Option<Retry>) -> bool {
+        let retry = retry.filter(|_| !mutant::on(Mutant::QueueBatchOvertakes));
+        retry.is_some_and(|retry| retry.precedes(job.header.pushed_millis, self.now_millis()))
+    }
+
+    /// Reads `first` and the tracked jobs that follow, until it is the turn of `retry`.
+    fn read_tracked(
         &mut self,
-        next: &Location,
+        first: Tracked,
         retry: Option<Retry>,
+        holder: Holder,
         room: &mut Room,
-    ) -> Result<Vec<StoredJob>> {
-        let Location::Backlog(run) = next else {
-            return Ok(Vec::from_iter(self.read_or_give_up(next)?.filter(|job| room.admit(job))));
-        };
-        let most = self.records_in_a_step().min(MOST_TRACKED - self.state.tracked_jobs());
+    ) -> Result<Vec<Chosen>> {
+        let job = self.read_or_give_up(&Location::Tracked(first))?.filter(|job| room.admit(job));
+        let mut jobs = Vec::from_iter(job.map(|job| Chosen { job, status: first.status }));
+        if jobs.is_empty() || room.is_full {
+            return Ok(jobs);
+        }
+        let most = self.most_attempts(holder);
+        let mut reader = TrackedReader::new(&self.log);
+        for next in self.tracked_after(first.id, holder) {
+            if room.is_full || jobs.len() as u64 >= most {
+                break;
+            }
+            // The next call counts a lost job.
+            let job = reader.read(&next)?.filter(|job| !self.is_after(job, retry) && room.admit(job));
+            let Some(job) = job else { break };
+            jobs.push(Chosen { job, status: next.status });
+        }
+        Ok(jobs)
+    }
+
+    /// Reads the first jobs of `run`, until it is the turn of `retry`.
+    fn read_run(
+        &mut self,
+        run: &Run,
+        retry: Option<Retry>,
+        holder: Holder,
+        room: &mut Room,
+    ) -> Result<Vec<Chosen>> {
+        let most = self.most_attempts(holder).min(self.room_to_track());
         let expected = most.min(room.take.most_jobs).min(run.ids.end - run.ids.start);
         let mut reader = RunReader::new(&self.log, run).expecting(expected);
         let mut jobs = Vec::with_capacity(expected.try_into().unwrap_or(0));
         let mut next = self.next_of(&mut reader, run.ids.clone())?;
         while let Some(job) = next.filter(|job| room.admit(job)) {
             let next_id = job.header.id + 1;
-            jobs.push(job);
+            jobs.push(Chosen { job, status: Status::NEW });
             if room.is_full || jobs.len() as u64 >= most {
                 break;
             }
             // After a gap, the next call counts the lost jobs.
-            next = reader.next()?.filter(|job| job.header.id == next_id);
-            if let Some(retry) = retry.filter(|_| !mutant::on(Mutant::QueueBatchOvertakes)) {
-                next = next.filter(|job| !retry.precedes(job.header.pushed_millis, self.now_millis()));
-            }
+            next = reader.next()?.filter(|job| job.header.id == next_id && !self.is_after(job, retry));
         }
         Ok(jobs)
     }
 
-    fn begin_attempts(&mut self, jobs: Vec<StoredJob>, holder: Holder, batch: &mut Batch) -> Result<()> {
-        let (Some(first), Some(last)) = (jobs.first(), jobs.last()) else { return Ok(()) };
-        // Several jobs are all from the backlog.
-        let before = self.state.tracked(first.header.id).map_or(Status::NEW, |job| job.status);
-        let attempts = before.attempts.saturating_add(u32::from(!holder.is_borrowed));
-        let status = Status { attempts, stage: Stage::Running(holder), ..before };
-        let must_be_durable = holder.client != Holder::UNSHARED && !self.is_as_pushed(first);
-        let running = jobs.iter().map(|job| Tracked { id: job.header.id, offset: job.offset(), status });
+    fn begin_attempts(&mut self, jobs: Vec<Chosen>, holder: Holder, batch: &mut Batch) -> Result<()> {
+        let Some(last) = jobs.iter().map(|it| &it.job).max_by_key(|job| job.offset()) else { return Ok(()) };
+        // The jobs are all tracked, or all from the backlog.
+        let may_have_run = holder.client != Holder::UNSHARED && self.state.tracked(last.header.id).is_some();
+        let must_be_durable = may_have_run && !jobs.iter().all(|it| self.is_as_pushed(&it.job));
+        let running = jobs.iter().map(|job| job.running(holder));
         if holder.needs_record() {
             let events: Vec<Event<'_>> = running.map(Event::Status).collect();
             self.append_essential(&events).map(drop)?;
@@ -152,13 +201,14 @@ impl Writer {
             batch.needs = self.needs_of(last);
         }
         batch.jobs.reserve(jobs.len());
-        for job in jobs {
-            let id = job.header.id;
+        for chosen in jobs {
+            let Tracked { id, status, .. } = chosen.running(holder);
+            let job = chosen.job;
             self.start_timer(id, holder, 0);
             self.start_isolation(id, holder, status.crashes, 0);
             batch.jobs.push(Taken {
                 id,
-                attempts,
+                attempts: status.attempts,
                 holder,
                 pushed_millis: job.header.pushed_millis,
                 bytes: Bytes::Stored(job),

@@ -15,10 +15,6 @@ pub(super) struct Timers {
 }
 
 impl Timers {
-    pub(super) fn is_empty(&self) -> bool {
-        self.by_id.is_empty()
-    }
-
     pub(super) fn has(&self, id: u64) -> bool {
         self.by_id.contains_key(&id)
     }

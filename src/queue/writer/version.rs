@@ -1,26 +1,73 @@
-//! The named value that gives a queue's MANIFEST version 4. For a shared queue, it also has the settings.
+//! The named values that give a queue's MANIFEST version 4 or 5. A shared queue has its settings there too.
 //!
-//! Invariant: it is durable before the first record that release 0.1.5 cannot read. That release then refuses
-//! the queue, and changes nothing.
+//! Invariant: each is durable before the first record that release 0.1.5 or 0.1.6 cannot read. That release
+//! then refuses the queue, and changes nothing.
 
 use super::Writer;
 use crate::change::Change;
 use crate::error::Result;
-use crate::format::queue::{REVISION_KEY, VALUE_KEY, VALUE_MAGIC};
-use crate::queue::settings::Settings;
+use crate::format::queue::{REVISION_KEY, VALUE_KEY, VALUE_MAGIC, VERSION_5_KEY};
+use crate::queue::settings::{MOST_TRACKED, Settings};
 use crate::support::mutant::{self, Mutant};
 
 impl Writer {
     pub(super) fn raise_version(&mut self) -> Result<()> {
-        if mutant::on(Mutant::QueueVersionKept) || self.log.meta(VALUE_KEY)?.is_some() {
+        self.store_version(VALUE_KEY)
+    }
+
+    fn store_version(&mut self, key: &str) -> Result<()> {
+        if mutant::on(Mutant::QueueVersionKept) || self.log.meta(key)?.is_some() {
             return Ok(());
         }
-        self.log.put_meta(VALUE_KEY, VALUE_MAGIC)?;
+        self.log.put_meta(key, VALUE_MAGIC)?;
         self.refill_reserve()
+    }
+
+    pub(in crate::queue) fn has_version_5(&self) -> bool {
+        self.state.totals.most_tracked.is_some()
+    }
+
+    /// The last checkpoint can be from before the raise. Another one of its kind would leave out the labels.
+    pub(in crate::queue) fn recognise_version_5(&mut self) -> Result<()> {
+        if !self.has_version_5() && (self.log.meta(VERSION_5_KEY)?.is_some() || self.state.needs_version_5())
+        {
+            self.note_limit(self.settings.most_tracked());
+        }
+        Ok(())
+    }
+
+    /// Fails while a client lives that could not take over afterwards.
+    pub(super) fn raise_to_version_5(&mut self) -> Result<()> {
+        if self.has_version_5() {
+            return Ok(());
+        }
+        if let Some(releases) = self.releases.as_ref().filter(|_| !mutant::on(Mutant::QueueRaisedBesideOld)) {
+            releases.check_all_new()?;
+        }
+        self.store_version(VERSION_5_KEY)?;
+        self.note_limit(self.settings.most_tracked());
+        Ok(())
+    }
+
+    /// Makes the checkpoints show this limit of tracked jobs. Below version 5, it is always the default.
+    pub(in crate::queue) fn store_limit(&mut self, limit: u64) -> Result<()> {
+        if limit != self.state.totals.most_tracked.unwrap_or(MOST_TRACKED) {
+            self.raise_to_version_5()?;
+            self.note_limit(limit);
+        }
+        Ok(())
+    }
+
+    fn note_limit(&mut self, limit: u64) {
+        self.state.totals.most_tracked = Some(limit);
+        self.checkpoints.is_overdue = true;
     }
 
     /// A repair or an import can have left out the value, so the records count too.
     pub(in crate::queue) fn raise_version_if_needed(&mut self) -> Result<()> {
+        if self.has_version_5() {
+            return self.store_version(VERSION_5_KEY);
+        }
         let is_needed = self.settings.backoff().is_some()
             || self.settings.time_limit_millis().is_some()
             || self.state.needs_version_4();
@@ -30,10 +77,10 @@ impl Writer {
     /// Stores the settings of a shared queue, and follows them. Another size needs a new opening.
     pub(in crate::queue) fn share(&mut self, settings: Settings, least_revision: u64) -> Result<()> {
         debug_assert_eq!(settings.max_bytes(), self.settings.max_bytes());
+        self.store_limit(settings.most_tracked())?;
         self.store_settings(settings, least_revision)?;
         self.settings = settings;
         self.start_missing_timers();
-        self.wakes.takers = true;
         self.wakes.pushers = true;
         Ok(())
     }

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use super::Writer;
 use crate::error::Error;
-use crate::queue::settings::MOST_TRACKED;
 
 const PAUSE_MILLIS: u64 = 60_000;
 const MOST_FOR_CLIENTS: usize = 100;
@@ -74,7 +73,7 @@ impl Writer {
         if self.warnings.drops.begin(self.now_millis()) {
             report!(self, warn, dropped = self.state.totals.dropped;
                 "the queue is full, and drops its oldest jobs. Start workers, discard failed jobs, or raise \
-                 max_bytes");
+                 max_bytes or max_tracked_jobs");
         }
     }
 
@@ -99,18 +98,19 @@ impl Writer {
         if is_stalled && self.warnings.pushes.begin(self.now_millis()) {
             report!(self, warn, failed = failed, delayed = delayed;
                 "pushes have no room, because failed or delayed jobs fill the queue. Call retry_failed or \
-                 discard_failed to make room, use shorter delays, or raise max_bytes");
+                 discard_failed to make room, use shorter delays, or raise max_bytes or max_tracked_jobs");
         }
     }
 
     /// A take has no job. That is usual unless jobs are ready.
     pub(super) fn warn_if_takes_stall(&mut self) {
-        let is_stalled = self.state.tracked_jobs() >= MOST_TRACKED && self.state.backlog.jobs() > 0;
+        let is_stalled = self.room_to_track() == 0 && self.state.backlog.jobs() > 0;
         if is_stalled && self.warnings.takes.begin(self.now_millis()) {
             report!(self, warn, running = self.state.running_jobs(),
-                delayed = self.state.delayed_jobs(), failed = self.state.failed_jobs();
-                "new jobs wait, because 100,000 jobs are running, delayed or failed. Acknowledge jobs, use \
-                 shorter delays, or call retry_failed or discard_failed");
+                delayed = self.state.delayed_jobs(), failed = self.state.failed_jobs(),
+                max_tracked_jobs = self.settings.most_tracked();
+                "new jobs wait, because too many jobs are running, delayed or failed. Acknowledge jobs, call \
+                 retry_failed or discard_failed, or raise max_tracked_jobs");
         }
     }
 }

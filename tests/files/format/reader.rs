@@ -205,7 +205,7 @@ pub(crate) struct Manifest {
 
 pub(crate) fn read_manifest(bytes: &[u8]) -> Result<Manifest, String> {
     let mut head = sector(bytes, b"STONEMAN", 48, b"").ok_or("the manifest's head")?;
-    if ![1, 4].contains(&head.u32()?) {
+    if ![1, 4, 5].contains(&head.u32()?) {
         return Err("the manifest's version".into());
     }
     head.u32()?;
