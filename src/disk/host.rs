@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Disk;
+use super::raw::without_signals;
 use crate::support::sync::{deadline, thread};
 
 /// The machine, as one client of one directory sees it.
@@ -64,7 +65,8 @@ pub trait Host: Send + Sync + Debug {
 
     /// Calls `turn` in the background until it returns `false`.
     fn spawn(&self, mut turn: Box<dyn FnMut() -> bool + Send>) -> io::Result<()> {
-        thread::Builder::new().name("stonelog-shared".to_string()).spawn(move || while turn() {}).map(drop)
+        let thread = thread::Builder::new().name("stonelog-shared".to_string());
+        without_signals(|| thread.spawn(move || while turn() {})).map(drop)
     }
 
     /// Lets a thread of the program sleep until it is unparked.

@@ -30,6 +30,7 @@ pub(crate) use map::MapSlice;
 pub use os::OsDisk;
 #[cfg(unix)]
 pub(crate) use os::ownership::OtherOwner;
+pub(crate) use raw::without_signals;
 pub(crate) use refusal::{is_busy, is_out_of_handles, is_passing, is_refusal};
 #[cfg(feature = "sim")]
 pub use sim::SimDisk;

@@ -1,5 +1,5 @@
-//! The only `unsafe` code of the crate. This module reads memory maps, and closes inherited files
-//! in a forked child.
+//! The only `unsafe` code of the crate. This module reads memory maps, blocks signals, and closes
+//! inherited files in a forked child.
 //!
 //! Each function states why it is sound. All other modules in `disk/` contain only safe code.
 #![expect(unsafe_code, reason = "the only module with unsafe code")]
@@ -76,6 +76,52 @@ impl<Owner> Clone for Slice<Owner> {
 unsafe impl<Owner: Send + Sync> Send for Slice<Owner> {}
 // SAFETY: a `Slice` is equivalent to an `Arc<Owner>` and a `&[u8]`. Both are `Sync`.
 unsafe impl<Owner: Send + Sync> Sync for Slice<Owner> {}
+
+/// A thread that `spawn` starts takes none of the program's signals. Otherwise, a SIGTERM for which
+/// the program waits with `sigwait` would kill it, and a handler would interrupt none of its calls.
+pub(crate) fn without_signals<T>(spawn: impl FnOnce() -> T) -> T {
+    // A new thread inherits the mask, so it has no moment without it.
+    #[cfg(all(unix, not(shuttle)))]
+    let _blocked = signals::Blocked::new();
+    spawn()
+}
+
+#[cfg(all(unix, not(shuttle)))]
+mod signals {
+    use libc::{SIGBUS, SIGFPE, SIGILL, SIGPROF, SIGSEGV, SIGSYS, SIGTRAP};
+
+    /// Crash reporters and profilers need these in the thread that has caused them.
+    const OF_THE_THREAD: [libc::c_int; 7] = [SIGSEGV, SIGBUS, SIGILL, SIGFPE, SIGTRAP, SIGSYS, SIGPROF];
+
+    /// Blocks all other signals in this thread, until it is dropped.
+    pub(super) struct Blocked {
+        before: libc::sigset_t,
+    }
+
+    impl Blocked {
+        pub(super) fn new() -> Blocked {
+            // SAFETY: a set consists of integers, and the calls write only to these two sets. They
+            // fail only for an unknown constant.
+            unsafe {
+                let mut blocked = std::mem::zeroed();
+                let mut before = std::mem::zeroed();
+                libc::sigfillset(&mut blocked);
+                for signal in OF_THE_THREAD {
+                    libc::sigdelset(&mut blocked, signal);
+                }
+                libc::pthread_sigmask(libc::SIG_BLOCK, &blocked, &mut before);
+                Blocked { before }
+            }
+        }
+    }
+
+    impl Drop for Blocked {
+        fn drop(&mut self) {
+            // SAFETY: the call only reads the set.
+            unsafe { libc::pthread_sigmask(libc::SIG_SETMASK, &self.before, std::ptr::null_mut()) };
+        }
+    }
+}
 
 /// Registers three functions, which the C library calls for every `fork` of this process. `before`
 /// runs just before the fork. After the fork, the C library calls `in_parent` in the parent

@@ -6,7 +6,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::disk::Background;
+use crate::disk::{Background, without_signals};
 use crate::support::sort;
 use crate::support::sync::scoped;
 
@@ -38,7 +38,8 @@ pub(crate) fn each<T: Send>(
     let mut done = scoped::scope(|scope| {
         let helpers: Vec<_> = (1..threads)
             .map_while(|_| {
-                scoped::Builder::new().name("stonelog-scan".to_string()).spawn_scoped(scope, draw).ok()
+                let thread = scoped::Builder::new().name("stonelog-scan".to_string());
+                without_signals(|| thread.spawn_scoped(scope, draw)).ok()
             })
             .collect();
         let mut done = draw();

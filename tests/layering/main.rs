@@ -249,6 +249,16 @@ fn system_apis_are_used_only_in_the_os_module() {
 }
 
 #[test]
+fn each_thread_starts_without_signals() {
+    // The thread for object storage runs the program's own code.
+    for source in sources().iter().filter(|source| !source.matches("objects/")) {
+        let count = |text| source.code.matches(text).count();
+        let threads = count("thread::Builder::new") + count("scoped::Builder::new");
+        assert_eq!(count("without_signals("), threads, "{}", source.path);
+    }
+}
+
+#[test]
 fn pure_modules_use_no_io_clock_randomness_or_threads() {
     let impure = [
         "crate::disk",

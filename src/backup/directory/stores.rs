@@ -33,7 +33,7 @@ impl Placing {
     fn start(&mut self, work: impl Fn() -> Result<()> + Send + Sync + 'static) -> Result<()> {
         let work = Arc::new(work);
         let (theirs, named) = (work.clone(), scoped::Builder::new().name("stonelog-backup".to_string()));
-        self.0 = named.spawn(move || theirs()).ok();
+        self.0 = disk::without_signals(|| named.spawn(move || theirs())).ok();
         if self.0.is_none() { work() } else { Ok(()) }
     }
 

@@ -21,6 +21,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
+use crate::disk::without_signals;
 use crate::support::sync::EXPLORED;
 use crate::support::sync::atomic::{AtomicU32, Ordering};
 use crate::support::sync::thread::{self, Thread};
@@ -166,7 +167,8 @@ impl Pool {
     pub(crate) fn start() -> io::Result<Arc<Pool>> {
         let shared = Arc::new(Shared::default());
         let supervised = shared.clone();
-        thread::Builder::new().name("stonelog-pool".to_string()).spawn(move || supervised.supervise())?;
+        let supervisor = thread::Builder::new().name("stonelog-pool".to_string());
+        without_signals(|| supervisor.spawn(move || supervised.supervise()))?;
         Ok(Arc::new(Pool { shared }))
     }
 }
@@ -411,7 +413,8 @@ impl Shared {
 
     fn start_worker(self: &Arc<Self>) {
         let shared = self.clone();
-        let started = thread::Builder::new().name("stonelog-work".to_string()).spawn(move || shared.work());
+        let worker = thread::Builder::new().name("stonelog-work".to_string());
+        let started = without_signals(|| worker.spawn(move || shared.work()));
         let Err(error) = started else { return };
         let mut state = self.lock();
         state.called -= 1;

@@ -13,7 +13,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::disk::Background;
+use crate::disk::{Background, without_signals};
 use crate::engine::pool::threads::{self, Task};
 use crate::engine::read::{Live, Reads};
 use crate::error::{Error, Result};
@@ -69,7 +69,7 @@ impl Reads {
             *lock(&live.trouble) = None;
             let reads = self.clone();
             let thread = thread::Builder::new().name("stonelog-watch".to_string());
-            if let Err(error) = thread.spawn(move || reads.look_on()) {
+            if let Err(error) = without_signals(|| thread.spawn(move || reads.look_on())) {
                 live.is_watched.store(false, Ordering::Release);
                 return Err(Error::io("starting a thread for", &self.shared.place.directory, None, error));
             }
