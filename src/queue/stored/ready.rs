@@ -43,11 +43,11 @@ impl Retry {
 /// The ready jobs of one priority.
 #[derive(Debug, Default)]
 pub(crate) struct Level {
-    /// The untried jobs without a delay.
-    undelayed_ids: Sorted<u64>,
+    /// The untried jobs whose status does not say since when they can run.
+    undated_ids: Sorted<u64>,
     /// The ids in `due`.
     due_ids: Sorted<u64>,
-    /// The other untried jobs, by the end of their delay.
+    /// The other untried jobs, by that time.
     due: Index,
     /// The ids in `retries`.
     tried_ids: Sorted<u64>,
@@ -57,23 +57,23 @@ pub(crate) struct Level {
 
 impl Level {
     fn is_empty(&self) -> bool {
-        self.undelayed_ids.is_empty() && self.due_ids.is_empty() && self.tried_ids.is_empty()
+        self.undated_ids.is_empty() && self.due_ids.is_empty() && self.tried_ids.is_empty()
     }
 
     /// The ids that `job` belongs to, and its index by time.
     fn places_of(&mut self, job: &Tracked) -> (&mut Sorted<u64>, Option<&mut Index>) {
         if Retry::of(job).is_some() {
             (&mut self.tried_ids, Some(self.retries.entry(job.status.crashes).or_default()))
-        } else if job.status.delay().is_some() {
+        } else if job.status.due_millis() > 0 {
             (&mut self.due_ids, Some(&mut self.due))
         } else {
-            (&mut self.undelayed_ids, None)
+            (&mut self.undated_ids, None)
         }
     }
 
     /// Their ids, oldest first.
     pub(crate) fn untried(&self) -> impl Iterator<Item = u64> {
-        merge(self.undelayed_ids.iter().copied(), self.due_ids.iter().copied(), |id| *id)
+        merge(self.undated_ids.iter().copied(), self.due_ids.iter().copied(), |id| *id)
     }
 
     pub(crate) fn oldest_untried(&self) -> Option<u64> {
@@ -135,6 +135,10 @@ impl Ready {
         self.suspects > 0
     }
 
+    pub(crate) fn has_untried(&self) -> bool {
+        self.levels.values().any(|level| level.oldest_untried().is_some())
+    }
+
     pub(crate) fn level(&self, priority: i8) -> Option<&Level> {
         self.levels.get(&priority)
     }
@@ -153,7 +157,7 @@ impl Ready {
     /// The oldest of the other jobs.
     pub(super) fn oldest_undated(&self) -> Option<u64> {
         let retries = self.levels.values().flat_map(|level| level.retries.values());
-        let undelayed = self.levels.values().filter_map(|level| level.undelayed_ids.first());
-        retries.filter_map(|index| index.ids_below(1).next()).chain(undelayed).min()
+        let undated = self.levels.values().filter_map(|level| level.undated_ids.first());
+        retries.filter_map(|index| index.ids_below(1).next()).chain(undated).min()
     }
 }

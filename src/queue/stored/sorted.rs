@@ -208,13 +208,14 @@ impl<T: Keyed> Sorted<T> {
     /// Frees the memory that a removal from this chunk has left unused.
     fn compact(&mut self, place: usize) {
         self.recent = place;
+        let may_grow = place + 1 == self.chunks.len();
         let Some(chunk) = self.chunks.get_mut(place) else { return };
         let Some(last) = chunk.items.last() else {
             self.chunks.remove(place);
             return;
         };
         chunk.last = last.key();
-        if chunk.items.capacity() - chunk.items.len() > Self::CHUNK_ITEMS / 4 {
+        if !may_grow && chunk.items.capacity() - chunk.items.len() > Self::CHUNK_ITEMS / 8 {
             chunk.items.shrink_to_fit();
         }
         self.join_if_small(place);

@@ -256,29 +256,23 @@ impl State {
         self.overdue_millis = (ids.len() == DELAYS_IN_A_STEP).then_some(clock_millis);
     }
 
-    /// A delay that starts in the future begins again now. Otherwise, a clock that was an hour ahead would
-    /// add an hour to each backoff.
+    /// Goes on with [`State::end_delays`] for a take of this many jobs, which must not skip any that are due.
+    pub(crate) fn end_delays_for(&mut self, jobs: u64) {
+        for _ in 0..jobs / DELAYS_IN_A_STEP as u64 {
+            let Some(clock_millis) = self.overdue_millis else { return };
+            self.end_delays(clock_millis);
+        }
+    }
+
     fn follow_step_back(&mut self, clock_millis: u64) {
         self.table.indexes.latest_delay_millis = clock_millis;
-        let with_step = |entry: &Entry| {
-            let Stage::Delayed(delay) = entry.job.status.stage else { return None };
-            let step_millis = delay.start_millis()?.saturating_sub(clock_millis);
-            (step_millis > 0).then_some((entry.job, delay, step_millis))
-        };
+        let changed =
+            |entry: &Entry| Some((entry.job, after_step_back(entry.job.status.stage, clock_millis)?));
         let mut from_id = 0;
         loop {
-            let Some((job, delay, step_millis)) = self.table.pending.iter_from(from_id).find_map(with_step)
-            else {
-                return;
-            };
+            let Some((job, stage)) = self.table.pending.iter_from(from_id).find_map(changed) else { return };
             from_id = job.id + 1;
-            match step_millis {
-                _ if mutant::on(Mutant::QueueStepEndsDelay) => self.set_stage(job, Stage::Waiting),
-                1..=LARGEST_STEP_MILLIS => {
-                    self.set_stage(job, Stage::Delayed(delay.begun_again(clock_millis)))
-                }
-                _ => self.set_stage(job, Stage::Waiting),
-            }
+            self.set_stage(job, stage);
         }
     }
 
@@ -461,6 +455,23 @@ impl State {
     }
 }
 
+/// A delay that starts in the future begins again now. Otherwise, a clock that was an hour ahead would add an
+/// hour to each backoff. A long delay keeps its end, even if that clock has already passed it.
+fn after_step_back(stage: Stage, clock_millis: u64) -> Option<Stage> {
+    match stage {
+        Stage::Due(delay) if delay.is_long() && delay.end_millis() > clock_millis => {
+            Some(Stage::Delayed(delay))
+        }
+        Stage::Delayed(delay) => match delay.start_millis()?.saturating_sub(clock_millis) {
+            0 => None,
+            _ if mutant::on(Mutant::QueueStepEndsDelay) => Some(Stage::Waiting),
+            1..=LARGEST_STEP_MILLIS => Some(Stage::Delayed(delay.begun_again(clock_millis))),
+            _ => Some(Stage::Waiting),
+        },
+        _ => None,
+    }
+}
+
 fn is_for_backlog(header: &JobHeader, label: Label<'_>) -> bool {
     header.status == Status::NEW && label.is_plain()
 }
@@ -468,3 +479,6 @@ fn is_for_backlog(header: &JobHeader, label: Label<'_>) -> bool {
 fn older(one: Option<Entry>, other: Option<Entry>) -> Option<Tracked> {
     one.into_iter().chain(other).map(|entry| entry.job).min_by_key(|job| job.id)
 }
+
+#[cfg(test)]
+mod tests;

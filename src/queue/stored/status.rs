@@ -47,6 +47,10 @@ impl Delay {
         Delay::new(clock_millis, self.millis.into())
     }
 
+    pub(super) fn is_long(self) -> bool {
+        self.is_long
+    }
+
     /// `None` for a long delay.
     pub(crate) fn start_millis(self) -> Option<u64> {
         let millis = u64::from(self.start_seconds) * 1000;
@@ -170,7 +174,7 @@ impl Status {
     }
 
     fn version_5_bits(&self) -> u8 {
-        let long_delay = if self.delay().is_some_and(|delay| delay.is_long) { LONG_DELAY } else { 0 };
+        let long_delay = if self.delay().is_some_and(Delay::is_long) { LONG_DELAY } else { 0 };
         long_delay | if self.has_lost_key { LOST_KEY } else { 0 }
     }
 

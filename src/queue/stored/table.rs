@@ -48,7 +48,7 @@ pub(super) struct Indexes {
     is_built: bool,
     pub(super) ready: Ready,
     pub(super) delayed: Delayed,
-    /// No delay that follows the clock has started after this time.
+    /// No short delay has started after this time, and no long one has ended.
     pub(super) latest_delay_millis: u64,
     /// The hashes of the keys that are in use.
     pub(super) keys: Index,
@@ -74,18 +74,22 @@ impl Indexes {
 
     fn enter_stage(&mut self, Entry { job, label }: &Entry) {
         match job.status.stage {
-            Stage::Waiting | Stage::Due(_) => self.ready.insert(job, label.priority),
+            Stage::Waiting => self.ready.insert(job, label.priority),
+            Stage::Due(delay) => {
+                self.ready.insert(job, label.priority);
+                self.note_past(delay.is_long().then(|| delay.end_millis()));
+            }
             Stage::Delayed(delay) => {
                 self.delayed.insert(job.id, label.priority, delay.end_millis());
-                self.note_start(delay.start_millis());
+                self.note_past(delay.start_millis());
             }
             Stage::Running(holder) => *self.clients.entry(holder.client).or_default() += 1,
             Stage::Failed => {}
         }
     }
 
-    fn note_start(&mut self, start_millis: Option<u64>) {
-        self.latest_delay_millis = self.latest_delay_millis.max(start_millis.unwrap_or(0));
+    fn note_past(&mut self, millis: Option<u64>) {
+        self.latest_delay_millis = self.latest_delay_millis.max(millis.unwrap_or(0));
     }
 
     fn leave_stage(&mut self, Entry { job, label }: &Entry) {
@@ -196,7 +200,7 @@ impl Table {
         for entry in self.unordered() {
             if let Stage::Delayed(delay) = entry.job.status.stage {
                 ends.entry(entry.label.priority).or_default().push((delay.end_millis(), entry.job.id));
-                indexes.note_start(delay.start_millis());
+                indexes.note_past(delay.start_millis());
             } else {
                 indexes.enter_stage(entry);
             }

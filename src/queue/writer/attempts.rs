@@ -12,8 +12,9 @@ use super::warnings::report;
 use crate::error::Result;
 use crate::log::Ticket;
 use crate::queue::request::{Held, Reply, Return};
+use crate::queue::stored::read;
 use crate::queue::stored::record::{self, Event, Outcome, Tracked};
-use crate::queue::stored::status::{Holder, Stage};
+use crate::queue::stored::status::{Delay, Holder, Stage, Status};
 use crate::support::mutant::{self, Mutant};
 
 /// Reasons take at most this part of the queue's size, so that they do not crowd out jobs.
@@ -140,6 +141,7 @@ impl Writer {
             spares_jobs: self.spares_jobs,
         };
         let returned = Tracked { status: status_after(job.status, ending, &circumstances), ..job };
+        let returned = self.with_due_time(returned);
         if returned.status.stage == Stage::Failed && ending != Ending::SetAside {
             report!(self, warn, id = job.id, attempts = job.status.attempts;
                 "a job has used up its attempts, and is set aside. The queue's method failed() lists such jobs");
@@ -149,6 +151,18 @@ impl Writer {
         self.isolation.stop(job.id);
         self.wakes.pushers = true;
         returned
+    }
+
+    /// A reminder that comes back without an attempt has waited since the end of its delay, not since its push.
+    fn with_due_time(&self, job: Tracked) -> Tracked {
+        if job.status != Status::NEW {
+            return job;
+        }
+        // The next take reports a job that cannot be read.
+        let stored = read::tracked_job(&self.log, &job).ok().flatten();
+        let Some(delay) = stored.and_then(|stored| stored.header.status.delay()) else { return job };
+        let stage = Stage::Due(Delay::new(delay.end_millis().min(self.now_millis()), 0));
+        Tracked { status: Status { stage, ..job.status }, ..job }
     }
 
     pub(super) fn extend(&mut self, held: &Held) -> Reply {

@@ -249,6 +249,7 @@ pub(super) struct Full {
     pub(super) max_bytes: u64,
     pub(super) front: Front,
     pub(super) oldest: Oldest,
+    /// Whether jobs are ready for their first attempt, with or without a label.
     pub(super) has_backlog: bool,
     /// At most this much has become useless since the last whole pass.
     pub(super) useless_bytes: u64,

@@ -193,7 +193,7 @@ impl Writer {
             max_bytes: self.settings.max_bytes(),
             front,
             oldest,
-            has_backlog: self.state.backlog.jobs() > 0,
+            has_backlog: self.state.backlog.jobs() > 0 || self.state.ready().has_untried(),
             useless_bytes: self.useless_bytes,
             dropped_bytes: effort.dropped_bytes,
         }

@@ -65,6 +65,7 @@ impl Writer {
     /// Hands out the next jobs, and appends their attempts.
     pub(in crate::queue) fn take(&mut self, take: Take, holder: Holder) -> Result<Batch> {
         self.follow_clock();
+        self.state.end_delays_for(take.most_jobs.min(self.room_of_client(holder.client)));
         let mut batch = Batch { jobs: Vec::new(), needs: Needs::Nothing, held_back: None };
         match self.fill(&mut batch, take, holder) {
             Err(error) if batch.jobs.is_empty() => return Err(error),
