@@ -8,6 +8,7 @@ mod lock_timeout;
 mod model;
 mod os_disk;
 mod panicked_write;
+mod queue_calls;
 mod sim_devices;
 mod sim_disk;
 mod waiting;

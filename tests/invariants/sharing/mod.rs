@@ -14,3 +14,4 @@ mod settings;
 mod sickness;
 mod stories;
 mod versions;
+mod workers;
