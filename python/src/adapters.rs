@@ -99,6 +99,11 @@ impl Internals {
         self.queue.call(py, move |queue| queue.step_back(steps_back))
     }
 
+    fn keep_endings(&self) -> PyResult<()> {
+        self.queue.get()?.keep_endings();
+        Ok(())
+    }
+
     fn supervise(&self, py: Python<'_>, token: u64) -> PyResult<()> {
         self.queue.call(py, move |queue| queue.supervise(token))
     }

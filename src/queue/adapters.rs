@@ -3,6 +3,7 @@
 //! Invariant: the queue decides, so no adapter keeps a second state of its jobs.
 
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::Queue;
@@ -40,6 +41,10 @@ pub trait QueueInternals {
 
     /// Returns a job that has not started to its place. Its attempt does not count.
     fn give_back(&self, job: Job) -> Result<()>;
+
+    /// From now on, the calls that end jobs outlast a frozen owner, so that those jobs do not run twice. It
+    /// suits borrowed jobs: under a time limit, a call that has taken effect before can report a late job.
+    fn keep_endings(&self);
 
     /// Says that a supervisor knows this process by `token`. Call it before the first take. The queue then ends
     /// a late attempt of this process only 30 seconds after its time limit.
@@ -88,6 +93,10 @@ impl QueueInternals for Queue {
 
     fn give_back(&self, job: Job) -> Result<()> {
         now(job.give_back(Return::Unseen, Mode::Blocking))
+    }
+
+    fn keep_endings(&self) {
+        self.handle.keeps_endings.store(true, Ordering::Relaxed);
     }
 
     fn supervise(&self, token: u64) -> Result<()> {

@@ -27,6 +27,8 @@ pub(super) struct Handle {
     /// How long this program's pushes wait for room.
     pub(super) patience: Duration,
     is_stopped: AtomicBool,
+    /// Whether a call that ends jobs is made again until an owner answers.
+    pub(super) keeps_endings: AtomicBool,
 }
 
 enum Kind {
@@ -46,7 +48,12 @@ impl Handle {
                 open(&options, directory, options.settings.max_tracked_jobs)?.writer,
             ))
         };
-        Ok(Handle { kind, patience, is_stopped: AtomicBool::new(false) })
+        Ok(Handle {
+            kind,
+            patience,
+            is_stopped: AtomicBool::new(false),
+            keeps_endings: AtomicBool::new(false),
+        })
     }
 
     pub(super) fn directory(&self) -> &Path {
@@ -109,6 +116,19 @@ impl Handle {
 
     /// For a request that does not wait, and gets no job.
     pub(super) async fn request(&self, request: Request, mode: Mode) -> Result<Reply> {
+        let is_ending = matches!(request, Request::Ack(_) | Request::GiveBack(..));
+        while is_ending && self.keeps_endings.load(Ordering::Relaxed) {
+            match self.request_once(request.clone(), mode).await {
+                Err(error @ Error::Unanswered { .. }) => {
+                    tracing::debug!(%error, "the end of a job is sent again")
+                }
+                outcome => return outcome,
+            }
+        }
+        self.request_once(request, mode).await
+    }
+
+    async fn request_once(&self, request: Request, mode: Mode) -> Result<Reply> {
         match self.call(request.into(), Duration::ZERO, mode).await?.reply {
             Reply::Nothing => Err(self.wrong_reply()),
             reply => Ok(reply),

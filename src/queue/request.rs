@@ -54,7 +54,7 @@ impl<'a> Push<Cow<'a, [u8]>> {
 }
 
 /// The limit that keeps a push out.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Lack {
     Bytes,
     Tracking,

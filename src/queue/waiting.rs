@@ -19,21 +19,10 @@ const LONGEST_SLEEP: Duration = Duration::from_secs(10);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Line {
     Job,
-    Bytes,
-    Tracking,
-    /// Delayed pushes reach the limit sooner than urgent ones.
-    TrackingOfDelay,
+    Room(Lack),
 }
 
 impl Line {
-    fn of_push(command: &Command<'_>, lack: Lack) -> Line {
-        match (lack, command) {
-            (Lack::Bytes, _) => Line::Bytes,
-            (Lack::Tracking, Command::Push(push)) if !push.options.delay.is_zero() => Line::TrackingOfDelay,
-            (Lack::Tracking, _) => Line::Tracking,
-        }
-    }
-
     fn is_allowed(self, writer: &Writer) -> bool {
         self == Line::Job || writer.settings.patience().is_some()
     }
@@ -41,8 +30,8 @@ impl Line {
     /// The outcome of a command that waits no longer.
     fn refusal(self, writer: &Writer) -> Result<Applied> {
         match self {
-            Line::Job | Line::Bytes => Ok(Applied::new(Reply::Nothing, Needs::Nothing)),
-            Line::Tracking | Line::TrackingOfDelay => Err(full(writer.log.directory(), AT_MAX_TRACKED)),
+            Line::Job | Line::Room(Lack::Bytes) => Ok(Applied::new(Reply::Nothing, Needs::Nothing)),
+            Line::Room(Lack::Tracking) => Err(full(writer.log.directory(), AT_MAX_TRACKED)),
         }
     }
 }
@@ -85,7 +74,7 @@ impl<Id: Copy + Ord> Waiting<Id> {
     }
 
     pub(super) fn pushes(&self) -> impl Iterator<Item = &Entry<'static, Id>> {
-        self.entries.range(Place { line: Line::Bytes, arrival: 0 }..).map(|(_, entry)| entry)
+        self.entries.range(Place { line: Line::Job, arrival: u64::MAX }..).map(|(_, entry)| entry)
     }
 
     fn line(&self, line: Line, from: u64) -> impl DoubleEndedIterator<Item = (Place, &Entry<'static, Id>)> {
@@ -98,7 +87,7 @@ impl<Id: Copy + Ord> Waiting<Id> {
         let Entry { id, command, origin } = entry;
         let line = match self.try_new(writer, &command, origin) {
             Ok(Tried::NoJob | Tried::HeldBack(_)) => Line::Job,
-            Ok(Tried::NoRoom(lack)) => Line::of_push(&command, lack),
+            Ok(Tried::NoRoom(lack)) => Line::Room(lack),
             Ok(Tried::Done(applied)) => return self.outcomes.push((id, Ok(applied))),
             Err(error) => return self.outcomes.push((id, Err(error))),
         };
@@ -117,7 +106,7 @@ impl<Id: Copy + Ord> Waiting<Id> {
             Command::Push(push) => {
                 self.serve_pushes(writer);
                 let needs = |lack| lack == Lack::Bytes || push.options.has_priority_or_key();
-                let has_line = |lack| self.line(Line::of_push(command, lack), 0).next().is_some();
+                let has_line = |lack| self.line(Line::Room(lack), 0).next().is_some();
                 let lack = [Lack::Tracking, Lack::Bytes].into_iter().find(|it| needs(*it) && has_line(*it));
                 if let Some(lack) = lack
                     && writer.needs_room(&push.slices(), origin)?
@@ -180,7 +169,7 @@ impl<Id: Copy + Ord> Waiting<Id> {
 
     fn serve_pushes(&mut self, writer: &mut Writer) {
         if std::mem::take(&mut writer.wakes.pushers) {
-            for line in [Line::Bytes, Line::Tracking, Line::TrackingOfDelay] {
+            for line in [Lack::Bytes, Lack::Tracking].map(Line::Room) {
                 while self.serve_first(writer, line) {}
             }
         }
@@ -196,8 +185,8 @@ impl<Id: Copy + Ord> Waiting<Id> {
         match writer.run(&first.command, first.origin) {
             Ok(Tried::Done(applied)) => self.finish(place, Ok(applied)),
             Err(error) => self.finish(place, Err(error)),
-            Ok(Tried::NoRoom(lack)) if Line::of_push(&first.command, lack) != line => {
-                let line = Line::of_push(&first.command, lack);
+            Ok(Tried::NoRoom(lack)) if Line::Room(lack) != line => {
+                let line = Line::Room(lack);
                 self.remove(place).into_iter().for_each(|entry| self.insert(Place { line, ..place }, entry));
                 // The settings may no longer let it wait, and its new line may have had its turn.
                 writer.wakes.pushers = true;

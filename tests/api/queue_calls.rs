@@ -81,7 +81,10 @@ fn bad_input_names_its_option_and_stores_nothing() {
             assert_eq!(invalid_option(queue.push_with("a", &PushOptions::new().key(vec![7; length]))), "key");
         }
         for jobs in 0..3 {
-            assert_eq!(invalid_option(queue.push_batch_with(vec!["a"; jobs], &PushOptions::new().key("k"))), "key");
+            assert_eq!(
+                invalid_option(queue.push_batch_with(vec!["a"; jobs], &PushOptions::new().key("k"))),
+                "key"
+            );
         }
         for delay in [TEN_YEARS + Duration::from_nanos(1), Duration::MAX] {
             assert_eq!(invalid_option(block_on(queue.push_delayed_async("a", delay))), "delay");
@@ -98,7 +101,10 @@ fn a_refused_opening_creates_nothing() {
         for directory in [home.path().to_path_buf(), home.path().join("a/b")] {
             assert!(matches!(options().create_if_missing(false).open(&directory), Err(Error::NoLog { .. })));
             for jobs in [0, 99, 10_000_001] {
-                assert_eq!(invalid_option(options().max_tracked_jobs(jobs).open(&directory)), "max_tracked_jobs");
+                assert_eq!(
+                    invalid_option(options().max_tracked_jobs(jobs).open(&directory)),
+                    "max_tracked_jobs"
+                );
             }
         }
         assert_eq!(home.path().read_dir().unwrap().count(), 0);
@@ -216,6 +222,7 @@ fn a_push_that_waits_at_the_limit_holds_up_no_plain_one() {
         // It would fit, but must not overtake.
         let refused = try_push_with(queue, vec![b"d"], &urgent).unwrap_err();
         assert!(matches!(refused, Error::QueueFull { why, .. } if why.contains("max_tracked_jobs")));
+        assert_eq!(invalid_option(queue.push_batch_with(["never fits"; 101], &urgent)), "max_tracked_jobs");
         assert_eq!(queue.push("plain").unwrap(), 99);
         take(queue).ack().unwrap();
         assert_eq!(block_on(waiting).unwrap(), 100..102);
@@ -224,17 +231,21 @@ fn a_push_that_waits_at_the_limit_holds_up_no_plain_one() {
 
 #[test]
 fn the_files_show_the_limits_and_a_stall() {
-    both_kinds(QueueOptions::new().max_tracked_jobs(100).max_bytes(8 << 20, WhenFull::Refuse), |queue, disk| {
-        let report = || queue_report(Arc::new(after(disk, Loss::Nothing)), Path::new(DIRECTORY)).unwrap().unwrap();
-        queue.push_batch(["a"; 100]).unwrap();
-        assert!(!report().is_stalled);
-        (0..100).for_each(|_| take(queue).retry_after(HOUR).unwrap());
-        queue.push("stalled").unwrap();
-        queue.close().unwrap();
-        let report = report();
-        assert_eq!((report.settings.max_bytes, report.settings.max_tracked_jobs), (Some(8 << 20), 100));
-        assert_eq!((report.tracked_jobs, report.is_stalled), (100, true));
-    });
+    both_kinds(
+        QueueOptions::new().max_tracked_jobs(100).max_bytes(8 << 20, WhenFull::Refuse),
+        |queue, disk| {
+            let report =
+                || queue_report(Arc::new(after(disk, Loss::Nothing)), Path::new(DIRECTORY)).unwrap().unwrap();
+            queue.push_batch(["a"; 100]).unwrap();
+            assert!(!report().is_stalled);
+            (0..100).for_each(|_| take(queue).retry_after(HOUR).unwrap());
+            queue.push("stalled").unwrap();
+            queue.close().unwrap();
+            let report = report();
+            assert_eq!((report.settings.max_bytes, report.settings.max_tracked_jobs), (Some(8 << 20), 100));
+            assert_eq!((report.tracked_jobs, report.is_stalled), (100, true));
+        },
+    );
 }
 
 #[test]

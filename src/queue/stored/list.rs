@@ -143,7 +143,7 @@ impl Page {
 
 pub(crate) fn page(log: &Log, state: &State, query: Query) -> Result<Page> {
     let is_wanted = |status: &Status| query.state.is_none_or(|wanted| wanted == JobState::of(status));
-    let mut tracked = state.tracked_from(query.from_id).filter(|job| is_wanted(&job.status)).peekable();
+    let mut tracked = state.tracked_from(query.from_id).peekable();
     let mut runs = state.backlog.runs_from(query.from_id).take_while(|_| is_wanted(&Status::NEW)).peekable();
     let mut page = Page::default();
     while page.has_room(&query) {
@@ -158,6 +158,10 @@ pub(crate) fn page(log: &Log, state: &State, query: Query) -> Result<Page> {
             continue;
         }
         let Some(next) = tracked.next() else { break };
+        // A filter would look past the runs of this page, through all reminders, for each page again.
+        if !is_wanted(&next.status) {
+            continue;
+        }
         let text = state.reasons.of(next.id).map(|at| read::reason(log, &at)).transpose()?;
         match read::tracked_job(log, &next)? {
             Some(job) => page.add(describe(&job, &next.status, text.flatten())),

@@ -106,10 +106,14 @@ impl Writer {
             return Ok(false);
         }
         self.settings.check_sizes(&push.jobs)?;
-        let Some(key) = &push.options.key else { return Ok(true) };
         // A job that is set aside frees its key.
         self.end_late_attempts();
-        Ok(self.id_of_key(key)?.is_none())
+        if let Some(key) = &push.options.key
+            && self.id_of_key(key)?.is_some()
+        {
+            return Ok(false);
+        }
+        self.check_tracking(push).map(|()| true)
     }
 
     fn run_push(&mut self, push: &Push<&[u8]>, origin: Origin) -> Result<Tried> {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use stonelog::internals::{Lateness, QueueInternals};
-use stonelog::{Queue, QueueOptions, WhenFull};
+use stonelog::{Error, Queue, QueueOptions, WhenFull};
 
 use super::machine::{Machine, begin};
 use crate::queue::{MIB, take};
@@ -73,4 +73,20 @@ fn a_supervisor_that_comes_too_late_still_learns_that_its_child_hangs() {
     assert!(matches!(parent.seize_late(7).unwrap(), Lateness::Expired));
     hanging.ack().unwrap_err();
     assert!(matches!(parent.seize_late(7).unwrap(), Lateness::AskAgainIn(time) if time == 10 * SECOND));
+}
+
+#[test]
+fn a_kept_acknowledgement_outlasts_a_frozen_owner_that_dies() {
+    let machine = Machine::new(1);
+    let [owner, worker] = open(&machine);
+    worker.keep_endings();
+    owner.push("job").unwrap();
+    let jobs = worker.borrow_batch(1, 1, SECOND).unwrap();
+    machine.freeze(0, u64::MAX);
+    let acknowledged = begin(worker.ack_batch_async(jobs));
+    assert!(matches!(worker.stats(), Err(Error::Unanswered { .. })));
+    machine.kill(0);
+    machine.pass(5000);
+    machine.finish(acknowledged).unwrap();
+    assert_eq!(worker.job(0).unwrap(), None);
 }
