@@ -7,8 +7,6 @@
     log-repair queue list mails                       # what waits, and why
 """
 
-import signal
-
 import flask
 
 import stonelog
@@ -26,24 +24,14 @@ def signup() -> tuple[str, int]:
 app.add_url_rule("/signup", view_func=signup, methods=["POST"])
 
 
-def send_welcome(address: str) -> None:
-    """Put your own work here. After a crash it can run twice."""
-    print(f"welcome, {address!r}", flush=True)
-
-
-def work() -> None:
-    signal.signal(signal.SIGTERM, lambda *_: mails.stop())
-    for job in mails:
-        try:
-            with job:  # after an exception, the job comes again later
-                if b"@" in job.data:
-                    send_welcome(job.data.decode())
-                else:
-                    job.set_aside("this is no address")
-        except Exception:
-            app.logger.exception("job %s has failed", job.id)
-    mails.close()
+def send_welcome(job: stonelog.Job) -> None:
+    """Put your own work here. After an exception or a crash, the job comes again later."""
+    if b"@" in job.data:
+        # One write, so that the lines of several processes do not mix.
+        print(f"welcome, {job.data.decode()!r}\n", end="", flush=True)
+    else:
+        job.set_aside("this is no address")
 
 
 if __name__ == "__main__":
-    work()
+    stonelog.work(mails, send_welcome, processes=4)

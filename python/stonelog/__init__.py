@@ -31,6 +31,7 @@ from ._jobs import Batch, FailedJob, Job, JobInfo, Pushed
 from ._log import Log
 from ._queue import Queue, QueueStats
 from ._snapshots import Snapshot
+from ._worker import work
 
 __version__: str = _native.VERSION
 
@@ -63,6 +64,7 @@ __all__ = [
     "Snapshot",
     "UnansweredError",
     "UsageError",
+    "work",
 ]
 
 # Tracebacks then name no private module.

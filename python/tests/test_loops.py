@@ -11,15 +11,15 @@ import subprocess
 import pytest
 from conftest import PATIENCE, command, run
 from test_bad_days import needs_unix
-from test_manual import ROOT
+from test_manual import examples_of
 from test_processes import ending, freeze, owner
 
 import stonelog
 
 pytestmark = needs_unix
 
-PAGE = (ROOT / "docs/library/QUEUE.md").read_text(encoding="utf-8")
-MANUAL = re.search(r"^```python\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL)[1]
+MANUAL = examples_of("docs/library/PYTHON.md")[0]
+SERVICE = examples_of("docs/library/QUEUE.md")[0].replace('if __name__ == "__main__"', "def work()")
 OTHER = """
 import asyncio, signal
 mails = stonelog.Queue("mails", shared=True)
@@ -32,6 +32,7 @@ def work():
     asyncio.run(main())
 """
 WORKERS = {
+    "service": SERVICE,
     "manual": MANUAL,
     "gevent": "from gevent import monkey; monkey.patch_all(ssl=False)\n" + MANUAL,
     "async": OTHER.format(loop="async for taken in mails", job="taken"),

@@ -1,11 +1,15 @@
 """Runs each example of the manual as a program of its own."""
 
 import inspect
+import os
 import re
+import signal
+import sys
 from pathlib import Path
 
 import pytest
 from conftest import run
+from supervised import children_of, ends_well, logged, running
 
 import stonelog
 
@@ -19,10 +23,40 @@ PAGES = [
 ]
 
 
+def examples_of(page):
+    text = (ROOT / page).read_text(encoding="utf-8")
+    return re.findall(r"^```python\n(.*?)^```", text, re.MULTILINE | re.DOTALL)
+
+
+def is_service(example):
+    return "# python service.py" in example
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="it reads /proc")
+def test_the_service_outlives_kills():
+    # Each page has the same one.
+    [service] = {each for page in PAGES for each in examples_of(page) if is_service(each)}
+    Path("service.py").write_text(service)
+
+    def sign_up(name):
+        form = {"address": name}
+        run(f"import service; service.app.test_client().post('/signup', data={form})")
+        logged(name)
+
+    with running([sys.executable, "-u", "service.py"]) as worker:
+        sign_up("anna")
+        for child in children_of(worker):
+            os.kill(child, signal.SIGKILL)
+        sign_up("benno")
+    with running([sys.executable, "-u", "service.py"]) as worker:
+        sign_up("carla")
+        worker.terminate()
+        ends_well(worker)
+
+
 @pytest.mark.parametrize("page", PAGES)
 def test_the_examples_print_what_their_comments_say(page):
-    text = (ROOT / page).read_text(encoding="utf-8")
-    examples = re.findall(r"^```python\n(.*?)^```", text, re.MULTILINE | re.DOTALL)
+    examples = [each for each in examples_of(page) if not is_service(each)]
     assert examples
     for example in examples:
         assert run(example).splitlines() == re.findall(r"# prints (.*)", example), example

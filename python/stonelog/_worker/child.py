@@ -1,0 +1,153 @@
+"""The program of a child: it takes a job, runs it, and ends it.
+
+Invariant: a child that has lost a job to the time limit takes no other. It may be killed next.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import logging
+import math
+import os
+import select
+import signal
+import sys
+import threading
+import time
+from collections.abc import Sequence
+from multiprocessing.connection import Connection, wait
+from typing import NamedTuple
+
+from .._errors import Error, JobExpiredError
+from . import signals
+from .handler import Attempt, reason_of
+from .plan import Plan
+from .reports import Event, Exit
+from .source import Source, Taken
+
+logger = logging.getLogger("stonelog")
+
+
+class Pipes(NamedTuple):
+    messages: Connection
+    """Carries reports. The parent's only message asks to stop, and the child leaves it unread."""
+    liveness: Connection
+    """Carries nothing. It closes when the parent dies."""
+
+    def close(self) -> None:
+        self.messages.close()
+        self.liveness.close()
+
+
+def main(plan: Plan, token: int, pipes: Pipes, inherited: Sequence[Pipes]) -> None:
+    os.setpgrp()
+    signals.restore_defaults()
+    for of_parent in inherited:
+        of_parent.close()
+    _die_with_parent(pipes.liveness)
+    threading.Thread(target=_watch, args=(plan, pipes), name="stonelog-parent", daemon=True).start()
+    try:
+        pipes.messages.send(_Child(plan, token, pipes.messages).run())
+    except Error as error:
+        pipes.messages.send(error)
+
+
+def _die_with_parent(liveness: Connection) -> None:
+    """Lets the kernel kill this group. `_watch` cannot do that while C code holds the GIL."""
+    if sys.platform == "linux":
+        fcntl.fcntl(liveness, fcntl.F_SETOWN, -os.getpid())
+        fcntl.fcntl(liveness, fcntl.F_SETSIG, signal.SIGKILL)
+        fcntl.fcntl(liveness, fcntl.F_SETFL, os.O_ASYNC)
+
+
+def _watch(plan: Plan, pipes: Pipes) -> None:
+    wait([pipes.messages])
+    for queue in plan.queues:
+        queue.stop()
+    wait([pipes.liveness])
+    os.killpg(os.getpid(), signal.SIGKILL)
+
+
+class _Child:
+    def __init__(self, plan: Plan, token: int, messages: Connection) -> None:
+        self._plan = plan
+        self._source = Source(plan.queues, token)
+        self._report = messages.send
+        self._stop_request = select.poll()
+        self._stop_request.register(messages, select.POLLIN)
+        self._process_id = os.getpid()
+        self._jobs_begun = 0
+        self._may_have_lost_job = False
+        self._maintain_at = -math.inf
+
+    def run(self) -> Exit:
+        while self._may_take():
+            if self._until_maintenance() == 0:
+                pause = self._plan.handler.maintain()
+                self._maintain_at = time.monotonic() + pause
+            taken = self._source.take(0 if self._plan.until_idle else self._until_maintenance())
+            if taken is None and self._is_done():
+                return Exit.IDLE
+            while taken is not None:
+                failure = self._run_job(taken)
+                taken = self._end_job(taken, failure)
+        return Exit.REPLACEABLE
+
+    def _until_maintenance(self) -> float:
+        return max(0, self._maintain_at - time.monotonic())
+
+    def _may_take(self) -> bool:
+        return not (
+            self._may_have_lost_job
+            or self._jobs_begun == self._plan.max_jobs_per_process
+            or self._stop_request.poll(0)
+            or any(queue.is_stopped for queue in self._plan.queues)
+        )
+
+    def _is_done(self) -> bool:
+        """Whether a take without a job ends the work."""
+        is_idle = self._source.is_healthy() and self._until_maintenance() > 0
+        return self._plan.until_idle and is_idle and self._may_take()
+
+    def _run_job(self, taken: Taken) -> str | None:
+        """Returns the reason if it has failed."""
+        index, job = taken
+        self._jobs_begun += 1
+        if self._jobs_begun == 1:
+            self._report(Event.FIRST_JOB)
+        attempt = Attempt(job, index, self._source.time_limit(index), self._report)
+        attempt.start_timer()
+        failure = None
+        try:
+            self._plan.handler.run(attempt)
+        except BaseException as error:
+            if os.getpid() != self._process_id:
+                # A process that the job has forked must not become a worker.
+                raise
+            queue = self._plan.queues[index]
+            logger.exception("job %d of %r has failed in attempt %d", job.id, queue, job.attempts)
+            self._may_have_lost_job = isinstance(error, JobExpiredError)
+            failure = reason_of(error)
+        if os.getpid() != self._process_id:
+            sys.exit()
+        attempt.stop_timer()
+        return failure
+
+    def _end_job(self, taken: Taken, failure: str | None) -> Taken | None:
+        """Returns the next job, if the same round trip has brought one."""
+        index, job = taken
+        queue = self._plan.queues[index]
+        if not job._is_running():
+            return None
+        try:
+            if failure is not None:
+                job.fail(failure)
+            elif len(self._plan.queues) == 1 and self._may_take() and self._until_maintenance():
+                next_job = queue._ack_and_take(job)
+                return None if next_job is None else Taken(index, next_job)
+            else:
+                job.ack()
+        except Error as error:
+            logger.warning("job %d of %r may run again: %s", job.id, queue, error)
+            self._may_have_lost_job |= isinstance(error, JobExpiredError)
+        return None
