@@ -1,0 +1,47 @@
+"""Settings for a trial on your own machine. Only `TASKS` and the first app are about Stonelog."""
+
+from pathlib import Path
+
+BASE_DIR = Path(__file__).resolve().parents[1]
+
+TASKS = {
+    "default": {
+        "BACKEND": "stonelog.django.StonelogBackend",
+        "QUEUES": ["default", "mails"],
+        "OPTIONS": {"DIRECTORY": BASE_DIR / "queues"},
+    }
+}
+INSTALLED_APPS = [
+    "stonelog.django",
+    "django.contrib.admin",
+    "django.contrib.auth",
+    "django.contrib.contenttypes",
+    "django.contrib.messages",
+    "django.contrib.sessions",
+    "django.contrib.staticfiles",
+]
+
+DEBUG = True
+SECRET_KEY = "only for this example"
+ROOT_URLCONF = "shop.urls"
+STATIC_URL = "static/"
+TIME_ZONE = "UTC"
+DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": BASE_DIR / "db.sqlite3"}}
+MIDDLEWARE = [
+    "django.contrib.sessions.middleware.SessionMiddleware",
+    "django.contrib.auth.middleware.AuthenticationMiddleware",
+    "django.contrib.messages.middleware.MessageMiddleware",
+]
+TEMPLATES = [
+    {
+        "BACKEND": "django.template.backends.django.DjangoTemplates",
+        "APP_DIRS": True,
+        "OPTIONS": {
+            "context_processors": [
+                "django.template.context_processors.request",
+                "django.contrib.auth.context_processors.auth",
+                "django.contrib.messages.context_processors.messages",
+            ]
+        },
+    }
+]

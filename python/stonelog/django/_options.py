@@ -1,0 +1,89 @@
+"""Reads the back end's entry in the setting `TASKS`.
+
+Invariant: it creates nothing, because `check` and `collectstatic` often run as another user.
+"""
+
+from __future__ import annotations
+
+import math
+import os
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
+from datetime import timedelta
+from typing import Any
+
+from .._arguments import as_optional_seconds
+from .._errors import UsageError
+from .._named import folder_of
+
+
+@dataclass(frozen=True)
+class Options:
+    directory: str
+    retries: int
+    time_limit: float | None
+    stores_results: bool
+    expire_after: float | None
+
+    @classmethod
+    def of(cls, given: Mapping[str, Any]) -> Options:
+        """They must have no `problems`."""
+        expire_after = given.get("EXPIRE_AFTER", timedelta(days=14))
+        return cls(
+            directory=os.fsdecode(given["DIRECTORY"]),
+            retries=given.get("RETRIES", 0),
+            time_limit=as_optional_seconds("TIME_LIMIT", given.get("TIME_LIMIT")),
+            stores_results=given.get("RESULTS", True),
+            expire_after=as_optional_seconds("EXPIRE_AFTER", expire_after),
+        )
+
+
+def _is_directory(value: object) -> bool:
+    if not isinstance(value, (str, os.PathLike)):
+        return False
+    return os.path.isabs(value) and not os.path.isfile(value)
+
+
+def _is_duration(value: object) -> bool:
+    seconds = value.total_seconds() if isinstance(value, timedelta) else value
+    if isinstance(seconds, bool) or not isinstance(seconds, (int, float)):
+        return seconds is None
+    return 0 < seconds < math.inf
+
+
+_DURATION = (_is_duration, "a timedelta or seconds above 0, or None")
+_RULES: dict[str, tuple[Callable[[Any], bool], str]] = {
+    "DIRECTORY": (_is_directory, "the absolute path of a directory, such as BASE_DIR / 'queues'"),
+    "RETRIES": (lambda value: type(value) is int and value >= 0, "a whole number from 0 up"),
+    "TIME_LIMIT": _DURATION,
+    "RESULTS": (lambda value: isinstance(value, bool), "True or False"),
+    "EXPIRE_AFTER": _DURATION,
+}
+
+
+def problems(entry: Mapping[str, Any]) -> Iterator[str]:
+    yield from _problems_of_queues(entry.get("QUEUES", []))
+    for name in _RULES.keys() & entry.keys():
+        yield f"{name} has no effect there. Move it into OPTIONS"
+    given = entry.get("OPTIONS", {})
+    if not isinstance(given, Mapping):
+        yield f"OPTIONS is {given!r}. Set it to a dict"
+        return
+    for name in given.keys() - _RULES.keys():
+        yield f"the option {name!r} is unknown. The options are {', '.join(_RULES)}"
+    if "DIRECTORY" not in given:
+        yield "OPTIONS lacks DIRECTORY. Set it to an absolute path, such as BASE_DIR / 'queues'"
+    for name, (is_valid, expected) in _RULES.items():
+        if name in given and not is_valid(given[name]):
+            yield f"{name} is {given[name]!r}. Set it to {expected}"
+
+
+def _problems_of_queues(names: Any) -> Iterator[str]:
+    if isinstance(names, str):
+        yield f"QUEUES is {names!r}. Set it to a list of names"
+        return
+    for name in names:
+        try:
+            folder_of(name)
+        except UsageError as error:
+            yield str(error)

@@ -1,0 +1,27 @@
+"""The table of results. Only workers write it. Programs read it through `get_result`.
+
+Invariant: its JSON is ASCII text. Some databases refuse a JSON column with NUL or NaN in it.
+"""
+
+from django.db import models
+
+_STATUSES = [("SUCCESSFUL", "Successful"), ("FAILED", "Failed"), ("READY", "To be retried")]
+
+
+class Result(models.Model):  # type: ignore[misc]
+    id = models.CharField(primary_key=True, max_length=64)
+    backend = models.CharField(max_length=255)
+    queue_name = models.CharField("queue", max_length=255)
+    task = models.TextField()
+    status = models.CharField(max_length=10, choices=_STATUSES)
+    finished_at = models.DateTimeField(db_index=True)
+    call = models.TextField()
+    history = models.TextField()
+
+    class Meta:
+        verbose_name = "task"
+        default_permissions = ("view",)
+        permissions = (("retry_result", "Can retry failed tasks"),)
+
+    def __str__(self) -> str:
+        return str(self.task)

@@ -1,0 +1,304 @@
+"""What only our back end promises."""
+
+import contextlib
+import json
+import math
+import os
+import shutil
+import sqlite3
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime, timedelta
+from pathlib import Path
+
+import pytest
+from django.conf import settings
+from django.core import checks
+from django.core.management import CommandError, call_command
+from django.db import connection
+from django.tasks import task_backends
+from django.tasks.exceptions import InvalidTask, InvalidTaskBackend, TaskResultDoesNotExist
+from django.test import modify_settings, override_settings
+from supervised import PATIENCE, ends_well, go, logged, noted, notes, running, text_of, until
+from trial import OURS, VARIABLES, close_queues, drain, project, status, tasks, worker
+
+import stonelog
+from stonelog.django import _table
+from stonelog.django._calls import TaskId
+
+
+def default_queue():
+    return task_backends["default"]._named.open("default")
+
+
+def finish_without_pauses(*results):
+    queue = default_queue()
+
+    def have_finished():
+        queue.run_now([job.id for job in queue.jobs("delayed")])
+        return all(status(result) in ("SUCCESSFUL", "FAILED") for result in results)
+
+    with worker():
+        until(have_finished)
+
+
+def test_enqueue_needs_no_database_and_threads_share_a_queue():
+    with project(), ThreadPoolExecutor() as pool:
+        tasks.echo.enqueue()
+        assert connection.connection is None
+        assert pool.submit(default_queue).result() is default_queue()
+
+
+def test_retries_pause_and_keep_each_error():
+    with project(RETRIES=2):
+        mended, hopeless = tasks.fail.enqueue(times=2), tasks.fail.enqueue()
+        finish_without_pauses(mended, hopeless)
+        assert (mended.status, mended.attempts, len(mended.errors)) == ("SUCCESSFUL", 3, 2)
+        assert (hopeless.status, hopeless.attempts, len(hopeless.errors)) == ("FAILED", 3, 3)
+        assert hopeless.started_at < hopeless.last_attempted_at
+        assert "ValueError: attempt 3" in text_of("output")
+    with project(RETRIES=100):
+        paused = tasks.fail.enqueue()
+        drain(paused)
+        assert (paused.status, paused.finished_at) == ("READY", None)
+        assert paused.attempts == len(paused.errors) > 0
+
+
+def test_a_failed_task_can_be_retried():
+    with project():
+        result = tasks.fail.enqueue(times=1)
+        drain()
+        assert default_queue().retry_failed([0]) == 1
+        assert (status(result), result.attempts) == ("READY", 1)
+        drain(result)
+        assert (result.status, result.attempts, len(result.errors)) == ("SUCCESSFUL", 2, 1)
+
+
+def test_a_task_that_always_crashes_fails_without_a_row():
+    with project():
+        bad, good = tasks.crash.enqueue(), tasks.echo.enqueue()
+        finish_without_pauses(bad, good)
+        assert (bad.status, bad.attempts, good.status) == ("FAILED", 5, "SUCCESSFUL")
+        assert [error.exception_class for error in bad.errors] == [stonelog.Error]
+        assert [row.id for row in _table.rows()] == [good.id]
+
+
+def test_the_time_limit_counts_like_an_exception():
+    with project(TIME_LIMIT=0.3, RETRIES=1):
+        result = tasks.wait.enqueue()
+        finish_without_pauses(result)
+        assert (result.status, result.attempts) == ("FAILED", 2)
+        assert "TIME_LIMIT" in result.errors[0].traceback
+
+
+def test_a_stored_success_does_not_run_again():
+    with project():
+        result = tasks.observed.enqueue("crash in receiver")
+        with worker():
+            until(lambda: default_queue().job(0) is None)
+        assert notes() == ["READY -", "RUNNING -", "SUCCESSFUL -"]
+        assert (status(result), result.attempts) == ("SUCCESSFUL", 1)
+
+
+def test_of_two_runs_the_successful_one_counts():
+    with project():
+        result = tasks.fail.enqueue()
+        drain()
+        task_id = TaskId.parse(result.id)
+        failed = _table.read(task_id)
+        succeeded = failed._replace(history=failed.history.succeeded(7, time.time()))
+        for row, is_new in (succeeded, True), (failed, True), (failed, False):
+            _table.write(task_id, row, is_new)
+            assert (status(result), result.return_value) == ("SUCCESSFUL", 7)
+
+
+def test_a_locked_database_delays_a_success_even_beyond_the_time_limit():
+    with project(TIME_LIMIT=4), worker():
+        result = tasks.wait.enqueue()
+        noted(1)
+        with contextlib.closing(sqlite3.connect("db.sqlite3", timeout=PATIENCE)) as other:
+            other.execute("begin exclusive")
+            go()
+            logged("waits for the database: database is locked")
+            time.sleep(4.2)
+            assert default_queue().job(0).state == "running"
+        until(lambda: status(result) != "RUNNING")
+        assert (result.return_value, result.attempts) == ("done", 1)
+
+
+def test_get_result_misses_no_task_that_ends_meanwhile(monkeypatch):
+    read = _table.read
+    with project():
+        result = tasks.echo.enqueue()
+        monkeypatch.setattr(_table, "read", lambda task_id: (read(task_id), drain())[0])
+        assert status(result) == "READY"
+
+
+def test_tasks_share_no_connection_and_any_json_is_stored():
+    odd = ["\0", "\udc80", math.inf]
+    with project():
+        results = [tasks.mark_connection.enqueue() for _ in range(2)]
+        results += [tasks.leave_transaction_open.enqueue(), tasks.echo.enqueue(*odd)]
+        drain(*results)
+        assert {result.status for result in results} == {"SUCCESSFUL"}
+        assert results[-1].return_value == [odd, {}]
+
+
+def test_a_job_id_that_is_used_again_is_another_task():
+    with project():
+        first = tasks.say.enqueue("a")
+        drain()
+        close_queues()
+        shutil.rmtree("queues")
+        second = tasks.say.enqueue("a")
+        assert (status(first), status(second)) == ("SUCCESSFUL", "READY")
+        drain()
+        assert notes() == ["a", "a"]
+
+
+def test_what_is_no_task_is_set_aside_and_can_run_after_a_deployment():
+    with project():
+        tasks.say.enqueue("known")
+        queue = default_queue()
+        call = json.loads(queue.job(0).data)
+        Path("broken.py").write_text("1 / 0")
+        cases = [
+            ({"task": "deployed.new"}, "'deployed.new' is unknown"),
+            ({"task": "trial_tasks.undeclared"}, "not declared with @task"),
+            ({"task": "shop.__main__.x"}, "from a script"),
+            ({"task": "broken.x"}, "ZeroDivisionError"),
+            ({"args": 3}, "field 'args'"),
+            ({"enqueued_at": 1e99}, "field 'enqueued_at'"),
+        ]
+        reasons = {json.dumps({**call, **change}).encode(): text for change, text in cases}
+        reasons.update({b"\xff{": "not JSON", b"[" * 100_000: "not JSON", b"[]": "is no task"})
+        queue.push_batch(reasons)
+        drain()
+        failed = {job.data: job.reason for job in queue.failed()}
+        assert all(text in failed[data] for data, text in reasons.items()), failed.values()
+        Path("deployed.py").write_text("from trial_tasks import say as new")
+        queue.retry_failed([1])
+        drain()
+        assert notes() == ["known", "known"]
+
+
+def test_an_idle_worker_expires_results_and_failed_tasks():
+    with project(EXPIRE_AFTER=0.5), worker():
+        results = [tasks.fail.enqueue(), tasks.say.enqueue("a")]
+        until(lambda: not list(default_queue().jobs()) and not _table.rows().exists())
+        assert notes() == ["a"]
+        for result in results:
+            with pytest.raises(TaskResultDoesNotExist):
+                result.refresh()
+
+
+def test_by_default_results_stay_for_14_days():
+    with project():
+        failed = tasks.fail.enqueue()
+        drain(failed)
+        rows = _table.rows()
+        for days, count in (13, 2), (15, 1200):
+            columns = {"backend": "default", "finished_at": failed.finished_at - timedelta(days)}
+            rows.bulk_create(rows.model(id=f"{days}-{n}", **columns) for n in range(count))
+        drain()
+        assert (rows.count(), default_queue().stats().failed) == (3, 1)
+
+
+def test_without_results_nothing_needs_a_database():
+    with project(RESULTS=False):
+        os.remove("db.sqlite3")
+        result = tasks.say.enqueue("a")
+        tasks.fail.enqueue()
+        drain()
+        assert (notes(), text_of("db.sqlite3")) == (["a"], "")
+        assert "ValueError: attempt 1 (at " in default_queue().job(1).reason
+        with pytest.raises(NotImplementedError):
+            result.refresh()
+
+
+def test_any_name_of_a_queue_stays_in_the_directory():
+    names = ["..", "../up", os.path.abspath("up"), "Mails", "mails", "ü %2F", "x" * 255]
+    with project(queues=[]):
+        results = [tasks.echo.using(queue_name=name).enqueue() for name in names]
+        drain(*results)
+        assert {result.status for result in results} == {"SUCCESSFUL"}
+        assert set(os.listdir()) == {"queues", "db.sqlite3", "tasks.json", "output"}
+        assert len({folder.lower() for folder in os.listdir("queues")}) == len(names) + 1
+        for name in "", "x" * 256:
+            with pytest.raises(InvalidTask):
+                tasks.echo.using(queue_name=name)
+
+
+def test_children_that_are_not_forked_set_django_up():
+    code = """if True:
+        import multiprocessing, django.core.management as management
+        multiprocessing.set_start_method("spawn")
+        management.execute_from_command_line()
+    """
+    flags = ["stonelog_worker", "--until-idle", "--max-tasks-per-process=2"]
+    with project():
+        results = [tasks.echo.enqueue() for _ in range(3)]
+        with running([sys.executable, "-c", code, *flags], env=VARIABLES) as process:
+            ends_well(process)
+        assert set(map(status, results)) == {"SUCCESSFUL"}
+        assert len({result.worker_ids[0] for result in results}) == 2
+
+
+def test_times_are_local_without_time_zones():
+    with project(), override_settings(USE_TZ=False, TIME_ZONE="Asia/Tokyo"):
+        due = datetime.now() + timedelta(hours=1)
+        result = tasks.echo.using(run_after=due).enqueue()
+        assert tasks.echo.get_result(result.id).task.run_after == due
+        assert 0 <= default_queue().job(0).due_at.timestamp() - due.timestamp() < PATIENCE
+
+
+@pytest.mark.parametrize(
+    ("options", "text"),
+    [
+        ({"DIRECTORY": "queues"}, "absolute path"),
+        ({"DIRECTORY": __file__}, "of a directory"),
+        ({"RETRYS": 1}, "'RETRYS' is unknown"),
+        ({"RETRIES": "3"}, "whole number"),
+        ({"TIME_LIMIT": 0}, "above 0"),
+        ({"EXPIRE_AFTER": False}, "or None"),
+        ({"RESULTS": "no"}, "True or False"),
+        ({"queues": ["default", ""]}, "not empty"),
+    ],
+)
+def test_a_wrong_setting_fails_the_checks_and_enqueue(options, text):
+    with project(**options):
+        [error] = checks.run_checks()
+        assert error.id == "stonelog.E001" and text in error.msg
+        with pytest.raises(InvalidTaskBackend, match=text):
+            tasks.echo.enqueue()
+        assert not os.path.exists("queues")
+
+
+def test_the_checks_of_the_whole_project():
+    with project():
+        with override_settings(TASKS={"default": {"BACKEND": OURS, "RETRIES": 1}}):
+            misplaced, missing = checks.run_checks()
+            assert "into OPTIONS" in misplaced.msg and "lacks DIRECTORY" in missing.msg
+        with modify_settings(INSTALLED_APPS={"remove": "stonelog.django"}):
+            assert [error.id for error in task_backends["default"].check()] == ["stonelog.E002"]
+        with override_settings(TASKS={**settings.TASKS, "other": settings.TASKS["default"]}):
+            assert [error.id for error in checks.run_checks()] == ["stonelog.E003"]
+
+
+def test_other_commands_and_refused_workers_create_no_queue():
+    with project(), override_settings(STATIC_ROOT="static"):
+        call_command("check")
+        call_command("collectstatic", "--no-input", "--dry-run")
+        call_command("makemigrations", "stonelog", "--check")
+        for flag, text in [
+            ("--backend=x", "no entry 'x'"),
+            ("--queue=x", "not in QUEUES"),
+            ("--processes=0", "1 or more"),
+        ]:
+            with pytest.raises(CommandError, match=text):
+                call_command("stonelog_worker", flag)
+        call_command("migrate", "stonelog", "zero")
+        with pytest.raises(CommandError, match="manage.py migrate"):
+            call_command("stonelog_worker")
+        assert not os.path.exists("queues")
