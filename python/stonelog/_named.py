@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import re
+from contextlib import AbstractContextManager, nullcontext
 from typing import Any
 from urllib.parse import unquote
 
@@ -70,6 +71,15 @@ class NamedQueues:
         """Like `open`, but creates no queue."""
         is_known = self.path_of(name) in _open_queues or self._exists(name)
         return self.open(name) if is_known else None
+
+    def open_briefly(self, name: str) -> AbstractContextManager[Queue]:
+        """For a walk over all queues, which could run out of descriptors if they stayed open."""
+        path = self.path_of(name)
+        queue = _open_queues.get(path)
+        if queue is not None:
+            return nullcontext(queue)
+        unstored = self._options.keys() & {"shared", "lock_timeout", "file_mode"}
+        return Queue(path, create=False, **{key: self._options[key] for key in unstored})
 
     def _exists(self, name: str) -> bool:
         try:

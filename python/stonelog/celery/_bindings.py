@@ -9,6 +9,7 @@ import contextlib
 import functools
 import json
 import os
+from collections.abc import Callable
 from typing import NamedTuple
 
 from .._errors import DamagedError
@@ -49,13 +50,15 @@ def _file_name(binding: Binding) -> str:
     return f"{_files.digest(_text(binding))}.{binding.process or 'json'}"
 
 
-@functools.lru_cache(maxsize=4096)
 def _load(path: str) -> Binding:
     with contextlib.suppress(ValueError, TypeError, RecursionError):
         binding = Binding(**json.loads(_files.read(path)))
         if _file_name(binding) == os.path.basename(path):
             return binding
     raise DamagedError(f"the binding {path} is damaged. Delete it, and restart the workers")
+
+
+_load_once: Callable[[str], Binding] = functools.lru_cache(maxsize=4096)(_load)
 
 
 class Bindings:
@@ -92,7 +95,7 @@ class Bindings:
         found = []
         for name in _files.names_in(folder):
             try:
-                found.append(_load(f"{folder}/{name}"))
+                found.append(_load_once(f"{folder}/{name}"))
             except FileNotFoundError:
                 continue  # It has just been removed.
             except DamagedError:

@@ -64,9 +64,7 @@ def move_tasks(old_url: str, app: Any) -> int:
     directory = directory_in(old_url)
     if not os.path.isdir(directory):
         raise UsageError(f"there is no directory {directory!r}. Pass the URL of the old broker")
-    options = app.conf.broker_transport_options
-    limit = {name: options[name] for name in options if name == "max_tracked_jobs"}
-    queues = NamedQueues(directory, **limit)
+    queues = NamedQueues(directory)
     with app.connection_for_write(transport_options={"confirm_publish": True}) as connection:
         is_ours = connection.transport.driver_type == "stonelog"
         if is_ours and directory_in(connection.hostname) == directory:
@@ -78,5 +76,6 @@ def move_tasks(old_url: str, app: Any) -> int:
                 target = app.amqp.queues[name]
             except KeyError:
                 target = kombu.Queue(name)
-            moved += _move_queue(queues.open(name), producer, target)
+            with queues.open_briefly(name) as queue:
+                moved += _move_queue(queue, producer, target)
         return moved

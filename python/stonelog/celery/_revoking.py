@@ -96,12 +96,17 @@ def _push_expired_copy(queue: Queue, message: Message) -> None:
         warn_rarely("a revoked task is removed, but its result may not say so", error)
 
 
+def _remove_from(queue: Queue, command: dict[str, Any]) -> None:
+    if queue.stats().waiting == 0:
+        return
+    for job_id, message in _revoked(queue, command):
+        if queue.cancel([job_id]):
+            _push_expired_copy(queue, message)
+
+
 def remove_revoked(queues: NamedQueues, command: dict[str, Any]) -> None:
     if command.get("method") not in ("revoke", "revoke_by_stamped_headers"):
         return
-    for queue in map(queues.open, queues.names()):
-        if queue.stats().waiting == 0:
-            continue
-        for job_id, message in _revoked(queue, command):
-            if queue.cancel([job_id]):
-                _push_expired_copy(queue, message)
+    for name in queues.names():
+        with queues.open_briefly(name) as queue:
+            _remove_from(queue, command)

@@ -321,6 +321,15 @@ def test_a_revoke_finds_all_messages_of_an_id_or_a_stamp(shop, serializer):
     assert delayed_ids(shop) == ["many"] * 10 + ["bob"]
 
 
+def test_a_revoke_keeps_no_further_queue_open(shop):
+    sent = shop.send("add", 1, 2, countdown=DAY)
+    shop.queues.close("celery")
+    shop.app.control.revoke(sent.id)
+    # An opening that is not shared fails beside any other.
+    with stonelog.Queue(shop.directory / "celery") as queue:
+        assert queue.stats().delayed == 0
+
+
 def test_waiting_and_delayed_tasks_move_to_another_broker(shop):
     first = shop.send("note", "ü", queue="moved", priority=7, compression="gzip")
     second = shop.send("note", "later", queue="moved", countdown=90 * DAY)

@@ -1,8 +1,10 @@
 """Celery's features, with real workers."""
 
+import faulthandler
 import json
 import re
 import socket
+import sys
 import time
 import urllib.request
 from pathlib import Path
@@ -149,6 +151,8 @@ def test_flower_shows_workers_and_tasks(shop):
 def test_inspections_and_restarts_leave_nothing_behind(shop):
     restarts, inspections = (20, 10_000) if IS_FULL else (2, 200)
     for number in range(restarts):
+        # Each round gets the time of a whole test.
+        faulthandler.dump_traceback_later(2 * PATIENCE, exit=True, file=sys.__stderr__)
         worker = shop.worker("-Psolo", "--task-events", name=number)
         for _ in range(inspections // restarts):
             assert shop.inspect(number).ping()
