@@ -10,16 +10,17 @@
  * Bytes     Bytes are a pointer and a length. With the length 0, the pointer may be NULL. No call
  *           keeps the bytes or strings that you pass. Bytes that you get are read-only, not
  *           aligned, and not followed by a NUL.
- * Handles   Free each handle once, when no other call uses it. Any order works: a handle may outlive
- *           the one that it came from. Freeing NULL does nothing.
+ * Handles   Free each handle once, when no other call uses it. Any order works: a handle may
+ *           outlive the one that it came from. Freeing NULL does nothing.
  * Threads   Each handle can move between threads. Its type says whether they may use it at the same
  *           time. Do not cancel a thread during a call: close the log or the queue, which wakes it.
- * Times     Times are milliseconds. A timeout of 0 does not wait, and STONELOG_FOREVER has no limit.
- *           A negative time is an error.
- * Signals   Stonelog installs no handler, and raises no SIGPIPE. Its threads block all signals except
- *           faults and SIGPROF. A signal ends no call. No function is safe in a signal handler.
- * fork      A child can go on using a shared queue. Inherited logs, other queues, readers, consumers
- *           and jobs give STONELOG_ERR_FORKED. The child may free them, and open its own.
+ * Times     Times are milliseconds. A timeout of 0 does not wait, and STONELOG_FOREVER has no
+ *           limit. A negative time is an error.
+ * Signals   Stonelog installs no handler, and raises no SIGPIPE. Its threads block all signals
+ *           except faults and SIGPROF. A signal ends no call. No function is safe in a signal
+ *           handler.
+ * fork      A child can go on using a shared queue. Inherited logs, other queues, readers,
+ *           consumers and jobs give STONELOG_ERR_FORKED. The child may free them, and open its own.
  * Releases  Functions and numbers never change. Later releases add more, so expect unknown errors.
  */
 #ifndef STONELOG_H
@@ -309,7 +310,7 @@ int stonelog_consumer_seek(stonelog_consumer *consumer, uint64_t offset, stonelo
  * beyond the record that the consumer reads next. */
 int stonelog_consumer_commit(stonelog_consumer *consumer, uint64_t end, stonelog_error **error);
 
-/* The `end` of the last commit, or else the log's first offset. `lag` counts the records after it. */
+/* The `end` of the last commit, or else the log's first offset. `lag` counts the later records. */
 int stonelog_consumer_position(stonelog_consumer *consumer, uint64_t *committed, uint64_t *lag,
                                stonelog_error **error);
 
@@ -327,7 +328,7 @@ void stonelog_consumer_free(stonelog_consumer *consumer);
 /* Threads may share a queue. It hands out each job until a worker acknowledges it. */
 typedef struct stonelog_queue stonelog_queue;
 
-/* Opens or creates the queue in a directory. A damaged queue repairs itself, and counts the loss. */
+/* Opens or creates a queue in a directory. A damaged queue repairs itself, and counts the loss. */
 int stonelog_queue_open(const char *directory, const stonelog_options *options,
                         stonelog_queue **queue, stonelog_error **error);
 
@@ -400,8 +401,8 @@ int stonelog_queue_borrow_batch(stonelog_queue *queue, size_t max_jobs, size_t m
 int stonelog_queue_ack_batch(stonelog_queue *queue, stonelog_job *const *jobs, size_t count,
                              stonelog_error **error);
 
-/* `id` is the same in each attempt. `attempts` includes this one, unless the job is borrowed. `data`
- * is valid until you free the job. */
+/* `id` is the same in each attempt. `attempts` includes this one, unless the job is borrowed.
+ * `data` is valid until you free the job. */
 int stonelog_job_get(const stonelog_job *job, uint64_t *id, uint32_t *attempts, const void **data,
                      size_t *length, stonelog_error **error);
 
