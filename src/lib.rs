@@ -107,12 +107,13 @@ pub mod internals {
     pub use crate::queue::{
         ForeignRecords, Forwarded, Lateness, OutsideJobs, QueueInternals, QueueReport, QueueSettings,
         open_for_forwarder, open_for_operator, push_within, pushed_millis, queue_report, queue_stats,
-        try_push, try_push_with, with_size,
+        running_jobs_of_owner, stats_of_owner, try_push, try_push_with, with_size,
     };
     pub use crate::repair::salvage::{Imported, Importer};
     pub use crate::repair::search::{carve, identify::uuid_of_stores};
     pub use crate::repair::words::{count, records, uuid};
     pub use crate::segment::store;
+    pub use crate::sharing::Visit;
     pub use crate::support::hex::from_hex;
     pub use crate::support::inbox::Inbox;
 

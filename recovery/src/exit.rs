@@ -6,6 +6,7 @@ pub(crate) const EXIT_CODES: &str = "\
 Exit codes, as in fsck(8):
    0  all acknowledged records are present
    1  the log was repaired, or a repair was undone
+   2  `queue health` has found a problem
    4  the log is damaged, or a repair is unfinished
    8  the command could not run. The message says why
   16  usage error
@@ -18,6 +19,8 @@ pub(crate) enum Exit {
     Clean,
     /// Everything was repaired.
     Corrected,
+    /// A queue is not being worked off.
+    Unhealthy,
     /// There is damage.
     Damage,
     /// A signal asked the command to stop, and it has finished its work.
@@ -29,6 +32,7 @@ impl Exit {
         match self {
             Exit::Clean => 0,
             Exit::Corrected => 1,
+            Exit::Unhealthy => 2,
             Exit::Damage => 4,
             Exit::Cancelled => 32,
         }

@@ -38,6 +38,13 @@ pub(crate) fn holder(directory: &Path) -> Option<Holder> {
     find(&String::from_utf8_lossy(&locks), inode(&path), said)
 }
 
+/// The id of the [`holder`], if a signal has stopped it, as Ctrl-Z does.
+pub(crate) fn stopped_holder(directory: &Path) -> Option<u32> {
+    let pid = holder(directory)?.pid?;
+    let status = read(&ReadOnlyDisk::of(directory), Path::new(&format!("/proc/{pid}/status")), MOST_BYTES)?;
+    String::from_utf8_lossy(&status).contains("\nState:\tT").then_some(pid)
+}
+
 /// Finds the lock holder in `/proc/locks`. The argument `said` is the process id in the LOCK file.
 /// The holder's line must match that process id and `inode`.
 ///

@@ -57,3 +57,11 @@ pub(crate) fn parse_age(text: &str) -> Result<Duration, String> {
     let now = Timestamp::UNIX_EPOCH + Duration::from_nanos(OsDisk.now_nanos());
     Ok(now.duration_since(parse_at(now, text)?).unsigned_abs())
 }
+
+/// Parses a length of time for clap. A day has 24 hours.
+pub(crate) fn parse_duration(text: &str) -> Result<Duration, &'static str> {
+    let days = jiff::SpanRelativeTo::days_are_24_hours();
+    let time =
+        text.parse::<jiff::Span>().and_then(|span| span.to_duration(days)).and_then(Duration::try_from);
+    time.map_err(|_| "give a time in weeks or a smaller unit, such as 90s, 2h or 7d")
+}

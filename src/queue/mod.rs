@@ -30,6 +30,7 @@ pub use job::{Job, pushed_millis};
 pub use operator::{Forwarded, OutsideJobs, open_for_forwarder, open_for_operator};
 pub use options::{QueueOptions, with_size};
 pub use push_options::{PushOptions, Pushed};
+pub use remote::visit::{running_jobs_of_owner, stats_of_owner};
 pub use report::{QueueReport, QueueSettings, queue_report};
 pub use settings::WhenFull;
 pub use stored::foreign::ForeignRecords;

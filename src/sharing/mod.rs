@@ -33,6 +33,7 @@ mod owner;
 mod releases;
 mod search;
 mod service;
+mod visit;
 
 pub(crate) use calls::{Call, Lane, Repeat, Wait};
 pub(crate) use frames::Slots;
@@ -40,3 +41,5 @@ pub(crate) use inherited::Client;
 pub(crate) use link::{Link, Mode, now};
 pub(crate) use releases::Releases;
 pub(crate) use service::{Answers, CallId, Garbage, Incoming, Needs, Role, Service};
+pub use visit::Visit;
+pub(crate) use visit::visit;

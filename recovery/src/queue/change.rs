@@ -12,13 +12,14 @@ use std::time::Duration;
 use anstyle::Style;
 use serde::Serialize;
 use stonelog::disk::OsDisk;
-use stonelog::internals::{open_for_operator, queue_stats, try_push};
-use stonelog::{JobState, Queue};
+use stonelog::internals::{open_for_operator, queue_stats, try_push_with};
+use stonelog::{JobState, PushOptions, Queue};
 
-use super::list::{failure, find, jobs_in, name_of};
+use super::list::{check_is_queue, failure, find, jobs_in, name_of};
 use crate::arguments::Directory;
 use crate::exit::{Exit, Failure};
 use crate::output::{self, GOOD, Output, SCHEMA_VERSION};
+use crate::time::parse_duration;
 
 const LARGEST_JOB: u64 = 16 << 20;
 
@@ -70,16 +71,24 @@ pub(super) struct Push {
     directory: Directory,
     /// The job's bytes. With -, all of standard input is one job.
     job: OsString,
-    /// No worker gets the job before this time has passed, such as 90s or 2h.
-    #[arg(long, value_name = "TIME", value_parser = delay)]
+    /// No worker gets the job before this time has passed, such as 90s, 2h or 90d. At most 3653d.
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     delay: Option<Duration>,
+    /// From -128 to 127. Higher ones run first.
+    #[arg(long, value_name = "N", default_value_t = 0, allow_negative_numbers = true)]
+    priority: i8,
+    /// Stores nothing if a job with this key waits, is delayed or runs. From 1 to 255 bytes.
+    #[arg(long)]
+    key: Option<OsString>,
 }
 
-fn delay(text: &str) -> Result<Duration, &'static str> {
-    let days = jiff::SpanRelativeTo::days_are_24_hours();
-    let time =
-        text.parse::<jiff::Span>().and_then(|span| span.to_duration(days)).and_then(Duration::try_from);
-    time.map_err(|_| "give a time with a unit, such as 90s, 2h or 7d")
+#[derive(Debug, clap::Args)]
+pub(super) struct RunNow {
+    #[command(flatten)]
+    directory: Directory,
+    /// The ids of delayed jobs.
+    #[arg(value_name = "ID", required = true)]
+    ids: Vec<u64>,
 }
 
 #[derive(Serialize)]
@@ -90,7 +99,7 @@ pub(super) struct Report {
     jobs: u64,
     /// Workers had these, or they had ended.
     skipped: u64,
-    /// Of a pushed job.
+    /// Of a pushed job, or of the one that already had its key.
     id: Option<u64>,
 }
 
@@ -113,6 +122,10 @@ impl Report {
                 output.paragraph(Style::new(), &text)?;
             }
             _ if output.is_quiet() => {}
+            Some(id) if self.jobs == 0 => {
+                output.paragraph(GOOD, &format!("Job {id} has this key, so nothing was pushed."))?
+            }
+            None if self.action == "run-now" => output.paragraph(GOOD, &format!("{jobs} can run now."))?,
             Some(id) => output.paragraph(GOOD, &format!("Pushed job {id}."))?,
             None if self.action == "retry" => output.paragraph(GOOD, &format!("{jobs} can run again."))?,
             None => output.paragraph(GOOD, &format!("Removed {jobs}."))?,
@@ -131,27 +144,34 @@ fn with_queue<T>(directory: &Path, call: impl FnOnce(&Queue) -> stonelog::Result
     call(&queue).map_err(failure)
 }
 
+fn ids_in_state(directory: &Path, ids: &[u64], wanted: JobState) -> Result<BTreeSet<u64>, Failure> {
+    let mut jobs = jobs_in(directory, None);
+    for id in ids {
+        let state = find(&mut jobs, directory, *id)?.state;
+        if state != wanted {
+            let [state, wanted] = [state, wanted].map(name_of);
+            return Err(Failure::Said(format!("job {id} is {state}, not {wanted}. Nothing was changed")));
+        }
+    }
+    Ok(ids.iter().copied().collect())
+}
+
+/// A job that has just failed is not durable yet. Any change syncs it, so that the list has it.
+fn sync(directory: &Path) -> Result<(), Failure> {
+    with_queue(directory, |queue| queue.retry_failed([])).map(drop)
+}
+
 impl Failed {
     fn ids(&self) -> Result<BTreeSet<u64>, Failure> {
-        let mut jobs = jobs_in(&self.directory.path, Some(JobState::Failed));
         if self.all {
+            let jobs = jobs_in(&self.directory.path, Some(JobState::Failed));
             return jobs.map(|job| job.map(|job| job.id).map_err(failure)).collect();
         }
-        for id in &self.ids {
-            let state = find(&mut jobs, &self.directory.path, *id)?.state;
-            if state != JobState::Failed {
-                return Err(Failure::Said(format!(
-                    "job {id} is {}, not failed. Nothing was changed",
-                    name_of(state)
-                )));
-            }
-        }
-        Ok(self.ids.iter().copied().collect())
+        ids_in_state(&self.directory.path, &self.ids, JobState::Failed)
     }
 
-    /// A job that has just failed is not durable yet. Any change syncs it, so that the list has it.
     fn fresh_ids(&self) -> Result<BTreeSet<u64>, Failure> {
-        with_queue(&self.directory.path, |queue| queue.retry_failed([]))?;
+        sync(&self.directory.path)?;
         self.ids()
     }
 }
@@ -160,6 +180,14 @@ pub(super) fn retry(arguments: &Failed) -> Result<Report, Failure> {
     let ids = arguments.fresh_ids()?;
     let report = Report::planned("retry", ids.len() as u64);
     Ok(report.applied(with_queue(&arguments.directory.path, |queue| queue.retry_failed(ids))?))
+}
+
+pub(super) fn run_now(arguments: &RunNow) -> Result<Report, Failure> {
+    let directory = &arguments.directory.path;
+    sync(directory)?;
+    let ids = ids_in_state(directory, &arguments.ids, JobState::Delayed)?;
+    let report = Report::planned("run-now", ids.len() as u64);
+    Ok(report.applied(with_queue(directory, |queue| queue.run_now(ids))?))
 }
 
 pub(super) fn discard(arguments: &Discard) -> Result<Report, Failure> {
@@ -196,20 +224,20 @@ pub(super) fn clear(arguments: &Clear) -> Result<Report, Failure> {
     Ok(Report::planned("clear", stats.waiting + stats.failed))
 }
 
-fn check_is_queue(directory: &Path) -> Result<(), Failure> {
-    jobs_in(directory, None).get(u64::MAX).map(drop).map_err(failure)
-}
-
 pub(super) fn push(arguments: &Push) -> Result<Report, Failure> {
     let directory = &arguments.directory.path;
     check_is_queue(directory)?;
     let job =
         if arguments.job == "-" { standard_input()? } else { arguments.job.as_encoded_bytes().to_vec() };
-    let ids =
-        with_queue(directory, |queue| try_push(queue, vec![&job], arguments.delay.unwrap_or_default()))?;
+    let mut options =
+        PushOptions::new().delay(arguments.delay.unwrap_or_default()).priority(arguments.priority);
+    if let Some(key) = &arguments.key {
+        options = options.key(key.as_encoded_bytes());
+    }
+    let pushed = with_queue(directory, |queue| try_push_with(queue, vec![&job], &options))?;
     let full = "the queue has reached its size, so nothing was pushed. Start workers, or discard failed jobs";
-    let ids = ids.ok_or(Failure::Said(full.to_string()))?;
-    Ok(Report { id: Some(ids.start), ..Report::planned("push", 1).applied(1) })
+    let pushed = pushed.ok_or(Failure::Said(full.to_string()))?;
+    Ok(Report { id: Some(pushed.id), ..Report::planned("push", 0).applied(pushed.is_new.into()) })
 }
 
 fn standard_input() -> Result<Vec<u8>, Failure> {

@@ -12,6 +12,7 @@ use stonelog::disk::OsDisk;
 use stonelog::internals::{OutsideJobs, names};
 use stonelog::{Error, JobInfo, JobState};
 
+use super::owner::Workers;
 use crate::arguments::Directory;
 use crate::exit::{Exit, Failure};
 use crate::output::{self, ODD, Output, SCHEMA_VERSION, STRONG, styled};
@@ -28,6 +29,9 @@ pub(super) struct ListArguments {
     /// Lists at most this many jobs.
     #[arg(long, value_name = "N")]
     limit: Option<usize>,
+    /// Also shows when each job is due, or which process has it, and since when.
+    #[arg(long, short)]
+    long: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -69,6 +73,10 @@ pub(super) fn failure(error: Error) -> Failure {
     }
 }
 
+pub(super) fn check_is_queue(directory: &Path) -> Result<(), Failure> {
+    jobs_in(directory, None).get(u64::MAX).map(drop).map_err(failure)
+}
+
 pub(super) fn find(jobs: &mut OutsideJobs, directory: &Path, id: u64) -> Result<JobInfo, Failure> {
     jobs.get(id).map_err(failure)?.ok_or_else(|| {
         Failure::Said(format!(
@@ -92,11 +100,17 @@ struct JsonJob<'a> {
     length: usize,
     text: Option<&'a str>,
     hex: Option<String>,
+    priority: i8,
+    key: Option<&'a str>,
+    key_hex: Option<String>,
+    process_id: Option<u32>,
+    taken_at: Option<String>,
 }
 
 impl JsonJob<'_> {
     fn of(job: &JobInfo) -> JsonJob<'_> {
         let text = std::str::from_utf8(&job.bytes).ok();
+        let key = job.key.as_deref().and_then(|key| std::str::from_utf8(key).ok());
         JsonJob {
             schema_version: SCHEMA_VERSION,
             id: job.id,
@@ -109,6 +123,11 @@ impl JsonJob<'_> {
             length: job.bytes.len(),
             text,
             hex: text.is_none().then(|| output::hex(&job.bytes)),
+            priority: job.priority,
+            key,
+            key_hex: job.key.as_deref().filter(|_| key.is_none()).map(output::hex),
+            process_id: job.process_id,
+            taken_at: job.taken_at.map(time),
         }
     }
 }
@@ -127,6 +146,19 @@ fn line(start: String, bytes: &[u8]) -> String {
     line.chars().take(COLUMNS - 3).chain("...".chars()).collect()
 }
 
+/// The line below a job in a list. Scripts count lines, so a plain job gets one only if `is_long`.
+fn details(job: &JobInfo, is_long: bool) -> Option<String> {
+    let parts = [
+        (job.priority != 0).then(|| format!("priority: {}", job.priority)),
+        job.due_at.filter(|_| is_long).map(|at| format!("due: {}", time(at))),
+        job.process_id.map(|pid| format!("process: {pid}")),
+        job.taken_at.map(|at| format!("taken: {}", time(at))),
+        job.key.as_ref().map(|_| "key: ".to_string()),
+    ];
+    let text = parts.into_iter().flatten().collect::<Vec<_>>().join(", ");
+    (!text.is_empty()).then(|| line(format!("{:12}{text}", ""), job.key.as_deref().unwrap_or_default()))
+}
+
 pub(super) fn list(arguments: &ListArguments, json: bool, output: &mut Output) -> Result<Exit, Failure> {
     let state = STATES.iter().find(|(name, _)| Some(*name) == arguments.state.as_deref());
     let mut jobs = jobs_in(&arguments.directory.path, state.map(|(_, state)| *state)).peekable();
@@ -138,8 +170,12 @@ pub(super) fn list(arguments: &ListArguments, json: bool, output: &mut Output) -
         }
         None => output.line(state.map_or("No jobs.".to_string(), |(name, _)| format!("No {name} jobs.")))?,
     }
+    let mut workers = Workers::of(&arguments.directory.path);
     for job in jobs.take(arguments.limit.unwrap_or(usize::MAX)) {
-        let job = job.map_err(failure)?;
+        let mut job = job.map_err(failure)?;
+        if json || arguments.long {
+            workers.add_to(&mut job, output);
+        }
         if json {
             output.json_line(&JsonJob::of(&job))?;
             continue;
@@ -152,6 +188,9 @@ pub(super) fn list(arguments: &ListArguments, json: bool, output: &mut Output) -
             time(job.pushed_at)
         );
         output.line(line(start, &job.bytes))?;
+        if let Some(details) = details(&job, arguments.long) {
+            output.line(details)?;
+        }
         if let Some(reason) = &job.reason {
             output.line(styled(ODD, line(format!("{:12}reason: ", ""), reason.as_bytes())))?;
         }
@@ -161,7 +200,8 @@ pub(super) fn list(arguments: &ListArguments, json: bool, output: &mut Output) -
 
 pub(super) fn show(arguments: &ShowArguments, json: bool, output: &mut Output) -> Result<Exit, Failure> {
     let directory = &arguments.directory.path;
-    let job = find(&mut jobs_in(directory, None), directory, arguments.id)?;
+    let mut job = find(&mut jobs_in(directory, None), directory, arguments.id)?;
+    Workers::of(directory).add_to(&mut job, output);
     if json {
         output.json_line(&JsonJob::of(&job))?;
         return Ok(Exit::Clean);
@@ -170,8 +210,12 @@ pub(super) fn show(arguments: &ShowArguments, json: bool, output: &mut Output) -
         ("id:", Some(job.id.to_string())),
         ("state:", Some(name_of(job.state).to_string())),
         ("attempts:", Some(job.attempts.to_string())),
+        ("priority:", (job.priority != 0).then(|| job.priority.to_string())),
+        ("key:", job.key.as_deref().map(output::escaped)),
         ("pushed:", Some(time(job.pushed_at))),
         ("due:", job.due_at.map(time)),
+        ("taken:", job.taken_at.map(time)),
+        ("process:", job.process_id.map(|pid| pid.to_string())),
         ("failed:", job.failed_at.map(time)),
         ("reason:", job.reason.map(|reason| output::escaped(reason.as_bytes()))),
         ("job:", Some(output::escaped(&job.bytes))),

@@ -5,7 +5,9 @@
 
 mod change;
 pub(crate) mod counts;
+mod health;
 mod list;
+mod owner;
 
 use clap::Subcommand;
 
@@ -14,11 +16,11 @@ use crate::output::Output;
 
 /// Lists, retries, cancels and pushes the jobs of a queue.
 ///
-/// `list` and `show` work beside any program. The others work while the queue is shared, or closed.
+/// `list`, `show` and `health` work beside any program. The others work while the queue is shared, or closed.
 /// None of them creates a queue, or changes its settings or its size.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
-    /// Prints JSON: one line for each listed job, or for the change.
+    /// Prints JSON: one line for each listed job, or for the result.
     #[arg(long, global = true)]
     json: bool,
     #[command(subcommand)]
@@ -31,6 +33,10 @@ enum Action {
     List(list::ListArguments),
     /// Shows one job in full.
     Show(list::ShowArguments),
+    /// Exits with 2 if the queue is not being worked off, or its owner is frozen.
+    Health(health::Arguments),
+    /// Ends the delay or the backoff of jobs.
+    RunNow(change::RunNow),
     /// Gives failed jobs all their attempts again.
     Retry(change::Failed),
     /// Removes failed jobs. Needs --apply.
@@ -53,6 +59,8 @@ pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
     let report = match &arguments.action {
         Action::List(list) => return list::list(list, arguments.json, output),
         Action::Show(show) => return list::show(show, arguments.json, output),
+        Action::Health(health) => return health::run(health, arguments.json, output),
+        Action::RunNow(delayed) => change::run_now(delayed)?,
         Action::Retry(failed) => change::retry(failed)?,
         Action::Discard(discard) => change::discard(discard)?,
         Action::Cancel(cancel) => change::cancel(cancel)?,

@@ -10,7 +10,7 @@ use crate::support::{Bench, run};
 
 /// Runs an action, and returns all that it has printed, with single spaces.
 #[track_caller]
-fn queue(bench: &Bench, words: &str, code: i32) -> String {
+pub fn queue(bench: &Bench, words: &str, code: i32) -> String {
     let mut arguments: Vec<&str> = ["queue"].into_iter().chain(words.split(' ')).collect();
     arguments.insert(2, bench.directory.to_str().unwrap());
     let ran = run(&arguments);
@@ -26,7 +26,7 @@ fn json(bench: &Bench, words: &str, schema: &str) -> Vec<Value> {
     values.inspect(|value| assert_follows(schema, value)).collect()
 }
 
-fn take(queue: &Queue) -> Job {
+pub fn take(queue: &Queue) -> Job {
     queue.take(Duration::ZERO).unwrap().unwrap()
 }
 
@@ -118,6 +118,8 @@ fn a_wrong_path_gets_no_queue() {
         "clear",
         "clear --apply",
         "push x",
+        "health",
+        "run-now 0",
     ];
     let mut bench = Bench::empty();
     bench.directory.set_file_name("mistyped");
@@ -129,4 +131,41 @@ fn a_wrong_path_gets_no_queue() {
     actions
         .iter()
         .for_each(|words| assert!(queue(&bench, words, 8).contains("no records of a queue"), "{words}"));
+}
+
+#[test]
+fn a_push_takes_a_priority_a_key_and_a_long_delay() {
+    let bench = Bench::empty();
+    Queue::open(&bench.directory).unwrap().push_with("0", &stonelog::PushOptions::new().key([0xFF])).unwrap();
+    assert_eq!(queue(&bench, "push last --priority -128", 0), "Pushed job 1.");
+    assert_eq!(queue(&bench, "push first --priority 127 --key a\x1b --delay 3653d", 0), "Pushed job 2.");
+    assert_eq!(queue(&bench, "push again --key a\x1b", 0), "Job 2 has this key, so nothing was pushed.");
+    let found = &json(&bench, "push again --key a\x1b", "queue-change")[0];
+    assert_eq!([&found["id"], &found["jobs"], &found["skipped"]], [2, 0, 0]);
+
+    assert!(queue(&bench, "list", 0).ends_with(r"first priority: 127, key: a\u{1b}"));
+    assert!(queue(&bench, "list --long", 0).contains("priority: 127, due: 2"));
+    assert!(queue(&bench, "show 2", 0).contains(r"priority: 127 key: a\u{1b}"));
+    let jobs = json(&bench, "list", "queue-job");
+    assert!(jobs[0]["key_hex"] == "ff" && jobs[1]["priority"] == -128 && jobs[2]["key"] == "a\x1b");
+
+    for (words, code, cause) in [
+        ("push x --priority 128", 16, "-128..=127"),
+        ("push x --key=", 8, "key"),
+        (&format!("push x --key {}", "k".repeat(256)), 8, "255"),
+        ("push x --delay 3654d", 8, "years"),
+        ("push x --delay 1y", 16, "weeks or a smaller unit"),
+        ("run-now 2 1", 8, "job 1 is waiting, not delayed"),
+        ("run-now 2 9", 8, "no job 9"),
+        ("health --max-wait=-1s", 16, "such as 90s"),
+        ("health --timeout 0s", 16, "no time"),
+    ] {
+        let text = queue(&bench, words, code);
+        assert!(text.contains(cause), "{text}");
+    }
+    assert_eq!(json(&bench, "list", "queue-job"), jobs);
+
+    assert_eq!(json(&bench, "run-now 2 2", "queue-change")[0]["jobs"], 1);
+    let program = Queue::open(&bench.directory).unwrap();
+    assert_eq!([(); 3].map(|()| take(&program)).map(|job| job.id()), [2, 0, 1]);
 }

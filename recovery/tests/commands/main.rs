@@ -8,6 +8,8 @@ mod demo;
 mod explain;
 mod follow;
 mod golden;
+#[cfg(target_os = "linux")]
+mod health;
 mod hostile;
 mod imports;
 mod jobs;

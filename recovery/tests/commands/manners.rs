@@ -69,7 +69,7 @@ fn the_tool_and_every_command_have_a_manual_page() {
         .iter()
         .map(|verb| format!("log-repair-{verb}.1"))
         .chain(
-            ["list", "show", "retry", "discard", "cancel", "clear", "push"]
+            ["list", "show", "health", "run-now", "retry", "discard", "cancel", "clear", "push"]
                 .map(|it| format!("log-repair-queue-{it}.1")),
         )
         .chain(["log-repair.1".to_string()])

@@ -54,6 +54,7 @@ const OTHERS: &[&str] = &[
     "demo-list",
     "queue-job",
     "queue-change",
+    "queue-health",
 ];
 
 /// Runs a command in this process. There are thousands of runs, and starting a process for each

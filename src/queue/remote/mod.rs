@@ -6,6 +6,7 @@
 mod known_settings;
 mod messages;
 mod service;
+pub(super) mod visit;
 
 use std::collections::BTreeMap;
 use std::path::Path;
