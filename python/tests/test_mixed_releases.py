@@ -6,8 +6,10 @@ STONELOG_RELEASED names the directory with that release's package. `.ci/deep sha
 import ast
 import importlib
 import os
+import signal
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 import test_chaos
@@ -102,6 +104,83 @@ def test_a_new_call_asks_for_an_upgrade_only_while_the_release_serves(start):
     assert old("shared.take().fail('once'), shared.take(0).attempts") == (None, 2)
 
 
+with_each_raise = pytest.mark.parametrize(
+    "raising",
+    [
+        "shared.push(b'new', priority=1) and None",
+        "shared.push(b'new', key='report') and None",
+        "shared.push(b'new', delay=31 * 86400) and None",
+        "stonelog.Queue('queue', shared=True, max_tracked_jobs=200_000).close()",
+    ],
+    ids=["priority", "key", "delay", "limit"],
+)
+
+
+def stored_files():
+    files = (file for file in Path("queue").iterdir() if file.is_file() and file.name != "LOCK")
+    return {file.name: file.read_bytes() for file in files}
+
+
+@pytest.mark.parametrize("is_shared", [False, True])
+@pytest.mark.parametrize("closes", [False, True])
+def test_the_release_reads_a_queue_that_uses_nothing_new(start, is_shared, closes):
+    opening = f"stonelog.Queue('queue', shared={is_shared}, max_bytes=1 << 20)"
+    new = start("new", opening)
+    assert new("len([shared.push(b'r', delay=30 * 86400, priority=0) for _ in range(200)])") == 200
+    assert new("sum(shared.cancel([shared.push(bytes(9000))]) for _ in range(200))") == 200
+    assert new("shared.run_now([7]), shared.job(7).state") == (1, "waiting")
+    assert new("len(shared.push_batch([b'plain'] * 50))") == 50
+    new.assign("jobs", "shared.take_batch(20)")
+    assert new("shared.ack_batch(jobs[1:10])") is None
+    if closes:
+        assert new("shared.close()") is None
+    new.kill()
+
+    old = start("old", opening)
+    expected = [(it, 2 if it < 419 else 1) for it in [7, *range(409, 450)]]
+    assert old("[(job.id, job.attempts) for job in shared.take_batch(100)]") == expected
+    assert old("[(it.delayed, it.lost) for it in [shared.stats()]]") == [(199, 0)]
+
+
+@with_each_raise
+def test_the_release_refuses_a_raised_queue_and_changes_nothing(start, raising):
+    new, old = start("new"), start("old", "None")
+    assert new(f"shared.push(b'plain'), {raising}") == (0, None)
+    assert "upgrade" in old("stonelog.Queue('queue', shared=True)").lower()
+    new.kill()
+    before = stored_files()
+    for opening in ["Queue('queue', shared=True)", "Queue('queue')", "Log('queue')"]:
+        assert "version" in old(f"stonelog.{opening}")
+    assert stored_files() == before
+
+
+@with_each_raise
+@in_both_roles
+def test_the_format_stays_while_the_release_lives(start, releases, raising):
+    programs = {release: start(release) for release in releases}
+    old, new = programs["old"], programs["new"]
+    assert "Upgrade" in new(raising)
+    new.kill()
+    assert old("shared.push(b'plain')") == 0
+    new = start("new")
+    old.kill()
+    assert new(raising) is None
+
+
+@with_each_raise
+def test_a_frozen_process_of_the_release_counts_for_the_next_owner(start, raising):
+    owner, old, new = start("new"), start("old"), start("new")
+    old.process.send_signal(signal.SIGSTOP)
+    os.waitpid(old.process.pid, os.WUNTRACED)
+    owner.kill()
+    assert "Upgrade" in new(raising)
+    new.kill()
+    first = start("new", "None")
+    assert "Upgrade" in first("stonelog.Queue('queue', shared=True, max_tracked_jobs=200_000)")
+    old.process.send_signal(signal.SIGCONT)
+    assert old("shared.push(b'plain')") == 0
+
+
 def import_the_release():
     for name in [name for name in sys.modules if name.partition(".")[0] == "stonelog"]:
         del sys.modules[name]
@@ -115,10 +194,10 @@ def import_the_release():
 def test_chaos_with_each_second_process_of_the_release(monkeypatch):
     push_and_work = test_chaos.push_and_work
 
-    def with_either_release(life, tell):
+    def with_either_release(life, tell, push):
         if life % 2:
             test_chaos.stonelog = import_the_release()
-        push_and_work(life, tell)
+        push_and_work(life, tell, push)
 
     monkeypatch.setattr(test_chaos, "push_and_work", with_either_release)
-    test_chaos.test_chaos_loses_and_repeats_nothing()
+    test_chaos.run_chaos(test_chaos.push_plain)

@@ -224,7 +224,7 @@ mutants! {
     QueueLivingRobbed "queue-living-robbed" "an owner takes back the jobs of living workers",
     QueueTakeStranded "queue-take-stranded" "a job stays running although the answer to its take was lost",
     QueuePriorityIgnored "queue-priority-ignored" "a take prefers the backlog to a job with a higher priority",
-    QueueBatchIgnoresPriority "queue-batch-ignores-priority" "a batch goes on in the backlog past a tracked job whose turn it is",
+    QueueBatchIgnoresPriority "queue-batch-ignores-priority" "a batch of tracked jobs goes past an older job of the backlog",
     QueueCopyPlain "queue-copy-plain" "the copy of a job lacks its priority and its key",
     QueueKeysUnlisted "queue-keys-unlisted" "a checkpoint forgets which jobs have keys",
     QueueFoundKeyUnsynced "queue-found-key-unsynced" "a push that finds its key returns before that job is fsynced",

@@ -1,5 +1,5 @@
-//! The golden queues in `tests/queues` must open with all their jobs in every later release. Both were killed.
-//! `first` has each kind of record of MANIFEST version 1, and `shared` those of version 4.
+//! The golden queues in `tests/queues` must open with all their jobs in every later release. All were killed.
+//! `first` has each kind of record of MANIFEST version 1, `shared` those of version 4, and `tracked` of 5.
 //!
 //! Never change their files. `STONELOG_BLESS=logs` writes them only if a folder is missing.
 
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use stonelog::disk::Disk;
 use stonelog::disk::sim::SimDisk;
-use stonelog::{Error, JobState, Queue, QueueOptions, WhenFull};
+use stonelog::{Error, JobState, PushOptions, Queue, QueueOptions, WhenFull};
 use testkit::common::{self, DIRECTORY, files, killed, path};
 
 const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/queues");
@@ -127,4 +127,56 @@ fn the_golden_shared_queue_has_its_reasons_and_its_settings() {
     let _late = queue.take(Duration::ZERO).unwrap();
     disk.set_now_millis(disk.now_millis() + 60_000);
     assert_eq!(queue.stats().unwrap().delayed, 5);
+}
+
+const REMINDERS: u64 = 200;
+
+fn reminder(id: u64) -> PushOptions {
+    PushOptions::new().key(format!("reminder {id}")).priority(id as i8).delay(HOUR * 24 * 90)
+}
+
+fn make_tracked() -> SimDisk {
+    let disk = SimDisk::new(1);
+    let options = shared(&disk).max_bytes(1 << 20, WhenFull::Refuse).max_tracked_jobs(300);
+    let queue = options.open(DIRECTORY).unwrap();
+    (0..REMINDERS).for_each(|id| assert!(queue.push_with(id.to_string(), &reminder(id)).unwrap().is_new));
+    let report = PushOptions::new().key("report");
+    for job in ["has lost its key", "failed"] {
+        queue.push_with(job, &report).unwrap();
+        queue.take(Duration::ZERO).unwrap().unwrap().set_aside("in a part").unwrap();
+    }
+    queue.push_with("has the key", &report).unwrap();
+    queue.retry_failed([REMINDERS]).unwrap();
+    for _ in 0..40 {
+        queue.cancel([queue.push([0; 5000]).unwrap()]).unwrap();
+    }
+    queue.push("plain").unwrap();
+    queue.close().unwrap();
+
+    let queue = shared(&disk).open(DIRECTORY).unwrap();
+    queue.push_with("urgent", &PushOptions::new().priority(1)).unwrap();
+    queue.run_now([128]).unwrap();
+    queue.push_with("finds its key", &report).unwrap();
+    killed(&disk)
+}
+
+#[test]
+fn the_golden_tracked_queue_has_its_priorities_its_keys_and_its_limit() {
+    let (disk, kinds) = load("tracked", make_tracked);
+    assert_eq!(kinds, BTreeSet::from([1, 3, 4, 5, 8, 9, 10, 11, 12]));
+    let queue = shared(&disk).open(DIRECTORY).unwrap();
+    for id in 0..REMINDERS {
+        let job = queue.job(id).unwrap().unwrap();
+        assert_eq!((job.priority, job.bytes), (id as i8, id.to_string().into_bytes()));
+        assert_eq!(job.due_at, (id != 128).then(|| job.pushed_at + HOUR * 24 * 90));
+        assert_eq!(queue.push_with("", &reminder(id)).unwrap().id, id);
+    }
+    assert_eq!(queue.job(REMINDERS).unwrap().unwrap().key, None);
+    assert_eq!(queue.job(REMINDERS + 1).unwrap().unwrap().reason.unwrap(), "in a part");
+    assert_eq!(queue.push_with("", &PushOptions::new().key("report")).unwrap().id, REMINDERS + 2);
+    let refused = queue.push_batch_with([""; 100], &PushOptions::new().priority(1));
+    assert!(matches!(refused, Err(Error::QueueFull { .. })));
+    let jobs = queue.take_batch(10, 1000, Duration::ZERO).unwrap();
+    let texts = Vec::from_iter(jobs.iter().map(|job| std::str::from_utf8(job).unwrap()));
+    assert_eq!(texts, ["urgent", "has lost its key", "has the key", "plain", "128"]);
 }

@@ -2,7 +2,8 @@
 //!
 //! The rules, with a backoff: a job runs before any other has begun twice, and before those that became ready
 //! later. A worker is idle beside it only for a suspect, and not for long. A suspect runs alone, so a
-//! healthy job meets at most one crash, and is never set aside.
+//! healthy job meets at most one crash, and is never set aside. Priorities are strict, and the order above
+//! holds within each.
 //!
 //! `STONELOG_QUEUE_SEEDS=first..last` runs other seeds.
 
@@ -13,6 +14,7 @@ use stonelog::{Error, Job, JobState, Queue, QueueOptions, WhenFull};
 use testkit::dice::Dice;
 use testkit::size;
 
+use super::model::Given;
 use super::processes::{Process, Processes};
 use super::{MIB, seeds};
 
@@ -34,6 +36,7 @@ enum Kind {
 
 #[derive(Debug)]
 struct Known {
+    priority: i8,
     kind: Kind,
     /// `None` while it runs, and when it is set aside.
     ready_from: Option<Duration>,
@@ -83,6 +86,8 @@ struct World<'a> {
     options: QueueOptions,
     time_limit: Duration,
     threads: usize,
+    /// That of most jobs. With `None`, no push has options.
+    usual_priority: Option<i8>,
     workers: Vec<Worker>,
     jobs: BTreeMap<u64, Known>,
     seen: &'a mut Seen,
@@ -104,20 +109,43 @@ impl World<'_> {
         let workers =
             (0..count).map(|_| Worker { process: processes.start(&options), running: Vec::new() }).collect();
         let threads = [1, 3, 8][dice.roll(3) as usize];
-        World { dice, processes, options, time_limit, threads, workers, jobs: BTreeMap::new(), seen }
+        World {
+            dice,
+            processes,
+            options,
+            time_limit,
+            threads,
+            usual_priority: None,
+            workers,
+            jobs: BTreeMap::new(),
+            seen,
+        }
     }
 
     fn queue(&self) -> &Queue {
         &self.workers[0].process.queue
     }
 
+    fn any_options(&mut self, kind: Kind) -> Given {
+        let Some(usual) = self.usual_priority else { return Given::default() };
+        // An urgent job that fails for a day may rightly starve the others.
+        let unusual = if matches!(kind, Kind::Healthy | Kind::Kills) { usual + 1 } else { usual - 1 };
+        let priority = if self.dice.roll(3) == 0 { unusual } else { usual };
+        let key = (self.dice.roll(3) == 0).then(|| self.dice.roll(u64::MAX));
+        Given { delay_millis: 0, priority, key }
+    }
+
     fn push(&mut self) {
         let bad = [Kind::Fails, Kind::SkipsItsPause, Kind::SucceedsLate, Kind::Hangs, Kind::Kills];
         let kind = if self.dice.roll(4) == 0 { bad[self.dice.roll(5) as usize] } else { Kind::Healthy };
+        let given = self.any_options(kind);
         // With this size, the bad jobs of a small queue move.
-        let id = self.queue().push([7; 4000]).unwrap();
+        let id = self.queue().push_with([7; 4000], &given.options()).unwrap().id;
         let ready_from = Some(self.processes.now());
-        self.jobs.insert(id, Known { kind, ready_from, crashes: 0, passed_by: BTreeSet::new() });
+        self.jobs.insert(
+            id,
+            Known { priority: given.priority, kind, ready_from, crashes: 0, passed_by: BTreeSet::new() },
+        );
     }
 
     fn tick(&mut self) {
@@ -208,7 +236,9 @@ impl World<'_> {
         let worker = &self.workers[worker];
         let ready = || self.jobs.values().filter(|job| worker.may_take(job, now));
         let Some(waiting) = ready().next() else { return };
-        let is_due = |job: &Known| job.ready_from.is_some_and(|from| from <= waiting.ready_from.unwrap());
+        let turn = |job: &Known| (-job.priority, job.ready_from);
+        let is_due =
+            |job: &Known| job.ready_from.is_some_and(|from| from <= now) && turn(job) <= turn(waiting);
         let is_suspect_ahead = self.jobs.values().any(|job| job.crashes > 0 && is_due(job));
         let has_reason = worker.begun_within(FROM_ANY_JOB, now).any(|it| it.is_suspect || is_suspect_ahead);
         assert!(has_reason, "a worker is idle at {now:?}, beside {waiting:?}");
@@ -219,7 +249,12 @@ impl World<'_> {
         let now = self.processes.now();
         let from = self.jobs.get_mut(&id).unwrap().ready_from.take();
         assert!(from.is_some_and(|from| from <= now), "job {id} is not ready");
+        let priority = self.jobs[&id].priority;
         for (other, job) in self.jobs.iter_mut().filter(|(_, job)| self.workers[worker].may_take(job, now)) {
+            assert!(priority >= job.priority, "job {id} overtakes the more urgent job {other}: {job:?}");
+            if priority > job.priority {
+                continue;
+            }
             assert!(job.passed_by.insert(id), "job {id} runs twice while job {other} waits: {job:?}");
             assert!(from <= job.ready_from, "job {id}, ready from {from:?}, overtakes job {other}: {job:?}");
         }
@@ -273,4 +308,14 @@ fn bad_jobs_hold_up_no_healthy_one() {
     }
     println!("{seen:?}");
     assert!(seen.retries > 0 && seen.innocent_suspects > 0 && seen.held_back > 0 && seen.late > 0);
+}
+
+#[test]
+fn priorities_are_strict_and_each_is_fair() {
+    let mut seen = Seen::default();
+    for seed in seeds(0..size(18, 700)) {
+        println!("seed {seed}");
+        World { usual_priority: Some((seed % 3) as i8 - 1), ..World::new(seed, &mut seen) }.run();
+    }
+    assert!(seen.retries > 0 && seen.innocent_suspects > 0 && seen.held_back > 0, "{seen:?}");
 }

@@ -7,11 +7,16 @@ mod calls;
 mod copies;
 mod damage;
 mod fairness;
+mod keys;
+mod limit;
 mod model;
+mod priorities;
 mod processes;
 mod progress;
+mod reminders;
 mod space;
 mod tasks;
+mod tracked;
 mod turns;
 mod workers;
 mod worlds;
@@ -22,11 +27,31 @@ use std::time::Duration;
 
 use stonelog::disk::Disk;
 use stonelog::disk::sim::SimDisk;
-use stonelog::{Job, Queue, QueueOptions, WhenFull};
+use stonelog::{Job, PushOptions, Queue, QueueOptions, WhenFull};
 use testkit::DIRECTORY;
 
 pub const MIB: u64 = 1 << 20;
 const HOUR: Duration = Duration::from_secs(3600);
+pub const DAY: Duration = Duration::from_secs(24 * 3600);
+
+pub fn keyed(key: impl AsRef<[u8]>) -> PushOptions {
+    PushOptions::new().key(key.as_ref())
+}
+
+pub fn with_priority(priority: i8) -> PushOptions {
+    PushOptions::new().priority(priority)
+}
+
+/// Pushes an empty job. Returns the id, and whether it is new.
+#[track_caller]
+pub fn push_key(queue: &Queue, key: impl AsRef<[u8]>) -> (u64, bool) {
+    let pushed = queue.push_with("", &keyed(key)).unwrap();
+    (pushed.id, pushed.is_new)
+}
+
+pub fn manifest_version(disk: &SimDisk) -> u8 {
+    disk.read_file("/log/MANIFEST").unwrap()[8]
+}
 
 fn pass(disk: &SimDisk, time: Duration) {
     disk.set_now_millis(disk.now_millis() + time.as_millis() as u64);

@@ -1,11 +1,35 @@
 //! What a queue must contain, from the results of its calls alone.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
-use stonelog::{JobState, Queue, QueueStats};
+use stonelog::{JobInfo, JobState, PushOptions, Queue, QueueStats};
 
-use super::content;
+use super::{content, push_key, with_priority};
+
+/// The options of a push.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Given {
+    pub delay_millis: u64,
+    pub priority: i8,
+    /// See [`key_of`].
+    pub key: Option<u64>,
+}
+
+impl Given {
+    pub fn options(self) -> PushOptions {
+        let options = with_priority(self.priority).delay(Duration::from_millis(self.delay_millis));
+        self.key.into_iter().fold(options, |options, key| options.key(key_of(key)))
+    }
+}
+
+/// Some keys begin with others, and each eighth has the largest length.
+pub fn key_of(number: u64) -> Vec<u8> {
+    let mut key = (number / 8).to_string().into_bytes();
+    key.resize(if number % 8 == 7 { 255 } else { key.len() + (number % 8) as usize }, 0);
+    key
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
@@ -19,6 +43,10 @@ pub enum Stage {
 pub struct Job {
     pub length: usize,
     pub pushed_millis: u64,
+    /// When it could first run.
+    pub due_millis: u64,
+    pub priority: i8,
+    pub key: Option<u64>,
     pub stage: Stage,
     pub attempts: u32,
     /// The attempts that a power cut cannot take back.
@@ -26,6 +54,24 @@ pub struct Job {
     pub is_set_aside: bool,
     /// When a running job was taken or extended. `None` if it is borrowed.
     pub taken_millis: Option<u64>,
+}
+
+impl Job {
+    fn delayed_until(&self, now_millis: u64) -> Option<u64> {
+        match self.stage {
+            Stage::Waiting(from) if from > now_millis => Some(from),
+            _ => None,
+        }
+    }
+
+    fn is_ready(&self, now_millis: u64) -> bool {
+        matches!(self.stage, Stage::Waiting(from) if from <= now_millis)
+    }
+
+    fn has_options_of(&self, listed: &JobInfo, now_millis: u64) -> bool {
+        let due_at = self.delayed_until(now_millis).map(|millis| UNIX_EPOCH + Duration::from_millis(millis));
+        listed.priority == self.priority && listed.key == self.key.map(key_of) && listed.due_at == due_at
+    }
 }
 
 #[derive(Debug, Clone, Default)]
@@ -50,14 +96,18 @@ pub struct Found {
     /// The attempts so far, by id.
     pub attempts: BTreeMap<u64, u32>,
     pub failed: BTreeSet<u64>,
+    pub listed: BTreeMap<u64, JobInfo>,
 }
 
 impl Model {
-    pub fn push(&mut self, length: usize, now_millis: u64, delay_millis: u64) {
+    pub fn push(&mut self, length: usize, now_millis: u64, given: Given) {
         let job = Job {
             length,
             pushed_millis: now_millis,
-            stage: Stage::Waiting(now_millis + delay_millis),
+            due_millis: now_millis + given.delay_millis,
+            priority: given.priority,
+            key: given.key,
+            stage: Stage::Waiting(now_millis + given.delay_millis),
             is_set_aside: false,
             taken_millis: None,
             attempts: 0,
@@ -65,6 +115,29 @@ impl Model {
         };
         self.jobs.insert(self.next_id, job);
         self.next_id += 1;
+    }
+
+    pub fn id_of_key(&self, key: u64) -> Option<u64> {
+        self.jobs
+            .iter()
+            .find(|(_, job)| job.key == Some(key) && job.stage != Stage::Failed)
+            .map(|(id, _)| *id)
+    }
+
+    pub fn retry_failed(&mut self, id: u64) {
+        let job = self.jobs[&id];
+        let key = job.key.filter(|key| self.id_of_key(*key).is_none());
+        let stage = Stage::Waiting(0);
+        self.jobs.insert(id, Job { stage, key, attempts: 0, synced_attempts: 0, is_set_aside: false, ..job });
+    }
+
+    /// Returns whether the job was delayed.
+    pub fn run_now(&mut self, id: u64, now_millis: u64) -> bool {
+        let delayed = self.jobs.get_mut(&id).filter(|job| job.delayed_until(now_millis).is_some());
+        let Some(job) = delayed else { return false };
+        job.stage = Stage::Waiting(now_millis);
+        job.due_millis = job.due_millis.min(now_millis);
+        true
     }
 
     /// Notes that a call has made all earlier ones durable.
@@ -96,10 +169,11 @@ impl Model {
         [jobs, bytes]: [usize; 2],
         borrows: bool,
     ) -> Vec<(u64, u32, usize)> {
-        let is_ready = |job: &Job| matches!(job.stage, Stage::Waiting(from) if from <= now_millis);
+        let mut ready: Vec<_> = self.jobs.iter_mut().filter(|(_, job)| job.is_ready(now_millis)).collect();
+        ready.sort_by_key(|(_, job)| Reverse(job.priority));
         let mut taken = Vec::new();
         let mut sum = 0;
-        for (id, job) in self.jobs.iter_mut().filter(|(_, job)| is_ready(job)).take(jobs) {
+        for (id, job) in ready.into_iter().take(jobs) {
             sum += job.length;
             if sum > bytes && !taken.is_empty() {
                 break;
@@ -124,6 +198,12 @@ impl Model {
         let listed: Vec<_> = queue.jobs(None).map(Result::unwrap).collect();
         let expected = self.jobs.iter().map(|(id, job)| (*id, state(job), job.attempts, job.length));
         assert!(listed.iter().map(|job| (job.id, job.state, job.attempts, job.bytes.len())).eq(expected));
+        for (listed, job) in listed.iter().zip(self.jobs.values()) {
+            assert!(job.has_options_of(listed, now_millis), "{listed:?} is not {job:?}");
+        }
+        for id in (0..=self.next_id).rev().step_by(1 + self.next_id as usize / 20) {
+            assert_eq!(queue.job(id).unwrap().as_ref(), listed.iter().find(|job| job.id == id));
+        }
         let texts = listed.iter().filter_map(|job| Some((job, job.reason.as_ref()?)));
         let of_workers = texts.filter(|(_, text)| text.starts_with("job"));
         of_workers.inspect(|(job, text)| assert_eq!(**text, reason(job.id, job.attempts))).count() as u64
@@ -155,10 +235,22 @@ impl Model {
         assert_eq!([stats.dropped, stats.lost, stats.uncounted_losses], [self.dropped, 0, 0]);
         let oldest = self.jobs.values().find(|job| job.stage != Stage::Failed);
         assert_eq!(stats.oldest, oldest.map(|job| Duration::from_millis(now_millis - job.pushed_millis)));
+        self.check_oldest_due(stats.oldest_due, now_millis);
+    }
+
+    /// A job that has come back may count from then, or from when it could first run.
+    fn check_oldest_due(&self, oldest_due: Option<Duration>, now_millis: u64) {
+        let ready = || self.jobs.values().filter(|job| job.is_ready(now_millis));
+        let wait = |job: &Job| Duration::from_millis(now_millis - job.due_millis);
+        let least = ready().filter(|job| job.stage == Stage::Waiting(job.due_millis)).map(wait).max();
+        // The time of a failure has whole seconds.
+        let most = ready().map(|job| wait(job) + Duration::from_secs(1)).max();
+        assert_eq!(oldest_due.is_some(), most.is_some());
+        assert!((least..=most).contains(&oldest_due), "{oldest_due:?} is not from {least:?} to {most:?}");
     }
 
     /// Judges a crash during the call that led from `self` to `after`. Returns the model of what was found.
-    pub fn judge(&self, after: &Model, found: &Found, is_power_cut: bool) -> Model {
+    pub fn judge(&self, after: &Model, found: &Found, is_power_cut: bool, now_millis: u64) -> Model {
         let unsynced: Vec<_> = self.unsynced_drops.iter().chain(&after.last_drops).collect();
         let undone = after.dropped.checked_sub(found.dropped).expect("the count of drops has grown") as usize;
         assert!(undone <= unsynced.len(), "the count of drops has lost {undone}");
@@ -196,9 +288,11 @@ impl Model {
             assert!(allowed.contains(&attempts), "job {id} has {attempts} attempts, not {allowed:?}");
             let has_failed = found.failed.contains(&id);
             let fits = |job: &&Job| has_failed == (job.is_set_aside || attempts >= self.max_attempts);
-            let job = *known().find(fits).unwrap_or_else(|| panic!("job {id}: failed is {has_failed}"));
+            let listed = &found.listed[&id];
+            let job = known().filter(fits).find(|job| job.has_options_of(listed, now_millis));
+            let job = *job.unwrap_or_else(|| panic!("{listed:?} is none of {:?}", Vec::from_iter(known())));
             model.jobs.insert(id, Job { attempts, synced_attempts: attempts, ..job });
-            model.give_back(id, 0);
+            model.give_back(id, job.delayed_until(now_millis).unwrap_or(0));
         }
         model
     }
@@ -208,17 +302,31 @@ pub fn reason(id: u64, attempts: u32) -> String {
     format!("job {id} has failed in attempt {attempts}").repeat(1 + id as usize % 9)
 }
 
-/// Finishes all jobs of a queue that was just opened, and whose delays have ended.
+/// Lists all jobs. A push with the key of one must find it.
+pub fn list_and_check_keys(queue: &Queue) -> BTreeMap<u64, JobInfo> {
+    let listed: BTreeMap<_, _> = queue.jobs(None).map(Result::unwrap).map(|job| (job.id, job)).collect();
+    for job in listed.values().filter(|job| job.state != JobState::Failed) {
+        if let Some(key) = &job.key {
+            assert_eq!(push_key(queue, key), (job.id, false));
+        }
+    }
+    listed
+}
+
+/// Finishes all jobs of a queue that was just opened.
 pub fn empty(queue: &Queue, max_attempts: u32) -> Found {
     let stats = queue.stats().unwrap();
     assert_eq!([stats.running, stats.lost, stats.uncounted_losses], [0; 3]);
+    let listed = list_and_check_keys(queue);
+    let delayed = listed.values().filter(|job| job.state == JobState::Delayed);
+    assert_eq!(queue.run_now(delayed.map(|job| job.id)).unwrap(), stats.delayed);
     let mut attempts = BTreeMap::new();
+    let mut last_turn = None;
     while let Some(job) = queue.take(Duration::ZERO).unwrap() {
         assert!(*job == content(job.id(), job.len()), "{job:?} has other bytes");
-        assert!(
-            attempts.last_key_value().is_none_or(|(last, _)| *last < job.id()),
-            "{job:?} is out of order"
-        );
+        let turn = Some((Reverse(listed[&job.id()].priority), job.id()));
+        assert!(last_turn < turn, "{job:?} is out of order");
+        last_turn = turn;
         assert!(job.attempts() <= max_attempts, "{job:?} should have been set aside");
         attempts.insert(job.id(), job.attempts() - 1);
         job.ack().unwrap();
@@ -231,7 +339,7 @@ pub fn empty(queue: &Queue, max_attempts: u32) -> Found {
         assert_eq!(attempts.insert(job.id, job.attempts), None);
     }
     assert_eq!(queue.stats().unwrap().lost, 0);
-    Found { dropped: stats.dropped, attempts, failed }
+    Found { dropped: stats.dropped, attempts, failed, listed }
 }
 
 /// The space of a job, as the rustdoc of `QueueOptions::max_bytes` has it.

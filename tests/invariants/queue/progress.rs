@@ -4,6 +4,7 @@
 //! `worlds` judges each call. Here a step is thousands of calls, so that the real limits are reached.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +17,8 @@ use testkit::dice::Dice;
 use testkit::{DIRECTORY, losses, size};
 
 use super::copies::WAYS;
-use super::{MIB, content, disk, failed_ids, model, options, seeds};
+use super::model::Given;
+use super::{DAY, MIB, content, disk, failed_ids, model, options, seeds};
 use crate::size_limit::Measured;
 
 const MOMENT: Duration = Duration::from_millis(1);
@@ -66,6 +68,10 @@ struct Run {
     refusals: u64,
     /// Otherwise, the run makes only the calls of release 0.1.5.
     has_all_calls: bool,
+    /// Whether pushes have priorities, keys and long delays.
+    has_options: bool,
+    /// What those add to the space of each job.
+    option_bytes: BTreeMap<u64, usize>,
 }
 
 impl Run {
@@ -83,6 +89,8 @@ impl Run {
             largest_push: 0,
             refusals: 0,
             has_all_calls,
+            has_options: false,
+            option_bytes: BTreeMap::new(),
         };
         let disk = disk(seed);
         disk.set_capacity(limits.disk_bytes);
@@ -161,11 +169,12 @@ impl Run {
         let longest = self.any(&[0, 11, 100, 3000, largest / 6, largest / 3, largest]);
         let spread = self.any(&[0, longest]);
         let batch_bytes = self.any(&[300, 4000, largest]);
+        let header_bytes = if self.has_options { 80 } else { 56 };
         let mut drops = 0;
         for _ in 0..most_pushes {
             let length = longest - self.dice.roll(spread + 1);
             let before = self.dropped;
-            let is_pushed = self.push(length as usize, (batch_bytes / (length + 56)).max(1));
+            let is_pushed = self.push(length as usize, (batch_bytes / (length + header_bytes)).max(1));
             drops += u64::from(self.dropped > before);
             if !is_pushed || drops == 5 {
                 return;
@@ -173,9 +182,23 @@ impl Run {
         }
     }
 
+    fn push_with_options(&mut self, ids: Range<u64>, length: usize) -> stonelog::Result<Range<u64>> {
+        let key = (ids.end - ids.start == 1 && self.varies(2)).then_some(ids.start);
+        let delay_millis = self.any(&[0, 0, 1, 90 * DAY.as_millis() as u64]);
+        let options = Given { delay_millis, priority: self.any(&[-1, 0, 1]), key }.options();
+        let bytes = 8 + key.map_or(0, |key| model::key_of(key).len());
+        self.option_bytes.extend(ids.clone().map(|id| (id, bytes)));
+        match key {
+            Some(id) => self.queue.push_with(content(id, length), &options).map(|it| it.id..it.id + 1),
+            None => self.queue.push_batch_with(ids.map(|id| content(id, length)), &options),
+        }
+    }
+
     fn push(&mut self, length: usize, count: u64) -> bool {
         let ids = self.next_id..self.next_id + count;
-        let pushed = if count == 1 && self.varies(3) {
+        let pushed = if self.has_options && !self.varies(4) {
+            self.push_with_options(ids.clone(), length)
+        } else if count == 1 && self.varies(3) {
             self.queue.push_delayed(content(ids.start, length), MOMENT).map(|id| id..id + 1)
         } else {
             self.queue.push_batch(ids.clone().map(|id| content(id, length)))
@@ -208,7 +231,11 @@ impl Run {
         let idle = self.jobs.keys().filter(|id| !self.held.contains_key(id));
         let ids: Vec<u64> = idle.take(count as usize).copied().collect();
         let dropped: Vec<usize> = ids.iter().map(|id| self.jobs.remove(id).unwrap()).collect();
-        let kept = self.jobs.values().map(|length| model::space_of(*length)).sum();
+        let kept = self
+            .jobs
+            .iter()
+            .map(|(id, length)| model::space_of(length + self.option_bytes.get(id).unwrap_or(&0)))
+            .sum();
         model::check_drops(self.limits.max_bytes.unwrap(), &dropped, kept, self.largest_push);
     }
 
@@ -341,6 +368,10 @@ impl Run {
     }
 
     fn drain(&mut self) {
+        if self.has_options {
+            self.queue.run_now(self.jobs.keys().copied().step_by(2)).unwrap();
+            super::pass(self.disk(), 90 * DAY);
+        }
         self.disk().set_now_millis(self.disk().now_millis() + 1);
         self.finish(u64::MAX);
         self.queue.retry_failed(failed_ids(&self.queue)).unwrap();
@@ -356,8 +387,7 @@ impl Run {
     }
 }
 
-fn run(seed: u64, dice: Dice, has_all_calls: bool) -> Run {
-    let mut run = Run::new(seed, dice, has_all_calls);
+fn run(mut run: Run) -> Run {
     (0..14).for_each(|_| run.step());
     run.drain();
     run
@@ -367,19 +397,28 @@ fn run(seed: u64, dice: Dice, has_all_calls: bool) -> Run {
 #[test]
 fn a_drained_queue_takes_a_job_again() {
     for seed in [141, 144] {
-        run(seed, Dice::new(seed), false);
+        run(Run::new(seed, Dice::new(seed), false));
     }
 }
 
 #[test]
 fn each_run_ends_with_all_jobs_finished() {
+    search(0..size(8, 400), |seed, dice| Run::new(seed, dice, seed % 3 != 1));
+}
+
+#[test]
+fn each_run_with_priorities_keys_and_reminders_ends_too() {
+    search(0..size(4, 200), |seed, dice| Run { has_options: true, ..Run::new(seed, dice, true) });
+}
+
+fn search(usual: Range<u64>, begin: fn(u64, Dice) -> Run) {
     let mut refusals = 0;
     let mut dropped = 0;
     let mut failed = Vec::new();
-    for seed in seeds(0..size(8, 400)) {
+    for seed in seeds(usual) {
         println!("seed {seed}: {:?}", Limits::of(seed));
         // The dice of neighbouring seeds give the same rolls, only shifted.
-        let outcome = std::panic::catch_unwind(|| run(seed, Dice::new(seed << 32), seed % 3 != 1));
+        let outcome = std::panic::catch_unwind(|| run(begin(seed, Dice::new(seed << 32))));
         let Ok(run) = outcome.inspect_err(|_| failed.push(seed)) else { continue };
         refusals += run.refusals;
         dropped += run.dropped;

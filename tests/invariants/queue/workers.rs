@@ -10,7 +10,7 @@ use testkit::common::{self, after, killed};
 use testkit::waits::spawn_blocked;
 
 use super::copies::WAYS;
-use super::{HOUR, content, disk, drain, failed_ids, open, options, pass, small, take};
+use super::{HOUR, content, disk, drain, failed_ids, manifest_version, open, options, pass, small, take};
 
 const SECOND: Duration = Duration::from_secs(1);
 const NOW: Duration = Duration::ZERO;
@@ -40,7 +40,9 @@ fn clock(disk: &SimDisk) -> SystemTime {
 }
 
 /// The length of each such operation during `work`.
-fn traced(disk: &SimDisk, operation: Operation, work: impl FnOnce()) -> Vec<u64> {
+pub fn traced(disk: &SimDisk, operation: Operation, work: impl FnOnce()) -> Vec<u64> {
+    // This forgets any earlier trace.
+    disk.record_trace(false);
     disk.record_trace(true);
     work();
     disk.trace().into_iter().filter(|step| step.operation == operation).map(|step| step.length).collect()
@@ -218,10 +220,6 @@ fn a_reason_is_bounded_and_outlives_its_segment_and_each_copy() {
         queue.retry_failed([0]).unwrap();
         assert_eq!(reasons(&queue), [""; 0]);
     }
-}
-
-fn manifest_version(disk: &SimDisk) -> u8 {
-    disk.read_file("/log/MANIFEST").unwrap()[8]
 }
 
 #[test]

@@ -13,8 +13,8 @@ use testkit::common::{after, killed};
 use testkit::dice::Dice;
 use testkit::{DIRECTORY, losses, size};
 
-use super::model::{self, Model, Stage};
-use super::{MIB, content, disk, seeds, small};
+use super::model::{self, Given, Model, Stage};
+use super::{DAY, MIB, content, disk, seeds, small};
 use crate::size_limit::Measured;
 
 const LONGEST_DELAY_MILLIS: u64 = 5000;
@@ -27,6 +27,8 @@ struct Plan {
     longest_job: u64,
     /// Otherwise, the run makes only the calls of release 0.1.5.
     has_all_calls: bool,
+    /// Whether pushes have priorities, keys and long delays.
+    has_options: bool,
 }
 
 impl Plan {
@@ -36,7 +38,12 @@ impl Plan {
             max_attempts: [3, u32::MAX, 1][(seed % 3) as usize],
             longest_job: [6000, 2000, MIB / 16, 20, 300][(seed % 5) as usize],
             has_all_calls: (seed % 7).is_multiple_of(2),
+            has_options: false,
         }
+    }
+
+    fn with_options(seed: u64) -> Plan {
+        Plan { has_all_calls: true, has_options: true, ..Plan::of(seed) }
     }
 
     fn open(&self, measured: &Measured) -> Queue {
@@ -71,11 +78,12 @@ struct Seen {
     full_disks: u64,
     reasons: u64,
     late_jobs: u64,
+    found_keys: u64,
+    ended_delays: u64,
 }
 
 impl World {
-    fn new(seed: u64) -> World {
-        let plan = Plan::of(seed);
+    fn new(seed: u64, plan: Plan) -> World {
         let measured = Measured::on(disk(seed), Background::Inline);
         World {
             plan,
@@ -108,6 +116,7 @@ impl World {
             roll if roll < 10 * (pushes + takes) => self.take(),
             roll if roll < 10 * (pushes + takes + acks) => self.ack(),
             roll if roll < 10 * (pushes + takes + acks + returns) => self.give_back(),
+            _ if self.plan.has_options && self.varies(3) => self.run_now(),
             _ if self.varies(2) => self.cancel(),
             _ => self.handle_failed(),
         }
@@ -115,14 +124,55 @@ impl World {
         assert!(peak <= MIB, "the files have taken {peak} bytes");
     }
 
+    fn any_options(&mut self, count: u64) -> Given {
+        let mut given = Given::default();
+        if count == 1 && self.varies(4) {
+            given.delay_millis = self.dice.roll(LONGEST_DELAY_MILLIS);
+        }
+        if !self.plan.has_options {
+            return given;
+        }
+        given.priority = [0, 0, 0, 0, 1, -1, i8::MAX, i8::MIN][self.dice.roll(8) as usize];
+        if count == 1 && self.varies(2) {
+            let keys = if self.varies(2) { 8 } else { 1000 };
+            given.key = Some(self.dice.roll(keys));
+        }
+        if self.varies(12) {
+            given.delay_millis += DAY.as_millis() as u64 * [29, 30, 50, 3649][self.dice.roll(4) as usize];
+        }
+        given
+    }
+
+    fn run_now(&mut self) {
+        let first = self.dice.roll(self.model.next_id + 1);
+        let ids = first..self.model.next_id.min(first + 200);
+        let now_millis = self.disk().now_millis();
+        let count = ids.clone().filter(|id| self.model.run_now(*id, now_millis)).count() as u64;
+        assert_eq!(self.queue.run_now(ids).unwrap(), count);
+        self.seen.ended_delays += count;
+        self.model.synced();
+    }
+
     fn push(&mut self) {
         let length = self.dice.roll(self.plan.longest_job + 1) as usize;
-        let most = (MIB / 16 / (length as u64 + 56)).clamp(1, 100);
+        let header_bytes = if self.plan.has_options { 80 } else { 56 };
+        let most = (MIB / 16 / (length as u64 + header_bytes)).clamp(1, 100);
         let count = if self.dice.roll(3) == 0 { 1 + self.dice.roll(most) } else { 1 };
         let ids = self.model.next_id..self.model.next_id + count;
-        let delay = if count == 1 && self.varies(4) { self.dice.roll(LONGEST_DELAY_MILLIS) } else { 0 };
-        let pushed = match Duration::from_millis(delay) {
-            Duration::ZERO => self.queue.push_batch(ids.clone().map(|id| content(id, length))),
+        let given = self.any_options(count);
+        if let Some(id) = given.key.and_then(|key| self.model.id_of_key(key)) {
+            let pushed = self.queue.push_with(content(ids.start, length), &given.options()).unwrap();
+            assert_eq!((pushed.id, pushed.is_new), (id, false));
+            return self.seen.found_keys += 1;
+        }
+        let jobs = ids.clone().map(|id| content(id, length));
+        let pushed = match Duration::from_millis(given.delay_millis) {
+            _ if given.key.is_some() => {
+                let pushed = self.queue.push_with(content(ids.start, length), &given.options());
+                pushed.map(|it| it.id..it.id + u64::from(it.is_new))
+            }
+            _ if self.plan.has_options => self.queue.push_batch_with(jobs, &given.options()),
+            Duration::ZERO => self.queue.push_batch(jobs),
             delay => self.queue.push_delayed(content(ids.start, length), delay).map(|id| id..id + 1),
         };
         let dropped = self.queue.stats().unwrap().dropped;
@@ -135,7 +185,7 @@ impl World {
             Err(error) => panic!("{error}"),
         }
         for _ in ids {
-            self.model.push(length, self.measured.disk.now_millis(), delay);
+            self.model.push(length, self.measured.disk.now_millis(), given);
         }
         self.model.synced();
         // After a push, the queue has its reserve. Now another program takes the rest of the disk.
@@ -253,14 +303,7 @@ impl World {
             self.model.jobs.remove(&id);
         } else {
             assert_eq!(self.queue.retry_failed([id, id]).unwrap(), 1);
-            let job = self.model.jobs.get_mut(&id).unwrap();
-            *job = model::Job {
-                stage: Stage::Waiting(0),
-                attempts: 0,
-                synced_attempts: 0,
-                is_set_aside: false,
-                ..*job
-            };
+            self.model.retry_failed(id);
         }
         self.model.synced();
     }
@@ -298,9 +341,11 @@ impl World {
     /// Finishes all jobs, with no more space than the run had.
     fn drain(&mut self) {
         self.held.clear();
-        self.disk().set_now_millis(self.disk().now_millis() + LONGEST_DELAY_MILLIS);
+        super::pass(self.disk(), 3650 * DAY);
         self.queue.retry_failed(super::failed_ids(&self.queue)).unwrap();
-        assert!(super::drain(&self.queue).iter().eq(self.model.jobs.keys()));
+        let mut ids = Vec::from_iter(self.model.jobs.keys().copied());
+        ids.sort_by_key(|id| std::cmp::Reverse(self.model.jobs[id].priority));
+        assert_eq!(super::drain(&self.queue), ids);
     }
 
     /// Makes a call, and crashes copies of the disk before each of its writes, and after it.
@@ -326,7 +371,8 @@ impl World {
                 disk.set_now_millis(disk.now_millis() + LONGEST_DELAY_MILLIS);
                 let queue = self.plan.open(&Measured::on(disk.fork(), Background::Inline));
                 let found = model::empty(&queue, self.plan.max_attempts);
-                survivors.push((disk, before.judge(later, &found, is_power_cut), is_power_cut));
+                let model = before.judge(later, &found, is_power_cut, disk.now_millis());
+                survivors.push((disk, model, is_power_cut));
             }
         }
         self.seen.crashes += survivors.len() as u64;
@@ -349,11 +395,11 @@ impl World {
     }
 }
 
-fn run(seeds: Range<u64>, calls: u64, mut call: impl FnMut(&mut World)) -> Seen {
+fn run(plan: fn(u64) -> Plan, seeds: Range<u64>, calls: u64, mut call: impl FnMut(&mut World)) -> Seen {
     let mut seen = Seen::default();
     for seed in seeds {
-        println!("seed {seed}: {:?}", Plan::of(seed));
-        let mut world = World::new(seed);
+        println!("seed {seed}: {:?}", plan(seed));
+        let mut world = World::new(seed, plan(seed));
         for _ in 0..calls {
             call(&mut world);
             if world.dice.roll(200) == 0 {
@@ -365,6 +411,8 @@ fn run(seeds: Range<u64>, calls: u64, mut call: impl FnMut(&mut World)) -> Seen 
         seen.refusals += world.seen.refusals;
         seen.reasons += world.seen.reasons;
         seen.late_jobs += world.seen.late_jobs;
+        seen.found_keys += world.seen.found_keys;
+        seen.ended_delays += world.seen.ended_delays;
         seen.drops += world.seen.drops;
         seen.full_disks += world.seen.full_disks;
     }
@@ -377,7 +425,7 @@ fn each_call_gives_the_result_of_the_model() {
     if testkit::skips_slow_test() {
         return;
     }
-    let seen = run(seeds(0..size(30, 600)), 6000, World::call);
+    let seen = run(Plan::of, seeds(0..size(30, 600)), 6000, World::call);
     assert!(seen.refusals > 0 && seen.drops > 0 && seen.full_disks > 0, "{seen:?}");
     assert!(seen.reasons > 0 && seen.late_jobs > 0, "{seen:?}");
 }
@@ -387,13 +435,27 @@ fn a_crash_at_any_write_keeps_every_promise() {
     if testkit::skips_slow_test() {
         return;
     }
-    let seen = run(seeds(0..size(3, 60)), size(500, 3000), |world| {
-        // Most calls are alike. Those that begin or delete a segment have many more writes.
-        let is_sampled = world.dice.roll(size(100, 60)) == 0;
-        let is_thorough = world.dice.roll(size(20, 8)) == 0;
-        world.call_with_crashes(|moments| is_sampled || is_thorough && moments.len() > 12);
-    });
+    let seen = run(Plan::of, seeds(0..size(3, 60)), size(500, 3000), call_with_some_crashes);
     assert!(seen.crashes > 500, "{seen:?}");
+}
+
+/// Most calls are alike. Those that begin or delete a segment have many more writes.
+fn call_with_some_crashes(world: &mut World) {
+    let is_sampled = world.dice.roll(size(100, 60)) == 0;
+    let is_thorough = world.dice.roll(size(20, 8)) == 0;
+    world.call_with_crashes(|moments| is_sampled || is_thorough && moments.len() > 12);
+}
+
+#[test]
+fn pushes_with_options_give_the_results_of_the_model() {
+    let seen = run(Plan::with_options, seeds(0..size(3, 150)), size(2500, 6000), World::call);
+    assert!(seen.refusals > 0 && seen.drops > 0 && seen.found_keys > 0 && seen.ended_delays > 0, "{seen:?}");
+}
+
+#[test]
+fn a_crash_at_any_write_keeps_the_options_of_each_push() {
+    let seen = run(Plan::with_options, seeds(0..size(1, 30)), size(400, 3000), call_with_some_crashes);
+    assert!(seen.crashes > 50 && seen.found_keys > 0, "{seen:?}");
 }
 
 /// After a failure, the queue may refuse all calls. It must not lose or repeat anything.

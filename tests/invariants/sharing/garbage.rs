@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use stonelog::internals::QueueInternals;
 use stonelog::{Error, Options, Queue, QueueOptions, WhenFull};
 use testkit::{DIRECTORY, size};
 
@@ -12,7 +13,7 @@ use super::machine::Machine;
 fn any_call(machine: &Machine, queue: &Queue) -> stonelog::Result<()> {
     let moment = Duration::from_millis(5);
     let id = machine.roll(30);
-    match machine.roll(12) {
+    match machine.roll(18) {
         0 | 1 => queue.push_batch(["a", "bc", ""]).map(drop),
         2 => queue.push_delayed("later", moment).map(drop),
         3 => queue.ack_batch(queue.borrow_batch(2, 100, moment)?),
@@ -23,6 +24,12 @@ fn any_call(machine: &Machine, queue: &Queue) -> stonelog::Result<()> {
         8 => queue.cancel([id]).map(drop),
         9 => queue.jobs(None).take(50).try_for_each(|job| job.map(drop)),
         10 if id < 5 => queue.clear().map(drop),
+        11 => queue.push_with("keyed", &crate::queue::keyed([id as u8]).priority(1).delay(moment)).map(drop),
+        12 => queue.run_now([id]).and(queue.id_of_key(&[id as u8])).and(queue.settings()).map(drop),
+        13 => queue.take(moment)?.map_or(Ok(()), |job| queue.ack_and_take(job).map(drop)),
+        14 => queue.take(moment)?.map_or(Ok(()), |job| queue.time_out(job)),
+        15 => queue.supervise(id).and(queue.seize_late(id)).map(drop),
+        16 => machine.finish(queue.wait_for_job(moment)).map(drop),
         _ => queue.stats().map(drop),
     }
 }

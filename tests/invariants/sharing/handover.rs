@@ -1,7 +1,8 @@
 //! Processes push and work while others die, freeze, close, or meet a failed sync.
 //!
 //! No call of a living process fails. A push is stored once, or never if it was refused. No two living workers
-//! have one job, and none is charged for another's death. In the end, the queue drains.
+//! have one job, and none is charged for another's death. No two jobs have one key. In the end, the
+//! queue drains.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,10 +13,11 @@ use std::time::Duration;
 
 use stonelog::disk::sim::{Fault, FaultError, Operation};
 use stonelog::internals::open_for_operator;
-use stonelog::{Error, Job, Queue, QueueOptions, WhenFull};
+use stonelog::{Error, Job, JobState, Pushed, Queue, QueueOptions, WhenFull};
 use testkit::{DIRECTORY, size};
 
 use super::machine::{Machine, poll};
+use crate::queue::{DAY, with_priority};
 
 const A_MOMENT: Duration = Duration::from_millis(30);
 
@@ -27,6 +29,10 @@ pub struct Judge {
     /// Workers then set some jobs aside.
     pub has_operator: bool,
     pub unanswered: u64,
+    /// Pushes then have priorities, keys and long delays.
+    has_options: bool,
+    /// The id that each tag has got instead of its own.
+    found: BTreeMap<u64, u64>,
     next_tag: u64,
     /// The id of each tag, or `None` if its push was refused.
     ids: BTreeMap<u64, Option<u64>>,
@@ -49,6 +55,33 @@ impl Judge {
             Some(earlier) => assert_eq!(earlier, id, "tag {tag} was stored twice, or in spite of a refusal"),
             None => self.unfinished.extend(id),
         }
+    }
+
+    fn priority_of(&self, tag: u64) -> i8 {
+        if self.has_options { (tag % 3) as i8 - 1 } else { 0 }
+    }
+
+    fn key_of(&self, tag: u64) -> Option<Vec<u8>> {
+        (self.has_options && tag.is_multiple_of(2)).then(|| vec![(tag % 4) as u8])
+    }
+
+    /// The known jobs that have, or had, the key of this tag.
+    fn ids_with_key_of(&self, tag: u64) -> BTreeSet<u64> {
+        let Some(key) = self.key_of(tag) else { return BTreeSet::new() };
+        let alike = self.ids.iter().filter(|(other, _)| self.key_of(**other).as_ref() == Some(&key));
+        alike.filter_map(|(_, id)| *id).collect()
+    }
+
+    /// Returns the id of a new job. `finished` had ended before the push began.
+    fn note_push(&mut self, tag: u64, pushed: Pushed, finished: &BTreeSet<u64>) -> Option<u64> {
+        assert!(!finished.contains(&pushed.id), "{pushed:?} had ended before");
+        for earlier in self.ids_with_key_of(tag).range(..pushed.id) {
+            assert!(!self.unfinished.contains(earlier), "job {earlier} still has the key of {pushed:?}");
+        }
+        if !pushed.is_new {
+            self.found.insert(tag, pushed.id);
+        }
+        pushed.is_new.then_some(pushed.id)
     }
 
     fn note_take(&mut self, machine: &Machine, process: usize, job: &Job) {
@@ -83,6 +116,7 @@ impl Program {
                 0..=4 => {
                     self.push(Duration::ZERO).await;
                 }
+                5 if self.judge.borrow().has_options => self.push_and_run_now().await,
                 5 => self.push_and_cancel().await,
                 _ => self.work().await,
             }
@@ -94,13 +128,18 @@ impl Program {
         let tag = self.judge.borrow().next_tag;
         let job =
             [tag.to_le_bytes().to_vec(), vec![7; self.machine.roll(self.longest_job) as usize]].concat();
-        let id = match self.queue.push_delayed_async(job, delay).await {
+        let mut options = with_priority(self.judge.borrow().priority_of(tag)).delay(delay);
+        if let Some(key) = self.judge.borrow().key_of(tag) {
+            options = options.key(key);
+        }
+        let finished = self.judge.borrow().finished.clone();
+        let id = match self.queue.push_with_async(job, &options).await {
             Err(Error::QueueFull { .. }) => None,
             Err(error) => {
                 self.judge.borrow_mut().note_error(&error);
                 return None;
             }
-            Ok(id) => Some(id),
+            Ok(pushed) => self.judge.borrow_mut().note_push(tag, pushed, &finished),
         };
         self.judge.borrow_mut().note_id(tag, id);
         id
@@ -116,6 +155,20 @@ impl Program {
         self.judge.borrow_mut().finished.insert(id);
     }
 
+    async fn push_and_run_now(&self) {
+        let Some(id) = self.push(90 * DAY).await else { return };
+        assert_eq!(self.queue.job_async(id).await.unwrap().unwrap().state, JobState::Delayed);
+        assert_eq!(self.queue.run_now_async([id]).await.unwrap(), 1);
+    }
+
+    async fn look_up(&self, job: &Job) {
+        let found = self.queue.job_async(job.id()).await.unwrap().unwrap();
+        let judge = self.judge.borrow();
+        let expected = (JobState::Running, judge.priority_of(tag_of(job)), judge.key_of(tag_of(job)));
+        assert_eq!((found.state, found.priority, found.key), expected);
+        assert!(found.process_id.is_some() && found.taken_at.is_some(), "nobody has {job:?}");
+    }
+
     async fn work(&self) {
         let count = 1 + self.machine.roll(2) as usize;
         let jobs = match self.machine.roll(3) {
@@ -126,6 +179,9 @@ impl Program {
         // Meanwhile, the owner can change.
         for job in &jobs {
             job.extend_async().await.unwrap();
+            if self.judge.borrow().has_options {
+                self.look_up(job).await;
+            }
         }
         let ids: Vec<u64> = jobs.iter().map(Job::id).collect();
         let sets_aside = self.judge.borrow().has_operator && self.machine.roll(2) == 0;
@@ -163,6 +219,12 @@ impl World {
             queues: BTreeMap::new(),
             longest_job,
         }
+    }
+
+    fn with_options(seed: u64, longest_job: u64) -> World {
+        let world = World::new(seed, longest_job);
+        world.judge.borrow_mut().has_options = true;
+        world
     }
 
     pub fn start(&mut self, tasks: usize, calls: u64) {
@@ -260,6 +322,9 @@ impl World {
         let queue = self.machine.open();
         self.machine.pass(200_000_000);
         let mut judge = self.judge.borrow_mut();
+        if judge.has_options {
+            self.machine.pass(90 * DAY.as_millis() as u64);
+        }
         if judge.has_operator {
             queue.retry_failed(queue.failed().map(|job| job.unwrap().id)).unwrap();
         }
@@ -270,14 +335,17 @@ impl World {
         }
         assert_eq!(judge.unfinished, BTreeSet::new(), "these jobs never came: {:?}", queue.stats());
         assert_eq!(queue.stats().unwrap(), Default::default());
-        judge.ids.values().filter(|id| id.is_none()).count()
+        for (tag, id) in &judge.found {
+            assert!(judge.ids_with_key_of(*tag).contains(id), "job {id} never had the key of tag {tag}");
+        }
+        judge.ids.values().filter(|id| id.is_none()).count() - judge.found.len()
     }
 }
 
 /// Returns the number of steps, and of elections.
 fn short_run(seed: u64, fatal_steps: &[u64]) -> (u64, u64) {
     println!("seed {seed}, deaths at {fatal_steps:?}");
-    let mut world = World::new(seed, 100);
+    let mut world = if seed % 3 == 2 { World::with_options(seed, 100) } else { World::new(seed, 100) };
     world.machine.state().fatal_steps = fatal_steps.to_vec();
     (0..3).for_each(|_| world.start(1, 5));
     while world.advance() {}
@@ -290,7 +358,7 @@ fn short_run(seed: u64, fatal_steps: &[u64]) -> (u64, u64) {
 
 #[test]
 fn a_death_at_any_step_breaks_no_promise() {
-    for seed in 0..size(2, 30) {
+    for seed in 0..size(3, 45) {
         let (steps, _) = short_run(seed, &[]);
         let takeovers = (1..=steps).filter(|step| short_run(seed, &[*step]).1 > 1).count() as u64;
         assert!(takeovers > 50 && steps - takeovers > 10, "{takeovers} of {steps} deaths were the owner's");
@@ -311,9 +379,11 @@ fn the_successor_can_die_at_any_step_too() {
 #[test]
 fn random_deaths_freezes_and_failed_syncs_break_no_promise() {
     let mut refusals = 0;
-    for seed in crate::queue::seeds(0..size(12, 1000)) {
+    let mut found_keys = 0;
+    for seed in crate::queue::seeds(0..size(20, 1500)) {
         println!("seed {seed}");
-        let mut world = World::new(seed, [100, 5000, 60_000][(seed % 3) as usize]);
+        let new = if seed % 20 < 12 { World::new } else { World::with_options };
+        let mut world = new(seed, [100, 5000, 60_000][(seed % 3) as usize]);
         // With 40 tasks, some pushes wait for a slot.
         world.start(40, 3);
         (0..3).for_each(|_| world.start(2, 30));
@@ -324,7 +394,8 @@ fn random_deaths_freezes_and_failed_syncs_break_no_promise() {
                 world.disturb(seed % 4 == 3);
             }
         }
+        found_keys += world.judge.borrow().found.len();
         refusals += world.finish();
     }
-    assert!(refusals > 0);
+    assert!(refusals > 0 && found_keys > 0);
 }

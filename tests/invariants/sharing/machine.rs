@@ -18,7 +18,7 @@ pub const SOCKET_BYTES: usize = 20_000;
 #[derive(Clone)]
 pub struct Machine(Arc<Mutex<State>>);
 
-/// What can go wrong besides a death. It lasts until [`State::heal`].
+/// What can go wrong at a step. It lasts until [`State::heal`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mishap {
     /// Of the owner, or else of the process that takes the step.
@@ -28,6 +28,7 @@ pub enum Mishap {
     DeletedSocket,
     DeletedClientFiles,
     DeletedSpareFiles,
+    DeadOwner,
 }
 
 pub struct State {
@@ -106,6 +107,7 @@ impl State {
     pub fn suffer(&mut self, mishap: Mishap, process: usize) {
         match mishap {
             Mishap::NoDescriptors => self.processes[self.owner.unwrap_or(process)].lacks_descriptors = true,
+            Mishap::DeadOwner => self.owner.into_iter().for_each(|owner| self.kill(owner)),
             Mishap::NoNewFiles => self.allows_new_files = false,
             Mishap::DeletedSocket => self.has_socket = false,
             Mishap::DeletedClientFiles => self.processes.iter_mut().for_each(|process| process.client = None),

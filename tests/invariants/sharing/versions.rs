@@ -13,10 +13,10 @@ fn sized(bytes: &[u8]) -> Vec<u8> {
     [&(bytes.len() as u32).to_le_bytes(), bytes].concat()
 }
 
-struct Client<'a>(&'a Machine, Arc<dyn Socket>);
+pub struct Client<'a>(&'a Machine, Arc<dyn Socket>);
 
 impl Client<'_> {
-    fn connect(machine: &Machine) -> Client<'_> {
+    pub fn connect(machine: &Machine) -> Client<'_> {
         let host = machine.spawn().sharing_host(Path::new(DIRECTORY)).unwrap().unwrap();
         Client(machine, host.connect().unwrap().unwrap())
     }
@@ -34,7 +34,7 @@ impl Client<'_> {
         std::iter::from_fn(frame).collect()
     }
 
-    fn greet(&self, version: u8, role: &str, greeting: &[u8]) -> Vec<Vec<u8>> {
+    pub fn greet(&self, version: u8, role: &str, greeting: &[u8]) -> Vec<Vec<u8>> {
         self.exchange(&[
             b"\x01STONESHR",
             &[version, 0, 0, 0],

@@ -1,0 +1,115 @@
+//! Delays of months and years, and what an alarm sees beside them.
+
+use std::time::Duration;
+
+use stonelog::disk::Disk;
+use stonelog::disk::sim::{Loss, Operation};
+use stonelog::{QueueOptions, WhenFull};
+use testkit::DIRECTORY;
+use testkit::common::{after, killed};
+
+use super::processes::Processes;
+use super::tracked::move_all;
+use super::workers::traced;
+use super::{DAY, HOUR, content, disk, drain, open, pass, small, take, with_priority};
+
+const START_MILLIS: u64 = 1_800_000_000_123;
+const MILLISECOND: Duration = Duration::from_millis(1);
+
+#[test]
+fn a_long_delay_keeps_its_due_time_whatever_the_clock_does() {
+    for delay in [30 * DAY + MILLISECOND, 50 * DAY, 3650 * DAY] {
+        for wrong_millis in [START_MILLIS - 5000, START_MILLIS - 2 * DAY.as_millis() as u64, 1] {
+            let disk = disk(1);
+            disk.set_now_millis(START_MILLIS);
+            let queue = small(&disk, WhenFull::Refuse).open(DIRECTORY).unwrap();
+            queue.push_delayed(content(0, 9), delay).unwrap();
+            disk.set_now_millis(wrong_millis);
+            assert!(drain(&queue).is_empty(), "{delay:?} ends at {wrong_millis}");
+            move_all(&disk, &queue);
+            let cut = after(&disk, Loss::Nothing);
+            for (disk, queue) in [(&disk, queue), (&cut, open(&cut))] {
+                disk.set_now_millis(START_MILLIS);
+                pass(disk, delay - MILLISECOND);
+                assert!(drain(&queue).is_empty(), "{delay:?} ends early after {wrong_millis}");
+                pass(disk, MILLISECOND);
+                assert_eq!(drain(&queue), [0]);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_clock_that_is_far_behind_ends_a_delay_of_30_days() {
+    let disk = disk(1);
+    disk.set_now_millis(START_MILLIS);
+    let queue = open(&disk);
+    queue.push_with(content(0, 9), &with_priority(1).delay(30 * DAY)).unwrap();
+    disk.set_now_millis(1);
+    assert_eq!(drain(&queue), [0]);
+}
+
+#[test]
+fn a_clock_that_was_ahead_for_a_moment_ends_no_long_delay() {
+    let disk = disk(1);
+    let queue = open(&disk);
+    queue.push_delayed(content(0, 9), 90 * DAY).unwrap();
+    let right_millis = disk.now_millis();
+    pass(&disk, 100 * DAY);
+    assert_eq!(queue.stats().unwrap().delayed, 0);
+    disk.set_now_millis(right_millis);
+    assert_eq!(open(&killed(&disk)).stats().unwrap().delayed, 1);
+    assert_eq!(queue.stats().unwrap().delayed, 1);
+}
+
+#[test]
+fn a_reminder_that_has_run_early_does_not_get_its_delay_back() {
+    let disk = disk(1);
+    let queue = small(&disk, WhenFull::Refuse).open(DIRECTORY).unwrap();
+    queue.push_delayed(content(0, 9), 90 * DAY).unwrap();
+    assert_eq!(queue.run_now([0, 0]).unwrap(), 1);
+    assert_eq!(drain(&open(&after(&disk, Loss::Nothing))), [0]);
+    take(&queue).retry_after(HOUR).unwrap();
+    move_all(&disk, &queue);
+    pass(&disk, HOUR);
+    assert_eq!(drain(&open(&killed(&disk))), [0]);
+}
+
+#[test]
+fn the_wait_of_a_reminder_counts_from_its_due_time() {
+    for delay in [DAY, 90 * DAY] {
+        let disk = disk(1);
+        let queue = small(&disk, WhenFull::Refuse).open(DIRECTORY).unwrap();
+        queue.push_delayed("reminder", delay).unwrap();
+        pass(&disk, delay - HOUR);
+        assert_eq!(queue.stats().unwrap().oldest_due, None);
+        pass(&disk, 2 * HOUR);
+        assert_eq!(queue.stats().unwrap().oldest_due, Some(HOUR));
+        move_all(&disk, &queue);
+        assert_eq!(queue.stats().unwrap().oldest_due, Some(HOUR));
+        assert_eq!(open(&killed(&disk)).stats().unwrap().oldest_due, Some(HOUR));
+    }
+}
+
+#[test]
+fn an_alarm_sees_a_job_that_starves_behind_urgent_ones() {
+    for processes in Processes::of_each_kind() {
+        let queue = processes.start(&QueueOptions::new()).queue;
+        queue.push_with("due last", &with_priority(-1).delay(2 * HOUR)).unwrap();
+        queue.push_with("starves", &with_priority(-1)).unwrap();
+        processes.pass(3 * HOUR);
+        queue.push_with("urgent", &with_priority(1)).unwrap();
+        queue.push("plain").unwrap();
+        assert_eq!(queue.stats().unwrap().oldest_due, Some(3 * HOUR));
+    }
+}
+
+#[test]
+fn one_job_is_found_without_reading_the_backlog() {
+    let disk = disk(1);
+    let queue = open(&disk);
+    queue.push_batch((0..20_000).map(|id| content(id, 20))).unwrap();
+    let find = || assert_eq!(queue.job(19_000).unwrap().unwrap().bytes, content(19_000, 20));
+    let bytes: u64 = traced(&disk, Operation::Read, find).iter().sum();
+    assert!(bytes < 100_000, "it has read {bytes} bytes, of 1.4 MB");
+}
