@@ -8,7 +8,7 @@ use std::task::{Wake, Waker};
 
 use pyo3::prelude::*;
 
-use crate::sleeping::socket::Pair;
+use crate::socket::Pair;
 
 #[pyclass(frozen, module = "stonelog._native")]
 pub struct Bell {

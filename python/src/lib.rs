@@ -19,6 +19,8 @@ mod reading;
 mod sleeping;
 mod slot;
 mod snapshots;
+#[cfg(unix)]
+mod socket;
 mod units;
 mod waiting;
 mod warnings;

@@ -13,6 +13,8 @@ use stonelog::internals::Inbox;
 use crate::calls::{Deadline, SLICE, blocking};
 use crate::errors::Failure;
 use crate::greenlets::{self, Greenlet};
+#[cfg(unix)]
+use crate::socket;
 use crate::warnings::woken_by_warnings;
 
 pub fn sleep_on<T: Send>(
@@ -108,43 +110,6 @@ impl Wake for Sleeper {
             Sleeper::Parked { wakes, .. } => wakes.put(()),
             #[cfg(unix)]
             Sleeper::Reading(pair) => pair.ring(),
-        }
-    }
-}
-
-#[cfg(unix)]
-pub mod socket {
-    use std::io::{self, Read, Write};
-    use std::os::unix::net::UnixStream;
-    use std::time::Duration;
-
-    /// With a timeout, a signal ends a read even if its handler asks for restarts.
-    const LONGEST_SLEEP: Duration = Duration::from_secs(20 * 24 * 3600);
-
-    /// Both ends live equally long, so a write never raises SIGPIPE.
-    pub struct Pair {
-        pub reader: UnixStream,
-        writer: UnixStream,
-    }
-
-    impl Pair {
-        pub fn new() -> io::Result<Pair> {
-            let (reader, writer) = UnixStream::pair()?;
-            writer.set_nonblocking(true)?;
-            Ok(Pair { reader, writer })
-        }
-
-        pub fn sleep(&self, time: Duration) {
-            if self.reader.set_read_timeout(Some(time.min(LONGEST_SLEEP))).is_err() {
-                return std::thread::sleep(time.min(super::SLICE));
-            }
-            // An error is a signal or the timeout, and the caller looks for both.
-            let _ = (&self.reader).read(&mut [0; 64]);
-        }
-
-        pub fn ring(&self) {
-            // If the socket is full, the reader wakes anyway.
-            let _ = (&self.writer).write(&[0]);
         }
     }
 }

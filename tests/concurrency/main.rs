@@ -52,3 +52,10 @@ mod support {
 mod error {
     pub use stonelog::Result;
 }
+
+/// The module `pool` imports this function. The threads of shuttle get no signals.
+mod disk {
+    pub(crate) fn without_signals<T>(spawn: impl FnOnce() -> T) -> T {
+        spawn()
+    }
+}

@@ -1,12 +1,13 @@
 //! Threads and tasks share a queue. Each waiting call must end, or else the test finds a deadlock.
 
 use std::sync::Arc;
+use std::task::{Context, Waker};
 use std::time::Duration;
 
 use shuttle::future::block_on;
 use stonelog::disk::Background;
 use stonelog::disk::sim::{Loss, SimDisk};
-use stonelog::{Error, Job, Queue, QueueOptions, WhenFull};
+use stonelog::{Error, Job, PushOptions, Queue, QueueOptions, WhenFull};
 
 use crate::cases::tried;
 use crate::scheduler::held;
@@ -131,6 +132,49 @@ fn a_dropped_batch_wakes_two_workers() {
         let queue = open(&disk, &["a", "b"]);
         let jobs = held(|| queue.borrow_batch(2, 100, FOREVER).unwrap());
         at_once(threads![worker(&queue, &disk, false), worker(&queue, &disk, true), move || drop(jobs)]);
+        held(|| drop(queue));
+    });
+}
+
+#[test]
+fn a_cancelled_take_leaves_its_job_to_another_worker() {
+    tried(|| {
+        let disk = disk();
+        let queue = open(&disk, &[]);
+        let cancelling = queue.clone();
+        let cancel = move || {
+            let mut take = Box::pin(cancelling.take_async(FOREVER));
+            for _ in 0..2 {
+                assert!(take.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+                // A blocking call also runs what the task has posted.
+                cancelling.stats().unwrap();
+            }
+            cancelling.push("a").unwrap();
+        };
+        at_once(threads![cancel, worker(&queue, &disk, false)]);
+        held(|| drop(queue));
+    });
+}
+
+#[test]
+fn two_pushes_with_one_key_both_return_a_durable_job() {
+    tried(|| {
+        let disk = disk();
+        let queue = open(&disk, &[]);
+        let push = |is_task: bool| {
+            let queue = queue.clone();
+            let disk = disk.clone();
+            move || {
+                let once = PushOptions::new().key("k");
+                let pushed = if is_task {
+                    block_on(queue.push_with_async("a", &once))
+                } else {
+                    queue.push_with("a", &once)
+                };
+                assert_eq!(after_power_cut(&disk), [pushed.unwrap().id]);
+            }
+        };
+        at_once(threads![push(false), push(true)]);
         held(|| drop(queue));
     });
 }
