@@ -3,15 +3,18 @@
 
     pip install ./python huey
     benches/processes.py DIRECTORY
+    benches/on-cloud-disk benches/processes.py DIRECTORY --jobs 960
 
 Each contestant syncs each push and each acknowledgement. The contestants take turns, and each
-figure is the median of the rounds.
+figure is the median of the rounds. One more process opens the queue first, and then makes no calls.
+So it serves Stonelog's queue, except in the rows "1 that serves".
 """
 
 from __future__ import annotations
 
 import argparse
 import multiprocessing
+import os
 import signal
 import sqlite3
 import statistics
@@ -20,16 +23,18 @@ import time
 from collections.abc import Callable
 from multiprocessing.connection import Connection
 from pathlib import Path
-from threading import Barrier
 
 import huey.storage
 
 import stonelog
 
 JOB = bytes(range(128))
-JOBS = 4800
+# These are not counted. SQLite's WAL grows until its first checkpoint, which slows its syncs.
+FIRST_JOBS = 600
 FORK = multiprocessing.get_context("fork")
-PHASES = ("push", "take and acknowledge")
+# Before each call, a process reads one of these from a pipe that all share. With a fixed share for
+# each, SQLite would stand still at the end, while its last processes sleep before their next try.
+PUSH, FINISH, END = b"p", b"f", b"e"
 
 # One call pushes a job, and the other finishes one.
 Calls = tuple[Callable[[], object], Callable[[], bytes]]
@@ -37,9 +42,11 @@ Calls = tuple[Callable[[], object], Callable[[], bytes]]
 
 def of_stonelog(directory: Path) -> Calls:
     queue = stonelog.Queue(directory / "queue", shared=True)
+    loop = iter(queue)
 
     def finish_one() -> bytes:
-        with queue.take() as job:
+        # One turn of `for job in queue`.
+        with next(loop) as job:
             return bytes(job.data)
 
     return lambda: queue.push(JOB), finish_one
@@ -47,22 +54,22 @@ def of_stonelog(directory: Path) -> Calls:
 
 def of_sqlite(directory: Path) -> Calls:
     """A worker must mark its job for the others. That needs no sync, as in Stonelog."""
-    synced, unsynced = (
-        sqlite3.connect(directory / "db", isolation_level=None, timeout=600) for _ in range(2)
-    )
-    synced.execute("pragma journal_mode=wal")
-    synced.execute("pragma synchronous=full")
-    unsynced.execute("pragma synchronous=normal")
-    synced.execute("create table if not exists jobs (id integer primary key, taken, data blob)")
-    oldest = "select id from jobs where taken is null order by id limit 1"
+    db = sqlite3.connect(directory / "db", isolation_level=None, timeout=600)
+    db.execute("pragma journal_mode=wal")
+    db.execute("pragma synchronous=full")
+    db.execute("create table if not exists jobs (id integer primary key, taken, data blob)")
+    oldest = "select id from jobs where not taken order by id limit 1"
     take = f"update jobs set taken = 1 where id = ({oldest}) returning id, data"
 
     def finish_one() -> bytes:
-        [(number, data)] = unsynced.execute(take).fetchall()
-        synced.execute("delete from jobs where id = ?", [number])
+        # This is faster than a second connection, which would empty the cache of the first.
+        db.execute("pragma synchronous=normal")
+        [(number, data)] = db.execute(take).fetchall()
+        db.execute("pragma synchronous=full")
+        db.execute("delete from jobs where id = ?", [number])
         return bytes(data)
 
-    return lambda: synced.execute("insert into jobs (data) values (?)", [JOB]), finish_one
+    return lambda: db.execute("insert into jobs (taken, data) values (0, ?)", [JOB]), finish_one
 
 
 def of_huey(directory: Path) -> Calls:
@@ -74,17 +81,36 @@ def of_huey(directory: Path) -> Calls:
 CONTESTANTS = {"stonelog": of_stonelog, "sqlite3": of_sqlite, "huey": of_huey}
 
 
-def work(name: str, directory: Path, jobs: int, barrier: Barrier, results: Connection) -> None:
-    push, finish_one = CONTESTANTS[name](directory)
+def open_warm(name: str, directory: Path) -> Calls:
+    is_first = not any(directory.iterdir())
+    calls = CONTESTANTS[name](directory)
+    for call in calls:
+        for _ in range(FIRST_JOBS if is_first else 10):
+            call()
+    return calls
+
+
+def keep_open(name: str, directory: Path, results: Connection) -> None:
+    _calls = open_warm(name, directory)
     results.send("ready")
-    for call in push, finish_one:
-        barrier.wait()
-        times = [time.monotonic()]
-        for _ in range(jobs):
-            assert call() == JOB or call is push
-            times.append(time.monotonic())
-        barrier.wait()
-        results.send(times)
+    signal.pause()
+
+
+def work(name: str, directory: Path, orders: int, results: Connection) -> None:
+    """Sends each order that it has got, with the time."""
+    push, finish_one = open_warm(name, directory)
+    results.send("ready")
+    got = []
+    order = None
+    while order != END:
+        order = os.read(orders, 1)
+        got.append((order, time.monotonic()))
+        if order == PUSH:
+            push()
+        elif order == FINISH:
+            assert finish_one() == JOB
+    results.send(got)
+    signal.pause()
 
 
 def start(target: Callable[..., None], *arguments: object) -> Connection:
@@ -102,20 +128,36 @@ def end_all() -> None:
         process.join()
 
 
-def measure(name: str, parent: Path) -> dict[str, float]:
-    rows = {}
+def measure_row(name: str, parent: Path, jobs: int, count: int, serves: bool) -> dict[str, float]:
+    # A worker must find a job even if all others are still in a push.
+    pushes = jobs + count
+    orders, to_orders = os.pipe()
+    with tempfile.TemporaryDirectory(dir=parent) as own:
+        if not serves:
+            start(keep_open, name, Path(own))
+        readers = [start(work, name, Path(own), orders) for _ in range(count)]
+        with open(to_orders, "wb") as pipe:
+            pipe.write(PUSH * pushes + FINISH * jobs + END * count)
+        series = [reader.recv() for reader in readers]
+        end_all()
+    os.close(orders)
+    first = {
+        kind: min(moment for got in series for order, moment in got if order == kind)
+        for kind in (PUSH, FINISH, END)
+    }
+    waits = [end - begin for got in series for (_, begin), (_, end) in zip(got, got[1:])]
+    label = f"{count} that serves" if serves else str(count)
+    return {
+        f"push, {label}": pushes / (first[FINISH] - first[PUSH]),
+        f"take and acknowledge, {label}": jobs / (first[END] - first[FINISH]),
+        f"longest wait in ms, {label}": max(waits) * 1000,
+    }
+
+
+def measure(name: str, parent: Path, jobs: int) -> dict[str, float]:
+    rows = measure_row(name, parent, jobs, 1, serves=True)
     for count in 1, 4, 16:
-        with tempfile.TemporaryDirectory(dir=parent) as own:
-            barrier = FORK.Barrier(count)
-            readers = [start(work, name, Path(own), JOBS // count, barrier) for _ in range(count)]
-            waits = []
-            for phase in PHASES:
-                series = [reader.recv() for reader in readers]
-                seconds = max(times[-1] for times in series) - min(times[0] for times in series)
-                rows[f"{phase}, {count}"] = JOBS / seconds
-                waits += [end - begin for times in series for begin, end in zip(times, times[1:])]
-            rows[f"longest wait in ms, {count}"] = max(waits) * 1000
-            end_all()
+        rows.update(measure_row(name, parent, jobs, count, serves=False))
     return rows
 
 
@@ -166,10 +208,11 @@ def main() -> None:
     parser = argparse.ArgumentParser(description="Measures a queue that processes share.")
     parser.add_argument("directory", type=Path, help="on the disk to measure")
     parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--jobs", type=int, default=4800, help="in each measurement")
     arguments = parser.parse_args()
     parent = arguments.directory
     turns = range(arguments.rounds)
-    rounds = [{name: measure(name, parent) for name in CONTESTANTS} for _ in turns]
+    rounds = [{name: measure(name, parent, arguments.jobs) for name in CONTESTANTS} for _ in turns]
     print("| jobs a second, with processes |", " | ".join(CONTESTANTS), "| against sqlite3 |")
     print("|---" * (len(CONTESTANTS) + 2) + "|")
     for row in rounds[0]["stonelog"]:

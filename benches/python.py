@@ -3,6 +3,7 @@
 
     pip install ./python persist-queue diskcache
     benches/python.py DIRECTORY
+    benches/on-cloud-disk benches/python.py DIRECTORY --rounds 1
 
 Each contestant syncs each push and each acknowledgement. The contestants take turns, and each
 figure is the median of the rounds.
@@ -32,6 +33,8 @@ JOBS = 3200
 SCANNED = 200_000
 BATCH = 500
 BATCHES = 200
+# These are not counted. SQLite's WAL grows until its first checkpoint, which slows its syncs.
+FIRST_JOBS = 600
 
 
 class Contestant:
@@ -83,6 +86,7 @@ class Sqlite(Contestant):
 
     def __init__(self, directory: Path) -> None:
         self.lock = threading.Lock()
+        self.pushed = 0
         self.taken = 0
         self.db = sqlite3.connect(directory / "db", isolation_level=None, check_same_thread=False)
         self.db.execute("pragma journal_mode=wal")
@@ -91,7 +95,9 @@ class Sqlite(Contestant):
 
     def push(self) -> None:
         with self.lock:
-            self.db.execute("insert into jobs (data) values (?)", [JOB])
+            # Without an id, an empty table would begin at 1 again, below `taken`.
+            self.pushed += 1
+            self.db.execute("insert into jobs values (?, ?)", [self.pushed, JOB])
 
     def finish_one(self) -> bytes:
         with self.lock:
@@ -104,7 +110,7 @@ class Sqlite(Contestant):
 
     def fill(self, count: int) -> None:
         self.db.execute("begin")
-        self.db.executemany("insert into jobs (data) values (?)", [[JOB]] * count)
+        self.db.executemany("insert into jobs (data) values (?)", [(JOB,)] * count)
         self.db.execute("commit")
 
     def scan(self) -> int:
@@ -130,6 +136,7 @@ class PersistQueue(Contestant):
         return bytes(job["data"])
 
     def fill(self, count: int) -> None:
+        self.queue.clear_acked_data(keep_latest=0)
         row = (self.queue._serializer.dumps(JOB), time.time())
         with self.queue._putter as connection:
             connection.executemany(self.queue._sql_insert, [row] * count)
@@ -178,6 +185,10 @@ CONTESTANTS: dict[str, Callable[[Path], Contestant]] = {
 def opened(name: str, directory: Path) -> Iterator[Contestant]:
     with tempfile.TemporaryDirectory(dir=directory) as own:
         with contextlib.closing(CONTESTANTS[name](Path(own))) as contestant:
+            for _ in range(FIRST_JOBS):
+                contestant.push()
+            for _ in range(FIRST_JOBS):
+                contestant.finish_one()
             yield contestant
 
 

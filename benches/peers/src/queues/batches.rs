@@ -12,6 +12,8 @@ use super::peers::Sqlite;
 
 const BATCH: usize = 500;
 const BATCHES: usize = 400;
+/// These are not counted. They take SQLite beyond its first checkpoint.
+const FIRST_BATCHES: usize = 100;
 const JOB: [u8; JOB_BYTES] = [7; JOB_BYTES];
 const ROWS: [&str; 3] = ["push", "borrow and acknowledge", "take and acknowledge"];
 
@@ -34,7 +36,7 @@ pub fn measure(parent: &Path, rounds: usize) -> Result<()> {
     Ok(())
 }
 
-fn median<const N: usize>(rounds: &[[f64; N]], row: usize) -> f64 {
+pub fn median<const N: usize>(rounds: &[[f64; N]], row: usize) -> f64 {
     let mut values: Vec<f64> = rounds.iter().map(|round| round[row]).collect();
     values.sort_by(f64::total_cmp);
     values.get(values.len() / 2).copied().unwrap_or(f64::NAN)
@@ -57,8 +59,10 @@ fn of_stonelog(directory: &Path) -> Result<[f64; 3]> {
         queue.ack_batch(jobs)?;
         Ok(bytes)
     };
+    let push = || Ok(queue.push_batch([&JOB; BATCH])?.count() * JOB_BYTES);
+    rate(FIRST_BATCHES, push)?;
     Ok([
-        rate(2 * BATCHES, || Ok(queue.push_batch([&JOB; BATCH])?.count() * JOB_BYTES))?,
+        rate(2 * BATCHES, push)?,
         rate(BATCHES, || finish(queue.borrow_batch(BATCH, usize::MAX, Duration::ZERO)?))?,
         rate(BATCHES, || finish(queue.take_batch(BATCH, usize::MAX, Duration::ZERO)?))?,
     ])
@@ -67,6 +71,7 @@ fn of_stonelog(directory: &Path) -> Result<[f64; 3]> {
 /// SQLite stores no attempts, so it does the same in the last two rows.
 fn of_sqlite(directory: &Path) -> Result<[f64; 3]> {
     let Sqlite(connection) = &Sqlite::open(directory)?;
+    rate(FIRST_BATCHES, || insert(connection))?;
     Ok([
         rate(2 * BATCHES, || insert(connection))?,
         rate(BATCHES, || select_and_delete(connection))?,

@@ -3,6 +3,7 @@
 mod batches;
 mod opening;
 mod peers;
+mod processes;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -16,6 +17,8 @@ use crate::machine::device_bytes;
 use peers::{ALL, DurableQueue, Open};
 
 const JOB_BYTES: usize = 128;
+/// These are not counted. SQLite's WAL grows until its first checkpoint, which slows its syncs.
+const FIRST_JOBS: u64 = 600;
 
 #[derive(Args)]
 pub struct Arguments {
@@ -33,6 +36,9 @@ pub struct Arguments {
     /// Opens the queue in `--directory`, and prints what that took.
     #[arg(long, hide = true)]
     open_once: bool,
+    /// Is one of the processes that share this library's queue in `--directory`.
+    #[arg(long, hide = true)]
+    client_of: Option<String>,
 }
 
 /// The results of all rounds, by row and library.
@@ -41,6 +47,9 @@ type Results = BTreeMap<(String, &'static str), Vec<f64>>;
 pub fn run(arguments: &Arguments) -> Result<()> {
     if arguments.open_once {
         return opening::open_once(&arguments.directory);
+    }
+    if let Some(name) = &arguments.client_of {
+        return processes::be_client(name, &arguments.directory);
     }
     std::fs::create_dir_all(&arguments.directory)?;
     let mut results = Results::new();
@@ -53,6 +62,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         }
     }
     print_table(&mut results);
+    processes::measure(&arguments.directory, arguments.rounds, arguments.jobs)?;
     batches::measure(&arguments.directory, arguments.rounds)?;
     if arguments.quick { Ok(()) } else { opening::measure(&arguments.directory) }
 }
@@ -62,6 +72,7 @@ fn measure(open: Open, parent: &Path, jobs: u64) -> Result<Vec<(String, f64)>> {
     for threads in [1, 16] {
         let directory = tempfile::tempdir_in(parent)?;
         let queue = open(directory.path())?;
+        pass(&*queue, FIRST_JOBS, 1, 1)?;
         let rate = |pushers, workers| pass(&*queue, jobs, pushers, workers);
         rows.push((format!("push, {threads:2} threads, jobs/s"), rate(threads, 0)?));
         rows.push((format!("take and acknowledge, {threads:2} workers, jobs/s"), rate(0, threads)?));

@@ -1,0 +1,164 @@
+//! Measures a queue that 1, 4 and 16 processes share, beside SQLite.
+//!
+//! The measuring process opens the queue first, and then makes no calls. So it serves Stonelog's queue.
+
+use std::collections::BTreeMap;
+use std::io::{BufRead, BufReader, Write};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant, UNIX_EPOCH};
+
+use anyhow::{Context, Result, ensure};
+use rusqlite::Connection;
+use serde::{Deserialize, Serialize};
+use stonelog::QueueOptions;
+
+use super::batches::median;
+use super::peers::DurableQueue;
+use super::{FIRST_JOBS, JOB_BYTES};
+
+const JOB: [u8; JOB_BYTES] = [7; JOB_BYTES];
+const ROWS: [&str; 3] = ["push, jobs/s", "take and acknowledge, jobs/s", "longest wait, ms"];
+
+// Before each call, a client reads one of these from a pipe that all share. With a fixed share for each, SQLite
+// would stand still at the end, while its last clients sleep before their next try.
+const PUSH: u8 = b'p';
+const FINISH: u8 = b'f';
+const END: u8 = b'e';
+
+#[derive(Default, Serialize, Deserialize)]
+struct Report {
+    /// When the client first got each order, since 1970.
+    first: BTreeMap<u8, Duration>,
+    longest_call: Duration,
+}
+
+pub fn measure(parent: &Path, rounds: usize, jobs: u64) -> Result<()> {
+    println!("\n| | processes | stonelog | SQLite | ratio |\n|---|---|---|---|---|");
+    for count in [1, 4, 16] {
+        let mut ours = Vec::new();
+        let mut theirs = Vec::new();
+        for _ in 0..rounds {
+            ours.push(round("stonelog", parent, count, jobs.try_into()?)?);
+            theirs.push(round("SQLite", parent, count, jobs.try_into()?)?);
+        }
+        for (row, name) in ROWS.iter().enumerate() {
+            let [ours, theirs] = [&ours, &theirs].map(|rounds| median(rounds, row));
+            println!("| {name} | {count} | {ours:.0} | {theirs:.0} | {:.2} |", ours / theirs);
+        }
+    }
+    Ok(())
+}
+
+fn round(name: &str, parent: &Path, count: usize, jobs: usize) -> Result<[f64; 3]> {
+    let directory = tempfile::tempdir_in(parent)?;
+    let _first = open_warm(name, directory.path(), FIRST_JOBS)?;
+    let (orders, mut to_orders) = std::io::pipe()?;
+    let mut command = Command::new(std::env::current_exe()?);
+    command.args(["queues", "--client-of", name, "--directory"]).arg(directory.path());
+    command.stdin(orders).stdout(Stdio::piped());
+    let mut clients = Vec::new();
+    for _ in 0..count {
+        let mut client = command.spawn()?;
+        ensure!(line_of(&mut client)? == "ready", "a client of {name} has not started");
+        clients.push(client);
+    }
+    // A worker must find a job even if all others are still in a push.
+    let pushes = jobs + count;
+    to_orders.write_all(&[vec![PUSH; pushes], vec![FINISH; jobs], vec![END; count]].concat())?;
+    let mut reports: Vec<Report> = Vec::new();
+    for mut client in clients {
+        reports.push(serde_json::from_str(&line_of(&mut client)?)?);
+        ensure!(client.wait()?.success(), "a client of {name} has failed");
+    }
+    let first =
+        |order| reports.iter().filter_map(|it| it.first.get(&order).copied()).min().context("no jobs");
+    let longest = reports.iter().map(|it| it.longest_call).max().unwrap_or_default();
+    Ok([
+        pushes as f64 / (first(FINISH)? - first(PUSH)?).as_secs_f64(),
+        jobs as f64 / (first(END)? - first(FINISH)?).as_secs_f64(),
+        longest.as_secs_f64() * 1000.0,
+    ])
+}
+
+/// A client never prints two lines at once.
+fn line_of(client: &mut Child) -> Result<String> {
+    let output = BufReader::new(client.stdout.as_mut().context("no output")?);
+    Ok(output.lines().next().context("a client has failed")??)
+}
+
+pub fn be_client(name: &str, directory: &Path) -> Result<()> {
+    let queue = open_warm(name, directory, 10)?;
+    println!("ready");
+    let mut report = Report::default();
+    loop {
+        let mut order = [END];
+        // A buffer would take the orders of the others.
+        rustix::io::read(std::io::stdin(), &mut order)?;
+        report.first.entry(order[0]).or_insert(UNIX_EPOCH.elapsed()?);
+        let start = Instant::now();
+        match order {
+            [PUSH] => push(&*queue)?,
+            [FINISH] => finish(&*queue)?,
+            _ => break,
+        }
+        report.longest_call = report.longest_call.max(start.elapsed());
+    }
+    println!("{}", serde_json::to_string(&report)?);
+    Ok(())
+}
+
+fn push(queue: &dyn DurableQueue) -> Result<()> {
+    queue.push(&JOB)
+}
+
+fn finish(queue: &dyn DurableQueue) -> Result<()> {
+    ensure!(queue.finish_one()? == JOB, "a job has changed");
+    Ok(())
+}
+
+fn open_warm(name: &str, directory: &Path, jobs: u64) -> Result<Box<dyn DurableQueue>> {
+    let queue: Box<dyn DurableQueue> = match name {
+        "SQLite" => Box::new(SharedSqlite::open(directory)?),
+        _ => Box::new(QueueOptions::new().shared(true).open(directory)?),
+    };
+    (0..jobs).try_for_each(|_| push(&*queue))?;
+    (0..jobs).try_for_each(|_| finish(&*queue))?;
+    Ok(queue)
+}
+
+/// A worker must mark its job for the others. That needs no sync, as in Stonelog.
+struct SharedSqlite(Mutex<Connection>);
+
+impl SharedSqlite {
+    fn open(directory: &Path) -> Result<SharedSqlite> {
+        let connection = Connection::open(directory.join("queue.sqlite"))?;
+        connection.busy_timeout(Duration::from_secs(600))?;
+        connection.pragma_update(None, "journal_mode", "wal")?;
+        connection.pragma_update(None, "synchronous", "full")?;
+        connection
+            .execute("create table if not exists jobs (id integer primary key, taken, bytes blob)", ())?;
+        Ok(SharedSqlite(Mutex::new(connection)))
+    }
+}
+
+impl DurableQueue for SharedSqlite {
+    fn push(&self, job: &[u8]) -> Result<()> {
+        let connection = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        connection.prepare_cached("insert into jobs (taken, bytes) values (0, ?1)")?.execute([job])?;
+        Ok(())
+    }
+
+    fn finish_one(&self) -> Result<Vec<u8>> {
+        const TAKE: &str = "update jobs set taken = 1 \
+            where id = (select id from jobs where not taken order by id limit 1) returning id, bytes";
+        let connection = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        connection.execute_batch("pragma synchronous = normal")?;
+        let (id, bytes): (i64, Vec<u8>) =
+            connection.prepare_cached(TAKE)?.query_one((), |row| Ok((row.get(0)?, row.get(1)?)))?;
+        connection.execute_batch("pragma synchronous = full")?;
+        connection.prepare_cached("delete from jobs where id = ?1")?.execute([id])?;
+        Ok(bytes)
+    }
+}
