@@ -23,11 +23,11 @@ use crate::support::GENERATION;
 
 /// The process that opened a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Origin(u32);
+pub struct Origin(u32);
 
 impl Origin {
     /// This process.
-    pub(crate) fn here() -> Origin {
+    pub fn here() -> Origin {
         // Without the fork handler, Stonelog cannot detect a forked child. Ignore an error from
         // `install`, because Stonelog reports the same error when it opens the log directory.
         #[cfg(unix)]
@@ -37,7 +37,7 @@ impl Origin {
 
     /// Whether the current process created this `Origin`. Returns `false` in a forked child.
     #[inline]
-    pub(crate) fn is_here(self) -> bool {
+    pub fn is_here(self) -> bool {
         GENERATION.load(Ordering::Relaxed) == self.0
     }
 }

@@ -1,7 +1,7 @@
 //! What the processes that share a log need from their machine. It is for Stonelog's own simulation, and may
 //! change in any release.
 //!
-//! Invariant: only [`Host::wait`] and [`Host::park`] block. So no other process can hold up this one.
+//! Invariant: only the two waits and [`Host::park`] block. So no other process can hold up this one.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Disk;
+pub use super::fork::Origin;
 use super::raw::without_signals;
 use crate::support::sync::{deadline, thread};
 
@@ -55,12 +56,28 @@ pub trait Host: Send + Sync + Debug {
     /// Waits for a socket, for [`Host::ring`], or for the timeout. Returns which sockets may be ready.
     fn wait(&self, interests: &[Interest], timeout: Duration) -> Vec<bool>;
 
-    /// Ends the current wait, or else the next one.
+    /// Whether it has [`Host::wait_for_input`], and [`Host::wait`] reports the end of a connection that it
+    /// watches for nothing.
+    fn lets_callers_read(&self) -> bool {
+        false
+    }
+
+    /// Lets a thread of the program wait for bytes, or for the end. Returns `false` after the timeout.
+    fn wait_for_input(&self, _socket: &dyn Socket, _timeout: Duration) -> bool {
+        false
+    }
+
+    /// Ends the current [`Host::wait`], or else the next one.
     fn ring(&self);
 
     /// The time of [`Host::wait`].
     fn steady_millis(&self) -> u64 {
         deadline::steady_millis()
+    }
+
+    /// The same time, more exactly.
+    fn steady_micros(&self) -> u64 {
+        deadline::steady_micros()
     }
 
     /// Calls `turn` in the background until it returns `false`.
@@ -111,4 +128,10 @@ pub struct Interest {
     pub reads: bool,
     /// For room.
     pub writes: bool,
+}
+
+impl PartialEq for Interest {
+    fn eq(&self, other: &Interest) -> bool {
+        Arc::ptr_eq(&self.socket, &other.socket) && (self.reads, self.writes) == (other.reads, other.writes)
+    }
 }

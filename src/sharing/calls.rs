@@ -5,12 +5,16 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::connection::Connection;
 use super::errors;
 use super::frames::{FIRST_VERSION, Frame, SLOTS, Slots};
+use super::reading::{Reading, Watch};
+use crate::disk::host::{Interest, Socket};
 use crate::error::{Error, Result};
+use crate::support::mutant::{self, Mutant};
 
 /// A busy client reports its free slots only this often, because each report wakes the owner.
 const REPORT_MILLIS: u64 = 100;
@@ -84,6 +88,7 @@ struct Pending {
 #[derive(Default)]
 pub(super) struct Calls {
     pub(super) connection: Option<Connection>,
+    pub(super) reading: Reading,
     /// The agreed version of the protocol. `None` before the `Welcome`.
     version: Option<u32>,
     next_number: u64,
@@ -111,6 +116,43 @@ impl Calls {
 
     pub(super) fn is_empty(&self) -> bool {
         self.pending.is_empty()
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.pending.len()
+    }
+
+    pub(super) fn needed_watch(&self) -> Watch {
+        self.reading.needed_watch(!self.is_empty() || self.version.is_none())
+    }
+
+    /// Begins a wait of the background thread. `was_ready` says that the connection has ended the last one.
+    pub(super) fn watch(&mut self, was_ready: bool) -> Option<Interest> {
+        let is_left_to_caller = was_ready && self.reading.is_by_caller;
+        self.reading.watch = if is_left_to_caller { Watch::Nothing } else { self.needed_watch() };
+        let interest = self.connection.as_ref()?.interest(self.reading.watch == Watch::Answers);
+        interest.filter(|interest| interest.writes || !is_left_to_caller)
+    }
+
+    pub(super) fn is_connected_by(&self, socket: &Arc<dyn Socket>) -> bool {
+        self.connection.as_ref().is_some_and(|connection| Arc::ptr_eq(connection.socket(), socket))
+    }
+
+    /// A caller that waits for the socket would not notice that its answer is gone from there.
+    pub(super) fn receive_unless_caller_does(&mut self) {
+        if let Some(connection) = &mut self.connection
+            && !self.reading.is_by_caller
+        {
+            connection.receive();
+        }
+    }
+
+    /// Whether the background thread must wake, to watch the connection in another way.
+    pub(super) fn is_watched_wrongly(&self) -> bool {
+        match self.needed_watch() {
+            Watch::Answers if mutant::on(Mutant::SharingAnswersUnwatched) => false,
+            needed => self.reading.watch != needed,
+        }
     }
 
     /// Whether an owner that works would soon send something.
@@ -302,6 +344,7 @@ impl Calls {
     pub(super) fn disconnect(&mut self, had_goodbye: bool) {
         let written = self.connection.take().map_or(0, |connection| connection.written);
         self.version = None;
+        self.reading.note_disconnection();
         self.too_new.clear();
         self.waiting.clear();
         for pending in self.pending.values_mut() {

@@ -12,6 +12,8 @@ use crate::disk::retry_interrupted;
 use crate::format::fields::Decoder;
 use crate::support::sync::{Mutex, lock};
 
+/// A connection reads more at once when it has filled its buffer.
+const FIRST_READ_BYTES: usize = 1 << 10;
 const READ_BYTES: usize = 16 << 10;
 /// Then the other connections get their turn.
 const READS_AT_ONCE: usize = 64;
@@ -22,6 +24,8 @@ pub(super) struct Connection {
     socket: Arc<dyn Socket>,
     /// `None` for a socket of the host.
     pipe: Option<Arc<Pipe>>,
+    /// It is kept, because clearing a new one would cost more than a small read.
+    buffer: Vec<u8>,
     input: Vec<u8>,
     parsed: usize,
     output: VecDeque<u8>,
@@ -38,6 +42,7 @@ impl Connection {
         Connection {
             socket,
             pipe: None,
+            buffer: vec![0; FIRST_READ_BYTES],
             input: Vec::new(),
             parsed: 0,
             output: VecDeque::new(),
@@ -58,6 +63,10 @@ impl Connection {
 
     pub(super) fn is_in_memory(&self) -> bool {
         self.pipe.is_some()
+    }
+
+    pub(super) fn socket(&self) -> &Arc<dyn Socket> {
+        &self.socket
     }
 
     pub(super) fn interest(&self, reads: bool) -> Option<Interest> {
@@ -103,17 +112,17 @@ impl Connection {
     pub(super) fn receive(&mut self) {
         self.input.drain(..self.parsed);
         self.parsed = 0;
-        let mut buffer = [0; READ_BYTES];
         for _ in 0..READS_AT_ONCE {
-            let count = match retry_interrupted(|| self.socket.read(&mut buffer)) {
+            let count = match retry_interrupted(|| self.socket.read(&mut self.buffer)) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return,
                 read => read.unwrap_or(0),
             };
-            self.input.extend_from_slice(buffer.get(..count).unwrap_or_default());
+            self.input.extend_from_slice(self.buffer.get(..count).unwrap_or_default());
             self.has_ended = count == 0;
-            if count < READ_BYTES {
+            if count < self.buffer.len() {
                 return;
             }
+            self.buffer.resize(READ_BYTES, 0);
         }
     }
 

@@ -15,7 +15,7 @@ use super::calls::{Call, Calls, Done};
 use super::errors;
 use super::node::{Node, TICK_MILLIS};
 use super::service::Role;
-use crate::disk::host::Host;
+use crate::disk::host::{Host, Socket};
 use crate::disk::refusal::is_full;
 use crate::disk::{Disk, Origin, retry_interrupted};
 use crate::engine::Waiter;
@@ -24,6 +24,9 @@ use crate::options::Options;
 use crate::support::sync::atomic::{AtomicBool, Ordering};
 use crate::support::sync::thread::{self, Thread, ThreadId};
 use crate::support::sync::{Mutex, lock};
+
+/// A caller leaves a longer wait to the background thread, which counts the silence.
+const LONGEST_READ: Duration = Duration::from_millis(100);
 
 /// How a call waits. So one `async fn` is both forms of a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,7 +61,8 @@ struct Life {
     is_stopped: bool,
     /// When the background thread wakes by itself.
     wakes_at: u64,
-    has_new_calls: bool,
+    /// A tick after the last call began.
+    busy_until: u64,
     /// A waker that this thread runs can drop the last handle.
     stepping: Option<ThreadId>,
     duty: Duty,
@@ -83,6 +87,12 @@ enum Phase {
     Closing,
     Leaving,
     Closed(Result<()>),
+}
+
+struct Begun {
+    number: u64,
+    /// The socket on which the caller must call [`Link::read_here`].
+    to_read: Option<Arc<dyn Socket>>,
 }
 
 /// Where the result of a call is left.
@@ -137,7 +147,7 @@ impl<R: Role> Link<R> {
         }
         let may_serve = lock(&self.life).duty == Duty::MayServe;
         node.set_may_serve(may_serve);
-        self.step(&mut node, ready);
+        self.step(|| node.step(ready));
         if self.leave_if_due(&mut node) {
             return false;
         }
@@ -149,14 +159,18 @@ impl<R: Role> Link<R> {
         }
         life.wakes_at = node.next_step_at(clock_millis);
         // While calls come, it wakes by itself to count the silence. So they need not wake it.
-        if std::mem::take(&mut life.has_new_calls) {
-            life.wakes_at = life.wakes_at.min(clock_millis + TICK_MILLIS);
+        if clock_millis < life.busy_until {
+            life.wakes_at = life.wakes_at.min(life.busy_until);
+        } else {
+            lock(&self.calls).reading.note_pause();
         }
         let timeout = match life.wakes_at {
             u64::MAX => Duration::MAX,
             time => Duration::from_millis(time.saturating_sub(clock_millis)),
         };
-        let (numbers, interests): (Vec<u64>, Vec<_>) = node.interests(clock_millis).into_iter().unzip();
+        let timeout = timeout.min(node.time_to_sync().unwrap_or(Duration::MAX));
+        let (numbers, interests): (Vec<u64>, Vec<_>) =
+            node.interests(ready, clock_millis).into_iter().unzip();
         drop(life);
         drop(node);
         self.is_thread_awake.store(false, Ordering::SeqCst);
@@ -165,9 +179,9 @@ impl<R: Role> Link<R> {
         true
     }
 
-    fn step(&self, node: &mut Node, ready: &[u64]) {
+    fn step(&self, step: impl FnOnce()) {
         lock(&self.life).stepping = Some(thread::current().id());
-        node.step(ready);
+        step();
         lock(&self.life).stepping = None;
     }
 
@@ -185,23 +199,55 @@ impl<R: Role> Link<R> {
         true
     }
 
-    /// An owner without other clients has no sync to share, so its caller spares two thread switches.
+    /// The owner's own caller runs the round if nobody else does, which spares two thread switches.
     fn step_here(&self) {
         if self.is_thread_awake.load(Ordering::SeqCst) {
             return self.host.ring();
         }
-        let Some(mut node) = self.node.try_lock().ok().filter(|node| node.serves_only_itself()) else {
+        let Some(mut node) = self.node.try_lock().ok().filter(|node| node.is_owner()) else {
             return self.host.ring();
         };
-        self.step(&mut node, &[]);
-        let next_step_at = node.next_step_at(self.host.steady_millis());
-        let life = lock(&self.life);
-        if next_step_at < life.wakes_at || !node.serves_only_itself() || !matches!(life.phase, Phase::Open) {
+        let watched = node.interests_of_owner(self.host.steady_millis());
+        self.step(|| node.step(&[]));
+        let needs_other_wait = node.interests_of_owner(self.host.steady_millis()) != watched;
+        // A listener holds the owner's lock.
+        drop(watched);
+        if needs_other_wait || self.wakes_too_late(&node) || node.time_to_sync().is_some() {
             self.host.ring();
         }
     }
 
-    fn begin(&self, mut call: Call, done: Done, mode: Mode) -> Result<u64> {
+    /// Whether the background thread would sleep through what a caller's step has left to do.
+    fn wakes_too_late(&self, node: &Node) -> bool {
+        let next_step_at = node.next_step_at(self.host.steady_millis());
+        let life = lock(&self.life);
+        next_step_at < life.wakes_at || !matches!(life.phase, Phase::Open)
+    }
+
+    /// Reads answers on this thread. It can return before `is_answered`: the background thread then goes on.
+    fn read_here(&self, socket: &Arc<dyn Socket>, is_answered: impl Fn() -> bool) {
+        let is_connected = || lock(&self.calls).is_connected_by(socket);
+        while !is_answered() && is_connected() && self.host.wait_for_input(socket.as_ref(), LONGEST_READ) {
+            let mut node = lock(&self.node);
+            if is_connected() {
+                self.step(|| node.collect());
+            }
+            // An answer can free a slot for a call that does not fit into the socket.
+            let has_output = lock(&self.calls).connection.as_ref().is_none_or(|it| it.unwritten_bytes() > 0);
+            if has_output || self.wakes_too_late(&node) {
+                self.host.ring();
+            }
+        }
+        let mut calls = lock(&self.calls);
+        if calls.is_connected_by(socket) {
+            calls.reading.is_by_caller = false;
+        }
+        if calls.is_watched_wrongly() {
+            self.host.ring();
+        }
+    }
+
+    fn begin(&self, mut call: Call, done: Done, mode: Mode) -> Result<Begun> {
         let clock_millis = self.host.steady_millis();
         let mut life = lock(&self.life);
         match life.phase {
@@ -209,20 +255,24 @@ impl<R: Role> Link<R> {
             Phase::Open | Phase::Closing => call.wait.timeout = Duration::ZERO,
             Phase::Leaving | Phase::Closed(_) => return Err(Error::Closed),
         }
-        life.has_new_calls = true;
+        life.busy_until = clock_millis + TICK_MILLIS;
         let mut calls = lock(&self.calls);
         let number = calls.start(call, done, clock_millis);
         let is_ticking = life.wakes_at <= clock_millis + TICK_MILLIS;
         drop(life);
         calls.flush();
-        let needs_step = !is_ticking || !calls.has_left(number);
+        let has_left = calls.has_left(number);
+        let is_lone = mode == Mode::Blocking && has_left && calls.len() == 1;
+        let reads = calls.reading.note_call(is_lone && self.host.lets_callers_read());
+        let to_read = calls.connection.as_ref().filter(|_| reads).map(|it| it.socket().clone());
+        let needs_step = !is_ticking || !has_left || calls.is_watched_wrongly();
         drop(calls);
         match mode {
             Mode::Blocking if needs_step => self.step_here(),
             Mode::Async if needs_step => self.host.ring(),
             _ => {}
         }
-        Ok(number)
+        Ok(Begun { number, to_read })
     }
 
     /// Makes a call whose result nobody waits for. `done` runs when it has ended, unless the link is closed.
@@ -240,7 +290,10 @@ impl<R: Role> Link<R> {
         decode: impl FnOnce(&[u8]) -> Option<T> + Send + 'static,
     ) -> Result<Option<T>> {
         let slot = Arc::new(Mutex::new(Slot { outcome: None, waiter: None }));
-        let number = self.begin(call, self.filling(slot.clone(), decode), mode)?;
+        let Begun { number, to_read } = self.begin(call, self.filling(slot.clone(), decode), mode)?;
+        if let Some(socket) = to_read {
+            self.read_here(&socket, || lock(&slot).outcome.is_some());
+        }
         let mut unanswered = EndsWait { link: self, number: Some(number) };
         let look = |waiter| {
             let mut slot = lock(&slot);

@@ -7,7 +7,8 @@
 //!    then opens the log, so the others sleep during the recovery.
 //! 3. It says `Hello`. A new owner answers `Welcome` when all living clients are back, or after a short time.
 //!    Both then speak the highest version that they share.
-//! 4. The owner works in *rounds*: it runs all calls that have arrived, syncs once, and answers them.
+//! 4. The owner works in *rounds*: it runs all calls that have arrived, and answers those that need no sync.
+//!    When the busy clients are all back, it syncs once, and answers the others.
 //! 5. When a connection ends, the client goes back to step 2. It sends its unanswered calls again, as far as
 //!    their [`Repeat`] allows. After a `Goodbye` it knows that none of them has run.
 //! 6. An owner makes its deleted files again. If it cannot serve all, it says `Goodbye`, and stays a client.
@@ -15,7 +16,7 @@
 //! `link` has the calls of the program, and `node` the steps of the background thread. `calls` is the client's
 //! state, and `owner` the owner's. None of the last three waits, so the simulation runs them as they are.
 //! `search` decides when a client tries again, and `health` when an owner hands over. `releases` tells whether
-//! the format may rise.
+//! the format may rise. `sync_delay` decides when a sync starts, and `reading` which thread reads the answers.
 //!
 //! Invariant: nobody takes the log from a living owner. If that is frozen, calls end with an error.
 
@@ -30,9 +31,11 @@ mod link;
 mod lock_file;
 mod node;
 mod owner;
+mod reading;
 mod releases;
 mod search;
 mod service;
+mod sync_delay;
 mod visit;
 
 pub(crate) use calls::{Call, Lane, Repeat, Wait};

@@ -74,10 +74,6 @@ impl Node {
         }
     }
 
-    pub(super) fn serves_only_itself(&self) -> bool {
-        self.owner.as_ref().is_some_and(Owner::is_alone)
-    }
-
     pub(super) fn is_owner(&self) -> bool {
         self.owner.is_some()
     }
@@ -90,11 +86,17 @@ impl Node {
         self.may_serve = may_serve;
     }
 
-    /// The sockets to wait for, each with the number that [`Node::step`] knows it by.
-    pub(super) fn interests(&self, clock_millis: u64) -> Vec<(u64, Interest)> {
-        let to_owner = lock(&self.calls).connection.as_ref().and_then(|connection| connection.interest(true));
-        let of_owner = self.owner.iter().flat_map(|owner| owner.interests(clock_millis));
-        of_owner.chain(to_owner.map(|interest| (TO_OWNER, interest))).collect()
+    /// The sockets to wait for, each with the number that [`Node::step`] knows it by. `ready` are those of
+    /// the last wait.
+    pub(super) fn interests(&self, ready: &[u64], clock_millis: u64) -> Vec<(u64, Interest)> {
+        let to_owner = lock(&self.calls).watch(ready.contains(&TO_OWNER));
+        let mut interests = self.interests_of_owner(clock_millis);
+        interests.extend(to_owner.map(|interest| (TO_OWNER, interest)));
+        interests
+    }
+
+    pub(super) fn interests_of_owner(&self, clock_millis: u64) -> Vec<(u64, Interest)> {
+        self.owner.iter().flat_map(|owner| owner.interests(clock_millis)).collect()
     }
 
     pub(super) fn next_step_at(&self, clock_millis: u64) -> u64 {
@@ -114,8 +116,29 @@ impl Node {
             .then(|| self.search.next_try_at(has_calls))
     }
 
+    /// It is too short for [`Node::next_step_at`].
+    pub(super) fn time_to_sync(&self) -> Option<Duration> {
+        self.owner.as_ref()?.time_to_sync()
+    }
+
     pub(super) fn step(&mut self, ready: &[u64]) {
-        if catch_unwind(AssertUnwindSafe(|| self.exchange(ready))).is_err() {
+        self.finish_calls(|node| node.exchange(ready));
+    }
+
+    /// The step of a caller that reads its own answer. It neither connects nor serves.
+    pub(super) fn collect(&mut self) {
+        self.finish_calls(|node| {
+            lock(&node.calls).connection.iter_mut().for_each(Connection::receive);
+            if node.handle_frames().is_err() {
+                node.give_up(&errors::unreadable_answer(node.host.directory()));
+            }
+            node.follow_clock();
+        });
+    }
+
+    /// Runs `work`, and hands out the results that it has got.
+    fn finish_calls(&mut self, work: impl FnOnce(&mut Node)) {
+        if catch_unwind(AssertUnwindSafe(|| work(self))).is_err() {
             let path = self.host.directory().to_path_buf();
             self.give_up(&Error::Internal { path, what: "serving a call has panicked" });
         }
@@ -227,7 +250,11 @@ impl Node {
     }
 
     fn receive(&mut self) -> Result<(), Garbage> {
-        lock(&self.calls).connection.iter_mut().for_each(Connection::receive);
+        lock(&self.calls).receive_unless_caller_does();
+        self.handle_frames()
+    }
+
+    fn handle_frames(&mut self) -> Result<(), Garbage> {
         loop {
             let mut calls = lock(&self.calls);
             let Some(connection) = &mut calls.connection else { return Ok(()) };

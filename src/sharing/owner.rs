@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::connection::Connection;
 use super::errors;
@@ -16,6 +17,7 @@ use super::health::{Health, Others};
 use super::lock_file::LockFile;
 use super::releases::Releases;
 use super::service::{Answers, CallId, Garbage, Incoming, Needs, Outgoing, Service};
+use super::sync_delay::SyncDelay;
 use crate::disk::host::{Census, Host, Interest, Socket};
 use crate::error::{Error, Result};
 use crate::support::mutant::{self, Mutant};
@@ -24,6 +26,8 @@ use crate::support::mutant::{self, Mutant};
 const LISTENER: u64 = 0;
 const OWN_CLIENT: u64 = 1;
 const MOST_UNREAD_BYTES: usize = 4 << 20;
+/// With more, a sync starts at once.
+const MOST_UNSYNCED_BYTES: usize = 64 << 10;
 const MOST_CALLS_IN_A_ROUND: usize = 1024;
 /// A new owner waits this long for the living clients to say what they have.
 const GATHER_MILLIS: u64 = 100;
@@ -71,6 +75,9 @@ pub(super) struct Owner {
     host: Arc<dyn Host>,
     role: &'static str,
     releases: Releases,
+    /// The answers that wait for the next sync.
+    unsynced: Vec<Outgoing>,
+    delay: SyncDelay,
     last_connection: u64,
     accepts_from: u64,
     gathers_until: u64,
@@ -108,6 +115,8 @@ impl Owner {
             host,
             role,
             releases,
+            unsynced: Vec::new(),
+            delay: SyncDelay::default(),
             last_connection: OWN_CLIENT,
             accepts_from: 0,
             census_at: 0,
@@ -121,7 +130,7 @@ impl Owner {
         }
     }
 
-    pub(super) fn is_alone(&self) -> bool {
+    fn is_alone(&self) -> bool {
         self.peers.len() == 1
     }
 
@@ -141,7 +150,13 @@ impl Owner {
         self.census_at.min(self.service_at).min(accept_at).min(mend_at)
     }
 
-    /// After an error, the owner must step down. The calls of this round then get no answer.
+    /// `None` if no answer waits for a sync.
+    pub(super) fn time_to_sync(&self) -> Option<Duration> {
+        let micros = || self.delay.ends_at().saturating_sub(self.host.steady_micros());
+        (!self.unsynced.is_empty()).then(|| Duration::from_micros(micros()))
+    }
+
+    /// After an error, the owner must step down. The unsynced calls then get no answer.
     pub(super) fn round(&mut self, ready: &[u64], lock_file: &mut LockFile) -> Result<()> {
         let clock_millis = self.host.steady_millis();
         let was_well = self.health.failures.any().is_none();
@@ -334,6 +349,7 @@ impl Owner {
         if let Some(client) = self.peers.remove(&id).and_then(|peer| peer.client) {
             self.releases.note_disconnection(client);
         }
+        self.delay.forget(id);
         self.service.disconnect(id);
         // The lock of a dying process can outlast its connection by a moment.
         self.census_at = 0;
@@ -392,19 +408,33 @@ impl Owner {
         if let Some(first) = answers.outgoing.first() {
             self.pass_on_warnings(first.connection);
         }
-        let (synced, prompt): (Vec<_>, _) =
-            answers.outgoing.into_iter().partition(|it| it.needs == Needs::Sync);
+        let clock_micros = self.host.steady_micros();
+        let mut prompt = answers.outgoing;
+        prompt.iter().for_each(|it| self.delay.note_call(it.connection, it.needs, clock_micros));
+        self.unsynced.extend(prompt.extract_if(.., |it| it.needs == Needs::Sync));
         if prompt.iter().any(|it| it.needs == Needs::Write) {
             self.service.log()?.core()?.reads.write_for_readers()?;
         }
-        self.deliver(prompt);
-        if synced.is_empty() {
+        self.deliver(&prompt);
+        let unsynced_bytes: usize = self.unsynced.iter().map(|it| it.frame.len()).sum();
+        let is_due = self.delay.ends_at() <= clock_micros || unsynced_bytes > MOST_UNSYNCED_BYTES;
+        if is_due { self.sync() } else { Ok(()) }
+    }
+
+    /// Sends the answers that wait for a sync.
+    fn sync(&mut self) -> Result<()> {
+        if self.unsynced.is_empty() {
             return Ok(());
         }
+        let start = self.host.steady_micros();
         if !mutant::on(Mutant::SharingAnswersEarly) {
             self.service.log()?.sync()?;
         }
-        self.deliver(synced);
+        let duration = self.host.steady_micros().saturating_sub(start);
+        let synced = std::mem::take(&mut self.unsynced);
+        self.deliver(&synced);
+        let answered = synced.iter().map(|it| it.connection).filter(|id| self.peers.contains_key(id));
+        self.delay.note_sync(answered, duration, self.host.steady_micros());
         Ok(())
     }
 
@@ -427,7 +457,7 @@ impl Owner {
         }
     }
 
-    fn deliver(&mut self, frames: Vec<Outgoing>) {
+    fn deliver(&mut self, frames: &[Outgoing]) {
         for outgoing in frames {
             if let Some(peer) = self.peers.get_mut(&outgoing.connection) {
                 peer.connection.queue(&outgoing.frame);
@@ -446,7 +476,13 @@ impl Owner {
     }
 
     /// Closes the log, and tells the clients that their unanswered calls have not run.
-    pub(super) fn close(self) -> Result<()> {
+    pub(super) fn close(mut self) -> Result<()> {
+        if let Err(error) = self.sync() {
+            let why = errors::cause_of(&error, self.host.directory()).to_string();
+            self.stop(&why);
+            return Err(error);
+        }
+        assert!(self.unsynced.is_empty(), "a client would repeat a call that has run");
         let Owner { mut service, listener, peers, .. } = self;
         let closed = service.close();
         drop(service);

@@ -247,6 +247,9 @@ mutants! {
     SharingIdleStaysAway "sharing-idle-stays-away" "after a failed takeover, only a call connects again",
     SharingReceiptsKept "sharing-receipts-kept" "a receipt stays while its client lives",
     SharingAbsentUnwatched "sharing-absent-unwatched" "an owner does not notice the death of a client that never came back",
+    SharingSyncUndelayed "sharing-sync-undelayed" "the fastest client starts a sync that the other busy ones miss",
+    SharingLateAwaited "sharing-late-awaited" "an owner delays its syncs for a client that is always late",
+    SharingAnswersUnwatched "sharing-answers-unwatched" "no thread reads the answers after a caller has read its own",
 }
 
 /// Whether this mutant is on.

@@ -87,8 +87,12 @@ pub(crate) mod deadline {
 
     /// The time since the first call.
     pub(crate) fn steady_millis() -> u64 {
+        steady_micros() / 1000
+    }
+
+    pub(crate) fn steady_micros() -> u64 {
         static START: std::sync::OnceLock<Instant> = std::sync::OnceLock::new();
-        START.get_or_init(Instant::now).elapsed().as_millis().try_into().unwrap_or(u64::MAX)
+        START.get_or_init(Instant::now).elapsed().as_micros().try_into().unwrap_or(u64::MAX)
     }
 
     /// The time at which a time-out expires. `None` if that time would overflow `Instant`.

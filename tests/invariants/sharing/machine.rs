@@ -72,6 +72,7 @@ pub struct ProcessState {
     /// A listener shares the owner's lock with its replacement.
     pub listeners: u32,
     pub turn: Option<Box<dyn FnMut() -> bool + Send>>,
+    pub turns: u64,
     pub watched: Vec<Watch>,
     pub wakes_at: u64,
     pub has_rung: bool,
@@ -143,7 +144,7 @@ impl State {
         !self.processes[process].is_dead
     }
 
-    fn is_ready(&self, watch: &Watch) -> bool {
+    pub fn is_ready(&self, watch: &Watch) -> bool {
         let Some(end) = watch.end else { return watch.reads && !self.backlog.is_empty() };
         let other = &self.ends[end ^ 1];
         let has_room = other.inbox.len() < SOCKET_BYTES;
@@ -228,15 +229,20 @@ impl Machine {
 
     pub fn turn_of(&self, process: usize) {
         self.state().processes[process].has_rung = false;
+        self.state().processes[process].turns += 1;
         let mut turn = self.state().processes[process].turn.take().expect("its thread has ended");
         if turn() {
             self.state().processes[process].turn = Some(turn);
         }
     }
 
-    pub fn turn(&self) {
+    pub fn run_other_program(&self) {
         let other_program = self.state().before_next_turn.take();
         other_program.into_iter().for_each(|run| run());
+    }
+
+    pub fn turn(&self) {
+        self.run_other_program();
         assert!(self.turn_before(u64::MAX), "a call waits, but all processes sleep for ever");
     }
 

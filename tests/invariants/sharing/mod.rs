@@ -10,6 +10,7 @@ mod handover;
 mod keys;
 pub mod machine;
 mod mishaps;
+mod pace;
 mod process;
 mod settings;
 mod sickness;

@@ -167,12 +167,42 @@ impl Host for Process {
             let end = socket.downcast_ref::<SimSocket>().unwrap().end;
             Watch { end, reads: interest.reads, writes: interest.writes }
         };
-        let wakes_at =
-            self.machine.clock().saturating_add(timeout.as_millis().try_into().unwrap_or(u64::MAX));
+        let wakes_at = self
+            .machine
+            .clock()
+            .saturating_add(timeout.as_micros().div_ceil(1000).try_into().unwrap_or(u64::MAX));
         let process = &mut self.machine.state().processes[self.number];
         process.watched = interests.iter().map(watch).collect();
         process.wakes_at = wakes_at;
         vec![true; interests.len()]
+    }
+
+    fn lets_callers_read(&self) -> bool {
+        true
+    }
+
+    fn wait_for_input(&self, socket: &dyn Socket, timeout: Duration) -> bool {
+        let socket: &dyn Any = socket;
+        let watch =
+            Watch { end: socket.downcast_ref::<SimSocket>().unwrap().end, reads: true, writes: false };
+        let end = self.machine.clock() + timeout.as_millis() as u64;
+        while !std::thread::panicking() && !self.machine.is_dead(self.number) {
+            self.machine.run_other_program();
+            let state = self.machine.state();
+            if state.processes[self.number].frozen_until <= state.clock && state.is_ready(&watch) {
+                return true;
+            }
+            drop(state);
+            if !self.machine.turn_before(end) {
+                self.machine.pass(end.saturating_sub(self.machine.clock()));
+                break;
+            }
+        }
+        false
+    }
+
+    fn steady_micros(&self) -> u64 {
+        self.steady_millis() * 1000
     }
 
     fn ring(&self) {

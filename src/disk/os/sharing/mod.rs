@@ -238,6 +238,18 @@ impl Host for OsHost {
         ready
     }
 
+    /// On macOS, `poll` ignores a descriptor without events.
+    fn lets_callers_read(&self) -> bool {
+        cfg!(target_os = "linux")
+    }
+
+    fn wait_for_input(&self, socket: &dyn Socket, timeout: Duration) -> bool {
+        let Some(descriptor) = descriptor_of(socket) else { return false };
+        let mut watched = [PollFd::from_borrowed_fd(descriptor, PollFlags::IN)];
+        // After a signal, the background thread goes on too.
+        rustix::event::poll(&mut watched, Timespec::try_from(timeout).ok().as_ref()) == Ok(1)
+    }
+
     fn ring(&self) {
         // If the socket is full, the reader wakes anyway.
         let _ = (&self.bell_writer).write(&[0]);
