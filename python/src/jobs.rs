@@ -23,6 +23,8 @@ const HAS_ENDED: &str = "this job was already acknowledged or given back";
 
 /// The id, the attempts and the bytes.
 type Content<'py> = (u64, u32, Bound<'py, PyBytes>);
+/// The same for many jobs. A tuple for each would keep Python's garbage collector busy.
+type Columns<'py> = (Vec<u64>, Vec<u32>, Vec<Bound<'py, PyBytes>>);
 
 #[pyclass(frozen, module = "stonelog._native")]
 pub struct Taken {
@@ -68,7 +70,12 @@ impl Drop for Taken {
 
 #[pymethods]
 impl Taken {
-    fn contents<'py>(&self, py: Python<'py>) -> PyResult<Vec<Content<'py>>> {
+    fn first<'py>(&self, py: Python<'py>) -> PyResult<Option<Content<'py>>> {
+        let content = |job: &Job| (job.id(), job.attempts(), PyBytes::new(py, job));
+        Ok(self.places.change(|places| places.iter().flatten().next().map(content))?)
+    }
+
+    fn columns<'py>(&self, py: Python<'py>) -> PyResult<Columns<'py>> {
         let content = |job: &Job| (job.id(), job.attempts(), PyBytes::new(py, job));
         Ok(self.places.change(|places| places.iter().flatten().map(content).collect())?)
     }

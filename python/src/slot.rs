@@ -6,6 +6,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use pyo3::prelude::*;
+use stonelog::disk::host::Origin;
 
 use crate::calls::blocking;
 use crate::errors::Failure;
@@ -14,14 +15,14 @@ pub struct Slot<T: Send> {
     /// `None` after the value was taken, and while it is lent.
     value: Mutex<Option<T>>,
     /// `None` if the value itself takes care of a fork. The lock is free then, because it needs the GIL.
-    process: Option<u32>,
+    process: Option<Origin>,
     /// What a call is told if there is no value.
     when_empty: &'static str,
 }
 
 impl<T: Send> Slot<T> {
     pub fn new(value: T, when_empty: &'static str) -> Arc<Slot<T>> {
-        Arc::new(Slot { value: Mutex::new(Some(value)), process: Some(std::process::id()), when_empty })
+        Arc::new(Slot { value: Mutex::new(Some(value)), process: Some(Origin::here()), when_empty })
     }
 
     /// Such a slot is never lent.
@@ -30,7 +31,7 @@ impl<T: Send> Slot<T> {
     }
 
     fn is_of_parent(&self) -> bool {
-        self.process.is_some_and(|process| process != std::process::id())
+        self.process.is_some_and(|process| !process.is_here())
     }
 
     fn lock(&self) -> Result<MutexGuard<'_, Option<T>>, Failure> {

@@ -42,7 +42,7 @@ def as_bytes(data: Buffer) -> bytes:
 def as_batch(batch: Iterable[Buffer]) -> list[bytes]:
     if isinstance(batch, (str, bytes, bytearray, memoryview)):
         raise TypeError(f"a batch is a list of bytes, not {type(batch).__name__}. Pass [data]")
-    return [as_bytes(data) for data in batch]
+    return [data if type(data) is bytes else as_bytes(data) for data in batch]
 
 
 def as_number(name: str, value: int, bits: int = 64) -> int:

@@ -127,12 +127,10 @@ class Job:
     """How often the job was handed out, including this time. Borrowing it does not count."""
     data: bytes
 
+    # There is no `__init__`, because a call for each job would slow a batch down.
+    _taken: _native.Taken
+    _place: int
     _has_ended = False
-
-    def __init__(self, taken: _native.Taken, place: int, content: tuple[int, int, bytes]) -> None:
-        self._taken = taken
-        self._place = place
-        self.id, self.attempts, self.data = content
 
     def __repr__(self) -> str:
         return f"<Job {self.id}, attempt {self.attempts}, {len(self.data)} bytes>"
@@ -229,7 +227,7 @@ class Batch(Sequence[Job]):
     def __init__(self, queue: _native.Queue, taken: _native.Taken) -> None:
         self._queue = queue
         self._taken = taken
-        self._jobs = list(map(Job, itertools.repeat(taken), itertools.count(), taken.contents()))
+        self._jobs = _all_jobs(taken)
 
     def __repr__(self) -> str:
         return f"<Batch of {len(self)} jobs>"
@@ -271,8 +269,27 @@ class Batch(Sequence[Job]):
 
 
 def only_job(taken: _native.Taken) -> Job | None:
-    contents = taken.contents()
-    return Job(taken, 0, contents[0]) if contents else None
+    content = taken.first()
+    if content is None:
+        return None
+    job = Job()
+    job.id, job.attempts, job.data = content
+    job._taken = taken
+    job._place = 0
+    return job
+
+
+def _all_jobs(taken: _native.Taken) -> list[Job]:
+    jobs = []
+    for place, job_id, attempts, data in zip(itertools.count(), *taken.columns()):
+        job = Job()
+        job.id = job_id
+        job.attempts = attempts
+        job.data = data
+        job._taken = taken
+        job._place = place
+        jobs.append(job)
+    return jobs
 
 
 def places_of(jobs: Iterable[Job]) -> list[tuple[_native.Taken, int | None]]:
