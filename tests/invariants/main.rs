@@ -43,6 +43,7 @@ mod no_error_is_dropped;
 mod opening;
 mod outside;
 mod queue;
+mod queue_steps;
 mod refusals;
 mod retention;
 mod saving_space;

@@ -69,6 +69,11 @@ impl Checkpoints {
         }
     }
 
+    /// Counts only an eighth of these copies. Listings would use up the little space that their move frees.
+    pub(super) fn postpone_listing(&mut self, copied_bytes: u64) {
+        self.bytes_since_listing = self.bytes_since_listing.saturating_sub(copied_bytes / 8 * 7);
+    }
+
     /// The last record of `written` is a checkpoint.
     fn note(&mut self, written: &Ticket) {
         self.offset = Some(written.offsets().end - 1);

@@ -118,12 +118,14 @@ impl Writer {
         if space == Space::Reserve {
             // A batch would leave the end of a segment unused, which the floor does not pay for.
             events.chunks(1).try_for_each(|event| self.append_essential(event).map(drop))?;
-            return Ok(Copied::Some);
-        }
-        if self.append_if_room(events, bytes)?.is_none() {
+        } else if self.append_if_room(events, bytes)?.is_some() {
+            self.useless_bytes = self.useless_bytes.saturating_add(bytes);
+        } else {
             return Ok(Copied::NoRoom);
         }
-        self.useless_bytes = self.useless_bytes.saturating_add(bytes);
+        if self.plan().is_crowded(self.quota.free_bytes()) {
+            self.checkpoints.postpone_listing(bytes);
+        }
         Ok(Copied::Some)
     }
 }

@@ -134,7 +134,8 @@ impl Writer {
     /// Goes on with the move that is under way, after a call that has appended `call_bytes`.
     pub(super) fn move_some(&mut self, call_bytes: u64) -> Result<()> {
         let Some(end) = self.moving_before.take() else { return Ok(()) };
-        let enough = self.appended_bytes.saturating_add(self.plan().bytes_to_move(call_bytes));
+        let bytes = self.plan().bytes_to_move(call_bytes, self.quota.free_bytes());
+        let enough = self.appended_bytes.saturating_add(bytes);
         while self.appended_bytes < enough {
             match self.copy_some(end, Space::Free)? {
                 Copied::Some => {}

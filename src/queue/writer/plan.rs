@@ -28,6 +28,7 @@ const RECOVERIES: u64 = 4;
 const MOST_FOR_TINY_JOBS: u64 = 32 << 20;
 /// A call copies this many times its own bytes, so a move ends long before the free space does.
 const MOVE_PACE: u64 = 8;
+const CROWDED_PACE: u64 = 32;
 /// Copying or listing this much takes a few milliseconds. Only a call that is as large itself does more.
 const UPKEEP_BYTES: u64 = 1 << 20;
 /// Deleting this much takes about as long, and a pass over less is short.
@@ -124,8 +125,9 @@ impl Plan {
     }
 
     /// How much of a move follows a call that has appended `call_bytes`.
-    pub(super) fn bytes_to_move(&self, call_bytes: u64) -> u64 {
-        let paced = call_bytes.saturating_mul(MOVE_PACE).min(UPKEEP_BYTES);
+    pub(super) fn bytes_to_move(&self, call_bytes: u64, free_bytes: u64) -> u64 {
+        let pace = if self.is_crowded(free_bytes) { CROWDED_PACE } else { MOVE_PACE };
+        let paced = call_bytes.saturating_mul(pace).min(UPKEEP_BYTES);
         paced.max(call_bytes.saturating_mul(2)).max(self.step_bytes())
     }
 
@@ -208,13 +210,18 @@ impl Plan {
         self.waste().saturating_sub(self.lives()) > self.load.bytes.max(2 * self.segment_bytes)
     }
 
+    /// Whether a pass would be long, and the queue would be full before it is untidy.
+    pub(super) fn is_crowded(&self, free_bytes: u64) -> bool {
+        self.load.bytes > SHORT_PASS_BYTES && free_bytes < self.load.bytes
+    }
+
     /// Whether jobs should move in steps now, because a full queue would have to move them all in one call. No
     /// worker frees the space of `resting_jobs` soon.
     pub(super) fn is_near_long_pass(&self, free_bytes: u64, resting_jobs: u64) -> bool {
         let lives = self.lives().saturating_sub(resting_jobs.saturating_mul(LIFE_BYTES));
         // The listings that a pass writes take less than this, so they are no reason for another.
-        let least_waste = self.load.bytes / 3;
-        self.load.bytes > SHORT_PASS_BYTES && self.waste().saturating_sub(lives) > least_waste.max(free_bytes)
+        let least_waste = self.load.bytes / if resting_jobs > self.load.jobs / 2 { 16 } else { 3 };
+        self.is_crowded(free_bytes) && self.waste().saturating_sub(lives) > least_waste.max(free_bytes)
     }
 
     /// What a push does next, if it has no room.
@@ -412,7 +419,7 @@ mod tests {
         for plan in half_full_queues() {
             assert!(plan.part_bytes() <= plan.step_bytes() && plan.segments_to_delete() > 0);
             for call in [0, 48, 90_000, MIB / 2] {
-                assert!((1.max(2 * call)..=MIB).contains(&plan.bytes_to_move(call)));
+                assert!((1.max(2 * call)..=MIB).contains(&plan.bytes_to_move(call, 0)));
                 assert!((call..=MIB).contains(&bytes_to_list(call)));
             }
         }
@@ -423,7 +430,8 @@ mod tests {
         for (jobs, resting, waste, free, is_near) in [
             (500_000, 500_000, 40, 30, true),
             (500_000, 500_000, 40, 50, false),
-            (500_000, 500_000, 20, 10, false),
+            (500_000, 500_000, 10, 5, true),
+            (500_000, 500_000, 4, 2, false),
             (500_000, 0, 40, 30, false),
             (5000, 5000, 40, 30, false),
         ] {
