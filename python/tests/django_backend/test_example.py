@@ -15,7 +15,8 @@ import pytest
 from supervised import PATIENCE, children_of, running, text_of, until
 from trial import example_under_gunicorn
 
-ROUNDS = 20 if os.environ.get("STONELOG_FULL") else 2
+IS_FULL = bool(os.environ.get("STONELOG_FULL"))
+ROUNDS = 20 if IS_FULL else 2
 WORKER = [sys.executable, "manage.py", "stonelog_worker", "--processes=4"]
 
 
@@ -49,7 +50,7 @@ def kill_a_child(parent):
         os.kill(random.choice(until(lambda: children_of(parent))), signal.SIGKILL)
 
 
-@pytest.mark.parametrize("flags", [[], ["--preload"]])
+@pytest.mark.parametrize("flags", [[], ["--preload"]] if IS_FULL else [[]])
 def test_each_accepted_task_ends_with_its_result(flags):
     has_ended = threading.Event()
     gunicorn = example_under_gunicorn("--workers=2", *flags)

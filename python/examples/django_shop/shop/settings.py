@@ -26,7 +26,14 @@ SECRET_KEY = "only for this example"
 ROOT_URLCONF = "shop.urls"
 STATIC_URL = "static/"
 TIME_ZONE = "UTC"
-DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": BASE_DIR / "db.sqlite3"}}
+DATABASES = {
+    "default": {
+        "ENGINE": "django.db.backends.sqlite3",
+        "NAME": BASE_DIR / "db.sqlite3",
+        # A request may have to wait while several workers store their results.
+        "OPTIONS": {"timeout": 60},
+    }
+}
 MIDDLEWARE = [
     "django.contrib.sessions.middleware.SessionMiddleware",
     "django.contrib.auth.middleware.AuthenticationMiddleware",
