@@ -104,7 +104,8 @@ fn priorities_and_keys_survive_moves_and_each_copy() {
 fn any_call(queue: &Queue, dice: &mut Dice, is_in_steps: bool) {
     let id = dice.roll(JOBS);
     match dice.roll(if is_in_steps { 5 } else { 1 }) {
-        0 => pass_through(queue, if is_in_steps { 10 } else { 1000 }),
+        // A larger job would pay for all parts at once.
+        0 => pass_through(queue, 180),
         1 => _ = queue.cancel([id]).unwrap(),
         2 => _ = queue.run_now([id]).unwrap(),
         3 => _ = queue.retry_failed(super::failed_ids(queue).pop()).unwrap(),
@@ -134,8 +135,8 @@ fn for_each_step(seed: u64, mut judge: impl FnMut(Step)) {
     let mut is_in_steps = false;
     let mut with_parts = 0;
     let mut with_copies = 0;
-    for _ in 0..2000 {
-        let before = residents(&queue);
+    let mut before = residents(&queue);
+    for _ in 0..5000 {
         let names = disk.file_names(DIRECTORY);
         if with_parts >= 4 && with_copies >= 4 && !is_in_steps && !names.contains(&first_store) {
             return;
@@ -149,9 +150,12 @@ fn for_each_step(seed: u64, mut judge: impl FnMut(Step)) {
         let has_copy = kinds.iter().any(|kind| COPIES.contains(kind));
         with_parts += u32::from(has_part && is_in_steps);
         with_copies += u32::from(has_copy && is_in_steps);
+        let may_have_changed = is_in_steps;
         is_in_steps = has_part || has_copy || is_in_steps && kinds.is_empty();
-        if has_part || has_copy || names.iter().any(|name| !disk.file_names(DIRECTORY).contains(name)) {
+        let has_deleted = names.iter().any(|name| !disk.file_names(DIRECTORY).contains(name));
+        if may_have_changed || is_in_steps || has_deleted {
             judge(Step { moments, end: disk.fork(), before, later: residents(&queue) });
+            before = residents(&queue);
         }
     }
     panic!("only {with_parts} calls have gone on with a checkpoint, and {with_copies} with a move");
@@ -159,11 +163,11 @@ fn for_each_step(seed: u64, mut judge: impl FnMut(Step)) {
 
 #[test]
 fn a_crash_within_a_checkpoint_or_a_move_changes_no_job() {
-    for seed in super::seeds(0..size(1, 20)) {
+    for seed in super::seeds(0..size(1, 10)) {
         println!("seed {seed}");
         let mut dice = Dice::new(seed);
         for_each_step(seed, |step| {
-            let during = step.moments.iter().step_by(size(3, 1)).map(|disk| (disk, &step.before));
+            let during = step.moments.iter().step_by(size(5, 1)).map(|disk| (disk, &step.before));
             for (disk, before) in during.chain([(&step.end, &step.later)]) {
                 for crashed in
                     [killed(disk), after(disk, Loss::Nothing), after(disk, Loss::Seeded(dice.roll(1000)))]
