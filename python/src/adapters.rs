@@ -90,11 +90,6 @@ impl Internals {
         Ok(Taken::new(Vec::from_iter(next)))
     }
 
-    fn give_back(&self, py: Python<'_>, taken: &Taken, place: usize) -> PyResult<()> {
-        let job = taken.remove(place)?;
-        self.queue.call(py, |queue| queue.give_back(job))
-    }
-
     fn step_back(&self, py: Python<'_>, steps_back: bool) -> PyResult<()> {
         self.queue.call(py, move |queue| queue.step_back(steps_back))
     }

@@ -12,7 +12,6 @@ from . import _arguments as check
 from . import _jobs, _native
 from ._arguments import Duration
 from ._jobs import Job
-from ._tasks import finish
 
 Q = TypeVar("Q", bound="QueueInternals")
 
@@ -41,19 +40,9 @@ class QueueInternals:
         )
         return None if place is None else queues[place]
 
-    async def _wait_async(self, timeout: Duration | None = None) -> bool:
-        """Like `_wait_any`, for this queue."""
-        return await finish(
-            self._internals.start_wait(check.as_timeout("timeout", timeout))
-        )
-
     def _ack_and_take(self, job: Job) -> Job | None:
         """Acknowledges a job, and takes the next one if there is any, in one call."""
         return _jobs.only_job(self._internals.ack_and_take(job._taken, job._end()))
-
-    def _give_back(self, job: Job) -> None:
-        """Returns a job that has not started to its place. Its attempt does not count."""
-        self._internals.give_back(job._taken, job._end())
 
     def _supervise(self, token: int) -> None:
         """Leaves the late jobs of this process to the supervisor that knows `token`, for 30 s."""

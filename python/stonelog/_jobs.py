@@ -11,7 +11,7 @@ import traceback
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Literal, Union, overload
+from typing import Literal, Union, final, overload
 
 from . import _arguments as check
 from . import _native
@@ -46,6 +46,7 @@ class JobInfo:
     """When that has taken it. Both are `None` beside processes of release 0.1.6."""
 
 
+@final
 class Pushed(int):
     """The id that a push with a key returns."""
 

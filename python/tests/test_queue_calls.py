@@ -77,7 +77,6 @@ def test_the_async_forms(queue):
         job = await queue.job_async(reminder)
         assert job.due_at - job.pushed_at == TEN_YEARS
         assert (await queue.stats_async()).oldest_due is None
-        assert not await queue._wait_async(0.01)
         assert await queue.push_batch_async([b"b", b"c"], priority=2) == range(1, 3)
         assert await queue.run_now_async([reminder, 1, 99]) == 1
         assert isinstance((await queue.stats_async()).oldest_due, timedelta)
@@ -171,7 +170,6 @@ def test_a_wait_on_several_queues_takes_nothing(queue):
         assert stonelog.Queue._wait_any(both, 0) is None
         queue.push_batch([b"a", b"b"], delay=0.05)
         assert stonelog.Queue._wait_any(both) is queue
-        queue._give_back(queue.take(0))
         first = queue.take(0)
         assert (first.id, first.attempts) == (0, 1)
         assert queue._ack_and_take(queue._ack_and_take(first)) is None

@@ -105,8 +105,11 @@ impl Processes {
         self.by_client.entry(client).or_default().watched = Some(Watched { token, starts: BTreeMap::new() });
     }
 
-    pub(super) fn is_supervised(&self, client: u32) -> bool {
-        self.by_client.get(&client).is_some_and(|process| process.watched.is_some())
+    /// Whether the client is supervised, or has greeted as a supervisor.
+    pub(super) fn is_in_supervision(&self, client: u32) -> bool {
+        self.by_client
+            .get(&client)
+            .is_some_and(|process| process.watched.is_some() || process.unclaimed.is_some())
     }
 
     /// `None` unless the client is supervised.

@@ -14,7 +14,7 @@ const GRACE_MILLIS: u64 = 30_000;
 
 impl Writer {
     pub(super) fn grace_millis(&self, holder: Holder) -> u64 {
-        if self.processes.is_supervised(holder.client) { GRACE_MILLIS } else { 0 }
+        if self.processes.is_in_supervision(holder.client) { GRACE_MILLIS } else { 0 }
     }
 
     /// Notes that the time limit of these jobs has begun, if their client is supervised.

@@ -90,3 +90,17 @@ fn a_kept_acknowledgement_outlasts_a_frozen_owner_that_dies() {
     machine.finish(acknowledged).unwrap();
     assert_eq!(worker.job(0).unwrap(), None);
 }
+
+#[test]
+fn a_supervisor_has_its_time_for_the_kill_also_after_a_takeover() {
+    let machine = Machine::new(1);
+    let [child, parent] = open(&machine);
+    child.supervise(7).unwrap();
+    parent.push("job").unwrap();
+    let _hanging = take(&child);
+    machine.pass(11_000);
+    let Lateness::Seized(job) = parent.seize_late(7).unwrap() else { panic!("the job is late") };
+    machine.kill(0);
+    machine.pass(20_000);
+    parent.time_out(job).unwrap();
+}
