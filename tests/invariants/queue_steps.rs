@@ -16,7 +16,7 @@ fn store_ids(disk: &SimDisk) -> Vec<u64> {
 
 #[test]
 fn reminders_move_in_steps_although_they_nearly_fill_the_queue() {
-    const JOB: [u8; 20_000] = [7; 20_000];
+    const JOB: &[u8] = &[7; 20_000];
     const REMINDERS: u64 = 12 * MIB / JOB.len() as u64;
     let disk = SimDisk::new(1);
     let options = QueueOptions::new().disk(Arc::new(disk.clone())).max_bytes(16 * MIB, WhenFull::Refuse);
