@@ -49,7 +49,9 @@ jobs:
           manylinux: auto
       - run: pip install pytest flask gunicorn gevent
       - run: pip install --no-index --find-links dist stonelog
-      - run: pytest python/tests --ignore python/tests/test_rust.py
+      - run: >-
+          pytest python/tests --ignore python/tests/test_rust.py
+          --ignore python/tests/celery_broker --ignore python/tests/django_backend
       - uses: actions/upload-artifact@v4
         with:
           name: wheel-${{ matrix.os }}
