@@ -1,3 +1,4 @@
+# This workflow has never run. Only actionlint has checked it.
 name: test
 
 on:
@@ -29,7 +30,6 @@ jobs:
         env:
           STONELOG_SLOW: 1
 
-  # This job has never run. Only .ci/python has, on Linux.
   wheel:
     strategy:
       fail-fast: false
