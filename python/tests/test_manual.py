@@ -25,6 +25,8 @@ PAGES = [
 
 def examples_of(page):
     text = (ROOT / page).read_text(encoding="utf-8")
+    # Each test keeps its queues in its own directory.
+    text = text.replace('"/var/lib/shop/', '"')
     return re.findall(r"^```python\n(.*?)^```", text, re.MULTILINE | re.DOTALL)
 
 
