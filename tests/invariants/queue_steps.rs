@@ -43,3 +43,39 @@ fn reminders_move_in_steps_although_they_nearly_fill_the_queue() {
     assert_eq!(newest(), rested, "the jobs of an idle queue keep moving");
     assert_eq!(queue.stats().unwrap().delayed, REMINDERS);
 }
+
+/// Finishes 200,000 small jobs, but sets the first ones aside. Returns how many segments that has begun, and how
+/// many the queue had after each batch. The jobs fill 39 segments, and their attempts 9.
+fn drain(failed_jobs: usize, batch: usize) -> (u64, Vec<usize>) {
+    let disk = SimDisk::new(1);
+    let queue = QueueOptions::new().disk(Arc::new(disk.clone())).open(DIRECTORY).unwrap();
+    for _ in 0..400 {
+        queue.push_batch(vec![[7; 128]; 500]).unwrap();
+    }
+    let newest = || store_ids(&disk).into_iter().max().unwrap();
+    let filled = newest();
+    (0..failed_jobs).for_each(|_| take(&queue).set_aside("no").unwrap());
+    let mut segments = Vec::new();
+    for _ in 0..200_000 / batch {
+        let jobs = queue.take_batch(batch, usize::MAX, Duration::ZERO).unwrap();
+        queue.ack_batch(jobs).unwrap();
+        segments.push(store_ids(&disk).len());
+    }
+    assert_eq!(queue.stats().unwrap().waiting, 0);
+    (newest() - filled, segments)
+}
+
+#[test]
+fn a_drain_copies_few_jobs_and_frees_its_space() {
+    for batch in [500, 100_000] {
+        let (begun, segments) = drain(0, batch);
+        assert!(begun <= 11, "batches of {batch} have begun {begun} segments");
+        assert!(segments.last().is_some_and(|left| *left <= 4), "{segments:?}");
+    }
+}
+
+#[test]
+fn a_failed_job_keeps_no_space_until_the_end_of_a_drain() {
+    let (_, segments) = drain(1, 500);
+    assert!(segments[300] <= 20 && segments[399] <= 4, "{segments:?}");
+}

@@ -83,6 +83,8 @@ pub(super) struct Writer {
     untidy_bytes: u64,
     /// The same, since the queue last tried to win back its reserve.
     untried_bytes: u64,
+    /// The space of all jobs when space was last looked for.
+    earlier_job_bytes: u64,
     /// At most this much of the log is useless.
     useless_bytes: u64,
     /// What this call has appended.
@@ -133,6 +135,7 @@ impl Writer {
             warnings: Warnings::default(),
             untidy_bytes: u64::MAX,
             untried_bytes: u64::MAX,
+            earlier_job_bytes: 0,
             useless_bytes: u64::MAX,
             appended_bytes: 0,
             moving_before: None,

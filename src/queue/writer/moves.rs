@@ -5,7 +5,7 @@
 
 use super::Writer;
 use super::copies::{Copied, Space};
-use super::plan::Load;
+use super::plan::{self, Load};
 use crate::error::Result;
 use crate::log::SegmentInfo;
 use crate::queue::stored::read::{RunReader, TrackedReader};
@@ -37,15 +37,15 @@ impl Writer {
 
     /// Deletes the segments before the first job. Returns whether there were any.
     pub(super) fn delete_finished(&mut self) -> Result<bool> {
-        self.delete_at_most(usize::MAX)
+        self.delete_about(u64::MAX)
     }
 
     /// The same, but it leaves some to the next call if there are many.
-    pub(super) fn delete_some_finished(&mut self) -> Result<bool> {
-        self.delete_at_most(self.plan().segments_to_delete())
+    pub(super) fn delete_some_finished(&mut self, freed_bytes: u64) -> Result<bool> {
+        self.delete_about(plan::bytes_to_delete(freed_bytes))
     }
 
-    fn delete_at_most(&mut self, most_segments: usize) -> Result<bool> {
+    fn delete_about(&mut self, bytes: u64) -> Result<bool> {
         let segments = self.measure_segments();
         let Some(first) = segments.first() else { return Ok(false) };
         if self.has_jobs_before(first.end)? {
@@ -55,6 +55,7 @@ impl Writer {
         let last = segments.last().filter(|last| last.sealed).map(|last| last.end);
         let ends = segments.iter().skip(1).map(|next| next.base).chain(last);
         let mut ends = ends.take_while(|end| *end <= needed);
+        let most_segments = count_to_reach(&segments, bytes);
         let Some(front) = ends.by_ref().take(most_segments).last() else { return Ok(false) };
         if ends.next().is_some() {
             self.untidy_bytes = u64::MAX;
@@ -139,7 +140,7 @@ impl Writer {
         while self.appended_bytes < enough {
             match self.copy_some(end, Space::Free)? {
                 Copied::Some => {}
-                Copied::NothingLeft => return self.delete_some_finished().map(drop),
+                Copied::NothingLeft => return self.delete_some_finished(0).map(drop),
                 Copied::NoRoom => return self.move_next(u64::MAX).map(drop),
             }
         }
@@ -158,4 +159,16 @@ impl Writer {
         }
         self.delete_finished()
     }
+}
+
+/// How many of the first segments have `bytes` together, or else the number of all.
+fn count_to_reach(segments: &[SegmentInfo], bytes: u64) -> usize {
+    let mut missing = bytes;
+    for (index, segment) in segments.iter().enumerate() {
+        missing = missing.saturating_sub(segment.length);
+        if missing == 0 {
+            return index + 1;
+        }
+    }
+    segments.len()
 }

@@ -29,6 +29,9 @@ const MOST_FOR_TINY_JOBS: u64 = 32 << 20;
 /// A call copies this many times its own bytes, so a move ends long before the free space does.
 const MOVE_PACE: u64 = 8;
 const CROWDED_PACE: u64 = 32;
+/// Workers are about to finish the jobs that a move would copy. The last ones still move, so that their calls
+/// delete the waste before the queue is idle.
+const WASTE_IN_A_DRAIN: u64 = 32;
 /// Copying or listing this much takes a few milliseconds. Only a call that is as large itself does more.
 const UPKEEP_BYTES: u64 = 1 << 20;
 /// Deleting this much takes about as long, and a pass over less is short.
@@ -131,10 +134,6 @@ impl Plan {
         paced.max(call_bytes.saturating_mul(2)).max(self.step_bytes())
     }
 
-    pub(super) fn segments_to_delete(&self) -> usize {
-        SHORT_PASS_BYTES.div_ceil(self.segment_bytes).try_into().unwrap_or(usize::MAX)
-    }
-
     /// The jobs that a segment of `bytes` has at worst.
     pub(super) fn most_in(&self, bytes: u64) -> Load {
         Load { bytes, largest_bytes: self.load.largest_bytes.min(bytes), ..self.load }
@@ -206,8 +205,10 @@ impl Plan {
     }
 
     /// Whether a few jobs keep so much from being deleted that they should move, although there is room.
-    pub(super) fn is_untidy(&self) -> bool {
-        self.waste().saturating_sub(self.lives()) > self.load.bytes.max(2 * self.segment_bytes)
+    pub(super) fn is_untidy(&self, is_draining: bool) -> bool {
+        let factor = if is_draining { WASTE_IN_A_DRAIN } else { 1 };
+        let most_waste = self.load.bytes.saturating_mul(factor).max(2 * self.segment_bytes);
+        self.waste().saturating_sub(self.lives()) > most_waste
     }
 
     /// Whether a pass would be long, and the queue would be full before it is untidy.
@@ -248,6 +249,12 @@ impl Plan {
 /// How much of a long listing follows a call that has appended `call_bytes`.
 pub(super) fn bytes_to_list(call_bytes: u64) -> u64 {
     call_bytes.saturating_mul(4).min(UPKEEP_BYTES).max(call_bytes)
+}
+
+/// How much a call deletes after jobs of `freed_bytes` have ended. An idle queue deletes nothing, so this must
+/// also cover the records of their attempts.
+pub(super) fn bytes_to_delete(freed_bytes: u64) -> u64 {
+    freed_bytes.saturating_mul(4).max(SHORT_PASS_BYTES)
 }
 
 /// A queue that has no room for a push.
@@ -388,7 +395,7 @@ mod tests {
         assert!(half_full_queues().all(|plan| plan.waste() == 0));
         for (jobs, waste, is_untidy) in [(1, MIB, false), (1, 3 * MIB, true), (4000, 3 * MIB, false)] {
             let plan = plan(u64::MAX, jobs, 1000, waste);
-            assert_eq!((plan.waste(), plan.is_untidy()), (waste, is_untidy));
+            assert_eq!((plan.waste(), plan.is_untidy(false)), (waste, is_untidy));
         }
     }
 
@@ -417,7 +424,7 @@ mod tests {
     #[test]
     fn upkeep_outpaces_the_calls_in_bounded_steps() {
         for plan in half_full_queues() {
-            assert!(plan.part_bytes() <= plan.step_bytes() && plan.segments_to_delete() > 0);
+            assert!(plan.part_bytes() <= plan.step_bytes());
             for call in [0, 48, 90_000, MIB / 2] {
                 assert!((1.max(2 * call)..=MIB).contains(&plan.bytes_to_move(call, 0)));
                 assert!((call..=MIB).contains(&bytes_to_list(call)));

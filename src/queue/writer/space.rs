@@ -28,15 +28,27 @@ impl Writer {
     }
 
     fn look_for_space(&mut self) -> Result<()> {
+        let freed_bytes = self.earlier_job_bytes.saturating_sub(self.state.totals.job_bytes);
+        let is_draining = self.is_draining(freed_bytes);
+        self.earlier_job_bytes = self.state.totals.job_bytes;
         self.untidy_bytes = 0;
-        self.delete_some_finished()?;
+        self.delete_some_finished(freed_bytes)?;
         let plan = self.plan();
-        let resting_jobs = self.state.delayed_jobs() + self.state.failed_jobs();
-        if plan.is_untidy() || plan.is_near_long_pass(self.quota.free_bytes(), resting_jobs) {
+        let is_near_long_pass = plan.is_near_long_pass(self.quota.free_bytes(), self.resting_jobs());
+        if plan.is_untidy(is_draining) || is_near_long_pass {
             self.moving_before = self.begin_move()?;
         }
         self.checkpoint_if_due()?;
         self.refill_reserve()
+    }
+
+    /// Whether the jobs have shrunk by more than the log has grown, and none will stay behind.
+    fn is_draining(&self, freed_bytes: u64) -> bool {
+        freed_bytes > self.untidy_bytes / 2 && self.resting_jobs() == 0
+    }
+
+    fn resting_jobs(&self) -> u64 {
+        self.state.delayed_jobs() + self.state.failed_jobs()
     }
 
     /// Wins back useless records before the reserve is too small for that. Each call that uses the reserve
