@@ -6,7 +6,7 @@
 //! everything durable.
 //!
 //! Each append is one transaction. SQLite allows only one writer at a time. So all writers share
-//! one connection, which has a lock. Readers take connections from a pool.
+//! one connection, which has a lock. Readers take connections from a pool, and use memory maps.
 
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
@@ -92,7 +92,11 @@ impl Open {
         let idle = self.idle_readers.lock().unwrap_or_else(PoisonError::into_inner).pop();
         let connection = match idle {
             Some(connection) => connection,
-            None => Connection::open(&self.path)?,
+            None => {
+                let connection = Connection::open(&self.path)?;
+                connection.pragma_update(None, "mmap_size", 1 << 30)?;
+                connection
+            }
         };
         Ok(Reader { pool: &self.idle_readers, connection: Some(connection) })
     }

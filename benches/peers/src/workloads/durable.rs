@@ -16,8 +16,9 @@ use crate::subject::{Mode, Subject};
 use crate::task::{KIB, MIB, Outcome, Task, latencies};
 use crate::workload::Workload;
 
-/// The number of appends before the clock starts.
-const WARM_UP: u64 = 32;
+/// The number of appends before the clock starts. SQLite's WAL grows until its first checkpoint,
+/// which slows its syncs.
+const WARM_UP: u64 = 1000;
 
 /// The maximum number of bytes to append. Without this limit, a peer that never syncs would fill
 /// the disk.
