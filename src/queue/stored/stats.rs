@@ -35,8 +35,8 @@ pub struct QueueStats {
     pub uncounted_losses: u64,
     /// The time since the push of the oldest job that is waiting or running.
     pub oldest: Option<Duration>,
-    /// The longest time that a job which could run has waited for a worker. It counts from the push, or from
-    /// the last failure, or from the end of the delay. `None` if no such job waits. Comparisons ignore it.
+    /// The longest time that a job which could run has waited for a worker. It counts from the push, the last
+    /// failure, the end of the delay, or `retry_failed`. `None` if no such job waits. Comparisons ignore it.
     ///
     /// If a process of release 0.1.6 serves the queue, it is `oldest` while such a job waits.
     pub oldest_due: Option<Duration>,

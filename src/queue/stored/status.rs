@@ -116,6 +116,11 @@ impl Failure {
     pub(crate) fn new(cause: Cause, clock_millis: u64) -> Failure {
         Failure { cause, seconds: seconds(clock_millis) }
     }
+
+    /// For a job without attempts. It says only that the job was handed out, and since when it can run.
+    pub(crate) fn mark(due_millis: u64) -> Failure {
+        Failure::new(Cause::Worker, due_millis)
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -155,7 +160,7 @@ impl Status {
         self.delay().map_or(failed_millis, Delay::end_millis)
     }
 
-    /// The failure to show. `retry_failed` can leave one that only marks the job as handed out.
+    /// The failure to show, which is never a [`Failure::mark`].
     pub(super) fn last_failure(&self) -> Option<Failure> {
         self.failure.filter(|_| self.attempts > 0 || self.stage == Stage::Failed)
     }

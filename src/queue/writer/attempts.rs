@@ -154,6 +154,7 @@ impl Writer {
     }
 
     /// A reminder that comes back without an attempt has waited since the end of its delay, not since its push.
+    /// After a takeover, only its own record says that.
     fn with_due_time(&self, job: Tracked) -> Tracked {
         if job.status != Status::NEW {
             return job;

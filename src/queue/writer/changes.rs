@@ -9,7 +9,7 @@ use crate::queue::request::{Change, IDS_IN_A_CHANGE};
 use crate::queue::stored::read::RunReader;
 use crate::queue::stored::record::{Caller, Event, Receipt, Tracked};
 use crate::queue::stored::state::Location;
-use crate::queue::stored::status::{Cause, Delay, Failure, Stage, Status};
+use crate::queue::stored::status::{Delay, Failure, Stage, Status};
 use crate::support::mutant::{self, Mutant};
 
 /// Clearing reads each job for its size. Other calls get their turn after this much.
@@ -25,14 +25,14 @@ impl Writer {
         }
         self.follow_clock();
         self.keep_reserve();
+        let now_millis = self.now_millis();
         let mut events = match change {
             Change::RetryFailed(ids) => {
-                self.with_unique_keys(self.failed_among(ids).map(|job| retried(job, caller)).collect())?
+                self.with_unique_keys(self.failed_among(ids).map(|job| retried(job, now_millis)).collect())?
             }
             Change::DiscardFailed(ids) => self.ends_of(self.failed_among(ids).map(|job| job.id).collect())?,
             Change::Cancel(ids) => self.ends_of(distinct(ids).filter(|id| self.is_idle(*id)).collect())?,
             Change::RunNow(ids) => {
-                let now_millis = self.now_millis();
                 distinct(ids).filter_map(|id| made_due(self.state.tracked(id)?, now_millis)).collect()
             }
             Change::ClearBelow(end) => self.oldest_ends(*end)?,
@@ -99,12 +99,10 @@ impl Writer {
     }
 }
 
-/// In a shared queue, a late worker can still claim the job. So it keeps a failure, without which a move would
-/// put it back into the backlog. See [`Writer::is_as_pushed`].
-fn retried(job: Tracked, caller: Option<Caller>) -> Tracked {
-    let is_marked = caller.is_some() && !mutant::on(Mutant::QueueRetriedLooksNew);
-    let seconds = job.status.failure.map_or(0, |failure| failure.seconds);
-    let failure = is_marked.then_some(Failure { cause: Cause::Worker, seconds });
+/// Without its mark, a move would put the job back into the backlog, where a late worker could claim it. See
+/// [`Writer::is_as_pushed`].
+fn retried(job: Tracked, now_millis: u64) -> Tracked {
+    let failure = (!mutant::on(Mutant::QueueRetriedLooksNew)).then(|| Failure::mark(now_millis));
     Tracked { status: Status { failure, has_lost_key: job.status.has_lost_key, ..Status::NEW }, ..job }
 }
 

@@ -13,7 +13,7 @@ use crate::queue::stored::read::{RunReader, StoredJob, TrackedReader};
 use crate::queue::stored::ready::Retry;
 use crate::queue::stored::record::{Event, Outcome, Run, Tracked};
 use crate::queue::stored::state::Location;
-use crate::queue::stored::status::{Holder, Stage, Status};
+use crate::queue::stored::status::{Failure, Holder, Stage, Status};
 use crate::sharing::Needs;
 use crate::support::mutant::{self, Mutant};
 
@@ -37,7 +37,10 @@ struct Chosen {
 impl Chosen {
     fn running(&self, holder: Holder) -> Tracked {
         let attempts = self.status.attempts.saturating_add(u32::from(!holder.is_borrowed));
-        let status = Status { attempts, stage: Stage::Running(holder), ..self.status };
+        // The job can come back without an attempt, and its record may have moved by then.
+        let mark = self.status.delay().map(|delay| Failure::mark(delay.end_millis()));
+        let failure = self.status.failure.or(mark);
+        let status = Status { attempts, stage: Stage::Running(holder), failure, ..self.status };
         Tracked { id: self.job.header.id, offset: self.job.offset(), status }
     }
 }

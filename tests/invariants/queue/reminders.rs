@@ -92,6 +92,28 @@ fn the_wait_of_a_reminder_counts_from_its_due_time() {
 }
 
 #[test]
+fn a_reminder_that_comes_back_has_not_waited_since_its_push() {
+    let disk = disk(1);
+    let queue = small(&disk, WhenFull::Refuse).open(DIRECTORY).unwrap();
+    let waits =
+        || [&queue, &open(&killed(&disk))].map(|it| it.stats().unwrap().oldest_due.unwrap().as_secs());
+    let id = queue.push_delayed("reminder", 90 * DAY).unwrap();
+    pass(&disk, 90 * DAY + HOUR);
+    let borrowed = queue.borrow_batch(1, usize::MAX, Duration::ZERO).unwrap();
+    move_all(&disk, &queue);
+    drop(borrowed);
+    assert_eq!(waits(), [3600; 2]);
+
+    take(&queue).set_aside("no").unwrap();
+    pass(&disk, DAY);
+    queue.retry_failed([id]).unwrap();
+    pass(&disk, 2 * HOUR);
+    move_all(&disk, &queue);
+    assert_eq!(waits(), [7200; 2]);
+    assert_eq!(queue.job(id).unwrap().unwrap().failed_at, None);
+}
+
+#[test]
 fn an_alarm_sees_a_job_that_starves_behind_urgent_ones() {
     for processes in Processes::of_each_kind() {
         let queue = processes.start(&QueueOptions::new()).queue;
