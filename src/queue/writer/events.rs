@@ -139,6 +139,7 @@ impl Writer {
     }
 
     pub(super) fn give_up(&mut self, ids: Range<u64>) -> Result<()> {
+        self.seal_if_last_segment_has(ids.start).map(Some).or_else(unless_no_space)?;
         // Their size is unknown.
         self.append_essential(&[Event::End { ids: ids.clone(), outcome: Outcome::Lost, job_bytes: 0 }])
             .map(drop)?;
@@ -146,6 +147,17 @@ impl Writer {
         self.checkpoints.is_overdue = true;
         report!(self, error, ids = tracing::field::debug(&ids);
             "these jobs are damaged, and the queue goes on without them. Check the disk");
+        Ok(())
+    }
+
+    /// After a crash, a recovery would meet this damaged job, and could give up the new records beside it.
+    fn seal_if_last_segment_has(&mut self, id: u64) -> Result<()> {
+        let tracked = self.state.tracked(id).map(|job| job.offset);
+        let offset = tracked.or_else(|| self.state.backlog.run_with(id).map(|run| run.offset));
+        let is_in_last = self.log.segments().last().is_some_and(|last| offset >= Some(last.base));
+        if is_in_last && self.reserve_bytes >= self.plan().enough() {
+            self.log.seal()?;
+        }
         Ok(())
     }
 

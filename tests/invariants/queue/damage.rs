@@ -91,8 +91,8 @@ fn no_job_vanishes_in_silence() {
     let (queue, jobs) = lived_in(&intact);
     let crashed = killed(&intact);
     queue.close().unwrap();
-    // With this seed, the damage ends right before the last checkpoint.
-    for seed in (0..size(200, 5000)).chain([374]) {
+    // With these seeds, the damage ends right before the last checkpoint, and in the block of the next records.
+    for seed in (0..size(200, 5000)).chain([374, 3474]) {
         let mut dice = Dice::new(seed);
         let disk = [&intact, &crashed][(seed % 2) as usize].fork();
         let names: Vec<String> = stores(&disk).into_iter().chain(["MANIFEST".to_string()]).collect();
