@@ -73,7 +73,8 @@ impl QueueOptions {
     /// `WhenFull::Wait(Duration::MAX)`.
     ///
     /// A job takes its bytes and about 50 more, but at least 120. Each push to a shared queue takes
-    /// 48 more. `quarantine/` and the reasons of failures each take at most a 32nd of the size.
+    /// 48 more. `quarantine/` and the reasons of failures each take at most a 32nd of the size. If the jobs
+    /// fit a smaller size only without the other reasons, the opening removes those, and warns.
     ///
     /// [`WhenFull::DropOldest`] drops no job while the jobs fit. A push then drops about a 32nd of
     /// the size. A large push can drop six times its own space on top, because the reserve grows

@@ -101,6 +101,19 @@ impl Writer {
         Ok(())
     }
 
+    pub(super) fn excess_reason_bytes(&self) -> u64 {
+        self.state.reasons.bytes().saturating_sub(self.settings.max_bytes() / REASONS_SHARE)
+    }
+
+    pub(super) fn forget_excess_reasons(&mut self) {
+        report!(self, warn, bytes = self.excess_reason_bytes();
+            "the queue removes reasons of failures, to fit its smaller max_bytes. It keeps their jobs");
+        while self.excess_reason_bytes() > 0 {
+            let Some(first) = self.state.reasons.before(u64::MAX).next() else { return };
+            self.state.reasons.remove(&(first.id..first.id + 1));
+        }
+    }
+
     /// Takes a job back from its worker. That holds even after an error, but then only in memory.
     fn end_attempt(&mut self, id: u64, ending: Ending) -> Result<()> {
         self.keep_reserve();

@@ -121,14 +121,16 @@ impl Writer {
     }
 
     fn shrink_to(&mut self, limit: u64) -> Result<()> {
-        let end = self.log.offsets().end;
         let can_fit = self.state.totals.job_bytes < limit;
         if can_fit && self.needed_bytes() > limit {
             leftovers::remove_all(&self.log, &self.quota)?;
-            self.tighten()?;
-            while self.needed_bytes() > limit && self.move_next(end)? {
-                self.tighten()?;
-            }
+            self.move_to_fit(limit)?;
+        }
+        // A script without the size can have stored many more reasons. They must not lock the program out.
+        let missing_bytes = self.needed_bytes().saturating_sub(limit);
+        if can_fit && (1..=self.excess_reason_bytes()).contains(&missing_bytes) {
+            self.forget_excess_reasons();
+            self.move_to_fit(limit)?;
         }
         if can_fit && self.needed_bytes() > limit {
             self.squeeze()?;
@@ -140,6 +142,16 @@ impl Writer {
         if needed > limit {
             let max_bytes = self.settings.max_bytes();
             return Err(too_small(max_bytes, needed.saturating_add(max_bytes - limit)));
+        }
+        Ok(())
+    }
+
+    /// Makes at most one pass.
+    fn move_to_fit(&mut self, limit: u64) -> Result<()> {
+        let end = self.log.offsets().end;
+        self.tighten()?;
+        while self.needed_bytes() > limit && self.move_next(end)? {
+            self.tighten()?;
         }
         Ok(())
     }

@@ -241,6 +241,20 @@ fn a_script_without_options_leaves_a_full_queue_usable() {
 }
 
 #[test]
+fn the_reasons_of_a_script_without_options_do_not_lock_the_program_out() {
+    let disk = disk(1);
+    let open_small = || small(&disk, WhenFull::Refuse).open(DIRECTORY).unwrap();
+    let (jobs, _) = fill(&open_small(), 1000);
+    let script = super::open(&disk);
+    (0..jobs).for_each(|_| take(&script).set_aside("x".repeat(1000)).unwrap());
+    script.close().unwrap();
+
+    let reasons: Vec<_> = open_small().failed().map(|job| job.unwrap().reason).collect();
+    assert_eq!(reasons.len() as u64, jobs);
+    assert!(reasons.iter().flatten().count() >= 30, "a 32nd of the size is for reasons");
+}
+
+#[test]
 fn retries_drop_no_job_that_fits() {
     let queue = small(&disk(1), WhenFull::DropOldest).max_attempts(u32::MAX).open(DIRECTORY).unwrap();
     (0..1200).for_each(|id| assert_eq!(queue.push(content(id, 200)).unwrap(), id));
