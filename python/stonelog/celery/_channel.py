@@ -164,7 +164,7 @@ class Channel(virtual.Channel):  # type: ignore[misc, unused-ignore]
         waiter, endings = self.connection.waiter, self.connection.endings
         source: Source
         if mailbox := self._mailbox(queue):
-            source = MailboxSource(mailbox, waiter)
+            source = MailboxSource(mailbox, waiter, self.connection.is_job_coming)
         else:
             source = QueueSource(queue, self.broker.queues.open(queue), waiter, endings)
         self.consumers.add(consumer_tag, Consumer(source, no_ack, callback))

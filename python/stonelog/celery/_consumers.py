@@ -78,6 +78,9 @@ class Consumers:
     def has_arrived_jobs(self) -> bool:
         return any(source.has_more() for source in self._to_ask.values())
 
+    def is_job_coming(self) -> bool:
+        return any(source.is_fetching_first_job() for source in self._to_ask.values())
+
     def give_back(self) -> None:
         while self.unacknowledged:
             _, (delivery, _) = self.unacknowledged.popitem()

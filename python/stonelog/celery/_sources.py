@@ -10,6 +10,7 @@ import math
 import sys
 import time
 from collections import deque
+from collections.abc import Callable
 from typing import Union
 
 from .. import _native
@@ -26,6 +27,8 @@ from ._waiting import Waiter
 # Nothing tells us that the cause of an error is gone.
 _PAUSE_SECONDS = 0.5
 _MOST_JOBS_OF_A_TAKE = 64
+# A frozen owner delays a command by this much. `inspect` waits a second for its replies.
+_LONGEST_HOLD_SECONDS = 0.25
 
 
 class QueueSource:
@@ -44,6 +47,11 @@ class QueueSource:
         self._paused_until: float | None = None
         self._wanted = 0
         self._arrived: deque[FromQueue] = deque()
+        self._has_woken = False
+
+    def is_fetching_first_job(self) -> bool:
+        """Whether a job has ended its wait, and is on its way to the consumer."""
+        return self._has_woken and self.reserved() > 0
 
     def reserved(self) -> int:
         """How much of the prefetch count it uses for jobs that it has not delivered yet."""
@@ -91,11 +99,13 @@ class QueueSource:
             self._take, self._wanted = None, 0
         if self._wait is not None and self._waiter.poll(self._wait):
             self._wait = None
+            self._has_woken = True
 
     def has_more(self) -> bool:
         return bool(self._arrived)
 
     def next(self) -> FromQueue | None:
+        self._has_woken = False
         return self._arrived.popleft() if self._arrived else None
 
     def close(self) -> None:
@@ -105,11 +115,17 @@ class QueueSource:
 
 
 class MailboxSource:
-    """A message stays in its file until it is delivered."""
+    """A message stays in its file until it is delivered.
 
-    def __init__(self, mailbox: Mailbox, waiter: Waiter) -> None:
+    A job needs one more call than a message here. So messages wait while `is_job_coming`, or
+    `inspect` would miss a task that was sent to an idle worker before it.
+    """
+
+    def __init__(self, mailbox: Mailbox, waiter: Waiter, is_job_coming: Callable[[], bool]) -> None:
         self._mailbox = mailbox
         self._waiter = waiter
+        self._is_job_coming = is_job_coming
+        self._held_until: float | None = None
         self._pipe: Descriptor | None = None
         self._paused_until = -math.inf
         self._has_more = False
@@ -130,7 +146,15 @@ class MailboxSource:
             self._has_more = True
 
     def has_more(self) -> bool:
-        return self._has_more
+        return self._has_more and not self._is_held()
+
+    def _is_held(self) -> bool:
+        if not self._is_job_coming():
+            self._held_until = None
+            return False
+        if self._held_until is None:
+            self._held_until = self._waiter.wake_after(_LONGEST_HOLD_SECONDS)
+        return time.monotonic() < self._held_until
 
     def next(self) -> FromMailbox | None:
         letter = self._mailbox.take()

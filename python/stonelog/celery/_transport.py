@@ -93,10 +93,14 @@ class Transport(virtual.Transport):  # type: ignore[misc, unused-ignore]
         if self._hub is None and "waiter" in vars(self):
             self.waiter.wake()
 
-    def _collect_answers(self) -> None:
+    def is_job_coming(self) -> bool:
+        return any(channel.consumers.is_job_coming() for channel in self.channels)
+
+    def _collect_and_ask(self) -> None:
         self.endings.collect()
         for channel in self.channels:
             channel.consumers.collect()
+            channel.consumers.ask()
 
     def _before_sleep(self) -> None:
         for channel in self.channels:
@@ -105,7 +109,7 @@ class Transport(virtual.Transport):  # type: ignore[misc, unused-ignore]
                 self.waiter.wake()
 
     def _on_wake(self) -> None:
-        self._collect_answers()
+        self._collect_and_ask()
         # The solo pool runs a task in this call, and sends its acknowledgement only afterwards.
         for channel in list(self.channels):
             channel.deliver_one()
@@ -113,9 +117,7 @@ class Transport(virtual.Transport):  # type: ignore[misc, unused-ignore]
     def _deliver_some(self) -> bool:
         """Delivers the jobs that have arrived, or one message of a mailbox: `inspect` counts."""
         with as_kombu_errors(self.broker.directory):
-            self._collect_answers()
-            for channel in self.channels:
-                channel.consumers.ask()
+            self._collect_and_ask()
         has_delivered = False
         for channel in list(self.channels):
             has_delivered |= channel.deliver_one()

@@ -17,7 +17,7 @@ from kombu.common import Broadcast
 from kombu.exceptions import OperationalError
 
 import stonelog.celery
-from stonelog.celery import _deliveries, _mailboxes, _waiting
+from stonelog.celery import _deliveries, _mailboxes, _sources, _waiting
 
 DAY = 24 * 3600
 
@@ -349,3 +349,36 @@ def test_waiting_and_delayed_tasks_move_to_another_broker(shop):
     assert (one.headers["id"], one.payload[0], one.properties["priority"]) == (first.id, ["ü"], 7)
     assert (two.headers["id"], two.payload[0]) == (second.id, ["later"])
     assert two.headers["eta"] is not None
+
+
+def consume_commands(connection, on_message):
+    commands = kombu.Queue("commands", kombu.Exchange("control", "fanout"), exclusive=True)
+    kombu.Consumer(connection.channel(), [commands], no_ack=True, on_message=on_message).consume()
+    return lambda body: connection.Producer().publish(body, exchange="control")
+
+
+def test_a_command_does_not_overtake_a_task_for_an_idle_worker(connection, monkeypatch):
+    monkeypatch.setattr(_sources, "_LONGEST_HOLD_SECONDS", PATIENCE)
+    arrived = []
+    send_command = consume_commands(connection, arrived.append)
+    tasks = declared(connection, kombu.Queue("tasks"))
+    connection.Consumer([tasks], no_ack=True, on_message=arrived.append).consume()
+    for _ in range(2):
+        with pytest.raises(socket.timeout):
+            connection.drain_events(timeout=0)
+        # Its answer comes after those to the consumer's calls.
+        tasks.queue_declare(passive=True)
+    publish(connection, "tasks", "task")
+    tasks.queue_declare(passive=True)
+    send_command("command")
+    while len(arrived) < 2:
+        connection.drain_events(timeout=PATIENCE)
+    assert [message.payload for message in arrived] == ["task", "command"]
+
+
+def test_a_task_that_never_arrives_does_not_stop_commands(connection, monkeypatch):
+    monkeypatch.setattr(connection.transport, "is_job_coming", lambda: True)
+    arrived = []
+    consume_commands(connection, arrived.append)("command")
+    connection.drain_events(timeout=PATIENCE)
+    assert [message.payload for message in arrived] == ["command"]
