@@ -104,7 +104,7 @@ class Binaries(unittest.TestCase):
     def setUpClass(cls):
         keep_only_on_the_path("tar", "gzip", "readelf", "pkg-config", "as", "ld")
         cls.programs = unpack(f"stonelog-*-linux-{CPU}.tar.gz")
-        cls.library = unpack(f"libstonelog-*-linux-{CPU}.tar.gz")
+        cls.prefix = unpack(f"libstonelog-*-linux-{CPU}.tar.gz")
         install("--only-binary=:all:", download(f"stonelog-*linux*_{CPU}.whl"), "celery")
         (cls.packages,) = Path("environment/lib").glob("*/site-packages")
 
@@ -112,7 +112,7 @@ class Binaries(unittest.TestCase):
         for file in [
             self.programs / "log-repair",
             self.programs / "stonelogd",
-            self.library / "lib/libstonelog.so",
+            self.prefix / "lib/libstonelog.so",
             self.packages / "stonelog/_native.abi3.so",
         ]:
             needs = run("readelf", "--wide", "--dynamic", "--version-info", file)
@@ -124,7 +124,7 @@ class Binaries(unittest.TestCase):
 
     def test_each_download_has_its_licences(self):
         (wheel,) = self.packages.glob("stonelog-*.dist-info/licenses")
-        for folder in [self.programs, self.library / "share/doc/stonelog", wheel]:
+        for folder in [self.programs, self.prefix / "share/doc/stonelog", wheel]:
             for name in LICENCES:
                 assert (folder / name).read_bytes() == (ROOT / name).read_bytes()
             assert b"crc32fast" in (folder / "LICENSE-THIRD-PARTY").read_bytes()
@@ -144,7 +144,7 @@ class Binaries(unittest.TestCase):
 
     def test_the_c_example(self):
         shutil.copy(ROOT / "c/examples/device/device.c", ".")
-        libraries = self.library / "lib"
+        libraries = self.prefix / "lib"
         compiler = [*shlex.split(os.environ["USERS_CC"]), "-pthread", f"-Wl,-rpath,{libraries}"]
         for package in ["stonelog", "stonelog-static"]:
             flags = run("pkg-config", "--cflags", "--libs", libraries / f"pkgconfig/{package}.pc")
