@@ -300,7 +300,11 @@ pub(crate) fn push_frame(
     seed: Seed,
 ) {
     const ZEROS: [u8; 8] = [0; 8];
-    buffer.extend_from_slice(&encode_header(header, checksum, seed));
+    // The buffer grows first. Otherwise, the compiler may spill the checksum's 16 terms around that call.
+    buffer.extend_from_slice(&[0; HEADER_LENGTH]);
+    if let Some(place) = buffer.last_chunk_mut() {
+        *place = encode_header(header, checksum, seed);
+    }
     buffer.extend_from_slice(payload);
     let padding = padding_bytes(payload.len());
     if padding > 0 {
