@@ -6,7 +6,7 @@
 use std::fmt;
 use std::ops::Range;
 
-use super::survey::Mend;
+use super::mend::Mend;
 use crate::format::names;
 use crate::manifest::OffsetRanges;
 

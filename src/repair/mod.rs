@@ -16,6 +16,7 @@ mod apply;
 pub(crate) mod automatic;
 mod cause;
 mod files;
+mod mend;
 mod offsets;
 mod plan;
 mod rebuild;
@@ -29,11 +30,12 @@ pub use action::{Action, Loss, LossRefused};
 pub use apply::session::{Done, Session, Undone, undoable};
 pub use cause::{Cause, Recovered};
 pub use files::places::{FileAt, Places};
+pub use mend::Mend;
 pub use plan::{Plan, plan};
 pub use rebuild::store::{Back, How};
 pub use search::skipped::{Obstacle, Skipped};
 pub use search::unused_records::Fork;
-pub use survey::{Basis, Mend, Rebuilt, Survey, survey, survey_with};
+pub use survey::{Basis, Rebuilt, Survey, survey, survey_with};
 
 pub use crate::recovery::unfinished::{Pending, pending};
 
