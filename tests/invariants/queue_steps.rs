@@ -1,10 +1,10 @@
-//! No call of a large queue does much of its upkeep. The tests count new segments, not time.
+//! No call of a large queue does much of its upkeep. The tests count segments and disk calls, not time.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use stonelog::disk::sim::SimDisk;
-use stonelog::{PushOptions, QueueOptions, WhenFull};
+use stonelog::disk::sim::{Operation, SimDisk};
+use stonelog::{PushOptions, Queue, QueueOptions, WhenFull};
 use testkit::DIRECTORY;
 
 use crate::queue::{MIB, take};
@@ -78,4 +78,46 @@ fn a_drain_copies_few_jobs_and_frees_its_space() {
 fn a_failed_job_keeps_no_space_until_the_end_of_a_drain() {
     let (_, segments) = drain(1, 500);
     assert!(segments[300] <= 20 && segments[399] <= 4, "{segments:?}");
+}
+
+/// Pushes batches of 88 kB. Returns the queue, and how often one of its stores has grown.
+fn fill(disk: &SimDisk, options: QueueOptions, batches: usize) -> (Queue, usize) {
+    let queue = options.disk(Arc::new(disk.clone())).open(DIRECTORY).unwrap();
+    disk.record_trace(true);
+    for _ in 0..batches {
+        queue.push_batch(vec![[7; 128]; 500]).unwrap();
+    }
+    let reserves = disk.trace().into_iter().filter(|call| call.operation == Operation::Reserve);
+    disk.record_trace(false);
+    (queue, reserves.filter(|call| call.path.ends_with(".store")).count())
+}
+
+#[test]
+fn stores_grow_in_large_steps_only_while_there_is_much_room() {
+    let steps = |capacity, options| {
+        let disk = SimDisk::new(1);
+        disk.set_capacity(capacity);
+        fill(&disk, options, 44).1
+    };
+    let with_room = steps(None, QueueOptions::new());
+    let on_small_disk = steps(Some(10 * MIB), QueueOptions::new());
+    let with_small_size = steps(None, QueueOptions::new().max_bytes(32 * MIB, WhenFull::Refuse));
+    assert!(with_room <= 26, "{with_room} steps");
+    assert!(on_small_disk > 30 && with_small_size > 30, "{on_small_disk} and {with_small_size} steps");
+}
+
+#[test]
+fn a_queue_drains_if_its_disk_fills_after_large_steps() {
+    for batches in 1..=24 {
+        let disk = SimDisk::new(1);
+        let (queue, _) = fill(&disk, QueueOptions::new(), batches);
+        disk.set_capacity(Some(disk.used_bytes()));
+        take(&queue).set_aside("it keeps the first segment").unwrap();
+        for _ in 0..batches {
+            let jobs = queue.take_batch(500, usize::MAX, Duration::ZERO).unwrap();
+            queue.ack_batch(jobs).unwrap();
+        }
+        let stats = queue.stats().unwrap();
+        assert_eq!((stats.waiting, stats.failed, stats.lost), (0, 1, 0), "after {batches} batches");
+    }
 }

@@ -38,6 +38,8 @@ pub(crate) struct Sizes {
     by_disk: u64,
     /// See [`Options::save_space`].
     saves_space: bool,
+    /// While the log saves space, a store may still grow by this much.
+    least_step: u64,
     /// The most space for one store, if the log has `max_bytes`.
     share: Option<u64>,
     /// See [`Tail::set_tight`].
@@ -54,6 +56,7 @@ impl Sizes {
             by_program: u64::MAX,
             by_disk: u64::MAX,
             saves_space: options.saves_space,
+            least_step: FIRST_RESERVE,
             share,
             tight_step: None,
         }
@@ -71,7 +74,7 @@ impl Sizes {
 
     /// The largest size to which a store may grow, if it must reach `end`.
     pub(super) fn most(self, end: u64) -> u64 {
-        let step = if self.saves_space { (end / 8).max(FIRST_RESERVE) } else { u64::MAX };
+        let step = if self.saves_space { (end / 8).max(self.least_step) } else { u64::MAX };
         let most = self.tight_step.map_or(end.saturating_add(step), |step| end.next_multiple_of(step));
         most.min(self.segment_bytes).max(end)
     }
@@ -98,6 +101,13 @@ impl Tail {
         let reserved = self.active.as_ref().map_or(0, |active| active.store.reserved());
         self.sizes.by_disk = (free_bytes.saturating_add(reserved) / 8).max(SMALL_SEGMENT).max(reserved);
         self.apply_limits();
+    }
+
+    /// The sync after each step of a store also writes metadata. So a queue takes few steps while both its
+    /// size and its disk have much room.
+    pub(crate) fn fit_steps_to_disk(&mut self, free_bytes: u64) {
+        let largest_segment = self.sizes.by_options.min(free_bytes / 8);
+        self.sizes.least_step = (largest_segment / 16).max(FIRST_RESERVE);
     }
 
     fn apply_limits(&mut self) {

@@ -57,6 +57,7 @@ impl Upkeep {
     fn fit_to_disk(&self, manifest: &mut ManifestFile, free_bytes: u64, needed: Option<usize>) {
         // A queue plans its segments and its ballast by itself.
         if self.shared.options.retention.queue_share.is_some() {
+            self.writer.tail().fit_steps_to_disk(free_bytes);
             return;
         }
         let missing = {
