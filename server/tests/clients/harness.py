@@ -163,6 +163,11 @@ class Node:
         """Until the journal has summed its logs up, damage to it leaves their ends in doubt."""
         until("the journal has a summary", lambda: journals.is_summed_up(self.data))
 
+    def freeze(self):
+        """Returns when all threads have stopped. Until then, one can still change a file."""
+        self.process.send_signal(signal.SIGSTOP)
+        os.waitid(os.P_PID, self.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+
     def fail(self):
         """For tests whose clients must go on without this node. `.ci/deep silence` lists them."""
         if NODE_FAULT == "kill":

@@ -284,7 +284,7 @@ class Directory(Archiving):
         (node,) = self.cluster.nodes
         self.cluster.produce("t", [b"first"])
         catch_up(node)
-        node.process.send_signal(signal.SIGSTOP)
+        node.freeze()
         shutil.copytree(node.data, f"{node.data}.snapshot")
         node.process.send_signal(signal.SIGCONT)
         meanwhile(node)

@@ -83,7 +83,7 @@ class Healing(SmallDisk):
                 self.send(3000)
                 # A follower that lags makes large commits, which use no journal.
                 until("node 1 has the records", lambda: all(map(self.find_newest, PARTITIONS)))
-            self.node.process.send_signal(signal.SIGSTOP)
+            self.node.freeze()
             journal = b"".join(path.read_bytes() for path in self.data.glob("journal/*.store"))
             if all(value in journal for values in self.sent for value in values[-9:]):
                 return True
