@@ -79,7 +79,8 @@ jobs:
           mkdir unpacked && cd unpacked
           tar -xzf ../dist/*.tar.gz --strip-components 1
           ./log-repair demo orders flipped-byte
-          ./log-repair repair orders --apply
+          # A finished repair exits with 1.
+          ./log-repair repair orders --apply || [ $? = 1 ]
           ./log-repair check orders
       - name: A record through the server
         if: contains(matrix.programs, 'stonelogd')
