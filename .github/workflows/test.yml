@@ -19,16 +19,20 @@ jobs:
     timeout-minutes: 90
     env:
       CARGO_INCREMENTAL: 0
+      STONELOG_SLOW: 1
     steps:
       - uses: actions/checkout@v4
       - run: rustup update stable --no-self-update
-      - run: cargo run --example crash
-      # The cluster and the server are not built for Windows.
-      - run: cargo run --example cluster
-        if: runner.os != 'Windows'
-      - run: cargo test ${{ runner.os != 'Windows' && '--workspace' || '' }} --no-fail-fast
-        env:
-          STONELOG_SLOW: 1
+      - if: runner.os != 'Windows'
+        run: |
+          cargo run --example crash
+          cargo run --example cluster
+          cargo test --workspace --no-fail-fast
+      # These are the packages and features that .ci/foreign builds for Windows.
+      - if: runner.os == 'Windows'
+        run: >-
+          cargo test --no-default-features --no-fail-fast -p stonelog-unit -p stonelog-tests
+          -p log-repair --features stonelog-unit/core --tests
 
   wheel:
     strategy:
