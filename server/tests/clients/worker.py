@@ -3,14 +3,18 @@
 usage: worker.py CLAIMS [ARGUMENTS OF unittest]
 
 Each worker goes through all tests, and runs those that it claims first in the directory CLAIMS.
+It claims none whose name is in the variable LEAVE_OUT.
 """
 
 import itertools
+import os
 import sys
 import time
 import unittest
 from collections.abc import Iterator
 from pathlib import Path
+
+LEFT_OUT = os.environ.get("LEAVE_OUT", "").split()
 
 
 def cases(suite: unittest.TestSuite) -> Iterator[unittest.TestCase]:
@@ -31,6 +35,8 @@ class Runner(unittest.TextTestRunner):
 
         def run_claimed(result: unittest.TestResult) -> None:
             for name, group in itertools.groupby(cases(test), claim_name):
+                if name in LEFT_OUT:
+                    continue
                 try:
                     Path(sys.argv[1], name).touch(exist_ok=False)
                 except FileExistsError:
