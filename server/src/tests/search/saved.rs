@@ -137,15 +137,15 @@ fn load_file(name: &str) -> Story {
     Story::parse(&text).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
-/// The replays with the broken rule are slow, so they need `STONELOG_SLOW=1`.
+/// The replays with the broken rule are slow, so they need `STONELOG_FULL=1`.
 fn check(rule: Rule, invariant: u8) {
     let story = load(rule);
-    if !is_full() && !std::env::var("STONELOG_SLOW").is_ok_and(|value| value == "1") {
+    if !is_full() {
         let sound = replay(&story, &Variant::default());
         assert_eq!(sound.verdict, Ok(()), "{}", sound.history);
         return;
     }
-    for has_extra_message in [false, true].into_iter().filter(|is_changed| is_full() || !is_changed) {
+    for has_extra_message in [false, true] {
         let broken = Variant { has_extra_message, ..Variant::breaking(rule) };
         let Some(Story { seed, .. }) = failing(&story, &broken, invariant, SEEDS) else {
             let last = replay(&story, &broken);
