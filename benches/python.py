@@ -89,8 +89,6 @@ class Sqlite(Contestant):
         self.pushed = 0
         self.taken = 0
         self.db = sqlite3.connect(directory / "db", isolation_level=None, check_same_thread=False)
-        self.db.execute("pragma locking_mode=exclusive")
-        self.db.execute("pragma mmap_size=1000000000")
         self.db.execute("pragma journal_mode=wal")
         self.db.execute("pragma synchronous=full")
         self.db.execute("create table jobs (id integer primary key, data blob)")

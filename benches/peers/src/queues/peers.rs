@@ -82,13 +82,12 @@ impl<Q: Serial> DurableQueue for Locked<Q> {
     }
 }
 
-/// rusqlite 0.43, in WAL mode with `synchronous = FULL`. Like an unshared queue, it keeps its lock.
+/// rusqlite 0.43, in WAL mode with `synchronous = FULL`.
 pub struct Sqlite(pub rusqlite::Connection);
 
 impl Sqlite {
     pub fn open(directory: &Path) -> Result<Sqlite> {
         let connection = rusqlite::Connection::open(directory.join("queue.sqlite"))?;
-        connection.pragma_update(None, "locking_mode", "exclusive")?;
         connection.pragma_update(None, "journal_mode", "wal")?;
         connection.pragma_update(None, "synchronous", "full")?;
         connection.execute("create table jobs (id integer primary key, bytes blob not null)", ())?;
@@ -112,8 +111,7 @@ impl Serial for Sqlite {
 
 /// queue-file 2.0, which syncs each write. It need not overwrite finished jobs with zeros.
 fn open_queue_file(directory: &Path) -> Result<queue_file::QueueFile> {
-    // An empty queue shrinks to this size, and would have to grow again.
-    let mut queue = queue_file::QueueFile::with_capacity(directory.join("queue"), 16 << 20)?;
+    let mut queue = queue_file::QueueFile::open(directory.join("queue"))?;
     queue.set_sync_writes(true);
     queue.set_overwrite_on_remove(false);
     Ok(queue)
