@@ -55,6 +55,10 @@ def of_stonelog(directory: Path) -> Calls:
 def of_sqlite(directory: Path) -> Calls:
     """A worker must mark its job for the others. That needs no sync, as in Stonelog."""
     db = sqlite3.connect(directory / "db", isolation_level=None, timeout=600)
+    # A commit writes whole pages, so small ones suit single jobs.
+    db.execute("pragma page_size=1024")
+    # Debian's build overwrites deleted rows with zeros. SQLite's own does not.
+    db.execute("pragma secure_delete=off")
     db.execute("pragma journal_mode=wal")
     db.execute("pragma synchronous=full")
     db.execute("create table if not exists jobs (id integer primary key, taken, data blob)")

@@ -84,11 +84,16 @@ class Stonelog(Contestant):
 class Sqlite(Contestant):
     """One connection behind a lock, because SQLite's own lock makes threads sleep."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, page_bytes: int = 4096) -> None:
         self.lock = threading.Lock()
         self.pushed = 0
         self.taken = 0
         self.db = sqlite3.connect(directory / "db", isolation_level=None, check_same_thread=False)
+        self.db.execute(f"pragma page_size={page_bytes}")
+        self.db.execute("pragma locking_mode=exclusive")
+        self.db.execute("pragma mmap_size=1000000000")
+        # Debian's build overwrites deleted rows with zeros. SQLite's own does not.
+        self.db.execute("pragma secure_delete=off")
         self.db.execute("pragma journal_mode=wal")
         self.db.execute("pragma synchronous=full")
         self.db.execute("create table jobs (id integer primary key, data blob)")
@@ -122,6 +127,10 @@ class Sqlite(Contestant):
 
 
 class PersistQueue(Contestant):
+    """Each `get` scans all acknowledged jobs, until its user removes them."""
+
+    JOBS_PER_REMOVAL = 200
+
     def __init__(self, directory: Path) -> None:
         self.queue: Any = persistqueue.SQLiteAckQueue(str(directory), multithreading=True)
         for connection in (self.queue._putter, self.queue._getter):
@@ -133,6 +142,8 @@ class PersistQueue(Contestant):
     def finish_one(self) -> bytes:
         job = self.queue.get(raw=True)
         self.queue.ack(id=job["pqid"])
+        if job["pqid"] % self.JOBS_PER_REMOVAL == 0:
+            self.queue.clear_acked_data(keep_latest=0)
         return bytes(job["data"])
 
     def fill(self, count: int) -> None:
@@ -176,6 +187,7 @@ class DiskCache(Contestant):
 CONTESTANTS: dict[str, Callable[[Path], Contestant]] = {
     "stonelog": Stonelog,
     "sqlite3": Sqlite,
+    "sqlite3, pages of 1 KiB": lambda directory: Sqlite(directory, page_bytes=1024),
     "persist-queue": PersistQueue,
     "diskcache": DiskCache,
 }
@@ -240,20 +252,25 @@ def measure_batches(directory: Path) -> dict[str, tuple[float, float]]:
             assert sum(len(data) for _, data in rows) == BATCH * len(JOB)
             db.execute("delete from jobs where id <= ?", [rows[-1][0]])
 
-        return {
-            "push": (
-                batch_rate(lambda: queue.push_batch([JOB] * BATCH), 2 * BATCHES),
-                batch_rate(lambda: fill(BATCH), 2 * BATCHES),
-            ),
-            "borrow and acknowledge": (
-                batch_rate(lambda: finish(queue.borrow_batch(BATCH))),
-                batch_rate(select_and_delete),
-            ),
-            "take and acknowledge": (
-                batch_rate(lambda: finish(queue.take_batch(BATCH))),
-                batch_rate(select_and_delete),
-            ),
-        }
+        def one_pass() -> dict[str, tuple[float, float]]:
+            return {
+                "push": (
+                    batch_rate(lambda: queue.push_batch([JOB] * BATCH), 2 * BATCHES),
+                    batch_rate(lambda: fill(BATCH), 2 * BATCHES),
+                ),
+                "borrow and acknowledge": (
+                    batch_rate(lambda: finish(queue.borrow_batch(BATCH))),
+                    batch_rate(select_and_delete),
+                ),
+                "take and acknowledge": (
+                    batch_rate(lambda: finish(queue.take_batch(BATCH))),
+                    batch_rate(select_and_delete),
+                ),
+            }
+
+        # SQLite's file grows in the first pass. Later ones reuse its pages.
+        one_pass()
+        return one_pass()
 
 
 def print_batches(directory: Path, count: int) -> None:

@@ -8,6 +8,9 @@ Each runs its real worker, with a task that only notes the time. All sync each e
 of a task, except in the row that says otherwise. huey removes a task before it runs it.
 The peers are tuned: SQLite uses WAL, Django keeps its connections, and workers poll each 10 ms.
 The contestants take turns, and each figure is the median of the rounds.
+
+Check with strace that Python's SQLite calls fdatasync, as Debian's does. That of conda-forge calls
+fsync, which slows the peers. LD_PRELOAD can name another libsqlite3.so.
 """
 
 from __future__ import annotations

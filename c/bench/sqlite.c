@@ -18,9 +18,10 @@ static int check(int result) {
 
 static void execute(const char *sql) { check(sqlite3_exec(database, sql, NULL, NULL, NULL)); }
 
-void open_log(void) {
+static void open_with(const char *page_size_pragma) {
     int flags = SQLITE_OPEN_READWRITE | SQLITE_OPEN_CREATE | SQLITE_OPEN_NOMUTEX;
     check(sqlite3_open_v2("log.sqlite", &database, flags, NULL));
+    execute(page_size_pragma);
     execute("pragma locking_mode = exclusive; pragma journal_mode = wal;"
             "pragma synchronous = full; pragma mmap_size = 1000000000;"
             "create table log (number integer primary key, data blob not null)");
@@ -28,6 +29,8 @@ void open_log(void) {
     check(sqlite3_prepare_v2(database, "select data from log order by number", -1, &select_all,
                              NULL));
 }
+
+void open_log(void) { open_with("pragma page_size = 4096"); }
 
 void append(const void *record) {
     check(sqlite3_bind_blob(insert, 1, record, RECORD_BYTES, SQLITE_STATIC));
@@ -52,6 +55,7 @@ uint64_t scan(void) {
     return sum;
 }
 
-void open_queue(void) { open_log(); }
+/* A commit writes whole pages, so small ones suit single jobs. */
+void open_queue(void) { open_with("pragma page_size = 1024"); }
 
 void push(const void *job) { append(job); }

@@ -13,7 +13,8 @@ use stonelog::{Options, QueueOptions, Retention, WhenFull};
 use crate::machine::{device_bytes, own_figure};
 use crate::payload::Payloads;
 use crate::run::chosen_subjects;
-use crate::subject::Mode;
+use crate::subject::{Kind, Mode};
+use crate::subjects::rusqlite::Rusqlite;
 
 const RECORD_BYTES: usize = 128;
 /// These are not counted. A file that grows costs more, such as SQLite's WAL before its first checkpoint.
@@ -23,8 +24,9 @@ const RECORDS: u64 = 10_000;
 const SETTLING: Duration = Duration::from_secs(20);
 const WITH_RETENTION: &str = "stonelog, with retention";
 const QUEUE: &str = "stonelog's queue";
+const SMALL_PAGES: &str = "rusqlite, with pages of 512 B";
 /// Only these peers sync a durable append.
-const PEERS: [&str; 6] = ["okaywal", "raft-engine", "fjall", "redb", "heed", "rusqlite"];
+const PEERS: [&str; 7] = ["okaywal", "raft-engine", "fjall", "redb", "heed", "rusqlite", SMALL_PAGES];
 
 #[derive(Args)]
 pub struct Arguments {
@@ -77,12 +79,14 @@ fn open(name: &str, directory: &Path) -> Result<Append> {
             let queue = QueueOptions::new().max_bytes(8 << 20, WhenFull::Refuse).open(directory)?;
             Box::new(move |record| Ok(queue.push(record).map(drop)?))
         }
-        _ => {
-            let kind = chosen_subjects(&[name.to_string()])?[0];
-            let subject = kind.open(directory, Mode::Durable)?;
-            Box::new(move |record| subject.append(record))
-        }
+        SMALL_PAGES => open_subject(&Rusqlite { page_bytes: 512 }, directory)?,
+        _ => open_subject(chosen_subjects(&[name.to_string()])?[0], directory)?,
     })
+}
+
+fn open_subject(kind: &dyn Kind, directory: &Path) -> Result<Append> {
+    let subject = kind.open(directory, Mode::Durable)?;
+    Ok(Box::new(move |record| subject.append(record)))
 }
 
 /// Prints each of the two figures on a line.

@@ -12,8 +12,6 @@ use super::peers::Sqlite;
 
 const BATCH: usize = 500;
 const BATCHES: usize = 400;
-/// These are not counted. They take SQLite beyond its first checkpoint.
-const FIRST_BATCHES: usize = 100;
 const JOB: [u8; JOB_BYTES] = [7; JOB_BYTES];
 const ROWS: [&str; 3] = ["push", "borrow and acknowledge", "take and acknowledge"];
 
@@ -52,6 +50,12 @@ fn rate(batches: usize, mut batch: impl FnMut() -> Result<usize>) -> Result<f64>
     Ok((batches * BATCH) as f64 / start.elapsed().as_secs_f64())
 }
 
+/// SQLite's files grow in the first pass. Later ones reuse their pages.
+fn second_pass(pass: impl Fn() -> Result<[f64; 3]>) -> Result<[f64; 3]> {
+    pass()?;
+    pass()
+}
+
 fn of_stonelog(directory: &Path) -> Result<[f64; 3]> {
     let queue = Queue::open(directory)?;
     let finish = |jobs: Vec<stonelog::Job>| {
@@ -60,23 +64,25 @@ fn of_stonelog(directory: &Path) -> Result<[f64; 3]> {
         Ok(bytes)
     };
     let push = || Ok(queue.push_batch([&JOB; BATCH])?.count() * JOB_BYTES);
-    rate(FIRST_BATCHES, push)?;
-    Ok([
-        rate(2 * BATCHES, push)?,
-        rate(BATCHES, || finish(queue.borrow_batch(BATCH, usize::MAX, Duration::ZERO)?))?,
-        rate(BATCHES, || finish(queue.take_batch(BATCH, usize::MAX, Duration::ZERO)?))?,
-    ])
+    second_pass(|| {
+        Ok([
+            rate(2 * BATCHES, push)?,
+            rate(BATCHES, || finish(queue.borrow_batch(BATCH, usize::MAX, Duration::ZERO)?))?,
+            rate(BATCHES, || finish(queue.take_batch(BATCH, usize::MAX, Duration::ZERO)?))?,
+        ])
+    })
 }
 
 /// SQLite stores no attempts, so it does the same in the last two rows.
 fn of_sqlite(directory: &Path) -> Result<[f64; 3]> {
-    let Sqlite(connection) = &Sqlite::open(directory)?;
-    rate(FIRST_BATCHES, || insert(connection))?;
-    Ok([
-        rate(2 * BATCHES, || insert(connection))?,
-        rate(BATCHES, || select_and_delete(connection))?,
-        rate(BATCHES, || select_and_delete(connection))?,
-    ])
+    let Sqlite(connection) = &Sqlite::open(directory, Sqlite::DEFAULT_PAGE_BYTES)?;
+    second_pass(|| {
+        Ok([
+            rate(2 * BATCHES, || insert(connection))?,
+            rate(BATCHES, || select_and_delete(connection))?,
+            rate(BATCHES, || select_and_delete(connection))?,
+        ])
+    })
 }
 
 fn insert(connection: &Connection) -> Result<usize> {

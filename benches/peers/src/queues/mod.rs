@@ -72,7 +72,9 @@ fn measure(open: Open, parent: &Path, jobs: u64) -> Result<Vec<(String, f64)>> {
     for threads in [1, 16] {
         let directory = tempfile::tempdir_in(parent)?;
         let queue = open(directory.path())?;
-        pass(&*queue, FIRST_JOBS, 1, 1)?;
+        // After these, each library's files have grown to the size that the measurement needs.
+        pass(&*queue, jobs.max(FIRST_JOBS), threads, 0)?;
+        pass(&*queue, jobs.max(FIRST_JOBS), 0, threads)?;
         let rate = |pushers, workers| pass(&*queue, jobs, pushers, workers);
         rows.push((format!("push, {threads:2} threads, jobs/s"), rate(threads, 0)?));
         rows.push((format!("take and acknowledge, {threads:2} workers, jobs/s"), rate(0, threads)?));

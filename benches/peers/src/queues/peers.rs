@@ -21,7 +21,7 @@ pub type Open = fn(&Path) -> Result<Box<dyn DurableQueue>>;
 
 pub const ALL: [(&str, Open); 5] = [
     ("stonelog", |directory| Ok(Box::new(stonelog::Queue::open(directory)?))),
-    ("SQLite", |directory| Ok(Locked::boxed(Sqlite::open(directory)?))),
+    ("SQLite", |directory| Ok(Locked::boxed(Sqlite::open(directory, Sqlite::SMALL_PAGE_BYTES)?))),
     ("queue-file", |directory| Ok(Locked::boxed(open_queue_file(directory)?))),
     ("yaque", |directory| Ok(Locked::boxed(Yaque::open(directory)?))),
     ("redb", |directory| Ok(Locked::boxed(Redb::open(directory)?))),
@@ -82,12 +82,19 @@ impl<Q: Serial> DurableQueue for Locked<Q> {
     }
 }
 
-/// rusqlite 0.43, in WAL mode with `synchronous = FULL`.
+/// rusqlite 0.43, in WAL mode with `synchronous = FULL`. Like an unshared queue, it keeps its lock.
 pub struct Sqlite(pub rusqlite::Connection);
 
 impl Sqlite {
-    pub fn open(directory: &Path) -> Result<Sqlite> {
+    pub const DEFAULT_PAGE_BYTES: u32 = 4096;
+    /// A commit writes whole pages, so small ones suit single jobs.
+    pub const SMALL_PAGE_BYTES: u32 = 1024;
+
+    pub fn open(directory: &Path, page_bytes: u32) -> Result<Sqlite> {
         let connection = rusqlite::Connection::open(directory.join("queue.sqlite"))?;
+        connection.pragma_update(None, "page_size", page_bytes)?;
+        connection.pragma_update(None, "locking_mode", "exclusive")?;
+        connection.pragma_update(None, "mmap_size", 1 << 30)?;
         connection.pragma_update(None, "journal_mode", "wal")?;
         connection.pragma_update(None, "synchronous", "full")?;
         connection.execute("create table jobs (id integer primary key, bytes blob not null)", ())?;
@@ -111,7 +118,8 @@ impl Serial for Sqlite {
 
 /// queue-file 2.0, which syncs each write. It need not overwrite finished jobs with zeros.
 fn open_queue_file(directory: &Path) -> Result<queue_file::QueueFile> {
-    let mut queue = queue_file::QueueFile::open(directory.join("queue"))?;
+    // An empty queue shrinks to this size, and would have to grow again.
+    let mut queue = queue_file::QueueFile::with_capacity(directory.join("queue"), 16 << 20)?;
     queue.set_sync_writes(true);
     queue.set_overwrite_on_remove(false);
     Ok(queue)

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use stonelog::QueueOptions;
 
 use super::batches::median;
-use super::peers::DurableQueue;
+use super::peers::{DurableQueue, Sqlite};
 use super::{FIRST_JOBS, JOB_BYTES};
 
 const JOB: [u8; JOB_BYTES] = [7; JOB_BYTES];
@@ -135,6 +135,7 @@ impl SharedSqlite {
     fn open(directory: &Path) -> Result<SharedSqlite> {
         let connection = Connection::open(directory.join("queue.sqlite"))?;
         connection.busy_timeout(Duration::from_secs(600))?;
+        connection.pragma_update(None, "page_size", Sqlite::SMALL_PAGE_BYTES)?;
         connection.pragma_update(None, "journal_mode", "wal")?;
         connection.pragma_update(None, "synchronous", "full")?;
         connection

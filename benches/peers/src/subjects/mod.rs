@@ -9,7 +9,7 @@ mod raft_engine;
 mod redb;
 #[cfg(feature = "rocksdb")]
 mod rocksdb;
-mod rusqlite;
+pub mod rusqlite;
 pub mod stonelog;
 #[cfg(test)]
 mod tests;
@@ -29,7 +29,7 @@ pub fn all() -> Vec<&'static dyn Kind> {
         &fjall::Fjall,
         &heed::Heed { write_map: false },
         &heed::Heed { write_map: true },
-        &rusqlite::Rusqlite,
+        &rusqlite::Rusqlite { page_bytes: 4096 },
         #[cfg(feature = "rocksdb")]
         &rocksdb::RocksDb,
     ]

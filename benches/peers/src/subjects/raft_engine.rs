@@ -2,7 +2,8 @@
 //!
 //! A `LogBatch` holds entries with consecutive indexes for each Raft group. `Engine::write(batch,
 //! sync)` lets concurrent writers share one `fdatasync`. The settings are the defaults, with LZ4
-//! for batches above 8 KiB.
+//! for batches above 8 KiB. An engine that has run for a while overwrites old files, so its syncs
+//! write no metadata. Durable appends begin in that state.
 //!
 //! Threads that share a Raft group would wait for each other. So each writing thread has its own
 //! group, as in TiKV. The records are numbered group by group, beginning with the first group.
@@ -19,12 +20,16 @@ use anyhow::{Context, Result};
 use raft_engine::{Config, Engine, LogBatch, MessageExt};
 use raft_proto::eraftpb::Entry;
 
+use crate::payload::Payloads;
 use crate::subject::{Kind, Logs, Mode, Subject};
 
 pub struct RaftEngine;
 
-/// The group that `sync` writes to.
+/// The group for all that is no record.
 const SYNC_GROUP: u64 = u64::MAX;
+
+/// The size of the values that fill the first file.
+const FILLER_BYTES: usize = 64 << 10;
 
 /// The number of entries that a scan fetches at once.
 const ENTRIES_PER_FETCH: u64 = 1_000;
@@ -56,7 +61,7 @@ impl Kind for RaftEngine {
     fn open(&self, directory: &Path, mode: Mode) -> Result<Box<dyn Subject>> {
         static OPENED: AtomicU64 = AtomicU64::new(0);
 
-        let engine = open_engine(directory)?;
+        let engine = open_engine(directory, mode)?;
         let groups = engine.raft_groups().into_iter().filter(|group| *group != SYNC_GROUP).max().unwrap_or(0);
         let lasts = (1..=groups)
             .map(|group| Arc::new(AtomicU64::new(engine.last_index(group).unwrap_or(0))))
@@ -71,15 +76,33 @@ impl Kind for RaftEngine {
     }
 
     fn open_many(&self, directory: &Path, count: usize) -> Result<Box<dyn Logs>> {
-        Ok(Box::new(Groups { engine: open_engine(directory)?, count: count as u64 }))
+        Ok(Box::new(Groups { engine: open_engine(directory, Mode::Durable)?, count: count as u64 }))
     }
 }
 
-fn open_engine(directory: &Path) -> Result<Engine> {
+fn open_engine(directory: &Path, mode: Mode) -> Result<Engine> {
     // The engine does not create missing parent directories.
     std::fs::create_dir_all(directory)?;
     let dir = directory.to_str().context("a path of UTF-8")?.to_owned();
-    Ok(Engine::open(Config { dir, ..Config::default() })?)
+    let config = Config { dir, ..Config::default() };
+    let is_new = directory.read_dir()?.next().is_none();
+    if is_new && mode == Mode::Durable { create_recycling(config) } else { Ok(Engine::open(config)?) }
+}
+
+/// Creates an engine whose next entries go into a recycled file. Its first file is never one.
+fn create_recycling(config: Config) -> Result<Engine> {
+    let file_size = config.target_file_size;
+    let engine =
+        Engine::open(Config { prefill_for_recycle: true, prefill_limit: Some(file_size), ..config })?;
+    let mut filler = Payloads::new(FILLER_BYTES);
+    let mut batch = LogBatch::default();
+    for number in 0..=file_size.0 / FILLER_BYTES as u64 {
+        batch.put(SYNC_GROUP, b"filler".to_vec(), filler.one(number).to_vec())?;
+        engine.write(&mut batch, false)?;
+    }
+    // The engine does not sync the zeros with which it has filled that file.
+    rustix::fs::syncfs(std::fs::File::open(engine.path())?)?;
+    Ok(engine)
 }
 
 /// Each log is a Raft group. Groups and indexes begin with 1.

@@ -7,17 +7,21 @@
 //!
 //! Each append is one transaction. SQLite allows only one writer at a time. So all writers share
 //! one connection, which has a lock. Readers take connections from a pool, and use memory maps.
+//! Like a `Log`, the process keeps its lock.
 
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, Result};
-use rusqlite::{Connection, OptionalExtension, TransactionBehavior};
+use rusqlite::{Connection, OpenFlags, OptionalExtension, TransactionBehavior};
 
 use crate::subject::{Kind, Mode, Subject};
 
-pub struct Rusqlite;
+pub struct Rusqlite {
+    /// A commit writes whole pages. SQLite's default is 4,096.
+    pub page_bytes: u32,
+}
 
 const INSERT: &str = "insert into log (number, payload) values (?1, ?2)";
 
@@ -37,7 +41,8 @@ impl Kind for Rusqlite {
     fn open(&self, directory: &Path, mode: Mode) -> Result<Box<dyn Subject>> {
         std::fs::create_dir_all(directory)?;
         let path = directory.join("log.sqlite");
-        let connection = Connection::open(&path)?;
+        let connection = connect(&path)?;
+        connection.pragma_update(None, "page_size", self.page_bytes)?;
         connection.pragma_update(None, "journal_mode", "wal")?;
         let synchronous = match mode {
             Mode::Durable => "full",
@@ -52,6 +57,12 @@ impl Kind for Rusqlite {
         let writer = Writer { connection, next: last.map_or(0, |last| last + 1) };
         Ok(Box::new(Open { path, synchronous, writer: Mutex::new(writer), idle_readers: Mutex::default() }))
     }
+}
+
+/// With this VFS, a transaction makes no system call for its locks. `locking_mode = exclusive` does
+/// the same, but would also shut out this process's readers.
+fn connect(path: &Path) -> Result<Connection> {
+    Ok(Connection::open_with_flags_and_vfs(path, OpenFlags::default(), "unix-excl")?)
 }
 
 struct Writer {
@@ -93,7 +104,7 @@ impl Open {
         let connection = match idle {
             Some(connection) => connection,
             None => {
-                let connection = Connection::open(&self.path)?;
+                let connection = connect(&self.path)?;
                 connection.pragma_update(None, "mmap_size", 1 << 30)?;
                 connection
             }
