@@ -1,7 +1,7 @@
 //! Reads records at random positions, one record with each call. Uses one thread or two threads.
 //!
-//! Some reads happen before the clock starts, so that the pages are already mapped. For all peers,
-//! the files are in the page cache. The number in each payload is checked.
+//! A scan and some reads happen before the clock starts. They fill the page cache and each peer's
+//! own cache, and map the pages. The number in each payload is checked.
 
 use std::sync::Barrier;
 use std::time::{Duration, Instant};
@@ -49,6 +49,7 @@ impl Workload for Random {
     fn measure(&self, task: &Task<'_>) -> Result<Outcome> {
         let expected = task.expected.clone().context("nothing was prepared")?;
         let subject = task.open_either()?;
+        subject.scan(&mut |_| {})?;
         reads(&*subject, 0, expected.count(), task.time_box() / 3)?;
         let barrier = Barrier::new(self.threads + 1);
         let (seconds, workers) = std::thread::scope(|scope| {
