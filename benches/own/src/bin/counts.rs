@@ -7,7 +7,7 @@
 //!
 //! Callgrind counts only the instructions of the calling thread, and no background work such as
 //! syncs. Each path writes only a little data, so the log never syncs by itself. On one machine,
-//! every run gives the same numbers.
+//! runs give almost the same numbers. Small appends can differ by 1.5 %.
 
 use std::hint::black_box;
 use std::path::Path;
