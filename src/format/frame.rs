@@ -272,7 +272,7 @@ impl PayloadHasher {
 }
 
 /// Encodes a header for a payload whose checksum is already known.
-#[inline]
+#[inline(always)]
 pub fn encode_header(header: &Header, payload: PayloadChecksum, seed: Seed) -> [u8; HEADER_LENGTH] {
     let word = (header.kind.code(header.timed) << LENGTH_BITS) | (header.length & MAX_PAYLOAD_BYTES);
     let fields = [word, header.ordinal, header.lag.0];

@@ -120,9 +120,10 @@ impl Tail {
             let kind = if offset + 1 == end { Kind::Record } else { Kind::RecordMore };
             let lag = Lag::between(offset, durable_end);
             let (at, checksum) = (chunk.bytes.len(), *checksum);
-            let mut header = Header { kind, timed: false, length, ordinal, lag };
+            let time_bytes = if timed { frame::TIME_BYTES } else { 0 };
+            let header = Header { kind, timed, length: length + time_bytes, ordinal, lag };
             if timed {
-                header = push_timed(chunk, FrameAt { at, header, checksum }, payload);
+                push_timed(chunk, FrameAt { at, header, checksum }, payload);
             } else {
                 frame::push_frame(&mut chunk.bytes, &header, payload, checksum, seed);
             }
@@ -146,11 +147,9 @@ impl Tail {
     }
 }
 
-/// Appends a frame with room for a timestamp. Returns its header.
+/// Appends a frame with room for a timestamp.
 #[inline(never)]
-fn push_timed(chunk: &mut Chunk, frame: FrameAt, payload: &[u8]) -> Header {
-    let header = Header { timed: true, length: frame.header.length + frame::TIME_BYTES, ..frame.header };
+fn push_timed(chunk: &mut Chunk, frame: FrameAt, payload: &[u8]) {
     frame::push_untimed(&mut chunk.bytes, payload);
-    chunk.timed.push(FrameAt { header, ..frame });
-    header
+    chunk.timed.push(frame);
 }
