@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use criterion::{BatchSize, BenchmarkId, Criterion, SamplingMode};
 use stonelog::Options;
-use stonelog_benches::{fill, home, options, payload};
+use stonelog_benches::{home, options, payload};
 
 const SIZE: usize = 1 << 10;
 const SEGMENT_BYTES: u64 = 64 << 10;
@@ -15,20 +15,18 @@ pub(crate) fn bench(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("open");
     group.sampling_mode(SamplingMode::Flat);
     for segments in [1, 16, 64] {
-        let count = records_of(segments);
-        let home = LazyCell::new(|| {
+        let place = LazyCell::new(|| {
             let home = home();
-            fill(home.path(), small_segments(), SIZE, count);
-            home
+            (fill_segments(home.path(), segments), home)
         });
         group.bench_function(BenchmarkId::new("clean", segments), |bencher| {
-            let at = home.path();
+            let (count, home) = &*place;
             // The measured time does not include closing the log.
             bencher.iter_batched(
                 || (),
                 |()| {
-                    let log = small_segments().open(at).unwrap();
-                    assert_eq!(log.offsets().end, count);
+                    let log = small_segments().open(home.path()).unwrap();
+                    assert_eq!(log.offsets().end, *count);
                     assert_eq!(log.segments().len(), segments);
                     log
                 },
@@ -68,10 +66,18 @@ fn small_segments() -> Options {
     options().segment_bytes(SEGMENT_BYTES)
 }
 
-/// The number of records in a log with `segments` segments. The last segment is only half full.
-fn records_of(segments: usize) -> u64 {
-    let in_a_segment = (SEGMENT_BYTES - stonelog::internals::store::FIRST_FRAME) / (SIZE as u64 + 16);
-    segments as u64 * in_a_segment - in_a_segment / 2
+/// Fills a new log until the last of `segments` segments is half full. Returns the number of records.
+fn fill_segments(directory: &Path, segments: usize) -> u64 {
+    let log = small_segments().open(directory).unwrap();
+    while log.segments().len() < segments {
+        log.append(payload(SIZE)).unwrap();
+    }
+    for _ in 0..SEGMENT_BYTES / SIZE as u64 / 2 {
+        log.append(payload(SIZE)).unwrap();
+    }
+    let count = log.offsets().end;
+    log.close().unwrap();
+    count
 }
 
 /// Writes `count` records to a log, and copies the log's files while the log is open. Returns the
