@@ -6,7 +6,8 @@
 mod fork;
 mod handles;
 #[doc(hidden)]
-pub mod host;
+#[path = "host.rs"]
+pub(crate) mod host_inner;
 mod map;
 pub(crate) mod map_limit;
 mod os;
@@ -16,7 +17,8 @@ pub(crate) mod refusal;
 #[cfg(feature = "sim")]
 pub mod sim;
 #[doc(hidden)]
-pub mod wrap;
+#[path = "wrap.rs"]
+pub(crate) mod wrap_inner;
 
 use std::fmt;
 use std::io;
@@ -36,6 +38,23 @@ pub(crate) use refusal::{is_busy, is_out_of_handles, is_passing, is_refusal};
 pub use sim::SimDisk;
 
 use crate::support::mutant::{self, Mutant};
+
+// Released programs can use these two hidden modules, so their lists never change. Export a new name
+// from `internals` in lib.rs. Inside the crate, each module has all names of its file.
+
+#[doc(hidden)]
+pub mod host {
+    #[allow(unused_imports, reason = "the list can have all names")]
+    pub(crate) use crate::disk::host_inner::*;
+    pub use crate::disk::host_inner::{Census, Host, Interest, Origin, Socket};
+}
+
+#[doc(hidden)]
+pub mod wrap {
+    #[allow(unused_imports, reason = "the list can have all names")]
+    pub(crate) use crate::disk::wrap_inner::*;
+    pub use crate::disk::wrap_inner::{Call, DiskHooks, FileHooks};
+}
 
 /// The size of a sector in bytes. A device writes each sector atomically.
 pub const SECTOR_BYTES: u64 = 512;
