@@ -6,7 +6,10 @@ mod e2ee60d3;
 mod f9fe43e2;
 #[path = "../released.rs"]
 mod fb34738d;
+mod labels;
 mod queues;
+#[path = "117555e3.rs"]
+mod release_117555e3;
 #[path = "5e246bc1.rs"]
 mod release_5e246bc1;
 #[path = "754884cf.rs"]

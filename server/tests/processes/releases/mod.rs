@@ -8,6 +8,9 @@ mod f9fe43e2;
 mod journal;
 mod partial;
 mod placed;
+#[cfg(unix)]
+#[path = "117555e3.rs"]
+mod release_117555e3;
 #[path = "5e246bc1.rs"]
 mod release_5e246bc1;
 #[path = "754884cf.rs"]

@@ -14,7 +14,7 @@ use crate::raw::{Raw, string};
 use crate::server::{Server, stonelogd, until};
 
 /// Each release, whether it can compact, and whether it has transactions.
-const RELEASES: [(&str, bool, bool); 8] = [
+const RELEASES: [(&str, bool, bool); 9] = [
     ("caf1ac28", false, false),
     ("9e11d07d", true, false),
     ("5e246bc1", true, false),
@@ -23,6 +23,7 @@ const RELEASES: [(&str, bool, bool); 8] = [
     ("e2ee60d3", true, true),
     ("754884cf", true, true),
     ("993eb8ce", true, true),
+    ("117555e3", true, true),
 ];
 const ONE: &[u8] = &[0, 0, 0, 1];
 
