@@ -87,17 +87,24 @@ pub(super) fn json(text: &str) -> Cow<'_, str> {
     Cow::Owned(text.chars().map(escape).collect())
 }
 
-/// Converts bytes to one line of text. Escapes control characters and invalid UTF-8.
+/// Whether the character can move the cursor, end the line, or reorder the text after it.
+fn harms_terminal(character: char) -> bool {
+    // Many scripts need these to join letters, or to part words.
+    let is_spelling = matches!(character, '\u{200b}'..='\u{200d}');
+    let is_arabic_letter_mark = character == '\u{61c}';
+    names::is_hidden(character) && !is_spelling || is_arabic_letter_mark
+}
+
+/// Converts bytes to one line of text. Escapes invalid UTF-8, and what can harm a terminal.
 pub(crate) fn escaped(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         for character in chunk.valid().chars() {
-            // Skip `escape_debug` for quotes, because they need no escaping. Escape backslashes, so
-            // that literal data never looks like an escape sequence.
-            if matches!(character, '\'' | '"') {
-                text.push(character)
-            } else {
+            // Escape backslashes, so that literal data never looks like an escape sequence.
+            if character == '\\' || harms_terminal(character) {
                 text.extend(character.escape_debug())
+            } else {
+                text.push(character)
             }
         }
         for byte in chunk.invalid() {
@@ -110,7 +117,7 @@ pub(crate) fn escaped(bytes: &[u8]) -> String {
 /// Returns plain text as it is, and escapes anything that could disturb a terminal.
 pub(crate) fn for_terminal(bytes: &[u8]) -> Cow<'_, str> {
     match std::str::from_utf8(bytes) {
-        Ok(text) if !text.chars().any(|it| it != '\t' && names::is_hidden(it)) => Cow::Borrowed(text),
+        Ok(text) if !text.chars().any(|it| it != '\t' && harms_terminal(it)) => Cow::Borrowed(text),
         _ => Cow::Owned(escaped(bytes)),
     }
 }
