@@ -149,6 +149,7 @@ pub(crate) fn look(directory: &Path, search: &Search, progress: bool) -> Result<
             (report.lost, report.outlook) = (findings::unreadable(&report.list), Some(outlook));
         }
     }
+    report.list.extend(findings::missing_jobs(directory, &report.lost));
     report.list.extend(findings::foreign_records(directory));
     report.list.sort_by_key(|finding| finding.code.severity());
     progress.end();
@@ -378,6 +379,9 @@ impl Report {
             ("damaged", 0) if self.has(Code::Snapshot) => {
                 "Damaged: the snapshot cannot be read, but every record can".to_string()
             }
+            ("damaged", 0) if self.has(Code::QueueJobs) => {
+                "Damaged: the queue lacks jobs, but every record can be read".to_string()
+            }
             ("damaged", 0) => "Damaged: some bytes are wrong, but every record can be read".to_string(),
             ("damaged", _) => {
                 let records = output::count(lost, "record");
@@ -440,7 +444,8 @@ impl Report {
             show_finding(output, finding, &found, next)?;
         }
         output.line("")?;
-        if self.list.iter().any(|finding| finding.is_damage() && finding.code != Code::Snapshot) {
+        let is_of_log = |finding: &Finding| !matches!(finding.code, Code::Snapshot | Code::QueueJobs);
+        if self.list.iter().any(|finding| finding.is_damage() && is_of_log(finding)) {
             output.paragraph(Style::new(), &self.next_opening())?;
             output.line("")?;
             output.line("To see what a repair would do, run:")?;

@@ -6,6 +6,7 @@
 mod append;
 mod consumer;
 mod consumer_file;
+mod damage;
 mod follower;
 mod journal;
 mod open;

@@ -31,10 +31,11 @@ pub use operator::{Forwarded, OutsideJobs, open_for_forwarder, open_for_operator
 pub use options::{QueueOptions, with_size};
 pub use push_options::{PushOptions, Pushed};
 pub use remote::visit::{running_jobs_of_owner, stats_of_owner};
-pub use report::{QueueReport, QueueSettings, queue_report};
+pub use report::{QueueReport, QueueSettings, missing_jobs, queue_report};
 pub use settings::WhenFull;
 pub use stored::foreign::ForeignRecords;
 pub use stored::list::{FailedJob, JobInfo, JobState};
+pub use stored::missing::{Gap, MissingJobs};
 pub(crate) use stored::recognise::is_queue;
 pub use stored::stats::{QueueStats, queue_stats};
 
@@ -110,7 +111,9 @@ pub struct Queue {
 impl QueueOptions {
     /// Opens the queue in `directory`, or creates it. The jobs that were running come again.
     ///
-    /// A damaged queue repairs itself, and [`Queue::stats`] says what it has lost.
+    /// A damaged queue opens, and logs an error. [`Queue::stats`] says what it has lost. If a store is missing, a
+    /// repair with a backup brings its jobs back. Until then, the queue frees space only when it has no room, or
+    /// could free 256 MiB. When it deletes the damaged segment, those jobs are lost for good.
     ///
     /// # Errors
     /// [`Error::Locked`] if the queue is open, unless both openings are shared. [`Error::NotAQueue`] if the

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use super::leftovers::shrink_quarantine;
 use super::options::{QueueOptions, User};
 use super::settings::Settings;
+use super::stored::foreign::ForeignRecords;
 use super::stored::recognise::{self, Content};
 use super::stored::replay::replay;
 use super::writer::{Writer, check_limit, too_small};
@@ -58,21 +59,18 @@ pub(super) fn open(options: &QueueOptions, directory: &Path, given_limit: Option
     check_directory(options, directory)?;
     let (log, quota) = open_or_repair(options, directory)?;
     let replayed = replay(&log)?;
+    let missing = replayed.missing.clone();
+    let last_unreadable = replayed.unreadable.iter().last();
     check_limit(&replayed.state, given_limit)?;
     let stored_limit = replayed.state.totals.most_tracked;
     let repaired = log.repaired()?;
     let is_uncertain =
-        replayed.is_uncertain || repaired.as_ref().is_some_and(|it| it.uncertain_from.is_some());
+        replayed.is_uncertain_for_good() || repaired.as_ref().is_some_and(|it| it.uncertain_from.is_some());
     let has_lost_values = repaired.as_ref().is_some_and(|it| it.lost_values);
     let had_size = (1..u64::MAX).contains(&replayed.state.totals.max_bytes);
     shrink_quarantine(&log, options.settings.max_bytes() / 32)?;
     if let Some(foreign) = &replayed.foreign {
-        tracing::warn!(directory = %log.directory().display(), offset = foreign.first_offset,
-            records = foreign.records,
-            "the queue skips records that no queue has written, and deletes them with their segment. To see \
-             them, run log-repair dump. Never append to a queue as a Log");
-        // A queue is recognised by the first records of its stores. So the next store must be its own.
-        log.seal()?;
+        skip_foreign_records(&log, foreign)?;
     }
 
     let mut writer = Writer::new(log.clone(), options.settings, quota, replayed);
@@ -80,8 +78,14 @@ pub(super) fn open(options: &QueueOptions, directory: &Path, given_limit: Option
     if options.user == User::Operator && !options.is_shared {
         writer.settings.max_tracked_jobs = stored_limit;
     }
+    if let Some(missing) = missing {
+        writer.adopt_missing(missing);
+    }
     writer.recognise_version_5()?;
     writer.adopt_size()?;
+    if let Some(offsets) = last_unreadable {
+        writer.seal_if_last_segment_has(offsets.end - 1)?;
+    }
     writer.raise_version_if_needed()?;
     if !options.is_shared {
         writer.store_limit(writer.settings.most_tracked())?;
@@ -97,13 +101,20 @@ pub(super) fn open(options: &QueueOptions, directory: &Path, given_limit: Option
     }
     writer.keep_reserve();
     writer.finish_call();
-    if options.settings.backoff().is_some() {
-        // A kill must not make the pauses of the crashed jobs begin again.
-        log.core()?.reads.write_for_readers()?;
-    }
+    // A kill must not make the pauses of the crashed jobs begin again.
+    log.core()?.reads.write_for_readers()?;
     // No call may report success after a failed sync.
     log.core()?.check_writable()?;
     Ok(Opened { writer, has_lost_values, had_size })
+}
+
+fn skip_foreign_records(log: &Log, foreign: &ForeignRecords) -> Result<()> {
+    tracing::warn!(directory = %log.directory().display(), offset = foreign.first_offset,
+        records = foreign.records,
+        "the queue skips records that no queue has written, and deletes them with their segment. To see \
+         them, run log-repair dump. Never append to a queue as a Log");
+    // A queue is recognised by the first records of its stores. So the next store must be its own.
+    log.seal()
 }
 
 fn open_or_repair(options: &QueueOptions, directory: &Path) -> Result<(Log, Arc<Quota>)> {

@@ -11,9 +11,10 @@ use super::open::stored_settings;
 use super::options::{QueueOptions, User};
 use super::pages::Cursor;
 use super::settings::WhenFull;
-use super::stored::list::{self, JobInfo, JobState, PAGE_JOBS, Query};
+use super::stored::list::{self, JobInfo, JobState, PAGE_JOBS, Page, Query};
+use super::stored::missing::MissingJobs;
 use super::stored::recognise::read_if_queue;
-use super::stored::replay::replay;
+use super::stored::replay::{Replayed, replay};
 use super::stored::state::State;
 use crate::disk::Disk;
 use crate::error::{Error, Result};
@@ -24,14 +25,20 @@ use crate::options::Options;
 struct View {
     log: Log,
     state: State,
+    missing: Option<MissingJobs>,
 }
 
 /// Returns the view, and what `read` has found in it.
-fn look<T>(disk: &Arc<dyn Disk>, directory: &Path, read: impl Fn(&View) -> Result<T>) -> Result<(View, T)> {
+fn look<T>(
+    disk: &Arc<dyn Disk>,
+    directory: &Path,
+    read: impl Fn(&mut View) -> Result<T>,
+) -> Result<(View, T)> {
     let found = read_if_queue(disk.clone(), directory, |log| {
-        let mut view = View { log: log.clone(), state: replay(log)?.state };
+        let Replayed { state, missing, .. } = replay(log)?;
+        let mut view = View { log: log.clone(), state, missing };
         view.state.end_delays(disk.now_millis());
-        read(&view).map(|found| (view, found))
+        read(&mut view).map(|found| (view, found))
     });
     if let Some(found) = found? {
         return Ok(found);
@@ -65,6 +72,16 @@ impl OutsideJobs {
         let query = Query { state: None, from_id: id, most_jobs: 1 };
         Ok(page(&self.disk, &self.directory, &mut self.view, query)?.pop().filter(|job| job.id == id))
     }
+
+    /// The jobs that were left out so far, because their records cannot be read.
+    pub fn missing(&self) -> Option<&MissingJobs> {
+        self.view.as_ref()?.missing.as_ref()
+    }
+
+    /// How many jobs the queue has ever lost, with the missing ones.
+    pub fn lost(&self) -> u64 {
+        self.view.as_ref().map_or(0, |view| view.state.totals.lost)
+    }
 }
 
 fn page(
@@ -73,15 +90,16 @@ fn page(
     view: &mut Option<View>,
     query: Query,
 ) -> Result<Vec<JobInfo>> {
-    let read = |view: &View| {
+    let read = |view: &mut View| {
         let front = view.log.offsets().start;
-        let jobs = list::page(&view.log, &view.state, query)?.jobs;
+        let Page { jobs, damaged, .. } = list::page(&view.log, &view.state, query)?;
+        MissingJobs::add_damaged(&mut view.missing, &view.log, &mut view.state, &damaged)?;
         match view.log.offsets() {
             offsets if offsets.start > front => Err(Error::OutOfRange { offset: front, offsets }),
             _ => Ok(jobs),
         }
     };
-    match view.as_ref().map(read) {
+    match view.as_mut().map(read) {
         // The writer has deleted a segment meanwhile, and may have moved its jobs.
         None | Some(Err(Error::OutOfRange { .. })) => {}
         Some(jobs) => return jobs,

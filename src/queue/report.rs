@@ -8,11 +8,13 @@ use std::time::Duration;
 
 use super::open::stored_settings;
 use super::settings::{Settings, WhenFull};
+use super::stored::missing::MissingJobs;
 use super::stored::recognise::read_if_queue;
-use super::stored::replay::replay;
+use super::stored::replay::{replay, replay_without};
 use super::stored::stats::{QueueStats, stats_of};
 use crate::disk::Disk;
 use crate::error::Result;
+use crate::manifest::OffsetRanges;
 
 /// The options that a queue follows. See [`QueueOptions`](crate::QueueOptions).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,6 +59,8 @@ pub struct QueueReport {
     pub tracked_jobs: u64,
     /// Whether that limit keeps waiting jobs from the workers.
     pub is_stalled: bool,
+    /// The lost jobs that the queue has not stored as lost yet.
+    pub missing: Option<MissingJobs>,
 }
 
 /// Like [`queue_stats`](super::queue_stats), with the options.
@@ -84,6 +88,20 @@ pub fn queue_report(disk: Arc<dyn Disk>, directory: &Path) -> Result<Option<Queu
             settings: QueueSettings::of(&settings),
             tracked_jobs: state.tracked_jobs(),
             is_stalled: state.tracked_jobs() >= settings.most_tracked() && state.backlog.jobs() > 0,
+            missing: replayed.missing,
         })
     })
+}
+
+/// Like [`QueueReport::missing`], for a caller who has read all records, and has found those in `damaged`
+/// unreadable.
+///
+/// # Errors
+/// See [`queue_report`].
+pub fn missing_jobs(
+    disk: Arc<dyn Disk>,
+    directory: &Path,
+    damaged: &OffsetRanges,
+) -> Result<Option<MissingJobs>> {
+    read_if_queue(disk, directory, |log| Ok(replay_without(log, damaged)?.missing)).map(Option::flatten)
 }

@@ -236,6 +236,8 @@ mutants! {
     QueueDelaysFillLimit "queue-delays-fill-limit" "delayed pushes leave no room for urgent ones",
     QueueHalfCheckpointTrusted "queue-half-checkpoint-trusted" "a checkpoint counts before its last part is written",
     QueueRaisedBesideOld "queue-raised-beside-old" "the format rises while a client of an older release lives",
+    QueueDamageIsLoss "queue-damage-is-loss" "an opening gives up the jobs that a repair could bring back",
+    QueueMissingUnlisted "queue-missing-unlisted" "a listing leaves out the jobs that wait for a repair",
     QueueOldClientWelcome "queue-old-client-welcome" "a client of an older release joins a queue that it cannot read",
     SharingAnswersEarly "sharing-answers-early" "an owner answers before its sync",
     SharingAppendRepeated "sharing-append-repeated" "an append whose answer was lost is sent again",

@@ -140,6 +140,9 @@ codes! {
     SnapshotSpare "W-SNAPSHOT" "a snapshot is damaged, but the program can do without it"
         "Log::load_snapshot uses the other snapshot, or the records"
         Certain "a crash cannot damage a snapshot that the MANIFEST lists",
+    QueueJobs "E-QUEUE-JOBS" "a queue lacks the records of some of its jobs"
+        "these jobs do not run, and count as lost"
+        Certain "the queue's other records account for each job that was pushed",
     QueueForeign "W-QUEUE-FOREIGN" "a queue has records that no queue has written"
         "the queue skips these records, and deletes them with their segment"
         Certain "their checksums are valid, but they lack the header of a queue",

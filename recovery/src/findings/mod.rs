@@ -6,18 +6,19 @@
 
 mod code;
 mod finding;
-mod foreign;
+
 mod list;
 mod orphans;
+mod queue;
 mod scan_orphans;
 mod snapshots;
 mod strays;
 
 pub(crate) use code::{Certainty, Code, Severity};
 pub(crate) use finding::{Finding, path, unreadable};
-pub(crate) use foreign::foreign_records;
 pub(crate) use list::{NOTHING_TO_DO, Seen, list};
 pub(crate) use orphans::{OrphanStore, see_the_plan};
+pub(crate) use queue::{foreign_records, missing_jobs};
 pub(crate) use scan_orphans::scan_orphans;
 pub(crate) use snapshots::damaged_snapshots;
 pub(crate) use strays::{other_logs, strays};

@@ -10,6 +10,7 @@ use serde::Serialize;
 use stonelog::internals::{QueueSettings, queue_report};
 use stonelog::{Error, WhenFull};
 
+use super::damage;
 use super::owner::{self, SHORT_PATIENCE};
 use crate::output::{self, BAD, ODD, Output};
 use crate::read_only::ReadOnlyDisk;
@@ -26,6 +27,7 @@ pub(crate) struct Queue {
     dropped: u64,
     lost: u64,
     uncounted_losses: u64,
+    damage: Option<String>,
     oldest_millis: Option<u64>,
     oldest_due_millis: Option<u64>,
     taking_processes: Option<u64>,
@@ -103,6 +105,7 @@ impl Queue {
         let Some(mut report) = report else { return Ok(None) };
         let owner_error = owner::update(&mut report, directory, SHORT_PATIENCE).err();
         let stats = &report.stats;
+        let missing = report.missing.as_ref().filter(|missing| damage::needs_action(missing));
         Ok(Some(Queue {
             waiting: stats.waiting,
             delayed: stats.delayed,
@@ -111,6 +114,7 @@ impl Queue {
             dropped: stats.dropped,
             lost: stats.lost,
             uncounted_losses: stats.uncounted_losses,
+            damage: missing.map(|missing| damage::what_and_advice(missing, directory)),
             oldest_millis: stats.oldest.map(millis),
             oldest_due_millis: stats.oldest_due.map(millis),
             taking_processes: stats.taking_processes,
@@ -148,6 +152,9 @@ impl Queue {
         }
         if self.uncounted_losses > 0 {
             output.field(BAD, "jobs gone", "damage has hidden whether more jobs were lost")?;
+        }
+        if let Some(damage) = &self.damage {
+            output.field(BAD, "damage", damage)?;
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! `queue health` fails if a queue is not being worked off, or its owner is frozen.
+//! `queue health` fails if a queue is damaged or not being worked off, or its owner is frozen.
 //!
 //! Invariant: it changes nothing, and never counts as a worker. So an alarm can run it each minute.
 
@@ -12,6 +12,7 @@ use stonelog::disk::OsDisk;
 use stonelog::internals::{QueueReport, queue_report};
 
 use super::counts::{STALLED, millis, rounded};
+use super::damage;
 use super::list::{check_is_queue, failure};
 use super::owner;
 use crate::arguments::Directory;
@@ -52,6 +53,7 @@ struct Json<'a> {
     problems: &'a [Problem],
     due: u64,
     running: u64,
+    lost: u64,
     oldest_due_millis: Option<u64>,
     taking_processes: Option<u64>,
 }
@@ -71,6 +73,7 @@ pub(super) fn run(arguments: &Arguments, json: bool, output: &mut Output) -> Res
         problems: &problems,
         due: report.stats.waiting.saturating_sub(report.stats.delayed),
         running: report.stats.running,
+        lost: report.stats.lost,
         oldest_due_millis: report.stats.oldest_due.map(millis),
         taking_processes: report.stats.taking_processes,
     };
@@ -79,7 +82,8 @@ pub(super) fn run(arguments: &Arguments, json: bool, output: &mut Output) -> Res
     } else if !summary.healthy {
         problems.iter().try_for_each(|problem| output.item(BAD, "Unhealthy: ", &problem.what))?;
     } else if !output.is_quiet() {
-        let text = format!("{} due, {} running.", output::count(summary.due, "job"), summary.running);
+        let lost = if summary.lost > 0 { format!(", {} lost for good", summary.lost) } else { String::new() };
+        let text = format!("{} due, {} running{lost}.", output::count(summary.due, "job"), summary.running);
         output.item(GOOD, "Healthy: ", &text)?;
     }
     Ok(if summary.healthy { Exit::Clean } else { Exit::Unhealthy })
@@ -103,6 +107,10 @@ fn frozen(pid: Option<u32>, symptom: &str) -> Problem {
 fn problems_of(report: &QueueReport, arguments: &Arguments) -> Vec<Problem> {
     let stats = &report.stats;
     let mut problems = Vec::new();
+    if let Some(missing) = report.missing.as_ref().filter(|missing| damage::needs_action(missing)) {
+        let what = damage::what_and_advice(missing, &arguments.directory.path);
+        problems.push(Problem { code: "damaged", what });
+    }
     // Without a worker, a job that looks running is that of a dead one.
     let has_work = stats.waiting > stats.delayed || stats.running > 0;
     if has_work && stats.taking_processes == Some(0) && !arguments.allow_no_worker {

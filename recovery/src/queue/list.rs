@@ -12,6 +12,7 @@ use stonelog::disk::OsDisk;
 use stonelog::internals::{OutsideJobs, names};
 use stonelog::{Error, JobInfo, JobState};
 
+use super::damage;
 use super::owner::Workers;
 use crate::arguments::Directory;
 use crate::exit::{Exit, Failure};
@@ -78,13 +79,26 @@ pub(super) fn check_is_queue(directory: &Path) -> Result<(), Failure> {
 }
 
 pub(super) fn find(jobs: &mut OutsideJobs, directory: &Path, id: u64) -> Result<JobInfo, Failure> {
-    jobs.get(id).map_err(failure)?.ok_or_else(|| {
-        Failure::Said(format!(
-            "the queue has no job {id}: it has ended, or was never pushed. Nothing was changed. To see the jobs, \
-             run: log-repair queue list {}",
-            names::shell(directory)
-        ))
-    })
+    if let Some(job) = jobs.get(id).map_err(failure)? {
+        return Ok(job);
+    }
+    let missing = jobs.missing().filter(|missing| damage::needs_action(missing));
+    if let Some(missing) = missing {
+        let damage = damage::what_and_advice(missing, directory);
+        if missing.ids.contains(id) {
+            return Err(Failure::Damaged(format!("job {id} cannot be read: {damage}")));
+        }
+        if missing.may_be_more || missing.jobs > missing.ids.count() {
+            return Err(Failure::Damaged(format!("job {id} was not found, but it may be missing: {damage}")));
+        }
+    }
+    let may_be_lost = jobs.lost() > missing.map_or(0, |missing| missing.jobs);
+    let fates = if may_be_lost { "has ended, is lost," } else { "has ended," };
+    Err(Failure::Said(format!(
+        "the queue has no job {id}: it {fates} or was never pushed. Nothing was changed. To see the jobs, \
+         run: log-repair queue list {}",
+        names::shell(directory)
+    )))
 }
 
 #[derive(Serialize)]
@@ -161,14 +175,32 @@ fn details(job: &JobInfo, is_long: bool) -> Option<String> {
 
 pub(super) fn list(arguments: &ListArguments, json: bool, output: &mut Output) -> Result<Exit, Failure> {
     let state = STATES.iter().find(|(name, _)| Some(*name) == arguments.state.as_deref());
-    let mut jobs = jobs_in(&arguments.directory.path, state.map(|(_, state)| *state)).peekable();
+    let mut jobs = jobs_in(&arguments.directory.path, state.map(|(_, state)| *state));
+    print_jobs(&mut jobs, arguments, json, output)?;
+    let Some(missing) = jobs.missing().filter(|missing| damage::needs_action(missing)) else {
+        return Ok(Exit::Clean);
+    };
+    output.flush()?;
+    let damage = damage::what_and_advice(missing, &arguments.directory.path);
+    Err(Failure::Damaged(format!("the list is incomplete: {damage}")))
+}
+
+fn print_jobs(
+    jobs: &mut OutsideJobs,
+    arguments: &ListArguments,
+    json: bool,
+    output: &mut Output,
+) -> Result<(), Failure> {
+    let mut jobs = jobs.peekable();
     match jobs.peek() {
         Some(Err(error)) => return Err(failure(error.clone())),
         _ if json => {}
         Some(Ok(_)) => {
             output.line(styled(STRONG, format!("{:>10}  state    attempts  {:<24}  job", "id", "pushed")))?
         }
-        None => output.line(state.map_or("No jobs.".to_string(), |(name, _)| format!("No {name} jobs.")))?,
+        None => output.line(
+            arguments.state.as_ref().map_or("No jobs.".to_string(), |name| format!("No {name} jobs.")),
+        )?,
     }
     let mut workers = Workers::of(&arguments.directory.path);
     for job in jobs.take(arguments.limit.unwrap_or(usize::MAX)) {
@@ -195,7 +227,7 @@ pub(super) fn list(arguments: &ListArguments, json: bool, output: &mut Output) -
             output.line(styled(ODD, line(format!("{:12}reason: ", ""), reason.as_bytes())))?;
         }
     }
-    Ok(Exit::Clean)
+    Ok(())
 }
 
 pub(super) fn show(arguments: &ShowArguments, json: bool, output: &mut Output) -> Result<Exit, Failure> {

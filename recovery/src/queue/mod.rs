@@ -5,6 +5,7 @@
 
 mod change;
 pub(crate) mod counts;
+pub(crate) mod damage;
 mod health;
 mod list;
 mod owner;
@@ -33,7 +34,7 @@ enum Action {
     List(list::ListArguments),
     /// Shows one job in full.
     Show(list::ShowArguments),
-    /// Exits with 2 if the queue is not being worked off, or its owner is frozen.
+    /// Exits with 2 if the queue is damaged or not being worked off, or its owner is frozen.
     Health(health::Arguments),
     /// Ends the delay or the backoff of jobs.
     RunNow(change::RunNow),

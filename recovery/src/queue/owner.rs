@@ -33,6 +33,10 @@ pub(super) fn update(report: &mut QueueReport, directory: &Path, patience: Durat
         Visit::NoOwner
     };
     match visit {
+        // The owner does not notice a store that vanishes while it has the queue open.
+        Visit::Answer(stats) if report.missing.is_some() => {
+            report.stats.taking_processes = stats.taking_processes
+        }
         Visit::Answer(stats) => report.stats = stats,
         // A program may have the queue for itself, which only Linux shows.
         Visit::NoOwner if cfg!(target_os = "linux") && lock::holder(directory).is_none() => {

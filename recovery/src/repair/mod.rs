@@ -231,6 +231,7 @@ impl<'a> Task<'a> {
         let mut planned =
             Planned::new(self.verb, self.directory(), self.basis(), plan, survey, digest, accepted);
         planned.searched = self.choices.search.options();
+        planned.note_given_up_jobs();
         Ok(planned)
     }
 

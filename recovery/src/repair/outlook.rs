@@ -10,6 +10,7 @@ use stonelog::repair::{self, Basis, Places, Plan};
 use super::{unsearched, words};
 use crate::findings::{Code, Finding, other_logs, see_the_plan};
 use crate::output;
+use crate::queue::damage::GivenUp;
 
 /// The result of searching all files for missing records.
 pub(crate) struct Outlook {
@@ -22,6 +23,7 @@ pub(crate) struct Outlook {
     /// All files that the search skipped. If the log seems complete, `unsearched` is 0, but this
     /// list still contains the files.
     skipped: Vec<unsearched::Unsearched>,
+    given_up: Option<GivenUp>,
 }
 
 impl Outlook {
@@ -42,13 +44,21 @@ impl Outlook {
             other_logs: other_logs(&survey),
             unsearched,
             skipped,
+            given_up: GivenUp::find(directory),
             cause: words::happened(&plan, &survey, Basis::Manifest),
             plan,
         })
     }
 
-    /// What a repair can do, in one sentence.
+    /// What a repair can do.
     pub(crate) fn sentence(&self) -> String {
+        match &self.given_up {
+            Some(given_up) => format!("{} But {}.", self.for_records(), given_up.sentence()),
+            None => self.for_records(),
+        }
+    }
+
+    fn for_records(&self) -> String {
         let count = |range: &Range<u64>| range.end - range.start;
         let back: u64 = self.plan.recovered.iter().map(|recovered| count(&recovered.offsets)).sum();
         let lost = self.plan.loss.offsets.count();

@@ -13,6 +13,7 @@ use super::words;
 use crate::exit::Exit;
 use crate::lock::Holder;
 use crate::output::{self, SCHEMA_VERSION, Span};
+use crate::queue::damage::GivenUp;
 
 /// A plan for the log in `directory`.
 pub(crate) struct Planned {
@@ -31,6 +32,8 @@ pub(crate) struct Planned {
     pub(crate) has_damage: bool,
     /// What happened to the log, in one sentence.
     pub(super) cause: String,
+    /// The jobs of a queue that this repair does not bring back.
+    given_up: Option<GivenUp>,
 }
 
 impl Planned {
@@ -74,7 +77,15 @@ impl Planned {
             accepted,
             has_damage,
             cause,
+            given_up: None,
         }
+    }
+
+    /// Adds what a queue has lost for good. An old loss is no news for somebody who looks for no record.
+    pub(super) fn note_given_up_jobs(&mut self) {
+        let seeks_records = self.has_damage || !self.searched.is_empty();
+        self.given_up = GivenUp::find(&self.directory).filter(|given_up| seeks_records || given_up.is_new);
+        self.plan.unknown.extend(self.given_up.as_ref().map(GivenUp::sentence));
     }
 
     /// Returns an error if the log has changed since the plan was written to a file.
@@ -100,6 +111,13 @@ impl Planned {
 
     /// The plan in one sentence.
     pub(super) fn headline(&self) -> String {
+        match &self.given_up {
+            Some(given_up) => format!("{}; {}", self.for_records(), given_up.clause()),
+            None => self.for_records(),
+        }
+    }
+
+    fn for_records(&self) -> String {
         let lost = self.plan.loss.offsets.count();
         let left_out: u64 = self.plan.beyond.iter().map(|range| range.end - range.start).sum();
         let back: u64 = self.plan.recovered.iter().map(|it| it.offsets.end - it.offsets.start).sum();

@@ -90,10 +90,11 @@ fn check_gives_the_expected_result_for_every_golden_log() {
 #[test]
 fn every_code_has_a_golden_log() {
     // These problems occur only if the disk fails, or if a program uses the log during the check.
-    // The module `saved_state` tests the codes for snapshots, and `queue` the one for queues.
+    // The module `saved_state` tests the codes for snapshots, and `queue` those for queues.
     let not_in_files = BTreeSet::from([
         "E-SNAPSHOT",
         "W-SNAPSHOT",
+        "E-QUEUE-JOBS",
         "W-QUEUE-FOREIGN",
         "E-UNREADABLE",
         "N-IN-USE",

@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
-use stonelog::{Queue, QueueOptions};
+use serde_json::Value;
+use stonelog::{Queue, QueueOptions, WhenFull};
 
+use crate::jobs::{queue, take};
 use crate::schema::assert_follows;
-use crate::support::{Bench, run};
+use crate::support::{Bench, finding, run};
 
 #[test]
 fn stat_shows_the_jobs_of_a_queue_that_is_in_use() {
@@ -70,4 +72,149 @@ fn check_reports_a_foreign_record() {
         assert!(bench.run("stat", &[]).stdout.contains("1 waiting"));
         Queue::open(&bench.directory).unwrap();
     }
+}
+
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+fn small(bench: &Bench) -> Queue {
+    QueueOptions::new().max_bytes(1 << 20, WhenFull::Refuse).open(&bench.directory).unwrap()
+}
+
+/// A closed queue with 60 reminders in several stores, and the path of its backup.
+fn reminders() -> (Bench, String) {
+    let bench = Bench::empty();
+    let program = small(&bench);
+    for id in 0..60 {
+        program.push_delayed(format!("reminder {id};{:2000}", ""), 20 * DAY).unwrap();
+    }
+    program.close().unwrap();
+    let backups = bench.directory.with_file_name("backups").to_str().unwrap().to_string();
+    assert_eq!(bench.run("backup", &[&backups]).code, 0);
+    (bench, backups)
+}
+
+fn words(text: &str) -> String {
+    text.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+/// Checks that each command names the same loss, which includes the job `id`. Returns the number of jobs.
+#[track_caller]
+fn loss_in_all_commands(bench: &Bench, id: u64) -> u64 {
+    let stat: Value = serde_json::from_str(&bench.run("stat", &["--json"]).stdout).unwrap();
+    assert_follows("stat", &stat);
+    let lost = stat["queue"]["lost"].as_u64().unwrap();
+    assert_eq!(stat["queue"]["delayed"], 60 - lost);
+    let loss = format!("the queue lacks {lost} job");
+
+    let (code, check) = bench.check_json();
+    assert_follows("check", &check);
+    assert!(
+        code == 4 && finding(&check, "E-QUEUE-JOBS")["what"].as_str().unwrap().contains(&loss),
+        "{check:#}"
+    );
+    let health: Value = serde_json::from_str(&queue(bench, "health --json", 2)).unwrap();
+    assert_follows("queue-health", &health);
+    assert!(health["problems"][0]["code"] == "damaged" && health["lost"] == lost, "{health}");
+    let list = queue(bench, "list", 4);
+    assert_eq!(list.matches("reminder").count() as u64, 60 - lost);
+    let show = queue(bench, &format!("show {id}"), 4);
+    assert!(show.contains(&format!("job {id} cannot be read")), "{show}");
+    for text in [words(&bench.run("stat", &[]).stdout), queue(bench, "health", 2), list, show] {
+        assert!(text.contains(&loss), "{text}");
+    }
+    lost
+}
+
+#[test]
+fn each_command_names_a_missing_store_and_a_repair_brings_back_its_jobs() {
+    let (bench, backups) = reminders();
+    std::fs::remove_file(&bench.stores()[1]).unwrap();
+    let lost = loss_in_all_commands(&bench, 20);
+
+    let program = small(&bench);
+    assert_eq!(program.jobs(None).count() as u64, 60 - lost);
+    assert_eq!(program.stats().unwrap().lost, lost);
+    assert_eq!(loss_in_all_commands(&bench, 20), lost);
+    program.close().unwrap();
+
+    let repair = bench.run("repair", &["--search", &backups, "--apply"]);
+    assert!(repair.code == 1 && !repair.stdout.contains("stay lost"), "{repair:?}");
+    assert_eq!(bench.check().code, 0);
+    assert_eq!(queue(&bench, "health", 0), "Healthy: 0 jobs due, 0 running.");
+    let program = small(&bench);
+    assert_eq!(program.run_now(0..60).unwrap(), 60);
+    for id in 0..60 {
+        let job = take(&program);
+        assert!(job.starts_with(format!("reminder {id};").as_bytes()), "{job:?}");
+        job.ack().unwrap();
+    }
+}
+
+#[test]
+fn the_plan_names_the_jobs_that_stay_lost() {
+    let (bench, backups) = reminders();
+    std::fs::remove_file(&bench.stores()[1]).unwrap();
+    small(&bench).cancel([20, 21]).unwrap();
+    let plan = bench.run("plan", &["--search", &backups]);
+    assert!(plan.stdout.contains("no record will be lost; 2 jobs stay lost"), "{plan:?}");
+    assert!(words(&bench.run("check", &["--search", &backups]).stdout).contains("But 2 jobs stay lost"));
+    assert_eq!(bench.run("repair", &["--search", &backups, "--apply"]).code, 1);
+    assert_eq!(queue(&bench, "health", 0), "Healthy: 0 jobs due, 0 running, 2 lost for good.");
+    assert!(queue(&bench, "show 20", 8).contains("is lost"));
+}
+
+#[test]
+fn an_accepted_loss_is_counted_and_needs_no_further_action() {
+    let (bench, _) = reminders();
+    std::fs::remove_file(&bench.stores()[1]).unwrap();
+    let lost = loss_in_all_commands(&bench, 20);
+    let plan = bench.directory.with_file_name("plan.json");
+    std::fs::write(&plan, bench.run("plan", &["--json"]).stdout).unwrap();
+    assert_eq!(bench.run("repair", &["--apply", "--accept-loss-from", plan.to_str().unwrap()]).code, 1);
+    assert_eq!(bench.check().code, 0);
+    assert!(queue(&bench, "health", 0).contains(&format!("{lost} lost for good")));
+    assert_eq!(bench.run("undo", &["--apply"]).code, 1);
+    assert_eq!(loss_in_all_commands(&bench, 20), lost);
+}
+
+/// A restore of release 0.1.7 could combine older records with a later start of the log.
+#[test]
+fn each_command_names_the_jobs_before_the_start_of_the_log() {
+    let (bench, _) = reminders();
+    let log = stonelog::Log::open(&bench.directory).unwrap();
+    log.truncate_front(log.segments()[1].base).unwrap();
+    log.close().unwrap();
+    let lost = loss_in_all_commands(&bench, 0);
+    assert!(bench.check().stdout.starts_with("Damaged: the queue lacks jobs"));
+    assert!(bench.run("plan", &[]).stdout.contains(&format!("{lost} jobs stay lost")));
+    assert_eq!(small(&bench).stats().unwrap().lost, lost);
+    assert_eq!(bench.check().code, 0);
+}
+
+#[test]
+fn check_and_list_find_a_damaged_record_of_a_job() {
+    let (bench, _) = reminders();
+    let store = &bench.stores()[0];
+    let mut bytes = std::fs::read(store).unwrap();
+    let place = bytes.windows(11).position(|bytes| bytes == b"reminder 7;").unwrap();
+    bytes[place..place + 11].fill(0);
+    std::fs::write(store, bytes).unwrap();
+    assert!(words(&bench.check().stdout).contains("the queue lacks 1 job"));
+    assert!(queue(&bench, "list", 4).contains("the queue lacks 1 job"));
+    assert!(queue(&bench, "show 7", 4).contains("job 7 cannot be read"));
+    // The other commands read no job. They know what the program has found.
+    assert_eq!(small(&bench).job(7).unwrap(), None);
+    assert_eq!(loss_in_all_commands(&bench, 7), 1);
+}
+
+#[test]
+fn only_what_can_harm_a_terminal_is_escaped() {
+    let bench = Bench::empty();
+    let text = "हिन्दी ที่นี่ می\u{200c}روم 👩\u{200d}💻 e\u{301}";
+    let program = Queue::open(&bench.directory).unwrap();
+    program.push_batch([text, "\u{202e}\u{9b}\u{2028}\u{61c}\\"]).unwrap();
+    for command in ["list", "show 0"] {
+        assert!(queue(&bench, command, 0).contains(text));
+    }
+    assert!(queue(&bench, "show 1", 0).contains(r"\u{202e}\u{9b}\u{2028}\u{61c}\\"));
 }

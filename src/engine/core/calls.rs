@@ -152,6 +152,12 @@ impl Core {
         self.upkeep.seal_active(&mut *self.upkeep.changing()?)
     }
 
+    /// See `Log::declare_damaged`.
+    pub(crate) fn declare_damaged(&self, offsets: Range<u64>) -> Result<()> {
+        self.await_earlier_calls();
+        self.upkeep.declare_damaged(offsets)
+    }
+
     /// Returns when each segment before the active one has its durable Seal.
     pub(crate) fn await_seals(&self) -> Result<()> {
         if self.writer.tail().rolled().is_empty() {

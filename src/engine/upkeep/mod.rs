@@ -16,6 +16,7 @@ mod retain;
 mod snapshots;
 mod truncate;
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -155,6 +156,19 @@ impl Upkeep {
         self.keep_ballast(manifest);
         self.writer.tail().set_ballast(manifest.has_ballast());
         appended.map_err(|failure| self.writer.failed(failure))?;
+        Ok(())
+    }
+
+    /// Stores that these durable records are damaged, and serves them no more.
+    pub(crate) fn declare_damaged(&self, offsets: Range<u64>) -> Result<()> {
+        let mut manifest = self.changing()?;
+        assert!(!offsets.is_empty() && offsets.end <= self.shared.durable_end(), "no such records");
+        self.edit(&mut manifest, vec![Edit::Damaged { offsets: offsets.clone() }])?;
+        self.shared.change_view(|view| {
+            let mut view = view.clone();
+            view.damaged.insert(offsets.clone());
+            view
+        });
         Ok(())
     }
 

@@ -10,6 +10,7 @@ use super::state::State;
 use super::status::{Cause, Stage, Status};
 use crate::error::Result;
 use crate::log::Log;
+use crate::manifest::OffsetRanges;
 
 pub(crate) const PAGE_JOBS: u32 = 1000;
 const PAGE_BYTES: usize = 1 << 20;
@@ -125,8 +126,8 @@ pub(crate) struct Query {
 pub(crate) struct Page {
     /// By their ids. It is empty after the last page.
     pub(crate) jobs: Vec<JobInfo>,
-    /// The tracked jobs that were left out, because they are damaged.
-    pub(crate) unreadable: Vec<u64>,
+    /// The records that could not be read. Their jobs are left out.
+    pub(crate) damaged: OffsetRanges,
     bytes: usize,
 }
 
@@ -155,6 +156,7 @@ pub(crate) fn page(log: &Log, state: &State, query: Query) -> Result<Page> {
             {
                 page.add(describe(&job, &Status::NEW, None));
             }
+            reader.damaged.iter().for_each(|offsets| page.damaged.insert(offsets));
             continue;
         }
         let Some(next) = tracked.next() else { break };
@@ -165,7 +167,7 @@ pub(crate) fn page(log: &Log, state: &State, query: Query) -> Result<Page> {
         let text = state.reasons.of(next.id).map(|at| read::reason(log, &at)).transpose()?;
         match read::tracked_job(log, &next)? {
             Some(job) => page.add(describe(&job, &next.status, text.flatten())),
-            None => page.unreadable.push(next.id),
+            None => page.damaged.insert(read::damage_at(log, next.offset)?),
         }
     }
     Ok(page)

@@ -8,6 +8,7 @@ pub(super) mod due;
 pub(super) mod foreign;
 pub(super) mod label;
 pub(super) mod list;
+pub(super) mod missing;
 pub(super) mod part;
 pub(super) mod read;
 pub(super) mod ready;

@@ -10,6 +10,7 @@ use super::record::{self, Event, HEADER_BYTES, JobHeader, ReasonAt, Run, Tracked
 use super::status::Status;
 use crate::error::{Error, Result};
 use crate::log::{Log, Record, Records};
+use crate::manifest::OffsetRanges;
 use crate::support::mutant::{self, Mutant};
 
 /// A scan reads ahead only after this many records. Most scans look for one job, and end sooner.
@@ -31,6 +32,17 @@ pub(crate) fn record_at(log: &Log, offset: u64) -> Result<Option<Record>> {
     }
 }
 
+/// The records from `offset` on that cannot be read, as far as one read shows that.
+pub(crate) fn damage_at(log: &Log, offset: u64) -> Result<Range<u64>> {
+    if !log.offsets().contains(&offset) {
+        return Ok(offset..offset);
+    }
+    match Scan::new(log, offset..u64::MAX).next()? {
+        Some(Scanned::Unreadable(offsets)) => Ok(offsets),
+        Some(Scanned::Record(_)) | None => Ok(offset..offset),
+    }
+}
+
 /// Returns `None` for a record that no queue has written.
 pub(crate) fn decode<'a>(log: &Log, record: &'a Record) -> Result<Option<Event<'a>>> {
     match Event::decode(record) {
@@ -48,8 +60,8 @@ pub(super) fn too_new(log: &Log, offset: u64) -> Error {
 /// One step of a [`Scan`].
 pub(crate) enum Scanned {
     Record(Record),
-    /// This many records cannot be read.
-    Unreadable(u64),
+    /// These records cannot be read.
+    Unreadable(Range<u64>),
 }
 
 /// Reads records in order.
@@ -82,7 +94,7 @@ impl Scan {
             return Ok(Some(Scanned::Record(record)));
         }
         self.offsets.start = self.log.readable_from(offset + 1).clamp(offset + 1, self.offsets.end);
-        Ok(Some(Scanned::Unreadable(self.offsets.start - offset)))
+        Ok(Some(Scanned::Unreadable(offset..self.offsets.start)))
     }
 
     fn skip(&mut self, records: u64) {
@@ -152,7 +164,7 @@ impl StoredJob {
 
 /// Returns `None` if the job is lost.
 pub(crate) fn tracked_job(log: &Log, job: &Tracked) -> Result<Option<StoredJob>> {
-    // A restore can combine older records with a newer first offset.
+    // Damage can hide the copy of a job whose original is deleted.
     if !log.offsets().contains(&job.offset) {
         return Ok(None);
     }
@@ -207,6 +219,8 @@ pub(crate) struct RunReader {
     ids: Range<u64>,
     first_id_of_run: u64,
     are_copies: bool,
+    /// The unreadable records that it has passed.
+    pub(crate) damaged: OffsetRanges,
 }
 
 impl RunReader {
@@ -223,6 +237,7 @@ impl RunReader {
             ids: run.ids.start.max(id)..run.ids.end,
             first_id_of_run: run.ids.start,
             are_copies: run.are_copies,
+            damaged: OffsetRanges::default(),
         }
     }
 
@@ -238,7 +253,10 @@ impl RunReader {
         while !self.ids.is_empty() {
             let record = match self.scan.next()? {
                 Some(Scanned::Record(record)) => record,
-                Some(Scanned::Unreadable(_)) => continue,
+                Some(Scanned::Unreadable(offsets)) => {
+                    self.damaged.insert(offsets);
+                    continue;
+                }
                 None => break,
             };
             let Some(job) = StoredJob::of(&self.scan.log, record)? else { continue };

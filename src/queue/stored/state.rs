@@ -133,8 +133,7 @@ impl State {
 
     /// Replaces the jobs with these ids. Returns `None` if this release cannot read the items.
     pub(super) fn apply_part(&mut self, ids: &Range<u64>, items: &[u8]) -> Option<()> {
-        self.remove(ids);
-        self.reasons.remove(ids);
+        self.forget(ids);
         part::decode(items, ids, |item| match item {
             Item::Run(run) => self.backlog.insert(run),
             Item::Job(mut entry, reason) => {
@@ -214,8 +213,7 @@ impl State {
     }
 
     fn end(&mut self, ids: &Range<u64>, outcome: Outcome, job_bytes: u64) {
-        self.remove(ids);
-        self.reasons.remove(ids);
+        self.forget(ids);
         let count = match outcome {
             Outcome::Finished => &mut self.totals.finished,
             Outcome::Dropped => &mut self.totals.dropped,
@@ -227,6 +225,12 @@ impl State {
             self.totals.job_bytes = 0;
             self.totals.largest_bytes = 0;
         }
+    }
+
+    /// Removes jobs without counting them.
+    pub(super) fn forget(&mut self, ids: &Range<u64>) {
+        self.remove(ids);
+        self.reasons.remove(ids);
     }
 
     /// Forgets the jobs with these ids, and makes sure that no push gets one of them.
@@ -355,6 +359,11 @@ impl State {
         pairs.take_while(|(other, _)| *other == hash).map(|(_, id)| *id).collect()
     }
 
+    /// The hash and the id of each of these jobs that holds a key.
+    pub(super) fn key_hashes_of(&self, ids: &Range<u64>) -> impl Iterator<Item = (u64, u64)> {
+        self.table.iter_from(ids.start).take_while(|entry| entry.job.id < ids.end).filter_map(Entry::by_key)
+    }
+
     pub(crate) fn running(&self) -> impl Iterator<Item = Tracked> {
         self.table.running.iter().map(|entry| entry.job)
     }
@@ -456,12 +465,10 @@ impl State {
 }
 
 /// A delay that starts in the future begins again now. Otherwise, a clock that was an hour ahead would add an
-/// hour to each backoff. A long delay keeps its end, even if that clock has already passed it.
+/// hour to each backoff. A delay that has begun keeps its end, even if that clock has already passed it.
 fn after_step_back(stage: Stage, clock_millis: u64) -> Option<Stage> {
     match stage {
-        Stage::Due(delay) if delay.is_long() && delay.end_millis() > clock_millis => {
-            Some(Stage::Delayed(delay))
-        }
+        Stage::Due(delay) if delay.is_under_way(clock_millis) => Some(Stage::Delayed(delay)),
         Stage::Delayed(delay) => match delay.start_millis()?.saturating_sub(clock_millis) {
             0 => None,
             _ if mutant::on(Mutant::QueueStepEndsDelay) => Some(Stage::Waiting),

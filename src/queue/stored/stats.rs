@@ -29,7 +29,8 @@ pub struct QueueStats {
     pub failed: u64,
     /// The jobs that [`WhenFull::DropOldest`](crate::WhenFull::DropOldest) has ever dropped.
     pub dropped: u64,
-    /// The jobs that damage has ever cost. The queue notices a damaged job when its turn comes.
+    /// The jobs that damage has cost. They are in no other count. Opening the queue notices a missing or short
+    /// store. A damaged record is noticed when a call reads it. A repair that brings jobs back lowers the count.
     pub lost: u64,
     /// How often damage has hidden whether more jobs were lost than `lost` says.
     pub uncounted_losses: u64,

@@ -47,7 +47,12 @@ impl Delay {
         Delay::new(clock_millis, self.millis.into())
     }
 
-    pub(super) fn is_long(self) -> bool {
+    /// Whether it has begun by this clock, and has not ended.
+    pub(super) fn is_under_way(self, clock_millis: u64) -> bool {
+        (self.start_millis().unwrap_or(0)..self.end_millis()).contains(&clock_millis)
+    }
+
+    fn is_long(self) -> bool {
         self.is_long
     }
 

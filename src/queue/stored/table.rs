@@ -31,7 +31,7 @@ impl Keyed for Entry {
 
 impl Entry {
     /// Its item in [`Indexes::keys`].
-    fn by_key(&self) -> Option<(u64, u64)> {
+    pub(super) fn by_key(&self) -> Option<(u64, u64)> {
         let is_freed = self.job.status.stage == Stage::Failed && !mutant::on(Mutant::QueueFailedKeepsKey);
         let holds_key = self.label.has_key() && !self.job.status.has_lost_key && !is_freed;
         holds_key.then_some((self.label.key_hash, self.job.id))
@@ -48,7 +48,7 @@ pub(super) struct Indexes {
     is_built: bool,
     pub(super) ready: Ready,
     pub(super) delayed: Delayed,
-    /// No short delay has started after this time, and no long one has ended.
+    /// No delay has started or ended after this time.
     pub(super) latest_delay_millis: u64,
     /// The hashes of the keys that are in use.
     pub(super) keys: Index,
@@ -77,7 +77,7 @@ impl Indexes {
             Stage::Waiting => self.ready.insert(job, label.priority),
             Stage::Due(delay) => {
                 self.ready.insert(job, label.priority);
-                self.note_past(delay.is_long().then(|| delay.end_millis()));
+                self.note_past(Some(delay.end_millis()));
             }
             Stage::Delayed(delay) => {
                 self.delayed.insert(job.id, label.priority, delay.end_millis());

@@ -123,7 +123,22 @@ impl Writer {
         if !holder.needs_record() && returned.status.stage == Stage::Waiting {
             return Ok(());
         }
-        self.append_essential(&[Event::Status(returned)]).map(drop)
+        let appended = self.append_essential(&[Event::Status(returned)]);
+        if appended.is_err() && returned.status.stage == Stage::Failed {
+            self.unstored_failures.push(id);
+        }
+        appended.map(drop)
+    }
+
+    /// Stores that jobs are set aside, before others get their keys. Otherwise, a replay could find both alive.
+    pub(super) fn store_failures(&mut self) -> Result<()> {
+        while let Some(&id) = self.unstored_failures.last() {
+            if let Some(job) = self.state.tracked(id) {
+                self.append_essential(&[Event::Status(job)]).map(drop)?;
+            }
+            self.unstored_failures.pop();
+        }
+        Ok(())
     }
 
     /// For an end that no caller waits for.

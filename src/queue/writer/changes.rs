@@ -31,7 +31,7 @@ impl Writer {
                 self.with_unique_keys(self.failed_among(ids).map(|job| retried(job, now_millis)).collect())?
             }
             Change::DiscardFailed(ids) => self.ends_of(self.failed_among(ids).map(|job| job.id).collect())?,
-            Change::Cancel(ids) => self.ends_of(distinct(ids).filter(|id| self.is_idle(*id)).collect())?,
+            Change::Cancel(ids) => self.cancel(ids)?,
             Change::RunNow(ids) => {
                 distinct(ids).filter_map(|id| made_due(self.state.tracked(id)?, now_millis)).collect()
             }
@@ -60,6 +60,16 @@ impl Writer {
         self.state.tracked(id).is_none_or(|job| job.status.holder().is_none())
     }
 
+    fn cancel(&mut self, ids: &[u64]) -> Result<Events> {
+        for id in distinct(ids) {
+            // Otherwise, a repair would bring it back.
+            if self.is_missing(id) {
+                self.give_up(id..id + 1)?;
+            }
+        }
+        self.ends_of(distinct(ids).filter(|id| self.is_idle(*id)).collect())
+    }
+
     fn ends_of(&mut self, ids: Vec<u64>) -> Result<Events> {
         let mut ends = Vec::new();
         for id in ids {
@@ -76,7 +86,8 @@ impl Writer {
         let mut ends = Vec::new();
         while ends.is_empty() {
             match self.state.oldest_idle().filter(|oldest| oldest.id() < end) {
-                None => break,
+                // No repair may bring back a job that is cleared.
+                None => return self.accept_loss_before(u64::MAX).map(|()| ends),
                 Some(Location::Tracked(oldest)) => {
                     let ids = self.state.tracked_from(oldest.id).map(|job| job.id).take_while(|id| *id < end);
                     ends =

@@ -46,7 +46,7 @@ pub(super) struct Checkpoints {
 
 impl Checkpoints {
     pub(super) fn after(replayed: &Replayed) -> Checkpoints {
-        let has_met_damage = replayed.unreadable > 0;
+        let has_met_damage = !replayed.unreadable.is_empty() || replayed.missing.is_some();
         Checkpoints {
             offset: replayed.checkpoint,
             bytes_since: replayed.bytes,
@@ -69,6 +69,12 @@ impl Checkpoints {
         }
     }
 
+    /// A listing that is under way would leave out the jobs that are now missing. One is due once they are lost.
+    pub(super) fn abandon_listing(&mut self) {
+        self.parts = None;
+        self.bytes_since_listing = u64::MAX;
+    }
+
     /// Counts only an eighth of these copies. Listings would use up the little space that their move frees.
     pub(super) fn postpone_listing(&mut self, copied_bytes: u64) {
         self.bytes_since_listing = self.bytes_since_listing.saturating_sub(copied_bytes / 8 * 7);
@@ -85,6 +91,9 @@ impl Checkpoints {
 impl Writer {
     /// Stores the counts, and where the jobs are if that is cheap enough.
     pub(super) fn checkpoint(&mut self) -> Result<()> {
+        if self.missing.is_some() && !mutant::on(Mutant::QueueMissingUnlisted) {
+            return self.checkpoint_counts();
+        }
         if !self.has_version_5() {
             return self.checkpoint_in_one_record();
         }
@@ -181,7 +190,7 @@ impl Writer {
         if mutant::on(Mutant::QueueReceiptsUnlisted) {
             receipts.clear();
         }
-        Event::Checkpoint { totals, receipts, listing }
+        Event::Checkpoint { totals: self.without_missing(totals), receipts, listing }
     }
 
     /// Stores only the counts.

@@ -35,13 +35,7 @@ impl Writer {
             }
             let ending = Ending::Crash(interrupted(&jobs));
             for job in jobs {
-                if client == Holder::UNSHARED && self.settings.backoff().is_none() {
-                    // The next opening would decide the same, so a full queue need not pay for a record.
-                    self.take_back(job, ending);
-                    self.checkpoints.is_overdue = true;
-                } else {
-                    self.end_attempt_or_warn(job.id, ending);
-                }
+                self.end_attempt_or_warn(job.id, ending);
             }
             // The opening of an unshared queue does that itself.
             if client != Holder::UNSHARED {

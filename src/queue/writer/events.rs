@@ -74,6 +74,7 @@ impl Writer {
             Event::Job { .. } | Event::Reason { .. } => 0,
             Event::Status(_) | Event::Receipt(_) => bytes,
             Event::End { ids, job_bytes, .. } => {
+                self.note_end_of_missing(ids.start);
                 self.timers.stop_all(ids);
                 self.isolation.stop_all(ids);
                 self.wakes.pushers = true;
@@ -93,7 +94,8 @@ impl Writer {
     /// Makes it durable that damage may have cost more jobs than were counted.
     pub(in crate::queue) fn note_uncounted_loss(&mut self) -> Result<()> {
         report!(self, error;
-            "damage hides whether the queue has lost jobs, and how many. Check the disk");
+            "damage hides whether the queue has lost jobs, and how many. Check the disk. If the queue was \
+             restored to a point, restore a whole backup instead");
         self.state.totals.uncounted_losses = self.state.totals.uncounted_losses.saturating_add(1);
         self.checkpoints.is_overdue = true;
         self.checkpoint()?;
@@ -139,7 +141,11 @@ impl Writer {
     }
 
     pub(super) fn give_up(&mut self, ids: Range<u64>) -> Result<()> {
-        self.seal_if_last_segment_has(ids.start).map(Some).or_else(unless_no_space)?;
+        let tracked = self.state.tracked(ids.start).map(|job| job.offset);
+        if let Some(offset) = tracked.or_else(|| self.state.backlog.run_with(ids.start).map(|run| run.offset))
+        {
+            self.seal_if_last_segment_has(offset)?;
+        }
         // Their size is unknown.
         self.append_essential(&[Event::End { ids: ids.clone(), outcome: Outcome::Lost, job_bytes: 0 }])
             .map(drop)?;
@@ -150,13 +156,11 @@ impl Writer {
         Ok(())
     }
 
-    /// After a crash, a recovery would meet this damaged job, and could give up the new records beside it.
-    fn seal_if_last_segment_has(&mut self, id: u64) -> Result<()> {
-        let tracked = self.state.tracked(id).map(|job| job.offset);
-        let offset = tracked.or_else(|| self.state.backlog.run_with(id).map(|run| run.offset));
-        let is_in_last = self.log.segments().last().is_some_and(|last| offset >= Some(last.base));
+    /// After a crash, a recovery would meet this damaged record, and could give up the new records beside it.
+    pub(in crate::queue) fn seal_if_last_segment_has(&mut self, offset: u64) -> Result<()> {
+        let is_in_last = self.log.segments().last().is_some_and(|last| offset >= last.base);
         if is_in_last && self.reserve_bytes >= self.plan().enough() {
-            self.log.seal()?;
+            self.log.seal().map(Some).or_else(unless_no_space)?;
         }
         Ok(())
     }

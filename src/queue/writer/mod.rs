@@ -4,6 +4,7 @@
 //! frees the log's front, `events` appends, and `reserve` holds the space that `plan` asks for.
 //! `requests` leads each command to its call. `order` and `isolation` decide which job a take gets.
 //! `keys` and `limit` admit tracked jobs. `copies` and `checkpoints` do the long work in steps.
+//! `damage` waits for a repair.
 //!
 //! Invariant: no method waits for another thread of the program, and only the freeing of space waits for a
 //! sync. So the pushes and acknowledgements of all threads share their syncs.
@@ -13,6 +14,7 @@ mod changes;
 mod checkpoints;
 mod clients;
 mod copies;
+mod damage;
 mod events;
 mod failure;
 mod isolation;
@@ -36,6 +38,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::settings::Settings;
+use super::stored::missing::MissingJobs;
 use super::stored::record::Caller;
 use super::stored::replay::Replayed;
 use super::stored::state::State;
@@ -66,6 +69,10 @@ pub(super) struct Writer {
     pub(super) releases: Option<Releases>,
     quota: Arc<Quota>,
     state: State,
+    /// The jobs that a repair could bring back.
+    missing: Option<MissingJobs>,
+    /// The jobs that are set aside only in memory, because their record could not be appended.
+    unstored_failures: Vec<u64>,
     pub(super) processes: Processes,
     timers: Timers,
     isolation: Isolation,
@@ -146,6 +153,8 @@ impl Writer {
             processes: Processes::unshared(log.outer_disk().process_id()),
             wakes: Wakes::default(),
             state: replayed.state,
+            missing: None,
+            unstored_failures: Vec::new(),
             log,
             settings,
             spares_jobs: false,

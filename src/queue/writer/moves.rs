@@ -9,7 +9,6 @@ use super::plan::{self, Load};
 use crate::error::Result;
 use crate::log::SegmentInfo;
 use crate::queue::stored::read::{RunReader, TrackedReader};
-use crate::queue::stored::state::Location;
 use crate::support::mutant::{self, Mutant};
 
 impl Writer {
@@ -26,9 +25,16 @@ impl Writer {
     fn has_jobs_before(&mut self, end: u64) -> Result<bool> {
         // A run only knows where the search for its first job begins, which can be much earlier.
         while let Some(run) = self.first_run_before(end) {
-            if run.are_copies
-                || self.read_or_give_up(&Location::Backlog(run))?.is_some_and(|job| job.offset() < end)
-            {
+            if run.are_copies {
+                return Ok(true);
+            }
+            let mut reader = RunReader::new(&self.log, &run);
+            match reader.next()?.filter(|job| job.header.id == run.ids.start) {
+                Some(job) => self.state.backlog.skip_to(job.header.id, job.offset()),
+                // Only a take or a move gives up a job that cannot be read.
+                None => return Ok(true),
+            }
+            if self.state.backlog.run_with(run.ids.start).is_some_and(|run| run.offset < end) {
                 return Ok(true);
             }
         }
@@ -42,6 +48,10 @@ impl Writer {
 
     /// The same, but it leaves some to the next call if there are many.
     pub(super) fn delete_some_finished(&mut self, freed_bytes: u64) -> Result<bool> {
+        if self.awaits_repair() {
+            self.measure_segments();
+            return Ok(false);
+        }
         self.delete_about(plan::bytes_to_delete(freed_bytes))
     }
 
@@ -61,6 +71,7 @@ impl Writer {
             self.untidy_bytes = u64::MAX;
         }
 
+        self.accept_loss_before(front)?;
         let is_checkpoint_kept = self.checkpoints.offset.is_some_and(|offset| offset >= front);
         if !is_checkpoint_kept && !mutant::on(Mutant::QueueCountsDeleted) {
             self.checkpoint()?;

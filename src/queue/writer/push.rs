@@ -99,13 +99,18 @@ impl Writer {
 
     /// Returns `None` if the jobs would leave too little of the queue's size.
     fn append_jobs(&mut self, push: &Push<&[u8]>, origin: Origin) -> Result<Option<Accepted>> {
+        if push.options.key.is_some() {
+            self.store_failures()?;
+        }
         let jobs = &push.jobs;
         let label =
             Label { priority: push.options.priority, key: push.options.key.as_deref().unwrap_or_default() };
         let drops = self.drops_for(push)?;
-        let of_drops = Load { bytes: drops.len() as u64 * record::stored_bytes(0), ..Load::default() };
+        let replaced = push.options.key.as_deref().and_then(|key| self.end_of_missing_key(key));
+        let ends = drops.len() as u64 + u64::from(replaced.is_some());
+        let of_ends = Load { bytes: ends * record::stored_bytes(0), ..Load::default() };
         let sizes = jobs.iter().map(|job| record::stored_bytes(label.bytes() + job.len()));
-        let load = sizes.fold(of_drops, Load::with_job);
+        let load = sizes.fold(of_ends, Load::with_job);
         if !self.admit(load)? {
             return Ok(None);
         }
@@ -129,6 +134,7 @@ impl Writer {
         let mut events: Vec<Event<'_>> = ids.clone().zip(jobs.iter().copied()).map(event).collect();
         events.extend(origin.caller.map(|caller| Event::Receipt(Receipt { caller, result: first })));
         events.extend_from_slice(&drops);
+        events.extend(replaced);
         let ticket = self.append(&events)?;
         if !drops.is_empty() {
             self.warn_of_drops();

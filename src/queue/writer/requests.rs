@@ -209,10 +209,7 @@ impl Writer {
     fn list(&mut self, query: Query) -> Result<Vec<JobInfo>> {
         self.follow_clock();
         let mut page = list::page(&self.log, &self.state, query)?;
-        for id in page.unreadable {
-            // This counts the job as lost.
-            self.read_by_id(id)?;
-        }
+        self.note_damage(page.damaged)?;
         for job in &mut page.jobs {
             let Some(holder) = self.state.tracked(job.id).and_then(|job| job.status.holder()) else {
                 continue;

@@ -35,7 +35,7 @@ impl Writer {
         self.delete_some_finished(freed_bytes)?;
         let plan = self.plan();
         let is_near_long_pass = plan.is_near_long_pass(self.quota.free_bytes(), self.resting_jobs());
-        if plan.is_untidy(is_draining) || is_near_long_pass {
+        if (plan.is_untidy(is_draining) || is_near_long_pass) && !self.awaits_repair() {
             self.moving_before = self.begin_move()?;
         }
         self.checkpoint_if_due()?;

@@ -14,6 +14,7 @@ mod priorities;
 mod processes;
 mod progress;
 mod reminders;
+mod repairs;
 mod space;
 mod tasks;
 mod tracked;

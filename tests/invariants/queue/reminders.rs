@@ -50,16 +50,26 @@ fn a_clock_that_is_far_behind_ends_a_delay_of_30_days() {
 }
 
 #[test]
-fn a_clock_that_was_ahead_for_a_moment_ends_no_long_delay() {
-    let disk = disk(1);
-    let queue = open(&disk);
-    queue.push_delayed(content(0, 9), 90 * DAY).unwrap();
-    let right_millis = disk.now_millis();
-    pass(&disk, 100 * DAY);
-    assert_eq!(queue.stats().unwrap().delayed, 0);
-    disk.set_now_millis(right_millis);
-    assert_eq!(open(&killed(&disk)).stats().unwrap().delayed, 1);
-    assert_eq!(queue.stats().unwrap().delayed, 1);
+fn a_clock_that_was_ahead_for_a_moment_ends_no_delay() {
+    for (delay, is_retry) in [(90 * DAY, false), (20 * DAY, false), (20 * DAY, true)] {
+        let disk = disk(1);
+        let queue = open(&disk);
+        if is_retry {
+            queue.push(content(0, 9)).unwrap();
+            take(&queue).retry_after(delay).unwrap();
+        } else {
+            queue.push_delayed(content(0, 9), delay).unwrap();
+        }
+        let right_millis = disk.now_millis();
+        pass(&disk, 3650 * DAY);
+        assert_eq!(queue.stats().unwrap().delayed, 0);
+        disk.set_now_millis(right_millis);
+        pass(&disk, delay - MILLISECOND);
+        assert_eq!(open(&killed(&disk)).stats().unwrap().delayed, 1);
+        assert!(drain(&queue).is_empty(), "{delay:?} ends early");
+        pass(&disk, MILLISECOND);
+        assert_eq!(drain(&queue), [0]);
+    }
 }
 
 #[test]

@@ -1,10 +1,11 @@
-//! A queue says when it takes a job from its worker, and when it cuts a delay.
+//! A queue says when it takes a job from its worker, when it cuts a delay, and when it lacks jobs.
 
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use stonelog::QueueOptions;
 use stonelog::disk::{Disk, SimDisk};
+use stonelog::{QueueOptions, WhenFull};
+use testkit::{DIRECTORY, common};
 
 use super::warnings::count;
 
@@ -51,5 +52,36 @@ fn a_delay_of_ninety_days_is_cut_with_a_warning() {
             assert_eq!(warnings(), expected);
         }
         assert!(queue.jobs(None).all(|job| job.unwrap().due_at == Some(due_at)));
+    });
+}
+
+#[test]
+fn opening_a_queue_warns_of_the_jobs_that_it_lacks() {
+    testkit::alone::alone(|_| {
+        let warnings = count("these jobs");
+        let intact = SimDisk::new(1);
+        let open = |disk: &SimDisk| {
+            let options = QueueOptions::new().disk(Arc::new(disk.clone()));
+            options.max_bytes(1 << 20, WhenFull::Refuse).open(DIRECTORY).unwrap()
+        };
+        let queue = open(&intact);
+        for _ in 0..60 {
+            queue.push_delayed([0; 2000], Duration::from_secs(3600)).unwrap();
+        }
+        queue.close().unwrap();
+        open(&intact).close().unwrap();
+        assert_eq!(warnings(), 0);
+
+        let without_a_store = intact.fork();
+        without_a_store.remove_file(common::path(&common::stores(&intact)[1])).unwrap();
+        let without_its_start = intact.fork();
+        common::open(&without_its_start).truncate_front(20).unwrap();
+        // The first loss can be repaired, so each opening reminds of it.
+        for (disk, expected) in
+            [(&without_a_store, 1), (&without_a_store, 2), (&without_its_start, 3), (&without_its_start, 3)]
+        {
+            open(disk).close().unwrap();
+            assert_eq!(warnings(), expected);
+        }
     });
 }
