@@ -11,7 +11,7 @@ use super::options::{QueueOptions, User};
 use super::settings::Settings;
 use super::stored::foreign::ForeignRecords;
 use super::stored::recognise::{self, Content};
-use super::stored::replay::replay;
+use super::stored::replay::{Replayed, replay};
 use super::writer::{Writer, check_limit, too_small};
 use crate::disk::quota::Quota;
 use crate::disk::{self, Disk};
@@ -58,9 +58,8 @@ pub(super) struct Opened {
 pub(super) fn open(options: &QueueOptions, directory: &Path, given_limit: Option<u64>) -> Result<Opened> {
     check_directory(options, directory)?;
     let (log, quota) = open_or_repair(options, directory)?;
-    let replayed = replay(&log)?;
+    let replayed = replay_and_seal_damage(&log)?;
     let missing = replayed.missing.clone();
-    let last_unreadable = replayed.unreadable.iter().last();
     check_limit(&replayed.state, given_limit)?;
     let stored_limit = replayed.state.totals.most_tracked;
     let repaired = log.repaired()?;
@@ -83,9 +82,6 @@ pub(super) fn open(options: &QueueOptions, directory: &Path, given_limit: Option
     }
     writer.recognise_version_5()?;
     writer.adopt_size()?;
-    if let Some(offsets) = last_unreadable {
-        writer.seal_if_last_segment_has(offsets.end - 1)?;
-    }
     writer.raise_version_if_needed()?;
     if !options.is_shared {
         writer.store_limit(writer.settings.most_tracked())?;
@@ -106,6 +102,21 @@ pub(super) fn open(options: &QueueOptions, directory: &Path, given_limit: Option
     // No call may report success after a failed sync.
     log.core()?.check_writable()?;
     Ok(Opened { writer, has_lost_values, had_size })
+}
+
+/// After a crash, a recovery would meet damage in the last segment, and could give up the new records beside it.
+fn replay_and_seal_damage(log: &Log) -> Result<Replayed> {
+    let replayed = replay(log)?;
+    let active = log.segments().pop().filter(|last| !last.sealed);
+    if active.is_none_or(|active| replayed.unreadable.count_in(&(active.base..active.end)) == 0) {
+        return Ok(replayed);
+    }
+    match log.seal() {
+        // The queue must open on a full disk.
+        Err(error) if error.is_no_space() => Ok(replayed),
+        // Sealing can find more damage, which each later opening would see.
+        sealed => sealed.and_then(|()| replay(log)),
+    }
 }
 
 fn skip_foreign_records(log: &Log, foreign: &ForeignRecords) -> Result<()> {

@@ -157,7 +157,7 @@ impl Writer {
     }
 
     /// After a crash, a recovery would meet this damaged record, and could give up the new records beside it.
-    pub(in crate::queue) fn seal_if_last_segment_has(&mut self, offset: u64) -> Result<()> {
+    pub(super) fn seal_if_last_segment_has(&mut self, offset: u64) -> Result<()> {
         let is_in_last = self.log.segments().last().is_some_and(|last| offset >= last.base);
         if is_in_last && self.reserve_bytes >= self.plan().enough() {
             self.log.seal().map(Some).or_else(unless_no_space)?;
