@@ -207,7 +207,7 @@ impl Changes {
         }
         let writing = self.write_values();
         let mut manifest = self.upkeep.manifest()?;
-        self.writer.queue_clock_marks();
+        self.writer.queue_ages();
         // Reject new appends from now on, even if closing fails.
         self.writer.tail().close();
         let mut values = self.values.take().edits;

@@ -58,6 +58,9 @@ impl Options {
                 "max_held_bytes and max_held_age have no effect without another limit. Also set max_bytes, \
                  max_age or max_records");
         }
+        if self.retention.usual.age.or(self.retention.held.age).is_some() {
+            log.core()?.check_clock()?;
+        }
         // A file with damage or with an unfinished write stays where the report says that it is.
         if recovery.verdict == Verdict::Clean && recovery.cut.is_empty() && recovery.damaged.is_empty() {
             log.core()?.reclaim()?;

@@ -108,6 +108,11 @@ impl Retention {
     ///
     /// While the clock is far ahead, all older records look expired. After you correct it, the
     /// records with timestamps in the future stay up to `max_age` longer than others.
+    ///
+    /// A clock can also be too early. The log notices if it is behind the last record, or if it passes
+    /// from before the year 2000 to after. The age of the records that it wrote meanwhile then counts
+    /// from the first write, opening or [`retain`](crate::Log::retain) with the right clock. Their
+    /// timestamps do not change. Any other jump forwards counts as time that has passed.
     #[must_use]
     pub fn max_age(mut self, age: Duration) -> Retention {
         self.usual.age = Some(age);

@@ -221,5 +221,13 @@ fn a_clock_that_was_behind_deletes_no_young_records() {
     log.retain().unwrap();
     check(&log, 0..20);
     log.sync().unwrap();
+    assert_eq!(log.meta_keys("").unwrap(), ["retention/clock-behind"]);
+    for (hours, front) in [(4, 10), (5, 20)] {
+        disk.set_now_millis(TEN_YEARS + hours * HOUR);
+        log.retain().unwrap();
+        check(&log, front..20);
+    }
+    log.retain().unwrap();
+    log.sync().unwrap();
     assert_eq!(log.meta_keys("").unwrap(), [""; 0]);
 }

@@ -94,6 +94,7 @@ fn commit(core: &Core) {
 }
 
 fn keep(core: &Core) {
+    core.save_clock_news();
     if let Err(error) = core.upkeep.link_if_wanted() {
         core.shared.upkeep_failed("linking the log to its journal", &error);
     }

@@ -259,6 +259,28 @@ impl Core {
         self.upkeep.retain(Space::Available, || self.changes.demand_values())
     }
 
+    /// If the clock is behind, makes that durable before the first append. A failure is only logged, unless it
+    /// poisons the log: a full disk must not keep the log from opening.
+    pub(crate) fn check_clock(&self) -> Result<()> {
+        let Ok(manifest) = self.upkeep.changing() else { return Ok(()) };
+        self.writer.review_clock();
+        let queued = self.writer.queue_early_records();
+        drop(manifest);
+        if let Some(Err(error)) = queued.map(|group| self.changes.wait_for_values(&group)) {
+            self.shared.upkeep_failed("saving the age of records", &error);
+        }
+        self.shared.check_poison()
+    }
+
+    /// Starts to store what a write has found out about the clock.
+    pub(super) fn save_clock_news(&self) {
+        // A log that takes no changes has nowhere to store it.
+        let queue = || self.upkeep.changing().is_ok_and(|_manifest| self.writer.queue_ages());
+        if self.writer.take_clock_news() && queue() {
+            self.changes.demand_values();
+        }
+    }
+
     /// Runs retention if it is due, and deletes the files of dropped segments. A failure is only logged,
     /// because a log that cannot shrink should still take records.
     pub(super) fn delete_expired(&self) {

@@ -8,6 +8,7 @@
 use std::ops::Range;
 
 use crate::engine::upkeep::{Guard, Upkeep};
+use crate::engine::write::ages::ClockReading;
 use crate::error::{Error, Result};
 use crate::options::retention::Limits;
 use crate::support::mutant::{self, Mutant};
@@ -25,12 +26,12 @@ impl Upkeep {
     /// `store_values` must start the write of the queued named values.
     pub(crate) fn retain(&self, space: Space, store_values: impl FnOnce()) -> Result<Range<u64>> {
         let mut errors = Vec::new();
-        let (removed, has_marks) = {
+        let (removed, has_ages) = {
             // Other truncations wait for this lock, so the offsets stay valid.
             let mut manifest = self.changing()?;
-            (self.retain_now(&mut manifest, space, &mut errors), self.writer.queue_clock_marks())
+            (self.retain_now(&mut manifest, space, &mut errors), self.writer.queue_ages())
         };
-        if has_marks {
+        if has_ages {
             store_values();
         }
         if removed.as_ref().is_ok_and(|removed| !removed.is_empty()) {
@@ -63,8 +64,8 @@ impl Upkeep {
         if !retention.usual.any() {
             return self.outside().all().map(|outside| self.note_outside(outside)).and(Ok(front..front));
         }
-        self.writer.review_clock();
-        let mut expired = self.first_to_keep(&retention.usual, space, errors);
+        let clock = self.writer.review_clock();
+        let mut expired = self.first_to_keep(&retention.usual, space, &clock, errors);
         if retention.keeps_after_snapshot && !mutant::on(Mutant::RetainPastSnapshot) {
             // The older snapshot is a fallback only with the records after it.
             let mut usable =
@@ -76,7 +77,7 @@ impl Upkeep {
         self.expired_end.store(expired, Ordering::Relaxed);
         let mut expire = |outside| {
             self.note_outside(outside);
-            self.expire(manifest, front, expired, errors)
+            self.expire(manifest, front, expired, &clock, errors)
         };
         if expired > front { self.outside().while_deleting(expire) } else { expire(self.outside().all()?) }
     }
@@ -87,9 +88,10 @@ impl Upkeep {
         manifest: &mut Guard<'_>,
         front: u64,
         expired: u64,
+        clock: &ClockReading,
         errors: &mut Vec<Error>,
     ) -> Result<Range<u64>> {
-        let end = self.held_back(expired, errors).max(front);
+        let end = self.held_back(expired, clock, errors).max(front);
         // The log must seal the active segment before deleting it.
         let retired = end == self.shared.durable_end() && self.writer.tail().retire(end);
         if end > front || retired {
@@ -103,11 +105,17 @@ impl Upkeep {
     }
 
     /// Returns the offset of the oldest record that is still within `limits`.
-    fn first_to_keep(&self, limits: &Limits, space: Space, errors: &mut Vec<Error>) -> u64 {
+    fn first_to_keep(
+        &self,
+        limits: &Limits,
+        space: Space,
+        clock: &ClockReading,
+        errors: &mut Vec<Error>,
+    ) -> u64 {
         let end = self.shared.durable_end();
         // A repair can give up a billion offsets that never had a record. They must not displace any.
         let by_records = limits.records.map_or(0, |most| self.shared.view().lost.count_back(end, most));
-        let by_age = limits.age.map_or(0, |age| self.older_than(age, errors));
+        let by_age = limits.age.map_or(0, |age| self.older_than(age, clock, errors));
         let by_bytes = limits.bytes.map_or(0, |most| self.first_within(most, space));
         by_records.max(by_age).max(by_bytes).min(end)
     }
@@ -137,14 +145,17 @@ impl Upkeep {
     /// Returns the first offset to keep. The result is normally `expired`. If `Consumer::hold`
     /// protects records below `expired`, the result is an earlier offset. `Retention::held` limits
     /// how many records a consumer can keep.
-    fn held_back(&self, expired: u64, errors: &mut Vec<Error>) -> u64 {
+    fn held_back(&self, expired: u64, clock: &ClockReading, errors: &mut Vec<Error>) -> u64 {
         let Some((position, consumer)) = self.holds().into_iter().min() else { return expired };
         if position >= expired || mutant::on(Mutant::RetainPastHold) {
             return expired;
         }
         let limits = &self.shared.options.retention.held;
-        let most =
-            if limits.any() { self.first_to_keep(limits, Space::Available, errors).min(expired) } else { 0 };
+        let most = if limits.any() {
+            self.first_to_keep(limits, Space::Available, clock, errors).min(expired)
+        } else {
+            0
+        };
         if most <= position || mutant::on(Mutant::HoldForEver) {
             return position;
         }

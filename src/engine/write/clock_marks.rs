@@ -7,6 +7,7 @@
 //! Invariant: a mark never makes a record look older than it is. Whenever marks are merged, the
 //! later time wins. This module does no I/O.
 
+use crate::engine::write::early_records::YEAR_2000_NANOS;
 use crate::manifest::History;
 
 /// The named value that keeps the marks across a restart.
@@ -31,10 +32,14 @@ impl ClockMarks {
     /// Notes that the records below `end` exist at the time `nanos`. `age` is the age limit.
     pub(crate) fn note(&mut self, end: u64, nanos: u64, age: u64) {
         let step = (age / STEPS).max(1);
-        if self.0.last().is_some_and(|last| last.end >= end) {
+        if nanos >= YEAR_2000_NANOS {
+            // The clock has been set, so the time since these marks has not really passed.
+            self.0.retain(|mark| mark.nanos >= YEAR_2000_NANOS);
+        }
+        // A clock that is behind the last mark says nothing about the age of newer records.
+        if self.0.last().is_some_and(|last| last.end >= end || last.nanos > nanos) {
             return;
         }
-        let nanos = self.0.last().map_or(nanos, |last| last.nanos.max(nanos));
         self.0.pop_if(|last| last.nanos / step == nanos / step);
         if self.0.len() >= MOST_MARKS {
             self.0.remove(1);

@@ -318,7 +318,7 @@ impl Writer {
         // Do this under the `tail` lock. A `sync` that no longer sees the records sees the error.
         groups.iter().for_each(|group| self.values.watch_failure(group, &error));
         drop(tail);
-        lock(&self.clock_marks).cut_back(end);
+        lock(&self.ages).cut_back(end);
         // Discard the later changes to named values too, because they may depend on the removed
         // records.
         groups.extend(self.values.roll_back(end, &error));

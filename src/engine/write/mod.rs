@@ -5,9 +5,11 @@
 //! log.
 
 pub(super) mod accept;
+pub(super) mod ages;
 pub(super) mod clock;
 mod clock_marks;
 mod commit;
+mod early_records;
 pub(super) mod member;
 mod poison;
 pub(super) mod together;
@@ -23,7 +25,7 @@ use crate::engine::wait::commit_delay::Arrivals;
 use crate::support::mutant::{self, Mutant};
 use crate::support::sync::{Mutex, MutexGuard, lock};
 
-use clock_marks::{ClockMarks, KEY};
+use ages::Ages;
 use member::Member;
 use unsynced::WriteStage;
 
@@ -48,8 +50,10 @@ pub(crate) struct Writer {
     arrivals: Arrivals,
     write_stage: Mutex<WriteStage>,
     tail: Mutex<Tail>,
-    /// The ages of records whose timestamps lie in the future.
-    clock_marks: Mutex<ClockMarks>,
+    /// The ages of records whose timestamps are wrong.
+    ages: Mutex<Ages>,
+    /// Whether a write has changed `ages` in a way that the log must store soon.
+    has_clock_news: std::sync::atomic::AtomicBool,
     counters: Counters,
     /// `None` if the log has no shared journal.
     member: Option<Member>,
@@ -62,9 +66,7 @@ impl Writer {
         tail: Tail,
         member: Option<Member>,
     ) -> Writer {
-        let marks = values.get(KEY).and_then(|bytes| ClockMarks::decode(&bytes, &shared.view().history));
-        let mut marks = marks.unwrap_or_default();
-        marks.cut_back(tail.next_offset());
+        let ages = Ages::load(values, &shared.view().history, tail.next_offset());
         Writer {
             shared: shared.clone(),
             values: values.clone(),
@@ -72,7 +74,8 @@ impl Writer {
             arrivals: Arrivals::default(),
             write_stage: Mutex::default(),
             tail: Mutex::new(tail),
-            clock_marks: Mutex::new(marks),
+            ages: Mutex::new(ages),
+            has_clock_news: false.into(),
             counters: Counters::default(),
             member,
         }
@@ -102,11 +105,6 @@ impl Writer {
         lock(&self.write_stage).mark_place.take_if(|(store, ..)| dropped.contains(&store.id()));
     }
 
-    /// Whether a named value is the one in which the log keeps the ages of records.
-    pub(crate) fn is_clock_value(&self, key: &str, value: &[u8]) -> bool {
-        key == KEY && ClockMarks::decode(value, &self.shared.view().history).is_some()
-    }
-
     /// Hides the records at or after `end` from readers. This function decreases the end offsets
     /// before it calls `truncations.note`. With this order, a reader that notices the truncation
     /// also sees the decreased offsets.
@@ -116,6 +114,6 @@ impl Writer {
             self.shared.ends.lower_durable(end);
         }
         self.shared.truncations.note(end);
-        lock(&self.clock_marks).cut_back(end);
+        lock(&self.ages).cut_back(end);
     }
 }

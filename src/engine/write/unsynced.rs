@@ -33,6 +33,8 @@ pub(crate) struct WriteStage {
     /// The cached timestamp of the last write. `None` means that the log must read the timestamp
     /// from the files.
     pub(super) last_nanos: Option<u64>,
+    /// A write at an earlier time must update the ages of records.
+    pub(super) usual_from: u64,
     /// Whether the log has already warned that the clock jumped backwards.
     pub(super) is_behind: bool,
     /// `true` while a thread writes records. If that thread panics, the flag stays `true`. The next

@@ -91,7 +91,7 @@ fn refuse_other_log(options: &Options, directory: &Path) -> Result<()> {
     let Ok(log) = reading else { return Ok(()) };
     let first = log.read(log.readable_from(log.offsets().start));
     let has_other_records = first.is_ok_and(|record| Record::decode(&record).is_none());
-    if has_other_records || !log.meta_keys("")?.iter().all(|key| key == "retention/clock") {
+    if has_other_records || !log.meta_keys("")?.iter().all(|key| key.starts_with("retention/clock")) {
         let why =
             format!("{} contains a log that is no journal. Choose another directory", directory.display());
         return Err(Error::InvalidOption { option: "journal", why });

@@ -1,6 +1,7 @@
 //! Tests G1 to G4 and G6 to G8. Tries every short sequence of operations, with a crash at every
 //! step. The modules try longer sequences, and crash the recovery too.
 
+mod clocks;
 mod exhaustive;
 mod random;
 mod replay;
