@@ -44,7 +44,7 @@ pub enum Error {
     /// The disk is full, or the quota is exhausted. The log stays open, and keeps all records that
     /// it has accepted. Free some space, and then retry the call.
     NoSpace {
-        /// The file that needed more space, or the directory of a queue.
+        /// The file that needed more space, or the directory of a queue, or of a log that cannot open.
         path: PathBuf,
         /// The number of bytes that the file needed.
         needed: u64,
@@ -369,6 +369,11 @@ impl Error {
 
     /// Makes [`Error::NoSpace`] name the `directory` of a queue, so that its advice fits.
     pub(crate) fn of_queue(self, directory: &Path) -> Error {
+        self.of_directory(directory)
+    }
+
+    /// Makes [`Error::NoSpace`] name `directory`, so that its advice needs no open log.
+    pub(crate) fn of_directory(self, directory: &Path) -> Error {
         match self {
             Error::NoSpace { needed, .. } => Error::NoSpace { path: directory.to_path_buf(), needed },
             other => other,

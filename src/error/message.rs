@@ -8,7 +8,7 @@ use std::path::Path;
 
 use super::{Damage, Error};
 use crate::format::frame::MAX_PAYLOAD_BYTES;
-use crate::format::names::{id_of_store, shell};
+use crate::format::names::{REPAIR, id_of_store, shell};
 
 const SHARING_ADVICE: &str = if cfg!(any(target_os = "linux", target_os = "macos")) {
     "Several processes can write if all use the queue's option shared, or a log's Appender"
@@ -249,11 +249,13 @@ fn in_todays_terms(what: &str) -> &str {
     }
 }
 
-/// Returns the advice for [`Error::NoSpace`]. A log names one of its files, and a queue names its directory.
+/// Returns the advice for [`Error::NoSpace`]. An open log names one of its files. A queue names its
+/// directory, and so does a log that cannot open. A salvage or a backup names a file of its target.
 fn space_advice(path: &Path) -> &'static str {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    if id_of_store(&name).is_some() || name.starts_with("MANIFEST") {
-        return "Free some space, for example with truncate_front";
+    let is_of_repair = path.ancestors().nth(3).is_some_and(|folder| folder.ends_with(REPAIR));
+    if (id_of_store(&name).is_some() || name.starts_with("MANIFEST")) && !is_of_repair {
+        return "Free some space on the disk. If a log is open there, truncate_front can do that";
     }
     "Free some space on the disk, or raise max_bytes if a queue has reached it"
 }

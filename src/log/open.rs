@@ -46,7 +46,9 @@ impl Options {
         self.check()?;
         let opening = Timer::start();
         let journal = self.journal.shared()?;
-        let opened = self.open_when_free(directory.as_ref(), &self.journal)?;
+        let opened = self.open_when_free(directory.as_ref(), &self.journal);
+        // The advice for one of the log's files needs an open log.
+        let opened = opened.map_err(|error| error.of_directory(directory.as_ref()))?;
         if let (Some(journal), Some(member)) = (journal, opened.replayed) {
             journal.release(member);
         }
@@ -104,7 +106,7 @@ impl Options {
     }
 
     fn open_or_repair(&self, directory: &Path, source: &dyn PartSource) -> Result<Opened> {
-        let opened = open::open(self, directory, source);
+        let opened = self.open_with_room(directory, source);
         let needs_repair = match &opened {
             Ok(opened) => opened.is_read_only(),
             Err(error) => matches!(error, Error::Damaged(_) | Error::RepairUnfinished { .. }),
@@ -116,7 +118,47 @@ impl Options {
         drop(opened);
         automatic::repair(self, directory)?;
         // If no repair was allowed, this gives the first result again.
-        open::open(self, directory, source)
+        self.open_with_room(directory, source)
+    }
+
+    /// The files that automatic repairs have kept must not keep a log from starting on a full disk.
+    fn open_with_room(&self, directory: &Path, source: &dyn PartSource) -> Result<Opened> {
+        let opened = match open::open(self, directory, source) {
+            Err(Error::NoSpace { needed, .. })
+                if self.is_disk_the_limit(needed, directory) && automatic::make_room(self, directory)? =>
+            {
+                open::open(self, directory, source)?
+            }
+            opened => opened?,
+        };
+        if let Err(error) = self.free_space_for(&opened, directory) {
+            tracing::warn!(%error, "the files of earlier repairs could not be deleted");
+        }
+        Ok(opened)
+    }
+
+    /// Those files also go if the log could store no commit, or if they fill more of the disk than the log.
+    fn free_space_for(&self, opened: &Opened, directory: &Path) -> Result<()> {
+        let (disk, inside) = (opened.place().disk.as_ref(), &opened.place().directory);
+        let is_cramped = if opened.lacks_ballast() {
+            self.is_disk_the_limit(0, directory)
+        } else {
+            let is_full = !opened.is_read_only() && self.is_nearly_full(0, directory);
+            is_full && reports::old_bytes(disk, inside)? > opened.bytes()
+        };
+        if is_cramped { reports::give_way(disk, inside).map(drop) } else { Ok(()) }
+    }
+
+    /// A queue also gets `NoSpace` from its own size, for which `repair/` does not count.
+    fn is_disk_the_limit(&self, needed: u64, directory: &Path) -> bool {
+        self.retention.queue_share.is_none() || self.is_nearly_full(needed, directory)
+    }
+
+    /// A disk that cannot tell its free space does not count as full.
+    fn is_nearly_full(&self, needed: u64, directory: &Path) -> bool {
+        const MARGIN_BYTES: u64 = 1 << 20;
+        let free = self.disk.free_space(directory).ok().flatten();
+        free.is_some_and(|free| free < needed.saturating_add(MARGIN_BYTES))
     }
 }
 

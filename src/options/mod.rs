@@ -274,8 +274,12 @@ impl Options {
     ///
     /// [`Log::repaired`](crate::Log::repaired) then says what was lost. A repair reads the whole log. It
     /// moves the files that it replaces to `repair/`, and keeps those of the last four automatic repairs.
-    /// Above 64 MiB, it keeps fewer, but always those of the last one. If the disk is too full for the
-    /// new files, `open` returns [`Error::NoSpace`], and the log is unchanged.
+    /// Above 64 MiB, it keeps fewer, but always those of the last one.
+    ///
+    /// On a full disk, the repair corrects stores in place, and uses the space that the log has
+    /// reserved. If the log needs more, it deletes the replaced files, with a warning. The repair needs
+    /// about 32 KiB from these sources, and room for a copy of a store that was renamed or shifted.
+    /// Otherwise, `open` returns [`Error::NoSpace`].
     ///
     /// ```
     /// # fn main() -> Result<(), Box<dyn std::error::Error>> {

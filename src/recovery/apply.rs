@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use super::plan::{Copy, CopyPiece, Moved, Plan};
 use super::reserved::Shortened;
-use crate::disk::{self, Disk, DiskFile, OpenMode};
+use crate::disk::{self, Disk, DiskFile, OpenMode, SECTOR_BYTES};
 use crate::error::{Damage, Error, Result};
 use crate::format::frame::{self, HEADER_BYTES, HEADER_LENGTH, Kind, PayloadChecksum, Seed};
 use crate::format::names;
@@ -123,7 +123,7 @@ fn shorten(disk: &dyn Disk, directory: &Path, shortened: &Shortened) -> Result<(
     }
 }
 
-/// Frees space on a full disk, before the plan is applied. Removes the empty spare segments. Also
+/// Frees space on a full disk, before the plan is applied. Removes spare and dropped stores. Also
 /// truncates any unfinished copy left by an interrupted recovery. The truncation removes the copy's
 /// frames. The base sector stays, because it proves which records were durable.
 ///
@@ -135,6 +135,10 @@ pub(crate) fn make_room(disk: &Arc<dyn Disk>, directory: &Path, plan: &mut Plan,
         disk::retry_interrupted(|| disk.open(&path, OpenMode::ReadWrite)?.set_length(FIRST_FRAME))
             .map_err(|error| Error::io("cutting", &path, Some(FIRST_FRAME), error))?;
     }
+    // A crash may have come after the MANIFEST dropped these stores, for example in this function.
+    let is_dropped = |id: &u64| *id <= old.last_id && !old.segments.contains_key(id);
+    let dropped = plan.remove.iter().filter_map(|name| names::id_of_store(name)).filter(is_dropped);
+    plan.unused.extend(dropped.filter(|_| !mutant::on(Mutant::DroppedStoresKept)));
     if plan.unused.is_empty() {
         return Ok(());
     }
@@ -209,14 +213,29 @@ pub(crate) fn copy_piece(
     let file = disk::retry_interrupted(|| disk.open(&path, OpenMode::Read))
         .map_err(|error| Error::io("opening", &path, None, error))?;
     let seed = Seed::of_segment(uuid, piece.id);
-    let mut bytes = PieceBytes { file, path: &path, end: piece.positions.end, start: 0, buffer: Vec::new() };
+    let end = piece.positions.end;
+    let mut bytes = PieceBytes { file, path: &path, end, start: 0, buffer: Vec::new(), bad_sector: None };
+    copy_frames(writer, &mut bytes, directory, seed, piece).map_err(|error| match (error, bytes.bad_sector) {
+        (Error::Damaged(_), Some(cause)) => cause,
+        (error, _) => error,
+    })
+}
+
+fn copy_frames(
+    writer: &mut SegmentWriter,
+    bytes: &mut PieceBytes<'_>,
+    directory: &Path,
+    seed: Seed,
+    piece: &CopyPiece,
+) -> Result<()> {
+    let path = bytes.path;
     let mut position = piece.positions.start;
     let mut ordinal = piece.ordinals.start;
     while ordinal < piece.ordinals.end {
         let changed = || -> Error {
             Damage {
                 directory: directory.to_path_buf(),
-                file: path.clone(),
+                file: path.to_path_buf(),
                 position: Some(position),
                 offsets: None,
                 what: "the file changed during the recovery".to_string(),
@@ -258,6 +277,9 @@ struct PieceBytes<'a> {
     /// The position in the file where the buffer starts.
     start: u64,
     buffer: Vec<u8>,
+    /// The error of a sector that the buffer has as zeros. A scan reads such a sector in the same way,
+    /// and takes a record for intact if its checksum shows that it had zeros there.
+    bad_sector: Option<Error>,
 }
 
 impl PieceBytes<'_> {
@@ -274,13 +296,35 @@ impl PieceBytes<'_> {
             // `end`.
             self.buffer.resize(usize::try_from(take).unwrap_or(usize::MAX), 0);
             self.start = position;
-            disk::read_exact_at(self.file.as_ref(), &mut self.buffer, position)
-                .map_err(|error| Error::io("reading", self.path, Some(position), error))?;
+            if let Err(error) = disk::read_exact_at(self.file.as_ref(), &mut self.buffer, position) {
+                let is_bad = !disk::is_refusal(&error)
+                    && !read_sectors(self.file.as_ref(), &mut self.buffer, position);
+                let error = Error::io("reading", self.path, Some(position), error);
+                if !is_bad {
+                    return Err(error);
+                }
+                self.bad_sector = Some(error);
+            }
         }
         let from = usize::try_from(position.saturating_sub(self.start)).ok();
         let to = usize::try_from(wanted.saturating_sub(self.start)).ok();
         Ok(from.zip(to).and_then(|(from, to)| self.buffer.get(from..to)))
     }
+}
+
+/// Reads `bytes` at `position`, with zeros for each sector that cannot be read. Returns whether all could.
+pub(crate) fn read_sectors(file: &dyn DiskFile, bytes: &mut [u8], position: u64) -> bool {
+    let size = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
+    let (first, rest) = bytes.split_at_mut(size(SECTOR_BYTES - position % SECTOR_BYTES).min(bytes.len()));
+    let (mut at, mut is_whole) = (position, true);
+    for sector in [first].into_iter().chain(rest.chunks_mut(size(SECTOR_BYTES))) {
+        if disk::read_exact_at(file, sector, at).is_err() {
+            sector.fill(0);
+            is_whole = false;
+        }
+        at = at.saturating_add(sector.len() as u64);
+    }
+    is_whole
 }
 
 /// Moves a store to `quarantine/`, and writes the reason into a JSON file there.

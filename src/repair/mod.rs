@@ -7,9 +7,10 @@
 //!
 //! A repair never changes the content of an existing file. It writes and syncs new files, and only
 //! then moves the old files into `repair/`. So you can finish or undo an interrupted repair. An
-//! undo restores the original content of every file. The one exception is a log with a shared
-//! [`Journal`](crate::Journal), whose stores first get the writes that a power cut has undone. A repair
-//! marks records as lost only if the caller explicitly accepts the loss of those offsets.
+//! undo restores the original content of every file. There are two exceptions. The stores of a log
+//! with a shared [`Journal`](crate::Journal) first get the writes that a power cut has undone. And
+//! on a full disk, an automatic repair corrects stores in place. A repair marks records as lost
+//! only if the caller explicitly accepts the loss of those offsets.
 
 mod action;
 mod apply;

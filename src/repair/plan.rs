@@ -156,18 +156,23 @@ impl Plan {
 /// Returns [`Error::RepairRefused`] if there is no log, or if `end` is not a possible end offset
 /// for this log. [`Error::Damaged`] if the files contradict each other.
 pub fn plan(survey: &Survey, end: Option<u64>) -> Result<Plan> {
-    let plan = plan_for(survey, end, survey.open_end)?;
+    plan_with(survey, end, Thrift::Comfortable)
+}
+
+/// Like [`plan`]. A sparing plan copies no record: it seals the records of a crash where they are.
+pub(super) fn plan_with(survey: &Survey, end: Option<u64>, thrift: Thrift) -> Result<Plan> {
+    let plan = plan_for(survey, end, survey.open_end, thrift)?;
     let verdict = survey.findings.assessment.as_ref().map(|assessment| assessment.verdict);
     if verdict == Some(Verdict::Damage) && !plan.beyond.is_empty() && plan.loss.open_from.is_none() {
         // In a damaged log, do not assume that the gap is only an unfinished write. The intact
         // records after the gap may have been acknowledged. Let the caller decide whether to keep
         // them.
-        return plan_for(survey, end, true);
+        return plan_for(survey, end, true, thrift);
     }
     Ok(plan)
 }
 
-fn plan_for(survey: &Survey, end: Option<u64>, open_end: bool) -> Result<Plan> {
+fn plan_for(survey: &Survey, end: Option<u64>, open_end: bool, thrift: Thrift) -> Result<Plan> {
     let (Reading::Whole { state, generation, tail, .. }, Some(assessment)) =
         (&survey.findings.manifest, &survey.findings.assessment)
     else {
@@ -195,7 +200,8 @@ fn plan_for(survey: &Survey, end: Option<u64>, open_end: bool) -> Result<Plan> {
     });
     let known = intact.max().unwrap_or(reach).min(stated.unwrap_or(reach)).max(reach);
     let open_from = open.then_some(known);
-    let findings = match open || stated.is_some() {
+    let seals_in_place = thrift == Thrift::Sparing && state.closed.is_none();
+    let findings = match open || stated.is_some() || seals_in_place {
         true => with_end(&survey.findings, assessment, stated.unwrap_or(reach)),
         false => survey.findings.clone(),
     };
@@ -206,6 +212,7 @@ fn plan_for(survey: &Survey, end: Option<u64>, open_end: bool) -> Result<Plan> {
         generation: generation.saturating_add(1),
         open_from,
         torn_manifest: matches!(tail, Tail::Torn(_)),
+        thrift,
     };
     planner.plan()
 }
@@ -249,6 +256,7 @@ struct Planner<'a> {
     generation: u64,
     open_from: Option<u64>,
     torn_manifest: bool,
+    thrift: Thrift,
 }
 
 /// The state of the log after the repair, and the records that must be copied.
@@ -373,7 +381,7 @@ impl Planner<'_> {
     /// Finds the end of a log that has no usable `Close` edit. Runs the normal recovery planner
     /// with `DamagePolicy::Serve`.
     fn recover(&self) -> Result<Core> {
-        let plan = match recovery::plan_with(self.findings, DamagePolicy::Serve, Thrift::Comfortable)? {
+        let plan = match recovery::plan_with(self.findings, DamagePolicy::Serve, self.thrift)? {
             Planned::Proceed(plan) => *plan,
             Planned::ReadsOnly(damage) => return Err((*damage).into()),
             Planned::Begin => return Err(Error::RepairRefused { why: "there is no log here".to_string() }),

@@ -158,7 +158,7 @@ impl Survey {
         lost.iter().any(|range| count.is_none_or(|count| range.start < count))
     }
 
-    fn segment(&self, id: u64) -> Option<&SegmentFindings> {
+    pub(super) fn segment(&self, id: u64) -> Option<&SegmentFindings> {
         let segments = &self.findings.segments;
         segments.get(segments.binary_search_by_key(&id, |segment| segment.id).ok()?)
     }

@@ -386,3 +386,26 @@ fn short_writes_everywhere() {
         drop(log);
     }
 }
+
+#[test]
+fn a_recovery_on_a_full_disk_may_crash_after_it_has_dropped_the_spares() {
+    let options = |disk: &SimDisk| testkit::common::options(disk).segment_bytes(1 << 20);
+    let disk = SimDisk::new(1);
+    let log = options(&disk).open(DIRECTORY).unwrap();
+    log.append_batch([[7; 1000]; 40]).unwrap();
+    // Without the mark, the recovery must copy the batch.
+    let full = testkit::common::killed(&disk);
+    let store = testkit::common::take_apart(&full).stores.remove(0);
+    let mark = store.frames.last().filter(|frame| frame.offset.is_none()).unwrap();
+    full.zero(format!("{DIRECTORY}/{}", store.name), mark.position..mark.padded_end).unwrap();
+    assert_eq!(options(&full.fork()).open(DIRECTORY).unwrap().recovery().proven_end, 0);
+    full.write_file(format!("{DIRECTORY}/MANIFEST.next"), [0; 4096]).unwrap();
+    full.set_capacity(Some(full.used_bytes()));
+    for step in 1..60 {
+        let disk = full.fork();
+        disk.crash_at_mutation(step);
+        let _first = options(&disk).open(DIRECTORY);
+        let opened = options(&testkit::common::killed(&disk)).open(DIRECTORY);
+        assert_eq!(opened.unwrap_or_else(|error| panic!("step {step}: {error}")).offsets(), 0..40);
+    }
+}

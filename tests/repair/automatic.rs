@@ -5,8 +5,8 @@ use std::ops::Range;
 use stonelog::disk::sim::{Loss, SimDisk};
 use stonelog::{AutoRepair, DamagePolicy, Error, Log, Result};
 use testkit::common::{
-    DIRECTORY, after, append, check, check_records, content, damage, files, no_space, open, options, path,
-    stores, take_apart,
+    DIRECTORY, after, append, check, check_records, content, damage, files, open, options, path, stores,
+    take_apart,
 };
 
 use crate::golden;
@@ -162,33 +162,22 @@ fn old_files_stay_within_a_bound_and_a_persons_repair_stays() {
 }
 
 #[test]
-fn a_full_disk_gives_an_error_and_no_harm() {
+fn a_repair_needs_no_free_space() {
     let damaged = SimDisk::new(1);
     let log = options(&damaged).segment_bytes(1 << 20).open(DIRECTORY).unwrap();
     append(&log, 1500);
     log.close().unwrap();
-    // The repair must write this store again.
+    // With enough space, the repair writes this store again.
     damaged.zero(path(&stores(&damaged)[0]), 0..512).unwrap();
-    let expected = open_with(&damaged.fork(), AutoRepair::AcceptLoss).unwrap().repaired().unwrap();
-    let mut refused = 0;
-    for pages in (0..200).step_by(3) {
+    let expected = open_with(&damaged.fork(), AutoRepair::Lossless).unwrap().repaired().unwrap();
+    assert!(expected.is_some());
+    for pages in (0..90).step_by(3) {
         let disk = damaged.fork();
         disk.set_capacity(Some(disk.used_bytes() + pages * 4096));
-        let opened = open_with(&disk, AutoRepair::AcceptLoss);
-        if opened.is_err() {
-            refused += 1;
-            no_space(opened);
-        } else {
-            drop(opened);
-        }
-        disk.set_capacity(None);
-        assert_eq!(
-            open_with(&disk, AutoRepair::AcceptLoss).unwrap().repaired().unwrap(),
-            expected,
-            "{pages}"
-        );
+        let log = open_with(&disk, AutoRepair::Lossless).unwrap();
+        assert_eq!(log.repaired().unwrap(), expected, "{pages}");
+        check(&log, 0..1500);
     }
-    assert!((3..60).contains(&refused), "{refused}");
 }
 
 #[test]

@@ -8,6 +8,7 @@ mod busy;
 mod carve;
 mod crash;
 mod fragments;
+mod full_and_damaged;
 mod full_disk;
 mod gaps;
 mod golden;

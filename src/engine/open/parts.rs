@@ -30,6 +30,19 @@ impl Opened {
         self.parts.manifest.is_none()
     }
 
+    /// Whether the disk had no space for the next MANIFEST. The log could then soon store no change.
+    pub(crate) fn lacks_ballast(&self) -> bool {
+        self.parts
+            .manifest
+            .as_ref()
+            .is_some_and(|manifest| !manifest.has_ballast() && manifest.shortage().is_no_space())
+    }
+
+    /// The size of all segments.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.parts.view.bytes()
+    }
+
     pub(crate) fn place(&self) -> &Place {
         &self.parts.place
     }

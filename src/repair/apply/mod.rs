@@ -1,4 +1,4 @@
-//! Applies and undoes repairs. No other part of `repair` changes files.
+//! Applies and undoes repairs. Beside `automatic`, no other part of `repair` changes a log's files.
 
 pub(super) mod history;
 pub(super) mod journal;

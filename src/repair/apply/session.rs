@@ -536,7 +536,7 @@ impl Session {
 
     /// Returns the id for a new repair. Cleans up earlier repairs that stopped before they wrote a
     /// journal. Their ids can be reused.
-    fn fresh_number(&self) -> Result<u64> {
+    pub(crate) fn fresh_number(&self) -> Result<u64> {
         let mut last = 0;
         for number in numbers(self.disk.as_ref(), &self.directory)? {
             let place = place_of(&self.directory, number);

@@ -6,13 +6,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::journal::{Journal, PutIn};
-use crate::disk::{self, Disk, DiskFile, OpenMode, SECTOR_BYTES};
+use crate::disk::{self, Disk, DiskFile, OpenMode};
 use crate::error::{Error, Result};
 use crate::format::frame::Seed;
 use crate::format::names;
 use crate::manifest::file::encode;
 use crate::manifest::{self, Close, State, snapshot_file};
-use crate::recovery::apply::{Copied, copy_records};
+use crate::recovery::apply::{Copied, copy_records, read_sectors};
 use crate::recovery::copy_is_named;
 use crate::repair::files::corrected_view::View;
 use crate::repair::files::places::Reach;
@@ -20,7 +20,7 @@ use crate::repair::mend::Mend;
 use crate::repair::plan::Plan;
 use crate::repair::search::snapshots::SnapshotCopy;
 use crate::segment::index::MemoryIndex;
-use crate::segment::store::{BASE_POSITION, Base, FIRST_FRAME, Store, encode_base};
+use crate::segment::store::{Base, FIRST_FRAME, Store, encode_base};
 use crate::segment::{encode_index, record_count, scan_index};
 use crate::support::mutant::{self, Mutant};
 
@@ -129,12 +129,16 @@ fn rewrite(disk: &dyn Disk, directory: &Path, target: &Path, state: &State, mend
         write(file.as_ref(), &to, bytes, position)?;
         position += take as u64;
     }
-    write(file.as_ref(), &to, &mend.head.encode(), 0)?;
-    let seed = Seed::of_segment(&state.uuid, mend.id);
-    let epoch = mend.epoch.unwrap_or(state.history.current().id);
-    write(file.as_ref(), &to, &encode_base(Base { offset: mend.base, epoch }, seed), BASE_POSITION)?;
+    write(file.as_ref(), &to, &first_sectors(state, mend), 0)?;
     sync(disk, file.as_ref(), &to)?;
     Ok(length)
+}
+
+/// The correct head and base sector of a store.
+pub(crate) fn first_sectors(state: &State, mend: &Mend) -> Vec<u8> {
+    let seed = Seed::of_segment(&state.uuid, mend.id);
+    let epoch = mend.epoch.unwrap_or(state.history.current().id);
+    [mend.head.encode(), encode_base(Base { offset: mend.base, epoch }, seed)].concat()
 }
 
 /// Copies a snapshot. Reads the result, because the source may have changed since the survey.
@@ -160,16 +164,9 @@ fn write_snapshot(reach: Reach<'_>, target: &Path, uuid: &[u8; 16], copy: &Snaps
 
 /// Reads `file` into the buffer `bytes`, starting at `position`. Uses zeros for sectors that the
 /// disk cannot read.
-fn read_what_can_be_read(file: &dyn DiskFile, bytes: &mut [u8], position: u64) {
-    bytes.fill(0);
-    if disk::read_exact_at(file, bytes, position).is_ok() {
-        return;
-    }
-    let sector = usize::try_from(SECTOR_BYTES).unwrap_or(512);
-    for (sector, at) in bytes.chunks_mut(sector).zip((position..).step_by(sector)) {
-        if disk::read_exact_at(file, sector, at).is_err() {
-            sector.fill(0);
-        }
+pub(crate) fn read_what_can_be_read(file: &dyn DiskFile, bytes: &mut [u8], position: u64) {
+    if disk::read_exact_at(file, bytes, position).is_err() {
+        read_sectors(file, bytes, position);
     }
 }
 

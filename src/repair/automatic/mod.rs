@@ -4,26 +4,30 @@
 //! Invariants: the report is a part of the repair's own files, so no crash separates the two. With
 //! `AutoRepair::Lossless`, a repair that could lose anything changes no file.
 
+mod full_disk;
 mod repaired;
 pub(crate) mod reports;
+mod sparing;
 
 use std::path::Path;
 
 pub use repaired::Repaired;
 
 use super::apply::session::Session;
-use super::plan::{Plan, plan};
+use super::plan::{Plan, plan_with};
 use super::survey::{Basis, Survey};
 use crate::disk::{self, Disk};
 use crate::error::{Error, Result};
 use crate::format::frame::HEADER_BYTES;
 use crate::manifest::{self, State};
 use crate::options::{AutoRepair, MAX_OFFSET, Options};
-use crate::recovery::{self, unfinished::Pending};
+use crate::recovery::{self, Thrift, unfinished::Pending};
 use crate::support::mutant::{self, Mutant};
 
 /// A log has at most this many segments of which the MANIFEST does not know the end.
 const MOST_UNSEALED: u64 = 8;
+
+type BeforeLoss<'a> = &'a dyn Fn(&dyn Disk, &Path) -> Result<()>;
 
 /// Repairs the log in `directory`, if `options` allow the repair that it needs.
 pub(crate) fn repair(options: &Options, directory: &Path) -> Result<()> {
@@ -31,11 +35,7 @@ pub(crate) fn repair(options: &Options, directory: &Path) -> Result<()> {
 }
 
 /// Like [`repair`]. Before a repair that may lose something, calls `before_loss` with the locked directory.
-pub(crate) fn repair_with(
-    options: &Options,
-    directory: &Path,
-    before_loss: &dyn Fn(&dyn Disk, &Path) -> Result<()>,
-) -> Result<()> {
+pub(crate) fn repair_with(options: &Options, directory: &Path, before_loss: BeforeLoss<'_>) -> Result<()> {
     let session = Session::lock(options.disk_to_use(), directory)?;
     let (disk, directory) = session.directory();
     match session.pending()? {
@@ -45,58 +45,118 @@ pub(crate) fn repair_with(
         // A person has begun this, and must finish it.
         Some(_) => return Ok(()),
         None => {
-            let Some((mut plan, repaired)) = allowed_plan(options, &session)? else { return Ok(()) };
-            if !repaired.is_lossless() {
-                before_loss(disk, directory)?;
-            }
-            // Only the newest report counts, so it includes what the program has not acknowledged yet.
-            let report = repaired.clone().after(reports::unacknowledged(disk, directory)?);
-            plan.report = Some(report.encode());
-            if mutant::on(Mutant::RepairUnreported) {
-                plan.report = None;
-            }
-            session.apply(&plan, &plan.to_accept())?;
+            let Some(repaired) = apply_any_plan(options, &session, before_loss)? else { return Ok(()) };
             tracing::warn!(directory = %directory.display(), "{repaired}");
         }
     }
-    if let Err(error) = reports::delete_oldest(disk, directory) {
+    if let Err(error) = reports::tidy(disk, directory) {
         tracing::warn!(%error, "the files of earlier repairs could not be deleted. The next repair tries again");
     }
     Ok(())
 }
 
-/// Returns `None` if the log needs no repair, or one that `options` do not allow.
-fn allowed_plan(options: &Options, session: &Session) -> Result<Option<(Plan, Repaired)>> {
+/// For a log that is too full to open: deletes what repairs have left. Returns whether there was any.
+pub(crate) fn make_room(options: &Options, directory: &Path) -> Result<bool> {
+    if recovery::unfinished::numbers(options.disk.as_ref(), directory)?.is_empty() {
+        return Ok(false);
+    }
+    let session = Session::lock(options.disk_to_use(), directory)?;
+    if session.pending()?.is_some() {
+        return Ok(false);
+    }
+    // This deletes the new files of a repair that a crash has stopped before its journal.
+    session.fresh_number()?;
     let (disk, directory) = session.directory();
-    let planned = match plan_from(options, session, Basis::Manifest) {
+    reports::give_way(disk, directory).map(|_| true)
+}
+
+/// A repair that is ready to be applied.
+struct Planned {
+    plan: Plan,
+    repaired: Repaired,
+    /// `None` if the plan begins a new log.
+    survey: Option<Survey>,
+}
+
+/// Applies the usual plan, or a sparing one if the disk is too full. Returns what was lost, or `None` if
+/// there is no plan to apply.
+fn apply_any_plan(
+    options: &Options,
+    session: &Session,
+    before_loss: BeforeLoss<'_>,
+) -> Result<Option<Repaired>> {
+    let (disk, directory) = session.directory();
+    let mut is_announced = false;
+    let mut attempt = |thrift| {
+        let Some(Planned { plan, repaired, survey }) = allowed_plan(options, session, thrift)? else {
+            return Ok(None);
+        };
+        if !repaired.is_lossless() && !is_announced {
+            before_loss(disk, directory)?;
+            is_announced = true;
+        }
+        match survey.filter(|_| thrift == Thrift::Sparing) {
+            Some(survey) => full_disk::apply(session, &survey, plan)?,
+            None => drop(session.apply(&plan, &plan.to_accept())?),
+        }
+        Ok(Some(repaired))
+    };
+    let mut outcome = attempt(Thrift::Comfortable);
+    if lacks_space(&outcome) && !mutant::on(Mutant::RepairNeedsRoom) {
+        tracing::warn!(directory = %directory.display(),
+            "the disk is full, so the repair uses as little space as possible");
+        outcome = attempt(Thrift::Sparing);
+    }
+    // The plan may want to copy records from the files of earlier repairs, and there is no room for both.
+    if lacks_space(&outcome)
+        && options.auto_repair == AutoRepair::AcceptLoss
+        && reports::give_way(disk, directory)?
+    {
+        outcome = attempt(Thrift::Sparing);
+    }
+    outcome
+}
+
+fn lacks_space<T>(outcome: &Result<T>) -> bool {
+    outcome.as_ref().is_err_and(Error::is_no_space)
+}
+
+/// Returns `None` if the log needs no repair, or one that `options` do not allow.
+fn allowed_plan(options: &Options, session: &Session, thrift: Thrift) -> Result<Option<Planned>> {
+    let (disk, directory) = session.directory();
+    let planned = match plan_from(options, session, Basis::Manifest, thrift) {
         // The MANIFEST contradicts the stores, or no file names the log.
-        Err(Error::Damaged(_)) => plan_from(options, session, Basis::Stores),
+        Err(Error::Damaged(_)) => plan_from(options, session, Basis::Stores, thrift),
         planned => planned,
     };
     let planned = match planned {
         Ok(None) | Err(Error::Damaged(_)) => plan_new_log(options, disk, directory)?,
         planned => planned?,
     };
-    let Some((plan, repaired)) = planned.filter(|(plan, _)| !plan.is_nothing()) else { return Ok(None) };
+    let Some(mut planned) = planned.filter(|planned| !planned.plan.is_nothing()) else { return Ok(None) };
+    let repaired = &planned.repaired;
     if options.auto_repair == AutoRepair::Lossless && !repaired.is_lossless() {
         tracing::warn!(directory = %directory.display(), lost = ?repaired.lost, lost_values = repaired.lost_values,
             "the log is not repaired, because that could lose records or named values. Run log-repair plan, or \
              choose AutoRepair::AcceptLoss");
         return Ok(None);
     }
-    Ok(Some((plan, repaired)))
+    // Only the newest report counts, so it includes what the program has not acknowledged yet.
+    let report = repaired.clone().after(reports::unacknowledged(disk, directory)?);
+    planned.plan.report = Some(report.encode()).filter(|_| !mutant::on(Mutant::RepairUnreported));
+    Ok(Some(planned))
 }
 
 /// Returns `None` if the directory has neither a MANIFEST, nor a store, nor a snapshot.
-fn plan_from(options: &Options, session: &Session, basis: Basis) -> Result<Option<(Plan, Repaired)>> {
+fn plan_from(options: &Options, session: &Session, basis: Basis, thrift: Thrift) -> Result<Option<Planned>> {
     let survey = session.survey(basis)?;
     let Some(state) = survey.state() else { return Ok(None) };
-    let mut planned = plan(&survey, None)?;
+    let mut planned = plan_with(&survey, None, thrift)?;
     if let Some(known_end) = planned.loss.open_from {
         let last_intact = planned.beyond.last().map_or(known_end, |beyond| beyond.end);
         let end =
             if survey.lacks_its_end() { unused_offset(options, state, last_intact) } else { last_intact };
-        planned = plan(&survey, Some(end))?;
+        planned = plan_with(&survey, Some(end), thrift)?;
     }
     // A new MANIFEST must guess the offset at which the log began. A wrong guess would make `open` refuse
     // the program's option for ever.
@@ -106,7 +166,7 @@ fn plan_from(options: &Options, session: &Session, basis: Basis) -> Result<Optio
         planned.state.first_offset = first;
     }
     let repaired = report_of(&planned, &survey);
-    Ok(Some((planned, repaired)))
+    Ok(Some(Planned { plan: planned, repaired, survey: Some(survey) }))
 }
 
 /// Returns an offset that the log has not reached, although its stores after `known_end` are lost. Unused
@@ -131,7 +191,7 @@ fn report_of(plan: &Plan, survey: &Survey) -> Repaired {
 }
 
 /// Plans to move all files aside, because none of them says which log this was.
-fn plan_new_log(options: &Options, disk: &dyn Disk, directory: &Path) -> Result<Option<(Plan, Repaired)>> {
+fn plan_new_log(options: &Options, disk: &dyn Disk, directory: &Path) -> Result<Option<Planned>> {
     let listing = recovery::list(disk, directory)?;
     if listing.proof_of_a_log().is_none() && !manifest::was_our_manifest(disk, directory)? {
         return Ok(None);
@@ -141,5 +201,5 @@ fn plan_new_log(options: &Options, disk: &dyn Disk, directory: &Path) -> Result<
     let note = format!("no file showed which records the log had, so a new log begins at offset {first}");
     let repaired =
         Repaired { lost: Vec::new(), uncertain_from: Some(first), lost_values: true, notes: vec![note] };
-    Ok(Some((Plan::of_new_log(&listing, state), repaired)))
+    Ok(Some(Planned { plan: Plan::of_new_log(&listing, state), repaired, survey: None }))
 }

@@ -7,12 +7,14 @@
 use std::path::Path;
 
 use super::repaired::Repaired;
-use crate::disk::{self, DirectoryEntry, Disk};
+use crate::disk::{self, DirectoryEntry, Disk, OpenMode, SECTOR_BYTES};
 use crate::error::{Error, Result};
+use crate::format::names;
 use crate::manifest::file::remove_if_present;
 use crate::recovery::unfinished::{UNDO, exists, numbers, place_of};
 use crate::repair::apply::history::{NEW, OLD, REPORT, REPORTED, read_text};
 use crate::repair::apply::stage::sync_dir;
+use crate::repair::files::zeros::end_of_data;
 
 /// The old files of at most this many automatic repairs stay.
 const MOST_REPAIRS: usize = 4;
@@ -66,8 +68,72 @@ fn mark_reported(disk: &dyn Disk, place: &Path) -> Result<()> {
     sync_dir(disk, place)
 }
 
+/// The finished automatic repairs, oldest first.
+fn finished(disk: &dyn Disk, directory: &Path) -> Result<Vec<u64>> {
+    let mut found = Vec::new();
+    for number in numbers(disk, directory)? {
+        if is_automatic(disk, directory, number)? && exists(disk, &place_of(directory, number).join(UNDO))? {
+            found.push(number);
+        }
+    }
+    Ok(found)
+}
+
+/// Frees the space that the log needs again after a repair, and keeps the repairs within their bounds.
+pub(super) fn tidy(disk: &dyn Disk, directory: &Path) -> Result<()> {
+    if let Some(newest) = finished(disk, directory)?.pop() {
+        let place = place_of(directory, newest);
+        delete_old_files(disk, &place, |file| is_spare_store(disk, &place.join(OLD), file))?;
+    }
+    delete_oldest(disk, directory)
+}
+
+/// Whether a store has only its head and reserved space.
+fn is_spare_store(disk: &dyn Disk, folder: &Path, file: &DirectoryEntry) -> bool {
+    let open = || disk.open(&folder.join(&file.name), OpenMode::Read);
+    // A file that cannot be opened may have records.
+    let is_empty =
+        || open().is_ok_and(|it| end_of_data(it.as_ref(), SECTOR_BYTES..file.length) == SECTOR_BYTES);
+    names::id_of_store(&file.name).is_some() && is_empty()
+}
+
+/// The size of all files that automatic repairs have replaced.
+pub(crate) fn old_bytes(disk: &dyn Disk, directory: &Path) -> Result<u64> {
+    finished(disk, directory)?.into_iter().try_fold(0, |sum: u64, number| {
+        let files = old_files(disk, &place_of(directory, number))?;
+        Ok(files.iter().fold(sum, |sum, file| sum.saturating_add(file.length)))
+    })
+}
+
+/// For a full disk: deletes all that automatic repairs have kept, except the newest report. Returns
+/// whether there was anything.
+pub(crate) fn give_way(disk: &dyn Disk, directory: &Path) -> Result<bool> {
+    let mut earlier = finished(disk, directory)?;
+    let Some(newest) = earlier.pop() else { return Ok(false) };
+    earlier.iter().try_for_each(|number| delete(disk, &place_of(directory, *number)))?;
+    let has_freed = delete_old_files(disk, &place_of(directory, newest), |_| true)? || !earlier.is_empty();
+    if has_freed {
+        tracing::warn!(directory = %directory.display(),
+            "the disk is full, so the log has deleted the files that automatic repairs had replaced");
+    }
+    Ok(has_freed)
+}
+
+/// Returns whether any file was deleted.
+fn delete_old_files(disk: &dyn Disk, place: &Path, goes: impl Fn(&DirectoryEntry) -> bool) -> Result<bool> {
+    let old = place.join(OLD);
+    let files: Vec<DirectoryEntry> = old_files(disk, place)?.into_iter().filter(goes).collect();
+    for file in &files {
+        remove_if_present(disk, &old.join(&file.name))?;
+    }
+    if !files.is_empty() {
+        sync_dir(disk, &old)?;
+    }
+    Ok(!files.is_empty())
+}
+
 /// Deletes the oldest automatic repairs, until the rest is within the bounds.
-pub(super) fn delete_oldest(disk: &dyn Disk, directory: &Path) -> Result<()> {
+fn delete_oldest(disk: &dyn Disk, directory: &Path) -> Result<()> {
     let mut count = 0;
     let mut bytes = 0u64;
     for number in numbers(disk, directory)?.into_iter().rev() {
@@ -97,16 +163,9 @@ fn delete(disk: &dyn Disk, place: &Path) -> Result<()> {
     mark_reported(disk, place)?;
     remove_if_present(disk, &place.join(UNDO))?;
     sync_dir(disk, place)?;
-    let old = place.join(OLD);
-    let files = old_files(disk, place)?;
-    for file in &files {
-        remove_if_present(disk, &old.join(&file.name))?;
-    }
-    if !files.is_empty() {
-        sync_dir(disk, &old)?;
-    }
+    delete_old_files(disk, place, |_| true)?;
     remove_if_present(disk, &place.join(REPORTED))?;
-    for folder in [&old, &place.join(NEW), place] {
+    for folder in [&place.join(OLD), &place.join(NEW), place] {
         // An empty folder that stays does no harm, and the next repair removes it.
         let _ = disk.remove_dir(folder);
     }

@@ -7,3 +7,4 @@ pub(super) mod places;
 pub(super) mod reserved_names;
 pub(super) mod virtual_file;
 pub(super) mod watched;
+pub(super) mod zeros;

@@ -16,6 +16,7 @@ mod false_sync;
 mod file_handles;
 mod filesystem;
 mod forked;
+mod full_and_damaged;
 mod full_disk;
 mod hung_disk;
 mod idle_reader;

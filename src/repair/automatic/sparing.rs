@@ -1,0 +1,141 @@
+//! Decides how an automatic repair does without space. All functions are pure.
+//!
+//! Such a repair corrects stores in place, and writes no index. Invariants: it overwrites no byte
+//! from which it restores a record. So after a crash at any step, the next repair finds all records.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use crate::disk::quota::BLOCK_BYTES;
+use crate::format::names;
+use crate::format::scan::Run;
+use crate::manifest::OffsetRanges;
+use crate::recovery::SegmentFindings;
+use crate::repair::files::corrected_view::From;
+use crate::repair::mend::Mend;
+use crate::repair::plan::Plan;
+use crate::repair::survey::Survey;
+use crate::segment::store::{BASE_POSITION, FIRST_FRAME};
+
+/// A store that gets its corrections in place.
+pub(super) struct Overwrite {
+    pub(super) mend: Mend,
+    /// The bytes to write. They are damaged, or may not be durable.
+    pub(super) positions: OffsetRanges,
+    /// Unreadable bytes in records whose checksums prove that these bytes were zeros. Other unreadable
+    /// bytes stay, because they show that records may be missing.
+    pub(super) zeros: Vec<Range<u64>>,
+}
+
+/// What a repair does before it writes its new files.
+pub(super) struct Savings {
+    pub(super) overwrites: Vec<Overwrite>,
+    /// The ids of stores that may end in reserved space, each with the length that its records need.
+    pub(super) needed_lengths: Vec<(u64, u64)>,
+    /// The files that the log can do without, or make again.
+    pub(super) derived: Vec<String>,
+    /// Whether the repair still has to copy bytes, which may lie in the files of an earlier repair.
+    pub(super) copies: bool,
+}
+
+/// Takes the steps out of `plan` that need no new file.
+pub(super) fn take_savings(plan: &mut Plan, survey: &Survey) -> Savings {
+    let mended: BTreeSet<u64> = plan.mends.iter().map(|mend| mend.id).collect();
+    let is_in_place = |mend: &Mend| {
+        let has_file = survey.arranged.patched.get(&mend.id).is_none_or(|patched| patched.has_own);
+        has_file && mend.misnamed.is_none() && sources_of(survey, mend.id).all(|id| !mended.contains(&id))
+    };
+    let (in_place, copied): (Vec<Mend>, Vec<Mend>) = plan.mends.drain(..).partition(is_in_place);
+    plan.take_out.retain(|name| !in_place.iter().any(|mend| mend.is_in(name)));
+    plan.mends = copied;
+    plan.indexes.clear();
+    let overwrite = |mend: Mend| Overwrite {
+        positions: positions_to_write(survey, &mend),
+        zeros: unreadable_zeros(survey, &mend),
+        mend,
+    };
+    Savings {
+        overwrites: in_place.into_iter().map(overwrite).collect(),
+        needed_lengths: needed_lengths(plan, survey),
+        derived: derived_files(plan, survey),
+        copies: !plan.mends.is_empty() || !plan.snapshots.is_empty(),
+    }
+}
+
+/// The stores in which the repair has found misplaced bytes of store `id`.
+fn sources_of(survey: &Survey, id: u64) -> impl Iterator<Item = u64> {
+    let patches = survey.arranged.patched.get(&id).into_iter().flat_map(|patched| &patched.patches);
+    patches.filter_map(|patch| match &patch.from {
+        From::File(file, _) => names::id_of_store(file.path().file_name()?.to_str()?),
+        From::Own | From::Zeros | From::Memory(_) => None,
+    })
+}
+
+fn runs_of(segment: &SegmentFindings) -> impl Iterator<Item = &Run> {
+    segment.scan.iter().flat_map(|scan| &scan.runs)
+}
+
+fn positions_to_write(survey: &Survey, mend: &Mend) -> OffsetRanges {
+    let mut positions = OffsetRanges::default();
+    unproven_positions(survey, mend.id).into_iter().for_each(|range| positions.insert(range));
+    mend.unreadable.iter().for_each(|range| positions.remove(range.clone()));
+    if mend.head_gone || mend.base_gone {
+        // The system cannot write a part of a block that it cannot read.
+        let is_unreadable = mend.unreadable.iter().any(|range| range.start < FIRST_FRAME);
+        let length = survey.segment(mend.id).and_then(|segment| segment.store.length());
+        let block = length.map_or(FIRST_FRAME, |length| length.min(BLOCK_BYTES));
+        positions.insert(0..if is_unreadable { block } else { FIRST_FRAME });
+    }
+    let patches = survey.arranged.patched.get(&mend.id).into_iter().flat_map(|patched| &patched.patches);
+    let changes = patches.filter(|patch| patch.from != From::Own || patch.flip != 0);
+    changes.for_each(|patch| positions.insert(patch.at.clone()));
+    positions
+}
+
+fn unreadable_zeros(survey: &Survey, mend: &Mend) -> Vec<Range<u64>> {
+    let intact = survey.segment(mend.id).into_iter().flat_map(runs_of).map(|run| &run.positions);
+    let within = |intact: &Range<u64>| {
+        let (start, end) = (intact.start, intact.end);
+        mend.unreadable.iter().map(move |range| range.start.max(start)..range.end.min(end))
+    };
+    intact.flat_map(within).filter(|range| !range.is_empty()).collect()
+}
+
+/// The intact bytes of a store that may be only in the page cache. After a failed sync, only another
+/// write takes them to the disk.
+fn unproven_positions(survey: &Survey, id: u64) -> Vec<Range<u64>> {
+    let Some(segment) = survey.segment(id).filter(|it| it.state.seal.is_none()) else { return Vec::new() };
+    let start = match survey.findings.assessment.as_ref().and_then(|it| it.proven_position) {
+        Some((proven_id, position)) if proven_id == id && position > FIRST_FRAME => position,
+        _ => BASE_POSITION,
+    };
+    let intact = runs_of(segment).map(|run| run.positions.clone()).chain(Some(BASE_POSITION..FIRST_FRAME));
+    intact.map(|range| range.start.max(start)..range.end).filter(|range| !range.is_empty()).collect()
+}
+
+fn needed_lengths(plan: &Plan, survey: &Survey) -> Vec<(u64, u64)> {
+    let patched = survey.arranged.patched.keys().copied();
+    let involved: BTreeSet<u64> = patched.flat_map(|id| sources_of(survey, id).chain([id])).collect();
+    let closed = survey.state().and_then(|state| state.closed).map_or(0, |close| close.length);
+    let needed = |segment: &SegmentFindings| {
+        let seals = [segment.state.seal, plan.state.segments.get(&segment.id).and_then(|after| after.seal)];
+        let frames = runs_of(segment).last().map_or(FIRST_FRAME, |run| run.positions.end);
+        let born = segment.state.born.map_or(0, |born| born.length);
+        let is_active = segment.state.seal.is_none() && plan.state.segments.contains_key(&segment.id);
+        let listed = born.max(if is_active { closed } else { 0 });
+        seals.into_iter().flatten().map(|seal| seal.length).fold(frames.max(listed), u64::max)
+    };
+    let is_plain = |segment: &&SegmentFindings| {
+        let is_misnamed = survey.arranged.misnamed.contains_key(&segment.id);
+        segment.scan.is_some() && !is_misnamed && !involved.contains(&segment.id)
+    };
+    survey.findings.segments.iter().filter(is_plain).map(|segment| (segment.id, needed(segment))).collect()
+}
+
+fn derived_files(plan: &Plan, survey: &Survey) -> Vec<String> {
+    // The index of a missing store is evidence that this store has existed.
+    let indexed = survey.findings.listing.indexes.keys().filter(|id| plan.state.segments.contains_key(id));
+    // A crash can leave a whole MANIFEST under this name. It matters only if the real one is lost.
+    let next = survey.rebuilt.is_none().then(|| crate::manifest::NEXT_NAME.to_string());
+    indexed.map(|id| names::index(*id)).chain(next).collect()
+}

@@ -1,0 +1,373 @@
+//! A holding consumer has filled the disk, and then a file is damaged. The program must still start.
+//!
+//! Invariants: the log has each record that it has on a disk with room, and reports the same losses.
+//! That also holds after more crashes. The program can then commit, free space and append.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use stonelog::disk::sim::{Loss, SimDisk};
+use stonelog::{AutoRepair, DamagePolicy, Durability, Error, Log, Options, Queue, QueueOptions};
+use testkit::common::{DIRECTORY, after, files, killed, options, path, stores};
+use testkit::dice::Dice;
+
+const BLOCK: u64 = 4096;
+const CAPACITY: u64 = 160 * BLOCK;
+const CONSUMER: &str = "uplink";
+
+fn record(offset: u64) -> Vec<u8> {
+    let mut bytes = format!("<{offset}>").repeat(100 + (offset % 7 * 60) as usize).into_bytes();
+    // Zeros at the end of a record must not pass for reserved space.
+    bytes.resize(bytes.len() + (offset % 3 * 2500) as usize, 0);
+    bytes
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Program {
+    segment_bytes: u64,
+    durability: Durability,
+    policy: DamagePolicy,
+}
+
+impl Program {
+    fn options(self, disk: &SimDisk) -> Options {
+        let options = options(disk).segment_bytes(self.segment_bytes).durability(self.durability);
+        options.on_damage(self.policy).auto_repair(AutoRepair::AcceptLoss)
+    }
+
+    #[track_caller]
+    fn open(self, disk: &SimDisk, story: &str) -> Log {
+        let sizes = || files(disk).into_iter().map(|(name, bytes)| (name, bytes.len())).collect::<Vec<_>>();
+        self.options(disk).open(DIRECTORY).unwrap_or_else(|error| panic!("{story}: {error}: {:?}", sizes()))
+    }
+}
+
+/// Appends until the disk is full, or the process dies. Returns the end of the durable records.
+fn fill(disk: &SimDisk, log: &Log, mut next: u64) -> u64 {
+    loop {
+        let appended = log.append_at(next, (next..next + 3).map(record));
+        next += 3;
+        match appended.and_then(|_| if next % 15 < 3 { log.sync() } else { Ok(()) }) {
+            Ok(()) => {}
+            Err(error) if error.is_no_space() || disk.has_crashed() => return log.offsets().end,
+            Err(error) => panic!("{error}"),
+        }
+    }
+}
+
+fn hold(log: &Log) {
+    log.consumer(CONSUMER).unwrap().hold(true).unwrap();
+}
+
+/// Another program takes whatever is left.
+fn leave_no_space(disk: &SimDisk) {
+    disk.set_capacity(Some(disk.used_bytes()));
+}
+
+/// The stores that have records, each with the position after its last byte.
+fn used_stores(disk: &SimDisk) -> Vec<(String, u64)> {
+    let used = |name: String| {
+        let end = disk.read_file(path(&name))?.iter().rposition(|byte| *byte != 0)? as u64;
+        (end > 1024).then(|| (path(&name), end + 1))
+    };
+    stores(disk).into_iter().filter_map(used).collect()
+}
+
+/// Damages one file, and says how.
+fn damage(disk: &SimDisk, dice: &mut Dice) -> String {
+    let mut used = used_stores(disk);
+    let (file, end) = match dice.roll(8) {
+        0 | 1 => (path("MANIFEST"), 700),
+        2 => (path(&stores(disk).pop().unwrap()), 512),
+        3 | 4 => used.swap_remove(dice.roll(used.len() as u64) as usize),
+        _ => used.pop().unwrap(),
+    };
+    let position = [0, end - 1, dice.roll(end), dice.roll(end)][dice.roll(4) as usize];
+    let length = disk.read_file(&file).unwrap().len() as u64;
+    let block = position / BLOCK * BLOCK..(position / BLOCK * BLOCK + BLOCK).min(length);
+    let (how, done) = match dice.roll(7) {
+        0 => ("removed", disk.remove_file(&file)),
+        1 => ("flipped", disk.flip_bit(&file, position, 2)),
+        2 => ("unreadable", disk.set_unreadable(&file, block)),
+        3 => ("cut", disk.truncate(&file, position)),
+        _ => ("zeroed", disk.zero(&file, block)),
+    };
+    done.unwrap();
+    format!("{file} {how} at {position} of {end}")
+}
+
+/// What a program learns about its records.
+#[derive(Debug, Default, PartialEq)]
+struct Seen {
+    intact: BTreeSet<u64>,
+    reported: BTreeSet<u64>,
+    behind_bad_sectors: BTreeSet<u64>,
+}
+
+fn read(log: &Log, offsets: Range<u64>, story: &str) -> Seen {
+    let report = log.repaired().unwrap().unwrap_or_default();
+    let mut seen = Seen::default();
+    for offset in offsets {
+        let is_reported = report.lost.iter().any(|lost| lost.contains(&offset))
+            || report.uncertain_from.is_some_and(|from| from <= offset);
+        match log.read(offset) {
+            Ok(bytes) => {
+                assert!(*bytes == *record(offset), "{story}: record {offset}");
+                seen.intact.insert(offset);
+            }
+            Err(Error::Lost { .. }) if !is_reported => panic!("{story}: record {offset} is lost in silence"),
+            Err(Error::OutOfRange { .. }) if !is_reported => {}
+            Err(error) => {
+                seen.reported.insert(offset);
+                seen.behind_bad_sectors
+                    .extend(error.to_string().contains("cannot read here").then_some(offset));
+            }
+        }
+    }
+    seen
+}
+
+/// What the program sees if the disk has room.
+fn with_room(program: Program, disk: &SimDisk, offsets: Range<u64>, story: &str) -> Seen {
+    let disk = disk.fork();
+    disk.set_capacity(None);
+    read(&program.open(&disk, story), offsets, story)
+}
+
+fn judge(seen: &Seen, expected: &Seen, story: &str) {
+    // A write does not heal a bad sector of the simulated disk, so only a copy would make these readable.
+    let is_missing = |offset: &&u64| !seen.behind_bad_sectors.contains(offset);
+    let missing: Vec<_> = expected.intact.difference(&seen.intact).filter(is_missing).collect();
+    assert!(missing.is_empty(), "{story}: the full disk has cost the records {missing:?}");
+    let is_silent = |offset: &&u64| !seen.intact.contains(offset);
+    let silent: Vec<_> = expected.reported.difference(&seen.reported).filter(is_silent).collect();
+    assert!(silent.is_empty(), "{story}: nothing reports the loss of {silent:?}");
+}
+
+/// Commits the consumer, frees the space, and appends. Returns the next offset.
+fn go_on(log: &Log, story: &str) -> u64 {
+    let (consumer, end) = (log.consumer(CONSUMER).unwrap(), log.offsets().end);
+    let steps = || {
+        log.acknowledge_repair()?;
+        consumer.commit(consumer.position()?, log.position(end))?;
+        log.truncate_front(end)?;
+        log.append(record(end))
+    };
+    assert_eq!(steps().unwrap_or_else(|error| panic!("{story}: {error}")), end);
+    end + 1
+}
+
+/// Crashes the opening at its `step`th change. Returns `None` if it has fewer.
+fn crash_opening(program: Program, disk: &SimDisk, step: u64) -> Option<SimDisk> {
+    let disk = disk.fork();
+    disk.crash_at_mutation(step);
+    let opened = program.options(&disk).open(DIRECTORY);
+    let crashed = disk.has_crashed().then(|| disk.fork());
+    drop(opened);
+    crashed
+}
+
+fn end_of_run(disk: &SimDisk, kind: u64, seed: u64) -> SimDisk {
+    match kind {
+        0 => after(disk, Loss::Everything),
+        1 => after(disk, Loss::Seeded(seed)),
+        _ => killed(disk),
+    }
+}
+
+fn live(seed: u64) {
+    let mut dice = Dice::new(seed);
+    let program = Program {
+        segment_bytes: [32 << 10, 128 << 10, 1 << 20][dice.roll(3) as usize],
+        durability: [Durability::Always, Durability::Manual][dice.roll(2) as usize],
+        policy: if dice.roll(4) == 0 { DamagePolicy::Serve } else { DamagePolicy::Refuse },
+    };
+    let mut story = format!("seed {seed}, {program:?}");
+    let mut disk = SimDisk::new(seed);
+    let (mut log, mut next) = (program.open(&disk, &story), 0);
+    for _ in 0..3 {
+        disk.set_capacity(Some(CAPACITY));
+        hold(&log);
+        let end = dice.roll(5);
+        if end == 3 {
+            disk.crash_at_mutation(30 + dice.roll(60));
+        }
+        let durable = log.offsets().start..fill(&disk, &log, next);
+        if end == 4 {
+            log.close().unwrap();
+        }
+        // A power cut can take back a reservation. The log must then get that space again.
+        let used = disk.used_bytes();
+        disk = end_of_run(&disk, end, seed);
+        let free = used.saturating_sub(disk.used_bytes());
+        story += &format!("; end {end}, {}", damage(&disk, &mut dice));
+        disk.set_capacity(Some(disk.used_bytes() + free));
+        let expected = with_room(program, &disk, durable.clone(), &story);
+        for _ in 0..dice.roll(3) {
+            let (step, kind) = (1 + dice.roll(120), dice.roll(4));
+            if let Some(crashed) = crash_opening(program, &disk, step) {
+                story += &format!(", crash {kind} at {step}");
+                disk = end_of_run(&crashed, kind, step);
+            }
+        }
+        log = program.open(&disk, &story);
+        judge(&read(&log, durable.clone(), &story), &expected, &story);
+        let newest = durable.end.saturating_sub(20).max(durable.start)..durable.end + 20;
+        let later = with_room(program, &after(&disk, Loss::Everything), newest.clone(), &story);
+        assert!(read(&log, newest, &story).intact.is_subset(&later.intact), "{story}: after a power cut");
+        let (consumer, end) = (log.consumer(CONSUMER).unwrap(), log.offsets().end);
+        let committed = consumer.commit(consumer.position().unwrap(), log.position(end));
+        committed.and_then(|()| log.truncate_front(end)).unwrap_or_else(|error| panic!("{story}: {error}"));
+        // The other program returns only the space of a file that the damage has taken.
+        disk.set_capacity(Some(CAPACITY.max(disk.used_bytes())));
+        next = go_on(&log, &story);
+    }
+}
+
+#[test]
+fn a_full_and_damaged_log_starts_and_goes_on() {
+    let first = std::env::var("LOG_FIRST").map_or(0, |it| it.parse().unwrap());
+    let failed = (first..first + testkit::size(30, 1000))
+        .filter(|seed| std::panic::catch_unwind(|| live(*seed)).is_err());
+    assert_eq!(failed.collect::<Vec<u64>>(), [0; 0]);
+}
+
+/// In this life, the third repair finds a truncated store among the files of the first one.
+#[test]
+fn a_repair_without_room_does_without_the_files_of_earlier_ones() {
+    live(108);
+}
+
+#[test]
+fn a_repair_on_a_full_disk_survives_a_crash_at_any_step() {
+    let program =
+        Program { segment_bytes: 1 << 20, durability: Durability::Manual, policy: DamagePolicy::Refuse };
+    let disk = SimDisk::new(1);
+    disk.set_capacity(Some(100 * BLOCK));
+    let log = program.open(&disk, "new");
+    let offsets = 0..fill(&disk, &log, 0);
+    let disk = killed(&disk);
+    // This block has the head of the store, so the usual repair needs a copy of the whole store.
+    disk.zero(used_stores(&disk).pop().unwrap().0, 0..BLOCK).unwrap();
+    leave_no_space(&disk);
+    let expected = with_room(program, &disk, offsets.clone(), "with room");
+    assert!(expected.intact.len() > 20 && !expected.reported.is_empty(), "{expected:?}");
+    let mut steps = 0;
+    while let Some(crashed) = crash_opening(program, &disk, steps + 1) {
+        steps += 1;
+        for kind in testkit::size(vec![steps / 2 % 3; steps as usize % 2], vec![0, 1, 2]) {
+            let story = format!("crash {kind} at {steps}");
+            let log = program.open(&end_of_run(&crashed, kind, steps), &story);
+            assert_eq!(read(&log, offsets.clone(), &story), expected, "{story}");
+            go_on(&log, &story);
+        }
+    }
+    assert!(steps > 40, "{steps}");
+}
+
+#[test]
+fn a_log_that_stays_full_starts_after_each_new_damage() {
+    let program =
+        Program { segment_bytes: 32 << 10, durability: Durability::Always, policy: DamagePolicy::Refuse };
+    let mut disk = SimDisk::new(1);
+    disk.set_capacity(Some(CAPACITY));
+    let mut log = program.open(&disk, "new");
+    let end = fill(&disk, &log, 0);
+    leave_no_space(&disk);
+    for round in 0..12 {
+        disk = killed(&disk);
+        disk.zero(path("MANIFEST"), 0..BLOCK).unwrap();
+        log = program.open(&disk, &format!("round {round}"));
+        assert_eq!(read(&log, 0..end, "full").intact.len() as u64, end);
+        // The program takes all space that it can get.
+        fill(&disk, &log, log.offsets().end);
+    }
+    go_on(&log, "at last");
+}
+
+#[test]
+fn the_files_of_a_repair_make_way_if_they_fill_the_disk() {
+    let program =
+        Program { segment_bytes: 1 << 20, durability: Durability::Always, policy: DamagePolicy::Refuse };
+    let disk = SimDisk::new(1);
+    disk.set_capacity(Some(CAPACITY));
+    let log = program.open(&disk, "new");
+    fill(&disk, &log, 0);
+    let disk = killed(&disk);
+    // No file says which records these were, so the repair moves them all aside.
+    used_stores(&disk).iter().for_each(|(store, _)| disk.zero(store, 0..BLOCK).unwrap());
+    disk.remove_file(path("MANIFEST")).unwrap();
+    let log = program.open(&disk, "damaged");
+    assert!(log.repaired().unwrap().unwrap().uncertain_from.is_some());
+    let next = go_on(&log, "damaged");
+    assert!(fill(&disk, &log, next) > next + 40);
+}
+
+#[test]
+fn a_bad_sector_in_the_zeros_of_a_record_does_not_stop_the_start() {
+    let disk = SimDisk::new(1);
+    let program =
+        Program { segment_bytes: 1 << 20, durability: Durability::Always, policy: DamagePolicy::Refuse };
+    let log = program.open(&disk, "new");
+    log.append([0; 20_000]).and_then(|_| log.append("next")).unwrap();
+    let disk = killed(&disk);
+    disk.set_unreadable(used_stores(&disk).remove(0).0, BLOCK..2 * BLOCK).unwrap();
+    let log = program.open(&disk, "damaged");
+    assert_eq!((log.read(0).unwrap().len(), &*log.read(1).unwrap()), (20_000, &b"next"[..]));
+}
+
+#[test]
+fn a_log_that_cannot_open_gives_advice_that_needs_no_open_log() {
+    let disk = SimDisk::new(1);
+    let log = options(&disk).open(DIRECTORY).unwrap();
+    log.append("one").and_then(|_| log.close()).unwrap();
+    disk.remove_file(path("MANIFEST.next")).unwrap();
+    for is_damaged in [false, true] {
+        let disk = disk.fork();
+        if is_damaged {
+            disk.remove_file(path("MANIFEST")).unwrap();
+        }
+        leave_no_space(&disk);
+        let open = || options(&disk).auto_repair(AutoRepair::AcceptLoss).open(DIRECTORY);
+        let error = open().unwrap_err();
+        assert!(error.is_no_space() && !error.to_string().contains("truncate_front"), "{error}");
+        disk.set_capacity(None);
+        assert_eq!(&*open().unwrap().read(0).unwrap(), b"one");
+    }
+}
+
+fn open_queue(disk: &SimDisk) -> stonelog::Result<Queue> {
+    QueueOptions::new().disk(Arc::new(disk.clone())).open(DIRECTORY)
+}
+
+fn drain(disk: &SimDisk) -> stonelog::Result<BTreeSet<Vec<u8>>> {
+    let (queue, mut jobs) = (open_queue(disk)?, BTreeSet::new());
+    while let Some(job) = queue.take(Duration::ZERO)? {
+        jobs.insert(job.to_vec());
+        job.ack()?;
+    }
+    Ok(jobs)
+}
+
+#[test]
+fn a_full_and_damaged_queue_drains() {
+    let full = SimDisk::new(1);
+    full.set_capacity(Some(2 << 20));
+    let queue = open_queue(&full).unwrap();
+    let refusal = (0..).find_map(|id| queue.push_batch((id * 4..id * 4 + 4).map(record)).err()).unwrap();
+    assert!(refusal.is_no_space(), "{refusal}");
+    for seed in 0..testkit::size(8, 300) {
+        let disk = killed(&full);
+        let story = format!("seed {seed}, {}", damage(&disk, &mut Dice::new(seed)));
+        let roomy = disk.fork();
+        roomy.set_capacity(None);
+        leave_no_space(&disk);
+        let jobs = drain(&disk).unwrap_or_else(|error| panic!("{story}: {error}"));
+        assert!(jobs == drain(&roomy).unwrap(), "{story}: the full disk has cost jobs");
+        disk.set_capacity(Some(2 << 20));
+        let pushed = open_queue(&disk).and_then(|queue| queue.push("the queue goes on"));
+        pushed.unwrap_or_else(|error| panic!("{story}: {error}"));
+    }
+}
