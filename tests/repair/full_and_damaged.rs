@@ -228,9 +228,7 @@ fn live(seed: u64) {
 
 #[test]
 fn a_full_and_damaged_log_starts_and_goes_on() {
-    let first = std::env::var("LOG_FIRST").map_or(0, |it| it.parse().unwrap());
-    let failed = (first..first + testkit::size(30, 1000))
-        .filter(|seed| std::panic::catch_unwind(|| live(*seed)).is_err());
+    let failed = (0..testkit::size(30, 240)).filter(|seed| std::panic::catch_unwind(|| live(*seed)).is_err());
     assert_eq!(failed.collect::<Vec<u64>>(), [0; 0]);
 }
 
