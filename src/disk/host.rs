@@ -20,8 +20,13 @@ pub trait Host: Send + Sync + Debug {
     /// The disk on which the owner opens the log. Other disks get no lock while a client lives.
     fn disk(&self) -> Arc<dyn Disk>;
 
-    /// The log's path, which stays right after a `chdir`.
+    /// The log's path, which stays right after a `chdir`, and when a symbolic link changes.
     fn directory(&self) -> &Path;
+
+    /// What has become of a log that was open. Returns `None` if this host can never tell.
+    fn fate(&self) -> Option<Fate> {
+        None
+    }
 
     /// Makes `client` count as living until it withdraws or dies. Returns `false` if it already does. Fails
     /// with `AlreadyExists` if another client has this number.
@@ -90,6 +95,17 @@ pub trait Host: Send + Sync + Debug {
     fn park(&self) {
         thread::park();
     }
+}
+
+/// See [`Host::fate`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fate {
+    /// Also after a move, while nothing has taken its place.
+    Present,
+    /// The directory is gone, or all files of the log are.
+    Deleted,
+    /// Its path leads to another directory.
+    Replaced,
 }
 
 /// What the lock files say. A client without a file has withdrawn, or somebody has deleted its file.

@@ -228,6 +228,13 @@ pub trait Disk: Send + Sync + fmt::Debug {
         false
     }
 
+    /// Whether somebody has deleted the log that was passed to [`enter`](Self::enter). Returns `None` if the
+    /// disk can never tell. Any release may change this method.
+    #[doc(hidden)]
+    fn is_log_deleted(&self) -> Option<bool> {
+        None
+    }
+
     /// Closes the deleted files that were opened for reading through this disk, to free their
     /// space. Later reads from these files fail with `NotFound`. A disk may do nothing.
     fn close_deleted(&self) {}

@@ -90,6 +90,7 @@ hooks! {
     identity(&self, directory: &Path) -> io::Result<Option<Identity>> = self.inner().identity(directory);
     free_space(&self, directory: &Path) -> io::Result<Option<u64>> = self.inner().free_space(directory);
     is_replaced(&self) -> bool = self.inner().is_replaced();
+    is_log_deleted(&self) -> Option<bool> = self.inner().is_log_deleted();
     close_deleted(&self) = self.inner().close_deleted();
     now_millis(&self) -> u64 = self.inner().now_millis();
     now_nanos(&self) -> u64 = self.inner().now_nanos();

@@ -59,6 +59,9 @@ pub trait QueueInternals {
     /// With `true`, this process hands a shared queue over, and does not serve it again until `false`. It can
     /// then be frozen without stopping the others.
     fn step_back(&self, steps_back: bool) -> Result<()>;
+
+    /// Fails if a shared queue is deleted or replaced, so that only a new opening helps. It does not wait.
+    fn check_presence(&self) -> Result<()>;
 }
 
 impl QueueInternals for Queue {
@@ -121,6 +124,10 @@ impl QueueInternals for Queue {
 
     fn step_back(&self, steps_back: bool) -> Result<()> {
         self.handle.set_may_serve(!steps_back)
+    }
+
+    fn check_presence(&self) -> Result<()> {
+        self.handle.check_presence()
     }
 }
 

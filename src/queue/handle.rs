@@ -221,6 +221,13 @@ impl Handle {
         }
     }
 
+    pub(super) fn check_presence(&self) -> Result<()> {
+        match &self.kind {
+            Kind::Unshared(_) => Ok(()),
+            Kind::Shared(queue) => queue.check_presence(),
+        }
+    }
+
     pub(super) fn stop(&self) {
         self.is_stopped.store(true, Ordering::SeqCst);
         match &self.kind {

@@ -105,6 +105,8 @@ pub(super) struct Calls {
     waiting: BTreeSet<u64>,
     /// The time and the number of each call that may wait.
     deadlines: BTreeSet<(u64, u64)>,
+    /// Why all calls fail, once the log is deleted or replaced.
+    pub(super) gone: Option<Error>,
     /// Whoever takes these runs them without the lock.
     pub(super) finished: Vec<(Done, Outcome)>,
 }
@@ -374,6 +376,15 @@ impl Calls {
         for number in self.numbers_where(|it| it.is_repeat && is_of_kind(it.call.repeat)) {
             self.finish(number, Err(error.clone()));
         }
+    }
+
+    /// If the log is gone, all calls fail, also those whose answers the program has not got yet.
+    pub(super) fn take_finished(&mut self) -> Vec<(Done, Outcome)> {
+        if let Some(error) = self.gone.clone() {
+            self.fail_all(&error);
+            self.finished.iter_mut().for_each(|(_, outcome)| *outcome = Err(error.clone()));
+        }
+        std::mem::take(&mut self.finished)
     }
 
     pub(super) fn fail_all(&mut self, error: &Error) {

@@ -14,6 +14,7 @@ use super::alone::Alone;
 use super::calls::{Call, Calls, Done};
 use super::errors;
 use super::node::{Node, TICK_MILLIS};
+use super::presence::check_fate;
 use super::service::Role;
 use crate::disk::host::{Host, Socket};
 use crate::disk::refusal::is_full;
@@ -136,6 +137,14 @@ impl<R: Role> Link<R> {
 
     pub(crate) fn directory(&self) -> &Path {
         self.host.directory()
+    }
+
+    /// Fails if the log is deleted or replaced. It asks no other process.
+    pub(crate) fn check_presence(&self) -> Result<()> {
+        if let Some(error) = &lock(&self.calls).gone {
+            return Err(error.clone());
+        }
+        self.host.fate().map_or(Ok(()), |fate| check_fate(fate, self.directory()))
     }
 
     /// One step of the background thread, and the wait for the next. Returns `false` after the last.

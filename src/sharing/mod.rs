@@ -12,6 +12,7 @@
 //! 5. When a connection ends, the client goes back to step 2. It sends its unanswered calls again, as far as
 //!    their [`Repeat`] allows. After a `Goodbye` it knows that none of them has run.
 //! 6. An owner makes its deleted files again. If it cannot serve all, it says `Goodbye`, and stays a client.
+//! 7. A client whose log is deleted or replaced leaves for good, and all its calls fail. `presence` notices that.
 //!
 //! `link` has the calls of the program, and `node` the steps of the background thread. `calls` is the client's
 //! state, and `owner` the owner's. None of the last three waits, so the simulation runs them as they are.
@@ -31,6 +32,7 @@ mod link;
 mod lock_file;
 mod node;
 mod owner;
+mod presence;
 mod reading;
 mod releases;
 mod search;
@@ -42,6 +44,7 @@ pub(crate) use calls::{Call, Lane, Repeat, Wait};
 pub(crate) use frames::Slots;
 pub(crate) use inherited::Client;
 pub(crate) use link::{Link, Mode, now};
+pub(crate) use presence::{TIME_BETWEEN_LOOKS, check_fate};
 pub(crate) use releases::Releases;
 pub(crate) use service::{Answers, CallId, Garbage, Incoming, Needs, Role, Service};
 pub use visit::Visit;

@@ -14,10 +14,11 @@ use super::frames::{
 };
 use super::lock_file::LockFile;
 use super::owner::Owner;
+use super::presence::{Presence, check_fate};
 use super::releases::Releases;
 use super::search::{Search, Stage};
 use super::service::{Garbage, Role};
-use crate::disk::host::{Host, Interest, Socket};
+use crate::disk::host::{Fate, Host, Interest, Socket};
 use crate::disk::refusal::is_full;
 use crate::error::{Error, Result};
 use crate::support::mutant::{self, Mutant};
@@ -43,6 +44,7 @@ pub(super) struct Node {
     owner: Option<Owner>,
     may_serve: bool,
     search: Search,
+    presence: Presence,
     handed_over_at: Option<u64>,
     silent_millis: u64,
     /// `None` if no answer was expected then.
@@ -68,6 +70,7 @@ impl Node {
             owner: None,
             may_serve: true,
             search: Search::default(),
+            presence: Presence::default(),
             handed_over_at: None,
             silent_millis: 0,
             last_tick: None,
@@ -104,6 +107,7 @@ impl Node {
         let times = [
             calls.connection.as_ref().is_some_and(Connection::has_input).then_some(0),
             self.connects_at(&calls),
+            self.looks_at(&calls),
             calls.expects_answer().then_some(clock_millis + TICK_MILLIS),
             self.owner.as_ref().map(|owner| owner.next_round_at(clock_millis)),
         ];
@@ -112,8 +116,13 @@ impl Node {
 
     fn connects_at(&self, calls: &Calls) -> Option<u64> {
         let has_calls = !calls.is_empty();
-        (calls.connection.is_none() && (has_calls || self.is_open))
+        (calls.connection.is_none() && calls.gone.is_none() && (has_calls || self.is_open))
             .then(|| self.search.next_try_at(has_calls))
+    }
+
+    /// Without calls, it sleeps.
+    fn looks_at(&self, calls: &Calls) -> Option<u64> {
+        (self.is_open && !calls.is_empty()).then_some(self.presence.next_look_at)
     }
 
     /// It is too short for [`Node::next_step_at`].
@@ -138,20 +147,63 @@ impl Node {
 
     /// Runs `work`, and hands out the results that it has got.
     fn finish_calls(&mut self, work: impl FnOnce(&mut Node)) {
-        if catch_unwind(AssertUnwindSafe(|| work(self))).is_err() {
+        let work_and_look = || {
+            work(self);
+            self.look_if_due();
+        };
+        if catch_unwind(AssertUnwindSafe(work_and_look)).is_err() {
             let path = self.host.directory().to_path_buf();
             self.give_up(&Error::Internal { path, what: "serving a call has panicked" });
         }
-        let finished = std::mem::take(&mut lock(&self.calls).finished);
+        let finished = lock(&self.calls).take_finished();
         for (done, outcome) in finished {
             // The panic of one task's waker is already printed, and must not stop the others.
             let _ = catch_unwind(AssertUnwindSafe(|| done(outcome)));
         }
     }
 
+    /// Each result needs a look: a push can succeed without a write, or in a log that has lost its place.
+    fn look_if_due(&mut self) {
+        let calls = lock(&self.calls);
+        let is_time = self.looks_at(&calls).is_some_and(|time| time <= self.host.steady_millis());
+        let is_due = is_time || !calls.finished.is_empty();
+        drop(calls);
+        if is_due {
+            self.is_gone(Presence::look);
+        }
+    }
+
+    /// Leaves for good if `look` finds the log deleted or replaced.
+    fn is_gone(&mut self, look: fn(&mut Presence, &dyn Host) -> Fate) -> bool {
+        if lock(&self.calls).gone.is_some() {
+            return true;
+        }
+        // The opening may be about to create the log.
+        if !self.is_open {
+            return false;
+        }
+        let fate = look(&mut self.presence, self.host.as_ref());
+        let Err(error) = check_fate(fate, self.host.directory()) else { return false };
+        tracing::warn!(%error, "all calls of this handle fail from now on");
+        self.host.withdraw();
+        self.owner.take().into_iter().for_each(|owner| owner.stop(&error.to_string()));
+        let mut calls = lock(&self.calls);
+        calls.disconnect(false);
+        calls.gone = Some(error);
+        true
+    }
+
     fn exchange(&mut self, ready: &[u64]) {
+        // Clients of earlier releases do not look, and a new log in this directory needs the owner's lock.
+        let serves_others = self.is_owner() && (!ready.is_empty() || !lock(&self.calls).expects_answer());
+        if serves_others && self.is_gone(Presence::look) {
+            return;
+        }
         let connects_at = self.connects_at(&lock(&self.calls));
         if connects_at.is_some_and(|time| time <= self.host.steady_millis()) {
+            if self.is_gone(Presence::look_inside) {
+                return;
+            }
             if let Err(error) = self.connect() {
                 self.search.note_failure(error, self.host.steady_millis());
             }
@@ -273,8 +325,10 @@ impl Node {
         let directory = self.host.directory();
         match frame {
             Frame::Answer(number, body) => {
-                self.is_open = true;
                 lock(&self.calls).answer(number, Ok(Some(body.to_vec())));
+                if !std::mem::replace(&mut self.is_open, true) {
+                    self.is_gone(Presence::look_inside);
+                }
             }
             Frame::Failure(number, error) => {
                 lock(&self.calls).answer(number, Err(errors::decode(error, directory, self.role.words())));
@@ -322,6 +376,10 @@ impl Node {
     }
 
     fn welcome(&mut self, version: u32) {
+        // The owner may have created the log since this client has connected.
+        if self.is_gone(Presence::look_inside) {
+            return;
+        }
         self.reach(Stage::Welcome);
         // Until now, only the lock file has kept the receipts. From now on, the connection does.
         if !mutant::on(Mutant::SharingFileUnchecked)

@@ -26,7 +26,7 @@ use super::confirm::Confirmation;
 use super::file::OsFile;
 use super::lock::{self, LogDirectory};
 use super::permissions::{Permissions, mode_of};
-use super::{OsDisk, flush, limits};
+use super::{OsDisk, deletion, flush, limits};
 use crate::disk::fork::Unshared;
 use crate::disk::{Background, Closing, DirectoryEntry, Disk, DiskFile, Entered, LockAttempt, OpenMode};
 use crate::support::sort;
@@ -277,6 +277,11 @@ impl Disk for Directory {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        // The owner of a deleted log closes it. Its index would make the next log here look damaged.
+        let is_index = to.extension().is_some_and(|extension| extension == "index");
+        if self.serves_clients && is_index && deletion::is_deleted(self.handle.file.as_fd()) {
+            return Err(Errno::NOENT.into());
+        }
         let (old_parent, old) = self.parent(from)?;
         let (new_parent, new) = self.parent(to)?;
         Ok(rustix::fs::renameat(old_parent, old, new_parent, new)?)
@@ -317,6 +322,10 @@ impl Disk for Directory {
             (Ok(named), Ok(open)) => (named.st_dev, named.st_ino) != (open.st_dev, open.st_ino),
             _ => false,
         }
+    }
+
+    fn is_log_deleted(&self) -> Option<bool> {
+        Some(deletion::is_deleted(self.handle.file.as_fd()))
     }
 
     fn free_space(&self, _directory: &Path) -> io::Result<Option<u64>> {

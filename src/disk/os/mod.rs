@@ -18,6 +18,8 @@
 
 #[cfg(unix)]
 mod confirm;
+#[cfg(unix)]
+mod deletion;
 #[cfg(target_os = "linux")]
 mod direct;
 mod file;

@@ -10,6 +10,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use crate::disk::Background;
+use crate::disk::host::Fate;
 use crate::engine::{Task, Waiter, pool_of_process};
 use crate::error::{Error, Result};
 use crate::log::{Log, Ticket};
@@ -17,7 +18,7 @@ use crate::queue::claim::{Answer, Lender};
 use crate::queue::request::{Command, Held, Request, Return};
 use crate::queue::waiting::{Entry, Waiting};
 use crate::queue::writer::{Applied, Origin, Writer};
-use crate::sharing::Needs;
+use crate::sharing::{Needs, TIME_BETWEEN_LOOKS, check_fate};
 use crate::support::sync::atomic::{AtomicBool, Ordering};
 use crate::support::sync::deadline::Deadline;
 use crate::support::sync::{Mutex, lock};
@@ -34,6 +35,13 @@ pub(super) enum Message<'a> {
     GiveBack(Held, Return),
     /// Time has passed, or the queue has stopped or failed.
     Look,
+}
+
+impl Message<'_> {
+    /// Such a push can succeed without a write, which would notice a deleted queue.
+    fn is_push_with_key(&self) -> bool {
+        matches!(self, Message::Begin { command: Command::Push(push), .. } if push.options.key.is_some())
+    }
 }
 
 /// Where a round leaves the outcome of a command.
@@ -69,16 +77,41 @@ struct Guarded {
     waiting: Waiting<u64>,
     /// Those of the commands that have no outcome yet.
     slots: BTreeMap<u64, Weak<Mutex<Slot>>>,
-    /// Starts a round when a delay or a time limit ends.
+    /// Starts a round when a delay or a time limit ends, or for `next_look`.
     alarm: Option<(Deadline, Arc<Task>)>,
     /// After a panic, the state may differ from the records.
     panic: Option<Arc<Error>>,
+    /// When to look whether somebody has deleted the queue. `None` if the disk cannot tell.
+    next_look: Option<Deadline>,
+    /// An error once somebody has done that.
+    presence: Result<()>,
 }
 
 type Outcomes = Vec<(Weak<Mutex<Slot>>, Result<Applied>)>;
 
+fn is_deleted(log: &Log) -> Option<bool> {
+    log.core().ok()?.shared.place.disk.is_log_deleted()
+}
+
 impl Guarded {
+    fn look_if_due(&mut self, messages: &[Message<'_>]) {
+        let Some(next_look) = self.next_look else { return };
+        if !next_look.left().is_zero() && !messages.iter().any(Message::is_push_with_key) {
+            return;
+        }
+        self.next_look = Some(Deadline::after(TIME_BETWEEN_LOOKS));
+        if is_deleted(&self.writer.log) == Some(true) {
+            self.presence = check_fate(Fate::Deleted, self.writer.log.directory());
+        }
+    }
+
+    /// Without waiting calls, the queue sleeps.
+    fn time_to_next_look(&self) -> Duration {
+        self.next_look.filter(|_| self.waiting.all().len() > 0).map_or(Duration::MAX, |look| look.left())
+    }
+
     fn check_usable(&self) -> Result<()> {
+        self.presence.clone()?;
         match &self.panic {
             Some(cause) => Err(Error::Poisoned { cause: cause.clone() }),
             None => self.writer.log.core()?.check_writable(),
@@ -137,6 +170,8 @@ impl Local {
             has_threads: matches!(writer.log.outer_disk().background(), Background::Threads),
             inbox: Mutex::default(),
             guarded: Mutex::new(Guarded {
+                next_look: is_deleted(&writer.log).map(|_| Deadline::after(TIME_BETWEEN_LOOKS)),
+                presence: Ok(()),
                 writer,
                 waiting: Waiting::new(),
                 slots: BTreeMap::new(),
@@ -192,6 +227,7 @@ impl Local {
 
     pub(super) fn round(self: &Arc<Local>, own: Option<Message<'_>>) {
         self.with_messages(own, |guarded, messages| {
+            guarded.look_if_due(&messages);
             messages.into_iter().for_each(|message| guarded.handle(message));
             if guarded.check_usable().is_ok() {
                 self.serve_waiting(guarded);
@@ -247,13 +283,15 @@ impl Local {
     }
 
     fn serve_waiting(self: &Arc<Local>, guarded: &mut Guarded) {
-        let Guarded { writer, waiting, alarm, .. } = guarded;
+        let Guarded { writer, waiting, .. } = guarded;
         if self.is_stopped.load(Ordering::SeqCst) {
             let takes: Vec<u64> = waiting.takes().map(|take| take.id).collect();
             takes.into_iter().for_each(|number| waiting.end_wait(writer, number));
         }
         // A late attempt ends even if all workers hang, so that the warning comes.
         let pause = waiting.serve(writer).min(writer.time_to_next_expiry());
+        let pause = pause.min(guarded.time_to_next_look());
+        let Guarded { waiting, alarm, .. } = guarded;
         let rings_in_time = |(deadline, _): &(Deadline, _)| deadline.left().as_millis() <= pause.as_millis();
         if !self.has_threads && waiting.all().len() == 0 {
             *alarm = None;

@@ -104,6 +104,10 @@ impl Shared {
         self.client.link().map(|link| link.set_may_serve(may_serve))
     }
 
+    pub(super) fn check_presence(&self) -> Result<()> {
+        self.client.link()?.check_presence()
+    }
+
     pub(super) fn stop(&self) {
         self.client.own_link().iter().for_each(|link| link.stop());
     }

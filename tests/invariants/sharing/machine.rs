@@ -8,6 +8,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
+use stonelog::disk::host::Fate;
 use stonelog::disk::sim::SimDisk;
 use testkit::common::killed;
 use testkit::dice::Dice;
@@ -29,6 +30,8 @@ pub enum Mishap {
     DeletedClientFiles,
     DeletedSpareFiles,
     DeadOwner,
+    /// Of the whole directory. The open files still take writes. Nothing heals it.
+    Fate(Fate),
 }
 
 pub struct State {
@@ -46,6 +49,8 @@ pub struct State {
     pub fatal_steps: Vec<u64>,
     /// Each happens just before its step.
     pub mishaps: Vec<(u64, Mishap)>,
+    /// With `None`, no waiting call looks at the directory. Such looks would hide a lost wake-up.
+    pub fate: Option<Fate>,
     pub has_socket: bool,
     pub has_spare_files: bool,
     pub allows_new_files: bool,
@@ -109,6 +114,7 @@ impl State {
         match mishap {
             Mishap::NoDescriptors => self.processes[self.owner.unwrap_or(process)].lacks_descriptors = true,
             Mishap::DeadOwner => self.owner.into_iter().for_each(|owner| self.kill(owner)),
+            Mishap::Fate(fate) => self.fate = Some(fate),
             Mishap::NoNewFiles => self.allows_new_files = false,
             Mishap::DeletedSocket => self.has_socket = false,
             Mishap::DeletedClientFiles => self.processes.iter_mut().for_each(|process| process.client = None),
@@ -178,6 +184,7 @@ impl Machine {
             steps: 0,
             fatal_steps: Vec::new(),
             mishaps: Vec::new(),
+            fate: None,
             has_socket: false,
             has_spare_files: false,
             allows_new_files: true,

@@ -5,6 +5,7 @@
 
 mod appender;
 mod attempts;
+mod deletion;
 mod garbage;
 mod handover;
 mod keys;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use stonelog::disk::host::{Census, Host, Interest, Socket};
+use stonelog::disk::host::{Census, Fate, Host, Interest, Socket};
 use stonelog::disk::sim::SimDisk;
 use stonelog::disk::wrap::{Call, DiskHooks, FileHooks};
 use stonelog::disk::{Disk, DiskFile, OpenMode};
@@ -92,6 +92,10 @@ impl Host for Process {
 
     fn directory(&self) -> &Path {
         Path::new(DIRECTORY)
+    }
+
+    fn fate(&self) -> Option<Fate> {
+        self.machine.state().fate
     }
 
     fn enrol(&self, client: u32) -> io::Result<bool> {

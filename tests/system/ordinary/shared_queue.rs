@@ -1,5 +1,7 @@
 //! A shared queue meets other users, a container and a full disk. python/tests has more with real processes.
 
+mod lost_directory;
+
 use std::fs::{self, Permissions};
 use std::io::{ErrorKind, Read, Write};
 use std::os::unix::fs::{PermissionsExt, chown, symlink};

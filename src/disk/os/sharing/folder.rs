@@ -208,7 +208,7 @@ pub(super) struct Inode {
 }
 
 impl Inode {
-    fn of(status: &Stat) -> Inode {
+    pub(super) fn of(status: &Stat) -> Inode {
         Inode { device: status.st_dev.into(), number: status.st_ino.into() }
     }
 

@@ -18,28 +18,34 @@ use std::time::Duration;
 use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::fs::{Mode, OFlags};
 
-use self::folder::{Enrolment, Folder};
+use self::folder::{Enrolment, Folder, Inode};
 use self::listener::Listener;
 use self::socket::OsSocket;
 use self::wakeup::Wakeup;
 use super::file::OsFile;
 use super::permissions::Permissions;
-use super::process_id;
+use super::{deletion, process_id};
 use crate::disk::Disk;
-use crate::disk::host::{Census, Host, Interest, Socket};
+use crate::disk::host::{Census, Fate, Host, Interest, Socket};
 use crate::disk::refusal::is_full;
 
 /// macOS counts a timeout in 31 bits of milliseconds.
 const LONGEST_TIMEOUT: Duration = Duration::from_secs(20 * 24 * 60 * 60);
 /// Connecting needs this many descriptors at a time, and so does a census.
 const SPARE_DESCRIPTORS: usize = 2;
+/// On macOS, the socket of a log with a longer path has no address.
+const LONGEST_PATH_WITH_SOCKET: usize = 103 - "/sharing/socket".len();
 
 #[derive(Debug)]
 pub(super) struct OsHost {
     disk: Arc<dyn Disk>,
     permissions: Permissions,
     log: OwnedFd,
+    /// That of `log`, which keeps the number in use.
+    inode: Inode,
     path: PathBuf,
+    /// The log's path in the address of its socket, where the system needs one.
+    path_for_socket: PathBuf,
     enrolment: Mutex<Option<Enrolment>>,
     /// The program may use up all other descriptors.
     spares: Mutex<Vec<OwnedFd>>,
@@ -54,18 +60,35 @@ pub(super) fn has_clients(log: BorrowedFd<'_>) -> bool {
     Folder::open(log).and_then(|folder| folder.census()).is_ok_and(|census| !census.living.is_empty())
 }
 
+fn inode_at(path: &Path) -> io::Result<Inode> {
+    Ok(Inode::of(&rustix::fs::stat(path)?))
+}
+
+/// A deployment can delete or change a link on the way to the log, so this path has none.
+fn real_path(given: &Path, inode: Inode) -> PathBuf {
+    // A link in /proc can lead to a directory that has no other path in this container.
+    let real = std::fs::canonicalize(given).ok().filter(|real| inode_at(real).is_ok_and(|it| it == inode));
+    real.unwrap_or_else(|| given.to_path_buf())
+}
+
 impl OsHost {
     pub(super) fn new(disk: Arc<dyn Disk>, permissions: Permissions, directory: &Path) -> io::Result<OsHost> {
         let log = rustix::fs::open(directory, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
         let (bell_reader, bell_writer) = UnixStream::pair()?;
         bell_reader.set_nonblocking(true)?;
         bell_writer.set_nonblocking(true)?;
-        let path = std::path::absolute(directory)?;
+        let inode = Inode::of(&rustix::fs::fstat(&log)?);
+        let given = std::path::absolute(directory)?;
+        let path = real_path(&given, inode);
+        let path_for_socket =
+            if path.as_os_str().len() > LONGEST_PATH_WITH_SOCKET { given } else { path.clone() };
         Ok(OsHost {
             disk,
             permissions,
             log,
+            inode,
             path,
+            path_for_socket,
             enrolment: Mutex::default(),
             spares: Mutex::default(),
             bell_reader,
@@ -110,9 +133,7 @@ impl OsHost {
 
     /// The owner opens the log by its path, which must not lead to another one.
     fn check_path(&self) -> io::Result<()> {
-        let named = rustix::fs::stat(&self.path)?;
-        let open = rustix::fs::fstat(&self.log)?;
-        if (named.st_dev, named.st_ino) == (open.st_dev, open.st_ino) {
+        if inode_at(&self.path)? == self.inode {
             return Ok(());
         }
         Err(io::Error::new(io::ErrorKind::NotFound, "another directory has replaced it since it was opened"))
@@ -126,6 +147,14 @@ impl Host for OsHost {
 
     fn directory(&self) -> &Path {
         &self.path
+    }
+
+    fn fate(&self) -> Option<Fate> {
+        if deletion::is_deleted(self.log.as_fd()) {
+            return Some(Fate::Deleted);
+        }
+        let is_replaced = inode_at(&self.path).is_ok_and(|named| named != self.inode);
+        Some(if is_replaced { Fate::Replaced } else { Fate::Present })
     }
 
     fn enrol(&self, client: u32) -> io::Result<bool> {
@@ -168,7 +197,7 @@ impl Host for OsHost {
             return Ok(None);
         }
         let unbound = Listener::without_socket(folder.clone());
-        let listener = match unbound.bind(folder, &self.path) {
+        let listener = match unbound.bind(folder, &self.path_for_socket) {
             Err(error) if is_full(&error) || error.kind() == io::ErrorKind::NotFound => unbound,
             bound => bound?,
         };
@@ -186,11 +215,11 @@ impl Host for OsHost {
         if listener.listens_in(&folder) {
             return folder.make_spares().map(|()| None);
         }
-        Ok(Some(Arc::new(listener.bind(folder, &self.path)?)))
+        Ok(Some(Arc::new(listener.bind(folder, &self.path_for_socket)?)))
     }
 
     fn connect(&self) -> io::Result<Option<Arc<dyn Socket>>> {
-        let path = self.path.join(folder::NAME);
+        let path = self.path_for_socket.join(folder::NAME);
         let connect = || self.folder()?.map_or(Ok(None), |folder| OsSocket::connect(folder, &path));
         let Some(socket) = self.with_spares(connect)? else {
             // It fails if there is no owner, which is the usual reason.
