@@ -9,6 +9,7 @@ use pyo3::prelude::*;
 use stonelog::WhenFull;
 use stonelog::internals::{Lateness, QueueInternals};
 
+use crate::calls::blocking;
 use crate::jobs::Taken;
 use crate::pending::Pending;
 use crate::queue::Queue;
@@ -92,6 +93,11 @@ impl Internals {
 
     fn step_back(&self, py: Python<'_>, steps_back: bool) -> PyResult<()> {
         self.queue.call(py, move |queue| queue.step_back(steps_back))
+    }
+
+    fn check_presence(&self, py: Python<'_>) -> PyResult<()> {
+        let queue = self.queue.get()?;
+        blocking(py, move || queue.check_presence())
     }
 
     fn keep_endings(&self) -> PyResult<()> {

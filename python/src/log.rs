@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
-use stonelog::{Change, Durability, Options, ReadMode, Retention};
+use stonelog::{AutoRepair, Change, Durability, Options, ReadMode, Retention};
 
 use crate::calls::Deadline;
 use crate::greenlets;
@@ -43,6 +43,19 @@ pub struct Settings {
     max_held_age: Option<Seconds>,
     #[pyo3(default)]
     keep_after_snapshot: bool,
+    #[pyo3(default)]
+    repairs: bool,
+    #[pyo3(default)]
+    accepts_loss: bool,
+}
+
+#[derive(IntoPyObject)]
+struct Repaired {
+    lost: Vec<Offsets>,
+    uncertain_from: Option<u64>,
+    lost_values: bool,
+    notes: Vec<String>,
+    text: String,
 }
 
 /// Calls a builder's method only if there is a value for it.
@@ -60,8 +73,13 @@ impl Settings {
             f64::INFINITY => Durability::Manual,
             seconds => Durability::Interval(duration(seconds)),
         };
+        let auto_repair = match (self.repairs, self.accepts_loss) {
+            (false, _) => AutoRepair::Never,
+            (true, false) => AutoRepair::Lossless,
+            (true, true) => AutoRepair::AcceptLoss,
+        };
         // Under a memory map, a bad sector would end the interpreter. Python gets a copy anyway.
-        let mut options = Options::new().read_mode(ReadMode::Buffered);
+        let mut options = Options::new().read_mode(ReadMode::Buffered).auto_repair(auto_repair);
         options = options.create_if_missing(self.create).durability(durability).retention(self.retention());
         options = set(options, self.segment_bytes, Options::segment_bytes);
         options = set(options, self.max_record_bytes, Options::max_record_bytes);
@@ -124,6 +142,20 @@ impl Log {
     fn close(&self, py: Python<'_>) -> PyResult<()> {
         let Some(log) = self.log.take_if_any() else { return Ok(()) };
         waiting(py, move || log.close())
+    }
+
+    fn repaired(&self, py: Python<'_>) -> PyResult<Option<Repaired>> {
+        Ok(self.log.call(py, stonelog::Log::repaired)?.map(|repaired| Repaired {
+            text: repaired.to_string(),
+            lost: repaired.lost.into_iter().map(units::offsets).collect(),
+            uncertain_from: repaired.uncertain_from,
+            lost_values: repaired.lost_values,
+            notes: repaired.notes,
+        }))
+    }
+
+    fn acknowledge_repair(&self, py: Python<'_>) -> PyResult<()> {
+        self.log.call(py, stonelog::Log::acknowledge_repair)
     }
 
     fn append(&self, py: Python<'_>, record: &[u8]) -> PyResult<u64> {

@@ -28,7 +28,7 @@ from ._errors import (
 )
 from ._following import Consumer, Follower
 from ._jobs import Batch, FailedJob, Job, JobInfo, Pushed
-from ._log import Log
+from ._log import Log, Repaired
 from ._queue import Queue, QueueStats
 from ._snapshots import Snapshot
 from ._worker import work
@@ -61,6 +61,7 @@ __all__ = [
     "Queue",
     "QueueFullError",
     "QueueStats",
+    "Repaired",
     "Snapshot",
     "UnansweredError",
     "UsageError",

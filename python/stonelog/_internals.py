@@ -60,6 +60,10 @@ class QueueInternals:
         """Lets a job fail as its time limit would."""
         self._internals.time_out(job._taken, job._end())
 
+    def _check_presence(self) -> None:
+        """Raises `DiskError` if a shared queue is deleted or replaced. It waits for no process."""
+        self._internals.check_presence()
+
     def _step_back(self, steps_back: bool) -> None:
         """With `True`, this process hands the queue over, and does not serve it until `False`."""
         self._internals.step_back(steps_back)

@@ -12,6 +12,7 @@ import itertools
 import math
 import os
 from collections.abc import Iterable, Iterator, Mapping, MutableMapping
+from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Literal
 
@@ -31,6 +32,37 @@ def _sync_after(durability: Literal["always", "manual"] | Duration) -> float:
     if durability not in ("always", "manual"):
         raise UsageError(f'durability is {durability!r}. Pass "always", "manual" or a duration')
     return 0 if durability == "always" else math.inf
+
+
+def _repair_settings(auto_repair: str, read_only: bool) -> dict[str, bool]:
+    if auto_repair not in ("never", "lossless", "accept_loss"):
+        raise UsageError(
+            f'auto_repair is {auto_repair!r}. Pass "never", "lossless" or "accept_loss"'
+        )
+    if read_only and auto_repair != "never":
+        raise UsageError("a read-only log repairs nothing. Pass auto_repair only to its writer")
+    return {"repairs": auto_repair != "never", "accepts_loss": auto_repair == "accept_loss"}
+
+
+@dataclass(frozen=True)
+class Repaired:
+    """What automatic repairs have lost. `str` gives it as a sentence."""
+
+    lost: tuple[range, ...]
+    """The offsets that were given up, in order. Reading one raises `DamagedError`."""
+    uncertain_from: int | None
+    """An unknown number of records from this offset on are lost, possibly none.
+
+    If a range of `lost` has this offset, the log has skipped it, so that it reuses no offset.
+    """
+    lost_values: bool
+    """Whether named values and consumers are lost or older. Truncated records may then be back."""
+    notes: tuple[str, ...]
+    """More details, for people."""
+    _text: str = field(default="", repr=False, compare=False)
+
+    def __str__(self) -> str:
+        return self._text or repr(self)
 
 
 def _flatten(records: _native.Records) -> Iterator[tuple[int, bytes]]:
@@ -54,6 +86,9 @@ class Log:
         segment_bytes: The size of the log's files. The default is 64 MiB.
         max_record_bytes: The default is 16 MiB.
         file_mode: The mode of new files. The default is 0o600.
+        auto_repair: What to do if damage keeps the log from opening. "never" raises
+            `DamagedError`. "lossless" repairs it if that loses nothing. "accept_loss" keeps the
+            intact records, and gives up the rest. `repaired` then says what was lost.
     """
 
     def __init__(
@@ -73,6 +108,7 @@ class Log:
         segment_bytes: int | None = None,
         max_record_bytes: int | None = None,
         file_mode: int | None = None,
+        auto_repair: Literal["never", "lossless", "accept_loss"] = "never",
     ) -> None:
         settings = {
             "read_only": bool(read_only),
@@ -88,6 +124,7 @@ class Log:
             "segment_bytes": check.as_optional_number("segment_bytes", segment_bytes),
             "max_record_bytes": check.as_optional_number("max_record_bytes", max_record_bytes, 32),
             "file_mode": check.as_optional_number("file_mode", file_mode, 32),
+            **_repair_settings(auto_repair, read_only),
         }
         self._directory = os.fsdecode(directory)
         self._is_read_only = read_only
@@ -107,6 +144,26 @@ class Log:
     def close(self) -> None:
         """Makes all records durable, and closes the log. A second call does nothing."""
         self._log.close()
+
+    def repaired(self) -> Repaired | None:
+        """What automatic repairs have lost, or `None` if none has run since `acknowledge_repair`.
+
+        The report is on the disk, so a program that crashes gets it again at its next start.
+        """
+        report = self._log.repaired()
+        if report is None:
+            return None
+        return Repaired(
+            lost=tuple(range(*offsets) for offsets in report["lost"]),
+            uncertain_from=report["uncertain_from"],
+            lost_values=report["lost_values"],
+            notes=tuple(report["notes"]),
+            _text=report["text"],
+        )
+
+    def acknowledge_repair(self) -> None:
+        """Durably notes that the program has acted on the report of `repaired`."""
+        self._log.acknowledge_repair()
 
     def append(self, record: Buffer) -> int:
         """Appends a copy of a bytes-like object, and returns its offset."""

@@ -13,7 +13,7 @@ from typing import Any
 from urllib.parse import unquote
 
 from ._arguments import Directory
-from ._errors import UsageError
+from ._errors import DiskError, UsageError
 from ._queue import Queue
 
 MAX_TRACKED_JOBS = 2_000_000
@@ -22,6 +22,28 @@ _UNSAFE_BYTE = re.compile(rb"\A\.|[^a-z0-9_.-]")
 
 # By their paths. A framework makes many of its own objects, and each `Queue` costs a thread.
 _open_queues: dict[str, Queue] = {}
+_real_directories: dict[str, str] = {}
+
+
+def real_directory(directory: str) -> str:
+    """Follows links. If a deployment has deleted one of them, it gives what that has led to."""
+    if os.path.isdir(directory):
+        _real_directories[directory] = os.path.realpath(directory)
+    return _real_directories.get(directory) or os.path.realpath(directory)
+
+
+def _open_queue(path: str) -> Queue | None:
+    """Forgets a queue that is deleted or replaced."""
+    queue = _open_queues.get(path)
+    if queue is None:
+        return None
+    try:
+        queue._check_presence()
+    except DiskError:
+        # It stays open for those who still have it, so that their calls name the cause.
+        _open_queues.pop(path, None)
+        return None
+    return queue
 
 
 def _escaped(name: str) -> str:
@@ -39,7 +61,7 @@ def folder_of(name: str) -> str:
 
 
 class NamedQueues:
-    """Opens shared queues with `options`, each only once in a process."""
+    """Opens shared queues with `options`, each only once in a process, until it is deleted."""
 
     def __init__(self, directory: Directory, **options: Any) -> None:
         path = os.fsdecode(directory)
@@ -54,14 +76,19 @@ class NamedQueues:
     def path_of(self, name: str) -> str:
         return os.path.join(self.directory, folder_of(name))
 
+    def _real_path_of(self, name: str) -> str:
+        return os.path.join(real_directory(self.directory), folder_of(name))
+
     def open(self, name: str) -> Queue:
         """Creates the queue if it is missing."""
         path = self.path_of(name)
-        queue = _open_queues.get(path)
+        queue = _open_queue(path)
         if queue is not None:
             return queue
         # There is no lock, because a fork could leave it locked.
-        new = Queue(path, **self._options)
+        new = Queue(self._real_path_of(name), **self._options)
+        # The opening may have created the directory.
+        real_directory(self.directory)
         queue = _open_queues.setdefault(path, new)
         if queue is not new:
             new.close()
@@ -69,28 +96,28 @@ class NamedQueues:
 
     def find(self, name: str) -> Queue | None:
         """Like `open`, but creates no queue."""
-        is_known = self.path_of(name) in _open_queues or self._exists(name)
-        return self.open(name) if is_known else None
+        queue = _open_queue(self.path_of(name))
+        return self.open(name) if queue is None and self._exists(name) else queue
 
     def open_briefly(self, name: str) -> AbstractContextManager[Queue]:
         """For a walk over all queues, which could run out of descriptors if they stayed open."""
-        path = self.path_of(name)
-        queue = _open_queues.get(path)
+        queue = _open_queue(self.path_of(name))
         if queue is not None:
             return nullcontext(queue)
         unstored = self._options.keys() & {"shared", "lock_timeout", "file_mode"}
-        return Queue(path, create=False, **{key: self._options[key] for key in unstored})
+        options = {key: self._options[key] for key in unstored}
+        return Queue(self._real_path_of(name), create=False, **options)
 
     def _exists(self, name: str) -> bool:
         try:
-            os.stat(os.path.join(self.path_of(name), "MANIFEST"))
+            os.stat(os.path.join(self._real_path_of(name), "MANIFEST"))
         except (FileNotFoundError, NotADirectoryError):
             return False
         return True
 
     def names(self) -> list[str]:
         try:
-            folders = os.listdir(self.directory)
+            folders = os.listdir(real_directory(self.directory))
         except FileNotFoundError:
             return []
         names = (unquote(folder) for folder in folders if _escaped(unquote(folder)) == folder)

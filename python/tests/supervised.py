@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import shutil
 import signal
 import subprocess
 import time
@@ -48,6 +49,11 @@ def wait_for_go():
 
 def go():
     Path("go").touch()
+
+
+def delete(directory):
+    """The owner of a queue can make a file meanwhile."""
+    until(lambda: shutil.rmtree(directory, ignore_errors=True) or not os.path.exists(directory))
 
 
 def state_of(process_id):

@@ -1,5 +1,6 @@
 """The manual's worker, unchanged, and each other form of its loop outlive a bad day."""
 
+import asyncio
 import contextlib
 import errno
 import os
@@ -10,6 +11,7 @@ import subprocess
 
 import pytest
 from conftest import PATIENCE, command, run
+from supervised import delete
 from test_bad_days import needs_unix
 from test_manual import examples_of
 from test_processes import ending, freeze, owner
@@ -164,3 +166,21 @@ def test_a_loop_of_batches_passes_its_limits_on_and_keeps_no_job():
         loop = queue.batches(5, max_bytes=6, borrow=True)
         assert [job.attempts for job in next(loop)] == [0, 0]
         assert [(job.id, job.attempts) for job in next(queue.batches(2))] == [(0, 1), (1, 1)]
+
+
+def test_waiting_loops_raise_if_their_queue_is_deleted():
+    async def until_error(queue):
+        with pytest.raises(stonelog.DiskError, match="deleted while it was open"):
+            async for _ in queue:
+                pass
+        with contextlib.suppress(stonelog.DiskError):
+            queue.close()
+
+    async def main():
+        queues = [stonelog.Queue(f"all/{shared}", shared=shared) for shared in (False, True)]
+        loops = asyncio.gather(*map(until_error, queues))
+        await asyncio.gather(*(queue.stats_async() for queue in queues))
+        delete("all")
+        await loops
+
+    asyncio.run(main())

@@ -181,6 +181,15 @@ def test_a_frozen_process_of_the_release_counts_for_the_next_owner(start, raisin
     assert old("shared.push(b'plain')") == 0
 
 
+@in_both_roles
+def test_no_push_succeeds_in_a_replaced_queue_if_either_side_is_new(start, releases):
+    _owner, client = map(start, releases)
+    assert client("shared.push(b'a')") == 0
+    os.rename("queue", "moved")
+    assert start("new")("shared.push(b'b')") == 0
+    assert client("shared.push(b'c')").startswith(("DiskError", "UnansweredError"))
+
+
 def import_the_release():
     for name in [name for name in sys.modules if name.partition(".")[0] == "stonelog"]:
         del sys.modules[name]

@@ -13,6 +13,7 @@ import pytest
 from conftest import PATIENCE, run
 from supervised import (
     children_of,
+    delete,
     ends_well,
     environment,
     go,
@@ -363,8 +364,46 @@ def test_it_raises_if_the_directory_is_gone():
     assert "stonelog.DiskError" in text_of("output")
 
 
+def test_a_waiting_worker_raises_if_its_queue_is_deleted_and_created_again():
+    push("a")
+    with worker(NOTE_DATA, names=["jobs", "other"], processes=2) as process:
+        noted(1)
+        delete("jobs")
+        push("b")
+        assert process.wait(PATIENCE) == 1
+    assert re.search("stonelog.DiskError.*jobs.*deleted while it was open", text_of("output"))
+
+
+@all_methods
+def test_no_new_child_opens_the_queue_that_has_replaced_the_first(method):
+    push("a")
+    with worker(WAIT_FOR_GO, method=method) as process:
+        [child] = noted(1)
+        os.rename("jobs", "old")
+        push("b")
+        os.kill(int(child), signal.SIGKILL)
+        assert process.wait(PATIENCE) == 1
+    assert "another has its place" in text_of("output") and len(notes()) == 1
+
+
+@all_methods
+def test_new_children_go_on_when_the_release_with_the_link_is_deleted(method):
+    push("a")
+    os.mkdir("release")
+    os.symlink("../jobs", "release/jobs")
+    with worker(NOTE_DATA, ["release/jobs"], method, max_jobs_per_process=1) as process:
+        noted(1)
+        delete("release")
+        for job in "bcd":
+            push(job)
+        assert noted(4) == ["a 1", "b 1", "c 1", "d 1"]
+        process.terminate()
+        ends_well(process)
+    assert not os.path.exists("release")
+
+
 @pytest.mark.parametrize("names", [["jobs"], ["jobs", "other"]])
-def test_an_idle_worker_wakes_no_thread(names):
+def test_an_idle_worker_wakes_no_thread_between_its_looks_at_the_directory(names):
     push("a", time_limit=0.5)
 
     def sleeps(ids):

@@ -156,6 +156,13 @@ class _Supervisor:
 
     def _start_child(self) -> None:
         try:
+            # A new child would open the queue that has replaced it, which this process cannot use.
+            for queue in self._plan.queues:
+                queue._check_presence()
+        except Error as error:
+            self._stop(error)
+            return
+        try:
             self._children.append(Process(self._plan, self._children))
             self._vacancies -= 1
         except OSError as error:

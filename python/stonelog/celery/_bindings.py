@@ -65,6 +65,7 @@ class Bindings:
     def __init__(self, files: Files) -> None:
         self._files = files
         self.folder = f"{files.directory}/.celery-1/bindings"
+        self._durable: set[Binding] = set()
 
     def _folder_of(self, exchange: str) -> str:
         return f"{self.folder}/{_files.digest(exchange)}"
@@ -72,6 +73,8 @@ class Bindings:
     def add(self, binding: Binding) -> None:
         folder, name = self._folder_of(binding.exchange), _file_name(binding)
         data = _text(binding).encode()
+        if binding.process is None:
+            self._durable.add(binding)
         with contextlib.suppress(FileNotFoundError):
             if _files.read(f"{folder}/{name}") == data:
                 return
@@ -80,12 +83,25 @@ class Bindings:
 
     def remove(self, binding: Binding) -> None:
         folder = self._folder_of(binding.exchange)
+        self._durable.discard(binding)
         _files.remove(f"{folder}/{_file_name(binding)}")
         if binding.process is None:
             _files.sync_folder(folder)
 
     def of(self, exchange: str) -> list[Binding]:
         return self._read_folder(self._folder_of(exchange))
+
+    def restore(self, exchange: str) -> list[Binding]:
+        """Adds those of this connection again, if the broker's directory was deleted.
+
+        kombu declares a queue only once for each connection. An unbind leaves the folder.
+        """
+        if os.path.isdir(self._folder_of(exchange)):
+            return []
+        own = [binding for binding in list(self._durable) if binding.exchange == exchange]
+        for binding in own:
+            self.add(binding)
+        return own
 
     def all(self) -> list[Binding]:
         folders = (f"{self.folder}/{name}" for name in _files.names_in(self.folder))

@@ -5,7 +5,6 @@ Invariant: a task for a durable queue is on the disk when `publish` returns, or 
 
 from __future__ import annotations
 
-import os
 import time
 from collections.abc import Mapping
 from typing import Any
@@ -13,7 +12,7 @@ from urllib.parse import unquote
 
 from kombu.exceptions import OperationalError
 
-from .._named import NamedQueues
+from .._named import NamedQueues, real_directory
 from . import _mailboxes, _messages, _revoking
 from ._bindings import Bindings
 from ._errors import is_disk_full, warn_rarely
@@ -39,7 +38,7 @@ def directory_in(url: str | None) -> str:
             f"the broker {url!r} takes no options in its URL. "
             "Use broker_transport_options, or write %3F for a question mark in the path"
         )
-    return os.path.realpath(directory)
+    return real_directory(directory)
 
 
 class Broker:
@@ -65,7 +64,7 @@ class Broker:
     def _targets(self, message: Message, exchange: str, routing_key: str) -> set[_Target]:
         if not exchange:
             return self._targets_named(routing_key, message)
-        bindings = self.bindings.of(exchange)
+        bindings = self.bindings.of(exchange) or self.bindings.restore(exchange)
         targets = {(each.queue, each.process) for each in bindings if each.matches(routing_key)}
         if targets or not _messages.is_task(message):
             return targets

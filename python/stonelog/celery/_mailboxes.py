@@ -124,6 +124,9 @@ class Mailbox:
 
     def complete(self) -> None:
         """Creates the files that are missing, if the disk has room."""
+        if self._folder is not None and not os.path.lexists(self._folder):
+            # Somebody has deleted the broker's directory.
+            self._folder, self._is_complete = None, False
         if self._is_complete:
             return
         try:
@@ -153,6 +156,11 @@ class Mailbox:
             return None
         # As a writer too, so that the pipe never reports its end.
         return Descriptor(os.open(f"{self._folder}/{_PIPE}", os.O_RDWR | os.O_NONBLOCK))
+
+    @property
+    def folder(self) -> str | None:
+        """It changes when the files are made again. An earlier pipe then stays silent."""
+        return self._folder
 
     def names(self) -> list[str]:
         return [] if self._folder is None else _files.names_in(self._folder)

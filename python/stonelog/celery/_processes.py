@@ -26,7 +26,16 @@ def _folder(directory: str) -> str:
     return f"{directory}/.celery-1/processes"
 
 
+def _forget_if_deleted(directory: str) -> None:
+    own = _own.get(directory)
+    if own is None or os.path.exists(f"{_folder(directory)}/{own[0]}"):
+        return
+    if (removed := _own.pop(directory, None)) is not None:
+        os.close(removed[1])
+
+
 def own_name(files: Files) -> str:
+    _forget_if_deleted(files.directory)
     while files.directory not in _own:
         remove_dead(files.directory)
         _try_to_join(files)

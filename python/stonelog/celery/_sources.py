@@ -127,6 +127,7 @@ class MailboxSource:
         self._is_job_coming = is_job_coming
         self._held_until: float | None = None
         self._pipe: Descriptor | None = None
+        self._folder_of_pipe: str | None = None
         self._paused_until = -math.inf
         self._has_more = False
         mailbox.readers.add(self)
@@ -136,9 +137,13 @@ class MailboxSource:
         self._has_more = True
 
     def collect(self) -> None:
+        if self._pipe is not None and self._folder_of_pipe != self._mailbox.folder:
+            self._waiter.unwatch(self._pipe)
+            self._pipe = None
         if self._pipe is not None or time.monotonic() < self._paused_until:
             return
         self._pipe = self._mailbox.open_pipe()
+        self._folder_of_pipe = self._mailbox.folder
         if self._pipe is None:
             self._paused_until = self._waiter.wake_after(_PAUSE_SECONDS)
         else:
