@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::join::{Joined, join};
+use super::kind::{Kind, Kinds};
 use super::part::{Part, parts};
 use super::points::{self, Chain, Link, Outline, Point};
 use super::report::{Backup, BackupInfo};
@@ -90,7 +91,8 @@ impl RestorePoint {
     }
 
     /// Restores the records that exist, even if the backups lack the program's state at this point.
-    /// [`Backup::lacks_snapshot`] and [`Backup::missed`] then say what is missing.
+    /// [`Backup::lacks_snapshot`], [`Backup::may_lack_jobs`] and [`Backup::missed`] then say what
+    /// is missing.
     #[must_use]
     pub fn records_only(self) -> RestorePoint {
         RestorePoint { is_records_only: true, ..self }
@@ -170,9 +172,20 @@ struct Walk<'a> {
     damaged: Vec<u64>,
     /// The times of the backups that were read.
     seen: BTreeMap<u64, u64>,
+    kinds: Kinds,
 }
 
 impl Walk<'_> {
+    fn outline(&mut self, (number, catalog): &Numbered) -> Result<Outline> {
+        Ok(Outline::of(*number, catalog, self.kinds.of_backup(self.vault, catalog)?))
+    }
+
+    /// Whether a queue with the front of `moment` can lack jobs that it had at `end`.
+    fn may_lack_jobs(&mut self, moment: &Catalog, end: u64) -> Result<bool> {
+        Ok(points::first_end(moment, Kind::Queue) > Some(end)
+            && self.kinds.of_backup(self.vault, moment)? == Kind::Queue)
+    }
+
     /// Returns the newest intact backup below `number`.
     fn before(&mut self, number: u64) -> Result<Option<Numbered>> {
         let numbers = self.vault.numbers();
@@ -264,11 +277,11 @@ impl Walk<'_> {
     /// Without one, takes that of the oldest later backup. Returns `None` if none gives the state
     /// at `end`.
     fn plan(&mut self, top: &Numbered, end: u64, millis: u64) -> Result<Option<Plan>> {
-        let mut chain = Chain::of(&Outline::of(top.0, &top.1));
+        let mut chain = Chain::of(&self.outline(top)?);
         let (mut sources, mut found, mut next) = (vec![top.clone()], None, Some(top.clone()));
         while let Some(backup) = next {
             let front = chain.front;
-            let ends = match chain.link(&Outline::of(backup.0, &backup.1)) {
+            let ends = match chain.link(&self.outline(&backup)?) {
                 Link::Joins(ends) => ends,
                 Link::Apart => 0..0,
                 Link::Broken => break,
@@ -291,9 +304,9 @@ impl Walk<'_> {
     /// the backups up to `number` that do.
     fn refuse(&mut self, number: u64, near: u64, why: &str) -> Result<Error> {
         let (mut outlines, mut next) = (Vec::new(), number.saturating_add(1));
-        while let Some((number, catalog)) = self.before(next)? {
-            outlines.push(Outline::of(number, &catalog));
-            next = number;
+        while let Some(backup) = self.before(next)? {
+            outlines.push(self.outline(&backup)?);
+            next = backup.0;
         }
         outlines.reverse();
         let flags = |Point { number, end }| format!("--backup {number} --offset {end}");
@@ -317,7 +330,16 @@ impl Walk<'_> {
                 return Ok(Ok(plan));
             }
         }
-        Ok(Err(format!("no backup has a snapshot that its records continue to offset {}", target.end)))
+        let end = target.end;
+        if let Some((_, top)) = target.tops.first()
+            && self.may_lack_jobs(top, end)?
+        {
+            return Ok(Err(format!(
+                "jobs could be missing at offset {end}, because the queue deleted their records, and no earlier \
+                 backup continues to that offset. To avoid this, back up with --hold"
+            )));
+        }
+        Ok(Err(format!("no backup has a snapshot that its records continue to offset {end}")))
     }
 }
 
@@ -335,7 +357,7 @@ pub(super) fn choose(vault: &dyn Vault, newest: Newest, point: RestorePoint) -> 
         (None, None, None) => return Err(Error::NoLog { directory: vault.path().into() }),
     };
     let seen = [(number, catalog.made_millis)].into();
-    let mut walk = Walk { vault, uuid: catalog.state.uuid, damaged, seen };
+    let mut walk = Walk { vault, uuid: catalog.state.uuid, damaged, seen, kinds: Kinds::default() };
     let (offsets, start) = (catalog.offsets(), (number, Rc::new(catalog)));
     let target = match (point.number, point.end) {
         (_, None) => Target::at(start.clone(), offsets.end),
@@ -374,6 +396,7 @@ pub(super) fn choose(vault: &dyn Vault, newest: Newest, point: RestorePoint) -> 
         missed: target.gap.map_or(0..0, |gap| gap.offsets),
         values_from: Some(BackupInfo { replaced_millis, ..info(moment.0, &moment.1) }),
         has_newer_values: is_newer(&moment.1, end, millis),
+        may_lack_jobs: walk.may_lack_jobs(&moment.1, end)?,
         skipped: walk.damaged.into_iter().filter(|it| point.number.is_none() && *it > moment.0).collect(),
         ..Backup::default()
     };

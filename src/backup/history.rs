@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use super::choose::info;
+use super::kind::{Kind, Kinds};
 use super::points::{Outline, restorable};
 use super::report::BackupInfo;
 use super::vault::{self, Access, Found, Location, MOST_ATTEMPTS, Needed, Trouble, Vault};
@@ -19,12 +20,13 @@ use crate::support::mutant::{self, Mutant};
 fn describe(
     vault: &dyn Vault,
     pinned: &BTreeSet<u64>,
+    mut info: impl FnMut(u64, &Catalog) -> Result<BackupInfo>,
     is_last: impl Fn(&BackupInfo) -> bool,
 ) -> Result<Vec<BackupInfo>> {
-    let (mut all, mut outlines): (Vec<BackupInfo>, _) = (Vec::new(), Vec::new());
+    let mut all: Vec<BackupInfo> = Vec::new();
     for number in vault.numbers().iter().copied() {
         let backup = match vault.catalog(number)? {
-            Found::Backup(catalog) => with_points(number, &catalog, &mut outlines),
+            Found::Backup(catalog) => info(number, &catalog)?,
             Found::Damaged(damage) => BackupInfo { number, damage: Some(*damage), ..BackupInfo::default() },
             Found::Claim | Found::Gone => continue,
         };
@@ -42,8 +44,8 @@ fn describe(
 }
 
 /// Describes the backup that follows `older`, and adds it to them.
-fn with_points(number: u64, catalog: &Catalog, older: &mut Vec<Outline>) -> BackupInfo {
-    older.push(Outline::of(number, catalog));
+fn with_points(number: u64, catalog: &Catalog, kind: Kind, older: &mut Vec<Outline>) -> BackupInfo {
+    older.push(Outline::of(number, catalog, kind));
     let restorable = restorable(older).iter().map(|ends| ends.start..=ends.end - 1).collect();
     BackupInfo { restorable, ..info(number, catalog) }
 }
@@ -51,16 +53,17 @@ fn with_points(number: u64, catalog: &Catalog, older: &mut Vec<Outline>) -> Back
 /// See [`Backups::list`](crate::Backups::list).
 pub(super) fn list(location: &dyn Location, options: &Options) -> Result<Vec<BackupInfo>> {
     let (vault, newest) = vault::open(location, options, Access::Read)?;
-    let mut all = describe(
-        vault.as_ref(),
-        &newest.backup.as_ref().map(|(_, it)| it.pinned.clone()).unwrap_or_default(),
-        |_| false,
-    )?;
+    let pinned = newest.backup.as_ref().map(|(_, it)| it.pinned.clone()).unwrap_or_default();
+    let (mut kinds, mut outlines) = (Kinds::default(), Vec::new());
+    let mut next = |number, catalog: &Catalog| {
+        Ok(with_points(number, catalog, kinds.of_backup(vault.as_ref(), catalog)?, &mut outlines))
+    };
+    let mut all = describe(vault.as_ref(), &pinned, &mut next, |_| false)?;
     // Shipping may have replaced the newest catalog since it was read.
     if let Some((number, catalog)) =
         newest.backup.filter(|(number, _)| all.iter().all(|it| it.number != *number))
     {
-        all.push(with_points(number, &catalog, &mut Vec::new()));
+        all.push(next(number, &catalog)?);
     }
     if all.is_empty() { Err(Error::NoLog { directory: vault.path().into() }) } else { Ok(all) }
 }
@@ -70,7 +73,9 @@ pub(super) fn list(location: &dyn Location, options: &Options) -> Result<Vec<Bac
 pub(super) fn expire(location: &dyn Location, options: &Options, millis: u64) -> Result<u64> {
     let (vault, newest) = vault::open(location, options, Access::Read)?;
     let Some((_, newest)) = newest.backup else { return Ok(0) };
-    let all = describe(vault.as_ref(), &newest.pinned, |backup| backup.made_millis >= millis)?;
+    let without_points = |number, catalog: &Catalog| Ok(info(number, catalog));
+    let all =
+        describe(vault.as_ref(), &newest.pinned, without_points, |backup| backup.made_millis >= millis)?;
     // The catalog that adopts an older release's backup has the time of its records, or none.
     let is_expired =
         |it: &&BackupInfo| !it.is_pinned && it.replaced_millis.is_some_and(|at| (1..millis).contains(&at));

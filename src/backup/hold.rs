@@ -23,6 +23,13 @@ impl Hold {
         Hold { name: format!("backup-{:08x}", crc32fast::hash(target.as_bytes())), most_bytes }
     }
 
+    /// Whether the log has this hold, and has deleted nothing that it asks for. `front` is the log's
+    /// first offset.
+    pub(super) fn is_unbroken(&self, log: &Place, front: u64) -> Result<bool> {
+        let hold = Outside::of(log.disk.as_ref(), &log.directory).get(&self.name)?;
+        Ok(hold.is_some_and(|hold| hold.position.is_none_or(|saved| saved.offset >= front)))
+    }
+
     /// Holds the records after the backup `newest`, or all records.
     pub(super) fn keep_after(&self, log: &Place, newest: Option<&Catalog>) -> Result<()> {
         let position = newest.filter(|it| it.state.uuid == log.uuid).map(|newest| Position {

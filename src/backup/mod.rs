@@ -15,6 +15,7 @@ mod gather;
 mod history;
 mod hold;
 mod join;
+mod kind;
 pub(crate) mod part;
 mod points;
 mod report;
@@ -149,6 +150,10 @@ impl Backups {
     ///
     /// The log's writer enforces the size, even if the process that saves has died. The limits of
     /// [`Retention`](crate::Retention) for held records also apply.
+    ///
+    /// A [`Queue`](crate::Queue) obeys the hold too, unless it needs the space for its `max_bytes`
+    /// or on a full disk. If it must delete a record that the backups lack, it warns, and ignores
+    /// the hold until the next save.
     #[must_use]
     pub fn hold(self, most_bytes: u64) -> Backups {
         Backups { held_bytes: Some(most_bytes), ..self }
@@ -289,6 +294,10 @@ impl Backups {
     /// that is impossible, a later backup gives all four. See [`Backup::values_from`] and
     /// [`Backup::has_newer_values`]. A consumer that is past the restored end moves back to it.
     ///
+    /// A [`Queue`](crate::Queue) moves its jobs, and deletes their old records. So it is never
+    /// restored with the first offset of a later backup, unless it has deleted nothing. With a
+    /// [`hold`](Self::hold), the points between two backups work.
+    ///
     /// A whole backup is never refused, so check [`Backup::lacks_snapshot`].
     ///
     /// # Errors
@@ -315,6 +324,9 @@ impl Backups {
         }
         if backup.lacks_snapshot {
             tracing::warn!(offsets = ?backup.offsets, "the restored log has no snapshot of its earlier records");
+        }
+        if backup.may_lack_jobs {
+            tracing::warn!(offsets = ?backup.offsets, "the restored queue lacks the jobs of its earlier records");
         }
         Ok(backup)
     }
@@ -369,7 +381,8 @@ impl Backups {
     fn run<'a>(&'a self, options: &'a Options, trail: Option<Trail>) -> Run<'a> {
         let Backups { is_forced, links, .. } = *self;
         let hold = self.held_bytes.map(|bytes| hold::Hold::new(&self.location.address(), bytes));
-        Run { location: self.location.as_ref(), options, is_forced, links, trail, hold, first_new: 0 }
+        let (location, kinds) = (self.location.as_ref(), kind::Kinds::default());
+        Run { location, options, is_forced, links, trail, hold, kinds, first_new: 0 }
     }
 
     /// Reports the result of a run, and prunes the expired backups after a faultless one.
@@ -449,8 +462,9 @@ impl Log {
     /// backup, `done` can restart at 0.
     ///
     /// # Errors
-    /// Returns [`Error::OutOfRange`] if `end` is outside the log. For other errors, see
-    /// [`Backups::save`].
+    /// Returns [`Error::OutOfRange`] if `end` is outside the log. Returns
+    /// [`Error::BackupRefused`] for an earlier `end` of a queue that has deleted records, because
+    /// the copy would lack jobs. For other errors, see [`Backups::save`].
     pub fn backup_with(
         &self,
         directory: impl AsRef<Path>,

@@ -7,6 +7,7 @@
 
 use std::ops::Range;
 
+use super::kind::Kind;
 use crate::manifest::catalog::Catalog;
 use crate::manifest::snapshots::{self, Entry};
 use crate::manifest::{History, OffsetRanges, State};
@@ -18,20 +19,20 @@ pub(super) struct Outline {
     pub(super) number: u64,
     pub(super) offsets: Range<u64>,
     durable_end: u64,
-    /// See [`first_with_state`].
-    first_with_state: Option<u64>,
+    /// See [`first_end`].
+    first_end: Option<u64>,
     uuid: [u8; 16],
     since: u64,
     history: History,
 }
 
 impl Outline {
-    pub(super) fn of(number: u64, catalog: &Catalog) -> Outline {
+    pub(super) fn of(number: u64, catalog: &Catalog, kind: Kind) -> Outline {
         Outline {
             number,
             offsets: catalog.offsets(),
             durable_end: catalog.durable_end(),
-            first_with_state: first_with_state(catalog),
+            first_end: first_end(catalog, kind),
             uuid: catalog.state.uuid,
             since: catalog.since,
             history: catalog.state.history.clone(),
@@ -50,8 +51,18 @@ pub(super) fn stored_snapshots(catalog: &Catalog) -> Vec<Entry> {
     snapshots::listed(&catalog.state).into_iter().filter(is_stored).collect()
 }
 
-/// Returns the lowest end at which a restore of the backup gives the program's state. `None` means
-/// that the log saved snapshots, but none of them reaches its first record.
+/// Returns the lowest end for which the front and the values of this backup give the program's state.
+pub(super) fn first_end(catalog: &Catalog, kind: Kind) -> Option<u64> {
+    match kind {
+        // A queue copies its jobs to the end before it deletes their records. No catalog says where
+        // those copies end, so an earlier end may lack both records of a job.
+        Kind::Queue if catalog.state.front > 0 => Some(catalog.offsets().end),
+        Kind::Queue | Kind::Plain => first_with_state(catalog),
+    }
+}
+
+/// Like [`first_end`], for a plain log. `None` means that the log saved snapshots, but none of them
+/// reaches its first record.
 pub(super) fn first_with_state(catalog: &Catalog) -> Option<u64> {
     first_with(&catalog.state, &stored_snapshots(catalog))
 }
@@ -117,7 +128,7 @@ impl Chain {
         self.front = self.front.min(older.offsets.start);
         // Values that describe truncated records may only stand in for the time before those.
         let last = if valid_end >= older.offsets.end { u64::MAX } else { valid_end };
-        Link::Joins(older.first_with_state.map_or(0..0, |first| first..last.saturating_add(1)))
+        Link::Joins(older.first_end.map_or(0..0, |first| first..last.saturating_add(1)))
     }
 }
 

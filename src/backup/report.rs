@@ -39,6 +39,9 @@ pub struct Backup {
     /// Whether the log saved snapshots, but none in this copy reaches its first record. Then
     /// [`Log::load_snapshot`](crate::Log::load_snapshot) fails on the copy.
     pub lacks_snapshot: bool,
+    /// After a restore of the [records only](crate::RestorePoint::records_only): whether the log is a
+    /// queue, and begins later than it did at that point. It then lacks the jobs in between.
+    pub may_lack_jobs: bool,
     /// Newer backups that the call ignored, because their catalogs are damaged.
     pub skipped: Vec<u64>,
 }

@@ -8,6 +8,7 @@ use std::ops::Range;
 use super::admit::{self, Common};
 use super::gather::{Gathered, Gatherer, OnProgress};
 use super::hold::Hold;
+use super::kind::{Kind, Kinds};
 use super::part::{overlap, within, without};
 use super::points::first_with_state;
 use super::report::Backup;
@@ -30,6 +31,7 @@ pub(super) struct Run<'a> {
     /// Set while shipping.
     pub(super) trail: Option<Trail>,
     pub(super) hold: Option<Hold>,
+    pub(super) kinds: Kinds,
     /// The newest backup probably has the stores with lower ids, so the run does not open them
     /// ahead.
     pub(super) first_new: u64,
@@ -93,8 +95,8 @@ impl Run<'_> {
         let (old, old_catalog) = (newest.backup.as_ref(), newest.backup.as_ref().map(|(_, catalog)| catalog));
         self.first_new = common.identical.unwrap_or(0);
         origin.open_from(self.first_new);
-        // A failure must not stop the copy. The call after the commit reports it.
-        let _ = self.hold_after(origin, old_catalog.filter(|_| common.refusal.is_none()));
+        let kind = self.kind_of(origin)?;
+        self.hold_during_copy(origin, old_catalog.filter(|_| common.refusal.is_none()), kind)?;
         let is_own = self.trail.zip(old).is_some_and(|(trail, (number, _))| trail.newest == *number);
         let trail = self.trail.map(|trail| trail.resume(old, vault.numbers()));
         let is_passing = trail.is_some_and(|trail| trail.is_passing(made_millis));
@@ -136,13 +138,42 @@ impl Run<'_> {
             _ if same.is_some() => trail,
             Some(old) => {
                 let is_superset = !is_pinning && !has_replaced && common.agreed_end >= old.1.offsets().end;
-                trail.advance(vault.as_mut(), old, (number, &catalog), is_superset)
+                trail.advance(vault.as_mut(), old, (number, &catalog), is_superset, kind)
             }
             None => Trail::keeping(number, &catalog),
         });
         self.hold_after(origin, Some(&catalog))?;
         let damage = damage.map(|damage| explained(damage, vault.as_ref(), &catalog));
         Ok(Saved { report, damage, stays: !is_passing })
+    }
+
+    /// The kind matters only to shipping and to a hold, so any other run reads nothing for it.
+    fn kind_of(&mut self, origin: &Origin<'_>) -> Result<Kind> {
+        if self.trail.is_none() && self.hold.is_none() {
+            return Ok(Kind::Plain);
+        }
+        self.kinds.of(&origin.capture.state, &|part| origin.bytes(part))
+    }
+
+    /// Holds what the run is about to copy. A failure must not stop the copy, so only the call after
+    /// the commit reports it.
+    fn hold_during_copy(
+        &self,
+        origin: &Origin<'_>,
+        old: Option<&Catalog>,
+        kind: Kind,
+    ) -> Result<(), Trouble> {
+        let Some(hold) = self.hold.as_ref().filter(|_| kind == Kind::Queue) else {
+            let _ = self.hold_after(origin, old);
+            return Ok(());
+        };
+        let front = origin.capture.state.front;
+        let is_unbroken = || hold.is_unbroken(origin.place(), front).unwrap_or(false);
+        let was_unbroken = is_unbroken();
+        // A queue ignores a hold that begins before its front. So after a gap, hold all records.
+        let _ = self.hold_after(origin, old.filter(|old| old.durable_end() >= front));
+        // Until now, the queue was free to delete the records that follow this capture.
+        if !was_unbroken && is_unbroken() { Err(Trouble::Changed) } else { Ok(()) }
     }
 
     fn hold_after(&self, origin: &Origin<'_>, newest: Option<&Catalog>) -> Result<()> {

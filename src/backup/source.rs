@@ -10,11 +10,12 @@ use std::sync::Arc;
 
 use super::bytes::{self, Bytes};
 use super::join::with_lowered;
+use super::kind::{Kind, Kinds};
 use super::part::{Part, part_of};
 use super::vault::{MOST_ATTEMPTS, Trouble};
 use crate::disk::{DiskFile, OsDisk};
 use crate::engine::{Capture, Core};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::format::names;
 use crate::manifest::outside::Outside;
 use crate::manifest::{ConsumerInfo, snapshots};
@@ -49,6 +50,24 @@ impl Drop for Held {
     }
 }
 
+/// Leaves out the records from `end` on, unless a queue needs them in place of those that it has deleted.
+fn cut(capture: &mut Capture, place: &Place, end: u64) -> Result<()> {
+    let offsets = capture.offsets();
+    let open = |part: &Part| Bytes::at(place.disk.as_ref(), place.path(&names::file(part.id)), part.length);
+    if offsets.start > 0
+        && offsets.contains(&end)
+        && Kinds::default().of(&capture.state, &open)? == Kind::Queue
+    {
+        let why = format!(
+            "cannot back up the queue {} only to offset {end}: it has deleted records, so jobs could be missing. \
+             Nothing was written. Back up all records, or restore that offset from earlier backups",
+            names::shell(&place.directory)
+        );
+        return Err(Error::BackupRefused { directory: place.directory.clone(), why });
+    }
+    capture.cut(place, end)
+}
+
 impl<'a> Origin<'a> {
     pub(super) fn look(core: &'a Core, end: Option<u64>) -> Result<Origin<'a>> {
         let place = &core.shared.place;
@@ -67,7 +86,7 @@ impl<'a> Origin<'a> {
                 break;
             }
         }
-        end.map_or(Ok(()), |end| capture.cut(place, end))?;
+        end.map_or(Ok(()), |end| cut(&mut capture, place, end))?;
         outside.retain(|_| !mutant::on(Mutant::BackupOutsideForgotten));
         for consumer in &mut outside {
             *consumer = with_lowered(consumer, &capture.state);

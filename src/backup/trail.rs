@@ -3,7 +3,8 @@
 //! Invariant: a backup is discarded only if the last kept backup and the new one together hold all
 //! its records, and can be restored to all its points.
 
-use super::points::first_with_state;
+use super::kind::Kind;
+use super::points::{first_end, first_with_state};
 use super::vault::Vault;
 use crate::manifest::catalog::Catalog;
 use crate::support::mutant::{self, Mutant};
@@ -57,6 +58,7 @@ impl Trail {
         (old_number, old): &(u64, Catalog),
         (number, new): (u64, &Catalog),
         is_superset: bool,
+        kind: Kind,
     ) -> Trail {
         let has_records = new.state.front <= old.state.front.max(self.kept_end);
         // A new epoch at the front could be a reset, which no restore crosses.
@@ -68,7 +70,7 @@ impl Trail {
                 .holds_to(self.kept_epoch)
                 .is_some_and(|end| new.state.front < end && self.kept_end <= end);
         let has_points = is_joined
-            || first_with_state(old).is_none_or(|first| first_with_state(new).is_some_and(|it| it <= first));
+            || first_end(old, kind).is_none_or(|first| first_end(new, kind).is_some_and(|it| it <= first));
         let is_covered = has_records && (has_points || mutant::on(Mutant::BackupPointLost))
             || mutant::on(Mutant::BackupRoundLost);
         let kept = if *old_number == self.kept {

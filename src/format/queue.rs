@@ -1,4 +1,5 @@
-//! What a copy of a log must know about queues: their version and their segments. All functions are pure.
+//! What a copy of a log must know about queues: their records, their version and their segments.
+//! All functions are pure.
 //!
 //! Invariant: a queue must be able to move any segment within its reserve. So whoever writes its records into
 //! new segments keeps those as small as the queue would.
@@ -24,6 +25,12 @@ pub(crate) const REVISION_KEY: &str = "queue/revision";
 pub(crate) const SMALLEST_SEGMENT: u64 = 32 << 10;
 const USUAL_SEGMENT: u64 = 1 << 20;
 const LARGEST_SEGMENT: u64 = 16 << 20;
+
+/// Whether `record` begins as one of a queue does. It may be cut after its header.
+pub(crate) fn has_known_header(record: &[u8]) -> bool {
+    let kind = record.strip_prefix(&MAGIC).and_then(|rest| rest.first());
+    record.len() >= HEADER_BYTES && matches!(kind, Some(1..=PART))
+}
 
 pub(crate) fn most_segment_bytes(max_bytes: u64) -> u64 {
     (max_bytes / 32).clamp(SMALLEST_SEGMENT, LARGEST_SEGMENT)

@@ -157,6 +157,26 @@ impl<'a> Outside<'a> {
         Ok(all)
     }
 
+    /// Returns the holds of backups, each with its size.
+    pub(crate) fn holds_of_backups(&self) -> Result<Vec<(ConsumerInfo, u64)>> {
+        let files = match self.files() {
+            // A folder that the queue can never read must not keep it from deleting.
+            Err(error) if is_lasting(&error) => Vec::new(),
+            files => files?,
+        };
+        let mut holds = Vec::new();
+        for name in files.iter().filter(|name| is_file_name(name)) {
+            let consumer = match self.read(&self.folder.join(name)) {
+                Ok(slot) => slot.map(|slot| slot.consumer),
+                // Such a hold would have no size. The next backup replaces it, and names the missed records.
+                Err(error) if is_lasting(&error) => None,
+                Err(error) => return Err(error),
+            };
+            holds.extend(consumer.and_then(|it| it.most_bytes.filter(|_| it.holds).map(|bytes| (it, bytes))));
+        }
+        Ok(holds)
+    }
+
     /// Stores a consumer, unless its file already says the same. Replaces a damaged file.
     pub(crate) fn set(&self, consumer: &ConsumerInfo) -> Result<()> {
         match self.get(&consumer.name) {

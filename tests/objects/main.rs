@@ -36,6 +36,8 @@ mod backup_rules;
 mod backup_snapshots;
 #[path = "../invariants/backup_stories.rs"]
 mod backup_stories;
+#[path = "../invariants/queue/restores.rs"]
+mod queue_restores;
 mod shelf;
 
 type Answer<T> = object_store::Result<T>;

@@ -86,6 +86,13 @@ impl Done<'_> {
                 offsets.start
             ));
         }
+        if self.made.may_lack_jobs {
+            output.complain(&format!(
+                "the restored queue lacks all jobs whose records were before offset {}. To find a point with all \
+                 jobs, run `log-repair history`",
+                offsets.start
+            ));
+        }
         for number in skipped {
             output
                 .complain(&format!("the catalog of backup {number} is damaged, so that backup was skipped"));

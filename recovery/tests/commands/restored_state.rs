@@ -127,3 +127,41 @@ fn shipping_holds_records_and_sends_the_last_ones_after_a_signal() {
     says(&bench.run("forget", &[&hold.name]), 0, "Removed");
     assert_eq!(log.consumers().unwrap(), []);
 }
+
+#[test]
+fn a_queue_is_restored_with_all_its_reminders_or_refused() {
+    use std::time::Duration;
+
+    use stonelog::{PushOptions, QueueOptions, WhenFull};
+
+    let bench = Bench::closed(0);
+    let [source, unheld, held, new] = ["queue", "unheld", "held", "new"].map(|name| beside(&bench, name));
+    let open = |path: &str| QueueOptions::new().max_bytes(1 << 20, WhenFull::Refuse).open(path).unwrap();
+    let queue = open(&source);
+    queue.push_batch_with(["remind"; 100], &PushOptions::new().delay(Duration::from_secs(86_400))).unwrap();
+    let work = || {
+        for _ in 0..12 {
+            queue.push([7; 16_000]).unwrap();
+            queue.take(Duration::ZERO).unwrap().unwrap().ack().unwrap();
+        }
+    };
+    work();
+    says(&run(&["backup", &source, &unheld]), 0, "number 1");
+    work();
+    says(&run(&["backup", &source, &unheld]), 0, "add --hold");
+    let offsets = Log::open_read_only(&unheld).unwrap().offsets();
+    let (early, end) = ((offsets.start + 1).to_string(), offsets.end);
+    says(&run(&["restore", &unheld, &new, "--offset", &early]), 8, &format!("--backup 2 --offset {end}"));
+    says(&run(&["history", &unheld]), 0, &format!("{offsets:?} {end}"));
+    says(&run(&["restore", &unheld, &new, "--offset", &early, "--records-only"]), 0, "queue lacks all jobs");
+
+    says(&run(&["backup", &source, &held, "--hold", "1MiB"]), 0, "number 1");
+    work();
+    says(&run(&["backup", &source, &held, "--hold", "1MiB"]), 0, "number 2");
+    let between = beside(&bench, "between");
+    says(&run(&["restore", &held, &between, "--offset", &(end + 9).to_string()]), 0, "from backup 1");
+    let restored = open(&between);
+    restored.run_now(0..100).unwrap();
+    let jobs = restored.take_batch(200, usize::MAX, Duration::ZERO).unwrap();
+    assert_eq!(jobs.iter().filter(|job| job[..] == *b"remind").count(), 100);
+}

@@ -17,6 +17,7 @@ mod copies;
 mod damage;
 mod events;
 mod failure;
+mod holds;
 mod isolation;
 mod keys;
 mod limit;
@@ -77,6 +78,7 @@ pub(super) struct Writer {
     timers: Timers,
     isolation: Isolation,
     checkpoints: Checkpoints,
+    holding: holds::Holding,
     /// The space that is set aside for the records that end jobs.
     reserve_bytes: u64,
     segment_bytes: u64,
@@ -134,6 +136,7 @@ impl Writer {
     pub(super) fn new(log: Log, settings: Settings, quota: Arc<Quota>, replayed: Replayed) -> Writer {
         Writer {
             checkpoints: Checkpoints::after(&replayed),
+            holding: holds::Holding::default(),
             reserve_bytes: 0,
             segment_bytes: most_segment_bytes(settings.max_bytes()),
             layout: Layout::default(),

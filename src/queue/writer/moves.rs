@@ -5,11 +5,19 @@
 
 use super::Writer;
 use super::copies::{Copied, Space};
+use super::holds::Holds;
 use super::plan::{self, Load};
 use crate::error::Result;
 use crate::log::SegmentInfo;
 use crate::queue::stored::read::{RunReader, TrackedReader};
 use crate::support::mutant::{self, Mutant};
+
+/// What a deletion does if a backup holds all finished segments.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum IfHeld {
+    Keep,
+    Delete,
+}
 
 impl Writer {
     pub(super) fn first_segment_before(&self, end: u64) -> Option<SegmentInfo> {
@@ -41,9 +49,15 @@ impl Writer {
         Ok(self.state.tracked_before(end).next().is_some())
     }
 
-    /// Deletes the segments before the first job. Returns whether there were any.
+    /// Deletes segments before the first job, because their space is needed. It deletes those that a backup
+    /// holds only if there are no others. Returns whether there were any.
     pub(super) fn delete_finished(&mut self) -> Result<bool> {
-        self.delete_about(u64::MAX)
+        self.delete_about(u64::MAX, IfHeld::Delete)
+    }
+
+    /// Deletes the segments before the first job that no backup holds.
+    pub(super) fn delete_unheld(&mut self) -> Result<bool> {
+        self.delete_about(u64::MAX, IfHeld::Keep)
     }
 
     /// The same, but it leaves some to the next call if there are many.
@@ -52,10 +66,10 @@ impl Writer {
             self.measure_segments();
             return Ok(false);
         }
-        self.delete_about(plan::bytes_to_delete(freed_bytes))
+        self.delete_about(plan::bytes_to_delete(freed_bytes), IfHeld::Keep)
     }
 
-    fn delete_about(&mut self, bytes: u64) -> Result<bool> {
+    fn delete_about(&mut self, bytes: u64, if_held: IfHeld) -> Result<bool> {
         let segments = self.measure_segments();
         let Some(first) = segments.first() else { return Ok(false) };
         if self.has_jobs_before(first.end)? {
@@ -64,13 +78,24 @@ impl Writer {
         let needed = self.state.first_needed_offset().unwrap_or(u64::MAX);
         let last = segments.last().filter(|last| last.sealed).map(|last| last.end);
         let ends = segments.iter().skip(1).map(|next| next.base).chain(last);
-        let mut ends = ends.take_while(|end| *end <= needed);
+        let mut ends = ends.take_while(|end| *end <= needed).peekable();
+        let Some(first_end) = ends.peek().copied() else { return Ok(false) };
+        let holds = self.holds();
+        let breaks_hold = if_held == IfHeld::Delete && holds.first_held() < first_end;
+        let first_kept = if breaks_hold { u64::MAX } else { holds.first_held() };
+        if ends.clone().any(|end| end > first_kept) {
+            self.postpone_for_hold();
+        }
+        let mut ends = ends.take_while(|end| *end <= first_kept);
         let most_segments = count_to_reach(&segments, bytes);
         let Some(front) = ends.by_ref().take(most_segments).last() else { return Ok(false) };
         if ends.next().is_some() {
             self.untidy_bytes = u64::MAX;
         }
+        self.delete_before(front, &holds).map(|()| true)
+    }
 
+    fn delete_before(&mut self, front: u64, holds: &Holds) -> Result<()> {
         self.accept_loss_before(front)?;
         let is_checkpoint_kept = self.checkpoints.offset.is_some_and(|offset| offset >= front);
         if !is_checkpoint_kept && !mutant::on(Mutant::QueueCountsDeleted) {
@@ -81,11 +106,11 @@ impl Writer {
         }
         self.assert_is_unneeded(front);
         self.log.truncate_front(front)?;
+        self.warn_of_broken_hold(holds, front);
         self.log.core()?.remove_files();
         self.measure_segments();
         self.wakes.pushers = true;
-        self.refill_reserve()?;
-        Ok(true)
+        self.refill_reserve()
     }
 
     /// After a power cut, the records from `front` on must give the whole state.
@@ -136,11 +161,21 @@ impl Writer {
     }
 
     /// Returns the end of the first segment. The copies must go into another one.
-    pub(super) fn begin_move(&mut self) -> Result<Option<u64>> {
+    fn begin_move(&mut self) -> Result<Option<u64>> {
         if self.log.segments().len() == 1 {
             self.log.seal()?;
         }
         Ok(self.log.segments().first().map(|first| first.end))
+    }
+
+    /// Begins a move in steps, unless a backup holds the first segment. Its move would then free nothing.
+    pub(super) fn begin_unheld_move(&mut self) -> Result<Option<u64>> {
+        let first_held = self.holds().first_held();
+        if self.log.segments().first().is_some_and(|first| first.end > first_held) {
+            self.postpone_for_hold();
+            return Ok(None);
+        }
+        self.begin_move()
     }
 
     /// Goes on with the move that is under way, after a call that has appended `call_bytes`.

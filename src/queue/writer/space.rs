@@ -20,7 +20,7 @@ impl Writer {
 
     fn tidy_some(&mut self) -> Result<()> {
         let call_bytes = self.appended_bytes;
-        if self.untidy_bytes >= self.segment_bytes / 4 {
+        if self.untidy_bytes >= self.segment_bytes / 4 || self.is_postponed_work_due() {
             self.look_for_space()?;
         }
         self.move_some(call_bytes)?;
@@ -32,11 +32,16 @@ impl Writer {
         let is_draining = self.is_draining(freed_bytes);
         self.earlier_job_bytes = self.state.totals.job_bytes;
         self.untidy_bytes = 0;
+        let was_postponed = self.take_postponed();
         self.delete_some_finished(freed_bytes)?;
         let plan = self.plan();
         let is_near_long_pass = plan.is_near_long_pass(self.quota.free_bytes(), self.resting_jobs());
         if (plan.is_untidy(is_draining) || is_near_long_pass) && !self.awaits_repair() {
-            self.moving_before = self.begin_move()?;
+            self.moving_before = self.begin_unheld_move()?;
+            // A hold can leave many segments to move, and an idle queue has no other reason to go on.
+            if was_postponed {
+                self.postpone_for_hold();
+            }
         }
         self.checkpoint_if_due()?;
         self.refill_reserve()
@@ -72,10 +77,12 @@ impl Writer {
     }
 
     fn restore_floor(&mut self) -> Result<()> {
-        self.delete_finished()?;
-        self.refill_reserve()?;
-        if self.reserve_bytes >= self.plan().floor() {
-            return Ok(());
+        for delete in [Writer::delete_unheld, Writer::delete_finished] {
+            delete(self)?;
+            self.refill_reserve()?;
+            if self.reserve_bytes >= self.plan().floor() {
+                return Ok(());
+            }
         }
         leftovers::remove_all(&self.log, &self.quota)?;
         let end = self.log.offsets().end;

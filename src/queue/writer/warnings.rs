@@ -40,13 +40,13 @@ impl Warnings {
 }
 
 #[derive(Debug, Default)]
-struct Pause {
+pub(super) struct Pause {
     start_millis: Option<u64>,
 }
 
 impl Pause {
     /// Begins the next pause, if the last one is over. The clock can also go back.
-    fn begin(&mut self, now_millis: u64) -> bool {
+    pub(super) fn begin(&mut self, now_millis: u64) -> bool {
         let is_over = self.start_millis.is_none_or(|start| start.abs_diff(now_millis) >= PAUSE_MILLIS);
         if is_over {
             self.start_millis = Some(now_millis);

@@ -2,6 +2,8 @@
 //!
 //! `STONELOG_QUEUE_SEEDS=first..last` runs other seeds.
 
+mod backups;
+
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;

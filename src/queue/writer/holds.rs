@@ -1,0 +1,128 @@
+//! Keeps the records that a backup with a hold has not copied yet, so that each point can be restored.
+//!
+//! A held segment is neither moved nor deleted while the queue has room. Invariant: a hold never costs a call.
+//! Whatever needs the space deletes held segments too, and warns.
+
+use super::Writer;
+use super::warnings::{Pause, report};
+use crate::error::Result;
+use crate::log::SegmentInfo;
+use crate::manifest::outside::Outside;
+
+/// While a hold keeps segments, a call looks this often whether a backup has released them.
+const LOOK_EVERY_MILLIS: u64 = 1000;
+
+/// What the queue remembers about holds.
+#[derive(Debug, Default)]
+pub(super) struct Holding {
+    /// When the queue last looked for space, if a hold has left work for later.
+    postponed_millis: Option<u64>,
+    warnings: Pause,
+}
+
+/// The hold of one place of backups.
+#[derive(Debug)]
+pub(super) struct Hold {
+    name: String,
+    /// The first record that the backups lack.
+    unsaved: u64,
+    /// The records from here on fit into the hold's size.
+    within_size: u64,
+}
+
+impl Hold {
+    fn first_held(&self) -> u64 {
+        self.unsaved.max(self.within_size)
+    }
+}
+
+/// The holds of all backups, as they are now.
+#[derive(Debug)]
+pub(super) enum Holds {
+    Known(Vec<Hold>),
+    /// Their files cannot be read now, so they may hold anything.
+    Unknown,
+}
+
+impl Holds {
+    /// The segments that end at or before this offset are not held.
+    pub(super) fn first_held(&self) -> u64 {
+        match self {
+            Holds::Known(holds) => holds.iter().map(Hold::first_held).min().unwrap_or(u64::MAX),
+            Holds::Unknown => 0,
+        }
+    }
+}
+
+impl Writer {
+    pub(super) fn holds(&mut self) -> Holds {
+        self.read_holds().map(Holds::Known).unwrap_or_else(|error| {
+            self.failed_upkeep("reading the holds of backups", &error);
+            Holds::Unknown
+        })
+    }
+
+    fn read_holds(&self) -> Result<Vec<Hold>> {
+        let core = self.log.core()?;
+        let (place, view) = (&core.shared.place, core.shared.view());
+        let mut holds = Vec::new();
+        for (consumer, most_bytes) in Outside::of(place.disk.as_ref(), &place.directory).holds_of_backups()? {
+            // After a gap, no point before the next backup can be restored, so the rest is not worth its space.
+            if consumer.position.is_some_and(|saved| saved.offset() < view.front) {
+                continue;
+            }
+            let unsaved = view.unseen_from(place, consumer.position);
+            let within_size = first_within(&self.log.segments(), most_bytes);
+            holds.push(Hold { name: consumer.name, unsaved, within_size });
+        }
+        Ok(holds)
+    }
+
+    /// Warns if the records before `front`, which are now deleted, had some that a backup lacks.
+    pub(super) fn warn_of_broken_hold(&mut self, holds: &Holds, front: u64) {
+        let Holds::Known(holds) = holds else { return };
+        let Some(hold) = holds.iter().find(|hold| hold.unsaved < front) else { return };
+        if !self.holding.warnings.begin(self.now_millis()) {
+            return;
+        }
+        let (name, offsets) = (hold.name.as_str(), tracing::field::debug(hold.unsaved..front));
+        if front <= hold.within_size {
+            report!(self, warn, hold = name, offsets = &offsets;
+                "the queue deletes records that a backup lacks, because they exceed the size of its hold. No \
+                 job is lost, but no point before the next backup can be restored. Back up more often, or \
+                 raise the hold's size");
+        } else {
+            report!(self, warn, hold = name, offsets = &offsets;
+                "the queue deletes records that a backup holds, because it needs their space. No job is lost, \
+                 but no point before the next backup can be restored. Back up more often, raise max_bytes, or \
+                 free some disk space");
+        }
+    }
+
+    /// Makes a later call look for space again, even if no call appends anything.
+    pub(super) fn postpone_for_hold(&mut self) {
+        self.holding.postponed_millis = Some(self.log.outer_disk().steady_millis());
+    }
+
+    /// Begins a look for space. Returns whether a hold has postponed work until now.
+    pub(super) fn take_postponed(&mut self) -> bool {
+        self.holding.postponed_millis.take().is_some()
+    }
+
+    pub(super) fn is_postponed_work_due(&self) -> bool {
+        let is_due = |since: u64| since.abs_diff(self.log.outer_disk().steady_millis()) >= LOOK_EVERY_MILLIS;
+        self.holding.postponed_millis.is_some_and(is_due)
+    }
+}
+
+/// The first offset of the newest segments that have at most `most_bytes`. The last one is always among them.
+fn first_within(segments: &[SegmentInfo], most_bytes: u64) -> u64 {
+    let mut bytes = 0u64;
+    for (age, segment) in segments.iter().rev().enumerate() {
+        bytes = bytes.saturating_add(segment.length);
+        if age > 0 && bytes > most_bytes {
+            return segment.end;
+        }
+    }
+    0
+}
