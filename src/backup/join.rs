@@ -6,6 +6,7 @@
 use super::part::{Part, parts, within};
 use super::points::stored_snapshots;
 use crate::engine::Capture;
+use crate::format::queue::{VALUE_KEY, VALUE_MAGIC, VERSION_5_KEY};
 use crate::manifest::catalog::{Catalog, Piece};
 use crate::manifest::consumers::position_key;
 use crate::manifest::snapshots::{self, Entry};
@@ -66,6 +67,7 @@ pub(super) fn join(sources: &[&Catalog], moment: &Catalog, end: u64) -> Option<J
     state.lost.remove(0..front);
     state.copied = Some(top.durable_end().max(moment.durable_end()).min(end));
     state.meta = moment.state.meta.clone();
+    keep_version_of_queue(&mut state, &top.state);
     let mut entries = stored_snapshots(moment);
     entries.retain(|entry| (front..=end).contains(&entry.offset) && entry.fits(&state.history));
     snapshots::set(&mut state.meta, &entries);
@@ -78,6 +80,17 @@ pub(super) fn join(sources: &[&Catalog], moment: &Catalog, end: u64) -> Option<J
     let outside = moment.outside.iter().map(|consumer| with_lowered(consumer, &state)).collect();
     let snapshots = entries.into_iter().map(|entry| (entry, moment.pieces(entry.id).to_vec())).collect();
     Some(Joined { state, stores, snapshots, outside })
+}
+
+/// A queue can have raised its version after the moment. An older release must refuse the added records.
+fn keep_version_of_queue(state: &mut State, top: &State) {
+    for key in [VALUE_KEY, VERSION_5_KEY] {
+        if top.meta.get(key).is_some_and(|value| value.starts_with(&VALUE_MAGIC))
+            && !state.meta.contains_key(key)
+        {
+            state.meta.insert(key.to_string(), VALUE_MAGIC.to_vec());
+        }
+    }
 }
 
 /// Moves a position that is past the copy `state` back to where that copy's own epoch will begin.

@@ -179,3 +179,35 @@ fn a_backup_with_an_earlier_end_is_refused_after_a_deletion() {
     assert!(matches!(save("/late"), Err(Error::BackupRefused { .. })));
     assert!(!bench.disk.exists("/late".as_ref()).unwrap());
 }
+
+#[test]
+fn a_point_after_a_raise_of_the_version_has_that_version_and_fits_the_size() {
+    let disk = SimDisk::new(1);
+    let (queue, backups) = (open(&disk, DIRECTORY), Shelf::new().backups(&disk).hold(8 << 20));
+    let save = || backups.save(&options(&disk).open_read_only(DIRECTORY).unwrap()).unwrap();
+    save();
+    work(&queue, 2560);
+    let before = save();
+    push_reminders(&queue);
+    work(&queue, 2560);
+    let restored = backups.restore("/new", RestorePoint::newest().offset(save().offsets.end - 2)).unwrap();
+    assert!(restored.values_from.unwrap().number == before.number && restored.copied_bytes > 4 << 20);
+    assert_eq!(disk.read_file("/new/MANIFEST").unwrap()[8], 5);
+    assert_eq!(drain_reminders(&open(&disk, "/new")), REMINDERS);
+}
+
+#[test]
+fn a_queue_is_recognised_without_its_first_record() {
+    let (bench, shelf) = (Bench::new(), Shelf::new());
+    let backups = shelf.backups(&bench.disk);
+    bench.work(700);
+    let end = backups.save(&bench.log()).unwrap().offsets.end;
+    let stores = shelf.stores(&bench.disk);
+    let mut flipped = shelf.read(&bench.disk, &stores[0]);
+    let magic = flipped.windows(2).skip(1024).position(|bytes| bytes == b"\xF5Q").unwrap();
+    flipped[1024 + magic] = 0;
+    for bytes in [Some(flipped), None] {
+        shelf.write(&bench.disk, &stores[0], bytes);
+        assert_eq!(backups.list().unwrap()[0].restorable, [end..=end]);
+    }
+}
