@@ -1,7 +1,7 @@
 //! Keeps the records that a backup with a hold has not copied yet, so that each point can be restored.
 //!
-//! A held segment is neither moved nor deleted while the queue has room. Invariant: a hold never costs a call.
-//! Whatever needs the space deletes held segments too, and warns.
+//! Only the jobs of the first segment move. So while that is held, no job moves twice. Invariant: a hold never
+//! makes a call fail. Whatever needs the space deletes held segments too, and warns.
 
 use super::Writer;
 use super::warnings::{Pause, report};

@@ -161,21 +161,11 @@ impl Writer {
     }
 
     /// Returns the end of the first segment. The copies must go into another one.
-    fn begin_move(&mut self) -> Result<Option<u64>> {
+    pub(super) fn begin_move(&mut self) -> Result<Option<u64>> {
         if self.log.segments().len() == 1 {
             self.log.seal()?;
         }
         Ok(self.log.segments().first().map(|first| first.end))
-    }
-
-    /// Begins a move in steps, unless a backup holds the first segment. Its move would then free nothing.
-    pub(super) fn begin_unheld_move(&mut self) -> Result<Option<u64>> {
-        let first_held = self.holds().first_held();
-        if self.log.segments().first().is_some_and(|first| first.end > first_held) {
-            self.postpone_for_hold();
-            return Ok(None);
-        }
-        self.begin_move()
     }
 
     /// Goes on with the move that is under way, after a call that has appended `call_bytes`.

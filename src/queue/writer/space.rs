@@ -37,7 +37,7 @@ impl Writer {
         let plan = self.plan();
         let is_near_long_pass = plan.is_near_long_pass(self.quota.free_bytes(), self.resting_jobs());
         if (plan.is_untidy(is_draining) || is_near_long_pass) && !self.awaits_repair() {
-            self.moving_before = self.begin_unheld_move()?;
+            self.moving_before = self.begin_move()?;
             // A hold can leave many segments to move, and an idle queue has no other reason to go on.
             if was_postponed {
                 self.postpone_for_hold();

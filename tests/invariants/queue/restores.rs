@@ -53,7 +53,7 @@ pub fn work(queue: &Queue, kibibytes: u64) {
 
 /// Runs all reminders, and returns their number.
 pub fn drain_reminders(queue: &Queue) -> u64 {
-    queue.run_now(0..REMINDERS).unwrap();
+    queue.run_now(Vec::from_iter(queue.jobs(None).map(|job| job.unwrap().id))).unwrap();
     let jobs = std::iter::from_fn(|| queue.take(Duration::ZERO).unwrap());
     jobs.map(|job| (job[..] == [7; 200], job.ack().unwrap())).filter(|(is_reminder, _)| *is_reminder).count()
         as u64

@@ -46,8 +46,6 @@ struct Seen {
     named: u64,
     /// Joined restores across which a job has outlived its first record.
     moved: u64,
-    /// Restores that have copied more than the queue's size.
-    oversized: u64,
     held: u64,
     yielded: u64,
     pruned: u64,
@@ -242,7 +240,6 @@ impl Search<'_> {
         let restored = backups_on(&shelf).restore(DIRECTORY, point);
         assert_eq!(restored.is_ok(), shelf.exists(DIRECTORY.as_ref()).unwrap(), "{restored:?}");
         let restored = restored?;
-        self.seen.oversized += u64::from(restored.copied_bytes > MIB);
         let end = restored.offsets.end;
         let (before, after) = match goal {
             Goal::End(wanted) => {
@@ -326,8 +323,8 @@ fn a_restore_gives_the_jobs_of_its_point_or_is_refused() {
         let (warnings, mut seen) = (count_warnings(), Seen::default());
         seeds(0..size(3, 120)).for_each(|seed| search(seed, &warnings, &mut seen));
         println!("{seen:?}");
-        let Seen { refused, joined, named, moved, oversized, held, yielded, pruned, expired, crashes } = seen;
-        let counts = [refused, joined, named, moved, oversized, held, yielded, pruned, expired, crashes];
+        let Seen { refused, joined, named, moved, held, yielded, pruned, expired, crashes } = seen;
+        let counts = [refused, joined, named, moved, held, yielded, pruned, expired, crashes];
         assert!(counts.iter().all(|count| *count > 0), "{seen:?}");
     });
 }
