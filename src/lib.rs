@@ -102,6 +102,7 @@ pub use support::mutant;
 /// release.
 #[cfg(feature = "internals")]
 pub mod internals {
+    pub use crate::disk::host_inner::Fate;
     pub use crate::disk::refusal::is_busy;
     pub use crate::format::{frame, names, scan};
     pub use crate::queue::{

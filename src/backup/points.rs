@@ -56,7 +56,9 @@ pub(super) fn first_end(catalog: &Catalog, kind: Kind) -> Option<u64> {
     match kind {
         // A queue copies its jobs to the end before it deletes their records. No catalog says where
         // those copies end, so an earlier end may lack both records of a job.
-        Kind::Queue if catalog.state.front > 0 => Some(catalog.offsets().end),
+        Kind::Queue if catalog.state.front > 0 && !mutant::on(Mutant::QueueRestoredLate) => {
+            Some(catalog.offsets().end)
+        }
         Kind::Queue | Kind::Plain => first_with_state(catalog),
     }
 }

@@ -81,7 +81,8 @@ impl Writer {
         let mut ends = ends.take_while(|end| *end <= needed).peekable();
         let Some(first_end) = ends.peek().copied() else { return Ok(false) };
         let holds = self.holds();
-        let breaks_hold = if_held == IfHeld::Delete && holds.first_held() < first_end;
+        let may_break_hold = if_held == IfHeld::Delete || mutant::on(Mutant::QueueHoldIgnored);
+        let breaks_hold = may_break_hold && holds.first_held() < first_end;
         let first_kept = if breaks_hold { u64::MAX } else { holds.first_held() };
         if ends.clone().any(|end| end > first_kept) {
             self.postpone_for_hold();

@@ -4,8 +4,8 @@ use std::io::ErrorKind;
 use std::task::Poll;
 use std::time::Duration;
 
-use stonelog::disk::host::Fate;
 use stonelog::disk::sim::SimDisk;
+use stonelog::internals::Fate;
 use stonelog::{Error, Options, Queue, QueueOptions, WhenFull};
 use testkit::DIRECTORY;
 

@@ -8,8 +8,8 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
-use stonelog::disk::host::Fate;
 use stonelog::disk::sim::SimDisk;
+use stonelog::internals::Fate;
 use testkit::common::killed;
 use testkit::dice::Dice;
 

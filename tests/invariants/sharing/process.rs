@@ -7,10 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use stonelog::disk::host::{Census, Fate, Host, Interest, Socket};
+use stonelog::disk::host::{Census, Host, Interest, Socket};
 use stonelog::disk::sim::SimDisk;
 use stonelog::disk::wrap::{Call, DiskHooks, FileHooks};
 use stonelog::disk::{Disk, DiskFile, OpenMode};
+use stonelog::internals::Fate;
 use stonelog::{Queue, QueueOptions};
 use testkit::DIRECTORY;
 
