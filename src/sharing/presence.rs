@@ -8,12 +8,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::disk::host::{Fate, Host};
-use crate::disk::{OpenMode, SECTOR_BYTES, read_up_to};
+use crate::disk::{OpenMode, read_up_to};
 use crate::error::{Error, Result};
 use crate::manifest;
 
 /// While a call waits, its process looks at the directory this often.
-pub(crate) const TIME_BETWEEN_LOOKS: Duration = Duration::from_secs(5);
+const MILLIS_BETWEEN_LOOKS: u64 = 5000;
+pub(crate) const TIME_BETWEEN_LOOKS: Duration = Duration::from_millis(MILLIS_BETWEEN_LOOKS);
 
 /// The kind `NotFound` tells a worker that waiting does not help.
 pub(crate) fn check_fate(fate: Fate, directory: &Path) -> Result<()> {
@@ -29,9 +30,9 @@ pub(crate) fn check_fate(fate: Fate, directory: &Path) -> Result<()> {
 
 fn read_uuid(host: &dyn Host) -> Option<[u8; 16]> {
     let file = host.disk().open(&host.directory().join(manifest::FILE_NAME), OpenMode::Read).ok()?;
-    let mut head = [0; SECTOR_BYTES as usize];
-    read_up_to(file.as_ref(), &mut head, 0).ok()?;
-    manifest::uuid_of(&head)
+    let mut first_sector = [0; 512];
+    read_up_to(file.as_ref(), &mut first_sector, 0).ok()?;
+    manifest::uuid_of(&first_sector)
 }
 
 #[derive(Default)]
@@ -45,7 +46,7 @@ pub(super) struct Presence {
 impl Presence {
     pub(super) fn look(&mut self, host: &dyn Host) -> Fate {
         let fate = host.fate();
-        let pause_millis = fate.map_or(u64::MAX, |_| TIME_BETWEEN_LOOKS.as_millis() as u64);
+        let pause_millis = fate.map_or(u64::MAX, |_| MILLIS_BETWEEN_LOOKS);
         self.next_look_at = host.steady_millis().saturating_add(pause_millis);
         fate.unwrap_or(Fate::Present)
     }
