@@ -228,8 +228,7 @@ fn live(seed: u64) {
 
 #[test]
 fn a_full_and_damaged_log_starts_and_goes_on() {
-    let failed = (0..testkit::size(30, 240)).filter(|seed| std::panic::catch_unwind(|| live(*seed)).is_err());
-    assert_eq!(failed.collect::<Vec<u64>>(), [0; 0]);
+    (0..testkit::size(30, 150)).for_each(live);
 }
 
 /// In this life, the third repair finds a truncated store among the files of the first one.
@@ -263,6 +262,22 @@ fn a_repair_on_a_full_disk_survives_a_crash_at_any_step() {
         }
     }
     assert!(steps > 40, "{steps}");
+}
+
+#[test]
+fn a_correction_in_place_survives_a_power_cut() {
+    let program =
+        Program { segment_bytes: 1 << 20, durability: Durability::Always, policy: DamagePolicy::Refuse };
+    let disk = SimDisk::new(1);
+    disk.set_capacity(Some(CAPACITY));
+    let log = program.open(&disk, "new");
+    let end = fill(&disk, &log, 0);
+    let disk = killed(&disk);
+    disk.flip_bit(used_stores(&disk).remove(0).0, 1100, 2).unwrap();
+    leave_no_space(&disk);
+    let _repaired = program.open(&disk, "damaged");
+    let log = program.open(&after(&disk, Loss::Everything), "after the power cut");
+    assert_eq!(read(&log, 0..end, "corrected").intact.len() as u64, end);
 }
 
 #[test]

@@ -56,7 +56,7 @@ fn start_after_damage(place: &Path, block_of: fn(usize) -> usize) {
     log.acknowledge_repair().unwrap();
     log.consumer("uplink").unwrap().commit(None, log.position(end)).unwrap();
     log.truncate_front(end).unwrap();
-    (0..end / 400).for_each(|_| drop(log.append_batch((0..200).map(record)).unwrap()));
+    (0..end / 400).for_each(|_| _ = log.append_batch((0..200).map(record)).unwrap());
     drop((log, other));
     std::fs::remove_dir_all(&directory).and_then(|()| std::fs::remove_file(place.join("other"))).unwrap();
 }
