@@ -237,6 +237,12 @@ fn a_repair_without_room_does_without_the_files_of_earlier_ones() {
     live(108);
 }
 
+/// In this life, a kill hits the last step of a repair, and a power cut follows the next opening.
+#[test]
+fn old_files_go_only_after_the_end_of_their_repair_is_durable() {
+    live(66);
+}
+
 #[test]
 fn a_repair_on_a_full_disk_survives_a_crash_at_any_step() {
     let program =

@@ -123,13 +123,15 @@ pub(crate) fn give_way(disk: &dyn Disk, directory: &Path) -> Result<bool> {
 fn delete_old_files(disk: &dyn Disk, place: &Path, goes: impl Fn(&DirectoryEntry) -> bool) -> Result<bool> {
     let old = place.join(OLD);
     let files: Vec<DirectoryEntry> = old_files(disk, place)?.into_iter().filter(goes).collect();
+    if files.is_empty() {
+        return Ok(false);
+    }
+    // After a kill, the end of the repair may not be durable. An unfinished repair needs its old files.
+    sync_dir(disk, place)?;
     for file in &files {
         remove_if_present(disk, &old.join(&file.name))?;
     }
-    if !files.is_empty() {
-        sync_dir(disk, &old)?;
-    }
-    Ok(!files.is_empty())
+    sync_dir(disk, &old).map(|()| true)
 }
 
 /// Deletes the oldest automatic repairs, until the rest is within the bounds.
