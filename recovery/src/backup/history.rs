@@ -25,7 +25,7 @@ Examples:
 
 The last column lists the offsets to which `restore --offset` gives the program's state.
 
-This command reads only the catalogs. To read all records, use `log-repair verify`.";
+This command reads the catalogs, and two records. To read all, use `log-repair verify`.";
 
 const PRUNE_EXAMPLES: &str = "\
 Examples:

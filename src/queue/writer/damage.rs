@@ -63,8 +63,8 @@ impl Writer {
             return Ok(());
         }
         let known = self.log.gaps()?;
-        known.damaged.iter().chain(known.lost.iter()).for_each(|gap| damaged.remove(gap));
-        for offsets in damaged.iter() {
+        known.lost.iter().for_each(|gap| damaged.remove(gap));
+        for offsets in damaged.iter().filter(|offsets| !known.damaged.covers(offsets)) {
             // Without that, the next opening would not count these jobs before their turn.
             if let Err(error) = self.declare_damaged(offsets) {
                 self.failed_upkeep("storing that records are damaged", &error);

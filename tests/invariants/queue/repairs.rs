@@ -261,7 +261,7 @@ fn story(seed: u64) -> Option<usize> {
 #[test]
 fn a_repair_with_a_backup_brings_back_each_job_and_all_looks_agree() {
     let mut costly = 0;
-    for seed in seeds(0..size(16, 600)) {
+    for seed in seeds(0..size(24, 600)) {
         println!("seed {seed}");
         costly += u64::from(story(seed).is_some_and(|jobs| jobs > 0));
     }
@@ -350,6 +350,20 @@ fn a_look_at_a_damaged_job_does_not_end_it() {
             assert!(found.contains(&7) && stats.lost == 0, "{found:?}, {stats:?}");
         }
     }
+}
+
+#[test]
+fn a_look_counts_the_jobs_of_a_store_that_vanishes_while_the_queue_is_open() {
+    let disk = disk(1);
+    let lacking = reminders_without_a_store(&disk);
+    repair(&disk, true);
+    let queue = open(&disk);
+    disk.remove_file(path(&common::stores(&disk)[1])).unwrap();
+    assert_eq!(queue.jobs(None).count(), 60 - lacking.len());
+    assert_eq!(counts(&queue.stats().unwrap()), counts(&report(&disk).stats));
+    queue.close().unwrap();
+    repair(&disk, true);
+    assert_eq!(drained(&disk).0, Ids::from_iter(0..60));
 }
 
 /// A restore of release 0.1.7 could combine older records with a later start of the log.
