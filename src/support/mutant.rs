@@ -246,6 +246,7 @@ mutants! {
     QueueMissingUnlisted "queue-missing-unlisted" "a listing leaves out the jobs that wait for a repair",
     QueueRestoredLate "queue-restored-late" "a restore gives a queue the first offset of a later backup",
     QueueHoldIgnored "queue-hold-ignored" "a queue deletes the records that a backup holds, although it has room",
+    QueueDeletionNeedsRoom "queue-deletion-needs-room" "a queue without room for a checkpoint deletes nothing",
     QueueOldClientWelcome "queue-old-client-welcome" "a client of an older release joins a queue that it cannot read",
     SharingAnswersEarly "sharing-answers-early" "an owner answers before its sync",
     SharingAppendRepeated "sharing-append-repeated" "an append whose answer was lost is sent again",

@@ -93,15 +93,29 @@ impl Writer {
         if ends.next().is_some() {
             self.untidy_bytes = u64::MAX;
         }
+        let front = self.front_with_checkpoint(front, &segments)?;
         self.delete_before(front, &holds).map(|()| true)
+    }
+
+    /// Returns `front`, with a checkpoint at or after it. If there is no room for one, returns an earlier front.
+    fn front_with_checkpoint(&mut self, front: u64, segments: &[SegmentInfo]) -> Result<u64> {
+        let last_checkpoint = self.checkpoints.offset;
+        if last_checkpoint >= Some(front) || mutant::on(Mutant::QueueCountsDeleted) {
+            return Ok(front);
+        }
+        match self.checkpoint() {
+            // A restored queue has no reserve, and can have segments that it had already deleted.
+            Err(error) if error.is_no_space() && !mutant::on(Mutant::QueueDeletionNeedsRoom) => {
+                self.untidy_bytes = u64::MAX;
+                let bases = segments.iter().skip(1).map(|next| next.base);
+                bases.rev().find(|base| Some(*base) <= last_checkpoint).ok_or(error)
+            }
+            written => written.map(|()| front),
+        }
     }
 
     fn delete_before(&mut self, front: u64, holds: &Holds) -> Result<()> {
         self.accept_loss_before(front)?;
-        let is_checkpoint_kept = self.checkpoints.offset.is_some_and(|offset| offset >= front);
-        if !is_checkpoint_kept && !mutant::on(Mutant::QueueCountsDeleted) {
-            self.checkpoint()?;
-        }
         if !mutant::on(Mutant::QueueDeletedUnsynced) {
             self.log.sync()?;
         }

@@ -180,6 +180,26 @@ fn a_backup_with_an_earlier_end_is_refused_after_a_deletion() {
     assert!(!bench.disk.exists("/late".as_ref()).unwrap());
 }
 
+/// In some rounds, the last checkpoint is in a finished segment. There is no room for another one.
+#[test]
+fn a_restored_queue_that_exceeds_its_size_drains() {
+    for extra in [0, 64, 128, 192] {
+        let disk = SimDisk::new(1);
+        let (queue, backups) = (open(&disk, DIRECTORY), Shelf::new().backups(&disk).hold(8 << 20));
+        let save = || backups.save(&options(&disk).open_read_only(DIRECTORY).unwrap()).unwrap();
+        save();
+        work(&queue, 2560);
+        save();
+        work(&queue, 2560 + extra);
+        push_reminders(&queue);
+        work(&queue, 16);
+        let restored =
+            backups.restore("/new", RestorePoint::newest().offset(save().offsets.end - 2)).unwrap();
+        assert!(restored.copied_bytes > 4 << 20);
+        assert_eq!(drain_reminders(&open(&disk, "/new")), REMINDERS);
+    }
+}
+
 #[test]
 fn a_point_after_a_raise_of_the_version_has_that_version_and_fits_the_size() {
     let disk = SimDisk::new(1);
