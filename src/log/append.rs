@@ -16,7 +16,7 @@ use crate::log::ticket::Ticket;
 impl Log {
     /// Appends one record and returns its offset. With
     /// [`Durability::Always`](crate::Durability::Always), the record is durable when this call
-    /// returns.
+    /// returns. With [`Options::write_through`](crate::Options::write_through), it survives a kill.
     ///
     /// # Errors
     /// Returns [`Error::TooLarge`], [`Error::Poisoned`], [`Error::Closed`], [`Error::ReadOnly`], or

@@ -181,6 +181,35 @@ impl Log {
         synced
     }
 
+    /// Hands all earlier records to the operating system, without a sync. They then survive a kill
+    /// of the process, but not a power cut. [`Options::write_through`] does that in each append.
+    ///
+    /// It does not store lazy named values. It syncs only to keep [`Options::max_unsynced_bytes`].
+    /// With [`Durability::Always`](crate::Durability::Always), it is the same as [`Log::sync`].
+    ///
+    /// ```
+    /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let directory = tempfile::tempdir()?;
+    /// use stonelog::{Durability, Options};
+    ///
+    /// let log = Options::new().durability(Durability::Manual).open(directory.path())?;
+    /// log.append("21.5 degrees")?;
+    /// log.append("21.6 degrees")?;
+    /// log.flush()?; // both survive a kill
+    /// assert_eq!(log.durable_end(), 0);
+    /// # Ok(log.close()?)
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// [`Error::Poisoned`] and [`Error::Io`]. The records from [`Log::durable_end`] on may then be
+    /// lost.
+    pub fn flush(&self) -> Result<()> {
+        let flushed = self.core()?.flush();
+        self.core()?.run_background();
+        flushed
+    }
+
     /// Starts a [`Log::sync`], but does not wait for it. The ticket completes when the sync has
     /// finished.
     ///

@@ -52,8 +52,8 @@ pub enum Durability {
     /// the approximate delay. A crash can lose the records that were appended after the last sync.
     Interval(Duration),
     /// `append` returns immediately. To make records durable, call `sync`, or wait for a ticket. If
-    /// the process is killed, you lose the records that are still in its write buffer. If the power
-    /// fails, you can lose all unsynced records.
+    /// the process is killed, you lose the records that are still in its write buffer, unless you
+    /// set [`Options::write_through`]. If the power fails, you can lose all unsynced records.
     ///
     /// To keep recovery fast, the log syncs automatically after every 16 MiB. See
     /// [`Options::max_unsynced_bytes`].
@@ -122,6 +122,7 @@ pub struct Options {
     pub(crate) saves_space: bool,
     pub(crate) creates: bool,
     pub(crate) durability: Durability,
+    pub(crate) write_through: bool,
     pub(crate) max_unsynced_bytes: u64,
     pub(crate) max_record_bytes: u32,
     pub(crate) verify_reads: bool,
@@ -158,6 +159,7 @@ impl Options {
             saves_space: false,
             creates: true,
             durability: Durability::Always,
+            write_through: false,
             max_unsynced_bytes: UNSYNCED_BYTES,
             max_record_bytes: 16 << 20,
             verify_reads: true,
@@ -216,6 +218,35 @@ impl Options {
     /// Sets when an append returns.
     pub fn durability(mut self, durability: Durability) -> Options {
         self.durability = durability;
+        self
+    }
+
+    /// Sets whether an append returns only when the operating system has its records. They then
+    /// survive a kill, a panic, and an `exit` without `close`. A power cut still loses what is not
+    /// synced. The default is `false`: records wait in a buffer of the process.
+    ///
+    /// Use it with [`Durability::Interval`] or [`Durability::Manual`]. [`Durability::Always`] promises
+    /// more, so there it changes nothing.
+    ///
+    /// ```
+    /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let directory = tempfile::tempdir()?;
+    /// use std::time::Duration;
+    /// use stonelog::{Durability, Options};
+    ///
+    /// let each_second = Durability::Interval(Duration::from_secs(1));
+    /// let log = Options::new().durability(each_second).write_through(true).open(directory.path())?;
+    /// log.append("21.5 degrees")?; // survives a kill now, and a power cut in a second
+    /// # Ok(log.close()?)
+    /// # }
+    /// ```
+    ///
+    /// - [`Log::submit`](crate::Log::submit) still does not wait. Its records are written soon, and
+    ///   before a later append or [`Log::flush`](crate::Log::flush) returns.
+    /// - Readers still see only durable records, unless you set [`Options::readers_see_appended`].
+    /// - A failed write or sync poisons the log, and can cost the records that were not synced.
+    pub fn write_through(mut self, write: bool) -> Options {
+        self.write_through = write;
         self
     }
 
@@ -403,6 +434,12 @@ impl Options {
     /// The options with which a client opens a shared log. It must not wait, nor replace a log that has vanished.
     pub(crate) fn of_owner(&self, disk: Arc<dyn Disk>, is_takeover: bool) -> Options {
         Options { disk, lock_timeout: Duration::ZERO, creates: self.creates && !is_takeover, ..self.clone() }
+    }
+
+    /// Whether an append must write its records. With [`Durability::Always`], its commit does that.
+    #[inline]
+    pub(crate) fn writes_each_append(&self) -> bool {
+        self.write_through && self.durability != Durability::Always
     }
 
     /// The capacity of the largest write buffer that the log may keep for its next write. If many

@@ -14,3 +14,4 @@ mod sim_disk;
 mod waiting;
 #[cfg(windows)]
 mod windows;
+mod write_through;

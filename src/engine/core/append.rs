@@ -1,8 +1,8 @@
 //! Appends batches.
 //!
 //! [`Core::append`] gives each record its offset, and encodes the records. With
-//! `Durability::Always`, it also waits for the commit. If the log has no room for a batch, the
-//! caller does the work that makes room.
+//! `Durability::Always`, it also waits for the commit, and with `write_through` for the write. If
+//! the log has no room for a batch, the caller does the work that makes room.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -44,6 +44,8 @@ impl Core {
         let (offsets, group) = self.accept(batch, bytes, expected, |group| always.then(|| group.clone()))?;
         if let Some(group) = group {
             self.writer.wait(&group)?;
+        } else if self.shared.options.write_through {
+            self.writer.flush()?;
         }
         if self.shared.background == Background::Inline {
             self.run_background();
@@ -139,7 +141,7 @@ impl Core {
         };
         let accepted = self.writer.try_accept(batch, bytes, expected, &take)?;
         if let Accepted::Yes { has_piece, .. } = accepted {
-            if has_piece {
+            if has_piece || self.shared.options.writes_each_append() {
                 self.shared.tasks.write.demand();
             }
             // Normally, a waiting thread runs the commit, but the caller of `submit` does not wait.

@@ -19,8 +19,8 @@ use crate::error::{Error, Result};
 use crate::manifest::ConsumerInfo;
 use crate::manifest::consumers::owner_of;
 use crate::manifest::snapshots::{self, Entry};
-use crate::options::MIN_SEGMENT_BYTES;
 use crate::options::retention::Held;
+use crate::options::{Durability, MIN_SEGMENT_BYTES};
 use crate::position::Position;
 
 impl Core {
@@ -79,6 +79,16 @@ impl Core {
         };
         // This call reports the failure, so the next call need not report it again.
         synced.inspect_err(|_| drop(self.values.take_unheard()))
+    }
+
+    /// See [`Log::flush`](crate::Log::flush).
+    pub(crate) fn flush(&self) -> Result<()> {
+        // A failed write is rolled back only together with its commit.
+        if self.shared.options.durability == Durability::Always {
+            return self.sync();
+        }
+        self.await_turn_to_append();
+        self.writer.flush()
     }
 
     /// Starts a sync of all records and values that were added before this call.

@@ -374,9 +374,22 @@ impl Writer {
         self.write_ahead()
     }
 
-    /// Writes encoded records if the buffers have reached `WRITE_EVERY_BYTES`.
+    /// Writes encoded records if the buffers have reached `WRITE_EVERY_BYTES`, or if the log writes
+    /// through.
     pub(crate) fn write_ahead(&self) -> Result<()> {
+        if self.shared.options.writes_each_append() {
+            return self.flush();
+        }
         self.write_bounded(Tail::has_piece)
+    }
+
+    /// Returns when the kernel has all records that had an offset before this call.
+    pub(crate) fn flush(&self) -> Result<()> {
+        let end = self.shared.ends.next();
+        if !self.shared.is_writer || self.shared.ends.written() >= end {
+            return self.shared.check_poison();
+        }
+        self.write_bounded(|tail| tail.pending_bytes() > 0)
     }
 
     /// Like [`Writer::write_only`], but commits if too many bytes are unsynced.
