@@ -8,6 +8,7 @@ mod consumer;
 mod consumer_file;
 mod damage;
 mod follower;
+mod for_queue;
 mod journal;
 mod open;
 mod prefetch;
@@ -21,6 +22,7 @@ mod times;
 
 pub use consumer::Consumer;
 pub use follower::Follower;
+pub(crate) use for_queue::{Alarm, BackupHold};
 pub use journal::Journal;
 pub use reader::{Reader, Record, RecordRef, Records};
 pub use scrub::Scrub;

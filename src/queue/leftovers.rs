@@ -3,7 +3,7 @@
 //! Invariant: these bytes are copies, or writes that were never acknowledged. No record of the log is in them.
 
 use crate::disk::quota::{Quota, in_blocks};
-use crate::disk::{self, Disk, OpenMode};
+use crate::disk::{self, OpenMode};
 use crate::error::{Error, Result};
 use crate::format::names;
 use crate::log::{Log, SegmentInfo};
@@ -22,7 +22,7 @@ pub(super) fn remove_all(log: &Log, quota: &Quota) -> Result<()> {
 
 fn cut_after_end(log: &Log, segment: &SegmentInfo) -> Result<()> {
     debug_assert!(segment.sealed, "only the MANIFEST's seal says where the records end");
-    let disk: &dyn Disk = log.core()?.shared.place.disk.as_ref();
+    let disk = log.engine()?.disk();
     let path = log.directory().join(names::store(segment.id));
     let cut = disk::retry_interrupted(|| {
         let file = disk.open(&path, OpenMode::ReadWrite)?;
@@ -35,7 +35,7 @@ fn cut_after_end(log: &Log, segment: &SegmentInfo) -> Result<()> {
 /// Deletes the oldest files of `quarantine/`, until the others have at most `most_bytes`.
 pub(super) fn shrink_quarantine(log: &Log, most_bytes: u64) -> Result<()> {
     const SMALLEST_FILE: u64 = 4096;
-    let disk: &dyn Disk = log.core()?.shared.place.disk.as_ref();
+    let disk = log.engine()?.disk();
     let quarantine = log.directory().join(names::QUARANTINE);
     let files = match disk::retry_interrupted(|| disk.list(&quarantine)) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),

@@ -98,9 +98,9 @@ pub(super) fn open(options: &QueueOptions, directory: &Path, given_limit: Option
     writer.keep_reserve();
     writer.finish_call();
     // A kill must not make the pauses of the crashed jobs begin again.
-    log.core()?.reads.write_for_readers()?;
+    log.engine()?.write()?;
     // No call may report success after a failed sync.
-    log.core()?.check_writable()?;
+    log.engine()?.check_writable()?;
     Ok(Opened { writer, has_lost_values, had_size })
 }
 
@@ -150,6 +150,6 @@ fn open_within_size(options: &QueueOptions, directory: &Path) -> Result<(Log, Ar
         opened => opened?,
     };
     // Damage can make the log read-only.
-    log.core()?.check_writable()?;
+    log.engine()?.check_writable()?;
     Ok((log, quota))
 }

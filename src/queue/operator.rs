@@ -150,7 +150,7 @@ pub struct Forwarded {
 /// # Errors
 /// Those of [`QueueOptions::open`], and [`Error::NoLog`].
 pub fn open_for_forwarder(disk: Arc<dyn Disk>, directory: &Path) -> Result<Forwarded> {
-    let (_, identity) = look(&disk, directory, |view| Ok(view.log.core()?.shared.place.uuid))?;
+    let (_, identity) = look(&disk, directory, |view| Ok(view.log.position(0).uuid()))?;
     let Some(settings) = stored_settings(&disk, directory)? else {
         let why = "it has never been shared. Let its program open it with the option shared".to_string();
         return Err(Error::NotAQueue { directory: directory.to_path_buf(), why });

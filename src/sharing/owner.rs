@@ -403,7 +403,7 @@ impl Owner {
     }
 
     fn send(&mut self, answers: Answers) -> Result<()> {
-        self.service.log()?.core()?.check_writable()?;
+        self.service.log()?.engine()?.check_writable()?;
         self.tell_settings();
         if let Some(first) = answers.outgoing.first() {
             self.pass_on_warnings(first.connection);
@@ -413,7 +413,7 @@ impl Owner {
         prompt.iter().for_each(|it| self.delay.note_call(it.connection, it.needs, clock_micros));
         self.unsynced.extend(prompt.extract_if(.., |it| it.needs == Needs::Sync));
         if prompt.iter().any(|it| it.needs == Needs::Write) {
-            self.service.log()?.core()?.reads.write_for_readers()?;
+            self.service.log()?.engine()?.write()?;
         }
         self.deliver(&prompt);
         let unsynced_bytes: usize = self.unsynced.iter().map(|it| it.frame.len()).sum();

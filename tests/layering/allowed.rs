@@ -110,6 +110,8 @@ pub(super) const RESERVED: &[(&str, &[&str])] = &[
     ("shuttle::", &["support/sync.rs"]),
     // shuttle never runs the fork handler. So the fork handler can use `arc_swap` directly.
     ("arc_swap", &["support/sync.rs", "disk/fork.rs"]),
+    // The queue and the owner of a shared log have `Log::engine`.
+    (".core()", &["log/", "backup/", "appender.rs"]),
     ("memmap2", &["disk/file.rs", "disk/map.rs", "disk/raw.rs"]),
 ];
 

@@ -79,7 +79,7 @@ impl Pending<'_> {
             _ => Some(self.local.post_after(timeout, move || Message::EndWait(number))?),
         };
         let answered = poll_fn(|context| {
-            self.local.log.core()?;
+            self.local.log.engine()?;
             self.outcome_or_wake(|| Waiter::Task(context.waker().clone())).map_or(Poll::Pending, Poll::Ready)
         });
         answered.await
@@ -124,10 +124,10 @@ impl Unshared {
 
     async fn run(&self, command: Command<'_>, timeout: Duration, mode: Mode) -> Result<Answer> {
         // This fails in a forked child, which must not touch any lock.
-        let core = self.local.log.core()?;
+        let engine = self.local.log.engine()?;
         let outcome = self.run_and_sync(command, timeout, mode).await;
         // If the log has failed, the waiting calls must learn that too.
-        if outcome.is_err() && self.local.log.core().is_ok() && core.check_writable().is_err() {
+        if outcome.is_err() && self.local.log.engine().is_ok() && engine.check_writable().is_err() {
             self.local.post(Message::Look);
         }
         outcome.map_err(|error| error.of_queue(self.directory()))
@@ -170,8 +170,8 @@ impl Drop for Unshared {
             Ok(()) => {}
         }
         // A background thread must not be the last to hold the log, and keep its files open.
-        if let Ok(core) = self.local.log.core() {
-            core.shared.tasks.users.end();
+        if let Ok(engine) = self.local.log.engine() {
+            engine.end_background();
         }
     }
 }

@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use crate::disk::Background;
 use crate::disk::host::Fate;
-use crate::engine::{Task, Waiter, pool_of_process};
+use crate::engine::Waiter;
 use crate::error::{Error, Result};
-use crate::log::{Log, Ticket};
+use crate::log::{Alarm, Log, Ticket};
 use crate::queue::claim::{Answer, Lender};
 use crate::queue::request::{Command, Held, Request, Return};
 use crate::queue::waiting::{Entry, Waiting};
@@ -78,7 +78,7 @@ struct Guarded {
     /// Those of the commands that have no outcome yet.
     slots: BTreeMap<u64, Weak<Mutex<Slot>>>,
     /// Starts a round when a delay or a time limit ends, or for `next_look`.
-    alarm: Option<(Deadline, Arc<Task>)>,
+    alarm: Option<(Deadline, Alarm)>,
     /// After a panic, the state may differ from the records.
     panic: Option<Arc<Error>>,
     /// When to look whether somebody has deleted the queue. `None` if the disk cannot tell.
@@ -90,7 +90,7 @@ struct Guarded {
 type Outcomes = Vec<(Weak<Mutex<Slot>>, Result<Applied>)>;
 
 fn is_deleted(log: &Log) -> Option<bool> {
-    log.core().ok()?.shared.place.disk.is_log_deleted()
+    log.engine().ok()?.disk().is_log_deleted()
 }
 
 impl Guarded {
@@ -114,7 +114,7 @@ impl Guarded {
         self.presence.clone()?;
         match &self.panic {
             Some(cause) => Err(Error::Poisoned { cause: cause.clone() }),
-            None => self.writer.log.core()?.check_writable(),
+            None => self.writer.log.engine()?.check_writable(),
         }
     }
 
@@ -184,14 +184,14 @@ impl Local {
     /// Leaves a message for the next round, and lets a background thread run one.
     pub(super) fn post(self: &Arc<Local>, message: Message<'static>) {
         // In a forked child, the lock may belong to a thread that does not exist.
-        let Ok(core) = self.log.core() else { return };
+        let Ok(engine) = self.log.engine() else { return };
         let mut inbox = lock(&self.inbox);
         inbox.messages.push(message);
         let had_thread = std::mem::replace(&mut inbox.has_thread, true);
         drop(inbox);
         if !had_thread {
             let local = Arc::downgrade(self);
-            core.shared.tasks.run_as_user(move || local.upgrade().iter().for_each(Local::serve_inbox));
+            engine.run_in_background(move || local.upgrade().iter().for_each(Local::serve_inbox));
         }
     }
 
@@ -213,16 +213,9 @@ impl Local {
         self: &Arc<Local>,
         time: Duration,
         message: impl Fn() -> Message<'static> + Send + Sync + 'static,
-    ) -> Result<Arc<Task>> {
-        let failed = |error| Error::io("starting a thread for", self.log.directory(), None, error);
-        let users = self.log.core()?.shared.tasks.users.clone();
+    ) -> Result<Alarm> {
         let local = Arc::downgrade(self);
-        let task = Task::new(pool_of_process().map_err(failed)?, move || {
-            let _using = users.enter();
-            local.upgrade().iter().for_each(|local| local.post(message()));
-        });
-        task.demand_within(time);
-        Ok(task)
+        self.log.engine()?.alarm(time, move || local.upgrade().iter().for_each(|local| local.post(message())))
     }
 
     pub(super) fn round(self: &Arc<Local>, own: Option<Message<'_>>) {
@@ -236,7 +229,7 @@ impl Local {
     }
 
     pub(super) fn close(self: &Arc<Local>) -> Result<()> {
-        self.log.core()?;
+        self.log.engine()?;
         self.with_messages(None, |guarded, messages| {
             let returns = messages.into_iter().filter(|message| matches!(message, Message::GiveBack(..)));
             returns.for_each(|message| guarded.handle(message));
@@ -279,7 +272,7 @@ impl Local {
     }
 
     fn panicked(&self) -> Error {
-        self.log.core().map_or_else(|forked| forked, |core| core.shared.panicked())
+        self.log.engine().map_or_else(|forked| forked, |engine| engine.panicked())
     }
 
     fn serve_waiting(self: &Arc<Local>, guarded: &mut Guarded) {
@@ -297,7 +290,7 @@ impl Local {
             *alarm = None;
         } else if pause < Duration::MAX && !alarm.as_ref().is_some_and(rings_in_time) {
             match self.post_after(pause, || Message::Look) {
-                Ok(task) => *alarm = Some((Deadline::after(pause), task)),
+                Ok(new) => *alarm = Some((Deadline::after(pause), new)),
                 Err(error) => tracing::warn!(%error, "only the next call ends delays and late attempts"),
             }
         }
@@ -305,7 +298,7 @@ impl Local {
 
     /// A panic of the disk must not keep the other outcomes of a round from their callers.
     fn write(&self) -> Result<()> {
-        let write = || self.log.core()?.reads.write_for_readers();
+        let write = || self.log.engine()?.write();
         catch_unwind(AssertUnwindSafe(write)).unwrap_or_else(|_| Err(self.panicked()))
     }
 

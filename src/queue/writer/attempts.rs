@@ -154,7 +154,7 @@ impl Writer {
         if mutant::on(Mutant::QueueReturnUnwritten) {
             return;
         }
-        if let Err(error) = self.log.core().and_then(|core| core.reads.write_for_readers()) {
+        if let Err(error) = self.log.engine().and_then(|engine| engine.write()) {
             self.failed_upkeep("storing that a job is back in the queue", &error);
         }
     }

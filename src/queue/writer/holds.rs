@@ -6,8 +6,7 @@
 use super::Writer;
 use super::warnings::{Pause, report};
 use crate::error::Result;
-use crate::log::SegmentInfo;
-use crate::manifest::outside::Outside;
+use crate::log::{BackupHold, SegmentInfo};
 
 /// While a hold keeps segments, a call looks this often whether a backup has released them.
 const LOOK_EVERY_MILLIS: u64 = 1000;
@@ -63,19 +62,12 @@ impl Writer {
     }
 
     fn read_holds(&self) -> Result<Vec<Hold>> {
-        let core = self.log.core()?;
-        let (place, view) = (&core.shared.place, core.shared.view());
-        let mut holds = Vec::new();
-        for (consumer, most_bytes) in Outside::of(place.disk.as_ref(), &place.directory).holds_of_backups()? {
-            // After a gap, no point before the next backup can be restored, so the rest is not worth its space.
-            if consumer.position.is_some_and(|saved| saved.offset() < view.front) {
-                continue;
-            }
-            let unsaved = view.unseen_from(place, consumer.position);
-            let within_size = first_within(&self.log.segments(), most_bytes);
-            holds.push(Hold { name: consumer.name, unsaved, within_size });
-        }
-        Ok(holds)
+        let with_size = |BackupHold { name, unsaved, most_bytes }| Hold {
+            name,
+            unsaved,
+            within_size: first_within(&self.log.segments(), most_bytes),
+        };
+        Ok(self.log.engine()?.holds_of_backups()?.into_iter().map(with_size).collect())
     }
 
     /// Warns if the records before `front`, which are now deleted, had some that a backup lacks.
@@ -85,7 +77,8 @@ impl Writer {
         if !self.holding.warnings.begin(self.now_millis()) {
             return;
         }
-        let (name, offsets) = (hold.name.as_str(), tracing::field::debug(hold.unsaved..front));
+        let name = hold.name.as_str();
+        let offsets = tracing::field::debug(hold.unsaved..front);
         if front <= hold.within_size {
             report!(self, warn, hold = name, offsets = &offsets;
                 "the queue deletes records that a backup lacks, because they exceed the size of its hold. No \

@@ -122,7 +122,7 @@ impl Writer {
         self.assert_is_unneeded(front);
         self.log.truncate_front(front)?;
         self.warn_of_broken_hold(holds, front);
-        self.log.core()?.remove_files();
+        self.log.engine()?.remove_files();
         self.measure_segments();
         self.wakes.pushers = true;
         self.refill_reserve()

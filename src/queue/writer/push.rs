@@ -178,7 +178,7 @@ impl Writer {
         if std::mem::take(&mut self.may_have_leftovers) {
             leftovers::remove_all(&self.log, &self.quota)?;
         }
-        self.log.core()?.shrink_spares()
+        self.log.engine()?.shrink_spares()
     }
 
     fn describe(&self, shortage: &Shortage, effort: &Effort) -> Full {

@@ -103,28 +103,28 @@ impl Writer {
             return Ok(false);
         }
         if self.reserve_bytes != reserve {
-            self.reserve_bytes = self.log.core()?.set_reserve(reserve)?;
+            self.reserve_bytes = self.log.engine()?.set_reserve(reserve)?;
         }
         self.limit_segments(plan.segment_bytes);
         if is_last_chance {
             // The end of this call takes what the push has left.
             self.untidy_bytes = u64::MAX;
         } else if std::mem::take(&mut self.is_tight) {
-            self.log.core()?.set_tight(None);
+            self.log.engine()?.set_tight(None);
         }
         Ok(true)
     }
 
     /// Takes as much of the whole reserve as there is space for.
     pub(super) fn refill_reserve(&mut self) -> Result<()> {
-        let core = self.log.core()?;
+        let engine = self.log.engine()?;
         // The reserve shrinks if the log writes a new MANIFEST on a full disk.
-        self.reserve_bytes = core.reserve_bytes()?;
+        self.reserve_bytes = engine.reserve_bytes()?;
         let plan = self.wanted_plan();
         let wanted = self.reserve_for(&plan);
         let mut step = wanted.saturating_sub(self.reserve_bytes).min(self.quota.free_bytes());
         while self.reserve_bytes != wanted {
-            match core.set_reserve(wanted.min(self.reserve_bytes.saturating_add(step))) {
+            match engine.set_reserve(wanted.min(self.reserve_bytes.saturating_add(step))) {
                 Ok(bytes) if bytes == self.reserve_bytes => break,
                 Ok(bytes) => self.reserve_bytes = bytes,
                 Err(error) if error.is_no_space() && step > BLOCK_BYTES => step /= 2,
@@ -141,12 +141,12 @@ impl Writer {
 
     /// Gives the log up to `bytes` of the reserve. Returns `false` if there is none.
     pub(super) fn release_reserve(&mut self, bytes: u64) -> Result<bool> {
-        let core = self.log.core()?;
-        self.reserve_bytes = core.reserve_bytes()?;
+        let engine = self.log.engine()?;
+        self.reserve_bytes = engine.reserve_bytes()?;
         if self.reserve_bytes == 0 {
             return Ok(false);
         }
-        self.reserve_bytes = core.set_reserve(self.reserve_bytes.saturating_sub(bytes))?;
+        self.reserve_bytes = engine.set_reserve(self.reserve_bytes.saturating_sub(bytes))?;
         Ok(true)
     }
 
@@ -180,9 +180,9 @@ impl Writer {
             return Ok(());
         }
         self.is_tight = true;
-        let core = self.log.core()?;
-        core.set_tight(Some(self.plan().step_bytes()));
-        core.shrink_spares()
+        let engine = self.log.engine()?;
+        engine.set_tight(Some(self.plan().step_bytes()));
+        engine.shrink_spares()
     }
 
     /// Frees all space that no record has. It cuts the last segment, so it is the last resort.
@@ -204,7 +204,7 @@ impl Writer {
     /// The error of a queue that cannot go on. It names the space with which all jobs can finish.
     pub(super) fn shortfall(&self) -> Error {
         let missing = self.plan().enough().saturating_sub(self.reserve_bytes);
-        let ballast = self.log.core().and_then(|core| core.missing_ballast()).unwrap_or(0);
+        let ballast = self.log.engine().and_then(|engine| engine.missing_ballast()).unwrap_or(0);
         let needed = missing.saturating_add(ballast).saturating_add(self.quota.excess_bytes());
         Error::NoSpace { path: self.log.directory().to_path_buf(), needed }
     }

@@ -61,8 +61,8 @@ impl Writer {
     }
 
     pub(super) fn failed_upkeep(&mut self, work: &'static str, error: &Error) {
-        if let Ok(core) = self.log.core() {
-            core.shared.upkeep_failed(work, error);
+        if let Ok(engine) = self.log.engine() {
+            engine.upkeep_failed(work, error);
         }
         if self.warnings.upkeep.begin(self.now_millis()) {
             self.warnings.keep(format!("{work} has failed: {error}"));
