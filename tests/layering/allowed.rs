@@ -133,6 +133,7 @@ pub(super) const PURE: &[&str] = &[
     "queue/stored/state.rs",
     "queue/stored/status.rs",
     "queue/writer/isolation.rs",
+    "queue/writer/tally.rs",
     "queue/writer/timers.rs",
     "sharing/frames.rs",
     "sharing/health.rs",

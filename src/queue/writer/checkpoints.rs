@@ -7,6 +7,7 @@ use std::ops::Range;
 
 use super::Writer;
 use super::plan::{self, CHECKPOINT_EVERY_BYTES};
+use super::tally::Gathered;
 use crate::error::Result;
 use crate::log::Ticket;
 use crate::queue::stored::part;
@@ -38,7 +39,7 @@ pub(super) struct Checkpoints {
     /// The offset of the newest one. The log keeps it, because no other record has the counts.
     pub(super) offset: Option<u64>,
     bytes_since: u64,
-    bytes_since_listing: u64,
+    since_listing: Gathered,
     /// Whether the state has something that no record shows.
     pub(super) is_overdue: bool,
     parts: Option<Parts>,
@@ -51,7 +52,7 @@ impl Checkpoints {
             offset: replayed.checkpoint,
             bytes_since: replayed.bytes,
             // Without a new listing, each opening would meet that damage again.
-            bytes_since_listing: if has_met_damage { u64::MAX } else { replayed.bytes },
+            since_listing: if has_met_damage { Gathered::Overdue } else { Gathered::Bytes(replayed.bytes) },
             is_overdue: replayed.checkpoint.is_none() || has_met_damage || replayed.foreign.is_some(),
             parts: None,
         }
@@ -65,19 +66,19 @@ impl Checkpoints {
         self.bytes_since += bytes;
         // Otherwise, one listing could be the reason for the next.
         if !matches!(event, Event::Part { .. }) {
-            self.bytes_since_listing = self.bytes_since_listing.saturating_add(bytes);
+            self.since_listing.add(bytes);
         }
     }
 
     /// A listing that is under way would leave out the jobs that are now missing. One is due once they are lost.
     pub(super) fn abandon_listing(&mut self) {
         self.parts = None;
-        self.bytes_since_listing = u64::MAX;
+        self.since_listing = Gathered::Overdue;
     }
 
     /// Counts only an eighth of these copies. Listings would use up the little space that their move frees.
     pub(super) fn postpone_listing(&mut self, copied_bytes: u64) {
-        self.bytes_since_listing = self.bytes_since_listing.saturating_sub(copied_bytes / 8 * 7);
+        self.since_listing.subtract(copied_bytes / 8 * 7);
     }
 
     /// The last record of `written` is a checkpoint.
@@ -101,8 +102,8 @@ impl Writer {
         if listing_bytes <= self.plan().part_bytes() {
             return self.checkpoint_in_one_part();
         }
-        let is_due = listing_bytes <= self.checkpoints.bytes_since_listing / PARTS_SHARE;
-        if is_due && listing_bytes <= self.quota.free_bytes() / 2 {
+        let is_due = self.checkpoints.since_listing.reaches(listing_bytes.saturating_mul(PARTS_SHARE));
+        if is_due && listing_bytes <= self.reserve.free_bytes() / 2 {
             self.checkpoints.parts.get_or_insert(Parts::Due);
         }
         self.checkpoint_counts()
@@ -112,17 +113,19 @@ impl Writer {
         let listing_bytes = self.state.listing_bytes();
         let listed =
             |writer: &Writer| [writer.checkpoint_with(writer.state.totals, Some(writer.state.listing()))];
-        let most_bytes =
-            self.settings.most_job_bytes().min(self.checkpoints.bytes_since_listing / LISTING_SHARE);
+        let is_due = self.checkpoints.since_listing.reaches(listing_bytes.saturating_mul(LISTING_SHARE));
         let with_listing = if listing_bytes <= self.plan().part_bytes() {
             Some(self.append_essential(&listed(self))?)
-        } else if listing_bytes <= most_bytes && self.has_room_for(listing_bytes)? {
+        } else if is_due
+            && listing_bytes <= self.settings.most_job_bytes()
+            && self.has_room_for(listing_bytes)?
+        {
             self.append_if_room(&listed(self), listing_bytes)?
         } else {
             None
         };
         let Some(ticket) = with_listing else { return self.checkpoint_counts() };
-        self.checkpoints.bytes_since_listing = 0;
+        self.checkpoints.since_listing = Gathered::NOTHING;
         self.note_listing(ticket.offsets().start, &ticket);
         Ok(())
     }
@@ -133,7 +136,7 @@ impl Writer {
         let part = Event::Part { ids, is_last: true, items: &items };
         let ticket = self.append_essential(&[part, self.checkpoint_naming(first_offset)])?;
         assert_eq!(ticket.offsets().start, first_offset, "the checkpoint names another record");
-        self.checkpoints.bytes_since_listing = 0;
+        self.checkpoints.since_listing = Gathered::NOTHING;
         self.note_listing(first_offset, &ticket);
         Ok(())
     }
@@ -144,8 +147,8 @@ impl Writer {
 
     /// Goes on with a long listing, after a call that has appended `call_bytes`.
     pub(super) fn list_some(&mut self, call_bytes: u64) -> Result<()> {
-        let enough = self.appended_bytes.saturating_add(plan::bytes_to_list(call_bytes));
-        while self.checkpoints.parts.is_some() && self.appended_bytes <= enough {
+        let enough = self.tally.call_bytes().saturating_add(plan::bytes_to_list(call_bytes));
+        while self.checkpoints.parts.is_some() && self.tally.call_bytes() <= enough {
             self.append_part()?;
         }
         Ok(())
@@ -156,7 +159,7 @@ impl Writer {
         let mut progress = match self.checkpoints.parts.take() {
             None => return Ok(()),
             Some(Parts::Due) => {
-                self.checkpoints.bytes_since_listing = 0;
+                self.checkpoints.since_listing = Gathered::NOTHING;
                 self.new_listing()
             }
             Some(Parts::Begun(progress)) => progress,

@@ -119,11 +119,11 @@ impl Writer {
             // A batch would leave the end of a segment unused, which the floor does not pay for.
             events.chunks(1).try_for_each(|event| self.append_essential(event).map(drop))?;
         } else if self.append_if_room(events, bytes)?.is_some() {
-            self.useless_bytes = self.useless_bytes.saturating_add(bytes);
+            self.tally.count_useless(bytes);
         } else {
             return Ok(Copied::NoRoom);
         }
-        if self.plan().is_crowded(self.quota.free_bytes()) {
+        if self.plan().is_crowded(self.reserve.free_bytes()) {
             self.checkpoints.postpone_listing(bytes);
         }
         Ok(Copied::Some)

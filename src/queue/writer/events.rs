@@ -7,6 +7,7 @@ use std::ops::Range;
 
 use super::Writer;
 use super::plan::Load;
+use super::reserve::Reserve;
 use super::warnings::report;
 use crate::error::{Error, Result};
 use crate::log::Ticket;
@@ -39,19 +40,20 @@ impl Writer {
 
     /// Like [`Writer::append`], for records without which no job could end. They may use the reserve.
     pub(super) fn append_essential(&mut self, events: &[Event<'_>]) -> Result<Ticket> {
-        let mut step = LEAST_RELEASE_BYTES.max(self.segment_bytes / 8);
-        let mut last_resorts = [Writer::tighten, Writer::squeeze].into_iter();
+        let mut step = LEAST_RELEASE_BYTES.max(self.reserve.segment_bytes() / 8);
+        let mut last_resorts = [Reserve::tighten, Reserve::squeeze].into_iter();
         loop {
             match self.append(events) {
                 Err(error) if error.is_no_space() => {}
                 appended => return appended,
             }
-            if self.release_reserve(step)? {
+            if self.reserve.release(step)? {
                 step = step.saturating_add(step / 2);
                 continue;
             }
-            let free_space = last_resorts.next().ok_or_else(|| self.shortfall())?;
-            free_space(self).map(Some).or_else(unless_no_space)?;
+            let free_space = last_resorts.next().ok_or_else(|| self.reserve.shortfall(self.contents()))?;
+            let contents = self.contents();
+            free_space(&mut self.reserve, contents).map(Some).or_else(unless_no_space)?;
         }
     }
 
@@ -84,10 +86,7 @@ impl Writer {
             Event::Checkpoint { .. } | Event::Part { .. } => 0,
         };
         let useless = useless + self.state.reasons.take_freed_bytes();
-        self.useless_bytes = self.useless_bytes.saturating_add(useless);
-        self.untidy_bytes = self.untidy_bytes.saturating_add(bytes.max(useless));
-        self.untried_bytes = self.untried_bytes.saturating_add(bytes.max(useless));
-        self.appended_bytes += bytes;
+        self.tally.count_record(bytes, useless);
         self.checkpoints.count(event, bytes);
     }
 
@@ -159,7 +158,7 @@ impl Writer {
     /// After a crash, a recovery would meet this damaged record, and could give up the new records beside it.
     pub(super) fn seal_if_last_segment_has(&mut self, offset: u64) -> Result<()> {
         let is_in_last = self.log.segments().last().is_some_and(|last| offset >= last.base);
-        if is_in_last && self.reserve_bytes >= self.plan().enough() {
+        if is_in_last && self.reserve.bytes() >= self.plan().enough() {
             self.log.seal().map(Some).or_else(unless_no_space)?;
         }
         Ok(())

@@ -2,9 +2,9 @@
 //!
 //! `push`, `take`, `changes`, `clients` and `attempts` have the calls. `space` decides when jobs move, `moves`
 //! frees the log's front, `events` appends, and `reserve` holds the space that `plan` asks for.
-//! `requests` leads each command to its call. `order` and `isolation` decide which job a take gets.
-//! `keys` and `limit` admit tracked jobs. `copies` and `checkpoints` do the long work in steps.
-//! `damage` waits for a repair.
+//! `tally` counts the bytes that make such work due. `requests` leads each command to its call.
+//! `order` and `isolation` decide which job a take gets. `keys` and `limit` admit tracked jobs.
+//! `copies` and `checkpoints` do the long work in steps. `damage` waits for a repair.
 //!
 //! Invariant: no method waits for another thread of the program, and only the freeing of space waits for a
 //! sync. So the pushes and acknowledgements of all threads share their syncs.
@@ -31,6 +31,7 @@ mod reserve;
 mod space;
 mod supervision;
 mod take;
+mod tally;
 mod timers;
 mod version;
 mod warnings;
@@ -54,10 +55,11 @@ use crate::support::mutant::{self, Mutant};
 use checkpoints::Checkpoints;
 use isolation::Isolation;
 pub(super) use limit::check_limit;
-use plan::Layout;
 use processes::Processes;
 pub(super) use requests::{Applied, Tried};
+use reserve::Reserve;
 pub(super) use space::too_small;
+use tally::Tally;
 use timers::Timers;
 use warnings::Warnings;
 
@@ -68,7 +70,6 @@ pub(super) struct Writer {
     pub(super) spares_jobs: bool,
     /// `None` without sharing.
     pub(super) releases: Option<Releases>,
-    quota: Arc<Quota>,
     state: State,
     /// The jobs that a repair could bring back.
     missing: Option<MissingJobs>,
@@ -79,25 +80,8 @@ pub(super) struct Writer {
     isolation: Isolation,
     checkpoints: Checkpoints,
     holding: holds::Holding,
-    /// The space that is set aside for the records that end jobs.
-    reserve_bytes: u64,
-    segment_bytes: u64,
-    /// The segments, as they were last measured.
-    layout: Layout,
-    /// See [`Writer::tighten`].
-    is_tight: bool,
-    /// Only a recovery leaves some, so a push looks for them once.
-    may_have_leftovers: bool,
-    /// The bytes that were appended or became useless since space was last looked for.
-    untidy_bytes: u64,
-    /// The same, since the queue last tried to win back its reserve.
-    untried_bytes: u64,
-    /// The space of all jobs when space was last looked for.
-    earlier_job_bytes: u64,
-    /// At most this much of the log is useless.
-    useless_bytes: u64,
-    /// What this call has appended.
-    appended_bytes: u64,
+    reserve: Reserve,
+    tally: Tally,
     /// The end of the first segment, while its jobs move in steps.
     moving_before: Option<u64>,
     oldest: PushTime,
@@ -137,17 +121,9 @@ impl Writer {
         Writer {
             checkpoints: Checkpoints::after(&replayed),
             holding: holds::Holding::default(),
-            reserve_bytes: 0,
-            segment_bytes: most_segment_bytes(settings.max_bytes()),
-            layout: Layout::default(),
-            is_tight: false,
-            may_have_leftovers: true,
+            reserve: Reserve::new(log.clone(), quota, most_segment_bytes(settings.max_bytes())),
+            tally: Tally::new(),
             warnings: Warnings::default(),
-            untidy_bytes: u64::MAX,
-            untried_bytes: u64::MAX,
-            earlier_job_bytes: 0,
-            useless_bytes: u64::MAX,
-            appended_bytes: 0,
             moving_before: None,
             releases: None,
             oldest: PushTime::default(),
@@ -163,7 +139,6 @@ impl Writer {
             spares_jobs: false,
             timers: Timers::default(),
             isolation: Isolation::default(),
-            quota,
         }
     }
 

@@ -63,14 +63,14 @@ impl Writer {
     /// The same, but it leaves some to the next call if there are many.
     pub(super) fn delete_some_finished(&mut self, freed_bytes: u64) -> Result<bool> {
         if self.awaits_repair() {
-            self.measure_segments();
+            self.reserve.measure_segments(self.contents());
             return Ok(false);
         }
         self.delete_about(plan::bytes_to_delete(freed_bytes), IfHeld::Keep)
     }
 
     fn delete_about(&mut self, bytes: u64, if_held: IfHeld) -> Result<bool> {
-        let segments = self.measure_segments();
+        let segments = self.reserve.measure_segments(self.contents());
         let Some(first) = segments.first() else { return Ok(false) };
         if self.has_jobs_before(first.end)? {
             return Ok(false);
@@ -91,7 +91,7 @@ impl Writer {
         let most_segments = count_to_reach(&segments, bytes);
         let Some(front) = ends.by_ref().take(most_segments).last() else { return Ok(false) };
         if ends.next().is_some() {
-            self.untidy_bytes = u64::MAX;
+            self.tally.demand_look();
         }
         let front = self.front_with_checkpoint(front, &segments)?;
         self.delete_before(front, &holds).map(|()| true)
@@ -106,7 +106,7 @@ impl Writer {
         match self.checkpoint() {
             // A restored queue has no reserve, and can have segments that it had already deleted.
             Err(error) if error.is_no_space() && !mutant::on(Mutant::QueueDeletionNeedsRoom) => {
-                self.untidy_bytes = u64::MAX;
+                self.tally.demand_look();
                 let bases = segments.iter().skip(1).map(|next| next.base);
                 bases.rev().find(|base| Some(*base) <= last_checkpoint).ok_or(error)
             }
@@ -123,9 +123,9 @@ impl Writer {
         self.log.truncate_front(front)?;
         self.warn_of_broken_hold(holds, front);
         self.log.engine()?.remove_files();
-        self.measure_segments();
+        self.reserve.measure_segments(self.contents());
         self.wakes.pushers = true;
-        self.refill_reserve()
+        self.reserve.refill(self.contents())
     }
 
     /// After a power cut, the records from `front` on must give the whole state.
@@ -144,17 +144,17 @@ impl Writer {
     /// Whether the reserve pays for moving `first`. Half a move would free nothing, and use up the space with
     /// which jobs could end.
     pub(super) fn can_move(&mut self, first: &SegmentInfo) -> Result<bool> {
-        self.refill_reserve()?;
+        self.reserve.refill(self.contents())?;
         let plan = self.plan();
-        if plan.needed_to_move(plan.most_in(first.length)) <= self.reserve_bytes {
+        if plan.needed_to_move(plan.most_in(first.length)) <= self.reserve.bytes() {
             return Ok(true);
         }
         let needed = plan.needed_to_move(self.load_before(first.end)?);
-        if needed > self.reserve_bytes && needed - self.reserve_bytes <= self.bytes_to_squeeze() {
-            self.squeeze()?;
-            self.refill_reserve()?;
+        if needed > self.reserve.bytes() && needed - self.reserve.bytes() <= self.reserve.bytes_to_squeeze() {
+            self.reserve.squeeze(self.contents())?;
+            self.reserve.refill(self.contents())?;
         }
-        Ok(needed <= self.reserve_bytes)
+        Ok(needed <= self.reserve.bytes())
     }
 
     fn load_before(&self, end: u64) -> Result<Load> {
@@ -186,9 +186,9 @@ impl Writer {
     /// Goes on with the move that is under way, after a call that has appended `call_bytes`.
     pub(super) fn move_some(&mut self, call_bytes: u64) -> Result<()> {
         let Some(end) = self.moving_before.take() else { return Ok(()) };
-        let bytes = self.plan().bytes_to_move(call_bytes, self.quota.free_bytes());
-        let enough = self.appended_bytes.saturating_add(bytes);
-        while self.appended_bytes < enough {
+        let bytes = self.plan().bytes_to_move(call_bytes, self.reserve.free_bytes());
+        let enough = self.tally.call_bytes().saturating_add(bytes);
+        while self.tally.call_bytes() < enough {
             match self.copy_some(end, Space::Free)? {
                 Copied::Some => {}
                 Copied::NothingLeft => return self.delete_some_finished(0).map(drop),

@@ -6,7 +6,6 @@
 use super::plan::{Front, Full, Load, Oldest, Remedy};
 use super::{Accepted, Origin, Writer};
 use crate::error::{Error, Result};
-use crate::queue::leftovers;
 use crate::queue::push_options::Pushed;
 use crate::queue::request::{Lack, Push};
 use crate::queue::settings::millis;
@@ -88,11 +87,11 @@ impl Writer {
     }
 
     fn try_push(&mut self, push: &Push<&[u8]>, origin: Origin) -> Result<Result<Accepted, Shortage>> {
-        let refusals = self.quota.refusals();
+        let refusals = self.reserve.refusals();
         match self.append_jobs(push, origin) {
             Ok(pushed) => Ok(pushed.ok_or(Shortage::Size)),
             Err(error) if !error.is_no_space() => Err(error),
-            Err(_) if self.quota.refusals() > refusals => Ok(Err(Shortage::Size)),
+            Err(_) if self.reserve.refusals() > refusals => Ok(Err(Shortage::Size)),
             Err(error) => Ok(Err(Shortage::Disk(error))),
         }
     }
@@ -153,7 +152,7 @@ impl Writer {
         }
         if !effort.has_trimmed {
             effort.has_trimmed = true;
-            self.trim()?;
+            self.reserve.trim(self.contents())?;
             return Ok(true);
         }
         match self.plan().remedy(self.describe(shortage, effort)) {
@@ -165,20 +164,6 @@ impl Writer {
             Remedy::Wait => return Ok(false),
         }
         Ok(true)
-    }
-
-    /// Frees what recoveries have left, and what the log has set aside for earlier large jobs.
-    fn trim(&mut self) -> Result<()> {
-        if self.state.jobs() == 0 {
-            self.tighten()?;
-            if self.bytes_to_squeeze() > 0 {
-                self.squeeze()?;
-            }
-        }
-        if std::mem::take(&mut self.may_have_leftovers) {
-            leftovers::remove_all(&self.log, &self.quota)?;
-        }
-        self.log.engine()?.shrink_spares()
     }
 
     fn describe(&self, shortage: &Shortage, effort: &Effort) -> Full {
@@ -200,7 +185,7 @@ impl Writer {
             front,
             oldest,
             has_backlog: self.state.backlog.jobs() > 0 || self.state.ready().has_untried(),
-            useless_bytes: self.useless_bytes,
+            useless_bytes: self.tally.most_useless_bytes(),
             dropped_bytes: effort.dropped_bytes,
         }
     }
@@ -218,7 +203,7 @@ impl Writer {
     /// Drops a few of the oldest jobs that no worker has. Returns the space that they took.
     fn drop_oldest(&mut self) -> Result<u64> {
         let mut bytes = 0;
-        while bytes < self.segment_bytes / 8 {
+        while bytes < self.reserve.segment_bytes() / 8 {
             self.keep_reserve();
             bytes += match self.state.oldest_idle() {
                 Some(Location::Tracked(job)) => self.end_tracked(job.id, Outcome::Dropped)?,
@@ -236,7 +221,7 @@ impl Writer {
         let Some(mut last) = self.next_of(&mut reader, run.ids.clone())? else { return Ok(0) };
         let first_id = last.header.id;
         let mut job_bytes = last.stored_bytes();
-        while job_bytes < self.segment_bytes / 8 {
+        while job_bytes < self.reserve.segment_bytes() / 8 {
             // After a gap, the next call counts the lost jobs.
             let Some(next) = reader.next()?.filter(|next| next.header.id == last.header.id + 1) else {
                 break;

@@ -5,58 +5,112 @@
 //! accepted, and segments become larger, only while the reserve pays for them.
 
 use std::io;
+use std::sync::Arc;
 
-use super::Writer;
 use super::plan::{Layout, Load, Plan, Shape};
-use crate::disk::quota::{BLOCK_BYTES, in_blocks};
+use crate::disk::quota::{BLOCK_BYTES, Quota, in_blocks};
 use crate::disk::refusal::is_full;
 use crate::error::{Error, Result};
 use crate::format::names;
-use crate::format::queue::{HEADER_BYTES, SMALLEST_SEGMENT, segment_bytes};
-use crate::log::SegmentInfo;
+use crate::format::queue::SMALLEST_SEGMENT;
+use crate::log::{Log, SegmentInfo};
 use crate::queue::leftovers;
-use crate::queue::stored::record;
 use crate::support::mutant::{self, Mutant};
 
-impl Writer {
-    pub(super) fn plan(&self) -> Plan {
-        let totals = &self.state.totals;
-        let load = Load {
-            jobs: self.state.jobs(),
-            bytes: totals.job_bytes.saturating_add(self.state.reasons.bytes()),
-            largest_bytes: totals.largest_bytes.into(),
-        };
-        // The header and the frame of a part, and the item that names it.
-        let headers = if self.has_version_5() { 3 } else { 0 };
-        let receipt_bytes = ((self.state.receipts.len() + headers) * HEADER_BYTES) as u64;
-        Plan { segment_bytes: self.segment_bytes, layout: self.layout, load, receipt_bytes }
-    }
+/// The space of one queue: what its files use, and what is set aside. It knows no job.
+pub(super) struct Reserve {
+    log: Log,
+    quota: Arc<Quota>,
+    /// The space that is set aside for the records that end jobs.
+    bytes: u64,
+    segment_bytes: u64,
+    /// The segments, as they were last measured.
+    layout: Layout,
+    /// See [`Reserve::tighten`].
+    is_tight: bool,
+    /// Only a recovery leaves some, so a push looks for them once.
+    may_have_leftovers: bool,
+}
 
-    /// The reserve pays for each receipt, so this can make room for a push.
-    pub(in crate::queue) fn forget_receipt(&mut self, client: u32, slot: u8) {
-        self.wakes.pushers |= self.state.receipts.remove(&(client, slot)).is_some();
-    }
+/// What the reserve must pay for.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Contents {
+    pub(super) load: Load,
+    /// See [`Plan::receipt_bytes`].
+    pub(super) receipt_bytes: u64,
+    /// The size of segments that the options ask for.
+    pub(super) wanted_segment_bytes: u64,
+}
 
-    /// A call looks at the reserve again after this many small records.
-    pub(super) fn records_in_a_step(&self) -> u64 {
-        self.plan().step_bytes() / record::stored_bytes(0)
-    }
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Admission {
+    /// The queue's size has no room for both the records and their reserve.
+    Refused,
+    Granted,
+    /// The reserve is enough, but not whole. It should get what the records leave.
+    Barely,
+}
 
-    /// The plan with the segments that the options ask for.
-    fn wanted_plan(&self) -> Plan {
-        Plan {
-            segment_bytes: segment_bytes(self.settings.max_bytes(), self.state.totals.job_bytes),
-            ..self.plan()
+impl Reserve {
+    pub(super) fn new(log: Log, quota: Arc<Quota>, segment_bytes: u64) -> Reserve {
+        Reserve {
+            log,
+            quota,
+            bytes: 0,
+            segment_bytes,
+            layout: Layout::default(),
+            is_tight: false,
+            may_have_leftovers: true,
         }
     }
 
-    /// Lays the reserve of a queue that was just opened.
-    pub(super) fn lay_reserve(&mut self) -> Result<()> {
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// The size of new segments.
+    pub(super) fn segment_bytes(&self) -> u64 {
+        self.segment_bytes
+    }
+
+    /// The space of all files, with the reserve.
+    pub(super) fn used_bytes(&self) -> u64 {
+        self.quota.used_bytes()
+    }
+
+    /// What the queue's size still allows.
+    pub(super) fn free_bytes(&self) -> u64 {
+        self.quota.free_bytes()
+    }
+
+    /// How often the queue's size has kept a file from growing.
+    pub(super) fn refusals(&self) -> u64 {
+        self.quota.refusals()
+    }
+
+    pub(super) fn plan(&self, contents: Contents) -> Plan {
+        let Contents { load, receipt_bytes, .. } = contents;
+        Plan { segment_bytes: self.segment_bytes, layout: self.layout, load, receipt_bytes }
+    }
+
+    fn wanted_plan(&self, contents: Contents) -> Plan {
+        Plan { segment_bytes: contents.wanted_segment_bytes, ..self.plan(contents) }
+    }
+
+    /// Lays the reserve of a queue that was just opened, and may have up to `max_bytes`.
+    pub(super) fn lay(&mut self, contents: Contents, max_bytes: u64) -> Result<()> {
+        self.quota.set_limit(max_bytes);
         // The disk may be too small for the segments that these options ask for.
         let largest = self.log.segments().iter().map(|segment| segment.length).max().unwrap_or(0);
-        self.limit_segments(largest.clamp(SMALLEST_SEGMENT, self.wanted_plan().segment_bytes));
-        self.measure_segments();
-        self.refill_reserve()
+        self.limit_segments(largest.clamp(SMALLEST_SEGMENT, contents.wanted_segment_bytes));
+        self.measure_segments(contents);
+        self.refill(contents)
+    }
+
+    /// Lowers the queue's size, and frees as much of the reserve as exceeds it.
+    pub(super) fn lower_size(&mut self, max_bytes: u64) -> Result<()> {
+        self.quota.set_limit(max_bytes);
+        self.release(self.quota.excess_bytes()).map(drop)
     }
 
     fn limit_segments(&mut self, bytes: u64) {
@@ -66,7 +120,7 @@ impl Writer {
         }
     }
 
-    pub(super) fn measure_segments(&mut self) -> Vec<SegmentInfo> {
+    pub(super) fn measure_segments(&mut self, contents: Contents) -> Vec<SegmentInfo> {
         let segments = self.log.segments();
         let indexes = self.quota.files(names::id_of_index);
         let shape = |segment: &SegmentInfo| Shape {
@@ -74,86 +128,87 @@ impl Writer {
             records: segment.end.saturating_sub(segment.base),
             lacks_index: segment.sealed && !indexes.contains_key(&segment.id),
         };
-        let segment_bytes = self.segment_bytes.min(self.wanted_plan().segment_bytes);
+        let segment_bytes = self.segment_bytes.min(contents.wanted_segment_bytes);
         let add = |layout: Layout, shape| layout.with(shape, segment_bytes);
         self.layout = segments.iter().map(shape).fold(Layout::default(), add);
         segments
     }
 
     /// The size that the reserve should get. It changes in steps, so that most calls leave it alone.
-    fn reserve_for(&self, plan: &Plan) -> u64 {
+    fn size_for(&self, plan: &Plan) -> u64 {
         if mutant::on(Mutant::QueueReserveOmitted) {
             return 0;
         }
         let whole = plan.whole();
-        match self.reserve_bytes.checked_sub(whole) {
-            Some(excess) if excess <= 2 * plan.step_bytes() => self.reserve_bytes,
+        match self.bytes.checked_sub(whole) {
+            Some(excess) if excess <= 2 * plan.step_bytes() => self.bytes,
             _ => whole.saturating_add(plan.step_bytes()),
         }
     }
 
-    /// Makes the reserve whole for more records. Returns `false` if the queue's size has no room for both.
-    pub(super) fn admit(&mut self, pushed: Load) -> Result<bool> {
-        let plan = self.wanted_plan().after_push(pushed);
+    /// Makes the reserve whole for more records.
+    pub(super) fn admit(&mut self, contents: Contents, pushed: Load) -> Result<Admission> {
+        let plan = self.wanted_plan(contents).after_push(pushed);
         // An empty queue has nothing more to free, so a refusal would be for ever.
-        let is_last_chance = self.is_tight && self.state.jobs() == 0;
-        let reserve = if is_last_chance { plan.enough() } else { self.reserve_for(&plan) };
-        let needed = reserve.saturating_add(pushed.bytes).saturating_add(plan.left_free());
-        if needed > self.quota.free_bytes().saturating_add(self.reserve_bytes) {
-            return Ok(false);
+        let is_last_chance = self.is_tight && contents.load.jobs == 0;
+        let size = if is_last_chance { plan.enough() } else { self.size_for(&plan) };
+        let needed = size.saturating_add(pushed.bytes).saturating_add(plan.left_free());
+        if needed > self.quota.free_bytes().saturating_add(self.bytes) {
+            return Ok(Admission::Refused);
         }
-        if self.reserve_bytes != reserve {
-            self.reserve_bytes = self.log.engine()?.set_reserve(reserve)?;
+        if self.bytes != size {
+            self.bytes = self.log.engine()?.set_reserve(size)?;
         }
         self.limit_segments(plan.segment_bytes);
         if is_last_chance {
-            // The end of this call takes what the push has left.
-            self.untidy_bytes = u64::MAX;
-        } else if std::mem::take(&mut self.is_tight) {
+            return Ok(Admission::Barely);
+        }
+        if std::mem::take(&mut self.is_tight) {
             self.log.engine()?.set_tight(None);
         }
-        Ok(true)
+        Ok(Admission::Granted)
     }
 
     /// Takes as much of the whole reserve as there is space for.
-    pub(super) fn refill_reserve(&mut self) -> Result<()> {
+    pub(super) fn refill(&mut self, contents: Contents) -> Result<()> {
         let engine = self.log.engine()?;
         // The reserve shrinks if the log writes a new MANIFEST on a full disk.
-        self.reserve_bytes = engine.reserve_bytes()?;
-        let plan = self.wanted_plan();
-        let wanted = self.reserve_for(&plan);
-        let mut step = wanted.saturating_sub(self.reserve_bytes).min(self.quota.free_bytes());
-        while self.reserve_bytes != wanted {
-            match engine.set_reserve(wanted.min(self.reserve_bytes.saturating_add(step))) {
-                Ok(bytes) if bytes == self.reserve_bytes => break,
-                Ok(bytes) => self.reserve_bytes = bytes,
+        self.bytes = engine.reserve_bytes()?;
+        let plan = self.wanted_plan(contents);
+        let wanted = self.size_for(&plan);
+        let mut step = wanted.saturating_sub(self.bytes).min(self.quota.free_bytes());
+        while self.bytes != wanted {
+            match engine.set_reserve(wanted.min(self.bytes.saturating_add(step))) {
+                Ok(bytes) if bytes == self.bytes => break,
+                Ok(bytes) => self.bytes = bytes,
                 Err(error) if error.is_no_space() && step > BLOCK_BYTES => step /= 2,
                 Err(error) if error.is_no_space() => break,
                 Err(error) => return Err(error),
             }
             step = step.min(self.quota.free_bytes());
         }
-        if self.reserve_bytes == wanted || mutant::on(Mutant::QueueSegmentsUnpaid) {
+        if self.bytes == wanted || mutant::on(Mutant::QueueSegmentsUnpaid) {
             self.limit_segments(plan.segment_bytes);
         }
         Ok(())
     }
 
     /// Gives the log up to `bytes` of the reserve. Returns `false` if there is none.
-    pub(super) fn release_reserve(&mut self, bytes: u64) -> Result<bool> {
+    pub(super) fn release(&mut self, bytes: u64) -> Result<bool> {
         let engine = self.log.engine()?;
-        self.reserve_bytes = engine.reserve_bytes()?;
-        if self.reserve_bytes == 0 {
+        self.bytes = engine.reserve_bytes()?;
+        if self.bytes == 0 {
             return Ok(false);
         }
-        self.reserve_bytes = engine.set_reserve(self.reserve_bytes.saturating_sub(bytes))?;
+        self.bytes = engine.set_reserve(self.bytes.saturating_sub(bytes))?;
         Ok(true)
     }
 
     /// Frees the reserve until `create` succeeds, and then takes it back. To make an empty file, xfs wants about
     /// 200 KiB of free space, but uses almost none.
-    pub(in crate::queue) fn lend_reserve(
+    pub(super) fn lend(
         &mut self,
+        contents: Contents,
         create: &mut dyn FnMut() -> io::Result<()>,
     ) -> io::Result<()> {
         const STEP_BYTES: u64 = 64 << 10;
@@ -161,39 +216,36 @@ impl Writer {
         const MOST_STEPS: usize = 16;
         let mut created = create();
         let mut steps = 0;
-        while created.as_ref().is_err_and(is_full)
-            && steps < MOST_STEPS
-            && self.release_reserve(STEP_BYTES)?
-        {
+        while created.as_ref().is_err_and(is_full) && steps < MOST_STEPS && self.release(STEP_BYTES)? {
             steps += 1;
             created = create();
         }
         if steps > 0 {
-            self.refill_reserve()?;
+            self.refill(contents)?;
         }
         created
     }
 
     /// Takes back the space that the log has set aside for speed, until the next push is accepted.
-    pub(super) fn tighten(&mut self) -> Result<()> {
+    pub(super) fn tighten(&mut self, contents: Contents) -> Result<()> {
         if mutant::on(Mutant::QueueNeverTight) {
             return Ok(());
         }
         self.is_tight = true;
         let engine = self.log.engine()?;
-        engine.set_tight(Some(self.plan().step_bytes()));
+        engine.set_tight(Some(self.plan(contents).step_bytes()));
         engine.shrink_spares()
     }
 
     /// Frees all space that no record has. It cuts the last segment, so it is the last resort.
-    pub(super) fn squeeze(&mut self) -> Result<()> {
+    pub(super) fn squeeze(&mut self, contents: Contents) -> Result<()> {
         // A recovery copies no sealed record, so the log needs no room for that afterwards.
         self.log.seal()?;
-        self.tighten()?;
-        leftovers::remove_all(&self.log, &self.quota)
+        self.tighten(contents)?;
+        self.remove_leftovers()
     }
 
-    /// About what [`Writer::squeeze`] would free.
+    /// About what [`Reserve::squeeze`] would free.
     pub(super) fn bytes_to_squeeze(&self) -> u64 {
         const INDEX_AND_SPARES: u64 = 4 * BLOCK_BYTES;
         let stores = self.quota.files(names::id_of_store).into_values().fold(0, u64::saturating_add);
@@ -201,9 +253,32 @@ impl Writer {
         stores.saturating_sub(records.fold(INDEX_AND_SPARES, u64::saturating_add))
     }
 
+    pub(super) fn remove_leftovers(&self) -> Result<()> {
+        leftovers::remove_all(&self.log, &self.quota)
+    }
+
+    /// Frees what recoveries have left, and what the log has set aside for earlier large jobs.
+    pub(super) fn trim(&mut self, contents: Contents) -> Result<()> {
+        if contents.load.jobs == 0 {
+            self.tighten(contents)?;
+            if self.bytes_to_squeeze() > 0 {
+                self.squeeze(contents)?;
+            }
+        }
+        if std::mem::take(&mut self.may_have_leftovers) {
+            self.remove_leftovers()?;
+        }
+        self.log.engine()?.shrink_spares()
+    }
+
+    /// The space with which the queue could finish its jobs.
+    pub(super) fn needed_bytes(&self, contents: Contents) -> u64 {
+        self.quota.used_bytes().saturating_sub(self.bytes).saturating_add(self.plan(contents).enough())
+    }
+
     /// The error of a queue that cannot go on. It names the space with which all jobs can finish.
-    pub(super) fn shortfall(&self) -> Error {
-        let missing = self.plan().enough().saturating_sub(self.reserve_bytes);
+    pub(super) fn shortfall(&self, contents: Contents) -> Error {
+        let missing = self.plan(contents).enough().saturating_sub(self.bytes);
         let ballast = self.log.engine().and_then(|engine| engine.missing_ballast()).unwrap_or(0);
         let needed = missing.saturating_add(ballast).saturating_add(self.quota.excess_bytes());
         Error::NoSpace { path: self.log.directory().to_path_buf(), needed }

@@ -20,7 +20,7 @@ impl Writer {
             return Ok(());
         }
         self.log.put_meta(key, VALUE_MAGIC)?;
-        self.refill_reserve()
+        self.reserve.refill(self.contents())
     }
 
     pub(in crate::queue) fn has_version_5(&self) -> bool {
@@ -104,6 +104,6 @@ impl Writer {
         // The time keeps it above a lost revision that only a frozen client knows.
         let revision = earlier.max(least_revision).saturating_add(1).max(self.now_millis());
         self.log.change(Change::values().put(VALUE_KEY, value).put(REVISION_KEY, revision.to_le_bytes()))?;
-        self.refill_reserve()
+        self.reserve.refill(self.contents())
     }
 }

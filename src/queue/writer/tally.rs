@@ -1,0 +1,124 @@
+//! Counts the bytes that make upkeep due. All functions are pure.
+//!
+//! Invariant: a count may be too high, but never too low. Then work comes early, and is never forgotten.
+
+/// The bytes that have gathered since some work was last done.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Gathered {
+    Bytes(u64),
+    /// The work is due, whatever it has to wait for.
+    Overdue,
+}
+
+impl Gathered {
+    pub(super) const NOTHING: Gathered = Gathered::Bytes(0);
+
+    pub(super) fn add(&mut self, more: u64) {
+        if let Gathered::Bytes(bytes) = self {
+            *bytes = bytes.saturating_add(more);
+        }
+    }
+
+    pub(super) fn subtract(&mut self, less: u64) {
+        if let Gathered::Bytes(bytes) = self {
+            *bytes = bytes.saturating_sub(less);
+        }
+    }
+
+    pub(super) fn reaches(self, least: u64) -> bool {
+        match self {
+            Gathered::Bytes(bytes) => bytes >= least,
+            Gathered::Overdue => true,
+        }
+    }
+}
+
+/// What has happened since the last look for space.
+pub(super) struct Look {
+    /// How much the jobs have shrunk.
+    pub(super) freed_bytes: u64,
+    /// Whether that is more than the log has grown.
+    pub(super) is_shrinking: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Tally {
+    /// The bytes that were appended or became useless since space was last looked for.
+    untidy: Gathered,
+    /// The same, since the queue last tried to win back its reserve.
+    untried: Gathered,
+    /// The space of all jobs when space was last looked for.
+    earlier_job_bytes: u64,
+    /// At most this much of the log is useless. `None` before the first whole pass.
+    useless_bytes: Option<u64>,
+    /// What this call has appended.
+    call_bytes: u64,
+}
+
+impl Tally {
+    /// Nothing is known of a queue that was just opened, so all work is due.
+    pub(super) fn new() -> Tally {
+        Tally {
+            untidy: Gathered::Overdue,
+            untried: Gathered::Overdue,
+            earlier_job_bytes: 0,
+            useless_bytes: None,
+            call_bytes: 0,
+        }
+    }
+
+    /// Counts a record of `bytes`, with which `useless_bytes` of the log have become useless.
+    pub(super) fn count_record(&mut self, bytes: u64, useless_bytes: u64) {
+        self.count_useless(useless_bytes);
+        self.untidy.add(bytes.max(useless_bytes));
+        self.untried.add(bytes.max(useless_bytes));
+        self.call_bytes += bytes;
+    }
+
+    pub(super) fn count_useless(&mut self, bytes: u64) {
+        self.useless_bytes = self.useless_bytes.map(|useless| useless.saturating_add(bytes));
+    }
+
+    pub(super) fn most_useless_bytes(&self) -> u64 {
+        self.useless_bytes.unwrap_or(u64::MAX)
+    }
+
+    pub(super) fn note_whole_pass(&mut self) {
+        self.useless_bytes = Some(0);
+    }
+
+    pub(super) fn call_bytes(&self) -> u64 {
+        self.call_bytes
+    }
+
+    pub(super) fn end_call(&mut self) {
+        self.call_bytes = 0;
+    }
+
+    /// Makes the next look for space due at once.
+    pub(super) fn demand_look(&mut self) {
+        self.untidy = Gathered::Overdue;
+    }
+
+    pub(super) fn is_look_due(&self, every_bytes: u64) -> bool {
+        self.untidy.reaches(every_bytes)
+    }
+
+    /// `job_bytes` is the space of all jobs now.
+    pub(super) fn begin_look(&mut self, job_bytes: u64) -> Look {
+        let freed_bytes = self.earlier_job_bytes.saturating_sub(job_bytes);
+        let is_shrinking = !self.untidy.reaches(freed_bytes.saturating_mul(2));
+        self.earlier_job_bytes = job_bytes;
+        self.untidy = Gathered::NOTHING;
+        Look { freed_bytes, is_shrinking }
+    }
+
+    /// Whether it pays to try again to win back the reserve.
+    pub(super) fn is_try_due(&self, every_bytes: u64) -> bool {
+        self.untried.reaches(every_bytes)
+    }
+
+    pub(super) fn note_try(&mut self) {
+        self.untried = Gathered::NOTHING;
+    }
+}
