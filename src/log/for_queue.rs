@@ -46,8 +46,8 @@ impl<'a> Engine<'a> {
     }
 
     /// Hands the buffered records to the system, without a sync.
-    pub(crate) fn write(self) -> Result<()> {
-        self.core.reads.write_for_readers()
+    pub(crate) fn flush(self) -> Result<()> {
+        self.core.flush()
     }
 
     /// It reaches only the log's own directory, also after that is renamed.

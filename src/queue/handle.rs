@@ -38,15 +38,14 @@ enum Kind {
 
 impl Handle {
     pub(super) fn open(options: QueueOptions, directory: &Path) -> Result<Handle> {
-        options.settings.check()?;
+        options.check()?;
         let patience = options.settings.patience().unwrap_or_default();
         let kind = if options.is_shared {
             Kind::Shared(Box::new(Shared::open(options, directory)?))
         } else {
             let options = QueueOptions { settings: options.given().over(Settings::default()), ..options };
-            Kind::Unshared(Unshared::new(
-                open(&options, directory, options.settings.max_tracked_jobs)?.writer,
-            ))
+            let opened = open(&options, directory, options.settings.max_tracked_jobs)?;
+            Kind::Unshared(Unshared::new(opened.writer, options.interval()))
         };
         Ok(Handle {
             kind,
@@ -132,6 +131,13 @@ impl Handle {
         match self.call(request.into(), Duration::ZERO, mode).await?.reply {
             Reply::Nothing => Err(self.wrong_reply()),
             reply => Ok(reply),
+        }
+    }
+
+    pub(super) async fn sync(&self, mode: Mode) -> Result<()> {
+        match &self.kind {
+            Kind::Unshared(_) => self.request(Request::Sync, mode).await.map(drop),
+            Kind::Shared(queue) => queue.sync(mode).await,
         }
     }
 

@@ -43,8 +43,8 @@ impl Job {
         self.claim.taken.attempts
     }
 
-    /// Ends the job. When this call returns, the job never comes again. It also works if the queue or the
-    /// disk is full.
+    /// Ends the job. When this call returns, the job never comes again, unless a power cut comes within the
+    /// queue's [interval](crate::QueueOptions::durability). It also works if the queue or the disk is full.
     ///
     /// # Errors
     /// [`Error::JobExpired`], [`Error::Closed`], [`Error::Poisoned`], [`Error::Unanswered`], and errors of the
@@ -82,7 +82,7 @@ impl Job {
     }
 
     /// Like [`Job::fail`], for a job that can never succeed. It is [set aside](crate::Queue::failed) at once,
-    /// and durably.
+    /// as durably as an acknowledgement.
     ///
     /// # Errors
     /// See [`Job::ack`].
@@ -105,7 +105,7 @@ impl Job {
     /// job is set aside instead. A delay above 30 days is cut to 30 days, and the queue logs a warning.
     ///
     /// The delay follows the system's clock, as [that of a push](crate::PushOptions::delay) does. A power
-    /// cut within a second can end it.
+    /// cut within a second, or within the queue's interval, can end it.
     ///
     /// # Errors
     /// See [`Job::ack`].

@@ -4,7 +4,8 @@
 //! or through `remote` if the queue is shared, to `waiting` and the `writer`. That appends a record and applies
 //! it to the state. `stored` has the records, the state, and how an opening rebuilds it.
 //!
-//! Invariant: a push or an acknowledgement reports success only after its record is durable.
+//! Invariant: a push or an acknowledgement reports success only after its record is durable. If its opening has
+//! an interval, the system must have the record.
 
 mod adapters;
 mod claim;
@@ -136,7 +137,8 @@ impl Queue {
         QueueOptions::new().open(directory)
     }
 
-    /// Adds a job, and returns its id. Ids rise with each push. The job is durable when this call returns.
+    /// Adds a job, and returns its id. Ids rise with each push. The job is durable when this call returns,
+    /// unless the queue syncs [at an interval](QueueOptions::durability).
     ///
     /// Pushes that wait for room are served in order.
     ///
@@ -469,11 +471,29 @@ impl Queue {
         self.handle.stats(Mode::Async).await
     }
 
-    /// Closes the queue for all clones. Waiting calls return [`Error::Closed`]. The jobs that workers still
+    /// Makes all earlier calls durable. Only an opening [with an interval](QueueOptions::durability) needs it.
+    ///
+    /// # Errors
+    /// [`Error::Closed`] and [`Error::Unanswered`]. After [`Error::Poisoned`] or [`Error::Io`], the calls since the
+    /// last sync may be lost.
+    pub fn sync(&self) -> Result<()> {
+        now(self.handle.sync(Mode::Blocking))
+    }
+
+    /// Like [`Queue::sync`], without blocking the thread.
+    ///
+    /// # Errors
+    /// See [`Queue::sync`].
+    pub async fn sync_async(&self) -> Result<()> {
+        self.handle.sync(Mode::Async).await
+    }
+
+    /// Syncs the queue, and closes it for all clones.
+    /// Waiting calls return [`Error::Closed`]. The jobs that workers still
     /// have come again, as after a crash. Other processes of a shared queue go on.
     ///
     /// # Errors
-    /// See [`Log::close`](crate::Log::close).
+    /// See [`Log::close`](crate::Log::close) and [`Queue::sync`].
     pub fn close(&self) -> Result<()> {
         self.handle.close()
     }

@@ -74,6 +74,9 @@ pub(super) fn open(options: &QueueOptions, directory: &Path, given_limit: Option
 
     let mut writer = Writer::new(log.clone(), options.settings, quota, replayed);
     writer.spares_jobs = options.user == User::Operator;
+    if let Some(interval) = options.interval().filter(|_| !options.is_shared) {
+        writer.upkeep_interval = interval;
+    }
     if options.user == User::Operator && !options.is_shared {
         writer.settings.max_tracked_jobs = stored_limit;
     }
@@ -98,7 +101,7 @@ pub(super) fn open(options: &QueueOptions, directory: &Path, given_limit: Option
     writer.keep_reserve();
     writer.finish_call();
     // A kill must not make the pauses of the crashed jobs begin again.
-    log.engine()?.write()?;
+    log.engine()?.flush()?;
     // No call may report success after a failed sync.
     log.engine()?.check_writable()?;
     Ok(Opened { writer, has_lost_values, had_size })

@@ -19,7 +19,7 @@ use super::stored::state::State;
 use crate::disk::Disk;
 use crate::error::{Error, Result};
 use crate::log::Log;
-use crate::options::Options;
+use crate::options::{Durability, Options};
 
 /// The durable jobs of a queue at one moment.
 struct View {
@@ -149,13 +149,17 @@ pub struct Forwarded {
 ///
 /// # Errors
 /// Those of [`QueueOptions::open`], and [`Error::NoLog`].
-pub fn open_for_forwarder(disk: Arc<dyn Disk>, directory: &Path) -> Result<Forwarded> {
+pub fn open_for_forwarder(
+    disk: Arc<dyn Disk>,
+    directory: &Path,
+    durability: Durability,
+) -> Result<Forwarded> {
     let (_, identity) = look(&disk, directory, |view| Ok(view.log.position(0).uuid()))?;
     let Some(settings) = stored_settings(&disk, directory)? else {
         let why = "it has never been shared. Let its program open it with the option shared".to_string();
         return Err(Error::NotAQueue { directory: directory.to_path_buf(), why });
     };
-    let mut options = QueueOptions::new().disk(disk).shared(true);
+    let mut options = QueueOptions::new().disk(disk).shared(true).durability(durability);
     options.log.creates = false;
     options.user = User::Forwarder;
     Ok(Forwarded { queue: options.open(directory)?, identity, max_bytes: settings.max_bytes() })

@@ -7,15 +7,12 @@ use std::time::Duration;
 
 use super::settings::{Backoff, Given, LARGEST_JOB, Settings, WhenFull};
 use crate::disk::Disk;
-#[cfg(doc)]
-use crate::error::Error;
+use crate::error::{Error, Result};
 use crate::format::queue::most_segment_bytes;
 use crate::options::{DamagePolicy, Durability, Options, ReadMode};
 
 /// The header and the label of a job, or the header of a checkpoint, fit into this.
 const HEADER_ROOM: u32 = 320;
-/// Records that no call waits for, such as an attempt, are synced after this time.
-const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The options for opening a [`Queue`](crate::Queue). You can change them each time that you open it.
 ///
@@ -34,6 +31,7 @@ const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 pub struct QueueOptions {
     pub(super) settings: Settings,
     pub(super) resets_attempts: bool,
+    pub(super) durability: Durability,
     pub(super) is_shared: bool,
     pub(super) user: User,
     pub(super) log: Options,
@@ -59,6 +57,7 @@ impl QueueOptions {
         QueueOptions {
             settings: Settings::default(),
             resets_attempts: false,
+            durability: Durability::Always,
             is_shared: false,
             user: User::Program,
             log: Options::new(),
@@ -142,6 +141,47 @@ impl QueueOptions {
         self
     }
 
+    /// Sets when pushes and acknowledgements return. With the default, [`Durability::Always`], they are durable
+    /// then. With [`Durability::Interval`], they survive the kill of any process, and are synced after that time.
+    /// [`Queue::sync`](crate::Queue::sync) does that at once. A queue has no [`Durability::Manual`].
+    ///
+    /// ```
+    /// # fn main() -> stonelog::Result<()> {
+    /// # let directory = tempfile::tempdir().unwrap();
+    /// # let directory = directory.path().join("readings");
+    /// use std::time::Duration;
+    /// use stonelog::{Durability, QueueOptions};
+    ///
+    /// let each_minute = Durability::Interval(Duration::from_secs(60));
+    /// let queue = QueueOptions::new().durability(each_minute).open(&directory)?;
+    /// queue.push("21.5 degrees")?; // survives a kill now, and a power cut in a minute
+    /// # queue.close()
+    /// # }
+    /// ```
+    ///
+    /// A power cut takes back the calls that were not synced. Their jobs are then gone, or come again, and new
+    /// jobs get the same ids. A worker with an interval can get a job that is not durable yet.
+    ///
+    /// The choice belongs to this opening, and is not stored. An opening with the default keeps its promises
+    /// beside it, and never gets such a job. While a process of an earlier release serves, each call is synced.
+    ///
+    /// These still wait for a sync: calls that change jobs by their ids, [`clear`](crate::Queue::clear), a take of
+    /// a retry from a shared queue, and freeing a segment. So a small queue syncs more often than its interval.
+    ///
+    /// # A failed write or sync
+    ///
+    /// It can take back the same calls as a power cut. An unshared queue then returns [`Error::Poisoned`]. A
+    /// shared one goes on, and each opening with an interval gets [`Error::Io`] if it has made a call since its
+    /// last `sync`. The error comes once from a push or a take, which then has not run, and once from `sync` or
+    /// `close`. A job that was taken before it was durable can then go to a second worker.
+    ///
+    /// If the serving process dies before it tells anybody, its successor shows the loss. An opening misses it
+    /// only if that one is of an earlier release, or ends before they speak.
+    pub fn durability(mut self, durability: Durability) -> QueueOptions {
+        self.durability = durability;
+        self
+    }
+
     /// With `false`, opening a directory without a queue creates nothing, and returns [`Error::NoLog`]. So a
     /// worker with a wrong path does not wait at an empty queue. The default is `true`.
     pub fn create_if_missing(mut self, create: bool) -> QueueOptions {
@@ -196,6 +236,25 @@ impl QueueOptions {
         self
     }
 
+    pub(super) fn check(&self) -> Result<()> {
+        let why = match self.durability {
+            Durability::Manual => "a queue always syncs by itself. Give an interval, or keep the default",
+            Durability::Interval(Duration::ZERO) => {
+                "the interval is zero. To sync each call, keep the default"
+            }
+            Durability::Interval(_) | Durability::Always => return self.settings.check(),
+        };
+        Err(Error::InvalidOption { option: "durability", why: why.to_string() })
+    }
+
+    /// `None` if each call waits for its sync.
+    pub(super) fn interval(&self) -> Option<Duration> {
+        match self.durability {
+            Durability::Interval(interval) => Some(interval),
+            Durability::Always | Durability::Manual => None,
+        }
+    }
+
     pub(super) fn given(&self) -> Given {
         Given { settings: self.settings, resets_attempts: self.resets_attempts }
     }
@@ -208,8 +267,8 @@ impl QueueOptions {
             .save_space(true)
             .max_record_bytes(LARGEST_JOB + HEADER_ROOM)
             // In this mode, the log never takes back a record that it has accepted. So the queue can apply
-            // each one at once.
-            .durability(Durability::Interval(SYNC_INTERVAL))
+            // each one at once. The queue's writer decides when to sync.
+            .durability(Durability::Manual)
             .readers_see_appended(true)
             // A bad sector must cost its jobs, not the process.
             .read_mode(ReadMode::Buffered)

@@ -33,6 +33,15 @@ pub(super) fn full(directory: &Path, why: &'static str) -> Error {
     Error::QueueFull { directory: directory.to_path_buf(), why }
 }
 
+/// The error of an opening with an interval, after a failure that can have taken back its calls.
+pub(super) fn lost_calls(directory: &Path, why: &str) -> Error {
+    let text = format!(
+        "the pushes, attempts and acknowledgements since the last sync may be lost, and new jobs can get their \
+         ids. The cause: {why}"
+    );
+    Error::io("syncing the queue in", directory, None, std::io::Error::other(text))
+}
+
 /// `Job` is a slice or a copy of the caller's bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Push<Job> {
@@ -127,6 +136,26 @@ pub(super) struct Restated {
     pub(super) age_millis: u64,
     /// Since 1970. A client of release 0.1.6 does not tell it.
     pub(super) taken_millis: Option<u64>,
+    pub(super) standing: Standing,
+}
+
+/// Whether the id of a taken job can have gone to another job since.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Standing {
+    Durable,
+    /// Only the stored record of its attempt proves that it is still the same job.
+    Unsynced,
+    /// The same, after a failure that may have cost it.
+    Doubtful,
+}
+
+/// It comes with an answer that a client with an interval gets before the sync.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Stamp {
+    /// The records of the call end here at the latest.
+    pub(super) end: u64,
+    /// Whether the answer has a job that is not durable.
+    pub(super) has_unsynced_jobs: bool,
 }
 
 /// Tells processes apart, even those of two containers that have the same id.
@@ -253,4 +282,13 @@ pub(super) enum Reply {
     Jobs(Vec<JobInfo>),
     Stats(QueueStats),
     Settings(Settings),
+}
+
+impl Reply {
+    pub(super) fn jobs(&self) -> &[Taken] {
+        match self {
+            Reply::Taken(jobs) | Reply::Granted(jobs) => jobs,
+            _ => &[],
+        }
+    }
 }

@@ -46,6 +46,8 @@ pub(super) struct Node {
     search: Search,
     presence: Presence,
     handed_over_at: Option<u64>,
+    /// Why the owner's log has failed, until the role has learnt it.
+    failure: Option<String>,
     silent_millis: u64,
     /// `None` if no answer was expected then.
     last_tick: Option<u64>,
@@ -72,6 +74,7 @@ impl Node {
             search: Search::default(),
             presence: Presence::default(),
             handed_over_at: None,
+            failure: None,
             silent_millis: 0,
             last_tick: None,
         }
@@ -159,6 +162,9 @@ impl Node {
         for (done, outcome) in finished {
             // The panic of one task's waker is already printed, and must not stop the others.
             let _ = catch_unwind(AssertUnwindSafe(|| done(outcome)));
+        }
+        if let Some(why) = self.failure.take() {
+            self.role.note_failure(&why);
         }
     }
 
@@ -402,6 +408,7 @@ impl Node {
     fn lose_owner(&mut self, why: &str) {
         self.owner.take().into_iter().for_each(|owner| owner.stop(why));
         self.reach(Stage::Disconnected);
+        self.failure = Some(why.to_string());
         let error = self.unanswered(&format!("failed before it answered ({why})"));
         let patience_millis = self.search.patience_millis(self.is_open, self.lock_timeout_millis);
         let clock_millis = self.host.steady_millis();

@@ -413,7 +413,7 @@ impl Owner {
         prompt.iter().for_each(|it| self.delay.note_call(it.connection, it.needs, clock_micros));
         self.unsynced.extend(prompt.extract_if(.., |it| it.needs == Needs::Sync));
         if prompt.iter().any(|it| it.needs == Needs::Write) {
-            self.service.log()?.engine()?.write()?;
+            self.service.log()?.engine()?.flush()?;
         }
         self.deliver(&prompt);
         let unsynced_bytes: usize = self.unsynced.iter().map(|it| it.frame.len()).sum();
@@ -439,8 +439,9 @@ impl Owner {
     }
 
     fn tell_settings(&mut self) {
-        let settings = self.service.settings();
         for peer in self.peers.values_mut().filter(|peer| peer.is_welcome && peer.version > FIRST_VERSION) {
+            let Some(client) = peer.client else { continue };
+            let settings = self.service.settings(client);
             if peer.told_settings != settings && peer.is_heard() {
                 peer.connection.queue(&Frame::Settings(settings).encode());
                 peer.told_settings = settings.to_vec();
@@ -475,9 +476,15 @@ impl Owner {
         newer.for_each(|peer| peer.end_with(Frame::Stopping(why)));
     }
 
+    /// A `Goodbye` would hide a failure from the clients that already have their answers.
+    fn sync_last(&mut self) -> Result<()> {
+        self.sync()?;
+        if self.service.answers_before_sync() { self.service.log()?.sync() } else { Ok(()) }
+    }
+
     /// Closes the log, and tells the clients that their unanswered calls have not run.
     pub(super) fn close(mut self) -> Result<()> {
-        if let Err(error) = self.sync() {
+        if let Err(error) = self.sync_last() {
             let why = errors::cause_of(&error, self.host.directory()).to_string();
             self.stop(&why);
             return Err(error);

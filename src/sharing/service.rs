@@ -36,6 +36,9 @@ pub(crate) trait Role: Send + Sync + 'static {
         Ok(())
     }
 
+    /// The owner's log has failed. All its answers are handled before this.
+    fn note_failure(&self, _why: &str) {}
+
     /// `is_takeover` is `false` while the program's opening has not returned.
     fn serve(
         &self,
@@ -95,8 +98,13 @@ pub(crate) trait Service: Send {
         Duration::MAX
     }
 
-    /// Each client gets these bytes after its welcome, and whenever they change.
-    fn settings(&self) -> &[u8] {
+    /// Whether a client may have got an answer that a failed sync would take back.
+    fn answers_before_sync(&self) -> bool {
+        false
+    }
+
+    /// The client gets these bytes after its welcome, and whenever they change.
+    fn settings(&self, _client: u32) -> &[u8] {
         &[]
     }
 
@@ -128,7 +136,7 @@ pub(crate) struct Incoming<'a> {
 }
 
 /// What must happen to the records of a call before its caller gets the answer.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Needs {
     Nothing,
     /// They then survive a kill.

@@ -132,6 +132,8 @@ pub(super) const PURE: &[&str] = &[
     "queue/stored/reasons.rs",
     "queue/stored/state.rs",
     "queue/stored/status.rs",
+    "queue/remote/unsynced.rs",
+    "queue/writer/deadline.rs",
     "queue/writer/isolation.rs",
     "queue/writer/tally.rs",
     "queue/writer/timers.rs",

@@ -13,7 +13,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use super::claim::Answer;
-use super::request::{Command, Reply, Request};
+use super::request::{Command, Reply, Request, lost_calls};
 use super::writer::Writer;
 use crate::engine::Waiter;
 use crate::error::{Error, Result};
@@ -95,8 +95,8 @@ impl Drop for Pending<'_> {
 }
 
 impl Unshared {
-    pub(super) fn new(writer: Writer) -> Unshared {
-        Unshared { local: Local::new(writer), commands: AtomicU64::new(0) }
+    pub(super) fn new(writer: Writer, interval: Option<Duration>) -> Unshared {
+        Unshared { local: Local::new(writer, interval), commands: AtomicU64::new(0) }
     }
 
     pub(super) fn directory(&self) -> &Path {
@@ -130,7 +130,19 @@ impl Unshared {
         if outcome.is_err() && self.local.log.engine().is_ok() && engine.check_writable().is_err() {
             self.local.post(Message::Look);
         }
-        outcome.map_err(|error| error.of_queue(self.directory()))
+        outcome.map_err(|error| self.explain(error.of_queue(self.directory())))
+    }
+
+    /// With an interval, a failure of the log can also cost the calls that have returned.
+    fn explain(&self, error: Error) -> Error {
+        let is_of_log = matches!(error, Error::Poisoned { .. } | Error::Io { .. });
+        let check = || self.local.log.engine()?.check_writable();
+        match (self.local.interval.is_some() && is_of_log).then(check) {
+            Some(Err(Error::Poisoned { cause })) => {
+                Error::Poisoned { cause: Arc::new(lost_calls(self.directory(), &cause.to_string())) }
+            }
+            _ => error,
+        }
     }
 
     async fn run_and_sync(&self, command: Command<'_>, timeout: Duration, mode: Mode) -> Result<Answer> {
@@ -156,7 +168,7 @@ impl Unshared {
     }
 
     pub(super) fn close(&self) -> Result<()> {
-        self.local.close()
+        self.local.close().map_err(|error| self.explain(error))
     }
 }
 

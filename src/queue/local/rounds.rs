@@ -61,6 +61,8 @@ pub(super) struct Unsynced {
 pub(super) struct Local {
     pub(super) log: Log,
     pub(super) is_stopped: AtomicBool,
+    /// See [`Origin::interval`].
+    pub(super) interval: Option<Duration>,
     has_threads: bool,
     guarded: Mutex<Guarded>,
     inbox: Mutex<Inbox>,
@@ -77,7 +79,7 @@ struct Guarded {
     waiting: Waiting<u64>,
     /// Those of the commands that have no outcome yet.
     slots: BTreeMap<u64, Weak<Mutex<Slot>>>,
-    /// Starts a round when a delay or a time limit ends, or for `next_look`.
+    /// Starts a round when a delay or a time limit ends, for a sync, or for `next_look`.
     alarm: Option<(Deadline, Alarm)>,
     /// After a panic, the state may differ from the records.
     panic: Option<Arc<Error>>,
@@ -118,11 +120,10 @@ impl Guarded {
         }
     }
 
-    fn handle(&mut self, message: Message<'_>) {
+    fn handle(&mut self, message: Message<'_>, origin: Origin) {
         if self.check_usable().is_err() {
             return;
         }
-        let origin = Origin::default();
         match message {
             Message::Begin { slot, .. } if slot.strong_count() == 0 => {}
             Message::Begin { number, command, may_wait, .. } => {
@@ -163,8 +164,9 @@ impl Guarded {
 }
 
 impl Local {
-    pub(super) fn new(writer: Writer) -> Arc<Local> {
-        Arc::new(Local {
+    pub(super) fn new(writer: Writer, interval: Option<Duration>) -> Arc<Local> {
+        let local = Arc::new(Local {
+            interval,
             log: writer.log.clone(),
             is_stopped: AtomicBool::new(false),
             has_threads: matches!(writer.log.outer_disk().background(), Background::Threads),
@@ -178,7 +180,14 @@ impl Local {
                 alarm: None,
                 panic: None,
             }),
-        })
+        });
+        // The records of the opening need their alarm.
+        local.round(None);
+        local
+    }
+
+    fn origin(&self) -> Origin {
+        Origin { interval: self.interval, ..Origin::default() }
     }
 
     /// Leaves a message for the next round, and lets a background thread run one.
@@ -221,7 +230,7 @@ impl Local {
     pub(super) fn round(self: &Arc<Local>, own: Option<Message<'_>>) {
         self.with_messages(own, |guarded, messages| {
             guarded.look_if_due(&messages);
-            messages.into_iter().for_each(|message| guarded.handle(message));
+            messages.into_iter().for_each(|message| guarded.handle(message, self.origin()));
             if guarded.check_usable().is_ok() {
                 self.serve_waiting(guarded);
             }
@@ -232,7 +241,7 @@ impl Local {
         self.log.engine()?;
         self.with_messages(None, |guarded, messages| {
             let returns = messages.into_iter().filter(|message| matches!(message, Message::GiveBack(..)));
-            returns.for_each(|message| guarded.handle(message));
+            returns.for_each(|message| guarded.handle(message, self.origin()));
             match guarded.check_usable() {
                 Ok(()) => guarded.writer.close(),
                 Err(error) if guarded.panic.is_some() => self.log.close().and(Err(error)),
@@ -283,6 +292,9 @@ impl Local {
         }
         // A late attempt ends even if all workers hang, so that the warning comes.
         let pause = waiting.serve(writer).min(writer.time_to_next_expiry());
+        let time_to_sync = writer.sync_if_due();
+        // The clock of a simulated disk does not run while its program sleeps.
+        let pause = if self.has_threads { pause.min(time_to_sync) } else { pause };
         let pause = pause.min(guarded.time_to_next_look());
         let Guarded { waiting, alarm, .. } = guarded;
         let rings_in_time = |(deadline, _): &(Deadline, _)| deadline.left().as_millis() <= pause.as_millis();
@@ -298,13 +310,13 @@ impl Local {
 
     /// A panic of the disk must not keep the other outcomes of a round from their callers.
     fn write(&self) -> Result<()> {
-        let write = || self.log.engine()?.write();
+        let write = || self.log.engine()?.flush();
         catch_unwind(AssertUnwindSafe(write)).unwrap_or_else(|_| Err(self.panicked()))
     }
 
     fn deliver(self: &Arc<Local>, outcomes: Outcomes) {
         for (slot, outcome) in outcomes {
-            let outcome = outcome.and_then(|Applied { reply, needs, ticket }| {
+            let outcome = outcome.and_then(|Applied { reply, needs, ticket, .. }| {
                 // If nobody gets this answer, its jobs return.
                 let answer = Answer::new(reply, self.clone());
                 if needs == Needs::Write {

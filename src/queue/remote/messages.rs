@@ -12,17 +12,20 @@ use crate::options::MAX_OFFSET;
 use crate::queue::push_options::{PushOptions, Pushed};
 use crate::queue::request::{
     Bytes, Change, Command, Held, IDS_IN_A_CHANGE, Identity, Push, Reason, Reply, Request, Restated, Return,
-    Supervision, Take, Taken,
+    Stamp, Standing, Supervision, Take, Taken,
 };
 use crate::queue::settings::{Given, Settings, millis};
 use crate::queue::stored::list::{JobInfo, JobState, Query, millis_of, time_of};
 use crate::queue::stored::stats::QueueStats;
 use crate::queue::stored::status::Holder;
+use crate::support::mutant::{self, Mutant};
 
 /// Version 1 of the protocol has the kinds of calls up to this one.
 const LAST_OF_FIRST_VERSION: u8 = 17;
 /// Higher kinds of calls belong to later releases.
 pub(super) const LAST_KIND: u8 = 27;
+/// Begins the part of a greeting that only a client with an interval has.
+const INTERVAL: u8 = b'I';
 
 #[derive(Debug)]
 pub(super) enum Message<'a> {
@@ -180,48 +183,84 @@ pub(super) struct Details {
     pub(super) known: KnownSettings,
     pub(super) identity: Identity,
     pub(super) supervision: Supervision,
+    /// An owner of release 0.1.7 ignores it, and so syncs each call.
+    pub(super) interval: Option<Duration>,
 }
 
 impl Greeting {
     pub(super) fn encode(&self) -> Vec<u8> {
+        // An earlier release knows a job only by its id, so it must not see one whose id may be another's by now.
+        let is_hidden =
+            |job: &&Restated| job.standing == Standing::Doubtful && !mutant::on(Mutant::QueueDoubtfulShown);
+        let shown: Vec<&Restated> = self.jobs.iter().filter(|job| !is_hidden(job)).collect();
         let mut out = Encoder::default();
-        out.flag(self.is_operator);
-        out.list(&self.jobs, |out, job| put_held(out, &job.held).u32(job.attempts).u64(job.age_millis));
-        if let Some(Details { known, identity, supervision }) = self.details {
-            out.raw(&known.encode()).u32(identity.process_id).u64(identity.random);
-            out.optional(supervision.token).flag(supervision.is_supervisor);
-            for job in &self.jobs {
-                out.optional(job.taken_millis);
-            }
+        out.flag(self.is_operator).list(&shown, |out, job| put_restated(out, job));
+        let Some(Details { known, identity, supervision, interval }) = self.details else {
+            return out.finish();
+        };
+        out.raw(&known.encode()).u32(identity.process_id).u64(identity.random);
+        out.optional(supervision.token).flag(supervision.is_supervisor);
+        for job in &shown {
+            out.optional(job.taken_millis);
         }
-        out.finish()
+        let Some(interval) = interval else { return out.finish() };
+        out.u8(INTERVAL).u64(millis(interval));
+        for job in &shown {
+            out.flag(job.standing == Standing::Durable);
+        }
+        let hidden: Vec<&Restated> = self.jobs.iter().filter(is_hidden).collect();
+        out.list(&hidden, |out, job| put_restated(out, job).optional(job.taken_millis)).finish()
     }
 
     pub(super) fn decode(bytes: &[u8], client: u32) -> Option<Greeting> {
         let it = &mut Decoder(bytes);
         let is_operator = it.flag()?;
-        let mut jobs = it.list(|it| {
-            Some(Restated {
-                held: held(it, client)?,
-                attempts: it.u32()?,
-                age_millis: it.u64()?,
-                taken_millis: None,
-            })
-        })?;
+        let mut jobs = it.list(|it| restated(it, client))?;
         if it.0.is_empty() {
             return Some(Greeting { is_operator, jobs, details: None });
         }
-        let details = Details {
+        let mut details = Details {
             known: KnownSettings::decode(it)?,
             identity: Identity { process_id: it.u32()?, random: it.u64()? },
             supervision: Supervision { token: it.optional()?, is_supervisor: it.flag()? },
+            interval: None,
         };
         for job in &mut jobs {
             job.taken_millis = it.optional()?;
         }
+        if it.u8() == Some(INTERVAL) {
+            details.interval = Some(Duration::from_millis(it.u64()?));
+            read_standings(it, &mut jobs, client)?;
+        }
         // The rest belongs to later versions.
         Some(Greeting { is_operator, jobs, details: Some(details) })
     }
+}
+
+fn put_restated<'a>(out: &'a mut Encoder, job: &Restated) -> &'a mut Encoder {
+    put_held(out, &job.held).u32(job.attempts).u64(job.age_millis)
+}
+
+fn restated(it: &mut Decoder<'_>, client: u32) -> Option<Restated> {
+    Some(Restated {
+        held: held(it, client)?,
+        attempts: it.u32()?,
+        age_millis: it.u64()?,
+        taken_millis: None,
+        standing: Standing::Durable,
+    })
+}
+
+/// Reads what only a client with an interval says of its jobs.
+fn read_standings(it: &mut Decoder<'_>, jobs: &mut Vec<Restated>, client: u32) -> Option<()> {
+    for job in jobs.iter_mut() {
+        job.standing = if it.flag()? { Standing::Durable } else { Standing::Unsynced };
+    }
+    jobs.extend(it.list(|it| {
+        let job = restated(it, client)?;
+        Some(Restated { taken_millis: it.optional()?, standing: Standing::Doubtful, ..job })
+    })?);
+    Some(())
 }
 
 fn put_taken<'a>(out: &'a mut Encoder, job: &Taken) -> &'a mut Encoder {
@@ -241,7 +280,7 @@ fn taken(it: &mut Decoder<'_>) -> Option<Taken> {
 }
 
 /// `None` for the reply that has a frame of its own. Each release ignores fields after those that it knows.
-pub(super) fn encode_reply(reply: &Reply) -> Option<Vec<u8>> {
+pub(super) fn encode_reply(reply: &Reply, stamp: Option<Stamp>) -> Option<Vec<u8>> {
     let out = &mut Encoder::default();
     match reply {
         Reply::Nothing => return None,
@@ -255,23 +294,37 @@ pub(super) fn encode_reply(reply: &Reply) -> Option<Vec<u8>> {
         Reply::Granted(jobs) => out.u8(6).list(jobs, put_taken),
         Reply::Settings(settings) => out.u8(7).bytes(&settings.encode()),
     };
+    if let Some(stamp) = stamp {
+        out.u64(stamp.end).flag(stamp.has_unsynced_jobs);
+    }
     Some(out.finish())
 }
 
 /// The replies to a push and to a take do not begin with their kind.
-pub(super) fn decoder_for(command: &Command<'_>) -> fn(&[u8]) -> Option<Reply> {
+pub(super) fn decoder_for(command: &Command<'_>) -> fn(&mut Decoder<'_>) -> Option<Reply> {
     match command {
-        Command::Push(_) => |bytes| {
-            let pushed = Pushed::from_number(Decoder(bytes).u64()?);
+        Command::Push(_) => |it| {
+            let pushed = Pushed::from_number(it.u64()?);
             (pushed.id <= MAX_OFFSET).then_some(Reply::Pushed(pushed))
         },
-        Command::Request(Request::Take(_)) => |bytes| Decoder(bytes).list(taken).map(Reply::Taken),
-        Command::Request(_) => decode_reply,
+        Command::Request(Request::Take(_)) => |it| it.list(taken).map(Reply::Taken),
+        Command::Request(_) => reply,
     }
 }
 
+/// Reads what follows `reply`, for a client with an interval.
+pub(super) fn decode_stamp(reply: &Reply, it: &mut Decoder<'_>) -> Option<Stamp> {
+    if matches!(reply, Reply::Jobs(_) | Reply::Stats(_) | Reply::Settings(_)) {
+        return None;
+    }
+    Some(Stamp { end: it.u64()?, has_unsynced_jobs: it.flag()? })
+}
+
 pub(super) fn decode_reply(bytes: &[u8]) -> Option<Reply> {
-    let it = &mut Decoder(bytes);
+    reply(&mut Decoder(bytes))
+}
+
+fn reply(it: &mut Decoder<'_>) -> Option<Reply> {
     Some(match it.u8()? {
         1 => Reply::Done,
         2 => Reply::Late(it.u64()?),

@@ -1,54 +1,33 @@
 //! A queue that several processes share. Each call goes to the owner, which can be this process.
 //!
-//! [`sharing`](crate::sharing) has the protocol. Invariant: a client names a job in each greeting, from the
-//! answer to its take until the answer to its end. An owner takes back all others.
+//! [`sharing`](crate::sharing) has the protocol. Invariant: the [`Member`] learns of each answer before the next
+//! greeting, even if its caller has not woken yet, or is gone.
 
 mod known_settings;
+mod member;
 mod messages;
 mod service;
+mod unsynced;
 pub(super) mod visit;
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use super::claim::{Answer, Lender};
 use super::open::{check_directory, stored_settings};
-use super::options::{QueueOptions, User};
-use super::request::{
-    AT_MAX_TRACKED, Command, Held, Identity, Reply, Request, Restated, Return, Supervision, TOO_MANY_DELAYED,
-    TOO_MANY_FAILED, Taken,
-};
-use super::settings::{Given, Settings};
-use crate::disk::{Disk, OsDisk};
-use crate::error::Result;
+use super::options::QueueOptions;
+use super::request::{Command, Held, Request, Return, lost_calls};
+use super::settings::Settings;
+use crate::error::{Error, Result};
 use crate::format::fields::Decoder;
-use crate::sharing::{Call, Client, Garbage, Lane, Link, Mode, Repeat, Role, Service, Wait, now};
-use crate::support::sort;
-use crate::support::sync::{Mutex, lock};
-use known_settings::KnownSettings;
-use messages::{Details, Greeting, Message, decode_reply, decoder_for, since_version};
-use service::Serving;
+use crate::sharing::{Call, Client, Lane, Link, Mode, Repeat, Wait, now};
+use crate::support::sync::lock;
+use member::Member;
+use messages::{Message, decode_reply, decode_stamp, decoder_for, since_version};
 
 pub(super) struct Shared {
     client: Client<Member>,
-}
-
-struct Member {
-    options: QueueOptions,
-    held: Mutex<BTreeMap<Held, Attempt>>,
-    known: Mutex<KnownSettings>,
-    supervision: Mutex<Supervision>,
-}
-
-struct Attempt {
-    number: u32,
-    /// When the job was taken or extended.
-    since_millis: u64,
-    /// Since 1970.
-    taken_millis: u64,
 }
 
 impl Shared {
@@ -78,6 +57,10 @@ impl Shared {
         mode: Mode,
     ) -> Result<Answer> {
         let link = self.client.link()?;
+        if matches!(command, Command::Push(_) | Command::Request(Request::Take(_))) {
+            self.report_loss(&link)?;
+        }
+        let is_sync = matches!(command, Command::Request(Request::Sync));
         let mut ending = Vec::new();
         match &mut command {
             // Only the owner knows the size. These limits keep the frame within its own.
@@ -89,15 +72,33 @@ impl Shared {
         // The caller may wake only after the next greeting, which must name exactly the jobs that it has.
         let receive = move |bytes: &[u8]| {
             lender.role.forget(&ending);
-            let reply = decode(bytes)?;
-            if let Reply::Taken(jobs) | Reply::Granted(jobs) = &reply {
-                lender.role.remember(jobs);
+            let fields = &mut Decoder(bytes);
+            let reply = decode(fields)?;
+            let stamp = lender.role.options.interval().and_then(|_| decode_stamp(&reply, fields));
+            lender.role.remember(reply.jobs(), stamp);
+            if is_sync {
+                lock(&lender.role.unsynced).note_sync();
             }
             Some(Answer::new(reply, lender))
         };
         let wait = Wait { timeout, is_stoppable: !matches!(command, Command::Push(_)) };
         let call = Call { wait, ..prompt(&Message::Command(command)) };
         Ok(link.call(call, mode, receive).await?.unwrap_or(Answer::NOTHING))
+    }
+
+    fn report_loss(&self, link: &Link<Member>) -> Result<()> {
+        let Some(why) = lock(&link.role.unsynced).report_to_call().map(str::to_string) else { return Ok(()) };
+        // A deleted queue has a better error.
+        link.check_presence()?;
+        Err(lost_calls(self.directory(), &why))
+    }
+
+    pub(super) async fn sync(&self, mode: Mode) -> Result<()> {
+        let link = self.client.link()?;
+        let reported = lock(&link.role.unsynced).begin_sync();
+        self.call(Request::Sync.into(), Duration::ZERO, mode).await?;
+        let mut unsynced = lock(&link.role.unsynced);
+        unsynced.report_to_sync(reported).map_or(Ok(()), |why| Err(lost_calls(self.directory(), why)))
     }
 
     pub(super) fn set_may_serve(&self, may_serve: bool) -> Result<()> {
@@ -113,7 +114,13 @@ impl Shared {
     }
 
     pub(super) fn close(&self) -> Result<()> {
-        self.client.close()
+        let needs_sync = self.client.own_link().is_some_and(|link| lock(&link.role.unsynced).needs_sync());
+        let synced = match needs_sync.then(|| now(self.sync(Mode::Blocking))) {
+            // An earlier call has closed it.
+            None | Some(Err(Error::Closed)) => Ok(()),
+            Some(synced) => synced,
+        };
+        synced.and(self.client.close())
     }
 }
 
@@ -126,127 +133,6 @@ fn prompt(message: &Message<'_>) -> Call {
     };
     let body = message.encode();
     Call { since_version: since_version(&body), ..Call::new(body, repeat) }
-}
-
-/// It is the same for all clients in this process. A forked child differs by its id.
-fn identity(disk: &dyn Disk) -> Identity {
-    // No lock, which a fork could inherit. A simulated disk must not lose a random number to the first caller.
-    static RANDOM: AtomicU64 = AtomicU64::new(0);
-    let drawn = OsDisk.random().max(1);
-    let earlier = RANDOM.compare_exchange(0, drawn, Ordering::Relaxed, Ordering::Relaxed).err();
-    Identity { process_id: disk.process_id(), random: earlier.unwrap_or(drawn) }
-}
-
-impl Member {
-    fn new(options: QueueOptions) -> Member {
-        let known = KnownSettings { revision: 0, settings: options.settings };
-        Member { options, held: Mutex::default(), known: Mutex::new(known), supervision: Mutex::default() }
-    }
-
-    /// Notes what the next greeting must say of a request. Returns the attempts that end with its answer.
-    fn prepare(&self, request: &mut Request) -> Vec<Held> {
-        match request {
-            Request::Ack(jobs) => {
-                if !jobs.is_sorted() {
-                    sort::by(jobs, Held::cmp);
-                }
-                return jobs.clone();
-            }
-            Request::AckAndTake(held) | Request::GiveBack(held, _) => return vec![*held],
-            Request::Extend(held) => {
-                if let Some(attempt) = lock(&self.held).get_mut(held) {
-                    attempt.since_millis = self.clock_millis();
-                }
-            }
-            Request::Supervise(token) => lock(&self.supervision).token = Some(*token),
-            Request::SeizeLate(_) => lock(&self.supervision).is_supervisor = true,
-            _ => {}
-        }
-        Vec::new()
-    }
-
-    fn remember(&self, jobs: &[Taken]) {
-        let since_millis = self.clock_millis();
-        let taken_millis = self.options.log.disk.now_millis();
-        let attempt =
-            |job: &Taken| (job.held(), Attempt { number: job.attempts, since_millis, taken_millis });
-        lock(&self.held).extend(jobs.iter().map(attempt));
-    }
-
-    fn forget(&self, jobs: &[Held]) {
-        let mut held = lock(&self.held);
-        for job in jobs {
-            held.remove(job);
-        }
-    }
-
-    fn clock_millis(&self) -> u64 {
-        self.options.log.disk.steady_millis()
-    }
-}
-
-impl Role for Member {
-    fn name(&self) -> &'static str {
-        "a queue"
-    }
-
-    fn words(&self) -> &'static [&'static str] {
-        &[
-            AT_MAX_TRACKED,
-            TOO_MANY_FAILED,
-            TOO_MANY_DELAYED,
-            "job",
-            "batch of jobs",
-            "max_bytes",
-            "max_tracked_jobs",
-        ]
-    }
-
-    fn sole_name(&self) -> Option<&'static str> {
-        (self.options.user == User::Forwarder).then_some("forwarder")
-    }
-
-    fn greeting(&self, version: u32) -> Vec<u8> {
-        let clock_millis = self.clock_millis();
-        let restated = |(held, attempt): (&Held, &Attempt)| Restated {
-            held: *held,
-            attempts: attempt.number,
-            age_millis: clock_millis.saturating_sub(attempt.since_millis),
-            taken_millis: Some(attempt.taken_millis),
-        };
-        let jobs = lock(&self.held).iter().map(restated).collect();
-        let details = (version >= 2).then(|| Details {
-            known: *lock(&self.known),
-            identity: identity(self.options.log.disk.as_ref()),
-            supervision: *lock(&self.supervision),
-        });
-        Greeting { is_operator: self.options.user == User::Operator, jobs, details }.encode()
-    }
-
-    fn learn_settings(&self, settings: &[u8]) -> Result<(), Garbage> {
-        *lock(&self.known) = KnownSettings::decode(&mut Decoder(settings)).ok_or(Garbage)?;
-        Ok(())
-    }
-
-    fn serve(
-        &self,
-        disk: Arc<dyn Disk>,
-        directory: &Path,
-        is_takeover: bool,
-        releases: crate::sharing::Releases,
-    ) -> Result<Box<dyn Service>> {
-        let options =
-            QueueOptions { log: self.options.log.of_owner(disk, is_takeover), ..self.options.clone() };
-        let given = if is_takeover { Given::default() } else { options.given() };
-        let known = *lock(&self.known);
-        let serving = Serving::open(options, directory, given, known, releases)
-            .map_err(|error| error.of_queue(directory))?;
-        Ok(Box::new(serving))
-    }
-
-    fn for_child(&self) -> Member {
-        Member::new(self.options.clone())
-    }
 }
 
 impl Lender for Link<Member> {

@@ -2,13 +2,15 @@
 //!
 //! Invariant: the settings belong to the queue. Only an opening changes them, and a takeover never does.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::known_settings::{KnownSettings, Restoration};
 use super::messages::{Greeting, LAST_KIND, Message, encode_reply};
+use super::unsynced::Term;
+use crate::disk::{Disk, OsDisk};
 use crate::error::{Error, Result};
 use crate::log::Log;
 use crate::queue::open::{Opened, open, stored_settings};
@@ -27,9 +29,13 @@ pub(super) struct Serving {
     options: QueueOptions,
     directory: PathBuf,
     waiting: Waiting<CallId>,
-    operators: BTreeSet<u32>,
+    /// What the calls of each client have in common.
+    origins: BTreeMap<u32, Origin>,
+    term: Term,
     /// The encoded [`KnownSettings`] for the clients.
     told: Vec<u8>,
+    /// The same for those with an interval.
+    told_with_term: Vec<u8>,
     restoration: Restoration,
     releases: Releases,
 }
@@ -89,13 +95,17 @@ impl Serving {
                  them, open the queue once with all of them");
         }
 
+        // A simulated disk must not lose a random number to it.
+        let term = Term { random: OsDisk.random(), first_offset: opened.writer.log.recovery().next_offset };
         let mut serving = Serving {
             writer: Ok(opened.writer),
             options,
             directory: directory.to_path_buf(),
             waiting: Waiting::new(),
-            operators: BTreeSet::new(),
+            origins: BTreeMap::new(),
+            term,
             told: Vec::new(),
+            told_with_term: Vec::new(),
             restoration: Restoration::new(revision.max(known.revision), given),
             releases,
         };
@@ -122,7 +132,8 @@ impl Serving {
 
     fn send_outcomes(&mut self, answers: &mut Answers) {
         for (call, outcome) in self.waiting.outcomes.drain(..) {
-            match outcome.map(|applied| Some((encode_reply(&applied.reply)?, applied.needs))).transpose() {
+            let encode = |it: Applied| Some((encode_reply(&it.reply, it.stamp)?, it.needs));
+            match outcome.map(encode).transpose() {
                 Some(outcome) => answers.answer(call, outcome),
                 None => answers.nothing(call),
             }
@@ -150,6 +161,7 @@ impl Serving {
             reopened?;
         }
         self.told = KnownSettings { revision: self.writer()?.revision()?, settings }.encode();
+        self.told_with_term = [self.told.clone(), self.term.encode()].concat();
         Ok(())
     }
 
@@ -176,9 +188,10 @@ impl Service for Serving {
                 "the queue cannot get back its lost options. Open it once with all of them");
         }
         let Ok(writer) = &mut self.writer else { return Ok(()) };
-        if greeting.is_operator {
-            self.operators.insert(client);
-        } else {
+        let interval = greeting.details.as_ref().and_then(|details| details.interval);
+        self.origins
+            .insert(client, Origin { is_operator: greeting.is_operator, interval, ..Origin::default() });
+        if !greeting.is_operator {
             writer.spares_jobs = false;
         }
         if let Some(details) = greeting.details {
@@ -197,7 +210,7 @@ impl Service for Serving {
         let origin = Origin {
             caller: Some(Caller { client: call.client, slot: call.slot, number: call.id.number }),
             is_repeat: call.is_repeat,
-            is_operator: self.operators.contains(&call.client),
+            ..self.origins.get(&call.client).copied().unwrap_or_default()
         };
         match Message::decode(call.body, call.client).ok_or(Garbage)? {
             Message::Command(command) => {
@@ -243,7 +256,7 @@ impl Service for Serving {
     }
 
     fn keep_only(&mut self, living: &BTreeSet<u32>) {
-        self.operators.retain(|client| living.contains(client));
+        self.origins.retain(|client, _| living.contains(client));
         self.restoration.keep_only(living);
         if let Ok(writer) = &mut self.writer {
             writer.keep_only_clients(living);
@@ -264,12 +277,20 @@ impl Service for Serving {
         let Ok(writer) = &mut self.writer else { return Duration::MAX };
         writer.end_late_attempts();
         let pause = self.waiting.serve(writer).min(writer.time_to_next_expiry());
+        let pause = pause.min(writer.sync_if_due());
         self.send_outcomes(answers);
         pause
     }
 
-    fn settings(&self) -> &[u8] {
-        &self.told
+    fn answers_before_sync(&self) -> bool {
+        self.origins.values().any(|origin| origin.interval.is_some())
+    }
+
+    fn settings(&self, client: u32) -> &[u8] {
+        match self.origins.get(&client).and_then(|origin| origin.interval) {
+            Some(_) => &self.told_with_term,
+            None => &self.told,
+        }
     }
 
     fn take_warnings(&mut self) -> Vec<String> {

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Member;
+use super::member::Member;
 use super::messages::{Message, decode_reply};
 use crate::disk::Disk;
 use crate::error::{Error, Result};

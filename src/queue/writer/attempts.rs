@@ -154,14 +154,14 @@ impl Writer {
         if mutant::on(Mutant::QueueReturnUnwritten) {
             return;
         }
-        if let Err(error) = self.log.engine().and_then(|engine| engine.write()) {
+        if let Err(error) = self.log.engine().and_then(|engine| engine.flush()) {
             self.failed_upkeep("storing that a job is back in the queue", &error);
         }
     }
 
     /// Changes only the memory.
     pub(super) fn take_back(&mut self, job: Tracked, ending: Ending) -> Tracked {
-        let random = self.settings.backoff().map_or(0, |_| self.log.outer_disk().random());
+        let random = self.settings.backoff().map_or(0, |_| self.disk.random());
         let circumstances = Circumstances {
             settings: self.settings,
             clock_millis: self.now_millis(),
@@ -204,15 +204,14 @@ impl Writer {
 
     pub(super) fn start_timer(&mut self, id: u64, holder: Holder, age_millis: u64) {
         if self.has_time_limit(holder) {
-            let start_millis =
-                self.log.outer_disk().steady_millis().saturating_add(self.grace_millis(holder));
+            let start_millis = self.steady_millis().saturating_add(self.grace_millis(holder));
             self.timers.start(id, start_millis, age_millis);
         }
     }
 
     pub(super) fn start_isolation(&mut self, id: u64, holder: Holder, crashes: u8, age_millis: u64) {
         if self.follows_backoff(holder) {
-            let start_millis = i128::from(self.log.outer_disk().steady_millis()) - i128::from(age_millis);
+            let start_millis = i128::from(self.steady_millis()) - i128::from(age_millis);
             self.isolation.start(id, holder.client, crashes, start_millis);
         }
     }
@@ -220,7 +219,7 @@ impl Writer {
     /// The job whose time limit ends first, and the time that it has left.
     fn next_to_expire(&self) -> Option<(u64, Duration)> {
         let limit = self.settings.time_limit_millis()?;
-        let (id, age) = self.timers.oldest(self.log.outer_disk().steady_millis())?;
+        let (id, age) = self.timers.oldest(self.steady_millis())?;
         Some((id, Duration::from_millis(limit.saturating_sub(age))))
     }
 

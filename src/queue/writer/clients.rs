@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Writer;
 use super::failure::{Ending, Interrupted};
 use crate::error::Result;
-use crate::queue::request::Restated;
+use crate::queue::request::{Restated, Standing};
 use crate::queue::stored::read::StoredJob;
 use crate::queue::stored::record::{Caller, Event, Tracked};
 use crate::queue::stored::status::{Holder, Stage, Status};
@@ -76,6 +76,10 @@ impl Writer {
         self.keep_reserve();
         let before = self.state.tracked(id).map_or(Status::NEW, |job| job.status);
         if before.holder() != Some(holder) {
+            // A failed sync may have taken back the job itself, and given its id to another.
+            if restated.standing != Standing::Durable && !mutant::on(Mutant::QueueReusedIdRevived) {
+                return Ok(());
+            }
             let Some(job) = self.read_by_id(id)? else { return Ok(()) };
             let trusts_count = mutant::on(Mutant::QueueEndedAttemptRevived);
             let is_lost =

@@ -94,7 +94,7 @@ impl Writer {
 
     /// Makes a later call look for space again, even if no call appends anything.
     pub(super) fn postpone_for_hold(&mut self) {
-        self.holding.postponed_millis = Some(self.log.outer_disk().steady_millis());
+        self.holding.postponed_millis = Some(self.steady_millis());
     }
 
     /// Begins a look for space. Returns whether a hold has postponed work until now.
@@ -103,7 +103,7 @@ impl Writer {
     }
 
     pub(super) fn is_postponed_work_due(&self) -> bool {
-        let is_due = |since: u64| since.abs_diff(self.log.outer_disk().steady_millis()) >= LOOK_EVERY_MILLIS;
+        let is_due = |since: u64| since.abs_diff(self.steady_millis()) >= LOOK_EVERY_MILLIS;
         self.holding.postponed_millis.is_some_and(is_due)
     }
 }

@@ -5,6 +5,7 @@
 //! `tally` counts the bytes that make such work due. `requests` leads each command to its call.
 //! `order` and `isolation` decide which job a take gets. `keys` and `limit` admit tracked jobs.
 //! `copies` and `checkpoints` do the long work in steps. `damage` waits for a repair.
+//! `syncs` and `deadline` make the records durable that no call waits for.
 //!
 //! Invariant: no method waits for another thread of the program, and only the freeing of space waits for a
 //! sync. So the pushes and acknowledgements of all threads share their syncs.
@@ -15,6 +16,7 @@ mod checkpoints;
 mod clients;
 mod copies;
 mod damage;
+mod deadline;
 mod events;
 mod failure;
 mod holds;
@@ -30,6 +32,7 @@ mod requests;
 mod reserve;
 mod space;
 mod supervision;
+mod syncs;
 mod take;
 mod tally;
 mod timers;
@@ -38,6 +41,7 @@ mod warnings;
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::settings::Settings;
 use super::stored::missing::MissingJobs;
@@ -45,6 +49,7 @@ use super::stored::record::Caller;
 use super::stored::replay::Replayed;
 use super::stored::state::State;
 use super::stored::stats::{PushTime, QueueStats};
+use crate::disk::Disk;
 use crate::disk::quota::Quota;
 use crate::error::Result;
 use crate::format::queue::most_segment_bytes;
@@ -53,6 +58,7 @@ use crate::sharing::Releases;
 use crate::support::metrics::{self, QueueMetrics};
 use crate::support::mutant::{self, Mutant};
 use checkpoints::Checkpoints;
+use deadline::SyncDeadline;
 use isolation::Isolation;
 pub(super) use limit::check_limit;
 use processes::Processes;
@@ -82,6 +88,10 @@ pub(super) struct Writer {
     holding: holds::Holding,
     reserve: Reserve,
     tally: Tally,
+    deadline: SyncDeadline,
+    /// For the records that no call has caused.
+    pub(super) upkeep_interval: Duration,
+    disk: Arc<dyn Disk>,
     /// The end of the first segment, while its jobs move in steps.
     moving_before: Option<u64>,
     oldest: PushTime,
@@ -114,6 +124,8 @@ pub(super) struct Origin {
     /// Whether an earlier owner may have got this call.
     pub(super) is_repeat: bool,
     pub(super) is_operator: bool,
+    /// `None` if the opening waits for the sync of each push and acknowledgement.
+    pub(super) interval: Option<Duration>,
 }
 
 impl Writer {
@@ -123,6 +135,9 @@ impl Writer {
             holding: holds::Holding::default(),
             reserve: Reserve::new(log.clone(), quota, most_segment_bytes(settings.max_bytes())),
             tally: Tally::new(),
+            deadline: SyncDeadline::after(log.durable_end()),
+            upkeep_interval: syncs::USUAL_INTERVAL,
+            disk: log.outer_disk(),
             warnings: Warnings::default(),
             moving_before: None,
             releases: None,
@@ -172,6 +187,10 @@ impl Writer {
     }
 
     fn now_millis(&self) -> u64 {
-        self.log.outer_disk().now_millis()
+        self.disk.now_millis()
+    }
+
+    fn steady_millis(&self) -> u64 {
+        self.disk.steady_millis()
     }
 }

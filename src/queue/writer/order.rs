@@ -139,7 +139,7 @@ impl Writer {
         if !self.has_suspects() || mutant::on(Mutant::QueueSuspectsTogether) {
             return Waits::default();
         }
-        let mut waits = self.isolation.waits(client, self.log.outer_disk().steady_millis());
+        let mut waits = self.isolation.waits(client, self.steady_millis());
         if mutant::on(Mutant::QueueSuspectJoined) {
             waits.for_any_job = None;
         }

@@ -5,11 +5,12 @@
 use std::time::Duration;
 
 use super::order::Next;
+use super::syncs::USUAL_INTERVAL;
 use super::{Accepted, Origin, Writer};
 use crate::error::Result;
 use crate::log::Ticket;
 use crate::queue::push_options::Pushed;
-use crate::queue::request::{Command, Held, Lack, Push, Reply, Request, Return, Take, Taken};
+use crate::queue::request::{Command, Held, Lack, Push, Reply, Request, Return, Stamp, Take, Taken};
 use crate::queue::stored::due::oldest_due_millis;
 use crate::queue::stored::list::{self, JobInfo, Query, time_of};
 use crate::queue::stored::stats::{self, QueueStats};
@@ -23,11 +24,12 @@ pub(in crate::queue) struct Applied {
     pub(in crate::queue) needs: Needs,
     /// If there is one, it stands for the sync.
     pub(in crate::queue) ticket: Option<Ticket>,
+    pub(in crate::queue) stamp: Option<Stamp>,
 }
 
 impl Applied {
     pub(in crate::queue) fn new(reply: Reply, needs: Needs) -> Applied {
-        Applied { reply, needs, ticket: None }
+        Applied { reply, needs, ticket: None, stamp: None }
     }
 }
 
@@ -48,11 +50,19 @@ impl Origin {
 impl Writer {
     pub(in crate::queue) fn run(&mut self, command: &Command<'_>, origin: Origin) -> Result<Tried> {
         self.end_late_attempts();
-        let tried = match command {
+        self.sync_within(self.upkeep_interval);
+        let mut tried = match command {
             Command::Push(push) => self.run_push(&push.slices(), origin),
             Command::Request(request) => self.apply(request, origin),
         };
         self.finish_call();
+        self.sync_within(origin.interval.unwrap_or(USUAL_INTERVAL));
+        if let Ok(Tried::Done(applied)) = &mut tried
+            && applied.needs == Needs::Write
+            && origin.interval.is_some()
+        {
+            applied.stamp = Some(self.stamp(&applied.reply));
+        }
         tried
     }
 
@@ -61,10 +71,10 @@ impl Writer {
             Request::Take(take) => return self.run_take(*take, origin),
             Request::AwaitJob { is_borrowed, .. } => return self.look_for_job(*is_borrowed, origin),
             Request::Ack(jobs) => return self.run_ack(jobs, origin).map(Tried::Done),
-            Request::AckAndTake(held) => (self.ack_and_take(*held, origin)?, Needs::Sync),
+            Request::AckAndTake(held) => self.ack_and_take(*held, origin)?,
             Request::GiveBack(held, how) => {
                 self.note_end_of_work(&[*held], origin);
-                let needs = if matches!(how, Return::SetAside(_)) { Needs::Sync } else { Needs::Write };
+                let needs = if matches!(how, Return::SetAside(_)) { origin.needs() } else { Needs::Write };
                 (self.give_back(held, how, origin.is_repeat)?, needs)
             }
             Request::Extend(held) => {
@@ -83,10 +93,15 @@ impl Writer {
             }
             Request::SeizeLate(token) => {
                 let supervisor = self.new_holder(origin, false);
-                (self.seize_late(*token, supervisor)?, Needs::Sync)
+                match self.seize_late(*token, supervisor)? {
+                    seized @ Reply::Granted(_) => (seized, Needs::Sync),
+                    other => (other, origin.needs()),
+                }
             }
             // The id of a job that is not durable could still go to another.
-            Request::IdOfKey(key) => (self.id_of_key(key)?.map_or(Reply::Done, Reply::Number), Needs::Sync),
+            Request::IdOfKey(key) => {
+                (self.id_of_key(key)?.map_or(Reply::Done, Reply::Number), origin.needs())
+            }
             Request::Sync => (Reply::Done, Needs::Sync),
             Request::List(query) => (Reply::Jobs(self.list(*query)?), Needs::Nothing),
             Request::Stats => (Reply::Stats(self.stats()?), Needs::Nothing),
@@ -118,7 +133,7 @@ impl Writer {
 
     fn run_push(&mut self, push: &Push<&[u8]>, origin: Origin) -> Result<Tried> {
         if let Some(pushed) = self.earlier_push(origin) {
-            return Ok(Tried::Done(Applied::new(Reply::Pushed(pushed), Needs::Sync)));
+            return Ok(Tried::Done(Applied::new(Reply::Pushed(pushed), origin.needs())));
         }
         self.settings.check_sizes(&push.jobs)?;
         let Accepted { ids, is_new, ticket } = match self.push(push, origin)? {
@@ -130,8 +145,8 @@ impl Writer {
             return Ok(Tried::Done(Applied::new(reply, Needs::Nothing)));
         }
         // The push that has stored the key may still wait for its own sync.
-        let needs = if ticket.is_some() || !is_new { Needs::Sync } else { Needs::Nothing };
-        Ok(Tried::Done(Applied { reply, needs, ticket }))
+        let needs = if ticket.is_some() || !is_new { origin.needs() } else { Needs::Nothing };
+        Ok(Tried::Done(Applied { ticket, ..Applied::new(reply, needs) }))
     }
 
     fn new_holder(&mut self, origin: Origin, is_borrowed: bool) -> Holder {
@@ -144,7 +159,7 @@ impl Writer {
 
     /// Counts the caller among the processes that take jobs.
     pub(in crate::queue) fn note_taking(&mut self, origin: Origin) {
-        self.processes.note_asking(origin.client(), self.log.outer_disk().steady_millis());
+        self.processes.note_asking(origin.client(), self.steady_millis());
     }
 
     pub(super) fn note_take(&mut self, holder: Holder) {
@@ -163,7 +178,8 @@ impl Writer {
         }
         self.note_take(holder);
         self.watch(holder.client, batch.jobs.iter().map(Taken::held), 0);
-        Ok(Tried::Done(Applied::new(Reply::Taken(batch.jobs), batch.needs)))
+        let needs = if batch.has_unsynced_jobs { batch.needs.max(origin.needs()) } else { batch.needs };
+        Ok(Tried::Done(Applied::new(Reply::Taken(batch.jobs), needs)))
     }
 
     fn look_for_job(&mut self, is_borrowed: bool, origin: Origin) -> Result<Tried> {
@@ -191,19 +207,21 @@ impl Writer {
         if mutant::on(Mutant::QueueAckUnsynced) {
             return Ok(Applied::new(reply, Needs::Nothing));
         }
-        Ok(Applied { reply, needs: Needs::Sync, ticket })
+        Ok(Applied { ticket, ..Applied::new(reply, origin.needs()) })
     }
 
-    fn ack_and_take(&mut self, held: Held, origin: Origin) -> Result<Reply> {
+    fn ack_and_take(&mut self, held: Held, origin: Origin) -> Result<(Reply, Needs)> {
         if let late @ Reply::Late(_) = self.run_ack(&[held], origin)?.reply {
-            return Ok(late);
+            return Ok((late, origin.needs()));
         }
         match self.run_take(Take::ONE, origin) {
-            Ok(Tried::Done(Applied { reply: Reply::Taken(jobs), .. })) => return Ok(Reply::Granted(jobs)),
+            Ok(Tried::Done(Applied { reply: Reply::Taken(jobs), needs, .. })) => {
+                return Ok((Reply::Granted(jobs), needs.max(origin.needs())));
+            }
             Ok(_) => {}
             Err(error) => tracing::debug!(%error, "the job is acknowledged, and the next take reports this"),
         }
-        Ok(Reply::Done)
+        Ok((Reply::Done, origin.needs()))
     }
 
     fn list(&mut self, query: Query) -> Result<Vec<JobInfo>> {
@@ -228,7 +246,7 @@ impl Writer {
         let workers = self.state.running().filter_map(|job| Some(job.status.holder()?.client));
         Ok(QueueStats {
             oldest_due: due_millis.map(|due| stats::age(due, now_millis)),
-            taking_processes: Some(self.processes.taking(workers, self.log.outer_disk().steady_millis())),
+            taking_processes: Some(self.processes.taking(workers, self.steady_millis())),
             ..QueueStats::of(&self.state, oldest)
         })
     }

@@ -20,7 +20,7 @@ impl Writer {
     /// Notes that the time limit of these jobs has begun, if their client is supervised.
     pub(super) fn watch(&mut self, client: u32, jobs: impl IntoIterator<Item = Held>, age_millis: u64) {
         if let Some(starts) = self.processes.starts_of(client) {
-            let start = i128::from(self.log.outer_disk().steady_millis()) - i128::from(age_millis);
+            let start = i128::from(self.disk.steady_millis()) - i128::from(age_millis);
             starts.extend(jobs.into_iter().map(|held| (held, start)));
         }
     }
@@ -45,7 +45,7 @@ impl Writer {
     }
 
     fn start_grace(&mut self, id: u64) {
-        self.timers.start(id, self.log.outer_disk().steady_millis().saturating_add(GRACE_MILLIS), 0);
+        self.timers.start(id, self.steady_millis().saturating_add(GRACE_MILLIS), 0);
     }
 
     /// See [`Request::SeizeLate`](crate::queue::request::Request::SeizeLate).
@@ -54,7 +54,7 @@ impl Writer {
         let Some((start, held)) = self.processes.oldest_supervised(token) else {
             return Ok(Reply::Number(limit));
         };
-        let clock_millis = self.log.outer_disk().steady_millis();
+        let clock_millis = self.steady_millis();
         let age = u64::try_from(i128::from(clock_millis) - start).unwrap_or(0);
         if age < limit {
             return Ok(Reply::Number(limit - age));

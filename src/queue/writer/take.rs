@@ -23,7 +23,10 @@ const MOST_BATCH_BYTES: u64 = 64 << 20;
 /// The jobs of one take.
 pub(in crate::queue) struct Batch {
     pub(in crate::queue) jobs: Vec<Taken>,
+    /// What their attempts need.
     pub(in crate::queue) needs: Needs,
+    /// A power cut could take back such a job, and give its id to another.
+    pub(in crate::queue) has_unsynced_jobs: bool,
     /// See [`Next::HeldBack`].
     pub(in crate::queue) held_back: Option<Duration>,
 }
@@ -69,7 +72,8 @@ impl Writer {
     pub(in crate::queue) fn take(&mut self, take: Take, holder: Holder) -> Result<Batch> {
         self.follow_clock();
         self.state.end_delays_for(take.most_jobs.min(self.room_of_client(holder.client)));
-        let mut batch = Batch { jobs: Vec::new(), needs: Needs::Nothing, held_back: None };
+        let mut batch =
+            Batch { jobs: Vec::new(), needs: Needs::Nothing, has_unsynced_jobs: false, held_back: None };
         match self.fill(&mut batch, take, holder) {
             Err(error) if batch.jobs.is_empty() => return Err(error),
             // The jobs so far are running, so their worker must get them.
@@ -199,11 +203,9 @@ impl Writer {
             running.for_each(|job| self.state.track(job));
         }
         self.pass(last);
-        if must_be_durable && !mutant::on(Mutant::QueueRetryUnsynced) {
-            batch.needs = Needs::Sync;
-        } else if batch.needs != Needs::Sync {
-            batch.needs = self.needs_of(last);
-        }
+        batch.needs = batch.needs.max(needs_of_attempts(must_be_durable));
+        batch.has_unsynced_jobs |=
+            last.offset() >= self.log.durable_end() && !mutant::on(Mutant::QueueTakenUnsynced);
         batch.jobs.reserve(jobs.len());
         for chosen in jobs {
             let Tracked { id, status, .. } = chosen.running(holder);
@@ -220,16 +222,15 @@ impl Writer {
         }
         Ok(())
     }
+}
 
-    fn needs_of(&self, job: &StoredJob) -> Needs {
-        // A power cut must not take back a job that a worker has seen, and give its id to another.
-        if job.offset() >= self.log.durable_end() && !mutant::on(Mutant::QueueTakenUnsynced) {
-            return Needs::Sync;
-        }
-        if mutant::on(Mutant::QueueAttemptUnwritten) {
-            return Needs::Nothing;
-        }
-        // The job may kill the process. Its attempt needs no sync for that, but must be in the file.
-        Needs::Write
+fn needs_of_attempts(must_be_durable: bool) -> Needs {
+    if must_be_durable && !mutant::on(Mutant::QueueRetryUnsynced) {
+        return Needs::Sync;
     }
+    if mutant::on(Mutant::QueueAttemptUnwritten) {
+        return Needs::Nothing;
+    }
+    // The job may kill the process. Its attempt needs no sync for that, but must be in the file.
+    Needs::Write
 }

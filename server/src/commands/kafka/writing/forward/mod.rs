@@ -74,7 +74,8 @@ impl Forward {
         tracing_subscriber::fmt().with_writer(std::io::stderr).with_max_level(tracing::Level::WARN).init();
         // The directory can be replaced during the opening. But a copied queue gets its lock file only then.
         let path = QueuePath::new(&self.directory);
-        let opened = open_for_forwarder(disk(), &self.directory).map_err(explain)?;
+        let opened =
+            open_for_forwarder(disk(), &self.directory, stonelog::Durability::Always).map_err(explain)?;
         let directory = names::shell(&self.directory);
         let path = path.or_else(|_| QueuePath::new(&self.directory));
         let path = Arc::new(path.map_err(|error| readable(&format!("cannot watch {directory}: {error}")))?);
