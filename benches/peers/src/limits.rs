@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
-use memmap2::Mmap;
+use memmap2::{Mmap, MmapMut};
 use rustix::fs::{AtFlags, FallocateFlags, StatxFlags, fallocate, fremovexattr, statx};
 
 use crate::payload::next_random;
@@ -23,13 +23,11 @@ use crate::task::{MIB, Outcome, Task, burst_bytes, fill_and_close, latencies, lo
 pub enum Limit {
     /// Writes buffers of 1 MiB into a new file with write(2), without a sync.
     Write,
-    /// The same, with as many bytes as a long run of appends.
-    WriteLong,
-    /// Like `WriteLong`, while a second thread calls fdatasync again and again. Ends when all bytes
-    /// are on the disk.
+    /// The same with as many bytes as a long run of appends, while a second thread calls fdatasync
+    /// again and again. Ends when all bytes are on the disk.
     Disk,
-    /// Copies 1 MiB from one buffer to another.
-    Memcpy,
+    /// Copies records into a shared map of a new file, without a checksum or a lock.
+    CopyIntoMap,
     /// Writes 4 KiB and calls fdatasync. The blocks already contain data, so the write does not
     /// change any metadata.
     SyncWrittenBefore,
@@ -51,11 +49,10 @@ pub enum Limit {
     CopyAndSync,
 }
 
-const ALL: [Limit; 13] = [
+const ALL: [Limit; 12] = [
     Limit::Write,
-    Limit::WriteLong,
     Limit::Disk,
-    Limit::Memcpy,
+    Limit::CopyIntoMap,
     Limit::SyncWrittenBefore,
     Limit::SyncChecked,
     Limit::SyncFallocated,
@@ -75,9 +72,8 @@ impl Limit {
     pub fn name(self) -> &'static str {
         match self {
             Limit::Write => "write(2), 1 MiB each",
-            Limit::WriteLong => "write(2), long run",
             Limit::Disk => "write(2) + fdatasync, long run",
-            Limit::Memcpy => "memcpy",
+            Limit::CopyIntoMap => "copy into a map",
             Limit::SyncWrittenBefore => "write + fdatasync 4 KiB, written before",
             Limit::SyncChecked => "write + fdatasync 4 KiB, with Stonelog's checks",
             Limit::SyncFallocated => "write + fdatasync 4 KiB, fallocated",
@@ -117,9 +113,8 @@ impl Limit {
             |bytes_per_second: f64| Outcome::new(None, [("rate", bytes_per_second / size as f64)]);
         Ok(match self {
             Limit::Write => per_record(write(&path, burst_bytes(task.quick))?),
-            Limit::WriteLong => per_record(write(&path, long_bytes(task.quick))?),
             Limit::Disk => per_record(write_and_sync(&path, long_bytes(task.quick))?),
-            Limit::Memcpy => per_record(memcpy(1024 * MIB)),
+            Limit::CopyIntoMap => per_record(copy_into_map(&path, size, burst_bytes(task.quick))?),
             Limit::SyncWrittenBefore | Limit::SyncChecked | Limit::SyncFallocated | Limit::SyncGrowing => {
                 self.sync(&path, task)?
             }
@@ -243,15 +238,18 @@ fn write_and_sync(path: &Path, total: u64) -> Result<f64> {
     Ok(total as f64 / start.elapsed().as_secs_f64())
 }
 
-fn memcpy(total: u64) -> f64 {
-    let from = vec![0x5a_u8; MIB as usize];
-    let mut to = vec![0_u8; MIB as usize];
+#[expect(unsafe_code, reason = "a map's bytes may change under us; nobody else has this file")]
+fn copy_into_map(path: &Path, size: usize, total: u64) -> Result<f64> {
+    let file = File::create_new(path)?;
+    fallocate(&file, FallocateFlags::empty(), 0, total)?;
+    // SAFETY: the file is in a new directory of this measurement.
+    let mut map = unsafe { MmapMut::map_mut(&file) }?;
+    let record = vec![0x5a; size];
     let start = Instant::now();
-    for _ in 0..total / MIB {
-        to.copy_from_slice(black_box(&from));
-        black_box(&to);
+    for place in map.chunks_exact_mut(size) {
+        place.copy_from_slice(black_box(&record));
     }
-    total as f64 / start.elapsed().as_secs_f64()
+    Ok(total as f64 / start.elapsed().as_secs_f64())
 }
 
 fn crc(size: usize) -> f64 {
@@ -267,8 +265,7 @@ fn crc(size: usize) -> f64 {
     best
 }
 
-/// Reads all frames three times. Returns the number of records per second in the fastest pass, as
-/// in the workload `scan`.
+/// Reads all frames once, as the first pass of the workload `scan` does. Returns the records per second.
 fn frames(task: &Task<'_>) -> Result<f64> {
     let mut stores: Vec<PathBuf> = std::fs::read_dir(task.directory)?
         .map(|entry| Ok(entry?.path()))
@@ -278,17 +275,10 @@ fn frames(task: &Task<'_>) -> Result<f64> {
         .collect();
     stores.sort();
     let maps = stores.iter().map(|path| map(&File::open(path)?)).collect::<Result<Vec<_>>>()?;
-    let mut best = 0.0;
-    for _ in 0..3 {
-        let mut count = 0_u64;
-        let start = Instant::now();
-        for map in &maps {
-            count += walk(map);
-        }
-        best = f64::max(best, count as f64 / start.elapsed().as_secs_f64());
-        ensure!(count > 0, "no frame was found");
-    }
-    Ok(best)
+    let start = Instant::now();
+    let count: u64 = maps.iter().map(|map| walk(map)).sum();
+    ensure!(count > 0, "no frame was found");
+    Ok(count as f64 / start.elapsed().as_secs_f64())
 }
 
 /// Reads the frames of a store file until the first invalid frame. Returns the number of valid

@@ -10,7 +10,7 @@ use anyhow::{Context, Result, anyhow};
 use serde::{Deserialize, Serialize};
 
 /// The machine on which the bench ran.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Machine {
     pub processor: String,
     pub cores: usize,
@@ -148,8 +148,13 @@ pub fn own_figure(file: &str, name: &str) -> Result<u64> {
 ///
 /// The count of a process would be far too high. It rises by a whole folio of the page cache for each small write.
 pub fn device_bytes(directory: &Path) -> Result<u64> {
-    const SECTORS_WRITTEN: usize = 6;
     rustix::fs::syncfs(std::fs::File::open(directory)?)?;
+    device_bytes_so_far(directory)
+}
+
+/// The same, without what still waits in the page cache.
+pub fn device_bytes_so_far(directory: &Path) -> Result<u64> {
+    const SECTORS_WRITTEN: usize = 6;
     let device = rustix::fs::stat(directory)?.st_dev;
     let path = format!("/sys/dev/block/{}:{}/stat", rustix::fs::major(device), rustix::fs::minor(device));
     let counts = read(&path).context("--directory must be on a block device")?;

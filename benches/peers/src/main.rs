@@ -3,6 +3,7 @@
 
 mod audit;
 mod device;
+mod level;
 mod limits;
 mod machine;
 mod one;
@@ -26,6 +27,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use clap::{Args, Parser, Subcommand};
 
+use crate::level::Level;
 use crate::report::Report;
 use crate::run::Settings;
 
@@ -40,27 +42,34 @@ struct Cli {
 enum Command {
     /// Measures everything and prints the table and the targets.
     Table(TableArguments),
-    /// Shows which system calls each peer makes for a durable append.
-    Audit {
-        /// Only these subjects, separated by commas.
-        #[arg(long, value_delimiter = ',')]
-        subjects: Vec<String>,
-        #[arg(long, default_value_os_t = std::env::temp_dir())]
-        directory: PathBuf,
-    },
-    /// Measures Stonelog's queue beside other durable queues.
+    /// Measures what each setting of each peer survives, and fails if its adapter declares another level.
+    Audit(AuditArguments),
+    /// Measures Stonelog's queue beside other queues.
     Queues(queues::Arguments),
-    /// Measures the bytes written for a durable record, and the wake-ups of an idle log.
+    /// Measures the bytes written for a record, and the wake-ups of an idle log.
     Device(device::Arguments),
-    /// Prints the table of an earlier run from its JSON file.
+    /// Prints the table of earlier runs on one machine from their JSON files.
     Render {
-        file: PathBuf,
+        #[arg(required = true)]
+        files: Vec<PathBuf>,
         /// Also draws the plot.
         #[arg(long)]
         svg: Option<PathBuf>,
     },
     #[command(hide = true)]
     One(one::One),
+}
+
+#[derive(Args)]
+struct AuditArguments {
+    /// Only these subjects, separated by commas.
+    #[arg(long, value_delimiter = ',')]
+    subjects: Vec<String>,
+    #[arg(long, default_value_os_t = std::env::temp_dir())]
+    directory: PathBuf,
+    /// Uses the setting of this level for all levels, to show that the audit can fail.
+    #[arg(long, hide = true)]
+    open_at: Option<Level>,
 }
 
 #[derive(Args)]
@@ -105,11 +114,8 @@ fn main() -> ExitCode {
 fn run() -> Result<()> {
     match Cli::parse().command {
         Command::Table(arguments) => table_command(&arguments),
-        Command::Audit { subjects, directory } => audit_command(&subjects, &directory),
-        Command::Render { file, svg } => {
-            let text = std::fs::read_to_string(&file).with_context(|| file.display().to_string())?;
-            show(&serde_json::from_str(&text)?, svg.as_deref())
-        }
+        Command::Audit(arguments) => audit_command(&arguments),
+        Command::Render { files, svg } => show(&load(&files)?, svg.as_deref()),
         Command::Queues(arguments) => queues::run(&arguments),
         Command::Device(arguments) => device::run(&arguments),
         Command::One(one) => one::run(&one),
@@ -141,18 +147,30 @@ fn show(report: &Report, svg: Option<&Path>) -> Result<()> {
     Ok(())
 }
 
-fn audit_command(subjects: &[String], directory: &Path) -> Result<()> {
-    std::fs::create_dir_all(directory)?;
-    let base = tempfile::Builder::new().prefix("peers-").tempdir_in(directory)?;
-    let abouts = run::audits(&run::chosen_subjects(subjects)?, base.path())?;
+fn audit_command(arguments: &AuditArguments) -> Result<()> {
+    std::fs::create_dir_all(&arguments.directory)?;
+    let kinds = run::chosen_subjects([subjects::all(), queues::kinds()].concat(), &arguments.subjects)?;
+    let abouts = audit::run(&kinds, &Level::ALL, arguments.open_at, &arguments.directory)?;
     print!("{}", table::render_audits(&abouts));
     Ok(())
+}
+
+fn load(files: &[PathBuf]) -> Result<Report> {
+    let mut reports = files.iter().map(|file| -> Result<Report> {
+        let text = std::fs::read_to_string(file).with_context(|| file.display().to_string())?;
+        serde_json::from_str(&text).with_context(|| file.display().to_string())
+    });
+    let mut all = reports.next().context("name a JSON file")??;
+    for report in reports {
+        all.join(report?)?;
+    }
+    Ok(all)
 }
 
 /// The command as a user would type it. It contains no paths of this machine.
 fn command_line() -> String {
     let mut arguments = std::env::args().skip(1).peekable();
-    let mut words = vec!["cargo run --release --manifest-path benches/peers/Cargo.toml --".to_string()];
+    let mut words = vec!["peers".to_string()];
     while let Some(argument) = arguments.next() {
         match argument.as_str() {
             "--directory" => {

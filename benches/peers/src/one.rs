@@ -3,16 +3,17 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, ensure};
 use clap::{Args, ValueEnum};
 
+use crate::level::Level;
 use crate::limits::{self, Limit};
 use crate::payload::Expected;
 use crate::subject::Kind;
 use crate::task::{self, Task};
 use crate::workload::Workload;
 use crate::workloads;
-use crate::{audit, subjects};
+use crate::{audit, queues, subjects};
 
 /// A phase of a measurement.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
@@ -21,7 +22,9 @@ pub enum Phase {
     Measure,
     Verify,
     /// Append records while strace traces the system calls.
-    Audit,
+    Trace,
+    /// Append the records of the trial that `--workload` names, and die.
+    Kill,
 }
 
 /// The arguments from the parent.
@@ -33,6 +36,8 @@ pub struct One {
     pub workload: String,
     #[arg(long)]
     pub subject: String,
+    #[arg(long)]
+    pub level: Option<Level>,
     #[arg(long)]
     pub directory: PathBuf,
     #[arg(long)]
@@ -50,24 +55,25 @@ pub fn run(one: &One) -> Result<()> {
         Some(_) => limits::KIND,
         None => kind(&one.subject)?,
     };
-    let task = Task { kind, directory: &one.directory, quick: one.quick, expected };
+    let lowest = kind.offers().iter().map(|(level, _)| *level).min();
+    let level = one.level.or(lowest).context("the subject offers no level")?;
+    ensure!(kind.offers_level(level), "{} has no setting that just survives {level}", kind.name());
+    let task = Task { kind, level, directory: &one.directory, quick: one.quick, expected };
     let outcome = match (one.phase, limit) {
         (Phase::Prepare, None) => workload(&one.workload)?.prepare(&task)?,
         (Phase::Measure, None) => workload(&one.workload)?.measure(&task)?,
         (Phase::Prepare, Some(limit)) => limit.prepare(&task, workload(&one.workload)?.size())?,
         (Phase::Measure, Some(limit)) => limit.measure(&task, workload(&one.workload)?.size())?,
         (Phase::Verify, _) => task::verify(&task)?,
-        (Phase::Audit, _) => audit::appends(&task)?,
+        (Phase::Trace, _) => audit::trace::appends(&task)?,
+        (Phase::Kill, _) => audit::kill::append_and_die(&task, &one.workload)?,
     };
     outcome.print()
 }
 
 fn kind(name: &str) -> Result<&'static dyn Kind> {
-    let all = subjects::all();
-    match all.iter().find(|kind| kind.name() == name) {
-        Some(kind) => Ok(*kind),
-        None => bail!("no subject is called {name}"),
-    }
+    let found = subjects::all().into_iter().chain(queues::kinds()).find(|kind| kind.name() == name);
+    found.with_context(|| format!("no subject is called {name}"))
 }
 
 fn workload(name: &str) -> Result<Box<dyn Workload>> {

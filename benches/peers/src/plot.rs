@@ -1,8 +1,7 @@
-//! Draws the plot as SVG: a small bar chart for each chosen row.
+//! Draws the plot as SVG: a section for each level, with a small bar chart for each chosen row.
 //!
 //! Each scale is linear and begins at zero. The best bar is on top, and a line shows the limit of
-//! the machine. In charts about durable appends, peers that do not really sync have pale bars. Pale
-//! bars do not affect the scale. If a bar is too long for the chart, it is cut off and marked.
+//! the machine.
 
 use std::path::Path;
 
@@ -10,8 +9,10 @@ use anyhow::Result;
 use svg::Document;
 use svg::node::element::{Definitions, Group, Line, Path as Shape, Pattern, Rectangle, Text, Title};
 
+use crate::audit::Way;
+use crate::level::Level;
 use crate::report::{Better, Failure, Report, Statistic};
-use crate::table::{GROUPS, Row, Unit};
+use crate::table::{self, Beside, GROUPS, Row, Unit};
 
 const SUBJECT: &str = "stonelog";
 
@@ -21,55 +22,46 @@ struct Panel {
     /// The row of the table: workload and metric.
     row: (&'static str, &'static str),
     limit: Option<&'static str>,
-    /// Whether the chart is about durable appends. In such a chart, only peers that really sync
-    /// affect the scale.
-    durable: bool,
-    /// Whether to mark peers that do not verify a checksum when they read.
-    reads: bool,
 }
 
 const fn panel(title: &'static str, row: (&'static str, &'static str), limit: Option<&'static str>) -> Panel {
-    Panel { title, row, limit, durable: false, reads: false }
+    Panel { title, row, limit }
 }
 
-const fn durable(
-    title: &'static str,
-    row: (&'static str, &'static str),
-    limit: Option<&'static str>,
-) -> Panel {
-    Panel { title, row, limit, durable: true, reads: false }
-}
-
-const fn reads(title: &'static str, row: (&'static str, &'static str), limit: Option<&'static str>) -> Panel {
-    Panel { title, row, limit, durable: false, reads: true }
-}
-
+const MAP: Option<&str> = Some("copy into a map");
 const WRITE: Option<&str> = Some("write(2), 1 MiB each");
 const DISK: Option<&str> = Some("write(2) + fdatasync, long run");
 const FLOOR: Option<&str> = Some("write + fdatasync 4 KiB, written before");
 const FRAMES: Option<&str> = Some("bare loop over frames");
 
 const PANELS: &[Panel] = &[
-    panel("Append 128 B, single calls, unsynced", ("append-128", "rate"), WRITE),
-    panel("Append 1 KiB, single calls, unsynced", ("append-1k", "rate"), WRITE),
-    panel("Append 16 KiB, single calls, unsynced", ("append-16k", "rate"), WRITE),
-    panel("Append 1,000 x 128 B batches, unsynced", ("batch-128", "rate"), WRITE),
-    panel("Append 100 x 1 KiB batches, unsynced", ("batch-1k", "rate"), WRITE),
-    panel("Append 10 x 16 KiB batches, unsynced", ("batch-16k", "rate"), WRITE),
-    panel("Append 512 MiB of 1 KiB, unsynced", ("long-1k", "rate"), DISK),
-    panel("Append 512 MiB of 16 KiB, unsynced", ("long-16k", "rate"), DISK),
-    durable("Durable append of 1 KiB, 1 thread: p50", ("durable-1", "p50"), FLOOR),
-    durable("Durable appends of 1 KiB, 4 threads", ("durable-4", "rate"), None),
-    durable("Durable appends of 1 KiB, 64 threads", ("durable-64", "rate"), None),
-    durable("Durable batches of 100 x 128 B", ("durable-batch", "rate"), None),
-    reads("Scan, 128 B", ("scan-128", "rate"), FRAMES),
-    reads("Scan, 1 KiB", ("scan-1k", "rate"), FRAMES),
-    reads("Random read of 1 KiB, 1 thread", ("random-1", "rate"), Some("mapped read")),
-    reads("Random read of 1 KiB, 2 threads", ("random-2", "rate"), None),
-    durable("Durable append to the reader: lag, p50", ("lag", "p50"), None),
-    panel("Reopen 1 GiB after a clean close", ("reopen-1g", "seconds"), None),
-    panel("Reopen 1 GiB after kill -9", ("killed-1g", "seconds"), None),
-    panel("Reopen 1 GiB: peak anonymous memory", ("reopen-1g", "anonymous"), None),
+    panel("1 KiB, 1 thread", ("durable-1", "rate"), FLOOR),
+    panel("1 KiB, 4 threads", ("durable-4", "rate"), None),
+    panel("1 KiB, 64 threads", ("durable-64", "rate"), None),
+    panel("Batches of 100 x 128 B", ("durable-batch", "rate"), None),
+    panel("128 B to 100 logs, 50 threads", ("logs-100", "rate"), None),
+    panel("128 B to 1,000 logs, 50 threads", ("logs-1000", "rate"), None),
+    panel("From an append to a reader: p50", ("lag", "p50"), None),
+    panel("48 MiB of 128 B", ("through-128", "rate"), MAP),
+    panel("48 MiB of 1 KiB", ("through-1k", "rate"), MAP),
+    panel("48 MiB of 16 KiB", ("through-16k", "rate"), MAP),
+    panel("48 MiB of 128 B, 4 threads", ("through-threads-128", "rate"), None),
+    panel("48 MiB of 1 KiB, 4 threads", ("through-threads-1k", "rate"), None),
+    panel("48 MiB of 16 KiB, 4 threads", ("through-threads-16k", "rate"), None),
+    panel("1 KiB with a sync each 100 ms", ("through-long-1k", "rate"), DISK),
+    panel("1 KiB with a sync each 100 ms: p99.9", ("through-long-1k", "p999"), None),
+    panel("Opening 256 MiB after kill -9", ("killed-256m", "seconds"), None),
+    panel("48 MiB of 128 B", ("buffered-128", "rate"), WRITE),
+    panel("48 MiB of 1 KiB", ("buffered-1k", "rate"), WRITE),
+    panel("48 MiB of 16 KiB", ("buffered-16k", "rate"), WRITE),
+    panel("1 KiB with a sync each 100 ms", ("buffered-long-1k", "rate"), DISK),
+    panel("1 KiB with a sync each 100 ms: p99.9", ("buffered-long-1k", "p999"), None),
+    panel("Scan, 128 B", ("scan-128", "rate"), FRAMES),
+    panel("Scan, 1 KiB", ("scan-1k", "rate"), FRAMES),
+    panel("Random read of 1 KiB, 1 thread", ("random-1", "rate"), Some("mapped read")),
+    panel("Random read of 1 KiB, 2 threads", ("random-2", "rate"), None),
+    panel("Opening 256 MiB after a close", ("reopen-256m", "seconds"), None),
+    panel("Opening 256 MiB: peak anonymous memory", ("reopen-256m", "anonymous"), None),
     panel("On disk per payload byte, 128 B", ("scan-128", "allocated_per_payload"), None),
     panel("On disk per payload byte, 1 KiB", ("scan-1k", "allocated_per_payload"), None),
     panel("Give up half of 256 MiB, then sync", ("truncate", "seconds"), None),
@@ -81,6 +73,7 @@ const MARGIN: f64 = 28.0;
 const GUTTER: f64 = 36.0;
 const PANEL_WIDTH: f64 = (WIDTH - 2.0 * MARGIN - (COLUMNS as f64 - 1.0) * GUTTER) / COLUMNS as f64;
 const HEAD: f64 = 118.0;
+const SECTION_HEAD: f64 = 36.0;
 const BAR: f64 = 13.0;
 const STEP: f64 = 18.0;
 const NAME_WIDTH: f64 = 98.0;
@@ -107,35 +100,51 @@ struct Bar<'a> {
     instead: String,
     /// A note that is shown after the name.
     note: &'static str,
-    /// True if the chart shows durable appends and this peer does not sync.
-    is_pale: bool,
+    /// Whether this peer's appends write into a map.
+    maps: bool,
 }
 
 fn draw(report: &Report) -> Document {
-    let panels: Vec<(&Panel, &Row)> =
-        PANELS.iter().filter_map(|panel| Some((panel, row_of(report, panel)?))).collect();
-    let height = PANEL_HEAD + STEP * report.subjects.len() as f64 + 34.0;
-    let lines = panels.len().div_ceil(COLUMNS) as f64;
-    let whole = HEAD + lines * height + 40.0;
-    let mut document = Document::new()
-        .set("viewBox", (0, 0, WIDTH, whole))
+    let mut body = Group::new();
+    let mut y = HEAD;
+    for level in Level::ALL.map(Some).into_iter().chain([None]) {
+        let at_level =
+            |row: &Row| report.cells.iter().any(|cell| cell.workload == row.workload && cell.level == level);
+        let panels = PANELS.iter().filter_map(|panel| Some((panel, row_of(report, panel)?)));
+        let panels: Vec<(&Panel, &Row)> = panels.filter(|(_, row)| at_level(row)).collect();
+        if !panels.is_empty() {
+            body = body.add(heading(level, y));
+            y += SECTION_HEAD;
+        }
+        for line in panels.chunks(COLUMNS) {
+            for (column, (panel, row)) in line.iter().enumerate() {
+                let x = MARGIN + column as f64 * (PANEL_WIDTH + GUTTER);
+                body =
+                    body.add(chart(report, panel, row).set("transform", format!("translate({x:.1} {y:.1})")));
+            }
+            let most_bars = line.iter().map(|(_, row)| bars(report, row).len()).max().unwrap_or(0);
+            y += PANEL_HEAD + STEP * most_bars as f64 + 28.0;
+        }
+    }
+    let document = Document::new()
+        .set("viewBox", (0, 0, WIDTH, y))
         .set("width", WIDTH)
-        .set("height", whole)
+        .set("height", y)
         .set("font-family", "DejaVu Sans, Verdana, Helvetica, Arial, sans-serif")
         .set("font-size", 11)
         .add(Title::new("Stonelog beside its peers"))
         .add(hatching())
-        .add(rectangle(0.0, 0.0, WIDTH, whole, "#ffffff"));
-    document = head(report).into_iter().fold(document, Document::add);
-    for (at, (panel, row)) in panels.into_iter().enumerate() {
-        let x = MARGIN + (at % COLUMNS) as f64 * (PANEL_WIDTH + GUTTER);
-        let y = HEAD + (at / COLUMNS) as f64 * height;
-        document =
-            document.add(chart(report, panel, row).set("transform", format!("translate({x:.1} {y:.1})")));
-    }
-    document.add(
-        text(MARGIN, whole - 18.0, &format!("Made by: {}", report.command), QUIET).set("font-size", 10.5),
-    )
+        .add(rectangle(0.0, 0.0, WIDTH, y, "#ffffff"));
+    head(report).into_iter().fold(document, Document::add).add(body)
+}
+
+fn heading(level: Option<Level>, y: f64) -> Group {
+    let words =
+        level.map_or("Reading, opening and space".to_string(), |level| format!("An append survives {level}"));
+    let band = rectangle(MARGIN - 8.0, y, WIDTH - 2.0 * MARGIN + 16.0, SECTION_HEAD - 8.0, "#eef2f5");
+    Group::new()
+        .add(band)
+        .add(text(MARGIN, y + 20.0, &words, INK).set("font-size", 16).set("font-weight", "bold"))
 }
 
 /// The table row for a panel. `None` if there are no results for this row.
@@ -146,10 +155,7 @@ fn row_of(report: &Report, panel: &Panel) -> Option<&'static Row> {
 }
 
 fn head(report: &Report) -> Vec<Group> {
-    let method = format!(
-        "Median of {} rounds, interleaved, each in a process of its own and verified by a reopen and a full read.",
-        report.rounds
-    );
+    let method = "The libraries take turns. Each round has a process of its own, and is verified by a reopen and a full read.";
     let quick = if report.quick { " A QUICK run: the numbers are rough." } else { "" };
     let title =
         text(MARGIN, 38.0, "Stonelog beside its peers", INK).set("font-size", 22).set("font-weight", "bold");
@@ -158,9 +164,7 @@ fn head(report: &Report) -> Vec<Group> {
     let mut legend = Group::new();
     let mut x = MARGIN;
     let pale = "url(#pale)";
-    for (fill, label) in
-        [(OWN, "Stonelog"), (PEER, "peer"), (pale, "does not sync each durable append (strace)")]
-    {
+    for (fill, label) in [(OWN, "Stonelog"), (PEER, "peer"), (pale, "peer that writes into a map")] {
         legend = legend.add(rectangle(x, 89.0, 14.0, 11.0, fill)).add(text(x + 19.0, 99.0, label, INK));
         x += 46.0 + label.len() as f64 * 6.2;
     }
@@ -177,7 +181,7 @@ fn head(report: &Report) -> Vec<Group> {
 
 fn chart(report: &Report, panel: &Panel, row: &Row) -> Group {
     let better = row.unit.better();
-    let bars = bars(report, panel, row);
+    let bars = bars(report, row);
     let limit =
         panel.limit.and_then(|limit| Some((limit, report.median(row.workload, limit, row.metric, better)?)));
     let scale = scale(&bars, limit.map(|(_, value)| value));
@@ -186,10 +190,15 @@ fn chart(report: &Report, panel: &Panel, row: &Row) -> Group {
         (_, Better::More) => "more is better",
         (_, Better::Less) => "less is better",
     };
-    let starred = if panel.reads { "; * checks no checksum" } else { "" };
+    let starred = if is_about_reads(row) { "; * checks no checksum" } else { "" };
+    let cells = report.cells.iter().filter(|cell| cell.workload == row.workload);
+    let rounds = match cells.map(|cell| cell.rounds.len()).max() {
+        Some(rounds @ 2..) => format!("median of {rounds}"),
+        _ => "one round".to_string(),
+    };
     let mut group = Group::new()
         .add(text(0.0, 14.0, panel.title, INK).set("font-size", 13).set("font-weight", "bold"))
-        .add(text(0.0, 29.0, &format!("{direction}{starred}"), QUIET).set("font-size", 10));
+        .add(text(0.0, 29.0, &format!("{direction}; {rounds}{starred}"), QUIET).set("font-size", 10));
     for (at, bar) in bars.iter().enumerate() {
         group = group.add(draw_bar(bar, row.unit, scale, PANEL_HEAD + at as f64 * STEP));
     }
@@ -212,25 +221,31 @@ fn chart(report: &Report, panel: &Panel, row: &Row) -> Group {
     }
 }
 
-/// The bars of all measured libraries. The best bar is on top. Libraries without a result are at
-/// the bottom.
-fn bars<'a>(report: &'a Report, panel: &Panel, row: &Row) -> Vec<Bar<'a>> {
-    let mut bars: Vec<Bar<'a>> = report
-        .subjects
-        .iter()
-        .filter(|about| report.cell(row.workload, &about.name).is_some())
-        .map(|about| Bar {
-            note: if panel.reads && !about.verifies_reads { "*" } else { "" },
+/// Whether to mark the peers that do not verify a checksum.
+fn is_about_reads(row: &Row) -> bool {
+    let is_meant = |group: &&table::Group| group.beside == Beside::Verification;
+    let mut rows = GROUPS.iter().filter(is_meant).flat_map(|group| group.rows);
+    rows.any(|other| (other.workload, other.metric) == (row.workload, row.metric))
+}
+
+/// The bars of all libraries that can do this. The best bar is on top, and failures are at the bottom.
+fn bars<'a>(report: &'a Report, row: &Row) -> Vec<Bar<'a>> {
+    let mut bars = Vec::new();
+    for about in &report.subjects {
+        let Some(cell) = report.cell(row.workload, &about.name) else { continue };
+        let instead = match &cell.failure {
+            Some(Failure::Unsupported) => continue,
+            Some(timeout @ Failure::TimedOut { .. }) => timeout.to_string(),
+            _ => "failed".to_string(),
+        };
+        bars.push(Bar {
             name: &about.name,
             found: row.statistic(report, &about.name),
-            instead: match report.cell(row.workload, &about.name).and_then(|cell| cell.failure.as_ref()) {
-                Some(Failure::TimedOut { seconds }) => format!("gave up after {seconds:.0} s"),
-                Some(Failure::Failed(_)) => "failed".to_string(),
-                _ => "cannot".to_string(),
-            },
-            is_pale: panel.durable && !about.audit.is_durable(),
-        })
-        .collect();
+            instead,
+            note: if is_about_reads(row) && !about.verifies_reads { "*" } else { "" },
+            maps: report.way(row.workload, about) == Some(Way::Map),
+        });
+    }
     bars.sort_by(|a, b| match (a.found, b.found) {
         (Some(a), Some(b)) if row.unit.better() == Better::More => b.median.total_cmp(&a.median),
         (Some(a), Some(b)) => a.median.total_cmp(&b.median),
@@ -239,14 +254,10 @@ fn bars<'a>(report: &'a Report, panel: &Panel, row: &Row) -> Vec<Bar<'a>> {
     bars
 }
 
-/// The value that a full-width bar represents. This is the largest value of the bars that are not
-/// pale. If `limit` is between one and three times this value, returns `limit` instead.
+/// The value that a full-width bar represents. This is the largest value of the bars. If `limit` is
+/// between one and three times this value, returns `limit` instead.
 fn scale(bars: &[Bar<'_>], limit: Option<f64>) -> f64 {
-    let greatest = |pale: bool| {
-        let counted = bars.iter().filter(|bar| pale || !bar.is_pale);
-        counted.filter_map(|bar| bar.found).map(|found| found.median).fold(0.0, f64::max)
-    };
-    let most = if greatest(false) > 0.0 { greatest(false) } else { greatest(true) };
+    let most = bars.iter().filter_map(|bar| bar.found).map(|found| found.median).fold(0.0, f64::max);
     match limit {
         Some(limit) if limit > most && limit < most * 3.0 => limit,
         _ if most > 0.0 => most,
@@ -268,23 +279,20 @@ fn draw_bar(bar: &Bar<'_>, unit: Unit, scale: f64, y: f64) -> Group {
         unit.show(found.best),
         found.spread * 100.0
     );
-    let is_cut = found.median > scale * 1.001;
-    let width = (found.median / scale).min(1.0) * BAR_WIDTH;
-    let fill = match (is_own, bar.is_pale) {
+    let width = found.median / scale * BAR_WIDTH;
+    let fill = match (is_own, bar.maps) {
         (true, _) => OWN,
         (_, true) => "url(#pale)",
         _ => PEER,
     };
-    let drawn = rectangle(NAME_WIDTH, y, width.max(1.0), BAR, fill).add(Title::new(told));
-    let group = group.add(drawn);
-    if is_cut { group.add(cut(NAME_WIDTH + width - 12.0, y)) } else { group }
+    group.add(rectangle(NAME_WIDTH, y, width.max(1.0), BAR, fill).add(Title::new(told)))
 }
 
 fn draw_number(bar: &Bar<'_>, unit: Unit, scale: f64, y: f64) -> Text {
     let Some(found) = bar.found else {
         return text(NAME_WIDTH + 6.0, y + 10.5, &bar.instead, QUIET).set("font-style", "italic");
     };
-    let x = NAME_WIDTH + (found.median / scale).min(1.0) * BAR_WIDTH + 5.0;
+    let x = NAME_WIDTH + found.median / scale * BAR_WIDTH + 5.0;
     let (ink, weight) = if bar.name.starts_with(SUBJECT) { (OWN, "bold") } else { (INK, "normal") };
     text(x, y + 10.5, &unit.show(found.median), ink)
         .set("font-weight", weight)
@@ -293,23 +301,16 @@ fn draw_number(bar: &Bar<'_>, unit: Unit, scale: f64, y: f64) -> Text {
         .set("paint-order", "stroke")
 }
 
-/// Draws a white slash across a bar, to show that the bar was cut off.
-fn cut(x: f64, y: f64) -> Shape {
-    let (top, bottom) = (y - 1.0, y + BAR + 1.0);
-    let outline = format!("M{x} {bottom} L{} {top} L{} {top} L{} {bottom} Z", x + 5.0, x + 9.0, x + 4.0);
-    Shape::new().set("d", outline).set("fill", "#ffffff")
-}
-
 /// Draws the limit of the machine as a line. If the limit is outside the scale, writes it as text.
 fn draw_limit(name: &str, value: String, share: f64, bottom: f64) -> Group {
     let label = format!("limit: {name} {value}");
     if share > 1.001 {
-        let beyond = text(NAME_WIDTH, bottom + 11.0, &format!("{label} (beyond the scale)"), LIMIT);
+        let beyond = text(0.0, bottom + 11.0, &format!("{label} (beyond the scale)"), LIMIT);
         return Group::new().add(beyond.set("font-size", 10));
     }
     let x = NAME_WIDTH + share * BAR_WIDTH;
     let line = Line::new().set("x1", x).set("x2", x).set("y1", PANEL_HEAD - 3.0).set("y2", bottom + 1.0);
-    let label = text(NAME_WIDTH, bottom + 11.0, &label, LIMIT).set("font-size", 10);
+    let label = text(0.0, bottom + 11.0, &label, LIMIT).set("font-size", 10);
     Group::new().add(line.set("stroke", LIMIT).set("stroke-width", 1.6)).add(label)
 }
 
@@ -344,22 +345,16 @@ fn text(x: f64, y: f64, content: &str, fill: &str) -> Text {
 mod tests {
     use super::*;
 
-    fn bar(best: f64, is_pale: bool) -> Bar<'static> {
+    fn bar(best: f64) -> Bar<'static> {
         let found = Some(Statistic { best, median: best, spread: 0.0 });
-        Bar { name: "a", found, instead: String::new(), note: "", is_pale }
-    }
-
-    #[test]
-    fn peers_that_do_not_sync_do_not_affect_the_scale() {
-        assert_eq!(scale(&[bar(10.0, false), bar(1000.0, true)], None), 10.0);
-        assert_eq!(scale(&[bar(1000.0, true)], None), 1000.0);
+        Bar { name: "a", found, instead: String::new(), note: "", maps: false }
     }
 
     #[test]
     fn a_limit_far_above_the_bars_does_not_affect_the_scale() {
-        assert_eq!(scale(&[bar(10.0, false)], Some(20.0)), 20.0);
-        assert_eq!(scale(&[bar(10.0, false)], Some(200.0)), 10.0);
-        assert_eq!(scale(&[bar(10.0, false)], Some(5.0)), 10.0);
+        assert_eq!(scale(&[bar(10.0)], Some(20.0)), 20.0);
+        assert_eq!(scale(&[bar(10.0)], Some(200.0)), 10.0);
+        assert_eq!(scale(&[bar(10.0)], Some(5.0)), 10.0);
     }
 
     #[test]

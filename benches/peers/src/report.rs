@@ -1,38 +1,45 @@
 //! The results of one run, and statistics about its rounds. The JSON file contains the same
 //! results.
 
+use anyhow::{Result, ensure};
 use serde::{Deserialize, Serialize};
 
-use crate::audit::Audit;
+use crate::audit::{Audit, Way};
+use crate::level::Level;
 use crate::machine::Machine;
 use crate::task::Metrics;
 
-/// The results of a whole run.
+/// The results of one or more runs on one machine. Each workload is from a single run.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Report {
-    /// The command of this run.
-    pub command: String,
+    /// The command of each run.
+    pub commands: Vec<String>,
     pub machine: Machine,
     pub quick: bool,
-    pub rounds: usize,
     pub subjects: Vec<About>,
     pub cells: Vec<Cell>,
 }
 
-/// One measured library: what its documentation says about durable appends, and what the library
-/// really does.
+/// One measured library.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct About {
     pub name: String,
-    pub claims: String,
     pub verifies_reads: bool,
-    pub audit: Audit,
+    /// One for each level at which the library has run.
+    pub audits: Vec<Audit>,
+}
+
+impl About {
+    pub fn way(&self, level: Level) -> Option<Way> {
+        self.audits.iter().find(|audit| audit.declared == level).map(Audit::way)
+    }
 }
 
 /// The results of one measured library in one workload.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Cell {
     pub workload: String,
+    pub level: Option<Level>,
     pub subject: String,
     /// True if the cell measures a limit of the machine. False if it measures a library.
     pub is_limit: bool,
@@ -51,6 +58,16 @@ pub enum Failure {
     TimedOut { seconds: f64 },
     /// The peer failed, or its log did not contain the appended records.
     Failed(String),
+}
+
+impl std::fmt::Display for Failure {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Failure::Unsupported => f.write_str("not supported"),
+            Failure::TimedOut { seconds } => write!(f, "gave up after {seconds:.0} s"),
+            Failure::Failed(why) => f.write_str(why),
+        }
+    }
 }
 
 /// Whether higher or lower numbers are better.
@@ -91,6 +108,41 @@ impl Statistic {
 }
 
 impl Report {
+    /// Adds the rows of another run.
+    pub fn join(&mut self, other: Report) -> Result<()> {
+        ensure!(
+            self.machine == other.machine,
+            "the runs are from two machines: {}; {}",
+            self.machine,
+            other.machine
+        );
+        for cell in &other.cells {
+            let name = &cell.workload;
+            ensure!(
+                self.cells.iter().all(|own| own.workload != *name),
+                "two runs have the row {name}; leave one out"
+            );
+        }
+        self.commands.extend(other.commands);
+        self.quick |= other.quick;
+        self.cells.extend(other.cells);
+        for mut about in other.subjects {
+            match self.subjects.iter_mut().find(|own| own.name == about.name) {
+                Some(own) => {
+                    about.audits.retain(|audit| own.way(audit.declared).is_none());
+                    own.audits.extend(about.audits);
+                }
+                None => self.subjects.push(about),
+            }
+        }
+        Ok(())
+    }
+
+    /// What the appends of this library did in this workload. `None` if the workload has no level.
+    pub fn way(&self, workload: &str, about: &About) -> Option<Way> {
+        about.way(self.cell(workload, &about.name)?.level?)
+    }
+
     pub fn cell(&self, workload: &str, subject: &str) -> Option<&Cell> {
         self.cells.iter().find(|cell| cell.workload == workload && cell.subject == subject)
     }

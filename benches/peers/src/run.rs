@@ -7,18 +7,21 @@
 
 use std::collections::BTreeMap;
 use std::io::{Read, Seek};
+use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use indicatif::{ProgressBar, ProgressStyle};
+use rustix::process::Signal;
 use wait_timeout::ChildExt;
 
-use crate::audit::{self, Audit};
+use crate::audit;
+use crate::level::Level;
 use crate::machine::Machine;
 use crate::payload::Expected;
-use crate::report::{About, Cell, Failure, Report};
+use crate::report::{Cell, Failure, Report};
 use crate::subject::Kind;
 use crate::subjects;
 use crate::task::Outcome;
@@ -63,9 +66,10 @@ struct Runner<'a> {
 pub fn run(settings: &Settings) -> Result<Report> {
     std::fs::create_dir_all(&settings.directory)?;
     let base = tempfile::Builder::new().prefix("peers-").tempdir_in(&settings.directory)?;
-    let kinds = chosen_subjects(&settings.subjects)?;
+    let kinds = chosen_subjects(subjects::all(), &settings.subjects)?;
     let workloads = chosen_workloads(settings)?;
-    let subjects = audits(&kinds, base.path())?;
+    let levels: Vec<Level> = workloads.iter().filter_map(|workload| workload.level()).collect();
+    let subjects = audit::run(&kinds, &levels, None, base.path())?;
     let style = ProgressStyle::with_template("{elapsed_precise} {bar:30} {pos}/{len} {msg}")?;
     let turns = |workload: &dyn Workload| {
         (workload.rounds(settings.rounds) * (taking_part(workload, &kinds).count() + workload.limits().len()))
@@ -84,18 +88,16 @@ pub fn run(settings: &Settings) -> Result<Report> {
     }
     runner.progress.finish_and_clear();
     Ok(Report {
-        command: settings.command.clone(),
+        commands: vec![settings.command.clone()],
         machine: Machine::of(base.path())?,
         quick: settings.quick,
-        rounds: settings.rounds,
         subjects,
         cells,
     })
 }
 
 /// The measured libraries with these names. If `names` is empty, returns all libraries.
-pub fn chosen_subjects(names: &[String]) -> Result<Vec<&'static dyn Kind>> {
-    let all = subjects::all();
+pub fn chosen_subjects(all: Vec<&'static dyn Kind>, names: &[String]) -> Result<Vec<&'static dyn Kind>> {
     for name in names {
         let known: Vec<_> = all.iter().map(|kind| kind.name()).collect();
         ensure!(
@@ -128,31 +130,14 @@ fn chosen_workloads(settings: &Settings) -> Result<Vec<Box<dyn Workload>>> {
     Ok(all.into_iter().filter(|workload| is_chosen(&**workload)).collect())
 }
 
-/// The measured libraries that run `workload`.
+/// The measured libraries that run `workload`. This keeps the levels apart.
 fn taking_part(
     workload: &dyn Workload,
     kinds: &[&'static dyn Kind],
 ) -> impl Iterator<Item = &'static dyn Kind> {
-    kinds.iter().copied().filter(|kind| workload.has_variants() || !kind.is_variant())
-}
-
-/// Audits each measured library.
-pub fn audits(kinds: &[&'static dyn Kind], base: &Path) -> Result<Vec<About>> {
-    let mut abouts = Vec::new();
-    for kind in kinds {
-        let directory = base.join(format!("audit-{}", kind.name()));
-        std::fs::create_dir_all(&directory)?;
-        let audit = audit::trace(kind.name(), &directory)
-            .unwrap_or_else(|error| Audit::NotAudited(format!("{error:#}")));
-        std::fs::remove_dir_all(&directory)?;
-        abouts.push(About {
-            name: kind.name().to_string(),
-            claims: kind.claims().to_string(),
-            verifies_reads: kind.verifies_reads(),
-            audit,
-        });
-    }
-    Ok(abouts)
+    let at_level =
+        kinds.iter().copied().filter(|kind| workload.level().is_none_or(|level| kind.offers_level(level)));
+    at_level.filter(|kind| workload.has_variants() || !kind.is_variant())
 }
 
 impl Runner<'_> {
@@ -194,6 +179,7 @@ impl Runner<'_> {
             prepared: None,
             cell: Cell {
                 workload: workload.name().to_string(),
+                level: workload.level(),
                 subject: subject.clone(),
                 is_limit,
                 rounds: Vec::new(),
@@ -275,6 +261,9 @@ impl Runner<'_> {
     ) -> Result<Outcome, Failure> {
         let mut arguments =
             vec!["one", "--phase", phase, "--workload", workload.name(), "--subject", &turn.subject];
+        if let Some(level) = workload.level() {
+            arguments.extend(["--level", level.argument()]);
+        }
         if self.settings.quick {
             arguments.push("--quick");
         }
@@ -292,7 +281,7 @@ fn failed(error: anyhow::Error) -> Failure {
 }
 
 /// Starts this program again with these arguments, and waits for its result.
-fn start(arguments: &[&str], directory: &Path, patience: Duration) -> Result<Result<Outcome, Failure>> {
+pub fn start(arguments: &[&str], directory: &Path, patience: Duration) -> Result<Result<Outcome, Failure>> {
     let mut complaints = tempfile::tempfile()?;
     let mut child = Command::new(std::env::current_exe()?)
         .args(arguments)
@@ -317,7 +306,9 @@ fn start(arguments: &[&str], directory: &Path, patience: Duration) -> Result<Res
     // result first.
     let outcome = said.lines().last().and_then(|line| serde_json::from_str(line).ok());
     match outcome {
-        Some(outcome) if status.success() || status.code().is_none() => Ok(Ok(outcome)),
+        Some(outcome) if status.success() || status.signal() == Some(Signal::KILL.as_raw()) => {
+            Ok(Ok(outcome))
+        }
         _ => {
             let mut why = String::new();
             complaints.rewind()?;
@@ -333,5 +324,26 @@ fn remove(turn: &mut Turn) -> Result<()> {
     match std::fs::remove_dir_all(&turn.directory) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error.into()),
         _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn names_in(name: &str) -> Vec<&'static str> {
+        let workload = workloads::all().into_iter().find(|workload| workload.name() == name).unwrap();
+        taking_part(&*workload, &subjects::all()).map(|kind| kind.name()).collect()
+    }
+
+    #[test]
+    fn a_peer_takes_part_only_at_its_own_levels() {
+        let rows_of = |peer| {
+            let rows = ["durable-1", "through-128", "buffered-128", "scan-128"].into_iter();
+            rows.filter(|row| names_in(row).contains(&peer)).collect::<Vec<_>>()
+        };
+        assert_eq!(rows_of("commitlog"), ["through-128", "scan-128"]);
+        assert_eq!(rows_of("okaywal"), ["durable-1", "scan-128"]);
+        assert_eq!(rows_of("redb"), ["durable-1", "buffered-128", "scan-128"]);
     }
 }

@@ -9,6 +9,7 @@ use std::path::Path;
 
 use anyhow::Result;
 
+use crate::level::{Level, Offer};
 use crate::payload::Payloads;
 
 /// The peer does not support the requested operation. The table shows a dash.
@@ -23,25 +24,17 @@ impl std::fmt::Display for Unsupported {
 
 impl std::error::Error for Unsupported {}
 
-/// Defines when `append` returns.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Mode {
-    /// `append` returns when the peer has accepted the records. The records may still be in memory.
-    /// This is the fastest documented mode of the peer.
-    Unsynced,
-    /// `append` returns when the records are on disk, so that they survive a power cut. Some peers
-    /// have no such mode.
-    Durable,
-}
-
 /// One measured library.
 pub trait Kind: Sync {
     /// The name of the peer's crate.
     fn name(&self) -> &'static str;
 
-    /// What the peer's documentation says about `Mode::Durable`. The audit shows what the peer
-    /// really does.
-    fn claims(&self) -> &'static str;
+    /// The levels that the peer has a setting for, beginning with the safest. The audit checks each.
+    fn offers(&self) -> &'static [Offer];
+
+    fn offers_level(&self, level: Level) -> bool {
+        self.offers().iter().any(|(offered, _)| *offered == level)
+    }
 
     /// Whether reads verify a checksum of the payload.
     fn verifies_reads(&self) -> bool;
@@ -51,8 +44,9 @@ pub trait Kind: Sync {
         false
     }
 
-    /// Opens or creates the log in this directory. Reads see all appended records.
-    fn open(&self, directory: &Path, mode: Mode) -> Result<Box<dyn Subject>>;
+    /// Opens or creates the log in this directory, at a level that the peer offers. Reads see all
+    /// appended records.
+    fn open(&self, directory: &Path, level: Level) -> Result<Box<dyn Subject>>;
 
     /// Opens or creates `count` logs that share their syncs.
     fn open_many(&self, _directory: &Path, _count: usize) -> Result<Box<dyn Logs>> {

@@ -3,6 +3,7 @@
 use comfy_table::{Table, presets::ASCII_MARKDOWN};
 
 use crate::audit::Audit;
+use crate::level::Level;
 use crate::report::{About, Better, Failure, Report, Statistic};
 
 /// The format of a number.
@@ -28,13 +29,13 @@ pub struct Row {
 /// Facts that help to interpret the results of a library.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Beside {
-    /// The result of the audit for durable appends.
+    /// What the audit has seen an append do, at the level of the group.
     Audit,
     /// Whether reads verify a checksum.
     Verification,
 }
 
-/// A group of related rows.
+/// A group of related rows, which all have one level.
 pub struct Group {
     pub title: &'static str,
     pub beside: Beside,
@@ -48,27 +49,88 @@ const fn row(title: &'static str, workload: &'static str, metric: &'static str, 
 /// All groups in order.
 pub const GROUPS: &[Group] = &[
     Group {
-        title: "Appends without fsync, single calls (records/s)",
+        title: "Appends of 48 MiB (records/s)",
         beside: Beside::Audit,
         rows: &[
-            row("128 B", "append-128", "rate", Unit::Rate),
-            row("1 KiB", "append-1k", "rate", Unit::Rate),
-            row("16 KiB", "append-16k", "rate", Unit::Rate),
+            row("128 B", "through-128", "rate", Unit::Rate),
+            row("1 KiB", "through-1k", "rate", Unit::Rate),
+            row("16 KiB", "through-16k", "rate", Unit::Rate),
         ],
     },
     Group {
-        title: "Appends without fsync, in batches (records/s)",
+        title: "Appends of 48 MiB from 4 threads (records/s)",
         beside: Beside::Audit,
         rows: &[
-            row("1,000 x 128 B", "batch-128", "rate", Unit::Rate),
-            row("100 x 1 KiB", "batch-1k", "rate", Unit::Rate),
-            row("10 x 16 KiB", "batch-16k", "rate", Unit::Rate),
+            row("128 B", "through-threads-128", "rate", Unit::Rate),
+            row("1 KiB", "through-threads-1k", "rate", Unit::Rate),
+            row("16 KiB", "through-threads-16k", "rate", Unit::Rate),
         ],
     },
     Group {
-        title: "Appends without fsync, single calls, a long run of 512 MiB (records/s)",
+        title: "Appends of 48 MiB in batches (records/s)",
         beside: Beside::Audit,
-        rows: &[row("1 KiB", "long-1k", "rate", Unit::Rate), row("16 KiB", "long-16k", "rate", Unit::Rate)],
+        rows: &[
+            row("1,000 x 128 B", "through-batch-128", "rate", Unit::Rate),
+            row("100 x 1 KiB", "through-batch-1k", "rate", Unit::Rate),
+            row("10 x 16 KiB", "through-batch-16k", "rate", Unit::Rate),
+        ],
+    },
+    Group {
+        title: "A long run with a sync each 100 ms",
+        beside: Beside::Audit,
+        rows: &[
+            row("128 B, records/s", "through-long-128", "rate", Unit::Rate),
+            row("p99.9", "through-long-128", "p999", Unit::Seconds),
+            row("longest", "through-long-128", "longest", Unit::Seconds),
+            row("1 KiB, records/s", "through-long-1k", "rate", Unit::Rate),
+            row("p99.9", "through-long-1k", "p999", Unit::Seconds),
+            row("longest", "through-long-1k", "longest", Unit::Seconds),
+            row("16 KiB, records/s", "through-long-16k", "rate", Unit::Rate),
+            row("p99.9", "through-long-16k", "p999", Unit::Seconds),
+            row("longest", "through-long-16k", "longest", Unit::Seconds),
+        ],
+    },
+    Group {
+        title: "Appends of 48 MiB (records/s)",
+        beside: Beside::Audit,
+        rows: &[
+            row("128 B", "buffered-128", "rate", Unit::Rate),
+            row("1 KiB", "buffered-1k", "rate", Unit::Rate),
+            row("16 KiB", "buffered-16k", "rate", Unit::Rate),
+        ],
+    },
+    Group {
+        title: "Appends of 48 MiB from 4 threads (records/s)",
+        beside: Beside::Audit,
+        rows: &[
+            row("128 B", "buffered-threads-128", "rate", Unit::Rate),
+            row("1 KiB", "buffered-threads-1k", "rate", Unit::Rate),
+            row("16 KiB", "buffered-threads-16k", "rate", Unit::Rate),
+        ],
+    },
+    Group {
+        title: "Appends of 48 MiB in batches (records/s)",
+        beside: Beside::Audit,
+        rows: &[
+            row("1,000 x 128 B", "buffered-batch-128", "rate", Unit::Rate),
+            row("100 x 1 KiB", "buffered-batch-1k", "rate", Unit::Rate),
+            row("10 x 16 KiB", "buffered-batch-16k", "rate", Unit::Rate),
+        ],
+    },
+    Group {
+        title: "A long run with a sync each 100 ms",
+        beside: Beside::Audit,
+        rows: &[
+            row("128 B, records/s", "buffered-long-128", "rate", Unit::Rate),
+            row("p99.9", "buffered-long-128", "p999", Unit::Seconds),
+            row("longest", "buffered-long-128", "longest", Unit::Seconds),
+            row("1 KiB, records/s", "buffered-long-1k", "rate", Unit::Rate),
+            row("p99.9", "buffered-long-1k", "p999", Unit::Seconds),
+            row("longest", "buffered-long-1k", "longest", Unit::Seconds),
+            row("16 KiB, records/s", "buffered-long-16k", "rate", Unit::Rate),
+            row("p99.9", "buffered-long-16k", "p999", Unit::Seconds),
+            row("longest", "buffered-long-16k", "longest", Unit::Seconds),
+        ],
     },
     Group {
         title: "Durable appends of 1 KiB, by number of threads (records/s)",
@@ -86,6 +148,7 @@ pub const GROUPS: &[Group] = &[
         rows: &[
             row("1 thread, p50", "durable-1", "p50", Unit::Seconds),
             row("p99", "durable-1", "p99", Unit::Seconds),
+            row("p99.9", "durable-1", "p999", Unit::Seconds),
             row("64 threads, p50", "durable-64", "p50", Unit::Seconds),
             row("p99", "durable-64", "p99", Unit::Seconds),
         ],
@@ -122,9 +185,9 @@ pub const GROUPS: &[Group] = &[
         beside: Beside::Verification,
         rows: &[
             row("128 B", "scan-128", "rate", Unit::Rate),
-            row("first pass", "scan-128", "first_rate", Unit::Rate),
+            row("again", "scan-128", "rate_again", Unit::Rate),
             row("1 KiB", "scan-1k", "rate", Unit::Rate),
-            row("first pass", "scan-1k", "first_rate", Unit::Rate),
+            row("again", "scan-1k", "rate_again", Unit::Rate),
         ],
     },
     Group {
@@ -141,48 +204,54 @@ pub const GROUPS: &[Group] = &[
         rows: &[row("lag, p50", "lag", "p50", Unit::Seconds), row("lag, p99", "lag", "p99", Unit::Seconds)],
     },
     Group {
-        title: "Time to open a log",
+        title: "Time to open a log after a close",
         beside: Beside::Audit,
         rows: &[
-            row("closed, 0.25 GiB", "reopen-256m", "seconds", Unit::Seconds),
-            row("closed, 1 GiB", "reopen-1g", "seconds", Unit::Seconds),
-            row("closed, 4 GiB", "reopen-4g", "seconds", Unit::Seconds),
-            row("kill -9, 0.25 GiB", "killed-256m", "seconds", Unit::Seconds),
-            row("kill -9, 1 GiB", "killed-1g", "seconds", Unit::Seconds),
-            row("kill -9, 4 GiB", "killed-4g", "seconds", Unit::Seconds),
+            row("0.25 GiB", "reopen-256m", "seconds", Unit::Seconds),
+            row("1 GiB", "reopen-1g", "seconds", Unit::Seconds),
+            row("4 GiB", "reopen-4g", "seconds", Unit::Seconds),
         ],
     },
     Group {
-        title: "Peak memory (RssAnon) while opening a log",
+        title: "Peak memory while opening a log after a close: RssAnon, and VmHWM with mapped files",
         beside: Beside::Audit,
         rows: &[
-            row("closed, 0.25 GiB", "reopen-256m", "anonymous", Unit::Bytes),
-            row("closed, 1 GiB", "reopen-1g", "anonymous", Unit::Bytes),
-            row("closed, 4 GiB", "reopen-4g", "anonymous", Unit::Bytes),
-            row("kill -9, 0.25 GiB", "killed-256m", "anonymous", Unit::Bytes),
-            row("kill -9, 1 GiB", "killed-1g", "anonymous", Unit::Bytes),
-            row("kill -9, 4 GiB", "killed-4g", "anonymous", Unit::Bytes),
+            row("0.25 GiB", "reopen-256m", "anonymous", Unit::Bytes),
+            row("VmHWM", "reopen-256m", "high_water", Unit::Bytes),
+            row("1 GiB", "reopen-1g", "anonymous", Unit::Bytes),
+            row("VmHWM", "reopen-1g", "high_water", Unit::Bytes),
+            row("4 GiB", "reopen-4g", "anonymous", Unit::Bytes),
+            row("VmHWM", "reopen-4g", "high_water", Unit::Bytes),
         ],
     },
     Group {
-        title: "Peak memory (VmHWM, includes mapped files) while opening a log",
+        title: "Time to open a log after kill -9",
         beside: Beside::Audit,
         rows: &[
-            row("closed, 0.25 GiB", "reopen-256m", "high_water", Unit::Bytes),
-            row("closed, 1 GiB", "reopen-1g", "high_water", Unit::Bytes),
-            row("closed, 4 GiB", "reopen-4g", "high_water", Unit::Bytes),
-            row("kill -9, 0.25 GiB", "killed-256m", "high_water", Unit::Bytes),
-            row("kill -9, 1 GiB", "killed-1g", "high_water", Unit::Bytes),
-            row("kill -9, 4 GiB", "killed-4g", "high_water", Unit::Bytes),
+            row("0.25 GiB", "killed-256m", "seconds", Unit::Seconds),
+            row("1 GiB", "killed-1g", "seconds", Unit::Seconds),
+            row("4 GiB", "killed-4g", "seconds", Unit::Seconds),
         ],
     },
     Group {
-        title: "Peak memory (RssAnon) while filling a log, without fsync",
+        title: "Peak memory while opening a log after kill -9: RssAnon, and VmHWM with mapped files",
         beside: Beside::Audit,
         rows: &[
-            row("0.25 GiB", "reopen-256m", "fill_anonymous", Unit::Bytes),
-            row("1 GiB", "reopen-1g", "fill_anonymous", Unit::Bytes),
-            row("4 GiB", "reopen-4g", "fill_anonymous", Unit::Bytes),
+            row("0.25 GiB", "killed-256m", "anonymous", Unit::Bytes),
+            row("VmHWM", "killed-256m", "high_water", Unit::Bytes),
+            row("1 GiB", "killed-1g", "anonymous", Unit::Bytes),
+            row("VmHWM", "killed-1g", "high_water", Unit::Bytes),
+            row("4 GiB", "killed-4g", "anonymous", Unit::Bytes),
+            row("VmHWM", "killed-4g", "high_water", Unit::Bytes),
+        ],
+    },
+    Group {
+        title: "Peak memory (RssAnon) while filling a log",
+        beside: Beside::Audit,
+        rows: &[
+            row("0.25 GiB", "killed-256m", "fill_anonymous", Unit::Bytes),
+            row("1 GiB", "killed-1g", "fill_anonymous", Unit::Bytes),
+            row("4 GiB", "killed-4g", "fill_anonymous", Unit::Bytes),
         ],
     },
     Group {
@@ -253,14 +322,16 @@ impl Unit {
 impl Beside {
     fn header(self) -> &'static str {
         match self {
-            Beside::Audit => "syncs",
+            Beside::Audit => "each append",
             Beside::Verification => "verifies checksums",
         }
     }
 
-    fn of(self, about: &About) -> String {
+    fn of(self, about: &About, level: Option<Level>) -> String {
         match self {
-            Beside::Audit => about.audit.to_string(),
+            Beside::Audit => {
+                level.and_then(|level| about.way(level)).map_or("-".to_string(), |way| way.to_string())
+            }
             Beside::Verification => if about.verifies_reads { "yes" } else { "no" }.to_string(),
         }
     }
@@ -296,33 +367,40 @@ pub fn markdown(header: Vec<String>, lines: Vec<Vec<String>>) -> String {
     table.to_string()
 }
 
-/// The table that shows what each library's documentation says about durable appends, and what the
-/// library really does.
+/// The table that shows what each setting of each library really does.
 pub fn render_audits(subjects: &[About]) -> String {
-    let header = ["", "documentation", "syncs, measured", "system calls for each append", "durable"];
-    let lines = subjects.iter().map(|about| {
-        let (calls, durable) = match &about.audit {
-            Audit::NotAudited(why) => (why.clone(), "not audited"),
-            Audit::Traced(trace) => {
-                let each = |(call, count): (&String, &u64)| {
-                    format!("{call} {:.2}", *count as f64 / trace.appends as f64)
-                };
-                let calls: Vec<String> = trace.calls.iter().map(each).collect();
-                (calls.join(", "), if about.audit.is_durable() { "yes" } else { "NO" })
-            }
+    let header = ["survives", "", "setting", "lost in kills", "system calls for each append", "each append"];
+    let line = |name: &str, audit: &Audit| {
+        let each = |(call, count): (&String, &u64)| {
+            format!("{call} {:.2}", *count as f64 / audit.trace.appends as f64)
         };
-        [&about.name, &about.claims, &about.audit.to_string(), &calls, durable].map(str::to_string).to_vec()
-    });
-    format!("\n## Audit\n\n{}\n", markdown(header.map(str::to_string).to_vec(), lines.collect()))
+        let calls: Vec<String> = audit.trace.calls.iter().map(each).collect();
+        let level = audit.measured().to_string();
+        vec![
+            level,
+            name.to_string(),
+            audit.setting.clone(),
+            audit.loss.to_string(),
+            calls.join(", "),
+            audit.way().to_string(),
+        ]
+    };
+    let mut lines = Vec::new();
+    for level in Level::ALL {
+        for about in subjects {
+            let audits = about.audits.iter().filter(|audit| audit.declared == level);
+            lines.extend(audits.map(|audit| line(&about.name, audit)));
+        }
+    }
+    format!("\n## Audit\n\n{}\n", markdown(header.map(str::to_string).to_vec(), lines))
 }
 
 /// Renders one table for each `Group` that has results. Also lists all failures.
 pub fn render(report: &Report) -> String {
-    let mut out = format!("{}\n\n{}\n", report.command, report.machine);
+    let mut out = format!("{}\n\n{}\n", report.commands.join("\n"), report.machine);
     out += &format!(
-        "\nMedian of {} rounds (in brackets: the best, and the distance from the least to the greatest as a share of it). \
+        "\nMedian of the rounds (in brackets: the best, and the distance from the least to the greatest as a share of it). \
          Every number is of a run that was reopened and read whole.{}\n",
-        report.rounds,
         if report.quick { " QUICK: small sizes and short times; the numbers are rough." } else { "" }
     );
     out += &render_audits(&report.subjects);
@@ -349,9 +427,9 @@ fn render_group(report: &Report, group: &Group) -> String {
         .iter()
         .filter(|row| report.cells.iter().any(|cell| cell.workload == row.workload))
         .collect();
-    if rows.is_empty() {
-        return String::new();
-    }
+    let Some(first) = rows.first() else { return String::new() };
+    let level = report.cells.iter().find(|cell| cell.workload == first.workload).and_then(|cell| cell.level);
+    let title = level.map_or(group.title.to_string(), |level| format!("Survives {level}. {}", group.title));
     let mut limits: Vec<&str> = rows.iter().flat_map(|row| report.limits(row.workload)).collect();
     limits.dedup();
     limits.sort_unstable();
@@ -362,8 +440,11 @@ fn render_group(report: &Report, group: &Group) -> String {
         [name.to_string(), beside].into_iter().chain(rows.iter().map(|row| text(report, row, name))).collect()
     };
     let took_part = |about: &&About| rows.iter().any(|row| report.cell(row.workload, &about.name).is_some());
-    let subjects =
-        report.subjects.iter().filter(took_part).map(|about| line(&about.name, group.beside.of(about)));
+    let subjects = report
+        .subjects
+        .iter()
+        .filter(took_part)
+        .map(|about| line(&about.name, group.beside.of(about, level)));
     let limits = limits.into_iter().map(|limit| {
         let mut cells = line(limit, "limit".to_string());
         cells[0] = format!("*{limit}*");
@@ -371,7 +452,7 @@ fn render_group(report: &Report, group: &Group) -> String {
     });
     // Leave out limits that have no numbers for this group.
     let limits = limits.filter(|cells| cells.iter().skip(2).any(|cell| cell != "-"));
-    format!("\n## {}\n\n{}\n", group.title, markdown(header.collect(), subjects.chain(limits).collect()))
+    format!("\n## {title}\n\n{}\n", markdown(header.collect(), subjects.chain(limits).collect()))
 }
 
 #[cfg(test)]
@@ -389,11 +470,12 @@ mod tests {
     }
 
     #[test]
-    fn every_row_refers_to_an_existing_workload() {
-        let workloads: Vec<String> =
-            crate::workloads::all().iter().map(|workload| workload.name().to_string()).collect();
-        for row in GROUPS.iter().flat_map(|group| group.rows) {
-            assert!(workloads.iter().any(|name| name == row.workload), "{}", row.workload);
+    fn the_rows_of_a_group_exist_and_have_one_level() {
+        let workloads = crate::workloads::all();
+        let level =
+            |row: &Row| workloads.iter().find(|it| it.name() == row.workload).expect(row.workload).level();
+        for group in GROUPS {
+            assert!(group.rows.iter().all(|row| level(row) == level(&group.rows[0])), "{}", group.title);
         }
     }
 }

@@ -1,6 +1,8 @@
 //! The performance targets of Stonelog. Each row shows a measured number, the required ratio, the
 //! actual ratio, and whether the target is met. The ratios compare the medians.
 
+use crate::audit::Way;
+use crate::level::Level;
 use crate::report::{About, Better, Report};
 use crate::table::{Unit, markdown};
 use crate::task::{KIB, MIB};
@@ -36,10 +38,8 @@ impl Asked {
 
 /// One target.
 struct Target {
-    what: &'static str,
+    what: String,
     asked: Asked,
-    /// A higher ratio that Stonelog should reach later.
-    aim: Option<f64>,
     /// The measured number, and the number to compare it with.
     found: Option<Found>,
 }
@@ -51,20 +51,12 @@ struct Found {
 }
 
 impl Target {
-    fn new(what: &'static str, asked: Asked, found: Option<Found>) -> Target {
-        Target { what, asked, aim: None, found }
-    }
-
-    fn aiming(mut self, aim: f64) -> Target {
-        self.aim = Some(aim);
-        self
+    fn new(what: &str, asked: Asked, found: Option<Found>) -> Target {
+        Target { what: what.to_string(), asked, found }
     }
 
     fn line(&self) -> Vec<String> {
-        let asked = match self.aim {
-            Some(aim) => format!("{} (aim {aim:.0})", self.asked.show()),
-            None => self.asked.show(),
-        };
+        let asked = self.asked.show();
         let (number, beside, reached, met) = match &self.found {
             Some(found) => {
                 let met = if self.asked.is_met(found.ratio) { "met" } else { "NOT MET" };
@@ -72,7 +64,7 @@ impl Target {
             }
             None => ("-".to_string(), "-".to_string(), "-".to_string(), "not measured"),
         };
-        vec![self.what.to_string(), number, beside, asked, reached, met.to_string()]
+        vec![self.what.clone(), number, beside, asked, reached, met.to_string()]
     }
 }
 
@@ -86,21 +78,51 @@ pub fn render(report: &Report) -> String {
     format!("\n## Targets\n\n{}\n", markdown(header.map(str::to_string).to_vec(), lines))
 }
 
-#[allow(clippy::too_many_lines, reason = "a table with one row for each target")]
 fn all(report: &Report) -> Vec<Target> {
-    use Asked::{AtLeast, AtMost};
     let look = Look { report };
-    let durable = |about: &About| about.audit.is_durable();
+    write_through(&look).into_iter().chain(others(&look)).collect()
+}
+
+/// Only our own buffer is from another level. That ratio shows what the safer level costs.
+fn write_through(look: &Look<'_>) -> Vec<Target> {
+    let mut targets = Vec::new();
+    for (size, label, of_system_call) in [("128 B", "128", 6.0), ("1 KiB", "1k", 2.5), ("16 KiB", "16k", 1.1)]
+    {
+        let row = format!("through-{label}");
+        let best = |way| look.rate(&row, |about| about.way(Level::Kill) == Some(way));
+        let comparisons = [
+            ("compared with a system call for each", of_system_call, best(Way::SystemCall)),
+            ("compared with libraries that map", 1.0, best(Way::Map)),
+            ("compared with our own buffer", 0.7, look.own_beside_own(&row, &format!("buffered-{label}"))),
+            (
+                "4 threads compared with one",
+                1.0,
+                look.own_beside_own(&format!("through-threads-{label}"), &row),
+            ),
+        ];
+        for (what, ratio, found) in comparisons {
+            targets.push(Target::new(
+                &format!("write-through, {size}, {what}"),
+                Asked::AtLeast(ratio),
+                found,
+            ));
+        }
+    }
+    targets
+}
+
+/// A row has only the libraries of its level, so `any` never compares across levels.
+#[allow(clippy::too_many_lines, reason = "a table with one row for each target")]
+fn others(look: &Look<'_>) -> Vec<Target> {
+    use Asked::{AtLeast, AtMost};
     let verifies = |about: &About| about.verifies_reads;
     let any = |_: &About| true;
     let sync_floor = "write + fdatasync 4 KiB, written before";
     vec![
-        Target::new("128 B appends, no fsync", AtLeast(8.0), look.rate("append-128", any)).aiming(10.0),
-        Target::new("128 B appends in batches of 1,000, no fsync", AtLeast(2.5), look.rate("batch-128", any)),
         Target::new(
-            "16 KiB appends, compared with plain writes",
+            "buffered 16 KiB appends, compared with plain writes",
             AtLeast(0.8),
-            look.rate_of_limit("append-16k", "write(2), 1 MiB each"),
+            look.rate_of_limit("buffered-16k", "write(2), 1 MiB each"),
         ),
         Target::new(
             "durable append, one thread: p50, compared with the disk",
@@ -110,18 +132,20 @@ fn all(report: &Report) -> Vec<Target> {
         Target::new(
             "durable append, one thread: p50, compared with libraries that sync",
             AtMost(1.0),
-            look.beside_peer("durable-1", "p50", Unit::Seconds, durable),
+            look.beside_peer("durable-1", "p50", Unit::Seconds, any),
         ),
-        Target::new("durable append, 64 threads", AtLeast(1.5), look.rate("durable-64", durable)).aiming(2.0),
-        Target::new("durable batches of 100 x 128 B", AtLeast(1.2), look.rate("durable-batch", durable)),
+        Target::new("durable append, 64 threads", AtLeast(1.5), look.rate("durable-64", any)),
+        Target::new("durable batches of 100 x 128 B", AtLeast(1.2), look.rate("durable-batch", any)),
+        Target::new("durable appends to 100 logs", AtLeast(1.1), look.rate("logs-100", any)),
+        Target::new("durable appends to 1,000 logs", AtLeast(1.0), look.rate("logs-1000", any)),
         Target::new(
-            "tickets, window 4096, compared with appends without fsync",
+            "tickets, window 4096, compared with buffered appends",
             AtLeast(0.5),
-            look.own_beside_own("tickets-4096", "append-128"),
+            look.own_beside_own("tickets-4096", "buffered-128"),
         ),
         Target::new(
             "scan, 128 B, compared with libraries that verify checksums",
-            AtLeast(2.0),
+            AtLeast(1.3),
             look.rate("scan-128", verifies),
         ),
         Target::new(
@@ -290,24 +314,22 @@ impl Look<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::audit::{Audit, Trace};
+    use crate::audit::Audit;
+    use crate::audit::kill::Loss;
+    use crate::audit::trace::Trace;
     use crate::machine::Machine;
     use crate::report::{Cell, Failure};
 
-    fn about(name: &str, durable: bool) -> About {
-        let trace =
-            Trace { appends: 1, syncs: u64::from(durable), least: u64::from(durable), ..Trace::default() };
-        About {
-            name: name.into(),
-            claims: String::new(),
-            verifies_reads: durable,
-            audit: Audit::Traced(trace),
-        }
+    fn about(name: &str, writes: u64) -> About {
+        let trace = Trace { appends: 64, calls: [("write".to_string(), writes)].into(), ..Trace::default() };
+        let audit = Audit { declared: Level::Kill, setting: String::new(), loss: Loss::default(), trace };
+        About { name: name.into(), verifies_reads: true, audits: vec![audit] }
     }
 
     fn cell(workload: &str, subject: &str, rate: f64, failure: Option<Failure>) -> Cell {
         Cell {
             workload: workload.into(),
+            level: Some(Level::Kill),
             subject: subject.into(),
             is_limit: false,
             rounds: vec![[("rate".to_string(), rate)].into()],
@@ -316,43 +338,43 @@ mod tests {
     }
 
     fn report(cells: Vec<Cell>) -> Report {
-        Report {
-            command: String::new(),
-            machine: Machine {
-                processor: String::new(),
-                cores: 1,
-                memory_bytes: 0,
-                kernel: String::new(),
-                file_system: String::new(),
-            },
-            quick: false,
-            rounds: 1,
-            subjects: vec![about(SUBJECT, true), about("syncs", true), about("lies", false)],
-            cells,
-        }
+        let subjects = vec![about(SUBJECT, 0), about("calls", 64), about("maps", 1)];
+        Report { commands: Vec::new(), machine: Machine::default(), quick: false, subjects, cells }
     }
 
     #[test]
-    fn durable_targets_compare_only_with_durable_peers() {
+    fn peers_that_map_and_peers_with_a_system_call_have_their_own_targets() {
         let report = report(vec![
-            cell("durable-64", SUBJECT, 30.0, None),
-            cell("durable-64", "syncs", 10.0, None),
-            cell("durable-64", "lies", 1000.0, None),
+            cell("through-128", SUBJECT, 30.0, None),
+            cell("through-128", "calls", 10.0, None),
+            cell("through-128", "maps", 60.0, None),
         ]);
-        let look = Look { report: &report };
-        assert_eq!(look.rate("durable-64", |about| about.audit.is_durable()).unwrap().ratio, 3.0);
-        assert_eq!(look.rate("durable-64", |_| true).unwrap().ratio, 0.03);
+        let targets = write_through(&Look { report: &report });
+        let ratios: Vec<f64> = targets.into_iter().filter_map(|target| Some(target.found?.ratio)).collect();
+        assert_eq!(ratios, [3.0, 0.5]);
     }
 
     #[test]
     fn a_failed_peer_is_excluded_from_the_comparison() {
         let failed = Some(Failure::Failed("verification".into()));
         let report = report(vec![
-            cell("append-128", SUBJECT, 30.0, None),
-            cell("append-128", "syncs", 60.0, failed),
-            cell("append-128", "lies", 15.0, None),
+            cell("through-128", SUBJECT, 30.0, None),
+            cell("through-128", "maps", 60.0, failed),
+            cell("through-128", "calls", 15.0, None),
         ]);
-        assert_eq!(Look { report: &report }.rate("append-128", |_| true).unwrap().ratio, 2.0);
+        assert_eq!(Look { report: &report }.rate("through-128", |_| true).unwrap().ratio, 2.0);
+    }
+
+    #[test]
+    fn no_ratio_mixes_two_machines_or_two_runs_of_a_row() {
+        let one_row = |row| report(vec![cell(row, SUBJECT, 30.0, None)]);
+        let mut joined = one_row("through-128");
+        let elsewhere =
+            Report { machine: Machine { cores: 8, ..Machine::default() }, ..one_row("through-1k") };
+        assert!(joined.join(elsewhere).is_err());
+        assert!(joined.join(one_row("through-128")).is_err());
+        joined.join(one_row("through-1k")).unwrap();
+        assert_eq!(joined.cells.len(), 2);
     }
 
     #[test]

@@ -13,9 +13,10 @@ use anyhow::{Context, Result};
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
+use crate::level::Level;
 use crate::machine::MemoryWatch;
 use crate::payload::{Check, Expected, Payloads};
-use crate::subject::{Kind, Mode, Subject, Unsupported};
+use crate::subject::{Kind, Subject};
 
 /// The results of a measurement, as numbers with names. The module `table` defines how each number
 /// is shown.
@@ -28,6 +29,8 @@ pub const GIB: u64 = 1 << 30;
 /// The task of one process.
 pub struct Task<'a> {
     pub kind: &'a dyn Kind,
+    /// A workload cannot open a log at any other level.
+    pub level: Level,
     pub directory: &'a Path,
     /// Whether to use smaller sizes and shorter times. This gives only rough results.
     pub quick: bool,
@@ -41,17 +44,8 @@ impl Task<'_> {
         Duration::from_millis(if self.quick { 250 } else { 1200 })
     }
 
-    pub fn open(&self, mode: Mode) -> Result<Box<dyn Subject>> {
-        self.kind.open(self.directory, mode).context("opening")
-    }
-
-    /// Opens the log with `Mode::Unsynced`. If the peer does not support this mode, uses
-    /// `Mode::Durable`.
-    pub fn open_either(&self) -> Result<Box<dyn Subject>> {
-        match self.open(Mode::Unsynced) {
-            Err(error) if error.is::<Unsupported>() => self.open(Mode::Durable),
-            opened => opened,
-        }
+    pub fn open(&self) -> Result<Box<dyn Subject>> {
+        self.kind.open(self.directory, self.level).context("opening")
     }
 }
 
@@ -85,7 +79,7 @@ impl Outcome {
 pub fn verify(task: &Task<'_>) -> Result<Outcome> {
     let Some(expected) = task.expected.clone() else { return Ok(Outcome::default()) };
     let watch = MemoryWatch::start()?;
-    let subject = task.open_either()?;
+    let subject = task.open()?;
     let mut check = Check::new(expected);
     let count = subject.scan(&mut |payload| check.visit(payload)).context("reading all back")?;
     let lost = check.finish(count)?;
@@ -109,7 +103,7 @@ pub fn fill(subject: &dyn Subject, size: usize, bytes: u64) -> Result<u64> {
 
 /// Fills a new log and closes it.
 pub fn fill_and_close(task: &Task<'_>, size: usize, bytes: u64) -> Result<Expected> {
-    let subject = task.open_either()?;
+    let subject = task.open()?;
     let count = fill(&*subject, size, bytes)?;
     subject.sync()?;
     subject.close()?;
@@ -123,7 +117,7 @@ pub fn burst_bytes(quick: bool) -> u64 {
 
 /// The total size of the payloads in a long run of appends without fsync.
 pub fn long_bytes(quick: bool) -> u64 {
-    if quick { 128 * MIB } else { 512 * MIB }
+    if quick { 128 * MIB } else { GIB }
 }
 
 /// The total size of the payloads in the logs that are read.

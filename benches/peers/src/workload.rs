@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 
+use crate::level::Level;
 use crate::limits::Limit;
 use crate::task::{Outcome, Task};
 
@@ -27,6 +28,10 @@ pub trait Workload: Sync {
 
     /// The size of a record in bytes.
     fn size(&self) -> usize;
+
+    /// Only the libraries that offer this level take part. Reading has no level: all libraries
+    /// take part, and each fills its log at its lowest level.
+    fn level(&self) -> Option<Level>;
 
     fn preparation(&self) -> Preparation {
         Preparation::Nothing

@@ -9,6 +9,7 @@ use stonelog::Queue;
 
 use super::JOB_BYTES;
 use super::peers::Sqlite;
+use crate::level::Level;
 
 const BATCH: usize = 500;
 const BATCHES: usize = 400;
@@ -75,7 +76,7 @@ fn of_stonelog(directory: &Path) -> Result<[f64; 3]> {
 
 /// SQLite stores no attempts, so it does the same in the last two rows.
 fn of_sqlite(directory: &Path) -> Result<[f64; 3]> {
-    let Sqlite(connection) = &Sqlite::open(directory, Sqlite::DEFAULT_PAGE_BYTES)?;
+    let Sqlite(connection) = &Sqlite::open(directory, Sqlite::DEFAULT_PAGE_BYTES, Level::PowerCut)?;
     second_pass(|| {
         Ok([
             rate(2 * BATCHES, || insert(connection))?,

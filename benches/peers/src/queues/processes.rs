@@ -10,13 +10,13 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
-use rusqlite::Connection;
+use rusqlite::{Connection, OptionalExtension};
 use serde::{Deserialize, Serialize};
-use stonelog::QueueOptions;
 
 use super::batches::median;
-use super::peers::{DurableQueue, Sqlite};
+use super::peers::{JobQueue, Sqlite, stonelog_options};
 use super::{FIRST_JOBS, JOB_BYTES};
+use crate::level::Level;
 
 const JOB: [u8; JOB_BYTES] = [7; JOB_BYTES];
 const ROWS: [&str; 3] = ["push, jobs/s", "take and acknowledge, jobs/s", "longest wait, ms"];
@@ -34,14 +34,14 @@ struct Report {
     longest_call: Duration,
 }
 
-pub fn measure(parent: &Path, rounds: usize, jobs: u64) -> Result<()> {
-    println!("\n| | processes | stonelog | SQLite | ratio |\n|---|---|---|---|---|");
+pub fn measure(parent: &Path, level: Level, rounds: usize, jobs: u64) -> Result<()> {
+    println!("\n| survives {level} | processes | stonelog | SQLite | ratio |\n|---|---|---|---|---|");
     for count in [1, 4, 16] {
         let mut ours = Vec::new();
         let mut theirs = Vec::new();
         for _ in 0..rounds {
-            ours.push(round("stonelog", parent, count, jobs.try_into()?)?);
-            theirs.push(round("SQLite", parent, count, jobs.try_into()?)?);
+            ours.push(round("stonelog", level, parent, count, jobs.try_into()?)?);
+            theirs.push(round("SQLite", level, parent, count, jobs.try_into()?)?);
         }
         for (row, name) in ROWS.iter().enumerate() {
             let [ours, theirs] = [&ours, &theirs].map(|rounds| median(rounds, row));
@@ -51,12 +51,14 @@ pub fn measure(parent: &Path, rounds: usize, jobs: u64) -> Result<()> {
     Ok(())
 }
 
-fn round(name: &str, parent: &Path, count: usize, jobs: usize) -> Result<[f64; 3]> {
+fn round(name: &str, level: Level, parent: &Path, count: usize, jobs: usize) -> Result<[f64; 3]> {
     let directory = tempfile::tempdir_in(parent)?;
-    let _first = open_warm(name, directory.path(), FIRST_JOBS)?;
+    let _first = open_warm(name, level, directory.path(), FIRST_JOBS)?;
     let (orders, mut to_orders) = std::io::pipe()?;
     let mut command = Command::new(std::env::current_exe()?);
-    command.args(["queues", "--client-of", name, "--directory"]).arg(directory.path());
+    command
+        .args(["queues", "--client-of", name, "--levels", level.argument(), "--directory"])
+        .arg(directory.path());
     command.stdin(orders).stdout(Stdio::piped());
     let mut clients = Vec::new();
     for _ in 0..count {
@@ -88,8 +90,8 @@ fn line_of(client: &mut Child) -> Result<String> {
     Ok(output.lines().next().context("a client has failed")??)
 }
 
-pub fn be_client(name: &str, directory: &Path) -> Result<()> {
-    let queue = open_warm(name, directory, 10)?;
+pub fn be_client(name: &str, level: Level, directory: &Path) -> Result<()> {
+    let queue = open_warm(name, level, directory, 10)?;
     println!("ready");
     let mut report = Report::default();
     loop {
@@ -109,19 +111,19 @@ pub fn be_client(name: &str, directory: &Path) -> Result<()> {
     Ok(())
 }
 
-fn push(queue: &dyn DurableQueue) -> Result<()> {
+fn push(queue: &dyn JobQueue) -> Result<()> {
     queue.push(&JOB)
 }
 
-fn finish(queue: &dyn DurableQueue) -> Result<()> {
+fn finish(queue: &dyn JobQueue) -> Result<()> {
     ensure!(queue.finish_one()? == JOB, "a job has changed");
     Ok(())
 }
 
-fn open_warm(name: &str, directory: &Path, jobs: u64) -> Result<Box<dyn DurableQueue>> {
-    let queue: Box<dyn DurableQueue> = match name {
-        "SQLite" => Box::new(SharedSqlite::open(directory)?),
-        _ => Box::new(QueueOptions::new().shared(true).open(directory)?),
+fn open_warm(name: &str, level: Level, directory: &Path, jobs: u64) -> Result<Box<dyn JobQueue>> {
+    let queue: Box<dyn JobQueue> = match name {
+        "SQLite" => Box::new(SharedSqlite::open(directory, level)?),
+        _ => Box::new(stonelog_options(level).shared(true).open(directory)?),
     };
     (0..jobs).try_for_each(|_| push(&*queue))?;
     (0..jobs).try_for_each(|_| finish(&*queue))?;
@@ -129,37 +131,52 @@ fn open_warm(name: &str, directory: &Path, jobs: u64) -> Result<Box<dyn DurableQ
 }
 
 /// A worker must mark its job for the others. That needs no sync, as in Stonelog.
-struct SharedSqlite(Mutex<Connection>);
+struct SharedSqlite {
+    connection: Mutex<Connection>,
+    level: Level,
+}
 
 impl SharedSqlite {
-    fn open(directory: &Path) -> Result<SharedSqlite> {
+    fn open(directory: &Path, level: Level) -> Result<SharedSqlite> {
         let connection = Connection::open(directory.join("queue.sqlite"))?;
         connection.busy_timeout(Duration::from_secs(600))?;
         connection.pragma_update(None, "page_size", Sqlite::SMALL_PAGE_BYTES)?;
         connection.pragma_update(None, "journal_mode", "wal")?;
-        connection.pragma_update(None, "synchronous", "full")?;
+        connection.pragma_update(None, "synchronous", Sqlite::synchronous(level))?;
         connection
             .execute("create table if not exists jobs (id integer primary key, taken, bytes blob)", ())?;
-        Ok(SharedSqlite(Mutex::new(connection)))
+        Ok(SharedSqlite { connection: Mutex::new(connection), level })
     }
 }
 
-impl DurableQueue for SharedSqlite {
+impl JobQueue for SharedSqlite {
     fn push(&self, job: &[u8]) -> Result<()> {
-        let connection = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let connection = self.connection.lock().unwrap_or_else(PoisonError::into_inner);
         connection.prepare_cached("insert into jobs (taken, bytes) values (0, ?1)")?.execute([job])?;
         Ok(())
     }
 
+    /// The orders never ask for a job that is not there.
     fn finish_one(&self) -> Result<Vec<u8>> {
+        self.try_finish()?.context("the queue is empty")
+    }
+
+    fn try_finish(&self) -> Result<Option<Vec<u8>>> {
         const TAKE: &str = "update jobs set taken = 1 \
             where id = (select id from jobs where not taken order by id limit 1) returning id, bytes";
-        let connection = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        connection.execute_batch("pragma synchronous = normal")?;
-        let (id, bytes): (i64, Vec<u8>) =
-            connection.prepare_cached(TAKE)?.query_one((), |row| Ok((row.get(0)?, row.get(1)?)))?;
-        connection.execute_batch("pragma synchronous = full")?;
+        let connection = self.connection.lock().unwrap_or_else(PoisonError::into_inner);
+        if self.level == Level::PowerCut {
+            connection.execute_batch("pragma synchronous = normal")?;
+        }
+        let taken: Option<(i64, Vec<u8>)> = connection
+            .prepare_cached(TAKE)?
+            .query_one((), |row| Ok((row.get(0)?, row.get(1)?)))
+            .optional()?;
+        if self.level == Level::PowerCut {
+            connection.execute_batch("pragma synchronous = full")?;
+        }
+        let Some((id, bytes)) = taken else { return Ok(None) };
         connection.prepare_cached("delete from jobs where id = ?1")?.execute([id])?;
-        Ok(bytes)
+        Ok(Some(bytes))
     }
 }

@@ -8,9 +8,10 @@
 //! Appends need `&mut`, so a lock protects the log. The library cannot delete old records.
 //!
 //! According to the source code, `flush` syncs the index, but not the records. For the records, it
-//! calls only `File::flush`, which does nothing. So appended records are never synced.
+//! calls only `File::flush`, which does nothing. So the library never syncs records, and
+//! the adapter's `sync` syncs its files.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{PoisonError, RwLock};
 
@@ -18,7 +19,8 @@ use anyhow::{Context, Result};
 use commitlog::message::{MessageBuf, MessageSet};
 use commitlog::{CommitLog, LogOptions, ReadError, ReadLimit};
 
-use crate::subject::{Kind, Mode, Subject};
+use crate::level::{Level, Offer};
+use crate::subject::{Kind, Subject};
 
 pub struct Commitlog;
 
@@ -28,29 +30,29 @@ const HEADER_BYTES: usize = commitlog::message::HEADER_SIZE;
 /// The maximum size of a buffer. It equals the default size of a segment.
 const BUFFER_BYTES_MAX: usize = 1_000_000_000;
 
-/// The number of bytes that a scan reads at once.
-const SCAN_BYTES: usize = 1 << 20;
+/// The number of bytes that a scan reads at once. More would not fit the processor's cache.
+const SCAN_BYTES: usize = 128 << 10;
 
 impl Kind for Commitlog {
     fn name(&self) -> &'static str {
         "commitlog"
     }
 
-    fn claims(&self) -> &'static str {
-        "flush: \"forces a flush of the log\""
+    fn offers(&self) -> &'static [Offer] {
+        &[(Level::Kill, "append_msg")]
     }
 
     fn verifies_reads(&self) -> bool {
         true
     }
 
-    fn open(&self, directory: &Path, mode: Mode) -> Result<Box<dyn Subject>> {
+    fn open(&self, directory: &Path, _level: Level) -> Result<Box<dyn Subject>> {
         let mut options = LogOptions::new(directory);
         options.message_max_bytes(BUFFER_BYTES_MAX);
         let log = CommitLog::new(options)?;
         Ok(Box::new(Open {
             log: RwLock::new(log),
-            flush_each: mode == Mode::Durable,
+            directory: directory.to_owned(),
             message_bytes: AtomicUsize::new(HEADER_BYTES),
         }))
     }
@@ -58,7 +60,7 @@ impl Kind for Commitlog {
 
 struct Open {
     log: RwLock<CommitLog>,
-    flush_each: bool,
+    directory: PathBuf,
     /// The size of the largest message so far.
     message_bytes: AtomicUsize,
 }
@@ -90,9 +92,6 @@ impl Subject for Open {
         self.saw_payload(payload.len());
         let mut log = self.log.write().unwrap_or_else(PoisonError::into_inner);
         log.append_msg(payload)?;
-        if self.flush_each {
-            log.flush()?;
-        }
         Ok(())
     }
 
@@ -104,14 +103,11 @@ impl Subject for Open {
         }
         let mut log = self.log.write().unwrap_or_else(PoisonError::into_inner);
         log.append(&mut messages)?;
-        if self.flush_each {
-            log.flush()?;
-        }
         Ok(())
     }
 
     fn sync(&self) -> Result<()> {
-        Ok(self.log.write().unwrap_or_else(PoisonError::into_inner).flush()?)
+        super::sync_files(&self.directory)
     }
 
     fn scan(&self, visit: &mut dyn FnMut(&[u8])) -> Result<u64> {

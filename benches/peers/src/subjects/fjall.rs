@@ -1,17 +1,19 @@
 //! fjall 3.1.13, a log-structured merge tree with a journal.
 //!
 //! The documentation recommends big-endian keys. After a write, `Database::persist` with `SyncData`
-//! calls `fdatasync`. With `manual_journal_persist`, unsynced appends stay in the memory of the
-//! process. This is the fastest mode. Threads do not share a sync, because `persist` holds a lock
-//! during the sync.
+//! calls `fdatasync`. Threads do not share a sync, because `persist` holds a lock during the sync.
+//! By default, each write goes to the kernel. With `manual_journal_persist`, it stays in a buffer.
+//! The database has that option for batches, and the keyspace for single writes. The journal is not
+//! compressed, because the records are random.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::{Context, Result};
-use fjall::{Database, Keyspace, KeyspaceCreateOptions, PersistMode};
+use fjall::{CompressionType, Database, Keyspace, KeyspaceCreateOptions, PersistMode};
 
-use crate::subject::{Kind, Mode, Subject};
+use crate::level::{Level, Offer};
+use crate::subject::{Kind, Subject};
 
 pub struct Fjall;
 
@@ -23,23 +25,30 @@ impl Kind for Fjall {
         "fjall"
     }
 
-    fn claims(&self) -> &'static str {
-        "PersistMode::SyncData: fdatasync of the journal"
+    fn offers(&self) -> &'static [Offer] {
+        &[
+            (Level::PowerCut, "PersistMode::SyncData"),
+            (Level::Kill, "the defaults"),
+            (Level::CleanEnd, "manual_journal_persist"),
+        ]
     }
 
     fn verifies_reads(&self) -> bool {
         true
     }
 
-    fn open(&self, directory: &Path, mode: Mode) -> Result<Box<dyn Subject>> {
-        let database = Database::builder(directory).manual_journal_persist(true).open()?;
-        let log = database.keyspace("log", KeyspaceCreateOptions::default)?;
+    fn open(&self, directory: &Path, level: Level) -> Result<Box<dyn Subject>> {
+        let is_manual = level != Level::Kill;
+        let builder = Database::builder(directory).journal_compression(CompressionType::None);
+        let database = builder.manual_journal_persist(is_manual).open()?;
+        let log = database
+            .keyspace("log", || KeyspaceCreateOptions::default().manual_journal_persist(is_manual))?;
         let first = log.first_key_value().map(|record| number_of(&record.key()?)).transpose()?;
         let last = log.last_key_value().map(|record| number_of(&record.key()?)).transpose()?;
         Ok(Box::new(Open {
             database,
             log,
-            sync_each: mode == Mode::Durable,
+            sync_each: level == Level::PowerCut,
             first: AtomicU64::new(first.unwrap_or(0)),
             next: AtomicU64::new(last.map_or(0, |last| last + 1)),
         }))
@@ -70,8 +79,10 @@ impl Subject for Open {
 
     fn append_batch(&self, payloads: &[&[u8]]) -> Result<()> {
         let first = self.next.fetch_add(payloads.len() as u64, Ordering::Relaxed);
-        let durability = self.sync_each.then_some(PersistMode::SyncData);
-        let mut batch = self.database.batch().durability(durability);
+        let mut batch = self.database.batch();
+        if self.sync_each {
+            batch = batch.durability(Some(PersistMode::SyncData));
+        }
         for (number, payload) in (first..).zip(payloads) {
             batch.insert(&self.log, number.to_be_bytes(), *payload);
         }

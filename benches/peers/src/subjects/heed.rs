@@ -15,7 +15,8 @@ use heed::byteorder::BigEndian;
 use heed::types::{Bytes, U64};
 use heed::{CommitOrAbort, Database, Env, EnvFlags, EnvOpenOptions, PutFlags};
 
-use crate::subject::{Kind, Mode, Subject};
+use crate::level::{Level, Offer};
+use crate::subject::{Kind, Subject};
 
 pub struct Heed {
     pub write_map: bool,
@@ -30,20 +31,20 @@ impl Kind for Heed {
         if self.write_map { "heed+write-map" } else { "heed" }
     }
 
-    fn claims(&self) -> &'static str {
-        "synced at each commit, data and meta page"
+    fn offers(&self) -> &'static [Offer] {
+        &[(Level::PowerCut, "the defaults"), (Level::Kill, "NO_SYNC")]
     }
 
     fn verifies_reads(&self) -> bool {
         false
     }
 
-    fn open(&self, directory: &Path, mode: Mode) -> Result<Box<dyn Subject>> {
+    fn open(&self, directory: &Path, level: Level) -> Result<Box<dyn Subject>> {
         std::fs::create_dir_all(directory)?;
         let mut options = EnvOpenOptions::new();
         options.map_size(MAP_BYTES);
-        if mode == Mode::Unsynced {
-            // SAFETY: with NO_SYNC, a power cut can damage the database. This mode accepts that
+        if level == Level::Kill {
+            // SAFETY: with NO_SYNC, a power cut can damage the database. This level accepts that
             // risk.
             unsafe { options.flags(EnvFlags::NO_SYNC) };
         }

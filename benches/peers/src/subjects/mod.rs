@@ -5,6 +5,8 @@ mod fjall;
 mod heed;
 mod mrecordlog;
 mod okaywal;
+#[cfg(feature = "qdrant-wal")]
+mod qdrant_wal;
 mod raft_engine;
 mod redb;
 #[cfg(feature = "rocksdb")]
@@ -13,6 +15,11 @@ pub mod rusqlite;
 pub mod stonelog;
 #[cfg(test)]
 mod tests;
+
+use std::fs::File;
+use std::path::Path;
+
+use anyhow::Result;
 
 use crate::subject::Kind;
 
@@ -32,5 +39,15 @@ pub fn all() -> Vec<&'static dyn Kind> {
         &rusqlite::Rusqlite { page_bytes: 4096 },
         #[cfg(feature = "rocksdb")]
         &rocksdb::RocksDb,
+        #[cfg(feature = "qdrant-wal")]
+        &qdrant_wal::QdrantWal,
     ]
+}
+
+/// Syncs for a peer that cannot. Appends go on meanwhile.
+fn sync_files(directory: &Path) -> Result<()> {
+    for entry in directory.read_dir()? {
+        File::open(entry?.path())?.sync_data()?;
+    }
+    Ok(())
 }

@@ -5,10 +5,10 @@
 //! stay in memory, so reads do not use the disk.
 //!
 //! According to the source code, a "sync" only writes the in-memory buffer to the file, without an
-//! fsync. All functions are async. So a runtime with one thread runs them, and a lock protects the
-//! runtime.
+//! fsync. So the adapter's `sync` also syncs the files. All functions are async. So a runtime with
+//! one thread runs them, and a lock protects the runtime.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
@@ -17,7 +17,8 @@ use mrecordlog::error::MissingQueue;
 use mrecordlog::{MultiRecordLog, SyncPolicy};
 use tokio::runtime::{Builder, Runtime};
 
-use crate::subject::{Kind, Mode, Subject};
+use crate::level::{Level, Offer};
+use crate::subject::{Kind, Subject};
 
 pub struct Mrecordlog;
 
@@ -31,18 +32,18 @@ impl Kind for Mrecordlog {
         "mrecordlog"
     }
 
-    fn claims(&self) -> &'static str {
-        "SyncPolicy::OnAppend: \"sync and flush at each operation\""
+    fn offers(&self) -> &'static [Offer] {
+        &[(Level::Kill, "SyncPolicy::OnAppend"), (Level::CleanEnd, "SyncPolicy::OnDelay")]
     }
 
     fn verifies_reads(&self) -> bool {
         false
     }
 
-    fn open(&self, directory: &Path, mode: Mode) -> Result<Box<dyn Subject>> {
-        let policy = match mode {
-            Mode::Durable => SyncPolicy::OnAppend,
-            Mode::Unsynced => SyncPolicy::OnDelay(DELAY),
+    fn open(&self, directory: &Path, level: Level) -> Result<Box<dyn Subject>> {
+        let policy = match level {
+            Level::PowerCut | Level::Kill => SyncPolicy::OnAppend,
+            Level::CleanEnd => SyncPolicy::OnDelay(DELAY),
         };
         std::fs::create_dir_all(directory)?;
         let runtime = Builder::new_current_thread().build()?;
@@ -53,7 +54,11 @@ impl Kind for Mrecordlog {
             }
             anyhow::Ok(log)
         })?;
-        Ok(Box::new(Open { runtime: Mutex::new(runtime), log: RwLock::new(log) }))
+        Ok(Box::new(Open {
+            runtime: Mutex::new(runtime),
+            log: RwLock::new(log),
+            directory: directory.to_owned(),
+        }))
     }
 }
 
@@ -61,6 +66,7 @@ struct Open {
     /// Only writers lock the runtime. They lock it before they lock the log.
     runtime: Mutex<Runtime>,
     log: RwLock<MultiRecordLog>,
+    directory: PathBuf,
 }
 
 impl Open {
@@ -93,7 +99,8 @@ impl Subject for Open {
     }
 
     fn sync(&self) -> Result<()> {
-        self.write(async |log| Ok(log.sync().await?))
+        self.write(async |log| Ok(log.sync().await?))?;
+        super::sync_files(&self.directory)
     }
 
     fn scan(&self, visit: &mut dyn FnMut(&[u8])) -> Result<u64> {

@@ -27,7 +27,8 @@ use okaywal::{
     Configuration, Entry, EntryId, LogManager, LogPosition, ReadChunkResult, SegmentReader, WriteAheadLog,
 };
 
-use crate::subject::{Kind, Mode, Subject, Unsupported};
+use crate::level::{Level, Offer};
+use crate::subject::{Kind, Subject};
 
 pub struct OkayWal;
 
@@ -53,18 +54,15 @@ impl Kind for OkayWal {
         "okaywal"
     }
 
-    fn claims(&self) -> &'static str {
-        "commit: \"atomically updated and synchronized to disk\""
+    fn offers(&self) -> &'static [Offer] {
+        &[(Level::PowerCut, "commit")]
     }
 
     fn verifies_reads(&self) -> bool {
         true
     }
 
-    fn open(&self, directory: &Path, mode: Mode) -> Result<Box<dyn Subject>> {
-        if mode == Mode::Unsynced {
-            return Err(Unsupported.into());
-        }
+    fn open(&self, directory: &Path, _level: Level) -> Result<Box<dyn Subject>> {
         let shared = Arc::new(Shared::default());
         let log = recover(directory, &shared)?;
         Ok(Box::new(Open { directory: directory.to_owned(), shared, log: RwLock::new(Some(log)) }))

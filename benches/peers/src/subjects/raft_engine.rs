@@ -1,9 +1,9 @@
 //! raft-engine 0.4.2 (16 April 2024), the log store of TiKV.
 //!
 //! A `LogBatch` holds entries with consecutive indexes for each Raft group. `Engine::write(batch,
-//! sync)` lets concurrent writers share one `fdatasync`. The settings are the defaults, with LZ4
-//! for batches above 8 KiB. An engine that has run for a while overwrites old files, so its syncs
-//! write no metadata. Durable appends begin in that state.
+//! sync)` lets concurrent writers share one `fdatasync`. Compression is off, because the records
+//! are random. An engine that has run for a while overwrites old files, so its syncs write no
+//! metadata. Durable appends begin in that state.
 //!
 //! Threads that share a Raft group would wait for each other. So each writing thread has its own
 //! group, as in TiKV. The records are numbered group by group, beginning with the first group.
@@ -17,11 +17,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use anyhow::{Context, Result};
-use raft_engine::{Config, Engine, LogBatch, MessageExt};
+use raft_engine::{Config, Engine, LogBatch, MessageExt, ReadableSize};
 use raft_proto::eraftpb::Entry;
 
+use crate::level::{Level, Offer};
 use crate::payload::Payloads;
-use crate::subject::{Kind, Logs, Mode, Subject};
+use crate::subject::{Kind, Logs, Subject};
 
 pub struct RaftEngine;
 
@@ -50,25 +51,25 @@ impl Kind for RaftEngine {
         "raft-engine"
     }
 
-    fn claims(&self) -> &'static str {
-        "fdatasync after the write, shared by all writers in the queue"
+    fn offers(&self) -> &'static [Offer] {
+        &[(Level::PowerCut, "write with sync"), (Level::Kill, "write without sync")]
     }
 
     fn verifies_reads(&self) -> bool {
         true
     }
 
-    fn open(&self, directory: &Path, mode: Mode) -> Result<Box<dyn Subject>> {
+    fn open(&self, directory: &Path, level: Level) -> Result<Box<dyn Subject>> {
         static OPENED: AtomicU64 = AtomicU64::new(0);
 
-        let engine = open_engine(directory, mode)?;
+        let engine = open_engine(directory, level)?;
         let groups = engine.raft_groups().into_iter().filter(|group| *group != SYNC_GROUP).max().unwrap_or(0);
         let lasts = (1..=groups)
             .map(|group| Arc::new(AtomicU64::new(engine.last_index(group).unwrap_or(0))))
             .collect();
         Ok(Box::new(Open {
             engine,
-            sync: mode == Mode::Durable,
+            sync: level == Level::PowerCut,
             instance: OPENED.fetch_add(1, Ordering::Relaxed) + 1,
             lasts: RwLock::new(lasts),
             given_out: AtomicU64::new(0),
@@ -76,17 +77,17 @@ impl Kind for RaftEngine {
     }
 
     fn open_many(&self, directory: &Path, count: usize) -> Result<Box<dyn Logs>> {
-        Ok(Box::new(Groups { engine: open_engine(directory, Mode::Durable)?, count: count as u64 }))
+        Ok(Box::new(Groups { engine: open_engine(directory, Level::PowerCut)?, count: count as u64 }))
     }
 }
 
-fn open_engine(directory: &Path, mode: Mode) -> Result<Engine> {
+fn open_engine(directory: &Path, level: Level) -> Result<Engine> {
     // The engine does not create missing parent directories.
     std::fs::create_dir_all(directory)?;
     let dir = directory.to_str().context("a path of UTF-8")?.to_owned();
-    let config = Config { dir, ..Config::default() };
+    let config = Config { dir, batch_compression_threshold: ReadableSize(0), ..Config::default() };
     let is_new = directory.read_dir()?.next().is_none();
-    if is_new && mode == Mode::Durable { create_recycling(config) } else { Ok(Engine::open(config)?) }
+    if is_new && level == Level::PowerCut { create_recycling(config) } else { Ok(Engine::open(config)?) }
 }
 
 /// Creates an engine whose next entries go into a recycled file. Its first file is never one.

@@ -10,7 +10,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use anyhow::{Context, Result};
 use redb::{Database, Durability, ReadableDatabase, ReadableTable, TableDefinition};
 
-use crate::subject::{Kind, Mode, Subject};
+use crate::level::{Level, Offer};
+use crate::subject::{Kind, Subject};
 
 pub struct Redb;
 
@@ -21,23 +22,23 @@ impl Kind for Redb {
         "redb"
     }
 
-    fn claims(&self) -> &'static str {
-        "Durability::Immediate: persistent once commit returns"
+    fn offers(&self) -> &'static [Offer] {
+        &[(Level::PowerCut, "Durability::Immediate"), (Level::CleanEnd, "Durability::None")]
     }
 
     fn verifies_reads(&self) -> bool {
         false
     }
 
-    fn open(&self, directory: &Path, mode: Mode) -> Result<Box<dyn Subject>> {
+    fn open(&self, directory: &Path, level: Level) -> Result<Box<dyn Subject>> {
         std::fs::create_dir_all(directory)?;
         let database = Database::create(directory.join("log.redb"))?;
         let transaction = database.begin_write()?;
         let next = transaction.open_table(LOG)?.last()?.map_or(0, |(number, _)| number.value() + 1);
         transaction.commit()?;
-        let durability = match mode {
-            Mode::Durable => Durability::Immediate,
-            Mode::Unsynced => Durability::None,
+        let durability = match level {
+            Level::PowerCut | Level::Kill => Durability::Immediate,
+            Level::CleanEnd => Durability::None,
         };
         Ok(Box::new(Open { database, durability, next: AtomicU64::new(next) }))
     }

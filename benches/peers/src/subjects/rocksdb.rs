@@ -2,16 +2,18 @@
 //! write-ahead log.
 //!
 //! A write with `sync` returns when the write-ahead log is synced, and concurrent writes share a
-//! sync. With `manual_wal_flush`, unsynced writes stay in the memory of the process until
-//! `flush_wal`. `DeleteRange` and `DeleteFilesInRange` remove old records. Compression is off.
+//! sync. Without `sync`, it returns when the kernel has the record. With `disable_wal`, records stay
+//! in memory until `flush`. `DeleteRange` and `DeleteFilesInRange` remove old records. Compression
+//! is off.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::{Context, Result};
-use rocksdb::{DB, IteratorMode, Options, WriteBatch, WriteOptions};
+use rocksdb::{DB, DBCompressionType, IteratorMode, Options, WriteBatch, WriteOptions};
 
-use crate::subject::{Kind, Mode, Subject};
+use crate::level::{Level, Offer};
+use crate::subject::{Kind, Subject};
 
 pub struct RocksDb;
 
@@ -20,18 +22,25 @@ impl Kind for RocksDb {
         "rocksdb"
     }
 
-    fn claims(&self) -> &'static str {
-        "WriteOptions::sync: fdatasync of the write-ahead log"
+    fn offers(&self) -> &'static [Offer] {
+        &[
+            (Level::PowerCut, "WriteOptions::sync"),
+            (Level::Kill, "the defaults"),
+            (Level::CleanEnd, "disable_wal"),
+        ]
     }
 
     fn verifies_reads(&self) -> bool {
         true
     }
 
-    fn open(&self, directory: &Path, mode: Mode) -> Result<Box<dyn Subject>> {
+    fn open(&self, directory: &Path, level: Level) -> Result<Box<dyn Subject>> {
         let mut options = Options::default();
         options.create_if_missing(true);
-        options.set_manual_wal_flush(mode == Mode::Unsynced);
+        options.set_compression_type(DBCompressionType::None);
+        let mut write_options = WriteOptions::default();
+        write_options.set_sync(level == Level::PowerCut);
+        write_options.disable_wal(level == Level::CleanEnd);
         let database = DB::open(&options, directory)?;
         let last = database.iterator(IteratorMode::End).next().transpose()?;
         let next = match last {
@@ -40,7 +49,8 @@ impl Kind for RocksDb {
         };
         Ok(Box::new(Open {
             database,
-            sync: mode == Mode::Durable,
+            level,
+            write_options,
             first: AtomicU64::new(0),
             next: AtomicU64::new(next),
         }))
@@ -49,25 +59,18 @@ impl Kind for RocksDb {
 
 struct Open {
     database: DB,
-    sync: bool,
+    level: Level,
+    write_options: WriteOptions,
     /// All records below this number are deleted. A scan starts at this number, so that it does not
     /// have to skip deleted records.
     first: AtomicU64,
     next: AtomicU64,
 }
 
-impl Open {
-    fn write_options(&self) -> WriteOptions {
-        let mut options = WriteOptions::default();
-        options.set_sync(self.sync);
-        options
-    }
-}
-
 impl Subject for Open {
     fn append(&self, payload: &[u8]) -> Result<()> {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
-        Ok(self.database.put_opt(number.to_be_bytes(), payload, &self.write_options())?)
+        Ok(self.database.put_opt(number.to_be_bytes(), payload, &self.write_options)?)
     }
 
     fn append_batch(&self, payloads: &[&[u8]]) -> Result<()> {
@@ -76,11 +79,14 @@ impl Subject for Open {
         for (number, payload) in (first..).zip(payloads) {
             batch.put(number.to_be_bytes(), payload);
         }
-        Ok(self.database.write_opt(batch, &self.write_options())?)
+        Ok(self.database.write_opt(batch, &self.write_options)?)
     }
 
     fn sync(&self) -> Result<()> {
-        Ok(self.database.flush_wal(true)?)
+        match self.level {
+            Level::PowerCut | Level::Kill => Ok(self.database.flush_wal(true)?),
+            Level::CleanEnd => Ok(self.database.flush()?),
+        }
     }
 
     fn scan(&self, visit: &mut dyn FnMut(&[u8])) -> Result<u64> {
@@ -105,7 +111,7 @@ impl Subject for Open {
         let (from, to) = (0_u64.to_be_bytes(), number.to_be_bytes());
         let mut batch = WriteBatch::default();
         batch.delete_range(from, to);
-        self.database.write_opt(batch, &self.write_options())?;
+        self.database.write_opt(batch, &self.write_options)?;
         self.database.delete_file_in_range(from, to)?;
         self.first.fetch_max(number, Ordering::Relaxed);
         Ok(())

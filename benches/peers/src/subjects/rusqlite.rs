@@ -16,7 +16,8 @@ use std::sync::{Mutex, PoisonError};
 use anyhow::{Context, Result};
 use rusqlite::{Connection, OpenFlags, OptionalExtension, TransactionBehavior};
 
-use crate::subject::{Kind, Mode, Subject};
+use crate::level::{Level, Offer};
+use crate::subject::{Kind, Subject};
 
 pub struct Rusqlite {
     /// A commit writes whole pages. SQLite's default is 4,096.
@@ -30,23 +31,23 @@ impl Kind for Rusqlite {
         "rusqlite"
     }
 
-    fn claims(&self) -> &'static str {
-        "WAL, synchronous = FULL: synced at each commit"
+    fn offers(&self) -> &'static [Offer] {
+        &[(Level::PowerCut, "WAL, synchronous = FULL"), (Level::Kill, "WAL, synchronous = OFF")]
     }
 
     fn verifies_reads(&self) -> bool {
         false
     }
 
-    fn open(&self, directory: &Path, mode: Mode) -> Result<Box<dyn Subject>> {
+    fn open(&self, directory: &Path, level: Level) -> Result<Box<dyn Subject>> {
         std::fs::create_dir_all(directory)?;
         let path = directory.join("log.sqlite");
         let connection = connect(&path)?;
         connection.pragma_update(None, "page_size", self.page_bytes)?;
         connection.pragma_update(None, "journal_mode", "wal")?;
-        let synchronous = match mode {
-            Mode::Durable => "full",
-            Mode::Unsynced => "off",
+        let synchronous = match level {
+            Level::PowerCut => "full",
+            Level::Kill | Level::CleanEnd => "off",
         };
         connection.pragma_update(None, "synchronous", synchronous)?;
         connection.execute(

@@ -1,7 +1,7 @@
 //! Stonelog itself. Only the durability differs from the default options.
 //!
 //! The variant `stonelog+4g` raises the bound on unsynced data from 64 MiB to 4 GiB, with segments
-//! of 1 GiB. Like commitlog, it then syncs nothing during a long run of appends.
+//! of 1 GiB. Like most peers, it then syncs nothing during a burst of appends.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -9,8 +9,9 @@ use std::path::Path;
 use anyhow::Result;
 use stonelog::{Durability, Journal, Log, Options, Ticket};
 
+use crate::level::{Level, Offer};
 use crate::payload::Payloads;
-use crate::subject::{Kind, Logs, Mode, Subject};
+use crate::subject::{Kind, Logs, Subject};
 
 /// Stonelog as one of the measured libraries.
 pub struct Stonelog {
@@ -31,19 +32,25 @@ impl Kind for Stonelog {
         self.raised_bound
     }
 
-    fn claims(&self) -> &'static str {
-        "Always: fdatasync before append returns"
+    fn offers(&self) -> &'static [Offer] {
+        &[
+            (Level::PowerCut, "Always"),
+            (Level::Kill, "Manual, with write_through"),
+            (Level::CleanEnd, "Manual"),
+        ]
     }
 
     fn verifies_reads(&self) -> bool {
         true
     }
 
-    fn open(&self, directory: &Path, mode: Mode) -> Result<Box<dyn Subject>> {
-        let options = match mode {
-            Mode::Unsynced => Options::new().durability(Durability::Manual).readers_see_appended(true),
-            // Readers see only durable records. In this mode, every appended record is durable.
-            Mode::Durable => Options::new().durability(Durability::Always),
+    fn open(&self, directory: &Path, level: Level) -> Result<Box<dyn Subject>> {
+        let unsynced = Options::new().durability(Durability::Manual).readers_see_appended(true);
+        let options = match level {
+            // Readers see only durable records. At this level, every appended record is durable.
+            Level::PowerCut => Options::new().durability(Durability::Always),
+            Level::Kill => unsynced.write_through(true),
+            Level::CleanEnd => unsynced,
         };
         let options = if self.raised_bound {
             options.max_unsynced_bytes(4 << 30).segment_bytes(1 << 30)

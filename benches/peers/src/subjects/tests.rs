@@ -1,11 +1,12 @@
-//! Every adapter must pass these tests in both modes.
+//! Every adapter must pass these tests at each level that it offers.
 
 use std::path::Path;
 
 use anyhow::Result;
 
 use super::all;
-use crate::subject::{Kind, Mode, Subject, Unsupported};
+use crate::level::Level;
+use crate::subject::{Kind, Subject, Unsupported};
 
 const SINGLES: u64 = 300;
 const BATCHES: u64 = 5;
@@ -21,13 +22,6 @@ fn payload(salt: u64, number: u64) -> Vec<u8> {
     payload[..8].copy_from_slice(&number.to_le_bytes());
     payload[8..16].copy_from_slice(&salt.to_le_bytes());
     payload
-}
-
-fn open_if_supported(kind: &dyn Kind, mode: Mode, directory: &Path) -> Result<Option<Box<dyn Subject>>> {
-    match kind.open(directory, mode) {
-        Err(error) if error.is::<Unsupported>() => Ok(None),
-        result => result.map(Some),
-    }
 }
 
 fn append_all(log: &dyn Subject, salt: u64) -> Result<()> {
@@ -74,15 +68,15 @@ fn check_reads(log: &dyn Subject, salt: u64, first: u64) -> Result<()> {
     Ok(())
 }
 
-fn check(kind: &dyn Kind, mode: Mode, directory: &Path, salt: u64) -> Result<()> {
-    let Some(log) = open_if_supported(kind, mode, directory)? else { return Ok(()) };
+fn check(kind: &dyn Kind, level: Level, directory: &Path, salt: u64) -> Result<()> {
+    let log = kind.open(directory, level)?;
     append_all(&*log, salt)?;
     check_scan(&*log, salt, 0)?;
     check_reads(&*log, salt, 0)?;
     log.sync()?;
     log.close()?;
 
-    let log = kind.open(directory, mode)?;
+    let log = kind.open(directory, level)?;
     check_scan(&*log, salt, 0)?;
     check_reads(&*log, salt, 0)?;
     std::thread::scope(|scope| {
@@ -101,21 +95,21 @@ fn check(kind: &dyn Kind, mode: Mode, directory: &Path, salt: u64) -> Result<()>
     log.sync()?;
     log.close()?;
 
-    let log = kind.open(directory, mode)?;
-    // okaywal deletes only whole segments. This log has only one segment. So the deleted records
+    let log = kind.open(directory, level)?;
+    // These peers delete only whole segments. This log has only one segment. So the deleted records
     // reappear when the log is reopened.
-    let first = if kind.name() == "okaywal" { 0 } else { first };
+    let first = if ["okaywal", "qdrant-wal"].contains(&kind.name()) { 0 } else { first };
     check_scan(&*log, salt, first)?;
     check_reads(&*log, salt, first)?;
     log.close()
 }
 
 /// Appends from several threads, and checks that the log contains each record exactly once.
-fn check_threads(kind: &dyn Kind, directory: &Path) -> Result<()> {
+fn check_threads(kind: &dyn Kind, level: Level, directory: &Path) -> Result<()> {
     const THREADS: u64 = 8;
     const RECORDS_PER_THREAD: u64 = 25;
 
-    let Some(log) = open_if_supported(kind, Mode::Durable, directory)? else { return Ok(()) };
+    let log = kind.open(directory, level)?;
     std::thread::scope(|scope| {
         let log = &log;
         let writers: Vec<_> = (0..THREADS)
@@ -137,7 +131,7 @@ fn check_threads(kind: &dyn Kind, directory: &Path) -> Result<()> {
     };
     all_there(&*log)?;
     log.close()?;
-    let log = kind.open(directory, Mode::Durable)?;
+    let log = kind.open(directory, level)?;
     all_there(&*log)?;
     log.close()
 }
@@ -146,14 +140,14 @@ fn check_threads(kind: &dyn Kind, directory: &Path) -> Result<()> {
 fn every_subject_returns_the_appended_records() -> Result<()> {
     let mut salt = 0;
     for kind in all() {
-        for mode in [Mode::Durable, Mode::Unsynced] {
-            println!("{} {mode:?}", kind.name());
+        for &(level, _) in kind.offers() {
+            println!("{} {level:?}", kind.name());
             salt += 1;
             let directory = tempfile::tempdir()?;
             // raft-engine has one cache for each thread. If a thread reads two logs, it can get a
             // record of the wrong log. So each log gets a new thread.
             std::thread::scope(|scope| {
-                scope.spawn(|| check(kind, mode, directory.path(), salt)).join().unwrap()
+                scope.spawn(|| check(kind, level, directory.path(), salt)).join().unwrap()
             })?;
         }
     }
@@ -163,8 +157,10 @@ fn every_subject_returns_the_appended_records() -> Result<()> {
 #[test]
 fn every_subject_keeps_the_appends_of_all_threads() -> Result<()> {
     for kind in all() {
-        println!("{}", kind.name());
-        check_threads(kind, tempfile::tempdir()?.path())?;
+        for &(level, _) in kind.offers() {
+            println!("{} {level:?}", kind.name());
+            check_threads(kind, level, tempfile::tempdir()?.path())?;
+        }
     }
     Ok(())
 }

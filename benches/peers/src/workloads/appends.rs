@@ -1,37 +1,51 @@
-//! Measures how fast a peer accepts records without a sync.
+//! Measures how fast a peer accepts a burst of records, at the two levels without syncs.
 //!
 //! By default, Stonelog allows 64 MiB of unsynced data. A burst of 48 MiB stays below that bound, so
-//! it measures the processor. A long run of 512 MiB measures the disk for each library that has such
-//! a bound. A slow peer stops after some seconds. Only the time inside the append calls counts.
+//! it measures the processor. A slow peer stops when its time is over.
 
+use std::sync::Barrier;
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Context, Result, anyhow};
 
+use super::{SIZES, UNSYNCED};
+use crate::level::Level;
 use crate::limits::Limit;
-use crate::payload::{Expected, Payloads};
-use crate::subject::Mode;
-use crate::task::{KIB, Outcome, Task, burst_bytes, long_bytes};
+use crate::payload::{Expected, Payloads, number};
+use crate::subject::Subject;
+use crate::task::{KIB, Outcome, Task, burst_bytes};
 use crate::workload::Workload;
+
+/// The records in a batch, for each of `SIZES`. All batches have about the same size in bytes.
+const BATCHES: [usize; 3] = [1000, 100, 10];
 
 struct Appends {
     name: String,
+    level: Level,
     size: usize,
     batch: usize,
-    is_long: bool,
+    threads: usize,
 }
 
-/// Records of three sizes, appended one by one and in batches. All batches have about the same size
-/// in bytes. The long runs append the two larger sizes one by one.
+/// The work of one thread.
+struct Span {
+    start: Instant,
+    end: Instant,
+    records: u64,
+}
+
+/// The rows of one size follow each other, because the targets compare them.
 pub fn all() -> Vec<Box<dyn Workload>> {
-    let sizes = [("128", 128, 1000), ("1k", KIB as usize, 100), ("16k", 16 * KIB as usize, 10)];
-    let appends = |kind: &str, label: &str, size, batch| -> Box<dyn Workload> {
-        Box::new(Appends { name: format!("{kind}-{label}"), size, batch, is_long: kind == "long" })
-    };
-    let single = sizes.map(|(label, size, _)| appends("append", label, size, 1));
-    let many = sizes.map(|(label, size, batch)| appends("batch", label, size, batch));
-    let long = sizes.into_iter().skip(1).map(|(label, size, _)| appends("long", label, size, 1));
-    single.into_iter().chain(many).chain(long).collect()
+    let mut all: Vec<Box<dyn Workload>> = Vec::new();
+    for ((label, size), batch) in SIZES.into_iter().zip(BATCHES) {
+        for (infix, batch, threads) in [("", 1, 1), ("-threads", 1, 4), ("-batch", batch, 1)] {
+            for (prefix, level) in UNSYNCED {
+                let name = format!("{prefix}{infix}-{label}");
+                all.push(Box::new(Appends { name, level, size, batch, threads }));
+            }
+        }
+    }
+    all
 }
 
 impl Workload for Appends {
@@ -43,8 +57,15 @@ impl Workload for Appends {
         self.size
     }
 
+    fn level(&self) -> Option<Level> {
+        Some(self.level)
+    }
+
     fn limits(&self) -> Vec<Limit> {
-        if self.is_long { vec![Limit::WriteLong, Limit::Disk] } else { vec![Limit::Write, Limit::Memcpy] }
+        match (self.level, self.batch, self.threads) {
+            (Level::Kill, 1, 1) => vec![Limit::CopyIntoMap],
+            _ => vec![Limit::Write],
+        }
     }
 
     fn has_variants(&self) -> bool {
@@ -52,31 +73,55 @@ impl Workload for Appends {
     }
 
     fn measure(&self, task: &Task<'_>) -> Result<Outcome> {
-        let total = if self.is_long { long_bytes(task.quick) } else { burst_bytes(task.quick) };
-        let count = total / (self.size * self.batch) as u64 * self.batch as u64;
-        let patience = Duration::from_secs(if task.quick { 1 } else { 3 });
+        let calls = burst_bytes(task.quick) / (self.size * self.batch * self.threads) as u64;
+        let subject = task.open()?;
+        let barrier = Barrier::new(self.threads);
+        let work = |thread| self.one_thread(&*subject, thread, calls, task.time_box(), &barrier);
+        let spans: Vec<Span> = std::thread::scope(|scope| {
+            let workers: Vec<_> = (0..self.threads).map(|thread| scope.spawn(move || work(thread))).collect();
+            let joined =
+                workers.into_iter().map(|worker| worker.join().map_err(|_| anyhow!("a thread panicked"))?);
+            joined.collect::<Result<_>>()
+        })?;
+        subject.close()?;
+        let start = spans.iter().map(|span| span.start).min().context("no threads")?;
+        let end = spans.iter().map(|span| span.end).max().context("no threads")?;
+        let counts = spans.iter().map(|span| span.records).collect();
+        let expected = Expected { counts, ..Expected::all(self.size, 0) };
+        let rate = expected.count() as f64 / (end - start).as_secs_f64();
+        Ok(Outcome::new(expected, [("rate", rate)]))
+    }
+}
+
+impl Appends {
+    fn one_thread(
+        &self,
+        subject: &dyn Subject,
+        thread: usize,
+        calls: u64,
+        time_box: Duration,
+        barrier: &Barrier,
+    ) -> Result<Span> {
+        let count = calls * self.batch as u64;
         // Reading the clock takes some nanoseconds. So append several records between two clock
         // reads.
-        let between = (64 * KIB / self.size as u64).max(1);
-        let subject = task.open(Mode::Unsynced)?;
+        let between = 64 * KIB / self.size as u64;
         let mut payloads = Payloads::new(self.size);
-        let mut done = 0;
+        let mut records = 0;
+        barrier.wait();
         let start = Instant::now();
-        while done < count && start.elapsed() < patience {
+        while records < count && start.elapsed() < time_box {
             if self.batch == 1 {
-                let until = count.min(done + between);
-                for number in done..until {
-                    subject.append(payloads.one(number))?;
+                let until = count.min(records + between);
+                for nth in records..until {
+                    subject.append(payloads.one(number(thread, nth)))?;
                 }
-                done = until;
+                records = until;
             } else {
-                subject.append_batch(&payloads.many(done, self.batch))?;
-                done += self.batch as u64;
+                subject.append_batch(&payloads.many(number(thread, records), self.batch))?;
+                records += self.batch as u64;
             }
         }
-        let seconds = start.elapsed().as_secs_f64();
-        subject.sync()?;
-        subject.close()?;
-        Ok(Outcome::new(Expected::all(self.size, done), [("rate", done as f64 / seconds)]))
+        Ok(Span { start, end: Instant::now(), records })
     }
 }

@@ -1,8 +1,6 @@
-//! Measures durable appends. If the peer has a durable mode, each call returns only after its
-//! records are on disk.
+//! Measures durable appends. Each call returns only after its records are on disk.
 //!
-//! The threads share one log and append until the time is over. The audit shows whether a peer
-//! really syncs.
+//! The threads share one log and append until the time is over.
 
 use std::sync::Barrier;
 use std::time::{Duration, Instant};
@@ -10,9 +8,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, anyhow};
 use hdrhistogram::Histogram;
 
+use crate::level::Level;
 use crate::limits::Limit;
 use crate::payload::{Expected, Payloads, number};
-use crate::subject::{Mode, Subject};
+use crate::subject::Subject;
 use crate::task::{KIB, MIB, Outcome, Task, latencies};
 use crate::workload::Workload;
 
@@ -20,8 +19,7 @@ use crate::workload::Workload;
 /// which slows its syncs.
 const WARM_UP: u64 = 1000;
 
-/// The maximum number of bytes to append. Without this limit, a peer that never syncs would fill
-/// the disk.
+/// The maximum number of bytes to append. Without this limit, a peer could fill a tmpfs.
 const MOST_BYTES: u64 = 256 * MIB;
 
 struct Durable {
@@ -53,6 +51,10 @@ impl Workload for Durable {
         self.size
     }
 
+    fn level(&self) -> Option<Level> {
+        Some(Level::PowerCut)
+    }
+
     fn limits(&self) -> Vec<Limit> {
         match self.threads * self.batch {
             1 => {
@@ -63,7 +65,7 @@ impl Workload for Durable {
     }
 
     fn measure(&self, task: &Task<'_>) -> Result<Outcome> {
-        let subject = task.open(Mode::Durable)?;
+        let subject = task.open()?;
         let most = MOST_BYTES / (self.size * self.threads) as u64;
         let mut payloads = Payloads::new(self.size);
         for nth in 0..WARM_UP {
@@ -97,6 +99,7 @@ impl Workload for Durable {
             ("rate", done as f64 / seconds),
             ("p50", all.value_at_quantile(0.5) as f64 / 1e9),
             ("p99", all.value_at_quantile(0.99) as f64 / 1e9),
+            ("p999", all.value_at_quantile(0.999) as f64 / 1e9),
         ];
         Ok(Outcome::new(Expected { counts, ..Expected::all(self.size, 0) }, metrics))
     }

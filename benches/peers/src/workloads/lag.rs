@@ -9,8 +9,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, ensure};
 
+use crate::level::Level;
 use crate::payload::{Expected, Payloads, number_of};
-use crate::subject::{Mode, Subject, Unsupported};
+use crate::subject::{Subject, Unsupported};
 use crate::task::{KIB, Outcome, Task, latencies};
 use crate::workload::Workload;
 
@@ -28,8 +29,12 @@ impl Workload for Lag {
         SIZE
     }
 
+    fn level(&self) -> Option<Level> {
+        Some(Level::PowerCut)
+    }
+
     fn measure(&self, task: &Task<'_>) -> Result<Outcome> {
-        let subject = task.open(Mode::Durable)?;
+        let subject = task.open()?;
         let count = task.time_box().div_duration_f64(PACE) as u64;
         let start = Instant::now();
         let returned: Vec<_> = (0..count).map(|_| AtomicU64::new(u64::MAX)).collect();

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
 
+use crate::level::Level;
 use crate::payload::{Check, Expected, Payloads, number};
 use crate::subject::Logs;
 use crate::task::{Outcome, Task};
@@ -35,6 +36,10 @@ impl Workload for Many {
 
     fn size(&self) -> usize {
         SIZE
+    }
+
+    fn level(&self) -> Option<Level> {
+        Some(Level::PowerCut)
     }
 
     fn measure(&self, task: &Task<'_>) -> Result<Outcome> {

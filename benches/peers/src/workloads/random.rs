@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
 
+use crate::level::Level;
 use crate::limits::Limit;
 use crate::payload::{next_random, number_of};
 use crate::subject::Subject;
@@ -34,6 +35,10 @@ impl Workload for Random {
         SIZE
     }
 
+    fn level(&self) -> Option<Level> {
+        None
+    }
+
     fn preparation(&self) -> Preparation {
         Preparation::Once
     }
@@ -48,7 +53,7 @@ impl Workload for Random {
 
     fn measure(&self, task: &Task<'_>) -> Result<Outcome> {
         let expected = task.expected.clone().context("nothing was prepared")?;
-        let subject = task.open_either()?;
+        let subject = task.open()?;
         subject.scan(&mut |_| {})?;
         reads(&*subject, 0, expected.count(), task.time_box() / 3)?;
         let barrier = Barrier::new(self.threads + 1);

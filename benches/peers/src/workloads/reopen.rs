@@ -10,6 +10,7 @@ use std::time::Instant;
 use anyhow::{Context, Result};
 use rustix::process::{Signal, getpid, kill_process};
 
+use crate::level::Level;
 use crate::limits::Limit;
 use crate::machine::MemoryWatch;
 use crate::payload::Expected;
@@ -38,6 +39,10 @@ impl Workload for Reopen {
 
     fn size(&self) -> usize {
         SIZE
+    }
+
+    fn level(&self) -> Option<Level> {
+        self.killed.then_some(Level::Kill)
     }
 
     fn preparation(&self) -> Preparation {
@@ -70,7 +75,7 @@ impl Workload for Reopen {
     fn prepare(&self, task: &Task<'_>) -> Result<Outcome> {
         let bytes = if task.quick { self.bytes.min(64 * MIB) } else { self.bytes };
         let watch = MemoryWatch::start()?;
-        let subject = task.open_either()?;
+        let subject = task.open()?;
         let start = Instant::now();
         let count = fill(&*subject, SIZE, bytes)?;
         let rate = count as f64 / start.elapsed().as_secs_f64();
@@ -80,7 +85,7 @@ impl Workload for Reopen {
         }
         let (anonymous, _) = watch.peaks()?;
         let metrics = [("fill_rate", rate), ("fill_anonymous", anonymous as f64)];
-        let expected = Expected { tail_may_be_lost: self.killed, ..Expected::all(SIZE, count) };
+        let expected = Expected::all(SIZE, count);
         let outcome = Outcome::new(expected, metrics);
         if self.killed {
             outcome.print()?;
@@ -93,7 +98,7 @@ impl Workload for Reopen {
         let expected = task.expected.clone().context("nothing was prepared")?;
         let watch = MemoryWatch::start()?;
         let start = Instant::now();
-        let subject = task.open_either()?;
+        let subject = task.open()?;
         let seconds = start.elapsed().as_secs_f64();
         let (anonymous, high_water) = watch.peaks()?;
         let facts: Metrics =

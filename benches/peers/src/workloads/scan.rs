@@ -1,13 +1,14 @@
 //! Reads all records in order, in a new process. Also measures the disk space of the log.
 //!
-//! The result is the fastest of three passes. The report also contains the time of the first pass,
-//! which includes page faults. For all peers, the files are in the page cache. Each record's number
-//! is checked.
+//! The result is the first pass, because a program reads its log once. A reader that maps its files
+//! pays for page faults only then. The report also has the faster of two more passes. For all peers,
+//! the files are in the page cache. Each record's number is checked.
 
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 
+use crate::level::Level;
 use crate::limits::Limit;
 use crate::machine;
 use crate::payload::number_of;
@@ -35,6 +36,10 @@ impl Workload for Scan {
         self.size
     }
 
+    fn level(&self) -> Option<Level> {
+        None
+    }
+
     fn preparation(&self) -> Preparation {
         Preparation::Once
     }
@@ -56,7 +61,7 @@ impl Workload for Scan {
 
     fn measure(&self, task: &Task<'_>) -> Result<Outcome> {
         let expected = task.expected.clone().context("nothing was prepared")?;
-        let subject = task.open_either()?;
+        let subject = task.open()?;
         let mut rates = Vec::new();
         for _ in 0..3 {
             let (mut next, mut wrong) = (0, 0_u64);
@@ -70,7 +75,7 @@ impl Workload for Scan {
             ensure!(next == expected.count(), "{next} records, not {}", expected.count());
         }
         subject.close()?;
-        let best = rates.iter().copied().fold(0.0, f64::max);
-        Ok(Outcome::new(expected, [("rate", best), ("first_rate", rates[0])]))
+        let again = rates[1].max(rates[2]);
+        Ok(Outcome::new(expected, [("rate", rates[0]), ("rate_again", again)]))
     }
 }

@@ -9,8 +9,8 @@ use std::time::Instant;
 
 use anyhow::Result;
 
+use crate::level::Level;
 use crate::payload::{Expected, Payloads};
-use crate::subject::Mode;
 use crate::task::{MIB, Outcome, Task};
 use crate::workload::Workload;
 
@@ -38,12 +38,16 @@ impl Workload for Tickets {
         SIZE
     }
 
+    fn level(&self) -> Option<Level> {
+        Some(Level::PowerCut)
+    }
+
     fn measure(&self, task: &Task<'_>) -> Result<Outcome> {
         // Use the same total size as the unsynced append workloads. If `window` allows only a few
         // pending tickets, append fewer bytes.
         let most = if task.quick { 16 * MIB } else { 48 * MIB } / SIZE as u64;
         let count = most.min(self.window * if task.quick { 1_000 } else { 5_000 });
-        let subject = task.open(Mode::Durable)?;
+        let subject = task.open()?;
         let mut payloads = Payloads::new(SIZE);
         let start = Instant::now();
         subject.append_with_tickets(&mut payloads, count, self.window)?;

@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use anyhow::{Context, Result};
 
+use crate::level::Level;
 use crate::machine;
 use crate::payload::Expected;
 use crate::task::{KIB, MIB, Outcome, Task, fill_and_close};
@@ -26,6 +27,10 @@ impl Workload for Truncate {
         SIZE
     }
 
+    fn level(&self) -> Option<Level> {
+        None
+    }
+
     fn preparation(&self) -> Preparation {
         Preparation::EachRound
     }
@@ -38,7 +43,7 @@ impl Workload for Truncate {
         let expected = task.expected.clone().context("nothing was prepared")?;
         let half = expected.count() / 2;
         let before = machine::space(task.directory)?.allocated as f64;
-        let subject = task.open_either()?;
+        let subject = task.open()?;
         let start = Instant::now();
         subject.truncate_front(half)?;
         subject.sync()?;

@@ -1,5 +1,7 @@
 //! Measures what matters on a small device: see "Small devices" in README.md.
 
+mod readings;
+
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -10,11 +12,12 @@ use anyhow::{Context, Result, ensure};
 use clap::Args;
 use stonelog::{Options, QueueOptions, Retention, WhenFull};
 
+use crate::level::Level;
 use crate::machine::{device_bytes, own_figure};
 use crate::payload::Payloads;
 use crate::run::chosen_subjects;
-use crate::subject::{Kind, Mode};
-use crate::subjects::rusqlite::Rusqlite;
+use crate::subject::Kind;
+use crate::subjects::{self, rusqlite::Rusqlite};
 
 const RECORD_BYTES: usize = 128;
 /// These are not counted. A file that grows costs more, such as SQLite's WAL before its first checkpoint.
@@ -25,7 +28,6 @@ const SETTLING: Duration = Duration::from_secs(20);
 const WITH_RETENTION: &str = "stonelog, with retention";
 const QUEUE: &str = "stonelog's queue";
 const SMALL_PAGES: &str = "rusqlite, with pages of 512 B";
-/// Only these peers sync a durable append.
 const PEERS: [&str; 7] = ["okaywal", "raft-engine", "fjall", "redb", "heed", "rusqlite", SMALL_PAGES];
 
 #[derive(Args)]
@@ -36,6 +38,9 @@ pub struct Arguments {
     /// How long the logs are watched while they are idle.
     #[arg(long, default_value_t = 60)]
     seconds: u64,
+    /// Instead appends one reading a second for this many seconds, and syncs each minute. Needs root.
+    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..))]
+    readings: Option<u64>,
     /// Measures this subject, and prints its figures.
     #[arg(long, hide = true)]
     subject: Option<String>,
@@ -47,6 +52,9 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         return measure(name, arguments);
     }
     std::fs::create_dir_all(&arguments.directory)?;
+    if let Some(seconds) = arguments.readings {
+        return readings::run(&arguments.directory, seconds);
+    }
     let mut idle = Vec::new();
     for name in ["stonelog", WITH_RETENTION, QUEUE].into_iter().chain(PEERS) {
         let mut command = Command::new(std::env::current_exe()?);
@@ -65,7 +73,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     Ok(())
 }
 
-/// Makes one record durable. The log stays open as long as this lives.
+/// Stores one record. The log stays open as long as this lives.
 type Append = Box<dyn Fn(&[u8]) -> Result<()>>;
 
 fn open(name: &str, directory: &Path) -> Result<Append> {
@@ -80,12 +88,12 @@ fn open(name: &str, directory: &Path) -> Result<Append> {
             Box::new(move |record| Ok(queue.push(record).map(drop)?))
         }
         SMALL_PAGES => open_subject(&Rusqlite { page_bytes: 512 }, directory)?,
-        _ => open_subject(chosen_subjects(&[name.to_string()])?[0], directory)?,
+        _ => open_subject(chosen_subjects(subjects::all(), &[name.to_string()])?[0], directory)?,
     })
 }
 
 fn open_subject(kind: &dyn Kind, directory: &Path) -> Result<Append> {
-    let subject = kind.open(directory, Mode::Durable)?;
+    let subject = kind.open(directory, Level::PowerCut)?;
     Ok(Box::new(move |record| subject.append(record)))
 }
 

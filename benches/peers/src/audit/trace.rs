@@ -1,9 +1,9 @@
-//! Uses strace to check whether a peer really syncs each durable append.
+//! Uses strace to count the writes and the syncs of each append.
 //!
 //! A traced process appends records one by one. Before each append, it tries to open a file that
 //! does not exist. In the trace, each failed call is a mark between two appends.
 //!
-//! Between two marks there must be a complete sync: fsync, fdatasync, sync, syncfs, msync(MS_SYNC),
+//! A sync counts if it lies between two marks: fsync, fdatasync, sync, syncfs, msync(MS_SYNC),
 //! or a write with O_SYNC or O_DSYNC. A call to `sync_file_range` does not count, because it does
 //! not flush the device. The trace does not show syncs through io_uring.
 
@@ -15,22 +15,14 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, bail};
 use serde::{Deserialize, Serialize};
 
+use crate::level::Level;
 use crate::payload::{Expected, Payloads};
-use crate::subject::Mode;
 use crate::task::{KIB, Outcome, Task};
 
 const MARK: &str = "/peers-audit-mark";
 const WARM_UP: u64 = 16;
 const APPENDS: u64 = 64;
 const CALLS: &str = "fsync,fdatasync,sync,syncfs,msync,sync_file_range,write,pwrite64,writev,pwritev,pwritev2,openat,fallocate";
-
-/// The result of an audit.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq)]
-pub enum Audit {
-    /// The reason why the audit has no result.
-    NotAudited(String),
-    Traced(Trace),
-}
 
 /// The system calls that the traced process made for its appends.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq)]
@@ -43,33 +35,16 @@ pub struct Trace {
     pub calls: BTreeMap<String, u64>,
 }
 
-impl Audit {
-    /// Whether every append included a sync.
-    pub fn is_durable(&self) -> bool {
-        matches!(self, Audit::Traced(trace) if trace.least > 0)
-    }
-}
-
-impl std::fmt::Display for Audit {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Audit::NotAudited(_) => f.write_str("not audited"),
-            Audit::Traced(trace) if trace.syncs == 0 => f.write_str("NEVER syncs"),
-            Audit::Traced(trace) => {
-                let each = trace.syncs as f64 / trace.appends as f64;
-                if trace.least == 0 {
-                    write!(f, "NOT each: {each:.2} syncs/append")
-                } else {
-                    write!(f, "{each:.1} syncs/append")
-                }
-            }
-        }
+impl Trace {
+    /// The calls that give bytes to the kernel.
+    pub fn writes(&self) -> u64 {
+        self.calls.iter().filter(|(call, _)| call.contains("write")).map(|(_, count)| count).sum()
     }
 }
 
 /// Appends records. This function runs in the traced process.
 pub fn appends(task: &Task<'_>) -> Result<Outcome> {
-    let subject = task.kind.open(task.directory, Mode::Durable)?;
+    let subject = task.open()?;
     let size = KIB as usize;
     let mut payloads = Payloads::new(size);
     for number in 0..WARM_UP + APPENDS {
@@ -90,30 +65,22 @@ fn mark() {
 }
 
 /// Uses strace to record the system calls of a library while it appends to a new log.
-pub fn trace(subject: &str, directory: &Path) -> Result<Audit> {
-    let file = directory.with_extension("trace");
-    let traced = Command::new("strace")
+pub fn record(subject: &str, level: Level, parent: &Path) -> Result<Trace> {
+    let directory = tempfile::tempdir_in(parent)?;
+    let file = tempfile::NamedTempFile::new()?;
+    let output = Command::new("strace")
         .args(["-f", "-y", "-qq", "-s", "0", "-e", &format!("trace={CALLS}"), "-o"])
-        .arg(&file)
+        .arg(file.path())
         .arg(std::env::current_exe()?)
-        .args(["one", "--phase", "audit", "--subject", subject, "--directory"])
-        .arg(directory)
+        .args(["one", "--phase", "trace", "--subject", subject, "--level", level.argument(), "--directory"])
+        .arg(directory.path())
         .stdin(Stdio::null())
-        .output();
-    let output = match traced {
-        Ok(output) => output,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-            let how = "strace is not installed; install it (Debian and Ubuntu: apt install strace; Fedora: dnf install strace)";
-            return Ok(Audit::NotAudited(how.to_string()));
-        }
-        Err(error) => return Err(error).context("starting strace"),
-    };
+        .output()
+        .context("cannot start strace; install it (apt install strace, or dnf install strace)")?;
     if !output.status.success() {
         bail!("the traced process failed: {}", String::from_utf8_lossy(&output.stderr).trim());
     }
-    let text = String::from_utf8_lossy(&std::fs::read(&file)?).into_owned();
-    std::fs::remove_file(&file)?;
-    Ok(Audit::Traced(parse(&text)?))
+    parse(&String::from_utf8_lossy(&std::fs::read(file.path())?))
 }
 
 /// Reads the output of `strace -f -y`.
@@ -214,7 +181,7 @@ mod tests {
         let trace = traced("7 pwrite64(3</x/a>, \"\"..., 1024, 0) = 1024\n7 fdatasync(3</x/a>) = 0\n");
         assert_eq!((trace.least, trace.syncs), (1, APPENDS));
         assert_eq!(trace.calls["pwrite64"], APPENDS);
-        assert!(Audit::Traced(trace).is_durable());
+        assert_eq!(trace.writes(), APPENDS);
     }
 
     #[test]
