@@ -63,6 +63,7 @@ mutants! {
     FollowersUnwoken "followers-unwoken" "a commit does not wake the followers that wait for its records",
     CutUntold "cut-untold" "a reader in another process does not notice a truncation",
     UnprovenFollowed "unproven-followed" "a reader in another process sees records that are not proven durable",
+    BaseTakenAsProof "base-taken-as-proof" "another process takes the start of a segment as proof that the earlier records are durable",
     StaleCommitTaken "stale-commit-taken" "a consumer can commit a position although another worker has already moved the consumer",
     HoldIgnored "hold-ignored" "truncate_front removes records that a consumer holds",
     TimeGoesBack "time-goes-back" "if the clock goes back, new records get an earlier time than older records",

@@ -171,6 +171,22 @@ fn followers_do_not_see_written_records_before_the_fsync() {
     }
 }
 
+#[test]
+fn a_new_segment_does_not_prove_the_one_before() {
+    let disk = SimDisk::new(9);
+    let log = options(&disk).segment_bytes(1 << 20).durability(Durability::Manual).open(DIRECTORY).unwrap();
+    let beside = Options::new().disk(Arc::new(Neighbour(disk.clone()))).open_read_only(DIRECTORY).unwrap();
+    for _ in 0..15 {
+        log.append(vec![7; 100 << 10]).unwrap();
+    }
+    assert!(log.segments().len() == 2 && log.stats().written_bytes > 1 << 20, "{:?}", log.segments());
+    beside.refresh().unwrap();
+    assert_eq!((beside.offsets(), log.durable_end()), (0..0, 0));
+    log.sync().unwrap();
+    beside.refresh().unwrap();
+    assert_eq!(beside.offsets(), 0..15);
+}
+
 /// After a seal, the MANIFEST gives the base of the next segment. A truncation changes that base.
 #[test]
 fn a_truncation_moves_an_empty_segment_that_the_follower_knows() {

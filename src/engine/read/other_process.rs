@@ -121,6 +121,10 @@ impl Files {
         };
         let known = segment.born.map(|born| (born.durable_end, born.length));
         let mut growing = Growing::new(place, store, base, known)?;
+        if segment.base.is_none() && !self.growing.is_empty() && !mutant::on(Mutant::BaseTakenAsProof) {
+            // The writer begins a segment before it has synced the previous one.
+            growing.durable_end = self.state.sealed_end();
+        }
         growing.read_more()?;
         self.growing.push(growing);
         Ok(true)
