@@ -45,9 +45,14 @@ impl Options {
     ///
     /// # Errors
     /// Those of [`Options::open`]. [`Error::Locked`] means that a process has it open as a [`Log`].
-    /// [`Error::InvalidOption`] if it is a queue, or if its filesystem has no sockets.
+    /// [`Error::InvalidOption`] if it is a queue, if its filesystem has no sockets, or with
+    /// [`Options::write_through`].
     pub fn open_appender(self, directory: impl AsRef<Path>) -> Result<Appender> {
         let directory = directory.as_ref();
+        if self.write_through {
+            let why = "an Appender syncs each append. Remove the option, or open a Log".to_string();
+            return Err(Error::InvalidOption { option: "write_through", why });
+        }
         if is_queue(&self.disk, directory) {
             let why = format!("{} has a queue. Open it as a shared Queue", names::shell(directory));
             return Err(Error::InvalidOption { option: "directory", why });

@@ -16,6 +16,21 @@ const SHARING_ADVICE: &str = if cfg!(any(target_os = "linux", target_os = "macos
     "On this system, the option shared and an Appender also allow only one process"
 };
 
+/// The error that has poisoned a log.
+struct Cause<'a>(&'a Error);
+
+impl fmt::Display for Cause<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0 {
+            // Its own message says that nothing is lost, and to try again.
+            Error::NoSpace { path, needed } => {
+                write!(f, "no space left: {} needs {needed} more bytes. {}", shell(path), space_advice(path))
+            }
+            other => other.fmt(f),
+        }
+    }
+}
+
 impl fmt::Display for Error {
     #[allow(clippy::too_many_lines, reason = "one arm for each error")]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -112,8 +127,10 @@ impl fmt::Display for Error {
             ),
             Error::Poisoned { cause } => write!(
                 f,
-                "the log accepts no more changes, because of an earlier error ({cause}). You can still read durable \
-                 records. To continue, drop this handle and open the log again"
+                "the log accepts no more changes, because of an earlier error ({}). Records that were not \
+                 synced may be lost. You can still read durable records. To continue, drop this handle and open \
+                 the log again",
+                Cause(cause)
             ),
             Error::Closed => write!(f, "the log is closed. Open it again"),
             Error::Forked { directory } => write!(

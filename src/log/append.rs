@@ -84,7 +84,9 @@ impl Log {
     /// [`Ticket`], which completes when the record is durable.
     ///
     /// The records get their offsets in the order of the calls, even if you wait for the results in
-    /// another order.
+    /// another order. With [`Options::write_through`](crate::Options::write_through), a background
+    /// thread writes them at once. They survive a kill for certain when a later append or
+    /// [`Log::flush`] has returned, or when the ticket completes.
     ///
     /// ```
     /// # fn main() -> stonelog::Result<()> {

@@ -204,8 +204,8 @@ impl Log {
     /// ```
     ///
     /// # Errors
-    /// [`Error::Poisoned`] and [`Error::Io`]. The records from [`Log::durable_end`] on may then be
-    /// lost.
+    /// [`Error::Poisoned`], after a failed write or sync. The records from [`Log::durable_end`] on may
+    /// then be lost. With `Always`, see [`Log::sync`].
     pub fn flush(&self) -> Result<()> {
         let flushed = self.core()?.flush();
         self.core()?.run_background();

@@ -225,8 +225,9 @@ impl Options {
     /// survive a kill, a panic, and an `exit` without `close`. A power cut still loses what is not
     /// synced. The default is `false`: records wait in a buffer of the process.
     ///
-    /// Use it with [`Durability::Interval`] or [`Durability::Manual`]. [`Durability::Always`] promises
-    /// more, so there it changes nothing.
+    /// It needs [`Durability::Interval`] or [`Durability::Manual`]. With [`Durability::Always`], and for
+    /// an [`Appender`](crate::Appender), each append is synced, so opening gives
+    /// [`Error::InvalidOption`].
     ///
     /// ```
     /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -244,7 +245,9 @@ impl Options {
     /// - [`Log::submit`](crate::Log::submit) still does not wait. Its records are written soon, and
     ///   before a later append or [`Log::flush`](crate::Log::flush) returns.
     /// - Readers still see only durable records, unless you set [`Options::readers_see_appended`].
-    /// - A failed write or sync poisons the log, and can cost the records that were not synced.
+    /// - A lazy named value is not written through.
+    /// - After a failed write or sync, calls give [`Error::Poisoned`]. The records from
+    ///   [`Log::durable_end`](crate::Log::durable_end) on may then be lost.
     pub fn write_through(mut self, write: bool) -> Options {
         self.write_through = write;
         self
@@ -436,12 +439,6 @@ impl Options {
         Options { disk, lock_timeout: Duration::ZERO, creates: self.creates && !is_takeover, ..self.clone() }
     }
 
-    /// Whether an append must write its records. With [`Durability::Always`], its commit does that.
-    #[inline]
-    pub(crate) fn writes_each_append(&self) -> bool {
-        self.write_through && self.durability != Durability::Always
-    }
-
     /// The capacity of the largest write buffer that the log may keep for its next write. If many
     /// logs share a process, their large buffers are better shared through the allocator.
     pub(crate) fn largest_kept_buffer(&self) -> usize {
@@ -484,6 +481,11 @@ impl Options {
         }
         if self.durability == Durability::Interval(Duration::ZERO) {
             return invalid("durability", "the interval is zero. Use Durability::Always instead".to_string());
+        }
+        if self.write_through && self.durability == Durability::Always {
+            let why = "it has no use while the log syncs each append, which is the default. Also set the \
+                       durability to an interval, or to manual";
+            return invalid("write_through", why.to_string());
         }
         self.retention.check()?;
         Ok(())

@@ -14,4 +14,3 @@ mod sim_disk;
 mod waiting;
 #[cfg(windows)]
 mod windows;
-mod write_through;

@@ -30,6 +30,7 @@ mod scheduler;
 mod stage;
 mod syncing;
 mod worlds;
+mod write_through;
 
 // `protocols` tests these two modules without the other modules of the engine. So this test binary
 // compiles the source files of these two modules again.

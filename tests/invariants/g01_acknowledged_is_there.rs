@@ -16,7 +16,7 @@ use testkit::common::{
 use testkit::losses;
 use testkit::model::Model;
 use testkit::op::Dice;
-use testkit::run::{Setup, observe};
+use testkit::run::{Setup, Writes, observe};
 use testkit::world::{Crash, Fate, World, recover_and_check};
 
 /// The log can acknowledge records in several ways. The power fails right after each
@@ -157,7 +157,14 @@ fn random_operations_on_other_devices() {
     let devices = devices().into_iter().filter(|device| device.sector_bytes > 1);
     for (seed, capabilities) in (0..).zip(devices) {
         let durability = if seed % 3 == 0 { Durability::Manual } else { Durability::Always };
-        let setup = Setup { seed, durability, segment_bytes: SEGMENT, capabilities, has_journal: false };
+        let setup = Setup {
+            seed,
+            durability,
+            writes: Writes::Buffered,
+            segment_bytes: SEGMENT,
+            capabilities,
+            has_journal: false,
+        };
         let ops = Dice::new(seed).ops(16);
         let mut moments = Vec::new();
         observe(&setup, &setup.disk(), &ops, &mut Model::default(), 0, &mut |model, new| {

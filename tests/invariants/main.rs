@@ -57,3 +57,4 @@ mod times;
 mod unsynced_bound;
 mod values;
 mod worlds;
+mod write_through;

@@ -8,7 +8,7 @@ use stonelog::disk::sim::Capabilities;
 
 use super::explore::{Reach, Search};
 use super::op::{FaultKind, Op};
-use super::run::Setup;
+use super::run::{Setup, Writes};
 
 /// The operations that a sequence can contain. The list has at least one operation of each kind.
 /// Some appends stay in the active segment, and others start a new segment. One operation is a
@@ -77,20 +77,27 @@ fn jobs(seed: u64, has_journal: bool, preludes: &[&[Op]], length: usize) -> Vec<
     let mut jobs = Vec::new();
     for (capabilities, length) in devices {
         for durability in [Durability::Always, Durability::Manual] {
-            let setup = Setup { seed, durability, segment_bytes: 4096, capabilities, has_journal };
+            let setup = Setup {
+                seed,
+                durability,
+                writes: Writes::Buffered,
+                segment_bytes: 4096,
+                capabilities,
+                has_journal,
+            };
             for prelude in preludes {
-                add_sequences(&mut jobs, setup, prelude, length);
+                add_sequences(&mut jobs, setup, &ALPHABET, prelude, length);
             }
         }
     }
     jobs
 }
 
-fn add_sequences(jobs: &mut Vec<Job>, setup: Setup, prelude: &[Op], length: usize) {
+fn add_sequences(jobs: &mut Vec<Job>, setup: Setup, alphabet: &[Op], prelude: &[Op], length: usize) {
     let mut layer = vec![prelude.to_vec()];
     jobs.push(Job { setup, ops: prelude.to_vec(), from: 0 });
     for _ in 0..length {
-        layer = layer.iter().flat_map(|ops| ALPHABET.iter().map(|op| [&ops[..], &[*op]].concat())).collect();
+        layer = layer.iter().flat_map(|ops| alphabet.iter().map(|op| [&ops[..], &[*op]].concat())).collect();
         jobs.extend(layer.iter().map(|ops| Job { setup, ops: ops.clone(), from: ops.len() }));
     }
 }
@@ -107,8 +114,29 @@ pub fn search(
     length: usize,
     reach: Reach,
 ) -> Result<(Search, usize), String> {
+    run_jobs(&jobs(seed, has_journal, preludes, length), reach)
+}
+
+/// Like [`search`], for logs that write through or flush.
+///
+/// # Errors
+/// See [`search`].
+pub fn search_flushes(
+    setups: &[Setup],
+    preludes: &[&[Op]],
+    length: usize,
+    reach: Reach,
+) -> Result<(Search, usize), String> {
+    let alphabet = [&[Op::Flush], &ALPHABET[..]].concat();
+    let mut jobs = Vec::new();
+    for prelude in preludes {
+        setups.iter().for_each(|setup| add_sequences(&mut jobs, *setup, &alphabet, prelude, length));
+    }
+    run_jobs(&jobs, reach)
+}
+
+fn run_jobs(jobs: &[Job], reach: Reach) -> Result<(Search, usize), String> {
     let search = Search::new(reach);
-    let jobs = jobs(seed, has_journal, preludes, length);
     let next = AtomicUsize::new(0);
     let failed = Mutex::new(None);
     let threads = std::thread::available_parallelism().map_or(2, usize::from);

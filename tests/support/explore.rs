@@ -16,7 +16,7 @@ use stonelog::disk::sim::{Loss, Moment, SimDisk};
 use super::model::{Found, Model};
 use super::op::Op;
 use super::run::{Setup, observe};
-use super::world::{Crash, Fate, World, losses, recover_and_check};
+use super::world::{Crash, Fate, World, are_kills, losses, promised, recover_and_check};
 
 /// After this many new states, a long search reports its progress.
 const PROGRESS: u64 = 1_000_000;
@@ -154,10 +154,12 @@ impl Search {
         }
         Counts::add(&self.counts.tried, 1);
         let left = (self.reach.recoveries + 1).saturating_sub(crashes.len() as u8);
-        if !self.is_new(branch, &disk, expected, left) {
+        let needs_flushed = are_kills(crashes) && branch.model.flushed > branch.model.acknowledged;
+        if !self.is_new(branch, &disk, (expected, needs_flushed), left) {
             return Ok(());
         }
-        let recovered = recover_and_check(branch.setup, &disk, branch.model, expected, left > 0);
+        let model = promised(branch.model, crashes);
+        let recovered = recover_and_check(branch.setup, &disk, &model, expected, left > 0);
         let recovered = recovered.map_err(|why| {
             let world = World { setup: *branch.setup, ops: branch.ops.to_vec(), crashes: crashes.to_vec() };
             format!("{why}\n  replay: {}", world.command())
@@ -201,7 +203,7 @@ impl Search {
         );
     }
 
-    fn is_new(&self, branch: &Branch<'_>, disk: &SimDisk, expected: Option<&Found>, left: u8) -> bool {
+    fn is_new(&self, branch: &Branch<'_>, disk: &SimDisk, expected: impl Hash, left: u8) -> bool {
         let mut hasher = DefaultHasher::new();
         let pending = disk.pending();
         (disk.digest(), pending).hash(&mut hasher);

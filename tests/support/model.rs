@@ -24,6 +24,8 @@ pub struct Model {
     /// The offsets of each batch that has more than one record.
     pub batches: Vec<Range<u64>>,
     pub acknowledged: u64,
+    /// The records below this offset survive a kill, but not a power cut. See [`Model::after_kills`].
+    pub flushed: u64,
     pub meta: BTreeMap<String, Vec<u8>>,
     /// The offset of a truncation that was in progress during the crash.
     pub front_under_way: Option<u64>,
@@ -90,6 +92,11 @@ impl Model {
         self.start + self.records.len() as u64
     }
 
+    /// What the log must have if processes have died, but the power has stayed on.
+    pub fn after_kills(&self) -> Model {
+        Model { acknowledged: self.acknowledged.max(self.flushed), ..self.clone() }
+    }
+
     /// Returns the bytes for the next record. Each record gets different bytes.
     pub fn content(&mut self, length: u16) -> Arc<[u8]> {
         self.counter += 1;
@@ -109,6 +116,7 @@ impl Model {
     pub fn truncate_back(&mut self, end: u64) {
         self.records.truncate((end - self.start) as usize);
         self.acknowledged = end;
+        self.flushed = end;
         self.batches.retain(|batch| batch.end <= end);
     }
 
@@ -118,6 +126,7 @@ impl Model {
         self.batches.clear();
         self.start = offset;
         self.acknowledged = offset;
+        self.flushed = offset;
     }
 
     /// Updates the model after the log was opened again and checked. The model then has the same
@@ -137,6 +146,7 @@ impl Model {
             .for_each(|end| self.saved.retain(|saved| saved.position.offset() <= end));
         self.front = offsets.start;
         self.acknowledged = offsets.end;
+        self.flushed = offsets.end;
         self.front_under_way = None;
         self.back_under_way = None;
         self.reset_under_way = None;
@@ -338,7 +348,8 @@ impl Model {
     pub fn signature(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
         (self.front, self.start, self.acknowledged, &self.records, &self.batches).hash(&mut hasher);
-        (&self.refused, &self.meta, &self.values_under_way, &self.saved).hash(&mut hasher);
+        (self.flushed.max(self.acknowledged), &self.refused, &self.meta, &self.values_under_way, &self.saved)
+            .hash(&mut hasher);
         (self.front_under_way, self.back_under_way, self.back_has_value, self.reset_under_way)
             .hash(&mut hasher);
         (&self.backup, &self.backups_under_way, &self.snapshots).hash(&mut hasher);

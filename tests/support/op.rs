@@ -12,6 +12,7 @@ pub enum Op {
     Append(u16),
     Batch(u8, u16),
     Submit(u16),
+    Flush,
     Sync,
     /// Truncate the front. The number n puts the new first offset at n/8 of the log.
     TruncateFront(u8),
@@ -88,6 +89,7 @@ impl fmt::Display for Op {
             Op::Append(length) => write!(f, "append:{length}"),
             Op::Batch(count, length) => write!(f, "batch:{count}:{length}"),
             Op::Submit(length) => write!(f, "submit:{length}"),
+            Op::Flush => f.write_str("flush"),
             Op::Sync => f.write_str("sync"),
             Op::TruncateFront(eighths) => write!(f, "front:{eighths}"),
             Op::TruncateBack(eighths) => write!(f, "back:{eighths}"),
@@ -126,6 +128,7 @@ impl FromStr for Op {
             "append" => Op::Append(number(1)?),
             "batch" => Op::Batch(small(1)?, number(2)?),
             "submit" => Op::Submit(number(1)?),
+            "flush" => Op::Flush,
             "sync" => Op::Sync,
             "front" => Op::TruncateFront(small(1)?),
             "back" => Op::TruncateBack(small(1)?),

@@ -25,11 +25,20 @@ pub const EARLY_MILLIS: u64 = 1_000;
 /// The age at which records expire.
 const MAX_AGE: Duration = Duration::from_secs(3600);
 
+/// When the records of an append leave the process.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Writes {
+    Buffered,
+    /// With `Options::write_through`.
+    Through,
+}
+
 /// The settings for one run.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Setup {
     pub seed: u64,
     pub durability: Durability,
+    pub writes: Writes,
     pub segment_bytes: u64,
     pub capabilities: Capabilities,
     /// Whether the log shares all its small commits through a journal.
@@ -48,6 +57,7 @@ impl Setup {
         Options::new()
             .disk(if closes { closing(disk) } else { disk })
             .durability(self.durability)
+            .write_through(self.writes != Writes::Buffered)
             .segment_bytes(self.segment_bytes)
             .retention(Retention::new().max_age(MAX_AGE))
             .read_mode(ReadMode::Buffered)
@@ -237,7 +247,6 @@ impl Running<'_> {
     /// is updated with the result of the call.
     #[allow(clippy::too_many_lines, reason = "one arm for each operation")]
     fn step(&mut self, op: Op, model: &mut Model, observer: &mut Observer<'_>) -> Result<(), Trouble> {
-        let always = self.setup.durability == Durability::Always;
         match op {
             Op::Append(length) => {
                 let content = model.content(length);
@@ -246,9 +255,7 @@ impl Running<'_> {
                 let appended = self.log.append(&content);
                 self.tell(model, observer)?;
                 same("append", appended?, expected)?;
-                if always {
-                    model.acknowledged = model.end();
-                }
+                self.note_append(model);
             }
             Op::Batch(count, length) => {
                 let start = model.end();
@@ -258,9 +265,7 @@ impl Running<'_> {
                 let appended = self.log.append_batch(&contents);
                 self.tell(model, observer)?;
                 same("append_batch", appended?, start..model.end())?;
-                if always {
-                    model.acknowledged = model.end();
-                }
+                self.note_append(model);
             }
             Op::Submit(length) => {
                 let content = model.content(length);
@@ -271,6 +276,7 @@ impl Running<'_> {
                 same("submit", ticket.offsets().end, model.end())?;
                 self.tickets.push(ticket);
             }
+            Op::Flush => self.flush(model, observer)?,
             Op::Sync => {
                 if let Some(ticket) = self.tickets.pop() {
                     let waited = ticket.wait();
@@ -395,6 +401,7 @@ impl Running<'_> {
             }
             Op::PowerCut(seed) => {
                 self.disk.power_loss(Loss::Seeded(u64::from(seed)));
+                model.flushed = 0;
                 self.second_process = None;
                 self.journal = None;
                 self.reopen(model, observer)?;
@@ -479,7 +486,7 @@ impl Running<'_> {
         self.disk.clear_faults();
         (self.faulty, self.was_faulty) = (self.full, self.full);
         self.may_be_poisoned = self.full;
-        model.check(&self.log)?;
+        model.after_kills().check(&self.log)?;
         model.adopt(&self.log);
         Ok(())
     }
@@ -513,7 +520,7 @@ impl Running<'_> {
         model.front_under_way = None;
         // Even a failed truncation may have removed records that were not durable.
         model.back_under_way = None;
-        if offsets.end < model.acknowledged || offsets.end > model.end() {
+        if offsets.end < model.acknowledged.max(model.flushed) || offsets.end > model.end() {
             return Err(format!(
                 "the end is {}, of {}, {} acknowledged",
                 offsets.end,

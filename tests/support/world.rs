@@ -2,6 +2,7 @@
 //! form of a world is one line. With this line, a failure can be repeated, and kept as a regression
 //! test.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::str::FromStr;
 
@@ -11,7 +12,7 @@ use stonelog::disk::sim::{Capabilities, Loss, Moment, SimDisk, UnwrittenBytes};
 use super::BACKUP;
 use super::model::{Found, Model};
 use super::op::Op;
-use super::run::{EARLY_MILLIS, Setup, observe};
+use super::run::{EARLY_MILLIS, Setup, Writes, observe};
 
 /// The kind of crash, which decides what survives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,6 +57,16 @@ impl Crash {
     }
 }
 
+/// What the log must have after these crashes. One power cut is enough to take the flushed records,
+/// also during the recovery from a kill.
+pub fn promised<'a>(model: &'a Model, crashes: &[Crash]) -> Cow<'a, Model> {
+    if are_kills(crashes) { Cow::Owned(model.after_kills()) } else { Cow::Borrowed(model) }
+}
+
+pub fn are_kills(crashes: &[Crash]) -> bool {
+    crashes.iter().all(|crash| crash.fate == Fate::Process)
+}
+
 /// A whole simulated run. The operations in `ops` run until the first crash. Each later crash
 /// interrupts a recovery.
 #[derive(Debug, Clone, PartialEq)]
@@ -95,7 +106,8 @@ impl World {
             struck.ok_or_else(|| format!("the run never came to mutation {}", first.mutation))?;
         look(&disk);
         let mut expected = None;
-        for crash in self.crashes.iter().skip(1) {
+        for (earlier, crash) in self.crashes.iter().enumerate().skip(1) {
+            let model = promised(&model, &self.crashes[..earlier]);
             let recovered = recover_and_check(&self.setup, &disk.fork(), &model, expected.as_ref(), true)?;
             let moment = recovered.moments.iter().find(|moment| crash.is_at(moment));
             let moment = moment.ok_or_else(|| format!("no recovery came to mutation {}", crash.mutation))?;
@@ -104,7 +116,8 @@ impl World {
             }
             disk = crash.strike(moment);
         }
-        recover_and_check(&self.setup, &disk, &model, expected.as_ref(), false).map(drop)
+        recover_and_check(&self.setup, &disk, &promised(&model, &self.crashes), expected.as_ref(), false)
+            .map(drop)
     }
 
     /// Returns the command that repeats this world.
@@ -240,6 +253,10 @@ impl fmt::Display for World {
             _ => "interval",
         };
         write!(f, "seed={} durability={durability} segment={}", self.setup.seed, self.setup.segment_bytes)?;
+        match self.setup.writes {
+            Writes::Buffered => {}
+            Writes::Through => f.write_str(" writes=through")?,
+        }
         if self.setup.has_journal {
             f.write_str(" journal")?;
         }
@@ -272,6 +289,7 @@ impl FromStr for World {
         let mut setup = Setup {
             seed: 0,
             durability: Durability::Always,
+            writes: Writes::Buffered,
             segment_bytes: 4096,
             capabilities: Capabilities::default(),
             has_journal: false,
@@ -288,6 +306,12 @@ impl FromStr for World {
                         "manual" => Durability::Manual,
                         "interval" => Setup::interval(),
                         _ => return Err(format!("no durability: {word:?}")),
+                    }
+                }
+                "writes" => {
+                    setup.writes = match value {
+                        "through" => Writes::Through,
+                        _ => return Err(format!("no way to write: {word:?}")),
                     }
                 }
                 "segment" => setup.segment_bytes = number()?,

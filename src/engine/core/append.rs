@@ -16,6 +16,7 @@ use crate::engine::write::accept::{Accepted, Obstacle};
 use crate::error::Result;
 use crate::format::frame::PayloadChecksum;
 use crate::options::Durability;
+use crate::support::mutant::{self, Mutant};
 use crate::support::sync::lock;
 
 impl Core {
@@ -38,17 +39,27 @@ impl Core {
     fn append_inlined(&self, batch: &[Hashed<'_>], bytes: u64, expected: Option<u64>) -> Result<Range<u64>> {
         self.await_turn_to_append();
         if batch.is_empty() {
-            return self.writer.accept_nothing(expected);
+            return self.append_nothing(expected);
         }
         let always = self.shared.options.durability == Durability::Always;
         let (offsets, group) = self.accept(batch, bytes, expected, |group| always.then(|| group.clone()))?;
         if let Some(group) = group {
             self.writer.wait(&group)?;
-        } else if self.shared.options.write_through {
+        } else if self.shared.options.write_through && !mutant::on(Mutant::AppendUnwritten) {
             self.writer.flush()?;
         }
         if self.shared.background == Background::Inline {
             self.run_background();
+        }
+        Ok(offsets)
+    }
+
+    /// Even an empty append vouches for the submitted records below its offset.
+    #[cold]
+    fn append_nothing(&self, expected: Option<u64>) -> Result<Range<u64>> {
+        let offsets = self.writer.accept_nothing(expected)?;
+        if self.shared.options.write_through {
+            self.writer.flush()?;
         }
         Ok(offsets)
     }
@@ -141,7 +152,7 @@ impl Core {
         };
         let accepted = self.writer.try_accept(batch, bytes, expected, &take)?;
         if let Accepted::Yes { has_piece, .. } = accepted {
-            if has_piece || self.shared.options.writes_each_append() {
+            if has_piece || self.shared.options.write_through && !mutant::on(Mutant::SubmitUnwritten) {
                 self.shared.tasks.write.demand();
             }
             // Normally, a waiting thread runs the commit, but the caller of `submit` does not wait.

@@ -109,6 +109,7 @@ fn keep(core: &Core) {
 fn write(core: &Core) {
     // Ignore the result. A failed write poisons the log, so the next append will report the error.
     let _ = core.writer.write_ahead();
+    core.writer.make_up_for_mark();
 }
 
 impl Core {

@@ -22,6 +22,7 @@ use crate::manifest::snapshots::{self, Entry};
 use crate::options::retention::Held;
 use crate::options::{Durability, MIN_SEGMENT_BYTES};
 use crate::position::Position;
+use crate::support::mutant::{self, Mutant};
 
 impl Core {
     /// Applies `change` and waits until it is durable. A lazy change does not wait for the disk.
@@ -88,7 +89,7 @@ impl Core {
             return self.sync();
         }
         self.await_turn_to_append();
-        self.writer.flush()
+        if mutant::on(Mutant::FlushUnwritten) { Ok(()) } else { self.writer.flush() }
     }
 
     /// Starts a sync of all records and values that were added before this call.

@@ -187,6 +187,7 @@ impl Writer {
         let groups = stage.written_groups.len().min(*groups);
         wakes.settle(stage.written_groups.drain(..groups), &Ok(()));
         self.leave_mark(&stage, *end);
+        self.note_missing_mark(&mut stage);
         Ok(())
     }
 
@@ -377,23 +378,14 @@ impl Writer {
     /// Writes encoded records if the buffers have reached `WRITE_EVERY_BYTES`, or if the log writes
     /// through.
     pub(crate) fn write_ahead(&self) -> Result<()> {
-        if self.shared.options.writes_each_append() {
+        if self.shared.options.write_through {
             return self.flush();
         }
         self.write_bounded(Tail::has_piece)
     }
 
-    /// Returns when the kernel has all records that had an offset before this call.
-    pub(crate) fn flush(&self) -> Result<()> {
-        let end = self.shared.ends.next();
-        if !self.shared.is_writer || self.shared.ends.written() >= end {
-            return self.shared.check_poison();
-        }
-        self.write_bounded(|tail| tail.pending_bytes() > 0)
-    }
-
     /// Like [`Writer::write_only`], but commits if too many bytes are unsynced.
-    fn write_bounded(&self, wanted: impl FnOnce(&Tail) -> bool) -> Result<()> {
+    pub(super) fn write_bounded(&self, wanted: impl FnOnce(&Tail) -> bool) -> Result<()> {
         let most = self.shared.options.max_unsynced_bytes;
         if self.write_only(wanted)? > most { self.commit_now() } else { Ok(()) }
     }

@@ -10,6 +10,7 @@ pub(super) mod clock;
 mod clock_marks;
 mod commit;
 mod early_records;
+mod flush;
 pub(super) mod member;
 mod poison;
 pub(super) mod together;
@@ -54,6 +55,8 @@ pub(crate) struct Writer {
     ages: Mutex<Ages>,
     /// Whether a write has changed `ages` in a way that the log must store soon.
     has_clock_news: std::sync::atomic::AtomicBool,
+    /// Whether a flush has ever had something to write.
+    has_flushed: std::sync::atomic::AtomicBool,
     counters: Counters,
     /// `None` if the log has no shared journal.
     member: Option<Member>,
@@ -76,6 +79,7 @@ impl Writer {
             tail: Mutex::new(tail),
             ages: Mutex::new(ages),
             has_clock_news: false.into(),
+            has_flushed: false.into(),
             counters: Counters::default(),
             member,
         }

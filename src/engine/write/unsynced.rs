@@ -28,6 +28,8 @@ pub(crate) struct WriteStage {
     pub(super) syncing_bytes: u64,
     /// The store, position, and ordinal of the next frame. The log can write a mark there.
     pub(super) mark_place: Option<(Arc<Store>, u64, u32)>,
+    /// Whether neither a mark nor a record shows the last commit. See the module `flush`.
+    pub(super) owes_mark: bool,
     /// Empty buffers that the tail can use again.
     pub(super) emptied: Buffers,
     /// The cached timestamp of the last write. `None` means that the log must read the timestamp
@@ -51,20 +53,35 @@ impl WriteStage {
         self.unsynced_bytes += bytes;
         let is_small = self.unsynced_bytes <= LARGEST_SHARED_BYTES;
         if let Some(member) = member.filter(|member| is_small && member.may_share()) {
-            let write = Write {
-                member: member.number(),
-                store: chunk.store.id(),
-                base: Some(chunk.segment.base),
-                position: chunk.position,
-                bytes: &chunk.bytes,
-            };
-            self.copies.push(write.encode());
+            self.copy(chunk, member);
             self.copied_bytes += bytes;
         }
+        self.owes_mark = false;
         self.mark_place = Some((chunk.store.clone(), chunk.end_position(), chunk.next_ordinal()));
         if self.dirty.last().is_none_or(|last| !Arc::ptr_eq(last, &chunk.store)) {
             self.dirty.push(chunk.store.clone());
         }
+    }
+
+    /// A log that flushes has many small writes in a commit. Those that follow each other share one
+    /// record, because the journal has room only for their bytes.
+    fn copy(&mut self, chunk: &Chunk, member: &Member) {
+        let is_next = |(store, end, _): &(Arc<Store>, u64, u32)| {
+            Arc::ptr_eq(store, &chunk.store) && *end == chunk.position
+        };
+        if let Some(last) = self.copies.last_mut().filter(|_| self.mark_place.as_ref().is_some_and(is_next)) {
+            // The written bytes are the last field.
+            last.extend_from_slice(&chunk.bytes);
+            return;
+        }
+        let write = Write {
+            member: member.number(),
+            store: chunk.store.id(),
+            base: Some(chunk.segment.base),
+            position: chunk.position,
+            bytes: &chunk.bytes,
+        };
+        self.copies.push(write.encode());
     }
 
     /// Removes the copies of the unsynced writes. Returns them only if no write lacks its copy: another

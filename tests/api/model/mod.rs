@@ -20,6 +20,7 @@ use proptest::test_runner::TestRunner;
 use stonelog::disk::Background;
 use stonelog::disk::sim::SimDisk;
 use stonelog::{Change, Durability, Error, Follower, Log, Options, ReadMode, Ticket};
+use testkit::common::killed;
 use testkit::property;
 
 /// The maximum number of unsealed segments. These are the active segment, and full segments that
@@ -57,6 +58,7 @@ enum Op {
     Started(Vec<started::Call>, started::Then),
     /// Read all durable records with the follower.
     Follow,
+    Flush,
     Sync,
     Segments,
     Reopen,
@@ -104,6 +106,7 @@ fn op() -> impl Strategy<Value = Op> {
         1 => (0..4u8, any::<bool>()).prop_map(|(key, right)| Op::PutIf(key, right)),
         3 => started::op(),
         3 => Just(Op::Follow),
+        1 => Just(Op::Flush),
         2 => Just(Op::Sync),
         2 => Just(Op::Segments),
         1 => Just(Op::Reopen),
@@ -140,11 +143,22 @@ struct World {
     threads: bool,
     appended_seen: bool,
     always: bool,
+    write_through: bool,
+    /// The simulated disk, if the test looks at what a kill would leave.
+    killable: Option<SimDisk>,
 }
 
 impl World {
     fn open(&self) -> Log {
-        self.options.clone().open(&self.directory).unwrap()
+        self.options.clone().write_through(self.write_through).open(&self.directory).unwrap()
+    }
+
+    /// Checks that a kill at this moment would keep all records.
+    fn check_kill(&self, model: &Model) {
+        let Some(disk) = &self.killable else { return };
+        let log = options().disk(Arc::new(killed(disk))).open(&self.directory).unwrap();
+        assert_eq!(log.offsets(), model.front..model.end(), "after a kill");
+        assert!(log.records(..).map(Result::unwrap).all(|record| *record == *model.record(record.offset())));
     }
 }
 
@@ -219,6 +233,9 @@ fn run(world: &World, ops: &[Op]) {
     let mut tickets: Vec<Ticket> = Vec::new();
     for op in ops {
         step(world, &mut log, &mut model, &mut tickets, op);
+        if world.write_through && matches!(op, Op::Append(_) | Op::Batch(_) | Op::AppendAt(_)) {
+            world.check_kill(&model);
+        }
         let offsets = log.offsets();
         assert_eq!(offsets, model.front..model.end(), "after {op:?}");
         let durable = log.durable_end();
@@ -478,6 +495,14 @@ fn step(world: &World, log: &mut Log, model: &mut Model, tickets: &mut Vec<Ticke
             model.meta.remove(&key);
             assert_eq!(log.meta(&key).unwrap(), None);
         }
+        Op::Flush => {
+            log.flush().unwrap();
+            if world.always {
+                model.store_lazy();
+            }
+            acknowledged(model);
+            world.check_kill(model);
+        }
         Op::Sync => {
             log.sync().unwrap();
             model.store_lazy();
@@ -590,7 +615,18 @@ fn on_sim(durability: Durability, appended_seen: bool) -> impl Fn(u64) -> (World
             .durability(durability)
             .readers_see_appended(appended_seen);
         let always = durability == Durability::Always;
-        (World { options, directory: "/log".into(), threads: false, appended_seen, always }, None)
+        (
+            World {
+                options,
+                directory: "/log".into(),
+                threads: false,
+                appended_seen,
+                always,
+                write_through: false,
+                killable: None,
+            },
+            None,
+        )
     }
 }
 
@@ -604,7 +640,18 @@ fn on_os(
         let options = options().durability(durability).read_mode(mode).readers_see_appended(appended_seen);
         let always = durability == Durability::Always;
         let directory = guard.path().join("log");
-        (World { options, directory, threads: true, appended_seen, always }, Some(guard))
+        (
+            World {
+                options,
+                directory,
+                threads: true,
+                appended_seen,
+                always,
+                write_through: false,
+                killable: None,
+            },
+            Some(guard),
+        )
     }
 }
 
@@ -636,6 +683,27 @@ fn simulated_with_threads() {
         let (world, guard) = on_sim(Durability::Manual, false)(seed);
         let disk = Arc::new(SimDisk::new(seed).with_background(Background::Threads));
         (World { options: world.options.disk(disk), threads: true, ..world }, guard)
+    });
+}
+
+#[test]
+fn simulated_flushes_and_write_through() {
+    against_the_model(240, |seed| {
+        let (world, guard) = on_sim(Durability::Manual, seed % 5 == 0)(seed);
+        let threads = seed % 7 < 2;
+        let disk = SimDisk::new(seed);
+        disk.set_background(if threads { Background::Threads } else { Background::Inline });
+        let mode = if seed % 2 == 0 { ReadMode::Mapped } else { ReadMode::Buffered };
+        let options = world.options.disk(Arc::new(disk.clone())).read_mode(mode);
+        (World { options, threads, write_through: seed % 3 > 0, killable: Some(disk), ..world }, guard)
+    });
+}
+
+#[test]
+fn real_write_through() {
+    against_the_model(16, |seed| {
+        let (world, guard) = on_os(Durability::Manual, ReadMode::Mapped, seed % 2 == 0)(seed);
+        (World { write_through: true, ..world }, guard)
     });
 }
 

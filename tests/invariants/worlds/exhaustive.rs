@@ -13,10 +13,13 @@
 
 use std::io::Write;
 
-use testkit::exhaustive::{PRELUDES, search};
+use stonelog::Durability;
+use stonelog::disk::sim::Capabilities;
+use testkit::exhaustive::{PRELUDES, search, search_flushes};
 use testkit::explore::Reach;
 use testkit::op::Op;
 use testkit::property::size;
+use testkit::run::{Setup, Writes};
 
 fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok().and_then(|text| text.parse().ok())
@@ -73,4 +76,42 @@ fn every_replay_crashed() {
 #[test]
 fn every_recovery_survives_two_nested_crashes() {
     explore(false, usize::from(is_deep()), 2, if is_deep() { &PRELUDES } else { &PRELUDES[3..4] });
+}
+
+/// A small search ends early, so it begins with a log in use.
+fn explore_flushes(writes: Writes, has_journal: bool, length: usize, recoveries: u8) {
+    let setup = Setup {
+        seed: number("STONELOG_SEED").unwrap_or(1),
+        durability: Durability::Manual,
+        writes,
+        segment_bytes: 4096,
+        capabilities: Capabilities::default(),
+        has_journal,
+    };
+    let reach = Reach { recoveries, every_loss: is_deep(), most_states: size(1_000, u64::MAX) };
+    let preludes = size(&PRELUDES[1..], &PRELUDES);
+    let (search, sequences) = search_flushes(&[setup], preludes, length + usize::from(is_deep()), reach)
+        .unwrap_or_else(|why| panic!("{why}"));
+    let [_, tried, distinct, _] = search.counts.read();
+    let _ = writeln!(
+        std::io::stderr(),
+        "worlds: {writes:?}, {sequences} sequences: {tried} crash states tried, {distinct} distinct"
+    );
+    assert!(distinct >= 1_000, "{distinct}");
+}
+
+#[test]
+fn every_short_sequence_that_writes_through() {
+    explore_flushes(Writes::Through, false, size(1, 2), 0);
+}
+
+#[test]
+fn every_short_sequence_that_writes_through_with_a_journal() {
+    explore_flushes(Writes::Through, true, 1, 0);
+}
+
+/// Among these states are a kill, a restart, and a power cut at each step of that restart.
+#[test]
+fn every_recovery_of_written_records_crashed() {
+    explore_flushes(Writes::Through, false, 0, 1);
 }

@@ -10,8 +10,8 @@ use stonelog::disk::sim::{Capabilities, Loss, SimDisk, UnwrittenBytes};
 use testkit::model::Model;
 use testkit::op::{FaultKind, Op};
 use testkit::property;
-use testkit::run::{Setup, observe};
-use testkit::world::{Crash, Fate, World, losses, recover_and_check};
+use testkit::run::{Setup, Writes, observe};
+use testkit::world::{Crash, Fate, World, losses, promised, recover_and_check};
 
 fn length() -> impl Strategy<Value = u16> {
     // For records of more than 32 KiB, the log reserves space by writing zeros.
@@ -80,9 +80,29 @@ fn setup() -> impl Strategy<Value = Setup> {
             capabilities.file_sync_persists_entry = persists;
             capabilities.fallocate = fallocate;
             capabilities.unwritten_bytes = unwritten_bytes;
-            Setup { seed, durability, segment_bytes, capabilities, has_journal: false }
+            Setup {
+                seed,
+                durability,
+                writes: Writes::Buffered,
+                segment_bytes,
+                capabilities,
+                has_journal: false,
+            }
         },
     )
+}
+
+/// A log that writes through, or only flushes.
+fn flushing_setup() -> impl Strategy<Value = Setup> {
+    let durability = prop::sample::select(vec![Durability::Manual, Setup::interval()]);
+    let writes = prop::sample::select(vec![Writes::Buffered, Writes::Through]);
+    (setup(), durability, writes, prop::bool::weighted(0.25)).prop_map(
+        |(setup, durability, writes, has_journal)| Setup { durability, writes, has_journal, ..setup },
+    )
+}
+
+fn flushing_op() -> impl Strategy<Value = Op> {
+    prop_oneof![12 => op(), 4 => length().prop_map(Op::Append), 3 => Just(Op::Flush), 1 => Just(Op::Kill)]
 }
 
 /// Two random choices. The first choice is the time of a crash. The second choice is the data that
@@ -113,7 +133,8 @@ fn live_and_die(setup: Setup, ops: &[Op], blows: &[Blow]) -> Result<(), String> 
     let mut disk = crash.strike(moment);
     let mut expected = None;
     for (when, how) in again {
-        let recovered = recover_and_check(&setup, &disk.fork(), model, expected.as_ref(), true)
+        let model = promised(model, &world.crashes);
+        let recovered = recover_and_check(&setup, &disk.fork(), &model, expected.as_ref(), true)
             .map_err(|why| told(&world, &why))?;
         if matches!(crash.fate, Fate::Power(_)) {
             expected = expected.or(Some(recovered.found));
@@ -126,7 +147,7 @@ fn live_and_die(setup: Setup, ops: &[Op], blows: &[Blow]) -> Result<(), String> 
         world.crashes.push(crash);
         disk = crash.strike(moment);
     }
-    recover_and_check(&setup, &disk, model, expected.as_ref(), false)
+    recover_and_check(&setup, &disk, &promised(model, &world.crashes), expected.as_ref(), false)
         .map(drop)
         .map_err(|why| told(&world, &why))
 }
@@ -146,6 +167,17 @@ proptest! {
     fn random_worlds(
         setup in setup(),
         ops in prop::collection::vec(op(), 0..60),
+        blows in prop::collection::vec(any::<(Index, Index)>(), 1..4),
+    ) {
+        if let Err(why) = live_and_die(setup, &ops, &blows) {
+            return Err(TestCaseError::fail(why));
+        }
+    }
+
+    #[test]
+    fn random_worlds_that_flush(
+        setup in flushing_setup(),
+        ops in prop::collection::vec(flushing_op(), 0..60),
         blows in prop::collection::vec(any::<(Index, Index)>(), 1..4),
     ) {
         if let Err(why) = live_and_die(setup, &ops, &blows) {

@@ -2,11 +2,34 @@
 
 use std::io::Write;
 
-use super::{Observer, Running, Trouble, same, share};
+use stonelog::Durability;
+
+use super::{Observer, Running, Trouble, Writes, same, share};
 use crate::model::Model;
 use crate::op::Op;
 
 impl Running<'_> {
+    /// Notes what an append that has returned promises, also for the submitted records before it.
+    pub(super) fn note_append(&self, model: &mut Model) {
+        if self.setup.durability == Durability::Always {
+            model.acknowledged = model.end();
+        }
+        if self.setup.writes != Writes::Buffered {
+            model.flushed = model.end();
+        }
+    }
+
+    pub(super) fn flush(&mut self, model: &mut Model, observer: &mut Observer<'_>) -> Result<(), Trouble> {
+        if self.setup.durability == Durability::Always {
+            return self.step(Op::Sync, model, observer);
+        }
+        let flushed = self.log.flush();
+        self.tell(model, observer)?;
+        flushed?;
+        model.flushed = model.end();
+        Ok(())
+    }
+
     pub(super) fn snapshot(
         &mut self,
         eighths: u8,

@@ -51,6 +51,7 @@ mod rounds;
 mod said;
 mod scratch;
 mod small_disk;
+mod write_through;
 
 #[test]
 #[ignore = "the child process of the other tests; does nothing by itself"]
