@@ -220,7 +220,8 @@ impl Header {
 
 /// Returns the frame size on disk for a payload of `length` bytes.
 pub const fn frame_bytes(length: u32) -> u64 {
-    HEADER_BYTES + (length as u64).next_multiple_of(ALIGNMENT)
+    // `next_multiple_of` is slower, and a scan waits for this value before each frame.
+    HEADER_BYTES + ((length as u64 + ALIGNMENT - 1) & !(ALIGNMENT - 1))
 }
 
 /// Returns the padding size for a payload of `length` bytes.

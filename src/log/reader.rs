@@ -4,7 +4,7 @@
 //! Invariants: a reader returns only visible records (by default, the durable ones). If a record is
 //! unreadable, the reader always returns an error instead of silently skipping the record.
 
-use std::ops::{Deref, Range};
+use std::ops::Deref;
 use std::sync::Arc;
 
 use crate::engine::{Core, CoreRef};
@@ -62,11 +62,13 @@ pub struct RecordRef<'a> {
 
 impl<'a> RecordRef<'a> {
     /// The record's offset.
+    #[inline]
     pub fn offset(&self) -> u64 {
         self.offset
     }
 
     /// The record's bytes.
+    #[inline]
     pub fn bytes(&self) -> &'a [u8] {
         self.bytes
     }
@@ -75,6 +77,7 @@ impl<'a> RecordRef<'a> {
 impl Deref for RecordRef<'_> {
     type Target = [u8];
 
+    #[inline]
     fn deref(&self) -> &[u8] {
         self.bytes
     }
@@ -93,6 +96,15 @@ pub struct Reader {
     epoch: u64,
     walk: Option<Walk>,
     current: Option<Payload>,
+}
+
+/// How a reader has found its last record.
+#[derive(Clone, Copy)]
+enum Found {
+    /// The bytes are in `Reader::walk`.
+    ByWalk,
+    /// The bytes are in `Reader::current`.
+    ByIndex,
 }
 
 impl Reader {
@@ -146,28 +158,28 @@ impl Reader {
     #[allow(clippy::should_implement_trait)]
     #[inline]
     pub fn next(&mut self) -> Result<Option<RecordRef<'_>>> {
-        match self.advance(u64::MAX)? {
-            Some((offset, range)) => Ok(Some(RecordRef { offset, bytes: self.bytes(range)? })),
-            None => Ok(None),
-        }
+        let Some(found) = self.advance(u64::MAX)? else { return Ok(None) };
+        let bytes = match (found, &self.walk) {
+            (Found::ByWalk, Some(walk)) => walk.bytes(),
+            _ => self.current.as_ref().map(Payload::bytes),
+        };
+        Ok(Some(RecordRef { offset: self.next - 1, bytes: bytes.ok_or_else(|| self.missing_bytes())? }))
     }
 
     /// Returns the next record if its offset is below `end`. The returned record can outlive the
     /// reader.
     pub(crate) fn next_record(&mut self, end: u64) -> Result<Option<Record>> {
-        let Some((offset, range)) = self.advance(end)? else { return Ok(None) };
-        let payload = match (range, &self.walk) {
-            (Some(range), Some(walk)) => walk.payload(range),
+        let Some(found) = self.advance(end)? else { return Ok(None) };
+        let payload = match (found, &self.walk) {
+            (Found::ByWalk, Some(walk)) => walk.payload(),
             _ => self.current.take(),
         };
-        Ok(Some(Record::new(offset, payload.ok_or_else(|| self.missing_bytes())?)))
+        Ok(Some(Record::new(self.next - 1, payload.ok_or_else(|| self.missing_bytes())?)))
     }
 
-    /// Moves to the next record if its offset is below `end`. Returns the record's offset and the
-    /// location of its bytes. `Some(range)` means that the bytes are in `self.walk`. `None` means
-    /// that they are in `self.current`.
-    #[inline]
-    fn advance(&mut self, end: u64) -> Result<Option<(u64, Option<Range<u64>>)>> {
+    /// Moves past the next record if its offset is below `end`.
+    #[inline(always)]
+    fn advance(&mut self, end: u64) -> Result<Option<Found>> {
         self.core.check()?;
         if self.is_behind_a_truncation() {
             self.look_for_truncation()?;
@@ -179,22 +191,14 @@ impl Reader {
             return Ok(None);
         }
         let offset = self.next;
-        if let Some(range) = self.walk.as_mut().and_then(|walk| walk.step(offset)) {
+        if self.walk.as_mut().and_then(|walk| walk.step(offset)).is_some() {
             self.next += 1;
-            return Ok(Some((offset, Some(range))));
+            return Ok(Some(Found::ByWalk));
         }
         self.advance_by_index(offset, end)
     }
 
-    #[inline]
-    fn bytes(&self, range: Option<Range<u64>>) -> Result<&[u8]> {
-        let bytes = match (range, &self.walk) {
-            (Some(range), Some(walk)) => walk.bytes(range),
-            _ => self.current.as_ref().map(Payload::bytes),
-        };
-        bytes.ok_or_else(|| self.missing_bytes())
-    }
-
+    #[cold]
     fn missing_bytes(&self) -> Error {
         Error::internal(
             &self.core.shared.place.directory,
@@ -205,7 +209,7 @@ impl Reader {
     /// Finds the next record through the segment's index. An index lookup is slower than the
     /// sequential scan in `walk`.
     #[cold]
-    fn advance_by_index(&mut self, offset: u64, end: u64) -> Result<Option<(u64, Option<Range<u64>>)>> {
+    fn advance_by_index(&mut self, offset: u64, end: u64) -> Result<Option<Found>> {
         self.walk = None;
         let verify = self.core.shared.options.verify_reads;
         let (view, segment, payload, position) = loop {
@@ -250,7 +254,7 @@ impl Reader {
         if let (Ok(ordinal), true) = (ordinal, served_whole) {
             self.walk = Some(Walk::new(segment, position, ordinal, verify)?);
         }
-        Ok(Some((offset, None)))
+        Ok(Some(Found::ByIndex))
     }
 
     /// Updates `limit`. The records below `end` may still be in the write buffer. If the reader

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use super::Segment;
 use crate::disk::{Map, MapSlice};
 use crate::error::Result;
-use crate::format::frame::{HEADER_BYTES, Seed};
+use crate::format::frame::{self, HEADER_BYTES, PayloadChecksum, Seed};
 use crate::segment::store::{self, Payload, Store};
 
 /// The size of the first read into a window, in bytes. This size is small, because a reader may
@@ -38,6 +38,8 @@ pub(crate) struct Walk {
     /// The expected position and ordinal of the next frame.
     position: u64,
     ordinal: u32,
+    /// The positions of the last record's bytes.
+    record: Range<u64>,
     /// The offset at which the segment ends. The walk must stop there, because the store may still
     /// contain the frames of truncated records.
     end: u64,
@@ -76,7 +78,7 @@ impl Walk {
         let seed = verify.then(|| store.seed());
         let end = segment.sealed.map_or(u64::MAX, |sealed| sealed.next_offset);
         let source = Source::Window(Window::default());
-        let mut walk = Walk { segment, store, source, seed, position, ordinal, end };
+        let mut walk = Walk { segment, store, source, seed, position, ordinal, record: 0..0, end };
         walk.refresh();
         Ok(walk)
     }
@@ -94,46 +96,45 @@ impl Walk {
         }
     }
 
-    /// Reads the next record, and returns the byte range of its payload. `offset` is the record's
-    /// expected offset. To get the payload, pass the range to [`Walk::bytes`].
+    /// Moves to the next record, whose expected offset is `offset`. Returns `None` if it rejects the
+    /// frame. Otherwise, [`Walk::bytes`] returns the record.
     #[inline]
-    pub(crate) fn step(&mut self, offset: u64) -> Option<Range<u64>> {
+    pub(crate) fn step(&mut self, offset: u64) -> Option<()> {
         if offset >= self.end {
             return None;
         }
-        let (start, header) = match &mut self.source {
-            Source::Map(ahead) => {
-                if self.position >= ahead.next {
-                    ahead.ask(self.position);
-                }
-                let bytes = |range| ahead.map.bytes(range);
-                let found =
-                    store::check_frame(bytes, self.position, self.ordinal, u64::MAX, self.seed).ok()?;
-                ahead.prefetch(self.position, found.1.frame_bytes());
-                found
-            }
-            Source::Window(window) => {
-                let found = store::check_frame(
-                    |range| window.bytes(range),
-                    self.position,
-                    self.ordinal,
-                    u64::MAX,
-                    self.seed,
-                );
-                match found {
-                    Ok(found) => found,
-                    Err(_) => self.step_beyond_window()?,
-                }
-            }
-        };
-        self.position += header.frame_bytes();
-        self.ordinal = self.ordinal.wrapping_add(1);
-        Some(start..start + u64::from(header.record_length()))
+        self.step_in_memory().or_else(|| self.step_beyond_window())
     }
 
-    /// Returns the bytes in `range`. Pass the range that the most recent `step` call returned.
+    /// This is compiled as one function, so its speed does not depend on what a program inlines. It
+    /// leaves its result in `record`, because the caller's copy of a returned range stalls the CPU.
+    #[inline(never)]
+    fn step_in_memory(&mut self) -> Option<()> {
+        let position = self.position;
+        let bytes = match &mut self.source {
+            Source::Map(ahead) => ahead.bytes_from(position)?,
+            Source::Window(window) => window.bytes_from(position)?,
+        };
+        let (head, rest) = bytes.split_first_chunk()?;
+        let header = store::check_header(head, 0, self.ordinal, bytes.len() as u64).ok()?;
+        let payload = rest.get(..header.length as usize)?;
+        if self.seed.is_some_and(|seed| !frame::verifies(head, PayloadChecksum::of(payload), seed)) {
+            return None;
+        }
+        if let Source::Map(ahead) = &self.source {
+            ahead.prefetch(position, header.frame_bytes());
+        }
+        self.position += header.frame_bytes();
+        self.ordinal = self.ordinal.wrapping_add(1);
+        let start = position + HEADER_BYTES;
+        self.record = start..start + u64::from(header.record_length());
+        Some(())
+    }
+
+    /// Returns the record of the last successful `step`.
     #[inline]
-    pub(crate) fn bytes(&self, range: Range<u64>) -> Option<&[u8]> {
+    pub(crate) fn bytes(&self) -> Option<&[u8]> {
+        let range = self.record.clone();
         match &self.source {
             Source::Map(ahead) => ahead.map.bytes(range),
             Source::Window(window) => window.bytes(range),
@@ -144,7 +145,8 @@ impl Walk {
     /// map, this function copies the bytes out of the window. The copy prevents one small record
     /// from keeping the whole window in memory.
     #[inline]
-    pub(crate) fn payload(&self, range: Range<u64>) -> Option<Payload> {
+    pub(crate) fn payload(&self) -> Option<Payload> {
+        let range = self.record.clone();
         Some(match &self.source {
             Source::Map(ahead) => Payload::Mapped(MapSlice::new(ahead.map.clone(), range)?),
             Source::Window(window) => Payload::Owned(window.bytes(range)?.into()),
@@ -152,7 +154,7 @@ impl Walk {
     }
 
     #[cold]
-    fn step_beyond_window(&mut self) -> Option<(u64, store::Header)> {
+    fn step_beyond_window(&mut self) -> Option<()> {
         let Source::Window(window) = &mut self.source else { return None };
         let published = self.store.published();
         let wanted = (window.filled * 2).clamp(FIRST_WINDOW, LARGEST_WINDOW);
@@ -164,20 +166,33 @@ impl Walk {
             }
             window.fill(&self.store, self.position, frame_bytes, published)?;
         }
-        let bytes = |range| window.bytes(range);
-        store::check_frame(bytes, self.position, self.ordinal, published, self.seed).ok()
+        self.step_in_memory()
     }
 }
 
 impl Ahead {
-    /// Loads the frames one page further on into the CPU's cache. The CPU's own prefetcher stops at
-    /// the end of each page.
+    /// Returns all published bytes from `position` on.
+    #[inline]
+    fn bytes_from(&mut self, position: u64) -> Option<&[u8]> {
+        if position >= self.next {
+            self.ask(position);
+        }
+        self.map.bytes(position..self.map.published().min(self.map.len()))
+    }
+
+    /// Loads the frames further on into the CPU's cache. The CPU's own prefetcher stops at the end of
+    /// each page.
     #[inline]
     fn prefetch(&self, position: u64, frame_bytes: u64) {
         const PAGE: u16 = 4096;
-        if frame_bytes >= store::LARGE_FRAME {
-            let length = u16::try_from(frame_bytes).unwrap_or(PAGE).min(PAGE / 2);
-            self.map.prefetch(position.saturating_add(PAGE.into()), length.into());
+        const SMALL_FRAME: u16 = 192;
+        let load = |distance: u16, length: u16| {
+            self.map.prefetch(position.saturating_add(distance.into()), length.into());
+        };
+        match u16::try_from(frame_bytes).unwrap_or(PAGE) {
+            // A constant length needs no loop.
+            ..=SMALL_FRAME => load(PAGE / 2, SMALL_FRAME),
+            length => load(PAGE, length.min(PAGE / 2)),
         }
     }
 
@@ -198,6 +213,13 @@ impl Window {
         let start = usize::try_from(range.start.checked_sub(self.start)?).ok()?;
         let end = usize::try_from(range.end.checked_sub(self.start)?).ok()?;
         self.buffer.get(..self.filled)?.get(start..end)
+    }
+
+    /// Returns all its bytes from `position` on.
+    #[inline]
+    fn bytes_from(&self, position: u64) -> Option<&[u8]> {
+        let start = usize::try_from(position.checked_sub(self.start)?).ok()?;
+        self.buffer.get(start..self.filled)
     }
 
     /// Returns the length of the frame at `position`. Returns `None` if there is no frame, or if

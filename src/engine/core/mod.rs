@@ -118,6 +118,7 @@ impl CoreRef {
 impl Deref for CoreRef {
     type Target = Arc<Core>;
 
+    #[inline]
     fn deref(&self) -> &Arc<Core> {
         &self.core
     }
