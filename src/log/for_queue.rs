@@ -45,6 +45,10 @@ impl<'a> Engine<'a> {
         self.core.check_writable()
     }
 
+    pub(crate) fn is_poisoned(self) -> bool {
+        self.core.shared.check_poison().is_err()
+    }
+
     /// Hands the buffered records to the system, without a sync.
     pub(crate) fn flush(self) -> Result<()> {
         self.core.flush()

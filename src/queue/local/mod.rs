@@ -135,14 +135,14 @@ impl Unshared {
 
     /// With an interval, a failure of the log can also cost the calls that have returned.
     fn explain(&self, error: Error) -> Error {
-        let is_of_log = matches!(error, Error::Poisoned { .. } | Error::Io { .. });
-        let check = || self.local.log.engine()?.check_writable();
-        match (self.local.interval.is_some() && is_of_log).then(check) {
-            Some(Err(Error::Poisoned { cause })) => {
-                Error::Poisoned { cause: Arc::new(lost_calls(self.directory(), &cause.to_string())) }
-            }
-            _ => error,
-        }
+        let is_poisoned = || self.local.log.engine().is_ok_and(|engine| engine.is_poisoned());
+        let cause = match &error {
+            _ if self.local.interval.is_none() => return error,
+            Error::Poisoned { cause } => cause.to_string(),
+            Error::Io { .. } if is_poisoned() => error.to_string(),
+            _ => return error,
+        };
+        Error::Poisoned { cause: Arc::new(lost_calls(self.directory(), &cause)) }
     }
 
     async fn run_and_sync(&self, command: Command<'_>, timeout: Duration, mode: Mode) -> Result<Answer> {

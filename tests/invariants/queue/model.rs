@@ -251,9 +251,21 @@ impl Model {
 
     /// Judges a crash during the call that led from `self` to `after`. Returns the model of what was found.
     pub fn judge(&self, after: &Model, found: &Found, is_power_cut: bool, now_millis: u64) -> Model {
+        self.try_judge(after, found, is_power_cut, now_millis).unwrap_or_else(|why| panic!("{why}"))
+    }
+
+    pub fn try_judge(
+        &self,
+        after: &Model,
+        found: &Found,
+        is_power_cut: bool,
+        now_millis: u64,
+    ) -> Result<Model, String> {
         let unsynced: Vec<_> = self.unsynced_drops.iter().chain(&after.last_drops).collect();
-        let undone = after.dropped.checked_sub(found.dropped).expect("the count of drops has grown") as usize;
-        assert!(undone <= unsynced.len(), "the count of drops has lost {undone}");
+        let undone = after.dropped.checked_sub(found.dropped).ok_or("the count of drops has grown")? as usize;
+        if undone > unsynced.len() {
+            return Err(format!("the count of drops has lost {undone}"));
+        }
         let mut before = self.jobs.clone();
         let mut later = after.jobs.clone();
         for (place, (id, job)) in unsynced.iter().rev().enumerate() {
@@ -271,12 +283,9 @@ impl Model {
             let ids = jobs.keys().chain(found.attempts.keys());
             ids.filter(|id| jobs.contains_key(id) != found.attempts.contains_key(id)).copied().collect()
         };
-        assert!(
-            has(&before) || has(&later),
-            "wrong jobs: {:?}, or {:?}",
-            differing(&before),
-            differing(&later)
-        );
+        if !has(&before) && !has(&later) {
+            return Err(format!("wrong jobs: {:?}, or {:?}", differing(&before), differing(&later)));
+        }
 
         let next_id = if has(&later) { after.next_id } else { self.next_id };
         let mut model = Model { max_attempts: self.max_attempts, next_id, ..Model::default() };
@@ -285,16 +294,18 @@ impl Model {
             let known = || before.get(&id).into_iter().chain(later.get(&id));
             let least = |job: &Job| if is_power_cut { job.synced_attempts } else { job.attempts };
             let allowed = known().map(least).min().unwrap()..=known().map(|job| job.attempts).max().unwrap();
-            assert!(allowed.contains(&attempts), "job {id} has {attempts} attempts, not {allowed:?}");
+            if !allowed.contains(&attempts) {
+                return Err(format!("job {id} has {attempts} attempts, not {allowed:?}"));
+            }
             let has_failed = found.failed.contains(&id);
             let fits = |job: &&Job| has_failed == (job.is_set_aside || attempts >= self.max_attempts);
             let listed = &found.listed[&id];
             let job = known().filter(fits).find(|job| job.has_options_of(listed, now_millis));
-            let job = *job.unwrap_or_else(|| panic!("{listed:?} is none of {:?}", Vec::from_iter(known())));
+            let job = *job.ok_or_else(|| format!("{listed:?} is none of {:?}", Vec::from_iter(known())))?;
             model.jobs.insert(id, Job { attempts, synced_attempts: attempts, ..job });
             model.give_back(id, job.delayed_until(now_millis).unwrap_or(0));
         }
-        model
+        Ok(model)
     }
 }
 

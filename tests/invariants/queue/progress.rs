@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use stonelog::disk::sim::SimDisk;
 use stonelog::disk::{Background, Disk, OpenMode};
-use stonelog::{Error, Job, Queue, QueueOptions, WhenFull};
+use stonelog::{Durability, Error, Job, Queue, QueueOptions, WhenFull};
 use testkit::common::{after, killed};
 use testkit::dice::Dice;
 use testkit::{DIRECTORY, losses, size};
@@ -70,6 +70,8 @@ struct Run {
     has_all_calls: bool,
     /// Whether pushes have priorities, keys and long delays.
     has_options: bool,
+    /// Whether most openings sync at an interval, so that a kill leaves the recovery much to copy.
+    has_intervals: bool,
     /// What those add to the space of each job.
     option_bytes: BTreeMap<u64, usize>,
 }
@@ -90,6 +92,7 @@ impl Run {
             refusals: 0,
             has_all_calls,
             has_options: false,
+            has_intervals: false,
             option_bytes: BTreeMap::new(),
         };
         let disk = disk(seed);
@@ -116,6 +119,9 @@ impl Run {
         let when_full = if self.limits.always_drops { WhenFull::DropOldest } else { when_full };
         let pause = if self.varies(2) { MOMENT } else { Duration::ZERO };
         let options = options(disk).backoff(pause, pause).max_attempts(self.any(&[u32::MAX, u32::MAX, 5, 1]));
+        let has_interval = self.has_intervals && self.dice.roll(5) > 0;
+        let options =
+            options.durability(if has_interval { Durability::Interval(DAY) } else { Durability::Always });
         self.limits.max_bytes.into_iter().fold(options, |options, bytes| options.max_bytes(bytes, when_full))
     }
 
@@ -313,6 +319,11 @@ impl Run {
 
     /// Crashes during retries. In a full queue, that is often during a move.
     fn crash(&mut self, count: u64) {
+        // A power cut would take back the unsynced pushes and acknowledgements. `worlds` judges that.
+        let must_be_kill = self.has_intervals && self.dice.roll(3) > 0;
+        if self.has_intervals && !must_be_kill {
+            self.queue.sync().unwrap();
+        }
         let most = self.any(&[30, 300, 3000]);
         let mutation = 1 + self.dice.roll(most);
         self.disk().crash_mid_write(true);
@@ -322,7 +333,8 @@ impl Run {
         }
         let mut cuts = losses(self.disk().pending(), 1);
         let cut = cuts.swap_remove(self.dice.roll(cuts.len() as u64) as usize);
-        let crashed = if self.dice.roll(2) == 0 { killed(self.disk()) } else { after(self.disk(), cut) };
+        let is_kill = must_be_kill || self.dice.roll(2) == 0;
+        let crashed = if is_kill { killed(self.disk()) } else { after(self.disk(), cut) };
         self.open(crashed);
     }
 
@@ -409,6 +421,16 @@ fn each_run_ends_with_all_jobs_finished() {
 #[test]
 fn each_run_with_priorities_keys_and_reminders_ends_too() {
     search(0..size(4, 200), |seed, dice| Run { has_options: true, ..Run::new(seed, dice, true) });
+}
+
+#[test]
+fn each_run_with_intervals_ends_too() {
+    search(0..size(8, 400), |seed, dice| {
+        let mut run = Run { has_intervals: true, ..Run::new(seed, dice, true) };
+        let disk = run.stop();
+        run.open(disk);
+        run
+    });
 }
 
 fn search(usual: Range<u64>, begin: fn(u64, Dice) -> Run) {

@@ -3,6 +3,7 @@
 //! `STONELOG_QUEUE_SEEDS=first..last` runs other seeds.
 
 mod backups;
+mod intervals;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use std::time::Duration;
 
 use stonelog::disk::sim::{Loss, Moment, Operation, SimDisk};
 use stonelog::disk::{Background, Disk};
-use stonelog::{Error, Job, Queue, WhenFull};
+use stonelog::{Durability, Error, Job, Queue, WhenFull};
 use testkit::common::{after, killed};
 use testkit::dice::Dice;
 use testkit::{DIRECTORY, losses, size};
@@ -31,6 +32,7 @@ struct Plan {
     has_all_calls: bool,
     /// Whether pushes have priorities, keys and long delays.
     has_options: bool,
+    durability: Durability,
 }
 
 impl Plan {
@@ -41,6 +43,7 @@ impl Plan {
             longest_job: [6000, 2000, MIB / 16, 20, 300][(seed % 5) as usize],
             has_all_calls: (seed % 7).is_multiple_of(2),
             has_options: false,
+            durability: Durability::Always,
         }
     }
 
@@ -51,7 +54,12 @@ impl Plan {
     fn open(&self, measured: &Measured) -> Queue {
         let options = small(&measured.disk, self.when_full).disk(Arc::new(measured.clone()));
         let limit = if self.has_all_calls { Duration::from_millis(TIME_LIMIT_MILLIS) } else { Duration::MAX };
-        options.time_limit(limit).max_attempts(self.max_attempts).open(DIRECTORY).unwrap()
+        options
+            .durability(self.durability)
+            .time_limit(limit)
+            .max_attempts(self.max_attempts)
+            .open(DIRECTORY)
+            .unwrap()
     }
 }
 
@@ -456,7 +464,7 @@ fn pushes_with_options_give_the_results_of_the_model() {
 
 #[test]
 fn a_crash_at_any_write_keeps_the_options_of_each_push() {
-    let seen = run(Plan::with_options, seeds(0..size(1, 30)), size(400, 3000), call_with_some_crashes);
+    let seen = run(Plan::with_options, seeds(0..size(1, 30)), size(800, 3000), call_with_some_crashes);
     assert!(seen.crashes > 50 && seen.found_keys > 0, "{seen:?}");
 }
 

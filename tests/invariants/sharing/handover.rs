@@ -6,6 +6,7 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::path::Path;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -13,9 +14,10 @@ use std::time::Duration;
 
 use stonelog::disk::sim::{Fault, FaultError, Operation};
 use stonelog::internals::open_for_operator;
-use stonelog::{Error, Job, JobState, Pushed, Queue, QueueOptions, WhenFull};
+use stonelog::{Error, Job, JobState, Pushed, Queue, WhenFull};
 use testkit::{DIRECTORY, size};
 
+use super::intervals::with_interval;
 use super::machine::{Machine, poll};
 use crate::queue::{DAY, with_priority};
 
@@ -208,6 +210,8 @@ pub struct World {
     tasks: Vec<(usize, Task)>,
     queues: BTreeMap<usize, Queue>,
     longest_job: u64,
+    /// Most openings then sync at an interval. A kill must cost them nothing.
+    has_intervals: bool,
 }
 
 impl World {
@@ -218,6 +222,7 @@ impl World {
             tasks: Vec::new(),
             queues: BTreeMap::new(),
             longest_job,
+            has_intervals: false,
         }
     }
 
@@ -229,7 +234,9 @@ impl World {
 
     pub fn start(&mut self, tasks: usize, calls: u64) {
         let process = self.machine.state().processes.len();
-        let options = QueueOptions::new().max_bytes(1 << 20, WhenFull::Wait(A_MOMENT)).max_attempts(u32::MAX);
+        let interval = [Some(60_000), Some(20), None][process % 3].filter(|_| self.has_intervals);
+        let options =
+            with_interval(interval).max_bytes(1 << 20, WhenFull::Wait(A_MOMENT)).max_attempts(u32::MAX);
         let opened = self.machine.try_open(options);
         if self.machine.is_dead(process) {
             return;
@@ -344,8 +351,13 @@ impl World {
 
 /// Returns the number of steps, and of elections.
 fn short_run(seed: u64, fatal_steps: &[u64]) -> (u64, u64) {
+    short_run_with(false, seed, fatal_steps)
+}
+
+fn short_run_with(has_intervals: bool, seed: u64, fatal_steps: &[u64]) -> (u64, u64) {
     println!("seed {seed}, deaths at {fatal_steps:?}");
     let mut world = if seed % 3 == 2 { World::with_options(seed, 100) } else { World::new(seed, 100) };
+    world.has_intervals = has_intervals;
     world.machine.state().fatal_steps = fatal_steps.to_vec();
     (0..3).for_each(|_| world.start(1, 5));
     while world.advance() {}
@@ -366,6 +378,15 @@ fn a_death_at_any_step_breaks_no_promise() {
 }
 
 #[test]
+fn a_death_at_any_step_costs_an_opening_with_an_interval_nothing() {
+    for seed in 1..size(3, 45) {
+        let (steps, _) = short_run_with(true, seed, &[]);
+        let takeovers = (1..=steps).filter(|step| short_run_with(true, seed, &[*step]).1 > 1).count();
+        assert!(takeovers > 50, "{takeovers} of {steps} deaths were the owner's");
+    }
+}
+
+#[test]
 fn the_successor_can_die_at_any_step_too() {
     let (steps, _) = short_run(1, &[]);
     let mut second_takeovers = 0;
@@ -378,12 +399,23 @@ fn the_successor_can_die_at_any_step_too() {
 
 #[test]
 fn random_deaths_freezes_and_failed_syncs_break_no_promise() {
+    search(0..size(20, 1500), false);
+}
+
+/// `losses` has the failed syncs, which can take back their calls.
+#[test]
+fn random_deaths_and_freezes_cost_openings_with_intervals_nothing() {
+    search(6..size(16, 1000), true);
+}
+
+fn search(seeds: Range<u64>, has_intervals: bool) {
     let mut refusals = 0;
     let mut found_keys = 0;
-    for seed in crate::queue::seeds(0..size(20, 1500)) {
+    for seed in crate::queue::seeds(seeds) {
         println!("seed {seed}");
         let new = if seed % 20 < 12 { World::new } else { World::with_options };
         let mut world = new(seed, [100, 5000, 60_000][(seed % 3) as usize]);
+        world.has_intervals = has_intervals;
         // With 40 tasks, some pushes wait for a slot.
         world.start(40, 3);
         (0..3).for_each(|_| world.start(2, 30));
@@ -391,7 +423,7 @@ fn random_deaths_freezes_and_failed_syncs_break_no_promise() {
         while world.advance() {
             if disturbances > 0 && world.machine.roll(25) == 0 {
                 disturbances -= 1;
-                world.disturb(seed % 4 == 3);
+                world.disturb(seed % 4 == 3 && !has_intervals);
             }
         }
         found_keys += world.judge.borrow().found.len();

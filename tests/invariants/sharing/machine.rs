@@ -63,6 +63,8 @@ pub struct State {
     pub refuses_overwrites: bool,
     /// The owner dies before it next writes to a socket.
     pub kills_before_answer: bool,
+    /// The next owner finds only what was durable, as after a failed sync whose pages have left the cache.
+    pub evicts_before_election: bool,
     /// What another program does while a blocking call waits.
     pub before_next_turn: Option<Box<dyn FnOnce() + Send>>,
 }
@@ -193,6 +195,7 @@ impl Machine {
             has_wakeups: true,
             refuses_overwrites: false,
             kills_before_answer: false,
+            evicts_before_election: false,
             before_next_turn: None,
         })))
     }

@@ -8,12 +8,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use stonelog::disk::host::{Census, Host, Interest, Socket};
-use stonelog::disk::sim::SimDisk;
+use stonelog::disk::sim::{Loss, SimDisk};
 use stonelog::disk::wrap::{Call, DiskHooks, FileHooks};
 use stonelog::disk::{Disk, DiskFile, OpenMode};
 use stonelog::internals::Fate;
 use stonelog::{Queue, QueueOptions};
 use testkit::DIRECTORY;
+use testkit::common::after;
 
 use super::machine::{End, Machine, ProcessState, SOCKET_BYTES, State, Watch};
 
@@ -143,6 +144,9 @@ impl Host for Process {
             }
             state.owner = Some(self.number);
             state.elections += 1;
+            if std::mem::take(&mut state.evicts_before_election) {
+                state.disk = after(&state.disk, Loss::Nothing);
+            }
             state.has_socket = state.allows_new_files;
             Ok(Some(self.listener(state)))
         })

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use stonelog::disk::{Disk, SimDisk};
-use stonelog::{Error, Job, Log, Queue, QueueOptions, WhenFull};
+use stonelog::{Durability, Error, Job, Log, Queue, QueueOptions, WhenFull};
 use testkit::alone::alone;
 use testkit::dice::Dice;
 
@@ -20,9 +20,12 @@ use super::warnings;
 
 const MIB: u64 = 1 << 20;
 
+fn options(max_bytes: u64) -> QueueOptions {
+    QueueOptions::new().max_bytes(max_bytes, WhenFull::Refuse).max_attempts(u32::MAX)
+}
+
 fn open(place: &Path, max_bytes: u64) -> Queue {
-    let options = QueueOptions::new().max_bytes(max_bytes, WhenFull::Refuse).max_attempts(u32::MAX);
-    options.open(place.join("queue")).unwrap()
+    options(max_bytes).open(place.join("queue")).unwrap()
 }
 
 /// The space that a directory takes, as `du` counts it.
@@ -56,15 +59,19 @@ fn work(queue: &Queue, mut pipe: &PipeWriter, seed: u64) {
 }
 
 fn kill_often(place: &Path, max_bytes: u64) {
+    kill_with(place, max_bytes, Durability::Always, testkit::size(15, 300));
+}
+
+fn kill_with(place: &Path, max_bytes: u64, durability: Durability, lives: u64) {
     let mut dice = Dice::new(max_bytes);
     let mut unfinished = BTreeSet::new();
     let mut ending = BTreeSet::new();
     let mut ended = BTreeSet::new();
     let mut refusals = 0;
-    for life in 0..testkit::size(15, 300) {
+    for life in 0..lives {
         let (reader, writer) = std::io::pipe().unwrap();
         let child = fork(|| {
-            let queue = &open(place, max_bytes);
+            let queue = &options(max_bytes).durability(durability).open(place.join("queue")).unwrap();
             let writer = &writer;
             std::thread::scope(|scope| {
                 for thread in 0..3 {
@@ -127,6 +134,23 @@ fn a_queue_keeps_its_size_and_its_jobs_across_kills() {
 #[test]
 fn a_queue_keeps_its_jobs_across_kills_on_a_full_disk() {
     filesystem::on(Filesystem::Tmpfs, 6, |place| kill_often(place, u64::MAX));
+}
+
+#[test]
+fn a_queue_with_an_interval_keeps_its_jobs_across_kills() {
+    let durability = Durability::Interval(Duration::from_secs(3600));
+    filesystem::on(Filesystem::Tmpfs, 6, |place| {
+        kill_with(place, u64::MAX, durability, testkit::size(15, 1000))
+    });
+}
+
+#[test]
+fn a_queue_with_an_interval_keeps_its_size_across_kills() {
+    if testkit::skips_slow_test() {
+        return;
+    }
+    let durability = Durability::Interval(Duration::from_secs(3600));
+    filesystem::on(Filesystem::Ext4, 8, |place| kill_with(place, MIB, durability, testkit::size(15, 300)));
 }
 
 #[test]
