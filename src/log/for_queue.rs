@@ -46,7 +46,7 @@ impl<'a> Engine<'a> {
     }
 
     pub(crate) fn is_poisoned(self) -> bool {
-        self.core.shared.check_poison().is_err()
+        matches!(self.core.check_over(), Err(Error::Poisoned { .. }))
     }
 
     /// Hands the buffered records to the system, without a sync.
