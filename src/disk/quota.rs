@@ -4,6 +4,7 @@
 //! no error in a plan can make the directory exceed the limit. `repair/` is not counted.
 
 use std::collections::BTreeMap;
+use std::ffi::OsStr;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -23,24 +24,38 @@ pub(crate) struct Quota {
     account: Mutex<Account>,
 }
 
+/// A path in its normal form. Each write looks one up, and bytes compare much faster than paths.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Name(Arc<OsStr>);
+
+impl Name {
+    fn of(path: &Path) -> Name {
+        Name(path.components().collect::<PathBuf>().into_os_string().into())
+    }
+
+    fn file_name(&self) -> Option<&str> {
+        Path::new(&self.0).file_name()?.to_str()
+    }
+}
+
 #[derive(Debug)]
 struct Account {
-    files: BTreeMap<PathBuf, u64>,
+    files: BTreeMap<Name, u64>,
     used: u64,
     limit: u64,
     refusals: u64,
 }
 
 impl Account {
-    fn set(&mut self, path: &Path, length: u64) {
-        self.forget(path);
+    fn set(&mut self, name: &Name, length: u64) {
+        self.forget(name);
         let bytes = in_blocks(length);
-        self.files.insert(path.to_path_buf(), bytes);
+        self.files.insert(name.clone(), bytes);
         self.used = self.used.saturating_add(bytes);
     }
 
-    fn forget(&mut self, path: &Path) -> u64 {
-        let bytes = self.files.remove(path).unwrap_or(0);
+    fn forget(&mut self, name: &Name) -> u64 {
+        let bytes = self.files.remove(name).unwrap_or(0);
         self.used = self.used.saturating_sub(bytes);
         bytes
     }
@@ -92,7 +107,7 @@ impl Quota {
     /// The space of each file in whose name `id_of` finds an id.
     pub(crate) fn files(&self, id_of: fn(&str) -> Option<u64>) -> BTreeMap<u64, u64> {
         let account = self.account();
-        let with_id = |(path, bytes): (&PathBuf, &u64)| Some((id_of(path.file_name()?.to_str()?)?, *bytes));
+        let with_id = |(name, bytes): (&Name, &u64)| Some((id_of(name.file_name()?)?, *bytes));
         sort::into_map(account.files.iter().filter_map(with_id))
     }
 
@@ -116,17 +131,17 @@ impl Quota {
         }
         let mut account = self.account();
         for (path, length) in files {
-            account.set(&path, length);
+            account.set(&Name::of(&path), length);
         }
         account.limit = account.limit.max(account.used);
         Ok(())
     }
 
     /// Charges a file that is about to reach `length`. Returns whether that is more than it had.
-    fn charge(&self, path: &Path, length: u64) -> io::Result<bool> {
+    fn charge(&self, name: &Name, length: u64) -> io::Result<bool> {
         let mut account = self.account();
         // A file without an entry has been removed from the directory.
-        let Some(&charged) = account.files.get(path) else { return Ok(false) };
+        let Some(&charged) = account.files.get(name) else { return Ok(false) };
         let growth = in_blocks(length).saturating_sub(charged);
         if growth == 0 {
             return Ok(false);
@@ -136,14 +151,14 @@ impl Quota {
             account.refusals += 1;
             return Err(io::ErrorKind::StorageFull.into());
         }
-        account.set(path, length);
+        account.set(name, length);
         Ok(true)
     }
 
-    fn correct(&self, path: &Path, length: u64) {
+    fn correct(&self, name: &Name, length: u64) {
         let mut account = self.account();
-        if account.files.contains_key(path) {
-            account.set(path, length);
+        if account.files.contains_key(name) {
+            account.set(name, length);
         }
     }
 }
@@ -185,23 +200,23 @@ impl DiskHooks for LimitedDisk {
         let file = self.disk.open(path, mode)?;
         match mode {
             OpenMode::Read => return Ok(file),
-            OpenMode::CreateNew => self.quota.account().set(path, 0),
+            OpenMode::CreateNew => self.quota.account().set(&Name::of(path), 0),
             OpenMode::ReadWrite => {}
         }
-        Ok(Arc::new(LimitedFile { file, path: Mutex::new(path.into()), quota: self.quota.clone() }))
+        Ok(Arc::new(LimitedFile { file, name: Mutex::new(Name::of(path)), quota: self.quota.clone() }))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.disk.rename(from, to)?;
         let mut account = self.quota.account();
-        let bytes = account.forget(from);
-        account.set(to, bytes);
+        let bytes = account.forget(&Name::of(from));
+        account.set(&Name::of(to), bytes);
         Ok(())
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         self.disk.remove(path)?;
-        self.quota.account().forget(path);
+        self.quota.account().forget(&Name::of(path));
         Ok(())
     }
 }
@@ -209,26 +224,26 @@ impl DiskHooks for LimitedDisk {
 #[derive(Debug)]
 struct LimitedFile {
     file: Arc<dyn DiskFile>,
-    path: Mutex<Arc<Path>>,
+    name: Mutex<Name>,
     quota: Arc<Quota>,
 }
 
 impl LimitedFile {
-    fn path(&self) -> Arc<Path> {
-        self.path.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    fn name(&self) -> Name {
+        self.name.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Runs `call`, which makes the file at least `length` bytes long.
     fn growing<T>(&self, length: u64, call: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
-        let path = self.path();
-        let is_charged = self.quota.charge(&path, length)?;
+        let name = self.name();
+        let is_charged = self.quota.charge(&name, length)?;
         let outcome = call();
         // A failed call may have done a part of its work. If the length is unknown, the charge stays.
         if is_charged
             && outcome.is_err()
             && let Ok(reached) = self.file.length()
         {
-            self.quota.correct(&path, reached);
+            self.quota.correct(&name, reached);
         }
         outcome
     }
@@ -257,12 +272,12 @@ impl FileHooks for LimitedFile {
 
     fn set_length(&self, length: u64) -> io::Result<()> {
         self.growing(length, || self.file.set_length(length))?;
-        self.quota.correct(&self.path(), length);
+        self.quota.correct(&self.name(), length);
         Ok(())
     }
 
     fn renamed(&self, path: &Path) {
-        *self.path.lock().unwrap_or_else(PoisonError::into_inner) = path.into();
+        *self.name.lock().unwrap_or_else(PoisonError::into_inner) = Name::of(path);
         self.file.renamed(path);
     }
 }
