@@ -89,6 +89,12 @@ impl Taken {
         waiting(py, move || job.ack())
     }
 
+    /// For the end of a `with` block, whose body may have ended the job.
+    fn ack_if_running(&self, py: Python<'_>, place: usize) -> PyResult<()> {
+        let Some(job) = self.places.change(|places| places.get_mut(place)?.take())? else { return Ok(()) };
+        waiting(py, move || job.ack())
+    }
+
     fn start_ack(&self, place: usize) -> PyResult<Pending> {
         Ok(Pending::new(self.remove(place)?.ack_async()))
     }

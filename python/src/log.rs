@@ -9,7 +9,7 @@ use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
 use stonelog::{AutoRepair, Change, Durability, Options, ReadMode, Retention};
 
-use crate::calls::Deadline;
+use crate::calls::{Deadline, blocking};
 use crate::greenlets;
 use crate::pending::Pending;
 use crate::reading::{Bytes, Consumer, Follower, Records};
@@ -28,6 +28,8 @@ pub struct Settings {
     /// 0 means at each append, and infinity means only on request.
     #[pyo3(default)]
     sync_after: Seconds,
+    #[pyo3(default)]
+    write_through: bool,
     pub lock_timeout: Seconds,
     #[pyo3(default)]
     segment_bytes: Option<u64>,
@@ -81,6 +83,7 @@ impl Settings {
         // Under a memory map, a bad sector would end the interpreter. Python gets a copy anyway.
         let mut options = Options::new().read_mode(ReadMode::Buffered).auto_repair(auto_repair);
         options = options.create_if_missing(self.create).durability(durability).retention(self.retention());
+        options = options.write_through(self.write_through);
         options = set(options, self.segment_bytes, Options::segment_bytes);
         options = set(options, self.max_record_bytes, Options::max_record_bytes);
         set(options, self.file_mode, Options::file_mode)
@@ -195,6 +198,14 @@ impl Log {
             None => Ok(log.submit_batch(&records)),
         })?;
         Ok(Pending::new(async move { submit.await?.await.map(units::offsets) }))
+    }
+
+    fn flush(&self, py: Python<'_>) -> PyResult<()> {
+        let log = self.log.get()?;
+        if self.append_switches(py)? {
+            return on_own_thread(py, move || log.flush());
+        }
+        blocking(py, move || log.flush())
     }
 
     fn sync(&self, py: Python<'_>) -> PyResult<()> {

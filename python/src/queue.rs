@@ -9,7 +9,7 @@ use std::time::Duration;
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
 use stonelog::internals::{push_within, try_push_with, with_size};
-use stonelog::{Error, Job, PushOptions, Pushed, QueueOptions, QueueStats, WhenFull};
+use stonelog::{Durability, Error, Job, PushOptions, Pushed, QueueOptions, QueueStats, WhenFull};
 
 use crate::calls::{Deadline, SLICE, blocking};
 use crate::errors::Failure;
@@ -41,6 +41,8 @@ struct Settings {
     time_limit: Option<Seconds>,
     #[pyo3(default)]
     max_tracked_jobs: Option<u64>,
+    /// `None` syncs each call.
+    interval: Option<Seconds>,
     create: bool,
     shared: bool,
     lock_timeout: Seconds,
@@ -64,6 +66,8 @@ impl Settings {
             options = options.default_max_attempts();
         }
         options = set(options, self.time_limit.map(duration), QueueOptions::time_limit);
+        let durability = self.interval.map(duration).map(Durability::Interval);
+        options = set(options, durability, QueueOptions::durability);
         if let Some((first, longest)) = self.backoff {
             options = options.backoff(duration(first), duration(longest));
         }
@@ -152,8 +156,28 @@ pub struct Queue {
     queue: Arc<Slot<stonelog::Queue>>,
 }
 
-fn copies(jobs: &[PyBackedBytes]) -> Vec<Vec<u8>> {
-    jobs.iter().map(|job| job.to_vec()).collect()
+fn copies(jobs: &[impl AsRef<[u8]>]) -> Vec<Vec<u8>> {
+    jobs.iter().map(|job| job.as_ref().to_vec()).collect()
+}
+
+fn push(
+    py: Python<'_>,
+    queue: &stonelog::Queue,
+    jobs: &[impl AsRef<[u8]> + Sync],
+    options: &PushOptions,
+    timeout: Duration,
+) -> PyResult<Pushed> {
+    let at_once = || match try_push_with(queue, jobs.iter().map(AsRef::as_ref).collect(), options) {
+        // The second try waits, or gives this error again.
+        Err(Error::QueueFull { .. }) => Ok(None),
+        outcome => outcome,
+    };
+    if !greenlets::can_switch(py)?
+        && let Some(pushed) = blocking(py, at_once)?
+    {
+        return Ok(pushed);
+    }
+    sleep_on(py, push_within(queue, copies(jobs), options, timeout))
 }
 
 impl Queue {
@@ -205,19 +229,12 @@ impl Queue {
         how: HowToPush,
         timeout: Seconds,
     ) -> PyResult<FirstJob> {
-        let queue = self.queue.get()?;
-        let options = push_options(how);
-        let at_once = || match try_push_with(&queue, jobs.iter().map(|job| &**job).collect(), &options) {
-            // The second try waits, or gives this error again.
-            Err(Error::QueueFull { .. }) => Ok(None),
-            outcome => outcome,
-        };
-        if !greenlets::can_switch(py)?
-            && let Some(pushed) = blocking(py, at_once)?
-        {
-            return Ok(first_job(pushed));
-        }
-        sleep_on(py, push_within(&queue, copies(&jobs), &options, duration(timeout))).map(first_job)
+        push(py, &self.queue.get()?, &jobs, &push_options(how), duration(timeout)).map(first_job)
+    }
+
+    /// Without a sync, a list and a tuple of options would be much of the work of a push.
+    fn push_plain(&self, py: Python<'_>, job: &[u8]) -> PyResult<u64> {
+        Ok(push(py, &self.queue.get()?, &[job], &PushOptions::new(), Duration::MAX)?.id)
     }
 
     fn start_push(&self, jobs: Vec<PyBackedBytes>, how: HowToPush, timeout: Seconds) -> PyResult<Pending> {
@@ -259,6 +276,15 @@ impl Queue {
         let queue = self.queue.get()?;
         let jobs = jobs_in(places)?;
         Ok(Pending::new(async move { queue.ack_batch_async(jobs).await }))
+    }
+
+    fn sync(&self, py: Python<'_>) -> PyResult<()> {
+        self.call(py, stonelog::Queue::sync)
+    }
+
+    fn start_sync(&self) -> PyResult<Pending> {
+        let queue = self.queue.get()?;
+        Ok(Pending::new(async move { queue.sync_async().await }))
     }
 
     /// It never fails and logs nothing, because the handler of a signal calls it.

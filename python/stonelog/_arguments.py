@@ -109,6 +109,21 @@ def as_timeout(name: str, value: Duration | None) -> float:
     return math.inf if value is None else as_seconds(name, value)
 
 
+def as_interval(durability: str | Duration) -> float | None:
+    """The seconds between the syncs of a queue. `None` means that it syncs each call."""
+    if durability == "always":
+        return None
+    advice = f'durability is {durability!r}. Pass "always", or a timedelta or seconds above 0'
+    seconds = durability.total_seconds() if isinstance(durability, timedelta) else durability
+    if isinstance(seconds, str):
+        raise UsageError(advice)
+    if isinstance(seconds, bool) or not isinstance(seconds, (int, float)):
+        raise TypeError(advice)
+    if not 0 < seconds <= timedelta.max.total_seconds():
+        raise UsageError(advice)
+    return seconds
+
+
 def as_micros(time: datetime) -> int:
     """A time without a zone is local, as everywhere in Python."""
     if not isinstance(time, datetime):

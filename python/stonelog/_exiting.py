@@ -49,14 +49,16 @@ class _LastCalls:
 
 
 unsynced_logs = _LastCalls("sync")
+unsynced_queues = _LastCalls("sync")
 appenders = _LastCalls("close")
 queues = _LastCalls("close")
 
 
 @atexit.register
 def _finish_program() -> None:
-    # The interpreter drops the queues later, which closes them.
     unsynced_logs.run()
+    # The interpreter drops the queues later, which closes them, unless a daemon thread has one.
+    unsynced_queues.run()
     appenders.run()
     _native.deliver_warnings()
 

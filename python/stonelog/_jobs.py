@@ -144,7 +144,7 @@ class Job:
         return not self._has_ended and self._taken.has(self._place)
 
     def ack(self) -> None:
-        """Durably finishes the job. It never comes again."""
+        """Finishes the job. With the default `durability`, it never comes again."""
         self._taken.ack(self._end())
 
     async def ack_async(self) -> None:
@@ -203,8 +203,9 @@ class Job:
             # The job comes again anyway, and the program must see its own exception.
             with contextlib.suppress(Error):
                 self.fail(_text(error))
-        elif self._is_running():
-            self.ack()
+        elif not self._has_ended:
+            self._has_ended = True
+            self._taken.ack_if_running(self._place)
 
     async def __aenter__(self) -> Job:
         return self

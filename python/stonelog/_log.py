@@ -34,6 +34,15 @@ def _sync_after(durability: Literal["always", "manual"] | Duration) -> float:
     return 0 if durability == "always" else math.inf
 
 
+def _writes_through(write_through: bool, read_only: bool) -> bool:
+    # The text "false" from a file of settings would count as true.
+    if not isinstance(write_through, bool):
+        raise TypeError(f"write_through is {write_through!r}. Pass True or False")
+    if write_through and read_only:
+        raise UsageError("a read-only log writes nothing. Pass write_through only to its writer")
+    return write_through
+
+
 def _repair_settings(auto_repair: str, read_only: bool) -> dict[str, bool]:
     if auto_repair not in ("never", "lossless", "accept_loss"):
         raise UsageError(
@@ -79,6 +88,8 @@ class Log:
         create: Whether a missing log is created.
         durability: With "always", an append returns when its record is on the disk. With a
             duration, the log syncs that much later. With "manual", you call `sync`.
+        write_through: Whether a record survives the end of the process, even a kill, as soon as
+            `append` has returned. A power cut still loses what is not synced. "always" needs none.
         lock_timeout: How long to wait while another process writes. `None` waits for ever.
         max_bytes, max_records, max_age: Beyond these limits, the oldest records are deleted.
         max_held_bytes, max_held_age: Beyond these, even the hold of a consumer gives way.
@@ -98,6 +109,7 @@ class Log:
         read_only: bool = False,
         create: bool = True,
         durability: Literal["always", "manual"] | Duration = "always",
+        write_through: bool = False,
         lock_timeout: Duration | None = 0,
         max_bytes: int | None = None,
         max_records: int | None = None,
@@ -114,6 +126,7 @@ class Log:
             "read_only": bool(read_only),
             "create": bool(create),
             "sync_after": _sync_after(durability),
+            "write_through": _writes_through(write_through, read_only),
             "lock_timeout": check.as_timeout("lock_timeout", lock_timeout),
             "max_bytes": check.as_optional_number("max_bytes", max_bytes),
             "max_records": check.as_optional_number("max_records", max_records),
@@ -187,10 +200,18 @@ class Log:
     ) -> range:
         """Like `append_batch`, but always waits until the records are durable.
 
+        It does so with `write_through` too. For that alone, a task can call `append_batch`.
         If the task is cancelled, the records may still be appended.
         """
         expected = check.as_optional_offset("at", at)
         return range(*await finish(self._log.submit(check.as_batch(records), expected)))
+
+    def flush(self) -> None:
+        """Lets all appended records survive a kill, without waiting for the disk.
+
+        A power cut can still lose them, and readers see them only after a sync.
+        """
+        self._log.flush()
 
     def sync(self) -> None:
         """Makes all appended records durable. Readers see only durable records."""

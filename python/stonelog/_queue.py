@@ -7,6 +7,7 @@ that it has stored.
 from __future__ import annotations
 
 import enum
+import math
 import os
 import sys
 from collections.abc import AsyncIterator, Iterable, Iterator
@@ -27,6 +28,8 @@ from ._tasks import finish
 __all__ = ["FailedJob", "Queue", "QueueStats"]
 
 _ONE_JOB = (1, sys.maxsize, False)
+# CPython has only one such object. So `is` finds the defaults, and leaves all else to the checks.
+_ZERO = 0
 _IS_STOPPED = "the queue is stopped, so it hands out no more jobs"
 _USUAL_MAX_TRACKED_JOBS = 100_000
 _NO_SIZE = (1 << 64) - 1
@@ -108,11 +111,10 @@ def _stats(counts: dict[str, Any]) -> QueueStats:
     return QueueStats(**counts)
 
 
-def _job_of(taken: _native.Taken, timeout: Duration | None) -> Job | None:
-    job = _jobs.only_job(taken)
-    if job is None and timeout is None:
+def _no_job(timeout: Duration | None) -> Job | None:
+    if timeout is None:
         raise ClosedError(_IS_STOPPED)
-    return job
+    return None
 
 
 def _unless_stopped(batch: Batch) -> Batch:
@@ -150,6 +152,10 @@ class Queue(QueueInternals):
             a priority or a key. From 100 to 10,000,000, and 100,000 by default. Each takes about
             160 bytes of memory besides its key. Other jobs take none, and have no limit.
         when_full: What a push does at those two: "wait" (the default), "refuse" or "drop_oldest".
+        durability: With "always", a push or an acknowledgement is on the disk when it returns.
+            With a duration, it survives the kill of any process, and is synced that much later. A
+            power cut can then take it back, and new jobs can get the same ids. This is not
+            stored: it holds only for this object, its copies and its forked children.
         create: With `False`, a missing queue raises `DiskError`, and nothing is created.
         lock_timeout: How long to wait while another process has the queue. `None` waits for ever.
             If the process that serves a shared queue is frozen, calls raise `UnansweredError`
@@ -170,11 +176,14 @@ class Queue(QueueInternals):
         | _Omitted
         | None = _OMITTED,
         max_tracked_jobs: int | _Omitted | None = _OMITTED,
+        durability: Literal["always"] | Duration = "always",
         create: bool = True,
         lock_timeout: Duration | None = 0,
         file_mode: int | None = None,
     ) -> None:
+        self._interval = check.as_interval(durability)
         settings: dict[str, object] = {
+            "interval": self._interval,
             "shared": bool(shared),
             "create": bool(create),
             "lock_timeout": check.as_timeout("lock_timeout", lock_timeout),
@@ -208,7 +217,12 @@ class Queue(QueueInternals):
         self._is_stopped = False
         self._shared_path = os.path.realpath(self._directory) if shared else None
         self._lock_timeout = lock_timeout
+        self._finish_at_exit()
+
+    def _finish_at_exit(self) -> None:
         _exiting.queues.add(self)
+        if self._interval is not None:
+            _exiting.unsynced_queues.add(self)
 
     def __getstate__(self) -> tuple[Any, ...]:
         if self._shared_path is None:
@@ -216,19 +230,21 @@ class Queue(QueueInternals):
                 "only a Queue with shared=True can be passed to another process"
             )
         state = self._shared_path, self._lock_timeout
+        if self._interval is not None:
+            # Release 0.1.7 takes it for a second `create`, which is true, and syncs each call.
+            return (*state, self._creates, self._interval)
         # Release 0.1.6 writes and reads only these two.
         return state if self._creates else (*state, False)
 
     def __setstate__(self, state: tuple[Any, ...]) -> None:
-        path, lock_timeout, *creates = state
-        Queue.__init__(
-            self, path, shared=True, create=all(creates), lock_timeout=lock_timeout
-        )
+        path, lock_timeout, *rest = state
+        given = dict(zip(("create", "durability"), rest))
+        Queue.__init__(self, path, shared=True, lock_timeout=lock_timeout, **given)
 
     def __copy__(self) -> Queue:
         copy = object.__new__(type(self))
         vars(copy).update(vars(self))
-        _exiting.queues.add(copy)
+        copy._finish_at_exit()
         return copy
 
     def __repr__(self) -> str:
@@ -243,6 +259,17 @@ class Queue(QueueInternals):
     def close(self) -> None:
         """Closes the queue. Jobs that are still running come again. A second call does nothing."""
         self._queue.close()
+
+    def sync(self) -> None:
+        """Makes all earlier pushes and acknowledgements durable. "always" needs no such call.
+
+        If a failed sync has taken some back, it raises a `DiskError` that says what may be lost.
+        """
+        self._queue.sync()
+
+    async def sync_async(self) -> None:
+        """Like `sync`."""
+        await finish(self._queue.start_sync())
 
     def stop(self) -> None:
         """Ends the loops and waiting takes of this process. A handler of SIGTERM can call it.
@@ -286,7 +313,7 @@ class Queue(QueueInternals):
         key: str | bytes | None = None,
         timeout: Duration | None = None,
     ) -> int:
-        """Durably adds a copy of a bytes-like object, and returns its id.
+        """Adds a copy of a bytes-like object, and returns its id. By default, it is then durable.
 
         Raises `QueueFullError` if a full queue refuses, or has no room within `timeout`.
 
@@ -296,6 +323,14 @@ class Queue(QueueInternals):
             key: While a job with this key waits, is delayed or runs, the push stores nothing. It
                 returns that job's id, whose `is_new` is then `False`. A key has 1 to 255 bytes.
         """
+        if (
+            type(job) is bytes
+            and delay is _ZERO
+            and priority is _ZERO
+            and key is None
+            and timeout is None
+        ):
+            return self._queue.push_plain(job)
         seconds = check.as_timeout("timeout", timeout)
         first, is_new = self._queue.push(
             [check.as_bytes(job)], _how(delay, priority, key), seconds
@@ -381,8 +416,9 @@ class Queue(QueueInternals):
 
         Without a timeout, it raises `ClosedError` after `stop`.
         """
-        taken = self._queue.take(_ONE_JOB, check.as_timeout("timeout", timeout))
-        return _job_of(taken, timeout)
+        seconds = math.inf if timeout is None else check.as_seconds("timeout", timeout)
+        taken = self._queue.take(_ONE_JOB, seconds)
+        return _jobs.only_job(taken) or _no_job(timeout)
 
     @overload
     async def take_async(self, timeout: None = None) -> Job: ...
@@ -393,7 +429,7 @@ class Queue(QueueInternals):
         taken = await finish(
             self._queue.start_take(_ONE_JOB, check.as_timeout("timeout", timeout))
         )
-        return _job_of(taken, timeout)
+        return _jobs.only_job(taken) or _no_job(timeout)
 
     def take_batch(
         self,

@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 import test_chaos
 from conftest import command
+from syncing import syncs, watched_fixture  # noqa: F401
 
 RELEASED = os.environ.get("STONELOG_RELEASED", "")
 pytestmark = pytest.mark.skipif(not RELEASED, reason="needs STONELOG_RELEASED")
@@ -190,6 +191,48 @@ def test_no_push_succeeds_in_a_replaced_queue_if_either_side_is_new(start, relea
     assert client("shared.push(b'c')").startswith(("DiskError", "UnansweredError"))
 
 
+def opening_of(release):
+    interval = ", durability=3600" if release == "new" else ""
+    return f"stonelog.Queue('queue', shared=True{interval})"
+
+
+@in_both_roles
+def test_an_interval_works_beside_the_release_and_through_each_takeover(start, releases):
+    programs = {release: start(release, opening_of(release)) for release in releases}
+    assert programs["new"]("list(shared.push_batch([b'a', b'b', b'c']))") == [0, 1, 2]
+    assert programs["new"]("shared.take().ack(), shared.sync()") == (None, None)
+    assert programs["new"]("shared.push(b'd')") == 3
+    assert programs["old"]("shared.take().ack(), shared.push(b'e')") == (None, 4)
+    assert start("new")("shared.sync(), shared.close()") == (None, None)
+    for count, release in enumerate(releases):
+        assert programs["new"]("shared.push(b'unsynced')") == 5 + count
+        programs[release].kill()
+        programs[release] = start(release, opening_of(release))
+    assert programs["old"]("[job.id for job in shared.take_batch(9)]") == [2, 3, 4, 5, 6]
+
+
+@in_both_roles
+def test_the_release_syncs_each_call_whoever_serves(start, releases, watched):
+    def syncs_of(release):
+        before = syncs()
+        assert programs[release]("len([shared.push(b'job') for _ in range(100)])") == 100
+        return syncs() - before
+
+    programs = {release: start(release, opening_of(release)) for release in releases}
+    assert syncs_of("new") in (range(10) if releases[0] == "new" else range(100, 200))
+    assert syncs_of("old") >= 100
+
+
+def test_the_release_reads_what_a_kill_has_left_unsynced(start):
+    new = start("new", "stonelog.Queue('queue', durability=3600)")
+    new.assign("log", "stonelog.Log('log', durability='manual', write_through=True)")
+    assert new("len([(log.append(b'r'), shared.push(b'j')) for _ in range(500)])") == 500
+    assert new("shared.take().ack()") is None
+    new.kill()
+    old = start("old", "stonelog.Queue('queue')")
+    assert old("len(list(stonelog.Log('log'))), len(shared.take_batch(999))") == (500, 499)
+
+
 def import_the_release():
     for name in [name for name in sys.modules if name.partition(".")[0] == "stonelog"]:
         del sys.modules[name]
@@ -200,12 +243,15 @@ def import_the_release():
 
 
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
-def test_chaos_with_each_second_process_of_the_release(monkeypatch):
+@pytest.mark.parametrize("durabilities", [["always"], [3600, 0.01, "always", 1]], ids=str)
+def test_chaos_with_each_second_process_of_the_release(monkeypatch, durabilities):
     push_and_work = test_chaos.push_and_work
 
     def with_either_release(life, tell, push):
         if life % 2:
             test_chaos.stonelog = import_the_release()
+        else:
+            test_chaos.OPTIONS["durability"] = durabilities[life // 2 % len(durabilities)]
         push_and_work(life, tell, push)
 
     monkeypatch.setattr(test_chaos, "push_and_work", with_either_release)
