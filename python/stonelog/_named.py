@@ -12,7 +12,7 @@ from contextlib import AbstractContextManager, nullcontext
 from typing import Any
 from urllib.parse import unquote
 
-from ._arguments import Directory
+from ._arguments import Directory, as_interval
 from ._errors import DiskError, UsageError
 from ._queue import Queue
 
@@ -20,8 +20,11 @@ MAX_TRACKED_JOBS = 2_000_000
 _LONGEST_FOLDER = 255
 _UNSAFE_BYTE = re.compile(rb"\A\.|[^a-z0-9_.-]")
 
-# By their paths. A framework makes many of its own objects, and each `Queue` costs a thread.
-_open_queues: dict[str, Queue] = {}
+# The path and the interval. An app that wants each call synced must not get another app's opening.
+_Opening = tuple[str, "float | None"]
+
+# A framework makes many of its own objects, and each `Queue` costs a thread.
+_open_queues: dict[_Opening, Queue] = {}
 _real_directories: dict[str, str] = {}
 
 
@@ -32,16 +35,16 @@ def real_directory(directory: str) -> str:
     return _real_directories.get(directory) or os.path.realpath(directory)
 
 
-def _open_queue(path: str) -> Queue | None:
+def _open_queue(opening: _Opening) -> Queue | None:
     """Forgets a queue that is deleted or replaced."""
-    queue = _open_queues.get(path)
+    queue = _open_queues.get(opening)
     if queue is None:
         return None
     try:
         queue._check_presence()
     except DiskError:
         # It stays open for those who still have it, so that their calls name the cause.
-        _open_queues.pop(path, None)
+        _open_queues.pop(opening, None)
         return None
     return queue
 
@@ -72,39 +75,43 @@ class NamedQueues:
             )
         self.directory = path
         self._options = {"shared": True, "max_tracked_jobs": MAX_TRACKED_JOBS, **options}
+        self._interval = as_interval(options.get("durability", "always"))
 
     def path_of(self, name: str) -> str:
         return os.path.join(self.directory, folder_of(name))
+
+    def _opening_of(self, name: str) -> _Opening:
+        return self.path_of(name), self._interval
 
     def _real_path_of(self, name: str) -> str:
         return os.path.join(real_directory(self.directory), folder_of(name))
 
     def open(self, name: str) -> Queue:
         """Creates the queue if it is missing."""
-        path = self.path_of(name)
-        queue = _open_queue(path)
+        opening = self._opening_of(name)
+        queue = _open_queue(opening)
         if queue is not None:
             return queue
         # There is no lock, because a fork could leave it locked.
         new = Queue(self._real_path_of(name), **self._options)
         # The opening may have created the directory.
         real_directory(self.directory)
-        queue = _open_queues.setdefault(path, new)
+        queue = _open_queues.setdefault(opening, new)
         if queue is not new:
             new.close()
         return queue
 
     def find(self, name: str) -> Queue | None:
         """Like `open`, but creates no queue."""
-        queue = _open_queue(self.path_of(name))
+        queue = _open_queue(self._opening_of(name))
         return self.open(name) if queue is None and self._exists(name) else queue
 
     def open_briefly(self, name: str) -> AbstractContextManager[Queue]:
         """For a walk over all queues, which could run out of descriptors if they stayed open."""
-        queue = _open_queue(self.path_of(name))
+        queue = _open_queue(self._opening_of(name))
         if queue is not None:
             return nullcontext(queue)
-        unstored = self._options.keys() & {"shared", "lock_timeout", "file_mode"}
+        unstored = self._options.keys() & {"shared", "durability", "lock_timeout", "file_mode"}
         options = {key: self._options[key] for key in unstored}
         return Queue(self._real_path_of(name), create=False, **options)
 
@@ -124,6 +131,6 @@ class NamedQueues:
         return sorted(filter(self._exists, names))
 
     def close(self, name: str) -> None:
-        queue = _open_queues.pop(self.path_of(name), None)
+        queue = _open_queues.pop(self._opening_of(name), None)
         if queue is not None:
             queue.close()

@@ -8,6 +8,7 @@ from __future__ import annotations
 from celery import signals
 from kombu.transport import TRANSPORT_ALIASES
 
+from ._errors import enter_worker as _enter_worker
 from ._moving import move_tasks
 from ._transport import Transport
 
@@ -25,3 +26,4 @@ def _let_workers_talk(**_: object) -> None:
 # kombu has no entry point for transports.
 TRANSPORT_ALIASES["stonelog"] = "stonelog.celery:Transport"
 signals.worker_init.connect(_let_workers_talk)
+signals.worker_init.connect(_enter_worker)

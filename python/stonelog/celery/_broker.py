@@ -1,12 +1,13 @@
 """The broker's directory, and the way of a message into its queues and mailboxes.
 
-Invariant: a task for a durable queue is on the disk when `publish` returns, or the call fails.
+Invariant: a task for a durable queue is stored when `publish` returns, or the call fails.
 """
 
 from __future__ import annotations
 
 import time
 from collections.abc import Mapping
+from functools import partial
 from typing import Any
 from urllib.parse import unquote
 
@@ -15,11 +16,11 @@ from kombu.exceptions import OperationalError
 from .._named import NamedQueues, real_directory
 from . import _mailboxes, _messages, _revoking
 from ._bindings import Bindings
-from ._errors import is_disk_full, warn_rarely
+from ._errors import despite_earlier_loss, is_disk_full, warn_rarely
 from ._files import Files
 from ._messages import Message
 
-_QUEUE_OPTIONS = ("file_mode", "lock_timeout", "max_tracked_jobs")
+_QUEUE_OPTIONS = ("durability", "file_mode", "lock_timeout", "max_tracked_jobs")
 
 # The name of a queue, and for a mailbox also its process.
 _Target = tuple[str, "str | None"]
@@ -102,7 +103,7 @@ class Broker:
         may_drop = bool(exchange) and not is_unconfirmed and not _messages.is_task(message)
         for name, process in self._targets(message, exchange, routing_key):
             if process is None:
-                self._push(name, message)
+                despite_earlier_loss(partial(self._push, name, message))
             else:
                 self._send(name, process, message, may_drop)
         if command is not None:

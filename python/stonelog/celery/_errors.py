@@ -10,16 +10,21 @@ import errno
 import logging
 import math
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from typing import TypeVar
 
 from kombu.exceptions import OperationalError
 
-from .._errors import Error, LockedError, QueueFullError, UnansweredError
+from .._errors import DiskError, Error, LockedError, QueueFullError, UnansweredError
 
+T = TypeVar("T")
 logger = logging.getLogger("stonelog.celery")
 
 _SECONDS_BETWEEN_WARNINGS = 60
 _warned_at: dict[str, float] = {}
+# A push whose error has these words has not run.
+_EARLIER_LOSS = "since the last sync may be lost"
+_is_in_worker = False
 
 
 class UnavailableError(OperationalError):  # type: ignore[misc, unused-ignore]
@@ -42,6 +47,23 @@ def as_kombu_errors(directory: str) -> Iterator[None]:
         if is_disk_full(error) or isinstance(error, (LockedError, QueueFullError, UnansweredError)):
             raise UnavailableError(text) from error
         raise OperationalError(text) from error
+
+
+def enter_worker(**_: object) -> None:
+    """It holds for the worker's children too."""
+    global _is_in_worker
+    _is_in_worker = True
+
+
+def despite_earlier_loss(push: Callable[[], T]) -> T:
+    """A worker logs the loss of earlier calls. Raising it would also cost the rest of a chain."""
+    try:
+        return push()
+    except DiskError as error:
+        if not (_is_in_worker and _EARLIER_LOSS in str(error)):
+            raise
+        logger.error("%s", error)
+    return push()
 
 
 def warn_rarely(what: str, cause: object) -> None:

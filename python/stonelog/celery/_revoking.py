@@ -96,11 +96,19 @@ def _push_expired_copy(queue: Queue, message: Message) -> None:
         warn_rarely("a revoked task is removed, but its result may not say so", error)
 
 
+def _keeps_its_id(queue: Queue, job_id: int, message: Message) -> bool:
+    """A failed sync can give the id of a job that is not durable to another task."""
+    queue.sync()
+    job = queue.job(job_id)
+    found = _readable([] if job is None else [job])
+    return any(each["headers"].get("id") == message["headers"].get("id") for _, each in found)
+
+
 def _remove_from(queue: Queue, command: dict[str, Any]) -> None:
     if queue.stats().waiting == 0:
         return
     for job_id, message in _revoked(queue, command):
-        if queue.cancel([job_id]):
+        if _keeps_its_id(queue, job_id, message) and queue.cancel([job_id]):
             _push_expired_copy(queue, message)
 
 

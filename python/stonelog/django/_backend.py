@@ -40,6 +40,7 @@ class StonelogBackend(BaseTaskBackend):  # type: ignore[misc]
         TIME_LIMIT: After this time, the worker kills a task. The default is `None`.
         RESULTS: Whether workers store results. The default is `True`.
         EXPIRE_AFTER: How long results and failed tasks stay. The default is 14 days.
+        DURABILITY: With a duration, the queues sync that much later. The default is "always".
     """
 
     supports_defer = True
@@ -64,6 +65,7 @@ class StonelogBackend(BaseTaskBackend):  # type: ignore[misc]
         return NamedQueues(
             self._options.directory,
             backoff=True,
+            durability=self._options.durability,
             time_limit=self._options.time_limit,
             when_full="refuse",
         )

@@ -10,9 +10,9 @@ import os
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import timedelta
-from typing import Any
+from typing import Any, Literal
 
-from .._arguments import as_optional_seconds
+from .._arguments import as_interval, as_optional_seconds
 from .._errors import UsageError
 from .._named import folder_of
 
@@ -24,6 +24,7 @@ class Options:
     time_limit: float | None
     stores_results: bool
     expire_after: float | None
+    durability: Literal["always"] | float
 
     @classmethod
     def of(cls, given: Mapping[str, Any]) -> Options:
@@ -35,6 +36,7 @@ class Options:
             time_limit=as_optional_seconds("TIME_LIMIT", given.get("TIME_LIMIT")),
             stores_results=given.get("RESULTS", True),
             expire_after=as_optional_seconds("EXPIRE_AFTER", expire_after),
+            durability=as_interval(given.get("DURABILITY", "always")) or "always",
         )
 
 
@@ -51,6 +53,14 @@ def _is_duration(value: object) -> bool:
     return 0 < seconds < math.inf
 
 
+def _is_durability(value: Any) -> bool:
+    try:
+        as_interval(value)
+    except (TypeError, UsageError):
+        return False
+    return True
+
+
 _DURATION = (_is_duration, "a timedelta or seconds above 0, or None")
 _RULES: dict[str, tuple[Callable[[Any], bool], str]] = {
     "DIRECTORY": (_is_directory, "the absolute path of a directory, such as BASE_DIR / 'queues'"),
@@ -58,6 +68,7 @@ _RULES: dict[str, tuple[Callable[[Any], bool], str]] = {
     "TIME_LIMIT": _DURATION,
     "RESULTS": (lambda value: isinstance(value, bool), "True or False"),
     "EXPIRE_AFTER": _DURATION,
+    "DURABILITY": (_is_durability, "'always', or a timedelta or seconds above 0"),
 }
 
 
