@@ -118,11 +118,12 @@ typedef struct stonelog_options stonelog_options;
 #define STONELOG_OPT_CREATE_IF_MISSING 1 /* a switch; 1 */
 #define STONELOG_OPT_LOCK_TIMEOUT_MS 2   /* how long to wait for another writer; 0 */
 #define STONELOG_OPT_FILE_MODE 3         /* the permissions of new files; 0600 */
+/* A queue does not store these two. They hold for one handle, also in a forked child. */
+#define STONELOG_OPT_DURABILITY 101       /* STONELOG_DURABILITY_ALWAYS */
+#define STONELOG_OPT_SYNC_INTERVAL_MS 102 /* STONELOG_DURABILITY_INTERVAL needs it */
 
 /* For logs. */
 #define STONELOG_OPT_READ_ONLY 100        /* a switch: take no lock, and create nothing; 0 */
-#define STONELOG_OPT_DURABILITY 101       /* STONELOG_DURABILITY_ALWAYS */
-#define STONELOG_OPT_SYNC_INTERVAL_MS 102 /* STONELOG_DURABILITY_INTERVAL needs it */
 #define STONELOG_OPT_AUTO_REPAIR 103      /* STONELOG_REPAIR_NEVER */
 #define STONELOG_OPT_SEGMENT_BYTES 104    /* the size of a file, from 4 KiB to 16 GiB; 64 MiB */
 #define STONELOG_OPT_MAX_RECORD_BYTES 105 /* below 256 MiB; 16 MiB */
@@ -136,10 +137,16 @@ typedef struct stonelog_options stonelog_options;
 #define STONELOG_OPT_RETAIN_RECORDS 110
 #define STONELOG_OPT_RETAIN_HELD_BYTES 111
 #define STONELOG_OPT_RETAIN_HELD_MS 112
+/* A switch: a record survives a kill when its append has returned, even before its sync; 0 */
+#define STONELOG_OPT_WRITE_THROUGH 113
 
-#define STONELOG_DURABILITY_ALWAYS 10   /* an append returns when its record is on the disk */
+/* With an interval, the calls of a queue survive the kill of any process. A power cut takes back
+ * those of the last interval, and new jobs can then get the same ids. So can a failed sync. A
+ * shared queue then gives STONELOG_ERR_IO once to a push or a take, and once to a sync or the
+ * close. Another gives STONELOG_ERR_POISONED. The message says what may be lost. */
+#define STONELOG_DURABILITY_ALWAYS 10   /* a call returns when its change is on the disk */
 #define STONELOG_DURABILITY_INTERVAL 11 /* a background thread syncs it later */
-#define STONELOG_DURABILITY_MANUAL 12   /* you call stonelog_log_sync */
+#define STONELOG_DURABILITY_MANUAL 12   /* you call stonelog_log_sync; not for a queue */
 
 #define STONELOG_REPAIR_NEVER 20       /* opening a damaged log fails */
 #define STONELOG_REPAIR_LOSSLESS 21    /* it repairs the log, if that loses nothing */
@@ -207,6 +214,10 @@ int stonelog_log_append(stonelog_log *log, const void *data, size_t length, uint
 /* Appends `count` records, which get consecutive offsets. A crash keeps all of them or none. */
 int stonelog_log_append_batch(stonelog_log *log, const void *const *data, const size_t *lengths,
                               size_t count, uint64_t *first_offset, stonelog_error **error);
+
+/* Lets all appended records survive a kill, and an exit without a close. It does not wait for the
+ * disk, so a power cut can still lose them. Readers see them after their sync. */
+int stonelog_log_flush(stonelog_log *log, stonelog_error **error);
 
 /* Makes all appended records durable. */
 int stonelog_log_sync(stonelog_log *log, stonelog_error **error);
@@ -343,8 +354,13 @@ int stonelog_queue_close(stonelog_queue *queue, stonelog_error **error);
 /* An open queue closes as soon as its jobs have ended. An error of that becomes a warning. */
 void stonelog_queue_free(stonelog_queue *queue);
 
-/* Adds a job of up to 16 MiB, or a 16th of MAX_BYTES. It is durable when the call returns. After
- * STONELOG_ERR_IO, STONELOG_ERR_POISONED or STONELOG_ERR_UNANSWERED, it may be stored or not.
+/* Makes all earlier pushes and acknowledgements durable. Only an interval needs that. Call it
+ * before you tell another machine the id of a job. */
+int stonelog_queue_sync(stonelog_queue *queue, stonelog_error **error);
+
+/* Adds a job of up to 16 MiB, or a 16th of MAX_BYTES. By default, it is durable when the call
+ * returns. After STONELOG_ERR_IO, STONELOG_ERR_POISONED or STONELOG_ERR_UNANSWERED, it may be
+ * stored or not.
  *
  * While a job with the same STONELOG_OPT_KEY waits or runs, the call stores nothing. It then gives
  * STONELOG_OK, the id of that job, and false for `is_new`. */
@@ -406,7 +422,8 @@ int stonelog_queue_ack_batch(stonelog_queue *queue, stonelog_job *const *jobs, s
 int stonelog_job_get(const stonelog_job *job, uint64_t *id, uint32_t *attempts, const void **data,
                      size_t *length, stonelog_error **error);
 
-/* After STONELOG_OK, the job never comes again. It also works if the queue or the disk is full. */
+/* After STONELOG_OK, the job never comes again, unless a power cut or a failed sync takes back an
+ * interval. It also works if the queue or the disk is full. */
 int stonelog_job_ack(stonelog_job *job, stonelog_error **error);
 
 /* The job comes again after its backoff, or is set aside after its last attempt. The reason may be

@@ -105,6 +105,11 @@ unsafe extern "C" fn stonelog_log_append_batch(
 }
 
 #[unsafe(no_mangle)]
+extern "C" fn stonelog_log_flush(log: Option<&Log>, error: Out<Box<Error>>) -> c_int {
+    call(error, || Ok(required(log, "log")?.inner.flush()?))
+}
+
+#[unsafe(no_mangle)]
 extern "C" fn stonelog_log_sync(log: Option<&Log>, error: Out<Box<Error>>) -> c_int {
     call(error, || Ok(required(log, "log")?.inner.sync()?))
 }

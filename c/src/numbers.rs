@@ -60,6 +60,7 @@ pub const OPT_RETAIN_MS: c_int = 109;
 pub const OPT_RETAIN_RECORDS: c_int = 110;
 pub const OPT_RETAIN_HELD_BYTES: c_int = 111;
 pub const OPT_RETAIN_HELD_MS: c_int = 112;
+pub const OPT_WRITE_THROUGH: c_int = 113;
 
 pub const DURABILITY_ALWAYS: i64 = 10;
 pub const DURABILITY_INTERVAL: i64 = 11;

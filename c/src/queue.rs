@@ -72,6 +72,11 @@ extern "C" fn stonelog_queue_stop(queue: Option<&Queue>, error: Out<Box<Error>>)
 }
 
 #[unsafe(no_mangle)]
+extern "C" fn stonelog_queue_sync(queue: Option<&Queue>, error: Out<Box<Error>>) -> c_int {
+    call(error, || Ok(required(queue, "queue")?.inner.sync()?))
+}
+
+#[unsafe(no_mangle)]
 extern "C" fn stonelog_queue_close(queue: Option<&Queue>, error: Out<Box<Error>>) -> c_int {
     call(error, || Ok(required(queue, "queue")?.inner.close()?))
 }

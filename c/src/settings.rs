@@ -35,6 +35,7 @@ pub fn of_log(given: &mut Options) -> Result<LogSettings> {
         .with(LogOptions::lock_timeout, given.take_time(OPT_LOCK_TIMEOUT_MS)?)
         .with(LogOptions::file_mode, file_mode(given)?)
         .with(LogOptions::durability, durability(given)?)
+        .with(LogOptions::write_through, given.take_switch(OPT_WRITE_THROUGH)?)
         .with(LogOptions::auto_repair, auto_repair(given)?)
         .with(LogOptions::segment_bytes, given.take_u64(OPT_SEGMENT_BYTES)?)
         .with(LogOptions::max_record_bytes, given.take_u32(OPT_MAX_RECORD_BYTES)?)
@@ -49,6 +50,7 @@ pub fn of_queue(given: &mut Options) -> Result<QueueOptions> {
         .with(QueueOptions::create_if_missing, given.take_switch(OPT_CREATE_IF_MISSING)?)
         .with(QueueOptions::lock_timeout, given.take_time(OPT_LOCK_TIMEOUT_MS)?)
         .with(QueueOptions::file_mode, file_mode(given)?)
+        .with(QueueOptions::durability, durability_of_queue(given)?)
         .with(QueueOptions::shared, given.take_switch(OPT_SHARED)?)
         .with(QueueOptions::max_attempts, given.take_u32(OPT_MAX_ATTEMPTS)?)
         .with(QueueOptions::time_limit, given.take_time(OPT_TIME_LIMIT_MS)?)
@@ -86,6 +88,20 @@ fn durability(given: &mut Options) -> Result<Option<Durability>> {
         (Some(Durability::Interval(_)), None) => needs(OPT_DURABILITY, "STONELOG_OPT_SYNC_INTERVAL_MS"),
         (_, Some(_)) => needs(OPT_SYNC_INTERVAL_MS, "STONELOG_DURABILITY_INTERVAL"),
         (durability, None) => Ok(durability),
+    }
+}
+
+fn durability_of_queue(given: &mut Options) -> Result<Option<Durability>> {
+    match durability(given)? {
+        Some(Durability::Manual) => Err(invalid(
+            OPT_DURABILITY,
+            "is STONELOG_DURABILITY_MANUAL, which a queue does not have. Pass STONELOG_DURABILITY_INTERVAL",
+        )),
+        Some(Durability::Interval(Duration::ZERO | Duration::MAX)) => Err(invalid(
+            OPT_SYNC_INTERVAL_MS,
+            "of a queue is 0 or STONELOG_FOREVER. Pass 1 or more milliseconds, or STONELOG_DURABILITY_ALWAYS",
+        )),
+        durability => Ok(durability),
     }
 }
 
@@ -162,6 +178,7 @@ mod tests {
             (&[(OPT_DURABILITY, DURABILITY_ALWAYS)], new()),
             (&[(OPT_DURABILITY, DURABILITY_MANUAL)], new().durability(Durability::Manual)),
             (&interval, new().durability(Durability::Interval(7 * MS))),
+            (&[(OPT_WRITE_THROUGH, 1)], new().write_through(true)),
             (&[(OPT_AUTO_REPAIR, REPAIR_NEVER)], new()),
             (&[(OPT_AUTO_REPAIR, REPAIR_LOSSLESS)], new().auto_repair(AutoRepair::Lossless)),
             (&[(OPT_AUTO_REPAIR, REPAIR_ACCEPT_LOSS)], new().auto_repair(AutoRepair::AcceptLoss)),
@@ -184,11 +201,14 @@ mod tests {
     fn each_option_of_a_queue_reaches_its_setter() {
         let new = QueueOptions::new;
         let size = (OPT_MAX_BYTES, 9);
+        let interval = [(OPT_DURABILITY, DURABILITY_INTERVAL), (OPT_SYNC_INTERVAL_MS, 7)];
         for (given, expected) in [
             (&[][..], new()),
             (&[(OPT_CREATE_IF_MISSING, 0)], new().create_if_missing(false)),
             (&[(OPT_LOCK_TIMEOUT_MS, 7)], new().lock_timeout(7 * MS)),
             (&[(OPT_FILE_MODE, 0o640)], new().file_mode(0o640)),
+            (&[(OPT_DURABILITY, DURABILITY_ALWAYS)], new()),
+            (&interval, new().durability(Durability::Interval(7 * MS))),
             (&[(OPT_SHARED, 1)], new().shared(true)),
             (&[(OPT_MAX_BYTES, UNLIMITED)], new().max_bytes(u64::MAX, WhenFull::Wait(Duration::MAX))),
             (&[size, (OPT_FULL_TIMEOUT_MS, 7)], new().max_bytes(9, WhenFull::Wait(7 * MS))),

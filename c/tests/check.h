@@ -25,6 +25,9 @@ void add_test(const char *name, void (*run)(void));
     TEST(name##_shared) { name(true); }                                                            \
     static void name(bool is_shared)
 #define SHARING STONELOG_OPT_SHARED, is_shared
+/* Two pairs for OPTIONS. */
+#define INTERVAL(ms)                                                                               \
+    STONELOG_OPT_DURABILITY, STONELOG_DURABILITY_INTERVAL, STONELOG_OPT_SYNC_INTERVAL_MS, ms
 
 /* Each call in OK, GIVES and FAILS gets `&error`. */
 extern __thread stonelog_error *error;

@@ -4,7 +4,9 @@
 
 #include <fcntl.h>
 #include <signal.h>
+#include <sys/mman.h>
 #include <sys/resource.h>
+#include <sys/syscall.h>
 #include <sys/time.h>
 #include <sys/wait.h>
 
@@ -25,7 +27,7 @@ static void kill_child(pid_t child) {
     CHECK(WTERMSIG(status_of(child)) == SIGKILL);
 }
 
-enum { BATCH = 3, LONGEST_TEXT = 1500 };
+enum { BATCH = 3, LONGEST_TEXT = 1500, HOUR_MS = 3600000 };
 
 static const char *text_of(uint64_t offset, char *text) {
     snprintf(text, LONGEST_TEXT, "%0*d", (int)(offset * 37 % LONGEST_TEXT), (int)offset);
@@ -33,8 +35,8 @@ static const char *text_of(uint64_t offset, char *text) {
 }
 
 /* After each acknowledged batch, it reports the end of the log. */
-static void write_for_ever(int reports) {
-    stonelog_log *log = open_log(OPTIONS(STONELOG_OPT_SEGMENT_BYTES, 16384));
+static void write_for_ever(const stonelog_options *options, int reports) {
+    stonelog_log *log = open_log(options);
     uint64_t end = 0;
     OK(stonelog_log_offsets(log, NULL, NULL, &end, &error));
     for (;;) {
@@ -55,13 +57,13 @@ static void check_records_after_a_kill(uint64_t acknowledged_end) {
     stonelog_log *log = open_log(NULL);
     stonelog_reader *reader = NULL;
     uint32_t flags = 0;
-    uint64_t end = 0;
+    uint64_t first = 0, end = 0;
     OK(stonelog_log_recovery(log, &flags, NULL, &error));
     CHECK((flags & ~STONELOG_RECOVERY_CUT) == STONELOG_RECOVERY_NOT_CLOSED);
-    OK(stonelog_log_offsets(log, NULL, &end, NULL, &error));
+    OK(stonelog_log_offsets(log, &first, &end, NULL, &error));
     CHECK(end == acknowledged_end || end == acknowledged_end + BATCH);
-    OK(stonelog_reader_open(log, 0, &reader, &error));
-    for (uint64_t offset = 0; offset < end; offset++) {
+    OK(stonelog_reader_open(log, first, &reader, &error));
+    for (uint64_t offset = first; offset < end; offset++) {
         char text[LONGEST_TEXT];
         struct record record;
         OK(stonelog_reader_next(reader, INTO(record)));
@@ -71,22 +73,200 @@ static void check_records_after_a_kill(uint64_t acknowledged_end) {
     stonelog_log_free(log);
 }
 
+static void kill_a_writer(const stonelog_options *options, int after_micros) {
+    int reports[2];
+    uint64_t end = 0;
+    CHECK(pipe(reports) == 0);
+    pid_t writer = checked_fork();
+    if (writer == 0)
+        write_for_ever(options, reports[1]);
+    close(reports[1]);
+    CHECK(read(reports[0], &end, sizeof end) == sizeof end);
+    usleep(after_micros);
+    kill_child(writer);
+    while (read(reports[0], &end, sizeof end) > 0)
+        continue;
+    close(reports[0]);
+    check_records_after_a_kill(end);
+}
+
 TEST(kills_lose_no_acknowledged_record) {
-    for (int round = 0; round < (getenv("STONELOG_FULL") ? 300 : 30); round++) {
-        int reports[2];
+    for (int round = 0; round < (getenv("STONELOG_FULL") ? 300 : 30); round++)
+        kill_a_writer(OPTIONS(STONELOG_OPT_SEGMENT_BYTES, 16384), round * 613 % 9000);
+}
+
+static int unsynced_kills(void) { return getenv("STONELOG_FULL") ? 1000 : 24; }
+
+/* With buffered reads, the log writes with system calls. Otherwise, it can copy into a map. */
+TEST(kills_lose_no_record_that_was_written_through) {
+    for (int round = 0; round < unsynced_kills(); round++) {
+        kill_a_writer(OPTIONS(INTERVAL(round % 2 ? HOUR_MS : 1), STONELOG_OPT_WRITE_THROUGH, 1,
+                              STONELOG_OPT_BUFFERED_READS, round % 3 == 0,
+                              STONELOG_OPT_SEGMENT_BYTES, 1 << 18),
+                      round * 613 % 3000);
+        stonelog_log *log = open_log(NULL);
         uint64_t end = 0;
-        CHECK(pipe(reports) == 0);
+        OK(stonelog_log_offsets(log, NULL, NULL, &end, &error));
+        OK(stonelog_log_truncate_front(log, end, &error));
+        stonelog_log_free(log);
+    }
+}
+
+TEST(an_exit_without_a_close_keeps_what_was_flushed_or_written_through) {
+    for (int writes_through = 0; writes_through <= 1; writes_through++) {
         pid_t writer = checked_fork();
-        if (writer == 0)
-            write_for_ever(reports[1]);
-        close(reports[1]);
-        CHECK(read(reports[0], &end, sizeof end) == sizeof end);
-        usleep(round * 613 % 9000);
-        kill_child(writer);
-        while (read(reports[0], &end, sizeof end) > 0)
-            continue;
-        close(reports[0]);
-        check_records_after_a_kill(end);
+        if (writer == 0) {
+            stonelog_log *log =
+                open_log(OPTIONS(INTERVAL(HOUR_MS), STONELOG_OPT_WRITE_THROUGH, writes_through));
+            append(log, "flushed");
+            OK(stonelog_log_flush(log, &error));
+            append(log, "appended");
+            push(open_queue(OPTIONS(INTERVAL(HOUR_MS))), "job", NULL);
+            exit(0);
+        }
+        CHECK(status_of(writer) == 0);
+        stonelog_log *log = open_log(NULL);
+        CHECK(writes_through ? has_offsets(log, 0, 3, 3) : has_offsets(log, 0, 1, 1));
+        stonelog_log_free(log);
+        stonelog_queue *queue = open_queue(NULL);
+        finish(take(queue, "job", 1));
+        stonelog_queue_free(queue);
+    }
+}
+
+enum { MOST_JOBS = 1 << 26, MOST_WORKERS = 3 };
+
+/* What the workers have seen, in memory that outlives them. A job's data is its index here. */
+static struct {
+    uint32_t count;
+    volatile bool has_worked;
+    volatile struct {
+        bool is_pushed, is_taken, is_acknowledged;
+        uint64_t pushed_id, taken_id;
+    } jobs[MOST_JOBS];
+} *seen;
+
+static bool finish_a_job(stonelog_queue *queue, int64_t timeout_ms) {
+    stonelog_job *job = NULL;
+    int result = stonelog_queue_take(queue, timeout_ms, &job, &error);
+    if (result == STONELOG_NONE)
+        return false;
+    OK(result);
+    uint64_t id = 0;
+    uint32_t index = 0;
+    const void *data = NULL;
+    OK(stonelog_job_get(job, &id, NULL, &data, NULL, &error));
+    memcpy(&index, data, sizeof index);
+    CHECK(!seen->jobs[index].is_acknowledged);
+    CHECK(!seen->jobs[index].is_taken || seen->jobs[index].taken_id == id);
+    seen->jobs[index].taken_id = id;
+    seen->jobs[index].is_taken = true;
+    finish(job);
+    seen->jobs[index].is_acknowledged = true;
+    return true;
+}
+
+static stonelog_queue *open_for_work(bool is_shared, int64_t interval_ms) {
+    return open_queue(OPTIONS(SHARING, INTERVAL(interval_ms), STONELOG_OPT_MAX_ATTEMPTS,
+                              STONELOG_UNLIMITED, STONELOG_OPT_LOCK_TIMEOUT_MS, STONELOG_FOREVER));
+}
+
+static void work_for_ever(stonelog_queue *queue) {
+    for (int turn = 0;; turn++) {
+        uint32_t data[256] = {__atomic_fetch_add(&seen->count, 1, __ATOMIC_SEQ_CST)};
+        uint32_t index = data[0];
+        uint64_t id = 0;
+        CHECK(index < MOST_JOBS);
+        OK(stonelog_queue_push(queue, data, 4 + index * 37 % 1000, NULL, &id, NULL, &error));
+        seen->jobs[index].pushed_id = id;
+        seen->jobs[index].is_pushed = true;
+        for (int i = 0; i < turn % 3; i++)
+            finish_a_job(queue, 0);
+        if (turn == 1)
+            seen->has_worked = true;
+    }
+}
+
+static pid_t start_worker(bool is_shared, int64_t interval_ms) {
+    seen->has_worked = false;
+    pid_t worker = checked_fork();
+    if (worker == 0)
+        work_for_ever(open_for_work(is_shared, interval_ms));
+    while (!seen->has_worked) {
+        CHECK(waitpid(worker, NULL, WNOHANG) == 0);
+        usleep(500);
+    }
+    return worker;
+}
+
+static pid_t owner_of_queue(void) {
+    char text[32] = "";
+    int lock = open("queue/LOCK", O_RDONLY);
+    CHECK(lock >= 0 && read(lock, text, sizeof text - 1) >= 0);
+    close(lock);
+    return (pid_t)strtol(text, NULL, 10);
+}
+
+static void drain_and_check_jobs(bool is_shared) {
+    stonelog_queue *queue = open_for_work(is_shared, HOUR_MS);
+    while (stat_of(queue, STONELOG_STAT_WAITING) > 0)
+        finish_a_job(queue, STONELOG_FOREVER);
+    stonelog_queue_free(queue);
+    for (uint32_t i = 0; i < seen->count; i++) {
+        if (seen->jobs[i].is_pushed)
+            CHECK(seen->jobs[i].is_taken && seen->jobs[i].taken_id == seen->jobs[i].pushed_id);
+    }
+}
+
+QUEUE_TEST(kills_lose_no_push_and_no_acknowledgement_of_an_interval) {
+    const int flags = MAP_SHARED | MAP_ANONYMOUS | MAP_NORESERVE;
+    seen = mmap(NULL, sizeof *seen, PROT_READ | PROT_WRITE, flags, -1, 0);
+    CHECK(seen != MAP_FAILED);
+    const int count = is_shared ? MOST_WORKERS : 1;
+    pid_t workers[MOST_WORKERS];
+    int owners = 0;
+    for (int i = 0; i < count; i++)
+        workers[i] = start_worker(is_shared, HOUR_MS);
+    for (int round = 0; round < unsynced_kills(); round++) {
+        usleep(round * 613 % 3000);
+        pid_t owner = owner_of_queue();
+        int victim = 0;
+        while (victim < count - 1 && (workers[victim] == owner) != (round % 2 == 0))
+            victim++;
+        owners += workers[victim] == owner;
+        kill_child(workers[victim]);
+        workers[victim] = start_worker(is_shared, round % 3 ? HOUR_MS : 2);
+    }
+    for (int i = 0; i < count; i++)
+        kill_child(workers[i]);
+    CHECK(owners >= unsynced_kills() / 4 && (owners < unsynced_kills()) == is_shared);
+    drain_and_check_jobs(is_shared);
+}
+
+static int syncs;
+
+/* The library calls this one instead of that of the C library. */
+int fdatasync(int fildes) {
+    __atomic_fetch_add(&syncs, 1, __ATOMIC_SEQ_CST);
+    return (int)syscall(SYS_fdatasync, fildes);
+}
+
+static int take_syncs(void) { return __atomic_exchange_n(&syncs, 0, __ATOMIC_SEQ_CST); }
+
+QUEUE_TEST(an_interval_spares_the_syncs) {
+    enum { JOBS = 100 };
+    for (int has_interval = 0; has_interval <= 1; has_interval++) {
+        stonelog_queue *queue =
+            open_queue(has_interval ? OPTIONS(SHARING, INTERVAL(HOUR_MS)) : OPTIONS(SHARING));
+        take_syncs();
+        for (int i = 0; i < JOBS; i++) {
+            push(queue, "job", NULL);
+            finish(take(queue, "job", 1));
+        }
+        CHECK(has_interval ? take_syncs() < JOBS / 10 : take_syncs() >= 2 * JOBS);
+        OK(stonelog_queue_sync(queue, &error));
+        CHECK(take_syncs() >= has_interval);
+        stonelog_queue_free(queue);
     }
 }
 

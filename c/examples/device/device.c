@@ -6,6 +6,9 @@
  * Each line of the input is a reading. An upload is one connection, with a line "ID READING" for
  * each. The receiver answers "ok". After a failure or a crash, readings can come twice, so it skips
  * the ids that it has. SIGTERM or Ctrl-C stops the device, and the rest waits for its next start.
+ *
+ * To spare the flash, set STONELOG_DURABILITY_INTERVAL. Then call stonelog_queue_sync between the
+ * borrow and the upload. Otherwise, a power cut gives ids that the receiver has to new readings.
  */
 #define _POSIX_C_SOURCE 200809L
 

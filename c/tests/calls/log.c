@@ -40,6 +40,7 @@ TEST(a_record_is_readable_after_its_sync) {
     stonelog_log *log = open_log(OPTIONS(STONELOG_OPT_DURABILITY, STONELOG_DURABILITY_MANUAL));
     stonelog_record *record = NULL;
     append(log, "one");
+    OK(stonelog_log_flush(log, &error));
     CHECK(has_offsets(log, 0, 0, 1));
     FAILS(BEYOND_END, "stonelog_log_sync", stonelog_log_read(log, 0, &record, NULL, NULL, &error));
     CHECK(!record);

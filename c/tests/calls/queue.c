@@ -3,6 +3,20 @@
 
 enum { HOUR_MS = 3600000 };
 
+QUEUE_TEST(a_queue_syncs_at_an_interval_and_on_request) {
+    stonelog_queue *queue = open_queue(OPTIONS(SHARING, INTERVAL(HOUR_MS)));
+    push(queue, "done", NULL);
+    push(queue, "waiting", NULL);
+    OK(stonelog_queue_sync(queue, &error));
+    finish(take(queue, "done", 1));
+    OK(stonelog_queue_close(queue, &error));
+    FAILS(CLOSED, "closed", stonelog_queue_sync(queue, &error));
+    stonelog_queue_free(queue);
+    queue = open_queue(NULL);
+    finish(take(queue, "waiting", 1));
+    stonelog_queue_free(queue);
+}
+
 QUEUE_TEST(a_job_comes_until_it_ends) {
     stonelog_queue *queue = open_queue(OPTIONS(SHARING, STONELOG_OPT_MAX_ATTEMPTS, 3));
     CHECK(push(queue, "weak", NULL) == 0);
