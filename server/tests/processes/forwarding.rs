@@ -2,10 +2,11 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 
 use nodekit::{Process, Signal};
-use stonelog::{JobState, Queue, QueueOptions};
+use stonelog::{Durability, JobState, Options, Queue, QueueOptions};
 
 use crate::server::{Server, stonelogd, until};
 
@@ -16,8 +17,11 @@ struct Forwarder {
 
 impl Forwarder {
     fn start(server: &Server, directory: &Path, flags: &[&str]) -> Forwarder {
+        Forwarder::start_as(stonelogd(), server, directory, flags)
+    }
+
+    fn start_as(mut command: Command, server: &Server, directory: &Path, flags: &[&str]) -> Forwarder {
         let log = server.path("forward.log");
-        let mut command = stonelogd();
         command.arg("forward").arg(directory).args(["t", "--server", &server.address]).args(flags);
         Forwarder { process: Process::start(command.stderr(fs::File::create(&log).unwrap())), log }
     }
@@ -102,6 +106,71 @@ fn a_record_can_get_the_time_of_sending() {
     let record: serde_json::Value = serde_json::from_str(&ok(&server, "consume t --json")).unwrap();
     let (_, pushed) = record["headers"][0][1].as_str().unwrap().rsplit_once(':').unwrap();
     assert!(record["timestamp"].as_u64().unwrap() > pushed.parse::<u64>().unwrap(), "{record}");
+}
+
+const AN_HOUR: &str = "--sync-interval-ms=3600000";
+
+fn open_with_interval(directory: &Path) -> Queue {
+    let interval = Durability::Interval(Duration::from_secs(3600));
+    QueueOptions::new().shared(true).durability(interval).open(directory).unwrap()
+}
+
+#[test]
+fn with_an_interval_it_sends_a_backlog_and_only_durable_jobs_and_then_waits() {
+    let server = Server::alone(&[]);
+    let directory = server.path("queue");
+    let queue = open_with_interval(&directory);
+    // They fill three batches.
+    let ids = queue.push_batch(vec![vec![b'x'; 100_000]; 50]).unwrap();
+    let forwarder = Forwarder::start(&server, &directory, &[AN_HOUR]);
+    until("the queue is empty", || queue.jobs(None).next().is_none().then_some(()));
+    assert!(Options::new().open_read_only(&directory).unwrap().durable_end() >= ids.end);
+
+    queue.push(b"later").unwrap();
+    assert_eq!(ok(&server, "consume t").lines().count(), 50);
+    forwarder.process.signal(Signal::TERM);
+    assert!(forwarder.ends_with(0).contains("forwarded 50 jobs"));
+    assert!(drain(&server, &[AN_HOUR]).contains("forwarded 1 job"));
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn after_a_failed_sync_it_goes_on_and_sends_no_job_that_was_taken_back() {
+    let server = Server::alone(&[]);
+    let directory = server.path("queue");
+    let library = server.path("syncs.so");
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/../python/tests/syncs.c");
+    let compiled = Command::new("cc").args(["-shared", "-fPIC", source, "-o"]).arg(&library).status();
+    assert!(compiled.unwrap().success());
+    let mut command = stonelogd();
+    command.current_dir(server.home.path()).env("LD_PRELOAD", library);
+
+    open(&directory).push(b"first").unwrap();
+    let forwarder = Forwarder::start_as(command, &server, &directory, &["--sync-interval-ms=1"]);
+    until("it serves the queue", || fs::exists(directory.join("sharing/socket")).unwrap().then_some(()));
+    let queue = open_with_interval(&directory);
+    until("the queue is empty", || queue.jobs(None).next().is_none().then_some(()));
+    queue.sync().unwrap();
+    fs::write(server.path("failing-sync"), "").unwrap();
+    let id = queue.push(b"taken back").unwrap();
+    forwarder.says("may be lost");
+    assert!(queue.sync().unwrap_err().to_string().contains("may be lost"));
+
+    assert!(queue.job(id).unwrap().is_none());
+    push_and_wait(&queue, "last");
+    assert_eq!(ok(&server, "consume t"), "first\nlast\n");
+    forwarder.process.signal(Signal::TERM);
+    forwarder.ends_with(0);
+}
+
+#[test]
+fn an_interval_that_makes_no_sense_is_a_wrong_flag() {
+    for value in ["0", "-1", "0.5", "1s"] {
+        let flag = format!("--sync-interval-ms={value}");
+        let output = stonelogd().args(["forward", "queue", "t", &flag]).output().unwrap();
+        assert_eq!(output.status.code(), Some(2), "{output:?}");
+        assert!(String::from_utf8_lossy(&output.stderr).contains("for '--sync-interval-ms"), "{output:?}");
+    }
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! `stonelogd forward`: writes the jobs of a shared queue to a topic.
 //!
 //! Invariant: it only borrows jobs, and acknowledges one only after the cluster has. So an outage or a crash
-//! leaves each job in its place.
+//! leaves each job in its place. It sends only durable jobs, whose ids no other job can get.
 
 mod outage;
 pub(super) mod stop;
@@ -14,8 +14,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use stonelog::internals::{Forwarded, names, open_for_forwarder, pushed_millis, uuid};
-use stonelog::{Error, Job, Queue};
+use stonelog::{Durability, Error, Job, Queue};
 use stonelog_cluster::kafka::OwnedRecord;
+use tokio::time::{Instant, sleep};
 
 use super::input::without_byte_order_mark;
 use super::outbox::Outbox;
@@ -61,6 +62,9 @@ pub struct Forward {
     #[arg(long, value_name = "BYTES", default_value_t = BATCH_BYTES)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     batch_bytes: u32,
+    /// Syncs the queue and sends only this often, unless jobs pile up. That spares a device's flash
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
+    sync_interval_ms: Option<u64>,
     #[command(flatten)]
     target: Target,
 }
@@ -74,8 +78,8 @@ impl Forward {
         tracing_subscriber::fmt().with_writer(std::io::stderr).with_max_level(tracing::Level::WARN).init();
         // The directory can be replaced during the opening. But a copied queue gets its lock file only then.
         let path = QueuePath::new(&self.directory);
-        let opened =
-            open_for_forwarder(disk(), &self.directory, stonelog::Durability::Always).map_err(explain)?;
+        let durability = self.interval().map_or(Durability::Always, Durability::Interval);
+        let opened = open_for_forwarder(disk(), &self.directory, durability).map_err(explain)?;
         let directory = names::shell(&self.directory);
         let path = path.or_else(|_| QueuePath::new(&self.directory));
         let path = Arc::new(path.map_err(|error| readable(&format!("cannot watch {directory}: {error}")))?);
@@ -92,6 +96,20 @@ impl Forward {
             )));
         }
         outcome.map_err(explain)
+    }
+
+    fn interval(&self) -> Option<Duration> {
+        self.sync_interval_ms.map(Duration::from_millis)
+    }
+
+    /// Whether the forwarder goes on after this error of the queue.
+    fn outlasts(&self, error: &Error) -> bool {
+        match error {
+            Error::Unanswered { .. } => true,
+            // A sync has failed, and the next owner recovers the queue. `stop_queue` notices a lost path.
+            Error::Io { .. } | Error::Poisoned { .. } | Error::JobExpired { .. } => self.interval().is_some(),
+            _ => false,
+        }
     }
 
     /// Also returns the partition that the job names.
@@ -160,6 +178,9 @@ struct Forwarder<'a> {
     identity: String,
     borrowed_bytes: u64,
     uplink: Uplink<'a>,
+    stop: Stop,
+    /// With an interval: when it has synced the last jobs that were ready. The next ones wait.
+    caught_up: Option<Instant>,
     /// The cluster has these jobs, but the queue has not confirmed their end.
     unacknowledged: BTreeSet<u64>,
     forwarded: usize,
@@ -177,7 +198,15 @@ impl<'a> Forwarder<'a> {
             identity: uuid(&opened.identity),
             // It keeps its jobs through an outage, and a full queue cannot drop them.
             borrowed_bytes: BORROWED_BYTES.min(opened.max_bytes / 32),
-            uplink: Uplink::new(&flags.target, &flags.topic, keyless, flags.batch_bytes as usize, stop),
+            uplink: Uplink::new(
+                &flags.target,
+                &flags.topic,
+                keyless,
+                flags.batch_bytes as usize,
+                stop.clone(),
+            ),
+            stop,
+            caught_up: None,
             unacknowledged: BTreeSet::new(),
             forwarded: 0,
             other_partition: Warning::default(),
@@ -185,8 +214,6 @@ impl<'a> Forwarder<'a> {
     }
 
     async fn run(&mut self) -> stonelog::Result<()> {
-        let [jobs, bytes] =
-            [self.borrowed_bytes / JOB_OVERHEAD, self.borrowed_bytes].map(|it| it.try_into().unwrap_or(1));
         // A wrong address must show before the first job comes.
         if !self.flags.until_empty {
             self.uplink.connect().await;
@@ -196,7 +223,7 @@ impl<'a> Forwarder<'a> {
             // The end of an outage must show before the next job comes.
             let waits = !self.flags.until_empty && outage.duration().is_none();
             let timeout = if waits { Duration::MAX } else { Duration::ZERO };
-            let borrowed = self.queue.borrow_batch_async(jobs, bytes, timeout).await;
+            let borrowed = self.borrow_durable(timeout).await;
             if borrowed.is_ok() && !self.queue.is_stopped() {
                 outage.end();
             }
@@ -206,11 +233,31 @@ impl<'a> Forwarder<'a> {
                 other => other.map(drop),
             };
             match outcome {
-                Err(error @ Error::Unanswered { .. }) => outage.pause(&error.to_string()).await,
+                Err(error) if self.flags.outlasts(&error) => outage.pause(&error.to_string()).await,
                 outcome => outcome?,
             }
         }
         Ok(())
+    }
+
+    async fn borrow_durable(&mut self, timeout: Duration) -> stonelog::Result<Vec<Job>> {
+        let [most_jobs, most_bytes] =
+            [self.borrowed_bytes / JOB_OVERHEAD, self.borrowed_bytes].map(|it| it.try_into().unwrap_or(1));
+        let Some(interval) = self.flags.interval() else {
+            return self.queue.borrow_batch_async(most_jobs, most_bytes, timeout).await;
+        };
+        if let Some(caught_up) = self.caught_up.take().filter(|_| !timeout.is_zero()) {
+            let rest = sleep(interval.saturating_sub(caught_up.elapsed()));
+            self.stop.clone().limit(Duration::ZERO, rest).await;
+        }
+        let jobs = self.queue.borrow_batch_async(most_jobs, most_bytes, timeout).await?;
+        if !jobs.is_empty() {
+            let stats = self.queue.stats_async().await?;
+            // An opening with an interval also gets jobs that a power cut can take back.
+            self.queue.sync_async().await?;
+            self.caught_up = (stats.waiting == stats.delayed).then(Instant::now);
+        }
+        Ok(jobs)
     }
 
     /// The jobs that it does not end return to the queue.
