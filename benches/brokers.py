@@ -4,6 +4,7 @@
     pip install ./python 'celery[redis]' hiredis
     apt-get install redis-tools
     benches/brokers.py DIRECTORY
+    benches/brokers.py DIRECTORY --only-interval    # Stonelog with an interval, and plain Redis
 
 The worker has two children, late acknowledgements, and otherwise Celery's defaults. Each phase
 starts after a warm-up. The brokers take turns, and each figure is the median of the rounds.
@@ -34,10 +35,15 @@ FORK = multiprocessing.get_context("fork")
 PATIENCE = 120
 WARM_UP = 20
 WAITS = 100
+STONELOG_OPTIONS: dict[str, dict[str, float]] = {
+    "Stonelog": {},
+    "Stonelog, durability 1.0": {"durability": 1.0},
+}
 REDIS_OPTIONS = {
     "Redis": [],
     "Redis, appendfsync always": ["--appendonly", "yes", "--appendfsync", "always"],
 }
+UNSYNCED = ["Stonelog, durability 1.0", "Redis"]
 COLUMNS = ("sends/s, 1 process", "sends/s, 8", "tasks/s", "wait, ms")
 
 
@@ -60,12 +66,12 @@ def broker(name: str, directory: str) -> Iterator[str]:
             server.kill()
 
 
-def make_task(url: str, reports: Connection) -> Any:
+def make_task(url: str, options: dict[str, float], reports: Connection) -> Any:
     def report(is_wanted: bool) -> None:
         if is_wanted:
             reports.send(time.monotonic())
 
-    app = celery.Celery("benchmark", broker=url)
+    app = celery.Celery("benchmark", broker=url, broker_transport_options=options)
     app.conf.update(task_acks_late=True, task_reject_on_worker_lost=True)
     return app.task(report, name="report")
 
@@ -89,12 +95,13 @@ def receive(pipe: Connection) -> float:
 class Round:
     """Only its children use the broker, so that this process never serves a queue."""
 
-    def __init__(self, url: str, tasks: int) -> None:
+    def __init__(self, url: str, options: dict[str, float], tasks: int) -> None:
         self.url, self.tasks = url, tasks
+        self.options = options
         self.reports, self.reporter = FORK.Pipe(duplex=False)
 
     def _send(self, count: int, barrier: Barrier) -> None:
-        task = make_task(self.url, self.reporter)
+        task = make_task(self.url, self.options, self.reporter)
         for _ in range(WARM_UP):
             task.delay(False)
         barrier.wait(PATIENCE)
@@ -114,7 +121,7 @@ class Round:
 
     def _serve(self, orders: Connection) -> None:
         """Sends a reporting task for each order. As the first sender, it owns our queue."""
-        task = make_task(self.url, self.reporter)
+        task = make_task(self.url, self.options, self.reporter)
         while True:
             is_wanted = orders.recv()
             sent_at = time.monotonic()
@@ -124,7 +131,8 @@ class Round:
     def _work(self) -> None:
         for output in (1, 2):
             os.dup2(os.open(os.devnull, os.O_WRONLY), output)
-        make_task(self.url, self.reporter).app.worker_main(["worker", "--concurrency=2"])
+        task = make_task(self.url, self.options, self.reporter)
+        task.app.worker_main(["worker", "--concurrency=2"])
 
     def measure(self) -> list[float]:
         orders, theirs = FORK.Pipe()
@@ -156,16 +164,19 @@ def main() -> None:
     parser.add_argument("directory")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--tasks", type=int, default=4000, help="of each phase that sends")
+    parser.add_argument("--only-interval", action="store_true")
     arguments = parser.parse_args()
     # Celery would prefer these variables to our URLs.
     for name in [name for name in os.environ if name.startswith("CELERY_")]:
         del os.environ[name]
-    rounds: dict[str, list[list[float]]] = {name: [] for name in ["Stonelog", *REDIS_OPTIONS]}
+    names = UNSYNCED if arguments.only_interval else [*STONELOG_OPTIONS, *REDIS_OPTIONS]
+    rounds: dict[str, list[list[float]]] = {name: [] for name in names}
     for _ in range(arguments.rounds):
         for name, figures in rounds.items():
             with tempfile.TemporaryDirectory(dir=arguments.directory) as directory:
                 with broker(name, directory) as url:
-                    figures.append(Round(url, arguments.tasks).measure())
+                    options = STONELOG_OPTIONS.get(name, {})
+                    figures.append(Round(url, options, arguments.tasks).measure())
     print(f"| broker | {' | '.join(COLUMNS)} |\n|---|---|---|---|---|")
     for name, figures in rounds.items():
         *rates, wait = map(statistics.median, zip(*figures))

@@ -4,10 +4,12 @@
     pip install ./python huey
     benches/processes.py DIRECTORY
     benches/on-cloud-disk benches/processes.py DIRECTORY --jobs 960
+    benches/processes.py DIRECTORY --only-interval
 
-Each contestant syncs each push and each acknowledgement. The contestants take turns, and each
-figure is the median of the rounds. One more process opens the queue first, and then makes no calls.
-So it serves Stonelog's queue, except in the rows "1 that serves".
+In the first table, each contestant syncs each push and each acknowledgement. In the second, a queue
+that syncs each second meets SQLite with `synchronous=normal`: both survive a kill. The contestants
+take turns, and each figure is the median of the rounds. One more process opens the queue first, and
+then makes no calls. So it serves Stonelog's queue, except in the rows "1 that serves".
 """
 
 from __future__ import annotations
@@ -21,8 +23,10 @@ import statistics
 import tempfile
 import time
 from collections.abc import Callable
+from functools import partial
 from multiprocessing.connection import Connection
 from pathlib import Path
+from typing import Literal
 
 import huey.storage
 
@@ -31,6 +35,8 @@ import stonelog
 JOB = bytes(range(128))
 # These are not counted. SQLite's WAL grows until its first checkpoint, which slows its syncs.
 FIRST_JOBS = 600
+# Without a sync for each job, a measurement needs this many times the jobs.
+UNSYNCED_FACTOR = 5
 FORK = multiprocessing.get_context("fork")
 # Before each call, a process reads one of these from a pipe that all share. With a fixed share for
 # each, SQLite would stand still at the end, while its last processes sleep before their next try.
@@ -40,8 +46,8 @@ PUSH, FINISH, END = b"p", b"f", b"e"
 Calls = tuple[Callable[[], object], Callable[[], bytes]]
 
 
-def of_stonelog(directory: Path) -> Calls:
-    queue = stonelog.Queue(directory / "queue", shared=True)
+def of_stonelog(directory: Path, durability: Literal["always"] | float = "always") -> Calls:
+    queue = stonelog.Queue(directory / "queue", shared=True, durability=durability)
     loop = iter(queue)
 
     def finish_one() -> bytes:
@@ -52,7 +58,7 @@ def of_stonelog(directory: Path) -> Calls:
     return lambda: queue.push(JOB), finish_one
 
 
-def of_sqlite(directory: Path) -> Calls:
+def of_sqlite(directory: Path, syncs: bool = True) -> Calls:
     """A worker must mark its job for the others. That needs no sync, as in Stonelog."""
     db = sqlite3.connect(directory / "db", isolation_level=None, timeout=600)
     # A commit writes whole pages, so small ones suit single jobs.
@@ -60,16 +66,18 @@ def of_sqlite(directory: Path) -> Calls:
     # Debian's build overwrites deleted rows with zeros. SQLite's own does not.
     db.execute("pragma secure_delete=off")
     db.execute("pragma journal_mode=wal")
-    db.execute("pragma synchronous=full")
+    db.execute(f"pragma synchronous={'full' if syncs else 'normal'}")
     db.execute("create table if not exists jobs (id integer primary key, taken, data blob)")
     oldest = "select id from jobs where not taken order by id limit 1"
     take = f"update jobs set taken = 1 where id = ({oldest}) returning id, data"
 
     def finish_one() -> bytes:
         # This is faster than a second connection, which would empty the cache of the first.
-        db.execute("pragma synchronous=normal")
+        if syncs:
+            db.execute("pragma synchronous=normal")
         [(number, data)] = db.execute(take).fetchall()
-        db.execute("pragma synchronous=full")
+        if syncs:
+            db.execute("pragma synchronous=full")
         db.execute("delete from jobs where id = ?", [number])
         return bytes(data)
 
@@ -82,12 +90,20 @@ def of_huey(directory: Path) -> Calls:
     return lambda: storage.enqueue(JOB), lambda: bytes(storage.dequeue())
 
 
-CONTESTANTS = {"stonelog": of_stonelog, "sqlite3": of_sqlite, "huey": of_huey}
+CONTESTANTS: dict[str, Callable[[Path], Calls]] = {
+    "stonelog": of_stonelog,
+    "sqlite3": of_sqlite,
+    "huey": of_huey,
+}
+UNSYNCED_CONTESTANTS: dict[str, Callable[[Path], Calls]] = {
+    "stonelog, durability=1.0": partial(of_stonelog, durability=1.0),
+    "sqlite3, normal": partial(of_sqlite, syncs=False),
+}
 
 
 def open_warm(name: str, directory: Path) -> Calls:
     is_first = not any(directory.iterdir())
-    calls = CONTESTANTS[name](directory)
+    calls = (CONTESTANTS | UNSYNCED_CONTESTANTS)[name](directory)
     for call in calls:
         for _ in range(FIRST_JOBS if is_first else 10):
             call()
@@ -208,24 +224,32 @@ def takeover_millis(parent: Path) -> float:
             return (time.monotonic() - begin) * 1000
 
 
+def print_table(names: list[str], parent: Path, jobs: int, count: int) -> None:
+    """The first name is ours, and the second that of sqlite3."""
+    rounds = [{name: measure(name, parent, jobs) for name in names} for _ in range(count)]
+    print("\n| jobs a second, with processes |", " | ".join(names), "| against sqlite3 |")
+    print("|---" * (len(names) + 2) + "|")
+    for row in rounds[0][names[0]]:
+        values = [statistics.median(each[name][row] for each in rounds) for name in names]
+        cells = " | ".join(f"{float(f'{value:.2g}'):,g}" for value in values)
+        print(f"| {row} | {cells} | {values[0] / values[1]:.2g} |")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description="Measures a queue that processes share.")
     parser.add_argument("directory", type=Path, help="on the disk to measure")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--jobs", type=int, default=4800, help="in each measurement")
+    parser.add_argument("--only-interval", action="store_true", help="only the second table")
     arguments = parser.parse_args()
     parent = arguments.directory
-    turns = range(arguments.rounds)
-    rounds = [{name: measure(name, parent, arguments.jobs) for name in CONTESTANTS} for _ in turns]
-    print("| jobs a second, with processes |", " | ".join(CONTESTANTS), "| against sqlite3 |")
-    print("|---" * (len(CONTESTANTS) + 2) + "|")
-    for row in rounds[0]["stonelog"]:
-        values = [statistics.median(each[name][row] for each in rounds) for name in CONTESTANTS]
-        cells = " | ".join(f"{float(f'{value:.2g}'):,g}" for value in values)
-        print(f"| {row} | {cells} | {values[0] / values[1]:.2g} |")
-    print(f"\nFrom a push to a waiting worker, with the sync: {delivery_millis(parent):.2f} ms")
-    takeover = statistics.median(takeover_millis(parent) for _ in turns)
-    print(f"A takeover with a million jobs: {takeover:.0f} ms")
+    rounds = arguments.rounds
+    if not arguments.only_interval:
+        print_table(list(CONTESTANTS), parent, arguments.jobs, rounds)
+        print(f"\nFrom a push to a waiting worker, with the sync: {delivery_millis(parent):.2f} ms")
+        takeover = statistics.median(takeover_millis(parent) for _ in range(rounds))
+        print(f"A takeover with a million jobs: {takeover:.0f} ms")
+    print_table(list(UNSYNCED_CONTESTANTS), parent, arguments.jobs * UNSYNCED_FACTOR, rounds)
 
 
 if __name__ == "__main__":

@@ -4,9 +4,11 @@
     pip install ./python persist-queue diskcache
     benches/python.py DIRECTORY
     benches/on-cloud-disk benches/python.py DIRECTORY --rounds 1
+    benches/python.py DIRECTORY --only-interval
 
-Each contestant syncs each push and each acknowledgement. The contestants take turns, and each
-figure is the median of the rounds.
+In the first two tables, each contestant syncs each push and each acknowledgement. In the last, a
+queue that syncs each second meets SQLite with `synchronous=normal`: both survive a kill. The
+contestants take turns, and each figure is the median of the rounds.
 """
 
 from __future__ import annotations
@@ -20,8 +22,9 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 import diskcache
 import persistqueue
@@ -30,6 +33,8 @@ import stonelog
 
 JOB = bytes(range(128))
 JOBS = 3200
+# Enough for a sync of the interval, and for many checkpoints of SQLite.
+UNSYNCED_JOBS = 200_000
 SCANNED = 200_000
 BATCH = 500
 BATCHES = 200
@@ -59,8 +64,8 @@ class Contestant:
 
 
 class Stonelog(Contestant):
-    def __init__(self, directory: Path) -> None:
-        self.queue = stonelog.Queue(directory / "queue")
+    def __init__(self, directory: Path, durability: Literal["always"] | float = "always") -> None:
+        self.queue = stonelog.Queue(directory / "queue", durability=durability)
         self.log = stonelog.Log(directory / "log")
 
     def push(self) -> None:
@@ -84,7 +89,7 @@ class Stonelog(Contestant):
 class Sqlite(Contestant):
     """One connection behind a lock, because SQLite's own lock makes threads sleep."""
 
-    def __init__(self, directory: Path, page_bytes: int = 4096) -> None:
+    def __init__(self, directory: Path, page_bytes: int = 4096, synchronous: str = "full") -> None:
         self.lock = threading.Lock()
         self.pushed = 0
         self.taken = 0
@@ -95,7 +100,7 @@ class Sqlite(Contestant):
         # Debian's build overwrites deleted rows with zeros. SQLite's own does not.
         self.db.execute("pragma secure_delete=off")
         self.db.execute("pragma journal_mode=wal")
-        self.db.execute("pragma synchronous=full")
+        self.db.execute(f"pragma synchronous={synchronous}")
         self.db.execute("create table jobs (id integer primary key, data blob)")
 
     def push(self) -> None:
@@ -191,12 +196,18 @@ CONTESTANTS: dict[str, Callable[[Path], Contestant]] = {
     "persist-queue": PersistQueue,
     "diskcache": DiskCache,
 }
+UNSYNCED_CONTESTANTS: dict[str, Callable[[Path], Contestant]] = {
+    "stonelog, durability=1.0": partial(Stonelog, durability=1.0),
+    "sqlite3, normal": partial(Sqlite, synchronous="normal"),
+    "the same, pages of 1 KiB": partial(Sqlite, page_bytes=1024, synchronous="normal"),
+}
 
 
 @contextlib.contextmanager
 def opened(name: str, directory: Path) -> Iterator[Contestant]:
     with tempfile.TemporaryDirectory(dir=directory) as own:
-        with contextlib.closing(CONTESTANTS[name](Path(own))) as contestant:
+        make = (CONTESTANTS | UNSYNCED_CONTESTANTS)[name]
+        with contextlib.closing(make(Path(own))) as contestant:
             for _ in range(FIRST_JOBS):
                 contestant.push()
             for _ in range(FIRST_JOBS):
@@ -204,15 +215,15 @@ def opened(name: str, directory: Path) -> Iterator[Contestant]:
             yield contestant
 
 
-def rate_of(call: Callable[[], object], threads: int) -> float:
+def rate_of(call: Callable[[], object], threads: int, jobs: int = JOBS) -> float:
     def work(_: int) -> None:
-        for _ in range(JOBS // threads):
+        for _ in range(jobs // threads):
             call()
 
     with ThreadPoolExecutor(threads) as pool:
         start = time.perf_counter()
         list(pool.map(work, range(threads)))
-        return JOBS / (time.perf_counter() - start)
+        return jobs / (time.perf_counter() - start)
 
 
 def measure(name: str, directory: Path) -> dict[str, float]:
@@ -228,6 +239,14 @@ def measure(name: str, directory: Path) -> dict[str, float]:
         rates["scan, 1"] = SCANNED / (time.perf_counter() - start)
         assert scanned_bytes == SCANNED * len(JOB), name
     return rates
+
+
+def measure_unsynced(name: str, directory: Path) -> dict[str, float]:
+    with opened(name, directory) as contestant:
+        return {
+            "push, 1": rate_of(contestant.push, 1, UNSYNCED_JOBS),
+            "take and acknowledge, 1": rate_of(contestant.finish_one, 1, UNSYNCED_JOBS),
+        }
 
 
 def batch_rate(call: Callable[[], object], batches: int = BATCHES) -> float:
@@ -281,22 +300,29 @@ def print_batches(directory: Path, count: int) -> None:
         print(f"| {row} | {ours:,.0f} | {theirs:,.0f} | {ours / theirs:.2f} |")
 
 
+def print_table(names: list[str], rates_of: Callable[[str], dict[str, float]], count: int) -> None:
+    """The first name is ours."""
+    rounds = [{name: rates_of(name) for name in names} for _ in range(count)]
+    print("\n| a second, with threads |", " | ".join(names), "| against the best |")
+    print("|---" * (len(names) + 2) + "|")
+    for row in rounds[0][names[0]]:
+        rates = [statistics.median(each[name][row] for each in rounds) for name in names]
+        cells = " | ".join(f"{float(f'{rate:.2g}'):,.0f}" for rate in rates)
+        print(f"| {row} | {cells} | {rates[0] / max(rates[1:]):.2f} |")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description="Measures the package for Python.")
     parser.add_argument("directory", type=Path, help="on the disk to measure")
     parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--only-interval", action="store_true", help="only the last table")
     arguments = parser.parse_args()
-    rounds = [
-        {name: measure(name, arguments.directory) for name in CONTESTANTS}
-        for _ in range(arguments.rounds)
-    ]
-    print("| a second, with threads |", " | ".join(CONTESTANTS), "| against the best |")
-    print("|---" * (len(CONTESTANTS) + 2) + "|")
-    for row in rounds[0]["stonelog"]:
-        rates = [statistics.median(each[name][row] for each in rounds) for name in CONTESTANTS]
-        cells = " | ".join(f"{float(f'{rate:.2g}'):,.0f}" for rate in rates)
-        print(f"| {row} | {cells} | {rates[0] / max(rates[1:]):.2f} |")
-    print_batches(arguments.directory, arguments.rounds)
+    directory = arguments.directory
+    if not arguments.only_interval:
+        print_table(list(CONTESTANTS), partial(measure, directory=directory), arguments.rounds)
+        print_batches(directory, arguments.rounds)
+    unsynced = partial(measure_unsynced, directory=directory)
+    print_table(list(UNSYNCED_CONTESTANTS), unsynced, arguments.rounds)
 
 
 if __name__ == "__main__":

@@ -3,9 +3,11 @@
 
     pip install ./python huey django django-tasks-db      # Python 3.12 or later
     benches/workers.py DIRECTORY
+    benches/workers.py DIRECTORY --only-interval
 
 Each runs its real worker, with a task that only notes the time. All sync each enqueue and each end
-of a task, except in the row that says otherwise. huey removes a task before it runs it.
+of a task, except in the two rows that say otherwise. Those survive a kill too, and
+`--only-interval` runs only them. huey removes a task before it runs it.
 The peers are tuned: SQLite uses WAL, Django keeps its connections, and workers poll each 10 ms.
 The contestants take turns, and each figure is the median of the rounds.
 
@@ -29,7 +31,7 @@ import time
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 import django
 import django.tasks
@@ -57,8 +59,8 @@ def note(enqueued_at: float) -> None:
         notes.write(NOTE.pack(enqueued_at, time.monotonic()))
 
 
-def of_stonelog() -> Contestant:
-    queue = stonelog.Queue("queue", shared=True, backoff=True)
+def of_stonelog(durability: Literal["always"] | float) -> Contestant:
+    queue = stonelog.Queue("queue", shared=True, backoff=True, durability=durability)
     return Contestant(
         lambda now: queue.push(str(now).encode()),
         lambda count: stonelog.work(queue, lambda job: note(float(job.data)), processes=count),
@@ -107,10 +109,14 @@ def of_tasks_db() -> Contestant:
     )
 
 
-CONTESTANTS: dict[str, Callable[[], Contestant]] = {
-    "stonelog.work": of_stonelog,
-    "huey": partial(of_huey, syncs=True),
+UNSYNCED_CONTESTANTS: dict[str, Callable[[], Contestant]] = {
+    "stonelog.work, 1 s": partial(of_stonelog, durability=1.0),
     "huey, no syncs": partial(of_huey, syncs=False),
+}
+CONTESTANTS: dict[str, Callable[[], Contestant]] = {
+    "stonelog.work": partial(of_stonelog, durability="always"),
+    "huey": partial(of_huey, syncs=True),
+    **UNSYNCED_CONTESTANTS,
     "stonelog.django": partial(of_our_backend, results=True),
     "the same, no results": partial(of_our_backend, results=False),
     "django-tasks-db": of_tasks_db,
@@ -196,7 +202,11 @@ def main() -> None:
     parser.add_argument("directory", type=Path)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--tasks", type=int, default=4000)
-    parser.add_argument("--only", action="append", choices=CONTESTANTS)
+    choice = parser.add_mutually_exclusive_group()
+    choice.add_argument("--only", action="append", choices=CONTESTANTS)
+    choice.add_argument(
+        "--only-interval", action="store_const", dest="only", const=list(UNSYNCED_CONTESTANTS)
+    )
     arguments = parser.parse_args()
     rounds: dict[str, list[list[float]]] = {name: [] for name in arguments.only or CONTESTANTS}
     for _ in range(arguments.rounds):
