@@ -117,7 +117,7 @@ pub fn burst_bytes(quick: bool) -> u64 {
 
 /// The total size of the payloads in a long run of appends without fsync.
 pub fn long_bytes(quick: bool) -> u64 {
-    if quick { 128 * MIB } else { GIB }
+    if quick { 128 * MIB } else { 512 * MIB }
 }
 
 /// The total size of the payloads in the logs that are read.
