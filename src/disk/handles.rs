@@ -10,11 +10,12 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, TryLockError, Weak};
 
-use super::{Disk, DiskFile, FileIdentity, Map, OpenMode, is_out_of_handles, wrap};
+use super::{Disk, DiskFile, FileIdentity, Map, OpenMode, WritableMap, is_out_of_handles, wrap};
 
 /// Limits the number of open files. Several disks can share one pool.
 #[derive(Debug)]
@@ -320,6 +321,10 @@ impl DiskFile for ClosingFile {
 
     fn map(&self, length: u64) -> io::Result<Option<Map>> {
         self.with(|file| file.map(length))
+    }
+
+    fn map_for_writing(&self, positions: Range<u64>) -> io::Result<Option<WritableMap>> {
+        self.with(|file| file.map_for_writing(positions))
     }
 
     fn is_deleted(&self) -> io::Result<bool> {

@@ -49,6 +49,11 @@ pub(super) fn count() -> usize {
     COUNT.load(Ordering::Relaxed)
 }
 
+/// Whether the process may have one more map.
+pub(crate) fn has_room() -> bool {
+    count() < LIMIT.load(Ordering::Relaxed).saturating_mul(2)
+}
+
 /// Sets how many maps the logs of this process may keep.
 pub(in crate::disk) fn set_limit(limit: usize) {
     LIMIT.store(limit, Ordering::Relaxed);
@@ -71,7 +76,7 @@ pub(crate) fn map(file: &dyn DiskFile, length: u64) -> io::Result<Option<Map>> {
     let limit = LIMIT.load(Ordering::Relaxed);
     if count() >= limit {
         give_back(limit - limit / 8);
-        if count() >= limit.saturating_mul(2) {
+        if !has_room() {
             return Err(io::ErrorKind::OutOfMemory.into());
         }
     }

@@ -19,9 +19,11 @@ pub mod sim;
 #[doc(hidden)]
 #[path = "wrap.rs"]
 pub(crate) mod wrap_inner;
+mod writable_map;
 
 use std::fmt;
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -36,6 +38,7 @@ pub(crate) use raw::without_signals;
 pub(crate) use refusal::{is_busy, is_out_of_handles, is_passing, is_refusal};
 #[cfg(feature = "sim")]
 pub use sim::SimDisk;
+pub(crate) use writable_map::WritableMap;
 
 use crate::support::mutant::{self, Mutant};
 
@@ -340,6 +343,16 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     /// `length`. The map is readable only below the position that `Map::published` returns. Returns
     /// `None` if this disk does not support maps.
     fn map(&self, length: u64) -> io::Result<Option<Map>>;
+
+    /// Maps `positions` for writing. They may reach beyond the file. Returns `None` unless a copy into
+    /// any byte of the file needs no free space. The caller must [`hold`](Self::hold) the file from a copy
+    /// until its sync. A wrapper gives no map, because it would not see the copies. Any release may change
+    /// this method.
+    #[doc(hidden)]
+    fn map_for_writing(&self, positions: Range<u64>) -> io::Result<Option<WritableMap>> {
+        let _ = positions;
+        Ok(None)
+    }
 
     /// Whether somebody deleted the file. The bytes of a deleted file are lost when the last
     /// process closes it. If a disk cannot detect deleted files, it returns `false`.

@@ -1,4 +1,4 @@
-//! The only `unsafe` code of the crate. This module reads memory maps, blocks signals, and closes
+//! The only `unsafe` code of the crate. This module uses memory maps, blocks signals, and closes
 //! inherited files in a forked child.
 //!
 //! Each function states why it is sound. All other modules in `disk/` contain only safe code.
@@ -23,6 +23,71 @@ pub(super) fn map_bytes(map: &MmapRaw, range: Range<usize>) -> Option<&[u8]> {
     // borrowed. A mapping is never longer than isize::MAX. Any byte is a valid u8. The pages are
     // mapped read-only. The caller of `publish` guarantees that nothing else changes these bytes.
     Some(unsafe { std::slice::from_raw_parts(map.as_ptr().add(range.start), range.len()) })
+}
+
+/// A shared map of a file, into which bytes can be copied. Nobody can borrow its bytes.
+pub(super) struct Writable(MmapRaw);
+
+impl Writable {
+    #[cfg(target_os = "linux")]
+    pub(super) fn of(
+        file: &impl std::os::fd::AsRawFd,
+        position: u64,
+        length: usize,
+    ) -> std::io::Result<Self> {
+        // Give no advice: with `MADV_SEQUENTIAL` or `MADV_RANDOM`, each 4 KiB costs a fault.
+        memmap2::MmapOptions::new().offset(position).len(length).map_raw(file).map(Writable)
+    }
+
+    /// Copies `parts` to `start`, one behind the other. Returns `None` if one is out of bounds.
+    ///
+    /// No slice from [`map_bytes`] may exist for that part of the file. The compiler cannot check that.
+    #[inline(always)]
+    pub(super) fn copy<const N: usize>(&mut self, parts: [&[u8]; N], start: usize) -> Option<()> {
+        let mut at = start;
+        for part in parts {
+            let end = at.checked_add(part.len()).filter(|end| *end <= self.0.len())?;
+            // SAFETY: `at..end` lies within this mapping, which is writable. No reference into it
+            // exists, so `part` does not overlap it, and `&mut self` excludes another copy.
+            unsafe { std::ptr::copy_nonoverlapping(part.as_ptr(), self.0.as_mut_ptr().add(at), part.len()) };
+            at = end;
+        }
+        // The next copy is then done sooner, and so is the unlocking that waits for it.
+        prefetch(&self.0, at.wrapping_add(128)..at.wrapping_add(320));
+        Some(())
+    }
+}
+
+#[cfg(target_os = "linux")]
+impl Drop for Writable {
+    /// While `munmap` removes pages, no other thread can make a map. So remove them first.
+    fn drop(&mut self) {
+        // SAFETY: a shared map loses no byte by that, and no reference into it exists. After an error,
+        // `munmap` does the work.
+        let _ = unsafe { self.0.unchecked_advise(memmap2::UncheckedAdvice::DontNeed) };
+    }
+}
+
+/// Returns the field `flags` of the geometry of the xfs that has `file`.
+#[cfg(target_os = "linux")]
+pub(super) fn xfs_flags(file: &impl std::os::fd::AsRawFd) -> std::io::Result<u32> {
+    /// `struct xfs_fsop_geom_v4`.
+    #[repr(C, align(8))]
+    #[derive(Default)]
+    struct Geometry {
+        before: [u32; 23],
+        flags: u32,
+        after: [u32; 4],
+    }
+    // `XFS_IOC_FSGEOMETRY_V4`.
+    let request = libc::_IOR::<Geometry>(b'X'.into(), 124);
+    let mut geometry = Geometry::default();
+    // SAFETY: the request's number has the size of `Geometry`, so the call writes only to `geometry`. Any
+    // bytes are valid there.
+    match unsafe { libc::ioctl(file.as_raw_fd(), request, &raw mut geometry) } {
+        0 => Ok(geometry.flags),
+        _ => Err(std::io::Error::last_os_error()),
+    }
 }
 
 /// Asks the CPU to load `range` of `map` into its cache. Does nothing on other CPUs than x86-64.

@@ -40,6 +40,7 @@
 mod capabilities;
 mod change;
 mod content;
+mod copy;
 mod damage;
 mod fault;
 mod growth;
@@ -86,6 +87,9 @@ const TICK_MILLIS: u64 = 10;
 /// loss can undo it. [`DiskFile::sync`] makes a file's bytes and length durable, and
 /// [`Disk::sync_dir`] makes a directory's entries durable. A rename across directories becomes
 /// durable when the target directory is synced.
+///
+/// A log with [`write_through`](crate::Options::write_through) copies into a map here, as on ext4. A
+/// copy counts as a write, but a crash in its middle can leave any of its bytes.
 ///
 /// The disk has at most 4 GiB. [`SimDisk::set_capacity`] can lower this limit.
 #[derive(Clone)]

@@ -247,6 +247,12 @@ impl PayloadChecksum {
         PayloadChecksum(value)
     }
 
+    /// Returns the checksum of a payload in which a timestamp follows these bytes.
+    #[inline]
+    pub(crate) fn with_time(self, nanos: u64) -> PayloadChecksum {
+        PayloadChecksum(tail::continued_by_eight(self.0, nanos.to_le_bytes()))
+    }
+
     /// Returns the checksum of the whole frame. `word`, `ordinal`, and `lag` are the header fields
     /// that follow the checksum.
     #[inline]
@@ -335,9 +341,7 @@ pub(crate) fn set_time(
     seed: Seed,
 ) -> Option<PayloadChecksum> {
     let time = nanos.to_le_bytes();
-    let mut hasher = crc32fast::Hasher::new_with_initial(record.0);
-    hasher.update(&time);
-    let payload = PayloadChecksum(hasher.finalize());
+    let payload = record.with_time(nanos);
     let (head, rest) = frame.split_first_chunk_mut::<HEADER_LENGTH>()?;
     *head = encode_header(header, payload, seed);
     *rest.get_mut(header.record_length() as usize..)?.first_chunk_mut()? = time;

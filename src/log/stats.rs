@@ -47,7 +47,8 @@ pub struct Stats {
     pub records: u64,
     /// The total payload size of all records that the log has accepted, in bytes.
     pub payload_bytes: u64,
-    /// The number of writes to segment files.
+    /// The number of writes to segment files. A copy into a map, with
+    /// [`write_through`](crate::Options::write_through), is no write.
     pub writes: u64,
     /// The number of bytes that were written to segment files, including headers and padding.
     pub written_bytes: u64,

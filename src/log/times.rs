@@ -35,8 +35,9 @@ impl Log {
     ///
     /// A record gets its timestamp when the log writes the record to a file. Records that are
     /// written together share one timestamp. With
-    /// [`Durability::Always`](crate::Durability::Always), the write happens during the append. In
-    /// the other modes, the write can happen long after the append.
+    /// [`Durability::Always`](crate::Durability::Always), or with
+    /// [`write_through`](crate::Options::write_through), the write happens during the append. Otherwise,
+    /// it can happen long after the append.
     ///
     /// Timestamps never decrease. If the clock jumps backward, new records reuse the last timestamp
     /// until the clock catches up.

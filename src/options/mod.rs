@@ -68,6 +68,8 @@ pub enum ReadMode {
     ///
     /// The same can happen if another program shortens a file. If that program overwrites a file,
     /// even the records that you have already read change.
+    ///
+    /// With [`Options::write_through`], appends can use a map too.
     Mapped,
     /// Copies the bytes into memory with `pread`. If the disk fails, the read returns an error.
     ///
@@ -245,6 +247,9 @@ impl Options {
     /// - [`Log::submit`](crate::Log::submit) still does not wait. Its records are written soon, and
     ///   before a later append or [`Log::flush`](crate::Log::flush) returns.
     /// - Readers still see only durable records, unless you set [`Options::readers_see_appended`].
+    /// - A busy log copies its records into a memory map where a full disk cannot make that fail: on ext4,
+    ///   tmpfs, and xfs without reflinks. A failing disk then raises SIGBUS. With [`ReadMode::Buffered`],
+    ///   or elsewhere, each append makes a system call.
     /// - A lazy named value is not written through.
     /// - After a failed write or sync, calls give [`Error::Poisoned`]. The records from
     ///   [`Log::durable_end`](crate::Log::durable_end) on may then be lost.

@@ -61,3 +61,20 @@ impl SealedIndex {
         self.file.len()
     }
 }
+
+/// The log's writable map, with nothing around it.
+#[derive(Debug)]
+pub struct PlainMap(crate::disk::WritableMap);
+
+impl PlainMap {
+    /// Maps the first `length` bytes, if the filesystem allows it. The file must have them.
+    pub fn of(file: &dyn crate::disk::DiskFile, length: u64) -> Option<PlainMap> {
+        file.map_for_writing(0..length).ok()?.map(PlainMap)
+    }
+
+    /// Copies `bytes` to `position`.
+    #[inline]
+    pub fn copy(&mut self, bytes: &[u8], position: u64) -> std::io::Result<()> {
+        self.0.copy([bytes], position)
+    }
+}

@@ -16,7 +16,9 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-use crate::disk::{self, Disk, DiskFile, Hold, Map, MapSlice, OpenMode, SECTOR_BYTES, map_limit};
+use crate::disk::{
+    self, Disk, DiskFile, Hold, Map, MapSlice, OpenMode, SECTOR_BYTES, WritableMap, map_limit,
+};
 use crate::error::{Error, Result};
 pub(crate) use crate::format::frame::Header;
 use crate::format::frame::{self, HEADER_BYTES, HEADER_LENGTH, PayloadChecksum, Seed};
@@ -280,6 +282,35 @@ impl Store {
             .map_err(|error| Error::io_or_no_space("writing", &self.path, bytes.len() as u64, error))
     }
 
+    /// Returns a writable map, and the hold that must last until the copies are synced. `None` means that
+    /// the caller must [`write`](Store::write).
+    pub(crate) fn map_for_writing(&self, positions: Range<u64>) -> Option<(WritableMap, Hold)> {
+        if !map_limit::has_room() {
+            return None;
+        }
+        let mapped = Hold::on(&self.file).and_then(|hold| {
+            let map = disk::retry_interrupted(|| self.file.map_for_writing(positions.clone()))?;
+            Ok(map.map(|map| (map, hold)))
+        });
+        mapped.unwrap_or_else(|error| {
+            tracing::debug!(file = %self.path.display(), %error,
+                "the file could not be mapped into memory, so the log uses normal writes");
+            None
+        })
+    }
+
+    /// Like [`Store::write`], into this store's `map`. The bytes must end within the reserved space.
+    #[inline(always)]
+    pub(crate) fn copy<const N: usize>(
+        &self,
+        map: &mut WritableMap,
+        parts: [&[u8]; N],
+        position: u64,
+    ) -> Result<()> {
+        assert!(position >= self.published(), "readers may have borrowed these bytes");
+        map.copy(parts, position).map_err(|error| Error::io("writing", &self.path, None, error))
+    }
+
     /// Writes a hint: bytes that may safely be lost in a crash. The file can be closed without
     /// syncing the hint.
     pub(crate) fn write_hint(&self, bytes: &[u8], position: u64) -> io::Result<()> {
@@ -348,6 +379,12 @@ impl Store {
     /// Marks the bytes below `end` as published. These bytes must never change again.
     pub(crate) fn publish(&self, end: u64) {
         self.published.fetch_max(end, Ordering::AcqRel);
+    }
+
+    /// Like [`Store::publish`], but faster. No other thread may publish at the same time.
+    #[inline]
+    pub(crate) fn publish_alone(&self, end: u64) {
+        self.published.store(end.max(self.published()), Ordering::Release);
     }
 
     /// Returns the current length of the file. Another process may be appending to this file.

@@ -24,9 +24,12 @@ enum InFrame {
 impl Segment {
     /// Sets the timestamp of the segment's last record. The first call also sets the timestamp of
     /// the segment's first record.
+    #[inline]
     pub(crate) fn touch(&self, nanos: u64) {
         let millis = nanos / NANOS_EACH_MILLI;
-        let _ = self.first_millis.compare_exchange(0, millis, Ordering::Relaxed, Ordering::Relaxed);
+        if self.first_millis.load(Ordering::Relaxed) == 0 {
+            self.first_millis.store(millis, Ordering::Relaxed);
+        }
         self.last_millis.store(millis, Ordering::Relaxed);
     }
 

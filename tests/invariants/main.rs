@@ -58,3 +58,4 @@ mod unsynced_bound;
 mod values;
 mod worlds;
 mod write_through;
+mod write_through_maps;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use stonelog::disk::Background;
 use stonelog::disk::sim::{Fault, Loss, Operation, SimDisk};
-use stonelog::{AutoRepair, Backups, Change, Durability, Error, Log, Options, RestorePoint};
+use stonelog::{AutoRepair, Backups, Change, Durability, Error, Log, Options, ReadMode, RestorePoint};
 
 use testkit::common::{
     DIRECTORY, after, append, append_batch, check, check_records, content, killed, manual, open, options,
@@ -20,7 +20,7 @@ use testkit::{BACKUP, JOURNAL};
 const FIRST_STORE: &str = "0000000000000001.store";
 
 fn through(disk: &SimDisk) -> Options {
-    manual(disk).write_through(true).segment_bytes(1 << 20)
+    manual(disk).write_through(true).read_mode(ReadMode::Mapped).segment_bytes(1 << 20)
 }
 
 /// A log with background threads, whose first ten records are durable.
@@ -163,9 +163,13 @@ fn another_process_learns_of_a_sync_during_which_a_record_came() {
 
 #[test]
 fn a_failed_write_says_what_may_be_lost_and_spares_the_earlier_records() {
-    for fault in [Fault::write_error(1), Fault::storage_full(Operation::Write, 1)] {
+    for (fault, mode) in [
+        (Fault::write_error(1), ReadMode::Mapped),
+        (Fault::write_error(1), ReadMode::Buffered),
+        (Fault::storage_full(Operation::Write, 1), ReadMode::Buffered),
+    ] {
         let disk = SimDisk::new(1);
-        let log = through(&disk).open(DIRECTORY).unwrap();
+        let log = through(&disk).read_mode(mode).open(DIRECTORY).unwrap();
         append(&log, 5);
         disk.inject(fault);
         let errors = [log.append("lost").unwrap_err(), log.flush().unwrap_err(), log.close().unwrap_err()];

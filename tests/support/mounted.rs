@@ -16,8 +16,11 @@ pub enum Filesystem {
     Ext4,
     /// xfs, which needs at least 300 MiB.
     Xfs,
+    XfsWithoutReflinks,
     /// btrfs, which needs at least 110 MiB.
     Btrfs,
+    /// overlayfs, as in a container. Its layers are on an ext4, at [`below_overlay`].
+    Overlay,
 }
 
 impl Filesystem {
@@ -26,8 +29,8 @@ impl Filesystem {
             Filesystem::Tmpfs => "tmpfs",
             Filesystem::Ext2 => "ext2",
             Filesystem::Ext3 => "ext3",
-            Filesystem::Ext4 => "ext4",
-            Filesystem::Xfs => "xfs",
+            Filesystem::Ext4 | Filesystem::Overlay => "ext4",
+            Filesystem::Xfs | Filesystem::XfsWithoutReflinks => "xfs",
             Filesystem::Btrfs => "btrfs",
         }
     }
@@ -38,8 +41,11 @@ impl Filesystem {
         let mut command = Command::new(format!("mkfs.{}", self.name()));
         match self {
             Filesystem::Tmpfs => return None,
-            Filesystem::Ext2 | Filesystem::Ext3 | Filesystem::Ext4 => command.args(["-q", "-m", "0"]),
+            Filesystem::Ext2 | Filesystem::Ext3 | Filesystem::Ext4 | Filesystem::Overlay => {
+                command.args(["-q", "-m", "0"])
+            }
             Filesystem::Xfs | Filesystem::Btrfs => command.arg("-q"),
+            Filesystem::XfsWithoutReflinks => command.args(["-q", "-m", "reflink=0"]),
         };
         Some(command)
     }
@@ -48,6 +54,22 @@ impl Filesystem {
 /// Returns the path of the image file that [`prepare`] creates in `outside`.
 pub fn image(outside: &Path) -> PathBuf {
     outside.join("filesystem.image")
+}
+
+/// Where the filesystem is mounted that has the layers of a [`Filesystem::Overlay`].
+pub fn below_overlay(outside: &Path) -> PathBuf {
+    outside.join("below")
+}
+
+fn mount_overlay(outside: &Path, place: &Path) -> String {
+    let below = below_overlay(outside).display().to_string();
+    format!(
+        "mkdir -p '{below}'; mount -o loop '{}' '{below}'; mkdir -p '{below}/lower' '{below}/upper' '{below}/work'; \
+         sync -f '{below}'; mount -t overlay -o 'lowerdir={below}/lower,upperdir={below}/upper,workdir={below}/work' \
+         overlay '{}'",
+        image(outside).display(),
+        place.display()
+    )
 }
 
 /// Creates a filesystem of `megabytes` MB, and mounts it once as a test. Returns the shell command
@@ -67,7 +89,10 @@ pub fn prepare(
         Some(mut make) => {
             std::fs::File::create(&image).and_then(|file| file.set_len(megabytes << 20)).unwrap();
             succeeds(make.arg(&image))?;
-            format!("mount -t {name} -o loop '{}' '{}'", image.display(), place.display())
+            match filesystem {
+                Filesystem::Overlay => mount_overlay(outside, place),
+                _ => format!("mount -t {name} -o loop '{}' '{}'", image.display(), place.display()),
+            }
         }
     };
     succeeds(in_namespace(&mount).arg("true"))

@@ -31,6 +31,8 @@ pub enum Writes {
     Buffered,
     /// With `Options::write_through`.
     Through,
+    /// The same, with copies into a map if the disk allows them.
+    Mapped,
 }
 
 /// The settings for one run.
@@ -60,7 +62,7 @@ impl Setup {
             .write_through(self.writes != Writes::Buffered)
             .segment_bytes(self.segment_bytes)
             .retention(Retention::new().max_age(MAX_AGE))
-            .read_mode(ReadMode::Buffered)
+            .read_mode(if self.writes == Writes::Mapped { ReadMode::Mapped } else { ReadMode::Buffered })
             .on_damage(DamagePolicy::Refuse)
     }
 

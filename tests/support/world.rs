@@ -256,6 +256,7 @@ impl fmt::Display for World {
         match self.setup.writes {
             Writes::Buffered => {}
             Writes::Through => f.write_str(" writes=through")?,
+            Writes::Mapped => f.write_str(" writes=mapped")?,
         }
         if self.setup.has_journal {
             f.write_str(" journal")?;
@@ -311,6 +312,7 @@ impl FromStr for World {
                 "writes" => {
                     setup.writes = match value {
                         "through" => Writes::Through,
+                        "mapped" => Writes::Mapped,
                         _ => return Err(format!("no way to write: {word:?}")),
                     }
                 }

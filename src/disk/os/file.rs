@@ -15,6 +15,8 @@ use std::os::windows::fs::FileExt;
 use super::direct::Direct;
 use super::{flush, reserve};
 use crate::disk::{DiskFile, FileIdentity, Map};
+#[cfg(target_os = "linux")]
+use crate::disk::{WritableMap, raw};
 
 #[derive(Debug)]
 pub(super) struct OsFile {
@@ -22,6 +24,8 @@ pub(super) struct OsFile {
     /// A second handle of the file, for reads that bypass the page cache.
     #[cfg(target_os = "linux")]
     direct: Direct,
+    #[cfg(target_os = "linux")]
+    faults_need_no_space: std::sync::OnceLock<bool>,
     /// The path of a file that is open only for reading. Such a handle cannot sync the file.
     #[cfg(windows)]
     pub(super) read_only: Option<std::path::PathBuf>,
@@ -33,6 +37,8 @@ impl OsFile {
             file,
             #[cfg(target_os = "linux")]
             direct: Direct::default(),
+            #[cfg(target_os = "linux")]
+            faults_need_no_space: std::sync::OnceLock::new(),
             #[cfg(windows)]
             read_only: None,
         }
@@ -128,6 +134,17 @@ impl DiskFile for OsFile {
             }
             _ => Ok(None),
         }
+    }
+
+    #[cfg(target_os = "linux")]
+    fn map_for_writing(&self, positions: std::ops::Range<u64>) -> io::Result<Option<WritableMap>> {
+        if !*self.faults_need_no_space.get_or_init(|| super::faults::need_no_space(&self.file)) {
+            return Ok(None);
+        }
+        let length =
+            usize::try_from(positions.end.saturating_sub(positions.start)).map_err(io::Error::other)?;
+        let memory = raw::Writable::of(&self.file, positions.start, length)?;
+        Ok(Some(WritableMap::new(positions, memory)))
     }
 
     #[cfg(unix)]

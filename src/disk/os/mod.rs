@@ -22,6 +22,8 @@ mod confirm;
 mod deletion;
 #[cfg(target_os = "linux")]
 mod direct;
+#[cfg(target_os = "linux")]
+mod faults;
 mod file;
 mod flush;
 mod limits;

@@ -4,6 +4,7 @@
 
 use std::fmt;
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -11,7 +12,7 @@ use super::fault::Fate;
 use super::random::hash;
 use super::trace::Operation;
 use super::{Call, Done, SimDisk, State};
-use crate::disk::{DiskFile, DiskLock, FileIdentity, Map, write_all_at};
+use crate::disk::{DiskFile, DiskLock, FileIdentity, Map, WritableMap, write_all_at};
 
 /// An open file. The handle becomes invalid at the next crash.
 pub(super) struct SimFile {
@@ -50,6 +51,14 @@ impl SimFile {
         });
         extended.inspect_err(|_| {
             let _ = self.set_length(old);
+        })
+    }
+
+    fn copy(&self, bytes: &[u8], position: u64) -> io::Result<()> {
+        let length = bytes.len() as u64;
+        let call = Call { position, length, bytes, ..Call::on(Operation::Write, &self.path) };
+        self.step(&call, |state, fate| {
+            state.copy(fate, self.file, bytes, position).map(|()| Done::counting((), length))
         })
     }
 
@@ -116,6 +125,25 @@ impl DiskFile for SimFile {
     fn map(&self, _length: u64) -> io::Result<Option<Map>> {
         self.disk.state().admit(Some(self.boot))?;
         Ok(None)
+    }
+
+    fn map_for_writing(&self, positions: Range<u64>) -> io::Result<Option<WritableMap>> {
+        self.check_writable()?;
+        let mut state = self.disk.state();
+        state.admit(Some(self.boot))?;
+        if !state.medium.capabilities.fallocate {
+            return Ok(None);
+        }
+        // Like the real disk, fill the holes first.
+        let length = state.medium.length(self.file)?;
+        state.medium.reserve(self.file, length)?;
+        // A map keeps its file, like a handle.
+        state.medium.opened(self.file)?;
+        let mapped = SimFile { disk: self.disk.clone(), path: self.path.clone(), ..*self };
+        Ok(Some(WritableMap::simulated(
+            positions,
+            Box::new(move |bytes, position| mapped.copy(bytes, position)),
+        )))
     }
 
     /// The identity includes the boot counter, so it changes at each crash. A log reopens a file

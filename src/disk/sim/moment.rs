@@ -52,7 +52,7 @@ impl State {
         });
     }
 
-    fn keep_moment(&mut self, mutation: u64, mid_write: bool, change: impl FnOnce(&mut State)) {
+    pub(super) fn keep_moment(&mut self, mutation: u64, mid_write: bool, change: impl FnOnce(&mut State)) {
         let Some(mut moments) = self.moments.take() else { return };
         let mut then = self.clone();
         change(&mut then);

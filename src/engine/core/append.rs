@@ -41,17 +41,45 @@ impl Core {
         if batch.is_empty() {
             return self.append_nothing(expected);
         }
+        if self.shared.options.write_through && !mutant::on(Mutant::AppendUnwritten) {
+            return self.append_through(batch, bytes, expected);
+        }
         let always = self.shared.options.durability == Durability::Always;
         let (offsets, group) = self.accept(batch, bytes, expected, |group| always.then(|| group.clone()))?;
         if let Some(group) = group {
             self.writer.wait(&group)?;
-        } else if self.shared.options.write_through && !mutant::on(Mutant::AppendUnwritten) {
-            self.writer.flush()?;
         }
         if self.shared.background == Background::Inline {
             self.run_background();
         }
         Ok(offsets)
+    }
+
+    #[inline(never)]
+    fn append_through(&self, batch: &[Hashed<'_>], bytes: u64, expected: Option<u64>) -> Result<Range<u64>> {
+        let copied = match batch {
+            [record] => self.writer.try_copy(*record, bytes, expected)?,
+            _ => None,
+        };
+        let offsets = match copied {
+            Some(offset) => offset..offset + 1,
+            None => self.accept_and_flush(batch, bytes, expected)?,
+        };
+        if self.shared.background == Background::Inline {
+            self.run_background();
+        }
+        Ok(offsets)
+    }
+
+    #[inline(never)]
+    fn accept_and_flush(
+        &self,
+        batch: &[Hashed<'_>],
+        bytes: u64,
+        expected: Option<u64>,
+    ) -> Result<Range<u64>> {
+        let (offsets, ()) = self.accept(batch, bytes, expected, |_| ())?;
+        self.writer.flush().map(|()| offsets)
     }
 
     /// Even an empty append vouches for the submitted records below its offset.

@@ -28,6 +28,7 @@ impl Tail {
 
     pub(crate) fn forget_leeway(&mut self) {
         self.chunks.iter_mut().for_each(|chunk| chunk.leeway = 0);
+        self.clearance = 0;
     }
 
     /// Encodes a batch. `bytes` is the total size of its frames. Call `make_room` first. All checks
@@ -52,7 +53,7 @@ impl Tail {
     }
 
     /// How many bytes pass all checks of `make_room`, if a batch of `bytes` has just passed them.
-    fn leeway(&self, bytes: u64, records: usize) -> u64 {
+    pub(super) fn leeway(&self, bytes: u64, records: usize) -> u64 {
         let (Some(active), Some(spare), true) = (&self.active, self.spares.back(), self.has_ballast) else {
             return 0;
         };

@@ -10,6 +10,7 @@
 
 mod buffers;
 mod chunk;
+mod claim;
 mod encode;
 mod space;
 
@@ -32,6 +33,7 @@ use crate::support::sync::EXPLORED;
 
 pub(crate) use buffers::Buffers;
 pub(crate) use chunk::Chunk;
+pub(crate) use claim::Claim;
 pub(crate) use space::Sizes;
 
 /// When this many encoded bytes are buffered, the log writes them without waiting for a commit.
@@ -149,6 +151,8 @@ pub(crate) struct Tail {
     /// Whether `holds` contains the active store.
     is_held: bool,
     pending_bytes: u64,
+    /// See the module `claim`.
+    clearance: u64,
     /// The number of bytes encoded since the last commit started. After a crash, a recovery may
     /// have to copy these bytes.
     exposed_bytes: u64,
@@ -185,6 +189,7 @@ impl Tail {
             holds: Vec::new(),
             is_held: false,
             pending_bytes: 0,
+            clearance: 0,
             exposed_bytes: 0,
             last_group_bytes: 0,
             group: Arc::default(),
@@ -458,6 +463,7 @@ impl Tail {
     pub(crate) fn take(&mut self, close_group: bool, emptied: &mut Buffers) -> Taken {
         emptied.0.drain(..).for_each(|buffer| self.recycled.keep(buffer));
         self.pending_bytes = 0;
+        self.clearance = 0;
         if close_group {
             self.appended = false;
             self.last_group_bytes = std::mem::take(&mut self.exposed_bytes);

@@ -77,7 +77,7 @@ impl Writer {
     }
 
     #[inline(never)]
-    fn make_room(&self, tail: &mut Tail, bytes: u64, records: usize) -> Result<Option<Obstacle>> {
+    pub(super) fn make_room(&self, tail: &mut Tail, bytes: u64, records: usize) -> Result<Option<Obstacle>> {
         let room = tail.make_room(bytes, records, |segment| {
             self.shared.change_view(|view| {
                 let mut view = view.clone();

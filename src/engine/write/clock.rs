@@ -22,8 +22,19 @@ pub(crate) fn nanos_of(age: Duration) -> u64 {
 
 impl Writer {
     /// Returns the timestamp for the current write.
+    #[inline]
     pub(super) fn time_of_write(&self, stage: &mut WriteStage) -> u64 {
         let now = self.shared.options.disk.now_nanos();
+        let is_usual = |last: u64| last >= YEAR_2000_NANOS && now >= last.max(stage.usual_from);
+        if stage.last_nanos.is_some_and(is_usual) && !stage.is_behind {
+            stage.last_nanos = Some(now);
+            return now;
+        }
+        self.time_after_check(stage, now)
+    }
+
+    #[inline(never)]
+    fn time_after_check(&self, stage: &mut WriteStage, now: u64) -> u64 {
         // Use the cached timestamp if there is one. Otherwise, read the timestamp from the files.
         let last = stage.last_nanos.unwrap_or_else(|| self.last_time());
         if now.saturating_add(SMALL_STEP_NANOS) < last && !std::mem::replace(&mut stage.is_behind, true) {

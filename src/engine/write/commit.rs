@@ -15,14 +15,14 @@
 
 use std::sync::Arc;
 
-use crate::disk::Background;
+use crate::disk::{Background, Hold};
 use crate::engine::tail::{Buffers, Chunk, Tail, Taken};
 use crate::engine::wait::group::Group;
 use crate::engine::wait::wakes::Wakes;
 use crate::engine::wait::{commit_delay, wait_or_lead};
 use crate::engine::write::Writer;
 use crate::engine::write::member::{LARGEST_SHARED_BYTES, Member};
-use crate::engine::write::unsynced::WriteStage;
+use crate::engine::write::unsynced::{Unsynced, WriteStage};
 use crate::error::{Error, Result};
 use crate::format::frame::{self, Header, Kind, Lag, PayloadChecksum};
 use crate::manifest::file::Failure;
@@ -36,6 +36,8 @@ use crate::support::sync::{MutexGuard, TryLockError, lock};
 /// A commit whose records are written, but not durable yet.
 pub(super) struct Written {
     dirty: Vec<Arc<Store>>,
+    /// Keeps the stores open into which records were copied.
+    _holds: Vec<Hold>,
     /// The records for the shared journal. Empty if the commit syncs its own stores.
     copies: Vec<Vec<u8>>,
     /// How many of `written_groups` wait for this commit.
@@ -125,18 +127,16 @@ impl Writer {
         if copies.is_empty() {
             stage.zero_ahead();
         }
+        let closed = stage.close_window();
         stage.syncing_bytes = std::mem::take(&mut stage.unsynced_bytes);
         // Leave the groups in `stage` until the sync ends. If this thread panics, `poison`
         // reports the error to all groups in `stage`.
         let groups = stage.written_groups.len();
-        Ok(Written {
-            dirty: std::mem::take(&mut stage.dirty),
-            copies,
-            groups,
-            end,
-            arrivals,
-            syncing: Timer::start(),
-        })
+        let dirty = std::mem::take(&mut stage.dirty);
+        // Appends need not wait while the map is removed.
+        drop(stage);
+        drop(closed.window);
+        Ok(Written { dirty, _holds: closed.holds, copies, groups, end, arrivals, syncing: Timer::start() })
     }
 
     /// Returns the records for the shared journal, or none if this commit syncs its own stores.
@@ -159,7 +159,7 @@ impl Writer {
         is_in_journal: bool,
         wakes: &mut Wakes,
     ) -> Result<()> {
-        let Written { dirty, copies, groups, end, arrivals, syncing } = written;
+        let Written { dirty, copies, groups, end, arrivals, syncing, .. } = written;
         let skipped = match dirty.len() {
             all if is_in_journal && !copies.is_empty() => all,
             all if mutant::on(Mutant::AckBeforeFsync) => all,
@@ -250,8 +250,7 @@ impl Writer {
                 stage.writing = false;
                 return Err(self.poison(stage, error, wakes));
             }
-            let failed = chunk.store.write(&chunk.bytes, chunk.position).err();
-            self.counters.writes.fetch_add(1, Ordering::Relaxed);
+            let failed = self.write_chunk(stage, &chunk, time).err();
             self.counters.written_bytes.fetch_add(chunk.bytes.len() as u64, Ordering::Relaxed);
             if let Some(error) = failed {
                 stage.writing = false;
@@ -268,6 +267,17 @@ impl Writer {
         self.shared.ends.set_written(taken.end);
         self.shared.metrics.written(taken.accepted, taken.end, self.shared.durable_end());
         Ok(taken.end)
+    }
+
+    fn write_chunk(&self, stage: &mut WriteStage, chunk: &Chunk, nanos: u64) -> Result<()> {
+        if let Some(windows) = &mut stage.windows {
+            windows.note_write(chunk.bytes.len() as u64, nanos);
+            if let Some(window) = windows.for_chunk(chunk) {
+                return chunk.store.copy(&mut window.map, [&chunk.bytes], chunk.position);
+            }
+        }
+        self.counters.writes.fetch_add(1, Ordering::Relaxed);
+        chunk.store.write(&chunk.bytes, chunk.position)
     }
 
     /// Tries to roll back a failed write. The rollback overwrites the records with zeros, and lets
@@ -386,13 +396,28 @@ impl Writer {
 
     /// Like [`Writer::write_only`], but commits if too many bytes are unsynced.
     pub(super) fn write_bounded(&self, wanted: impl FnOnce(&Tail) -> bool) -> Result<()> {
-        let most = self.shared.options.max_unsynced_bytes;
-        if self.write_only(wanted)? > most { self.commit_now() } else { Ok(()) }
+        self.keep_bound(self.write_if(wanted)?)
     }
 
     /// Writes the encoded records without a sync, but only if `wanted` returns `true`. `wanted`
     /// runs under the `write_stage` lock. Returns the number of unsynced bytes.
     pub(crate) fn write_only(&self, wanted: impl FnOnce(&Tail) -> bool) -> Result<u64> {
+        Ok(self.write_if(wanted)?.all)
+    }
+
+    #[inline]
+    pub(super) fn keep_bound(&self, unsynced: Unsynced) -> Result<()> {
+        if unsynced.all > self.shared.options.max_unsynced_bytes { self.commit_now() } else { Ok(()) }
+    }
+
+    #[inline]
+    pub(super) fn sync_soon_if_due(&self, unsynced: Unsynced) {
+        if unsynced.waiting >= self.sync_every_bytes {
+            self.shared.tasks.commit.demand();
+        }
+    }
+
+    fn write_if(&self, wanted: impl FnOnce(&Tail) -> bool) -> Result<Unsynced> {
         let mut wakes = self.shared.wakes();
         let leader = Leader::new(self, None);
         let outcome = {
@@ -404,16 +429,12 @@ impl Writer {
                     drop(tail);
                     self.write_out(&mut stage, taken, &mut wakes)?;
                 }
-                Ok((stage.unsynced_bytes, stage.unsynced_bytes + stage.syncing_bytes))
+                Ok(stage.unsynced())
             })
         };
         leader.done();
         drop(wakes);
-        let (unsynced, is_behind) = outcome?;
-        if unsynced >= self.shared.options.sync_every_bytes() {
-            self.shared.tasks.commit.demand();
-        }
-        Ok(is_behind)
+        outcome.inspect(|unsynced| self.sync_soon_if_due(*unsynced))
     }
 
     /// Frees the empty buffers. Those of a write that is under way stay.
@@ -482,9 +503,12 @@ impl Writer {
             let taken = lock(&self.tail).take(true, &mut stage.emptied);
             self.write_out(&mut stage, taken, &mut wakes)
         });
+        // `change` may shorten or delete the store, and syncs it otherwise.
+        stage.windows.iter_mut().for_each(|windows| windows.open = None);
         // Keep the tail unlocked during `change`, so that `submit` never blocks on disk I/O.
         let outcome = written.map_err(Failure::Refused).and_then(|_| change(&mut stage));
         if outcome.is_ok() {
+            stage.close_window();
             stage.dirty.clear();
             stage.take_copies();
             stage.unsynced_bytes = 0;

@@ -9,6 +9,7 @@ pub(super) mod ages;
 pub(super) mod clock;
 mod clock_marks;
 mod commit;
+mod copy;
 mod early_records;
 mod flush;
 pub(super) mod member;
@@ -16,6 +17,7 @@ mod poison;
 pub(super) mod together;
 pub(super) mod unsynced;
 mod values;
+mod window;
 
 use std::sync::Arc;
 
@@ -29,6 +31,7 @@ use crate::support::sync::{Mutex, MutexGuard, lock};
 use ages::Ages;
 use member::Member;
 use unsynced::WriteStage;
+use window::Windows;
 
 /// The counters for `Log::stats`. They are `std` atomics, even in `shuttle` tests, because they do
 /// not affect the log's behavior.
@@ -55,8 +58,9 @@ pub(crate) struct Writer {
     ages: Mutex<Ages>,
     /// Whether a write has changed `ages` in a way that the log must store soon.
     has_clock_news: std::sync::atomic::AtomicBool,
-    /// Whether a flush has ever had something to write.
+    /// Whether the log writes through, or a flush has had something to write.
     has_flushed: std::sync::atomic::AtomicBool,
+    sync_every_bytes: u64,
     counters: Counters,
     /// `None` if the log has no shared journal.
     member: Option<Member>,
@@ -75,11 +79,12 @@ impl Writer {
             values: values.clone(),
             sync_stage: Mutex::default(),
             arrivals: Arrivals::default(),
-            write_stage: Mutex::default(),
+            write_stage: Mutex::new(WriteStage::new(Windows::of(shared, member.is_some()))),
             tail: Mutex::new(tail),
             ages: Mutex::new(ages),
             has_clock_news: false.into(),
-            has_flushed: false.into(),
+            has_flushed: shared.options.write_through.into(),
+            sync_every_bytes: shared.options.sync_every_bytes(),
             counters: Counters::default(),
             member,
         }

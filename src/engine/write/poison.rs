@@ -31,6 +31,7 @@ impl Writer {
         tracing::error!(directory = %self.shared.place.directory.display(), %error, "the log is poisoned");
         let cause = self.shared.remember_poison(&error);
         self.shared.metrics.poisoned();
+        stage.close_window();
         let mut groups = std::mem::take(&mut stage.written_groups);
         groups.push(lock(&self.tail).give_up());
         let poisoned = Error::Poisoned { cause };

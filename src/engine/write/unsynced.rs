@@ -6,11 +6,21 @@
 
 use std::sync::Arc;
 
-use crate::engine::tail::{Buffers, Chunk};
+use crate::engine::tail::{Buffers, Chunk, Claim};
 use crate::engine::wait::group::Group;
 use crate::engine::write::member::{LARGEST_SHARED_BYTES, Member};
+use crate::engine::write::window::{Closed, Window, Windows};
 use crate::format::redo::Write;
 use crate::segment::store::Store;
+
+/// How far the writes are ahead of the disk.
+#[derive(Clone, Copy)]
+pub(super) struct Unsynced {
+    /// The bytes that no commit has taken yet.
+    pub(super) waiting: u64,
+    /// With those that are being synced.
+    pub(super) all: u64,
+}
 
 /// Records that are written but not synced yet.
 #[derive(Default)]
@@ -30,6 +40,8 @@ pub(crate) struct WriteStage {
     pub(super) mark_place: Option<(Arc<Store>, u64, u32)>,
     /// Whether neither a mark nor a record shows the last commit. See the module `flush`.
     pub(super) owes_mark: bool,
+    /// `None` if the log never copies into a map.
+    pub(super) windows: Option<Windows>,
     /// Empty buffers that the tail can use again.
     pub(super) emptied: Buffers,
     /// The cached timestamp of the last write. `None` means that the log must read the timestamp
@@ -47,13 +59,53 @@ pub(crate) struct WriteStage {
 }
 
 impl WriteStage {
+    pub(super) fn new(windows: Option<Windows>) -> WriteStage {
+        WriteStage { windows, ..WriteStage::default() }
+    }
+
+    #[inline]
+    pub(super) fn unsynced(&self) -> Unsynced {
+        Unsynced { waiting: self.unsynced_bytes, all: self.unsynced_bytes + self.syncing_bytes }
+    }
+
+    #[inline]
+    pub(super) fn window(&self) -> Option<&Window> {
+        self.windows.as_ref()?.open.as_ref()
+    }
+
+    #[inline]
+    pub(super) fn window_mut(&mut self) -> Option<&mut Window> {
+        self.windows.as_mut()?.open.as_mut()
+    }
+
+    /// Call this before `dirty` is emptied.
+    pub(super) fn close_window(&mut self) -> Closed {
+        self.windows.as_mut().map(|windows| windows.close(self.unsynced_bytes)).unwrap_or_default()
+    }
+
+    /// Counts a record that was copied into the window, and so follows the last write in its store.
+    #[inline]
+    pub(super) fn note_copy(&mut self, claim: &Claim, nanos: u64) {
+        let bytes = claim.header.frame_bytes();
+        self.unsynced_bytes += bytes;
+        self.owes_mark = false;
+        if let Some((_, position, ordinal)) = &mut self.mark_place {
+            debug_assert_eq!((*position, *ordinal), (claim.positions.start, claim.header.ordinal));
+            *position = claim.positions.end;
+            *ordinal += 1;
+        }
+        if let Some(windows) = &mut self.windows {
+            windows.note_write(bytes, nanos);
+        }
+    }
+
     /// Counts the write of `chunk`. Keeps a copy if its commit may be shared.
     pub(super) fn note_write(&mut self, chunk: &Chunk, member: Option<&Member>) {
         let bytes = chunk.bytes.len() as u64;
         self.unsynced_bytes += bytes;
         let is_small = self.unsynced_bytes <= LARGEST_SHARED_BYTES;
         if let Some(member) = member.filter(|member| is_small && member.may_share()) {
-            self.copy(chunk, member);
+            self.copy_for_journal(chunk, member);
             self.copied_bytes += bytes;
         }
         self.owes_mark = false;
@@ -65,7 +117,7 @@ impl WriteStage {
 
     /// A log that flushes has many small writes in a commit. Those that follow each other share one
     /// record, because the journal has room only for their bytes.
-    fn copy(&mut self, chunk: &Chunk, member: &Member) {
+    fn copy_for_journal(&mut self, chunk: &Chunk, member: &Member) {
         let is_next = |(store, end, _): &(Arc<Store>, u64, u32)| {
             Arc::ptr_eq(store, &chunk.store) && *end == chunk.position
         };

@@ -51,6 +51,14 @@ pub(super) fn continued(checksum: u32, words: [u32; 4]) -> u32 {
     !(known ^ over(first ^ !checksum, [t15, t14, t13, t12]))
 }
 
+/// Updates `checksum` with eight bytes, such as a timestamp.
+#[inline]
+pub(super) fn continued_by_eight(checksum: u32, [a, b, c, d, e, f, g, h]: [u8; 8]) -> u32 {
+    let [t0, t1, t2, t3, t4, t5, t6, t7, ..] = &BEHIND;
+    let first = over(u32::from_le_bytes([a, b, c, d]) ^ !checksum, [t7, t6, t5, t4]);
+    !(first ^ over(u32::from_le_bytes([e, f, g, h]), [t3, t2, t1, t0]))
+}
+
 #[inline]
 fn over(word: u32, tables: [&[u32; 256]; 4]) -> u32 {
     let [a, b, c, d] = word.to_le_bytes();

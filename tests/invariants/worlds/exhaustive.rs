@@ -78,7 +78,18 @@ fn every_recovery_survives_two_nested_crashes() {
     explore(false, usize::from(is_deep()), 2, if is_deep() { &PRELUDES } else { &PRELUDES[3..4] });
 }
 
-/// A small search ends early, so it begins with a log in use.
+/// Most of these records go straight into a map, if the log has one.
+const SMALL_APPENDS: &[Op] = &[
+    Op::Append(30),
+    Op::Append(600),
+    Op::Sync,
+    Op::Append(9),
+    Op::Append(0),
+    Op::Submit(20),
+    Op::Append(40),
+];
+
+/// A small search ends early, so it begins with logs in use.
 fn explore_flushes(writes: Writes, has_journal: bool, length: usize, recoveries: u8) {
     let setup = Setup {
         seed: number("STONELOG_SEED").unwrap_or(1),
@@ -89,7 +100,7 @@ fn explore_flushes(writes: Writes, has_journal: bool, length: usize, recoveries:
         has_journal,
     };
     let reach = Reach { recoveries, every_loss: is_deep(), most_states: size(1_000, u64::MAX) };
-    let preludes = size(&PRELUDES[1..], &PRELUDES);
+    let preludes = &[&[SMALL_APPENDS][..], size(&PRELUDES[1..], &PRELUDES)].concat();
     let (search, sequences) = search_flushes(&[setup], preludes, length + usize::from(is_deep()), reach)
         .unwrap_or_else(|why| panic!("{why}"));
     let [_, tried, distinct, _] = search.counts.read();
@@ -114,4 +125,14 @@ fn every_short_sequence_that_writes_through_with_a_journal() {
 #[test]
 fn every_recovery_of_written_records_crashed() {
     explore_flushes(Writes::Through, false, 0, 1);
+}
+
+#[test]
+fn every_short_sequence_that_copies() {
+    explore_flushes(Writes::Mapped, false, size(1, 2), 0);
+}
+
+#[test]
+fn every_recovery_of_copied_records_crashed() {
+    explore_flushes(Writes::Mapped, false, 0, 1);
 }

@@ -95,9 +95,13 @@ fn setup() -> impl Strategy<Value = Setup> {
 /// A log that writes through, or only flushes.
 fn flushing_setup() -> impl Strategy<Value = Setup> {
     let durability = prop::sample::select(vec![Durability::Manual, Setup::interval()]);
-    let writes = prop::sample::select(vec![Writes::Buffered, Writes::Through]);
+    let writes = prop::sample::select(vec![Writes::Buffered, Writes::Through, Writes::Mapped]);
     (setup(), durability, writes, prop::bool::weighted(0.25)).prop_map(
-        |(setup, durability, writes, has_journal)| Setup { durability, writes, has_journal, ..setup },
+        |(mut setup, durability, writes, shares)| {
+            // Such a log would not map.
+            setup.capabilities.fallocate |= writes == Writes::Mapped;
+            Setup { durability, writes, has_journal: shares && writes != Writes::Mapped, ..setup }
+        },
     )
 }
 

@@ -12,6 +12,7 @@ use testkit::mounted::{Filesystem, in_namespace, prepare};
 
 const DIRECTORY: &str = "STONELOG_KILL_PLACE";
 const KIND: &str = "STONELOG_KILL_PLACE_KIND";
+const MOUNT: &str = "STONELOG_KILL_MOUNT";
 const KEEP: &str = "STONELOG_KILL_KEEP";
 
 /// The directories that the inner process uses.
@@ -20,13 +21,17 @@ pub struct Place {
     /// A directory on another filesystem. If the test fails, its files are kept in this directory.
     pub keep: PathBuf,
     pub kind: String,
+    /// The shell command that has mounted it.
+    #[cfg_attr(not(target_os = "linux"), allow(dead_code, reason = "only Linux mounts"))]
+    pub mount: String,
 }
 
 /// Returns the directories that the outer process has prepared. Returns `None` in the outer
 /// process.
 pub fn place() -> Option<Place> {
     let path = |name| std::env::var_os(name).map(PathBuf::from);
-    Some(Place { directory: path(DIRECTORY)?, keep: path(KEEP)?, kind: std::env::var(KIND).ok()? })
+    let text = |name| std::env::var(name).ok();
+    Some(Place { directory: path(DIRECTORY)?, keep: path(KEEP)?, kind: text(KIND)?, mount: text(MOUNT)? })
 }
 
 /// Creates a filesystem of `megabytes` MB. Runs the ignored test `inner` on this filesystem. If the
@@ -52,6 +57,7 @@ pub fn run_in(filesystem: Filesystem, megabytes: u64, inner: &str, hint: &str) {
         "--test-threads=1",
     ]);
     command.env(DIRECTORY, &directory).env(KEEP, kept.path()).env(KIND, format!("{filesystem:?}"));
+    command.env(MOUNT, &mount);
     // The inner test prints its messages on standard error. The harness also succeeds if no test
     // has that name, so read its summary.
     let Output { status, stdout, .. } = command.stderr(Stdio::inherit()).output().unwrap();

@@ -24,6 +24,9 @@
 //! - [`power`]: the filesystem stops and loses unsynced data, as in a power cut. [`journal`] does that
 //!   to many logs that share their syncs.
 //!
+//! [`write_through`] has its own child, whose appends must survive a kill without a sync. `filesystems`
+//! gives it all three kinds of failure, on each filesystem.
+//!
 //! These tests do not cover torn or reordered sectors. The tests in `tests/invariants/worlds` cover such
 //! sectors with a simulated disk. The tests in [`full_disk`] and [`power`] need a mount namespace.
 //! If the machine does not allow mounts, these tests are skipped with a message.
@@ -38,6 +41,8 @@
 mod check;
 mod child;
 mod dice;
+#[cfg(target_os = "linux")]
+mod filesystems;
 mod full_disk;
 mod holder;
 mod journal;

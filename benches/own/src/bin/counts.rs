@@ -12,7 +12,7 @@
 use std::hint::black_box;
 use std::path::Path;
 
-use stonelog::{Log, bench};
+use stonelog::{Log, Options, ReadMode, bench};
 use stonelog_benches::{Frames, Random, encode, fill, home, options, payload};
 
 fn main() {
@@ -104,13 +104,38 @@ fn appends(home: &Path) {
     });
     on_log_of(home, "submit_128_bytes", &small, COUNT, |log| measured_submit_128_bytes(log, &small, COUNT));
     on_log_of(home, "append_16_kib", &large, 100, |log| measured_append_16_kib(log, &large, 100));
+    let mapped = options().write_through(true);
+    on_log_with(mapped.clone(), home, "through_map_128_bytes", &small, COUNT, |log| {
+        measured_through_map_128_bytes(log, &small, COUNT);
+    });
+    on_log_with(
+        mapped.read_mode(ReadMode::Buffered),
+        home,
+        "through_write_128_bytes",
+        &small,
+        COUNT,
+        |log| {
+            measured_through_write_128_bytes(log, &small, COUNT);
+        },
+    );
 }
 
 /// Measures a function that appends `count` records to a log. All records of this log have the same
 /// size, so the index needs no entry for each record.
 fn on_log_of(home: &Path, path: &str, payload: &[u8], count: u64, measured: impl Fn(&Log)) {
+    on_log_with(options(), home, path, payload, count, measured);
+}
+
+fn on_log_with(
+    options: Options,
+    home: &Path,
+    path: &str,
+    payload: &[u8],
+    count: u64,
+    measured: impl Fn(&Log),
+) {
     const SEGMENT_BYTES: u64 = 4 << 20;
-    let log = options().segment_bytes(SEGMENT_BYTES).open(home.join(path)).unwrap();
+    let log = options.segment_bytes(SEGMENT_BYTES).open(home.join(path)).unwrap();
     // For the first segments, the log reserves space in the background. The timing of this work
     // differs in each run, and would change the result. For later segments, the log reserves all
     // space at once. So first fill some segments, and then measure in a new segment that has room
@@ -132,6 +157,21 @@ fn on_log_of(home: &Path, path: &str, payload: &[u8], count: u64, measured: impl
 fn measured_append_128_bytes(log: &Log, payload: &[u8], count: u64) {
     for _ in 0..count {
         log.append(black_box(payload)).unwrap();
+    }
+}
+
+#[inline(never)]
+fn measured_through_map_128_bytes(log: &Log, payload: &[u8], count: u64) {
+    for _ in 0..count {
+        black_box(log.append(black_box(payload)).unwrap());
+    }
+}
+
+/// It differs a little from the two above, because the compiler merges equal functions.
+#[inline(never)]
+fn measured_through_write_128_bytes(log: &Log, payload: &[u8], count: u64) {
+    for _ in 0..count {
+        assert!(log.append(black_box(payload)).is_ok());
     }
 }
 

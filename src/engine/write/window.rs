@@ -1,0 +1,135 @@
+//! Decides when a log that writes through copies into a map of its store, and owns that map.
+//!
+//! A map pays only for a busy writer. A page fault costs as much as many writes, and makes a whole
+//! folio dirty, which the next sync then writes. So a *window* opens only during a streak of writes.
+//!
+//! Invariants: a window's store is dirty, because each commit closes the window. That store stays
+//! open until its sync, although the pool of handles sees no copy.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use crate::disk::{Background, Hold, WritableMap};
+use crate::engine::shared::Shared;
+use crate::engine::tail::Chunk;
+use crate::segment::Segment;
+use crate::segment::store::{FIRST_FRAME, Store};
+use crate::support::mutant::{self, Mutant};
+use crate::support::sync::EXPLORED;
+
+/// A larger write gains nothing from a map.
+pub(super) const LARGEST_COPY: u64 = 32 << 10;
+/// More than lies between two syncs by default. So the thread that commits removes most maps.
+const WINDOW_BYTES: u64 = 32 << 20;
+/// A window opens when a streak has this many bytes. A smaller commit ends the streak.
+const BUSY_BYTES: u64 = 64 << 10;
+/// So does a longer pause between two writes.
+const PAUSE_NANOS: u64 = 10_000_000;
+
+/// A writable map of the end of a store.
+pub(super) struct Window {
+    pub(super) segment: Arc<Segment>,
+    pub(super) store: Arc<Store>,
+    pub(super) map: WritableMap,
+}
+
+impl Window {
+    /// The map reaches beyond the file, where a copy would raise SIGBUS.
+    #[inline]
+    pub(super) fn has_place(&self, positions: &Range<u64>) -> bool {
+        self.map.covers(positions) && positions.end <= self.store.reserved()
+    }
+}
+
+/// What a commit takes over.
+#[derive(Default)]
+pub(super) struct Closed {
+    /// Drop it before the sync, which would otherwise protect its pages one by one.
+    pub(super) window: Option<Window>,
+    /// Drop them after the sync.
+    pub(super) holds: Vec<Hold>,
+}
+
+/// See the module's documentation.
+pub(super) struct Windows {
+    busy_bytes: u64,
+    pub(super) open: Option<Window>,
+    /// One for each window since the last commit began.
+    holds: Vec<Hold>,
+    streak_bytes: u64,
+    last_nanos: u64,
+    /// The id of the last store that gave no map.
+    refused: Option<u64>,
+}
+
+impl Windows {
+    /// Returns `None` for a log that never maps. A journal syncs the stores of its members long after
+    /// their commits, which would have to keep the holds.
+    pub(super) fn of(shared: &Shared, is_member: bool) -> Option<Windows> {
+        // The few records of a simulation must meet the map too.
+        let is_simulated = EXPLORED || shared.background == Background::Inline;
+        (shared.options.write_through && shared.place.use_maps && !is_member).then(|| Windows {
+            busy_bytes: if is_simulated { 0 } else { BUSY_BYTES },
+            open: None,
+            holds: Vec::new(),
+            streak_bytes: 0,
+            last_nanos: 0,
+            refused: None,
+        })
+    }
+
+    /// Counts a write at the time `nanos`.
+    #[inline]
+    pub(super) fn note_write(&mut self, bytes: u64, nanos: u64) {
+        if nanos.saturating_sub(self.last_nanos) > PAUSE_NANOS {
+            self.end_streak();
+        }
+        self.last_nanos = nanos;
+        self.streak_bytes += bytes;
+    }
+
+    #[cold]
+    fn end_streak(&mut self) {
+        self.streak_bytes = 0;
+        self.open = None;
+    }
+
+    /// Returns the window for `chunk`, or `None` if the caller must write it.
+    pub(super) fn for_chunk(&mut self, chunk: &Chunk) -> Option<&mut Window> {
+        let positions = chunk.position..chunk.end_position();
+        // Other processes rely on a base sector that is there before the first frame.
+        if positions.start < FIRST_FRAME || positions.end - positions.start > LARGEST_COPY {
+            return None;
+        }
+        self.open.take_if(|open| !Arc::ptr_eq(&open.store, &chunk.store) || !open.map.covers(&positions));
+        if self.open.is_none()
+            && self.streak_bytes >= self.busy_bytes
+            && self.refused != Some(chunk.store.id())
+        {
+            self.open = self.map(chunk);
+        }
+        self.open.as_mut().filter(|open| open.has_place(&positions))
+    }
+
+    #[cold]
+    fn map(&mut self, chunk: &Chunk) -> Option<Window> {
+        let Some((map, hold)) = chunk.store.map_for_writing(chunk.position..chunk.position + WINDOW_BYTES)
+        else {
+            self.refused = Some(chunk.store.id());
+            return None;
+        };
+        if !mutant::on(Mutant::CopyUnheld) {
+            self.holds.push(hold);
+        }
+        Some(Window { segment: chunk.segment.clone(), store: chunk.store.clone(), map })
+    }
+
+    /// Call this when a commit of `bytes` begins.
+    pub(super) fn close(&mut self, bytes: u64) -> Closed {
+        if bytes < BUSY_BYTES {
+            self.streak_bytes = 0;
+        }
+        let window = if mutant::on(Mutant::WindowOutlivesCommit) { None } else { self.open.take() };
+        Closed { window, holds: std::mem::take(&mut self.holds) }
+    }
+}
