@@ -20,13 +20,16 @@ struct Trial {
     size: usize,
     batch: usize,
     calls: u64,
+    /// The safest level that runs this trial. With a sync for each append, a burst would take long.
+    up_to: Level,
 }
 
-/// Small records, large records and batches can each take another path through a library.
-const TRIALS: [Trial; 3] = [
-    Trial { name: "small", size: 128, batch: 1, calls: 101 },
-    Trial { name: "large", size: 16 << 10, batch: 1, calls: 5 },
-    Trial { name: "batches", size: 1 << 10, batch: 3, calls: 5 },
+/// Small records, large records, batches and bursts can each take another path through a library.
+const TRIALS: [Trial; 4] = [
+    Trial { name: "small", size: 128, batch: 1, calls: 101, up_to: Level::PowerCut },
+    Trial { name: "large", size: 16 << 10, batch: 1, calls: 11, up_to: Level::PowerCut },
+    Trial { name: "batches", size: 1 << 10, batch: 3, calls: 41, up_to: Level::PowerCut },
+    Trial { name: "burst", size: 128, batch: 1, calls: 2001, up_to: Level::Kill },
 ];
 
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -47,7 +50,7 @@ impl std::fmt::Display for Loss {
 /// Runs each trial in a new process, and reads its log in another.
 pub fn count(subject: &str, level: Level, parent: &Path) -> Result<Loss> {
     let mut loss = Loss::default();
-    for trial in &TRIALS {
+    for trial in TRIALS.iter().filter(|trial| level <= trial.up_to) {
         let directory = tempfile::tempdir_in(parent)?;
         let child = |phase: &[&str]| {
             let arguments = [&["one", "--subject", subject, "--level", level.argument()], phase].concat();

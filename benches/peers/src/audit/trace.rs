@@ -20,7 +20,8 @@ use crate::payload::{Expected, Payloads};
 use crate::task::{KIB, Outcome, Task};
 
 const MARK: &str = "/peers-audit-mark";
-const WARM_UP: u64 = 16;
+/// Stonelog maps its file only after 64 KiB.
+const WARM_UP: u64 = 128;
 const APPENDS: u64 = 64;
 const CALLS: &str = "fsync,fdatasync,sync,syncfs,msync,sync_file_range,write,pwrite64,writev,pwritev,pwritev2,openat,fallocate";
 
