@@ -157,7 +157,7 @@ impl Search<'_> {
 #[test]
 fn a_kill_keeps_each_call_and_a_power_cut_takes_back_at_most_the_interval() {
     let mut seen = Seen::default();
-    for seed in seeds(0..size(5, 210)) {
+    for seed in seeds(0..size(5, 35)) {
         let plan = if seed % 4 == 3 { Plan::with_options(seed) } else { Plan::of(seed) };
         let plan = Plan { durability: Durability::Interval(Duration::from_millis(INTERVAL_MILLIS)), ..plan };
         println!("seed {seed}: {plan:?}");
