@@ -100,8 +100,12 @@ pub(super) fn open(options: &QueueOptions, directory: &Path, given_limit: Option
     }
     writer.keep_reserve();
     writer.finish_call();
-    // A kill must not make the pauses of the crashed jobs begin again.
-    log.engine()?.flush()?;
+    match options.interval() {
+        // A kill must not make the pauses of the crashed jobs begin again.
+        None => log.engine()?.flush()?,
+        // Other processes see only durable records, and `log-repair` needs the queue's size.
+        Some(_) => log.sync()?,
+    }
     // No call may report success after a failed sync.
     log.engine()?.check_writable()?;
     Ok(Opened { writer, has_lost_values, had_size })

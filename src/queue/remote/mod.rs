@@ -90,7 +90,7 @@ impl Shared {
         let Some(why) = lock(&link.role.unsynced).report_to_call().map(str::to_string) else { return Ok(()) };
         // A deleted queue has a better error.
         link.check_presence()?;
-        Err(lost_calls(self.directory(), &why))
+        Err(lost_calls(self.directory(), &format!("{why}. This call has not run")))
     }
 
     pub(super) async fn sync(&self, mode: Mode) -> Result<()> {

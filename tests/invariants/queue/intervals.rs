@@ -1,10 +1,12 @@
 //! A queue that one process has for itself, and that syncs at an interval.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use stonelog::disk::sim::{Fault, FaultError, Loss, Operation, SimDisk};
 use stonelog::disk::{Background, Disk};
+use stonelog::internals::open_for_operator;
 use stonelog::{Backups, Durability, Error, Options, Queue, RestorePoint};
 use testkit::DIRECTORY;
 use testkit::common::{after, killed, poll_to_end};
@@ -53,6 +55,15 @@ fn each_form_of_sync_makes_all_calls_durable() {
         sync(&queue).unwrap();
         assert_eq!(after_a_power_cut(&disk), [1]);
     }
+}
+
+#[test]
+fn an_operator_finds_the_jobs_of_a_new_queue_that_was_killed() {
+    let disk = disk(1);
+    let queue = with_interval(&disk, HOUR);
+    push(&queue, 0..2);
+    let operated = open_for_operator(Arc::new(killed(&disk)), Path::new(DIRECTORY)).unwrap();
+    assert_eq!(drain(&operated), [0, 1]);
 }
 
 #[test]
