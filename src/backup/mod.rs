@@ -381,7 +381,8 @@ impl Backups {
     fn run<'a>(&'a self, options: &'a Options, trail: Option<Trail>) -> Run<'a> {
         let Backups { is_forced, links, .. } = *self;
         let hold = self.held_bytes.map(|bytes| hold::Hold::new(&self.location.address(), bytes));
-        let (location, kinds) = (self.location.as_ref(), kind::Kinds::default());
+        let location = self.location.as_ref();
+        let kinds = kind::Kinds::default();
         Run { location, options, is_forced, links, trail, hold, kinds, first_new: 0 }
     }
 

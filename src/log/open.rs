@@ -139,7 +139,8 @@ impl Options {
 
     /// Those files also go if the log could store no commit, or if they fill more of the disk than the log.
     fn free_space_for(&self, opened: &Opened, directory: &Path) -> Result<()> {
-        let (disk, inside) = (opened.place().disk.as_ref(), &opened.place().directory);
+        let disk = opened.place().disk.as_ref();
+        let inside = &opened.place().directory;
         let is_cramped = if opened.lacks_ballast() {
             self.is_disk_the_limit(0, directory)
         } else {

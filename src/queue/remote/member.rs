@@ -8,8 +8,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use super::greeting::{Details, Greeting};
 use super::known_settings::KnownSettings;
-use super::messages::{Details, Greeting};
 use super::service::Serving;
 use super::unsynced::{Term, Unsynced};
 use crate::disk::{Disk, OsDisk};

@@ -6,26 +6,21 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use super::known_settings::KnownSettings;
 use crate::format::fields::{Decoder, Encoder};
 use crate::options::MAX_OFFSET;
 use crate::queue::push_options::{PushOptions, Pushed};
 use crate::queue::request::{
-    Bytes, Change, Command, Held, IDS_IN_A_CHANGE, Identity, Push, Reason, Reply, Request, Restated, Return,
-    Stamp, Standing, Supervision, Take, Taken,
+    Bytes, Change, Command, Held, IDS_IN_A_CHANGE, Push, Reason, Reply, Request, Return, Stamp, Take, Taken,
 };
 use crate::queue::settings::{Given, Settings, millis};
 use crate::queue::stored::list::{JobInfo, JobState, Query, millis_of, time_of};
 use crate::queue::stored::stats::QueueStats;
 use crate::queue::stored::status::Holder;
-use crate::support::mutant::{self, Mutant};
 
 /// Version 1 of the protocol has the kinds of calls up to this one.
 const LAST_OF_FIRST_VERSION: u8 = 17;
 /// Higher kinds of calls belong to later releases.
 pub(super) const LAST_KIND: u8 = 27;
-/// Begins the part of a greeting that only a client with an interval has.
-const INTERVAL: u8 = b'I';
 
 #[derive(Debug)]
 pub(super) enum Message<'a> {
@@ -162,105 +157,14 @@ fn id(it: &mut Decoder<'_>) -> Option<u64> {
     it.u64().filter(|id| *id <= MAX_OFFSET)
 }
 
-fn put_held<'a>(out: &'a mut Encoder, held: &Held) -> &'a mut Encoder {
+pub(super) fn put_held<'a>(out: &'a mut Encoder, held: &Held) -> &'a mut Encoder {
     out.u64(held.id).u32(held.holder.take).flag(held.holder.is_borrowed).u32(held.stored_bytes)
 }
 
-fn held(it: &mut Decoder<'_>, client: u32) -> Option<Held> {
+pub(super) fn held(it: &mut Decoder<'_>, client: u32) -> Option<Held> {
     let id = id(it)?;
     let holder = Holder { client, take: it.u32()?, is_borrowed: it.flag()? };
     Some(Held { id, holder, stored_bytes: it.u32()? })
-}
-
-pub(super) struct Greeting {
-    pub(super) is_operator: bool,
-    pub(super) jobs: Vec<Restated>,
-    /// Since version 2.
-    pub(super) details: Option<Details>,
-}
-
-pub(super) struct Details {
-    pub(super) known: KnownSettings,
-    pub(super) identity: Identity,
-    pub(super) supervision: Supervision,
-    /// An owner of release 0.1.7 ignores it, and so syncs each call.
-    pub(super) interval: Option<Duration>,
-}
-
-impl Greeting {
-    pub(super) fn encode(&self) -> Vec<u8> {
-        // An earlier release knows a job only by its id, so it must not see one whose id may be another's by now.
-        let is_hidden =
-            |job: &&Restated| job.standing == Standing::Doubtful && !mutant::on(Mutant::QueueDoubtfulShown);
-        let shown: Vec<&Restated> = self.jobs.iter().filter(|job| !is_hidden(job)).collect();
-        let mut out = Encoder::default();
-        out.flag(self.is_operator).list(&shown, |out, job| put_restated(out, job));
-        let Some(Details { known, identity, supervision, interval }) = self.details else {
-            return out.finish();
-        };
-        out.raw(&known.encode()).u32(identity.process_id).u64(identity.random);
-        out.optional(supervision.token).flag(supervision.is_supervisor);
-        for job in &shown {
-            out.optional(job.taken_millis);
-        }
-        let Some(interval) = interval else { return out.finish() };
-        out.u8(INTERVAL).u64(millis(interval));
-        for job in &shown {
-            out.flag(job.standing == Standing::Durable);
-        }
-        let hidden: Vec<&Restated> = self.jobs.iter().filter(is_hidden).collect();
-        out.list(&hidden, |out, job| put_restated(out, job).optional(job.taken_millis)).finish()
-    }
-
-    pub(super) fn decode(bytes: &[u8], client: u32) -> Option<Greeting> {
-        let it = &mut Decoder(bytes);
-        let is_operator = it.flag()?;
-        let mut jobs = it.list(|it| restated(it, client))?;
-        if it.0.is_empty() {
-            return Some(Greeting { is_operator, jobs, details: None });
-        }
-        let mut details = Details {
-            known: KnownSettings::decode(it)?,
-            identity: Identity { process_id: it.u32()?, random: it.u64()? },
-            supervision: Supervision { token: it.optional()?, is_supervisor: it.flag()? },
-            interval: None,
-        };
-        for job in &mut jobs {
-            job.taken_millis = it.optional()?;
-        }
-        if it.u8() == Some(INTERVAL) {
-            details.interval = Some(Duration::from_millis(it.u64()?));
-            read_standings(it, &mut jobs, client)?;
-        }
-        // The rest belongs to later versions.
-        Some(Greeting { is_operator, jobs, details: Some(details) })
-    }
-}
-
-fn put_restated<'a>(out: &'a mut Encoder, job: &Restated) -> &'a mut Encoder {
-    put_held(out, &job.held).u32(job.attempts).u64(job.age_millis)
-}
-
-fn restated(it: &mut Decoder<'_>, client: u32) -> Option<Restated> {
-    Some(Restated {
-        held: held(it, client)?,
-        attempts: it.u32()?,
-        age_millis: it.u64()?,
-        taken_millis: None,
-        standing: Standing::Durable,
-    })
-}
-
-/// Reads what only a client with an interval says of its jobs.
-fn read_standings(it: &mut Decoder<'_>, jobs: &mut Vec<Restated>, client: u32) -> Option<()> {
-    for job in jobs.iter_mut() {
-        job.standing = if it.flag()? { Standing::Durable } else { Standing::Unsynced };
-    }
-    jobs.extend(it.list(|it| {
-        let job = restated(it, client)?;
-        Some(Restated { taken_millis: it.optional()?, standing: Standing::Doubtful, ..job })
-    })?);
-    Some(())
 }
 
 fn put_taken<'a>(out: &'a mut Encoder, job: &Taken) -> &'a mut Encoder {

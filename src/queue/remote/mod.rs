@@ -3,6 +3,7 @@
 //! [`sharing`](crate::sharing) has the protocol. Invariant: the [`Member`] learns of each answer before the next
 //! greeting, even if its caller has not woken yet, or is gone.
 
+mod greeting;
 mod known_settings;
 mod member;
 mod messages;

@@ -7,8 +7,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use super::greeting::Greeting;
 use super::known_settings::{KnownSettings, Restoration};
-use super::messages::{Greeting, LAST_KIND, Message, encode_reply};
+use super::messages::{LAST_KIND, Message, encode_reply};
 use super::unsynced::Term;
 use crate::disk::{Disk, OsDisk};
 use crate::error::{Error, Result};

@@ -78,7 +78,8 @@ fn write_in_place(disk: &dyn Disk, directory: &Path, plan: &Plan, overwrite: &Ov
         disk::retry_interrupted(|| disk.open(&path, mode))
             .map_err(|error| Error::io("opening", &path, None, error))
     };
-    let (corrected, file) = (open(&view, OpenMode::Read)?, open(disk, OpenMode::ReadWrite)?);
+    let corrected = open(&view, OpenMode::Read)?;
+    let file = open(disk, OpenMode::ReadWrite)?;
     let first = first_sectors(&plan.state, &overwrite.mend);
     // The zeros come first, because a correction may lie in the same bytes.
     for (position, zeros) in overwrite.zeros.iter().cloned().flat_map(pieces) {

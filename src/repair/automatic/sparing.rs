@@ -95,7 +95,8 @@ fn positions_to_write(survey: &Survey, mend: &Mend) -> OffsetRanges {
 fn unreadable_zeros(survey: &Survey, mend: &Mend) -> Vec<Range<u64>> {
     let intact = survey.segment(mend.id).into_iter().flat_map(runs_of).map(|run| &run.positions);
     let within = |intact: &Range<u64>| {
-        let (start, end) = (intact.start, intact.end);
+        let start = intact.start;
+        let end = intact.end;
         mend.unreadable.iter().map(move |range| range.start.max(start)..range.end.min(end))
     };
     intact.flat_map(within).filter(|range| !range.is_empty()).collect()
