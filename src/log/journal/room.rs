@@ -13,6 +13,8 @@ const MOST_SEGMENTS: u64 = 8;
 const WRITE_OVERHEAD_BYTES: u64 = 56;
 /// The size of a Join with a usual path.
 const JOIN_BYTES: u64 = 150;
+/// With this many members, the syncs of checkpoints begin to slow the commits.
+const MANY_MEMBERS: usize = 256;
 
 pub(super) struct Room {
     segment_bytes: u64,
@@ -21,12 +23,21 @@ pub(super) struct Room {
     old_bytes: u64,
     new_bytes: u64,
     bytes_since_summary: u64,
+    /// The number of open members at the last append.
+    members: usize,
 }
 
 impl Room {
     pub(super) fn new(segment_bytes: u64, stored_bytes: u64) -> Room {
         let most_bytes = segment_bytes * MOST_SEGMENTS;
-        Room { segment_bytes, most_bytes, old_bytes: 0, new_bytes: stored_bytes, bytes_since_summary: 0 }
+        Room {
+            segment_bytes,
+            most_bytes,
+            old_bytes: 0,
+            new_bytes: stored_bytes,
+            bytes_since_summary: 0,
+            members: 0,
+        }
     }
 
     /// A journal must not fill a small disk.
@@ -49,8 +60,15 @@ impl Room {
         self.new_bytes > 0
     }
 
+    pub(super) fn note_members(&mut self, members: usize) {
+        self.members = members;
+    }
+
+    /// An early checkpoint keeps a restart short, but costs each busy member a sync. Half of the room
+    /// always stays for the commits that come while it runs.
     pub(super) fn needs_checkpoint(&self) -> bool {
-        self.new_bytes > self.most_bytes / 4
+        let parts = if self.members < MANY_MEMBERS { 4 } else { 2 };
+        self.new_bytes > self.most_bytes / parts
     }
 
     pub(super) fn begin_checkpoint(&mut self) {
@@ -63,9 +81,9 @@ impl Room {
     }
 
     /// Between the commits, summaries add at most a 16th to the journal.
-    pub(super) fn needs_summary(&self, members: usize) -> bool {
+    pub(super) fn needs_summary(&self) -> bool {
         let least_bytes = 4 * self.block_bytes() as u64;
-        self.bytes_since_summary >= least_bytes.max(16 * JOIN_BYTES * members as u64)
+        self.bytes_since_summary >= least_bytes.max(16 * JOIN_BYTES * self.members as u64)
     }
 
     pub(super) fn note_summary(&mut self, bytes: u64) {
@@ -91,4 +109,28 @@ pub(super) fn summary_delay(members: usize) -> Duration {
 
 pub(super) fn bytes_of(records: &[Vec<u8>]) -> u64 {
     records.iter().map(|record| record.len() as u64).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The MiB that a journal takes until it needs a checkpoint, and those that it takes while that runs.
+    fn mebibytes_around_checkpoint(members: usize) -> (u64, u64) {
+        const COMMIT: u64 = 1024 - WRITE_OVERHEAD_BYTES;
+        let mut room = Room::new(LARGEST_SEGMENT_BYTES, 0);
+        room.note_members(members);
+        while !room.needs_checkpoint() {
+            assert!(room.take(COMMIT));
+        }
+        room.begin_checkpoint();
+        while room.take(COMMIT) {}
+        (room.old_bytes >> 20, room.new_bytes.div_ceil(1 << 20))
+    }
+
+    #[test]
+    fn many_members_get_half_as_many_checkpoints() {
+        assert_eq!(mebibytes_around_checkpoint(100), (16, 48));
+        assert_eq!(mebibytes_around_checkpoint(1000), (32, 32));
+    }
 }

@@ -16,7 +16,7 @@ use crate::log::Log;
 use crate::support::mutant::{self, Mutant};
 use crate::support::sync::{Mutex, lock};
 
-/// A checkpoint follows this long after a record, or when a quarter of the room is used. It costs each busy
+/// A checkpoint follows this long after a record, or when [`Room::needs_checkpoint`]. It costs each busy
 /// log one sync.
 pub(super) const CHECKPOINT_AFTER: Duration = Duration::from_secs(10);
 
@@ -139,7 +139,8 @@ impl Running {
         let start = state.log.durable_end();
         members.begin_append(start);
         let mut records = Vec::new();
-        if state.room.needs_summary(members.open().len()) {
+        state.room.note_members(members.open().len());
+        if state.room.needs_summary() {
             records = summary::once(&members.summary(start));
             state.room.note_summary(room::bytes_of(&records));
         }
