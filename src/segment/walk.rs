@@ -13,6 +13,7 @@ use crate::disk::{Map, MapSlice};
 use crate::error::Result;
 use crate::format::frame::{self, HEADER_BYTES, PayloadChecksum, Seed};
 use crate::segment::store::{self, Payload, Store};
+use crate::support::mutant::{self, Mutant};
 
 /// The size of the first read into a window, in bytes. This size is small, because a reader may
 /// stop after a few records.
@@ -75,7 +76,7 @@ impl Walk {
     /// Starts a walk at `position`, where the frame of the record `ordinal` should begin.
     pub(crate) fn new(segment: Arc<Segment>, position: u64, ordinal: u32, verify: bool) -> Result<Walk> {
         let store = segment.store()?.clone();
-        let seed = verify.then(|| store.seed());
+        let seed = (verify && !mutant::on(Mutant::ScanUnverified)).then(|| store.seed());
         let end = segment.sealed.map_or(u64::MAX, |sealed| sealed.next_offset);
         let source = Source::Window(Window::default());
         let mut walk = Walk { segment, store, source, seed, position, ordinal, record: 0..0, end };

@@ -103,6 +103,7 @@ mutants! {
     OrdinalUnchecked "ordinal-unchecked" "a read trusts the index, and does not check the number of the record",
     IndexUnchecked "index-unchecked" "a read checks neither the checksum of the index nor the number of the record",
     ReadUnverified "read-unverified" "reads do not verify checksums",
+    ScanUnverified "scan-unverified" "a reader verifies only the first record of each segment",
     NoSpareKept "no-spare-kept" "the log accepts records although there is too little space for a recovery",
     SnapshotUnsynced "snapshot-unsynced" "the manifest lists a snapshot before its bytes are fsynced",
     SnapshotNameUnsynced "snapshot-name-unsynced" "the manifest lists a snapshot before its file name is fsynced",

@@ -47,6 +47,7 @@ mod queue_steps;
 mod refusals;
 mod retention;
 mod saving_space;
+mod scans;
 mod scrub;
 mod sharing;
 mod shelf;
