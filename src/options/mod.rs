@@ -122,6 +122,8 @@ pub enum AutoRepair {
 pub struct Options {
     pub(crate) segment_bytes: u64,
     pub(crate) saves_space: bool,
+    /// Whether the log is that of a shared journal. This only changes how its threads wait.
+    pub(crate) is_journal: bool,
     pub(crate) creates: bool,
     pub(crate) durability: Durability,
     pub(crate) write_through: bool,
@@ -159,6 +161,7 @@ impl Options {
         Options {
             segment_bytes: 64 << 20,
             saves_space: false,
+            is_journal: false,
             creates: true,
             durability: Durability::Always,
             write_through: false,

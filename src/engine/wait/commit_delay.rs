@@ -33,6 +33,15 @@ const MOST_SKIPPED: u32 = 64;
 /// So the sync starts without the remaining threads.
 const ENOUGH: u64 = 32;
 
+/// The number of threads for which a journal waits, after a commit that took `nanos`.
+///
+/// Between two commits, each of its threads also writes to a log of its own. A fast disk would stand
+/// idle until [`ENOUGH`] of them have done so.
+fn enough_for_journal(nanos: u64) -> u64 {
+    const NANOS_FOR_EACH_THREAD: u64 = 10_000;
+    (nanos / NANOS_FOR_EACH_THREAD).clamp(ENOUGH / 2, ENOUGH)
+}
+
 /// Decides when the next commit starts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Plan {
@@ -81,6 +90,8 @@ pub(crate) struct Arrivals {
     /// `epoch`.
     deadline: AtomicU64,
     epoch: Instant,
+    /// See [`enough_for_journal`].
+    is_of_journal: bool,
     /// Only the committing thread uses this lock.
     plan: std::sync::Mutex<Plan>,
 }
@@ -98,12 +109,17 @@ impl Default for Arrivals {
             expected: AtomicU64::new(0),
             deadline: AtomicU64::new(0),
             epoch: Instant::now(),
+            is_of_journal: false,
             plan: std::sync::Mutex::default(),
         }
     }
 }
 
 impl Arrivals {
+    pub(crate) fn of_journal() -> Arrivals {
+        Arrivals { is_of_journal: true, ..Arrivals::default() }
+    }
+
     fn now(&self) -> u64 {
         let passed = Instant::now().saturating_duration_since(self.epoch);
         u64::try_from(passed.as_nanos()).unwrap_or(u64::MAX)
@@ -140,10 +156,14 @@ impl Arrivals {
     pub(crate) fn finish(&self, taken: &Taken) {
         let now = self.now();
         let longest = u64::try_from(LONGEST.as_nanos()).unwrap_or(u64::MAX);
-        let allowed = now.saturating_sub(taken.nanos).saturating_mul(2).min(longest);
+        let took = now.saturating_sub(taken.nanos);
+        let allowed = took.saturating_mul(2).min(longest);
         self.deadline.store(now.saturating_add(allowed), Ordering::SeqCst);
         let mut plan = self.plan.lock().unwrap_or_else(PoisonError::into_inner);
         *plan = plan.next(taken.arrived, self.count.load(Ordering::SeqCst));
+        if self.is_of_journal {
+            plan.expected = plan.expected.min(taken.arrived.saturating_add(enough_for_journal(took)));
+        }
         self.expected.store(plan.expected, Ordering::SeqCst);
     }
 }
@@ -166,6 +186,12 @@ mod tests {
                 assert_eq!(after(covered, since).expected, covered + (since + covered).min(ENOUGH));
             }
         }
+    }
+
+    #[test]
+    fn a_journal_waits_for_fewer_threads_only_on_a_fast_disk() {
+        let micros = [0, 150, 250, 320, 4000];
+        assert_eq!(micros.map(|micros| enough_for_journal(micros * 1000)), [16, 16, 25, ENOUGH, ENOUGH]);
     }
 
     #[test]

@@ -65,6 +65,8 @@ pub(crate) struct Group {
     /// Whether some threads still need a wakeup. It becomes `true` only after the group has a
     /// result.
     chained: AtomicBool,
+    /// See [`Group::wake_in_pairs`]. Either value is correct, so shuttle need not control it.
+    wakes_pairs: std::sync::atomic::AtomicBool,
     /// Whether a thread waits with a timeout. See [`Group::nap`].
     has_timer: AtomicBool,
     /// Whether the group has tickets, and none of them has reported an error yet.
@@ -161,9 +163,16 @@ impl Group {
         self.unheard.load(Ordering::Relaxed) || self.state().heirs.iter().any(|heir| heir.is_unheard())
     }
 
+    /// Lets each thread wake only two others. Use it if the woken threads have much to do: they take
+    /// the processor from the leader, which would keep all later ones asleep.
+    pub(crate) fn wake_in_pairs(&self) {
+        self.wakes_pairs.store(true, Ordering::Relaxed);
+    }
+
     /// Removes and returns the next threads to wake. The group must already have a result.
     fn next_threads(&self, state: &mut GroupState) -> Vec<Waiter> {
-        let kept = state.waiters.len().saturating_sub(WAKES_EACH);
+        let wakes = if self.wakes_pairs.load(Ordering::Relaxed) { 2 } else { WAKES_EACH };
+        let kept = state.waiters.len().saturating_sub(wakes);
         let next = state.waiters.split_off(kept);
         self.chained.store(kept > 0, Ordering::Release);
         next
@@ -208,5 +217,24 @@ impl Group {
         let mut state = self.state();
         let index = state.waiters.iter().position(|waiter| matches!(waiter, Waiter::Thread(_)))?;
         Some(state.waiters.swap_remove(index))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn waking_in_pairs_reaches_each_thread() {
+        let group = Group::default();
+        group.wake_in_pairs();
+        for _ in 0..5 {
+            assert!(group.register(Waiter::Thread(thread::current()), false).is_none());
+        }
+        assert_eq!(group.settle(Ok(())).len(), 2);
+        for asleep in [1, 0] {
+            drop(Waiting(&group));
+            assert_eq!(group.state().waiters.len(), asleep);
+        }
     }
 }

@@ -67,6 +67,9 @@ impl Writer {
     /// Waits for the commit of `group`. If there is no leader, the calling thread runs the commit
     /// itself.
     pub(crate) fn wait(&self, group: &Arc<Group>) -> Result<()> {
+        if self.shared.options.is_journal {
+            group.wake_in_pairs();
+        }
         wait_or_lead(self.shared.background, group, Some(&self.arrivals), || self.try_lead())
     }
 

@@ -78,7 +78,7 @@ impl Writer {
             shared: shared.clone(),
             values: values.clone(),
             sync_stage: Mutex::default(),
-            arrivals: Arrivals::default(),
+            arrivals: if shared.options.is_journal { Arrivals::of_journal() } else { Arrivals::default() },
             write_stage: Mutex::new(WriteStage::new(Windows::of(shared, member.is_some()))),
             tail: Mutex::new(tail),
             ages: Mutex::new(ages),

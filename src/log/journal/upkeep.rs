@@ -57,6 +57,7 @@ fn options_of_log(given: &Options) -> Options {
     Options {
         segment_bytes: given.segment_bytes.min(LARGEST_SEGMENT_BYTES),
         saves_space: true,
+        is_journal: true,
         read_mode: ReadMode::Buffered,
         lock_timeout: given.lock_timeout,
         file_mode: given.file_mode,
