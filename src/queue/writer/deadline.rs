@@ -2,9 +2,6 @@
 //!
 //! Invariant: a deadline only moves earlier, until its sync begins. So no opening delays the sync of another.
 
-use std::time::Duration;
-
-use crate::queue::settings::millis;
 use crate::support::mutant::{self, Mutant};
 
 /// A program's own disk may have only a clock that jumps. So this keeps a start, and not an end.
@@ -44,22 +41,19 @@ impl SyncDeadline {
         }
     }
 
-    /// The records before `end` must be synced within `interval`.
-    pub(super) fn note_records(&mut self, end: u64, interval: Duration, clock_millis: u64) {
+    /// The records before `end` must be synced within `length_millis`.
+    pub(super) fn note_records(&mut self, end: u64, length_millis: u64, clock_millis: u64) {
         self.end = end;
-        let new = Wait { start_millis: clock_millis, length_millis: millis(interval) };
+        let new = Wait { start_millis: clock_millis, length_millis };
         let is_earlier = |old: Wait| new.length_millis < old.left_millis(clock_millis);
         if self.wait.is_none_or(|old| is_earlier(old) && !mutant::on(Mutant::QueueDeadlineKept)) {
             self.wait = Some(new);
         }
     }
 
-    pub(super) fn is_pending(&self) -> bool {
-        self.wait.is_some()
-    }
-
-    pub(super) fn left(&self, clock_millis: u64) -> Duration {
-        self.wait.map_or(Duration::MAX, |wait| Duration::from_millis(wait.left_millis(clock_millis)))
+    /// `None` if no record waits for a sync.
+    pub(super) fn left_millis(&self, clock_millis: u64) -> Option<u64> {
+        self.wait.map(|wait| wait.left_millis(clock_millis))
     }
 
     pub(super) fn note_start_of_sync(&mut self) {

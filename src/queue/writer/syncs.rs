@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::{Origin, Writer};
 use crate::queue::request::{Bytes, Reply, Stamp, Taken};
+use crate::queue::settings::millis;
 use crate::sharing::Needs;
 use crate::support::mutant::{self, Mutant};
 
@@ -29,19 +30,17 @@ impl Writer {
         self.deadline.note_durable(self.log.durable_end());
         let end = self.log.offsets().end;
         if !self.deadline.covers(end) {
-            self.deadline.note_records(end, interval, self.steady_millis());
+            self.deadline.note_records(end, millis(interval), self.steady_millis());
         }
     }
 
     /// Starts a sync, without waiting for it. Returns the time until the next one is due.
     pub(in crate::queue) fn sync_if_due(&mut self) -> Duration {
         self.sync_within(self.upkeep_interval);
-        if !self.deadline.is_pending() || mutant::on(Mutant::QueueDeadlineMissed) {
-            return Duration::MAX;
-        }
-        let left = self.deadline.left(self.steady_millis());
-        if !left.is_zero() {
-            return left;
+        match self.deadline.left_millis(self.steady_millis()) {
+            Some(0) if !mutant::on(Mutant::QueueDeadlineMissed) => {}
+            Some(0) | None => return Duration::MAX,
+            Some(left) => return Duration::from_millis(left),
         }
         self.deadline.note_start_of_sync();
         // A failure poisons the log, so the next call reports it.
