@@ -1,6 +1,7 @@
 //! Runs operations on a log on a simulated disk. Reports the expected state of the log after each
 //! step.
 
+mod process;
 mod second_process;
 mod steps;
 
@@ -14,6 +15,7 @@ use stonelog::{
     Change, DamagePolicy, Durability, Error, Follower, Journal, Log, Options, ReadMode, Retention, Ticket,
 };
 
+use self::process::OfProcess;
 use self::second_process::SecondProcess;
 use super::model::Model;
 use super::op::{FaultKind, Op};
@@ -52,7 +54,7 @@ pub type Opened = (Log, Option<Journal>);
 
 impl Setup {
     pub fn options(&self, disk: &SimDisk) -> Options {
-        let disk: Arc<dyn Disk> = Arc::new(disk.clone());
+        let disk: Arc<dyn Disk> = Arc::new(OfProcess::new(disk));
         // In half of the runs, the log closes its files after nearly every use.
         let closes = self.seed % 2 == 1;
         let closing = |disk| Arc::new(Closing::new(disk, Pool::new(self.seed as usize / 2 % 3)));

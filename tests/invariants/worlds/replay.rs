@@ -33,6 +33,10 @@ fn previously_failing_worlds_pass() {
         "seed=0 durability=always segment=4096 ops=submit:33000,sync crash=",
         // A full segment was not sealed yet. Because of this, old records did not expire.
         "seed=0 durability=manual segment=4096 ops=append:1500,append:1500,retain crash=",
+        // The test dropped a killed log, which then replaced an index of its successor.
+        "seed=51669 durability=interval segment=65536 writes=mapped ops=batch:2:0,install,append:0,sync,cut:28183,\
+         append:0,append:0,front:3,sync,append:0,append:0,append:0,reset:0,reset:0,append:0,sync,meta:0:0,append:0,\
+         meta:0:0,fill:0,append:0,sync,append:1,meta:0:0,reopen,submit:4200,kill crash=",
     ];
     for text in failed {
         let world: World = text.parse().unwrap();
