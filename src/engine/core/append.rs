@@ -22,6 +22,9 @@ use crate::support::sync::lock;
 impl Core {
     /// [`Core::append`], compiled for exactly one record.
     pub(crate) fn append_one(&self, record: &[u8]) -> Result<u64> {
+        if self.writes_through() {
+            return self.append_one_through(record);
+        }
         let bytes = tail::batch_bytes(std::iter::once(record), self.shared.options.max_record_bytes)?;
         Ok(self.append_inlined(&[(record, PayloadChecksum::of(record))], bytes, None)?.start)
     }
@@ -32,17 +35,22 @@ impl Core {
         bytes: u64,
         expected: Option<u64>,
     ) -> Result<Range<u64>> {
+        if self.writes_through() {
+            return self.append_through(batch, bytes, expected);
+        }
         self.append_inlined(batch, bytes, expected)
+    }
+
+    #[inline(always)]
+    fn writes_through(&self) -> bool {
+        self.shared.options.write_through && !mutant::on(Mutant::AppendUnwritten)
     }
 
     #[inline(always)]
     fn append_inlined(&self, batch: &[Hashed<'_>], bytes: u64, expected: Option<u64>) -> Result<Range<u64>> {
         self.await_turn_to_append();
         if batch.is_empty() {
-            return self.append_nothing(expected);
-        }
-        if self.shared.options.write_through && !mutant::on(Mutant::AppendUnwritten) {
-            return self.append_through(batch, bytes, expected);
+            return self.writer.accept_nothing(expected);
         }
         let always = self.shared.options.durability == Durability::Always;
         let (offsets, group) = self.accept(batch, bytes, expected, |group| always.then(|| group.clone()))?;
@@ -56,7 +64,14 @@ impl Core {
     }
 
     #[inline(never)]
+    fn append_one_through(&self, record: &[u8]) -> Result<u64> {
+        let bytes = tail::batch_bytes(std::iter::once(record), self.shared.options.max_record_bytes)?;
+        Ok(self.append_through(&[(record, PayloadChecksum::of(record))], bytes, None)?.start)
+    }
+
+    #[inline(always)]
     fn append_through(&self, batch: &[Hashed<'_>], bytes: u64, expected: Option<u64>) -> Result<Range<u64>> {
+        self.await_turn_to_append();
         let copied = match batch {
             [record] => self.writer.try_copy(*record, bytes, expected)?,
             _ => None,
@@ -78,18 +93,12 @@ impl Core {
         bytes: u64,
         expected: Option<u64>,
     ) -> Result<Range<u64>> {
-        let (offsets, ()) = self.accept(batch, bytes, expected, |_| ())?;
+        let offsets = match batch {
+            // Even an empty append vouches for the submitted records below its offset.
+            [] => self.writer.accept_nothing(expected)?,
+            _ => self.accept(batch, bytes, expected, |_| ())?.0,
+        };
         self.writer.flush().map(|()| offsets)
-    }
-
-    /// Even an empty append vouches for the submitted records below its offset.
-    #[cold]
-    fn append_nothing(&self, expected: Option<u64>) -> Result<Range<u64>> {
-        let offsets = self.writer.accept_nothing(expected)?;
-        if self.shared.options.write_through {
-            self.writer.flush()?;
-        }
-        Ok(offsets)
     }
 
     /// Waits until the log has room for a batch. Then gives each record its offset, and encodes the

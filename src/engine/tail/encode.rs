@@ -46,7 +46,8 @@ impl Tail {
         make_capacity(&mut chunk.bytes, most_bytes);
         // Only `make_capacity` may grow the buffer.
         chunk.leeway = leeway.min((chunk.bytes.capacity() - chunk.bytes.len()) as u64);
-        if !is_large {
+        // In a log that flushes, most chunks never get a second batch.
+        if !is_large && chunk.last.is_some() {
             touch_ahead(&mut chunk.bytes, chunk.leeway);
         }
         self.push(batch, durable_end)

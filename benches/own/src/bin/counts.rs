@@ -11,7 +11,10 @@
 
 use std::hint::black_box;
 use std::path::Path;
+use std::sync::Arc;
 
+use stonelog::disk::wrap::DiskHooks;
+use stonelog::disk::{Disk, OsDisk};
 use stonelog::{Log, Options, ReadMode, bench};
 use stonelog_benches::{Frames, Random, encode, fill, home, options, payload};
 
@@ -48,6 +51,21 @@ fn main() {
 
     appends(home);
     reads(home);
+}
+
+/// Reads the clock, but shows no time passing. A pause under valgrind would otherwise close the log's map.
+#[derive(Debug)]
+struct StoppedClock;
+
+impl DiskHooks for StoppedClock {
+    fn inner(&self) -> &dyn Disk {
+        &OsDisk
+    }
+
+    fn now_nanos(&self) -> u64 {
+        black_box(OsDisk.now_nanos());
+        1_800_000_000_000_000_000
+    }
 }
 
 /// Prints how many records a measured function has processed.
@@ -104,53 +122,45 @@ fn appends(home: &Path) {
     });
     on_log_of(home, "submit_128_bytes", &small, COUNT, |log| measured_submit_128_bytes(log, &small, COUNT));
     on_log_of(home, "append_16_kib", &large, 100, |log| measured_append_16_kib(log, &large, 100));
-    let mapped = options().write_through(true);
-    on_log_with(mapped.clone(), home, "through_map_128_bytes", &small, COUNT, |log| {
-        measured_through_map_128_bytes(log, &small, COUNT);
-    });
-    on_log_with(
-        mapped.read_mode(ReadMode::Buffered),
-        home,
-        "through_write_128_bytes",
-        &small,
-        COUNT,
-        |log| {
-            measured_through_write_128_bytes(log, &small, COUNT);
-        },
-    );
+    let through = options().write_through(true).disk(Arc::new(StoppedClock));
+    for (path, mode, measured) in [
+        ("through_map_128_bytes", ReadMode::Mapped, measured_through_map_128_bytes as fn(&Log, &[u8], u64)),
+        ("through_write_128_bytes", ReadMode::Buffered, measured_through_write_128_bytes),
+    ] {
+        let log = log_in_fifth_segment(through.clone().read_mode(mode), &home.join(path), &small);
+        // The log must be busy already.
+        log.append_batch(&batch).unwrap();
+        measured(&log, &small, COUNT);
+        handled(path, COUNT);
+        assert_eq!(log.segments().len(), 5);
+    }
 }
 
 /// Measures a function that appends `count` records to a log. All records of this log have the same
 /// size, so the index needs no entry for each record.
 fn on_log_of(home: &Path, path: &str, payload: &[u8], count: u64, measured: impl Fn(&Log)) {
-    on_log_with(options(), home, path, payload, count, measured);
-}
-
-fn on_log_with(
-    options: Options,
-    home: &Path,
-    path: &str,
-    payload: &[u8],
-    count: u64,
-    measured: impl Fn(&Log),
-) {
-    const SEGMENT_BYTES: u64 = 4 << 20;
-    let log = options.segment_bytes(SEGMENT_BYTES).open(home.join(path)).unwrap();
-    // For the first segments, the log reserves space in the background. The timing of this work
-    // differs in each run, and would change the result. For later segments, the log reserves all
-    // space at once. So first fill some segments, and then measure in a new segment that has room
-    // for all records.
-    let some = vec![payload; (256 << 10) / payload.len()];
-    let mut before = 0;
-    while log.segments().len() < 5 {
-        before = log.append_batch(&some).unwrap().end;
-    }
-    log.sync().unwrap();
+    let log = log_in_fifth_segment(options(), &home.join(path), payload);
+    let before = log.offsets().end;
     measured(&log);
     handled(path, count);
     assert_eq!(log.offsets().end, before + count);
     assert_eq!(log.segments().len(), 5);
     log.close().unwrap();
+}
+
+fn log_in_fifth_segment(options: Options, directory: &Path, payload: &[u8]) -> Log {
+    const SEGMENT_BYTES: u64 = 4 << 20;
+    let log = options.segment_bytes(SEGMENT_BYTES).open(directory).unwrap();
+    // For the first segments, the log reserves space in the background. The timing of this work
+    // differs in each run, and would change the result. For later segments, the log reserves all
+    // space at once. So first fill some segments, and then measure in a new segment that has room
+    // for all records.
+    let some = vec![payload; (256 << 10) / payload.len()];
+    while log.segments().len() < 5 {
+        log.append_batch(&some).unwrap();
+    }
+    log.sync().unwrap();
+    log
 }
 
 #[inline(never)]
