@@ -116,15 +116,27 @@ fn open_with_interval(directory: &Path) -> Queue {
 }
 
 #[test]
-fn with_an_interval_it_sends_a_backlog_and_only_durable_jobs_and_then_waits() {
+fn with_an_interval_it_makes_a_job_durable_before_it_sends_it() {
+    let server = Server::alone(&[]);
+    let directory = server.path("queue");
+    let queue = open_with_interval(&directory);
+    let _forwarder = Forwarder::start(&server, &directory, &[AN_HOUR]);
+    // Its opening syncs too, so the job comes after that.
+    until("it waits for jobs", || (queue.stats().unwrap().taking_processes == Some(1)).then_some(()));
+    let id = queue.push(b"job").unwrap();
+    until("the queue is empty", || queue.jobs(None).next().is_none().then_some(()));
+    assert!(Options::new().open_read_only(&directory).unwrap().durable_end() > id);
+}
+
+#[test]
+fn with_an_interval_it_sends_a_backlog_and_then_waits() {
     let server = Server::alone(&[]);
     let directory = server.path("queue");
     let queue = open_with_interval(&directory);
     // They fill three batches.
-    let ids = queue.push_batch(vec![vec![b'x'; 100_000]; 50]).unwrap();
+    queue.push_batch(vec![vec![b'x'; 100_000]; 50]).unwrap();
     let forwarder = Forwarder::start(&server, &directory, &[AN_HOUR]);
     until("the queue is empty", || queue.jobs(None).next().is_none().then_some(()));
-    assert!(Options::new().open_read_only(&directory).unwrap().durable_end() >= ids.end);
 
     queue.push(b"later").unwrap();
     assert_eq!(ok(&server, "consume t").lines().count(), 50);
