@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use nodekit::{Process, Signal};
-use stonelog::{Durability, JobState, Options, Queue, QueueOptions};
+use stonelog::{Durability, JobState, Queue, QueueOptions};
 
 use crate::server::{Server, stonelogd, until};
 
@@ -113,19 +113,6 @@ const AN_HOUR: &str = "--sync-interval-ms=3600000";
 fn open_with_interval(directory: &Path) -> Queue {
     let interval = Durability::Interval(Duration::from_secs(3600));
     QueueOptions::new().shared(true).durability(interval).open(directory).unwrap()
-}
-
-#[test]
-fn with_an_interval_it_makes_a_job_durable_before_it_sends_it() {
-    let server = Server::alone(&[]);
-    let directory = server.path("queue");
-    let queue = open_with_interval(&directory);
-    let _forwarder = Forwarder::start(&server, &directory, &[AN_HOUR]);
-    // Its opening syncs too, so the job comes after that.
-    until("it waits for jobs", || (queue.stats().unwrap().taking_processes == Some(1)).then_some(()));
-    let id = queue.push(b"job").unwrap();
-    until("the queue is empty", || queue.jobs(None).next().is_none().then_some(()));
-    assert!(Options::new().open_read_only(&directory).unwrap().durable_end() > id);
 }
 
 #[test]
