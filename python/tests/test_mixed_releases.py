@@ -223,6 +223,25 @@ def test_the_release_syncs_each_call_whoever_serves(start, releases, watched):
     assert syncs_of("old") >= 100
 
 
+def test_after_a_failed_sync_a_late_acknowledgement_ends_no_job_of_the_release(start, watched):
+    owner = start("new")
+    worker = start("new", opening_of("new"))
+    assert worker("shared._step_back(True), shared.sync()") == (None, None)
+    assert worker("shared.push(b'taken back')") == 0
+    worker.assign("job", "shared.take()")
+    Path("failing-sync").touch()
+    assert "may be lost" in worker("shared.sync()")
+
+    owner.kill()
+    owner = start("old")
+    assert owner("shared.push(b'news')") == 0
+    # The worker greets the next owner while another job has its id.
+    owner.kill()
+    owner = start("old")
+    assert worker("job.ack()").startswith("JobExpiredError")
+    assert owner("shared.take(0).data") == b"news"
+
+
 def test_the_release_reads_what_a_kill_has_left_unsynced(start):
     new = start("new", "stonelog.Queue('queue', durability=3600)")
     new.assign("log", "stonelog.Log('log', durability='manual', write_through=True)")
