@@ -225,6 +225,7 @@ def test_the_release_syncs_each_call_whoever_serves(start, releases, watched):
 
 def test_after_a_failed_sync_a_late_acknowledgement_ends_no_job_of_the_release(start, watched):
     owner = start("new")
+    successor = start("old")
     worker = start("new", opening_of("new"))
     assert worker("shared._step_back(True), shared.sync()") == (None, None)
     assert worker("shared.push(b'taken back')") == 0
@@ -233,10 +234,9 @@ def test_after_a_failed_sync_a_late_acknowledgement_ends_no_job_of_the_release(s
     assert "may be lost" in worker("shared.sync()")
 
     owner.kill()
-    owner = start("old")
-    assert owner("shared.push(b'news')") == 0
+    assert successor("shared.push(b'news')") == 0
     # The worker greets the next owner while another job has its id.
-    owner.kill()
+    successor.kill()
     owner = start("old")
     assert worker("job.ack()").startswith("JobExpiredError")
     assert owner("shared.take(0).data") == b"news"

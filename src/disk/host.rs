@@ -67,6 +67,9 @@ pub trait Host: Send + Sync + Debug {
         false
     }
 
+    /// Says whether calls come back without a sync. Only then may a wait poll before it sleeps.
+    fn expect_quick_calls(&self, _are_quick: bool) {}
+
     /// Lets a thread of the program wait for bytes, or for the end. Returns `false` after the timeout.
     fn wait_for_input(&self, _socket: &dyn Socket, _timeout: Duration) -> bool {
         false

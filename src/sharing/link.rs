@@ -181,6 +181,7 @@ impl<R: Role> Link<R> {
         let (numbers, interests): (Vec<u64>, Vec<_>) =
             node.interests(ready, clock_millis).into_iter().unzip();
         drop(life);
+        self.host.expect_quick_calls(node.has_quick_calls());
         drop(node);
         self.is_thread_awake.store(false, Ordering::SeqCst);
         let flags = self.host.wait(&interests, timeout);

@@ -84,6 +84,11 @@ impl Node {
         self.owner.is_some()
     }
 
+    /// Whether this process makes or serves calls that wait for no sync.
+    pub(super) fn has_quick_calls(&self) -> bool {
+        self.owner.as_ref().map_or_else(|| self.role.has_interval(), Owner::answers_before_sync)
+    }
+
     /// It takes effect in the next step.
     pub(super) fn set_may_serve(&mut self, may_serve: bool) {
         if may_serve && !self.may_serve {

@@ -130,6 +130,10 @@ impl Owner {
         }
     }
 
+    pub(super) fn answers_before_sync(&self) -> bool {
+        self.service.answers_before_sync()
+    }
+
     fn is_alone(&self) -> bool {
         self.peers.len() == 1
     }

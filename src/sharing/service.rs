@@ -28,6 +28,11 @@ pub(crate) trait Role: Send + Sync + 'static {
         None
     }
 
+    /// Whether its calls may be answered before their sync.
+    fn has_interval(&self) -> bool {
+        false
+    }
+
     /// What each owner must know of this client. A higher `version` can add fields at the end.
     fn greeting(&self, version: u32) -> Vec<u8>;
 

@@ -137,6 +137,10 @@ impl Role for Member {
         (self.options.user == User::Forwarder).then_some("forwarder")
     }
 
+    fn has_interval(&self) -> bool {
+        self.options.interval().is_some()
+    }
+
     fn greeting(&self, version: u32) -> Vec<u8> {
         let clock_millis = self.clock_millis();
         let restated = |(held, attempt): (&Held, &Attempt)| Restated {

@@ -1,10 +1,11 @@
 //! The [`Host`] of Linux and macOS: locks show who lives and who owns, and a Unix socket connects them.
 //!
-//! Invariant: nothing here depends on a clock or a process id, so it also works between containers.
+//! Invariant: no lock here depends on a clock or a process id, so it also works between containers.
 
 mod folder;
 mod listener;
 mod socket;
+mod spin;
 mod wakeup;
 
 use std::any::Any;
@@ -15,12 +16,13 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use rustix::event::{PollFd, PollFlags, Timespec};
+use rustix::event::{PollFd, PollFlags};
 use rustix::fs::{Mode, OFlags};
 
 use self::folder::{Enrolment, Folder, Inode};
 use self::listener::Listener;
 use self::socket::OsSocket;
+use self::spin::Spin;
 use self::wakeup::Wakeup;
 use super::file::OsFile;
 use super::permissions::Permissions;
@@ -52,6 +54,8 @@ pub(super) struct OsHost {
     /// Both ends live equally long, so a write never raises SIGPIPE.
     bell_reader: UnixStream,
     bell_writer: UnixStream,
+    spin_of_thread: Spin,
+    spin_of_caller: Spin,
 }
 
 /// Whether any process shares the log in this directory.
@@ -93,6 +97,8 @@ impl OsHost {
             spares: Mutex::default(),
             bell_reader,
             bell_writer,
+            spin_of_thread: Spin::default(),
+            spin_of_caller: Spin::default(),
         })
     }
 
@@ -251,9 +257,8 @@ impl Host for OsHost {
         let wakeup = interests.iter().find_map(|it| Listener::of(it.socket.as_ref())?.wakeup.get());
         watched.extend(wakeup.map(|wakeup| PollFd::new(wakeup, PollFlags::IN)));
         watched.push(PollFd::from_borrowed_fd(bell, PollFlags::IN));
-        let timeout = Timespec::try_from(timeout.min(LONGEST_TIMEOUT)).ok();
         // After an error, such as a signal, the caller tries all sockets.
-        let has_failed = rustix::event::poll(&mut watched, timeout.as_ref()).is_err();
+        let has_failed = self.spin_of_thread.poll(&mut watched, timeout.min(LONGEST_TIMEOUT)).is_err();
         let mut ready: Vec<bool> = watched.iter().map(|it| has_failed || !it.revents().is_empty()).collect();
         if ready.pop() == Some(true) {
             // Bytes that stay only end the next wait too.
@@ -272,11 +277,16 @@ impl Host for OsHost {
         cfg!(target_os = "linux")
     }
 
+    fn expect_quick_calls(&self, are_quick: bool) {
+        self.spin_of_thread.allow(are_quick);
+        self.spin_of_caller.allow(are_quick);
+    }
+
     fn wait_for_input(&self, socket: &dyn Socket, timeout: Duration) -> bool {
         let Some(descriptor) = descriptor_of(socket) else { return false };
         let mut watched = [PollFd::from_borrowed_fd(descriptor, PollFlags::IN)];
         // After a signal, the background thread goes on too.
-        rustix::event::poll(&mut watched, Timespec::try_from(timeout).ok().as_ref()) == Ok(1)
+        self.spin_of_caller.poll(&mut watched, timeout) == Ok(1)
     }
 
     fn ring(&self) {
