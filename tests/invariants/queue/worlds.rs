@@ -464,7 +464,7 @@ fn pushes_with_options_give_the_results_of_the_model() {
 
 #[test]
 fn a_crash_at_any_write_keeps_the_options_of_each_push() {
-    let seen = run(Plan::with_options, seeds(0..size(2, 30)), size(600, 3000), call_with_some_crashes);
+    let seen = run(Plan::with_options, seeds(0..size(3, 30)), size(600, 3000), call_with_some_crashes);
     assert!(seen.crashes > 50 && seen.found_keys > 0, "{seen:?}");
 }
 
