@@ -109,13 +109,15 @@ fn of_sixteen_jobs_only_the_two_that_kill_their_process_are_set_aside() {
 
 #[test]
 fn a_kill_does_not_count_against_a_job_whose_time_limit_had_ended() {
-    let options = with_backoff().time_limit(SECOND);
+    // After a whole second, the sync of the attempt would write its end too.
+    let limit = SECOND / 2;
+    let options = with_backoff().time_limit(limit);
     for seed in 0..10 {
         let mut processes = Processes::new(seed, seed % 2 == 1);
         let mut process = processes.start(&options);
         process.queue.push("").unwrap();
         let _hung = take(&process.queue);
-        processes.pass(SECOND);
+        processes.pass(limit);
         assert_eq!(process.queue.stats().unwrap().delayed, 1);
         processes.restart(&mut process, &options);
         let job = process.queue.jobs(None).next().unwrap().unwrap();
