@@ -81,7 +81,7 @@ fn extend_with_zeros(file: &dyn DiskFile, old: u64, length: u64) -> io::Result<(
     // Set the length before writing the zeros, to fail early if `length` exceeds the maximum file
     // size. Otherwise, the zeros could fill the disk before the error occurs.
     file.set_length(length)?;
-    let zeros = [0; ZERO_BYTES];
+    let zeros = vec![0; ZERO_BYTES];
     let mut position = old;
     while position < length {
         let count = usize::try_from(length - position).unwrap_or(ZERO_BYTES).min(ZERO_BYTES);
