@@ -9,8 +9,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::claim::{Answer, Claim};
+use super::identity::Lineage;
 use super::local::Unshared;
-use super::open::open;
+use super::open::{open, stored_lineage};
 use super::options::QueueOptions;
 use super::push_options::Pushed;
 use super::remote::Shared;
@@ -59,6 +60,17 @@ impl Handle {
         match &self.kind {
             Kind::Unshared(queue) => queue.directory(),
             Kind::Shared(queue) => queue.directory(),
+        }
+    }
+
+    pub(super) fn lineage(&self) -> Result<Lineage> {
+        match &self.kind {
+            Kind::Unshared(queue) => Ok(queue.lineage()),
+            // The file has it, so an owner of any release will do.
+            Kind::Shared(queue) => {
+                let lineage = stored_lineage(&queue.disk()?, queue.directory());
+                queue.check_presence().and(lineage)
+            }
         }
     }
 

@@ -10,6 +10,7 @@
 mod adapters;
 mod claim;
 mod handle;
+mod identity;
 mod job;
 mod leftovers;
 mod local;
@@ -469,6 +470,27 @@ impl Queue {
     /// See [`Queue::stats`].
     pub async fn stats_async(&self) -> Result<QueueStats> {
         self.handle.stats(Mode::Async).await
+    }
+
+    /// Returns 32 hexadecimal digits that tell this queue's ids from those of any other. A receiver that skips
+    /// duplicates compares both the identity and the id. Read it after the take, for each upload.
+    ///
+    /// | after | the identity is |
+    /// |---|---|
+    /// | a crash, a move of the directory, or a repair that knows what it has lost | the same |
+    /// | the loss of all files, a restore of a backup, or a salvage | new |
+    /// | damage that changes [`uncounted_losses`](QueueStats::uncounted_losses) | new |
+    /// | a plain copy of the files, as by `cp` or in a disk image | the same, so use only one of them |
+    ///
+    /// With a new identity, the receiver can get old jobs a second time. With an
+    /// [interval](QueueOptions::durability), call [`Queue::sync`] before you send an id.
+    ///
+    /// # Errors
+    /// See [`Queue::stats`].
+    pub fn identity(&self) -> Result<String> {
+        // This comes first, so a shared queue has an owner, which has finished its repairs.
+        let losses = self.stats()?.uncounted_losses;
+        Ok(self.handle.lineage()?.identity(losses))
     }
 
     /// Makes all earlier calls durable. Only an opening [with an interval](QueueOptions::durability) needs it.

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
+use super::identity::Lineage;
 use super::leftovers::shrink_quarantine;
 use super::options::{QueueOptions, User};
 use super::settings::Settings;
@@ -18,7 +19,7 @@ use crate::disk::{self, Disk};
 use crate::error::{Error, Result};
 use crate::format::queue::{VALUE_KEY, VALUE_MAGIC};
 use crate::log::Log;
-use crate::manifest;
+use crate::manifest::{self, Reading};
 use crate::options::AutoRepair;
 
 pub(super) fn check_directory(options: &QueueOptions, directory: &Path) -> Result<()> {
@@ -43,6 +44,17 @@ pub(super) fn stored_settings(disk: &Arc<dyn Disk>, directory: &Path) -> Result<
     let Some(value) = value.filter(|value| !value.is_empty()) else { return Ok(None) };
     let why = "its settings need a newer version of Stonelog".to_string();
     Settings::decode(value).map(Some).ok_or(Error::NotAQueue { directory: directory.to_path_buf(), why })
+}
+
+/// For a queue that another process may have open.
+pub(super) fn stored_lineage(disk: &Arc<dyn Disk>, directory: &Path) -> Result<Lineage> {
+    let entered =
+        disk::enter(disk, directory).map_err(|error| Error::io("opening", directory, None, error))?;
+    match manifest::read_beside_writer(entered.disk.as_ref(), &entered.directory)? {
+        Reading::Whole { state, .. } => Ok(Lineage { uuid: state.uuid, epoch: state.history.current().id }),
+        Reading::Damaged(damage) => Err(damage.into()),
+        Reading::Absent => Err(Error::NoLog { directory: directory.to_path_buf() }),
+    }
 }
 
 pub(super) struct Opened {

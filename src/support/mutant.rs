@@ -263,6 +263,7 @@ mutants! {
     QueueDamageIsLoss "queue-damage-is-loss" "an opening gives up the jobs that a repair could bring back",
     QueueMissingUnlisted "queue-missing-unlisted" "a listing leaves out the jobs that wait for a repair",
     QueueRestoredLate "queue-restored-late" "a restore gives a queue the first offset of a later backup",
+    QueueIdentityKept "queue-identity-kept" "a queue keeps its identity although its ids can repeat",
     QueueHoldIgnored "queue-hold-ignored" "a queue deletes the records that a backup holds, although it has room",
     QueueDeletionNeedsRoom "queue-deletion-needs-room" "a queue without room for a checkpoint deletes nothing",
     QueueOldClientWelcome "queue-old-client-welcome" "a client of an older release joins a queue that it cannot read",

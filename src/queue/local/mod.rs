@@ -13,6 +13,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use super::claim::Answer;
+use super::identity::Lineage;
 use super::request::{Command, Reply, Request, lost_calls};
 use super::writer::Writer;
 use crate::engine::Waiter;
@@ -101,6 +102,11 @@ impl Unshared {
 
     pub(super) fn directory(&self) -> &Path {
         self.local.log.directory()
+    }
+
+    pub(super) fn lineage(&self) -> Lineage {
+        let position = self.local.log.position(0);
+        Lineage { uuid: position.uuid, epoch: position.epoch }
     }
 
     pub(super) async fn call(&self, command: Command<'_>, timeout: Duration, mode: Mode) -> Result<Answer> {

@@ -20,6 +20,7 @@ use super::open::{check_directory, stored_settings};
 use super::options::QueueOptions;
 use super::request::{Command, Held, Request, Return, lost_calls};
 use super::settings::Settings;
+use crate::disk::Disk;
 use crate::error::{Error, Result};
 use crate::format::fields::Decoder;
 use crate::sharing::{Call, Client, Lane, Link, Mode, Repeat, Wait, now};
@@ -49,6 +50,10 @@ impl Shared {
 
     pub(super) fn directory(&self) -> &Path {
         &self.client.directory
+    }
+
+    pub(super) fn disk(&self) -> Result<Arc<dyn Disk>> {
+        Ok(self.client.link()?.role.options.log.disk.clone())
     }
 
     pub(super) async fn call(

@@ -89,6 +89,7 @@ fn a_damaged_record_costs_at_most_its_own_job() {
 fn no_job_vanishes_in_silence() {
     let intact = disk(1);
     let (queue, jobs) = lived_in(&intact);
+    let identity = queue.identity().unwrap();
     let crashed = killed(&intact);
     queue.close().unwrap();
     // With these seeds, the damage ends right before the last checkpoint, and in the block of the next records.
@@ -111,6 +112,9 @@ fn no_job_vanishes_in_silence() {
         }
         .unwrap();
         println!("seed {seed}: {file}");
+        let probe = open(&disk.fork());
+        let is_old_id = probe.push("a new job").unwrap() < JOBS;
+        assert!(!is_old_id || probe.identity().unwrap() != identity, "a receiver would skip the new job");
         let (found, stats) = finish(&disk);
         let missing = jobs.difference(&found).count() as u64;
         assert!(stats.lost >= missing || stats.uncounted_losses > 0, "{missing} missing: {stats:?}");

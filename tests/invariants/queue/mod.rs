@@ -8,6 +8,7 @@ mod copies;
 mod damage;
 mod fairness;
 mod holds;
+mod identity;
 mod intervals;
 mod keys;
 mod limit;
