@@ -108,7 +108,8 @@ pub mod internals {
     pub use crate::queue::{
         ForeignRecords, Forwarded, Gap, Lateness, MissingJobs, OutsideJobs, QueueInternals, QueueReport,
         QueueSettings, missing_jobs, open_for_forwarder, open_for_operator, push_within, pushed_millis,
-        queue_report, queue_stats, running_jobs_of_owner, stats_of_owner, try_push, try_push_with, with_size,
+        put_back, queue_report, queue_stats, running_jobs_of_owner, stats_of_owner, try_push, try_push_with,
+        with_size,
     };
     pub use crate::repair::salvage::{Imported, Importer};
     pub use crate::repair::search::{carve, identify::uuid_of_stores};

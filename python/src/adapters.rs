@@ -95,6 +95,11 @@ impl Internals {
         self.queue.call(py, move |queue| queue.step_back(steps_back))
     }
 
+    fn ask_to_serve(&self, py: Python<'_>) -> PyResult<()> {
+        let queue = self.queue.get()?;
+        blocking(py, move || queue.ask_to_serve())
+    }
+
     fn check_presence(&self, py: Python<'_>) -> PyResult<()> {
         let queue = self.queue.get()?;
         blocking(py, move || queue.check_presence())

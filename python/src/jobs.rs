@@ -9,6 +9,7 @@ use std::sync::Arc;
 use futures_core::Stream;
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
+use stonelog::internals::put_back;
 use stonelog::{Error, FailedJob, Job, JobInfo, JobState};
 
 use crate::calls::blocking;
@@ -132,6 +133,15 @@ impl Taken {
 
     fn start_extend(&self, place: usize) -> PyResult<Pending> {
         Ok(Pending::new(self.extension(place)?))
+    }
+
+    /// Returns a job to its place, and its attempt does not count. It does not wait for the disk.
+    fn put_back(&self, py: Python<'_>, place: usize) -> PyResult<()> {
+        let job = self.remove(place)?;
+        blocking(py, || {
+            put_back(job);
+            Ok::<(), Failure>(())
+        })
     }
 
     /// Lets one job or all fail, unless they have ended. It does not wait for the disk.

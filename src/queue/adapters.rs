@@ -43,7 +43,7 @@ pub trait QueueInternals {
     fn give_back(&self, job: Job) -> Result<()>;
 
     /// From now on, the calls that end jobs outlast a frozen owner, so that those jobs do not run twice. It
-    /// suits borrowed jobs: under a time limit, a call that has taken effect before can report a late job.
+    /// suits jobs without a time limit: under one, a call that has taken effect before can report a late job.
     fn keep_endings(&self);
 
     /// Says that a supervisor knows this process by `token`. Call it before the first take. The queue then ends
@@ -59,6 +59,10 @@ pub trait QueueInternals {
     /// With `true`, this process hands a shared queue over, and does not serve it again until `false`. It can
     /// then be frozen without stopping the others.
     fn step_back(&self, steps_back: bool) -> Result<()>;
+
+    /// From now on, each owner of a shared queue hands over to this process, unless it has asked too, or is of an
+    /// earlier release. A worker asks, because another owner may be a shell that someone suspends. It does not wait.
+    fn ask_to_serve(&self) -> Result<()>;
 
     /// Fails if a shared queue is deleted or replaced, so that only a new opening helps. It does not wait.
     fn check_presence(&self) -> Result<()>;
@@ -126,9 +130,18 @@ impl QueueInternals for Queue {
         self.handle.set_may_serve(!steps_back)
     }
 
+    fn ask_to_serve(&self) -> Result<()> {
+        self.handle.ask_to_serve()
+    }
+
     fn check_presence(&self) -> Result<()> {
         self.handle.check_presence()
     }
+}
+
+/// Like [`QueueInternals::give_back`], but does not wait for the owner.
+pub fn put_back(job: Job) {
+    drop(job.give_back(Return::Unseen, Mode::Async));
 }
 
 /// Like [`Queue::push_with_async`], but waits for room as long as the caller says. The id is that of the first job.

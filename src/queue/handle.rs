@@ -239,6 +239,13 @@ impl Handle {
         }
     }
 
+    pub(super) fn ask_to_serve(&self) -> Result<()> {
+        match &self.kind {
+            Kind::Unshared(_) => Ok(()),
+            Kind::Shared(queue) => queue.ask_to_serve(),
+        }
+    }
+
     pub(super) fn check_presence(&self) -> Result<()> {
         match &self.kind {
             Kind::Unshared(_) => Ok(()),

@@ -27,7 +27,7 @@ mod stored;
 mod waiting;
 mod writer;
 
-pub use adapters::{Lateness, QueueInternals, push_within, try_push, try_push_with};
+pub use adapters::{Lateness, QueueInternals, push_within, put_back, try_push, try_push_with};
 pub use job::{Job, pushed_millis};
 pub use operator::{Forwarded, OutsideJobs, open_for_forwarder, open_for_operator};
 pub use options::{QueueOptions, with_size};

@@ -15,6 +15,10 @@ pub(super) const NO_FIRST_VERSION: &str =
 /// Says that a client has greeted with version 1, and knows a higher one. No call has this number, so an owner
 /// of version 1 ignores it.
 pub(super) const KNOWS_MORE: Frame<'_> = Frame::EndWait(u64::MAX);
+/// A client asks the owner to hand over. No call has this number, so an earlier release ignores it.
+pub(super) const WANTS_TO_SERVE: Frame<'_> = Frame::EndWait(u64::MAX - 1);
+/// The owner hands over on request, so only a client that wants to serve should try. It is ignored in the same way.
+pub(super) const GIVE_WAY: Frame<'_> = Frame::Nothing(u64::MAX - 1);
 const MAGIC: [u8; 8] = *b"STONESHR";
 /// Enough to name 100,000 running jobs.
 pub(super) const MOST_HELLO_BYTES: usize = 4 << 20;

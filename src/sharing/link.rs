@@ -13,7 +13,7 @@ use std::time::Duration;
 use super::alone::Alone;
 use super::calls::{Call, Calls, Done};
 use super::errors;
-use super::node::{Node, TICK_MILLIS};
+use super::node::{Node, TICK_MILLIS, Wish};
 use super::presence::check_fate;
 use super::service::Role;
 use crate::disk::host::{Host, Socket};
@@ -67,8 +67,19 @@ struct Life {
     /// A waker that this thread runs can drop the last handle.
     stepping: Option<ThreadId>,
     duty: Duty,
+    wants_to_serve: bool,
     /// The threads that wait for another `phase` or `duty`.
     watchers: Vec<Thread>,
+}
+
+impl Life {
+    fn wish(&self) -> Wish {
+        match self.duty {
+            Duty::MayServe if self.wants_to_serve => Wish::Serve,
+            Duty::MayServe => Wish::Either,
+            Duty::Resigning | Duty::Resigned => Wish::StayClient,
+        }
+    }
 }
 
 /// Whether this client may be the owner.
@@ -154,15 +165,15 @@ impl<R: Role> Link<R> {
         if self.leave_if_due(&mut node) {
             return false;
         }
-        let may_serve = lock(&self.life).duty == Duty::MayServe;
-        node.set_may_serve(may_serve);
+        let wish = lock(&self.life).wish();
+        node.set_wish(wish);
         self.step(|| node.step(ready));
         if self.leave_if_due(&mut node) {
             return false;
         }
         let clock_millis = self.host.steady_millis();
         let mut life = lock(&self.life);
-        if life.duty == Duty::Resigning && !may_serve && !node.is_owner() {
+        if life.duty == Duty::Resigning && wish == Wish::StayClient && !node.is_owner() {
             life.duty = Duty::Resigned;
             life.watchers.drain(..).for_each(|watcher| watcher.unpark());
         }
@@ -383,6 +394,12 @@ impl<R: Role> Link<R> {
             self.host.park();
             life = lock(&self.life);
         }
+    }
+
+    /// From now on, each owner hands over to this client, unless it has asked too. It does not wait.
+    pub(crate) fn ask_to_serve(&self) {
+        lock(&self.life).wants_to_serve = true;
+        self.host.ring();
     }
 
     /// Ends all waits, lets the other calls finish, and leaves.

@@ -12,6 +12,7 @@
 //! 5. When a connection ends, the client goes back to step 2. It sends its unanswered calls again, as far as
 //!    their [`Repeat`] allows. After a `Goodbye` it knows that none of them has run.
 //! 6. An owner makes its deleted files again. If it cannot serve all, it says `Goodbye`, and stays a client.
+//!    It also does so for a client that wants to serve, unless it wants that itself. The others give way.
 //! 7. A client whose log is deleted or replaced leaves for good, and all its calls fail. `presence` notices that.
 //!
 //! `link` has the calls of the program, and `node` the steps of the background thread. `calls` is the client's

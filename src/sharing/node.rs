@@ -10,7 +10,8 @@ use super::calls::{Calls, Repeat};
 use super::connection::Connection;
 use super::errors;
 use super::frames::{
-    FIRST_VERSION, Frame, KNOWS_MORE, MOST_FRAME_BYTES, NO_FIRST_VERSION, ONLY_FIRST_VERSION, VERSION,
+    FIRST_VERSION, Frame, GIVE_WAY, KNOWS_MORE, MOST_FRAME_BYTES, NO_FIRST_VERSION, ONLY_FIRST_VERSION,
+    VERSION, WANTS_TO_SERVE,
 };
 use super::lock_file::LockFile;
 use super::owner::Owner;
@@ -31,6 +32,14 @@ const RELAPSE_MILLIS: u64 = 60_000;
 /// Names the connection to the owner in a wait.
 const TO_OWNER: u64 = u64::MAX;
 
+/// Whether a client is the owner, if it can choose.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Wish {
+    StayClient,
+    Either,
+    Serve,
+}
+
 pub(super) struct Node {
     host: Arc<dyn Host>,
     role: Arc<dyn Role>,
@@ -42,7 +51,9 @@ pub(super) struct Node {
     /// Whether the program's opening has succeeded.
     pub(super) is_open: bool,
     owner: Option<Owner>,
-    may_serve: bool,
+    wish: Wish,
+    /// Whether the present owner knows of [`Wish::Serve`].
+    has_asked: bool,
     search: Search,
     presence: Presence,
     handed_over_at: Option<u64>,
@@ -70,7 +81,8 @@ impl Node {
             lock_timeout_millis: lock_timeout.as_millis().try_into().unwrap_or(u64::MAX),
             is_open: false,
             owner: None,
-            may_serve: true,
+            wish: Wish::Either,
+            has_asked: false,
             search: Search::default(),
             presence: Presence::default(),
             handed_over_at: None,
@@ -90,11 +102,11 @@ impl Node {
     }
 
     /// It takes effect in the next step.
-    pub(super) fn set_may_serve(&mut self, may_serve: bool) {
-        if may_serve && !self.may_serve {
+    pub(super) fn set_wish(&mut self, wish: Wish) {
+        if self.wish == Wish::StayClient && wish != Wish::StayClient {
             self.search.try_at_once();
         }
-        self.may_serve = may_serve;
+        self.wish = wish;
     }
 
     /// The sockets to wait for, each with the number that [`Node::step`] knows it by. `ready` are those of
@@ -233,10 +245,31 @@ impl Node {
         {
             self.hand_over(reason);
         }
-        if self.is_owner() && !self.may_serve {
-            self.stop_serving();
-        }
+        self.follow_wish();
         self.follow_clock();
+    }
+
+    fn follow_wish(&mut self) {
+        match (&mut self.owner, self.wish) {
+            (Some(_), Wish::StayClient) => self.stop_serving(),
+            (Some(_), Wish::Serve) if !mutant::on(Mutant::SharingVolunteersAlternate) => {}
+            // Without its lock file, the successor would take this process for dead.
+            (Some(owner), _) if owner.has_volunteer() && !self.lock_file.is_missing => {
+                owner.tell_to_give_way();
+                self.stop_serving();
+            }
+            (None, Wish::Serve) if !self.has_asked && !self.lock_file.is_missing => self.ask_to_serve(),
+            _ => {}
+        }
+    }
+
+    fn ask_to_serve(&mut self) {
+        if self.search.may_ask_to_serve(self.host.steady_millis())
+            && let Some(connection) = &mut lock(&self.calls).connection
+        {
+            connection.queue(&WANTS_TO_SERVE.encode());
+            self.has_asked = true;
+        }
     }
 
     fn hand_over(&mut self, reason: Error) {
@@ -271,7 +304,7 @@ impl Node {
             // A takeover could cost it its jobs, so it does not begin.
             Some(_) if self.lock_file.is_missing && !self.is_open => self.reach(Stage::NoLockFile),
             Some(socket) => self.greet(Connection::new(socket)),
-            None if !self.may_serve => self.reach(Stage::NoOwner),
+            None if self.wish == Wish::StayClient => self.reach(Stage::NoOwner),
             None if !self.search.may_serve(has_calls, host.steady_millis()) => {}
             None => match host.elect().map_err(failed)? {
                 Some(listener) => self.serve(listener)?,
@@ -344,6 +377,8 @@ impl Node {
             Frame::Failure(number, error) => {
                 lock(&self.calls).answer(number, Err(errors::decode(error, directory, self.role.words())));
             }
+            GIVE_WAY if self.wish == Wish::Serve || mutant::on(Mutant::SharingNobodyGivesWay) => {}
+            GIVE_WAY => self.search.give_way(self.host.steady_millis()),
             Frame::Nothing(number) => lock(&self.calls).answer(number, Ok(None)),
             Frame::Waiting(number) => lock(&self.calls).note_waiting(number),
             Frame::Warning(text) => tracing::warn!(directory = %directory.display(), "{text}"),
@@ -391,7 +426,8 @@ impl Node {
         if self.is_gone(Presence::look_inside) {
             return;
         }
-        self.reach(Stage::Welcome);
+        self.search.note_welcome(self.host.steady_millis());
+        self.has_asked = false;
         // Until now, only the lock file has kept the receipts. From now on, the connection does.
         if !mutant::on(Mutant::SharingFileUnchecked)
             && let Err(error) = self.lock_file.renew(self.host.as_ref())

@@ -11,7 +11,8 @@ use std::time::Duration;
 use super::connection::Connection;
 use super::errors;
 use super::frames::{
-    FIRST_VERSION, Frame, KNOWS_MORE, MOST_FRAME_BYTES, MOST_HELLO_BYTES, NO_FIRST_VERSION, VERSION,
+    FIRST_VERSION, Frame, GIVE_WAY, KNOWS_MORE, MOST_FRAME_BYTES, MOST_HELLO_BYTES, NO_FIRST_VERSION,
+    VERSION, WANTS_TO_SERVE,
 };
 use super::health::{Health, Others};
 use super::lock_file::LockFile;
@@ -42,6 +43,7 @@ struct Peer {
     /// The highest version of the protocol that both speak.
     version: u32,
     is_welcome: bool,
+    wants_to_serve: bool,
     told_settings: Vec<u8>,
 }
 
@@ -52,6 +54,7 @@ impl Peer {
             client: None,
             version: FIRST_VERSION,
             is_welcome: false,
+            wants_to_serve: false,
             told_settings: Vec::new(),
         }
     }
@@ -246,6 +249,17 @@ impl Owner {
         (!would_lose_jobs || self.health.failures.call.is_some()).then_some(reason)
     }
 
+    pub(super) fn has_volunteer(&self) -> bool {
+        self.peers.values().any(|peer| peer.wants_to_serve)
+    }
+
+    /// Call it before [`Owner::close`].
+    pub(super) fn tell_to_give_way(&mut self) {
+        for peer in self.peers.values_mut().filter(|peer| peer.version > FIRST_VERSION) {
+            peer.connection.queue(&GIVE_WAY.encode());
+        }
+    }
+
     fn accept(&mut self) {
         self.health.failures.accept = None;
         for _ in 0..MOST_CALLS_IN_A_ROUND {
@@ -302,6 +316,7 @@ impl Owner {
             }
             // It meant to greet an older owner. Now it connects again, with its own version.
             KNOWS_MORE => self.dismiss(connection, Frame::Goodbye),
+            WANTS_TO_SERVE => self.peers.get_mut(&connection).ok_or(Garbage)?.wants_to_serve = true,
             Frame::InUse(_) if mutant::on(Mutant::SharingReceiptsKept) => {}
             Frame::InUse(slots) => self.service.keep_only_slots(client, slots),
             Frame::EndWait(number) => self.service.end_wait(CallId { connection, number }, answers),

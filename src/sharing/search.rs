@@ -15,6 +15,10 @@ const LONGEST_PAUSE_MILLIS: u64 = 100;
 const LONGEST_IDLE_PAUSE_MILLIS: u64 = 1000;
 /// A client that could not serve leaves that to the others, for up to this time.
 const LONGEST_REST_MILLIS: u64 = 1000;
+/// The client that has asked to serve may be frozen by now, so the others leave it only this time.
+const GIVE_WAY_MILLIS: u64 = 1000;
+/// Each handover holds up all calls. So a client that could not serve does not ask again for this time.
+const UNFIT_MILLIS: u64 = 60_000;
 /// With less free space, a filesystem may refuse even an empty file.
 const ROOM_FOR_FILES: u64 = 512 << 10;
 
@@ -44,6 +48,8 @@ pub(super) struct Search {
     pause: u64,
     rests_until: u64,
     rest: u64,
+    gives_way_until: u64,
+    unfit_until: u64,
 }
 
 impl Search {
@@ -60,7 +66,22 @@ impl Search {
 
     /// After a failure, only a call is worth another recovery.
     pub(super) fn may_serve(&self, has_calls: bool, clock_millis: u64) -> bool {
-        self.failure.is_none() || has_calls && self.rests_until <= clock_millis
+        let has_rested = self.failure.is_none() || has_calls && self.rests_until <= clock_millis;
+        has_rested && self.gives_way_until <= clock_millis
+    }
+
+    pub(super) fn may_ask_to_serve(&self, clock_millis: u64) -> bool {
+        let is_fit = self.unfit_until <= clock_millis || mutant::on(Mutant::SharingUnfitAsks);
+        is_fit && self.stage == Stage::Welcome
+    }
+
+    pub(super) fn give_way(&mut self, clock_millis: u64) {
+        self.gives_way_until = clock_millis + GIVE_WAY_MILLIS;
+    }
+
+    pub(super) fn note_welcome(&mut self, clock_millis: u64) {
+        self.note_stage(Stage::Welcome, clock_millis);
+        self.gives_way_until = 0;
     }
 
     pub(super) fn note_try(&mut self, clock_millis: u64) {
@@ -83,6 +104,7 @@ impl Search {
         self.note_stage(Stage::Failed, clock_millis);
         // That is no fault of this process.
         if !matches!(error, Error::Locked { .. }) {
+            self.unfit_until = clock_millis + UNFIT_MILLIS;
             self.rests_until = clock_millis + self.rest;
             self.rest = (self.rest * 4).clamp(1, LONGEST_REST_MILLIS);
         }

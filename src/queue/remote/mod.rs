@@ -111,6 +111,10 @@ impl Shared {
         self.client.link().map(|link| link.set_may_serve(may_serve))
     }
 
+    pub(super) fn ask_to_serve(&self) -> Result<()> {
+        self.client.link().map(|link| link.ask_to_serve())
+    }
+
     pub(super) fn check_presence(&self) -> Result<()> {
         self.client.link()?.check_presence()
     }

@@ -13,7 +13,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use stonelog::disk::sim::{Fault, FaultError, Operation};
-use stonelog::internals::open_for_operator;
+use stonelog::internals::{QueueInternals, open_for_operator};
 use stonelog::{Error, Job, JobState, Pushed, Queue, WhenFull};
 use testkit::{DIRECTORY, size};
 
@@ -247,6 +247,10 @@ impl World {
         let program =
             Program { machine, judge: self.judge.clone(), process, queue, longest_job: self.longest_job };
         self.tasks.extend((0..tasks).map(|_| (process, Box::pin(program.clone().run(calls)) as Task)));
+    }
+
+    pub fn ask_to_serve(&self, process: usize) {
+        self.queues.get(&process).into_iter().for_each(|queue| queue.ask_to_serve().unwrap());
     }
 
     /// Returns `false` when all programs have ended.

@@ -22,4 +22,5 @@ mod stories;
 mod supervision;
 mod upgrade;
 mod versions;
+mod volunteers;
 mod workers;
