@@ -350,6 +350,10 @@ impl Queue {
         self.call(py, stonelog::Queue::stats).map(counts)
     }
 
+    fn identity(&self, py: Python<'_>) -> PyResult<String> {
+        self.call(py, stonelog::Queue::identity)
+    }
+
     fn start_stats(&self) -> PyResult<Pending> {
         let queue = self.queue.get()?;
         Ok(Pending::new(async move { queue.stats_async().await.map(counts) }))

@@ -6,6 +6,7 @@ that it has stored.
 
 from __future__ import annotations
 
+import asyncio
 import enum
 import math
 import os
@@ -544,6 +545,18 @@ class Queue(QueueInternals):
     async def stats_async(self) -> QueueStats:
         """Like `stats`."""
         return _stats(await finish(self._queue.start_stats()))
+
+    def identity(self) -> str:
+        """32 hexadecimal digits that tell this queue's ids from those of any other.
+
+        A receiver that skips duplicates compares both. Read it after the take, for each upload. It
+        is new after the loss of all files, a restore, or damage that hides how many jobs were lost.
+        """
+        return self._queue.identity()
+
+    async def identity_async(self) -> str:
+        """Like `identity`."""
+        return await asyncio.to_thread(self.identity)
 
     def job(self, job_id: int, /) -> JobInfo | None:
         """Looks up one job, whatever the backlog. It is `None` if it has ended, or never was."""

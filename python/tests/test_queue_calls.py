@@ -207,3 +207,14 @@ def test_a_process_that_has_stepped_back_can_be_frozen(process):
     os.kill(process("queue._step_back(True)").pid, signal.SIGSTOP)
     with stonelog.Queue("queue", shared=True) as queue:
         assert queue.push(b"a") == 0
+
+
+def test_the_identity_stays_until_the_queue_loses_its_files(shared):
+    with stonelog.Queue("queue", shared=shared) as queue:
+        first = queue.identity()
+    assert bytes.fromhex(first).hex() == first and len(first) == 32
+    with stonelog.Queue("queue", shared=shared) as queue:
+        assert asyncio.run(queue.identity_async()) == first
+    shutil.rmtree("queue")
+    with stonelog.Queue("queue", shared=shared) as queue:
+        assert queue.identity() != first
