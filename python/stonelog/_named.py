@@ -6,25 +6,41 @@ the filesystem ignores case. A folder that starts with a dot is no queue.
 
 from __future__ import annotations
 
+import errno
 import os
 import re
+import time
+import weakref
 from contextlib import AbstractContextManager, nullcontext
-from typing import Any
+from typing import Any, NamedTuple
 from urllib.parse import unquote
 
 from ._arguments import Directory, as_interval
-from ._errors import DiskError, UsageError
+from ._errors import ClosedError, DiskError, UsageError
+from ._ownership import create_for_owner
 from ._queue import Queue
 
 MAX_TRACKED_JOBS = 2_000_000
 _LONGEST_FOLDER = 255
+_IDLE_SECONDS = 60
+_SECONDS_BETWEEN_SWEEPS = 10
+# The program itself can be short of descriptors. Opening a queue for each call would not help it.
+_FEWEST_OPEN_QUEUES = 4
 _UNSAFE_BYTE = re.compile(rb"\A\.|[^a-z0-9_.-]")
 
 # The path and the interval. An app that wants each call synced must not get another app's opening.
 _Opening = tuple[str, "float | None"]
 
+
+class _Use(NamedTuple):
+    time: float
+    process: int
+
+
 # A framework makes many of its own objects, and each `Queue` costs a thread.
 _open_queues: dict[_Opening, Queue] = {}
+_last_uses: dict[_Opening, _Use] = {}
+_swept_at = time.monotonic()
 _real_directories: dict[str, str] = {}
 
 
@@ -42,11 +58,52 @@ def _open_queue(opening: _Opening) -> Queue | None:
         return None
     try:
         queue._check_presence()
-    except DiskError:
+    except (ClosedError, DiskError):
         # It stays open for those who still have it, so that their calls name the cause.
         _open_queues.pop(opening, None)
         return None
     return queue
+
+
+def _close_unless_used(opening: _Opening) -> None:
+    """A queue closes with its last reference, and so never during another thread's call."""
+    try:
+        reference = weakref.ref(_open_queues.pop(opening))
+    except KeyError:
+        return
+    if (queue := reference()) is not None:
+        _open_queues.setdefault(opening, queue)
+
+
+def _is_short_of_descriptors() -> bool:
+    try:
+        return len(os.listdir("/dev/fd")) > os.sysconf("SC_OPEN_MAX") * 3 // 4 > 0
+    except OSError as error:
+        return error.errno == errno.EMFILE
+
+
+def _close_unneeded() -> None:
+    """Closes the queues that are deleted or idle, and more if descriptors are short."""
+    global _swept_at
+    _swept_at = time.monotonic()
+    is_crowded = True
+    for opening, use in sorted(_last_uses.copy().items(), key=lambda item: item[1]):
+        has_many = len(_open_queues) > _FEWEST_OPEN_QUEUES
+        is_crowded = is_crowded and has_many and _is_short_of_descriptors()
+        if is_crowded or _swept_at - use.time > _IDLE_SECONDS:
+            _close_unless_used(opening)
+        # In a forked child, this look would connect to the queue.
+        elif use.process == os.getpid():
+            _open_queue(opening)
+        if opening not in _open_queues:
+            _last_uses.pop(opening, None)
+
+
+def _note_use(opening: _Opening) -> None:
+    now = time.monotonic()
+    _last_uses[opening] = _Use(now, os.getpid())
+    if now - _swept_at >= _SECONDS_BETWEEN_SWEEPS:
+        _close_unneeded()
 
 
 def _escaped(name: str) -> str:
@@ -64,7 +121,10 @@ def folder_of(name: str) -> str:
 
 
 class NamedQueues:
-    """Opens shared queues with `options`, each only once in a process, until it is deleted."""
+    """Opens shared queues with `options`, each only once in a process.
+
+    A queue stays open while someone has it. Otherwise, a later call can close it.
+    """
 
     def __init__(self, directory: Directory, **options: Any) -> None:
         path = os.fsdecode(directory)
@@ -90,21 +150,28 @@ class NamedQueues:
         """Creates the queue if it is missing."""
         opening = self._opening_of(name)
         queue = _open_queue(opening)
-        if queue is not None:
-            return queue
-        # There is no lock, because a fork could leave it locked.
-        new = Queue(self._real_path_of(name), **self._options)
+        if queue is None:
+            _close_unneeded()
+            # There is no lock, because a fork could leave it locked.
+            new = self._new_opening(self._real_path_of(name))
+            queue = _open_queues.setdefault(opening, new)
+            if queue is not new:
+                new.close()
+        _note_use(opening)
+        return queue
+
+    def _new_opening(self, path: str) -> Queue:
+        file_mode = self._options.get("file_mode")
+        create_for_owner(path, file_mode, lambda draft: Queue(draft, **self._options).close())
+        queue = Queue(path, **self._options)
         # The opening may have created the directory.
         real_directory(self.directory)
-        queue = _open_queues.setdefault(opening, new)
-        if queue is not new:
-            new.close()
         return queue
 
     def find(self, name: str) -> Queue | None:
         """Like `open`, but creates no queue."""
-        queue = _open_queue(self._opening_of(name))
-        return self.open(name) if queue is None and self._exists(name) else queue
+        is_open = _open_queue(self._opening_of(name)) is not None
+        return self.open(name) if is_open or self._exists(name) else None
 
     def open_briefly(self, name: str) -> AbstractContextManager[Queue]:
         """For a walk over all queues, which could run out of descriptors if they stayed open."""
