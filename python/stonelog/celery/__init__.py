@@ -1,6 +1,7 @@
 """A broker for Celery that needs no server. The manual is docs/library/TASKS.md.
 
-Import this module, and set the broker to a directory: `stonelog:///var/lib/shop/tasks`.
+Set the broker to a directory: `stonelog:///var/lib/shop/tasks`. kombu then imports this module,
+through `_stonelog_kombu`. If it says "No such transport", import this module yourself.
 """
 
 from __future__ import annotations
@@ -8,7 +9,7 @@ from __future__ import annotations
 from celery import signals
 from kombu.transport import TRANSPORT_ALIASES
 
-from ._errors import enter_worker as _enter_worker
+from . import _worker
 from ._moving import move_tasks
 from ._transport import Transport
 
@@ -26,4 +27,5 @@ def _let_workers_talk(**_: object) -> None:
 # kombu has no entry point for transports.
 TRANSPORT_ALIASES["stonelog"] = "stonelog.celery:Transport"
 signals.worker_init.connect(_let_workers_talk)
-signals.worker_init.connect(_enter_worker)
+signals.worker_init.connect(_worker.on_start)
+signals.worker_shutdown.connect(_worker.on_shutdown)

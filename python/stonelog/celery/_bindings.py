@@ -66,6 +66,8 @@ class Bindings:
         self._files = files
         self.folder = f"{files.directory}/.celery-1/bindings"
         self._durable: set[Binding] = set()
+        # The worker's outbox writes them when the disk has room.
+        self.unwritten: set[Binding] = set()
 
     def _folder_of(self, exchange: str) -> str:
         return f"{self.folder}/{_files.digest(exchange)}"
@@ -84,12 +86,15 @@ class Bindings:
     def remove(self, binding: Binding) -> None:
         folder = self._folder_of(binding.exchange)
         self._durable.discard(binding)
+        self.unwritten.discard(binding)
         _files.remove(f"{folder}/{_file_name(binding)}")
         if binding.process is None:
             _files.sync_folder(folder)
 
     def of(self, exchange: str) -> list[Binding]:
-        return self._read_folder(self._folder_of(exchange))
+        stored = self._read_folder(self._folder_of(exchange))
+        self.unwritten.difference_update(stored)
+        return stored + [each for each in list(self.unwritten) if each.exchange == exchange]
 
     def restore(self, exchange: str) -> list[Binding]:
         """Adds those of this connection again, if the broker's directory was deleted.

@@ -1,10 +1,13 @@
 """The broker's directory, and the way of a message into its queues and mailboxes.
 
-Invariant: a task for a durable queue is stored when `publish` returns, or the call fails.
+Invariant: a task for a durable queue is stored when `publish` returns, or the call fails. Only in
+a worker can it be in the outbox instead.
 """
 
 from __future__ import annotations
 
+import errno
+import os
 import time
 from collections.abc import Mapping
 from functools import partial
@@ -13,15 +16,22 @@ from urllib.parse import unquote
 
 from kombu.exceptions import OperationalError
 
+from .._errors import Error
 from .._named import NamedQueues, real_directory
-from . import _mailboxes, _messages, _revoking
-from ._bindings import Bindings
-from ._errors import despite_earlier_loss, is_disk_full, warn_rarely
+from . import _mailboxes, _messages, _revoking, _worker
+from ._bindings import Binding, Bindings
+from ._errors import is_disk_full, warn_rarely
 from ._files import Files
 from ._messages import Message
 
 _QUEUE_OPTIONS = ("durability", "file_mode", "lock_timeout", "max_tracked_jobs")
+# Attempts count the kills of a task, and never set it aside. Nothing takes it from a living worker.
+_FIXED_OPTIONS = {"max_attempts": (1 << 32) - 1, "backoff": None, "time_limit": None}
+# A queue frees whole segments, which have up to 16 MiB, and up to a 32nd of its backlog.
+_MOST_SPARE_BYTES = 64 << 20
+_SPARE_SHARE = 8
 
+Options = Mapping[str, Any]
 # The name of a queue, and for a mailbox also its process.
 _Target = tuple[str, "str | None"]
 
@@ -42,20 +52,68 @@ def directory_in(url: str | None) -> str:
     return real_directory(directory)
 
 
+def _check_spare_room(directory: str) -> None:
+    """If chains filled the whole disk, none could store its next task, and so none could end."""
+    try:
+        status = os.statvfs(directory)
+    except FileNotFoundError:
+        return  # The push creates it again.
+    free = status.f_frsize * (status.f_bfree if os.geteuid() == 0 else status.f_bavail)
+    spare = min(_MOST_SPARE_BYTES, status.f_frsize * status.f_blocks // _SPARE_SHARE)
+    if free < spare:
+        why = f"Only {free >> 10} KiB of space are left, and workers need {spare >> 10} KiB"
+        raise OSError(errno.ENOSPC, why)
+
+
 class Broker:
-    def __init__(self, directory: str, options: Mapping[str, Any]) -> None:
+    def __init__(self, directory: str, options: Options) -> None:
         self.directory = directory
         self.files = Files(directory, options.get("file_mode"))
         self.bindings = Bindings(self.files)
         # The options of a former broker may stay in the settings.
-        ours = {name: options[name] for name in _QUEUE_OPTIONS if name in options}
-        self.queues = NamedQueues(directory, **ours)
-        self.declared_queues: set[str] = set()
+        self._options = {name: options[name] for name in _QUEUE_OPTIONS if name in options}
+        self.queues = NamedQueues(directory, **self._options, **_FIXED_OPTIONS)
+        self._declared_queues: set[str] = set()
+
+    def declare_queue(self, name: str) -> int:
+        """Returns the number of its waiting tasks."""
+        try:
+            waiting = len(self.queues.open(name))
+        except Error as error:
+            # The push that follows creates it too.
+            if not _worker.outlasts(error):
+                raise
+            waiting = 0
+        self._declared_queues.add(name)
+        return waiting
+
+    def delete_queue(self, name: str) -> None:
+        """The folder stays, because other processes may have the queue open."""
+        for binding in self.bindings.all():
+            if binding.queue == name and binding.process is None:
+                self.bindings.remove(binding)
+        if (queue := self.queues.find(name)) is not None:
+            queue.clear()
+
+    def bind(self, binding: Binding) -> None:
+        try:
+            self.bindings.add(binding)
+        except OSError as error:
+            if not _worker.outlasts(error):
+                raise
+            if binding not in self.bindings.unwritten:
+                self.bindings.unwritten.add(binding)
+                call = partial(_bind_later, self.directory, self._options, binding)
+                _worker.send_later(call, self.bindings.folder, f"a binding of {binding.queue!r}")
 
     def _targets_named(self, name: str, message: Message) -> set[_Target]:
-        if name in self.declared_queues:
+        if name in self._declared_queues:
             return {(name, None)}
         if processes := _mailboxes.processes_with(self.files, name):
+            own = _mailboxes.find(self.files, name)
+            if own is not None and not own.readers and _messages.is_task(message):
+                what = "a queue with `auto_delete` or `exclusive` loses its tasks with this process"
+                warn_rarely(what, name)
             return {(name, process) for process in processes}
         is_reply = _mailboxes.has_generated_name(name) and not _messages.is_task(message)
         if is_reply and self.queues.find(name) is None:
@@ -87,24 +145,47 @@ class Broker:
         else:
             _revoking.push_revocable(queue, message, delay)
 
-    def _send(self, name: str, process: str, message: Message, may_drop: bool) -> None:
-        data, priority = _messages.encode(message), _messages.priority(message)
-        try:
+    def _store(self, target: _Target, message: Message) -> None:
+        name, process = target
+        if process is None:
+            _worker.despite_earlier_loss(partial(self._push, name, message))
+        else:
+            data, priority = _messages.encode(message), _messages.priority(message)
             _mailboxes.send(self.files, name, process, data, priority)
-        except OSError as error:
-            if not (may_drop and is_disk_full(error)):
+
+    def _send(self, target: _Target, message: Message, may_drop: bool) -> None:
+        name, process = target
+        is_durable = process is None
+        if is_durable and not _worker.is_calling():
+            _check_spare_room(self.directory)
+        try:
+            self._store(target, message)
+        except (Error, OSError) as error:
+            if may_drop and not is_durable and is_disk_full(error):
+                warn_rarely("events, questions to workers and their answers are dropped", error)
+                return
+            if not _worker.outlasts(error):
                 raise
-            warn_rarely("events, questions to workers and their answers are dropped", error)
+            # A task that waited for its result could not free the disk.
+            is_result = not is_durable and not _messages.is_task(message)
+            causes = [] if is_result else _worker.causes_of(message["headers"])
+            call = partial(_store_later, self.directory, self._options, target, message)
+            _worker.send_later(call, f"{self.directory}/{name}", _messages.title(message), causes)
 
     def publish(self, message: Message, exchange: str, routing_key: str) -> None:
         command = _revoking.command_in(message, exchange)
         # A worker must go on when the disk is full. Whoever waits for an answer notices the loss.
         is_unconfirmed = command is not None and "reply_to" not in command
         may_drop = bool(exchange) and not is_unconfirmed and not _messages.is_task(message)
-        for name, process in self._targets(message, exchange, routing_key):
-            if process is None:
-                despite_earlier_loss(partial(self._push, name, message))
-            else:
-                self._send(name, process, message, may_drop)
+        for target in self._targets(message, exchange, routing_key):
+            self._send(target, message, may_drop)
         if command is not None:
             _revoking.remove_revoked(self.queues, command)
+
+
+def _store_later(directory: str, options: Options, target: _Target, message: Message) -> None:
+    Broker(directory, options)._store(target, message)
+
+
+def _bind_later(directory: str, options: Options, binding: Binding) -> None:
+    Broker(directory, options).bindings.add(binding)

@@ -15,10 +15,10 @@ from kombu.exceptions import ChannelError
 from kombu.transport import base, virtual
 from kombu.utils.uuid import uuid
 
-from . import _mailboxes, _messages
+from . import _mailboxes, _messages, _worker
 from ._bindings import Binding
 from ._broker import Broker
-from ._consumers import Consumer, Consumers
+from ._consumers import Consumer, Consumers, Unacknowledged
 from ._deliveries import Delivery, FromMailbox, FromQueue
 from ._errors import as_kombu_errors
 from ._mailboxes import Mailbox
@@ -35,12 +35,6 @@ def _with_kombu_errors(method: _Method) -> _Method:
             return method(channel, *arguments, **options)
 
     return cast(_Method, call)
-
-
-def _is_mailbox(queue: str, options: dict[str, Any]) -> bool:
-    """Whether only one process reads this queue. `auto_delete` alone does not say so."""
-    is_temporary = options.get("auto_delete") or "x-expires" in (options.get("arguments") or {})
-    return bool(options.get("exclusive") or (is_temporary and _mailboxes.has_generated_name(queue)))
 
 
 class Channel(virtual.Channel):  # type: ignore[misc, unused-ignore]
@@ -66,19 +60,21 @@ class Channel(virtual.Channel):  # type: ignore[misc, unused-ignore]
         mailbox = _mailboxes.declare(self.broker.files, queue, may_drop=may_drop, expires=expires)
         if may_drop:
             self._subscriptions[queue] = mailbox
+        is_named = not _mailboxes.has_generated_name(queue) and _mailboxes.is_for_events(queue)
+        if is_named and self.broker.queues.find(queue) is not None:
+            # Release 0.1.7 has stored these events in a queue, which would grow for ever.
+            self.broker.delete_queue(queue)
 
     @_with_kombu_errors
     def queue_declare(self, queue: str | None = None, passive: bool = False, **options: Any) -> Any:
         queue = queue or f"amq.gen-{uuid()}"
         if passive:
             return super().queue_declare(queue, passive=True)
-        if _is_mailbox(queue, options):
+        if _mailboxes.is_mailbox(queue, options):
             self._declare_mailbox(queue, options.get("arguments") or {})
             # `rpc` declares its mailbox for each task, and a count would read the whole folder.
             return queue_declare_ok_t(queue, 0, 0)
-        waiting = len(self.broker.queues.open(queue))
-        self.broker.declared_queues.add(queue)
-        return queue_declare_ok_t(queue, waiting, 0)
+        return queue_declare_ok_t(queue, self.broker.declare_queue(queue), 0)
 
     def _has_queue(self, queue: str, **_: Any) -> bool:
         return self._mailbox(queue) is not None or self.broker.queues.find(queue) is not None
@@ -105,12 +101,8 @@ class Channel(virtual.Channel):  # type: ignore[misc, unused-ignore]
         if mailbox := self._mailbox(queue):
             self._subscriptions.pop(queue, None)
             mailbox.delete()
-            return
-        # The folder stays, because other processes may have the queue open.
-        self.queue_purge(queue)
-        for binding in self.broker.bindings.all():
-            if binding.queue == queue and binding.process is None:
-                self.broker.bindings.remove(binding)
+        else:
+            self.broker.delete_queue(queue)
 
     def _binding(self, queue: str, exchange: str | None, routing_key: str | None) -> Binding:
         exchange = exchange or "amq.direct"
@@ -127,7 +119,7 @@ class Channel(virtual.Channel):  # type: ignore[misc, unused-ignore]
         if mailbox := self._mailbox(queue):
             mailbox.bind(binding)
         else:
-            self.broker.bindings.add(binding)
+            self.broker.bind(binding)
 
     @_with_kombu_errors
     def queue_unbind(
@@ -190,13 +182,18 @@ class Channel(virtual.Channel):  # type: ignore[misc, unused-ignore]
             delivery.set_aside(str(error))
             self.connection.notice_room()
             return None
+        title = _messages.title(message)
+        if delivery.is_postponed(title, self.consumers.deliveries()):
+            self.connection.notice_room()
+            return None
         tag = next(self._delivery_tags)
         message["properties"]["delivery_tag"] = tag
         message["properties"]["delivery_info"]["redelivered"] = delivery.is_repeated
         if no_ack:
             delivery.ack()
         else:
-            self.consumers.unacknowledged[tag] = (delivery, _messages.title(message))
+            task_id = _messages.task_id(message)
+            self.consumers.unacknowledged[tag] = Unacknowledged(delivery, title, task_id)
         return self.Message(message, channel=self)
 
     def deliver_one(self) -> bool:
@@ -212,7 +209,7 @@ class Channel(virtual.Channel):  # type: ignore[misc, unused-ignore]
             letter = mailbox.take()
             return None if letter is None else FromMailbox(mailbox, letter)
         found = self.broker.queues.find(queue)
-        jobs = None if found is None else found.borrow_batch(1, timeout=0)
+        jobs = None if found is None else found.take_batch(1, timeout=0)
         return FromQueue(queue, jobs[0], self.connection.endings) if jobs else None
 
     @_with_kombu_errors
@@ -222,7 +219,7 @@ class Channel(virtual.Channel):  # type: ignore[misc, unused-ignore]
                 return message
         return None
 
-    def _forget(self, tag: int) -> tuple[Delivery, str] | None:
+    def _forget(self, tag: int) -> Unacknowledged | None:
         """`None` if it has needed no acknowledgement, or has gone back with the channel."""
         found = self.consumers.unacknowledged.pop(tag, None)
         if found is not None:
@@ -233,12 +230,13 @@ class Channel(virtual.Channel):  # type: ignore[misc, unused-ignore]
         tags = [delivery_tag]
         if multiple:
             tags = [tag for tag in list(self.consumers.unacknowledged) if tag <= delivery_tag]
-        for delivery, _ in filter(None, map(self._forget, tags)):
-            delivery.ack()
+        for delivery, _, task_id in filter(None, map(self._forget, tags)):
+            if not _worker.holds_back(task_id, delivery.ack_on_any_thread):
+                delivery.ack()
 
     def basic_reject(self, delivery_tag: int, requeue: bool = False) -> None:
         if found := self._forget(delivery_tag):
-            delivery, title = found
+            delivery, title, _ = found
             if requeue:
                 delivery.requeue()
             else:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import sys
 from collections import OrderedDict
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 
 from ._deliveries import Delivery
@@ -20,11 +20,17 @@ class Consumer(NamedTuple):
     callback: Callable[[Any], object]
 
 
+class Unacknowledged(NamedTuple):
+    delivery: Delivery
+    title: str
+    task_id: str
+
+
 class Consumers:
     def __init__(self) -> None:
         self.prefetch_count = 0
-        # By their delivery tags, each with the words that name it.
-        self.unacknowledged: dict[int, tuple[Delivery, str]] = {}
+        # By their delivery tags.
+        self.unacknowledged: dict[int, Unacknowledged] = {}
         # Both are by the consumers' tags, in the order of their next turns.
         self._to_deliver: OrderedDict[str, Consumer] = OrderedDict()
         self._to_ask: OrderedDict[str, QueueSource] = OrderedDict()
@@ -81,10 +87,14 @@ class Consumers:
     def is_job_coming(self) -> bool:
         return any(source.is_fetching_first_job() for source in self._to_ask.values())
 
+    def deliveries(self) -> Iterator[Delivery]:
+        for each in list(self.unacknowledged.values()):
+            yield each.delivery
+
     def give_back(self) -> None:
         while self.unacknowledged:
-            _, (delivery, _) = self.unacknowledged.popitem()
-            delivery.give_back()
+            _, last = self.unacknowledged.popitem()
+            last.delivery.give_back()
 
     def close(self) -> None:
         for tag in list(self._to_deliver):

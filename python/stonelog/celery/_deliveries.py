@@ -5,9 +5,10 @@ Invariant: an ending leaves for the queue's owner at once, and the event loop ne
 
 from __future__ import annotations
 
+import random
 import time
-from collections import OrderedDict, deque
-from collections.abc import Callable
+from collections import deque
+from collections.abc import Callable, Iterable
 from typing import Any, Union
 
 from .. import _jobs, _native
@@ -19,10 +20,17 @@ from ._waiting import Waiter
 
 _SECONDS_TO_CLOSE = 10
 # The oldest job goes first. So without a pause, tasks that always come back would starve the rest.
-_PAUSES = (0, 1, 4, 16, 64, 256, 600)
-_MOST_REMEMBERED = 10_000
+_PAUSES = (1, 4, 16, 64, 256, 400)
+_FIRST_PAUSED_ATTEMPT = 3
+# It is below the last pauses, so a long task gets this far.
+_LONG_SECONDS = 120
 
-_JobName = tuple[str, int]
+# The program may seed the usual generator.
+_random = random.SystemRandom()
+
+
+def _warn_unconfirmed(error: Error | str) -> None:
+    warn_rarely("the end of a task is not confirmed, so it may come again", error)
 
 
 class Endings:
@@ -31,16 +39,12 @@ class Endings:
     def __init__(self, waiter: Waiter) -> None:
         self._waiter = waiter
         self._under_way: deque[_native.Pending[object]] = deque()
-        self._requeues: OrderedDict[_JobName, int] = OrderedDict()
-
-    def _warn(self, error: Error | str) -> None:
-        warn_rarely("the end of a task is not confirmed, so it may come again", error)
 
     def _has_ended(self, call: _native.Pending[object]) -> bool:
         try:
             return self._waiter.poll(call) is not None
         except Error as error:
-            self._warn(error)
+            _warn_unconfirmed(error)
             return True
 
     def end(
@@ -56,7 +60,7 @@ class Endings:
             elif not self._has_ended(call := start(*arguments)):
                 self._under_way.append(call)
         except Error as error:
-            self._warn(error)
+            _warn_unconfirmed(error)
 
     def collect(self) -> None:
         for _ in range(len(self._under_way)):
@@ -72,42 +76,66 @@ class Endings:
             self.collect()
         while self._under_way:
             self._under_way.popleft().cancel()
-            self._warn("the process that serves its queue gives no answer")
-
-    def was_requeued(self, job: _JobName) -> bool:
-        return job in self._requeues
-
-    def count_requeue(self, job: _JobName) -> float:
-        """Returns the job's pause."""
-        before = self._requeues.pop(job, 0)
-        self._requeues[job] = before + 1
-        if len(self._requeues) > _MOST_REMEMBERED:
-            self._requeues.popitem(last=False)
-        return _PAUSES[min(before, len(_PAUSES) - 1)]
+            _warn_unconfirmed("the process that serves its queue gives no answer")
 
 
 class FromQueue:
-    """A borrowed job: neither a kill nor a requeue costs it an attempt."""
+    """A job. Its attempts count its kills, its requeues and its pauses.
+
+    The first two attempts run. From then on, each odd one is a pause, and each even one runs.
+    """
 
     def __init__(self, queue: str, job: Job, endings: Endings) -> None:
         self.data = job.data
         self._name = (queue, job.id)
         self._taken, self._place = job._taken, job._place
         self._endings = endings
-        self.is_repeated = endings.was_requeued(self._name)
+        self._attempts = job.attempts
+        self._taken_at = time.monotonic()
+        self.is_repeated = job.attempts > 1
+
+    def _is_suspect(self) -> bool:
+        return self._attempts >= _FIRST_PAUSED_ATTEMPT
+
+    def _is_long_suspect(self) -> bool:
+        return self._is_suspect() and time.monotonic() - self._taken_at >= _LONG_SECONDS
+
+    def is_postponed(self, title: str, others: Iterable[Delivery]) -> bool:
+        """Returns the job to its queue, if it must not run now. The worker already has `others`."""
+        if not self._is_suspect():
+            return False
+        pauses, is_rested = divmod(self._attempts - _FIRST_PAUSED_ATTEMPT, 2)
+        if not is_rested:
+            self._pause(title, _PAUSES[min(pauses, len(_PAUSES) - 1)])
+            return True
+        # Otherwise, a task that outlasts this one's pauses could be killed by it for ever.
+        if any(isinstance(each, FromQueue) and each._is_long_suspect() for each in others):
+            self.requeue()
+            return True
+        return False
+
+    def _pause(self, title: str, usual_seconds: float) -> None:
+        # A kill hits all tasks of a worker. They must not come again together with its cause.
+        seconds = usual_seconds * _random.uniform(0.5, 1.5)
+        text = "%s pauses for %.1f s as job %d of %r: it is requeued, or its workers die, too often"
+        logger.warning(text, title, seconds, *reversed(self._name))
+        taken = self._taken
+        self._endings.end(taken.retry_after, taken.start_retry_after, self._place, seconds)
 
     def ack(self) -> None:
         self._endings.end(self._taken.ack, self._taken.start_ack, self._place)
 
+    def ack_on_any_thread(self) -> None:
+        try:
+            self._taken.ack(self._place)
+        except Error as error:
+            _warn_unconfirmed(error)
+
     def give_back(self) -> None:
-        self._taken.release(self._place, "")
+        self._taken.put_back(self._place)
 
     def requeue(self) -> None:
-        taken = self._taken
-        if pause := self._endings.count_requeue(self._name):
-            self._endings.end(taken.retry_after, taken.start_retry_after, self._place, pause)
-        else:
-            self._endings.end(taken.fail, taken.start_fail, self._place, "")
+        self._endings.end(self._taken.fail, self._taken.start_fail, self._place, "")
 
     def set_aside(self, reason: str) -> None:
         taken = self._taken
@@ -123,8 +151,13 @@ class FromMailbox:
         self._mailbox = mailbox
         self._letter = letter
 
+    def is_postponed(self, title: str, others: Iterable[Delivery]) -> bool:
+        return False
+
     def ack(self) -> None:
         """Its file is already gone."""
+
+    ack_on_any_thread = ack
 
     def give_back(self) -> None:
         try:

@@ -11,6 +11,8 @@ import os
 import weakref
 from collections.abc import Iterator
 
+from .._ownership import folder_mode, owner_for
+
 
 class Descriptor:
     """It closes with its last reference, and so never while another greenlet waits on it."""
@@ -65,13 +67,12 @@ class Files:
     def __init__(self, directory: str, file_mode: int | None) -> None:
         self.directory = directory
         self._file_mode = (file_mode or 0) & 0o666 | 0o600
-        self._folder_mode = self._file_mode | (self._file_mode & 0o444) >> 2
-        self._owner: tuple[int, int] | None = None
+        self._folder_mode = folder_mode(file_mode)
+        # Otherwise, the workers could not answer `sudo celery inspect`.
+        self._owner = owner_for(directory)
         self.make_folder(directory, is_durable=True)
-        status = os.stat(f"{directory}/.")
-        if os.geteuid() == 0 and status.st_uid != 0:
-            # Otherwise, the workers could not answer `sudo celery inspect`.
-            self._owner = (status.st_uid, status.st_gid)
+        # It fails if that is no directory.
+        os.stat(f"{directory}/.")
 
     def _give_away(self, descriptor: int) -> None:
         if self._owner is not None:

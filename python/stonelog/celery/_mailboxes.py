@@ -14,7 +14,9 @@ import shutil
 import time
 import weakref
 from collections import deque
-from typing import NamedTuple
+from typing import Any, NamedTuple
+
+from celery._state import _get_active_apps
 
 from . import _files, _processes
 from ._bindings import Binding, Bindings
@@ -32,6 +34,26 @@ _UUID_AT_END = re.compile(r"(\A|\.|amq\.gen-)[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-
 
 def has_generated_name(queue: str) -> bool:
     return queue.endswith(".pidbox") or _UUID_AT_END.search(queue) is not None
+
+
+def is_for_events(queue: str) -> bool:
+    """A receiver can have any name after its app's prefix."""
+    apps = [app for app in list(_get_active_apps()) if app.configured]
+    prefixes = {"celeryev", *(app.conf.event_queue_prefix for app in apps)}
+    return any(queue.startswith(f"{prefix}.") for prefix in prefixes)
+
+
+def is_mailbox(queue: str, options: dict[str, Any]) -> bool:
+    """Whether only the process that declares this queue reads it. A sender declares it too."""
+    if options.get("exclusive"):
+        return True
+    if options.get("auto_delete"):
+        return has_generated_name(queue) or is_for_events(queue)
+    if "x-expires" not in (options.get("arguments") or {}):
+        return False
+    # Celery's settings can take `auto_delete` from its own queues.
+    is_broadcast = queue.startswith("bcast.") and has_generated_name(queue)
+    return is_broadcast or queue.endswith(".pidbox") or is_for_events(queue)
 
 
 def _folder_of(files: Files, queue: str) -> str:

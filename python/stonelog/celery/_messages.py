@@ -1,4 +1,4 @@
-"""A message as it is stored: one JSON object. docs/library/TASKS.md describes its fields.
+"""A message as it is stored: one JSON object. docs/FORMAT.md describes its fields.
 
 Invariant: each release reads version 1, and ignores fields that it does not know.
 """
@@ -64,6 +64,11 @@ def decode(data: bytes) -> Message:
 
 def is_task(message: Message) -> bool:
     return "task" in message["headers"] and "id" in message["headers"]
+
+
+def task_id(message: Message) -> str:
+    """With `task_protocol = 1`, the headers have none."""
+    return str(message["headers"].get("id") or message["properties"].get("correlation_id"))
 
 
 def title(message: Message) -> str:

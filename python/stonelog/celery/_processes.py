@@ -37,6 +37,8 @@ def _forget_if_deleted(directory: str) -> None:
 def own_name(files: Files) -> str:
     _forget_if_deleted(files.directory)
     while files.directory not in _own:
+        for directory in list(_own):
+            _forget_if_deleted(directory)
         remove_dead(files.directory)
         _try_to_join(files)
     name, _ = _own[files.directory]

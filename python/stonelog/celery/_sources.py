@@ -18,6 +18,7 @@ from .._errors import Error
 from .._jobs import Batch
 from .._loops import _can_pass
 from .._queue import Queue
+from . import _worker
 from ._deliveries import Endings, FromMailbox, FromQueue
 from ._errors import warn_rarely
 from ._files import Descriptor
@@ -36,10 +37,13 @@ class QueueSource:
 
     def __init__(self, name: str, queue: Queue, waiter: Waiter, endings: Endings) -> None:
         self._name = name
-        self._queue = queue._queue
+        # This reference keeps it open.
+        self._queue = queue
         self._internals = queue._internals
         # Otherwise, a task that ends while the owner is frozen would run again.
         self._internals.keep_endings()
+        if _worker.is_main_process():
+            self._internals.ask_to_serve()
         self._waiter = waiter
         self._endings = endings
         self._wait: _native.Pending[bool] | None = None
@@ -63,8 +67,11 @@ class QueueSource:
         count = min(room, _MOST_JOBS_OF_A_TAKE - len(self._arrived))
         if not is_ready or count <= 0:
             return False
+        if _worker.has_full_outbox():
+            self._paused_until = self._waiter.wake_after(_PAUSE_SECONDS)
+            return False
         self._wanted = count
-        self._take = self._queue.start_take((count, sys.maxsize, True), 0)
+        self._take = self._queue._queue.start_take((count, sys.maxsize, False), 0)
         self.collect()
         if self._take is None:
             self._waiter.wake()
@@ -92,7 +99,7 @@ class QueueSource:
             self._paused_until = None
             self._wait = self._internals.start_wait(math.inf)
         if self._take is not None and (result := self._waiter.poll(self._take)):
-            jobs = Batch(self._queue, result[0])
+            jobs = Batch(self._queue._queue, result[0])
             self._arrived.extend(FromQueue(self._name, job, self._endings) for job in jobs)
             if len(jobs) < self._wanted:
                 self._wait = self._internals.start_wait(math.inf)

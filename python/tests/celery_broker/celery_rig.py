@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -15,6 +16,7 @@ import pytest
 from conftest import PATIENCE
 
 from stonelog._named import NamedQueues
+from stonelog.celery._broker import _FIXED_OPTIONS
 
 IS_FULL = bool(os.environ.get("STONELOG_FULL"))
 
@@ -53,7 +55,7 @@ class Shop:
     def __init__(self, directory, bytecode):
         self.directory = directory
         self.url = f"stonelog://{directory}"
-        self.queues = NamedQueues(directory)
+        self.queues = NamedQueues(directory, **_FIXED_OPTIONS)
         self.settings = {
             "broker_url": self.url,
             "task_acks_late": True,
@@ -62,6 +64,9 @@ class Shop:
             "worker_lost_wait": 0.1,
         }
         self.app = celery_shop.make_app(self.settings)
+        # For the next processes.
+        self.variables = {}
+        self.prefix = []
         self._bytecode = bytecode
         self._processes = []
 
@@ -81,11 +86,12 @@ class Shop:
             "PYTHONPYCACHEPREFIX": str(self._bytecode),
             "SHOP_SETTINGS": json.dumps({**self.settings, **settings}),
             "FLOWER_UNAUTHENTICATED_API": "true",
+            **self.variables,
         }
         log = Path(f"output-{len(self._processes)}").absolute()
         with log.open("w") as output:
             process = subprocess.Popen(
-                [sys.executable, "-u", *arguments],
+                [*self.prefix, sys.executable, "-u", *arguments],
                 env=environment,
                 stdout=output,
                 stderr=output,
@@ -96,12 +102,18 @@ class Shop:
         return process
 
     def owner(self, queue):
-        """Call it before any other process opens the queue."""
+        """Call it before any other process opens the queue. Like a worker, it keeps the queue."""
         opening = f"stonelog.Queue({self.queues.path_of(queue)!r}, shared=True)"
-        program = f"import signal, stonelog; queue = {opening}; print('serves'); signal.pause()"
+        serving = f"queue = {opening}; queue._internals.ask_to_serve(); print('serves')"
+        program = f"import signal, stonelog; {serving}; signal.pause()"
         process = self.python("-c", program)
         until(lambda: "serves" in process.output())
         return process
+
+    def owner_process(self):
+        """The id is at the start of the file, while a process serves the queue."""
+        digits = re.match(rb"\d*", (self.directory / "celery" / "LOCK").read_bytes())[0]
+        return int(digits or 0)
 
     def celery(self, *arguments, **settings):
         return self.python("-m", "celery", "-A", "celery_shop", *arguments, **settings)

@@ -6,8 +6,9 @@ import signal
 import time
 
 import celery
+import kombu
 
-import stonelog.celery  # noqa: F401
+import stonelog.celery
 
 
 def write_note(text):
@@ -46,10 +47,32 @@ def poison(task):
     os.kill(os.getpid(), signal.SIGKILL)
 
 
+def devour(task):
+    """Like a service's limit of memory, it kills all processes of the worker."""
+    write_note(f"redelivered: {task.request.delivery_info['redelivered']}")
+    os.killpg(0, signal.SIGKILL)
+
+
+def step(task, _previous, name, result_bytes=0):
+    write_note(name)
+    return "x" * result_bytes
+
+
+def swell(task, text, size):
+    if not text:
+        raise task.retry(("x" * size, size), countdown=0.01)
+    return len(text)
+
+
 def make_app(settings):
     app = celery.Celery("shop", set_as_current=False, fixups=[])
     app.conf.update(settings)
-    for function in (note, add, total, hold, stubborn, poison):
+    if settings.get("has_topic_queue"):
+        mails = kombu.Queue("mails", kombu.Exchange("shop", "topic"), "mail.#")
+        app.conf.task_queues = [kombu.Queue("celery"), mails]
+    if "outbox_bytes" in settings:
+        stonelog.celery._outbox.MOST_BYTES = settings["outbox_bytes"]
+    for function in (note, add, total, hold, stubborn, poison, devour, step, swell):
         if function.__name__ != settings.get("missing_task"):
             app.task(function, name=function.__name__, bind=True, shared=False)
     return app

@@ -1,8 +1,7 @@
-"""Real workers through kills, a frozen owner and a full disk."""
+"""Real workers through kills, a frozen owner and a full queue."""
 
 import os
 import signal
-import subprocess
 from pathlib import Path
 
 import pytest
@@ -10,7 +9,7 @@ from celery_rig import IS_FULL, freeze, kill, notes, shop_fixture, until  # noqa
 from kombu.exceptions import OperationalError
 
 
-def test_kills_lose_no_task_and_cost_no_attempt(shop):
+def test_kills_lose_no_task_and_set_none_aside(shop):
     worker = shop.worker()  # the first owner
     for number in range(100):
         if number in (10, 40, 70):
@@ -22,7 +21,7 @@ def test_kills_lose_no_task_and_cost_no_attempt(shop):
         until(lambda: shop.counts()["running"] == 8)
         kill(worker)
         until(lambda: "running" not in shop.counts())
-        assert {job.attempts for job in shop.queues.open("celery").jobs()} == {0}
+        assert list(shop.counts()) == ["waiting"]
         Path(gate).touch()
         worker = shop.worker()
     until(lambda: shop.counts() == {})
@@ -89,39 +88,34 @@ def test_a_worker_keeps_its_tasks_while_the_owner_is_frozen(shop, ending):
     assert worker.output().count("Connected to") == 1
 
 
-@pytest.fixture
-def small_disk(shop):
-    disk = shop.directory.parent
-    disk.mkdir()
-    mount = ["mount", "-t", "tmpfs", "-o", "size=24m", "tmpfs", disk]
-    if subprocess.run(mount, capture_output=True).returncode != 0:
-        assert "mounts" in os.environ.get("STONELOG_MAY_SKIP", "mounts")
-        pytest.skip("this user cannot mount")
-    yield disk
-    try:
-        shop.close()
-    finally:
-        subprocess.run(["umount", "--lazy", disk], check=True)
-
-
-def test_a_full_disk_refuses_tasks_and_a_new_worker_still_runs_the_others(shop, small_disk):
-    def fill():
-        with pytest.raises(OSError), (small_disk / "filler").open("ab", buffering=0) as filler:
-            while True:
-                filler.write(bytes(1 << 20))
-
-    accepted = [shop.send("note", "first")]
-    fill()
-    with pytest.raises(OperationalError, match="(?i)space"):
+def test_a_chain_goes_on_when_its_queue_has_room_for_it_again(shop):
+    shop.configure(broker_transport_options={"max_tracked_jobs": 100})
+    note = shop.app.tasks["note"]
+    (note.si("first") | note.si("second").set(countdown=3600, queue="later")).delay()
+    with pytest.raises(OperationalError, match="max_tracked_jobs"):
         while True:
-            accepted.append(shop.send("note", "x" * 50_000))
-    fill()
-    worker = shop.worker("--task-events", mingle=True)
-    until(lambda: shop.counts() == {})
-    assert len(notes()) == len(accepted)
-    assert "gets no commands" in worker.output()
+            shop.send("note", "reminder", countdown=3600, queue="later")
+    worker = shop.worker("-Psolo")
+    until(lambda: "succeeded" in worker.output())
+    shop.queues.open("later").clear()
+    until(lambda: (shop.counts(), shop.counts("later")) == ({}, {"waiting": 1}))
 
-    (small_disk / "filler").unlink()
-    until(lambda: shop.app.control.ping(limit=1))
-    shop.send("note", "last")
-    until(lambda: "last" in notes())
+
+@pytest.mark.parametrize("pool", ["solo", *(["prefork", "threads", "gevent"] if IS_FULL else [])])
+def test_a_task_that_kills_its_whole_worker_pauses_and_the_others_run(shop, pool):
+    shop.send("devour")
+    others = {str(number) for number in range(5)}
+    for text in others:
+        shop.send("note", text)
+    arguments = "-P", pool, "-c1", "--prefetch-multiplier=8", "--without-mingle"
+    workers = [shop.celery("worker", *arguments)]
+
+    def restart_if_dead():
+        if workers[-1].poll() is not None:
+            workers.append(shop.celery("worker", *arguments))
+
+    until(lambda: restart_if_dead() or others <= set(notes()))
+    assert notes()[:2] == ["redelivered: False", "redelivered: True"]
+    assert ["pauses for" in worker.output() for worker in workers[:3]] == [False, False, True]
+    until(lambda: restart_if_dead() or sum(shop.counts().values()) == 1)
+    assert "failed" not in shop.counts()

@@ -218,6 +218,30 @@ def test_messages_that_always_come_back_pause(shop, connection, monkeypatch):
     assert shop.counts("mails") == {"waiting": 5, "running": 1}
 
 
+def test_after_its_pause_a_message_waits_for_a_long_one_like_it(shop, connection, monkeypatch):
+    monkeypatch.setattr(_deliveries, "_PAUSES", [0, 1000])
+    monkeypatch.setattr(_deliveries, "_LONG_SECONDS", 0)
+    _, receive = consume(connection, ["mails"], 2)
+    for body in ("long", "deadly"):
+        publish(connection, "mails", body)
+        for _ in range(2):
+            receive().requeue()
+        if body == "long":
+            assert receive().payload == "long"
+    publish(connection, "mails", "new")
+    assert receive().payload == "new"
+    assert shop.counts("mails") == {"waiting": 1, "running": 2}
+
+
+def test_a_restart_is_no_kill(shop):
+    for number in range(4):
+        with kombu.Connection(shop.url) as connection:
+            publish(connection, "mails", number)
+            _, receive = consume(connection, ["mails"], 1)
+            message = receive()
+            assert (message.payload, message.delivery_info["redelivered"]) == (0, False)
+
+
 def test_an_idle_consumer_does_not_poll(connection, monkeypatch):
     sleeps = []
     sleep = _waiting.Waiter.sleep
