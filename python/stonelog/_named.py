@@ -7,6 +7,7 @@ the filesystem ignores case. A folder that starts with a dot is no queue.
 from __future__ import annotations
 
 import errno
+import logging
 import os
 import re
 import time
@@ -16,7 +17,7 @@ from typing import Any, NamedTuple
 from urllib.parse import unquote
 
 from ._arguments import Directory, as_interval
-from ._errors import ClosedError, DiskError, UsageError
+from ._errors import ClosedError, DiskError, Error, UsageError
 from ._ownership import create_for_owner
 from ._queue import Queue
 
@@ -97,6 +98,16 @@ def _close_unneeded() -> None:
             _open_queue(opening)
         if opening not in _open_queues:
             _last_uses.pop(opening, None)
+
+
+def close_all() -> None:
+    """Also closes those that someone still has. A later `open` opens them again."""
+    while _open_queues:
+        _, queue = _open_queues.popitem()
+        try:
+            queue.close()
+        except Error as error:
+            logging.getLogger("stonelog").error("%r could not close: %s", queue, error)
 
 
 def _note_use(opening: _Opening) -> None:

@@ -10,6 +10,7 @@ from collections import OrderedDict
 from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 
+from . import _worker
 from ._deliveries import Delivery
 from ._sources import QueueSource, Source
 
@@ -94,7 +95,10 @@ class Consumers:
     def give_back(self) -> None:
         while self.unacknowledged:
             _, last = self.unacknowledged.popitem()
-            last.delivery.give_back()
+            if _worker.is_terminating():
+                last.delivery.interrupt()
+            else:
+                last.delivery.give_back()
 
     def close(self) -> None:
         for tag in list(self._to_deliver):

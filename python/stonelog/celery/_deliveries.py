@@ -134,6 +134,10 @@ class FromQueue:
     def give_back(self) -> None:
         self._taken.put_back(self._place)
 
+    def interrupt(self) -> None:
+        """Like a kill: the task may have begun, so its next worker must see `redelivered`."""
+        self._taken.release(self._place, "")
+
     def requeue(self) -> None:
         self._endings.end(self._taken.fail, self._taken.start_fail, self._place, "")
 
@@ -166,6 +170,7 @@ class FromMailbox:
             warn_rarely("a message cannot return to its mailbox", error)
 
     requeue = give_back
+    interrupt = give_back
 
     def set_aside(self, reason: str) -> None:
         logger.warning("the mailbox %r drops a message: %r", self._mailbox.queue, reason)

@@ -5,6 +5,7 @@ Invariant: a worker with another broker is left as it is.
 
 from __future__ import annotations
 
+import atexit
 import contextlib
 import os
 import pickle
@@ -15,6 +16,7 @@ from typing import Any
 from celery._state import _task_stack
 
 from .._errors import DiskError
+from .._named import close_all
 from ._errors import can_pass, logger
 from ._outbox import Outbox, Unsent, send_here
 
@@ -50,6 +52,9 @@ def on_start(sender: Any, **_: object) -> None:
 def on_shutdown(**_: object) -> None:
     if outbox := _own_outbox():
         outbox.finish()
+        # After SIGHUP, Celery's own last handler closes all descriptors. This one runs before it.
+        atexit.unregister(close_all)
+        atexit.register(close_all)
 
 
 def _own_outbox() -> Outbox | None:
@@ -67,6 +72,16 @@ def _running_task() -> str | None:
 
 def is_main_process() -> bool:
     return _own_outbox() is not None
+
+
+def is_terminating() -> bool:
+    """Whether this worker ends without waiting for its tasks."""
+    if not is_main_process():
+        return False
+    from celery.worker import state  # A sender need not pay for this import.
+
+    # It can be an exit code, such as 0.
+    return state.should_terminate is not None and state.should_terminate is not False
 
 
 def is_calling() -> bool:

@@ -3,6 +3,8 @@
 import contextlib
 import os
 import shutil
+import signal
+import sysconfig
 import uuid
 from pathlib import Path
 
@@ -136,6 +138,25 @@ def test_a_suspended_shell_stops_no_running_worker(shop):
     freeze(shell)
     shop.send("note", "afterwards")
     until(lambda: notes() == ["from the shell", "afterwards"])
+
+
+def test_a_worker_restarts_after_sighup_and_a_cold_shutdown_marks_its_tasks(shop):
+    # Celery can restart only this script, and not `python -m celery`.
+    script = Path(sysconfig.get_path("scripts"), "celery")
+    worker = shop.python(script, "-A", "celery_shop", "worker", "-c1", "-linfo", "--without-mingle")
+    shop.send("note", "before")
+    until(lambda: notes() and shop.owner_process() == worker.pid)
+    worker.send_signal(signal.SIGHUP)
+    until(lambda: worker.output().count(" ready.") == 2 or worker.poll() is not None)
+    assert worker.poll() is None
+    shop.send("hold", "never")
+    until(lambda: notes() == ["before", "start never"])
+
+    worker.send_signal(signal.SIGQUIT)
+    worker.wait(PATIENCE)
+    with kombu.Connection(shop.url) as connection:
+        message = until(lambda: connection.default_channel.basic_get("celery"))
+        assert message.delivery_info["redelivered"]
 
 
 def queues_with_descriptors(directory):
