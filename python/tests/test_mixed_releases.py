@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 import test_chaos
 from conftest import command
+from supervised import until
 from syncing import syncs, watched_fixture  # noqa: F401
 
 RELEASED = os.environ.get("STONELOG_RELEASED", "")
@@ -275,3 +276,22 @@ def test_chaos_with_each_second_process_of_the_release(monkeypatch, durabilities
 
     monkeypatch.setattr(test_chaos, "push_and_work", with_either_release)
     test_chaos.run_chaos(test_chaos.push_plain)
+
+
+@in_both_roles
+def test_a_worker_asks_for_the_queue_and_an_earlier_release_ignores_that(start, releases):
+    def owner_process():
+        return Path("queue/LOCK").read_text().strip()
+
+    owner = start(releases[0])
+    other = start(releases[1])
+    owner("shared.push(b'held')")
+    other.assign("job", "shared.take()")
+    worker = start("new")
+    assert worker("shared._internals.ask_to_serve()") is None
+    if releases[0] == "new":
+        # The earlier release does not give way, so it may be faster than the worker.
+        until(lambda: owner_process() in (str(worker.process.pid), str(other.process.pid)))
+    assert [each("shared.push(b'more')") for each in (worker, owner, other, worker)] == [1, 2, 3, 4]
+    assert other("job.ack(), len(shared)") == (None, 4)
+    assert (owner_process() == str(owner.process.pid)) == (releases[0] == "old")

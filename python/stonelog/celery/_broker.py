@@ -52,13 +52,14 @@ def directory_in(url: str | None) -> str:
     return real_directory(directory)
 
 
-def _check_spare_room(directory: str) -> None:
+def _check_spare_room(files: Files) -> None:
     """If chains filled the whole disk, none could store its next task, and so none could end."""
     try:
-        status = os.statvfs(directory)
+        status = os.statvfs(files.directory)
     except FileNotFoundError:
         return  # The push creates it again.
-    free = status.f_frsize * (status.f_bfree if os.geteuid() == 0 else status.f_bavail)
+    are_workers_root = os.geteuid() == 0 and files.owner is None
+    free = status.f_frsize * (status.f_bfree if are_workers_root else status.f_bavail)
     spare = min(_MOST_SPARE_BYTES, status.f_frsize * status.f_blocks // _SPARE_SHARE)
     if free < spare:
         why = f"Only {free >> 10} KiB of space are left, and workers need {spare >> 10} KiB"
@@ -157,7 +158,7 @@ class Broker:
         name, process = target
         is_durable = process is None
         if is_durable and not _worker.is_calling():
-            _check_spare_room(self.directory)
+            _check_spare_room(self.files)
         try:
             self._store(target, message)
         except (Error, OSError) as error:

@@ -69,14 +69,14 @@ class Files:
         self._file_mode = (file_mode or 0) & 0o666 | 0o600
         self._folder_mode = folder_mode(file_mode)
         # Otherwise, the workers could not answer `sudo celery inspect`.
-        self._owner = owner_for(directory)
+        self.owner = owner_for(directory)
         self.make_folder(directory, is_durable=True)
         # It fails if that is no directory.
         os.stat(f"{directory}/.")
 
     def _give_away(self, descriptor: int) -> None:
-        if self._owner is not None:
-            os.fchown(descriptor, *self._owner)
+        if self.owner is not None:
+            os.fchown(descriptor, *self.owner)
 
     def make_folder(self, folder: str, *, is_durable: bool = False) -> None:
         if os.path.lexists(folder):
