@@ -68,11 +68,16 @@ def _awaited_threads() -> list[threading.Thread]:
     return [each for each in others if not each.daemon and each.is_alive()]
 
 
+def close_all() -> None:
+    """For a process that ends with `os._exit`."""
+    queues.run()
+    _finish_program()
+
+
 def _finish_child() -> None:
     while threads := _awaited_threads():
         threads[0].join()
-    queues.run()
-    _finish_program()
+    close_all()
 
 
 class _ChildExit:

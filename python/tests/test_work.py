@@ -52,6 +52,14 @@ WAIT_FOR_GO = """
         note(os.getpid())
         wait_for_go()
 """
+# Two pending signals would be one. But each of these is delivered before its call returns.
+SIGNAL_TWICE = """
+    def signal_twice():
+        until(notes)
+        signal.raise_signal(signal.SIGTERM)
+        signal.raise_signal(signal.SIGTERM)
+    threading.Thread(target=signal_twice).start()
+"""
 HANG_WITH_HELPER = """
     def do(job):
         note(os.getpid(), subprocess.Popen(["sleep", "600"]).pid)
@@ -256,10 +264,11 @@ def test_extend_postpones_the_kill():
     assert (said, left()) == (["done"], [])
 
 
+@pytest.mark.parametrize("method", ["fork", "forkserver"])
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_a_signal_lets_the_running_jobs_end(number):
+def test_a_signal_to_the_group_lets_the_running_jobs_end(number, method):
     push("a", "b", "c")
-    with worker(WAIT_FOR_GO, processes=2) as process:
+    with worker(WAIT_FOR_GO, method=method, processes=2) as process:
         noted(2)
         os.killpg(process.pid, number)
         logged("A second signal")
@@ -268,11 +277,44 @@ def test_a_signal_lets_the_running_jobs_end(number):
     assert [(job.data, job.attempts) for job in left()] == [(b"c", 0)]
 
 
-def test_a_second_signal_kills_them():
+def test_a_signal_that_comes_twice_at_once_is_one_signal():
+    push("a", "b")
+    with worker(WAIT_FOR_GO + SIGNAL_TWICE) as process:
+        logged("A second signal")
+        go()
+        ends_well(process)
+    assert [(job.data, job.attempts) for job in left()] == [(b"b", 0)]
+
+
+def test_gnu_timeout_lets_the_running_jobs_end():
+    push("a", "b")
+    with worker(WAIT_FOR_GO, prefix=["timeout", "--preserve-status", "600"]) as process:
+        noted(1)
+        # That is how its time ends.
+        process.send_signal(signal.SIGALRM)
+        logged("A second signal")
+        go()
+        ends_well(process)
+    assert [(job.data, job.attempts) for job in left()] == [(b"b", 0)]
+
+
+def test_a_child_that_dies_after_its_fork_server_lets_the_worker_end():
     push("a")
-    with worker(HANG_WITH_HELPER) as process:
+    with worker(WAIT_FOR_GO, method="forkserver") as process:
+        [child] = noted(1)
+        os.killpg(process.pid, signal.SIGTERM)
+        logged("A second signal")
+        os.kill(int(child), signal.SIGKILL)
+        ends_well(process)
+    assert [job.state for job in left()] == ["waiting"]
+
+
+@pytest.mark.parametrize("method", ["fork", "forkserver"])
+def test_a_second_signal_kills_them(method):
+    push("a")
+    with worker(HANG_WITH_HELPER, method=method) as process:
         [ids] = noted(1)
-        process.terminate()
+        os.killpg(process.pid, signal.SIGTERM)
         logged("A second signal")
         process.terminate()
         assert process.wait(PATIENCE) == 128 + signal.SIGTERM

@@ -1,7 +1,7 @@
 """A Django project whose tasks run on Stonelog. Any of its processes may be killed.
 
     pip install ./python django gunicorn
-    cp -r python/examples/django_shop /tmp && cd /tmp/django_shop
+    mkdir /tmp/shop && cp -r python/examples/django_shop /tmp/shop && cd /tmp/shop/django_shop
     python manage.py migrate
     gunicorn --workers 4 shop.wsgi
     python manage.py stonelog_worker --processes 2

@@ -5,6 +5,7 @@ Invariant: a child that has lost a job to the time limit takes no other. It may 
 
 from __future__ import annotations
 
+import contextlib
 import fcntl
 import logging
 import math
@@ -15,17 +16,22 @@ import sys
 import threading
 import time
 from collections.abc import Sequence
+from logging.handlers import QueueListener
 from multiprocessing.connection import Connection, wait
-from typing import NamedTuple
+from typing import NamedTuple, NoReturn
 
+from .. import _exiting
 from .._errors import Error, JobExpiredError
-from . import signals
+from . import signals, telemetry
 from .handler import Attempt, reason_of
+from .outage import Wait, Waits
 from .plan import Plan
 from .reports import Event, Exit
 from .source import Source, Taken
 
 logger = logging.getLogger("stonelog")
+
+_SECONDS_BETWEEN_LOOKS = 0.25
 
 
 class Pipes(NamedTuple):
@@ -39,17 +45,33 @@ class Pipes(NamedTuple):
         self.liveness.close()
 
 
-def main(plan: Plan, token: int, pipes: Pipes, inherited: Sequence[Pipes]) -> None:
+class Inherited(NamedTuple):
+    """What a forked child has of its parent."""
+
+    pipes: Sequence[Pipes]
+    listeners: list[QueueListener]
+
+
+def main(plan: Plan, token: int, pipes: Pipes, inherited: Inherited | None) -> None:
     os.setpgrp()
     signals.restore_defaults()
-    for of_parent in inherited:
-        of_parent.close()
+    if inherited is not None:
+        for of_parent in inherited.pipes:
+            of_parent.close()
+        telemetry.resume_after_fork(inherited.listeners)
     _die_with_parent(pipes.liveness)
-    threading.Thread(target=_watch, args=(plan, pipes), name="stonelog-parent", daemon=True).start()
+    waits = Waits()
+    watched = (plan, pipes, waits)
+    threading.Thread(target=_watch, args=watched, name="stonelog-parent", daemon=True).start()
+    process_id = os.getpid()
     try:
-        pipes.messages.send(_Child(plan, token, pipes.messages).run())
+        pipes.messages.send(_Child(plan, token, pipes.messages, waits).run())
     except Error as error:
         pipes.messages.send(error)
+    finally:
+        # After the last message, so that the parent kills a child that hangs here.
+        if os.getpid() == process_id:
+            telemetry.flush()
 
 
 def _die_with_parent(liveness: Connection) -> None:
@@ -60,17 +82,38 @@ def _die_with_parent(liveness: Connection) -> None:
         fcntl.fcntl(liveness, fcntl.F_SETFL, os.O_ASYNC)
 
 
-def _watch(plan: Plan, pipes: Pipes) -> None:
+def _watch(plan: Plan, pipes: Pipes, waits: Waits) -> None:
     wait([pipes.messages])
+    stopped_at = time.monotonic()
     for queue in plan.queues:
         queue.stop()
-    wait([pipes.liveness])
+    while not wait([pipes.liveness], _SECONDS_BETWEEN_LOOKS):
+        if given_up := waits.give_up(stopped_at):
+            _leave(given_up, pipes.messages)
     os.killpg(os.getpid(), signal.SIGKILL)
 
 
+def _leave(given_up: Wait, messages: Connection) -> NoReturn:
+    """Ends the process, although its main thread still waits."""
+    try:
+        messages.send(Exit.REPLACEABLE)
+        if (job := given_up.job) is not None:
+            reason = f"the worker has stopped while it waited for {given_up.service}"
+            # The end of this process gives it back too.
+            with contextlib.suppress(Error):
+                job.fail(reason)
+            logger.warning("job %d runs again: %s", job.id, reason)
+        _exiting.close_all()
+        telemetry.flush()
+        sys.stdout.flush()
+    finally:
+        os._exit(0)
+
+
 class _Child:
-    def __init__(self, plan: Plan, token: int, messages: Connection) -> None:
+    def __init__(self, plan: Plan, token: int, messages: Connection, waits: Waits) -> None:
         self._plan = plan
+        self._waits = waits
         self._source = Source(plan.queues, token)
         self._report = messages.send
         self._stop_request = select.poll()
@@ -83,7 +126,7 @@ class _Child:
     def run(self) -> Exit:
         while self._may_take():
             if self._until_maintenance() == 0:
-                pause = self._plan.handler.maintain()
+                pause = self._plan.handler.maintain(self._waits)
                 self._maintain_at = time.monotonic() + pause
             taken = self._source.take(0 if self._plan.until_idle else self._until_maintenance())
             if taken is None and self._is_done():
@@ -115,7 +158,7 @@ class _Child:
         self._jobs_begun += 1
         if self._jobs_begun == 1:
             self._report(Event.FIRST_JOB)
-        attempt = Attempt(job, index, self._source.time_limit(index), self._report)
+        attempt = Attempt(job, index, self._source.time_limit(index), self._report, self._waits)
         attempt.start_timer()
         failure = None
         try:

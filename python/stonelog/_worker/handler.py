@@ -14,9 +14,11 @@ import time
 import traceback
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from .._jobs import Job, _text
 from .._queue import Queue
+from .outage import Waits
 from .reports import Event, Report, Timed
 
 # The queue keeps 1,000 bytes of a reason, and the place must fit too.
@@ -40,6 +42,7 @@ class Attempt:
     queue_index: int
     time_limit: float | None
     report: Callable[[Report], None]
+    waits: Waits
 
     def start_timer(self) -> None:
         if self.time_limit is not None:
@@ -50,28 +53,50 @@ class Attempt:
             self.report(Event.UNTIMED)
 
     @contextlib.contextmanager
-    def untimed(self) -> Iterator[None]:
-        """For a wait that is not the job's fault. The parent kills nothing meanwhile."""
+    def waiting_for(self, service: str) -> Iterator[None]:
+        """For a wait that is not the job's fault, and so has no time limit. See `outage`."""
         self.stop_timer()
         began = time.monotonic()
-        yield
-        if self.time_limit is not None and time.monotonic() - began > _SHORT_WAIT_SECONDS:
-            self.job.extend()
-        self.start_timer()
+        try:
+            with self.waits.waiting_for(service, self.job):
+                yield
+        finally:
+            if self.time_limit is not None and time.monotonic() - began > _SHORT_WAIT_SECONDS:
+                self.job.extend()
+            self.start_timer()
+
+
+class Death(NamedTuple):
+    """The end of a child."""
+
+    process_id: int
+    cause: str | None
+    """It is `None` if the child has ended on its own account."""
 
 
 class Handler(abc.ABC):
+    def start_method(self, of_program: str) -> str:
+        """Says how `multiprocessing` starts the children."""
+        return of_program
+
     @abc.abstractmethod
     def run(self, attempt: Attempt) -> None:
         """Does the job."""
 
-    def maintain(self) -> float:
+    def maintain(self, waits: Waits) -> float:
         """Runs before the first job, and between jobs. Returns the seconds until the next call."""
         return math.inf
 
     def end_late_job(self, queue: Queue, job: Job) -> None:
         """Runs in the parent, after it has killed the child."""
         queue._time_out(job)
+
+    def find_killed_jobs(self, death: Death | None) -> list[str]:
+        """Runs in the parent, after a child's end, or with `None` at the start. It never waits."""
+        return []
+
+    def report_killed_jobs(self, found: list[str]) -> None:  # noqa: B027
+        """Runs in a thread of the parent."""
 
 
 class FunctionHandler(Handler):

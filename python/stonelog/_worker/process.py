@@ -15,20 +15,27 @@ import signal
 import time
 from collections.abc import Iterable
 from multiprocessing.connection import Connection
+from typing import Any
 
 from .._errors import Error, UsageError
-from . import child, signals
-from .child import Pipes
+from . import child, signals, telemetry
+from .child import Inherited, Pipes
 from .plan import Plan
 from .reports import Event, Exit, Report, Timed
 from .source import Taken
 
 # A thread that a job has left behind can keep a child from ending.
 EXIT_SECONDS = 15
+# What `multiprocessing` says of each child whose fork server has died.
+_UNKNOWN_EXIT_CODE = 255
+
+
+def _start_method(plan: Plan) -> str:
+    return plan.handler.start_method(multiprocessing.get_start_method())
 
 
 def check_start_method(plan: Plan) -> None:
-    method = multiprocessing.get_start_method()
+    method = _start_method(plan)
     try:
         if method != "fork":
             pickle.dumps(plan.handler)
@@ -54,6 +61,7 @@ class Process:
         self.is_being_checked = False
         self.seized: Taken | None = None
         self._is_silent = False
+        self._method = _start_method(plan)
         self._start(plan, [sibling._pipes for sibling in siblings])
 
     def _start(self, plan: Plan, of_siblings: list[Pipes]) -> None:
@@ -61,9 +69,12 @@ class Process:
         liveness_of_child, liveness = multiprocessing.Pipe(duplex=False)
         self._pipes = Pipes(messages, liveness)
         of_child = Pipes(messages_of_child, liveness_of_child)
-        forks = multiprocessing.get_start_method() == "fork"
-        inherited = [self._pipes, *of_siblings] if forks else []
-        self._process = multiprocessing.Process(
+        forks = self._method == "fork"
+        inherited = None
+        if forks:
+            inherited = Inherited([self._pipes, *of_siblings], telemetry.running_listeners())
+        context: Any = multiprocessing.get_context(self._method)
+        self._process: multiprocessing.Process = context.Process(
             target=child.main, args=(plan, self.token, of_child, inherited), name="stonelog-worker"
         )
         with contextlib.closing(of_child), signals.blocked() if forks else contextlib.nullcontext():
@@ -74,7 +85,7 @@ class Process:
     def readables(self) -> list[Connection | int]:
         """What wakes the parent, besides SIGCHLD."""
         readables: list[Connection | int] = [] if self._is_silent else [self._pipes.messages]
-        if multiprocessing.get_start_method() == "forkserver" and not self.is_being_checked:
+        if self._method == "forkserver" and not self.is_being_checked and not self._is_orphan():
             readables.append(self._process.sentinel)
         return readables
 
@@ -120,7 +131,20 @@ class Process:
             os.killpg(self.id, signal.SIGKILL)
 
     def has_ended(self) -> bool:
-        return self._process.exitcode is not None
+        return self._process.exitcode is not None and not self._is_orphan()
+
+    def _is_orphan(self) -> bool:
+        """Whether it has outlived its fork server, which a signal to the parent's group kills.
+
+        Only the end of its pipe then tells of its own end.
+        """
+        if self._method != "forkserver" or self._process.exitcode != _UNKNOWN_EXIT_CODE:
+            return False
+        try:
+            os.kill(self.id, 0)
+        except (ProcessLookupError, PermissionError):
+            return False
+        return not self._is_silent and not self.is_killed
 
     def close(self) -> str:
         """Waits for its end, kills what its jobs have left behind, and says how it has ended."""

@@ -22,6 +22,7 @@ from .._errors import ClosedError, Error
 from .._jobs import Job
 from .._queue import Queue
 from . import signals
+from .handler import Death
 from .plan import Plan
 from .process import EXIT_SECONDS, Process, check_start_method
 from .reports import Exit, Timed
@@ -36,6 +37,10 @@ _PAUSES_AFTER_FAILED_STARTS = (0.1, 0.2, 0.4, 0.8, 1.6, 3.2, 5)
 _MOST_FAILED_STARTS_UNTIL_IDLE = 5
 # `poll` takes 31 bits of milliseconds.
 _LONGEST_SLEEP = 86_400
+# GNU `timeout` signals the process, and then its group. Wrappers pass on what the group also gets.
+_ONE_SIGNAL_SECONDS = 0.5
+# A child must not inherit the locks of a thread that sends a report. But a mail server can hang.
+_REPORT_SECONDS = 10
 
 
 def supervise(plan: Plan) -> None:
@@ -83,6 +88,14 @@ def _step_back(is_stepping_back: bool) -> None:
             logger.warning("%r may not answer while this worker is suspended: %s", queue, error)
 
 
+def _cause_of_death(child: Process, ending: str) -> str | None:
+    if child.exit is not None and child.seized is None:
+        return None
+    if child.is_killed and child.timed is not None:
+        return f"it has exceeded its time limit of {child.timed.time_limit:g} s"
+    return f"its process has ended with {ending}"
+
+
 class _Supervisor:
     def __init__(self, plan: Plan, wakeups: signals.Wakeups) -> None:
         self._plan = plan
@@ -91,13 +104,17 @@ class _Supervisor:
         self._vacancies = plan.processes
         self._failed_starts = 0
         self._start_at = -math.inf
+        self._report_deadlines: list[float] = []
         self._is_stopping = False
+        self._first_signal_ends_at: float | None = None
+        self._is_next_signal_fatal = False
         self._error: Error | None = None
         self._running_calls = 0
         self._callbacks: deque[Callable[[], None]] = deque()
 
     def run(self) -> None:
         try:
+            self._report_killed_jobs(None)
             while self._children or self._running_calls or self._wants_child():
                 self._sleep()
                 self._step()
@@ -112,9 +129,12 @@ class _Supervisor:
     def _wants_child(self) -> bool:
         return self._vacancies > 0 and not self._is_stopping
 
+    def _next_start(self) -> float:
+        return max([self._start_at, *self._report_deadlines]) if self._wants_child() else math.inf
+
     def _sleep(self) -> None:
-        start_at = self._start_at if self._wants_child() else math.inf
-        wake_at = min([start_at, *(child.next_check() for child in self._children)])
+        checks = [child.next_check() for child in self._children]
+        wake_at = min([self._next_start(), self._first_signal_ends_at or math.inf, *checks])
         readables = [each for child in self._children for each in child.readables()]
         seconds = min(max(0, wake_at - time.monotonic()), _LONGEST_SLEEP)
         wait([self._wakeups.reader, *readables], seconds)
@@ -122,6 +142,10 @@ class _Supervisor:
     def _step(self) -> None:
         for number in self._wakeups.take_signals():
             self._hear(number)
+        if time.monotonic() >= (self._first_signal_ends_at or math.inf):
+            self._first_signal_ends_at = None
+            self._is_next_signal_fatal = True
+            logger.warning("the worker stops after its running jobs. A second signal kills them")
         while self._callbacks:
             self._running_calls -= 1
             self._callbacks.popleft()()
@@ -131,16 +155,16 @@ class _Supervisor:
                 self._remove(child)
             elif time.monotonic() >= child.next_check():
                 self._check(child)
-        if self._wants_child() and time.monotonic() >= self._start_at:
+        if time.monotonic() >= self._next_start():
             self._start_child()
 
     def _hear(self, number: int) -> None:
-        if number in signals.STOPPING and self._is_stopping:
+        if number in signals.STOPPING and self._is_next_signal_fatal:
             logger.warning("the worker kills its running jobs, which come again")
             raise SystemExit(128 + number)
-        if number in signals.STOPPING:
+        if number in signals.STOPPING and self._first_signal_ends_at is None:
             self._stop()
-            logger.warning("the worker stops after its running jobs. A second signal kills them")
+            self._first_signal_ends_at = time.monotonic() + _ONE_SIGNAL_SECONDS
         elif number == signal.SIGTSTP:
             for child in self._children:
                 child.ask_to_stop()
@@ -182,6 +206,7 @@ class _Supervisor:
     def _remove(self, child: Process) -> None:
         self._children.remove(child)
         ending = child.close()
+        self._report_killed_jobs(Death(child.id, _cause_of_death(child, ending)))
         if child.has_taken_job:
             self._failed_starts = 0
         if child.seized is not None:
@@ -196,6 +221,16 @@ class _Supervisor:
                 logger.error("%s", message)
             else:
                 self._note_failed_start(f"{message} before its first job")
+
+    def _report_killed_jobs(self, death: Death | None) -> None:
+        handler = self._plan.handler
+        if found := handler.find_killed_jobs(death):
+            deadline = time.monotonic() + _REPORT_SECONDS
+            self._report_deadlines.append(deadline)
+            self._call(
+                lambda: handler.report_killed_jobs(found),
+                lambda _: self._report_deadlines.remove(deadline),
+            )
 
     def _add_vacancy(self) -> None:
         self._vacancies += 1

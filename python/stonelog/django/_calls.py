@@ -16,10 +16,10 @@ from datetime import datetime, timezone
 from typing import Any, NamedTuple
 
 from django.conf import settings
-from django.tasks import Task
-from django.tasks.exceptions import InvalidTask
-from django.utils.json import normalize_json
 from django.utils.module_loading import import_string
+
+from .._jobs import Job, JobInfo
+from ._compat import InvalidTask, Task, normalize_json
 
 # In any time zone, `datetime` can show the times in between.
 _EARLIEST = datetime(2, 1, 1, tzinfo=timezone.utc).timestamp()
@@ -38,6 +38,7 @@ _FIELDS: dict[str, Callable[[object], bool]] = {
     "enqueued_at": _is_time,
     "run_after": lambda value: value is None or _is_time(value),
     "nonce": lambda value: isinstance(value, str),
+    "id": lambda value: value is None or KeyedId.parse(value) is not None,
 }
 
 
@@ -57,9 +58,11 @@ class Call:
     run_after: float | None
     nonce: str
     """Makes the task's id unique, although a restored queue uses the ids of jobs again."""
+    id: str | None = None
+    """A `KeyedId`. Only a task that has waited for a commit has one."""
 
     @classmethod
-    def of(cls, task: Task, args: object, kwargs: object) -> Call:
+    def of(cls, task: Task, args: object, kwargs: object, task_id: KeyedId | None = None) -> Call:
         _refuse_script(task.module_path)
         return cls(
             task=task.module_path,
@@ -69,10 +72,15 @@ class Call:
             enqueued_at=time.time(),
             run_after=task.run_after and max(_EARLIEST, task.run_after.timestamp()),
             nonce=secrets.token_urlsafe(12),
+            id=None if task_id is None else str(task_id),
         )
 
+    def task_id(self, queue_name: str, job: Job | JobInfo) -> TaskId | KeyedId:
+        return KeyedId.parse(self.id) or TaskId.of(queue_name, job.id, job.data)
+
     def encode(self) -> bytes:
-        return json.dumps(vars(self), separators=(",", ":")).encode()
+        fields = {name: value for name, value in vars(self).items() if name != "id" or value}
+        return json.dumps(fields, separators=(",", ":")).encode()
 
     @classmethod
     def decode(cls, data: bytes) -> Call:
@@ -131,3 +139,33 @@ class TaskId(NamedTuple):
 
     def __str__(self) -> str:
         return f"{self.queue_hash}-{self.job_id}-{self.data_hash}"
+
+
+class KeyedId(NamedTuple):
+    """The id of a task that has no job yet when `enqueue` returns. It becomes that job's key."""
+
+    queue_hash: str
+    random: str
+
+    @classmethod
+    def new(cls, queue_name: str) -> KeyedId:
+        return cls(hash_of_queue(queue_name), secrets.token_hex(16))
+
+    @classmethod
+    def parse(cls, text: object) -> KeyedId | None:
+        parts = re.fullmatch(r"([0-9a-f]{12})-([0-9a-f]{32})", str(text))
+        return None if parts is None else cls(parts[1], parts[2])
+
+    def __str__(self) -> str:
+        return f"{self.queue_hash}-{self.random}"
+
+    def is_in(self, data: bytes) -> bool:
+        """Whether this is the id of that job. Another job can have it as an argument."""
+        try:
+            return self.random.encode() in data and Call.decode(data).id == str(self)
+        except InvalidTask:
+            return False
+
+
+def parse_id(text: object) -> TaskId | KeyedId | None:
+    return TaskId.parse(text) or KeyedId.parse(text)

@@ -13,12 +13,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass, fields, replace
 from typing import Any
 
-from django.tasks import Task, TaskResult
-from django.tasks import TaskResultStatus as Status
-from django.tasks.base import TaskError
-
 from .._jobs import JobInfo
-from ._calls import Call, TaskId, time_of
+from ._calls import Call, KeyedId, TaskId, time_of
+from ._compat import Status, Task, TaskError, TaskResult
 
 _UNKNOWN_WORKER = "unknown"
 
@@ -38,6 +35,8 @@ class History:
     """The queue's count at the last attempt. An operator's retry resets that count."""
     reason: str | None = None
     """What the worker has told the queue about the last attempt."""
+    job_id: int | None = None
+    """Leads to a failed job, which has lost its key."""
 
     def encode(self) -> str:
         return json.dumps(vars(self), separators=(",", ":"))
@@ -63,6 +62,9 @@ class History:
             worker_ids=[*earlier, str(process_id or _UNKNOWN_WORKER)],
             job_attempts=job_attempts,
         )
+
+    def of_job(self, job_id: int) -> History:
+        return replace(self, job_id=job_id)
 
     def succeeded(self, return_value: Any, now: float) -> History:
         return replace(self, status=Status.SUCCESSFUL, return_value=return_value, ended_at=now)
@@ -99,7 +101,7 @@ class History:
             ended_at=(job.failed_at or job.pushed_at).timestamp(),
         )
 
-    def as_result(self, task: Task, task_id: TaskId, call: Call) -> TaskResult:
+    def as_result(self, task: Task, task_id: TaskId | KeyedId, call: Call) -> TaskResult:
         is_finished = self.status in (Status.SUCCESSFUL, Status.FAILED)
         result = TaskResult(
             task=task,

@@ -20,6 +20,7 @@ from .._named import folder_of
 @dataclass(frozen=True)
 class Options:
     directory: str
+    waits_for_commit: bool
     retries: int
     time_limit: float | None
     stores_results: bool
@@ -32,6 +33,7 @@ class Options:
         expire_after = given.get("EXPIRE_AFTER", timedelta(days=14))
         return cls(
             directory=os.fsdecode(given["DIRECTORY"]),
+            waits_for_commit=given.get("ON_COMMIT", False),
             retries=given.get("RETRIES", 0),
             time_limit=as_optional_seconds("TIME_LIMIT", given.get("TIME_LIMIT")),
             stores_results=given.get("RESULTS", True),
@@ -61,12 +63,15 @@ def _is_durability(value: Any) -> bool:
     return True
 
 
+_EXAMPLE = "such as '/var/lib/shop/tasks'"
+_SWITCH = (lambda value: isinstance(value, bool), "True or False")
 _DURATION = (_is_duration, "a timedelta or seconds above 0, or None")
 _RULES: dict[str, tuple[Callable[[Any], bool], str]] = {
-    "DIRECTORY": (_is_directory, "the absolute path of a directory, such as BASE_DIR / 'queues'"),
+    "DIRECTORY": (_is_directory, f"the absolute path of a directory, {_EXAMPLE}"),
+    "ON_COMMIT": _SWITCH,
     "RETRIES": (lambda value: type(value) is int and value >= 0, "a whole number from 0 up"),
     "TIME_LIMIT": _DURATION,
-    "RESULTS": (lambda value: isinstance(value, bool), "True or False"),
+    "RESULTS": _SWITCH,
     "EXPIRE_AFTER": _DURATION,
     "DURABILITY": (_is_durability, "'always', or a timedelta or seconds above 0"),
 }
@@ -83,7 +88,7 @@ def problems(entry: Mapping[str, Any]) -> Iterator[str]:
     for name in given.keys() - _RULES.keys():
         yield f"the option {name!r} is unknown. The options are {', '.join(_RULES)}"
     if "DIRECTORY" not in given:
-        yield "OPTIONS lacks DIRECTORY. Set it to an absolute path, such as BASE_DIR / 'queues'"
+        yield f"OPTIONS lacks DIRECTORY. Set it to an absolute path, {_EXAMPLE}"
     for name, (is_valid, expected) in _RULES.items():
         if name in given and not is_valid(given[name]):
             yield f"{name} is {given[name]!r}. Set it to {expected}"

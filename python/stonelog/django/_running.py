@@ -1,167 +1,138 @@
-"""Runs tasks in the children of a worker.
+"""Runs one attempt of one task. `_handler` does that in a worker's child, and `_inline` in a test.
 
 Invariant: the result is stored before the job ends, and only a SUCCESSFUL row prevents another run.
 """
 
 from __future__ import annotations
 
-import contextlib
+import abc
 import json
 import logging
-import math
 import os
 import time
-from collections.abc import Callable, Iterator, Sequence
-from typing import Any, TypeVar
-
-import django
-from django import db
-from django.apps import apps
-from django.conf import settings
-from django.tasks import TaskContext, task_backends
-from django.tasks import TaskResultStatus as Status
-from django.tasks.exceptions import InvalidTask
-from django.tasks.signals import task_finished, task_started
-from django.utils.json import normalize_json
+from contextlib import AbstractContextManager
+from typing import Any
 
 from .._errors import Error
 from .._jobs import Job
-from .._queue import Queue
-from .._worker.handler import Attempt, Handler, reason_of
-from . import _expiry, _table
+from .._worker.handler import reason_of
+from . import _table
 from ._backend import StonelogBackend
-from ._calls import Call, TaskId
+from ._calls import Call, KeyedId, TaskId
+from ._compat import InvalidTask, Status, Task, TaskContext, normalize_json, signals
 from ._history import History
 
-T = TypeVar("T")
 logger = logging.getLogger("stonelog")
-
-_SECONDS_BETWEEN_EXPIRIES = 3600
-_SECONDS_BETWEEN_WARNINGS = 60
-_DATABASE_PAUSE_SECONDS = 0.25
+# Django mails the errors of this one to ADMINS.
+tasks_logger = logging.getLogger("django.tasks")
 
 
-class TaskHandler(Handler):
-    def __init__(self, backend: StonelogBackend, queue_names: Sequence[str], verbosity: int):
-        self._alias = backend.alias
-        self._options = backend._options
-        self._queue_names = queue_names
-        self._verbosity = verbosity
-        self._backend: StonelogBackend | None = None
+class Host(abc.ABC):
+    """What differs between a child, which owns its connections to databases, and a test."""
 
-    def _set_up(self) -> StonelogBackend:
-        if self._backend is None:
-            # Only a forked child has inherited that.
-            if not apps.ready:
-                django.setup()
-            _show_tasks(self._verbosity)
-            self._backend = task_backends[self._alias]
-        return self._backend
+    @abc.abstractmethod
+    def running(self, name: str) -> AbstractContextManager[None]:
+        """Surrounds the whole attempt."""
 
-    def maintain(self) -> float:
-        backend = self._set_up()
-        age = self._options.expire_after
-        if age is None:
-            return math.inf
-        try:
-            with _like_a_request():
-                if _expiry.expire_some(backend, self._queue_names, max(0, time.time() - age)):
-                    return 0
-        except (Error, db.Error) as error:
-            logger.warning("old tasks could not expire, so the worker tries later: %s", error)
-        return min(max(age, 1), _SECONDS_BETWEEN_EXPIRIES)
+    @abc.abstractmethod
+    def calling(self) -> AbstractContextManager[None]:
+        """Surrounds the task's function."""
 
-    def run(self, attempt: Attempt) -> None:
-        queue_name = self._queue_names[attempt.queue_index]
-        try:
-            run = _Run(self._set_up(), queue_name, attempt)
-        except (Exception, SystemExit) as error:
-            logger.exception("job %d of the queue %r is set aside", attempt.job.id, queue_name)
-            is_clear = isinstance(error, InvalidTask)
-            attempt.job.set_aside(str(error) if is_clear else reason_of(error))
-            return
-        with _like_a_request():
-            run.finish()
+    @abc.abstractmethod
+    def is_failure(self, error: BaseException) -> bool:
+        """Whether this exception of the function is the task's failure."""
 
-    def end_late_job(self, queue: Queue, job: Job) -> None:
-        if job.attempts > self._options.retries:
-            job.set_aside("the task has exceeded its TIME_LIMIT, so the worker has killed it")
-        else:
-            super().end_late_job(queue, job)
+    @abc.abstractmethod
+    def read(self, task_id: TaskId | KeyedId) -> _table.Row | None: ...
+
+    @abc.abstractmethod
+    def write(self, task_id: TaskId | KeyedId, row: _table.Row, is_new: bool) -> Exception | None:
+        """Returns the error if the database works, but refuses this row."""
 
 
-def _show_tasks(verbosity: int) -> None:
-    """Without DEBUG, Django's default logging would hide even the tracebacks of tasks."""
-    if not settings.LOGGING and not settings.DEBUG:
-        handler = logging.StreamHandler()
-        handler.setLevel(logging.INFO if verbosity else logging.WARNING)
-        logging.getLogger("django").addHandler(handler)
-
-
-@contextlib.contextmanager
-def _like_a_request() -> Iterator[None]:
-    db.reset_queries()
-    db.close_old_connections()
+def run_job(backend: StonelogBackend, queue_name: str, job: Job, host: Host) -> None:
     try:
-        yield
-    finally:
-        db.close_old_connections()
+        call = Call.decode(job.data)
+    except InvalidTask as error:
+        _set_aside(job, f"Job {job.id} of the queue {queue_name!r}", error)
+        return
+    name = f"Task id={call.task_id(queue_name, job)} path={call.task}"
+    with host.running(f"{name} attempt={job.attempts}"):
+        try:
+            task = call.import_task(backend.alias, queue_name)
+        except (Exception, SystemExit) as error:
+            _set_aside(job, name, error)
+            return
+        _Run(backend, job, call, task, host).finish()
 
 
-def _drop_open_transactions() -> None:
-    """The result would become part of a transaction that the task has left open."""
-    for connection in db.connections.all(initialized_only=True):
-        if connection.in_atomic_block or (connection.connection and not connection.autocommit):
-            connection.close()
-            del db.connections[connection.alias]
+def _set_aside(job: Job, name: str, error: BaseException) -> None:
+    reason = str(error) if isinstance(error, InvalidTask) else reason_of(error)
+    tasks_logger.error("%s state=FAILED: %s", name, reason, exc_info=error)
+    job.set_aside(reason)
 
 
 class _Run:
-    """One attempt of one task. It exists only if the job is a valid call of a declared task."""
+    """It exists only if the job is a valid call of a declared task."""
 
-    def __init__(self, backend: StonelogBackend, queue_name: str, attempt: Attempt) -> None:
+    def __init__(
+        self, backend: StonelogBackend, job: Job, call: Call, task: Task, host: Host
+    ) -> None:
         self._backend = backend
-        self._attempt = attempt
-        self._job = attempt.job
-        self._id = TaskId.of(queue_name, self._job.id, self._job.data)
-        self._call = Call.decode(self._job.data)
-        self._task = self._call.import_task(backend.alias, queue_name)
+        self._job = job
+        self._call = call
+        self._task = task
+        self._host = host
+        self._id = call.task_id(task.queue_name, job)
         self._row: _table.Row | None = None
 
     def finish(self) -> None:
         # Even in a first attempt, because a power cut can take back the count.
-        self._row = self._with_table(lambda: _table.read(self._id))
+        if self._backend._options.stores_results:
+            self._row = self._host.read(self._id)
         earlier = History() if self._row is None else self._row.history
         if earlier.status == Status.SUCCESSFUL:
             return
         process_id = os.getpid()
-        running = earlier.begun(self._job.attempts, process_id, time.time())
+        running = earlier.begun(self._job.attempts, process_id, time.time()).of_job(self._job.id)
         try:
             value = self._call_task(running)
         except BaseException as error:
-            if os.getpid() != process_id:
+            if os.getpid() != process_id or not self._host.is_failure(error):
                 raise
             # Inside `except`, because receivers of the signal look at `sys.exc_info`.
-            self._fail(running, error)
+            self._fail(running, error, self._job.attempts > self._backend._options.retries)
         else:
-            succeeded = running.succeeded(value, time.time())
-            self._store(succeeded)
-            self._announce(succeeded)
+            self._succeed(running, value)
 
     def _call_task(self, running: History) -> Any:
         result = running.as_result(self._task, self._id, self._call)
-        task_started.send_robust(type(self._backend), task_result=result)
+        signals.task_started.send_robust(type(self._backend), task_result=result)
         context = [TaskContext(task_result=result)] if self._task.takes_context else []
-        value = self._task.call(*context, *result.args, **result.kwargs)
+        with self._host.calling():
+            value = self._task.call(*context, *result.args, **result.kwargs)
         # A value that cannot be stored is the task's failure.
         return json.loads(json.dumps(normalize_json(value)))
 
-    def _fail(self, running: History, error: BaseException) -> None:
+    def _succeed(self, running: History, value: Any) -> None:
+        succeeded = running.succeeded(value, time.time())
+        refusal = self._store(succeeded)
+        if refusal is None:
+            self._announce(succeeded)
+            return
+        try:
+            raise Error(f"the task has run, but the database refuses its result: {refusal}")
+        except Error as error:
+            # A retry would repeat work that is done.
+            self._fail(running, error, is_last=True)
+
+    def _fail(self, running: History, error: BaseException, is_last: bool) -> None:
         reason = reason_of(error)
-        is_last = self._job.attempts > self._backend._options.retries
         status = Status.FAILED if is_last else Status.READY
         failed = running.raised(error, reason, status, time.time())
-        self._store(failed)
+        if refusal := self._store(failed):
+            # The queue still has the reason.
+            logger.warning("the database refuses the error of the task %s: %s", self._id, refusal)
         if is_last:
             self._job.set_aside(reason)
             self._announce(failed)
@@ -171,31 +142,14 @@ class _Run:
 
     def _announce(self, history: History) -> None:
         result = history.as_result(self._task, self._id, self._call)
-        task_finished.send_robust(type(self._backend), task_result=result)
+        signals.task_finished.send_robust(type(self._backend), task_result=result)
 
-    def _store(self, history: History) -> None:
-        _drop_open_transactions()
-        row = _table.Row(self._backend.alias, self._task.queue_name, self._call, history)
-        self._with_table(lambda: _table.write(self._id, row, is_new=self._row is None))
-
-    def _with_table(self, call: Callable[[], T]) -> T | None:
-        """Waits as long as the database is locked or down. That is no failure of the task."""
+    def _store(self, history: History) -> str | None:
+        """Returns why the database refuses it. Its own words can repeat the whole row."""
         if not self._backend._options.stores_results:
             return None
-        warned_at = -math.inf
-        with self._attempt.untimed():
-            while True:
-                try:
-                    return call()
-                except db.DataError:
-                    logger.exception("the database refuses the result of the task %s", self._id)
-                    return None
-                except db.Error as error:
-                    if time.monotonic() - warned_at >= _SECONDS_BETWEEN_WARNINGS:
-                        warned_at = time.monotonic()
-                        logger.warning("the task %s waits for the database: %s", self._id, error)
-                db.connections.close_all()
-                # Even if the job is lost, its row can still prevent another run.
-                with contextlib.suppress(Error):
-                    self._job.extend()
-                time.sleep(_DATABASE_PAUSE_SECONDS)
+        row = _table.Row(self._backend.alias, self._task.queue_name, self._call, history)
+        error = self._host.write(self._id, row, is_new=self._row is None)
+        if error is None:
+            return None
+        return f"{type(error).__name__}: {error}".splitlines()[0][:300]

@@ -8,13 +8,15 @@ may lack the row of a task that has already left the queue.
 
 from __future__ import annotations
 
+import contextlib
+import secrets
 from typing import Any, NamedTuple
 
 from django.apps import apps
-from django.db import IntegrityError, connections, router
-from django.tasks import TaskResultStatus
+from django.db import Error, IntegrityError, connections, router, transaction
 
-from ._calls import Call, TaskId, time_of
+from ._calls import Call, KeyedId, TaskId, time_of
+from ._compat import Status
 from ._history import History
 
 
@@ -38,8 +40,40 @@ def rows() -> Any:
     return _model().objects.using(_connection().alias)
 
 
-def read(task_id: TaskId) -> Row | None:
+def read(task_id: TaskId | KeyedId) -> Row | None:
+    return _read(_connection(), task_id)
+
+
+def read_newest(task_id: TaskId | KeyedId) -> Row | None:
+    """Also sees what a worker has stored since the caller's transaction began."""
+    row = read(task_id)
     connection = _connection()
+    if (row is not None and row.history.status == Status.SUCCESSFUL) or not _may_lag(connection):
+        return row
+    with contextlib.closing(connections.create_connection(connection.alias)) as other:
+        # A test's transaction has rows that no other connection sees.
+        return _read(other, task_id) or row
+
+
+def _may_lag(connection: Any) -> bool:
+    if connection.vendor == "sqlite":
+        # Even an open cursor has a snapshot. In the other modes, a reader keeps writers out, and a
+        # second connection could wait for the first.
+        return _answer(connection, "PRAGMA journal_mode") == "wal"
+    if connection.get_autocommit():
+        return False
+    if connection.vendor == "postgresql":
+        return _answer(connection, "SHOW transaction_isolation") != "read committed"
+    return True
+
+
+def _answer(connection: Any, statement: str) -> str:
+    with connection.cursor() as cursor:
+        cursor.execute(statement)
+        return str(cursor.fetchone()[0])
+
+
+def _read(connection: Any, task_id: TaskId | KeyedId) -> Row | None:
     names = (_model()._meta.db_table, "id", *Row._fields)
     table, key, *columns = map(connection.ops.quote_name, names)
     with connection.cursor() as cursor:
@@ -51,9 +85,8 @@ def read(task_id: TaskId) -> Row | None:
     return Row(backend, queue_name, Call.decode(call.encode()), History.decode(history))
 
 
-def write(task_id: TaskId, row: Row, is_new: bool) -> None:
-    connection = _connection()
-    values = {
+def _values_of(row: Row) -> dict[str, Any]:
+    return {
         "backend": row.backend,
         "queue_name": row.queue_name,
         "task": row.call.task,
@@ -62,19 +95,44 @@ def write(task_id: TaskId, row: Row, is_new: bool) -> None:
         "call": row.call.encode().decode(),
         "history": row.history.encode(),
     }
+
+
+def write(task_id: TaskId | KeyedId, row: Row, is_new: bool) -> None:
+    connection = _connection()
+    values = _values_of(row)
     try:
         if is_new or not _update(task_id, values):
-            _insert(connection, task_id, values)
+            _insert(connection, str(task_id), values)
     except IntegrityError:
-        # Another run of this task has ended meanwhile.
         connection.rollback()
+        if read(task_id) is None:
+            raise
+        # Another run of this task has ended meanwhile.
         _update(task_id, values)
     _commit(connection)
 
 
-def _insert(connection: Any, task_id: TaskId, values: dict[str, Any]) -> None:
+def refuses(task_id: TaskId | KeyedId, row: Row) -> bool:
+    """Whether one transaction can write a small row, but not this one. It stores neither."""
+    connection = _connection()
+    values = _values_of(row)
+    small = {**values, "task": "-", "status": str(Status.FAILED), "call": "{}", "history": "{}"}
+    takes_others = False
+    try:
+        with transaction.atomic(connection.alias):
+            _insert(connection, secrets.token_hex(16), small)
+            takes_others = True
+            if not _update(task_id, values):
+                _insert(connection, str(task_id), values)
+            connection.set_rollback(True)
+    except Error:
+        return takes_others
+    return False
+
+
+def _insert(connection: Any, row_id: str, values: dict[str, Any]) -> None:
     finished_at = connection.ops.adapt_datetimefield_value(values["finished_at"])
-    values = {**values, "id": str(task_id), "finished_at": finished_at}
+    values = {**values, "id": row_id, "finished_at": finished_at}
     table, *columns = map(connection.ops.quote_name, (_model()._meta.db_table, *values))
     places = ", ".join(["%s"] * len(columns))
     statement = f"INSERT INTO {table} ({', '.join(columns)}) VALUES ({places})"
@@ -82,8 +140,8 @@ def _insert(connection: Any, task_id: TaskId, values: dict[str, Any]) -> None:
         cursor.execute(statement, list(values.values()))
 
 
-def _update(task_id: TaskId, values: dict[str, Any]) -> bool:
-    earlier = rows().filter(id=str(task_id)).exclude(status=TaskResultStatus.SUCCESSFUL)
+def _update(task_id: TaskId | KeyedId, values: dict[str, Any]) -> bool:
+    earlier = rows().filter(id=str(task_id)).exclude(status=Status.SUCCESSFUL)
     return bool(earlier.update(**values))
 
 
@@ -97,5 +155,5 @@ def delete_older(backend: str, timestamp: float, most: int) -> int:
 
 
 def _commit(connection: Any) -> None:
-    if not connection.get_autocommit():
+    if not connection.get_autocommit() and not connection.in_atomic_block:
         connection.commit()

@@ -1,35 +1,37 @@
-"""The admin's pages: the queues with the finished tasks, one task, and a queue's failed tasks.
+"""The admin's pages: the queues with the finished tasks, one task, and the jobs of a queue.
 
-The last one reads the queue, because a task that has crashed or is unknown has no row.
+The last one reads the queue, because a task that waits, has crashed or is unknown has no row.
 Invariant: arguments, results and errors are users' text, and never become HTML.
 """
 
 from __future__ import annotations
 
-import itertools
 import json
 from collections.abc import Iterable
-from datetime import timedelta
+from datetime import datetime, timedelta
 from typing import Any
 
 from django.contrib import admin, messages
 from django.core.exceptions import PermissionDenied
 from django.http import Http404, HttpRequest, HttpResponse, HttpResponseRedirect
-from django.tasks.exceptions import InvalidTask
 from django.template.response import TemplateResponse
 from django.urls import path
 from django.utils.html import format_html
 
 from .._errors import Error
 from .._jobs import JobInfo
-from .._queue import Queue
+from . import _operating
 from ._backend import StonelogBackend, all_backends
-from ._calls import Call, TaskId, time_of
+from ._calls import Call, TaskId, parse_id, time_of
+from ._compat import InvalidTask
+from ._finding import Place
 from ._history import History
+from ._operating import State
 from .models import Result
 
 _PAGE = 100
-_RETRY_STEP = 10_000
+_TITLES = {"waiting": "Due", "delayed": "Delayed", "running": "Running", "failed": "Failed"}
+_TIMES = ("pushed_at", "due_at", "taken_at", "failed_at")
 
 
 def _printable(text: str) -> str:
@@ -58,57 +60,53 @@ def _counts(backend: StonelogBackend, name: str) -> dict[str, Any]:
     try:
         queue = backend._named.find(name)
         if queue is None:
-            return {}
+            return {"counts": dict.fromkeys(_TITLES, 0)}
         stats = queue.stats()
     except (Error, OSError) as error:
         return {"error": error}
     wait = stats.oldest_due and timedelta(seconds=round(stats.oldest_due.total_seconds()))
-    return {"stats": stats, "due": stats.waiting - stats.delayed, "wait": wait}
+    counts = stats.waiting - stats.delayed, stats.delayed, stats.running, stats.failed
+    return {"stats": stats, "counts": dict(zip(_TITLES, counts)), "wait": wait}
 
 
-def _failed_task(queue_name: str, job: JobInfo) -> dict[str, Any]:
+def _listed_task(queue_name: str, job: JobInfo) -> dict[str, Any]:
     try:
         call = Call.decode(job.data)
         task, arguments = _printable(call.task), _arguments(call)
     except InvalidTask:
         task, arguments = "-", repr(job.data[:200])
     return {
-        "id": str(TaskId.of(queue_name, job.id, job.data)),
+        "id": str(_operating.task_id_of(queue_name, job)),
+        # This form of id finds any job at once.
+        "choice": str(TaskId.of(queue_name, job.id, job.data)),
         "task": task[:200],
         "arguments": arguments[:200],
-        "attempts": job.attempts,
-        "failed_at": time_of((job.failed_at or job.pushed_at).timestamp()),
-        "reason": job.reason,
+        "job": job,
+        **{name: _local(getattr(job, name)) for name in _TIMES},
     }
 
 
-def _failed_page(queue_name: str, queue: Queue, page: int) -> dict[str, Any]:
-    jobs = itertools.islice(queue.jobs("failed"), (page - 1) * _PAGE, page * _PAGE)
-    tasks = [_failed_task(queue_name, job) for job in jobs]
+def _local(time: datetime | None) -> datetime | None:
+    return None if time is None else time_of(time.timestamp())
+
+
+def _page_of(place: Place, state: State, number: int) -> dict[str, Any]:
+    page = _operating.newest(place.queue, state, (number - 1) * _PAGE, _PAGE)
+    tasks = [_listed_task(place.name, job) for job in page.jobs]
     rows = Result.objects.filter(id__in=[task["id"] for task in tasks])
-    total = queue.stats().failed
     return {
         "tasks": tasks,
         "with_row": set(rows.values_list("id", flat=True)),
-        "total": total,
-        "previous_page": page - 1,
-        "next_page": page + 1 if page * _PAGE < total else None,
+        "total": page.total,
+        "is_cut": page.is_cut,
+        "previous_page": number - 1,
+        "next_page": number + 1 if number * _PAGE < page.total else None,
     }
 
 
-def _retry(backend: StonelogBackend, ids: Iterable[str]) -> int:
-    count = 0
-    for task_id in filter(None, map(TaskId.parse, ids)):
-        if found := backend._find_job(task_id):
-            name, job = found
-            count += backend._named.open(name).retry_failed([job.id])
-    return count
-
-
-def _retry_all(queue: Queue) -> int:
-    ids = [job.id for job in queue.failed()]
-    starts = range(0, len(ids), _RETRY_STEP)
-    return sum(queue.retry_failed(ids[start : start + _RETRY_STEP]) for start in starts)
+def _retry_rows(backend: StonelogBackend, ids: Iterable[str]) -> int:
+    found = filter(None, map(backend._find_job, filter(None, map(parse_id, ids))))
+    return sum(place.queue.retry_failed([job.id]) for place, job in found)
 
 
 def _wanted_queue(request: HttpRequest) -> tuple[StonelogBackend, str]:
@@ -174,8 +172,8 @@ class ResultAdmin(admin.ModelAdmin):  # type: ignore[misc]
     def retry(self, request: HttpRequest, rows: Any) -> None:
         ids = rows.exclude(status="SUCCESSFUL").values_list("id", flat=True)
         try:
-            count = sum(_retry(each, ids.filter(backend=each.alias)) for each in all_backends())
-            self._tell_retried(request, count)
+            counts = (_retry_rows(each, ids.filter(backend=each.alias)) for each in all_backends())
+            self._tell_retried(request, sum(counts))
         except Error as error:
             self.message_user(request, str(error), messages.ERROR)
 
@@ -194,28 +192,49 @@ class ResultAdmin(admin.ModelAdmin):  # type: ignore[misc]
         return super().changelist_view(request, context)
 
     def get_urls(self) -> list[Any]:
-        view = self.admin_site.admin_view(self._failed_view)
-        return [path("failed/", view, name="stonelog_result_failed"), *super().get_urls()]
+        view = self.admin_site.admin_view(self._jobs_view)
+        lists = [
+            path(f"{state}/", view, {"state": state}, name=f"stonelog_result_{state}")
+            for state in _TITLES
+        ]
+        return [*lists, *super().get_urls()]
 
-    def _failed_view(self, request: HttpRequest) -> HttpResponse:
-        may_retry = self.has_retry_permission(request)
-        if not self.has_view_permission(request) or (request.method == "POST" and not may_retry):
+    def _jobs_view(self, request: HttpRequest, state: State) -> HttpResponse:
+        may_retry = state == "failed" and self.has_retry_permission(request)
+        may_remove = state != "running" and request.user.has_perm("stonelog.remove_result")
+        removes = "remove" in request.POST
+        may_act = request.method != "POST" or (may_remove if removes else may_retry)
+        if not self.has_view_permission(request) or not may_act:
             raise PermissionDenied
         backend, name = _wanted_queue(request)
         context = self.admin_site.each_context(request)
-        context.update(title=f"Failed tasks of {name}", opts=self.opts, may_retry=may_retry)
+        context.update(title=f"{_TITLES[state]} tasks of {name}", opts=self.opts, state=state)
+        context.update(may_retry=may_retry, may_remove=may_remove)
         try:
-            queue = backend._named.open(name)
+            place = Place(name, backend._named.open(name))
             if request.method == "POST":
-                ids = request.POST.getlist("id")
-                count = _retry_all(queue) if "all" in request.POST else _retry(backend, ids)
-                self._tell_retried(request, count)
+                (self._remove if removes else self._retry_jobs)(request, place, state)
                 return HttpResponseRedirect(request.get_full_path())
-            context.update(_failed_page(name, queue, _wanted_page(request)))
+            context.update(_page_of(place, state, _wanted_page(request)))
         except Error as error:
             self.message_user(request, str(error), messages.ERROR)
         request.current_app = self.admin_site.name
-        return TemplateResponse(request, "admin/stonelog/result/failed.html", context)
+        return TemplateResponse(request, "admin/stonelog/result/jobs.html", context)
+
+    def _retry_jobs(self, request: HttpRequest, place: Place, state: State) -> None:
+        chosen = _operating.chosen(place, request.POST.getlist("id"))
+        jobs = place.queue.jobs(state) if "all" in request.POST else chosen
+        self._tell_retried(request, _operating.retry(place.queue, jobs))
+
+    def _remove(self, request: HttpRequest, place: Place, state: State) -> None:
+        jobs = _operating.chosen(place, request.POST.getlist("id"))
+        count = _operating.remove(place, jobs, are_failed=state == "failed")
+        if count:
+            verb = "discarded" if state == "failed" else "cancelled"
+            self.message_user(request, f"{count} task{'s were' if count > 1 else ' was'} {verb}.")
+        if count < max(1, len(request.POST.getlist("id"))):
+            text = "Only selected tasks that are still in this list can be removed."
+            self.message_user(request, text, messages.WARNING)
 
 
 admin.site.register(Result, ResultAdmin)

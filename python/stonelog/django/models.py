@@ -1,4 +1,4 @@
-"""The table of results. Only workers write it. Programs read it through `get_result`.
+"""The table of results. Only workers add rows. Programs read it through `get_result`.
 
 Invariant: its JSON is ASCII text. Some databases refuse a JSON column with NUL or NaN in it.
 """
@@ -21,7 +21,10 @@ class Result(models.Model):  # type: ignore[misc]
     class Meta:
         verbose_name = "task"
         default_permissions = ("view",)
-        permissions = (("retry_result", "Can retry failed tasks"),)
+        permissions = (
+            ("retry_result", "Can retry failed tasks"),
+            ("remove_result", "Can cancel waiting tasks, and discard failed ones"),
+        )
 
     def __str__(self) -> str:
         return str(self.task)

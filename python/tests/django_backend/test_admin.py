@@ -2,17 +2,22 @@
 
 import contextlib
 import os
+import re
 import shutil
+import time
 from pathlib import Path
 
 import pytest
 from django.apps import apps
+from django.db import transaction
+from django.tasks.exceptions import TaskResultDoesNotExist
 from django.test import Client
 from playwright.sync_api import sync_playwright
 from supervised import PATIENCE
-from trial import drain, example_under_gunicorn, manage, project, status, tasks
+from trial import default_queue, drain, example_under_gunicorn, manage, project, status, tasks
 
 import stonelog
+from stonelog.django import _operating
 
 MARKUP = "<u>emil</u>"
 ONLY_LOOPBACK = "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"
@@ -28,6 +33,8 @@ for address in {MARKUP!r}, "anna@example.org", "ben.example.org", "carla@example
     send_welcome.enqueue(address)
 send_welcome.using(run_after=timezone.now() + datetime.timedelta(90)).enqueue("dora@example.org")
 call_command("stonelog_worker", "--until-idle")
+for address in "emma@example.org", "felix@example.org":
+    send_welcome.enqueue(address)
 """
 
 
@@ -35,8 +42,8 @@ call_command("stonelog_worker", "--until-idle")
 def shop_with_tasks():
     with example_under_gunicorn("--threads=8") as (_, server):
         manage("shell", "-c", FILL)
-        with stonelog.Queue("queues/mails", shared=True) as queue:
-            queue.push(MARKUP.encode())
+        with stonelog.Queue("shop-tasks/mails", shared=True) as queue:
+            queue.push(MARKUP.encode(), priority=1)
             queue.take().set_aside(f"without a row {MARKUP}")
         yield server
 
@@ -76,10 +83,10 @@ def counts_of_mails(page):
     return [int(cell.split()[0]) for cell in cells[1:5]]
 
 
-def test_an_operator_reads_and_retries_tasks_in_a_browser():
+def test_an_operator_reads_retries_cancels_and_discards_tasks_in_a_browser():
     with shop_with_tasks() as server, logged_in_page(server) as page:
         follow(page, "a:text-is('Tasks')")
-        assert counts_of_mails(page) == [0, 1, 0, 3]
+        assert counts_of_mails(page) == [2, 1, 0, 3]
         assert page.locator("#result_list tbody tr").count() == 4
         take_picture(page, "admin")
 
@@ -94,15 +101,43 @@ def test_an_operator_reads_and_retries_tasks_in_a_browser():
         page.select_option("[name=action]", "retry")
         follow(page, "button[name=index]")
         assert "1 task will run again" in page.inner_text(".messagelist")
-        assert counts_of_mails(page) == [1, 1, 0, 2]
+        assert counts_of_mails(page) == [3, 1, 0, 2]
 
-        follow(page, "#queues a")
+        follow(page, "#queues a[href*=failed]")
         assert page.inner_text("#failed").count(MARKUP) == 4
         take_picture(page, "failed")
         page.check("#failed tr:has-text('without a row') input")
         follow(page, "[value='Retry selected']")
         follow(page, "[value='Retry all 1']")
         assert "no failed tasks" in page.inner_text("#content")
+
+        follow(page, "a:text-is('All queues and tasks')")
+        follow(page, "#queues a[href*=waiting]")
+        names = re.findall(r"emil|ben|emma|felix", page.inner_text("#waiting"))
+        assert list(dict.fromkeys(names))[1:3] == ["felix", "emma"]
+        take_picture(page, "due")
+        page.check("#waiting tr:has-text('emma') input")
+        follow(page, "[value='Cancel selected']")
+        assert "1 task was cancelled" in page.inner_text(".messagelist")
+
+        follow(page, "a:text-is('All queues and tasks')")
+        follow(page, "#queues a[href*=delayed]")
+        take_picture(page, "delayed")
+        page.check("#delayed tr:has-text('dora') input")
+        follow(page, "[value='Cancel selected']")
+
+        manage("stonelog_worker", "--until-idle")
+        follow(page, "a:text-is('All queues and tasks')")
+        assert counts_of_mails(page) == [0, 0, 0, 3]
+        finished = page.inner_text("#result_list")
+        assert "felix" in finished and "emma" not in finished
+        follow(page, "#queues a[href*=failed]")
+        page.check("#failed tr:has-text('ben.example') input")
+        follow(page, "[value='Discard selected']")
+        assert "1 task was discarded" in page.inner_text(".messagelist")
+        follow(page, "a:text-is('All queues and tasks')")
+        assert counts_of_mails(page) == [0, 0, 0, 2]
+        assert "ben.example" not in page.inner_text("#result_list")
 
 
 def staff(*permissions, **options):
@@ -130,6 +165,61 @@ def test_reading_and_retrying_need_their_permissions():
             client.post(TASKS, {"action": "retry", "_selected_action": result.id})
         assert status(result) == "FAILED"
         staff(*both).post(FAILED, {"id": ["nonsense", result.id]})
+        assert status(result) == "READY"
+
+
+def choices(client, state):
+    page = client.get(FAILED.replace("failed", state)).text
+    return re.findall(r'name="id" value="(.*?)"', page)
+
+
+def test_removing_needs_its_permission_and_spares_tasks_that_have_moved_on():
+    with project(ON_COMMIT=True):
+        with transaction.atomic():
+            failed = tasks.fail.enqueue()
+            running, waiting = tasks.echo.enqueue(), tasks.echo.enqueue()
+        client = staff("view_result", "remove_result")
+        form = {"remove": "", "id": choices(client, "waiting")}
+        default_queue().take().set_aside("no")
+        job = default_queue().take()
+        assert running.id in client.get(FAILED.replace("failed", "running")).text
+        for state in "waiting", "delayed", "failed":
+            page = FAILED.replace("failed", state)
+            assert staff("view_result", "retry_result").post(page, form).status_code == 403
+        assert client.post(FAILED, {"all": ""}).status_code == 403
+        page = client.post(FAILED.replace("failed", "waiting"), form, follow=True).text
+        assert "1 task was cancelled" in page and "still in this list" in page
+        pytest.raises(TaskResultDoesNotExist, waiting.refresh)
+        job.fail("no")
+        assert [status(failed), status(running)] == ["FAILED", "READY"]
+        client.post(FAILED, form)
+        assert [job.id for job in default_queue().jobs()] == [job.id]
+
+
+def test_the_newest_failure_comes_first_and_a_cut_list_says_so(monkeypatch):
+    with project():
+        results = [tasks.echo.enqueue() for _ in range(3)]
+        first, *others = default_queue().take_batch(3)
+        for job in others:
+            job.set_aside("no")
+        # The queue keeps that time in seconds.
+        time.sleep(1.1)
+        first.set_aside("no")
+        client = staff("view_result", "retry_result")
+        assert choices(client, "failed") == [results[index].id for index in (0, 2, 1)]
+        assert "only the oldest" not in client.get(FAILED).text
+        monkeypatch.setattr(_operating, "_MOST_LISTED", 2)
+        assert "only the oldest 2 tasks" in client.get(FAILED).text
+
+
+def test_the_list_of_rows_retries_a_task_that_has_lost_its_key():
+    with project(ON_COMMIT=True):
+        with transaction.atomic():
+            result = tasks.fail.enqueue(times=1)
+        drain()
+        client = staff("view_result", "retry_result")
+        assert f"{TASKS}{result.id}/change/" in client.get(FAILED).text
+        client.post(TASKS, {"action": "retry", "_selected_action": result.id})
         assert status(result) == "READY"
 
 

@@ -16,31 +16,29 @@ import pytest
 from django.conf import settings
 from django.core import checks
 from django.core.management import CommandError, call_command
-from django.db import connection
+from django.db import connection, transaction
 from django.tasks import task_backends
 from django.tasks.exceptions import InvalidTask, InvalidTaskBackend, TaskResultDoesNotExist
 from django.test import modify_settings, override_settings
 from supervised import PATIENCE, ends_well, go, logged, noted, notes, running, text_of, until
-from trial import OURS, VARIABLES, close_queues, drain, project, status, tasks, worker
+from trial import (
+    HERE,
+    OURS,
+    VARIABLES,
+    close_queues,
+    default_queue,
+    drain,
+    finish_without_pauses,
+    project,
+    setting_of,
+    status,
+    tasks,
+    worker,
+)
 
 import stonelog
 from stonelog.django import _table
 from stonelog.django._calls import TaskId
-
-
-def default_queue():
-    return task_backends["default"]._named.open("default")
-
-
-def finish_without_pauses(*results):
-    queue = default_queue()
-
-    def have_finished():
-        queue.run_now([job.id for job in queue.jobs("delayed")])
-        return all(status(result) in ("SUCCESSFUL", "FAILED") for result in results)
-
-    with worker():
-        until(have_finished)
 
 
 def test_enqueue_needs_no_database_and_threads_share_a_queue():
@@ -125,6 +123,69 @@ def test_a_locked_database_delays_a_success_even_beyond_the_time_limit():
             assert default_queue().job(0).state == "running"
         until(lambda: status(result) != "RUNNING")
         assert (result.return_value, result.attempts) == ("done", 1)
+
+
+@pytest.mark.parametrize("timeout", [0.1, 10 * PATIENCE], ids=["with errors", "in one call"])
+def test_sigterm_ends_a_wait_for_the_database_and_the_job_goes_back(timeout):
+    with project():
+        Path("timeout").write_text(str(timeout))
+        result = tasks.wait.enqueue()
+        with worker() as process, contextlib.closing(sqlite3.connect("db.sqlite3")) as other:
+            noted(1)
+            other.execute("begin exclusive")
+            go()
+            process.terminate()
+            ends_well(process)
+        assert "stopped while it waited for the database" in default_queue().job(0).reason
+        assert status(result) == "READY" and "was killed" not in text_of("output")
+        finish_without_pauses(result)
+        assert (result.return_value, result.attempts) == ("done", 2)
+
+
+def test_a_result_that_the_database_always_refuses_fails_its_task_without_a_retry():
+    with project(RETRIES=3):
+        connection.cursor().execute(
+            "create trigger refuse before insert on stonelog_result when new.call like '%poison%' "
+            "begin select raise(abort, 'no poison'); end"
+        )
+        large, small = tasks.return_text.enqueue(200_000), tasks.return_text.enqueue(1)
+        without_row = tasks.say.enqueue("poison")
+        drain(large, small, without_row)
+        assert (small.return_value, notes()) == ("x", ["ran", "ran", "poison"])
+        for result, text in (large, "packet is too large"), (without_row, "no poison"):
+            [error] = result.errors
+            assert (result.status, error.exception_class) == ("FAILED", stonelog.Error)
+            assert "refuses its result" in error.traceback and text in error.traceback
+        assert {row.id for row in _table.rows()} == {large.id, small.id}
+
+
+def test_only_a_worker_sets_the_time_limit():
+    with project(TIME_LIMIT=100), worker():
+        logged("Running the tasks")
+        with override_settings(TASKS=setting_of(TIME_LIMIT=0.001)):
+            tasks.echo.enqueue()
+            assert default_queue()._settings()["time_limit"] == 100
+    with project():
+        assert default_queue()._settings()["time_limit"] == 100
+        drain()
+        assert default_queue()._settings()["time_limit"] is None
+
+
+@pytest.mark.parametrize("reader", ["transaction", "cursor"])
+def test_get_result_sees_past_an_older_snapshot(reader):
+    with project(), contextlib.ExitStack() as stack:
+        connection.cursor().execute("pragma journal_mode=wal").fetchall()
+        retried = tasks.fail.enqueue(times=1)
+        drain()
+        default_queue().retry_failed([0])
+        new, failed = tasks.echo.enqueue(), tasks.fail.enqueue()
+        if reader == "transaction":
+            stack.enter_context(transaction.atomic())
+        stack.enter_context(connection.cursor()).execute("select * from sqlite_master").fetchone()
+        drain(retried, new, failed)
+        assert _table.rows().count() == 1
+        assert [retried.status, new.status, failed.status] == ["SUCCESSFUL"] * 2 + ["FAILED"]
+        assert [error.exception_class for error in failed.errors] == [ValueError]
 
 
 def test_get_result_misses_no_task_that_ends_meanwhile(monkeypatch):
@@ -263,6 +324,7 @@ def test_times_are_local_without_time_zones():
         ({"TIME_LIMIT": 0}, "above 0"),
         ({"EXPIRE_AFTER": False}, "or None"),
         ({"RESULTS": "no"}, "True or False"),
+        ({"ON_COMMIT": "yes"}, "True or False"),
         ({"queues": ["default", ""]}, "not empty"),
     ],
 )
@@ -284,6 +346,36 @@ def test_the_checks_of_the_whole_project():
             assert [error.id for error in task_backends["default"].check()] == ["stonelog.E002"]
         with override_settings(TASKS={**settings.TASKS, "other": settings.TASKS["default"]}):
             assert [error.id for error in checks.run_checks()] == ["stonelog.E003"]
+
+
+def warnings_of_ours(**options):
+    found = checks.run_checks(**options)
+    return sorted(each.id for each in found if each.id.startswith("stonelog."))
+
+
+def test_a_check_advises_on_commit_until_the_project_has_decided(monkeypatch):
+    with project():
+        assert warnings_of_ours() == []
+        assert warnings_of_ours(include_deployment_checks=True) == ["stonelog.W001"]
+        monkeypatch.setitem(settings.DATABASES["default"], "ATOMIC_REQUESTS", True)
+        assert warnings_of_ours() == ["stonelog.W001"]
+        assert warnings_of_ours(include_deployment_checks=True) == ["stonelog.W001"]
+    for decision in True, False:
+        with project(ON_COMMIT=decision):
+            assert warnings_of_ours(include_deployment_checks=True) == []
+
+
+def test_the_check_of_a_deployment_warns_of_a_directory_in_the_code():
+    os.makedirs("releases/1")
+    os.symlink("releases/1", "current")
+    os.symlink("../../shared", "releases/1/linked")
+    inside = "current/queues", "releases/1/var/queues", HERE / "beside the settings"
+    for directory in *inside, "releases/1/linked", "releases/10", "queues":
+        with project(DIRECTORY=os.path.abspath(directory), ON_COMMIT=True):
+            with override_settings(BASE_DIR=Path("current").absolute(), SETTINGS_MODULE="trial"):
+                found = warnings_of_ours(include_deployment_checks=True)
+                assert found == ["stonelog.W002"] * (directory in inside)
+                assert warnings_of_ours() == []
 
 
 def test_other_commands_and_refused_workers_create_no_queue():

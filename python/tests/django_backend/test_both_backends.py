@@ -8,12 +8,14 @@ from datetime import timedelta
 
 import pytest
 from asgiref.sync import async_to_sync
+from django.conf import settings
 from django.db import transaction
 from django.tasks import default_task_backend
 from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist, TaskResultMismatch
+from django.test import override_settings
 from django.utils import timezone
 from supervised import ends_well, go, is_dead, noted, notes, text_of, until
-from trial import OURS, THEIRS, drain, project, status, tasks, worker
+from trial import OURS, THEIRS, drain, project, setting_of, status, tasks, worker
 
 import stonelog
 
@@ -107,6 +109,20 @@ def test_bad_calls():
         tasks.echo.using(queue_name="unknown")
 
 
+def test_with_on_commit_a_task_shares_the_fate_of_its_transaction(is_ours):
+    with override_settings(TASKS=setting_of(ON_COMMIT=True) if is_ours else settings.TASKS):
+        with transaction.atomic():
+            kept = tasks.say.enqueue("kept")
+            with contextlib.suppress(KeyError), transaction.atomic():
+                dropped = tasks.say.enqueue("dropped")
+                assert status(dropped) == "READY"
+                raise KeyError
+            pytest.raises(TaskResultDoesNotExist, dropped.refresh)
+            assert status(kept) == "READY"
+        drain(kept)
+        assert (kept.status, notes()) == ("SUCCESSFUL", ["kept"])
+
+
 def test_differs_after_a_kill(is_ours):
     """The queue knows which process has a task, and notices its death. A row does not."""
     result = tasks.wait.enqueue()
@@ -124,7 +140,7 @@ def test_differs_after_a_kill(is_ours):
 
 
 def test_differs_in_a_transaction(is_ours):
-    """A push is no part of the database's transaction. With `on_commit`, both are the same."""
+    """A push is no part of the database's transaction. With `ON_COMMIT`, both are the same."""
     with contextlib.suppress(KeyError), transaction.atomic():
         tasks.say.enqueue("at once")
         transaction.on_commit(lambda: tasks.say.enqueue("on commit"))

@@ -13,11 +13,11 @@ from http.client import HTTPConnection, HTTPException
 
 import pytest
 from supervised import PATIENCE, children_of, running, text_of, until
-from trial import example_under_gunicorn
+from trial import MANAGE, example_under_gunicorn
 
 IS_FULL = bool(os.environ.get("STONELOG_FULL"))
 ROUNDS = 20 if IS_FULL else 2
-WORKER = [sys.executable, "manage.py", "stonelog_worker", "--processes=4"]
+WORKER = [sys.executable, MANAGE, "stonelog_worker", "--processes=4"]
 
 
 def ask(server, path, form=None):

@@ -15,13 +15,15 @@ from unittest import mock
 import django
 from django.core.management import call_command
 from django.db import connections
+from django.tasks import task_backends
 from django.test import override_settings
-from supervised import PATIENCE, ends_well, environment, running
+from supervised import PATIENCE, ends_well, environment, running, until
 
 from stonelog import _named
 
 HERE = Path(__file__).parent
 EXAMPLE = HERE.parents[1] / "examples/django_shop"
+MANAGE = "release/manage.py"
 OURS = "stonelog.django.StonelogBackend"
 THEIRS = "django_tasks_db.DatabaseBackend"
 VARIABLES = environment(HERE, EXAMPLE, DJANGO_SETTINGS_MODULE="trial_settings")
@@ -40,10 +42,14 @@ def migrated_database():
     return Path("db.sqlite3").read_bytes()
 
 
-@contextlib.contextmanager
-def project(backend=OURS, queues=("default", "mails"), **options):
+def setting_of(backend=OURS, queues=("default", "mails"), **options):
     options = {"DIRECTORY": os.path.abspath("queues"), **options}
-    setting = {"default": {"BACKEND": backend, "QUEUES": queues, "OPTIONS": options}}
+    return {"default": {"BACKEND": backend, "QUEUES": queues, "OPTIONS": options}}
+
+
+@contextlib.contextmanager
+def project(*arguments, **options):
+    setting = setting_of(*arguments, **options)
     Path("db.sqlite3").write_bytes(migrated_database())
     Path("tasks.json").write_text(json.dumps(setting))
     try:
@@ -81,20 +87,35 @@ def status(result):
     return result.status
 
 
+def default_queue():
+    return task_backends["default"]._named.open("default")
+
+
+def finish_without_pauses(*results):
+    queue = default_queue()
+
+    def have_finished():
+        queue.run_now([job.id for job in queue.jobs("delayed")])
+        return all(status(result) in ("SUCCESSFUL", "FAILED") for result in results)
+
+    with worker():
+        until(have_finished)
+
+
 def manage(*arguments):
     """Runs a command of the example."""
-    subprocess.run([sys.executable, "manage.py", *arguments], check=True, timeout=PATIENCE)
+    subprocess.run([sys.executable, MANAGE, *arguments], check=True, timeout=PATIENCE)
 
 
 @contextlib.contextmanager
 def example_under_gunicorn(*flags):
-    """Copies the example here, unchanged. Gives the master process, and the address."""
-    shutil.copytree(EXAMPLE, ".", dirs_exist_ok=True)
+    """Copies the example to `release`, unchanged. Gives the master process, and the address."""
+    shutil.copytree(EXAMPLE, "release")
     manage("migrate")
     # Newer versions of gunicorn put a socket of their own there.
     at_home = {**os.environ, "HOME": os.getcwd(), "XDG_RUNTIME_DIR": os.getcwd()}
     with socket.create_server(("127.0.0.1", 0)) as listener:
         command = [sys.executable, "-m", "gunicorn", "shop.wsgi", f"--timeout={PATIENCE}", *flags]
-        command.append(f"--bind=fd://{listener.fileno()}")
+        command += ["--pythonpath=release", f"--bind=fd://{listener.fileno()}"]
         with running(command, pass_fds=[listener.fileno()], env=at_home) as master:
             yield master, listener.getsockname()

@@ -13,7 +13,10 @@ DATABASES = {
         "ENGINE": "django.db.backends.sqlite3",
         "NAME": "db.sqlite3",
         "OPTIONS": {"timeout": 0.1},
-    }
+    },
+    "second": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"},
 }
+if Path("timeout").exists():
+    DATABASES["default"]["OPTIONS"]["timeout"] = float(Path("timeout").read_text())
 if Path("tasks.json").exists():
     TASKS = json.loads(Path("tasks.json").read_text())

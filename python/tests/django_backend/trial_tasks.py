@@ -5,7 +5,7 @@ import os
 import signal
 import sys
 
-from django.db import connection, transaction
+from django.db import OperationalError, connection, transaction
 from django.dispatch import receiver
 from django.tasks import task
 from django.tasks.signals import task_enqueued, task_finished, task_started
@@ -71,6 +71,20 @@ def leave_transaction_open():
 def mark_connection():
     with connection.cursor() as cursor:
         cursor.execute("create temporary table mark (x)")
+
+
+@task
+def return_text(length):
+    # As a server does that limits its packets. Django calls that an OperationalError there.
+    connection.execute_wrappers[:] = [limit_packets]
+    note("ran")
+    return "x" * length
+
+
+def limit_packets(execute, statement, values, many, context):
+    if len(str(values)) > 100_000:
+        raise OperationalError("the packet is too large")
+    return execute(statement, values, many, context)
 
 
 @task

@@ -3,12 +3,14 @@
 from pathlib import Path
 
 BASE_DIR = Path(__file__).resolve().parents[1]
+# Outside the code, which a deployment replaces. A real one would use /var/lib/shop.
+DATA_DIR = BASE_DIR.parent
 
 TASKS = {
     "default": {
         "BACKEND": "stonelog.django.StonelogBackend",
         "QUEUES": ["default", "mails"],
-        "OPTIONS": {"DIRECTORY": BASE_DIR / "queues"},
+        "OPTIONS": {"DIRECTORY": DATA_DIR / "shop-tasks", "ON_COMMIT": True},
     }
 }
 INSTALLED_APPS = [
@@ -29,7 +31,7 @@ TIME_ZONE = "UTC"
 DATABASES = {
     "default": {
         "ENGINE": "django.db.backends.sqlite3",
-        "NAME": BASE_DIR / "db.sqlite3",
+        "NAME": DATA_DIR / "shop.sqlite3",
         # A request may have to wait while several workers store their results.
         "OPTIONS": {"timeout": 60},
     }

@@ -1,24 +1,24 @@
 """`manage.py stonelog_worker`.
 
-Invariant: the parent has no connection to a database or a cache when it forks.
+Invariant: only this command sets the time limit of a queue, so no sender can replace it.
 """
 
 from __future__ import annotations
 
 import argparse
+import sys
 from typing import Any
 
 from django import db
-from django.core.cache import caches
 from django.core.management.base import BaseCommand, CommandError
-from django.tasks import DEFAULT_TASK_BACKEND_ALIAS, DEFAULT_TASK_QUEUE_NAME
 
 from ...._errors import Error
+from ...._queue import Queue
 from ...._worker.plan import Plan
 from ...._worker.supervisor import supervise
-from ... import _table
+from ... import _inline, _reload, _table, _testing
 from ..._backend import StonelogBackend, all_backends
-from ..._running import TaskHandler
+from ..._handler import TaskHandler, close_connections
 
 
 class Command(BaseCommand):  # type: ignore[misc]
@@ -26,32 +26,47 @@ class Command(BaseCommand):  # type: ignore[misc]
 
     def add_arguments(self, parser: argparse.ArgumentParser) -> None:
         add = parser.add_argument
-        add("--backend", default=DEFAULT_TASK_BACKEND_ALIAS, help="An alias in TASKS.")
+        add("--backend", default="default", help="An alias in TASKS.")
         add("--queue", action="append", help="Serve only this queue. Can be repeated.")
         add("--processes", type=_count, default=1, help="How many tasks run at a time (default 1).")
         add("--max-tasks-per-process", type=_count, help="Replace a process after that many.")
+        add = parser.add_mutually_exclusive_group().add_argument
         add("--until-idle", action="store_true", help="End when no task is due.")
+        add("--reload", action="store_true", help="Start again when the code changes.")
 
     def handle(self, **options: Any) -> None:
         backend = _backend_named(options["backend"])
-        if backend._options.stores_results:
-            _check_table()
-        _close_connections()
         try:
             names = _queue_names(backend, options["queue"])
-            plan = Plan(
-                queues=tuple(backend._named.open(name) for name in names),
-                handler=TaskHandler(backend, names, options["verbosity"]),
-                processes=options["processes"],
-                max_jobs_per_process=options["max_tasks_per_process"],
-                until_idle=options["until_idle"],
-            )
-            if options["verbosity"]:
-                listed = ", ".join(map(repr, names))
-                self.stdout.write(f"Running the tasks of {listed} in {backend._named.directory}")
-            supervise(plan)
+            if _testing.is_testing():
+                _inline.run_due_tasks(backend, lambda: _queue_names(backend, options["queue"]))
+            elif options["reload"] and not _reload.is_watched():
+                sys.exit(_reload.Reloader(self._say).run())
+            else:
+                self._supervise(backend, names, options)
         except (Error, OSError) as error:
             raise CommandError(error) from error
+
+    def _say(self, text: str) -> None:
+        self.stdout.write(text)
+        # A service's output is a pipe, which Python buffers.
+        self.stdout.flush()
+
+    def _supervise(self, backend: StonelogBackend, names: list[str], options: Any) -> None:
+        if backend._options.stores_results:
+            _check_table()
+        close_connections()
+        plan = Plan(
+            queues=tuple(_open_for_worker(backend, name) for name in names),
+            handler=TaskHandler(backend, names, options["verbosity"]),
+            processes=options["processes"],
+            max_jobs_per_process=options["max_tasks_per_process"],
+            until_idle=options["until_idle"],
+        )
+        if options["verbosity"]:
+            listed = ", ".join(map(repr, names))
+            self._say(f"Running the tasks of {listed} in {backend._named.directory}")
+        supervise(plan)
 
 
 def _count(text: str) -> int:
@@ -71,8 +86,17 @@ def _queue_names(backend: StonelogBackend, wanted: list[str] | None) -> list[str
     for name in wanted or []:
         if backend.queues and name not in backend.queues:
             raise CommandError(f"The queue {name!r} is not in QUEUES: {sorted(backend.queues)}.")
-    names = wanted or backend.queues or [DEFAULT_TASK_QUEUE_NAME, *backend._named.names()]
+    names = wanted or backend.queues or ["default", *backend._named.names()]
     return sorted(set(names))
+
+
+def _open_for_worker(backend: StonelogBackend, name: str) -> Queue:
+    queue = backend._named.open(name)
+    options = backend._options
+    # An opening stores the options that it names. The first one may be that of a sender.
+    path = str(queue._shared_path)
+    Queue(path, shared=True, time_limit=options.time_limit, durability=options.durability).close()
+    return queue
 
 
 def _check_table() -> None:
@@ -84,12 +108,3 @@ def _check_table() -> None:
         return
     if rows.model._meta.db_table not in tables:
         raise CommandError("The table of results is missing. Run `manage.py migrate`.")
-
-
-def _close_connections() -> None:
-    caches.close_all()
-    for connection in db.connections.all(initialized_only=True):
-        connection.close()
-        # With a pool, `close` only returns the connection to it.
-        if hasattr(connection, "close_pool"):
-            connection.close_pool()

@@ -1,0 +1,125 @@
+"""The option `ON_COMMIT`."""
+
+import contextlib
+import gc
+from concurrent.futures import ThreadPoolExecutor
+from datetime import timedelta
+from pathlib import Path
+
+import pytest
+from asgiref.sync import async_to_sync
+from django.db import connection, transaction
+from django.tasks.exceptions import TaskResultDoesNotExist
+from django.utils import timezone
+from supervised import notes
+from trial import default_queue, drain, project, status, tasks
+
+import stonelog
+from stonelog.django._calls import TaskId
+
+
+@pytest.fixture(autouse=True)
+def with_the_option(in_own_directory):
+    # A rollback must take effect without the collector.
+    gc.disable()
+    with project(ON_COMMIT=True):
+        yield
+    gc.enable()
+
+
+def exists(result):
+    with contextlib.suppress(TaskResultDoesNotExist):
+        result.refresh()
+        return True
+    return False
+
+
+def test_a_task_is_pushed_and_announced_at_the_commit_and_keeps_its_id():
+    arguments = ["as it was"]
+    with transaction.atomic(), ThreadPoolExecutor() as pool:
+        result = tasks.observed.enqueue(arguments)
+        urgent = async_to_sync(tasks.describe.using(priority=9).aenqueue)()
+        arguments.clear()
+        assert (len(default_queue()), notes()) == (0, [])
+        assert status(urgent) == pool.submit(status, result).result() == "READY"
+    assert (status(result), notes()) == ("READY", ["READY -"])
+    assert default_queue().job(1).priority == 9
+    drain(result, urgent)
+    assert tasks.observed.get_result(result.id).args == [["as it was"]]
+    assert urgent.return_value == [1, urgent.id, "RUNNING", 1] and len(urgent.id) < 64
+
+
+def test_outside_atomic_a_task_is_pushed_at_once_and_needs_no_key():
+    results = [tasks.echo.enqueue(), async_to_sync(tasks.echo.aenqueue)()]
+    assert connection.connection is None
+    transaction.set_autocommit(False)
+    with transaction.atomic():
+        results.append(tasks.echo.enqueue())
+    assert [TaskId.parse(result.id).job_id for result in results] == [0, 1, 2]
+    assert {job.key for job in default_queue().jobs()} == {None}
+
+
+@pytest.mark.parametrize("failing", [None, "default", "second"])
+def test_it_waits_for_the_transactions_of_all_databases(failing):
+    with transaction.atomic():
+        with transaction.atomic("second"):
+            result = tasks.echo.enqueue()
+            transaction.set_rollback(failing == "second", "second")
+        assert len(default_queue()) == 0
+        assert exists(result) == (failing != "second")
+        transaction.set_rollback(failing == "default")
+    assert len(default_queue()) == (0 if failing else 1)
+    assert exists(result) == (not failing)
+
+
+def test_enqueue_raises_what_it_can_know():
+    distant = tasks.echo.using(run_after=timezone.now() + timedelta(days=4000))
+    with transaction.atomic():
+        pytest.raises(TypeError, tasks.echo.enqueue, object())
+        pytest.raises(stonelog.UsageError, distant.enqueue)
+        pytest.raises(stonelog.UsageError, tasks.echo.enqueue, "x" * (16 << 20))
+        Path("queues").symlink_to("/dev/null/nowhere")
+        pytest.raises(OSError, tasks.echo.enqueue)
+        assert connection.run_on_commit == []
+
+
+def test_a_failed_push_is_logged_and_stops_no_other_hook(caplog):
+    hooks = []
+    with transaction.atomic():
+        lost = tasks.echo.enqueue()
+        transaction.on_commit(lambda: hooks.append("ran"))
+        kept = tasks.echo.using(queue_name="mails").enqueue()
+        Path("queues/default").rename("elsewhere")
+        Path("queues/default").touch()
+    [record] = [each for each in caplog.records if each.name == "django.tasks"]
+    assert record.levelname == "ERROR" and lost.id in record.getMessage()
+    assert (hooks, status(kept)) == (["ran"], "READY")
+    assert not exists(lost)
+
+
+def test_the_delay_counts_to_run_after_and_not_from_the_commit(monkeypatch):
+    due = timezone.now() + timedelta(hours=1)
+    with transaction.atomic(), monkeypatch.context() as patch:
+        patch.setattr("time.time", lambda: due.timestamp() - 86_400)
+        tasks.echo.using(run_after=due).enqueue()
+    assert timedelta(0) <= default_queue().job(0).due_at - due < timedelta(hours=1)
+
+
+def test_a_failed_task_is_found_with_and_without_a_row(monkeypatch):
+    with transaction.atomic():
+        without_row = tasks.echo.enqueue()
+        with_row = tasks.fail.enqueue(times=1)
+        gone = tasks.echo.enqueue()
+        tasks.fail.enqueue(gone.id)
+    default_queue().take().set_aside("it was killed")
+    default_queue().cancel([2])
+    drain(without_row)
+    assert (without_row.status, without_row.errors[0].traceback) == ("FAILED", "it was killed")
+    assert not exists(gone)
+    with monkeypatch.context() as patch:
+        patch.delattr(stonelog.Queue, "jobs")
+        assert (status(with_row), with_row.errors[0].exception_class) == ("FAILED", ValueError)
+    default_queue().retry_failed([0, 1])
+    assert status(without_row) == status(with_row) == "READY"
+    drain(without_row, with_row)
+    assert without_row.status == with_row.status == "SUCCESSFUL"

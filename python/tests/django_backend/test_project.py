@@ -1,0 +1,174 @@
+"""A whole project, driven from outside. `DJANGO=5.2 .ci/python` runs this with the backport."""
+
+import email
+import importlib.util
+import json
+import os
+import shutil
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from supervised import (
+    PATIENCE,
+    ends_well,
+    environment,
+    go,
+    is_dead,
+    logged,
+    noted,
+    notes,
+    running,
+    text_of,
+    until,
+)
+
+import stonelog
+
+PROJECT = Path(__file__).parent / "project"
+MANAGE = [sys.executable, "code/manage.py"]
+WITH_PYTEST = "import manage, pytest; manage.configure(); exit(pytest.main(['-q', {!r}]))"
+RUNNERS = {
+    "django": [*MANAGE, "test", "store.own_tests", "--shuffle"],
+    "parallel": [*MANAGE, "test", "store.own_tests", "--parallel=2"],
+}
+# Its plugin would keep the other tests from their database, so only the run for 5.2 has it.
+if importlib.util.find_spec("pytest_django"):
+    RUNNERS["pytest"] = [sys.executable, "-c", WITH_PYTEST.format("code/store/own_tests.py")]
+
+
+def run(*command, **variables):
+    variables = environment("code", **variables)
+    done = subprocess.run(command, env=variables, capture_output=True, text=True, timeout=PATIENCE)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout + done.stderr
+
+
+@pytest.fixture(scope="module")
+def migrated_database(tmp_path_factory):
+    place = tmp_path_factory.mktemp("migrated")
+    subprocess.run([sys.executable, PROJECT / "manage.py", "migrate"], cwd=place, check=True)
+    return place / "db.sqlite3"
+
+
+@pytest.fixture(autouse=True)
+def copy_of_project(in_own_directory, migrated_database):
+    shutil.copytree(PROJECT, "code")
+    shutil.copy(migrated_database, ".")
+
+
+def enqueue(name, *args):
+    """As FORMAT describes it. A shell would take a second."""
+    call = {"task": f"store.tasks.{name}", "args": args, "kwargs": {}, "priority": 0}
+    call.update(enqueued_at=0, run_after=None, nonce=os.urandom(8).hex())
+    with stonelog.Queue("queues/default", shared=True, backoff=True) as queue:
+        queue.push(json.dumps(call).encode())
+
+
+def worker(*flags, **options):
+    variables = environment(OPTIONS=json.dumps(options))
+    return running([*MANAGE, "stonelog_worker", *flags], env=variables)
+
+
+def drain(**options):
+    with worker("--until-idle", **options) as process:
+        ends_well(process)
+
+
+def mails():
+    """The first line of each."""
+    texts = "".join(file.read_text() for file in Path().glob("mails/*")).split("-" * 79 + "\n")
+    messages = map(email.message_from_string, texts[:-1])
+    return [each.get_payload(decode=True).decode().splitlines()[0] for each in messages]
+
+
+@pytest.mark.parametrize("runner", RUNNERS)
+def test_the_projects_tests_run_their_own_tasks_and_no_real_one(runner):
+    enqueue("greet", "real")
+    os.mkdir("temporary")
+    output = run(*RUNNERS[runner], TMPDIR=os.path.abspath("temporary"))
+    assert "Ran 17 tests" in output or "17 passed" in output
+    assert list(Path("temporary").glob("stonelog*")) == []
+    drain()
+    assert notes() == ["hello real"]
+
+
+def test_sigterm_to_the_group_lets_a_task_end_with_the_settings_of_manage_py():
+    # From Python 3.14 on, this is the default.
+    if sys.version_info < (3, 14):
+        method = "import multiprocessing; multiprocessing.set_start_method('forkserver', True)"
+        Path("code/store/__init__.py").write_text(method)
+    run(*MANAGE, "shell", "-c", "from store.tasks import wait; wait.enqueue()")
+    with worker() as process:
+        noted(1)
+        os.killpg(process.pid, signal.SIGTERM)
+        logged("A second signal")
+        go()
+        ends_well(process)
+    assert "state=SUCCESSFUL" in text_of("output") and mails() == []
+
+
+def test_admins_get_one_mail_for_each_task_that_fails_or_is_killed():
+    reasons = {
+        "missing": "state=FAILED: the task 'store.tasks.missing' is unknown",
+        "greet": "state=FAILED",
+        "wait": "attempt=1 was killed: it has exceeded its time limit of 2 s",
+        "crash": "attempt=1 was killed: its process has ended with signal 9",
+    }
+    for name in reasons:
+        enqueue(name)
+    with stonelog.Queue("queues/default", shared=True) as queue:
+        queue.push(b"no JSON", priority=1)
+        with worker(TIME_LIMIT=2) as process:
+            until(lambda: not queue.run_now([3]) and queue.stats().failed == 5)
+            until(lambda: len(mails()) == 9)
+            process.terminate()
+            ends_well(process)
+    for name, reason in reasons.items():
+        assert sum(f"path=store.tasks.{name} {reason}" in mail for mail in mails()) == 1, mails()
+        assert f"path=store.tasks.{name} {reason}" in text_of("output")
+    assert sum("was killed" in mail for mail in mails()) == 1 + 5
+    assert sum("is not JSON" in mail for mail in mails()) == 1
+    assert (len(mails()), os.listdir("queues")) == (9, ["default"])
+
+
+def test_the_next_worker_reports_the_task_of_a_killed_one_but_not_of_a_living_one():
+    enqueue("wait")
+    with worker():
+        [child] = noted(1)
+        drain()
+        assert mails() == []
+    until(lambda: is_dead(child))
+    go()
+    drain()
+    [mail] = mails()
+    assert "store.tasks.wait attempt=1 was killed: its whole worker has ended" in mail
+
+
+def test_reload_runs_new_code_kills_no_task_and_outlives_a_syntax_error():
+    tasks = Path("code/store/tasks.py")
+    package = Path("code/store/__init__.py")
+    enqueue("wait")
+    with worker("--reload") as process:
+        noted(1)
+        tasks.write_text(tasks.read_text().replace('"hello"', '"good day"'))
+        logged("tasks.py has changed")
+        logged("A second signal")
+        enqueue("greet", "anna")
+        go()
+        assert noted(3)[1:] == ["done", "good day anna"]
+
+        package.write_text("def")
+        logged("SyntaxError")
+        package.write_text("")
+        os.remove("go")
+        enqueue("wait")
+        noted(4)
+        before = text_of("output").count("A second signal")
+        os.killpg(process.pid, signal.SIGINT)
+        until(lambda: text_of("output").count("A second signal") > before)
+        go()
+        ends_well(process)
+    assert (notes()[4:], mails()) == (["done"], [])
