@@ -98,11 +98,11 @@ def _leave(given_up: Wait, messages: Connection) -> NoReturn:
     try:
         messages.send(Exit.REPLACEABLE)
         if (job := given_up.job) is not None:
-            reason = f"the worker has stopped while it waited for {given_up.service}"
-            # The end of this process gives it back too.
+            # The end of this process gives it back too, but that counts as an attempt.
             with contextlib.suppress(Error):
-                job.fail(reason)
-            logger.warning("job %d runs again: %s", job.id, reason)
+                job._taken.put_back(job._end())
+            message = "job %d runs again, because the worker stops while it waits for %s"
+            logger.warning(message, job.id, given_up.service)
         _exiting.close_all()
         telemetry.flush()
         sys.stdout.flush()

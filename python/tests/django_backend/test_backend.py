@@ -136,10 +136,11 @@ def test_sigterm_ends_a_wait_for_the_database_and_the_job_goes_back(timeout):
             go()
             process.terminate()
             ends_well(process)
-        assert "stopped while it waited for the database" in default_queue().job(0).reason
-        assert status(result) == "READY" and "was killed" not in text_of("output")
-        finish_without_pauses(result)
-        assert (result.return_value, result.attempts) == ("done", 2)
+        assert "stops while it waits for the database" in text_of("output")
+        assert (status(result), result.attempts) == ("READY", 0)
+        drain(result)
+        assert (result.return_value, len(notes())) == ("done", 2)
+        assert "was killed" not in text_of("output")
 
 
 def test_a_result_that_the_database_always_refuses_fails_its_task_without_a_retry():
