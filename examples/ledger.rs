@@ -7,6 +7,7 @@
 //! ```
 //! `append_at` appends a transfer only if no other one was appended after the balances were computed.
 //! So no account is overdrawn. A snapshot of the balances replaces the older records.
+//! `ledger_crashes.rs` tests it with random transfers, and a crash at each step.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -16,13 +17,13 @@ use stonelog::{Log, Records};
 
 /// The balances after all records below `next`. The account `bank` creates money.
 #[derive(Default)]
-struct Ledger {
-    next: u64,
-    balances: BTreeMap<String, i64>,
+pub struct Ledger {
+    pub next: u64,
+    pub balances: BTreeMap<String, i64>,
 }
 
 impl Ledger {
-    fn open(log: &Log) -> Result<Ledger, Box<dyn Error>> {
+    pub fn open(log: &Log) -> Result<Ledger, Box<dyn Error>> {
         let (mut ledger, (snapshot, records)) = (Ledger::default(), log.load_snapshot()?);
         if let Some(snapshot) = snapshot {
             ledger.next = snapshot.offset();
@@ -46,7 +47,7 @@ impl Ledger {
         Ok(())
     }
 
-    fn transfer(&mut self, log: &Log, from: &str, to: &str, amount: u32) -> Result<(), Box<dyn Error>> {
+    pub fn transfer(&mut self, log: &Log, from: &str, to: &str, amount: u32) -> Result<(), Box<dyn Error>> {
         let balance = self.balances.get(from).copied().unwrap_or(0);
         if from != "bank" && balance < i64::from(amount) {
             return Err(format!("{from} has only {balance}").into());
@@ -58,7 +59,7 @@ impl Ledger {
         self.replay(log.records(self.next..))
     }
 
-    fn save(&self, log: &Log) -> Result<(), Box<dyn Error>> {
+    pub fn save(&self, log: &Log) -> Result<(), Box<dyn Error>> {
         let mut snapshot = log.save_snapshot(self.next)?;
         self.balances.iter().try_for_each(|(name, balance)| writeln!(snapshot, "{name} {balance}"))?;
         Ok(snapshot.commit_and_truncate()?)

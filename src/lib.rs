@@ -42,8 +42,8 @@
 //!   after each write and commit, and when its segments or named values change. It reads the
 //!   positions of outside consumers when retention runs, and in [`Log::consumers`].
 //! - `object-store`: `ObjectBackups`, for backups in object storage such as S3.
-//! - `sim`: `disk::SimDisk`, a simulated disk for your own tests. A test can inject an error or a
-//!   crash at any disk call. [`Options::disk`] has an example.
+//! - `sim`: `disk::sim::CrashTest` crashes your own program at each step, and checks its restart. It
+//!   runs on `disk::SimDisk`, a simulated disk that can fail or crash at any call.
 //! - `internals`: the inner modules, which `log-repair` uses. The API of these modules may change
 //!   in any release.
 
@@ -104,6 +104,8 @@ pub use support::mutant;
 pub mod internals {
     pub use crate::disk::host_inner::Fate;
     pub use crate::disk::refusal::is_busy;
+    #[cfg(feature = "sim")]
+    pub use crate::disk::sim::{fingerprint::fingerprint, loss::each_loss};
     pub use crate::format::{frame, names, scan};
     pub use crate::queue::{
         ForeignRecords, Forwarded, Gap, Lateness, MissingJobs, OutsideJobs, QueueInternals, QueueReport,
@@ -175,3 +177,7 @@ struct Guide;
 #[cfg(doctest)]
 #[doc = include_str!("../docs/library/QUEUE.md")]
 struct QueueGuide;
+
+#[cfg(all(doctest, feature = "sim"))]
+#[doc = include_str!("../docs/library/CRASH-TESTS.md")]
+struct CrashTests;

@@ -3,6 +3,7 @@
 //! The same log code runs on the real disk and on the simulated disk. The simulated disk can fail
 //! at any call. Invariant: only `disk/os/` uses `std::fs`.
 
+mod file;
 mod fork;
 mod handles;
 #[doc(hidden)]
@@ -27,6 +28,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+pub use file::File;
 pub(crate) use fork::Origin;
 pub use handles::{Closing, Pool};
 pub use map::Map;

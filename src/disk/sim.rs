@@ -1,5 +1,5 @@
 //! A simulated disk, for crash tests of your own code. The disk can fail or crash at any I/O call.
-//! A seed determines all random choices.
+//! A seed determines all random choices. [`CrashTest`] tries all crashes of a program with one call.
 //!
 //! This file simulates the machine: steps, crashes, handles, locks, faults, the clock, and random
 //! numbers. The `medium` module simulates the names and bytes of files. The `loss` module decides
@@ -31,7 +31,7 @@
 //! disk.sync_dir(Path::new("/"))?;
 //! file.write_at(b"only in the cache", 6)?;
 //!
-//! disk.power_loss(Loss::Nothing);
+//! disk.power_loss(Loss::LoseAll);
 //! assert_eq!(disk.read_file("notes").as_deref(), Some(&b"synced"[..]));
 //! # Ok(())
 //! # }
@@ -41,11 +41,13 @@ mod capabilities;
 mod change;
 mod content;
 mod copy;
+mod crash_test;
 mod damage;
 mod fault;
+pub(crate) mod fingerprint;
 mod growth;
 mod handle;
-mod loss;
+pub(crate) mod loss;
 mod medium;
 mod misdirected;
 mod moment;
@@ -59,13 +61,16 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 pub use capabilities::{Capabilities, UnwrittenBytes};
+pub use crash_test::{CrashFailure, CrashReport, CrashTest, Promises};
 pub use fault::{Fault, FaultError};
 pub use loss::Loss;
 pub use moment::Moment;
 pub use trace::{Operation, Outcome, TraceEntry};
 
+use super::host::Host;
 use super::{Background, DirectoryEntry, Disk, DiskFile, LockAttempt, OpenMode};
 use change::Entry;
+use crash_test::Watch;
 use fault::{Fate, Faults, crash_error};
 use handle::{SimFile, SimLock};
 use medium::{Medium, components};
@@ -120,6 +125,11 @@ struct State {
     mutations: u64,
     trace: Option<Vec<TraceEntry>>,
     moments: Option<Vec<Moment>>,
+    /// Whether this disk, or the disk that it is a copy of, belongs to a [`CrashTest`].
+    is_in_crash_test: bool,
+    watch: Option<Box<Watch>>,
+    /// The number of calls of any kind. It shows whether a restart has looked at the disk.
+    uses: u64,
 }
 
 impl SimDisk {
@@ -154,6 +164,9 @@ impl SimDisk {
             mutations: 0,
             trace: None,
             moments: None,
+            is_in_crash_test: false,
+            watch: None,
+            uses: 0,
         };
         Self { state: Arc::new(Mutex::new(state)) }
     }
@@ -186,15 +199,7 @@ impl SimDisk {
     /// The call is cheap, because the disks use copy-on-write.
     #[must_use]
     pub fn fork(&self) -> Self {
-        let mut state = self.state();
-        // Do not copy `moments`: they belong to the original disk.
-        let moments = state.moments.take();
-        let mut copy = state.clone();
-        state.moments = moments;
-        drop(state);
-        copy.medium.close_all();
-        copy.locks.clear();
-        Self { state: Arc::new(Mutex::new(copy)) }
+        self.state().fork(|_| {})
     }
 
     // ---- crashes -----------------------------------------------------------------------------
@@ -324,7 +329,9 @@ impl SimDisk {
 
     fn state(&self) -> MutexGuard<'_, State> {
         // Ignore mutex poisoning: a panic never leaves the state half updated.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        state.uses += 1;
+        state
     }
 
     /// Runs one I/O call: counts it, applies faults, and adds it to the trace. Rejects handles that
@@ -342,6 +349,10 @@ impl SimDisk {
         let fate = state.begin(call.operation);
         let outcome = body(&mut state, fate);
         state.record(call, &outcome);
+        if state.watch.is_some() && call.operation.is_mutation() {
+            let entry = state.entry(call, &outcome);
+            state.watch_step(entry);
+        }
         outcome.map(|done| done.value)
     }
 }
@@ -394,6 +405,20 @@ impl<T> Done<T> {
 }
 
 impl State {
+    /// Returns a copy of the disk without open handles. `change` applies only to the copy.
+    fn fork(&mut self, change: impl FnOnce(&mut State)) -> SimDisk {
+        // These two hold earlier copies, and belong to the original.
+        let moments = self.moments.take();
+        let watch = self.watch.take();
+        let mut copy = self.clone();
+        self.moments = moments;
+        self.watch = watch;
+        change(&mut copy);
+        copy.medium.close_all();
+        copy.locks.clear();
+        SimDisk { state: Arc::new(Mutex::new(copy)) }
+    }
+
     /// Simulates a process restart.
     fn boot(&mut self) {
         self.medium.close_all();
@@ -429,22 +454,29 @@ impl State {
                 self.crashed = true;
                 return Fate::Crash;
             }
+            if let Some(fate) = self.watch_before_step(operation) {
+                return fate;
+            }
         }
         let chance = &mut self.chance;
         self.faults.strike(operation, || chance.coin())
     }
 
     fn record<T>(&mut self, call: &Call<'_>, outcome: &io::Result<Done<T>>) {
-        let (step, process, crashed) = (self.steps, self.process_id(), self.crashed);
-        let Some(trace) = &mut self.trace else { return };
+        let Some(mut trace) = self.trace.take() else { return };
+        trace.push(self.entry(call, outcome));
+        self.trace = Some(trace);
+    }
+
+    fn entry<T>(&self, call: &Call<'_>, outcome: &io::Result<Done<T>>) -> TraceEntry {
         let (outcome, seen) = match outcome {
             Ok(done) => (Outcome::Done(done.count), done.hash),
-            Err(_) if crashed => (Outcome::Crashed, 0),
+            Err(_) if self.crashed => (Outcome::Crashed, 0),
             Err(error) => (Outcome::Failed(error.kind()), 0),
         };
-        trace.push(TraceEntry {
-            step,
-            process,
+        TraceEntry {
+            step: self.steps,
+            process: self.process_id(),
             operation: call.operation,
             path: shown(call.path),
             to: call.to.map(shown),
@@ -452,12 +484,13 @@ impl State {
             length: call.length,
             hash: if call.bytes.is_empty() { seen } else { hash(call.bytes) },
             outcome,
-        });
+        }
     }
 
     fn write(&mut self, fate: Fate, file: u64, bytes: &[u8], position: u64) -> io::Result<usize> {
         if matches!(fate, Fate::Proceed | Fate::Short) {
             self.note_mid_write(file, bytes, position);
+            self.watch_inside_step(|state| state.write_partly(file, bytes, position));
         }
         match fate {
             Fate::Proceed | Fate::False => self.medium.write(file, bytes, position),
@@ -479,6 +512,14 @@ impl State {
                 fate.plain().map(|()| 0)
             }
         }
+    }
+
+    /// Writes the first bytes: at least one, but never all.
+    fn write_partly(&mut self, file: u64, bytes: &[u8], position: u64) {
+        let Some(most) = bytes.len().checked_sub(1).filter(|most| *most > 0) else { return };
+        let count = 1 + self.chance.below_length(most);
+        // On a full disk, the crash finds fewer bytes, or none.
+        drop(self.medium.write(file, bytes.get(..count).unwrap_or(bytes), position));
     }
 
     fn sync(&mut self, fate: Fate, file: u64) -> io::Result<()> {
@@ -503,6 +544,10 @@ impl State {
         self.locks.insert(file, self.process_id());
         // Count the lock as an open handle, so that the file stays open.
         self.medium.opened(file)?;
+        // The process id is only for messages, and would make equal crash states differ.
+        if self.is_in_crash_test {
+            return Ok((file, None));
+        }
         self.medium.set_length(file, 0)?;
         // Ignore a full disk here: the lock works even without the process id in the file.
         match self.medium.write(file, self.process_id().to_string().as_bytes(), 0) {
@@ -583,7 +628,20 @@ impl Disk for SimDisk {
     }
 
     fn free_space(&self, _directory: &Path) -> io::Result<Option<u64>> {
-        Ok(Some(self.state().medium.free_pages().saturating_mul(content::PAGE)))
+        let mut state = self.state();
+        let free = state.medium.free_pages().saturating_mul(content::PAGE);
+        state.watch_wait_for_space();
+        Ok(Some(free))
+    }
+
+    fn sharing_host(&self, _directory: &Path) -> io::Result<Option<Arc<dyn Host>>> {
+        if self.state().is_in_crash_test {
+            return Err(io::Error::other(
+                "a crash test cannot run a shared queue or an Appender, because they start a thread. \
+                 In the test, open the queue without `shared`, or open a Log",
+            ));
+        }
+        Ok(None)
     }
 
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {

@@ -1,6 +1,8 @@
 //! The options for opening a log, with their limits and defaults.
 
 pub(crate) mod retention;
+#[cfg(feature = "sim")]
+mod simulated;
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -391,46 +393,7 @@ impl Options {
     }
 
     /// Sets the disk that contains the log. The default is `OsDisk`, which uses the real
-    /// filesystem. Tests can use a simulated disk.
-    ///
-    /// This test uses `SimDisk` (feature `sim`) to cut the power at every step of a program. After
-    /// each cut, it checks that the named value `saved` never counts a record that the log lacks.
-    ///
-    /// ```
-    /// # fn main() -> stonelog::Result<()> {
-    /// use std::sync::Arc;
-    /// use stonelog::disk::sim::{Loss, SimDisk};
-    /// use stonelog::{Durability, Log, Options};
-    ///
-    /// fn open(disk: &SimDisk) -> stonelog::Result<Log> {
-    ///     let options = Options::new().durability(Durability::Manual);
-    ///     options.disk(Arc::new(disk.clone())).open("/orders")
-    /// }
-    ///
-    /// fn program(disk: &SimDisk) -> stonelog::Result<()> {
-    ///     let log = open(disk)?;
-    ///     for count in 1..=3 {
-    ///         log.append("order")?;
-    ///         log.put_meta("saved", [count])?;
-    ///     }
-    ///     log.close()
-    /// }
-    ///
-    /// for step in 1.. {
-    ///     let disk = SimDisk::new(step);
-    ///     disk.crash_at_mutation(step);
-    ///     let result = program(&disk);
-    ///     if !disk.has_crashed() {
-    ///         return result; // the program has no more steps
-    ///     }
-    ///     disk.power_loss(Loss::Seeded(step)); // keeps a random part of the unsynced writes
-    ///     let log = open(&disk)?;
-    ///     let saved = log.meta("saved")?.map_or(0, |value| value[0]);
-    ///     assert!(log.offsets().end >= u64::from(saved), "after a power cut at step {step}");
-    /// }
-    /// # Ok(())
-    /// # }
-    /// ```
+    /// filesystem. With the feature `sim`, `disk::sim::CrashTest` runs your program on a simulated disk.
     pub fn disk(mut self, disk: Arc<dyn Disk>) -> Options {
         self.disk = disk;
         self

@@ -1,6 +1,7 @@
 //! Tests the calls of the API against a model, and the real and simulated disks below it.
 
 mod bulk;
+mod crash_test;
 mod following;
 #[path = "../layering/main.rs"]
 mod layering;

@@ -66,7 +66,7 @@ fn a_commit_does_not_acknowledge_records_of_a_panicked_write() {
     SLOW.store(false, Ordering::Relaxed);
     assert!(matches!(synced, Err(Error::Poisoned { .. })), "G6: {synced:?}");
     assert_eq!(log.durable_end(), 1, "G1: records were acknowledged, but never written");
-    disk.inner.power_loss(Loss::Nothing);
+    disk.inner.power_loss(Loss::LoseAll);
     drop(log);
     let log = Options::new().disk(Arc::new(disk)).open("/log").expect("G5: what a crash leaves opens");
     assert_eq!((log.offsets(), &*log.read(0).unwrap()), (0..1, &b"first"[..]));

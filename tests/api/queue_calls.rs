@@ -145,7 +145,7 @@ fn run_now_durably_ends_only_delays() {
         pass(disk, HOUR);
         assert_eq!(queue.run_now([0, 0, 1, 2, 3, 4, 5, 6, u64::MAX]).unwrap(), 2);
 
-        let queue = QueueOptions::new().disk(Arc::new(after(disk, Loss::Nothing))).open(DIRECTORY).unwrap();
+        let queue = QueueOptions::new().disk(Arc::new(after(disk, Loss::LoseAll))).open(DIRECTORY).unwrap();
         assert_eq!(queue.stats().map(|stats| (stats.delayed, stats.failed)).unwrap(), (0, 1));
         let job = queue.job(0).unwrap().unwrap();
         assert_eq!((job.attempts, job.failed_at, job.reason), (1, before.failed_at, before.reason));
@@ -235,7 +235,7 @@ fn the_files_show_the_limits_and_a_stall() {
         QueueOptions::new().max_tracked_jobs(100).max_bytes(8 << 20, WhenFull::Refuse),
         |queue, disk| {
             let report =
-                || queue_report(Arc::new(after(disk, Loss::Nothing)), Path::new(DIRECTORY)).unwrap().unwrap();
+                || queue_report(Arc::new(after(disk, Loss::LoseAll)), Path::new(DIRECTORY)).unwrap().unwrap();
             queue.push_batch(["a"; 100]).unwrap();
             assert!(!report().is_stalled);
             (0..100).for_each(|_| take(queue).retry_after(HOUR).unwrap());

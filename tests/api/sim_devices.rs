@@ -104,8 +104,8 @@ fn every_device_preserves_surviving_data_and_is_deterministic() {
         for seed in 0..30 {
             let disk = with(unwritten, seed);
             scribble(&disk, seed, 80);
-            assert_eq!(after(&disk, Loss::Everything).digest(), disk.digest(), "{unwritten:?}, seed {seed}");
-            assert_eq!(after(&disk, Loss::Nothing).digest(), disk.durable_digest());
+            assert_eq!(after(&disk, Loss::KeepAll).digest(), disk.digest(), "{unwritten:?}, seed {seed}");
+            assert_eq!(after(&disk, Loss::LoseAll).digest(), disk.durable_digest());
             for loss in losses(&disk) {
                 let (one, other) = (after(&disk, loss), after(&disk, loss));
                 assert_eq!(one.digest(), other.digest(), "{unwritten:?}, {loss:?} of seed {seed}");
@@ -149,10 +149,10 @@ fn a_device_with_atomic_growth_never_exposes_unwritten_bytes() {
     assert_eq!(kept, [1; 1024]);
     file.sync().unwrap();
     file.write_at(&[3; 512], 3584).unwrap();
-    assert_eq!(after(&disk, Loss::Everything).read_file("a").unwrap()[3584..], [3; 512]);
+    assert_eq!(after(&disk, Loss::KeepAll).read_file("a").unwrap()[3584..], [3; 512]);
     let sparse = durable(&disk, "b", b"");
     sparse.write_at(b"end", 3000).unwrap();
-    let bytes = after(&disk, Loss::Everything).read_file("b").unwrap();
+    let bytes = after(&disk, Loss::KeepAll).read_file("b").unwrap();
     assert_eq!((bytes.len(), &bytes[3000..]), (3003, &b"end"[..]));
 }
 
@@ -220,7 +220,7 @@ fn a_lost_write_is_readable_until_power_loss_but_never_durable() {
     assert_eq!(disk.read_file("a").unwrap()[1024..1536], [b'2'; 512]);
     disk.process_crash();
     assert_eq!(disk.read_file("a").unwrap()[1024..1536], [b'2'; 512], "the page cache still has it");
-    for loss in [Loss::Nothing, Loss::Everything, Loss::Seeded(1)] {
+    for loss in [Loss::LoseAll, Loss::KeepAll, Loss::Seeded(1)] {
         let bytes = after(&disk, loss).read_file("a").unwrap();
         assert_eq!(bytes, [[b'1'; 512], [b'0'; 512], [b'0'; 512], [b'3'; 512]].concat());
     }
@@ -228,7 +228,7 @@ fn a_lost_write_is_readable_until_power_loss_but_never_durable() {
     let file = disk.open(Path::new("a"), OpenMode::ReadWrite).unwrap();
     file.write_at(b"x", 1100).unwrap();
     file.sync().unwrap();
-    let bytes = after(&disk, Loss::Nothing).read_file("a").unwrap();
+    let bytes = after(&disk, Loss::LoseAll).read_file("a").unwrap();
     assert_eq!((bytes[1024], bytes[1100], bytes[1535]), (b'2', b'x', b'2'));
 }
 
@@ -238,9 +238,9 @@ fn a_lost_write_still_extends_the_file() {
     let file = durable(&disk, "a", b"abc");
     disk.inject(Fault::LostWrite { nth: 1 });
     file.write_at(b"def", 3).unwrap();
-    assert_eq!(after(&disk, Loss::Nothing).read_file("a").unwrap(), b"abc", "the length is pending");
+    assert_eq!(after(&disk, Loss::LoseAll).read_file("a").unwrap(), b"abc", "the length is pending");
     file.sync().unwrap();
-    assert_eq!(after(&disk, Loss::Nothing).read_file("a").unwrap(), b"abc\0\0\0");
+    assert_eq!(after(&disk, Loss::LoseAll).read_file("a").unwrap(), b"abc\0\0\0");
 }
 
 #[test]
@@ -259,7 +259,7 @@ fn a_misdirected_write_changes_other_sectors_instead_of_its_target() {
         assert_eq!(seen.iter().filter(|byte| **byte == b'!').count(), 512);
         assert_eq!(disk.read_file("b").unwrap(), [b'b'; 4000]);
 
-        let dark = after(&disk, Loss::Nothing);
+        let dark = after(&disk, Loss::LoseAll);
         let (a, b) = (dark.read_file("a").unwrap(), dark.read_file("b").unwrap());
         assert_eq!((a.len(), b.len()), (4096, 4000), "no file gets longer");
         assert_eq!(a[1024..1536], [b'a'; 512], "not at its own place");
@@ -276,7 +276,7 @@ fn a_misdirected_write_changes_other_sectors_instead_of_its_target() {
         let file = again.open(Path::new("a"), OpenMode::ReadWrite).unwrap();
         file.write_at(&[b'!'; 512], 1024).unwrap();
         file.sync().unwrap();
-        assert_eq!(after(&again, Loss::Nothing).digest(), dark.digest(), "seed {seed} repeats itself");
+        assert_eq!(after(&again, Loss::LoseAll).digest(), dark.digest(), "seed {seed} repeats itself");
     }
     assert!(same_file > 10 && other_file > 10, "{same_file} {other_file}");
     // A misdirected write goes to a wrong position on the disk. If the disk has no other data to
@@ -287,5 +287,5 @@ fn a_misdirected_write_changes_other_sectors_instead_of_its_target() {
     file.write_at(b"one", 0).unwrap();
     file.sync().unwrap();
     disk.sync_dir(Path::new("/")).unwrap();
-    assert_eq!(after(&disk, Loss::Nothing).read_file("a").unwrap(), [0; 3]);
+    assert_eq!(after(&disk, Loss::LoseAll).read_file("a").unwrap(), [0; 3]);
 }

@@ -41,7 +41,7 @@ fn two_appenders_race_with_the_background_writer() {
         let log = open(manual(disk.clone()), 0);
         at_once_and_sync(&log, threads![appends(&log, b"abc"), appends(&log, b"xyz")]);
         end(log);
-        found(&disk, Loss::Nothing, |log| {
+        found(&disk, Loss::LoseAll, |log| {
             let there: Vec<u8> = log.records(..).map(|record| record.unwrap()[0]).collect();
             let of = |from: u8| {
                 there.iter().copied().filter(|byte| (from..from + 3).contains(byte)).collect::<Vec<_>>()
@@ -70,7 +70,7 @@ fn sync_includes_the_records_of_the_background_writer() {
                 let appended = other.0.offsets().end;
                 other.0.sync().unwrap();
                 assert!(other.0.durable_end() >= appended);
-                found(&other.1, Loss::Nothing, |log| {
+                found(&other.1, Loss::LoseAll, |log| {
                     assert!(log.offsets().end >= appended, "G1: synced, and not there");
                 });
             }],
@@ -164,7 +164,7 @@ fn close_races_with_the_background_writer() {
             move || closer.close().unwrap(),
         ]);
         end(log);
-        found(&disk, Loss::Nothing, |log| assert!(log.recovery().clean, "closed, and not clean"));
+        found(&disk, Loss::LoseAll, |log| assert!(log.recovery().clean, "closed, and not clean"));
         let taken = taken.lock().unwrap().clone();
         holds(&disk, &taken.iter().map(Vec::as_slice).collect::<Vec<_>>());
     });

@@ -52,7 +52,7 @@ pub fn refused<T: std::fmt::Debug>(outcome: Result<T, Error>) {
 /// Simulates a power cut, and opens the log again. Checks that the log contains exactly these
 /// records.
 pub fn holds(disk: &SimDisk, records: &[&[u8]]) {
-    found(disk, Loss::Nothing, |log| {
+    found(disk, Loss::LoseAll, |log| {
         let mut there: Vec<Vec<u8>> = log.records(..).map(|record| record.unwrap().to_vec()).collect();
         let mut wanted: Vec<Vec<u8>> = records.iter().map(|record| record.to_vec()).collect();
         there.sort();
@@ -249,7 +249,7 @@ fn a_reader_races_with_truncate_back() {
             move || {
                 a.0.truncate_back(2).unwrap();
                 a.2.store(true, Ordering::Relaxed);
-                found(&a.1, Loss::Nothing, |log| assert_eq!(log.offsets(), 0..2, "G4"));
+                found(&a.1, Loss::LoseAll, |log| assert_eq!(log.offsets(), 0..2, "G4"));
                 assert_eq!(append(&a.0, &a.1, b"new"), 2);
             },
             move || {
@@ -289,7 +289,7 @@ fn a_reader_races_with_truncate_front() {
         at_once(threads![
             move || {
                 a.0.truncate_front(2).unwrap();
-                found(&a.1, Loss::Nothing, |log| assert_eq!(log.offsets(), 2..3, "G4"));
+                found(&a.1, Loss::LoseAll, |log| assert_eq!(log.offsets(), 2..3, "G4"));
             },
             move || {
                 let mut reader = b.reader(0);
@@ -330,7 +330,7 @@ fn a_failed_fsync_fails_all_waiters_and_later_calls() {
         refused(log.append(b"late"));
         assert_eq!(log.durable_end(), 1);
         end(log);
-        found(&disk, Loss::Nothing, |log| assert_eq!(&*log.read(0).unwrap(), record(0)));
+        found(&disk, Loss::LoseAll, |log| assert_eq!(&*log.read(0).unwrap(), record(0)));
     });
 }
 
@@ -374,7 +374,7 @@ fn a_failed_write_is_reported_only_to_its_group() {
         at_once(threads![appender(b"a"), appender(b"b")]);
         let mut known = known.lock().unwrap().clone();
         end(log);
-        found(&disk, Loss::Nothing, |log| {
+        found(&disk, Loss::LoseAll, |log| {
             let mut there: Vec<_> = log.records(..).map(|record| record.unwrap().to_vec()).collect();
             there.sort();
             known.sort();
@@ -412,7 +412,7 @@ fn a_leader_that_panics() {
         refused(log.append(b"late"));
         refused(log.sync());
         end(log);
-        found(&disk, Loss::Nothing, |log| assert_eq!(&*log.read(0).unwrap(), record(0)));
+        found(&disk, Loss::LoseAll, |log| assert_eq!(&*log.read(0).unwrap(), record(0)));
     });
 }
 
@@ -438,7 +438,7 @@ fn a_truncation_that_panics() {
                 // record or not.
                 if let Ok(offset) = b.append(b"b") {
                     assert_eq!(offset, 3);
-                    let end = found(&survivor, Loss::Nothing, |log| log.offsets().end);
+                    let end = found(&survivor, Loss::LoseAll, |log| log.offsets().end);
                     assert!([1, 4].contains(&end), "{end}");
                 }
             },
@@ -481,7 +481,7 @@ fn close_beside(two: bool) {
     assert!(matches!(log.append(b"late"), Err(Error::Closed)));
     log.close().unwrap();
     end(log);
-    found(&disk, Loss::Nothing, |log| assert!(log.recovery().clean, "closed, and not clean"));
+    found(&disk, Loss::LoseAll, |log| assert!(log.recovery().clean, "closed, and not clean"));
     let taken = taken.lock().unwrap().clone();
     holds(&disk, &taken.iter().map(Vec::as_slice).collect::<Vec<_>>());
 }
@@ -501,7 +501,7 @@ fn dropping_the_last_handle_closes_the_log() {
             },
             move || drop(other),
         ]);
-        found(&disk, Loss::Nothing, |log| assert!(log.recovery().clean, "dropped, and not clean"));
+        found(&disk, Loss::LoseAll, |log| assert!(log.recovery().clean, "dropped, and not clean"));
         holds(&disk, &[b"record 0", b"a"]);
     });
 }
@@ -539,7 +539,7 @@ fn dropping_the_last_handle_in_a_waker_closes_the_log() {
             },
             move || drop(other),
         ]);
-        found(&disk, Loss::Nothing, |log| assert!(log.recovery().clean, "dropped, and not clean"));
+        found(&disk, Loss::LoseAll, |log| assert!(log.recovery().clean, "dropped, and not clean"));
         holds(&disk, &[b"record 0", b"a"]);
     });
 }

@@ -20,7 +20,7 @@ fn an_append_and_a_value_come_after_a_started_truncation() {
         assert!(held(|| truncation.is_durable()));
         vote.wait().unwrap();
         acknowledged(&log, &disk, 1, b"new");
-        assert_eq!(found(&disk, Loss::Nothing, |log| log.meta("vote").unwrap()).unwrap(), b"later");
+        assert_eq!(found(&disk, Loss::LoseAll, |log| log.meta("vote").unwrap()).unwrap(), b"later");
         end(log);
     });
 }
@@ -50,7 +50,7 @@ fn memory_agrees_with_the_disk_if_an_append_fails_beside_a_value() {
             failing.inject(Fault::write_error(1));
             drop(appending.append("may fail"));
         }]);
-        let stored = found(&disk, Loss::Nothing, |log| log.meta("key").unwrap());
+        let stored = found(&disk, Loss::LoseAll, |log| log.meta("key").unwrap());
         assert_eq!(held(|| log.meta("key").unwrap()), stored);
         end(log);
     });

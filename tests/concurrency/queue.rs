@@ -32,7 +32,7 @@ fn open(disk: &SimDisk, jobs: &[&str]) -> Queue {
 fn after_power_cut(disk: &SimDisk) -> Vec<u64> {
     held(|| {
         let world = disk.fork().with_background(Background::Inline);
-        world.power_loss(Loss::Nothing);
+        world.power_loss(Loss::LoseAll);
         let queue = options(&world).open(DIRECTORY).unwrap();
         let jobs: Vec<Job> = std::iter::from_fn(|| queue.take(Duration::ZERO).unwrap()).collect();
         jobs.iter().map(Job::id).collect()

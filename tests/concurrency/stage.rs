@@ -90,7 +90,7 @@ pub fn acknowledged(log: &Log, disk: &SimDisk, offset: u64, bytes: &[u8]) {
 /// Checks that a record would survive a power cut that loses all unsynced data.
 #[track_caller]
 pub fn survives(disk: &SimDisk, offset: u64, bytes: &[u8]) {
-    found(disk, Loss::Nothing, |log| match log.read(offset) {
+    found(disk, Loss::LoseAll, |log| match log.read(offset) {
         Ok(read) => assert_eq!(&*read, bytes, "G1: record {offset} was acknowledged"),
         Err(error) => panic!("G1: record {offset} was acknowledged, and a power cut takes it: {error}"),
     });

@@ -50,7 +50,7 @@ fn a_failed_write_fails_the_sync_and_discards_a_later_value() {
         });
         assert!(log.sync().is_err(), "the sync succeeded without the record");
         assert!(held(|| ticket.wait()).is_err());
-        let value = found(&disk, Loss::Nothing, |log| log.meta("position").unwrap());
+        let value = found(&disk, Loss::LoseAll, |log| log.meta("position").unwrap());
         assert_eq!(value, None, "the value is durable without the record");
         end(log);
     });

@@ -469,7 +469,7 @@ fn live(seed: u64, traced: bool) -> u64 {
 
 /// Simulates several kinds of crash. Opens the log twice after each crash.
 fn look(seed: u64, left: &SimDisk, knowledge: &Knowledge, sound: bool) {
-    let losses = [None, Some(Loss::Nothing), Some(Loss::Everything), Some(Loss::Seeded(seed))];
+    let losses = [None, Some(Loss::LoseAll), Some(Loss::KeepAll), Some(Loss::Seeded(seed))];
     for loss in losses {
         let world = left.fork();
         world.clear_faults();
@@ -486,7 +486,7 @@ fn look(seed: u64, left: &SimDisk, knowledge: &Knowledge, sound: bool) {
         let log = reopen();
         knowledge.check(&log, sound);
         let offsets = log.offsets();
-        world.power_loss(Loss::Nothing);
+        world.power_loss(Loss::LoseAll);
         drop(log);
         let log = reopen();
         assert_eq!(log.offsets(), offsets, "G7: another power cut changes what was recovered");

@@ -283,7 +283,7 @@ impl World {
                 program.has_cut = true;
                 drop(program);
                 self.backups().save(&options(&self.disk).open_read_only("/log")?)?;
-                self.restart(Loss::Everything);
+                self.restart(Loss::KeepAll);
             }
         }
         Ok(())
@@ -402,7 +402,7 @@ proptest! {
         disk.set_now_millis(START_MILLIS);
         let program = Arc::new(Mutex::new(Program { uses_snapshots, totals: [(0, 0)].into(), ..Program::default() }));
         let mut world = World { log: manual(&disk).open("/log").unwrap(), disk, shelf: Shelf::new(), program };
-        world.restart(Loss::Nothing);
+        world.restart(Loss::LoseAll);
         steps.iter().chain([&Step::Save(Vec::new())]).for_each(|step| world.run(step).unwrap());
 
         let (disk, program) = (killed(&world.disk), world.program.lock().unwrap());

@@ -285,7 +285,7 @@ impl World {
                 self.saved.insert(number, self.restored(number).unwrap());
             }
         }
-        self.disk = after(&self.disk, Loss::Everything);
+        self.disk = after(&self.disk, Loss::KeepAll);
     }
 
     fn accident(&mut self, step: &Step) {

@@ -206,7 +206,7 @@ fn a_crash_leaves_the_earlier_backup_or_the_new_one() {
         log.truncate_front(33).unwrap();
         log.close().unwrap();
         drop(log);
-        let start = after(&start, Loss::Everything);
+        let start = after(&start, Loss::KeepAll);
         crash_at_every_step(&start, Some(0..70), &[0..70, 33..115]);
     }
 }
@@ -282,7 +282,7 @@ fn the_log_never_changes_its_backup() {
                 _ => {}
             }
             drop(log);
-            disk = after(&disk, [Loss::Nothing, Loss::Everything, Loss::Seeded(rounds)][rounds as usize % 3]);
+            disk = after(&disk, [Loss::LoseAll, Loss::KeepAll, Loss::Seeded(rounds)][rounds as usize % 3]);
             assert_eq!(clean(&disk, &format!("seed {seed}, round {rounds}")), 0..60 + seed);
             log = manual(&disk).open("/log").unwrap();
         }
@@ -311,7 +311,7 @@ fn a_restored_backup_never_changes_the_log() {
                 _ => restored.close().unwrap(),
             }
             drop(restored);
-            world = after(&world, [Loss::Nothing, Loss::Everything, Loss::Seeded(round)][round as usize % 3]);
+            world = after(&world, [Loss::LoseAll, Loss::KeepAll, Loss::Seeded(round)][round as usize % 3]);
             assert_eq!(clean(&world, "the backup"), 0..90);
             check(&open(&world.fork()), 0..90);
         }
@@ -350,7 +350,7 @@ fn a_backup_is_intact_at_every_step_of_a_concurrent_writer() {
                 assert!(made.offsets.end >= acknowledged.end, "{what}: {made:?}, not {acknowledged:?}");
                 drop(beside);
                 backups += 1;
-                for loss in [Loss::Nothing, Loss::Everything] {
+                for loss in [Loss::LoseAll, Loss::KeepAll] {
                     let dark = after(&world, loss);
                     drop(open(&dark));
                     assert_eq!(clean(&dark, &what), made.offsets);
@@ -386,7 +386,7 @@ fn a_link_needs_a_durable_seal() {
         let world = moment.disk;
         let beside = options(&world).open_read_only("/log").unwrap();
         linked += linking().save(&beside).unwrap().linked_files;
-        let dark = after(&world, Loss::Nothing);
+        let dark = after(&world, Loss::LoseAll);
         drop(manual(&dark).open("/log").unwrap());
         let restored = options(&dark).open(BACKUP).unwrap_or_else(|e| panic!("{}: {e}", moment.mutation));
         for read in restored.records(..) {

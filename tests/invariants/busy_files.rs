@@ -179,7 +179,7 @@ fn run_with_busy(closes_files: bool, at: usize, file: &PathBuf) -> bool {
         }
         step(&mut programs).unwrap_or_else(|error| panic!("{what}: {name} fails afterwards: {error}"));
     }
-    let log = open(&after(&programs.scanned.disk, Loss::Everything));
+    let log = open(&after(&programs.scanned.disk, Loss::KeepAll));
     assert_eq!(load(&log).unwrap(), (Some(200), 200..210), "{what}");
     assert_eq!(log.meta("key").unwrap(), Some(vec![39; 4000]), "{what}");
     has_failed

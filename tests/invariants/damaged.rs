@@ -40,16 +40,16 @@ pub(crate) fn subjects() -> Vec<Subject> {
         append(&log, 50);
         append_batch(&log, 4).unwrap();
         append(&log, 9 + seed * 5);
-        subjects.push(Subject::new(format!("{seed}, all kept"), after(&disk, Loss::Everything)));
-        subjects.push(Subject::new(format!("{seed}, unsynced lost"), after(&disk, Loss::Nothing)));
+        subjects.push(Subject::new(format!("{seed}, all kept"), after(&disk, Loss::KeepAll)));
+        subjects.push(Subject::new(format!("{seed}, unsynced lost"), after(&disk, Loss::LoseAll)));
         log.close().unwrap();
-        let closed = after(&disk, Loss::Nothing);
+        let closed = after(&disk, Loss::LoseAll);
         subjects.push(Subject::new(format!("{seed}, closed"), closed));
         // The first recovery creates a segment with copied frames. Then the log crashes again.
-        let again = after(&disk, Loss::Everything);
+        let again = after(&disk, Loss::KeepAll);
         let log = open(&again);
         append(&log, 6);
-        subjects.push(Subject::new(format!("{seed}, second life"), after(&again, Loss::Everything)));
+        subjects.push(Subject::new(format!("{seed}, second life"), after(&again, Loss::KeepAll)));
     }
     for seed in 10..12 {
         let disk = SimDisk::new(seed);
@@ -59,8 +59,8 @@ pub(crate) fn subjects() -> Vec<Subject> {
             append_batch(&log, 2).unwrap();
             log.sync().unwrap();
         }
-        subjects.push(Subject::new(format!("{seed}, groups, all kept"), after(&disk, Loss::Everything)));
-        subjects.push(Subject::new(format!("{seed}, groups, unsynced lost"), after(&disk, Loss::Nothing)));
+        subjects.push(Subject::new(format!("{seed}, groups, all kept"), after(&disk, Loss::KeepAll)));
+        subjects.push(Subject::new(format!("{seed}, groups, unsynced lost"), after(&disk, Loss::LoseAll)));
     }
     subjects
 }
@@ -212,7 +212,7 @@ pub(crate) fn serve_it(
     }
     append(&log, 3);
     check_records(&log, end..end + 3);
-    let worlds = [after(&disk, Loss::Nothing), {
+    let worlds = [after(&disk, Loss::LoseAll), {
         log.close().unwrap_or_else(|error| panic!("{what}: {error}"));
         disk.fork()
     }];

@@ -66,7 +66,7 @@ fn tickets_and_sync_make_all_earlier_records_durable() {
             for _ in 0..3 {
                 log.append(content(log.offsets().end)).unwrap();
             }
-            for loss in [Loss::Nothing, Loss::Everything, Loss::Seeded(seed), Loss::Seeded(round)] {
+            for loss in [Loss::LoseAll, Loss::KeepAll, Loss::Seeded(seed), Loss::Seeded(round)] {
                 let log = open(&after(&disk, loss));
                 assert!(log.offsets().end >= acknowledged, "{loss:?}: {:?} of {acknowledged}", log.offsets());
                 check_records(&log, log.offsets());
@@ -85,7 +85,7 @@ fn a_durable_value_implies_that_earlier_records_are_durable() {
         disk.record_moments(true);
         log.put_meta("records", [number]).unwrap();
         for moment in disk.take_moments() {
-            for loss in [Loss::Nothing, Loss::Everything] {
+            for loss in [Loss::LoseAll, Loss::KeepAll] {
                 let found = open(&after(&moment.disk, loss));
                 let records = found.meta("records").unwrap().map_or(0, |value| value[0]);
                 assert!(u64::from(records) <= found.offsets().end, "{records} of {:?}", found.offsets());
@@ -102,12 +102,12 @@ fn metadata_is_durable_on_return() {
     for number in 0..30u8 {
         log.put_meta(if number % 2 == 0 { "vote" } else { "position" }, [number; 40]).unwrap();
         log.append(content(log.offsets().end)).unwrap();
-        let dark = open(&after(&disk, Loss::Nothing));
+        let dark = open(&after(&disk, Loss::LoseAll));
         let key = if number % 2 == 0 { "vote" } else { "position" };
         assert_eq!(dark.meta(key).unwrap(), Some(vec![number; 40]));
     }
     log.remove_meta("vote").unwrap();
-    assert_eq!(open(&after(&disk, Loss::Nothing)).meta("vote").unwrap(), None);
+    assert_eq!(open(&after(&disk, Loss::LoseAll)).meta("vote").unwrap(), None);
     assert_eq!(log.meta("vote").unwrap(), None);
 }
 
@@ -141,7 +141,7 @@ fn on_other_devices() {
         let log = open(&disk);
         for end in 1..50 {
             log.append(content(end - 1)).unwrap();
-            for loss in [Loss::Nothing, Loss::Everything, Loss::Seeded(end), Loss::Seeded(end + 1000)] {
+            for loss in [Loss::LoseAll, Loss::KeepAll, Loss::Seeded(end), Loss::Seeded(end + 1000)] {
                 let log = options(&after(&disk, loss)).open(DIRECTORY).unwrap();
                 check_records(&log, 0..end);
             }
@@ -177,7 +177,7 @@ fn random_operations_on_other_devices() {
             let pending = moment.disk.pending();
             let seeds = [moment.mutation, moment.mutation ^ 0x5555].map(Loss::Seeded);
             let one = losses(pending, 0).into_iter().skip(2 + (moment.mutation as usize * 7) % (pending + 1));
-            for loss in [Loss::Nothing].into_iter().chain(seeds).chain(one.step_by(pending + 1)) {
+            for loss in [Loss::LoseAll].into_iter().chain(seeds).chain(one.step_by(pending + 1)) {
                 let mut world = World { setup, ops: ops.clone(), crashes: Vec::new() };
                 world.crashes.push(Crash::at(moment, Fate::Power(loss)));
                 let disk = world.crashes[0].strike(moment);

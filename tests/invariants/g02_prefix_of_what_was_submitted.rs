@@ -67,10 +67,8 @@ fn life_after_life() {
                 disk.crash_at_mutation(1 + (seed + life) % 4);
                 let _ = log.sync();
             }
-            disk = after(
-                &disk,
-                [Loss::Seeded(seed ^ life), Loss::Everything, Loss::Nothing][(life % 3) as usize],
-            );
+            disk =
+                after(&disk, [Loss::Seeded(seed ^ life), Loss::KeepAll, Loss::LoseAll][(life % 3) as usize]);
         }
     }
 }

@@ -124,7 +124,7 @@ fn a_batch_is_atomic_even_if_as_ref_panics_or_changes() {
                 append(&log, 4);
                 log.sync().unwrap();
                 check(&log, 0..end + 4);
-                check(&open(&after(&disk, Loss::Nothing)), 0..end + 4);
+                check(&open(&after(&disk, Loss::LoseAll)), 0..end + 4);
             }
         }
     }

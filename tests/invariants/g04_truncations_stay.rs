@@ -72,7 +72,7 @@ fn the_back() {
                 assert_eq!(log.append(fresh(offset)).unwrap(), offset);
             }
             for (how_again, world) in
-                [("nothing", after(&world, Loss::Nothing)), ("everything", after(&world, Loss::Everything))]
+                [("nothing", after(&world, Loss::LoseAll)), ("everything", after(&world, Loss::KeepAll))]
             {
                 let log = open(&world);
                 assert_eq!(log.offsets(), 0..end + 5, "{how}, then {how_again}");
@@ -111,7 +111,7 @@ fn again_and_again() {
                 log.truncate_back(end).unwrap();
                 truth.truncate(end as usize);
             }
-            for loss in [Loss::Nothing, Loss::Everything, Loss::Seeded(round)] {
+            for loss in [Loss::LoseAll, Loss::KeepAll, Loss::Seeded(round)] {
                 let found = options(&after(&disk, loss)).open(DIRECTORY).unwrap();
                 assert_eq!(
                     found.offsets(),

@@ -254,7 +254,7 @@ fn removed_stores() {
 fn swapped_and_foreign_stores() {
     let foreign = SimDisk::new(77);
     append(&open(&foreign), 63);
-    let foreign = after(&foreign, Loss::Everything);
+    let foreign = after(&foreign, Loss::KeepAll);
     for subject in subjects() {
         for (index, store) in subject.rest.stores.iter().enumerate() {
             let records: Vec<u64> = store.frames.iter().filter_map(|frame| frame.offset).collect();
@@ -373,7 +373,7 @@ fn plain_crashes_open() {
         append_batch(&log, 1 + seed % 5).unwrap();
         let end = log.offsets().end;
         let durable = log.durable_end();
-        for loss in [Loss::Nothing, Loss::Everything].into_iter().chain((0..12).map(Loss::Seeded)) {
+        for loss in [Loss::LoseAll, Loss::KeepAll].into_iter().chain((0..12).map(Loss::Seeded)) {
             let world = after(&disk, loss);
             let log = open(&world);
             let offsets = log.offsets();
@@ -393,7 +393,7 @@ fn a_damage_error_contains_all_details() {
     let disk = SimDisk::new(5);
     let log = open(&disk);
     append(&log, 8);
-    let world = after(&disk, Loss::Everything);
+    let world = after(&disk, Loss::KeepAll);
     let store = take_apart(&world).stores.remove(0);
     world.flip_bit(path(&store.name), FIRST_FRAME + 17, 2).unwrap();
     let found = damage(options(&world).open(DIRECTORY));

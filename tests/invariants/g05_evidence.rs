@@ -41,7 +41,7 @@ fn a_copy_left_by_a_crashed_recovery_proves_durability() {
         cached.record_moments(true);
         drop(options(&cached).open(DIRECTORY));
         for moment in cached.take_moments() {
-            let world = after(&moment.disk, Loss::Nothing);
+            let world = after(&moment.disk, Loss::LoseAll);
             let rest = take_apart(&world);
             let named: Vec<&String> = rest.stores.iter().map(|store| &store.name).collect();
             let copy = testkit::common::stores(&world).into_iter().find(|name| !named.contains(&name));
@@ -73,7 +73,7 @@ fn frames_in_an_unlisted_store_prove_a_lost_manifest_edit() {
     let disk = SimDisk::new(1);
     let log = open(&disk);
     append(&log, 5);
-    let world = after(&disk, Loss::Nothing);
+    let world = after(&disk, Loss::LoseAll);
     // Keep only the first edit of the MANIFEST. All removed edits are Create edits.
     let manifest = world.read_file(path("MANIFEST")).unwrap();
     let init = u32::from_le_bytes(manifest[516..520].try_into().unwrap()) & 0x0fff_ffff;
@@ -96,7 +96,7 @@ fn a_frame_with_an_unknown_lag_does_not_prove_durability() {
     append(&log, 6);
     log.sync().unwrap();
     for lag in [Lag::NONE, Lag::between(6, 6)] {
-        let world = after(&disk, Loss::Nothing);
+        let world = after(&disk, Loss::LoseAll);
         let store = take_apart(&world).stores.remove(0);
         let bytes = world.read_file(path(&store.name)).unwrap();
         let head = Head::parse(&bytes).unwrap();
@@ -279,7 +279,7 @@ fn a_mark_follows_the_last_record_even_in_a_full_store() {
         log.append(vec![7; first]).unwrap();
         for end in 2..=30 {
             log.append([7; 104]).unwrap();
-            let left = after(&disk, Loss::Everything);
+            let left = after(&disk, Loss::KeepAll);
             let recovered = open(&left);
             assert_eq!(recovered.recovery().proven_end, end, "{}", recovered.recovery());
         }

@@ -170,7 +170,7 @@ fn a_lost_or_misdirected_write_gives_no_wrong_data_or_hidden_proven_loss() {
                 let disk = device(seed, sector);
                 disk.inject(lie.about(nth));
                 let history = History::run(seed, &disk, nth);
-                for loss in [Loss::Nothing, Loss::Everything, Loss::Seeded(nth)] {
+                for loss in [Loss::LoseAll, Loss::KeepAll, Loss::Seeded(nth)] {
                     let what = format!("seed {seed}, sectors of {sector}, write {nth} {lie:?}, {loss:?}");
                     let world = after(&disk, loss);
                     match options(&world.fork()).open(DIRECTORY) {
@@ -250,7 +250,7 @@ fn a_lost_record_is_reported_if_a_later_one_proves_it_was_durable() {
             if closed {
                 log.close().unwrap();
             }
-            let world = after(&disk, Loss::Nothing);
+            let world = after(&disk, Loss::LoseAll);
             std::mem::forget(log);
             let log = match options(&world).open(DIRECTORY) {
                 Ok(log) => log,

@@ -101,7 +101,7 @@ fn reopened(known: &Known, disk: &SimDisk, what: &str) {
         "{what}: meta {meta:?}, {known:?}"
     );
     // Every readable record must be durable. So a power cut must not change the records of the log.
-    let dark = after(disk, Loss::Nothing);
+    let dark = after(disk, Loss::LoseAll);
     let again =
         options(&dark).open(DIRECTORY).unwrap_or_else(|error| panic!("{what}: after the dark: {error}"));
     assert_eq!(again.offsets(), offsets, "{what}: served from the page cache alone");
@@ -114,7 +114,7 @@ fn reopened(known: &Known, disk: &SimDisk, what: &str) {
     // The log must accept new records.
     append(&log, 3);
     log.sync().unwrap();
-    check(&open(&after(disk, Loss::Nothing)), offsets.start..offsets.end + 3);
+    check(&open(&after(disk, Loss::LoseAll)), offsets.start..offsets.end + 3);
 }
 
 /// Returns the file that the fault hit, and whether the log was still preparing this file. The log
@@ -191,8 +191,8 @@ fn strike_everywhere(fault: impl Fn(u64) -> Fault, operation: Operation, always:
             assert!(preparation, "{what}: not poisoned");
         }
         reopened(&known, &killed(&disk), &format!("{what}, process killed"));
-        reopened(&known, &after(&disk, Loss::Nothing), &format!("{what}, power lost"));
-        reopened(&known, &after(&disk, Loss::Everything), &format!("{what}, all else kept"));
+        reopened(&known, &after(&disk, Loss::LoseAll), &format!("{what}, power lost"));
+        reopened(&known, &after(&disk, Loss::KeepAll), &format!("{what}, all else kept"));
         reopened(&known, &after(&disk, Loss::Seeded(nth)), &format!("{what}, some kept"));
         if is_poison {
             assert!(!open(&killed(&disk)).recovery().clean, "{what}: a poisoned log wrote Close");
@@ -250,7 +250,7 @@ fn a_failed_manifest_write_poisons_the_log() {
     is_poisoned(&log, "manifest write");
     let known = Known { durable: 5, end: 5, meta_may_be: Some(b'1'), ..Known::default() };
     reopened(&known, &killed(&disk), "killed");
-    reopened(&known, &after(&disk, Loss::Nothing), "dark");
+    reopened(&known, &after(&disk, Loss::LoseAll), "dark");
 }
 
 /// Every caller that waits for the group gets the error, even a late caller or an async task.
@@ -313,7 +313,7 @@ fn all_waiting_threads_get_the_same_fsync_error() {
             Some((true, path)) => assert!(path.ends_with(".store") || path.ends_with(".next"), "{path}"),
             None => assert!(nth > 5, "{nth}: 80 appends by 4 threads, and not so many fsyncs"),
         }
-        let dark = open(&after(&disk, Loss::Nothing));
+        let dark = open(&after(&disk, Loss::LoseAll));
         for offset in acknowledged {
             assert!(offset < dark.offsets().end, "{offset} was acknowledged, {:?} is there", dark.offsets());
         }
@@ -351,7 +351,7 @@ fn no_append_is_acknowledged_while_an_fsync_error_is_pending() {
     });
     assert_eq!(log.durable_end(), durable);
     poisoned(log.append(b"x"));
-    check(&open(&after(&disk.inner, Loss::Nothing)), 0..durable);
+    check(&open(&after(&disk.inner, Loss::LoseAll)), 0..durable);
 }
 
 /// The log has only named values, and no segment. An fsync fails. When the log is opened again, the
@@ -372,7 +372,7 @@ fn metadata_alone() {
         Some(&b"two"[..]),
         "nothing is served that could be from the page cache alone"
     );
-    assert_eq!(open(&after(&disk, Loss::Nothing)).meta("vote").unwrap(), served, "from the page cache alone");
+    assert_eq!(open(&after(&disk, Loss::LoseAll)).meta("vote").unwrap(), served, "from the page cache alone");
 }
 
 /// A disk error can prevent the log from opening. After the error, a second attempt must succeed.
@@ -383,16 +383,16 @@ fn faults_while_opening() {
     append(&log, 40);
     for make in [Fault::sync_error as fn(u64) -> Fault, Fault::sync_dir_error, Fault::write_error] {
         for nth in 1..12 {
-            for loss in [Loss::Nothing, Loss::Everything] {
+            for loss in [Loss::LoseAll, Loss::KeepAll] {
                 let disk = after(&seed, loss);
                 disk.inject(make(nth));
                 let first = options(&disk).open(DIRECTORY);
                 disk.clear_faults();
                 drop(first);
-                for world in [killed(&disk), after(&disk, Loss::Nothing), after(&disk, Loss::Seeded(nth))] {
+                for world in [killed(&disk), after(&disk, Loss::LoseAll), after(&disk, Loss::Seeded(nth))] {
                     let log = open(&world);
                     assert!(log.offsets() == (0..40), "{:?}", log.offsets());
-                    let dark = open(&after(&world, Loss::Nothing));
+                    let dark = open(&after(&world, Loss::LoseAll));
                     check(&dark, 0..40);
                 }
             }

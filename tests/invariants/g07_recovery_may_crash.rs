@@ -27,7 +27,7 @@ fn crashed() -> Vec<(SimDisk, u64)> {
         append_batch(&log, 4).unwrap();
         disk.crash_at_mutation(3 + seed);
         let _ = log.sync();
-        worlds.push((after(&disk, Loss::Everything), durable));
+        worlds.push((after(&disk, Loss::KeepAll), durable));
         worlds.push((after(&disk, Loss::Seeded(seed)), durable));
         worlds.push((killed(&disk), durable));
     }
@@ -65,7 +65,7 @@ fn records_survive_two_nested_recovery_crashes_at_every_step() {
                 drop(options(&disk).open(DIRECTORY));
                 if disk.has_crashed() {
                     recoveries += 1;
-                    for again in [Loss::Nothing, Loss::Everything, Loss::Seeded(second)] {
+                    for again in [Loss::LoseAll, Loss::KeepAll, Loss::Seeded(second)] {
                         finish(
                             &after(&disk, again),
                             durable,
@@ -94,7 +94,7 @@ fn finish(disk: &SimDisk, durable: u64, most: u64, what: &str) {
     check(&log, 0..end);
     assert_eq!(log.meta("vote").unwrap().as_deref(), Some(&b"me"[..]), "{what}");
     // If a record can be read after a recovery, this record must survive a power cut.
-    let dark = open(&after(&disk, Loss::Nothing));
+    let dark = open(&after(&disk, Loss::LoseAll));
     check(&dark, 0..end);
 }
 
@@ -105,7 +105,7 @@ fn opening_settles() {
         let mut disk = world;
         let end = open(&disk).offsets().end;
         for round in 0..12 {
-            disk = after(&disk, [Loss::Nothing, Loss::Everything, Loss::Seeded(round)][(round % 3) as usize]);
+            disk = after(&disk, [Loss::LoseAll, Loss::KeepAll, Loss::Seeded(round)][(round % 3) as usize]);
             let log = open(&disk);
             check(&log, 0..end);
             assert!(log.segments().len() <= 6, "segments pile up: {:?}", log.segments());

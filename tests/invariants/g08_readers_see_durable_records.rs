@@ -38,7 +38,7 @@ fn readers_stop_at_the_durable_end() {
                 seen += 1;
             }
             assert_eq!(seen, durable, "the reader stopped elsewhere");
-            let dark = open(&after(&disk, Loss::Nothing));
+            let dark = open(&after(&disk, Loss::LoseAll));
             assert!(dark.offsets().end >= seen, "{seen} records were seen, and {:?} survive", dark.offsets());
         }
     }

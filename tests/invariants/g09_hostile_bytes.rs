@@ -30,10 +30,10 @@ fn logs() -> Vec<SimDisk> {
         log.truncate_back(43).unwrap();
         log.sync().unwrap();
         append(&log, 4);
-        logs.push(after(&disk, Loss::Everything));
+        logs.push(after(&disk, Loss::KeepAll));
         logs.push(after(&disk, Loss::Seeded(seed)));
         log.close().unwrap();
-        logs.push(after(&disk, Loss::Nothing));
+        logs.push(after(&disk, Loss::LoseAll));
     }
     logs
 }
@@ -211,7 +211,7 @@ fn a_store_full_of_headers_is_searched_in_bounded_work() {
     let disk = SimDisk::new(2);
     let log = open(&disk);
     append(&log, 10);
-    let world = after(&disk, Loss::Everything);
+    let world = after(&disk, Loss::KeepAll);
     let store = testkit::common::take_apart(&world).stores.remove(0);
     let first = &store.frames[0];
     let mut bytes = world.read_file(path(&store.name)).unwrap();

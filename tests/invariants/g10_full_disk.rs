@@ -75,8 +75,8 @@ fn full_at(pages: u64, mode: u64, failures: &mut Vec<String>) {
     log.sync().unwrap_or_else(|error| panic!("{what}: what was accepted cannot be synced: {error}"));
     check(&log, 0..end);
     let worlds = [
-        ("power lost", after(&disk, Loss::Nothing)),
-        ("all kept", after(&disk, Loss::Everything)),
+        ("power lost", after(&disk, Loss::LoseAll)),
+        ("all kept", after(&disk, Loss::KeepAll)),
         ("some kept", after(&disk, Loss::Seeded(pages))),
         ("killed", killed(&disk)),
     ];
@@ -90,7 +90,7 @@ fn full_at(pages: u64, mode: u64, failures: &mut Vec<String>) {
             .unwrap_or_else(|error| panic!("{what}: does not open on the full disk, {how}: {error}"));
         check(&log, 0..end);
         // The log must open a second time too.
-        let again = after(&world, Loss::Nothing);
+        let again = after(&world, Loss::LoseAll);
         check(
             &options(&again).open(DIRECTORY).unwrap_or_else(|e| panic!("{what}: second opening, {how}: {e}")),
             0..end,
@@ -98,7 +98,7 @@ fn full_at(pages: u64, mode: u64, failures: &mut Vec<String>) {
         world.set_capacity(None);
         append(&log, 5);
         log.sync().unwrap();
-        check(&open(&after(&world, Loss::Nothing)), 0..end + 5);
+        check(&open(&after(&world, Loss::LoseAll)), 0..end + 5);
     }
     log.close().unwrap_or_else(|error| panic!("{what}: close on the full disk: {error}"));
     if end == 0 {
@@ -116,7 +116,7 @@ fn full_at(pages: u64, mode: u64, failures: &mut Vec<String>) {
     disk.set_capacity(None);
     append(&reopened, 30);
     reopened.sync().unwrap();
-    check(&open(&after(&disk, Loss::Nothing)), 0..end + 30);
+    check(&open(&after(&disk, Loss::LoseAll)), 0..end + 30);
 }
 
 /// When there is space again, the same handle accepts records and batches. So the full disk has not
@@ -138,7 +138,7 @@ fn the_same_handle_works_again_after_space_is_freed() {
             end = more;
         }
         check(&log, 0..end);
-        check(&open(&after(&disk, Loss::Nothing)), 0..end);
+        check(&open(&after(&disk, Loss::LoseAll)), 0..end);
     }
 }
 
@@ -162,7 +162,7 @@ fn truncating_frees_space() {
             // Appends must still succeed.
             check(&log, front..end);
             append(&log, 5);
-            for loss in [Loss::Nothing, Loss::Everything] {
+            for loss in [Loss::LoseAll, Loss::KeepAll] {
                 let opened = options(&after(&disk, loss)).open(DIRECTORY);
                 check(
                     &opened
@@ -176,7 +176,7 @@ fn truncating_frees_space() {
             log.truncate_back(cut)
                 .unwrap_or_else(|error| panic!("{pages} pages: truncate_back on a full disk: {error}"));
             check(&log, front..cut);
-            let opened = options(&after(&disk, Loss::Nothing)).open(DIRECTORY);
+            let opened = options(&after(&disk, Loss::LoseAll)).open(DIRECTORY);
             check(
                 &opened.unwrap_or_else(|e| panic!("{pages} pages, {seed}, back truncated: {e}")),
                 front..cut,
@@ -184,7 +184,7 @@ fn truncating_frees_space() {
             // `reset_to` with an offset after the end gives an empty log.
             log.reset_to(more + 100).unwrap_or_else(|error| panic!("{pages} pages: past the end: {error}"));
             check(&log, more + 100..more + 100);
-            let log = open(&after(&disk, Loss::Nothing));
+            let log = open(&after(&disk, Loss::LoseAll));
             assert_eq!(log.offsets(), more + 100..more + 100);
         }
     }
@@ -208,13 +208,13 @@ fn metadata_on_a_full_disk() {
         }
     }
     assert_eq!(log.meta("position").unwrap(), kept);
-    let dark = open(&after(&disk, Loss::Nothing));
+    let dark = open(&after(&disk, Loss::LoseAll));
     check(&dark, 0..end);
     assert_eq!(dark.meta("position").unwrap(), kept);
     disk.set_capacity(None);
     append(&log, 3);
     log.put_meta("position", b"new").unwrap();
-    assert_eq!(open(&after(&disk, Loss::Nothing)).meta("position").unwrap().as_deref(), Some(&b"new"[..]));
+    assert_eq!(open(&after(&disk, Loss::LoseAll)).meta("position").unwrap().as_deref(), Some(&b"new"[..]));
 }
 
 /// With `Durability::Always`, a failed write affects only the records in this write. The log
@@ -249,7 +249,7 @@ fn a_failed_write_fails_its_group_only() {
             }
         }
         assert!(failures <= 1, "{nth}: one fault, {failures} failures");
-        for loss in [Loss::Nothing, Loss::Everything, Loss::Seeded(nth), Loss::Seeded(nth + 1000)] {
+        for loss in [Loss::LoseAll, Loss::KeepAll, Loss::Seeded(nth), Loss::Seeded(nth + 1000)] {
             let log = open(&after(&disk, loss));
             let offsets = log.offsets();
             assert!(offsets.end >= acknowledged, "{nth}, {loss:?}: {offsets:?}, acknowledged {acknowledged}");
@@ -283,11 +283,11 @@ fn a_failed_append_is_removed_and_its_offset_is_reused() {
                 continue;
             }
             assert_eq!(log.offsets(), 0..before, "the failed record kept its offset");
-            for loss in [Loss::Nothing, Loss::Everything, Loss::Seeded(before)] {
+            for loss in [Loss::LoseAll, Loss::KeepAll, Loss::Seeded(before)] {
                 check(&open(&after(&disk, loss)), 0..before);
             }
             append(&log, 4);
-            for loss in [Loss::Nothing, Loss::Everything, Loss::Seeded(before)] {
+            for loss in [Loss::LoseAll, Loss::KeepAll, Loss::Seeded(before)] {
                 check(&open(&after(&disk, loss)), 0..before + 4);
             }
         }
@@ -308,7 +308,7 @@ fn a_failed_write_poisons_the_log_in_manual_mode() {
     poisoned(log.append(b"x"));
     poisoned(log.sync());
     check_records(&log, 0..3);
-    for loss in [Loss::Nothing, Loss::Everything] {
+    for loss in [Loss::LoseAll, Loss::KeepAll] {
         let log = open(&after(&disk, loss));
         assert!(log.offsets().end >= 3);
         check_records(&log, log.offsets());
@@ -367,7 +367,7 @@ fn interruptions_everywhere() {
                 let disk = SimDisk::new(5);
                 disk.inject(Fault::interrupted(operation, nth));
                 let log = workload(&options(&disk).durability(durability));
-                check(&open(&after(&disk, Loss::Nothing)), 17..53);
+                check(&open(&after(&disk, Loss::LoseAll)), 17..53);
                 drop(log);
             }
         }
@@ -382,7 +382,7 @@ fn short_writes_everywhere() {
         let disk = SimDisk::new(seed);
         disk.inject(Fault::ShortWrites);
         let log = workload(&options(&disk));
-        check(&open(&after(&disk, Loss::Nothing)), 17..53);
+        check(&open(&after(&disk, Loss::LoseAll)), 17..53);
         drop(log);
     }
 }

@@ -114,7 +114,7 @@ fn torn_tails_stay() {
                     assert_eq!(is[range.clone()], was[range], "{what}: a later life took {cut:?}");
                 }
                 // Files in quarantine survive a power cut.
-                let dark = after(&world, Loss::Nothing);
+                let dark = after(&world, Loss::LoseAll);
                 drop(open(&dark));
                 nothing_is_gone(&before, &dark, end, &what);
             }
@@ -138,7 +138,7 @@ fn a_crashed_recovery_destroys_nothing() {
         append(&log, 30);
         disk.crash_at_mutation(4);
         let _ = log.sync();
-        for loss in [Loss::Everything, Loss::Seeded(seed), Loss::Seeded(seed + 50)] {
+        for loss in [Loss::KeepAll, Loss::Seeded(seed), Loss::Seeded(seed + 50)] {
             let before = after(&disk, loss);
             for step in 1.. {
                 let world = before.fork();
@@ -147,7 +147,7 @@ fn a_crashed_recovery_destroys_nothing() {
                 if !world.has_crashed() {
                     break;
                 }
-                for again in [Loss::Nothing, Loss::Everything, Loss::Seeded(step)] {
+                for again in [Loss::LoseAll, Loss::KeepAll, Loss::Seeded(step)] {
                     let now = after(&world, again);
                     let log = open(&now);
                     let end = log.offsets().end;
@@ -166,7 +166,7 @@ fn serving_destroys_nothing() {
         let disk = SimDisk::new(seed);
         let log = open(&disk);
         append(&log, 45);
-        let rest = after(&disk, Loss::Everything);
+        let rest = after(&disk, Loss::KeepAll);
         for store in take_apart(&rest).stores {
             for frame in store.frames.iter().step_by(3) {
                 let before = rest.fork();

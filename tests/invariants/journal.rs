@@ -49,7 +49,7 @@ fn every_crash_keeps_what_each_log_has_acknowledged() {
         members.append(turn % 3).unwrap();
         for moment in disk.take_moments() {
             shared_moments += usize::from(is_linked(&moment.disk, LOGS[0]));
-            let few = vec![Loss::Nothing, Loss::Seeded(moment.mutation)];
+            let few = vec![Loss::LoseAll, Loss::Seeded(moment.mutation)];
             for loss in size(few, losses(moment.disk.pending(), 2)) {
                 check_all(&after(&moment.disk, loss), acknowledged);
             }
@@ -101,7 +101,7 @@ fn a_crash_during_a_replay_loses_nothing() {
         for loss in losses(crashed.pending(), 2) {
             check_all(&after(crashed, loss), [records; 3]);
         }
-        check_all(&after(&killed(crashed), Loss::Nothing), [records; 3]);
+        check_all(&after(&killed(crashed), Loss::LoseAll), [records; 3]);
     }
 }
 
@@ -116,11 +116,11 @@ fn a_crash_after_the_replay_of_a_large_segment_loses_nothing() {
     log.append(vec![7; 1100 << 10]).unwrap();
     (1..12).for_each(|offset| _ = log.append(content(offset)).unwrap());
 
-    let crashed = after(&disk, Loss::Nothing);
+    let crashed = after(&disk, Loss::LoseAll);
     crashed.record_moments(true);
     let _recovered = large(&crashed).open(LOGS[0]).unwrap();
     for moment in crashed.take_moments() {
-        let again = large(&after(&moment.disk, Loss::Nothing)).open(LOGS[0]).unwrap();
+        let again = large(&after(&moment.disk, Loss::LoseAll)).open(LOGS[0]).unwrap();
         check_records(&again, 1..12);
     }
 }
@@ -140,7 +140,7 @@ fn a_shared_commit_can_span_two_segments() {
         }
         append();
         log.sync().unwrap();
-        check(&testkit::common::options(&after(&disk, Loss::Nothing)).open(LOGS[0]).unwrap(), log.offsets());
+        check(&testkit::common::options(&after(&disk, Loss::LoseAll)).open(LOGS[0]).unwrap(), log.offsets());
     }
     assert!(is_linked(&disk, LOGS[0]));
 }
@@ -170,7 +170,7 @@ fn logs_that_are_ready_together_need_few_syncs() {
     let own_syncs = disk.trace().iter().filter(is_own_sync).count();
     assert!(own_syncs < 10 * LOGS, "{own_syncs} syncs for {} commits", 20 * LOGS);
 
-    let crashed = after(&disk, Loss::Nothing).with_background(Background::Inline);
+    let crashed = after(&disk, Loss::LoseAll).with_background(Background::Inline);
     for (number, log) in logs.iter().enumerate() {
         check(&testkit::common::options(&crashed).open(format!("/logs/{number}")).unwrap(), log.offsets());
     }
@@ -213,7 +213,7 @@ fn a_closed_log_needs_no_journal() {
         members.logs.iter().for_each(|log| log.close().unwrap());
         assert!(LOGS.iter().all(|log| !disk.file_names(log).contains(&"JOURNAL".to_string())));
 
-        let disk = after(&disk, Loss::Nothing);
+        let disk = after(&disk, Loss::LoseAll);
         empty_directory(&disk, JOURNAL);
         for log in LOGS {
             assert_eq!(disk.read_file(format!("{log}/MANIFEST")).unwrap()[8..12], [1, 0, 0, 0]);
@@ -229,9 +229,9 @@ fn logs_go_on_after_their_journal_is_closed() {
     members.take_turns(11);
     members.journal.close().unwrap();
     assert!(syncs_of(&disk, || members.take_turns(2)) >= 6);
-    check_all(&after(&disk, Loss::Nothing), [13; 3]);
+    check_all(&after(&disk, Loss::LoseAll), [13; 3]);
     options(&disk).open_journal(JOURNAL).unwrap().close().unwrap();
-    check_all(&after(&disk, Loss::Nothing), [13; 3]);
+    check_all(&after(&disk, Loss::LoseAll), [13; 3]);
 }
 
 #[test]
@@ -274,7 +274,7 @@ fn an_older_copy_of_a_log_gets_no_record_of_a_later_epoch() {
     }
     assert!(is_linked(&disk, LOGS[0]));
 
-    let disk = after(&disk, Loss::Nothing);
+    let disk = after(&disk, Loss::LoseAll);
     assert_eq!(testkit::common::options(&disk.fork()).open(LOGS[0]).unwrap().offsets(), 0..32);
     empty_directory(&disk, LOGS[0]);
     copy_directory(&disk, "/old", LOGS[0]);
@@ -300,7 +300,7 @@ fn an_older_copy_of_a_log_shows_no_record_at_a_wrong_offset() {
     testkit::common::append_batch(&log, 1000).unwrap();
     testkit::common::append(&log, 5);
 
-    let disk = after(&disk, Loss::Nothing);
+    let disk = after(&disk, Loss::LoseAll);
     empty_directory(&disk, LOGS[0]);
     copy_directory(&disk, "/old", LOGS[0]);
     let options = testkit::common::options(&disk);
@@ -321,7 +321,7 @@ fn use_two_logs(disk: &SimDisk) {
         assert!(journal_bytes(disk) < 64 << 10, "{}", journal_bytes(disk));
     }
     assert!(is_linked(disk, LOGS[1]));
-    disk.power_loss(Loss::Nothing);
+    disk.power_loss(Loss::LoseAll);
 }
 
 #[test]
@@ -378,7 +378,7 @@ fn a_file_of_the_program_with_the_name_of_the_link_stays() {
     let mut members = Members::open(&disk);
     members.take_turns(11);
     assert_eq!(LOGS.map(|log| is_linked(&disk, log)), [false, true, true]);
-    let disk = after(&disk, Loss::Nothing);
+    let disk = after(&disk, Loss::LoseAll);
     check_all(&disk, [12; 3]);
     assert_eq!(disk.read_file("/logs/a/JOURNAL").unwrap(), b"my notes");
 }

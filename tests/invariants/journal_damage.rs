@@ -136,7 +136,7 @@ impl Load {
             drop(logs);
             journal.close().unwrap();
         }
-        after(&disk, Loss::Nothing)
+        after(&disk, Loss::LoseAll)
     }
 
     fn repair_in_each_order(&self, disk: &SimDisk, what: &str) -> Outcome {
@@ -216,7 +216,7 @@ fn a_bad_block_stops_only_the_logs_that_lose_a_record() {
     }
     let mut lost = 0;
     let seeded = (0..size(1, 12)).map(Loss::Seeded);
-    for loss in [Loss::Nothing].into_iter().chain(seeded) {
+    for loss in [Loss::LoseAll].into_iter().chain(seeded) {
         let disk = SMALL.until_power_cut(true, loss);
         for path in files(&disk) {
             for block in blocks(&disk, &path) {
@@ -231,7 +231,7 @@ fn a_bad_block_stops_only_the_logs_that_lose_a_record() {
 
 #[test]
 fn a_bad_block_costs_only_its_records_while_the_logs_are_busy() {
-    let disk = SMALL.until_power_cut(false, Loss::Nothing);
+    let disk = SMALL.until_power_cut(false, Loss::LoseAll);
     let stores = used_stores(&disk);
     for path in &stores {
         for block in blocks(&disk, path) {
@@ -249,7 +249,7 @@ fn a_bad_block_costs_only_its_records_while_the_logs_are_busy() {
 
 #[test]
 fn a_bad_block_among_the_parts_of_unopened_logs_costs_only_its_records() {
-    let disk = SMALL.start(&SMALL.until_power_cut(false, Loss::Nothing), None, false);
+    let disk = SMALL.start(&SMALL.until_power_cut(false, Loss::LoseAll), None, false);
     let path = format!("{JOURNAL}/PARTS");
     // The power cut has brought back the stores that the checkpoint had deleted. The next start deletes them.
     assert_eq!(SMALL.check_block(&disk, &path, 0..BLOCK, false), Outcome::default());
@@ -264,7 +264,7 @@ fn a_bad_block_among_the_parts_of_unopened_logs_costs_only_its_records() {
 
 #[test]
 fn a_bad_block_in_a_prepared_store_costs_nothing() {
-    let disk = SMALL.until_power_cut(false, Loss::Nothing);
+    let disk = SMALL.until_power_cut(false, Loss::LoseAll);
     let mut spares = files(&disk);
     spares.retain(|path| path.ends_with(".store") && used_bytes(&disk, path) < 512);
     assert!(!spares.is_empty());
@@ -295,7 +295,7 @@ fn a_bad_block_never_hides_that_a_store_was_just_begun() {
         append();
     }
 
-    let crashed = after(&disk, Loss::Nothing);
+    let crashed = after(&disk, Loss::LoseAll);
     let newest = used_stores(&crashed).pop().unwrap();
     assert!(used_bytes(&crashed, &newest) < BLOCK);
     crashed.zero(newest, 0..BLOCK).unwrap();
@@ -306,7 +306,7 @@ fn a_bad_block_never_hides_that_a_store_was_just_begun() {
 #[test]
 fn a_lost_store_costs_no_record_that_the_journal_has() {
     let mut saved = 0;
-    for (rounds, loss) in [(16, Loss::Nothing), (16, Loss::Everything), (50, Loss::Nothing)] {
+    for (rounds, loss) in [(16, Loss::LoseAll), (16, Loss::KeepAll), (50, Loss::LoseAll)] {
         let load = Load { logs: 3, rounds, ..SMALL };
         let disk = load.until_power_cut(false, loss);
         let records_in = |path: &String| load.records_at(&disk, path, &(0..used_bytes(&disk, path)));
@@ -338,7 +338,7 @@ fn a_lost_store_costs_no_record_that_the_journal_has() {
 
 #[test]
 fn a_flipped_bit_costs_nothing() {
-    let disk = SMALL.until_power_cut(false, Loss::Nothing);
+    let disk = SMALL.until_power_cut(false, Loss::LoseAll);
     for path in files(&disk) {
         let used = used_bytes(&disk, &path);
         let in_heads = [20, 530, 1028, used.saturating_sub(40)];
@@ -354,7 +354,7 @@ fn a_flipped_bit_costs_nothing() {
 
 #[test]
 fn no_order_of_steps_hides_that_files_are_missing() {
-    let disk = SMALL.until_power_cut(false, Loss::Nothing);
+    let disk = SMALL.until_power_cut(false, Loss::LoseAll);
     let mut paths = files(&disk);
     paths.retain(|path| path.ends_with(".store") || path.ends_with("MANIFEST"));
     for choice in (1..1u32 << paths.len()).filter(|choice| choice.count_ones() <= size(2, u32::MAX)) {
@@ -379,7 +379,7 @@ fn a_crash_while_the_journal_repairs_itself_changes_no_outcome() {
     if testkit::skips_slow_test() {
         return;
     }
-    let disk = SMALL.until_power_cut(true, Loss::Nothing);
+    let disk = SMALL.until_power_cut(true, Loss::LoseAll);
     let zeroed = disk.fork();
     zeroed.zero(used_stores(&disk).last().unwrap(), BLOCK..2 * BLOCK).unwrap();
     for damaged in [without_manifest_and_newest_store(&disk), zeroed] {
@@ -398,7 +398,7 @@ fn a_crash_while_the_journal_repairs_itself_changes_no_outcome() {
 
 #[test]
 fn no_backup_of_a_log_that_lacks_records_succeeds() {
-    let disk = SMALL.until_power_cut(true, Loss::Nothing);
+    let disk = SMALL.until_power_cut(true, Loss::LoseAll);
     let zeroed = disk.fork();
     zeroed.zero(&used_stores(&disk)[0], 3 * BLOCK..4 * BLOCK).unwrap();
     for damaged in [without_manifest_and_newest_store(&disk), zeroed] {
@@ -420,7 +420,7 @@ fn a_log_without_its_journal_gives_no_record_a_wrong_offset() {
     append();
 
     let second = format!("{}/{:016x}.store", directory(1), log.segments()[1].id);
-    let crashed = after(&disk, Loss::Nothing);
+    let crashed = after(&disk, Loss::LoseAll);
     crashed.write_file(&second, disk.read_file(&second).unwrap()).unwrap();
     crashed.zero(&second, 512..1024).unwrap();
     files(&crashed).iter().for_each(|path| crashed.remove_file(path).unwrap());
@@ -433,7 +433,7 @@ fn a_log_without_its_journal_gives_no_record_a_wrong_offset() {
 
 #[test]
 fn a_large_journal_keeps_its_records_and_its_doubts() {
-    let disk = LARGE.until_power_cut(false, Loss::Nothing);
+    let disk = LARGE.until_power_cut(false, Loss::LoseAll);
     let stores = used_stores(&disk);
     assert!(stores.iter().map(|path| used_bytes(&disk, path)).sum::<u64>() > 10_000_000);
 
@@ -451,7 +451,7 @@ fn a_large_journal_keeps_its_records_and_its_doubts() {
 #[test]
 fn a_part_without_a_join_stays_whatever_its_size() {
     let load = Load { rounds: 5, record_bytes: 650, segment_bytes: 8192, ..SMALL };
-    let disk = load.until_power_cut(false, Loss::Nothing);
+    let disk = load.until_power_cut(false, Loss::LoseAll);
     let outcome = load.check_block(&disk, &used_stores(&disk)[0], 1024..1536, false);
     assert!(!outcome.logs_without_end.is_empty());
 }
@@ -468,7 +468,7 @@ fn a_journal_that_is_deleted_under_its_logs_costs_nothing_once_it_has_noticed() 
         members.append(1 + turn % 2).unwrap();
         let has_noticed = disk.read_file(format!("{JOURNAL}/MANIFEST")).is_some();
         if has_noticed {
-            testkit::members::check_all(&after(&disk, Loss::Nothing), members.acknowledged);
+            testkit::members::check_all(&after(&disk, Loss::LoseAll), members.acknowledged);
             checked_turns += 1;
         }
     }

@@ -29,7 +29,7 @@ fn a_failed_sync_loses_nothing_and_stops_at_most_one_log() {
         let stopped = is_stopped.iter().filter(|is_stopped| **is_stopped).count();
         assert!(stopped <= 1, "sync {nth}: {is_stopped:?}");
         stopped_runs += stopped;
-        check_all(&after(&disk, Loss::Nothing), members.acknowledged);
+        check_all(&after(&disk, Loss::LoseAll), members.acknowledged);
 
         // The page cache still shows the bytes that the failed sync has lost.
         let acknowledged = members.acknowledged;
@@ -38,7 +38,7 @@ fn a_failed_sync_loses_nothing_and_stops_at_most_one_log() {
             let _ = log.close();
             options(&disk).journal(&members.journal).open(directory).unwrap().close().unwrap();
         }
-        check_all(&after(&disk, Loss::Nothing), acknowledged);
+        check_all(&after(&disk, Loss::LoseAll), acknowledged);
     }
     assert!(stopped_runs > 5, "{stopped_runs}");
 }
@@ -55,7 +55,7 @@ fn a_journal_works_again_after_its_own_sync_has_failed() {
     let before = end();
     members.take_turns(5);
     assert!(end() >= before + 15);
-    check_all(&after(&disk, Loss::Nothing), [21; 3]);
+    check_all(&after(&disk, Loss::LoseAll), [21; 3]);
 }
 
 #[test]
@@ -67,11 +67,11 @@ fn a_full_disk_loses_nothing_and_the_logs_go_on_afterwards() {
         disk.set_capacity(Some(disk.used_bytes() + pages * 4096));
         let refused = (0..).find_map(|turn| members.append(turn % 3).err()).unwrap();
         assert!(refused.is_no_space(), "{refused}");
-        check_all(&after(&disk, Loss::Nothing), members.acknowledged);
+        check_all(&after(&disk, Loss::LoseAll), members.acknowledged);
 
         disk.set_capacity(None);
         members.take_turns(20);
-        let crashed = after(&disk, Loss::Nothing);
+        let crashed = after(&disk, Loss::LoseAll);
         check_all(&crashed, members.acknowledged);
     }
 }
@@ -170,7 +170,7 @@ fn a_repair_keeps_the_records_that_only_the_journal_has() {
         damage(&disk);
         assert!(repair(&disk).loss.is_nothing());
         assert!(!is_linked(&disk, LOGS[0]) && disk.read_file("/logs/a/JOURNAL").is_none());
-        let disk = after(&disk, Loss::Nothing);
+        let disk = after(&disk, Loss::LoseAll);
         check(&options(&disk).open(LOGS[0]).unwrap(), 0..records);
     }
 }

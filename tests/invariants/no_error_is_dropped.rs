@@ -12,7 +12,7 @@ use testkit::gated::Gated;
 const ENDS: [fn(&Log) -> stonelog::Result<()>; 3] = [Log::sync, Log::close, |log| log.start_sync()?.wait()];
 
 fn stored(disk: &SimDisk, key: &str) -> Option<Vec<u8>> {
-    let options = Options::new().disk(Arc::new(after(disk, Loss::Nothing)));
+    let options = Options::new().disk(Arc::new(after(disk, Loss::LoseAll)));
     options.open(DIRECTORY).unwrap().meta(key).unwrap()
 }
 

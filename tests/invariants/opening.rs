@@ -31,9 +31,9 @@ fn logs() -> [SimDisk; 2] {
     let disk = SimDisk::new(3);
     let log = open(&disk);
     append(&log, 60);
-    let crashed = after(&disk, Loss::Everything);
+    let crashed = after(&disk, Loss::KeepAll);
     log.close().unwrap();
-    [after(&disk, Loss::Nothing), crashed]
+    [after(&disk, Loss::LoseAll), crashed]
 }
 
 /// If an index is missing, the log rebuilds it. If an index is wrong, the log notices the error.
@@ -157,7 +157,7 @@ fn a_clean_reopen_after_a_power_loss_does_not_scan() {
         let log = open(&disk);
         append(&log, 60);
         log.close().unwrap();
-        opens_without_a_scan(&after(&disk, Loss::Nothing));
+        opens_without_a_scan(&after(&disk, Loss::LoseAll));
     }
 }
 
@@ -170,7 +170,7 @@ fn recovery_scans_only_unsealed_segments() {
     let sealed: Vec<String> =
         log.segments().iter().filter(|s| s.sealed).map(|s| names::store(s.id)).collect();
     assert!(sealed.len() > 3);
-    let world = after(&disk, Loss::Everything);
+    let world = after(&disk, Loss::KeepAll);
     world.record_trace(true);
     let log = open(&world);
     let reads = world.trace().into_iter().filter(|entry| entry.operation == Operation::Read);
@@ -277,7 +277,7 @@ fn a_partly_created_log_opens_as_an_empty_log() {
                 let log = options(&world).open(deep).unwrap_or_else(|error| panic!("{what}: {error}"));
                 assert_eq!(log.offsets(), 0..0, "{what}");
                 append(&log, 3);
-                let dark = options(&after(&world, Loss::Nothing)).open(deep).unwrap();
+                let dark = options(&after(&world, Loss::LoseAll)).open(deep).unwrap();
                 assert_eq!(dark.offsets(), 0..3, "{what}: acknowledged, and lost with the directory");
                 check_records(&dark, 0..3);
             }

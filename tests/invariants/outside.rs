@@ -116,7 +116,7 @@ fn a_new_hold_protects_a_record_or_reports_that_it_is_gone() {
             Err(error) => gone += usize::from(matches!(error, Error::OutOfRange { offset: 1, .. })),
         }
         // A writer that dies here leaves no marker for long.
-        moment.disk.power_loss(Loss::Everything);
+        moment.disk.power_loss(Loss::KeepAll);
         let log = open(&moment.disk);
         assert_eq!(outside(&moment.disk).1.hold(true).is_ok(), log.offsets().start <= 1);
     }

@@ -160,7 +160,7 @@ fn expired_records_make_room_on_a_full_disk() {
         disk.set_now_millis(100 * HOUR);
         assert_eq!(log.retain().unwrap().end, refused);
         log.append(b"more").unwrap();
-        let log = retaining(&after(&disk, Loss::Nothing), retention).open(DIRECTORY).unwrap();
+        let log = retaining(&after(&disk, Loss::LoseAll), retention).open(DIRECTORY).unwrap();
         assert_eq!(log.offsets(), refused..refused + 1);
     }
 }

@@ -78,7 +78,7 @@ fn a_log_that_has_freed_its_space_recovers_on_a_full_disk() {
     let log = saving(&disk).open(DIRECTORY).unwrap();
     for offset in 0..14 {
         step(&log, offset).unwrap();
-        for world in [killed(&disk), after(&disk, Loss::Nothing), after(&disk, Loss::Everything)] {
+        for world in [killed(&disk), after(&disk, Loss::LoseAll), after(&disk, Loss::KeepAll)] {
             world.set_capacity(Some(disk.used_bytes()));
             check(&saving(&world).open(DIRECTORY).unwrap(), offset + 1..=offset + 1);
         }

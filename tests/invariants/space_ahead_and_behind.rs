@@ -69,7 +69,7 @@ fn zeros_ahead_on(device: Capabilities) {
                 format!("{device:?}, {offset}, mutation {}, mid-write {}", moment.mutation, moment.mid_write);
             let mut worlds = vec![killed(&moment.disk)];
             worlds.extend(
-                [Loss::Nothing, Loss::Everything, Loss::Seeded(offset), Loss::Seeded(offset + 100)]
+                [Loss::LoseAll, Loss::KeepAll, Loss::Seeded(offset), Loss::Seeded(offset + 100)]
                     .map(|loss| after(&moment.disk, loss)),
             );
             for world in worlds {
@@ -135,7 +135,7 @@ fn a_reservation_overwrites_no_record() {
     // the same lock. So this call waits until the task has ended.
     log.put_meta("reserved", b"yes").unwrap();
     check(&log, 25, 25, "after the reservation");
-    let cut = after(&disk.inner, Loss::Everything);
+    let cut = after(&disk.inner, Loss::KeepAll);
     check(&options(&cut).open(DIRECTORY).unwrap(), 25, 25, "after a power cut");
 }
 
@@ -230,7 +230,7 @@ fn dropped_files_go() {
             behind.map(|segment| stonelog::internals::names::store(segment.id)).collect();
         assert!(!dropped.is_empty());
         log.truncate_front(front).unwrap();
-        for world in [after(&disk, Loss::Nothing), after(&disk, Loss::Everything), killed(&disk)] {
+        for world in [after(&disk, Loss::LoseAll), after(&disk, Loss::KeepAll), killed(&disk)] {
             let log = roomy(&world).open(DIRECTORY).unwrap();
             assert_eq!(log.offsets(), front..next);
             assert!(stores(&world).iter().all(|name| !dropped.contains(name)), "seed {seed}: {dropped:?}");
@@ -288,7 +288,7 @@ fn space_of_dropped_segments_is_available_for_the_next_manifest() {
         for number in 0..8 {
             let put = log.put_meta("position", vec![number; 60_000]);
             assert!(put.is_ok(), "seed {seed}, {number}: {put:?}");
-            for world in [killed(&disk), after(&disk, Loss::Everything)] {
+            for world in [killed(&disk), after(&disk, Loss::KeepAll)] {
                 let opened = roomy(&world).open(DIRECTORY);
                 assert!(opened.is_ok(), "seed {seed}, {number}: {opened:?}");
             }
@@ -340,7 +340,7 @@ fn files_deleted_by_recovery_are_closed_later() {
             "{removed:?}"
         );
         assert!(held(&disk) > 0, "seed {seed}: nothing was left to the background");
-        for world in [after(&disk, Loss::Nothing), after(&disk, Loss::Seeded(seed)), killed(&disk)] {
+        for world in [after(&disk, Loss::LoseAll), after(&disk, Loss::Seeded(seed)), killed(&disk)] {
             assert!(stores(&world).iter().all(|name| !removed.contains(name)), "seed {seed}: {removed:?}");
         }
         let mut appended = 0;
@@ -407,7 +407,7 @@ fn opening_does_not_need_the_space_of_deleted_open_files() {
         for more in 0..3 {
             let dying = held(&disk);
             tried += u64::from(dying > 0);
-            for world in [killed(&disk), after(&disk, Loss::Nothing)] {
+            for world in [killed(&disk), after(&disk, Loss::LoseAll)] {
                 world.set_capacity(Some(world.used_bytes().max(disk.used_bytes() - dying)));
                 let what = format!("seed {seed}, {pages} pages, {more} appends, {dying} bytes held");
                 let reopened = roomy(&world).open(DIRECTORY);

@@ -17,13 +17,13 @@ fn a_value_becomes_visible_when_it_is_durable() {
     for (number, value) in (0..10).map(|number| (number, number.to_string())) {
         lazy(&value);
         let shown = log.meta("key").unwrap();
-        assert_eq!(open(&after(&disk, Loss::Nothing)).meta("key").unwrap(), shown, "{number}");
+        assert_eq!(open(&after(&disk, Loss::LoseAll)).meta("key").unwrap(), shown, "{number}");
     }
     log.sync().unwrap();
     assert_eq!(log.meta("key").unwrap().unwrap(), b"9");
     lazy("last");
     log.close().unwrap();
-    assert_eq!(open(&after(&disk, Loss::Nothing)).meta("key").unwrap().unwrap(), b"last");
+    assert_eq!(open(&after(&disk, Loss::LoseAll)).meta("key").unwrap().unwrap(), b"last");
 }
 
 /// One `Change` truncates the log and also changes a named value. After a crash, either both

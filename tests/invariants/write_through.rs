@@ -45,7 +45,7 @@ fn a_kill_keeps_each_append_and_a_power_cut_only_the_synced_ones() {
     check(&open(&killed(&disk)), 0..7);
     log.append_at(7, [content(7)]).unwrap();
     check(&open(&killed(&disk)), 0..8);
-    check(&open(&after(&disk, Loss::Nothing)), 0..3);
+    check(&open(&after(&disk, Loss::LoseAll)), 0..3);
     assert!(matches!(log.read(3), Err(Error::OutOfRange { .. })), "a reader sees an unsynced record");
 }
 
@@ -69,7 +69,7 @@ fn a_flush_commits_if_the_log_always_syncs() {
     let log = open(&disk);
     let _tickets: Vec<_> = (0..5).map(|offset| log.submit(content(offset)).wait().unwrap()).collect();
     log.flush().unwrap();
-    check(&open(&after(&disk, Loss::Nothing)), 0..5);
+    check(&open(&after(&disk, Loss::LoseAll)), 0..5);
 }
 
 #[test]
@@ -226,7 +226,7 @@ fn a_named_value_is_never_ahead_of_the_records() {
     append(&log, 2);
     log.change(Change::values().put("count", "5").lazy()).unwrap();
     log.flush().unwrap();
-    for (left, end) in [(killed(&disk), 5), (after(&disk, Loss::Nothing), 3)] {
+    for (left, end) in [(killed(&disk), 5), (after(&disk, Loss::LoseAll), 3)] {
         let log = open(&left);
         check(&log, 0..end);
         assert_eq!(log.meta("count").unwrap().unwrap(), b"3");
@@ -244,7 +244,7 @@ fn a_backup_has_the_records_that_are_only_written() {
     backups.save(&log).unwrap();
     append(&log, 5);
 
-    let left = after(&disk, Loss::Nothing);
+    let left = after(&disk, Loss::LoseAll);
     check(&options(&left).open_read_only(BACKUP).unwrap(), 0..20);
     Backups::new("/backups").options(through(&left)).restore("/restored", RestorePoint::newest()).unwrap();
     check(&options(&left).open("/restored").unwrap(), 0..25);
@@ -260,7 +260,7 @@ fn a_backup_by_another_process_has_each_append_that_has_returned() {
     log.sync().unwrap();
     append(&log, 5);
     options(&disk).open_read_only(DIRECTORY).unwrap().backup_to(BACKUP).unwrap();
-    check(&options(&after(&disk, Loss::Nothing)).open_read_only(BACKUP).unwrap(), 0..25);
+    check(&options(&after(&disk, Loss::LoseAll)).open_read_only(BACKUP).unwrap(), 0..25);
 }
 
 #[test]
@@ -283,7 +283,7 @@ fn a_journal_gets_no_record_for_each_write_of_a_commit() {
     let synced = log.durable_end();
     append(&log, 5);
     check(&open(&killed(&disk)), 0..synced + 5);
-    check_records(&open(&after(&disk, Loss::Nothing)), 0..synced);
+    check_records(&open(&after(&disk, Loss::LoseAll)), 0..synced);
 }
 
 #[test]

@@ -111,7 +111,7 @@ fn the_report_survives_a_power_cut_at_any_step() {
         disk.crash_at_mutation(step);
         let opened = open_with(&disk, AutoRepair::AcceptLoss);
         let has_crashed = disk.has_crashed();
-        for loss in [Loss::Everything, Loss::Nothing, Loss::Seeded(step), Loss::Seeded(step + 1000)] {
+        for loss in [Loss::KeepAll, Loss::LoseAll, Loss::Seeded(step), Loss::Seeded(step + 1000)] {
             let log = open_with(&after(&disk, loss), AutoRepair::AcceptLoss).unwrap();
             let report = log.repaired().unwrap().unwrap_or_else(|| panic!("no report: {step} {loss:?}"));
             assert_eq!(report.lost, std::slice::from_ref(&lost), "{step} {loss:?}");
@@ -139,7 +139,7 @@ fn reports_add_up_until_the_program_acknowledges_them() {
     assert!(reader.repaired().unwrap().is_some());
     assert!(matches!(reader.acknowledge_repair(), Err(Error::ReadOnly { .. })));
     log.acknowledge_repair().unwrap();
-    assert_eq!(open(&after(&disk, Loss::Everything)).repaired().unwrap(), None);
+    assert_eq!(open(&after(&disk, Loss::KeepAll)).repaired().unwrap(), None);
 }
 
 #[test]

@@ -31,7 +31,7 @@ const LOGS: &[&str] = &[
 /// The kinds of crash. With `Everything`, only the process ends, and all writes survive.
 fn losses() -> Vec<Loss> {
     let seeded = (0..6).map(Loss::Seeded);
-    [Loss::Nothing, Loss::Everything].into_iter().chain(seeded).collect()
+    [Loss::LoseAll, Loss::KeepAll].into_iter().chain(seeded).collect()
 }
 
 /// Runs `deed` on copies of `disk`. Interrupts `deed` before every change and in the middle of

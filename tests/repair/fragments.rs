@@ -259,7 +259,7 @@ fn a_fork_is_recognised_after_a_recovery() {
     append(&fork, (0..400).map(|_| vec![7; 1000]));
     let open = testkit::common::open(&disk);
     open.append(large(3)).unwrap();
-    let disk = testkit::common::after(&disk, stonelog::disk::sim::Loss::Nothing);
+    let disk = testkit::common::after(&disk, stonelog::disk::sim::Loss::LoseAll);
     drop(open);
     append(&disk, std::iter::empty());
     let last = take_apart(&disk).stores.iter().map(|store| store.id).max().unwrap();

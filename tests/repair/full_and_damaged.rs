@@ -171,7 +171,7 @@ fn crash_opening(program: Program, disk: &SimDisk, step: u64) -> Option<SimDisk>
 
 fn end_of_run(disk: &SimDisk, kind: u64, seed: u64) -> SimDisk {
     match kind {
-        0 => after(disk, Loss::Nothing),
+        0 => after(disk, Loss::LoseAll),
         1 => after(disk, Loss::Seeded(seed)),
         _ => killed(disk),
     }
@@ -215,7 +215,7 @@ fn live(seed: u64) {
         log = program.open(&disk, &story);
         judge(&read(&log, durable.clone(), &story), &expected, &story);
         let newest = durable.end.saturating_sub(20).max(durable.start)..durable.end + 20;
-        let later = with_room(program, &after(&disk, Loss::Nothing), newest.clone(), &story);
+        let later = with_room(program, &after(&disk, Loss::LoseAll), newest.clone(), &story);
         assert!(read(&log, newest, &story).intact.is_subset(&later.intact), "{story}: after a power cut");
         let (consumer, end) = (log.consumer(CONSUMER).unwrap(), log.offsets().end);
         let committed = consumer.commit(consumer.position().unwrap(), log.position(end));
@@ -284,7 +284,7 @@ fn a_correction_in_place_survives_a_power_cut() {
     let repaired = program.open(&disk, "damaged");
     assert!(repaired.repaired().unwrap().unwrap().is_lossless());
     let store = &used_stores(&disk)[0].0;
-    let cut = after(&disk, Loss::Nothing);
+    let cut = after(&disk, Loss::LoseAll);
     assert!(cut.read_file(store) == disk.read_file(store), "the power cut has changed the store");
     let log = options(&cut).open(DIRECTORY).unwrap();
     assert_eq!(read(&log, 0..end, "corrected").intact.len() as u64, end);

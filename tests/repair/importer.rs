@@ -145,13 +145,13 @@ fn lost_offsets_at_the_end_are_not_reused_after_a_crash() {
             let log = options(&disk).open(DIRECTORY).unwrap();
             agrees(&log, 0, &records, 500);
             std::mem::forget(log);
-            sim.power_loss(Loss::Nothing);
+            sim.power_loss(Loss::LoseAll);
         }
         let log = options(&disk).open(DIRECTORY).unwrap();
         assert_eq!(log.append(b"goes on").unwrap(), 500);
         assert!(matches!(log.read(499), Err(Error::Lost { .. })));
         std::mem::forget(log);
-        sim.power_loss(Loss::Nothing);
+        sim.power_loss(Loss::LoseAll);
         let log = options(&disk).open(DIRECTORY).unwrap();
         assert_eq!(&log.read(500).unwrap()[..], b"goes on");
         assert!(matches!(log.read(499), Err(Error::Lost { .. })));
@@ -184,7 +184,7 @@ fn an_interrupted_import_leaves_no_partial_log() {
     let (mut refused, mut begun, mut complete) = (0, 0, 0);
     for step in 1..=steps {
         let seeded = (0..6).map(|seed| Loss::Seeded(step * 100 + seed));
-        for loss in [Loss::Everything, Loss::Nothing].into_iter().chain(seeded) {
+        for loss in [Loss::KeepAll, Loss::LoseAll].into_iter().chain(seeded) {
             let sim = SimDisk::new(3);
             sim.crash_at_mutation(step);
             let built = build(&on(&sim), Path::new(DIRECTORY), 3, &records, 95);
@@ -228,7 +228,7 @@ fn a_finished_import_is_durable() {
     let sim = SimDisk::new(4);
     let records: Vec<u64> = (0..60).collect();
     build(&on(&sim), Path::new(DIRECTORY), 0, &records, 0).unwrap();
-    sim.power_loss(Loss::Nothing);
+    sim.power_loss(Loss::LoseAll);
     is_clean(&sim, Path::new(DIRECTORY));
     agrees(&options(&on(&sim)).open(DIRECTORY).unwrap(), 0, &records, 0);
 }

@@ -93,7 +93,7 @@ fn unproven_records_after_a_gap_are_kept_on_request() {
     let log = testkit::common::manual(&disk).open("/log").unwrap();
     testkit::common::append(&log, 20);
     log.sync().unwrap();
-    let rest = testkit::common::after(&disk, stonelog::disk::sim::Loss::Nothing);
+    let rest = testkit::common::after(&disk, stonelog::disk::sim::Loss::LoseAll);
     drop(log);
     let store = testkit::common::take_apart(&rest).stores[0].clone();
     let frame = store.frames.iter().find(|frame| frame.offset == Some(7)).unwrap();
@@ -135,7 +135,7 @@ fn records_kept_on_request_survive_a_power_cut() {
         let plan = repair(&rest, Basis::Manifest, Some(8)).unwrap();
         assert_eq!(plan.to_accept(), [7..8], "{nth}: {plan:?}");
         let dark = rest.fork();
-        dark.power_loss(Loss::Nothing);
+        dark.power_loss(Loss::LoseAll);
         for disk in [&rest, &dark] {
             let records = crate::mended::check(disk, &plan, &format!("fsync {nth} failed"));
             assert!(records.len() > 20 && records.iter().all(|(at, bytes)| *bytes == content(*at)), "{nth}");
@@ -282,7 +282,7 @@ fn the_serve_policy_never_reuses_the_offsets_of_a_lost_tail() {
             let before = disk.mutations();
             let opened = options(&disk).on_damage(DamagePolicy::Serve).open("/log");
             let ended = disk.mutations() - before < step;
-            for loss in [Loss::Nothing, Loss::Everything] {
+            for loss in [Loss::LoseAll, Loss::KeepAll] {
                 let world = disk.fork();
                 world.power_loss(loss);
                 let again = options(&world).on_damage(DamagePolicy::Serve).open("/log").unwrap();
@@ -304,7 +304,7 @@ fn the_serve_policy_never_reuses_the_offsets_of_a_lost_tail() {
             let before = disk.mutations();
             let opened = options(&disk).open("/log");
             let ended = disk.mutations() - before < step;
-            for loss in [Loss::Nothing, Loss::Everything] {
+            for loss in [Loss::LoseAll, Loss::KeepAll] {
                 let world = disk.fork();
                 world.power_loss(loss);
                 let again = open(&world);
@@ -340,7 +340,7 @@ fn an_unknown_end_after_a_partial_batch_loses_no_earlier_record() {
     log.sync().unwrap();
     testkit::common::append_batch(&log, 6).unwrap();
     log.sync().unwrap();
-    let rest = testkit::common::after(&disk, stonelog::disk::sim::Loss::Everything);
+    let rest = testkit::common::after(&disk, stonelog::disk::sim::Loss::KeepAll);
     drop(log);
     let stores = testkit::common::take_apart(&rest).stores;
     let holder = stores.iter().find(|store| store.frames.iter().any(|f| f.offset == Some(20))).unwrap();

@@ -87,7 +87,7 @@ pub fn check(disk: &SimDisk, plan: &Plan, name: &str) -> Records {
     let log = options().open(DIRECTORY).unwrap();
     assert_eq!(log.append(b"and on").unwrap(), offsets.end, "{name}");
     world.crash_at_mutation(0);
-    world.power_loss(stonelog::disk::sim::Loss::Nothing);
+    world.power_loss(stonelog::disk::sim::Loss::LoseAll);
     drop(log);
     let log = options().open(DIRECTORY).unwrap();
     assert_eq!(log.offsets(), offsets.start..offsets.end + 1, "{name}: after a crash");

@@ -46,7 +46,7 @@ fn worlds() -> &'static Vec<World> {
             let disk = SimDisk::new(5);
             let log = options(&disk).segment_bytes(8192).open("/log").unwrap();
             append(&log, 100);
-            let world = after(&disk, Loss::Nothing);
+            let world = after(&disk, Loss::LoseAll);
             drop(log);
             world
         };

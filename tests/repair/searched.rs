@@ -315,7 +315,7 @@ fn later_records_of_a_diverged_copy_with_the_same_epoch_are_not_used() {
     log.close().unwrap();
     let log = open(&disk);
     log.append(content(70)).unwrap();
-    let disk = after(&disk, Loss::Nothing);
+    let disk = after(&disk, Loss::LoseAll);
     drop(log);
     for at in take_apart(&other).stores {
         disk.write_file(path(&format!("copy{}", at.id)), other.read_file(path(&at.name)).unwrap()).unwrap();

@@ -52,7 +52,7 @@ fn a_damaged_or_missing_snapshot_comes_from_a_backup() {
         assert_eq!(found, [(90, &*Path::new("/backup").join(&name))], "{damage} {loses_manifest}");
         session.apply(&plan, &[]).unwrap();
         assert!(planned(&session).is_nothing());
-        assert_eq!(load(&open(&after(&disk, Loss::Everything))).unwrap(), (Some(90), 90..100));
+        assert_eq!(load(&open(&after(&disk, Loss::KeepAll))).unwrap(), (Some(90), 90..100));
         session.undo().unwrap();
         assert!(contents(&disk) == before);
     }

@@ -12,6 +12,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use stonelog::disk::sim::{Loss, Moment, SimDisk};
+use stonelog::internals::fingerprint;
 
 use super::model::{Found, Model};
 use super::op::Op;
@@ -182,8 +183,8 @@ impl Search {
     fn recovery_fates(&self, moment: &Moment, depth: usize) -> Vec<Fate> {
         let power = match depth {
             _ if self.reach.every_loss => losses(moment.disk.pending(), 3),
-            1 => vec![Loss::Nothing, Loss::Everything, Loss::Seeded(moment.mutation)],
-            _ => return vec![Fate::Power(Loss::Nothing)],
+            1 => vec![Loss::LoseAll, Loss::KeepAll, Loss::Seeded(moment.mutation)],
+            _ => return vec![Fate::Power(Loss::LoseAll)],
         };
         power.into_iter().map(Fate::Power).chain([Fate::Process]).collect()
     }
@@ -205,13 +206,7 @@ impl Search {
 
     fn is_new(&self, branch: &Branch<'_>, disk: &SimDisk, expected: impl Hash, left: u8) -> bool {
         let mut hasher = DefaultHasher::new();
-        let pending = disk.pending();
-        (disk.digest(), pending).hash(&mut hasher);
-        // Without pending writes, all visible data is durable. Then the hash needs only the visible
-        // data.
-        if pending > 0 {
-            (disk.durable_digest(), disk.pending_digest()).hash(&mut hasher);
-        }
+        fingerprint(disk).hash(&mut hasher);
         (branch.signature, expected, branch.setup.durability == stonelog::Durability::Always)
             .hash(&mut hasher);
         let key = hasher.finish();

@@ -93,7 +93,7 @@ pub fn after_power_cut() -> (SimDisk, u64) {
         let disk = SimDisk::new(seed);
         let mut members = Members::open(&disk);
         members.take_turns(RECORDS);
-        let disk = after(&disk, Loss::Nothing);
+        let disk = after(&disk, Loss::LoseAll);
         LOGS.iter().all(|log| !has_last_record(&disk, log)).then_some(disk)
     };
     ((0..100).find_map(attempt).expect("no commit is shared"), RECORDS as u64)

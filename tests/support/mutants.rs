@@ -22,7 +22,7 @@ pub enum Suite {
     Repair,
     /// tests/objects, which catches the mutants whose names begin with `object-`.
     Objects,
-    /// tests/api, which catches the mutants whose names begin with `panic-`.
+    /// tests/api, which catches the mutants whose names begin with `panic-` or `crashtest-`.
     Api,
     /// tests/files, which catches the mutants whose names begin with `wake-`.
     Files,
@@ -33,7 +33,7 @@ impl Suite {
         match mutant.split('-').next() {
             Some("repair") => Suite::Repair,
             Some("object") => Suite::Objects,
-            Some("panic") => Suite::Api,
+            Some("panic" | "crashtest") => Suite::Api,
             Some("wake") => Suite::Files,
             _ => Suite::Invariants,
         }

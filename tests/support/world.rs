@@ -8,6 +8,7 @@ use std::str::FromStr;
 
 use stonelog::Durability;
 use stonelog::disk::sim::{Capabilities, Loss, Moment, SimDisk, UnwrittenBytes};
+use stonelog::internals::each_loss;
 
 use super::BACKUP;
 use super::model::{Found, Model};
@@ -161,7 +162,7 @@ pub fn recover_and_check(
     after.adopt(&log);
     // After the log was opened, every readable record must be on disk, not just in the page cache
     // (G6, G7).
-    disk.power_loss(Loss::Nothing);
+    disk.power_loss(Loss::LoseAll);
     drop(log);
     let log = open().map_err(|error| format!("G7: does not open again: {error}"))?;
     after.check(&log).map_err(|why| format!("after a power cut behind the recovery: {why}"))?;
@@ -172,7 +173,7 @@ pub fn recover_and_check(
     }
     log.sync().map_err(|error| format!("syncing after recovery: {error}"))?;
     after.acknowledged = after.end();
-    disk.power_loss(Loss::Nothing);
+    disk.power_loss(Loss::LoseAll);
     drop(log);
     let log = open().map_err(|error| format!("G1: does not open at the end: {error}"))?;
     after.check(&log).map_err(|why| format!("after appending behind the recovery: {why}"))?;
@@ -186,14 +187,7 @@ pub fn recover_and_check(
 /// Returns different ways to lose unsynced changes. `pending` is the number of unsynced changes on
 /// the disk.
 pub fn losses(pending: usize, seeds: u64) -> Vec<Loss> {
-    let mut losses = vec![Loss::Nothing, Loss::Everything];
-    losses.extend((0..seeds).map(Loss::Seeded));
-    for index in 0..pending {
-        losses.push(Loss::Prefix(index));
-        losses.push(Loss::DropOne(index));
-        losses.push(Loss::TearOne(index));
-    }
-    losses
+    each_loss(0..pending, 0..seeds).collect()
 }
 
 // ---- the text form ------------------------------------------------------------------------------
@@ -203,8 +197,8 @@ impl fmt::Display for Crash {
         write!(f, "{}{}:", self.mutation, if self.mid_write { "m" } else { "" })?;
         match self.fate {
             Fate::Process => f.write_str("process"),
-            Fate::Power(Loss::Nothing) => f.write_str("nothing"),
-            Fate::Power(Loss::Everything) => f.write_str("everything"),
+            Fate::Power(Loss::LoseAll) => f.write_str("nothing"),
+            Fate::Power(Loss::KeepAll) => f.write_str("everything"),
             Fate::Power(Loss::Prefix(count)) => write!(f, "prefix:{count}"),
             Fate::Power(Loss::DropOne(one)) => write!(f, "drop:{one}"),
             Fate::Power(Loss::TearOne(one)) => write!(f, "tear:{one}"),
@@ -225,8 +219,8 @@ impl FromStr for Crash {
         let index = || number().map(|number| number as usize);
         let fate = match parts.get(1).copied() {
             Some("process") => Fate::Process,
-            Some("nothing") => Fate::Power(Loss::Nothing),
-            Some("everything") => Fate::Power(Loss::Everything),
+            Some("nothing") => Fate::Power(Loss::LoseAll),
+            Some("everything") => Fate::Power(Loss::KeepAll),
             Some("prefix") => Fate::Power(Loss::Prefix(index()?)),
             Some("drop") => Fate::Power(Loss::DropOne(index()?)),
             Some("tear") => Fate::Power(Loss::TearOne(index()?)),

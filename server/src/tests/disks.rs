@@ -179,7 +179,7 @@ pub fn damage(disk: &SimDisk, log: &str, damage: Damage, after: Crash) -> Option
     match after {
         Crash::Kill => {}
         Crash::PowerCut => {
-            disk.power_loss(if chance(2) { Loss::Nothing } else { Loss::Seeded(random()) });
+            disk.power_loss(if chance(2) { Loss::LoseAll } else { Loss::Seeded(random()) });
         }
         Crash::KillUnlinked => unlink(disk, log),
     }

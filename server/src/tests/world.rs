@@ -474,7 +474,7 @@ impl World {
         let Some(Process { tasks, .. }) = self.machines[machine].process.take() else { return };
         let (old, disk) = (self.disk(machine), self.disk(machine).fork());
         match is_power_cut {
-            true => disk.power_loss(if chance(2) { Loss::Nothing } else { Loss::Seeded(random()) }),
+            true => disk.power_loss(if chance(2) { Loss::LoseAll } else { Loss::Seeded(random()) }),
             false => disk.process_crash(),
         }
         if is_power_cut {

@@ -58,6 +58,6 @@ pub enum UnwrittenBytes {
     /// After a power failure, a file may keep its increased length but lose the appended bytes.
     /// Reading that part of the file returns zeros, random bytes, or data from deleted files. This
     /// variant simulates ext4 with `data=writeback`. It has no effect with
-    /// [`Loss::Everything`](super::Loss::Everything), which keeps all changes.
+    /// [`Loss::KeepAll`](super::Loss::KeepAll), which keeps all changes.
     Stale,
 }

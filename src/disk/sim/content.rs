@@ -1,28 +1,56 @@
 //! The bytes of one simulated file. Each file has a cached version and a durable version.
 //!
 //! Invariants: every page starts before the end of the file. The unused part of the last page
-//! contains zeros, so extending the file never exposes old data. A missing page is a hole: it takes
-//! no space and reads as zeros.
+//! contains zeros, so extending the file never exposes old data. A missing page reads as zeros. It is a
+//! hole, and takes no space, unless it is reserved.
 //!
 //! Copies of a disk share their pages through `Arc`. Copying must be cheap, because crash tests
 //! make millions of copies.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
-use super::random::Digest;
+use super::random::{Digest, hash};
 
 /// The page size in bytes. The simulated disk allocates and copies whole pages.
 pub(super) const PAGE: u64 = 4096;
 const PAGE_BYTES: usize = 4096;
 
-/// One page, or `None` for reserved space, which reads as zeros.
-type Page = Option<Arc<[u8; PAGE_BYTES]>>;
+#[derive(Debug, Clone)]
+struct Page {
+    bytes: [u8; PAGE_BYTES],
+    /// Many crash states share a page, and each one needs its hash. A page of zeros has none.
+    hash: OnceLock<Option<u64>>,
+}
+
+impl Page {
+    fn zeros() -> Arc<Page> {
+        Arc::new(Page { bytes: [0; PAGE_BYTES], hash: OnceLock::new() })
+    }
+
+    fn bytes_from(page: &mut Arc<Page>, start: usize) -> &mut [u8] {
+        let page = Arc::make_mut(page);
+        page.hash.take();
+        page.bytes.get_mut(start..).unwrap_or_default()
+    }
+
+    fn is_zeros(&self) -> bool {
+        self.bytes == [0; PAGE_BYTES]
+    }
+
+    fn hash(&self) -> Option<u64> {
+        *self.hash.get_or_init(|| (!self.is_zeros()).then(|| hash(&self.bytes)))
+    }
+}
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Content {
     length: u64,
-    pages: BTreeMap<u64, Page>,
+    pages: BTreeMap<u64, Arc<Page>>,
+    /// So many pages at the start of the file are reserved.
+    reserved: u64,
+    /// The number of `pages` after the reserved ones.
+    unreserved: u64,
 }
 
 impl Content {
@@ -32,12 +60,13 @@ impl Content {
 
     /// The number of allocated pages.
     pub(super) fn allocated(&self) -> u64 {
-        self.pages.len() as u64
+        self.reserved + self.unreserved
     }
 
     /// The number of unallocated pages in `start..end`.
     pub(super) fn missing(&self, start: u64, end: u64) -> u64 {
-        let (first, beyond) = (start / PAGE, end.div_ceil(PAGE));
+        let first = (start / PAGE).max(self.reserved);
+        let beyond = end.div_ceil(PAGE);
         if first >= beyond {
             return 0;
         }
@@ -47,7 +76,7 @@ impl Content {
     /// Returns how many bytes of `start..end` fit on the disk. `free` is the number of free pages.
     pub(super) fn fitting(&self, start: u64, end: u64, free: u64) -> u64 {
         let mut free = free;
-        let mut page = start / PAGE;
+        let mut page = (start / PAGE).max(self.reserved);
         while page.saturating_mul(PAGE) < end {
             if !self.pages.contains_key(&page) {
                 if free == 0 {
@@ -72,8 +101,8 @@ impl Content {
             let take = rest.len().min(PAGE_BYTES - start);
             let (piece, later) = rest.split_at_mut(take);
             match self.pages.get(&(at / PAGE)) {
-                Some(Some(page)) => copy(piece, page.get(start..).unwrap_or_default()),
-                Some(None) | None => piece.fill(0),
+                Some(page) => copy(piece, page.bytes.get(start..).unwrap_or_default()),
+                None => piece.fill(0),
             }
             rest = later;
             at = at.saturating_add(take as u64);
@@ -88,9 +117,11 @@ impl Content {
         while !rest.is_empty() {
             let start = offset_in_page(at);
             let (piece, later) = rest.split_at(rest.len().min(PAGE_BYTES - start));
-            let page = self.pages.entry(at / PAGE).or_default();
-            let page = page.get_or_insert_with(|| Arc::new([0; PAGE_BYTES]));
-            copy(Arc::make_mut(page).get_mut(start..).unwrap_or_default(), piece);
+            let page = self.pages.entry(at / PAGE).or_insert_with(|| {
+                self.unreserved += u64::from(at / PAGE >= self.reserved);
+                Page::zeros()
+            });
+            copy(Page::bytes_from(page, start), piece);
             rest = later;
             at = at.saturating_add(piece.len() as u64);
         }
@@ -101,11 +132,12 @@ impl Content {
     pub(super) fn set_length(&mut self, length: u64) {
         if length < self.length {
             drop(self.pages.split_off(&length.div_ceil(PAGE)));
+            self.set_reserved(self.reserved.min(length.div_ceil(PAGE)));
             let tail = offset_in_page(length);
             if tail > 0
-                && let Some(Some(page)) = self.pages.get_mut(&(length / PAGE))
+                && let Some(page) = self.pages.get_mut(&(length / PAGE))
             {
-                Arc::make_mut(page).get_mut(tail..).unwrap_or_default().fill(0);
+                Page::bytes_from(page, tail).fill(0);
             }
         }
         self.length = length;
@@ -118,10 +150,13 @@ impl Content {
 
     /// Allocates space up to `length`, and grows the file to at least this length.
     pub(super) fn reserve(&mut self, length: u64) {
-        for page in 0..length.div_ceil(PAGE) {
-            self.pages.entry(page).or_default();
-        }
+        self.set_reserved(self.reserved.max(length.div_ceil(PAGE)));
         self.extend(length);
+    }
+
+    fn set_reserved(&mut self, pages: u64) {
+        self.reserved = pages;
+        self.unreserved = self.pages.range(pages..).count() as u64;
     }
 
     /// Returns all bytes of the file, or `None` if they do not fit into memory. The length of a
@@ -139,12 +174,19 @@ impl Content {
     /// zeros.
     pub(super) fn digest(&self, digest: &mut Digest) {
         digest.word(self.length);
+        for (index, page) in self.pages.iter().filter(|(_, page)| !page.is_zeros()) {
+            digest.word(*index);
+            digest.bytes(&page.bytes);
+        }
+    }
+
+    /// Like `digest`, but faster. The result of `digest` is public, so it cannot change.
+    pub(super) fn fingerprint(&self, digest: &mut Digest) {
+        digest.word(self.length);
         for (index, page) in &self.pages {
-            if let Some(page) = page
-                && page.iter().any(|byte| *byte != 0)
-            {
+            if let Some(hash) = page.hash() {
                 digest.word(*index);
-                digest.bytes(page.as_slice());
+                digest.word(hash);
             }
         }
     }

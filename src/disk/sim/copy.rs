@@ -19,6 +19,7 @@ impl State {
         match fate {
             Fate::Proceed | Fate::Short => {
                 self.keep_moment(self.mutations, true, |state| state.copy_partly(file, bytes, position));
+                self.watch_inside_step(|state| state.copy_partly(file, bytes, position));
                 self.medium.write(file, bytes, position).map(drop)
             }
             Fate::Crash => {

@@ -66,6 +66,7 @@ pub(super) struct Growth {
     unwritten: UnwrittenBytes,
     sector: u64,
     seed: u64,
+    tears_keep_length: bool,
     files: BTreeMap<u64, Grown>,
 }
 
@@ -80,18 +81,25 @@ struct Grown {
 }
 
 impl Growth {
-    pub(super) fn new(capabilities: Capabilities, loss: Loss, salt: u64) -> Self {
+    #[allow(deprecated, reason = "the old names keep working")]
+    pub(super) fn new(capabilities: Capabilities, loss: Loss, salt: u64, tears_keep_length: bool) -> Self {
         let unwritten = match (capabilities.unwritten_bytes, loss) {
-            (UnwrittenBytes::Stale, Loss::Everything) => UnwrittenBytes::Zeros,
+            (UnwrittenBytes::Stale, Loss::KeepAll | Loss::Everything) => UnwrittenBytes::Zeros,
             (unwritten, _) => unwritten,
         };
         let choice = match loss {
-            Loss::Nothing | Loss::Everything => 0,
+            Loss::LoseAll | Loss::KeepAll | Loss::Nothing | Loss::Everything => 0,
             Loss::Prefix(index) | Loss::DropOne(index) | Loss::TearOne(index) => index as u64,
             Loss::Seeded(seed) => seed,
         };
         let seed = scramble(salt ^ scramble(choice ^ 0x57a1e));
-        Self { unwritten, sector: capabilities.sector_bytes.max(1), seed, files: BTreeMap::new() }
+        Self {
+            unwritten,
+            sector: capabilities.sector_bytes.max(1),
+            seed,
+            tears_keep_length,
+            files: BTreeMap::new(),
+        }
     }
 
     /// Applies `change` to `durable`. `keep` decides whether to apply all, part, or none of the
@@ -118,7 +126,8 @@ impl Growth {
                     }
                     at = end;
                 }
-                if length > before && chance.coin() && !together {
+                let keeps_length = chance.coin() || (spoilt.is_some() && self.tears_keep_length);
+                if length > before && keeps_length && !together {
                     durable.extend(*length);
                 }
             }

@@ -6,6 +6,7 @@
 //! them.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use super::Capabilities;
 use super::change::{Change, Entry};
@@ -17,9 +18,11 @@ use super::random::{Chance, scramble};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Loss {
-    /// Loses all changes.
+    /// The same as [`LoseAll`](Self::LoseAll).
+    #[deprecated(since = "0.1.8", note = "this loses all unsynced changes: write `Loss::LoseAll`")]
     Nothing,
-    /// Keeps all changes.
+    /// The same as [`KeepAll`](Self::KeepAll).
+    #[deprecated(since = "0.1.8", note = "this loses no change: write `Loss::KeepAll`")]
     Everything,
     /// Keeps the first n changes.
     Prefix(usize),
@@ -34,6 +37,17 @@ pub enum Loss {
     /// dependencies: for example, a rename needs the file's creation. If appended bytes are lost,
     /// [`UnwrittenBytes`](super::UnwrittenBytes) decides what the file contains instead.
     Seeded(u64),
+    /// Loses all unsynced changes.
+    LoseAll,
+    /// Keeps all unsynced changes.
+    KeepAll,
+}
+
+/// The losses that a search tries: all changes, none, a random part for each of the `seeds`, and three
+/// ways to lose each of the `changes`.
+pub fn each_loss(changes: impl Iterator<Item = usize>, seeds: Range<u64>) -> impl Iterator<Item = Loss> {
+    let of_one = |index| [Loss::Prefix(index), Loss::DropOne(index), Loss::TearOne(index)];
+    [Loss::LoseAll, Loss::KeepAll].into_iter().chain(seeds.map(Loss::Seeded)).chain(changes.flat_map(of_one))
 }
 
 /// Which part of a change survives.
@@ -49,6 +63,7 @@ pub(super) enum Keep {
     },
 }
 
+#[allow(deprecated, reason = "the old names keep working")]
 pub(super) fn decide(loss: Loss, pending: &[Change], capabilities: Capabilities, salt: u64) -> Vec<Keep> {
     let whole = |keep: bool| if keep { Keep::Whole } else { Keep::No };
     let all_but = |one: usize| {
@@ -57,8 +72,8 @@ pub(super) fn decide(loss: Loss, pending: &[Change], capabilities: Capabilities,
         kept.into_iter().map(whole).collect::<Vec<_>>()
     };
     match loss {
-        Loss::Nothing => vec![Keep::No; pending.len()],
-        Loss::Everything => vec![Keep::Whole; pending.len()],
+        Loss::LoseAll | Loss::Nothing => vec![Keep::No; pending.len()],
+        Loss::KeepAll | Loss::Everything => vec![Keep::Whole; pending.len()],
         Loss::Prefix(count) => (0..pending.len()).map(|index| whole(index < count)).collect(),
         Loss::DropOne(one) => all_but(one),
         Loss::TearOne(one) => {

@@ -27,7 +27,6 @@ use super::change::{Change, Entry, Name};
 use super::content::{Content, PAGE};
 use super::growth::{self, Growth, Recycled};
 use super::loss::{Keep, Loss, decide, keep_foundations};
-use super::random::Digest;
 use crate::disk::DirectoryEntry;
 
 pub(super) const ROOT: u64 = 0;
@@ -41,7 +40,7 @@ const MOST_BYTES: u64 = u64::MAX >> 1;
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct File {
-    cache: Arc<Content>,
+    pub(super) cache: Arc<Content>,
     pub(super) durable: Arc<Content>,
     /// The file's link count in the cache.
     names: u32,
@@ -53,18 +52,21 @@ pub(super) struct File {
 }
 
 #[derive(Debug, Clone, Default)]
-struct Directory {
-    cache: BTreeMap<Arc<str>, Entry>,
-    durable: BTreeMap<Arc<str>, Entry>,
+pub(super) struct Directory {
+    pub(super) cache: BTreeMap<Arc<str>, Entry>,
+    pub(super) durable: BTreeMap<Arc<str>, Entry>,
 }
 
 #[derive(Debug, Clone)]
 pub(super) struct Medium {
     pub(super) files: BTreeMap<u64, Arc<File>>,
-    directories: BTreeMap<u64, Arc<Directory>>,
+    pub(super) directories: BTreeMap<u64, Arc<Directory>>,
     pub(super) pending: Vec<Change>,
     next_id: u64,
-    salt: u64,
+    /// Decides how writes are torn.
+    pub(super) salt: u64,
+    /// Whether [`Loss::TearOne`] always keeps the new length of the file. Otherwise, the salt decides.
+    pub(super) tears_keep_length: bool,
     recycled: Recycled,
     pub(super) capacity: Option<u64>,
     pub(super) capabilities: Capabilities,
@@ -93,6 +95,7 @@ impl Medium {
             pending: Vec::new(),
             next_id: ROOT + 1,
             salt: seed,
+            tears_keep_length: false,
             recycled: Recycled::default(),
             capacity: None,
             capabilities: Capabilities::default(),
@@ -101,12 +104,6 @@ impl Medium {
 
     pub(super) fn pending(&self) -> usize {
         self.pending.len()
-    }
-
-    pub(super) fn pending_digest(&self) -> u64 {
-        let mut digest = Digest::new();
-        self.pending.iter().for_each(|change| change.digest(&mut digest));
-        digest.finish()
     }
 
     // ---- names -------------------------------------------------------------------------------
@@ -470,7 +467,7 @@ impl Medium {
     /// pending changes survive.
     pub(super) fn lose_power(&mut self, loss: Loss) {
         let keeps = decide(loss, &self.pending, self.capabilities, self.salt);
-        let mut growth = Growth::new(self.capabilities, loss, self.salt);
+        let mut growth = Growth::new(self.capabilities, loss, self.salt, self.tears_keep_length);
         for (change, keep) in std::mem::take(&mut self.pending).iter().zip(keeps) {
             match change.writes_to() {
                 Some(file) => {
@@ -570,40 +567,6 @@ impl Medium {
 
     pub(super) fn content(&self, file: u64) -> io::Result<Arc<Content>> {
         Ok(Arc::clone(&self.file(file)?.cache))
-    }
-
-    // ---- digests -----------------------------------------------------------------------------
-
-    /// Hashes all names and bytes. If `durable` is true, hashes the durable state instead of the
-    /// cached state.
-    pub(super) fn digest(&self, durable: bool) -> u64 {
-        let mut digest = Digest::new();
-        self.digest_directory(ROOT, durable, &mut digest);
-        digest.finish()
-    }
-
-    fn digest_directory(&self, directory: u64, durable: bool, digest: &mut Digest) {
-        // This recursion is never deeper than the longest path that was passed to `create_dir`. The
-        // tree cannot get deeper, because directories cannot be moved.
-        let Some(directory) = self.directories.get(&directory) else { return };
-        let entries = if durable { &directory.durable } else { &directory.cache };
-        digest.word(entries.len() as u64);
-        for (name, entry) in entries {
-            digest.bytes(name.as_bytes());
-            match entry {
-                Entry::Directory(id) => {
-                    digest.word(1);
-                    self.digest_directory(*id, durable, digest);
-                }
-                Entry::File(file) => {
-                    digest.word(2);
-                    if let Some(file) = self.files.get(file) {
-                        let content = if durable { &file.durable } else { &file.cache };
-                        content.digest(digest);
-                    }
-                }
-            }
-        }
     }
 
     // ---- nodes -------------------------------------------------------------------------------

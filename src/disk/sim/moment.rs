@@ -3,8 +3,6 @@
 //! Invariant: each copy shows what a crash at that moment would leave on the disk. So a test needs
 //! only one run to check all possible crashes.
 
-use std::sync::{Arc, Mutex};
-
 use super::{SimDisk, State};
 
 /// A copy of the disk at one point of a test. See [`SimDisk::record_moments`].
@@ -54,11 +52,7 @@ impl State {
 
     pub(super) fn keep_moment(&mut self, mutation: u64, mid_write: bool, change: impl FnOnce(&mut State)) {
         let Some(mut moments) = self.moments.take() else { return };
-        let mut then = self.clone();
-        change(&mut then);
-        then.medium.close_all();
-        then.locks.clear();
-        moments.push(Moment { disk: SimDisk { state: Arc::new(Mutex::new(then)) }, mutation, mid_write });
+        moments.push(Moment { disk: self.fork(change), mutation, mid_write });
         self.moments = Some(moments);
     }
 }

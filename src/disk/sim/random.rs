@@ -63,16 +63,17 @@ impl Digest {
         self.word(bytes.len() as u64);
         // Four independent hashes, which the processor computes in parallel.
         let mut lanes = [1_u64, 2, 3, 4];
-        let mut blocks = bytes.chunks_exact(32);
-        for block in blocks.by_ref() {
-            for (lane, chunk) in lanes.iter_mut().zip(block.chunks_exact(8)) {
-                *lane = (lane.rotate_left(29) ^ little_endian(chunk)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-            }
+        let step = |lane: u64, word| {
+            (lane.rotate_left(29) ^ u64::from_le_bytes(word)).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+        };
+        let (blocks, rest) = bytes.split_at(bytes.len() - bytes.len() % 32);
+        for [a, b, c, d] in blocks.as_chunks().0.as_chunks().0 {
+            lanes = [step(lanes[0], *a), step(lanes[1], *b), step(lanes[2], *c), step(lanes[3], *d)];
         }
         for lane in lanes {
             self.word(lane);
         }
-        for chunk in blocks.remainder().chunks(8) {
+        for chunk in rest.chunks(8) {
             self.word(little_endian(chunk));
         }
     }

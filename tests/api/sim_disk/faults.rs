@@ -13,11 +13,11 @@ fn a_failed_fsync_loses_bytes_that_reads_still_show() {
         assert_eq!(disk.pending(), 0);
         assert_eq!(read(&*file).len(), 1024, "the cache still shows them");
         file.sync().unwrap();
-        assert_eq!(after(&disk, Loss::Everything).read_file("a").unwrap(), b"one");
+        assert_eq!(after(&disk, Loss::KeepAll).read_file("a").unwrap(), b"one");
         // Later writes work as usual. But the lost bytes stay lost.
         file.write_at(b"two", 1024).unwrap();
         file.sync().unwrap();
-        let bytes = after(&disk, Loss::Nothing).read_file("a").unwrap();
+        let bytes = after(&disk, Loss::LoseAll).read_file("a").unwrap();
         assert_eq!(bytes, [b"one", &[0; 1021][..], b"two"].concat());
     }
 }
@@ -30,7 +30,7 @@ fn an_interrupted_fsync_loses_nothing() {
     disk.inject(Fault::interrupted(Operation::Sync, 1));
     assert_eq!(file.sync().unwrap_err().kind(), ErrorKind::Interrupted);
     file.sync().unwrap();
-    assert_eq!(after(&disk, Loss::Nothing).read_file("a").unwrap(), b"x");
+    assert_eq!(after(&disk, Loss::LoseAll).read_file("a").unwrap(), b"x");
 }
 
 #[test]
@@ -49,9 +49,9 @@ fn faults_trigger_on_the_nth_call_of_their_operation() {
     assert_eq!(&buffer, b"abc");
     drop(create(&disk, "b"));
     assert!(disk.sync_dir(Path::new("/")).is_err());
-    assert_eq!(after(&disk, Loss::Nothing).file_names("/"), ["a"]);
+    assert_eq!(after(&disk, Loss::LoseAll).file_names("/"), ["a"]);
     disk.sync_dir(Path::new("/")).unwrap();
-    assert_eq!(after(&disk, Loss::Nothing).file_names("/"), ["a", "b"]);
+    assert_eq!(after(&disk, Loss::LoseAll).file_names("/"), ["a", "b"]);
     disk.inject(Fault::storage_full(Operation::Create, 1));
     disk.clear_faults();
     drop(create(&disk, "c"));
@@ -113,7 +113,7 @@ fn reserved_space_reads_as_zeros_even_after_truncation() {
     let expected = [&[9; 10][..], &[0; 4990]].concat();
     assert_eq!(read(&*file), expected);
     file.sync().unwrap();
-    assert_eq!(after(&disk, Loss::Nothing).read_file("a").unwrap(), expected);
-    assert_eq!(after(&disk, Loss::Nothing).used_bytes(), 8192);
+    assert_eq!(after(&disk, Loss::LoseAll).read_file("a").unwrap(), expected);
+    assert_eq!(after(&disk, Loss::LoseAll).used_bytes(), 8192);
     assert!(file.map(100).unwrap().is_none());
 }

@@ -9,11 +9,11 @@ fn unsynced_bytes_are_lost_and_synced_ones_stay() {
     file.write_at(b"two", 3).unwrap();
     assert_eq!(disk.pending(), 1);
     assert_eq!(read(&*file), b"onetwo");
-    assert_eq!(after(&disk, Loss::Nothing).read_file("a").unwrap(), b"one");
-    assert_eq!(after(&disk, Loss::Everything).read_file("a").unwrap(), b"onetwo");
+    assert_eq!(after(&disk, Loss::LoseAll).read_file("a").unwrap(), b"one");
+    assert_eq!(after(&disk, Loss::KeepAll).read_file("a").unwrap(), b"onetwo");
     file.sync().unwrap();
     assert_eq!(disk.pending(), 0);
-    assert_eq!(after(&disk, Loss::Nothing).read_file("a").unwrap(), b"onetwo");
+    assert_eq!(after(&disk, Loss::LoseAll).read_file("a").unwrap(), b"onetwo");
 }
 
 #[test]
@@ -27,10 +27,10 @@ fn a_process_crash_keeps_the_cache_and_leaves_it_pending() {
     assert!(is_crash(file.length()) && is_crash(file.sync()) && is_crash(file.map(1)));
     assert_eq!(disk.read_file("a").unwrap(), b"onetwo");
     assert_eq!(disk.pending(), 1);
-    assert_eq!(after(&disk, Loss::Nothing).read_file("a").unwrap(), b"one");
+    assert_eq!(after(&disk, Loss::LoseAll).read_file("a").unwrap(), b"one");
     // If the next process syncs the file, earlier writes of other processes become durable too.
     disk.open(Path::new("a"), OpenMode::ReadWrite).unwrap().sync().unwrap();
-    assert_eq!(after(&disk, Loss::Nothing).read_file("a").unwrap(), b"onetwo");
+    assert_eq!(after(&disk, Loss::LoseAll).read_file("a").unwrap(), b"onetwo");
 }
 
 #[test]
@@ -39,17 +39,17 @@ fn a_name_is_durable_only_once_its_directory_was_synced() {
     let file = create(&disk, "a");
     file.write_at(b"bytes", 0).unwrap();
     file.sync().unwrap();
-    assert_eq!(after(&disk, Loss::Nothing).read_file("a"), None);
+    assert_eq!(after(&disk, Loss::LoseAll).read_file("a"), None);
     disk.sync_dir(Path::new("/")).unwrap();
-    assert_eq!(after(&disk, Loss::Nothing).read_file("a").unwrap(), b"bytes");
+    assert_eq!(after(&disk, Loss::LoseAll).read_file("a").unwrap(), b"bytes");
 
     // A new directory was synced, but its parent directory was not. So the power cut removes the
     // whole directory.
     disk.create_dir(Path::new("d")).unwrap();
     durable(&disk, "d/a", b"bytes");
-    assert_eq!(after(&disk, Loss::Nothing).file_names("/"), ["a"]);
+    assert_eq!(after(&disk, Loss::LoseAll).file_names("/"), ["a"]);
     disk.sync_dir(Path::new("")).unwrap();
-    assert_eq!(after(&disk, Loss::Nothing).read_file("/d/./x/../a").unwrap(), b"bytes");
+    assert_eq!(after(&disk, Loss::LoseAll).read_file("/d/./x/../a").unwrap(), b"bytes");
 }
 
 #[test]
@@ -71,7 +71,7 @@ fn removal_is_durable_only_once_its_directory_was_synced() {
     disk.sync_dir(Path::new("/")).unwrap();
     assert_eq!(read(&*file), b"bytes");
     file.write_at(b"B", 0).unwrap();
-    assert_eq!(after(&disk, Loss::Everything).read_file("a"), None);
+    assert_eq!(after(&disk, Loss::KeepAll).read_file("a"), None);
 }
 
 #[test]
@@ -90,7 +90,7 @@ fn a_rename_is_atomic_across_power_loss() {
     }
     assert_eq!(found(&disk, "m").len(), 2);
     disk.sync_dir(Path::new("/")).unwrap();
-    assert_eq!(after(&disk, Loss::Nothing).read_file("m").unwrap(), b"new");
+    assert_eq!(after(&disk, Loss::LoseAll).read_file("m").unwrap(), b"new");
 }
 
 #[test]
@@ -115,11 +115,11 @@ fn a_move_is_atomic_and_durable_after_syncing_its_destination() {
         where_is(&after(&disk, Loss::Prefix(index)));
         where_is(&after(&disk, Loss::DropOne(index)));
     }
-    assert!(!where_is(&after(&disk, Loss::Nothing)));
+    assert!(!where_is(&after(&disk, Loss::LoseAll)));
     // A sync of the new directory is enough to make the rename durable. The name of the new
     // directory becomes durable too.
     disk.sync_dir(Path::new("d/quarantine")).unwrap();
-    assert!(where_is(&after(&disk, Loss::Nothing)));
+    assert!(where_is(&after(&disk, Loss::LoseAll)));
 }
 
 #[test]
@@ -135,7 +135,7 @@ fn a_move_into_new_directories_depends_on_their_creation() {
         assert!(disk.read_file("x").is_some() != disk.read_file("d/q/x").is_some(), "{loss:?}");
     }
     disk.sync_dir(Path::new("d/q")).unwrap();
-    assert_eq!(after(&disk, Loss::Nothing).read_file("d/q/x").unwrap(), b"x");
+    assert_eq!(after(&disk, Loss::LoseAll).read_file("d/q/x").unwrap(), b"x");
 }
 
 #[test]
@@ -145,8 +145,8 @@ fn the_sync_of_the_old_directory_alone_does_not_make_a_move_durable() {
     drop(durable(&disk, "x", b"x"));
     rename(&disk, "x", "q/x");
     disk.sync_dir(Path::new("/")).unwrap();
-    assert_eq!(after(&disk, Loss::Nothing).read_file("x").unwrap(), b"x");
-    assert_eq!(after(&disk, Loss::Everything).read_file("q/x").unwrap(), b"x");
+    assert_eq!(after(&disk, Loss::LoseAll).read_file("x").unwrap(), b"x");
+    assert_eq!(after(&disk, Loss::KeepAll).read_file("q/x").unwrap(), b"x");
 }
 
 #[test]
@@ -282,7 +282,7 @@ fn a_lost_truncation_restores_old_bytes_except_in_written_sectors() {
     let bytes = after(&disk, Loss::DropOne(0)).read_file("a").unwrap();
     let expected = [&[b'o'; 100][..], b"n", &[0; 411], &[b'o'; 512]].concat();
     assert_eq!(bytes, expected);
-    assert_eq!(after(&disk, Loss::Everything).read_file("a").unwrap().len(), 101);
+    assert_eq!(after(&disk, Loss::KeepAll).read_file("a").unwrap().len(), 101);
 }
 
 #[test]
@@ -290,15 +290,15 @@ fn power_loss_gives_the_expected_state_and_a_usable_disk() {
     for seed in 0..60 {
         let disk = SimDisk::new(seed);
         scribble(&disk, seed, 80);
-        assert_eq!(after(&disk, Loss::Everything).digest(), disk.digest(), "seed {seed}");
-        assert_eq!(after(&disk, Loss::Nothing).digest(), disk.durable_digest(), "seed {seed}");
+        assert_eq!(after(&disk, Loss::KeepAll).digest(), disk.digest(), "seed {seed}");
+        assert_eq!(after(&disk, Loss::LoseAll).digest(), disk.durable_digest(), "seed {seed}");
         assert_eq!(after(&disk, Loss::Prefix(usize::MAX)).digest(), disk.digest());
         for loss in (0..10).map(Loss::Seeded) {
             let lost = after(&disk, loss);
             assert_eq!(lost.digest(), after(&disk, loss).digest(), "{loss:?} of seed {seed}");
             // After the power cut, the disk still works.
             scribble(&lost, seed, 20);
-            assert_eq!(after(&lost, Loss::Everything).digest(), lost.digest());
+            assert_eq!(after(&lost, Loss::KeepAll).digest(), lost.digest());
         }
     }
 }

@@ -18,7 +18,7 @@ fn all_calls_fail_after_a_crash_until_restart() {
         is_crash(file.length()) && is_crash(disk.list(Path::new("/"))) && is_crash(disk.lock(Path::new("l")))
     );
     assert_eq!(disk.steps(), steps, "a disk that is down does no steps");
-    disk.power_loss(Loss::Nothing);
+    disk.power_loss(Loss::LoseAll);
     assert!(!disk.has_crashed());
     assert!(is_crash(file.length()), "the handle stays dead");
     assert_eq!(read(&*disk.open(Path::new("a"), OpenMode::Read).unwrap()), b"one", "the sync did not happen");
@@ -135,7 +135,7 @@ fn a_forked_disk_is_independent_of_the_original() {
     fork.open(Path::new("a"), OpenMode::ReadWrite).unwrap().write_at(&[3; 10], 4090).unwrap();
     fork.remove(Path::new("a")).unwrap();
     drop(create(&fork, "b"));
-    fork.power_loss(Loss::Everything);
+    fork.power_loss(Loss::KeepAll);
     assert_eq!(disk.digest(), digest);
     assert_ne!(fork.digest(), digest);
     let twin = disk.fork();
@@ -224,14 +224,14 @@ fn injected_damage_is_durable_and_does_not_count_as_a_step() {
     disk.copy_file("d/e/b", "d/c").unwrap();
     disk.truncate("d/c", 2).unwrap();
     disk.overwrite("d/c", 2, b"!").unwrap();
-    disk.power_loss(Loss::Nothing);
+    disk.power_loss(Loss::LoseAll);
     assert_eq!(disk.read_file("d/e/a").unwrap(), b"xyz");
     assert_eq!(disk.read_file("d/e/b").unwrap(), b"cbcd\0\0");
     assert_eq!(disk.read_file("d/c").unwrap(), b"cb!");
     assert_eq!(disk.file_names("d"), ["c", "e"]);
     disk.remove_file("d/e/a").unwrap();
     disk.write_file("d/c", b"").unwrap();
-    disk.power_loss(Loss::Nothing);
+    disk.power_loss(Loss::LoseAll);
     assert_eq!((disk.read_file("d/e/a"), disk.read_file("d/c")), (None, Some(vec![])));
     assert_eq!(disk.flip_bit("d/c", 0, 0).unwrap_err().kind(), ErrorKind::InvalidInput);
     assert_eq!(disk.truncate("none", 0).unwrap_err().kind(), ErrorKind::NotFound);
@@ -263,7 +263,7 @@ fn device_capabilities_limit_data_loss() {
     disk.create_dir(Path::new("d")).unwrap();
     disk.sync_dir(Path::new("/")).unwrap();
     create(&disk, "d/a").sync().unwrap();
-    assert_eq!(after(&disk, Loss::Nothing).file_names("d"), ["a"]);
+    assert_eq!(after(&disk, Loss::LoseAll).file_names("d"), ["a"]);
 
     let mut capabilities = Capabilities::default();
     capabilities.directory_operations_in_order = true;
@@ -316,7 +316,7 @@ fn a_hard_linked_file_exists_until_its_last_link_is_removed() {
     assert_eq!(link("/a/one", "/b/two").unwrap_err().kind(), ErrorKind::AlreadyExists);
     assert_eq!(link("/a/none", "/b/three").unwrap_err().kind(), ErrorKind::NotFound);
     assert_eq!(disk.used_bytes(), 4096, "the bytes are there once");
-    assert_eq!(after(&disk, Loss::Nothing).read_file("/b/two"), None, "the name is not durable");
+    assert_eq!(after(&disk, Loss::LoseAll).read_file("/b/two"), None, "the name is not durable");
     disk.sync_dir(Path::new("/b")).unwrap();
 
     // Both names belong to the same file. POSIX demands that a rename between these names changes
@@ -325,7 +325,7 @@ fn a_hard_linked_file_exists_until_its_last_link_is_removed() {
     assert_eq!(disk.file_names("/a"), ["one"]);
     disk.remove(Path::new("/a/one")).unwrap();
     disk.sync_dir(Path::new("/a")).unwrap();
-    let disk = after(&disk, Loss::Nothing);
+    let disk = after(&disk, Loss::LoseAll);
     assert_eq!(disk.read_file("/a/one"), None);
     assert_eq!(disk.read_file("/b/two").as_deref(), Some(&b"bytes"[..]));
     disk.remove(Path::new("/b/two")).unwrap();

@@ -50,7 +50,7 @@ fn a_durable_value_implies_that_earlier_records_are_durable() {
         log.put_meta("last", (number + 1).to_le_bytes()).unwrap();
         assert_eq!(log.durable_end(), number + 1);
     }
-    disk.power_loss(Loss::Nothing);
+    disk.power_loss(Loss::LoseAll);
     drop(log);
     let log = open(&disk);
     assert_eq!(log.offsets(), 0..5);
@@ -98,7 +98,7 @@ fn a_lazy_value_needs_no_sync_and_is_saved_with_the_next_change() {
         assert_eq!((syncs, log.meta("lazy").unwrap()), (0, None), "{name}");
         next(&log);
         assert_eq!(log.meta("lazy").unwrap().unwrap(), b"x", "{name}");
-        disk.power_loss(Loss::Nothing);
+        disk.power_loss(Loss::LoseAll);
         drop(log);
         assert_eq!(open(&disk).meta("lazy").unwrap().unwrap(), b"x", "{name}");
     }

@@ -55,7 +55,7 @@ pub fn frame_ordinal() -> SimDisk {
     for number in 0..20_u8 {
         log.append([number; 40]).unwrap();
     }
-    let disk = after(&disk, Loss::Nothing);
+    let disk = after(&disk, Loss::LoseAll);
     drop(log);
     let store = store_at(&disk, 0);
     let (from, to) = (&store.frames[5], &store.frames[7]);
@@ -92,7 +92,7 @@ pub fn page_zeroed() -> SimDisk {
     let disk = SimDisk::new(12);
     let log = options(&disk).segment_bytes(16 << 10).open(DIRECTORY).unwrap();
     append(&log, 90);
-    let disk = after(&disk, Loss::Nothing);
+    let disk = after(&disk, Loss::LoseAll);
     drop(log);
     zeroed(disk, 0, 4096..8192)
 }
@@ -243,7 +243,7 @@ pub fn manifest_middle() -> SimDisk {
     log.put_meta("one", b"1").unwrap();
     log.put_meta("two", b"2").unwrap();
     log.put_meta("three", b"3").unwrap();
-    let disk = after(&disk, Loss::Nothing);
+    let disk = after(&disk, Loss::LoseAll);
     drop(log);
     without_room(&disk);
     let frames = manifest_frames(&disk);
@@ -259,7 +259,7 @@ pub fn lost_create() -> SimDisk {
     let log = open(&disk);
     append(&log, 90);
     log.close().unwrap();
-    let disk = after(&disk, Loss::Nothing);
+    let disk = after(&disk, Loss::LoseAll);
     disk.write_file(path(MANIFEST), old).unwrap();
     disk
 }

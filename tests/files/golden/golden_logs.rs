@@ -253,7 +253,7 @@ fn unfinished_beginning() -> SimDisk {
 pub fn begun() -> SimDisk {
     let disk = SimDisk::new(2);
     let log = open(&disk);
-    let begun = after(&disk, Loss::Nothing);
+    let begun = after(&disk, Loss::LoseAll);
     drop(log);
     begun
 }
@@ -261,7 +261,7 @@ pub fn begun() -> SimDisk {
 fn begun_closed() -> SimDisk {
     let disk = SimDisk::new(2);
     open(&disk).close().unwrap();
-    after(&disk, Loss::Everything)
+    after(&disk, Loss::KeepAll)
 }
 
 /// Creates a log with 70 records in three segments. The last segment is active.
@@ -276,7 +276,7 @@ fn closed_whole() -> SimDisk {
     let (disk, log) = filled(3);
     log.put_meta("vote", b"seven").unwrap();
     log.close().unwrap();
-    after(&disk, Loss::Everything)
+    after(&disk, Loss::KeepAll)
 }
 
 pub fn closed() -> SimDisk {
@@ -299,7 +299,7 @@ fn truncated() -> SimDisk {
     log.truncate_back(log.offsets().end - 4).unwrap();
     append(&log, 3);
     log.close().unwrap();
-    after(&disk, Loss::Everything)
+    after(&disk, Loss::KeepAll)
 }
 
 /// Creates a log with many records of different sizes. Their index needs more than one block.
@@ -310,7 +310,7 @@ fn many_small() -> SimDisk {
         log.append(vec![number; usize::from(number % 14)]).unwrap();
     }
     log.close().unwrap();
-    let disk = after(&disk, Loss::Everything);
+    let disk = after(&disk, Loss::KeepAll);
     assert!(take_apart(&disk).stores.iter().any(|store| store.seal.is_some_and(|end| end > 64)));
     disk
 }
@@ -332,7 +332,7 @@ fn cut_back(truncations: u32) -> (SimDisk, Log) {
 fn cut_back_often() -> SimDisk {
     let (disk, log) = cut_back(6);
     log.append([b'c'; 30]).unwrap();
-    let left = after(&disk, Loss::Nothing);
+    let left = after(&disk, Loss::LoseAll);
     drop(log);
     left
 }
@@ -358,7 +358,7 @@ fn cut_back_crashed() -> SimDisk {
 
 pub fn unclean() -> SimDisk {
     let (disk, log) = filled(3);
-    let unclean = after(&disk, Loss::Nothing);
+    let unclean = after(&disk, Loss::LoseAll);
     drop(log);
     without_room(&unclean);
     unclean
@@ -372,7 +372,7 @@ fn with_journal() -> SimDisk {
         journal.share_always();
         let log = options(&disk).journal(&journal).open(DIRECTORY).unwrap();
         append(&log, 12);
-        let disk = after(&disk, Loss::Nothing);
+        let disk = after(&disk, Loss::LoseAll);
         let has_last = |store: &String| {
             let last = testkit::common::content(11);
             disk.read_file(path(store)).unwrap().windows(last.len()).any(|bytes| bytes == last)
@@ -386,7 +386,7 @@ fn unclean_with_mark() -> SimDisk {
     let disk = SimDisk::new(5);
     let log = open(&disk);
     append(&log, 9);
-    let unclean = after(&disk, Loss::Everything);
+    let unclean = after(&disk, Loss::KeepAll);
     drop(log);
     unclean
 }
@@ -403,7 +403,7 @@ fn unclean_batches() -> SimDisk {
     }
     append_batch(&log, 3).unwrap();
     log.sync().unwrap();
-    let unclean = after(&disk, Loss::Nothing);
+    let unclean = after(&disk, Loss::LoseAll);
     std::mem::forget(log);
     unclean
 }
@@ -450,7 +450,7 @@ fn torn_in_second() -> SimDisk {
     let disk = SimDisk::new(7);
     let log = open(&disk);
     append(&log, 8);
-    let unclean = after(&disk, Loss::Nothing);
+    let unclean = after(&disk, Loss::LoseAll);
     drop(log);
     let prepared = store_at(&unclean, 1);
     assert!(prepared.frames.is_empty());
@@ -469,7 +469,7 @@ pub fn several_unsealed() -> SimDisk {
         append(&log, 70);
         disk.crash_at_mutation(step);
         let _ = log.sync();
-        let world = after(&disk, Loss::Everything);
+        let world = after(&disk, Loss::KeepAll);
         std::mem::forget(log);
         let unsealed =
             take_apart(&world).stores.into_iter().filter(|s| s.seal.is_none() && !s.frames.is_empty());
@@ -503,7 +503,7 @@ fn crash_recovery_of(crashed: fn() -> SimDisk) -> SimDisk {
         if !world.has_crashed() {
             continue;
         }
-        world.power_loss(Loss::Everything);
+        world.power_loss(Loss::KeepAll);
         drop(opened);
         let copy = |head: Option<stonelog::internals::store::Head>| {
             head.is_some_and(|head| head.origin == Origin::Copy)
@@ -522,7 +522,7 @@ fn crash_recovery_of(crashed: fn() -> SimDisk) -> SimDisk {
 fn born_copy_alone() -> SimDisk {
     let disk = unclean();
     let log = open(&disk);
-    let again = after(&disk, Loss::Nothing);
+    let again = after(&disk, Loss::LoseAll);
     drop(log);
     again
 }
@@ -532,7 +532,7 @@ pub fn born_copy() -> SimDisk {
     let disk = unclean();
     let log = open(&disk);
     append(&log, 4);
-    let again = after(&disk, Loss::Nothing);
+    let again = after(&disk, Loss::LoseAll);
     drop(log);
     let born = |s: &StoreFindings| s.head().is_some_and(|head| head.origin == Origin::Copy);
     assert!(findings(&again).segments.iter().any(|s| s.state.born.is_some() && born(&s.store)));
@@ -543,7 +543,7 @@ pub fn manifest_torn() -> SimDisk {
     let (disk, log) = filled(9);
     log.put_meta("vote", b"seven").unwrap();
     log.put_meta("vote", b"eight").unwrap();
-    let disk = after(&disk, Loss::Nothing);
+    let disk = after(&disk, Loss::LoseAll);
     drop(log);
     let last = *manifest_frames(&disk).last().unwrap();
     disk.zero(path(MANIFEST), last.0 + 8..last.1).unwrap();
@@ -558,7 +558,7 @@ fn damaged_standing() -> SimDisk {
     let log = serve(&disk).unwrap();
     log.append(b"goes on").unwrap();
     log.close().unwrap();
-    after(&disk, Loss::Everything)
+    after(&disk, Loss::KeepAll)
 }
 
 fn lost_range() -> SimDisk {
@@ -579,7 +579,7 @@ fn quarantine() -> SimDisk {
     assert!(!log.recovery().quarantined.is_empty(), "{}", log.recovery());
     append(&log, 2);
     log.close().unwrap();
-    after(&disk, Loss::Everything)
+    after(&disk, Loss::KeepAll)
 }
 
 fn stray_files() -> SimDisk {
@@ -595,11 +595,11 @@ fn stray_files() -> SimDisk {
 fn unnamed_leftovers() -> SimDisk {
     let (disk, log) = filled(10);
     let old = disk.fork();
-    let first = names::store(id(&after(&old, Loss::Everything), 0));
+    let first = names::store(id(&after(&old, Loss::KeepAll), 0));
     let bytes = disk.read_file(path(&first)).unwrap();
     log.truncate_front(40).unwrap();
     log.close().unwrap();
-    let disk = after(&disk, Loss::Everything);
+    let disk = after(&disk, Loss::KeepAll);
     assert!(!stores(&disk).contains(&first), "{first} is still there");
     disk.write_file(path(&first), bytes).unwrap();
     let index = first.replace("store", "index");

@@ -434,7 +434,7 @@ fn appends_near_the_maximum_offset_survive_a_crash() {
             Err(_) => break,
         }
     }
-    disk.power_loss(Loss::Everything);
+    disk.power_loss(Loss::KeepAll);
     drop(log);
     let log = options(&disk).open(DIRECTORY).unwrap();
     if let Some(offset) = last {

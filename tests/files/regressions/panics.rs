@@ -150,7 +150,7 @@ fn a_write_that_panics_in_a_drop_leaves_no_hole() {
     let after = log.append("after");
     let durable = log.durable_end();
     println!("{after:?}, durable end {durable}");
-    disk.inner.power_loss(Loss::Nothing);
+    disk.inner.power_loss(Loss::LoseAll);
     drop(log);
     let log = Options::new().disk(Arc::new(disk)).open(DIRECTORY).expect("G5: a crash opens");
     if let Ok(after) = after {

@@ -47,7 +47,7 @@ fn closed(records: u64) -> SimDisk {
     append(&log, records);
     log.put_meta("vote", b"somebody").expect("put_meta");
     log.close().expect("close");
-    left(&disk, Loss::Nothing)
+    left(&disk, Loss::LoseAll)
 }
 
 /// Creates a log with several segments, batches, named values, and truncations at both ends. Then
@@ -83,18 +83,18 @@ fn recovered() -> SimDisk {
     let disk = torn(3);
     let log = options(&disk).open(DIRECTORY).expect("open");
     append(&log, 3);
-    left(&disk, Loss::Everything)
+    left(&disk, Loss::KeepAll)
 }
 
 /// Creates a log whose recovery was interrupted. The recovery has left an unfinished copy of some
 /// records.
 fn interrupted() -> SimDisk {
-    let disk = busy(4, Loss::Everything);
+    let disk = busy(4, Loss::KeepAll);
     for step in 1..200 {
         let world = disk.fork();
         world.crash_at_mutation(step);
         drop(options(&world).open(DIRECTORY));
-        world.power_loss(Loss::Everything);
+        world.power_loss(Loss::KeepAll);
         let manifest = world.read_file(path("MANIFEST"));
         let same = manifest == disk.read_file(path("MANIFEST"));
         let copied = files(&world).len() > files(&disk).len();
@@ -114,7 +114,7 @@ fn served() -> SimDisk {
     disk.flip_bit(path(store), 1100, 3).expect("flip");
     let log = options(&disk).on_damage(DamagePolicy::Serve).open(DIRECTORY).expect("open");
     append(&log, 2);
-    left(&disk, Loss::Everything)
+    left(&disk, Loss::KeepAll)
 }
 
 /// Returns all logs that a fuzz input can change.
@@ -122,8 +122,8 @@ pub fn at_rest() -> Vec<SimDisk> {
     vec![
         closed(40),
         closed(0),
-        busy(2, Loss::Everything),
-        busy(2, Loss::Nothing),
+        busy(2, Loss::KeepAll),
+        busy(2, Loss::LoseAll),
         busy(7, Loss::Seeded(7)),
         torn(3),
         torn(5),

@@ -19,9 +19,9 @@ fn a_push_and_an_acknowledgement_survive_a_power_cut() {
     let queue = open(&disk);
     for id in 0..20 {
         assert_eq!(queue.push(content(id, 10)).unwrap(), id);
-        assert_eq!(drain(&open(&after(&disk, Loss::Nothing))), [id]);
+        assert_eq!(drain(&open(&after(&disk, Loss::LoseAll))), [id]);
         take(&queue).ack().unwrap();
-        assert_eq!(drain(&open(&after(&disk, Loss::Nothing))), [0u64; 0]);
+        assert_eq!(drain(&open(&after(&disk, Loss::LoseAll))), [0u64; 0]);
     }
     assert_eq!(queue.push_batch([""; 0]).unwrap(), 20..20);
 }
@@ -52,7 +52,7 @@ fn a_job_that_kills_the_process_is_set_aside() {
         assert_eq!(drain(&queue), [1]);
         assert_eq!(failed_ids(&queue), [0]);
         assert_eq!(queue.retry_failed(failed_ids(&queue)).unwrap(), 1);
-        assert_eq!(take(&open(&after(&disk, Loss::Nothing))).attempts(), 1);
+        assert_eq!(take(&open(&after(&disk, Loss::LoseAll))).attempts(), 1);
     }
 }
 

@@ -22,7 +22,7 @@ fn push(queue: &Queue, ids: std::ops::Range<u64>) {
 }
 
 fn after_a_power_cut(disk: &SimDisk) -> Vec<u64> {
-    drain(&open(&after(disk, Loss::Nothing)))
+    drain(&open(&after(disk, Loss::LoseAll)))
 }
 
 #[test]
@@ -84,7 +84,7 @@ fn an_idle_queue_syncs_by_itself() {
     pass(&disk, HOUR);
     let is_durable = || {
         std::thread::sleep(Duration::from_millis(5));
-        let cut = after(&disk, Loss::Nothing).with_background(Background::Inline);
+        let cut = after(&disk, Loss::LoseAll).with_background(Background::Inline);
         drain(&open(&cut)) == [0]
     };
     assert!((0..10_000).any(|_| is_durable()));
@@ -142,7 +142,7 @@ fn a_backup_has_each_call_and_the_next_one_follows_a_power_cut() {
     push(&queue, 2..4);
     assert_eq!(restored(&disk, "/first"), [(1, 20), (2, 20), (3, 20)]);
 
-    let disk = after(&disk, Loss::Nothing);
+    let disk = after(&disk, Loss::LoseAll);
     let queue = with_interval(&disk, HOUR);
     assert_eq!(queue.push_batch(["a"; 5]).unwrap(), 2..7);
     assert_eq!(restored(&disk, "/second")[..4], [(0, 20), (1, 20), (2, 1), (3, 1)]);

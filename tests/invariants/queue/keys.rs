@@ -88,7 +88,7 @@ fn a_push_that_finds_its_key_waits_for_the_sync() {
         let _either = poll(first.as_mut());
         until("the job is stored", || queue.stats().unwrap().waiting == 1);
         assert_eq!(push_key(&queue, "report"), (id, false));
-        assert_eq!(drain(&open(&after(&disk, Loss::Nothing).with_background(Background::Inline))), [id]);
+        assert_eq!(drain(&open(&after(&disk, Loss::LoseAll).with_background(Background::Inline))), [id]);
         take(&queue).ack().unwrap();
     }
 }

@@ -27,7 +27,7 @@ fn a_long_delay_keeps_its_due_time_whatever_the_clock_does() {
             disk.set_now_millis(wrong_millis);
             assert!(drain(&queue).is_empty(), "{delay:?} ends at {wrong_millis}");
             move_all(&disk, &queue);
-            let cut = after(&disk, Loss::Nothing);
+            let cut = after(&disk, Loss::LoseAll);
             for (disk, queue) in [(&disk, queue), (&cut, open(&cut))] {
                 disk.set_now_millis(START_MILLIS);
                 pass(disk, delay - MILLISECOND);
@@ -78,7 +78,7 @@ fn a_reminder_that_has_run_early_does_not_get_its_delay_back() {
     let queue = small(&disk, WhenFull::Refuse).open(DIRECTORY).unwrap();
     queue.push_delayed(content(0, 9), 90 * DAY).unwrap();
     assert_eq!(queue.run_now([0, 0]).unwrap(), 1);
-    assert_eq!(drain(&open(&after(&disk, Loss::Nothing))), [0]);
+    assert_eq!(drain(&open(&after(&disk, Loss::LoseAll))), [0]);
     take(&queue).retry_after(HOUR).unwrap();
     move_all(&disk, &queue);
     pass(&disk, HOUR);

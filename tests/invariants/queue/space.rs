@@ -54,7 +54,7 @@ fn finished_jobs_free_their_space_beside_a_stuck_one() {
         take(&queue).ack().unwrap();
         assert!(disk.used_bytes() < 8 * MIB, "{}", disk.used_bytes());
     }
-    assert_eq!(failed_ids(&open(&after(&disk, Loss::Nothing))), [1]);
+    assert_eq!(failed_ids(&open(&after(&disk, Loss::LoseAll))), [1]);
 }
 
 #[test]
@@ -69,7 +69,7 @@ fn a_power_cut_during_a_move_loses_no_job() {
         disk.record_moments(true);
         take(&queue).ack().unwrap();
         for moment in disk.take_moments() {
-            assert_eq!(failed_ids(&open(&after(&moment.disk, Loss::Nothing))).first(), Some(&0));
+            assert_eq!(failed_ids(&open(&after(&moment.disk, Loss::LoseAll))).first(), Some(&0));
         }
         disk.record_moments(false);
     }
@@ -135,7 +135,7 @@ fn the_count_of_dropped_jobs_survives_each_crash() {
         disk.record_moments(id >= 140);
         queue.push(content(id, 5000)).unwrap();
         for moment in disk.take_moments() {
-            let queue = dropping(&after(&moment.disk, Loss::Nothing));
+            let queue = dropping(&after(&moment.disk, Loss::LoseAll));
             let stats = queue.stats().unwrap();
             let pushed = stats.waiting + stats.dropped;
             assert!((id..=id + 1).contains(&pushed) && stats.dropped > 0, "{stats:?} at job {id}");
@@ -218,7 +218,7 @@ fn a_recovery_keeps_no_deleted_file_open() {
     let disk = disk(1);
     let queue = small(&disk, WhenFull::Refuse).open(DIRECTORY).unwrap();
     queue.push(content(0, 20_000)).unwrap();
-    let disk = after(&disk, Loss::Nothing);
+    let disk = after(&disk, Loss::LoseAll);
     let before = disk.file_names(DIRECTORY);
     let _queue = small(&disk, WhenFull::Refuse).open(DIRECTORY).unwrap();
     let remaining = disk.file_names(DIRECTORY);

@@ -151,7 +151,7 @@ fn a_worker_gets_only_durable_jobs() {
         let mut pushing = Box::pin(queue.push_async(content(id, 9)));
         let _either = pushing.as_mut().poll(&mut Context::from_waker(Waker::noop()));
         let job = queue.take(FOREVER).unwrap().unwrap();
-        assert_eq!(drain(&open(&after(&disk, Loss::Nothing).with_background(Background::Inline))), [id]);
+        assert_eq!(drain(&open(&after(&disk, Loss::LoseAll).with_background(Background::Inline))), [id]);
         job.ack().unwrap();
     }
 }

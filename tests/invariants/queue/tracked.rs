@@ -170,7 +170,7 @@ fn a_crash_within_a_checkpoint_or_a_move_changes_no_job() {
             let during = step.moments.iter().step_by(size(5, 1)).map(|disk| (disk, &step.before));
             for (disk, before) in during.chain([(&step.end, &step.later)]) {
                 for crashed in
-                    [killed(disk), after(disk, Loss::Nothing), after(disk, Loss::Seeded(dice.roll(1000)))]
+                    [killed(disk), after(disk, Loss::LoseAll), after(disk, Loss::Seeded(dice.roll(1000)))]
                 {
                     let queue = open(&crashed);
                     let found = residents(&queue);

@@ -112,7 +112,7 @@ fn a_batch_keeps_its_limits_and_takes_one_sync() {
     // The simulated disk runs background work within calls. This ends it.
     (0..20).for_each(|_| assert_eq!(queue.retry_failed([]).unwrap(), 0));
     assert_eq!(traced(&disk, Operation::Sync, || queue.ack_batch(even).unwrap()).len(), 1);
-    assert!(drain(&open(&after(&disk, Loss::Nothing))).into_iter().eq((1..500).step_by(2).chain(500..600)));
+    assert!(drain(&open(&after(&disk, Loss::LoseAll))).into_iter().eq((1..500).step_by(2).chain(500..600)));
 }
 
 #[test]
@@ -145,7 +145,7 @@ fn a_delayed_push_survives_a_power_cut_and_a_step_of_the_clock() {
         disk.set_now_millis(1_700_000_000_000);
         let queue = open(&disk);
         queue.push_delayed(content(0, 10), HOUR).unwrap();
-        let cut = after(&disk, Loss::Nothing);
+        let cut = after(&disk, Loss::LoseAll);
         for (disk, queue) in [(&disk, queue), (&cut, open(&cut))] {
             disk.set_now_millis(disk.now_millis() - step.as_millis() as u64);
             queue.push(content(1, 10)).unwrap();
@@ -204,7 +204,7 @@ fn a_reason_is_bounded_and_outlives_its_segment_and_each_copy() {
     take(&queue).fail("an earlier one").unwrap();
     take(&queue).set_aside("€".repeat(5000)).unwrap();
     let expected = (2, Some(clock(&disk)), Some("€".repeat(333)));
-    let mut disks = vec![after(&disk, Loss::Nothing)];
+    let mut disks = vec![after(&disk, Loss::LoseAll)];
     for _ in 0..60 {
         pass(&disk, HOUR);
         queue.push([7; 20_000]).unwrap();
@@ -240,7 +240,7 @@ fn the_version_rises_before_the_first_record_that_needs_it() {
     disk.record_moments(true);
     take(&queue).set_aside("a reason").unwrap();
     for moment in disk.take_moments() {
-        let version = manifest_version(&after(&moment.disk, Loss::Nothing));
+        let version = manifest_version(&after(&moment.disk, Loss::LoseAll));
         assert!(version == 4 || is_readable_by_0_1_5(&killed(&moment.disk)));
     }
     assert!(!is_readable_by_0_1_5(&killed(&disk)));
@@ -260,7 +260,7 @@ fn cancelling_reads_little_and_spares_running_jobs() {
     );
     take(&queue).set_aside("").unwrap();
     assert_eq!(queue.clear().unwrap(), 19_997);
-    assert_eq!(drain(&open(&after(&disk, Loss::Nothing))), [0]);
+    assert_eq!(drain(&open(&after(&disk, Loss::LoseAll))), [0]);
     running.ack().unwrap();
 }
 

@@ -375,7 +375,7 @@ impl World {
         let mut survivors = Vec::new();
         for (disk, before, later) in during.chain([(&self.measured.disk, &finished, &finished)]) {
             let mut cuts = losses(disk.pending(), 1);
-            let chosen = [Loss::Nothing, cuts.swap_remove(self.dice.roll(cuts.len() as u64) as usize)];
+            let chosen = [Loss::LoseAll, cuts.swap_remove(self.dice.roll(cuts.len() as u64) as usize)];
             let crashed = chosen.map(|loss| (after(disk, loss), true));
             for (disk, is_power_cut) in crashed.into_iter().chain([(killed(disk), false)]) {
                 disk.set_now_millis(disk.now_millis() + LONGEST_DELAY_MILLIS);
@@ -498,7 +498,7 @@ fn a_failed_call_of_the_disk_breaks_no_promise() {
         }
         failures += u64::from(!unknown.is_empty());
         let queue =
-            small(&disk, WhenFull::Refuse).disk(Arc::new(after(&disk, Loss::Nothing))).open(DIRECTORY);
+            small(&disk, WhenFull::Refuse).disk(Arc::new(after(&disk, Loss::LoseAll))).open(DIRECTORY);
         let found = model::empty(&queue.unwrap(), 5).attempts;
         for id in (0..=pushed).filter(|id| !unknown.contains(id)) {
             assert_eq!(

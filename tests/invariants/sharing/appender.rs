@@ -31,7 +31,7 @@ fn run_with_death_at(step: u64) -> Option<u64> {
             Err(error) => panic!("{error}"),
         }
     }
-    let log = common::open(&after(&machine.state().disk, Loss::Nothing));
+    let log = common::open(&after(&machine.state().disk, Loss::LoseAll));
     let records: Vec<Vec<u8>> = log.records(..).map(|record| record.unwrap().to_vec()).collect();
     assert!(records.is_sorted_by(|one, next| one < next), "step {step}: {records:?}");
     assert!(records.len().is_multiple_of(2) && errors <= 1);

@@ -84,7 +84,7 @@ fn a_failed_sync_takes_no_job_from_its_worker() {
         let job = take(&worker);
         // At its worst, a failed sync loses all that was not durable.
         machine.kill(0);
-        let durable = after(&machine.state().disk, Loss::Nothing);
+        let durable = after(&machine.state().disk, Loss::LoseAll);
         machine.state().disk = durable;
         assert_eq!((job.id(), take(&worker).id()), (0, 1));
         job.ack().unwrap();

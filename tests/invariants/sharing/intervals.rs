@@ -25,7 +25,7 @@ fn open<const N: usize>(intervals: [Option<u64>; N]) -> (Machine, [Queue; N]) {
 }
 
 pub fn jobs_after_a_power_cut(machine: &Machine) -> Vec<JobInfo> {
-    let disk = after(&machine.state().disk, Loss::Nothing);
+    let disk = after(&machine.state().disk, Loss::LoseAll);
     let queue = QueueOptions::new().max_attempts(u32::MAX).disk(Arc::new(disk)).open(DIRECTORY).unwrap();
     queue.jobs(None).map(Result::unwrap).collect()
 }

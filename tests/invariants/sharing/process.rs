@@ -145,7 +145,7 @@ impl Host for Process {
             state.owner = Some(self.number);
             state.elections += 1;
             if std::mem::take(&mut state.evicts_before_election) {
-                state.disk = after(&state.disk, Loss::Nothing);
+                state.disk = after(&state.disk, Loss::LoseAll);
             }
             state.has_socket = state.allows_new_files;
             Ok(Some(self.listener(state)))

@@ -26,7 +26,7 @@ fn unshared(disk: SimDisk) -> Queue {
 #[test]
 fn each_answer_is_durable() {
     let (machine, [_owner, client, _]) = three(QueueOptions::new());
-    let jobs_after_cut = || unshared(after(&machine.state().disk, Loss::Nothing)).stats().unwrap().waiting;
+    let jobs_after_cut = || unshared(after(&machine.state().disk, Loss::LoseAll)).stats().unwrap().waiting;
     for _ in 0..10 {
         let ids = client.push_batch(["a", "b"]).unwrap();
         assert_eq!(jobs_after_cut(), 2);

@@ -49,11 +49,11 @@ fn the_format_stays_while_an_old_client_lives() {
         raise(&machine, &client).unwrap();
         for moment in disk.take_moments() {
             assert!(
-                manifest_version(&after(&moment.disk, Loss::Nothing)) == 5
+                manifest_version(&after(&moment.disk, Loss::LoseAll)) == 5
                     || has_only_old_records(&moment.disk)
             );
         }
-        assert_eq!(manifest_version(&after(&disk, Loss::Nothing)), 5);
+        assert_eq!(manifest_version(&after(&disk, Loss::LoseAll)), 5);
     }
 }
 

@@ -55,7 +55,7 @@ impl Device {
         let disk = match end {
             End::Close => self.log.close().map(|()| self.disk.fork()).unwrap(),
             End::Kill => killed(&self.disk),
-            End::PowerCut => after(&self.disk, Loss::Nothing),
+            End::PowerCut => after(&self.disk, Loss::LoseAll),
         };
         Device::start(disk, self.retention, clock)
     }

@@ -158,7 +158,7 @@ mod tests {
         let log = options.journal(&journal).open("/node/logs/a").unwrap();
         (0..12).for_each(|_| _ = log.append("record").unwrap());
         let crashed = sim.fork();
-        crashed.power_loss(Loss::Nothing);
+        crashed.power_loss(Loss::LoseAll);
         assert!(crashed.read_file("/node/logs/a/JOURNAL").is_some());
 
         let disk: Arc<dyn Disk> = Arc::new(crashed);

@@ -70,7 +70,7 @@ async fn the_files_of_a_crashed_node_heal_and_pass_the_check() {
     let cluster = Cluster::new(3);
     let (disks, count) = killed(&cluster).await;
     let expected: Vec<Vec<u8>> = (0..count).map(record).collect();
-    let cases = DAMAGES.into_iter().flat_map(|damage| [(damage, Loss::Nothing), (damage, Loss::Everything)]);
+    let cases = DAMAGES.into_iter().flat_map(|damage| [(damage, Loss::LoseAll), (damage, Loss::KeepAll)]);
     for (damage, loss) in cases.take(sized(1, usize::MAX)) {
         (1..).zip(&disks).for_each(|(id, disk)| write_real_files(disk, loss, cluster.directory(id)));
         damage(cluster.directory(1)).unwrap();

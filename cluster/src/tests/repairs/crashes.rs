@@ -14,7 +14,7 @@ async fn at_each_step(sim: &SimDisk, command: impl Fn(&SimDisk) -> bool, check: 
         if command(&sim) && !sim.has_crashed() {
             return assert!(nth > 20);
         }
-        sim.power_loss([Loss::Nothing, Loss::Everything, Loss::DropOne(0)][round % 3]);
+        sim.power_loss([Loss::LoseAll, Loss::KeepAll, Loss::DropOne(0)][round % 3]);
         check(sim).await;
     }
 }
@@ -29,7 +29,7 @@ fn outside_repair(sim: &SimDisk) -> BTreeMap<PathBuf, Vec<u8>> {
 #[tokio::test]
 async fn a_repair_and_its_undo_survive_a_power_cut_at_any_step() {
     let [sim, _] = filled(50).await;
-    sim.power_loss(Loss::Everything);
+    sim.power_loss(Loss::KeepAll);
     spoil(&sim, &record(105));
     sim.remove_file("/node/logs/_catalogue/MANIFEST").unwrap();
     let (before, undo) = (files(&sim), RepairOptions { undo: true, ..accept() });

@@ -16,7 +16,7 @@ async fn after_power_cut() -> (SimDisk, u64) {
         log.send(batch(end)).await.unwrap();
         end += BATCH;
         let crashed = sim.fork();
-        crashed.power_loss(Loss::Nothing);
+        crashed.power_loss(Loss::LoseAll);
         if end >= RECORDS && !has(&crashed, ORDERS, &record(end - BATCH - 1)) {
             break crashed;
         }

@@ -234,7 +234,7 @@ impl World {
         // Crash the disk before killing the node, so that the node's cleanup code cannot write
         // anything.
         if power {
-            let loss = if chance(2) { Loss::Nothing } else { Loss::Seeded(random()) };
+            let loss = if chance(2) { Loss::LoseAll } else { Loss::Seeded(random()) };
             machine.disk.power_loss(loss);
         } else {
             machine.disk.process_crash();

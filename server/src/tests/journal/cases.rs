@@ -43,7 +43,7 @@ async fn move_away_and_back(world: &mut World, stops_first: bool) -> Verdict {
     found(world, 1, None).await?;
     let partitions = create(world).await;
     kill_while_busy(world, &partitions).await;
-    world.disk(1).power_loss(Loss::Nothing);
+    world.disk(1).power_loss(Loss::LoseAll);
     let away = world.disk(1).fork();
     remove_journal(&world.disk(1));
 
@@ -93,7 +93,7 @@ async fn fill_two_thirds(world: &mut World) -> Verdict {
     }
     kill_while_busy(world, &partitions).await;
     let disk = world.disk(1);
-    disk.power_loss(Loss::Nothing);
+    disk.power_loss(Loss::LoseAll);
     disk.set_capacity(Some(disk.used_bytes() / 2 * 3));
     Ok(())
 }

@@ -41,7 +41,7 @@ fn remove_journal(disk: &SimDisk) {
 /// The number of records that only the journal would have after a power cut.
 fn only_in_journal(disk: &SimDisk) -> usize {
     let disk = disk.fork();
-    disk.power_loss(Loss::Nothing);
+    disk.power_loss(Loss::LoseAll);
     let all = intact(&disk, "/data").len();
     remove_journal(&disk);
     all - intact(&disk, "/data").len()

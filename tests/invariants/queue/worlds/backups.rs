@@ -122,7 +122,7 @@ impl Search<'_> {
 
     /// A power cut that takes back a marked record would give its offset two meanings. It becomes a kill.
     fn crash(&mut self) {
-        let cut = after(self.world.disk(), Loss::Nothing);
+        let cut = after(self.world.disk(), Loss::LoseAll);
         let is_power_cut = self.marks.last().is_none_or(|last| last.end <= written_end(&cut));
         let disk = if is_power_cut { cut } else { killed(self.world.disk()) };
         pass(&disk, Duration::from_millis(LONGEST_DELAY_MILLIS));

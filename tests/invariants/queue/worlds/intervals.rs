@@ -110,11 +110,11 @@ impl Search<'_> {
         let during_restart = moments.swap_remove(self.world.dice.roll(moments.len() as u64) as usize).disk;
         let crashed = [
             (killed(&disk), false),
-            (after(&disk, Loss::Nothing), true),
+            (after(&disk, Loss::LoseAll), true),
             (self.cut_power(&disk), true),
             (self.cut_power(&during_restart), true),
             // The restart has made durable what it has found.
-            (after(&restarted, Loss::Nothing), false),
+            (after(&restarted, Loss::LoseAll), false),
         ];
         drop(queue);
         let mut survivors = Vec::from_iter(crashed.map(|(disk, may_undo)| {

@@ -46,7 +46,7 @@ pub(super) fn used(bytes: &[u8]) -> usize {
 async fn fill_and_cut(running: &SimDisk, node: &Node, is_witnessed: bool) -> Option<SimDisk> {
     let cut = || {
         let sim = running.fork();
-        sim.power_loss(Loss::Nothing);
+        sim.power_loss(Loss::LoseAll);
         sim
     };
     allow_journal(node);

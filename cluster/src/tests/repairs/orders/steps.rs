@@ -66,7 +66,7 @@ impl Run {
         }
         if let Step::StartAndPowerCut = step {
             self.sim = self.sim.fork();
-            self.sim.power_loss(Loss::Nothing);
+            self.sim.power_loss(Loss::LoseAll);
         }
         node.shutdown().await.unwrap();
         Ok(intact.len() == LOGS.len())

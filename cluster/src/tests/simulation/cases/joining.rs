@@ -23,7 +23,7 @@ fn a_node_that_waits_to_join_keeps_its_identity_across_a_power_cut() {
         let mut world = World::new(PLAN);
         world.boot(2);
         sleep(SECOND).await;
-        world.machine(2).disk.power_loss(Loss::Nothing);
+        world.machine(2).disk.power_loss(Loss::LoseAll);
         world.crash(2, false);
         world.machine(2).disk.read_file("data/node").is_some()
     });

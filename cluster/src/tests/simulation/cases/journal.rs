@@ -51,7 +51,7 @@ fn is_fenced(world: &World, id: usize) -> bool {
 /// Nothing that was not synced survives, so the witness goes back too.
 fn cut_power(scene: &mut Scene, id: usize) {
     scene.world.crash(id, false);
-    scene.world.machine(id).disk.power_loss(Loss::Nothing);
+    scene.world.machine(id).disk.power_loss(Loss::LoseAll);
 }
 
 async fn let_node_1_lead(scene: &Scene) {

@@ -245,7 +245,7 @@ fn a_node_that_sleeps_through_moves_or_is_an_old_copy_finds_its_place() {
                 sleep(3 * SECOND).await;
                 stage.world.crash(3, false);
                 stage.world.mark_hurt(3);
-                old.power_loss(Loss::Nothing);
+                old.power_loss(Loss::LoseAll);
                 stage.world.machine(3).disk = old;
             }
             stage.append(1, 1).await;

@@ -1,0 +1,89 @@
+//! Lists the files of a simulated disk, and says in words what a power cut takes from each.
+//!
+//! Invariant: nothing here counts as a step, or changes the disk.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use crate::disk::sim::change::{Change, Entry, Name};
+use crate::disk::sim::loss::{Keep, decide};
+use crate::disk::sim::{Loss, SimDisk};
+
+/// Each file and directory, with its path from the root. A directory comes before its content.
+pub(super) fn entries(disk: &SimDisk) -> Vec<(String, Entry)> {
+    let medium = &disk.state().medium;
+    let mut found = Vec::new();
+    let mut prefixes = vec![String::new()];
+    while let Some(prefix) = prefixes.pop() {
+        // Both calls fail only for a name that does not exist.
+        for listed in medium.list(Path::new(&prefix)).unwrap_or_default() {
+            let path = format!("{prefix}{}", listed.name);
+            let Ok(Some(entry)) = medium.find(Path::new(&path)) else { continue };
+            if listed.is_directory {
+                prefixes.push(format!("{path}/"));
+            }
+            found.push((path, entry));
+        }
+    }
+    found
+}
+
+/// What `loss` does to each pending change.
+pub(super) fn fates(disk: &SimDisk, loss: Loss) -> Vec<Keep> {
+    let medium = &disk.state().medium;
+    decide(loss, &medium.pending, medium.capabilities, medium.salt)
+}
+
+/// The changes that `loss` takes, by the path of their file.
+pub(super) fn lost_changes(disk: &SimDisk, loss: Loss) -> BTreeMap<String, Vec<String>> {
+    let paths = Paths(entries(disk).into_iter().map(|(path, entry)| (entry, path)).collect());
+    let pending = disk.state().medium.pending.clone();
+    let mut lost: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for (change, keep) in pending.iter().zip(fates(disk, loss)) {
+        let part = match keep {
+            Keep::Whole => continue,
+            Keep::No => "",
+            Keep::Sectors { .. } => "sectors of ",
+        };
+        lost.entry(paths.of_change(change)).or_default().push(format!("{part}{}", paths.describe(change)));
+    }
+    lost
+}
+
+struct Paths(BTreeMap<Entry, String>);
+
+impl Paths {
+    fn of_name(&self, (directory, name): &Name) -> String {
+        // Only the root has no path.
+        self.0
+            .get(&Entry::Directory(*directory))
+            .map_or_else(|| name.to_string(), |path| format!("{path}/{name}"))
+    }
+
+    fn of_change(&self, change: &Change) -> String {
+        match change {
+            Change::Create { parent: name, .. }
+            | Change::Rename { to: name, .. }
+            | Change::Remove { from: name, .. } => self.of_name(name),
+            Change::Write { file, .. } | Change::SetLength { file, .. } | Change::Reserve { file, .. } => {
+                self.0.get(&Entry::File(*file)).cloned().unwrap_or_else(|| "(a deleted file)".to_string())
+            }
+        }
+    }
+
+    fn describe(&self, change: &Change) -> String {
+        match change {
+            Change::Write { position, image, length, .. } => {
+                let end = position.saturating_add(image.len() as u64).min(*length);
+                format!("a write within bytes {position}..{end}")
+            }
+            Change::SetLength { length, before, .. } => {
+                format!("the change of its length from {before} to {length}")
+            }
+            Change::Reserve { length, .. } => format!("the reservation of {length} bytes"),
+            Change::Create { .. } => "its creation, because its directory was not synced".to_string(),
+            Change::Rename { from, .. } => format!("the rename from {}", self.of_name(from)),
+            Change::Remove { .. } => "its removal".to_string(),
+        }
+    }
+}

@@ -1,0 +1,8 @@
+//! Tests `CrashTest` as users see it, and `File`, with which they test their own files.
+
+mod failures;
+mod file;
+mod manual;
+mod programs;
+mod samples;
+mod search;
