@@ -6,6 +6,7 @@
 mod append;
 mod consumer;
 mod consumer_file;
+mod contents;
 mod damage;
 mod follower;
 mod for_queue;
