@@ -4,6 +4,7 @@
 //! not openraft's.
 
 use openraft::EmptyNode;
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 
 use crate::format::entry::{Entry, Operations};
 use crate::format::state::Outcome;
@@ -19,3 +20,22 @@ openraft::declare_raft_types!(
         Entry = Entry,
         AsyncRuntime = Runtime,
 );
+
+/// If any crate of a program turns on openraft's feature `serde`, openraft demands it of these types
+/// too. Nothing calls it, and it refuses, so that no second encoding can arise.
+macro_rules! refuse_serde {
+    ($($name:ty),*) => {$(
+        impl Serialize for $name {
+            fn serialize<S: Serializer>(&self, _: S) -> Result<S::Ok, S::Error> {
+                Err(ser::Error::custom("stonelog-cluster has its own encoding"))
+            }
+        }
+
+        impl<'de> Deserialize<'de> for $name {
+            fn deserialize<D: Deserializer<'de>>(_: D) -> Result<$name, D::Error> {
+                Err(de::Error::custom("stonelog-cluster has its own encoding"))
+            }
+        }
+    )*};
+}
+refuse_serde!(Entry, Operations, Outcome);
