@@ -139,5 +139,8 @@ jobs:
           CARGO_REGISTRY_TOKEN: ${{ secrets.CARGO_REGISTRY_TOKEN }}
         run: |
           rustup update stable --no-self-update
+          rm dist/stonelog-openraft-*.crate
           mapfile -t crates < <(basename --suffix "-${GITHUB_REF_NAME#v}.crate" dist/*.crate)
           cargo publish --locked --no-verify "${crates[@]/#/--package=}"
+          # It has its own workspace, and needs the published library.
+          cargo publish --locked --no-verify --manifest-path openraft/Cargo.toml

@@ -28,6 +28,7 @@ jobs:
           cargo run --example crash
           cargo run --example cluster
           cargo test --workspace --no-fail-fast
+          cargo test --manifest-path openraft/Cargo.toml --all-features --no-fail-fast
       # These are the packages and features that .ci/foreign builds for Windows.
       - if: runner.os == 'Windows'
         run: >-
