@@ -20,7 +20,7 @@ use crate::{errors, open};
 
 /// openraft's `RaftLogStorage`, and its `RaftLogReader`, for the type configuration `C`.
 ///
-/// Clones use the same store. Give one to openraft, and change the store through no other.
+/// Clones use the same store. While openraft has one, use the others only to read entries and the vote.
 ///
 /// Dropping the last clone closes the store, and blocks until that is done. To avoid that, or to see
 /// an error, call [`LogStore::close`] first.

@@ -12,7 +12,7 @@ use stonelog::{AutoRepair, DamagePolicy, Durability, Options, Retention};
 use crate::support::*;
 
 fn reopened(disk: &SimDisk, store: Store) -> Store {
-    disk.power_loss(Loss::Nothing);
+    disk.power_loss(Loss::LoseAll);
     drop(store);
     open(disk).unwrap()
 }
@@ -147,7 +147,7 @@ fn no_option_weakens_the_store() {
     let open_weakly = || Store::open_with(DIRECTORY, weak.clone());
     let mut store = open_weakly().unwrap();
     (0..20).for_each(|batch| append(&mut store, entries(1, batch * 5..batch * 5 + 5)).unwrap());
-    disk.power_loss(Loss::Nothing);
+    disk.power_loss(Loss::LoseAll);
     drop(store);
     assert_eq!(Contents::of(&mut open_weakly().unwrap()).unwrap().entries, entries(1, 0..100));
 

@@ -58,7 +58,7 @@ fn write_history(disk: &SimDisk) -> Store {
 /// Saves the store that is open on `disk`, and then the one that `close` leaves.
 pub fn save(version: &str, disk: &SimDisk, close: impl FnOnce()) {
     let cut = disk.fork();
-    cut.power_loss(Loss::Nothing);
+    cut.power_loss(Loss::LoseAll);
     close();
     for (end, disk) in [("cut", &cut), ("closed", disk)] {
         let target = path_of(&format!("{version}-{end}"));

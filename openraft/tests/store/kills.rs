@@ -28,10 +28,20 @@ fn the_example_keeps_its_values_on_each_node() {
 }
 
 /// Kills the leader, any node, or all of them. A revived node can be killed during its recovery.
-fn kill_at_random(nodes: &mut Processes, random: &mut fastrand::Rng) -> io::Result<()> {
-    for round in 0..size(9, 300) {
-        let leader = nodes.put("round", &round.to_string())?;
-        thread::sleep(Duration::from_millis(random.u64(..200)));
+fn kill_at_random(
+    nodes: &mut Processes,
+    random: &mut fastrand::Rng,
+    confirmed: impl Fn() -> usize,
+) -> io::Result<()> {
+    for round in 0..size(9, 150) {
+        let enough = confirmed() + random.usize(10..30);
+        let leader = loop {
+            let leader = nodes.put("round", &round.to_string())?;
+            thread::sleep(Duration::from_millis(random.u64(..30)));
+            if confirmed() >= enough {
+                break leader;
+            }
+        };
         let victims = [vec![leader], vec![IDS[random.usize(..3)]], IDS.to_vec()];
         let victims = &victims[round % 3];
         for pause in [random.u64(..500), random.u64(..30)].into_iter().take(random.usize(1..=2)) {
@@ -51,7 +61,7 @@ fn write(directory: &Path, client: u64, is_done: &AtomicBool, confirmed: &Mutex<
             confirmed.lock().unwrap().insert(key, number.to_string());
         }
         // Each snapshot has all values, so they must not grow too fast.
-        thread::sleep(Duration::from_millis(size(10, 100)));
+        thread::sleep(Duration::from_millis(10));
     }
 }
 
@@ -62,16 +72,14 @@ fn no_kill_loses_a_confirmed_value() {
     let directory = tempfile::tempdir().unwrap();
     let mut nodes = Processes::start(&example(), directory.path()).unwrap();
     let is_done = AtomicBool::new(false);
-    let confirmed = Mutex::default();
+    let confirmed = Mutex::new(BTreeMap::new());
     thread::scope(|scope| {
         for client in 0..3 {
             let write = |client| write(directory.path(), client, &is_done, &confirmed);
             scope.spawn(move || write(client));
         }
-        let mut killed = kill_at_random(&mut nodes, &mut fastrand::Rng::with_seed(seed));
-        while killed.is_ok() && confirmed.lock().unwrap().len() < 100 {
-            killed = nodes.put("round", "last").map(drop);
-        }
+        let count = || confirmed.lock().unwrap().len();
+        let killed = kill_at_random(&mut nodes, &mut fastrand::Rng::with_seed(seed), count);
         is_done.store(true, Ordering::Relaxed);
         killed.unwrap();
     });

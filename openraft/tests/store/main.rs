@@ -1,6 +1,7 @@
 //! The tests of the store. `STONELOG_FULL=1` runs the searches at full size.
 
 mod calls;
+mod crashes;
 mod disk;
 mod golden;
 mod kills;

@@ -20,7 +20,7 @@ fn with_threads() -> SimDisk {
 
 fn after_power_cut(disk: &SimDisk) -> SimDisk {
     let copy = disk.fork().with_background(Background::Inline);
-    copy.power_loss(Loss::Nothing);
+    copy.power_loss(Loss::LoseAll);
     copy
 }
 

@@ -50,7 +50,7 @@ pub fn wait<T>(future: impl Future<Output = T>) -> T {
 }
 
 pub fn options(disk: &SimDisk) -> Options {
-    Options::new().disk(Arc::new(disk.clone())).segment_bytes(4 << 10)
+    disk.options().segment_bytes(4 << 10)
 }
 
 pub fn open(disk: &SimDisk) -> io::Result<Store> {
