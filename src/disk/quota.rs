@@ -38,12 +38,14 @@ impl Name {
     }
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Account {
     files: BTreeMap<Name, u64>,
     used: u64,
     limit: u64,
     refusals: u64,
+    /// See [`Quota::earlier_reserve`].
+    earlier_reserve: u64,
 }
 
 impl Account {
@@ -72,7 +74,7 @@ pub(crate) fn for_files(limit: u64) -> u64 {
 
 impl Quota {
     pub(crate) fn new(limit: u64) -> Arc<Quota> {
-        let account = Account { files: BTreeMap::new(), used: 0, limit: for_files(limit), refusals: 0 };
+        let account = Account { limit: for_files(limit), ..Account::default() };
         Arc::new(Quota { account: Mutex::new(account) })
     }
 
@@ -116,6 +118,11 @@ impl Quota {
         self.account().refusals
     }
 
+    /// The length of `MANIFEST.next`, before the opening of the log has replaced that file.
+    pub(crate) fn earlier_reserve(&self) -> u64 {
+        self.account().earlier_reserve
+    }
+
     /// Counts the files that exist. If they exceed the limit, it rises until `set_limit`, so that the log
     /// can still replace its MANIFEST.
     fn measure(&self, disk: &dyn Disk, directory: &Path) -> io::Result<()> {
@@ -132,6 +139,9 @@ impl Quota {
         let mut account = self.account();
         for (path, length) in files {
             account.set(&Name::of(&path), length);
+            if path.ends_with("MANIFEST.next") {
+                account.earlier_reserve = length;
+            }
         }
         account.limit = account.limit.max(account.used);
         Ok(())

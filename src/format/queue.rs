@@ -38,7 +38,15 @@ pub(crate) fn most_segment_bytes(max_bytes: u64) -> u64 {
 
 /// Small segments free space soon. Large ones keep the MANIFEST of a long backlog short.
 pub(crate) fn segment_bytes(max_bytes: u64, job_bytes: u64) -> u64 {
-    (job_bytes / 64).next_power_of_two().max(USUAL_SEGMENT).min(most_segment_bytes(max_bytes))
+    segment_bytes_on(u64::MAX, max_bytes, job_bytes)
+}
+
+/// The same on a disk that has `disk_bytes` for the queue. The reserve takes two segments, so they must be small
+/// there. If the disk gets more room, they still grow with the backlog.
+pub(crate) fn segment_bytes_on(disk_bytes: u64, max_bytes: u64, job_bytes: u64) -> u64 {
+    // With a power of two, most openings come to the same size.
+    let least = 1 << (disk_bytes / 32).clamp(SMALLEST_SEGMENT, USUAL_SEGMENT).ilog2();
+    (job_bytes / 64).next_power_of_two().max(least).min(most_segment_bytes(max_bytes))
 }
 
 /// The size of a queue's segments from `record` on. `before` is the result for the previous record. It is

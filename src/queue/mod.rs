@@ -87,7 +87,8 @@ use stored::list::{PAGE_JOBS, Query};
 /// # A full queue or disk
 ///
 /// The queue accepts a push only while a reserve on the disk is enough to finish every job. The
-/// reserve has about two segments, and up to three times the largest job. Each attempt writes a
+/// reserve has about two segments, and up to three times the largest job. If the disk has less than
+/// 32 MiB for a queue that has no such reserve yet, the segments are smaller. Each attempt writes a
 /// small record. Before very many attempts use up the reserve, one call rewrites the backlog to
 /// free that space. Other calls wait meanwhile.
 ///
@@ -242,6 +243,9 @@ impl Queue {
 
     /// Hands out the oldest job of the highest priority that can run. Returns `None` if there is none within
     /// `timeout`, or after [`Queue::stop`]. `Duration::MAX` waits for ever.
+    ///
+    /// The timeout limits only the wait for a job. Like each blocking call, a take can also wait for the disk,
+    /// and for another call that frees space. An event loop needs the async forms, or a thread.
     ///
     /// With a [backoff](QueueOptions::backoff), a retry is as old as the end of its pause. And after a crash,
     /// each interrupted job runs alone: before and during its run, the other takes of this process get nothing

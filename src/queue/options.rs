@@ -78,6 +78,27 @@ impl QueueOptions {
     /// [`WhenFull::DropOldest`] drops no job while the jobs fit. A push then drops about a 32nd of
     /// the size. A large push can drop six times its own space on top, because the reserve grows
     /// with it.
+    ///
+    /// An opening never drops jobs to fit a smaller size. A program can do that:
+    ///
+    /// ```
+    /// use stonelog::{Error, Queue, QueueOptions, Result, WhenFull};
+    ///
+    /// fn open_with_size(options: QueueOptions, directory: &std::path::Path) -> Result<Queue> {
+    ///     loop {
+    ///         match options.clone().max_bytes(1 << 20, WhenFull::DropOldest).open(directory) {
+    ///             Err(Error::InvalidOption { option: "max_bytes", .. }) => {}
+    ///             opened => return opened,
+    ///         }
+    ///         let queue = options.clone().open(directory)?;
+    ///         let stats = queue.stats()?;
+    ///         let tenth = (stats.waiting + stats.failed) as usize / 10 + 1;
+    ///         let oldest = queue.jobs(None).take(tenth).map(|job| Ok(job?.id));
+    ///         queue.cancel(oldest.collect::<Result<Vec<u64>>>()?)?;
+    ///         queue.close()?;
+    ///     }
+    /// }
+    /// ```
     pub fn max_bytes(mut self, bytes: u64, when_full: WhenFull) -> QueueOptions {
         self.settings.max_bytes = Some(bytes);
         self.settings.when_full = Some(when_full);

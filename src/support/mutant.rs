@@ -220,6 +220,7 @@ mutants! {
     QueueReserveOmitted "queue-reserve-omitted" "a queue keeps no room for acknowledgements",
     QueueReserveUnkept "queue-reserve-unkept" "a queue lets the records of attempts use up its reserve",
     QueueNeverTight "queue-never-tight" "a full queue leaves the log the space that it has set aside for speed",
+    QueueDiskUnmeasured "queue-disk-unmeasured" "the reserve of a queue takes all of a small disk",
     QueueSegmentsUnpaid "queue-segments-unpaid" "a queue writes larger segments than its reserve can move",
     QueueCopiedWhole "queue-copied-whole" "a salvage or an import writes a queue into one large segment",
     QueueDropsFirst "queue-drops-first" "a queue drops jobs where it could win back useless records",

@@ -186,7 +186,11 @@ impl Plan {
 
     /// The reserve that a push must leave.
     pub(super) fn whole(&self) -> u64 {
-        sum([self.floor(), self.working_room(), self.for_tiny_jobs().min(MOST_FOR_TINY_JOBS)])
+        sum([self.without_working_room(), self.working_room()])
+    }
+
+    pub(super) fn without_working_room(&self) -> u64 {
+        sum([self.floor(), self.for_tiny_jobs().min(MOST_FOR_TINY_JOBS)])
     }
 
     /// The part of `max_bytes` that a push leaves free beside the reserve. The next segment begins there.

@@ -24,6 +24,8 @@ pub(super) struct Reserve {
     /// The space that is set aside for the records that end jobs.
     bytes: u64,
     segment_bytes: u64,
+    /// See [`Reserve::measure_disk`].
+    disk_bytes: u64,
     /// The segments, as they were last measured.
     layout: Layout,
     /// See [`Reserve::tighten`].
@@ -54,6 +56,7 @@ pub(super) enum Admission {
 impl Reserve {
     pub(super) fn new(log: Log, quota: Arc<Quota>, segment_bytes: u64) -> Reserve {
         Reserve {
+            disk_bytes: u64::MAX,
             log,
             quota,
             bytes: 0,
@@ -71,6 +74,10 @@ impl Reserve {
     /// The size of new segments.
     pub(super) fn segment_bytes(&self) -> u64 {
         self.segment_bytes
+    }
+
+    pub(super) fn disk_bytes(&self) -> u64 {
+        self.disk_bytes
     }
 
     /// The space of all files, with the reserve.
@@ -95,6 +102,21 @@ impl Reserve {
 
     fn wanted_plan(&self, contents: Contents) -> Plan {
         Plan { segment_bytes: contents.wanted_segment_bytes, ..self.plan(contents) }
+    }
+
+    /// Notes what the queue's files can take of the disk, so that a small one gets small segments. A queue that
+    /// had the reserve for `usual` ones keeps them: on a disk that others fill, it would never get that back.
+    pub(super) fn measure_disk(&mut self, usual: Contents) -> Result<()> {
+        self.measure_segments(usual);
+        let had_reserve = self.quota.earlier_reserve() >= self.wanted_plan(usual).without_working_room();
+        if had_reserve || mutant::on(Mutant::QueueDiskUnmeasured) {
+            return Ok(());
+        }
+        // A disk that cannot tell counts as large.
+        if let Ok(Some(free)) = self.log.engine()?.disk().free_space(self.log.directory()) {
+            self.disk_bytes = free.saturating_add(self.quota.used_bytes());
+        }
+        Ok(())
     }
 
     /// Lays the reserve of a queue that was just opened, and may have up to `max_bytes`.

@@ -11,7 +11,7 @@ use super::reserve::{Admission, Contents};
 use super::tally::Look;
 use crate::disk::quota;
 use crate::error::{Error, Result};
-use crate::format::queue::{HEADER_BYTES, segment_bytes};
+use crate::format::queue::{HEADER_BYTES, segment_bytes_on};
 use crate::queue::stored::record;
 use crate::support::mutant::{self, Mutant};
 
@@ -25,10 +25,11 @@ impl Writer {
         };
         // The header and the frame of a part, and the item that names it.
         let headers = if self.has_version_5() { 3 } else { 0 };
+        let disk_bytes = self.reserve.disk_bytes();
         Contents {
             load,
             receipt_bytes: ((self.state.receipts.len() + headers) * HEADER_BYTES) as u64,
-            wanted_segment_bytes: segment_bytes(self.settings.max_bytes(), totals.job_bytes),
+            wanted_segment_bytes: segment_bytes_on(disk_bytes, self.settings.max_bytes(), totals.job_bytes),
         }
     }
 
@@ -162,6 +163,7 @@ impl Writer {
     pub(in crate::queue) fn adopt_size(&mut self) -> Result<()> {
         let max_bytes = self.settings.max_bytes();
         let earlier = self.state.totals.max_bytes;
+        self.reserve.measure_disk(self.contents())?;
         self.reserve.lay(self.contents(), earlier.max(max_bytes))?;
         if earlier > max_bytes {
             self.shrink_to(quota::for_files(max_bytes))?;
@@ -216,7 +218,8 @@ impl Writer {
 pub(in crate::queue) fn too_small(max_bytes: u64, needed: u64) -> Error {
     let why = format!(
         "{max_bytes} bytes are too few for what the queue already stores, which needs about {needed}. No job is \
-         lost. Open the queue with its earlier size, and finish some jobs first"
+         lost. To shrink the queue, open it without max_bytes, cancel or finish some of its oldest jobs, and close \
+         it. Repeat that until this opening succeeds"
     );
     Error::InvalidOption { option: "max_bytes", why }
 }

@@ -40,7 +40,7 @@ impl Limits {
             4 => (Some(2 * MIB + 12_345), None),
             5 => (Some(4 * MIB), None),
             6 => (Some(8 * MIB), Some(2 * MIB)),
-            _ => (None, Some((3 + seed / 8 % 5) * MIB)),
+            _ => (None, Some((2 + seed / 8 % 6) * MIB)),
         };
         Limits { max_bytes, disk_bytes, always_drops: matches!(seed % 16, 1 | 2 | 4 | 5) }
     }
@@ -96,8 +96,11 @@ impl Run {
             option_bytes: BTreeMap::new(),
         };
         let disk = disk(seed);
-        disk.set_capacity(limits.disk_bytes);
+        // A queue that has not seen the small disk begins with segments of the usual size.
+        let shrinks_later = limits.max_bytes.is_none() && limits.bytes() > 2 * MIB && seed / 8 % 2 == 1;
+        disk.set_capacity(limits.disk_bytes.filter(|_| !shrinks_later));
         run.open(disk);
+        run.disk().set_capacity(limits.disk_bytes);
         run
     }
 

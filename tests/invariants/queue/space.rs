@@ -1,17 +1,19 @@
 //! A queue frees its space, keeps its size, and ends jobs however full it is.
 
+use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use stonelog::disk::Background;
 use stonelog::disk::sim::{Loss, SimDisk};
-use stonelog::{Error, Queue, WhenFull};
+use stonelog::disk::{Background, Disk, wrap};
+use stonelog::{Error, PushOptions, Queue, QueueOptions, WhenFull};
 use testkit::common::{after, files, killed, stores};
 use testkit::dice::Dice;
 use testkit::{DIRECTORY, size};
 
 use super::copies::WAYS;
-use super::{MIB, content, disk, drain, failed_ids, open, options, small, take};
+use super::{DAY, MIB, content, disk, drain, failed_ids, open, options, small, take};
 use crate::size_limit::Measured;
 
 /// Pushes batches of jobs, with ids from 0, until the queue refuses one. Returns their number and the error.
@@ -30,9 +32,10 @@ fn fill(queue: &Queue, length: usize) -> (u64, Error) {
 fn full_queues(length: usize, max_attempts: u32) -> [(SimDisk, Queue, u64); 2] {
     [false, true].map(|has_size| {
         let disk = disk(1);
-        disk.set_capacity((!has_size).then_some(size(4, 12) * MIB));
         let options = if has_size { small(&disk, WhenFull::Refuse) } else { options(&disk) };
         let queue = options.max_attempts(max_attempts).open(DIRECTORY).unwrap();
+        // The disk fills later, so the segments have their usual size.
+        disk.set_capacity((!has_size).then_some(size(4, 12) * MIB));
         let (jobs, error) = fill(&queue, length);
         assert!(
             if has_size { matches!(error, Error::QueueFull { .. }) } else { error.is_no_space() },
@@ -191,6 +194,95 @@ fn a_size_below_the_jobs_is_refused_until_they_fit() {
     }
 }
 
+/// Follows the advice of the refusal. Returns the queue, and how many jobs have given way.
+fn shrink(options: &QueueOptions) -> (Queue, u64) {
+    let mut cancelled = 0;
+    loop {
+        match options.clone().max_bytes(MIB, WhenFull::DropOldest).open(DIRECTORY) {
+            Ok(queue) => return (queue, cancelled),
+            Err(error) => assert!(error.to_string().contains("open it without max_bytes, cancel"), "{error}"),
+        }
+        let queue = options.clone().open(DIRECTORY).unwrap();
+        let stats = queue.stats().unwrap();
+        let tenth = (stats.waiting + stats.failed) as usize / 10 + 1;
+        let count = queue.cancel(queue.jobs(None).take(tenth).map(|job| job.unwrap().id)).unwrap();
+        assert!(count > 0, "an empty queue must fit");
+        cancelled += count;
+    }
+}
+
+#[test]
+fn the_advice_for_a_smaller_size_works_without_a_person() {
+    for (earlier, length, is_shared) in [(3, 300, false), (3, 3000, true), (size(8, 64), 400_000, false)] {
+        for is_disk_full in [false, true] {
+            println!("{earlier} MiB, jobs of {length}, full disk: {is_disk_full}");
+            let disk = disk(1);
+            let queue = options(&disk).max_bytes(earlier * MIB, WhenFull::Refuse).open(DIRECTORY).unwrap();
+            queue.push("it fails").unwrap();
+            take(&queue).set_aside("why").unwrap();
+            queue.push_with("it is delayed", &PushOptions::new().delay(DAY)).unwrap();
+            let batch = 1 + 30_000 / length as u64;
+            let mut end = 2;
+            while let Ok(ids) = queue.push_batch((end..end + batch).map(|id| content(id, length))) {
+                end = ids.end;
+            }
+            let disk = killed(&disk);
+            options(&disk)
+                .max_bytes(earlier * MIB, WhenFull::Refuse)
+                .shared(is_shared)
+                .open(DIRECTORY)
+                .unwrap();
+            disk.set_capacity(is_disk_full.then(|| disk.used_bytes()));
+
+            let (queue, cancelled) = shrink(&options(&disk).shared(is_shared));
+            assert!(disk.used_bytes() <= MIB, "{}", disk.used_bytes());
+            let kept_bytes = (end - cancelled) * length as u64;
+            assert!(kept_bytes > MIB / 3 || length as u64 > MIB / 16, "only {kept_bytes} bytes are left");
+            assert!(drain(&queue).into_iter().eq(cancelled..end));
+            queue.push("the queue goes on").unwrap();
+        }
+    }
+}
+
+#[test]
+fn a_default_queue_fits_itself_to_a_small_disk() {
+    for (capacity, length, percent) in [(MIB, 100, 25), (2 * MIB, 100, 40), (5 * MIB, 1000, 70)] {
+        let disk = disk(1);
+        disk.set_capacity(Some(capacity));
+        let queue = open(&disk);
+        let (jobs, error) = fill(&queue, length);
+        assert!(error.is_no_space(), "{error}");
+        assert!(jobs * length as u64 >= capacity * percent / 100, "{jobs} jobs on {capacity} bytes");
+        let disk = after(&disk, Loss::Seeded(capacity));
+        assert!(drain(&open(&disk)).into_iter().eq(0..jobs));
+        let later_jobs = fill(&open(&disk), length).0 - jobs;
+        assert!(later_jobs > jobs / 10 * 9, "{later_jobs} jobs after {jobs}");
+    }
+}
+
+#[test]
+fn a_queue_keeps_its_reserve_when_others_fill_the_disk() {
+    let disk = disk(1);
+    let reserve = || disk.read_file("/log/MANIFEST.next").unwrap().len();
+    open(&disk).push("job").unwrap();
+    let before = reserve();
+    disk.set_capacity(Some(disk.used_bytes()));
+    for _ in 0..3 {
+        open(&disk).close().unwrap();
+        assert!(reserve() > before / 4 * 3, "{} of {before}", reserve());
+    }
+}
+
+#[test]
+fn segments_grow_again_when_a_small_disk_gets_room() {
+    let disk = disk(1);
+    disk.set_capacity(Some(2 * MIB));
+    let queue = open(&disk);
+    disk.set_capacity(None);
+    (0..1000).for_each(|_| assert!(queue.push([7; 30_000]).is_ok()));
+    assert!(stores(&disk).len() < 300, "{}", stores(&disk).len());
+}
+
 #[test]
 fn torn_writes_do_not_fill_the_size() {
     let mut disk = disk(1);
@@ -307,12 +399,30 @@ fn a_stuck_queue_drains_with_the_space_that_its_error_names() {
     }
 }
 
+/// As under a quota, it does not say how little space it has.
+#[derive(Debug)]
+struct Unmeasured(SimDisk);
+
+impl wrap::DiskHooks for Unmeasured {
+    fn inner(&self) -> &dyn Disk {
+        &self.0
+    }
+
+    fn free_space(&self, _directory: &Path) -> io::Result<Option<u64>> {
+        Ok(None)
+    }
+}
+
 #[test]
 fn a_script_without_options_can_work_on_a_small_full_disk() {
     let disk = disk(1);
     disk.set_capacity(Some(MIB));
     let (jobs, _) = fill(&small(&disk, WhenFull::Refuse).open(DIRECTORY).unwrap(), 500);
-    let queue = options(&disk).max_attempts(u32::MAX).open(DIRECTORY).unwrap();
+    let queue = options(&disk)
+        .disk(Arc::new(Unmeasured(disk.clone())))
+        .max_attempts(u32::MAX)
+        .open(DIRECTORY)
+        .unwrap();
     (0..10_000).for_each(|_| drop(take(&queue)));
     assert!(drain(&queue).into_iter().eq(0..jobs));
 }

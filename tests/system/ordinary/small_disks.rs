@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use stonelog::{Log, Options, Retention};
+use stonelog::{Log, Options, QueueOptions, Retention};
 
 use super::filesystem::{self, Filesystem};
 
@@ -31,6 +31,26 @@ fn run_a_queue(place: &Path) {
 #[test]
 fn a_queue_runs_on_a_small_disk() {
     filesystem::on(Filesystem::Tmpfs, 48, |place| run_a_queue(place));
+}
+
+#[test]
+fn a_default_queue_holds_thousands_of_jobs_on_two_mebibytes() {
+    filesystem::on(Filesystem::Tmpfs, 2, |place| {
+        for is_shared in [false, true] {
+            let queue = QueueOptions::new().shared(is_shared).open(place.join("queue")).unwrap();
+            let mut jobs = 0;
+            while queue.push_batch([[7; 100]; 10]).inspect_err(|it| assert!(it.is_no_space(), "{it}")).is_ok()
+            {
+                jobs += 10;
+            }
+            assert!(jobs > 5000, "{jobs}");
+            while jobs > 0 {
+                let batch = queue.take_batch(100, usize::MAX, std::time::Duration::MAX).unwrap();
+                jobs -= batch.len();
+                queue.ack_batch(batch).unwrap();
+            }
+        }
+    });
 }
 
 fn fill_and_free(place: &Path) {
