@@ -338,6 +338,8 @@ impl std::error::Error for Error {
 
 /// The value of `action` in an [`Error::Io`] for a failed sync.
 const SYNCING: &str = "syncing";
+/// The same for a thread that the system has refused.
+const STARTING_THREAD: &str = "starting a thread for";
 
 impl Error {
     /// Returns the error for an impossible state. Debug builds panic instead, so that no test can
@@ -356,6 +358,16 @@ impl Error {
         let needs_kind = disk::is_busy(&source) && source.kind() != io::ErrorKind::ResourceBusy;
         let source = if needs_kind { io::Error::new(io::ErrorKind::ResourceBusy, source) } else { source };
         Error::Io { action, path: path.to_path_buf(), position, source: Arc::new(source) }
+    }
+
+    /// The system has refused a thread. Its `EAGAIN` does not mean that a file is busy.
+    pub(crate) fn no_thread(path: &Path, source: io::Error) -> Error {
+        Error::Io {
+            action: STARTING_THREAD,
+            path: path.to_path_buf(),
+            position: None,
+            source: Arc::new(source),
+        }
     }
 
     /// Returns [`Error::NoSpace`] if the disk or the quota is full, and [`Error::Io`] otherwise.
@@ -476,6 +488,9 @@ mod tests {
         for (code, advice) in [
             (24, "ulimit -n"),
             (13, "which user"),
+            (1, "sandbox"),
+            (27, "ulimit -f"),
+            (30, "ReadWritePaths"),
             (20, "Check the path"),
             (30, "dmesg"),
             (5, "dmesg"),

@@ -1,7 +1,7 @@
 //! What the processes that share a log need from their machine. It is for Stonelog's own simulation, and may
 //! change in any release.
 //!
-//! Invariant: only the two waits and [`Host::park`] block. So no other process can hold up this one.
+//! Invariant: only the two waits, [`Host::join`] and [`Host::park`] block. So no other process can hold up this one.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -14,6 +14,8 @@ use super::Disk;
 pub use super::fork::Origin;
 use super::raw::without_signals;
 use crate::support::sync::{deadline, thread};
+
+pub(super) const THREAD_NAME: &str = "stonelog-shared";
 
 /// The machine, as one client of one directory sees it.
 pub trait Host: Send + Sync + Debug {
@@ -90,9 +92,13 @@ pub trait Host: Send + Sync + Debug {
 
     /// Calls `turn` in the background until it returns `false`.
     fn spawn(&self, mut turn: Box<dyn FnMut() -> bool + Send>) -> io::Result<()> {
-        let thread = thread::Builder::new().name("stonelog-shared".to_string());
+        let thread = thread::Builder::new().name(THREAD_NAME.to_string());
         without_signals(|| thread.spawn(move || while turn() {})).map(drop)
     }
+
+    /// Waits until the background has dropped `turn`, which keeps the directory open. Another thread calls this
+    /// after the last turn.
+    fn join(&self) {}
 
     /// Lets a thread of the program sleep until it is unparked.
     fn park(&self) {

@@ -35,7 +35,7 @@ pub use map::Map;
 pub(crate) use map::MapSlice;
 pub use os::OsDisk;
 #[cfg(unix)]
-pub(crate) use os::ownership::OtherOwner;
+pub(crate) use os::{inodes::lacks_inodes, ownership::OtherOwner};
 pub(crate) use raw::without_signals;
 pub(crate) use refusal::{is_busy, is_out_of_handles, is_passing, is_refusal};
 #[cfg(feature = "sim")]

@@ -90,6 +90,32 @@ pub(super) fn xfs_flags(file: &impl std::os::fd::AsRawFd) -> std::io::Result<u32
     }
 }
 
+/// What the system limits for each process.
+#[cfg(unix)]
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Resource {
+    OpenFiles,
+    FileBytes,
+}
+
+/// Returns `None` if there is no limit, or if a sandbox hides it. There, the call of `rustix` would panic.
+#[cfg(unix)]
+#[allow(
+    clippy::useless_conversion,
+    clippy::unnecessary_fallible_conversions,
+    reason = "the type differs by system"
+)]
+pub(super) fn soft_limit(resource: Resource) -> Option<u64> {
+    let number = match resource {
+        Resource::OpenFiles => libc::RLIMIT_NOFILE,
+        Resource::FileBytes => libc::RLIMIT_FSIZE,
+    };
+    let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
+    // SAFETY: the call writes only to `limit`.
+    let is_known = unsafe { libc::getrlimit(number, &raw mut limit) } == 0;
+    u64::try_from(limit.rlim_cur).ok().filter(|_| is_known && limit.rlim_cur != libc::RLIM_INFINITY)
+}
+
 /// Asks the CPU to load `range` of `map` into its cache. Does nothing on other CPUs than x86-64.
 #[inline(always)]
 pub(super) fn prefetch(map: &MmapRaw, range: Range<usize>) {

@@ -6,7 +6,7 @@ use std::fmt;
 use std::io;
 use std::path::Path;
 
-use super::{Damage, Error};
+use super::{Damage, Error, STARTING_THREAD};
 use crate::format::frame::MAX_PAYLOAD_BYTES;
 use crate::format::names::{REPAIR, id_of_store, shell};
 
@@ -15,6 +15,10 @@ const SHARING_ADVICE: &str = if cfg!(any(target_os = "linux", target_os = "macos
 } else {
     "On this system, the option shared and an Appender also allow only one process"
 };
+
+const THREAD_ADVICE: &str = "This process has reached its limit of threads, or has no memory for another stack. \
+                             Raise the limit of tasks (TasksMax, ulimit -u) or of memory (ulimit -v, ulimit -d). \
+                             Then try again";
 
 /// The error that has poisoned a log.
 struct Cause<'a>(&'a Error);
@@ -36,7 +40,14 @@ impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Error::Io { action, path, position, source } => {
-                write!(f, "{action} {} failed{}: {source}. ", shell(path), At(*position))?;
+                write!(f, "{action} {} failed{}: {source}", shell(path), At(*position))?;
+                if has_own_advice(source) {
+                    return Ok(());
+                }
+                f.write_str(". ")?;
+                if *action == STARTING_THREAD && source.kind() == io::ErrorKind::WouldBlock {
+                    return f.write_str(THREAD_ADVICE);
+                }
                 // The error cannot carry the owner: a `source` with a text would lose its errno.
                 #[cfg(unix)]
                 if let Some(other) = crate::disk::OtherOwner::behind(source, path) {
@@ -269,6 +280,10 @@ fn in_todays_terms(what: &str) -> &str {
 /// Returns the advice for [`Error::NoSpace`]. An open log names one of its files. A queue names its
 /// directory, and so does a log that cannot open. A salvage or a backup names a file of its target.
 fn space_advice(path: &Path) -> &'static str {
+    #[cfg(unix)]
+    if crate::disk::lacks_inodes(path) {
+        return "The filesystem has no inodes left, so delete some files there";
+    }
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let is_of_repair = path.ancestors().nth(3).is_some_and(|folder| folder.ends_with(REPAIR));
     if (id_of_store(&name).is_some() || name.starts_with("MANIFEST")) && !is_of_repair {
@@ -308,11 +323,19 @@ fn owner_advice(other: &crate::disk::OtherOwner) -> String {
     )
 }
 
+/// Whether `error` is the whole message of another error, such as that of a shared queue's owner.
+fn has_own_advice(error: &io::Error) -> bool {
+    let text = error.to_string();
+    let after_cause = text.split_once("(os error ").map(|(_, rest)| rest);
+    error.kind() == io::ErrorKind::Other && after_cause.is_some_and(|rest| rest.contains("). "))
+}
+
 /// Returns advice that tells the user how to fix an OS error.
 fn advice(error: &io::Error) -> &'static str {
     use io::ErrorKind as Kind;
-    // `std::io::ErrorKind` has no variants for these three errno values. The values are the same on
+    // `std::io::ErrorKind` has no variants for these errno values. The values are the same on
     // all unix systems.
+    const EPERM: i32 = 1;
     const EIO: i32 = 5;
     const ENFILE: i32 = 23;
     const EMFILE: i32 = 24;
@@ -320,9 +343,19 @@ fn advice(error: &io::Error) -> &'static str {
     if error.get_ref().is_some_and(|inner| inner.is::<object_store::Error>()) {
         return "Check the address of the object storage, the credentials, and the network. Then try again";
     }
+    #[cfg(unix)]
+    if error.raw_os_error() == Some(libc::EAFNOSUPPORT) {
+        return "Sharing needs Unix sockets, which this process may not use. Allow AF_UNIX in its sandbox \
+                (RestrictAddressFamilies)";
+    }
     match (error.kind(), error.raw_os_error().filter(|_| cfg!(unix))) {
+        (_, Some(EPERM)) => {
+            "The system forbids this call. Check the sandbox of this process, such as a seccomp filter \
+             (SystemCallFilter). Then check whether the file is immutable, or belongs to another user"
+        }
         (_, Some(EMFILE)) => {
-            "This process has too many open files. Close some files, or raise the limit (ulimit -n). Then try again"
+            "This process has too many open files. Close some files, or raise the limit (ulimit -n, LimitNOFILE). \
+             Then try again"
         }
         (_, Some(ENFILE)) => {
             "The system has too many open files. Close some files in any process. Then try again"
@@ -330,17 +363,20 @@ fn advice(error: &io::Error) -> &'static str {
         (_, Some(EIO)) => "The disk or its connection failed. Read the kernel log (dmesg)",
         (Kind::StorageFull | Kind::QuotaExceeded, _) => "The disk or the quota is full. Free some space",
         (Kind::FileTooLarge, _) => {
-            "Files of this size are not allowed here: check ulimit -f and the filesystem"
+            "Files of this size are not allowed here: check the limit (ulimit -f, LimitFSIZE) and the filesystem. \
+             For smaller files, lower the segment_bytes of a log, or the max_bytes of a queue"
         }
         (Kind::OutOfMemory, _) => {
-            "The system has no memory left for this process. Free some memory. Then try again"
+            "The system has no memory left for this process. Free some memory, or raise its limit (ulimit -v, \
+             MemoryMax). Then try again"
         }
         (Kind::PermissionDenied, _) => {
             "This process has no permission. Check which user runs it. Then check the owner and mode of the file \
-             and its directory"
+             and its directory, and the umask and the sandbox of the process"
         }
         (Kind::ReadOnlyFilesystem, _) => {
-            "The filesystem is read-only. If it was writable before, the disk failed. Read the kernel log (dmesg)"
+            "The filesystem is read-only for this process. Check how it is mounted, also in a sandbox \
+             (ReadWritePaths). If it was writable before, the disk failed: read the kernel log (dmesg)"
         }
         (Kind::StaleNetworkFileHandle, _) => {
             "The file server replaced or removed the file. First mount the filesystem again. Then open the log again"
@@ -348,6 +384,9 @@ fn advice(error: &io::Error) -> &'static str {
         (Kind::ResourceBusy, _) => {
             "Another program, such as a virus scanner, has the file open and does not share it. That does no \
              harm to the file. Try again in a moment"
+        }
+        (Kind::Unsupported, Some(_)) => {
+            "This call is missing here. Check the filesystem, and the sandbox of this process (SystemCallFilter)"
         }
         (Kind::NotADirectory, _) => "Check the path. A log is a directory, not a single file",
         (Kind::NotFound, _) => "Check the path. Find out whether somebody moved or removed files",

@@ -127,7 +127,7 @@ impl Engine<'_> {
 
     pub(crate) fn alarm(self, time: Duration, ring: impl Fn() + Send + Sync + 'static) -> Result<Alarm> {
         let directory = &self.core.shared.place.directory;
-        let failed = |error| Error::io("starting a thread for", directory, None, error);
+        let failed = |error| Error::no_thread(directory, error);
         let users = self.core.shared.tasks.users.clone();
         let task = Task::new(pool_of_process().map_err(failed)?, move || {
             let _using = users.enter();

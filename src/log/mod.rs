@@ -88,6 +88,9 @@ impl Drop for Handle {
             return;
         }
         if self.core.reads.is_live() {
+            if self.closed.lock().is_ok_and(|closed| closed.is_some()) {
+                self.core.shared.tasks.users.end();
+            }
             // Leave a read-only log open, so that its followers can continue.
             return;
         }

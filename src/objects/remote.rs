@@ -53,7 +53,7 @@ fn failed(action: &'static str, path: &Path, error: object_store::Error) -> Erro
 
 impl Remote {
     pub(super) fn start(store: Arc<dyn ObjectStore>, prefix: Path, part_bytes: u64) -> Result<Remote> {
-        let failed = |error| Error::io("starting", FilePath::new("a thread for requests"), None, error);
+        let failed = |error| Error::no_thread(FilePath::new("requests"), error);
         let started = Arc::new(Inbox::default());
         let inbox = started.clone();
         // The thread builds and drops the runtime. Dropping it inside another runtime would panic.

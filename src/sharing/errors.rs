@@ -77,8 +77,8 @@ pub(super) fn of_host(directory: &Path, error: io::Error) -> Error {
     if error.kind() != io::ErrorKind::Unsupported {
         return Error::io_or_no_space("sharing", directory, 4096, error);
     }
-    let why =
-        format!("cannot share {}: {error}. Choose another directory", crate::format::names::shell(directory));
+    let directory = crate::format::names::shell(directory);
+    let why = format!("cannot share {directory}: {error}. Choose another directory, or check the sandbox");
     Error::InvalidOption { option: "shared", why }
 }
 

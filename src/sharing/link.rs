@@ -142,7 +142,8 @@ impl<R: Role> Link<R> {
         });
         let running = link.clone();
         let mut ready = Vec::new();
-        link.host.spawn(Box::new(move || running.turn(&mut ready))).map_err(failed)?;
+        let spawned = link.host.spawn(Box::new(move || running.turn(&mut ready)));
+        spawned.map_err(|error| Error::no_thread(directory, error))?;
         Ok(link)
     }
 
@@ -412,7 +413,10 @@ impl<R: Role> Link<R> {
         }
         while life.stepping != Some(thread::current().id()) {
             if let Phase::Closed(outcome) = &life.phase {
-                return outcome.clone();
+                let outcome = outcome.clone();
+                drop(life);
+                self.host.join();
+                return outcome;
             }
             life.watchers.push(thread::current());
             drop(life);

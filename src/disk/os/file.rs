@@ -13,6 +13,7 @@ use std::os::windows::fs::FileExt;
 
 #[cfg(target_os = "linux")]
 use super::direct::Direct;
+use super::size_limit::SizeLimit;
 use super::{flush, reserve};
 use crate::disk::{DiskFile, FileIdentity, Map};
 #[cfg(target_os = "linux")]
@@ -21,6 +22,7 @@ use crate::disk::{WritableMap, raw};
 #[derive(Debug)]
 pub(super) struct OsFile {
     pub(super) file: File,
+    pub(super) size_limit: SizeLimit,
     /// A second handle of the file, for reads that bypass the page cache.
     #[cfg(target_os = "linux")]
     direct: Direct,
@@ -35,12 +37,21 @@ impl OsFile {
     pub(super) fn new(file: File) -> OsFile {
         OsFile {
             file,
+            size_limit: SizeLimit::default(),
             #[cfg(target_os = "linux")]
             direct: Direct::default(),
             #[cfg(target_os = "linux")]
             faults_need_no_space: std::sync::OnceLock::new(),
             #[cfg(windows)]
             read_only: None,
+        }
+    }
+
+    /// A file that is already beyond the limit may keep its length, or shrink.
+    fn check_growth(&self, length: u64) -> io::Result<()> {
+        match self.size_limit.check(length) {
+            Err(error) if length > self.length()? => Err(error),
+            _ => Ok(()),
         }
     }
 }
@@ -99,6 +110,8 @@ impl DiskFile for OsFile {
 
     #[cfg(unix)]
     fn write_at(&self, bytes: &[u8], position: u64) -> io::Result<usize> {
+        // The system shortens a write that only ends beyond the limit.
+        self.size_limit.check(position.saturating_add(1))?;
         FileExt::write_at(&self.file, bytes, position)
     }
 
@@ -117,10 +130,12 @@ impl DiskFile for OsFile {
     }
 
     fn set_length(&self, length: u64) -> io::Result<()> {
+        self.check_growth(length)?;
         self.file.set_len(length)
     }
 
     fn reserve(&self, length: u64) -> io::Result<()> {
+        self.check_growth(length)?;
         reserve::reserve(&self.file, self, length)
     }
 

@@ -31,7 +31,7 @@ impl OsDisk {
     /// The number of files that the system lets this process open, or 1,024 if it names no limit.
     pub(crate) fn allowed_open_files() -> usize {
         #[cfg(unix)]
-        let allowed = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+        let allowed = crate::disk::raw::soft_limit(crate::disk::raw::Resource::OpenFiles);
         #[cfg(not(unix))]
         let allowed: Option<u64> = None;
         allowed.map_or(4 * MOST_OPEN_FILES, |allowed| usize::try_from(allowed).unwrap_or(usize::MAX))

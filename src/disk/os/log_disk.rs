@@ -25,7 +25,7 @@ use rustix::io::Errno;
 use super::confirm::Confirmation;
 use super::file::OsFile;
 use super::lock::{self, LogDirectory};
-use super::permissions::{Permissions, mode_of};
+use super::permissions::{Permissions, create_directory, let_owner_in, mode_of};
 use super::{OsDisk, deletion, flush, limits};
 use crate::disk::fork::Unshared;
 use crate::disk::{Background, Closing, DirectoryEntry, Disk, DiskFile, Entered, LockAttempt, OpenMode};
@@ -65,12 +65,16 @@ impl Creation {
     /// member of the group still gives the file to that group, so that the others can go on.
     fn give_away(self, created: impl AsFd, mode: u32) -> io::Result<()> {
         let Some((user, group)) = self.owner else { return Ok(()) };
-        let changed = match rustix::fs::fchown(&created, Some(user), Some(group)) {
-            Err(Errno::PERM) => rustix::fs::fchown(&created, None, Some(group)),
-            changed => changed,
+        let status = rustix::fs::fstat(&created)?;
+        // A sandbox may kill a process that calls `chown`, even if that would change nothing.
+        let is_theirs = status.st_uid == user.as_raw() && status.st_gid == group.as_raw();
+        let changed = match (!is_theirs).then(|| rustix::fs::fchown(&created, Some(user), Some(group))) {
+            Some(Err(Errno::PERM)) => rustix::fs::fchown(&created, None, Some(group)),
+            changed => changed.unwrap_or(Ok(())),
         };
         match changed {
             Err(Errno::PERM) => Ok(()),
+            Ok(()) if is_theirs && Mode::from_raw_mode(status.st_mode) == mode_of(mode) => Ok(()),
             // Set the mode again, because root's umask may have removed some permissions.
             changed => Ok(changed.and_then(|()| rustix::fs::fchmod(&created, mode_of(mode)))?),
         }
@@ -181,6 +185,7 @@ fn open_file(parent: impl AsFd, name: &OsStr, flags: OFlags, mode: u32) -> io::R
 /// Creates a file. Returns an error if the name already exists.
 fn create_file(parent: impl AsFd, name: &OsStr, creation: Creation, mode: u32) -> io::Result<File> {
     let file = open_file(parent, name, OFlags::RDWR | OFlags::CREATE | OFlags::EXCL, mode)?;
+    let_owner_in(&file, mode);
     creation.give_away(&file, mode)?;
     Ok(file)
 }
@@ -222,7 +227,7 @@ impl Disk for Directory {
     fn create_dir(&self, path: &Path) -> io::Result<()> {
         let (parent, name) = self.parent(path)?;
         let mode = self.creation.permissions.directory();
-        rustix::fs::mkdirat(&parent, name, mode_of(mode))?;
+        create_directory(parent.as_fd(), Path::new(name), mode)?;
         if self.creation.owner.is_some() {
             let created = open_directory(parent.as_fd(), name)?;
             // Another process may have replaced the new directory with an unrelated one. To protect

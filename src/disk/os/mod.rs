@@ -26,6 +26,8 @@ mod direct;
 mod faults;
 mod file;
 mod flush;
+#[cfg(unix)]
+pub(super) mod inodes;
 mod limits;
 #[cfg(unix)]
 mod lock;
@@ -39,6 +41,7 @@ mod process_id;
 mod reserve;
 #[cfg(any(target_os = "linux", target_os = "macos"))]
 mod sharing;
+mod size_limit;
 #[cfg(windows)]
 mod windows;
 #[cfg(windows)]
@@ -124,11 +127,7 @@ impl Disk for OsDisk {
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
         #[cfg(unix)]
-        return std::os::unix::fs::DirBuilderExt::mode(
-            &mut fs::DirBuilder::new(),
-            self.permissions.directory(),
-        )
-        .create(path);
+        return permissions::create_directory(rustix::fs::CWD, path, self.permissions.directory());
         #[cfg(windows)]
         return fs::create_dir(path);
     }
@@ -219,6 +218,10 @@ impl Disk for OsDisk {
 
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let file = OsFile::new(self.options(mode).open(path)?);
+        #[cfg(unix)]
+        if mode == OpenMode::CreateNew {
+            permissions::let_owner_in(&file.file, self.permissions.file());
+        }
         #[cfg(windows)]
         let file = OsFile { read_only: (mode == OpenMode::Read).then(|| path.to_path_buf()), ..file };
         Ok(Arc::new(file))

@@ -47,6 +47,39 @@ pub(super) fn mode_of(bits: u32) -> rustix::fs::Mode {
     rustix::fs::Mode::from_raw_mode((bits & 0o7777) as rustix::fs::RawMode)
 }
 
+/// Gives the owner of a new file its part of `mode`, if the umask has taken that. Services often have the umask
+/// 0177, with which nobody could enter a new directory.
+#[cfg(unix)]
+#[allow(clippy::useless_conversion, reason = "the type differs by system")]
+pub(super) fn let_owner_in(created: impl std::os::fd::AsFd, mode: u32) {
+    let changed = rustix::fs::fstat(&created).and_then(|status| {
+        let found = u32::from(status.st_mode);
+        let wanted = found | mode & 0o700;
+        if wanted == found { Ok(()) } else { rustix::fs::fchmod(&created, mode_of(wanted)) }
+    });
+    // Some filesystems have no modes. Elsewhere, the next use of the file reports it.
+    if let Err(error) = changed {
+        tracing::debug!(%error, "a new file keeps the mode that the umask has left it");
+    }
+}
+
+/// Creates a directory that its owner can use.
+#[cfg(unix)]
+pub(super) fn create_directory(
+    parent: std::os::fd::BorrowedFd<'_>,
+    name: &std::path::Path,
+    mode: u32,
+) -> std::io::Result<()> {
+    use rustix::fs::{Mode, OFlags};
+    rustix::fs::mkdirat(parent, name, mode_of(mode))?;
+    // A change by name could follow a link. If the umask even forbids reading, the next use reports that.
+    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    if let Ok(created) = rustix::fs::openat(parent, name, flags, Mode::empty()) {
+        let_owner_in(created, mode);
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::Permissions;

@@ -7,7 +7,7 @@
 //! overwrites one byte of that record.
 //!
 //! This module calls `fallocate` directly, to avoid glibc's emulation. If the filesystem does not
-//! support `fallocate`, the module appends zeros to the file.
+//! support `fallocate`, or a sandbox forbids it, the module appends zeros to the file.
 #![expect(clippy::disallowed_types, reason = "this module wraps the OS file API")]
 
 use std::fs::File;
@@ -59,7 +59,8 @@ fn allocate(handle: &File, old: u64, length: u64) -> io::Result<()> {
         }
     }
     allocated.map_err(|error| match error {
-        Errno::OPNOTSUPP | Errno::NOSYS => io::ErrorKind::Unsupported.into(),
+        // If it is the file that may not change, the zeros fail too.
+        Errno::OPNOTSUPP | Errno::NOSYS | Errno::PERM | Errno::ACCESS => io::ErrorKind::Unsupported.into(),
         error => error.into(),
     })
 }

@@ -123,7 +123,7 @@ impl Core {
         rounds: Option<Arc<Rounds>>,
     ) -> Result<Arc<Core>> {
         let has_threads = parts.options.disk.background() == Background::Threads && parts.manifest.is_some();
-        let failed = |error| Error::io("starting a thread for", &parts.place.directory, None, error);
+        let failed = |error| Error::no_thread(&parts.place.directory, error);
         let pool = has_threads.then(threads::of_process).transpose().map_err(failed)?;
         let core = Arc::new_cyclic(|this| {
             let tasks = pool.map_or_else(Tasks::default, |pool| tasks_on(&pool, this, rounds));

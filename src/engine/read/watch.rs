@@ -44,11 +44,20 @@ impl Reads {
         }
         match threads::of_process() {
             Ok(pool) => {
-                let reads = Arc::downgrade(self);
-                let sweep = move || reads.upgrade().iter().for_each(|reads| reads.sweep());
+                let sweep = self.in_background(Reads::sweep);
                 live.sweeper.get_or_init(|| Task::new(pool, sweep)).demand_within(SWEEP_EVERY);
             }
             Err(error) => tracing::warn!(%error, "a thread that closes deleted files could not be started"),
+        }
+    }
+
+    /// Whoever drops a closed log waits for `work`, which keeps the directory open.
+    fn in_background(self: &Arc<Reads>, work: fn(&Reads)) -> impl Fn() + Send + Sync + use<> {
+        let reads = Arc::downgrade(self);
+        let users = self.shared.tasks.users.clone();
+        move || {
+            let Some(_using) = users.enter() else { return };
+            reads.upgrade().iter().for_each(|reads| work(reads));
         }
     }
 
@@ -67,11 +76,11 @@ impl Reads {
         }
         if !live.is_watched.swap(true, Ordering::AcqRel) {
             *lock(&live.trouble) = None;
-            let reads = self.clone();
+            let look_on = self.in_background(Reads::look_on);
             let thread = thread::Builder::new().name("stonelog-watch".to_string());
-            if let Err(error) = without_signals(|| thread.spawn(move || reads.look_on())) {
+            if let Err(error) = without_signals(|| thread.spawn(look_on)) {
                 live.is_watched.store(false, Ordering::Release);
-                return Err(Error::io("starting a thread for", &self.shared.place.directory, None, error));
+                return Err(Error::no_thread(&self.shared.place.directory, error));
             }
         }
         lock(&live.trouble).clone().map_or(Ok(()), Err)

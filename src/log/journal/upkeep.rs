@@ -74,7 +74,7 @@ impl JournalUpkeep {
         let directory = log.core()?.shared.place.directory.clone();
         let has_threads = options.disk.background() == Background::Threads;
         let pool = has_threads.then(pool_of_process).transpose();
-        let pool = pool.map_err(|error| Error::io("starting a thread for", &directory, None, error))?;
+        let pool = pool.map_err(|error| Error::no_thread(&directory, error))?;
         let has_records = !log.offsets().is_empty() || !lock(&members).crashed().is_empty();
         let room = Room::new(options.segment_bytes, log.segments().iter().map(|it| it.length).sum());
         let state =

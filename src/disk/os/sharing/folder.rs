@@ -5,13 +5,14 @@
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::path::Path;
 
 use rustix::fs::{AtFlags, Dir, FlockOperation, Gid, Mode, OFlags, Stat, Uid};
 use rustix::io::Errno;
 
 use crate::disk::fork::Unshared;
 use crate::disk::host::Census;
-use crate::disk::os::permissions::{Permissions, mode_of};
+use crate::disk::os::permissions::{Permissions, create_directory, mode_of};
 use crate::disk::refusal::is_full;
 
 pub(super) const NAME: &str = "sharing";
@@ -51,9 +52,9 @@ impl Folder {
             opened => return opened.inspect(|folder| folder.follow(manifest)),
         }
         let permissions = manifest.map_or(of_new_log, |status| permissions_of(&status));
-        match rustix::fs::mkdirat(log, NAME, mode_of(permissions.sharing())) {
-            Ok(()) | Err(Errno::EXIST) => Folder::open(log).inspect(|folder| folder.follow(manifest)),
-            Err(error) => Err(error.into()),
+        match create_directory(log, Path::new(NAME), permissions.sharing()) {
+            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
+            _ => Folder::open(log).inspect(|folder| folder.follow(manifest)),
         }
     }
 
@@ -64,9 +65,14 @@ impl Folder {
         if status.st_uid != manifest.st_uid && !self.names().is_ok_and(|names| names.is_empty()) {
             return;
         }
-        let _ = rustix::fs::fchown(self, None, Some(Gid::from_raw(manifest.st_gid)));
+        // A sandbox may kill a process that calls `chown`, even if that would change nothing.
+        if status.st_gid != manifest.st_gid {
+            let _ = rustix::fs::fchown(self, None, Some(Gid::from_raw(manifest.st_gid)));
+        }
         let _ = rustix::fs::fchmod(self, mode_of(permissions_of(&manifest).sharing()));
-        let _ = rustix::fs::fchown(self, Some(Uid::from_raw(manifest.st_uid)), None);
+        if status.st_uid != manifest.st_uid {
+            let _ = rustix::fs::fchown(self, Some(Uid::from_raw(manifest.st_uid)), None);
+        }
     }
 
     fn names(&self) -> io::Result<Vec<String>> {

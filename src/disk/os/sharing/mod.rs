@@ -28,8 +28,10 @@ use super::file::OsFile;
 use super::permissions::Permissions;
 use super::{deletion, process_id};
 use crate::disk::Disk;
-use crate::disk::host::{Census, Fate, Host, Interest, Socket};
+use crate::disk::host::{Census, Fate, Host, Interest, Socket, THREAD_NAME};
+use crate::disk::raw::without_signals;
 use crate::disk::refusal::is_full;
+use crate::support::sync::scoped;
 
 /// macOS counts a timeout in 31 bits of milliseconds.
 const LONGEST_TIMEOUT: Duration = Duration::from_secs(20 * 24 * 60 * 60);
@@ -56,6 +58,7 @@ pub(super) struct OsHost {
     bell_writer: UnixStream,
     spin_of_thread: Spin,
     spin_of_caller: Spin,
+    thread: Mutex<Option<scoped::JoinHandle<()>>>,
 }
 
 /// Whether any process shares the log in this directory.
@@ -99,6 +102,7 @@ impl OsHost {
             bell_writer,
             spin_of_thread: Spin::default(),
             spin_of_caller: Spin::default(),
+            thread: Mutex::default(),
         })
     }
 
@@ -292,6 +296,19 @@ impl Host for OsHost {
     fn ring(&self) {
         // If the socket is full, the reader wakes anyway.
         let _ = (&self.bell_writer).write(&[0]);
+    }
+
+    fn spawn(&self, mut turn: Box<dyn FnMut() -> bool + Send>) -> io::Result<()> {
+        let thread = scoped::Builder::new().name(THREAD_NAME.to_string());
+        let started = without_signals(|| thread.spawn(move || while turn() {}))?;
+        *self.thread.lock().unwrap_or_else(PoisonError::into_inner) = Some(started);
+        Ok(())
+    }
+
+    fn join(&self) {
+        let thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
+        // Its panic is already printed.
+        let _ = thread.map(scoped::JoinHandle::join);
     }
 }
 

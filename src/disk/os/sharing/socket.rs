@@ -50,7 +50,7 @@ impl OsSocket {
         let address = address(&short_path(folder.as_fd()).unwrap_or_else(|| path.into()).join(NAME))?;
         rustix::net::bind(&descriptor.0, &address).map_err(|error| match error {
             Errno::PERM | Errno::OPNOTSUPP | Errno::NOSYS => {
-                unsupported("this filesystem has no Unix sockets")
+                unsupported("this process cannot make a Unix socket there")
             }
             other => other.into(),
         })?;
