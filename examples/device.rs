@@ -4,8 +4,9 @@
 //! sensor | cargo run --release --example device -- DIRECTORY HOST:PORT
 //! ```
 //!
-//! Each line of the input is a reading. An upload is one connection, with a line "ID READING" for each. The
-//! receiver answers "ok". After a failure or a crash, readings can come twice, so it skips the ids that it has.
+//! Each line of the input is a reading. An upload is one connection, with the queue's identity in its first
+//! line, and a line "ID READING" for each reading. The receiver answers "ok". After a failure or a crash, readings
+//! can come twice, so it skips the ids that it has for this identity.
 
 use std::io::{self, BufRead, Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -30,7 +31,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         if readings.is_empty() {
             continue;
         }
-        match upload(address, &readings) {
+        // If the queue has lost its files, the ids begin at 0 again, and the identity changes.
+        match upload(address, &queue.identity()?, &readings) {
             Ok(()) => queue.ack_batch(readings)?,
             Err(error) => {
                 eprintln!("the upload to {address} has failed, and is tried again: {error}");
@@ -50,11 +52,12 @@ fn store_readings(queue: &Queue) -> io::Result<()> {
     Ok(())
 }
 
-fn upload(address: &str, readings: &[Job]) -> io::Result<()> {
+fn upload(address: &str, identity: &str, readings: &[Job]) -> io::Result<()> {
     let line = |reading: &Job| [format!("{} ", reading.id()).as_bytes(), reading, b"\n"].concat();
     let mut link = TcpStream::connect(address)?;
     link.set_read_timeout(Some(Duration::from_secs(60)))?;
     link.set_write_timeout(Some(Duration::from_secs(60)))?;
+    writeln!(link, "{identity}")?;
     link.write_all(&readings.iter().flat_map(line).collect::<Vec<u8>>())?;
     link.shutdown(Shutdown::Write)?;
     let mut answer = [0; 2];

@@ -71,3 +71,20 @@ fn the_device_uploads_in_order_across_kills_and_outages() {
     assert!(stats.dropped > 0 && arrived.len() as u64 + stats.dropped >= stored, "{stats:?}");
     assert_eq!([stats.waiting, stats.failed], [0, 0]);
 }
+
+#[test]
+fn a_device_that_has_lost_its_files_sends_another_identity() {
+    let directory = tempfile::tempdir().unwrap();
+    let first_upload = || {
+        let receiver = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut device = start(directory.path(), &receiver, &mut 0, 1);
+        let upload = std::io::read_to_string(receiver.accept().unwrap().0).unwrap();
+        device.kill().unwrap();
+        device.wait().unwrap();
+        let identity = stonelog::Queue::open(directory.path()).unwrap().identity().unwrap();
+        assert_eq!(upload, format!("{identity}\n0 {:02000}\n", 0));
+        std::fs::remove_dir_all(directory.path()).unwrap();
+        identity
+    };
+    assert_ne!(first_upload(), first_upload());
+}
