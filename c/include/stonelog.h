@@ -11,11 +11,14 @@
  *           keeps the bytes or strings that you pass. Bytes that you get are read-only, not
  *           aligned, and not followed by a NUL.
  * Handles   Free each handle once, when no other call uses it. Any order works: a handle may
- *           outlive the one that it came from. Freeing NULL does nothing.
+ *           outlive the one that it came from. Freeing NULL does nothing. When all handles of a
+ *           directory are freed, nothing holds it, so you can unmount its filesystem.
  * Threads   Each handle can move between threads. Its type says whether they may use it at the same
  *           time. Do not cancel a thread during a call: close the log or the queue, which wakes it.
- * Times     Times are milliseconds. A timeout of 0 does not wait, and STONELOG_FOREVER has no
- *           limit. A negative time is an error.
+ * Stack     Each call fits into 48 KiB of stack, also one that repairs. Your callback comes on top.
+ * Times     Times are milliseconds, and STONELOG_FOREVER has no limit. A negative time is an error.
+ * Waits     A timeout limits only the wait for a record, a job, room or a lock. Even with 0, a call
+ *           can wait for the disk, and for many syncs of another call. See "An event loop" below.
  * Signals   Stonelog installs no handler, and raises no SIGPIPE. Its threads block all signals
  *           except faults and SIGPROF. A signal ends no call. No function is safe in a signal
  *           handler.
@@ -34,7 +37,15 @@
 extern "C" {
 #endif
 
-/* The version of the library, such as "0.1.0". The string is never freed. */
+/* The version of this header. The number is MAJOR * 1000000 + MINOR * 1000 + PATCH. */
+#define STONELOG_VERSION "0.1.8"
+#define STONELOG_VERSION_MAJOR 0
+#define STONELOG_VERSION_MINOR 1
+#define STONELOG_VERSION_PATCH 8
+#define STONELOG_VERSION_NUMBER                                                                    \
+    (STONELOG_VERSION_MAJOR * 1000000L + STONELOG_VERSION_MINOR * 1000L + STONELOG_VERSION_PATCH)
+
+/* The version of the library, which can be later. The string is never freed. */
 const char *stonelog_version(void);
 
 /* ---- Results and errors ---------------------------------------------------------------------- */
@@ -72,6 +83,10 @@ const char *stonelog_version(void);
 #define STONELOG_ERR_QUEUE_FULL (-27)        /* the queue is at a limit; the call did nothing */
 #define STONELOG_ERR_JOB_EXPIRED (-28)       /* the time limit has passed: stop the work */
 #define STONELOG_ERR_UNANSWERED (-29)        /* no answer from the process that serves the queue */
+
+/* A short text for any result, also for an unknown one. The string is never freed. The message of
+ * an error says more. */
+const char *stonelog_strerror(int result);
 
 /* Threads may share an error. */
 typedef struct stonelog_error stonelog_error;
@@ -339,7 +354,10 @@ void stonelog_consumer_free(stonelog_consumer *consumer);
 /* Threads may share a queue. It hands out each job until a worker acknowledges it. */
 typedef struct stonelog_queue stonelog_queue;
 
-/* Opens or creates a queue in a directory. A damaged queue repairs itself, and counts the loss. */
+/* Opens or creates a queue in a directory. A damaged queue repairs itself, and counts the loss.
+ *
+ * If its jobs do not fit a new MAX_BYTES, the result is STONELOG_ERR_INVALID. Then open it without
+ * that option, cancel some of the oldest jobs, free it, and try again. device.c does that. */
 int stonelog_queue_open(const char *directory, const stonelog_options *options,
                         stonelog_queue **queue, stonelog_error **error);
 
@@ -351,12 +369,20 @@ int stonelog_queue_stop(stonelog_queue *queue, stonelog_error **error);
  * not ended come again, as after a crash. Other processes go on. You can close a queue twice. */
 int stonelog_queue_close(stonelog_queue *queue, stonelog_error **error);
 
-/* An open queue closes as soon as its jobs have ended. An error of that becomes a warning. */
+/* An open queue closes as soon as its jobs have ended, and its lists are freed. An error of that
+ * becomes a warning. */
 void stonelog_queue_free(stonelog_queue *queue);
 
 /* Makes all earlier pushes and acknowledgements durable. Only an interval needs that. Call it
  * before you tell another machine the id of a job. */
 int stonelog_queue_sync(stonelog_queue *queue, stonelog_error **error);
+
+#define STONELOG_IDENTITY_SIZE 33 /* 32 hexadecimal digits, and a NUL */
+
+/* Writes a text that changes when ids can repeat: after the loss of all files, a restore, or damage
+ * that hides what it has cost. A receiver that skips duplicates compares it together with the id.
+ * Read it after the take, for each upload. A copy of the files keeps it, also in a disk image. */
+int stonelog_queue_identity(stonelog_queue *queue, char *identity, stonelog_error **error);
 
 /* Adds a job of up to 16 MiB, or a 16th of MAX_BYTES. By default, it is durable when the call
  * returns. After STONELOG_ERR_IO, STONELOG_ERR_POISONED or STONELOG_ERR_UNANSWERED, it may be
@@ -427,7 +453,7 @@ int stonelog_job_get(const stonelog_job *job, uint64_t *id, uint32_t *attempts, 
 int stonelog_job_ack(stonelog_job *job, stonelog_error **error);
 
 /* The job comes again after its backoff, or is set aside after its last attempt. The reason may be
- * NULL. The queue keeps its first 1,000 bytes, and `log-repair queue` shows them. */
+ * NULL. The queue keeps its first 1,000 bytes, and stonelog_list_next gives them. */
 int stonelog_job_fail(stonelog_job *job, const char *reason, stonelog_error **error);
 
 /* The same for a job that can never succeed. It is set aside at once. */
@@ -438,6 +464,66 @@ int stonelog_job_extend(stonelog_job *job, stonelog_error **error);
 
 /* A job that has not ended fails without a reason. */
 void stonelog_job_free(stonelog_job *job);
+
+/* ---- Listing and changing jobs --------------------------------------------------------------- */
+
+/* It gives jobs by their ids, oldest first, and takes none. It holds about 1 MiB of them, so it can
+ * be behind the queue. Only one thread at a time may use it. */
+typedef struct stonelog_list stonelog_list;
+
+#define STONELOG_JOBS_ALL 40
+#define STONELOG_JOBS_FAILED 41 /* those that are set aside; they take space until you act */
+
+int stonelog_list_open(stonelog_queue *queue, int which, stonelog_list **list,
+                       stonelog_error **error);
+
+/* Gives the next job, or STONELOG_NONE. An error ends the list. `reason` says why the last attempt
+ * has failed, or is empty. It and `data` are valid until the next call with this list. */
+int stonelog_list_next(stonelog_list *list, uint64_t *id, uint32_t *attempts, const void **data,
+                       size_t *length, const char **reason, stonelog_error **error);
+
+void stonelog_list_free(stonelog_list *list);
+
+/* Durably gives failed jobs all their attempts again. It skips other ids, and counts the jobs that
+ * it has `changed`. After an error, some of them may have changed. */
+int stonelog_queue_retry_failed(stonelog_queue *queue, const uint64_t *ids, size_t count,
+                                uint64_t *changed, stonelog_error **error);
+
+/* The same, but it removes the failed jobs for ever. It also works if the queue is full. */
+int stonelog_queue_discard_failed(stonelog_queue *queue, const uint64_t *ids, size_t count,
+                                  uint64_t *changed, stonelog_error **error);
+
+/* The same for all jobs that no worker has. An id that no push has got is an error. */
+int stonelog_queue_cancel(stonelog_queue *queue, const uint64_t *ids, size_t count,
+                          uint64_t *changed, stonelog_error **error);
+
+/* ---- An event loop --------------------------------------------------------------------------- */
+
+/* Of the calls with a queue or a job, only stonelog_job_get and stonelog_queue_stop never wait. So
+ * leave the others to a thread, also pushes and borrows. This loop never waits:
+ *
+ *     static int ends[2]; // a socketpair; the loop polls ends[0]
+ *
+ *     static void *serve_jobs(void *queue) { // the thread
+ *         stonelog_job *job;
+ *         while (stonelog_queue_take(queue, STONELOG_FOREVER, &job, NULL) == STONELOG_OK) {
+ *             bool is_done = false;
+ *             if (write(ends[1], &job, sizeof job) > 0 && read(ends[1], &is_done, 1) && is_done)
+ *                 stonelog_job_ack(job, NULL);
+ *             stonelog_job_free(job);
+ *         }
+ *         return NULL;
+ *     }
+ *
+ *     static stonelog_job *begin_job(void) { // the loop, when ends[0] is readable
+ *         stonelog_job *job;
+ *         return read(ends[0], &job, sizeof job) == sizeof job ? job : NULL;
+ *     }
+ *
+ *     static bool end_job(bool is_done) { // the loop, at any later time
+ *         return write(ends[0], &is_done, 1) == 1;
+ *     }
+ */
 
 #ifdef __cplusplus
 }

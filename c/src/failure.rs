@@ -10,7 +10,7 @@ use std::io;
 use stonelog::Misfit;
 
 use crate::numbers::*;
-use crate::units::message_for_c;
+use crate::wording::message_for_c;
 
 pub type Result<T> = std::result::Result<T, Failure>;
 

@@ -11,6 +11,7 @@ mod call;
 mod consumer;
 mod failure;
 mod job;
+mod listing;
 mod log;
 mod numbers;
 mod options;
@@ -22,6 +23,7 @@ mod recovery;
 mod settings;
 mod units;
 mod warnings;
+mod wording;
 
 use std::ffi::c_char;
 
@@ -34,6 +36,6 @@ extern "C" fn stonelog_version() -> *const c_char {
 const _: () = {
     const fn moves<T: Send>() {}
     const fn is_shared<T: Send + Sync>() {}
-    moves::<(reader::Reader, job::Job, stonelog::Record)>();
+    moves::<(reader::Reader, job::Job, listing::List, stonelog::Record)>();
     is_shared::<(log::Log, queue::Queue, consumer::Consumer, options::Options, failure::Error)>();
 };

@@ -106,3 +106,8 @@ pub const STAT_UNCOUNTED_LOSSES: usize = 6;
 pub const STAT_OLDEST_MS: usize = 7;
 pub const STAT_OLDEST_DUE_MS: usize = 8;
 pub const STAT_TAKING_PROCESSES: usize = 9;
+
+pub const IDENTITY_SIZE: usize = 33;
+
+pub const JOBS_ALL: c_int = 40;
+pub const JOBS_FAILED: c_int = 41;

@@ -2,7 +2,7 @@
 //!
 //! Invariant: the handle has no lock, because a forked child goes on using a shared queue.
 
-use std::ffi::{c_int, c_void};
+use std::ffi::{c_char, c_int, c_void};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -74,6 +74,23 @@ extern "C" fn stonelog_queue_stop(queue: Option<&Queue>, error: Out<Box<Error>>)
 #[unsafe(no_mangle)]
 extern "C" fn stonelog_queue_sync(queue: Option<&Queue>, error: Out<Box<Error>>) -> c_int {
     call(error, || Ok(required(queue, "queue")?.inner.sync()?))
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn stonelog_queue_identity(
+    queue: Option<&Queue>,
+    identity: Out<c_char>,
+    error: Out<Box<Error>>,
+) -> c_int {
+    call(error, || {
+        let text = required(queue, "queue")?.inner.identity()?;
+        assert!(text.len() < IDENTITY_SIZE, "an identity is longer than the header says");
+        for (index, byte) in text.bytes().chain([0]).enumerate() {
+            // SAFETY: the header demands room for `IDENTITY_SIZE`.
+            unsafe { identity.set_element(index, c_char::from_ne_bytes([byte])) };
+        }
+        Ok(())
+    })
 }
 
 #[unsafe(no_mangle)]

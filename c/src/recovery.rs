@@ -8,7 +8,7 @@ use std::ops::Range;
 use stonelog::{Recovery, Repaired};
 
 use crate::numbers::*;
-use crate::units::message_for_c;
+use crate::wording::message_for_c;
 
 pub struct Report {
     pub flags: u32,

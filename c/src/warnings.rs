@@ -14,7 +14,7 @@ use tracing::level_filters::LevelFilter;
 use tracing::{Event, Level, Metadata, Subscriber, span};
 
 use crate::numbers::{LEVEL_ERROR, LEVEL_WARNING};
-use crate::units::message_for_c;
+use crate::wording::message_for_c;
 
 pub type WarningCallback = unsafe extern "C" fn(context: *mut c_void, level: c_int, message: *const c_char);
 

@@ -46,9 +46,20 @@ void fail(const char *file, int line, const char *what) {
     _exit(1);
 }
 
+/* Whether it names no call or option as Rust does. */
+static bool is_in_terms_of_c(const char *message) {
+    const char *words[] = {"::",       " max_",   " truncate_", "_limit",
+                           "_timeout", "_bytes ", "option s"};
+    for (size_t i = 0; i < sizeof words / sizeof *words; i++) {
+        if (strstr(message, words[i]))
+            return false;
+    }
+    return true;
+}
+
 void check_result(const char *file, int line, int result, int expected, const char *words) {
     const char *message = stonelog_error_message(error);
-    bool is_right = words ? strstr(message, words) && !strstr(message, "::") : !error;
+    bool is_right = words ? strstr(message, words) && is_in_terms_of_c(message) : !error;
     if (result != expected || !is_right) {
         fprintf(stderr, "the result is %d, and %d was expected\n", result, expected);
         fail(file, line, message);

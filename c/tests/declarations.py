@@ -6,7 +6,7 @@ As a program, it prints the lines of the header. A release keeps them in release
 import re
 from pathlib import Path
 
-HANDLES = {"Error", "Options", "Log", "Record", "Reader", "Consumer", "Queue", "Job"}
+HANDLES = {"Error", "Options", "Log", "Record", "Reader", "Consumer", "Queue", "Job", "List"}
 TYPES = {
     "": "void",
     "bool": "bool",
@@ -28,6 +28,8 @@ def one_line(text):
 
 def of_header(text):
     code = re.sub(r"/\*.*?\*/", "", text, flags=re.S)
+    # Only the version differs between releases.
+    code = re.sub(r"^#define STONELOG_VERSION.*", "", code.replace("\\\n", ""), flags=re.M)
     numbers = re.findall(r"^#define \w+ .+", code, flags=re.M)
     code = re.sub(r'^(#.*|extern "C" \{|\})$', "", code, flags=re.M)
     return [one_line(item) for item in numbers + code.split(";")[:-1]]

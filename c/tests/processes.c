@@ -3,6 +3,7 @@
 #include "check.h"
 
 #include <fcntl.h>
+#include <limits.h>
 #include <signal.h>
 #include <sys/mman.h>
 #include <sys/resource.h>
@@ -392,6 +393,64 @@ TEST(no_file_gets_a_standard_descriptor) {
     char paths[2][16] = {"", ""};
     CHECK(readlink("/proc/self/fd/0", paths[0], 15) > 0 && strcmp(paths[0], "/dev/null") == 0);
     CHECK(readlink("/proc/self/fd/1", paths[1], 15) > 0 && strcmp(paths[1], "/dev/null") == 0);
+}
+
+static bool has_open_files_in(const char *directory) {
+    char here[PATH_MAX], place[PATH_MAX + 16], text[PATH_MAX + 128];
+    bool is_held = false;
+    CHECK(getcwd(here, sizeof here));
+    snprintf(place, sizeof place, "%s/%s", here, directory);
+    for (int number = 0; number < 64; number++) {
+        char link[32];
+        snprintf(link, sizeof link, "/proc/self/fd/%d", number);
+        ssize_t length = readlink(link, text, sizeof text - 1);
+        text[length < 0 ? 0 : length] = 0;
+        is_held |= strstr(text, place) != NULL;
+    }
+    FILE *maps = fopen("/proc/self/maps", "r");
+    CHECK(maps);
+    while (fgets(text, sizeof text, maps))
+        is_held |= strstr(text, place) != NULL;
+    fclose(maps);
+    return is_held;
+}
+
+/* Otherwise, the program could not unmount the card. */
+TEST(nothing_holds_the_directory_of_a_freed_log) {
+    for (uint64_t round = 0; round < 6; round++) {
+        stonelog_log *log = open_log(OPTIONS(STONELOG_OPT_SEGMENT_BYTES, 4096));
+        stonelog_log *outside = open_log(OPTIONS(STONELOG_OPT_READ_ONLY, 1));
+        stonelog_reader *reader = NULL;
+        stonelog_consumer *consumer = NULL;
+        OK(stonelog_reader_open(outside, round, &reader, &error));
+        OK(stonelog_consumer_open(outside, "consumer", &consumer, &error));
+        OK(stonelog_log_append(log, (char[3000]){0}, 3000, NULL, &error));
+        OK(stonelog_reader_wait(reader, STONELOG_FOREVER, NULL, NULL, NULL, &error));
+        GIVES(NONE, stonelog_reader_wait(reader, 1, NULL, NULL, NULL, &error));
+        OK(stonelog_log_truncate_front(log, round, &error));
+        CHECK(has_open_files_in("log"));
+        stonelog_log_free(log);
+        if (round % 2)
+            stonelog_log_free(outside);
+        stonelog_consumer_free(consumer);
+        stonelog_reader_free(reader);
+        if (round % 2 == 0)
+            stonelog_log_free(outside);
+        CHECK(!has_open_files_in("log"));
+    }
+}
+
+QUEUE_TEST(nothing_holds_the_directory_of_a_freed_queue) {
+    for (int round = 0; round < (is_shared ? 16 : 4); round++) {
+        stonelog_queue *queue = open_queue(OPTIONS(SHARING, INTERVAL(1)));
+        stonelog_queue *client = is_shared ? open_queue(OPTIONS(SHARING)) : NULL;
+        push(queue, "job", OPTIONS(STONELOG_OPT_DELAY_MS, 1));
+        finish(take(queue, "job", 1));
+        CHECK(has_open_files_in("queue"));
+        stonelog_queue_free(round % 2 ? queue : client);
+        stonelog_queue_free(round % 2 ? client : queue);
+        CHECK(!has_open_files_in("queue"));
+    }
 }
 
 TEST(freeing_returns_the_descriptors) {

@@ -12,8 +12,10 @@ from support import (
     PATIENCE,
     PREFIX,
     SANITIZERS,
+    TESTS,
     Case,
     build,
+    build_tests,
     needs_shared_library,
     output_of,
     run,
@@ -21,13 +23,17 @@ from support import (
 )
 
 
-def receive(server, answer):
+def receive_with_identity(server, answer):
     server.settimeout(PATIENCE)
     link, _ = server.accept()
     with link, link.makefile() as upload:
-        lines = upload.readlines()
+        identity, *lines = upload.readlines()
         link.sendall(answer)
-    return lines
+    return identity.strip(), lines
+
+
+def receive(server, answer):
+    return receive_with_identity(server, answer)[1]
 
 
 def start_device(program, server):
@@ -63,6 +69,31 @@ class Device(Case):
         self.check_device(build("shared", "device.c", *SANITIZERS), is_shared=True, kills=7)
         self.check_device(build("static", "device.c", package="stonelog-static"), is_shared=False)
 
+    def test_a_receiver_gets_the_new_readings_after_all_files_are_emptied(self):
+        program = build("device", "device.c")
+        arrived = {}
+        for reading in "before", "after":
+            with socket.create_server(("127.0.0.1", 0)) as server, start_device(program, server) as device:
+                print(reading, file=device.stdin, flush=True)
+                for answer in b"no", b"ok":
+                    identity, (line,) = receive_with_identity(server, answer)
+                    arrived.setdefault((identity, line.split()[0]), line)
+            for file in filter(Path.is_file, Path("device.queue").iterdir()):
+                file.write_bytes(b"")
+        self.assertEqual(list(arrived.values()), ["0 before\n", "0 after\n"])
+
+    def test_it_shrinks_the_larger_queue_of_an_earlier_firmware(self):
+        with stonelog.Queue("device.queue", max_bytes=4 << 20) as queue:
+            for _ in range(10):
+                queue.push_batch([b"7" * 2000] * 100)
+        program = build("device", "device.c", *SANITIZERS)
+        with socket.create_server(("127.0.0.1", 0)) as server, start_device(program, server):
+            ids = []
+            while 999 not in ids:
+                ids += [int(line.split()[0]) for line in receive(server, b"ok")]
+        self.assertEqual(ids, list(range(ids[0], 1000)))
+        self.assertIn(len(ids), range(200, 500))
+
     def test_with_cmake(self):
         run("cmake", "-B", "build", f"-DCMAKE_PREFIX_PATH={PREFIX}")
         run("cmake", "--build", "build")
@@ -89,6 +120,15 @@ class Go(Case):
             self.assertRaises(stonelog.OffsetError, log.read, 0)
             self.assertIn("has the log open for writing", run("./static", "log", status=1))
 
+    def test_500_goroutines_with_slow_syncs_need_few_threads(self):
+        shutil.copytree(CRATE / "examples/go", ".", dirs_exist_ok=True)
+        shutil.copy(TESTS / "programs/slow_syncs.c", ".")
+        shutil.copy(TESTS / "programs/many_goroutines.go", "main.go")
+        run("go", "build", "-tags", "static", "-o", "many", env=os.environ | {"CGO_ENABLED": "1", "CC": "cc"})
+        records, threads = map(int, run("./many", env=os.environ | {"GOMAXPROCS": "2"}).split())
+        self.assertEqual(records, 500)
+        self.assertLess(threads, 80)
+
 
 class Manual(Case):
     def program(self, language):
@@ -106,3 +146,11 @@ class Manual(Case):
     def test_the_queue_in_cpp(self):
         program = build("mails", self.program("cpp"), *SANITIZERS, compiler=("c++", "-std=c++17"))
         self.assertEqual(run(program), "reset password\nnewsletter\n")
+
+    def test_the_event_loop_of_the_header(self):
+        header = (PREFIX / "include/stonelog.h").read_text().split("---- An event loop")[1]
+        Path("from_header.h").write_text("".join(re.findall(r"^ \*     (.*\n)", header, flags=re.M)))
+        program = build_tests(TESTS / "programs/event_loop.c", "-I.", "-DFROM_HEADER")
+        for kind in "unshared", "shared":
+            os.mkdir(kind)
+            run(program, f"the_loop_goes_on_while_no_sync_ends_{kind}", cwd=kind)

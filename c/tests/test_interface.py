@@ -64,9 +64,27 @@ class Interface(Case):
         Path("null.c").write_text("\n".join(['#include "check.h"', "TEST(null) {", *calls, "}\n"]))
         run(build_tests("null.c", "-I", TESTS, *SANITIZERS), "null")
 
-    def test_the_header_stands_alone_and_pkg_config_has_the_version(self):
-        source = "#include <stonelog.h>\n#include <stdio.h>\nint main(void) { puts(stonelog_version()); }\n"
+    def test_the_header_stands_alone_and_has_the_version_of_the_library_and_pkg_config(self):
+        source = """#include <stonelog.h>
+            #include <stdio.h>
+            #if STONELOG_VERSION_NUMBER >= 1008
+            int main(void) {
+                printf("%s %s %ld ", stonelog_version(), STONELOG_VERSION, STONELOG_VERSION_NUMBER);
+                printf("%d.%d.%d", STONELOG_VERSION_MAJOR, STONELOG_VERSION_MINOR, STONELOG_VERSION_PATCH);
+            }
+            #endif
+            """
         Path("version.c").write_text(source)
+        version = run("pkg-config", "--modversion", "stonelog").strip()
+        number = int("".join(part.zfill(3) for part in version.split(".")))
         for compiler in ("cc", "-std=c99", "-Wstrict-prototypes"), ("c++", "-std=c++11"):
             program = build("version", "version.c", compiler=compiler)
-            self.assertEqual(run(program), run("pkg-config", "--modversion", "stonelog"))
+            self.assertEqual(run(program), f"{version} {version} {number} {version}")
+
+    def test_each_result_has_its_own_text(self):
+        results = re.findall(r"^#define (STONELOG_(?:OK|NONE|STOPPED|ERR_\w+)) ", "\n".join(HEADER), flags=re.M)
+        calls = "".join(f"puts(stonelog_strerror({result}));" for result in [*results, "-9999"])
+        Path("texts.c").write_text(f"#include <stonelog.h>\n#include <stdio.h>\nint main(void) {{ {calls} }}\n")
+        texts = run(build("texts", "texts.c")).splitlines()
+        self.assertGreater(len(results), 30)
+        self.assertEqual(len(set(texts) - {""}), len(results) + 1)

@@ -1,10 +1,14 @@
 """Runs the tests that are written in C."""
 
 import os
+import re
+import subprocess
+import unittest
 from pathlib import Path
 
 import stonelog
 from support import (
+    CRATE,
     PATIENCE,
     PREFIX,
     SANITIZERS,
@@ -38,6 +42,26 @@ class Programs(Case):
         Path("leak.c").write_text(f'#include "check.h"\nTEST(leak) {{ {leak} }}\n')
         program = build_tests("leak.c", "-I", TESTS, *SANITIZERS)
         self.assertIn("detected memory leaks", run(program, "leak", status=1))
+
+    def test_the_thread_sanitizer_needs_the_suppression_of_the_manual(self):
+        (rule,) = re.findall("`(called_from_lib:.*?)`", (CRATE / "../docs/library/C.md").read_text())
+        Path("rules").write_text(rule)
+        program = build("threads", "-D_GNU_SOURCE", TESTS / "programs/limited.c", "-fsanitize=thread", "-no-pie")
+        # The sanitizer's fixed addresses can collide with random ones.
+        command = "setarch", "--addr-no-randomize", program, "queue", "shared"
+        if subprocess.run([*command[:2], "true"], capture_output=True, check=False).returncode != 0:
+            command = command[2:]
+        self.assertIn("data race", run(*command, status=66, env=os.environ | {"TSAN_OPTIONS": "symbolize=0"}))
+        self.assertEqual(run(*command, env=os.environ | {"TSAN_OPTIONS": "suppressions=rules"}), "ok\n")
+
+    @unittest.skipUnless(os.environ.get("STONELOG_FULL"), "Valgrind takes long")
+    def test_valgrind_finds_no_error_and_no_lost_block(self):
+        program = build("work", "-D_GNU_SOURCE", TESTS / "programs/limited.c")
+        options = "--leak-check=full", "--errors-for-leak-kinds=definite,indirect", "--error-exitcode=9"
+        for kind in "log", "through", "queue", "shared":
+            report = run("valgrind", *options, program, kind, kind)
+            self.assertTrue(report.startswith("ok\n"), report)
+            self.assertLess(int(re.search(r"in use at exit: ([\d,]+)", report)[1].replace(",", "")), 200_000)
 
     def test_two_copies_in_plugins(self):
         plugin = TESTS / "programs/plugin.c", "-shared", "-fPIC"

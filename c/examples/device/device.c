@@ -3,9 +3,10 @@
  *     cc device.c -o device -pthread $(pkg-config --cflags --libs stonelog-static)
  *     sensor | ./device DIRECTORY HOST PORT
  *
- * Each line of the input is a reading. An upload is one connection, with a line "ID READING" for
- * each. The receiver answers "ok". After a failure or a crash, readings can come twice, so it skips
- * the ids that it has. SIGTERM or Ctrl-C stops the device, and the rest waits for its next start.
+ * Each line of the input is a reading. An upload is one connection, with the queue's identity in
+ * its first line, and a line "ID READING" for each reading. The receiver answers "ok". After a
+ * failure or a crash, readings can come twice, so it skips the ids that it has for this identity.
+ * SIGTERM or Ctrl-C stops the device, and the rest waits for its next start.
  *
  * To spare the flash, set STONELOG_DURABILITY_INTERVAL. Then call stonelog_queue_sync between the
  * borrow and the upload. Otherwise, a power cut gives ids that the receiver has to new readings.
@@ -40,6 +41,29 @@ static void print_warning(void *context, int level, const char *message) {
     fprintf(context, "%s: %s\n", level == STONELOG_LEVEL_ERROR ? "error" : "warning", message);
 }
 
+/* Cancels a tenth of the readings, the oldest ones. Returns false if there are none. */
+static bool drop_some_readings(const char *directory) {
+    stonelog_error *error = NULL;
+    stonelog_queue *unlimited = NULL;
+    stonelog_list *oldest = NULL;
+    int64_t stats[STONELOG_STAT_WAITING + 1];
+    if (stonelog_queue_open(directory, NULL, &unlimited, &error) < 0 ||
+        stonelog_queue_stats(unlimited, stats, STONELOG_STAT_WAITING + 1, &error) < 0 ||
+        stonelog_list_open(unlimited, STONELOG_JOBS_ALL, &oldest, &error) < 0)
+        die(stonelog_error_message(error));
+    size_t wanted = (size_t)stats[STONELOG_STAT_WAITING] / 10 + 1, count = 0;
+    uint64_t *ids = calloc(wanted, sizeof *ids);
+    while (ids && count < wanted &&
+           stonelog_list_next(oldest, &ids[count], NULL, NULL, NULL, NULL, &error) == STONELOG_OK)
+        count++;
+    if (error || stonelog_queue_cancel(unlimited, ids, count, NULL, &error) < 0)
+        die(stonelog_error_message(error));
+    free(ids);
+    stonelog_list_free(oldest);
+    stonelog_queue_free(unlimited);
+    return count > 0;
+}
+
 static void open_queue(const char *directory) {
     stonelog_error *error = NULL;
     stonelog_options *options = NULL;
@@ -48,8 +72,15 @@ static void open_queue(const char *directory) {
     /* In a long outage, the oldest readings give way. The opening reports a bad option. */
     stonelog_options_set(options, STONELOG_OPT_MAX_BYTES, 1 << 20, NULL);
     stonelog_options_set(options, STONELOG_OPT_WHEN_FULL, STONELOG_FULL_DROP_OLDEST, NULL);
-    if (stonelog_queue_open(directory, options, &queue, &error) < 0)
-        die(stonelog_error_message(error));
+    for (;;) {
+        int result = stonelog_queue_open(directory, options, &queue, &error);
+        if (result == STONELOG_OK)
+            break;
+        /* These options are valid, so an earlier firmware has stored more than they allow. */
+        if (result != STONELOG_ERR_INVALID || !drop_some_readings(directory))
+            die(stonelog_error_message(error));
+        stonelog_error_free(error);
+    }
     stonelog_options_free(options);
 }
 
@@ -121,11 +152,17 @@ static bool send_reading(int link, const stonelog_job *reading) {
 }
 
 static bool upload(const char *host, const char *port, stonelog_job **readings, size_t count) {
+    /* If the queue has lost its files, the ids begin at 0 again, and this changes. */
+    char identity[STONELOG_IDENTITY_SIZE];
+    stonelog_error *error = NULL;
+    if (stonelog_queue_identity(queue, identity, &error) < 0)
+        die(stonelog_error_message(error));
     int link = connect_to(host, port);
     if (link < 0)
         return false;
+    bool has_begun = send_bytes(link, identity, strlen(identity)) && send_bytes(link, "\n", 1);
     size_t sent = 0;
-    while (sent < count && send_reading(link, readings[sent]))
+    while (has_begun && sent < count && send_reading(link, readings[sent]))
         sent++;
     char answer[2];
     bool is_accepted = sent == count && shutdown(link, SHUT_WR) == 0 &&

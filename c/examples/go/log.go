@@ -25,6 +25,16 @@ func check(code C.int, failure **C.stonelog_error) error {
 	return &Error{int(code), C.GoString(C.stonelog_error_message(*failure))}
 }
 
+// A call in C keeps its thread while it waits for the disk, so Go would start a thread for each
+// goroutine. The others wait here instead. The appends that have a slot share one sync.
+var slots = make(chan struct{}, 32)
+
+// takeSlot waits for a slot, and returns the function that frees it.
+func takeSlot() func() {
+	slots <- struct{}{}
+	return func() { <-slots }
+}
+
 // Log is an open log. Goroutines may share it, but Close must be the last call.
 type Log struct{ handle *C.stonelog_log }
 
@@ -42,6 +52,7 @@ func Open(directory string) (*Log, error) {
 
 // Append returns the record's offset when the record is on the disk.
 func (l *Log) Append(record []byte) (uint64, error) {
+	defer takeSlot()()
 	var offset C.uint64_t
 	var failure *C.stonelog_error
 	data := unsafe.Pointer(unsafe.SliceData(record))
@@ -51,6 +62,7 @@ func (l *Log) Append(record []byte) (uint64, error) {
 
 // Read returns a copy of a record.
 func (l *Log) Read(offset uint64) ([]byte, error) {
+	defer takeSlot()()
 	var record *C.stonelog_record
 	var data unsafe.Pointer
 	var length C.size_t
@@ -73,6 +85,7 @@ func (l *Log) Offsets() (uint64, uint64, error) {
 
 // TruncateFront removes the records below first.
 func (l *Log) TruncateFront(first uint64) error {
+	defer takeSlot()()
 	var failure *C.stonelog_error
 	return check(C.stonelog_log_truncate_front(l.handle, C.uint64_t(first), &failure), &failure)
 }

@@ -39,7 +39,8 @@ TEST(a_misuse_costs_no_attempt) {
     FAILS(MISUSE, "`jobs`", stonelog_queue_take_batch(queue, 1, 9, 0, NULL, &count, &error));
     FAILS(MISUSE, "`count`", stonelog_queue_take_batch(queue, 1, 9, 0, jobs, NULL, &error));
     FAILS(MISUSE, "length", stonelog_queue_take_batch(queue, SIZE_MAX, 9, 0, jobs, &count, &error));
-    FAILS(INVALID, "max_jobs", stonelog_queue_take_batch(queue, 0, 9, 0, jobs, &count, &error));
+    FAILS(INVALID, "`max_jobs`", stonelog_queue_take_batch(queue, 0, 9, 0, jobs, &count, &error));
+    FAILS(INVALID, "`max_bytes`", stonelog_queue_take_batch(queue, 1, 0, 0, jobs, &count, &error));
 
     jobs[0] = take(queue, "one", 1);
     FAILS(MISUSE, "another queue", stonelog_queue_ack_batch(other, jobs, 1, &error));
@@ -69,7 +70,7 @@ TEST(a_bad_option_opens_nothing) {
     LOG_REFUSES("octal", STONELOG_OPT_FILE_MODE, 640);
     LOG_REFUSES("negative", STONELOG_OPT_RETAIN_BYTES, -1);
     LOG_REFUSES("uint32_t", STONELOG_OPT_MAX_RECORD_BYTES, INT64_C(1) << 32);
-    LOG_REFUSES("segment_bytes", STONELOG_OPT_SEGMENT_BYTES, 1);
+    LOG_REFUSES("OPT_SEGMENT_BYTES", STONELOG_OPT_SEGMENT_BYTES, 1);
     LOG_REFUSES("STONELOG_REPAIR_", STONELOG_OPT_AUTO_REPAIR, true);
     LOG_REFUSES("STONELOG_DURABILITY_", STONELOG_OPT_DURABILITY, STONELOG_REPAIR_NEVER);
     LOG_REFUSES("needs", STONELOG_OPT_DURABILITY, STONELOG_DURABILITY_INTERVAL);
@@ -88,9 +89,9 @@ TEST(a_bad_option_opens_nothing) {
     QUEUE_REFUSES("needs STONELOG_OPT_MAX_BYTES", STONELOG_OPT_WHEN_FULL, STONELOG_FULL_REFUSE);
     QUEUE_REFUSES("needs", STONELOG_OPT_BACKOFF_FIRST_MS, 1);
     QUEUE_REFUSES("needs", STONELOG_OPT_BACKOFF_LONGEST_MS, 1);
-    QUEUE_REFUSES("max_bytes", STONELOG_OPT_MAX_BYTES, 1);
-    QUEUE_REFUSES("max_attempts", STONELOG_OPT_MAX_ATTEMPTS, 0);
-    QUEUE_REFUSES("max_tracked_jobs", STONELOG_OPT_MAX_TRACKED_JOBS, 0);
+    QUEUE_REFUSES("OPT_MAX_BYTES", STONELOG_OPT_MAX_BYTES, 1);
+    QUEUE_REFUSES("OPT_MAX_ATTEMPTS", STONELOG_OPT_MAX_ATTEMPTS, 0);
+    QUEUE_REFUSES("OPT_MAX_TRACKED_JOBS", STONELOG_OPT_MAX_TRACKED_JOBS, 0);
     stonelog_options *options = OPTIONS(STONELOG_OPT_CREATE_IF_MISSING, 0);
     FAILS(NOT_FOUND, "new", stonelog_queue_open("new", options, &queue, &error));
     OK(stonelog_options_set_bytes(options, STONELOG_OPT_KEY, "k", 1, &error));
@@ -113,12 +114,12 @@ TEST(a_bad_option_pushes_nothing) {
     stonelog_queue *queue = open_queue(NULL);
     FAILS(INVALID, "-128 to 127", try_push(queue, OPTIONS(STONELOG_OPT_PRIORITY, 128)));
     FAILS(INVALID, "DELAY_MS is -1", try_push(queue, OPTIONS(STONELOG_OPT_DELAY_MS, -1)));
-    FAILS(INVALID, "delay", try_push(queue, OPTIONS(STONELOG_OPT_DELAY_MS, STONELOG_FOREVER)));
+    FAILS(INVALID, "DELAY_MS", try_push(queue, OPTIONS(STONELOG_OPT_DELAY_MS, STONELOG_FOREVER)));
     FAILS(INVALID, "to a push", try_push(queue, OPTIONS(STONELOG_OPT_SHARED, 1)));
     stonelog_options *options = OPTIONS(STONELOG_OPT_PRIORITY, 0);
     for (size_t length = 0; length <= sizeof key; length += sizeof key) {
         OK(stonelog_options_set_bytes(options, STONELOG_OPT_KEY, key, length, &error));
-        FAILS(INVALID, "key", try_push(queue, options));
+        FAILS(INVALID, "OPT_KEY", try_push(queue, options));
     }
     CHECK(push(queue, "first", NULL) == 0);
     stonelog_queue_free(queue);

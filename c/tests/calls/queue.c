@@ -64,7 +64,8 @@ QUEUE_TEST(delays_priorities_and_keys_survive_a_reopening) {
     bool is_new = true;
     OK(stonelog_queue_push(queue, "again", 5, keyed, &id, &is_new, &error));
     CHECK(id == 2 && !is_new);
-    FAILS(INVALID, "key", stonelog_queue_push_batch(queue, &data, &length, 1, keyed, NULL, &error));
+    FAILS(INVALID, "STONELOG_OPT_KEY",
+          stonelog_queue_push_batch(queue, &data, &length, 1, keyed, NULL, &error));
     CHECK(stat_of(queue, STONELOG_STAT_WAITING) == 4 && stat_of(queue, STONELOG_STAT_DELAYED) == 1);
     CHECK(stat_of(queue, STONELOG_STAT_OLDEST_DUE_MS) >= 0);
     finish(take(queue, "high", 1));

@@ -1,0 +1,33 @@
+// Appends from 500 goroutines with the example's Log. It prints its records, and its threads.
+package main
+
+import (
+	"fmt"
+	"runtime/pprof"
+	"sync"
+)
+
+func must(err error) {
+	if err != nil {
+		panic(err)
+	}
+}
+
+func main() {
+	log, err := Open("log")
+	must(err)
+	var appends sync.WaitGroup
+	for i := 0; i < 500; i++ {
+		appends.Add(1)
+		go func() {
+			defer appends.Done()
+			_, err := log.Append([]byte("reading"))
+			must(err)
+		}()
+	}
+	appends.Wait()
+	_, end, err := log.Offsets()
+	must(err)
+	must(log.Close())
+	fmt.Println(end, pprof.Lookup("threadcreate").Count())
+}
