@@ -25,6 +25,7 @@ pub use consumer::Consumer;
 pub use follower::Follower;
 pub(crate) use for_queue::{Alarm, BackupHold};
 pub use journal::Journal;
+use journal::OpenJournal;
 pub use reader::{Reader, Record, RecordRef, Records};
 pub use scrub::Scrub;
 pub use snapshot::{Snapshot, SnapshotInfo, SnapshotWriter};
@@ -144,10 +145,10 @@ impl Log {
         Options::new().open_read_only(directory)
     }
 
-    fn serve(opened: Opened, disk: Arc<dyn Disk>, journal: Option<&Journal>) -> Result<Log> {
+    fn serve(opened: Opened, disk: Arc<dyn Disk>, journal: Option<&dyn OpenJournal>) -> Result<Log> {
         let journal = journal.filter(|_| !opened.is_read_only());
         let membership = journal.map(|journal| journal.admit(opened.place())).transpose()?;
-        let core = Core::serve(opened.parts, membership, journal.and_then(Journal::rounds))?;
+        let core = Core::serve(opened.parts, membership, journal.and_then(OpenJournal::rounds))?;
         if core.shared.place.use_maps {
             let owner: Weak<Core> = Arc::downgrade(&core);
             map_limit::add_owner(owner);

@@ -90,6 +90,50 @@ impl Options {
         Log::serve(opened, self.disk_to_use(), None)
     }
 
+    /// Lets [`open`](Options::open) repair a log, as `log-repair` would, where nobody can run that tool.
+    /// It does so only if it would otherwise return [`Error::Damaged`], or a read-only log.
+    ///
+    /// [`Log::repaired`](crate::Log::repaired) then says what was lost. A repair reads the whole log. It
+    /// moves the files that it replaces to `repair/`, and keeps those of the last four automatic repairs.
+    /// Above 64 MiB, it keeps fewer, but always those of the last one.
+    ///
+    /// On a full disk, the repair corrects stores in place, and uses the space that the log has
+    /// reserved. If the log needs more, it deletes the replaced files, with a warning. The repair needs
+    /// about 32 KiB from these sources, and room for a copy of a store that was renamed or shifted.
+    /// Otherwise, `open` returns [`Error::NoSpace`].
+    ///
+    /// ```
+    /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let directory = tempfile::tempdir()?;
+    /// use stonelog::{AutoRepair, Log, Options};
+    ///
+    /// Log::open(directory.path())?.append("21.5 degrees")?;
+    /// std::fs::remove_file(directory.path().join("MANIFEST"))?;
+    ///
+    /// let log = Options::new().auto_repair(AutoRepair::AcceptLoss).open(directory.path())?;
+    /// if let Some(repaired) = log.repaired()? {
+    ///     assert!(repaired.lost.is_empty() && repaired.lost_values);
+    ///     eprintln!("{repaired}"); // or tell your server
+    ///     log.acknowledge_repair()?;
+    /// }
+    /// assert_eq!(&*log.read(0)?, b"21.5 degrees");
+    /// # Ok(log.close()?)
+    /// # }
+    /// ```
+    ///
+    /// - After a crash, the next `open` completes the repair. It leaves a person's unfinished
+    ///   repair to that person.
+    /// - It never touches the files of another program, or those of a later format version.
+    /// - If the newest store is lost, the log skips more offsets than that store can have had, so
+    ///   that it reuses none. Keep [`Options::segment_bytes`] the same for that.
+    /// - `open` does not read sealed segments, so it does not notice a damaged record in one.
+    ///   Reading that record gives [`Error::Damaged`].
+    pub fn auto_repair(mut self, repair: AutoRepair) -> Options {
+        self.auto_repair = repair;
+        self.repair = (repair != AutoRepair::Never).then_some(automatic::repair);
+        self
+    }
+
     fn open_when_free(&self, directory: &Path, source: &dyn PartSource) -> Result<Opened> {
         let deadline = Deadline::after(self.lock_timeout);
         let is_taken = |error: &Error| matches!(error, Error::Locked { .. }) || error.is_busy_file();
@@ -111,12 +155,10 @@ impl Options {
             Ok(opened) => opened.is_read_only(),
             Err(error) => matches!(error, Error::Damaged(_) | Error::RepairUnfinished { .. }),
         };
-        if !needs_repair || self.auto_repair == AutoRepair::Never {
-            return opened;
-        }
+        let Some(repair) = self.repair.filter(|_| needs_repair) else { return opened };
         // A log that damage has made read-only holds the lock, which the repair needs.
         drop(opened);
-        automatic::repair(self, directory)?;
+        repair(self, directory)?;
         // If no repair was allowed, this gives the first result again.
         self.open_with_room(directory, source)
     }

@@ -5,6 +5,7 @@ pub(crate) mod retention;
 mod simulated;
 
 use std::ops::RangeInclusive;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -136,6 +137,9 @@ pub struct Options {
     pub(crate) readers_see_appended: bool,
     pub(crate) on_damage: DamagePolicy,
     pub(crate) auto_repair: AutoRepair,
+    /// `None` with [`AutoRepair::Never`]. Only the setter names the function, so a program that never calls
+    /// the setter does not link the repair.
+    pub(crate) repair: Option<Repair>,
     pub(crate) lock_timeout: Duration,
     pub(crate) first_offset: Option<u64>,
     pub(crate) file_mode: Option<u32>,
@@ -143,6 +147,9 @@ pub struct Options {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) journal: <Options as HasJournal>::Setting,
 }
+
+/// Repairs the log in a directory, as far as the options allow.
+pub(crate) type Repair = fn(&Options, &Path) -> Result<()>;
 
 /// Declares a type that a higher layer defines: a journal has a log, and a log has options.
 pub(crate) trait HasJournal {
@@ -174,6 +181,7 @@ impl Options {
             readers_see_appended: false,
             on_damage: DamagePolicy::Refuse,
             auto_repair: AutoRepair::Never,
+            repair: None,
             lock_timeout: Duration::ZERO,
             first_offset: None,
             file_mode: None,
@@ -310,49 +318,6 @@ impl Options {
     /// Sets what to do if the log is damaged.
     pub fn on_damage(mut self, policy: DamagePolicy) -> Options {
         self.on_damage = policy;
-        self
-    }
-
-    /// Lets [`open`](Options::open) repair a log, as `log-repair` would, where nobody can run that tool.
-    /// It does so only if it would otherwise return [`Error::Damaged`], or a read-only log.
-    ///
-    /// [`Log::repaired`](crate::Log::repaired) then says what was lost. A repair reads the whole log. It
-    /// moves the files that it replaces to `repair/`, and keeps those of the last four automatic repairs.
-    /// Above 64 MiB, it keeps fewer, but always those of the last one.
-    ///
-    /// On a full disk, the repair corrects stores in place, and uses the space that the log has
-    /// reserved. If the log needs more, it deletes the replaced files, with a warning. The repair needs
-    /// about 32 KiB from these sources, and room for a copy of a store that was renamed or shifted.
-    /// Otherwise, `open` returns [`Error::NoSpace`].
-    ///
-    /// ```
-    /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// # let directory = tempfile::tempdir()?;
-    /// use stonelog::{AutoRepair, Log, Options};
-    ///
-    /// Log::open(directory.path())?.append("21.5 degrees")?;
-    /// std::fs::remove_file(directory.path().join("MANIFEST"))?;
-    ///
-    /// let log = Options::new().auto_repair(AutoRepair::AcceptLoss).open(directory.path())?;
-    /// if let Some(repaired) = log.repaired()? {
-    ///     assert!(repaired.lost.is_empty() && repaired.lost_values);
-    ///     eprintln!("{repaired}"); // or tell your server
-    ///     log.acknowledge_repair()?;
-    /// }
-    /// assert_eq!(&*log.read(0)?, b"21.5 degrees");
-    /// # Ok(log.close()?)
-    /// # }
-    /// ```
-    ///
-    /// - After a crash, the next `open` completes the repair. It leaves a person's unfinished
-    ///   repair to that person.
-    /// - It never touches the files of another program, or those of a later format version.
-    /// - If the newest store is lost, the log skips more offsets than that store can have had, so
-    ///   that it reuses none. Keep [`Options::segment_bytes`] the same for that.
-    /// - `open` does not read sealed segments, so it does not notice a damaged record in one.
-    ///   Reading that record gives [`Error::Damaged`].
-    pub fn auto_repair(mut self, repair: AutoRepair) -> Options {
-        self.auto_repair = repair;
         self
     }
 

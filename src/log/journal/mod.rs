@@ -152,12 +152,28 @@ impl fmt::Debug for Journal {
 }
 
 /// What the options of a log say about a journal. With each of them, a crashed log finds its part.
+///
+/// These are trait objects, so a program without a journal does not link one, nor the repair that it needs.
 #[derive(Debug, Clone, Default)]
 pub(crate) enum JournalSetting {
     #[default]
     None,
-    Shared(Journal),
-    Cached(JournalCache),
+    Shared(Arc<dyn OpenJournal>),
+    Cached(Arc<dyn PartSource>),
+}
+
+/// What the opening of a log needs from its journal.
+pub(crate) trait OpenJournal: PartSource {
+    /// Fails in a forked child.
+    fn check_process(&self) -> Result<()>;
+
+    /// Forgets a member whose log was recovered. The next checkpoint frees its part.
+    fn release(&self, member: u64);
+
+    /// What the log at `place` needs to share its commits.
+    fn admit(&self, place: &Place) -> Result<Membership>;
+
+    fn rounds(&self) -> Option<Arc<Rounds>>;
 }
 
 impl HasJournal for Options {
@@ -169,10 +185,10 @@ impl JournalSetting {
     ///
     /// # Errors
     /// [`Error::Forked`].
-    pub(super) fn shared(&self) -> Result<Option<&Journal>> {
+    pub(super) fn shared(&self) -> Result<Option<&dyn OpenJournal>> {
         let JournalSetting::Shared(journal) = self else { return Ok(None) };
-        journal.upkeep()?;
-        Ok(Some(journal))
+        journal.check_process()?;
+        Ok(Some(journal.as_ref()))
     }
 }
 
@@ -181,10 +197,7 @@ impl PartSource for JournalSetting {
         match self {
             JournalSetting::None => JournalFiles.part(disk, directory, member),
             JournalSetting::Cached(cache) => cache.part(disk, directory, member),
-            JournalSetting::Shared(journal) => match journal.part_of(member) {
-                Some(part) => Ok(Some(part)),
-                None => JournalFiles.part(disk, directory, member),
-            },
+            JournalSetting::Shared(journal) => journal.part(disk, directory, member),
         }
     }
 }
@@ -193,14 +206,14 @@ impl Options {
     /// Lets the log share its syncs with the other logs of `journal`. Both must be on the same
     /// [`Options::disk`]. You can add or drop this option each time that you open the log.
     pub fn journal(mut self, journal: &Journal) -> Options {
-        self.journal = JournalSetting::Shared(journal.clone());
+        self.journal = JournalSetting::Shared(Arc::new(journal.clone()));
         self
     }
 
     /// For `stonelog-cluster`, and not promised: takes the log's part of its journal from `cache`.
     #[doc(hidden)]
     pub fn journal_cache(mut self, cache: &JournalCache) -> Options {
-        self.journal = JournalSetting::Cached(cache.clone());
+        self.journal = JournalSetting::Cached(Arc::new(cache.clone()));
         self
     }
 
@@ -281,21 +294,30 @@ impl Journal {
             Err(Error::Forked { directory: upkeep.directory.clone() })
         }
     }
+}
 
-    /// The part of a member that is not open.
-    fn part_of(&self, member: u64) -> Option<Arc<Part>> {
-        lock(&self.handle.upkeep.running.members).crashed().get(&member).cloned()
+impl PartSource for Journal {
+    fn part(&self, disk: &dyn Disk, directory: &Path, member: u64) -> Result<Option<Arc<Part>>> {
+        let known = lock(&self.handle.upkeep.running.members).crashed().get(&member).cloned();
+        match known {
+            Some(part) => Ok(Some(part)),
+            None => JournalFiles.part(disk, directory, member),
+        }
+    }
+}
+
+impl OpenJournal for Journal {
+    fn check_process(&self) -> Result<()> {
+        self.upkeep().map(drop)
     }
 
-    /// Forgets a member whose log was recovered. The next checkpoint frees its part.
-    pub(super) fn release(&self, member: u64) {
+    fn release(&self, member: u64) {
         let upkeep = &self.handle.upkeep;
         upkeep.release(member);
         upkeep.running.checkpoint_task.demand_within(CHECKPOINT_AFTER);
     }
 
-    /// What the log at `place` needs to share its commits.
-    pub(super) fn admit(&self, place: &Place) -> Result<Membership> {
+    fn admit(&self, place: &Place) -> Result<Membership> {
         let upkeep = &self.handle.upkeep;
         let there = redo::path_between(&place.directory, &upkeep.directory);
         let back = redo::path_between(&upkeep.directory, &place.directory);
@@ -315,7 +337,7 @@ impl Journal {
         Ok(Membership { journal: upkeep.clone(), link, path_back, handles, is_eager })
     }
 
-    pub(super) fn rounds(&self) -> Option<Arc<Rounds>> {
+    fn rounds(&self) -> Option<Arc<Rounds>> {
         self.handle.upkeep.rounds.clone()
     }
 }

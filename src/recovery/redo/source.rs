@@ -14,13 +14,15 @@ use super::part::{Part, Wanted};
 use super::reading;
 use crate::disk::Disk;
 use crate::error::Result;
+use crate::support::sort;
 
-pub(crate) trait PartSource {
+pub(crate) trait PartSource: fmt::Debug + Send + Sync {
     /// The part of `member` in the journal that `disk` has in the directory `journal`.
     fn part(&self, disk: &dyn Disk, journal: &Path, member: u64) -> Result<Option<Arc<Part>>>;
 }
 
 /// Reads the journal for each log.
+#[derive(Debug)]
 pub(crate) struct JournalFiles;
 
 impl PartSource for JournalFiles {
@@ -76,6 +78,6 @@ impl JournalCache {
             return JournalFiles.part(disk, journal, member);
         }
         let parts = contents.parts.into_iter().map(|(member, part)| (member, Arc::new(part)));
-        Ok(entry.insert(parts.collect()).get(&member).cloned())
+        Ok(entry.insert(sort::into_map(parts)).get(&member).cloned())
     }
 }
