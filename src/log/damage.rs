@@ -12,6 +12,7 @@ use crate::error::{Error, Result};
 use crate::format::names;
 use crate::manifest::OffsetRanges;
 use crate::segment::Place;
+use crate::support::sort;
 
 /// The offsets of a log whose records cannot be read.
 #[derive(Debug, Default)]
@@ -64,5 +65,5 @@ impl Log {
 fn lengths_of_stores(place: &Place) -> Result<BTreeMap<u64, u64>> {
     let files = disk::retry_interrupted(|| place.disk.list(&place.directory))
         .map_err(|error| Error::io("listing", &place.directory, None, error))?;
-    Ok(files.iter().filter_map(|file| Some((names::id_of_store(&file.name)?, file.length))).collect())
+    Ok(sort::into_map(files.iter().filter_map(|file| Some((names::id_of_store(&file.name)?, file.length)))))
 }

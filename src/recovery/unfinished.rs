@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use crate::disk::{self, Disk};
 use crate::error::{Error, Result};
 use crate::format::names;
+use crate::support::sort;
 
 pub(crate) const JOURNAL: &str = "journal";
 pub(crate) const UNDOING: &str = "undoing";
@@ -121,7 +122,7 @@ pub fn numbers(disk: &dyn Disk, directory: &Path) -> Result<Vec<u64>> {
         |name: &str| name.parse::<u64>().ok().filter(|n| n.to_string() == name && *n <= MOST_REPAIRS);
     let mut numbers: Vec<u64> =
         entries.iter().filter(|entry| entry.is_directory).filter_map(|entry| number(&entry.name)).collect();
-    numbers.sort_unstable();
+    sort::by(&mut numbers, u64::cmp);
     Ok(numbers)
 }
 

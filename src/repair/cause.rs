@@ -10,6 +10,7 @@ use crate::format::names;
 use crate::format::scan::Defect;
 use crate::manifest::State;
 use crate::recovery::{SegmentFindings, StoreFindings};
+use crate::support::sort;
 
 /// The cause of damage in a log.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -182,7 +183,7 @@ fn moved_blocks(arranged: &Arrangement) -> BTreeSet<Cause> {
             false => Cause::Misplaced { of: *of, within: *within },
         }
     };
-    moves.iter().map(cause).chain(edits).collect()
+    sort::into_set(moves.iter().map(cause).chain(edits))
 }
 
 fn other_log(state: &State, segment: &SegmentFindings) -> Option<Cause> {

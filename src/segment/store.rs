@@ -44,7 +44,9 @@ const LARGEST_RESERVE: u64 = 16 << 20;
 /// Frames of this size or more are read faster if the CPU is told to prefetch them.
 pub(super) const LARGE_FRAME: u64 = 512;
 const FIRST_PREFETCH: usize = 1088;
-static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
+/// Zeros are written in pieces of this size. They come from the heap, because a constant would be a part of
+/// each program.
+const ZERO_BYTES: usize = 64 << 10;
 
 /// The bytes of a record: either a slice of a memory map, or an owned copy.
 #[derive(Clone)]
@@ -326,12 +328,13 @@ impl Store {
         let zeroed = self.zeroed.load(Ordering::Relaxed);
         let until = end.saturating_add(ahead).min(self.reserved());
         let mut position = zeroed.max(end);
-        if end.saturating_add(ahead / 8) <= zeroed {
+        if end.saturating_add(ahead / 8) <= zeroed || until <= position {
             return Ok(());
         }
+        let zeros = vec![0; ZERO_BYTES];
         while position < until {
-            let piece = usize::try_from(until - position).unwrap_or(ZEROS.len()).min(ZEROS.len());
-            disk::write_all_at(self.file.as_ref(), ZEROS.get(..piece).unwrap_or(&ZEROS), position)?;
+            let piece = usize::try_from(until - position).unwrap_or(ZERO_BYTES).min(ZERO_BYTES);
+            disk::write_all_at(self.file.as_ref(), zeros.get(..piece).unwrap_or(&zeros), position)?;
             position += piece as u64;
             self.zeroed.store(position, Ordering::Relaxed);
         }
@@ -352,8 +355,9 @@ impl Store {
     /// Overwrites a byte range with zeros, and syncs the file. The range must start at or after the
     /// published end. The file keeps its length and its preallocated space.
     pub(crate) fn cut(&self, disk: &dyn Disk, position: u64, length: usize) -> Result<()> {
-        for start in (0..length).step_by(ZEROS.len()) {
-            let piece = ZEROS.get(..length - start).unwrap_or(&ZEROS);
+        let zeros = vec![0; length.min(ZERO_BYTES)];
+        for start in (0..length).step_by(ZERO_BYTES) {
+            let piece = zeros.get(..length - start).unwrap_or(&zeros);
             self.write(piece, position + start as u64)?;
         }
         if mutant::on(Mutant::CutUnsynced) { Ok(()) } else { self.sync(disk) }

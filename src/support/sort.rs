@@ -1,12 +1,13 @@
 //! Sorting that a user's build compiles only once.
 //!
-//! `std` compiles its whole sort again for each closure, and for each `collect` into a `BTreeMap`. No
-//! append or read sorts anything, so here a shorter build is worth more than speed.
+//! `std` compiles its whole sort again for each closure, and for each `collect` into a `BTreeMap` or a
+//! `BTreeSet`. Each copy has 5 to 12 kB of code, and takes 4 KiB of stack. No append or read sorts
+//! anything, so here a shorter build and a smaller program are worth more than speed.
 //!
 //! Invariant: like those of `std`, these sorts are stable.
 
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Like `slice::sort_by`.
 pub(crate) fn by<T>(items: &mut [T], compare: impl Fn(&T, &T) -> Ordering) {
@@ -31,10 +32,17 @@ pub(crate) fn into_map<K: Ord, V>(entries: impl IntoIterator<Item = (K, V)>) -> 
     map
 }
 
+/// Like `collect`.
+pub(crate) fn into_set<T: Ord>(items: impl IntoIterator<Item = T>) -> BTreeSet<T> {
+    let mut set = BTreeSet::new();
+    set.extend(items);
+    set
+}
+
 /// Returns swaps that sort `count` items. `compare` gets their places before the first swap.
 fn sorting_swaps(count: usize, compare: &dyn Fn(usize, usize) -> Ordering) -> Vec<(usize, usize)> {
     let mut sources = Vec::from_iter(0..count);
-    sources.sort_by(|one, other| compare(*one, *other));
+    sources.sort_unstable_by(|one, other| compare(*one, *other).then(one.cmp(other)));
 
     let mut swaps = Vec::new();
     for start in 0..count {

@@ -22,6 +22,7 @@ use crate::format::names;
 use crate::manifest;
 use crate::recovery::unfinished::{UNDO, exists, numbers, place_of};
 use crate::support::mutant::{self, Mutant};
+use crate::support::sort;
 
 pub(crate) const NEW: &str = "new";
 pub(crate) const OLD: &str = "old";
@@ -98,7 +99,7 @@ pub(crate) fn check_untouched(
             return refused(format!("the old {name} is not kept any more"));
         }
     }
-    let put_in: BTreeSet<&str> = journal.put_in.iter().map(|file| file.name.as_str()).collect();
+    let put_in: BTreeSet<&str> = sort::into_set(journal.put_in.iter().map(|file| file.name.as_str()));
     for name in journal.out.iter().filter(|name| !put_in.contains(name.as_str())) {
         if exists(disk, &directory.join(name))? {
             return refused(format!("{name} was created after the repair"));
@@ -144,7 +145,7 @@ pub(crate) fn check_kept(disk: &dyn Disk, directory: &Path, number: u64, journal
     if let Some(manifest) = journal.put_in.iter().find(|file| file.checksum.is_some()) {
         all_out |= is_as_left(disk, directory, manifest)? == Some(true);
     }
-    let put_in: BTreeSet<&str> = journal.put_in.iter().map(|file| file.name.as_str()).collect();
+    let put_in: BTreeSet<&str> = sort::into_set(journal.put_in.iter().map(|file| file.name.as_str()));
     for name in &journal.out {
         if exists(disk, &old.join(name))? {
             continue;

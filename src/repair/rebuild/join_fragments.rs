@@ -5,7 +5,6 @@
 //! chance of passing this check. Invariant: every trial is counted, so that the repair plan can
 //! report the risk of a wrong result.
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -249,7 +248,7 @@ impl Attempt<'_> {
         let endings = self.endings(first.len()).into_iter().map(|other| (other, first.len()));
         endings.chain(files).filter(|(other, _)| *other != start).find_map(|(other, until)| {
             let sectors = |at| (fragments.to_boundary(at, SECTOR)..until).step_by(SECTOR);
-            let cuts: BTreeSet<usize> = sectors(start).chain(sectors(other)).chain([kept]).collect();
+            let cuts = sort::into_set(sectors(start).chain(sectors(other)).chain([kept]));
             self.join(&first, other, cuts.into_iter().take_while(|cut| *cut <= kept))
         })
     }
@@ -355,8 +354,8 @@ impl Attempt<'_> {
         let same_position = fragments.cursors().filter_map(|at| {
             Some(at.plus(usize::try_from(position.checked_sub(fragments.position(at))?).ok()?))
         });
-        let others: BTreeSet<Cursor> =
-            same_position.chain(fragments.starts.get(&self.ordinal)?.iter().copied()).collect();
+        let others =
+            sort::into_set(same_position.chain(fragments.starts.get(&self.ordinal)?.iter().copied()));
         let mut copies = vec![first];
         for other in others.into_iter().filter(|other| !fragments.rest(*other).is_empty()) {
             self.spend(0, size)?;

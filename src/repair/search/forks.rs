@@ -53,7 +53,7 @@ pub(crate) fn find(reach: Reach<'_>, own: &FileAt, runs: &[Run], pieces: &Pieces
         run.is_some_and(|run| differ(reach, &Block::of(own, run, None), block))
     };
     let others = pieces.blocks.iter().filter(|block| block.file.path() != own.path());
-    others.filter(differs).map(|block| block.file.clone()).collect()
+    sort::into_set(others.filter(differs).map(|block| block.file.clone()))
 }
 
 /// Checks that all copies of a store agree. If they disagree, removes every copy from `pieces`, and
