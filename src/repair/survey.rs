@@ -226,6 +226,7 @@ impl Survey {
     }
 
     /// Completes the named values and snapshots of a rebuilt MANIFEST. `own` is the MANIFEST that the log had.
+    #[inline(never)] // for the stack
     fn settle_values(&mut self, reach: Reach<'_>, own: &Reading, basis: Basis) -> Result<()> {
         let Findings { manifest: Reading::Whole { state, .. }, segments, assessment, .. } =
             &mut self.findings
@@ -287,10 +288,12 @@ pub fn survey_seen(
     seen: &[SegmentFindings],
 ) -> Result<Survey> {
     let redo = Redo::find(disk, disk, directory, &JournalFiles)?;
-    survey_inside(&redo, disk, directory, basis, places, seen)
+    Ok(*survey_inside(&redo, disk, directory, basis, places, seen)?)
 }
 
 /// Like [`survey_seen()`]. `inside` reaches the log's files, and `redo` is what its shared journal has.
+///
+/// The survey is boxed, because each function below would otherwise have copies of it on the stack.
 pub(super) fn survey_inside(
     redo: &Redo,
     inside: &dyn Disk,
@@ -298,7 +301,7 @@ pub(super) fn survey_inside(
     basis: Basis,
     places: &Places,
     seen: &[SegmentFindings],
-) -> Result<Survey> {
+) -> Result<Box<Survey>> {
     let disk = redo.view(inside, directory);
     let search =
         |places: &Places| places.unless_refused(&disk, directory, |reach| survey_in(reach, basis, seen));
@@ -328,7 +331,7 @@ pub(super) fn survey_inside(
     Ok(survey)
 }
 
-fn survey_in(reach: Reach<'_>, basis: Basis, seen: &[SegmentFindings]) -> Result<Survey> {
+fn survey_in(reach: Reach<'_>, basis: Basis, seen: &[SegmentFindings]) -> Result<Box<Survey>> {
     let Reach { disk, directory, places } = reach;
     let listing = list(disk, directory)?;
     refuse_unfinished_import(&listing, directory)?;
@@ -361,13 +364,13 @@ fn survey_in(reach: Reach<'_>, basis: Basis, seen: &[SegmentFindings]) -> Result
         let view = View::new(disk, directory, places, &arranged);
         let changed = arranged.patched.keys().copied().collect();
         let before = Before { segments: &survey.scanned, changed };
-        let whole = survey_as_named(&view, directory, &known, basis, &before)?;
+        let mut whole = survey_as_named(&view, directory, &known, basis, &before)?;
         if let Some(id) = arranged.patched.keys().copied().find(|id| whole.has_lost_records(&survey, *id)) {
             arranged.patched.remove(&id);
             restored.back.remove(&id);
             continue;
         }
-        let Survey { scanned, mut hit, was_damaged, .. } = survey;
+        let mut hit = survey.hit;
         // The first scan can report damage by mistake. For example, if store 3 is missing, the scan
         // can report that store 2 is too short. Keep only the damage that the second scan confirms.
         let left = whole.damaged_segments();
@@ -375,7 +378,10 @@ fn survey_in(reach: Reach<'_>, basis: Basis, seen: &[SegmentFindings]) -> Result
         hit.extend(arranged.patched.keys());
         // The restored records can reveal the first offset of a store that has lost its base sector.
         hit.extend(whole.mends.iter().filter(|mend| mend.base_gone).map(|mend| mend.id));
-        survey = Survey { scanned, hit, was_damaged, ..whole };
+        whole.hit = hit;
+        whole.scanned = survey.scanned;
+        whole.was_damaged = survey.was_damaged;
+        survey = whole;
         break;
     }
     survey.notes = restored.notes.into_iter().collect();
@@ -397,7 +403,7 @@ fn survey_as_named(
     known: &Known,
     basis: Basis,
     before: &Before<'_>,
-) -> Result<Survey> {
+) -> Result<Box<Survey>> {
     let listing = list(disk, directory)?;
     let findings = inspect_again(disk, directory, listing, known.reading.clone(), Depth::Everything, before)?;
     let gone = match &findings.manifest {
@@ -416,7 +422,7 @@ fn survey_as_named(
     };
     let Some((why, generation)) = gone else {
         let rebuilt = known.found_in.as_ref().map(|path| Rebuilt::found_in(path));
-        return mended(disk, findings, rebuilt);
+        return mended(disk, with_bases(disk, findings)?, rebuilt);
     };
     let entries = known.entries_in.as_ref().filter(|_| basis == Basis::Manifest);
     let remains = entries.map(|name| manifest::remains_of(disk, directory, name)).transpose()?;
@@ -424,6 +430,7 @@ fn survey_as_named(
 }
 
 /// Computes the state of the log from its stores.
+#[inline(never)] // for the stack
 fn rebuild(
     disk: &dyn Disk,
     findings: Findings,
@@ -431,7 +438,7 @@ fn rebuild(
     uuid: Option<[u8; 16]>,
     why: String,
     generation: u64,
-) -> Result<Survey> {
+) -> Result<Box<Survey>> {
     let directory = findings.directory.clone();
     let known_end = match &findings.manifest {
         Reading::Whole { state, .. } => {
@@ -484,6 +491,7 @@ fn rebuild(
         unknown.extend(snapshots::begin_at_newest(disk, &directory, &listing, &mut state)?);
     }
     let findings = inspect_as(disk, &directory, listing, reading(state), Depth::Everything)?;
+    let findings = with_bases(disk, findings)?;
     let mut survey = mended(disk, findings, Some(Rebuilt { why, found_in: None, unknown }))?;
     let reach = survey.findings.assessment.as_ref().map_or(0, |found| found.proven_end.max(found.valid_end));
     survey.knows_start = hints.knows_start();
@@ -516,12 +524,21 @@ fn sealed_length(disk: &dyn Disk, directory: &Path, segment: &SegmentFindings, r
 /// Finds the first offset of each segment whose base sector is damaged. Then scans these segments
 /// again, because a scan is more accurate if the first offset is known.
 fn with_bases(disk: &dyn Disk, mut findings: Findings) -> Result<Findings> {
-    let Findings { manifest: Reading::Whole { state, .. }, segments, unnamed, .. } = &mut findings else {
-        return Ok(findings);
+    while infer_bases(&mut findings) {
+        let Findings { directory, listing, manifest, .. } = findings;
+        findings = inspect_as(disk, &directory, listing, manifest, Depth::Everything)?;
+    }
+    Ok(findings)
+}
+
+/// Returns whether it has added a first offset to the state in `findings`.
+fn infer_bases(findings: &mut Findings) -> bool {
+    let Findings { manifest: Reading::Whole { state, .. }, segments, unnamed, .. } = findings else {
+        return false;
     };
     if segments.iter().all(|it| it.base.is_some() || it.scan.as_ref().is_none_or(|scan| scan.runs.is_empty()))
     {
-        return Ok(findings);
+        return false;
     }
     // Without its journal, a store that looks whole can lack its end. So one neighbour proves nothing.
     let is_listed = state.journal.is_none();
@@ -531,21 +548,21 @@ fn with_bases(disk: &dyn Disk, mut findings: Findings) -> Result<Findings> {
     let first = segments.first().filter(|segment| segment.base.is_none()).map(|segment| segment.id);
     let first = assessment.placed.first().filter(|place| Some(place.id) == first && !place.runs.is_empty());
     if inferred.is_empty() && first.is_none() {
-        return Ok(Findings { assessment: Some(assessment), ..findings });
+        findings.assessment = Some(assessment);
+        return false;
     }
     for (id, base) in inferred.iter().map(|it| (it.segment, it.base)).chain(first.map(|it| (it.id, it.base)))
     {
         state.segments.entry(id).and_modify(|known| known.base = Some(base));
     }
-    let Findings { directory, listing, manifest, .. } = findings;
-    with_bases(disk, inspect_as(disk, &directory, listing, manifest, Depth::Everything)?)
+    true
 }
 
 /// Lists the stores that can be fixed by rewriting them, for example stores with a damaged head.
 /// Then assesses the log as if these stores were already rewritten.
-fn mended(disk: &dyn Disk, findings: Findings, rebuilt: Option<Rebuilt>) -> Result<Survey> {
-    let mut findings = with_bases(disk, findings)?;
-    let mut survey = Survey {
+#[inline(never)] // for the stack
+fn mended(disk: &dyn Disk, mut findings: Findings, rebuilt: Option<Rebuilt>) -> Result<Box<Survey>> {
+    let mut survey = Box::new(Survey {
         findings: findings.clone(),
         mends: Vec::new(),
         rebuilt,
@@ -565,7 +582,7 @@ fn mended(disk: &dyn Disk, findings: Findings, rebuilt: Option<Rebuilt>) -> Resu
         knows_start: true,
         seen: Vec::new(),
         snapshots: Vec::new(),
-    };
+    });
     let Reading::Whole { state, .. } = &survey.findings.manifest else { return Ok(survey) };
     let placed: Vec<(u64, u64)> = findings
         .assessment

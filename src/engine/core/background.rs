@@ -117,8 +117,9 @@ impl Core {
     ///
     /// # Errors
     /// Returns an error if the operating system cannot start a thread.
+    #[inline(never)] // for the stack
     pub(crate) fn serve(
-        parts: Parts,
+        parts: Box<Parts>,
         membership: Option<Membership>,
         rounds: Option<Arc<Rounds>>,
     ) -> Result<Arc<Core>> {
@@ -127,7 +128,7 @@ impl Core {
         let pool = has_threads.then(threads::of_process).transpose().map_err(failed)?;
         let core = Arc::new_cyclic(|this| {
             let tasks = pool.map_or_else(Tasks::default, |pool| tasks_on(&pool, this, rounds));
-            Core::new(parts, tasks, membership)
+            Core::new(*parts, tasks, membership)
         });
         let has_work = core.upkeep.has_work();
         core.upkeep.report_consumers();

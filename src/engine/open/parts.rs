@@ -16,7 +16,8 @@ use crate::segment::{Place, SealedEnd, Segment};
 
 /// An opened log, before its background tasks start.
 pub(crate) struct Opened {
-    pub(crate) parts: Parts,
+    /// Boxed, because each function of an opening would otherwise have copies of it on the stack.
+    pub(crate) parts: Box<Parts>,
     pub(crate) recovery: Recovery,
     pub(crate) lock: Option<Box<dyn DiskLock>>,
     /// Whether the log shows no records until its first refresh, because a writer was at work.

@@ -48,8 +48,8 @@ pub(crate) fn open_read_only(options: &Options, directory: &Path, source: &dyn P
     refuse_damage(options, &findings, state, assessment).map_err(|error| redo.explain(error))?;
     if !is_disturbed {
         match as_inspected(options, directory, &findings, OPENED_READ_ONLY) {
-            Ok((parts, recovery)) => {
-                let parts = Parts { is_live: true, ..parts };
+            Ok((mut parts, recovery)) => {
+                parts.is_live = true;
                 return Ok(Opened { parts, recovery, lock: None, needs_refresh: false, replayed: None });
             }
             // The writer has deleted a store since the inspection.
@@ -62,7 +62,8 @@ pub(crate) fn open_read_only(options: &Options, directory: &Path, source: &dyn P
     let place = place(options, directory, state.uuid, false);
     let view = View { damaged: state.damaged.clone(), ..View::empty(state.front, &state.history) };
     let recovery = report(&findings, state, assessment, &view);
-    let parts = Parts { is_live: true, ..parts(options, place, state, view, state.front, OPENED_READ_ONLY) };
+    let mut parts = parts(options, place, state, view, state.front, OPENED_READ_ONLY);
+    parts.is_live = true;
     Ok(Opened { parts, recovery, lock: None, needs_refresh: true, replayed: None })
 }
 
@@ -89,7 +90,7 @@ pub(super) fn as_inspected(
     directory: &Path,
     findings: &Findings,
     why: &'static str,
-) -> Result<(Parts, Recovery)> {
+) -> Result<(Box<Parts>, Recovery)> {
     let (Reading::Whole { state, .. }, Some(assessment)) = (&findings.manifest, &findings.assessment) else {
         return Err(Error::io("opening", directory, None, std::io::ErrorKind::NotFound.into()));
     };
@@ -159,9 +160,9 @@ fn parts(
     view: View,
     end: u64,
     why: &'static str,
-) -> Parts {
+) -> Box<Parts> {
     let epoch = state.history.current().id;
-    Parts {
+    Box::new(Parts {
         tail: Tail::new(place.clone(), Sizes::of(options), end, epoch, Gate::ReadOnly(why)),
         place,
         options: options.clone(),
@@ -170,5 +171,5 @@ fn parts(
         values: state.meta.clone(),
         unlinked: Vec::new(),
         is_live: false,
-    }
+    })
 }

@@ -83,7 +83,7 @@ fn is_without_log(disk: &dyn Disk, directory: &Path) -> Result<bool> {
 }
 
 /// Creates a new log. Creates the first store only after the first manifest edit is durable.
-fn begin(options: &Options, directory: &Path) -> Result<(Parts, Recovery)> {
+fn begin(options: &Options, directory: &Path) -> Result<(Box<Parts>, Recovery)> {
     let disk = &options.disk;
     let uuid = random_uuid(disk.as_ref());
     let first = options.first_offset.unwrap_or(0);
@@ -119,7 +119,7 @@ fn begin(options: &Options, directory: &Path) -> Result<(Parts, Recovery)> {
         quarantined: Vec::new(),
         damaged: Vec::new(),
     };
-    Ok((parts, recovery))
+    Ok((Box::new(parts), recovery))
 }
 
 /// Recovers a log, and creates the engine for this log.
@@ -128,7 +128,7 @@ fn recover(
     directory: &Path,
     findings: &Findings,
     mut plan: Plan,
-) -> Result<(Parts, Recovery)> {
+) -> Result<(Box<Parts>, Recovery)> {
     let Reading::Whole { state: old, length, .. } = &findings.manifest else {
         return Err(Error::io("opening", directory, None, std::io::ErrorKind::NotFound.into()));
     };
@@ -196,7 +196,7 @@ fn recover(
         unlinked,
         is_live: false,
     };
-    Ok((parts, plan.recovery))
+    Ok((Box::new(parts), plan.recovery))
 }
 
 /// Starts a new epoch if the log is a backup. The epoch marks the offset where the backup may start

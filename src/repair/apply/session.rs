@@ -30,6 +30,7 @@ use crate::repair::search::misplaced::strays;
 use crate::repair::search::uuid::traces;
 use crate::repair::survey::{Basis, Survey, survey_inside};
 use crate::support::mutant::{self, Mutant};
+use crate::support::sort;
 
 /// The result of a repair.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -220,6 +221,10 @@ impl Session {
     /// [`Error::RepairUnfinished`] while a repair is unfinished. All other errors are the same as
     /// for [`survey()`](crate::repair::survey()).
     pub fn survey(&self, basis: Basis) -> Result<Survey> {
+        Ok(*self.boxed_survey(basis)?)
+    }
+
+    pub(crate) fn boxed_survey(&self, basis: Basis) -> Result<Box<Survey>> {
         refuse_unfinished(self.disk.as_ref(), &self.directory)?;
         survey_inside(&self.redo()?, self.disk.as_ref(), &self.directory, basis, &self.places, &[])
     }
@@ -344,7 +349,7 @@ impl Session {
         journal.lock.clone_from(&self.old_lock);
         // If a new file's name is already in use, move the existing file to `old/`.
         let mut more = Vec::new();
-        let out: BTreeSet<&str> = journal.out.iter().map(String::as_str).collect();
+        let out: BTreeSet<&str> = sort::into_set(journal.out.iter().map(String::as_str));
         for file in journal.put_in.iter().filter(|file| !out.contains(file.name.as_str())) {
             let in_the_way = exists(disk, &self.directory.join(&file.name))?;
             if in_the_way && !mutant::on(Mutant::RepairMovedOver) {
@@ -403,7 +408,7 @@ impl Session {
         for path in [&new, &old] {
             create_dir(disk, path)?;
         }
-        let out: BTreeSet<&str> = journal.out.iter().map(String::as_str).collect();
+        let out: BTreeSet<&str> = sort::into_set(journal.out.iter().map(String::as_str));
         for file in &journal.put_in {
             // The old file and the new file can have the same name. Until the old file is moved to
             // `old/`, that name in the log directory refers to the old file.
@@ -472,7 +477,7 @@ impl Session {
             create_dir(disk, path)?;
         }
         sync_dir(disk, &place)?;
-        let out: BTreeSet<&str> = journal.out.iter().map(String::as_str).collect();
+        let out: BTreeSet<&str> = sort::into_set(journal.out.iter().map(String::as_str));
         for file in &journal.put_in {
             let (here, aside) = (self.directory.join(&file.name), new.join(&file.name));
             // Do not mistake an old file for a new file with the same name. If that name is missing

@@ -70,12 +70,23 @@ pub(crate) fn make_room(options: &Options, directory: &Path) -> Result<bool> {
     reports::give_way(disk, directory).map(|_| true)
 }
 
-/// A repair that is ready to be applied.
+/// A repair that is ready to be applied. It is passed in a box, to spare the stack.
 struct Planned {
     plan: Plan,
     repaired: Repaired,
     /// `None` if the plan begins a new log.
-    survey: Option<Survey>,
+    survey: Option<Box<Survey>>,
+}
+
+impl Planned {
+    #[inline(never)] // for the stack
+    fn apply(self: Box<Planned>, session: &Session, thrift: Thrift) -> Result<Repaired> {
+        match self.survey.as_ref().filter(|_| thrift == Thrift::Sparing) {
+            Some(survey) => full_disk::apply(session, survey, self.plan)?,
+            None => drop(session.apply(&self.plan, &self.plan.to_accept())?),
+        }
+        Ok(self.repaired)
+    }
 }
 
 /// Applies the usual plan, or a sparing one if the disk is too full. Returns what was lost, or `None` if
@@ -88,18 +99,12 @@ fn apply_any_plan(
     let (disk, directory) = session.directory();
     let mut is_announced = false;
     let mut attempt = |thrift| {
-        let Some(Planned { plan, repaired, survey }) = allowed_plan(options, session, thrift)? else {
-            return Ok(None);
-        };
-        if !repaired.is_lossless() && !is_announced {
+        let Some(planned) = allowed_plan(options, session, thrift)? else { return Ok(None) };
+        if !planned.repaired.is_lossless() && !is_announced {
             before_loss(disk, directory)?;
             is_announced = true;
         }
-        match survey.filter(|_| thrift == Thrift::Sparing) {
-            Some(survey) => full_disk::apply(session, &survey, plan)?,
-            None => drop(session.apply(&plan, &plan.to_accept())?),
-        }
-        Ok(Some(repaired))
+        planned.apply(session, thrift).map(Some)
     };
     let mut outcome = attempt(Thrift::Comfortable);
     if lacks_space(&outcome) && !mutant::on(Mutant::RepairNeedsRoom) {
@@ -122,7 +127,7 @@ fn lacks_space<T>(outcome: &Result<T>) -> bool {
 }
 
 /// Returns `None` if the log needs no repair, or one that `options` do not allow.
-fn allowed_plan(options: &Options, session: &Session, thrift: Thrift) -> Result<Option<Planned>> {
+fn allowed_plan(options: &Options, session: &Session, thrift: Thrift) -> Result<Option<Box<Planned>>> {
     let (disk, directory) = session.directory();
     let planned = match plan_from(options, session, Basis::Manifest, thrift) {
         // The MANIFEST contradicts the stores, or no file names the log.
@@ -148,8 +153,17 @@ fn allowed_plan(options: &Options, session: &Session, thrift: Thrift) -> Result<
 }
 
 /// Returns `None` if the directory has neither a MANIFEST, nor a store, nor a snapshot.
-fn plan_from(options: &Options, session: &Session, basis: Basis, thrift: Thrift) -> Result<Option<Planned>> {
-    let survey = session.survey(basis)?;
+fn plan_from(
+    options: &Options,
+    session: &Session,
+    basis: Basis,
+    thrift: Thrift,
+) -> Result<Option<Box<Planned>>> {
+    plan_after(options, session.boxed_survey(basis)?, thrift)
+}
+
+#[inline(never)] // for the stack
+fn plan_after(options: &Options, survey: Box<Survey>, thrift: Thrift) -> Result<Option<Box<Planned>>> {
     let Some(state) = survey.state() else { return Ok(None) };
     let mut planned = plan_with(&survey, None, thrift)?;
     if let Some(known_end) = planned.loss.open_from {
@@ -166,7 +180,7 @@ fn plan_from(options: &Options, session: &Session, basis: Basis, thrift: Thrift)
         planned.state.first_offset = first;
     }
     let repaired = report_of(&planned, &survey);
-    Ok(Some(Planned { plan: planned, repaired, survey: Some(survey) }))
+    Ok(Some(Box::new(Planned { plan: planned, repaired, survey: Some(survey) })))
 }
 
 /// Returns an offset that the log has not reached, although its stores after `known_end` are lost. Unused
@@ -191,7 +205,8 @@ fn report_of(plan: &Plan, survey: &Survey) -> Repaired {
 }
 
 /// Plans to move all files aside, because none of them says which log this was.
-fn plan_new_log(options: &Options, disk: &dyn Disk, directory: &Path) -> Result<Option<Planned>> {
+#[inline(never)] // for the stack
+fn plan_new_log(options: &Options, disk: &dyn Disk, directory: &Path) -> Result<Option<Box<Planned>>> {
     let listing = recovery::list(disk, directory)?;
     if listing.proof_of_a_log().is_none() && !manifest::was_our_manifest(disk, directory)? {
         return Ok(None);
@@ -201,5 +216,5 @@ fn plan_new_log(options: &Options, disk: &dyn Disk, directory: &Path) -> Result<
     let note = format!("no file showed which records the log had, so a new log begins at offset {first}");
     let repaired =
         Repaired { lost: Vec::new(), uncertain_from: Some(first), lost_values: true, notes: vec![note] };
-    Ok(Some(Planned { plan: Plan::of_new_log(&listing, state), repaired, survey: None }))
+    Ok(Some(Box::new(Planned { plan: Plan::of_new_log(&listing, state), repaired, survey: None })))
 }

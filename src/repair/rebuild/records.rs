@@ -64,6 +64,7 @@ pub(crate) struct Restorer<'a> {
 }
 
 impl Restorer<'_> {
+    #[inline(never)] // for the stack
     pub(crate) fn restore(&self) -> Restored {
         let mut restored = Restored::default();
         let has_other_files = !self.findings.listing.strange.is_empty() || !self.reach.places.is_empty();
@@ -221,8 +222,8 @@ impl Restorer<'_> {
                 .map_or(self.is_rebuilt || *id > self.state.last_id, |it| it.seal.is_none())
         };
         for (_, pieces) in found.pieces.range_mut(id + 1..).filter(|(id, _)| is_new(id)) {
-            let folders: BTreeSet<_> =
-                found.forks.iter().chain(&suspects).map(|file| file.path().parent()).collect();
+            let folders =
+                sort::into_set(found.forks.iter().chain(&suspects).map(|file| file.path().parent()));
             let mut files = pieces.remove_files(|file| folders.contains(&file.path().parent()));
             files.extend(forks::remove_rivals(self.reach, pieces));
             if forks::replaces(self.reach, &last, pieces) {
