@@ -55,6 +55,7 @@ impl Options {
     }
 
     /// `user` names the call in an error.
+    #[inline(never)] // for the stack
     pub fn read<T>(given: Option<&Options>, user: &str, read: fn(&mut Options) -> Result<T>) -> Result<T> {
         let mut rest = given.cloned().unwrap_or_default();
         if let Some(failure) = rest.failed_setter {

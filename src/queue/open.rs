@@ -58,7 +58,8 @@ pub(super) fn stored_lineage(disk: &Arc<dyn Disk>, directory: &Path) -> Result<L
 }
 
 pub(super) struct Opened {
-    pub(super) writer: Writer,
+    /// Boxed, because each function of an opening would otherwise have copies of it on the stack.
+    pub(super) writer: Box<Writer>,
     /// Whether a repair has lost named values. The stored settings can then be gone, or be earlier ones.
     pub(super) has_lost_values: bool,
     /// Whether the last checkpoint before this opening had a `max_bytes`.
@@ -70,6 +71,11 @@ pub(super) struct Opened {
 pub(super) fn open(options: &QueueOptions, directory: &Path, given_limit: Option<u64>) -> Result<Opened> {
     check_directory(options, directory)?;
     let (log, quota) = open_or_repair(options, directory)?;
+    start(options, log, quota, given_limit)
+}
+
+#[inline(never)] // for the stack
+fn start(options: &QueueOptions, log: Log, quota: Arc<Quota>, given_limit: Option<u64>) -> Result<Opened> {
     let replayed = replay_and_seal_damage(&log)?;
     let missing = replayed.missing.clone();
     check_limit(&replayed.state, given_limit)?;
@@ -84,7 +90,7 @@ pub(super) fn open(options: &QueueOptions, directory: &Path, given_limit: Option
         skip_foreign_records(&log, foreign)?;
     }
 
-    let mut writer = Writer::new(log.clone(), options.settings, quota, replayed);
+    let mut writer = Box::new(Writer::new(log.clone(), options.settings, quota, replayed));
     writer.spares_jobs = options.user == User::Operator;
     if let Some(interval) = options.interval().filter(|_| !options.is_shared) {
         writer.upkeep_interval = interval;

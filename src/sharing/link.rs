@@ -115,6 +115,7 @@ struct Slot<T> {
 
 impl<R: Role> Link<R> {
     /// `is_inherited` says that the parent of this process has opened the log.
+    #[inline(never)] // for the stack
     pub(super) fn start(
         options: &Options,
         directory: &Path,

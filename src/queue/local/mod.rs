@@ -96,7 +96,7 @@ impl Drop for Pending<'_> {
 }
 
 impl Unshared {
-    pub(super) fn new(writer: Writer, interval: Option<Duration>) -> Unshared {
+    pub(super) fn new(writer: Box<Writer>, interval: Option<Duration>) -> Unshared {
         Unshared { local: Local::new(writer, interval), commands: AtomicU64::new(0) }
     }
 

@@ -75,7 +75,7 @@ struct Inbox {
 }
 
 struct Guarded {
-    writer: Writer,
+    writer: Box<Writer>,
     waiting: Waiting<u64>,
     /// Those of the commands that have no outcome yet.
     slots: BTreeMap<u64, Weak<Mutex<Slot>>>,
@@ -164,7 +164,8 @@ impl Guarded {
 }
 
 impl Local {
-    pub(super) fn new(writer: Writer, interval: Option<Duration>) -> Arc<Local> {
+    #[inline(never)] // for the stack
+    pub(super) fn new(writer: Box<Writer>, interval: Option<Duration>) -> Arc<Local> {
         let local = Arc::new(Local {
             interval,
             log: writer.log.clone(),

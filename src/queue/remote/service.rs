@@ -26,7 +26,7 @@ use crate::support::mutant::{self, Mutant};
 
 pub(super) struct Serving {
     /// An error if the queue could not be opened again. The owner then steps down.
-    writer: Result<Writer>,
+    writer: Result<Box<Writer>>,
     options: QueueOptions,
     directory: PathBuf,
     waiting: Waiting<CallId>,
@@ -142,7 +142,7 @@ impl Serving {
     }
 
     fn writer(&mut self) -> Result<&mut Writer> {
-        self.writer.as_mut().map_err(|error| error.clone())
+        self.writer.as_deref_mut().map_err(|error| error.clone())
     }
 
     /// After an error, the queue goes on with its earlier settings.
@@ -231,7 +231,7 @@ impl Service for Serving {
     }
 
     fn refuses_old_clients(&self) -> bool {
-        self.writer.as_ref().is_ok_and(Writer::has_version_5) && !mutant::on(Mutant::QueueOldClientWelcome)
+        self.writer.as_deref().is_ok_and(Writer::has_version_5) && !mutant::on(Mutant::QueueOldClientWelcome)
     }
 
     fn end_wait(&mut self, call: CallId, answers: &mut Answers) {
