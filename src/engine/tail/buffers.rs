@@ -2,6 +2,8 @@
 //!
 //! Invariant: the log keeps a limited number of unused buffers. Each of them has a size limit.
 
+use super::chunk::{Chunk, FrameAt};
+use crate::disk::Hold;
 use crate::error::{Error, Result};
 use crate::segment::store::{FIRST_FRAME, Store};
 
@@ -11,21 +13,44 @@ use crate::segment::store::{FIRST_FRAME, Store};
 const MOST_RECYCLED: usize = 2;
 /// The maximum capacity of a reusable buffer.
 const MOST_RECYCLED_BYTES: usize = 2 << 20;
+/// A longer list of frames is not reused. Its write was so large that an allocation does not matter.
+const MOST_RECYCLED_FRAMES: usize = 4;
 
 /// A pool of empty, reusable buffers. Buffers that are too large are not kept.
 #[derive(Default)]
-pub(crate) struct Buffers(pub(super) Vec<Vec<u8>>);
+pub(crate) struct Buffers {
+    pub(super) bytes: Vec<Vec<u8>>,
+    /// The lists of the last write. A small write would otherwise allocate each of them.
+    pub(super) chunks: Vec<Chunk>,
+    pub(super) holds: Vec<Hold>,
+    pub(super) frames: Vec<FrameAt>,
+}
 
 impl Buffers {
     pub(crate) fn keep(&mut self, mut buffer: Vec<u8>) {
-        if self.0.len() < MOST_RECYCLED && buffer.capacity() <= MOST_RECYCLED_BYTES {
+        if self.bytes.len() < MOST_RECYCLED && buffer.capacity() <= MOST_RECYCLED_BYTES {
             buffer.clear();
-            self.0.push(buffer);
+            self.bytes.push(buffer);
         }
     }
 
+    pub(crate) fn keep_frames(&mut self, mut frames: Vec<FrameAt>) {
+        if frames.capacity() <= MOST_RECYCLED_FRAMES {
+            frames.clear();
+            self.frames = frames;
+        }
+    }
+
+    /// Drops their items, which lets the stores close.
+    pub(crate) fn keep_lists(&mut self, chunks: Vec<Chunk>, holds: Vec<Hold>) {
+        self.chunks = chunks;
+        self.chunks.clear();
+        self.holds = holds;
+        self.holds.clear();
+    }
+
     pub(super) fn get(&mut self) -> Vec<u8> {
-        self.0.pop().unwrap_or_default()
+        self.bytes.pop().unwrap_or_default()
     }
 
     /// Allocates the memory for a large batch that will be written to `store`. A failed allocation
@@ -40,7 +65,7 @@ impl Buffers {
         buffer.try_reserve_exact(needed).map_err(|_| {
             Error::io("appending to", store.path(), None, std::io::ErrorKind::OutOfMemory.into())
         })?;
-        self.0.push(buffer);
+        self.bytes.push(buffer);
         Ok(())
     }
 }

@@ -90,7 +90,7 @@ impl Tail {
                 position: active.position,
                 bytes: self.recycled.get(),
                 first_offset: self.next_offset,
-                timed: Vec::new(),
+                timed: std::mem::take(&mut self.recycled.frames),
                 last: None,
                 leeway: 0,
             });

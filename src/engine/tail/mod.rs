@@ -461,7 +461,9 @@ impl Tail {
     /// so that the tail can reuse them. For a commit, pass `close_group = true`. Later records then
     /// join a new `Group`. Each call blocks appends, so call this function only once per write.
     pub(crate) fn take(&mut self, close_group: bool, emptied: &mut Buffers) -> Taken {
-        emptied.0.drain(..).for_each(|buffer| self.recycled.keep(buffer));
+        emptied.bytes.drain(..).for_each(|buffer| self.recycled.keep(buffer));
+        self.recycled.frames = std::mem::take(&mut emptied.frames);
+        self.is_held = false;
         self.pending_bytes = 0;
         self.clearance = 0;
         if close_group {
@@ -469,8 +471,8 @@ impl Tail {
             self.last_group_bytes = std::mem::take(&mut self.exposed_bytes);
         }
         Taken {
-            chunks: std::mem::take(&mut self.chunks),
-            holds: self.take_holds(),
+            chunks: std::mem::replace(&mut self.chunks, std::mem::take(&mut emptied.chunks)),
+            holds: std::mem::replace(&mut self.holds, std::mem::take(&mut emptied.holds)),
             group: close_group.then(|| std::mem::take(&mut self.group)),
             end: self.next_offset,
             accepted: self.accepted(),
@@ -481,16 +483,16 @@ impl Tail {
         self.recycled = Buffers::default();
     }
 
-    fn take_holds(&mut self) -> Vec<Hold> {
+    fn drop_holds(&mut self) {
         self.is_held = false;
-        std::mem::take(&mut self.holds)
+        self.holds.clear();
     }
 
     /// Discards all encoded records, because they can no longer be written. Returns their `Group`,
     /// so that the caller can report the error to the waiting threads.
     pub(crate) fn give_up(&mut self) -> Arc<Group> {
         self.chunks.clear();
-        self.take_holds();
+        self.drop_holds();
         self.pending_bytes = 0;
         self.appended = false;
         std::mem::take(&mut self.group)
@@ -556,7 +558,7 @@ impl Tail {
         self.active = active;
         self.rolled.clear();
         self.chunks.clear();
-        self.take_holds();
+        self.drop_holds();
         (self.next_offset, self.epoch) = (next_offset, epoch.id);
     }
 }

@@ -243,10 +243,11 @@ impl Writer {
     fn write_out(&self, stage: &mut WriteStage, taken: Taken, wakes: &mut Wakes) -> Result<u64> {
         stage.written_groups.extend(taken.group);
         stage.writing = true;
-        let _holds = taken.holds;
-        let chunks = taken.chunks.len();
+        let holds = taken.holds;
+        let mut unwritten = taken.chunks;
+        let chunks = unwritten.len();
         let time = if chunks > 0 { self.time_of_write(stage) } else { 0 };
-        for (index, mut chunk) in taken.chunks.into_iter().enumerate() {
+        for (index, mut chunk) in unwritten.drain(..).enumerate() {
             let durable_end = (index + 1 == chunks).then(|| self.shared.durable_end());
             if finish_frames(&mut chunk, time, durable_end).is_none() {
                 let error = Error::internal(chunk.store.path(), "a buffered frame is incomplete");
@@ -265,10 +266,12 @@ impl Writer {
             if chunk.bytes.capacity() <= self.shared.options.largest_kept_buffer() {
                 stage.emptied.keep(chunk.bytes);
             }
+            stage.emptied.keep_frames(chunk.timed);
         }
         stage.writing = false;
         self.shared.ends.set_written(taken.end);
         self.shared.metrics.written(taken.accepted, taken.end, self.shared.durable_end());
+        stage.emptied.keep_lists(unwritten, holds);
         Ok(taken.end)
     }
 
