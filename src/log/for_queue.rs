@@ -36,6 +36,11 @@ impl Log {
     pub(crate) fn engine(&self) -> Result<Engine<'_>> {
         Ok(Engine { core: self.core()? })
     }
+
+    /// The end of [`Log::offsets`], whose start costs much more to read.
+    pub(crate) fn next_offset(&self) -> u64 {
+        self.handle.core.shared.ends.next()
+    }
 }
 
 /// The log's state and files.

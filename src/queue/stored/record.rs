@@ -189,12 +189,12 @@ impl Header {
     }
 
     fn encode_into(&self, bytes: &mut Vec<u8>) {
-        bytes.extend_from_slice(&MAGIC);
-        bytes.extend_from_slice(&[self.kind, self.variant]);
-        bytes.extend_from_slice(&self.small.to_le_bytes());
-        for word in self.words {
-            bytes.extend_from_slice(&word.to_le_bytes());
-        }
+        let [m0, m1] = MAGIC;
+        let [s0, s1, s2, s3] = self.small.to_le_bytes();
+        let [first, second, third] = self.words;
+        let start = [m0, m1, self.kind, self.variant, s0, s1, s2, s3];
+        let words = [start, first.to_le_bytes(), second.to_le_bytes(), third.to_le_bytes()];
+        bytes.extend_from_slice(words.as_flattened());
     }
 
     /// Removes a header from the start of `bytes`.

@@ -28,7 +28,7 @@ impl Writer {
     /// Gives the new records a deadline.
     pub(super) fn sync_within(&mut self, interval: Duration) {
         self.deadline.note_durable(self.log.durable_end());
-        let end = self.log.offsets().end;
+        let end = self.log.next_offset();
         if !self.deadline.covers(end) {
             self.deadline.note_records(end, millis(interval), self.steady_millis());
         }
@@ -53,6 +53,6 @@ impl Writer {
     pub(super) fn stamp(&self, reply: &Reply) -> Stamp {
         let durable_end = self.log.durable_end();
         let is_unsynced = |job: &Taken| matches!(&job.bytes, Bytes::Stored(it) if it.offset() >= durable_end);
-        Stamp { end: self.log.offsets().end, has_unsynced_jobs: reply.jobs().iter().any(is_unsynced) }
+        Stamp { end: self.log.next_offset(), has_unsynced_jobs: reply.jobs().iter().any(is_unsynced) }
     }
 }
