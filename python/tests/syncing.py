@@ -39,7 +39,9 @@ def syncs():
 def serving(directory):
     """An owner that makes no calls. Enter it before any other process opens the queue."""
     opening = f"stonelog.Queue({str(directory)!r}, shared=True)"
-    with start(f"import signal; queue = {opening}; print(); signal.pause()") as owner:
+    # Otherwise, a worker of Django would take the queue over.
+    keeping = "queue._internals.ask_to_serve()"
+    with start(f"import signal; queue = {opening}; {keeping}; print(); signal.pause()") as owner:
         try:
             assert owner.stdout.readline()
             yield owner

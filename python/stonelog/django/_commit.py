@@ -6,6 +6,7 @@ but it drops those hooks, and so the task.
 
 from __future__ import annotations
 
+import bisect
 import logging
 import weakref
 from collections.abc import Callable
@@ -47,6 +48,7 @@ class Held:
             hook = _Hook(self, connection)
             self._hooks.add(hook)
             connection.on_commit(hook)
+            _move_before_other_apps(connection)
 
     def is_rolled_back(self) -> bool:
         return len(self._hooks) < self._missing_commits
@@ -78,6 +80,16 @@ class _Hook:
 
     def __call__(self) -> None:
         self.held.note_commit(self)
+
+
+def _move_before_other_apps(connection: Any) -> None:
+    """Moves the last hook. If one of theirs raises, Django drops all later ones."""
+    # `captureOnCommitCallbacks` remembers a place in the list.
+    if not connection.atomic_blocks[0]._from_testcase:
+        hooks = connection.run_on_commit
+        last = hooks.pop()
+        place = bisect.bisect(hooks, False, key=lambda entry: not isinstance(entry[1], _Hook))
+        hooks.insert(place, last)
 
 
 def find(backend: str, task_id: str) -> Held | None:

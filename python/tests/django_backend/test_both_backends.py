@@ -4,7 +4,11 @@ Each test named `differs` explains a difference, and checks both sides of it.
 """
 
 import contextlib
+import os
+import signal
+import sys
 from datetime import timedelta
+from pathlib import Path
 
 import pytest
 from asgiref.sync import async_to_sync
@@ -14,8 +18,8 @@ from django.tasks import default_task_backend
 from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist, TaskResultMismatch
 from django.test import override_settings
 from django.utils import timezone
-from supervised import ends_well, go, is_dead, noted, notes, text_of, until
-from trial import OURS, THEIRS, drain, project, setting_of, status, tasks, worker
+from supervised import ends_well, go, is_dead, logged, noted, notes, running, text_of, until
+from trial import OURS, THEIRS, VARIABLES, drain, project, setting_of, status, tasks, worker
 
 import stonelog
 
@@ -121,6 +125,25 @@ def test_with_on_commit_a_task_shares_the_fate_of_its_transaction(is_ours):
             assert status(kept) == "READY"
         drain(kept)
         assert (kept.status, notes()) == ("SUCCESSFUL", ["kept"])
+
+
+def target_of(link):
+    with contextlib.suppress(FileNotFoundError):
+        return os.readlink(link)
+
+
+def test_a_suspended_shell_stops_no_running_worker():
+    code = "import signal, trial_tasks as t; t.say.enqueue('shell'); print('sent'); signal.pause()"
+    shell = [sys.executable, "-um", "django", "shell", "-c", code]
+    with running(shell, env=VARIABLES) as process:
+        logged("sent")
+        with worker():
+            noted(1)
+            files = Path(f"/proc/{process.pid}/fd")
+            until(lambda: ".store" not in str(list(map(target_of, files.iterdir()))))
+            process.send_signal(signal.SIGSTOP)
+            tasks.say.enqueue("afterwards")
+            assert noted(2) == ["shell", "afterwards"]
 
 
 def test_differs_after_a_kill(is_ours):

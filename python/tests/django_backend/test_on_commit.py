@@ -97,6 +97,15 @@ def test_a_failed_push_is_logged_and_stops_no_other_hook(caplog):
     assert not exists(lost)
 
 
+def test_a_failing_hook_of_another_app_costs_no_task_and_their_order_stays():
+    with pytest.raises(ZeroDivisionError), transaction.atomic():
+        for word in "abcde":
+            transaction.on_commit(lambda: 1 / 0)
+            tasks.say.enqueue(word)
+    drain()
+    assert notes() == list("abcde")
+
+
 def test_the_delay_counts_to_run_after_and_not_from_the_commit(monkeypatch):
     due = timezone.now() + timedelta(hours=1)
     with transaction.atomic(), monkeypatch.context() as patch:
