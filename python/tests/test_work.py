@@ -42,7 +42,7 @@ def hang_in_c():
         ctypes.PyDLL(None).pause()  # keeps the GIL
 {code}
 if __name__ == "__main__":
-    multiprocessing.set_start_method({method!r})
+    multiprocessing.set_start_method({method!r}, force=True)
     queues = [stonelog.Queue(name, shared=True) for name in {names!r}]
     stonelog.work(queues, do, **{options!r})
 """

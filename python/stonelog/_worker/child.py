@@ -9,6 +9,7 @@ import contextlib
 import fcntl
 import logging
 import math
+import multiprocessing
 import os
 import select
 import signal
@@ -16,7 +17,6 @@ import sys
 import threading
 import time
 from collections.abc import Sequence
-from logging.handlers import QueueListener
 from multiprocessing.connection import Connection, wait
 from typing import NamedTuple, NoReturn
 
@@ -45,21 +45,14 @@ class Pipes(NamedTuple):
         self.liveness.close()
 
 
-class Inherited(NamedTuple):
-    """What a forked child has of its parent."""
-
-    pipes: Sequence[Pipes]
-    listeners: list[QueueListener]
-
-
-def main(plan: Plan, token: int, pipes: Pipes, inherited: Inherited | None) -> None:
+def main(plan: Plan, token: int, pipes: Pipes, inherited: Sequence[Pipes]) -> None:
     os.setpgrp()
     signals.restore_defaults()
-    if inherited is not None:
-        for of_parent in inherited.pipes:
-            of_parent.close()
-        telemetry.resume_after_fork(inherited.listeners)
+    for of_parent in inherited:
+        of_parent.close()
     _die_with_parent(pipes.liveness)
+    if multiprocessing.get_start_method() != "spawn":
+        telemetry.resume_after_fork()
     waits = Waits()
     watched = (plan, pipes, waits)
     threading.Thread(target=_watch, args=watched, name="stonelog-parent", daemon=True).start()

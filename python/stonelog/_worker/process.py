@@ -18,8 +18,8 @@ from multiprocessing.connection import Connection
 from typing import Any
 
 from .._errors import Error, UsageError
-from . import child, signals, telemetry
-from .child import Inherited, Pipes
+from . import child, signals
+from .child import Pipes
 from .plan import Plan
 from .reports import Event, Exit, Report, Timed
 from .source import Taken
@@ -70,9 +70,7 @@ class Process:
         self._pipes = Pipes(messages, liveness)
         of_child = Pipes(messages_of_child, liveness_of_child)
         forks = self._method == "fork"
-        inherited = None
-        if forks:
-            inherited = Inherited([self._pipes, *of_siblings], telemetry.running_listeners())
+        inherited = [self._pipes, *of_siblings] if forks else []
         context: Any = multiprocessing.get_context(self._method)
         self._process: multiprocessing.Process = context.Process(
             target=child.main, args=(plan, self.token, of_child, inherited), name="stonelog-worker"

@@ -26,17 +26,23 @@ _PROVIDERS = {
 }
 
 
-def running_listeners() -> list[QueueListener]:
+def _listeners_of(threads: Iterable[threading.Thread]) -> list[QueueListener]:
     """Leaves out those with a queue of `multiprocessing`, which go on serving a child."""
     # Nothing but its thread knows a listener.
-    targets = (getattr(thread, "_target", None) for thread in threading.enumerate())
+    targets = (getattr(thread, "_target", None) for thread in threads)
     owners = (getattr(target, "__self__", None) for target in targets)
     listeners = (owner for owner in owners if isinstance(owner, QueueListener))
     return [each for each in listeners if isinstance(each.queue, (queue.Queue, queue.SimpleQueue))]
 
 
-def resume_after_fork(listeners: list[QueueListener]) -> None:
-    """Drops what the parent has not sent yet, because the parent still sends it."""
+def resume_after_fork() -> None:
+    """Drops what the parent has not sent yet, because the parent still sends it.
+
+    A fork server is such a parent too, because it imports the program.
+    """
+    # Only this set has the threads that the fork has ended. One that returns forgets its target.
+    threads = list(getattr(threading, "_dangling", ()))
+    listeners = _listeners_of(thread for thread in threads if not thread.is_alive())
     for handler in _handlers(listeners):
         if isinstance(handler, BufferingHandler):
             handler.buffer.clear()
@@ -48,7 +54,7 @@ def resume_after_fork(listeners: list[QueueListener]) -> None:
 
 def flush() -> None:
     """In the order in which a record can travel."""
-    listeners = running_listeners()
+    listeners = _listeners_of(threading.enumerate())
     drains = [partial(_drain, each) for each in listeners]
     flushes = [handler.flush for handler in _handlers(listeners)]
     providers = [partial(_flush_provider, *each) for each in _PROVIDERS.items()]

@@ -30,10 +30,12 @@ import stonelog
 PROJECT = Path(__file__).parent / "project"
 MANAGE = [sys.executable, "code/manage.py"]
 WITH_PYTEST = "import manage, pytest; manage.configure(); exit(pytest.main(['-q', {!r}]))"
-RUNNERS = {
-    "django": [*MANAGE, "test", "store.own_tests", "--shuffle"],
-    "parallel": [*MANAGE, "test", "store.own_tests", "--parallel=2"],
-}
+RUNNERS = {"django": [*MANAGE, "test", "store.own_tests", "--shuffle"]}
+if os.environ.get("STONELOG_FULL"):
+    # Otherwise, the runner's own children would lack the settings of `manage.py`.
+    FORKING = "import multiprocessing, runpy; multiprocessing.set_start_method('fork'); "
+    FORKING += "runpy.run_path('code/manage.py', run_name='__main__')"
+    RUNNERS["parallel"] = [sys.executable, "-c", FORKING, "test", "store.own_tests", "--parallel=2"]
 # Its plugin would keep the other tests from their database, so only the run for 5.2 has it.
 if importlib.util.find_spec("pytest_django"):
     RUNNERS["pytest"] = [sys.executable, "-c", WITH_PYTEST.format("code/store/own_tests.py")]
