@@ -1,7 +1,9 @@
 """Real workers on a full disk. No chain ends there, and the backlog shrinks."""
 
+import faulthandler
 import os
 import subprocess
+import sys
 import time
 
 import celery
@@ -98,38 +100,43 @@ def test_chains_retries_chords_and_links_go_on_when_space_returns(shop, disk, tm
     assert "Traceback" not in worker.output()
 
 
-SIZES = [(200_000, 200_000), *([(100_000, 300_000), (0, 0)] if IS_FULL else [])]
+MORE_CHAINS = [(100_000, 300_000, "celery"), (100_000, 300_000, "mails"), (0, 0, "celery")]
+CHAINS = [(200_000, 200_000, "celery"), *(MORE_CHAINS if IS_FULL else [])]
 
 
-@pytest.mark.parametrize("bytes_of_a, bytes_of_b", SIZES)
-def test_chains_that_have_filled_the_disk_empty_it(shop, disk, bytes_of_a, bytes_of_b):
+@pytest.mark.parametrize("bytes_of_a, bytes_of_b, queue_of_b", CHAINS)
+def test_chains_that_have_filled_the_disk_empty_it(shop, disk, bytes_of_a, bytes_of_b, queue_of_b):
     sent = 0
     with pytest.raises(OperationalError, match="Free some space"):
         while True:
-            chain(shop, sent, bytes_of_b, "x" * bytes_of_a).delay()
+            chain(shop, sent, bytes_of_b, "x" * bytes_of_a, queue=queue_of_b).delay()
             sent += 1
     assert sent > 50
-    shop.worker()
-    until(lambda: shop.counts() == {})
+    shop.worker("-Qcelery,mails")
+    for count in range(0, 2 * sent, 500):
+        # Each part gets the time of a whole test.
+        faulthandler.dump_traceback_later(2 * PATIENCE, exit=True, file=sys.__stderr__)
+        until(lambda count=count: len(notes()) > count)
+    until(lambda: shop.counts() == shop.counts("mails") == {})
     assert sorted(notes()) == steps_of(range(sent))
 
 
-def test_a_kill_repeats_the_task_whose_successor_was_not_stored(shop, disk):
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_a_task_ends_only_when_its_successor_is_stored(shop, disk, is_killed):
     """The successor also needs a new queue, and a new binding."""
     shop.configure(has_topic_queue=True)
     chain(shop, 1, queue="mails", routing_key="mail.new").delay()
     disk.fill()
     worker = shop.worker("-Qcelery")
-    until(lambda: "succeeded" in worker.output())
+    until(lambda: "succeeded" in worker.output() and KEPT in worker.output())
     assert shop.counts() == {"running": 1}
-    kill(worker)
-
-    disk.fill()
-    worker = shop.worker("-Qcelery")
-    until(lambda: "succeeded" in worker.output())
+    if is_killed:
+        kill(worker)
     disk.free()
+    if is_killed:
+        shop.worker("-Qcelery", "-Psolo")
     until(lambda: shop.counts() == {})
-    assert (notes(), shop.counts("mails")) == (["a 1", "a 1"], {"waiting": 1})
+    assert (notes(), shop.counts("mails")) == (["a 1"] * (1 + is_killed), {"waiting": 1})
     with kombu.Connection(shop.url) as connection:
         until(lambda: ("mails", "shop", "mail.#") in connection.default_channel.list_bindings())
 

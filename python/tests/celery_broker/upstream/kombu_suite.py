@@ -10,6 +10,10 @@ import kombu
 import pytest
 from t.integration import common
 
+# Only Celery makes kombu load its entry points before the first connection.
+if os.environ["TEST_BROKER"].startswith("stonelog:"):
+    import stonelog.celery  # noqa: F401
+
 BROKER = os.environ["TEST_BROKER"]
 IS_REDIS = BROKER.startswith("redis:")
 
