@@ -5,7 +5,7 @@ import signal
 from pathlib import Path
 
 import pytest
-from celery_rig import IS_FULL, freeze, kill, notes, shop_fixture, until  # noqa: F401
+from celery_rig import IS_FULL, freeze, kill, notes, shop_fixture, stop, until  # noqa: F401
 from kombu.exceptions import OperationalError
 
 
@@ -86,6 +86,26 @@ def test_a_worker_keeps_its_tasks_while_the_owner_is_frozen(shop, ending):
     assert (notes().count("start long"), notes().count("start short")) == (1, 1)
     assert notes().count("unanswered") <= 1
     assert worker.output().count("Connected to") == 1
+
+
+@pytest.mark.skipif(not IS_FULL, reason="each call waits 10 s for the owner")
+def test_a_chain_outlasts_a_frozen_owner_and_the_worker_can_stop_during_a_freeze(shop):
+    owner = shop.owner("celery")
+    (shop.app.tasks["hold"].si("gate") | shop.app.tasks["note"].si("next")).delay()
+    worker = shop.worker()
+    until(notes)
+    freeze(owner)
+    Path("gate").touch()
+    until(lambda: "succeeded" in worker.output())
+    owner.send_signal(signal.SIGCONT)
+    until(lambda: "next" in notes() and shop.counts() == {})
+    assert notes().count("start gate") == 1 and notes().count("next") <= 2
+
+    shop.send("hold", "last")
+    until(lambda: "start last" in notes())
+    freeze(owner)
+    Path("last").touch()
+    stop(worker)
 
 
 def test_a_chain_goes_on_when_its_queue_has_room_for_it_again(shop):
