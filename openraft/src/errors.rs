@@ -20,6 +20,10 @@ pub(crate) fn of_log(directory: &Path, cause: stonelog::Error) -> io::Error {
             let advice = "Raft cannot go on after a repair that loses data. Instead,";
             error(ErrorKind::InvalidData, directory, format!("is damaged: {damage}\n{advice} {REPLACE}"))
         }
+        stonelog::Error::NoSpace { needed, .. } => {
+            let advice = "No confirmed entry is lost. Free some space on the disk, and start the node again";
+            error(ErrorKind::StorageFull, directory, format!("needs {needed} more bytes. {advice}"))
+        }
         stonelog::Error::UnexpectedOffset { .. } => stopped(directory),
         other => other.into(),
     }

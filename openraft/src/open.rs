@@ -33,7 +33,7 @@ pub(crate) fn open(directory: &Path, options: Options) -> io::Result<Log> {
     look(directory, &options)?;
     let log = options.first_offset(0).open(directory).map_err(|error| errors::of_log(directory, error))?;
     if check(directory, &log)? == Found::NewLog {
-        log.put_meta(MARKER, Marker::encode(0))?;
+        log.put_meta(MARKER, Marker::encode(0)).map_err(|error| errors::of_log(directory, error))?;
     }
     Ok(log)
 }

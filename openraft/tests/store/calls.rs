@@ -175,7 +175,7 @@ fn a_full_disk_refuses_an_append_until_a_purge_makes_room() {
             Err(error) => break error,
         }
     };
-    assert_says(&error, ErrorKind::StorageFull, &[DIRECTORY, "Free some space"]);
+    assert_says(&error, ErrorKind::StorageFull, &[DIRECTORY, "Free some space", "start the node again"]);
     assert_eq!(Contents::of(&mut store).unwrap().entries, entries(1, 0..end));
 
     let mut store = reopened(&disk, store);

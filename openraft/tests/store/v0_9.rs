@@ -4,13 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Cursor;
 use std::sync::{Arc, Mutex};
 
+use openraft_0_9::error::{InstallSnapshotError, RPCError, RaftError};
+use openraft_0_9::network::{RPCOption, RaftNetwork, RaftNetworkFactory};
+use openraft_0_9::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
+    VoteRequest, VoteResponse,
+};
 use openraft_0_9::storage::{RaftLogStorage, RaftLogStorageExt, RaftStateMachine};
 use openraft_0_9::testing::{StoreBuilder, Suite};
 use openraft_0_9::{
-    BasicNode, CommittedLeaderId, EntryPayload, LogId, Membership, RaftLogReader, RaftSnapshotBuilder,
-    Snapshot, SnapshotMeta, StorageError, StoredMembership, Vote,
+    BasicNode, CommittedLeaderId, Config, EntryPayload, LogId, Membership, Raft, RaftLogReader,
+    RaftSnapshotBuilder, ServerState, Snapshot, SnapshotMeta, StorageError, StoredMembership, Vote,
 };
-use stonelog::disk::sim::SimDisk;
+use stonelog::disk::Background;
+use stonelog::disk::sim::{Loss, SimDisk};
 use stonelog_openraft::LogStore;
 use tempfile::TempDir;
 
@@ -90,6 +97,67 @@ impl StoreBuilder<Types, Store, Machine, TempDir> for Builder {
 #[test]
 fn the_store_passes_the_suite_of_openraft_0_9() {
     Suite::test_all(Builder).unwrap();
+}
+
+struct Alone;
+
+type Answer<T, E = RaftError<u64>> = std::result::Result<T, RPCError<u64, BasicNode, E>>;
+
+impl RaftNetworkFactory<Types> for Alone {
+    type Network = Alone;
+
+    async fn new_client(&mut self, _: u64, _: &BasicNode) -> Alone {
+        Alone
+    }
+}
+
+impl RaftNetwork<Types> for Alone {
+    async fn append_entries(
+        &mut self,
+        _: AppendEntriesRequest<Types>,
+        _: RPCOption,
+    ) -> Answer<AppendEntriesResponse<u64>> {
+        unreachable!("the node has no peer")
+    }
+
+    async fn install_snapshot(
+        &mut self,
+        _: InstallSnapshotRequest<Types>,
+        _: RPCOption,
+    ) -> Answer<InstallSnapshotResponse<u64>, RaftError<u64, InstallSnapshotError>> {
+        unreachable!("the node has no peer")
+    }
+
+    async fn vote(&mut self, _: VoteRequest<u64>, _: RPCOption) -> Answer<VoteResponse<u64>> {
+        unreachable!("the node has no peer")
+    }
+}
+
+#[tokio::test]
+async fn a_node_of_openraft_0_9_keeps_its_writes_through_power_cuts() {
+    let mut disk = SimDisk::new(1);
+    let mut confirmed = Vec::new();
+    for life in 0..3 {
+        disk.set_background(Background::Threads);
+        let mut store = Store::open_with(DIRECTORY, options(&disk)).unwrap();
+        let mut kept = store.try_get_log_entries(..).await.unwrap();
+        kept.retain(|entry| matches!(entry.payload, EntryPayload::Normal(_)));
+        assert_eq!(kept, confirmed);
+
+        let raft = Raft::new(1, Arc::new(Config::default()), Alone, store, Machine::default()).await.unwrap();
+        if life == 0 {
+            raft.initialize(BTreeSet::from([1])).await.unwrap();
+        }
+        raft.wait(None).state(ServerState::Leader, "the only node leads").await.unwrap();
+        for number in 0..50 {
+            let put = Put { key: format!("{life}/{number}"), value: "v".into() };
+            let log_id = raft.client_write(put.clone()).await.unwrap().log_id;
+            confirmed.push(Entry { log_id, payload: EntryPayload::Normal(put) });
+        }
+        disk = disk.fork();
+        disk.power_loss(Loss::LoseAll);
+        raft.shutdown().await.unwrap();
+    }
 }
 
 fn id(term: u64, index: u64) -> LogId<u64> {
