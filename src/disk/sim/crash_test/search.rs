@@ -48,6 +48,13 @@ enum Stage {
     OtherRestarts,
 }
 
+impl Stage {
+    /// Most bugs show after a plain crash. So those get half of a round, and the other stages share the rest.
+    fn share_of(self, budget: u64) -> u64 {
+        budget.div_ceil(if self == Stage::PlainCrashes { 2 } else { 8 })
+    }
+}
+
 #[derive(Debug, Clone)]
 struct Task {
     stage: Stage,
@@ -103,11 +110,11 @@ impl<'a> Search<'a> {
         self.report.is_complete = true;
         self.perform(&Task::first(Stage::PlainCrashes, Prelude::default()))?;
         while self.runs_left() > 0 && self.has_tasks() {
-            let share = self.runs_left().div_ceil(5);
+            let budget = self.runs_left();
             // A stage can fill a later one, which must have its turn in the same round.
             let mut next = self.tasks.keys().next().copied();
             while let Some(stage) = next {
-                self.take_turn(stage, share)?;
+                self.take_turn(stage, stage.share_of(budget))?;
                 next = self.tasks.keys().copied().find(|later| *later > stage);
             }
         }
