@@ -15,7 +15,6 @@ import stonelog
 
 ROOT = Path(__file__).parents[2]
 PAGES = [
-    "README.md",
     "python/README.md",
     "docs/library/GUIDE.md",
     "docs/library/PYTHON.md",

@@ -87,9 +87,9 @@ def numbers(version):
 
 
 def check_the_readme():
-    readme = (ROOT / "README.md").read_text(encoding="utf-8")
-    example = re.search(r"^```python\n(.*?)^```", readme, re.MULTILINE | re.DOTALL)[1]
-    assert run("environment/bin/python", "-c", example) == "b'order 42'\n"
+    readme = (ROOT / "python/README.md").read_text(encoding="utf-8")
+    example = re.findall(r"^```python\n(.*?)^```", readme, re.MULTILINE | re.DOTALL)[-1]
+    assert run("environment/bin/python", "-c", example) == "b'paid 42'\n"
 
 
 def check_a_repair(program, log):
