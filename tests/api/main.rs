@@ -1,5 +1,6 @@
 //! Tests the calls of the API against a model, and the real and simulated disks below it.
 
+mod architecture;
 mod bulk;
 mod crash_test;
 mod following;
