@@ -1,4 +1,4 @@
-//! Tests the memory limits of promise G9. docs/library/GUARANTEES.md contains these limits. An allocator
+//! Tests the memory limits of promise G9. docs/internals/RECOVERY.md contains these limits. An allocator
 //! measures the memory use.
 //!
 //! These tests fail if:

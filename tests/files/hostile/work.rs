@@ -46,7 +46,7 @@ fn work(bytes: &[u8]) -> Work {
     Work { outcome, read: source.read.get(), calls: source.calls.get(), frames }
 }
 
-/// For each byte of a store, a scan may read and hash at most this many bytes. docs/library/GUARANTEES.md
+/// For each byte of a store, a scan may read and hash at most this many bytes. docs/internals/RECOVERY.md
 /// contains these limits.
 const MOST_READ: u64 = 8;
 const MOST_HASHED: u64 = 8;
