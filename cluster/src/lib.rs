@@ -36,7 +36,7 @@
 //! | [`offline`] | tools for the directory of a node |
 //! | `kafka`, `system`, `sim` | for `stonelogd`: batches of Kafka; tasks and the disk; the simulation |
 //! | `api` | the node, its logs, and their readers |
-//! | `host` | the jobs of a node: its logs, routing, members, placement and parking |
+//! | `host` | the components of a node: its logs, routing, members, placement and parking |
 //! | `heal` | notices lost and damaged data, and fetches it from the other nodes |
 //! | `replica` | one log on this node: storage, consensus, compaction and retention |
 //! | `config` | the settings of a node |

@@ -151,7 +151,7 @@ class Queue(QueueInternals):
         max_bytes: A size that the directory never exceeds, from 1 MiB up. The default is `None`.
         max_tracked_jobs: How many jobs can be running, delayed or failed, wait for a retry, or have
             a priority or a key. From 100 to 10,000,000, and 100,000 by default. Each takes about
-            160 bytes of memory besides its key. Other jobs take none, and have no limit.
+            160 bytes of memory, whatever its key. Other jobs take none, and have no limit.
         when_full: What a push does at those two: "wait" (the default), "refuse" or "drop_oldest".
         durability: With "always", a push or an acknowledgement is on the disk when it returns.
             With a duration, it survives the kill of any process, and is synced that much later. A

@@ -4,19 +4,19 @@
 //!
 //! `Core::append` ([`core`]) waits for earlier calls. `Writer::try_accept` ([`mod@write`]) locks
 //! the [`tail`], which gives the record its offset and encodes it. The caller then waits for a
-//! commit ([`wait`]), or leads it: `Writer::commit` writes and syncs, and raises the durable end
+//! commit ([`wait`]), or leads it: `Writer::lead` writes and syncs, and raises the durable end
 //! ([`shared`]). From then on, `Reads::read` ([`read`]) returns the record. When its segment is
 //! full, `Upkeep::keep` ([`upkeep`]) seals it.
 //!
 //! # The modules
 //!
-//! A module uses only the modules below it. Each job is a struct whose fields are private to its
-//! module, and these fields name all other jobs that it can reach.
+//! A module uses only the modules below it. Each component is a struct whose fields are private to its
+//! module, and these fields name all other components that it can reach.
 //!
 //! | module | struct | what it owns |
 //! |---|---|---|
 //! | [`open`] | | nothing: it recovers a directory, and returns the parts of a log |
-//! | [`core`] | `Core` | the jobs, the order of calls, and the work of each background task |
+//! | [`core`] | `Core` | the components, the order of calls, and the work of each background task |
 //! | [`capture`] | | nothing: it copies the state of the log for a backup |
 //! | [`changes`] | `Changes` | the lock `values_stage`; stores named values and truncations |
 //! | [`upkeep`] | `Upkeep` | the lock `manifest`; prepares, seals, truncates and deletes segments |

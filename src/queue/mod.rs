@@ -105,7 +105,18 @@ use stored::list::{PAGE_JOBS, Query};
 ///
 /// Memory grows only with the [tracked jobs](QueueOptions::max_tracked_jobs), and with the gaps that
 /// those and cancelled jobs leave among the others. Opening the queue replays about 256 KiB of records,
-/// or 256 bytes for each tracked job.
+/// or 256 bytes for each tracked job. Untracked jobs take about 100 bytes for each range of consecutive ids.
+///
+/// # Long calls
+///
+/// The queue copies old jobs to free their segments, and lists its jobs for the next opening. Each call does up
+/// to about 1 MiB of either, unless it is that large itself. There are three limits:
+///
+/// - A queue that has filled its disk or `max_bytes` can move all its jobs in one call. To avoid that, let
+///   delayed and failed jobs take at most 70 % of `max_bytes`.
+/// - One call makes at most 20,000 delayed jobs ready, unless it takes more. If more are due at once, those of
+///   one priority can run by their due time, not by their push.
+/// - If the clock goes back, one call corrects all delays that begin after the new time.
 #[derive(Clone)]
 pub struct Queue {
     handle: Arc<Handle>,
@@ -252,6 +263,16 @@ impl Queue {
     /// for up to 10 seconds each. So `None` does not prove that no job waits.
     ///
     /// At [`max_tracked_jobs`](QueueOptions::max_tracked_jobs), only the jobs that count towards it can run.
+    ///
+    /// # Jobs that a crash has interrupted
+    ///
+    /// Such a job is a *suspect*. Takes wait for a running job only during its first 10 seconds. After that,
+    /// other jobs can run beside a suspect, and a crash counts against all of them. Takes never wait for borrowed
+    /// jobs, for jobs past their time limit, or for those of another opening.
+    ///
+    /// While one suspect runs, takes pass over the other suspects, and hand out jobs of any priority instead.
+    /// That lasts for up to 10 minutes, and four times as long after each further crash of both. If suspects
+    /// crash together, the queue cannot tell the cause. So it sets none aside until that one has had seven crashes.
     ///
     /// # Errors
     /// [`Error::Closed`] when another thread [closes](Queue::close) the queue. [`Error::QueueFull`] if failed

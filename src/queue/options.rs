@@ -152,7 +152,7 @@ impl QueueOptions {
 
     /// Sets how many jobs the queue can *track*, from 100 to 10,000,000. The default is 100,000. It tracks each
     /// job that is running, delayed or failed, waits for a retry, or has a priority or a key. Such a job takes
-    /// about 160 bytes of memory besides its key. Other jobs take none, and have no limit.
+    /// about 160 bytes of memory, whatever its key. Other jobs take none, and have no limit.
     ///
     /// At the limit, only tracked jobs are handed out, and a push with a priority or a key obeys [`WhenFull`].
     /// Delayed pushes can use 95 % of it. The opening fails if the queue already tracks more jobs. With any
@@ -188,6 +188,7 @@ impl QueueOptions {
     ///
     /// These still wait for a sync: calls that change jobs by their ids, [`clear`](crate::Queue::clear), a take of
     /// a retry from a shared queue, and freeing a segment. So a small queue syncs more often than its interval.
+    /// A busy shared queue polls for up to 80 µs after a call, which costs processor time.
     ///
     /// # A failed write or sync
     ///
@@ -197,7 +198,8 @@ impl QueueOptions {
     /// `close`. A job that was taken before it was durable can then go to a second worker.
     ///
     /// If the serving process dies before it tells anybody, its successor shows the loss. An opening misses it
-    /// only if that one is of an earlier release, or ends before they speak.
+    /// only if that one is of an earlier release, or ends before they speak. A late acknowledgement never ends the
+    /// next job with its id, unless such a release serves.
     pub fn durability(mut self, durability: Durability) -> QueueOptions {
         self.durability = durability;
         self
@@ -233,7 +235,11 @@ impl QueueOptions {
     ///   for longer, its time limits begin again. If a write or a sync has failed just before,
     ///   another worker may also get the jobs that it took last.
     /// - If somebody deletes files in `sharing/`, unanswered pushes can return [`Error::Unanswered`] at the
-    ///   next takeover, and the jobs of a frozen worker come again.
+    ///   next takeover, and a worker that is not back within 100 ms loses its jobs. The owner makes its socket
+    ///   again. On macOS and between containers, that waits for a call of a connected process.
+    /// - A full xfs needs about 200 KiB to make a file, and each opening makes one. The reserve of a queue below
+    ///   8 MiB lasts for only one or two takeovers, and that of an [`Appender`](crate::Appender) for none.
+    /// - If the queue is deleted or replaced, calls return [`Error::Io`] with `NotFound`.
     pub fn shared(mut self, shared: bool) -> QueueOptions {
         self.is_shared = shared;
         self

@@ -1,4 +1,4 @@
-//! Puts the jobs of a node together, and starts and stops them. No job knows the [`Host`].
+//! Puts the components of a node together, and starts and stops them. None knows the [`Host`].
 //!
 //! Invariant: after [`Host::stop`], the data directory is unlocked, and no log is ever restarted.
 
@@ -119,7 +119,7 @@ impl Host {
         self.shared.config.timeout
     }
 
-    /// Finds the cluster, starts the jobs, and waits until this node is a member.
+    /// Finds the cluster, starts the components, and waits until this node is a member.
     pub(crate) async fn start(&self) -> Result<()> {
         let Host { shared, tasks, logs, router, .. } = self;
         let founding = self.joining.enter().await;

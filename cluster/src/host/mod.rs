@@ -1,7 +1,7 @@
-//! One node of a cluster, as jobs with private fields. `core` puts them together.
+//! One node of a cluster, as components with private fields. `core` puts them together.
 //!
-//! `logs` knows what runs here, and `router` reaches the leader of any log. The other jobs build on
-//! these two. Invariant: a job touches only what its struct names.
+//! `logs` knows what runs here, and `router` reaches the leader of any log. The others build on
+//! these two. Invariant: a component touches only what its struct names.
 //!
 //! Large futures are boxed, because each crate that awaits an `async fn` compiles its body again.
 

@@ -1,6 +1,6 @@
 //! The calls other than appends and reads: changes, syncs, retention, captures, and closing.
 //!
-//! Invariant: each call first takes its place in the order of calls, and then asks the job that
+//! Invariant: each call first takes its place in the order of calls, and then asks the component that
 //! does the work. [`Core::retain`] and [`Core::close`] leave the first step to their callers.
 
 use std::ops::Range;

@@ -1,7 +1,7 @@
-//! `Core` holds the jobs of one open log, and leads each call through them.
+//! `Core` holds the components of one open log, and leads each call through them.
 //!
 //! This folder owns the order of calls, and decides what each background task does. Invariant: no
-//! job calls `Core`. A call that needs a higher job in the middle of a lower one is written here.
+//! component calls `Core`. A call that needs a higher component in the middle of a lower one is written here.
 
 mod append;
 mod background;

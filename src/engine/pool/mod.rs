@@ -1,7 +1,7 @@
 //! The threads that all logs of a process share, and the tasks that one log runs on them.
 //!
-//! Invariant: this folder does not know what a task does. So every job can ask for a task, even one
-//! that belongs to a higher job.
+//! Invariant: this folder does not know what a task does. So every component can ask for a task, even one
+//! that belongs to a higher component.
 
 pub(super) mod busy_threads;
 pub(super) mod threads;

@@ -1,7 +1,7 @@
-//! What all jobs of one open log share: its settings, the offsets and segments that readers see,
+//! What all components of one open log share: its settings, the offsets and segments that readers see,
 //! the waiting followers, and the first fatal error.
 //!
-//! Invariant: nothing here takes one of the log's five ordered locks. So a job may call any
+//! Invariant: nothing here takes one of the log's five ordered locks. So a component may call any
 //! method while it holds such a lock, unless the method says otherwise.
 
 mod ends;
