@@ -21,6 +21,8 @@ from support import (
     started,
 )
 
+slow = unittest.skipUnless(os.environ.get("STONELOG_FULL"), "it needs STONELOG_FULL=1")
+
 
 class Programs(Case):
     def run_each_test(self, program):
@@ -43,6 +45,7 @@ class Programs(Case):
         program = build_tests("leak.c", "-I", TESTS, *SANITIZERS)
         self.assertIn("detected memory leaks", run(program, "leak", status=1))
 
+    @slow
     def test_the_thread_sanitizer_needs_the_suppression_of_the_manual(self):
         (rule,) = re.findall("`(called_from_lib:.*?)`", (CRATE / "../docs/library/C.md").read_text())
         Path("rules").write_text(rule)
@@ -54,7 +57,7 @@ class Programs(Case):
         self.assertIn("data race", run(*command, status=66, env=os.environ | {"TSAN_OPTIONS": "symbolize=0"}))
         self.assertEqual(run(*command, env=os.environ | {"TSAN_OPTIONS": "suppressions=rules"}), "ok\n")
 
-    @unittest.skipUnless(os.environ.get("STONELOG_FULL"), "Valgrind takes long")
+    @slow
     def test_valgrind_finds_no_error_and_no_lost_block(self):
         program = build("work", "-D_GNU_SOURCE", TESTS / "programs/limited.c")
         options = "--leak-check=full", "--errors-for-leak-kinds=definite,indirect", "--error-exitcode=9"

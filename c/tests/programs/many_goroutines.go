@@ -3,7 +3,7 @@ package main
 
 import (
 	"fmt"
-	"runtime/pprof"
+	"os"
 	"sync"
 )
 
@@ -29,5 +29,8 @@ func main() {
 	_, end, err := log.Offsets()
 	must(err)
 	must(log.Close())
-	fmt.Println(end, pprof.Lookup("threadcreate").Count())
+	// Go ends no idle thread.
+	threads, err := os.ReadDir("/proc/self/task")
+	must(err)
+	fmt.Println(end, len(threads))
 }
