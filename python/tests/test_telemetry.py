@@ -89,7 +89,7 @@ def test_a_queue_handler_loses_and_repeats_nothing(method, queue, handler):
 
 @contextlib.contextmanager
 def mock_of_sentry():
-    """Gives its port, and the exceptions that have arrived."""
+    """Gives its port, and the exceptions that have arrived, each with its sender's address."""
     received = []
 
     class Handler(BaseHTTPRequestHandler):
@@ -99,7 +99,7 @@ def mock_of_sentry():
             body = gzip.decompress(self.rfile.read(int(self.headers["Content-Length"])))
             for item in map(json.loads, body.splitlines()):
                 exceptions = item.get("exception", {}).get("values", [])
-                received.extend(each["value"] for each in exceptions)
+                received.extend((each["value"], self.client_address) for each in exceptions)
             self.send_response(200)
             self.send_header("Content-Length", "0")
             self.end_headers()
@@ -116,7 +116,9 @@ def mock_of_sentry():
 def test_sentry_gets_each_failure(method):
     with mock_of_sentry() as (port, received):
         fail_jobs(SENTRY.format(port=port) + FAIL, method=method)
-    assert sorted(received) == [*JOBS, "parent"]
+    assert sorted(value for value, _ in received) == [*JOBS, "parent"]
+    # Two processes would garble one connection with TLS.
+    assert [address for _, address in received].count(dict(received)["parent"]) == 1
 
 
 @forking_methods
