@@ -10,7 +10,7 @@ use fastrand::Rng;
 use openraft::LogIdOptionExt;
 use openraft::storage::RaftLogStorage;
 use stonelog::Options;
-use stonelog::disk::sim::{CrashFailure, CrashReport, CrashTest, Promises, SimDisk};
+use stonelog::disk::sim::{CrashFailure, CrashReport, CrashTest, Fault, Loss, Operation, SimDisk};
 
 use crate::disk::Controlled;
 use crate::support::*;
@@ -60,10 +60,10 @@ impl Script {
         script
     }
 
-    fn run(&self, open: impl Fn() -> io::Result<Store>, notes: &Promises<Note>) -> Outcome {
+    fn run(&self, open: impl Fn() -> io::Result<Store>, mut note: impl FnMut(Note)) -> Outcome {
         let mut store = open()?;
         for (number, call) in self.calls.iter().enumerate() {
-            notes.push(Note::Begun(number));
+            note(Note::Begun(number));
             match call {
                 Call::Vote(vote) => wait(store.save_vote(vote))?,
                 Call::Append(entries) => append(&mut store, entries.clone())?,
@@ -76,7 +76,7 @@ impl Script {
                     store = open()?;
                 }
             }
-            notes.push(Note::Confirmed(number));
+            note(Note::Confirmed(number));
         }
         Ok(())
     }
@@ -157,7 +157,7 @@ fn search(
 ) -> Result<CrashReport, CrashFailure> {
     let script = Script::random(seed, size(9, 18));
     CrashTest::new().seed(seed).max_runs(size(1000, 10_000)).try_run(
-        |disk, notes| script.run(|| open(program_options(disk)), notes),
+        |disk, notes| script.run(|| open(program_options(disk)), |note| notes.push(note)),
         |disk, notes| script.judge(&mut open(disk.options())?, notes),
     )
 }
@@ -176,6 +176,32 @@ fn no_crash_loses_what_only_a_journal_has() {
         let report =
             search(seed, open_in_journal, SimDisk::options).unwrap_or_else(|failure| panic!("{failure}"));
         println!("seed {seed}: {report}");
+    }
+}
+
+/// Within its budget, the search above tries only a few faults. This tries each, with one crash.
+#[test]
+fn no_failed_sync_and_no_full_disk_breaks_a_promise() {
+    let faults: [fn(u64) -> Fault; 4] = [
+        Fault::sync_error,
+        Fault::write_error,
+        |nth| Fault::storage_full(Operation::Reserve, nth),
+        |nth| Fault::storage_full(Operation::Create, nth),
+    ];
+    for seed in 0..size(1, 8) {
+        let script = Script::random(seed, size(9, 18));
+        let mut failures = 0;
+        for fault in faults.into_iter().flat_map(|fault| (1..=size(40, 100)).map(fault)) {
+            let disk = SimDisk::new(seed);
+            disk.inject(fault);
+            let mut notes = Vec::new();
+            failures += u32::from(script.run(|| open(&disk), |note| notes.push(note)).is_err());
+            disk.clear_faults();
+            disk.power_loss(Loss::LoseAll);
+            let judged = script.judge(&mut open(&disk).unwrap(), &notes);
+            judged.unwrap_or_else(|error| panic!("seed {seed}, {fault:?}: {error}"));
+        }
+        assert!(failures > 40, "only {failures} faults have reached the program");
     }
 }
 
