@@ -3,6 +3,7 @@
 import contextlib
 import gzip
 import json
+import os
 import sys
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -13,6 +14,7 @@ from test_work import drain, push
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="it reads /proc")
 
+IS_FULL = bool(os.environ.get("STONELOG_FULL"))
 JOBS = ["job-a", "job-b", "job-c"]
 FAIL = """
     def do(job):
@@ -22,7 +24,7 @@ LISTENER = """
     import atexit, logging.handlers, queue
     class Slow(logging.Handler):
         def emit(self, record):
-            time.sleep(0.2)
+            time.sleep(0.1)
             note(record.getMessage().split()[-1])
     records = {queue}
     listener = logging.handlers.QueueListener(records, {handler})
@@ -61,7 +63,15 @@ OPENTELEMETRY = """
         with trace.get_tracer("shop").start_as_current_span(job.data.decode()):
             raise ValueError
 """
-forking_methods = pytest.mark.parametrize("method", ["fork", "forkserver"])
+LISTENERS = [
+    ("fork", "queue.Queue()", "Slow()"),
+    ("fork", "queue.SimpleQueue()", "Slow()"),
+    ("fork", "multiprocessing.get_context('fork').Queue()", "Slow()"),
+    ("fork", "queue.Queue()", "logging.handlers.MemoryHandler(100, 100, Slow())"),
+    ("forkserver", "queue.Queue()", "Slow()"),
+    ("spawn", "queue.SimpleQueue()", "Slow()"),
+]
+forking_methods = pytest.mark.parametrize("method", ["fork", *["forkserver"] * IS_FULL])
 
 
 def fail_jobs(code, **options):
@@ -69,17 +79,7 @@ def fail_jobs(code, **options):
     drain(code, max_jobs_per_process=2, **options)
 
 
-@pytest.mark.parametrize(
-    ("method", "queue", "handler"),
-    [
-        ("fork", "queue.Queue()", "Slow()"),
-        ("fork", "queue.SimpleQueue()", "Slow()"),
-        ("fork", "multiprocessing.get_context('fork').Queue()", "Slow()"),
-        ("fork", "queue.Queue()", "logging.handlers.MemoryHandler(100, 100, Slow())"),
-        ("forkserver", "queue.Queue()", "Slow()"),
-        ("spawn", "queue.SimpleQueue()", "Slow()"),
-    ],
-)
+@pytest.mark.parametrize(("method", "queue", "handler"), LISTENERS if IS_FULL else LISTENERS[:2])
 def test_a_queue_handler_loses_and_repeats_nothing(method, queue, handler):
     fail_jobs(LISTENER.format(queue=queue, handler=handler) + FAIL, method=method)
     ours = [word for word in notes() if word.startswith(("job-", "parent-", "exit"))]

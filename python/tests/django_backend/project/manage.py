@@ -10,6 +10,7 @@ from django.conf import settings
 from django.core.management import execute_from_command_line
 
 MAILS = "django.core.mail.backends.filebased.EmailBackend"
+DATABASE = {"ENGINE": "django.db.backends.sqlite3", "NAME": "db.sqlite3"}
 CONTRIB = ["admin", "auth", "contenttypes", "messages", "sessions"]
 
 
@@ -28,7 +29,7 @@ def configure():
             *["stonelog.django", "store"],
         ],
         TASKS={"default": {"BACKEND": "stonelog.django.StonelogBackend", "OPTIONS": options}},
-        DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "db.sqlite3"}},
+        DATABASES={"default": {**DATABASE, "OPTIONS": {"init_command": "pragma synchronous=off"}}},
         MIDDLEWARE=[
             "django.contrib.sessions.middleware.SessionMiddleware",
             "django.contrib.auth.middleware.AuthenticationMiddleware",
