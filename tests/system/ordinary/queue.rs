@@ -31,7 +31,12 @@ fn open(place: &Path, max_bytes: u64) -> Queue {
 /// The space that a directory takes, as `du` counts it.
 fn used(path: &Path) -> u64 {
     let inside = std::fs::read_dir(path).into_iter().flatten().map(|entry| used(&entry.unwrap().path()));
-    inside.sum::<u64>() + path.metadata().unwrap().blocks() * 512
+    let blocks = match path.metadata() {
+        // An open queue deletes its old segments in the background.
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => 0,
+        status => status.unwrap().blocks(),
+    };
+    inside.sum::<u64>() + blocks * 512
 }
 
 /// Pushes faster than it works, so that the queue is mostly full. Tells each step through `pipe`.
