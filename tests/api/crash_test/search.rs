@@ -137,6 +137,21 @@ fn a_budget_samples_the_whole_program_and_each_kind_of_crash_by_its_seed() {
 }
 
 #[test]
+fn each_fault_is_tried_although_the_program_goes_on_after_it() {
+    let report = CrashTest::new().max_runs(2000).run::<()>(
+        |disk, _| {
+            let mut file = create(disk, "orders")?;
+            for number in 0..100 {
+                drop(file.write_all(&line(number)).and_then(|()| file.sync()));
+            }
+            Ok(())
+        },
+        |disk, _| Ok(read(disk, "orders").map(drop)?),
+    );
+    assert!(!report.is_complete && report.to_string().contains(", 105 faults"), "{report}");
+}
+
+#[test]
 fn only_faults_show_a_repeated_fsync() {
     files::repeated_fsync(&CrashTest::new().faults(false), Version::Buggy).unwrap();
 }

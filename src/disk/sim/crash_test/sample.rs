@@ -9,6 +9,8 @@ use crate::disk::sim::random::scramble;
 pub(super) enum Sample {
     /// The point with this number.
     One(u64),
+    /// The point after the end of the run.
+    End,
     /// Bit n of `halves` says which half was taken at halving n.
     Share { halvings: u32, halves: u64 },
 }
@@ -16,8 +18,10 @@ pub(super) enum Sample {
 impl Sample {
     pub(super) const ALL: Sample = Sample::Share { halvings: 0, halves: 0 };
 
+    /// For [`Sample::End`], the number of a point does not tell.
     pub(super) fn contains(self, point: u64, seed: u64) -> bool {
         match self {
+            Sample::End => false,
             Sample::One(number) => point == number,
             Sample::Share { halvings, halves } => (0..halvings).all(|bit| {
                 let pair = point >> bit >> 1;

@@ -44,14 +44,20 @@ enum Stage {
     PlainCrashes,
     PartialLosses,
     RestartsAfterPlainCrashes,
+    /// Plain crashes at the end of a run with a fault. They are cheap, so each fault gets them.
+    EndsAfterFaults,
     Faults,
     OtherRestarts,
 }
 
 impl Stage {
-    /// Most bugs show after a plain crash. So those get half of a round, and the other stages share the rest.
-    fn share_of(self, budget: u64) -> u64 {
-        budget.div_ceil(if self == Stage::PlainCrashes { 2 } else { 8 })
+    /// Most bugs show after a plain crash, so those get most of a round's budget.
+    const fn share_of(self, budget: u64) -> u64 {
+        budget.div_ceil(match self {
+            Stage::PlainCrashes => 2,
+            Stage::EndsAfterFaults => 4,
+            _ => 16,
+        })
     }
 }
 
@@ -66,12 +72,16 @@ struct Task {
 
 impl Task {
     const fn first(stage: Stage, prelude: Prelude) -> Task {
-        let end = if matches!(stage, Stage::PlainCrashes) { PLAIN_ENDINGS } else { TASK_ENDINGS };
-        Task { stage, prelude, sample: Sample::ALL, endings: 0..end }
+        let (sample, end) = match stage {
+            Stage::PlainCrashes => (Sample::ALL, PLAIN_ENDINGS),
+            Stage::EndsAfterFaults => (Sample::End, PLAIN_ENDINGS),
+            _ => (Sample::ALL, TASK_ENDINGS),
+        };
+        Task { stage, prelude, sample, endings: 0..end }
     }
 
     fn is_first(&self) -> bool {
-        self.sample == Sample::ALL && self.endings.start == 0
+        [Sample::ALL, Sample::End].contains(&self.sample) && self.endings.start == 0
     }
 }
 
@@ -207,17 +217,23 @@ impl<'a> Search<'a> {
                     if self.limits.has_faults { runs.program.watch.troubles() } else { Vec::new() };
                 self.report.faults.found = troubles.len() as u64;
                 for trouble in troubles {
-                    self.add(Task::first(Stage::Faults, Prelude { trouble: Some(trouble), crash: None }));
+                    self.add(Task::first(
+                        Stage::EndsAfterFaults,
+                        Prelude { trouble: Some(trouble), crash: None },
+                    ));
                 }
             }
-            Stage::Faults => self.report.faults.tried += 1,
+            Stage::EndsAfterFaults => self.report.faults.tried += 1,
             Stage::RestartsAfterPlainCrashes | Stage::OtherRestarts => self.report.restarts.tried += 1,
-            Stage::PartialLosses => {}
+            Stage::PartialLosses | Stage::Faults => {}
         }
     }
 
     /// Adds tasks for the points and the endings that `task` does not try.
     fn add_the_rest(&mut self, task: &Task, runs: &Runs<'_>) {
+        if task.stage == Stage::EndsAfterFaults {
+            return self.add(Task::first(Stage::Faults, task.prelude));
+        }
         let watch = &runs.last().watch;
         for sample in watch.left_out.iter().filter(|_| !mutant::on(Mutant::CrashTestRestDropped)) {
             self.add(Task { sample: *sample, ..task.clone() });

@@ -142,13 +142,17 @@ impl Watch {
 
     /// Counts a crash point. Returns its number if the sample has it. The run without the trouble has the points
     /// before the trouble.
-    fn next_point(&mut self) -> Option<u64> {
+    fn next_point(&mut self, place: Place) -> Option<u64> {
         if self.plan.trouble.is_some_and(|trouble| self.steps.len() < trouble.step()) {
             return None;
         }
         let number = self.point_count;
         self.point_count += 1;
-        self.plan.sample.contains(number, self.plan.seed).then_some(number)
+        let is_wanted = match self.plan.sample {
+            Sample::End => place == Place::End,
+            sample => sample.contains(number, self.plan.seed),
+        };
+        is_wanted.then_some(number)
     }
 
     fn keep(&mut self, point: Point) {
@@ -230,7 +234,7 @@ impl State {
 
     fn watch_point(&mut self, place: Place, change: impl FnOnce(&mut State)) {
         let Some(watch) = &mut self.watch else { return };
-        let Some(number) = watch.next_point() else { return };
+        let Some(number) = watch.next_point(place) else { return };
         let steps = watch.steps.len();
         let promised = watch.promised;
         let seed = watch.plan.seed ^ scramble(number + 1);
