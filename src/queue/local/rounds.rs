@@ -21,7 +21,7 @@ use crate::queue::writer::{Applied, Origin, Writer};
 use crate::sharing::{Needs, TIME_BETWEEN_LOOKS, check_fate};
 use crate::support::sync::atomic::{AtomicBool, Ordering};
 use crate::support::sync::deadline::Deadline;
-use crate::support::sync::{Mutex, lock};
+use crate::support::sync::{EXPLORED, Mutex, lock};
 
 pub(super) enum Message<'a> {
     Begin {
@@ -298,7 +298,9 @@ impl Local {
         let pause = if self.has_threads { pause.min(time_to_sync) } else { pause };
         let pause = pause.min(guarded.time_to_next_look());
         let Guarded { waiting, alarm, .. } = guarded;
-        let rings_in_time = |(deadline, _): &(Deadline, _)| deadline.left().as_millis() <= pause.as_millis();
+        // Under shuttle, each alarm can ring at once, and the real clock would keep a schedule from repeating.
+        let rings_in_time =
+            |(deadline, _): &(Deadline, _)| EXPLORED || deadline.left().as_millis() <= pause.as_millis();
         if !self.has_threads && waiting.all().len() == 0 {
             *alarm = None;
         } else if pause < Duration::MAX && !alarm.as_ref().is_some_and(rings_in_time) {
