@@ -17,6 +17,28 @@
 //! `docs/library/CLUSTER.md` lists what the cluster promises for each kind of failure. It also explains how
 //! to run a cluster on three machines.
 //!
+//! # Events
+//!
+//! The names of these `tracing` events never change:
+//!
+//! | event | meaning |
+//! |---|---|
+//! | `stonelog.cluster.founded`, `.joined` | this node created or joined a cluster |
+//! | `stonelog.cluster.leader`, `.members` | a log has a new leader, or other voters |
+//! | `stonelog.cluster.moved`, `.dropped` | a move has ended, or this node has deleted its copy |
+//! | `stonelog.cluster.node_rejected` | this node rejected another; the field `why` has the reason |
+//! | `stonelog.cluster.node_down`, `.node_up` | another node stopped answering, or answers again |
+//! | `stonelog.cluster.no_majority`, `.majority` | this node lost the majority, or has it again |
+//! | `stonelog.cluster.no_redundancy` | one more failure stops a log |
+//! | `stonelog.cluster.bad_peer` | a peer's address is a wrong port, or TLS fails there |
+//! | `stonelog.cluster.bad_message` | a message had a wrong checksum, and is sent again |
+//! | `stonelog.cluster.port_open`, `.port_closed` | whether strangers can use the port, with `peer_secrets` |
+//! | `stonelog.cluster.log_stopped`, `.disk_stalled` | a log stopped on this node, or makes no progress on its disk |
+//! | `stonelog.cluster.disk_full`, `.disk_has_space` | this node's disk is full, or has space again |
+//! | `stonelog.cluster.fenced` | this node has lost data of a log; `why` has the evidence |
+//! | `stonelog.cluster.damage`, `.healed` | this node found damage, or has repaired it; `what` describes the repair |
+//! | `stonelog.cluster.no_copy`, `.compaction_blocked` | damage cannot be healed, or a pass cannot go on; `why` says what to do |
+//!
 //! # The path of an append
 //!
 //! ```text

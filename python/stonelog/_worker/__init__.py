@@ -40,6 +40,21 @@ def work(
         processes: How many jobs run at a time. A child that dies is replaced.
         max_jobs_per_process: Replaces a child after that many jobs, which frees leaked memory.
         until_idle: Returns when no job is due. Delayed jobs stay in the queue.
+
+    Reports:
+        A forked child runs none of its parent's `atexit` handlers. But it restarts each
+        `QueueListener`, and flushes `logging`, Sentry and OpenTelemetry before it ends, for up to
+        15 s. Sentry 3 needs `LoggingIntegration(event_level=logging.ERROR)` to see a failed job.
+
+    Limits:
+        - A child that is killed loses the reports that it has not sent yet.
+        - SIGSTOP or a debugger freezes a process without a handover. If it is the owner, calls fail.
+        - A suspended parent kills no job. Another worker gets a late job 30 s after its limit.
+        - Ctrl-Z hands over no `Appender`, so open those in the function.
+        - While the owner is frozen, a late job runs for up to twice its limit plus about 30 s. Its
+          kill then counts as a crash.
+        - A job that ends while the owner is frozen can run again.
+        - A new `time_limit` applies to the jobs that start at least a second later.
     """
     is_one = isinstance(queues, (Queue, str)) or not isinstance(queues, Iterable)
     plan = Plan(

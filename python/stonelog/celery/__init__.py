@@ -2,6 +2,54 @@
 
 Set the broker to a directory: `stonelog:///var/lib/shop/tasks`. kombu then imports this module,
 through `_stonelog_kombu`. If it says "No such transport", import this module yourself.
+
+Options:
+    `broker_transport_options` can have the queue's `durability`, `lock_timeout`, `file_mode` and
+    `max_tracked_jobs`. The last is two million here. It limits each queue's tasks that are delayed,
+    set aside or have a priority. Give all processes the same value.
+
+    Ignored are a message's `expiration`, and a queue's `max_length` and `expires`: delete its folder
+    when no worker reads it. Celery ignores `worker_disable_prefetch`, so set
+    `worker_prefetch_multiplier = 1`. With `task_protocol = 1`, delayed tasks wait in a worker.
+
+Revoked and paused tasks:
+    `revoke` visits all queues, and removes up to 8 delayed tasks with that id. A worker then reports
+    the task as revoked, with the reason "expired".
+
+    If a task kills its worker, the worker's other tasks pause too, for other times. After its pause,
+    a task also waits for any other such task that the worker has had for two minutes.
+
+Messages that a worker keeps:
+    A worker keeps its own messages in memory while the disk or a queue is full, or a queue's owner
+    is frozen. It logs a warning. Events and commands are dropped on a full disk.
+
+    - If it is killed or stops, the tasks that sent them run again, and `rpc` results are lost.
+    - With `worker_deduplicate_successful_tasks`, Celery can skip those tasks, which ends chains.
+    - Without `task_acks_late`, a kill loses them, and a warm shutdown waits until they are stored.
+    - Above 64 MiB, it takes no more tasks. Above 128 MiB, the sends of its tasks wait.
+    - With `worker_pool_start_method = "spawn"`, each task waits in its send, until its time limit.
+
+A frozen owner:
+    A task that a worker sends meanwhile can be stored twice. A worker that stops gives up after
+    about 20 s, and its last tasks may run again. With gevent, it waits for the owner.
+
+A failed sync, with an interval as `durability`:
+    Each sender's next `delay` raises `OperationalError`, and stores nothing. So can one `revoke`.
+    Workers log it, and go on.
+
+Mailboxes:
+    Commands, replies, events, broadcast tasks and the results of `rpc` go to mailboxes. A mailbox is
+    not synced, and ends with the process that has declared it. A dead or frozen reader stops nobody.
+    It keeps only the newest 10,000 events or commands. Unread results go after `result_expires`.
+
+    Your own queue is a mailbox if it is `exclusive`. It also is if it has `auto_delete`, and a name
+    such as `UUID` or `PREFIX.UUID`. Send no task to such a queue: the sender would declare it.
+
+    If an exchange has no queue at all, as for a broadcast without workers, the task is dropped, and
+    the sender logs a warning.
+
+Space:
+    A queue takes less than 4 MiB, plus its tasks. docs/FORMAT.md describes the files.
 """
 
 from __future__ import annotations

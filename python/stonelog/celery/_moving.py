@@ -59,7 +59,12 @@ def _move_queue(queue: Queue, producer: Any, target: Any) -> int:
 def move_tasks(old_url: str, app: Any) -> int:
     """Moves the waiting and delayed tasks from `old_url` to the broker of `app`. Returns how many.
 
-    Stop the old workers first. After an interruption, call it again: one task may arrive twice.
+    1. Change the URL, and restart the senders and beat. For Redis, reverse your priorities.
+    2. Stop the old workers. Retry the tasks that were set aside, if you want to keep them.
+    3. Call `move_tasks("stonelog:///var/lib/shop/tasks", app)`, and start the workers again.
+
+    Each task keeps its id, queue, `eta` and priority. It leaves the directory only after the new
+    broker has accepted it. After an interruption, call this again: one task may then arrive twice.
     """
     directory = directory_in(old_url)
     if not os.path.isdir(directory):

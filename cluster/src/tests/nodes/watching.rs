@@ -1,5 +1,5 @@
-//! Tests that metrics and events have the names listed in `docs/library/CLUSTER.md`. Programs depend on
-//! these names.
+//! Tests that metrics and events have the names listed in `docs/library/CLUSTER.md` and in the crate's
+//! documentation. Programs depend on these names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
