@@ -23,7 +23,7 @@ pub(crate) const REVISION_KEY: &str = "queue/revision";
 
 /// The segments of the smallest queue.
 pub(crate) const SMALLEST_SEGMENT: u64 = 32 << 10;
-const USUAL_SEGMENT: u64 = 1 << 20;
+pub(crate) const USUAL_SEGMENT: u64 = 1 << 20;
 const LARGEST_SEGMENT: u64 = 16 << 20;
 
 /// Whether `record` begins as one of a queue does. It may be cut after its header.
@@ -38,15 +38,33 @@ pub(crate) fn most_segment_bytes(max_bytes: u64) -> u64 {
 
 /// Small segments free space soon. Large ones keep the MANIFEST of a long backlog short.
 pub(crate) fn segment_bytes(max_bytes: u64, job_bytes: u64) -> u64 {
-    segment_bytes_on(u64::MAX, max_bytes, job_bytes)
+    segment_bytes_above(USUAL_SEGMENT, max_bytes, job_bytes)
 }
 
-/// The same on a disk that has `disk_bytes` for the queue. The reserve takes two segments, so they must be small
-/// there. If the disk gets more room, they still grow with the backlog.
-pub(crate) fn segment_bytes_on(disk_bytes: u64, max_bytes: u64, job_bytes: u64) -> u64 {
+/// The same for a queue whose segments begin with `least_bytes`. They still grow with the backlog.
+pub(crate) fn segment_bytes_above(least_bytes: u64, max_bytes: u64, job_bytes: u64) -> u64 {
+    (job_bytes / 64).next_power_of_two().max(least_bytes).min(most_segment_bytes(max_bytes))
+}
+
+/// The sizes from the one that suits a disk of `disk_bytes` up to the usual one. The reserve takes two segments,
+/// so they must be small on a small disk.
+pub(crate) fn segment_sizes_on(disk_bytes: u64) -> impl Iterator<Item = u64> {
     // With a power of two, most openings come to the same size.
-    let least = 1 << (disk_bytes / 32).clamp(SMALLEST_SEGMENT, USUAL_SEGMENT).ilog2();
-    (job_bytes / 64).next_power_of_two().max(least).min(most_segment_bytes(max_bytes))
+    let smallest = (disk_bytes / 32).clamp(SMALLEST_SEGMENT, USUAL_SEGMENT);
+    (smallest.ilog2()..=USUAL_SEGMENT.ilog2()).map(|exponent| 1 << exponent)
+}
+
+/// What a checkpoint stores if the segments have `actual_bytes`, where its other numbers give `usual_bytes`. It
+/// is 0 unless they are smaller.
+pub(crate) fn segment_exponent(actual_bytes: u64, usual_bytes: u64) -> u8 {
+    let rounded = actual_bytes.next_power_of_two();
+    if rounded < usual_bytes { u8::try_from(rounded.ilog2()).unwrap_or(0) } else { 0 }
+}
+
+/// The size that a `checkpoint` has stored with [`segment_exponent`], as the variant of its second item.
+fn stored_segment_bytes(checkpoint: &[u8]) -> Option<u64> {
+    let exponent = checkpoint.get(HEADER_BYTES + 3).filter(|exponent| **exponent > 0)?;
+    Some(1u64.checked_shl(u32::from(*exponent))?.max(SMALLEST_SEGMENT))
 }
 
 /// The size of a queue's segments from `record` on. `before` is the result for the previous record. It is
@@ -58,7 +76,8 @@ pub(crate) fn segment_bytes_from(record: &[u8], before: Option<u64>) -> Option<u
     };
     match header.as_chunks::<8>().0 {
         [[_, _, CHECKPOINT, 0..=1, ..], _, job_bytes, max_bytes] => {
-            Some(segment_bytes(u64::from_le_bytes(*max_bytes), u64::from_le_bytes(*job_bytes)))
+            let usual = segment_bytes(u64::from_le_bytes(*max_bytes), u64::from_le_bytes(*job_bytes));
+            Some(stored_segment_bytes(record).map_or(usual, |stored| stored.min(usual)))
         }
         [[_, _, 1..CHECKPOINT | LABELLED_JOB..=PART, ..], ..] => before.or(Some(SMALLEST_SEGMENT)),
         _ => before,

@@ -221,6 +221,8 @@ mutants! {
     QueueReserveUnkept "queue-reserve-unkept" "a queue lets the records of attempts use up its reserve",
     QueueNeverTight "queue-never-tight" "a full queue leaves the log the space that it has set aside for speed",
     QueueDiskUnmeasured "queue-disk-unmeasured" "the reserve of a queue takes all of a small disk",
+    QueueSegmentsCut "queue-segments-cut" "an opening on a full disk chooses smaller segments than it can pay for",
+    QueueSegmentsUnstored "queue-segments-unstored" "a copy of a queue on a small disk gets the usual segments",
     QueueSegmentsUnpaid "queue-segments-unpaid" "a queue writes larger segments than its reserve can move",
     QueueCopiedWhole "queue-copied-whole" "a salvage or an import writes a queue into one large segment",
     QueueDropsFirst "queue-drops-first" "a queue drops jobs where it could win back useless records",

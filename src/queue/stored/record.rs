@@ -72,6 +72,8 @@ pub(crate) struct Totals {
     pub(crate) largest_bytes: u32,
     /// The size that the queue was last opened with.
     pub(crate) max_bytes: u64,
+    /// See [`segment_exponent`](crate::format::queue::segment_exponent). Only copies need it.
+    pub(crate) segment_exponent: u8,
     /// Its limit of tracked jobs. `None` below version 5.
     pub(crate) most_tracked: Option<u64>,
     /// Where its last whole listing begins. Only version 5 stores that.
@@ -343,7 +345,8 @@ fn encode_checkpoint(totals: &Totals, receipts: &[Receipt], listing: Option<&Lis
     let words = [totals.next_id, totals.job_bytes, totals.max_bytes];
     Header { kind: CHECKPOINT, variant, small: totals.largest_bytes, words }.encode_into(bytes);
     let words = [totals.finished, totals.dropped, totals.lost];
-    Header { kind: COUNTS, variant: 0, small: totals.uncounted_losses, words }.encode_into(bytes);
+    let variant = totals.segment_exponent;
+    Header { kind: COUNTS, variant, small: totals.uncounted_losses, words }.encode_into(bytes);
     if let Some(most_tracked) = totals.most_tracked {
         let variant = u8::from(totals.listing_offset.is_some());
         let words = [most_tracked, totals.listing_offset.unwrap_or(0), 0];
@@ -378,6 +381,7 @@ fn parse_checkpoint(header: &Header, mut rest: &[u8]) -> Option<Event<'static>> 
         job_bytes: header.words[1],
         largest_bytes: header.small,
         max_bytes: header.words[2],
+        segment_exponent: counts.variant,
         ..Totals::default()
     };
     let mut receipts = Vec::new();
@@ -433,6 +437,7 @@ mod tests {
             job_bytes: 6,
             largest_bytes: 7,
             max_bytes: 8,
+            segment_exponent: 16,
             ..Totals::default()
         };
         let runs = vec![Run { ids: 4..9, offset: 30, are_copies: true }];

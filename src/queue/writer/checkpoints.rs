@@ -9,6 +9,7 @@ use super::Writer;
 use super::plan::{self, CHECKPOINT_EVERY_BYTES};
 use super::tally::Gathered;
 use crate::error::Result;
+use crate::format::queue::{segment_bytes, segment_exponent};
 use crate::log::Ticket;
 use crate::queue::stored::part;
 use crate::queue::stored::record::{self, Event, Listing, Totals};
@@ -193,7 +194,12 @@ impl Writer {
         if mutant::on(Mutant::QueueReceiptsUnlisted) {
             receipts.clear();
         }
-        Event::Checkpoint { totals: self.without_missing(totals), receipts, listing }
+        let mut totals = self.without_missing(totals);
+        if !mutant::on(Mutant::QueueSegmentsUnstored) {
+            let usual_bytes = segment_bytes(totals.max_bytes, totals.job_bytes);
+            totals.segment_exponent = segment_exponent(self.reserve.segment_bytes(), usual_bytes);
+        }
+        Event::Checkpoint { totals, receipts, listing }
     }
 
     /// Stores only the counts.

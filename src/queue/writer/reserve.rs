@@ -12,7 +12,7 @@ use crate::disk::quota::{BLOCK_BYTES, Quota, in_blocks};
 use crate::disk::refusal::is_full;
 use crate::error::{Error, Result};
 use crate::format::names;
-use crate::format::queue::SMALLEST_SEGMENT;
+use crate::format::queue::{SMALLEST_SEGMENT, USUAL_SEGMENT, segment_sizes_on};
 use crate::log::{Log, SegmentInfo};
 use crate::queue::leftovers;
 use crate::support::mutant::{self, Mutant};
@@ -25,7 +25,7 @@ pub(super) struct Reserve {
     bytes: u64,
     segment_bytes: u64,
     /// See [`Reserve::measure_disk`].
-    disk_bytes: u64,
+    least_segment_bytes: u64,
     /// The segments, as they were last measured.
     layout: Layout,
     /// See [`Reserve::tighten`].
@@ -56,11 +56,11 @@ pub(super) enum Admission {
 impl Reserve {
     pub(super) fn new(log: Log, quota: Arc<Quota>, segment_bytes: u64) -> Reserve {
         Reserve {
-            disk_bytes: u64::MAX,
             log,
             quota,
             bytes: 0,
             segment_bytes,
+            least_segment_bytes: USUAL_SEGMENT,
             layout: Layout::default(),
             is_tight: false,
             may_have_leftovers: true,
@@ -76,8 +76,8 @@ impl Reserve {
         self.segment_bytes
     }
 
-    pub(super) fn disk_bytes(&self) -> u64 {
-        self.disk_bytes
+    pub(super) fn least_segment_bytes(&self) -> u64 {
+        self.least_segment_bytes
     }
 
     /// The space of all files, with the reserve.
@@ -104,8 +104,8 @@ impl Reserve {
         Plan { segment_bytes: contents.wanted_segment_bytes, ..self.plan(contents) }
     }
 
-    /// Notes what the queue's files can take of the disk, so that a small one gets small segments. A queue that
-    /// had the reserve for `usual` ones keeps them: on a disk that others fill, it would never get that back.
+    /// Chooses small segments if the queue's files can take little of the disk. A queue that had the reserve for
+    /// `usual` ones keeps them: on a disk that others fill, it would never get that back.
     pub(super) fn measure_disk(&mut self, usual: Contents) -> Result<()> {
         self.measure_segments(usual);
         let had_reserve = self.quota.earlier_reserve() >= self.wanted_plan(usual).without_working_room();
@@ -113,9 +113,20 @@ impl Reserve {
             return Ok(());
         }
         // A disk that cannot tell counts as large.
-        if let Ok(Some(free)) = self.log.engine()?.disk().free_space(self.log.directory()) {
-            self.disk_bytes = free.saturating_add(self.quota.used_bytes());
-        }
+        let Ok(Some(free)) = self.log.engine()?.disk().free_space(self.log.directory()) else {
+            return Ok(());
+        };
+        let sizes = segment_sizes_on(free.saturating_add(self.quota.used_bytes()));
+        // A pass that cuts the old segments needs more space, which a full disk does not have.
+        let floor_with = |size: &u64| {
+            if mutant::on(Mutant::QueueSegmentsCut) {
+                return 0;
+            }
+            let segment_bytes = usual.wanted_segment_bytes.min(*size);
+            let layout = self.layout_of(&self.log.segments(), segment_bytes);
+            Plan { segment_bytes, layout, ..self.plan(usual) }.floor()
+        };
+        self.least_segment_bytes = sizes.min_by_key(floor_with).unwrap_or(USUAL_SEGMENT);
         Ok(())
     }
 
@@ -144,16 +155,19 @@ impl Reserve {
 
     pub(super) fn measure_segments(&mut self, contents: Contents) -> Vec<SegmentInfo> {
         let segments = self.log.segments();
+        self.layout = self.layout_of(&segments, self.segment_bytes.min(contents.wanted_segment_bytes));
+        segments
+    }
+
+    fn layout_of(&self, segments: &[SegmentInfo], segment_bytes: u64) -> Layout {
         let indexes = self.quota.files(names::id_of_index);
         let shape = |segment: &SegmentInfo| Shape {
             bytes: segment.length,
             records: segment.end.saturating_sub(segment.base),
             lacks_index: segment.sealed && !indexes.contains_key(&segment.id),
         };
-        let segment_bytes = self.segment_bytes.min(contents.wanted_segment_bytes);
         let add = |layout: Layout, shape| layout.with(shape, segment_bytes);
-        self.layout = segments.iter().map(shape).fold(Layout::default(), add);
-        segments
+        segments.iter().map(shape).fold(Layout::default(), add)
     }
 
     /// The size that the reserve should get. It changes in steps, so that most calls leave it alone.

@@ -11,7 +11,7 @@ use super::reserve::{Admission, Contents};
 use super::tally::Look;
 use crate::disk::quota;
 use crate::error::{Error, Result};
-use crate::format::queue::{HEADER_BYTES, segment_bytes_on};
+use crate::format::queue::{HEADER_BYTES, segment_bytes_above};
 use crate::queue::stored::record;
 use crate::support::mutant::{self, Mutant};
 
@@ -25,11 +25,15 @@ impl Writer {
         };
         // The header and the frame of a part, and the item that names it.
         let headers = if self.has_version_5() { 3 } else { 0 };
-        let disk_bytes = self.reserve.disk_bytes();
+        let least_bytes = self.reserve.least_segment_bytes();
         Contents {
             load,
             receipt_bytes: ((self.state.receipts.len() + headers) * HEADER_BYTES) as u64,
-            wanted_segment_bytes: segment_bytes_on(disk_bytes, self.settings.max_bytes(), totals.job_bytes),
+            wanted_segment_bytes: segment_bytes_above(
+                least_bytes,
+                self.settings.max_bytes(),
+                totals.job_bytes,
+            ),
         }
     }
 

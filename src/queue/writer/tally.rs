@@ -49,8 +49,8 @@ pub(super) struct Tally {
     untried: Gathered,
     /// The space of all jobs when space was last looked for.
     earlier_job_bytes: u64,
-    /// At most this much of the log is useless. `None` before the first whole pass.
-    useless_bytes: Option<u64>,
+    /// At most this much of the log is useless. It is `u64::MAX` before the first whole pass.
+    useless_bytes: u64,
     /// What this call has appended.
     call_bytes: u64,
 }
@@ -62,7 +62,7 @@ impl Tally {
             untidy: Gathered::Overdue,
             untried: Gathered::Overdue,
             earlier_job_bytes: 0,
-            useless_bytes: None,
+            useless_bytes: u64::MAX,
             call_bytes: 0,
         }
     }
@@ -76,15 +76,15 @@ impl Tally {
     }
 
     pub(super) fn count_useless(&mut self, bytes: u64) {
-        self.useless_bytes = self.useless_bytes.map(|useless| useless.saturating_add(bytes));
+        self.useless_bytes = self.useless_bytes.saturating_add(bytes);
     }
 
     pub(super) fn most_useless_bytes(&self) -> u64 {
-        self.useless_bytes.unwrap_or(u64::MAX)
+        self.useless_bytes
     }
 
     pub(super) fn note_whole_pass(&mut self) {
-        self.useless_bytes = Some(0);
+        self.useless_bytes = 0;
     }
 
     pub(super) fn call_bytes(&self) -> u64 {

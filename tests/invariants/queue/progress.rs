@@ -416,6 +416,15 @@ fn a_drained_queue_takes_a_job_again() {
     }
 }
 
+/// In these runs, a salvage or an import must keep the segments small.
+#[test]
+fn a_queue_on_a_small_disk_drains_after_a_copy() {
+    run(Run::new(371, Dice::new(371 << 32), true));
+    for seed in [102, 894] {
+        run(Run { has_options: true, ..Run::new(seed, Dice::new(seed << 32), true) });
+    }
+}
+
 #[test]
 fn each_run_ends_with_all_jobs_finished() {
     search(0..size(8, 400), |seed, dice| Run::new(seed, dice, seed % 3 != 1));

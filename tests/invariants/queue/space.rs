@@ -8,7 +8,7 @@ use std::time::Duration;
 use stonelog::disk::sim::{Loss, SimDisk};
 use stonelog::disk::{Background, Disk, wrap};
 use stonelog::{Error, PushOptions, Queue, QueueOptions, WhenFull};
-use testkit::common::{after, files, killed, stores};
+use testkit::common::{after, files, killed, path, stores};
 use testkit::dice::Dice;
 use testkit::{DIRECTORY, size};
 
@@ -270,6 +270,38 @@ fn a_queue_keeps_its_reserve_when_others_fill_the_disk() {
     for _ in 0..3 {
         open(&disk).close().unwrap();
         assert!(reserve() > before / 4 * 3, "{} of {before}", reserve());
+    }
+}
+
+/// A 32nd of the disk is then just below the size of the segments.
+#[test]
+fn a_full_queue_drains_on_a_disk_that_is_a_little_smaller() {
+    let open = |disk: &SimDisk| options(disk).max_attempts(u32::MAX).open(DIRECTORY).unwrap();
+    for earlier_attempts in [0, 400, 800, 1200] {
+        let disk = disk(1);
+        disk.set_capacity(Some(2 * MIB));
+        let queue = open(&disk);
+        let (jobs, _) = fill(&queue, 3000);
+        (0..earlier_attempts).for_each(|_| drop(take(&queue)));
+        drop(queue);
+        disk.set_capacity(Some(2 * MIB - 4096));
+        let queue = open(&disk);
+        (0..4000).for_each(|_| drop(take(&queue)));
+        assert!(drain(&queue).into_iter().eq(0..jobs), "after {earlier_attempts} attempts");
+    }
+}
+
+#[test]
+fn each_copy_from_a_small_disk_keeps_the_small_segments() {
+    let disk = disk(1);
+    disk.set_capacity(Some(2 * MIB));
+    let (jobs, _) = fill(&open(&disk), 500);
+    for way in WAYS {
+        let copy = way.copy(&disk);
+        let largest = stores(&copy).iter().map(|name| copy.read_file(path(name)).unwrap().len()).max();
+        assert!(largest <= Some(72 << 10), "{way:?}: {largest:?}");
+        copy.set_capacity(Some(2 * MIB));
+        assert!(drain(&open(&copy)).into_iter().eq(0..jobs), "{way:?}");
     }
 }
 
