@@ -9,8 +9,7 @@ pub(crate) const MAGIC: [u8; 2] = [0xF5, b'Q'];
 pub(crate) const HEADER_BYTES: usize = 32;
 /// The kind of a checkpoint. The kinds of jobs, and of their attempts and ends, are lower.
 pub(crate) const CHECKPOINT: u8 = 5;
-/// The first and the last kind of the records that version 5 has added.
-pub(crate) const LABELLED_JOB: u8 = 10;
+/// The highest kind of a record.
 pub(crate) const PART: u8 = 12;
 
 /// A MANIFEST has version 4 if this named value begins with [`VALUE_MAGIC`].
@@ -79,7 +78,7 @@ pub(crate) fn segment_bytes_from(record: &[u8], before: Option<u64>) -> Option<u
             let usual = segment_bytes(u64::from_le_bytes(*max_bytes), u64::from_le_bytes(*job_bytes));
             Some(stored_segment_bytes(record).map_or(usual, |stored| stored.min(usual)))
         }
-        [[_, _, 1..CHECKPOINT | LABELLED_JOB..=PART, ..], ..] => before.or(Some(SMALLEST_SEGMENT)),
+        _ if has_known_header(record) => before.or(Some(SMALLEST_SEGMENT)),
         _ => before,
     }
 }

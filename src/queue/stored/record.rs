@@ -8,7 +8,7 @@ use super::label::Label;
 use super::status::Status;
 use crate::format::frame;
 pub(crate) use crate::format::queue::HEADER_BYTES;
-use crate::format::queue::{CHECKPOINT, LABELLED_JOB, MAGIC, PART};
+use crate::format::queue::{CHECKPOINT, MAGIC, PART};
 use crate::options::MAX_OFFSET;
 
 const JOB: u8 = 1;
@@ -19,6 +19,7 @@ const COUNTS: u8 = 6;
 const RUN: u8 = 7;
 const REASON: u8 = 8;
 const RECEIPT: u8 = 9;
+const LABELLED_JOB: u8 = 10;
 const LABELLED_COPY: u8 = 11;
 const TRACKING: u8 = 13;
 
@@ -409,6 +410,7 @@ fn parse_checkpoint(header: &Header, mut rest: &[u8]) -> Option<Event<'static>> 
 mod tests {
     use super::super::status::{Cause, Delay, Failure, Holder, Stage};
     use super::*;
+    use crate::format::queue::segment_bytes_from;
 
     fn encode(event: &Event<'_>) -> Vec<u8> {
         let mut bytes = Vec::new();
@@ -465,6 +467,24 @@ mod tests {
                 listing: Some(Listing { runs, tracked: vec![tracked], reasons }),
             },
         ]
+    }
+
+    #[test]
+    fn a_copy_knows_a_queue_by_any_first_record() {
+        for event in examples() {
+            assert!(segment_bytes_from(&encode(&event), None).is_some(), "{event:?}");
+        }
+    }
+
+    #[test]
+    fn a_copy_takes_the_segment_size_of_a_checkpoint_within_the_usual_bounds() {
+        for (segment_exponent, bytes) in
+            [(0, 1 << 20), (1, 32 << 10), (16, 64 << 10), (40, 1 << 20), (255, 1 << 20)]
+        {
+            let totals = Totals { max_bytes: u64::MAX, segment_exponent, ..Totals::default() };
+            let record = encode(&Event::Checkpoint { totals, receipts: vec![], listing: None });
+            assert_eq!(segment_bytes_from(&record, None), Some(bytes));
+        }
     }
 
     #[test]

@@ -419,7 +419,9 @@ fn a_drained_queue_takes_a_job_again() {
 /// In these runs, a salvage or an import must keep the segments small.
 #[test]
 fn a_queue_on_a_small_disk_drains_after_a_copy() {
-    run(Run::new(371, Dice::new(371 << 32), true));
+    for seed in [371, 599] {
+        run(Run::new(seed, Dice::new(seed << 32), true));
+    }
     for seed in [102, 894] {
         run(Run { has_options: true, ..Run::new(seed, Dice::new(seed << 32), true) });
     }
