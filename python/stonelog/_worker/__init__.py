@@ -48,7 +48,8 @@ def work(
 
     Limits:
         - A child that is killed loses the reports that it has not sent yet.
-        - SIGSTOP or a debugger freezes a process without a handover. If it is the owner, calls fail.
+        - SIGSTOP or a debugger freezes a process without a handover. If it is the owner, calls
+          fail.
         - A suspended parent kills no job. Another worker gets a late job 30 s after its limit.
         - Ctrl-Z hands over no `Appender`, so open those in the function.
         - While the owner is frozen, a late job runs for up to twice its limit plus about 30 s. Its

@@ -8,16 +8,16 @@ Options:
     `max_tracked_jobs`. The last is two million here. It limits each queue's tasks that are delayed,
     set aside or have a priority. Give all processes the same value.
 
-    Ignored are a message's `expiration`, and a queue's `max_length` and `expires`: delete its folder
-    when no worker reads it. Celery ignores `worker_disable_prefetch`, so set
+    Ignored are a message's `expiration`, and a queue's `max_length` and `expires`: delete its
+    folder when no worker reads it. Celery ignores `worker_disable_prefetch`, so set
     `worker_prefetch_multiplier = 1`. With `task_protocol = 1`, delayed tasks wait in a worker.
 
 Revoked and paused tasks:
-    `revoke` visits all queues, and removes up to 8 delayed tasks with that id. A worker then reports
-    the task as revoked, with the reason "expired".
+    `revoke` visits all queues, and removes up to 8 delayed tasks with that id. A worker then
+    reports the task as revoked, with the reason "expired".
 
-    If a task kills its worker, the worker's other tasks pause too, for other times. After its pause,
-    a task also waits for any other such task that the worker has had for two minutes.
+    If a task kills its worker, the worker's other tasks pause too, for other times. After its
+    pause, a task also waits for any other such task that the worker has had for two minutes.
 
 Messages that a worker keeps:
     A worker keeps its own messages in memory while the disk or a queue is full, or a queue's owner
@@ -38,9 +38,10 @@ A failed sync, with an interval as `durability`:
     Workers log it, and go on.
 
 Mailboxes:
-    Commands, replies, events, broadcast tasks and the results of `rpc` go to mailboxes. A mailbox is
-    not synced, and ends with the process that has declared it. A dead or frozen reader stops nobody.
-    It keeps only the newest 10,000 events or commands. Unread results go after `result_expires`.
+    Commands, replies, events, broadcast tasks and the results of `rpc` go to mailboxes. A mailbox
+    is not synced, and ends with the process that has declared it. A dead or frozen reader stops
+    nobody. It keeps only the newest 10,000 events or commands. Unread results go after
+    `result_expires`.
 
     Your own queue is a mailbox if it is `exclusive`. It also is if it has `auto_delete`, and a name
     such as `UUID` or `PREFIX.UUID`. Send no task to such a queue: the sender would declare it.

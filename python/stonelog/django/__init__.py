@@ -29,9 +29,9 @@ The worker:
     the running tasks.
 
 Killed and unknown tasks:
-    They send no `task_finished`. Their error has the class `stonelog.Error`, and the reason in place
-    of a traceback. `worker_ids` has process ids, and `unknown` for such an attempt. If the whole
-    worker was killed, the next one to start reports it.
+    They send no `task_finished`. Their error has the class `stonelog.Error`, and the reason in
+    place of a traceback. `worker_ids` has process ids, and `unknown` for such an attempt. If the
+    whole worker was killed, the next one to start reports it.
 
 A database that takes no result:
     The task stays RUNNING, and the time limit does not count that wait. After SIGTERM, it goes back
