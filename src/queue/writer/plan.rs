@@ -190,7 +190,12 @@ impl Plan {
     }
 
     pub(super) fn without_working_room(&self) -> u64 {
-        sum([self.floor(), self.for_tiny_jobs().min(MOST_FOR_TINY_JOBS)])
+        sum([self.floor(), self.reserved_for_tiny_jobs()])
+    }
+
+    /// Without this part of the reserve, all jobs still end, but with more passes.
+    pub(super) fn reserved_for_tiny_jobs(&self) -> u64 {
+        self.for_tiny_jobs().min(MOST_FOR_TINY_JOBS)
     }
 
     /// The part of `max_bytes` that a push leaves free beside the reserve. The next segment begins there.

@@ -28,8 +28,17 @@ struct Effort {
     move_before: u64,
     /// Since a segment was last deleted.
     dropped_bytes: u64,
+    /// What the drops have added to the reserve for tiny jobs. Large jobs pay for the ends of tiny ones, so
+    /// dropping one frees little. Later pushes make room for this, or one push would drop all large jobs.
+    deferred_bytes: u64,
     has_trimmed: bool,
     may_drop: bool,
+}
+
+impl Effort {
+    fn new(move_before: u64, may_drop: bool) -> Effort {
+        Effort { move_before, dropped_bytes: 0, deferred_bytes: 0, has_trimmed: false, may_drop }
+    }
 }
 
 impl Writer {
@@ -56,15 +65,14 @@ impl Writer {
         if push.options.needs_new_release() {
             self.raise_to_version_5()?;
         }
-        let mut effort = None;
+        let mut effort: Option<Effort> = None;
         loop {
-            let shortage = match self.try_push(push, origin)? {
+            let deferred_bytes = effort.as_ref().map_or(0, |effort| effort.deferred_bytes);
+            let shortage = match self.try_push(push, origin, deferred_bytes)? {
                 Ok(pushed) => return Ok(Ok(pushed)),
                 Err(shortage) => shortage,
             };
-            let move_before = self.log.offsets().end;
-            let effort =
-                effort.get_or_insert(Effort { move_before, dropped_bytes: 0, has_trimmed: false, may_drop });
+            let effort = effort.get_or_insert(Effort::new(self.log.offsets().end, may_drop));
             if self.make_room(&shortage, effort)? {
                 continue;
             }
@@ -86,9 +94,14 @@ impl Writer {
         Ok(Accepted { ids: id..id + 1, is_new: false, ticket: None })
     }
 
-    fn try_push(&mut self, push: &Push<&[u8]>, origin: Origin) -> Result<Result<Accepted, Shortage>> {
+    fn try_push(
+        &mut self,
+        push: &Push<&[u8]>,
+        origin: Origin,
+        deferred_bytes: u64,
+    ) -> Result<Result<Accepted, Shortage>> {
         let refusals = self.reserve.refusals();
-        match self.append_jobs(push, origin) {
+        match self.append_jobs(push, origin, deferred_bytes) {
             Ok(pushed) => Ok(pushed.ok_or(Shortage::Size)),
             Err(error) if !error.is_no_space() => Err(error),
             Err(_) if self.reserve.refusals() > refusals => Ok(Err(Shortage::Size)),
@@ -97,7 +110,12 @@ impl Writer {
     }
 
     /// Returns `None` if the jobs would leave too little of the queue's size.
-    fn append_jobs(&mut self, push: &Push<&[u8]>, origin: Origin) -> Result<Option<Accepted>> {
+    fn append_jobs(
+        &mut self,
+        push: &Push<&[u8]>,
+        origin: Origin,
+        deferred_bytes: u64,
+    ) -> Result<Option<Accepted>> {
         if push.options.key.is_some() {
             self.store_failures()?;
         }
@@ -110,13 +128,13 @@ impl Writer {
         let of_ends = Load { bytes: ends * record::stored_bytes(0), ..Load::default() };
         let sizes = jobs.iter().map(|job| record::stored_bytes(label.bytes() + job.len()));
         let load = sizes.fold(of_ends, Load::with_job);
-        if !self.admit(load)? {
+        if !self.admit_deferring(load, deferred_bytes)? {
             return Ok(None);
         }
         // A replay would take the ids that the opening has skipped for lost jobs.
         if self.checkpoints.is_overdue {
             self.checkpoint()?;
-            return self.append_jobs(push, origin);
+            return self.append_jobs(push, origin, deferred_bytes);
         }
         let first = self.state.totals.next_id;
         let ids = first..first + jobs.len() as u64;
@@ -157,10 +175,7 @@ impl Writer {
         }
         match self.plan().remedy(self.describe(shortage, effort)) {
             Remedy::Move => self.move_for_push(effort)?,
-            Remedy::Drop => {
-                effort.dropped_bytes += self.drop_oldest()?;
-                effort.move_before = self.log.offsets().end;
-            }
+            Remedy::Drop => self.drop_for_push(effort)?,
             Remedy::Wait => return Ok(false),
         }
         Ok(true)
@@ -197,6 +212,15 @@ impl Writer {
         } else {
             effort.move_before = 0;
         }
+        Ok(())
+    }
+
+    fn drop_for_push(&mut self, effort: &mut Effort) -> Result<()> {
+        let before = self.plan().reserved_for_tiny_jobs();
+        effort.dropped_bytes += self.drop_oldest()?;
+        let after = self.plan().reserved_for_tiny_jobs();
+        effort.deferred_bytes = (effort.deferred_bytes + after).saturating_sub(before);
+        effort.move_before = self.log.offsets().end;
         Ok(())
     }
 

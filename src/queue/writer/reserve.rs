@@ -182,16 +182,23 @@ impl Reserve {
         }
     }
 
-    /// Makes the reserve whole for more records.
-    pub(super) fn admit(&mut self, contents: Contents, pushed: Load) -> Result<Admission> {
+    /// Makes the reserve whole for more records. Its part for tiny jobs may lack up to `deferred_bytes`.
+    pub(super) fn admit(
+        &mut self,
+        contents: Contents,
+        pushed: Load,
+        deferred_bytes: u64,
+    ) -> Result<Admission> {
         let plan = self.wanted_plan(contents).after_push(pushed);
         // An empty queue has nothing more to free, so a refusal would be for ever.
         let is_last_chance = self.is_tight && contents.load.jobs == 0;
         let size = if is_last_chance { plan.enough() } else { self.size_for(&plan) };
         let needed = size.saturating_add(pushed.bytes).saturating_add(plan.left_free());
-        if needed > self.quota.free_bytes().saturating_add(self.bytes) {
+        let missing = needed.saturating_sub(self.quota.free_bytes().saturating_add(self.bytes));
+        if missing > deferred_bytes.min(plan.reserved_for_tiny_jobs()) {
             return Ok(Admission::Refused);
         }
+        let size = size.saturating_sub(missing);
         if self.bytes != size {
             self.bytes = self.log.engine()?.set_reserve(size)?;
         }

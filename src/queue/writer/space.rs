@@ -53,7 +53,12 @@ impl Writer {
 
     /// Makes the reserve whole for more records. Returns `false` if the queue's size has no room for both.
     pub(super) fn admit(&mut self, pushed: Load) -> Result<bool> {
-        let admission = self.reserve.admit(self.contents(), pushed)?;
+        self.admit_deferring(pushed, 0)
+    }
+
+    /// See [`Reserve::admit`](super::reserve::Reserve::admit).
+    pub(super) fn admit_deferring(&mut self, pushed: Load, deferred_bytes: u64) -> Result<bool> {
+        let admission = self.reserve.admit(self.contents(), pushed, deferred_bytes)?;
         if admission == Admission::Barely {
             self.tally.demand_look();
         }

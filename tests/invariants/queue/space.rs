@@ -404,6 +404,26 @@ fn held_jobs_do_not_make_a_push_drop_more() {
     }
 }
 
+/// The large jobs have paid for the ends of the tiny ones, so dropping one frees little.
+#[test]
+fn tiny_jobs_do_not_make_a_push_drop_more() {
+    const LARGE_JOBS: u64 = 150;
+    for batch in [1, 5, 40] {
+        let queue = small(&disk(1), WhenFull::DropOldest).open(DIRECTORY).unwrap();
+        (0..LARGE_JOBS).for_each(|id| assert_eq!(queue.push(content(id, 3000)).unwrap(), id));
+        let dropped = || queue.stats().unwrap().dropped.min(LARGE_JOBS);
+        while dropped() < LARGE_JOBS {
+            let before = dropped();
+            queue.push_batch(vec![[]; batch]).unwrap();
+            let count = dropped() - before;
+            assert!(count * 3000 <= MIB / 16 + 6 * 120 * batch as u64, "{count} jobs for {batch}");
+        }
+        let waiting = queue.stats().unwrap().waiting;
+        let taken = std::iter::from_fn(|| queue.take(Duration::ZERO).unwrap());
+        assert_eq!(taken.map(|job| job.ack().unwrap()).count() as u64, waiting);
+    }
+}
+
 /// Like a stuck queue of an older release: no reserve, no free space, and useless records behind the jobs.
 #[test]
 fn a_stuck_queue_drains_with_the_space_that_its_error_names() {
