@@ -200,6 +200,9 @@ impl World {
         self.model.synced();
         // After a push, the queue has its reserve. Now another program takes the rest of the disk.
         if !self.is_disk_limited && self.dice.roll(300) == 0 {
+            // A filesystem gives away the space of a deleted file only when the deletion is durable. Otherwise,
+            // a power cut would leave more on the disk than it can hold.
+            self.disk().sync_dir(DIRECTORY.as_ref()).unwrap();
             self.disk().set_capacity(Some(self.disk().used_bytes()));
             self.is_disk_limited = true;
         }
