@@ -1,4 +1,4 @@
-# In the root of the repository: docker build -f deploy/Dockerfile -t stonelogd:0.1.8 .
+# In the root of the repository: docker build -f deploy/Dockerfile -t stonelogd:0.1.9 .
 FROM rust:1.95-slim-bookworm AS build
 WORKDIR /source
 COPY . .
