@@ -87,6 +87,10 @@ mod queue;
 #[doc(hidden)]
 pub mod recovery;
 pub mod repair;
+#[cfg(test)]
+#[path = "../tests/support/search.rs"]
+#[allow(unreachable_pub, clippy::disallowed_methods, reason = "shared with the tests outside of the library")]
+mod search;
 mod segment;
 mod sharing;
 mod support;

@@ -27,6 +27,8 @@ mod order;
 mod protocols;
 mod queue;
 mod scheduler;
+#[path = "../support/search.rs"]
+mod search;
 mod stage;
 mod syncing;
 mod worlds;

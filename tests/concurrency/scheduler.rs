@@ -139,7 +139,7 @@ impl Scheduler for Explorer {
                 *left = left.checked_sub(1)?;
                 let seed = *next;
                 *next += 1;
-                *dice = Dice::new(seed);
+                *dice = Dice::pinned(seed);
                 *manner = match dice.roll(3) {
                     0 => Manner::Uniform,
                     1 => Manner::Steady,
@@ -356,7 +356,7 @@ pub fn sample(count: u64, body: impl Fn() + Send + Sync + 'static) -> u64 {
         ),
     };
     let strategy =
-        Strategy::Seeds { next: first, left: count, dice: Dice::new(first), manner: Manner::Uniform };
+        Strategy::Seeds { next: first, left: count, dice: Dice::pinned(first), manner: Manner::Uniform };
     match run(strategy, body) {
         Ok(_) => println!("{name}: {count} seeds from {first}"),
         Err(panic) => {
@@ -370,7 +370,7 @@ pub fn sample(count: u64, body: impl Fn() + Send + Sync + 'static) -> u64 {
 
 /// Runs one seed and returns the hash of its schedule.
 pub fn trace_of(seed: u64, body: impl Fn() + Send + Sync + 'static) -> u64 {
-    let strategy = Strategy::Seeds { next: seed, left: 1, dice: Dice::new(seed), manner: Manner::Uniform };
+    let strategy = Strategy::Seeds { next: seed, left: 1, dice: Dice::pinned(seed), manner: Manner::Uniform };
     run(strategy, body).unwrap_or_else(|panic| resume_unwind(panic));
     trace()
 }

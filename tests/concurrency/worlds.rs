@@ -88,7 +88,7 @@ struct World {
 
 impl World {
     fn of(seed: u64) -> World {
-        let mut dice = Dice::new(seed ^ 0x57_0E);
+        let mut dice = Dice::pinned(seed ^ 0x57_0E);
         World {
             durability: match dice.roll(4) {
                 0 => Durability::Manual,
@@ -432,7 +432,7 @@ fn live(seed: u64, traced: bool) -> u64 {
                 disk: disk.clone(),
                 knowledge: knowledge.clone(),
                 always: world.durability == Durability::Always,
-                dice: Dice::new(seed.wrapping_mul(31).wrapping_add(number)),
+                dice: Dice::pinned(seed.wrapping_mul(31).wrapping_add(number)),
                 counter: 0,
                 tickets: Vec::new(),
             };

@@ -165,7 +165,7 @@ fn random_operations_on_other_devices() {
             capabilities,
             has_journal: false,
         };
-        let ops = Dice::new(seed).ops(16);
+        let ops = Dice::pinned(seed).ops(16);
         let mut moments = Vec::new();
         observe(&setup, &setup.disk(), &ops, &mut Model::default(), 0, &mut |model, new| {
             moments.extend(new.into_iter().map(|moment| (moment, model.clone())));

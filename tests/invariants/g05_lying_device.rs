@@ -82,7 +82,7 @@ impl History {
     /// The run ends without closing the log, as in a crash.
     fn run(seed: u64, disk: &SimDisk, lied: u64) -> History {
         let mut history = History::default();
-        let mut dice = Dice::new(seed);
+        let mut dice = Dice::pinned(seed);
         let mut log = options(disk).open(DIRECTORY).unwrap();
         for _ in 0..22 {
             let told = writes(disk) >= lied;

@@ -135,7 +135,7 @@ fn each_durable_record_is_seen_at_once() {
     let mut told = [0; 2];
     for seed in 0..60 {
         let durability = [Durability::Always, Durability::Manual][(seed % 2) as usize];
-        let (mut pair, mut dice) = (Pair::new(seed, durability), Dice::new(seed));
+        let (mut pair, mut dice) = (Pair::new(seed, durability), Dice::pinned(seed));
         // Some followers read only after several steps. Such a follower finds several changes at
         // once.
         let every = 1 + seed % 9;

@@ -252,7 +252,7 @@ fn metrics_match_the_log_after_random_operations() {
         let board = Board::default();
         let disk = SimDisk::new(seed);
         let log = metrics::with_local_recorder(&board, || manual(&disk).open(DIRECTORY).unwrap());
-        let mut dice = Dice::new(seed);
+        let mut dice = Dice::pinned(seed);
         for step in 0..60 {
             let offsets = log.offsets();
             let place = offsets.start + dice.roll(offsets.end - offsets.start + 1);

@@ -178,7 +178,7 @@ fn end_of_run(disk: &SimDisk, kind: u64, seed: u64) -> SimDisk {
 }
 
 fn live(seed: u64) {
-    let mut dice = Dice::new(seed);
+    let mut dice = Dice::pinned(seed);
     let program = Program {
         segment_bytes: [32 << 10, 128 << 10, 1 << 20][dice.roll(3) as usize],
         durability: [Durability::Always, Durability::Manual][dice.roll(2) as usize],
@@ -383,7 +383,7 @@ fn a_full_and_damaged_queue_drains() {
     assert!(refusal.is_no_space(), "{refusal}");
     for seed in 0..testkit::size(8, 300) {
         let disk = killed(&full);
-        let story = format!("seed {seed}, {}", damage(&disk, &mut Dice::new(seed)));
+        let story = format!("seed {seed}, {}", damage(&disk, &mut Dice::pinned(seed)));
         let roomy = disk.fork();
         roomy.set_capacity(None);
         leave_no_space(&disk);

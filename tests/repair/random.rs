@@ -227,7 +227,7 @@ fn hit(world: &World, disk: &SimDisk, has_manifest: bool, is_end_known: bool) ->
 }
 
 fn one(seed: u64) -> &'static str {
-    let mut dice = Dice::new(seed);
+    let mut dice = Dice::pinned(seed);
     let worlds = worlds();
     let world = &worlds[dice.roll(worlds.len() as u64) as usize];
     let disk = world.disk.fork();

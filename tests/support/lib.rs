@@ -18,6 +18,7 @@ pub mod neighbour;
 pub mod op;
 pub mod property;
 pub mod run;
+pub mod search;
 pub mod sharing;
 mod skip;
 pub mod snapshots;

@@ -94,7 +94,7 @@ fn no_job_vanishes_in_silence() {
     queue.close().unwrap();
     // With these seeds, the damage ends right before the last checkpoint, and in the block of the next records.
     for seed in (0..size(200, 5000)).chain([374, 3474]) {
-        let mut dice = Dice::new(seed);
+        let mut dice = Dice::pinned(seed);
         let disk = [&intact, &crashed][(seed % 2) as usize].fork();
         let names: Vec<String> = stores(&disk).into_iter().chain(["MANIFEST".to_string()]).collect();
         let file = path(&names[dice.roll(names.len() as u64) as usize]);
@@ -200,7 +200,7 @@ fn a_restored_queue_has_the_jobs_of_its_time() {
 fn forged_records_cause_no_panic_and_no_endless_loop() {
     const WORDS: [u64; 9] = [0, 1, 2, 3, 7, 30, 1 << 61, 1 << 62, u64::MAX];
     for seed in 0..size(300, 20_000) {
-        let mut dice = Dice::new(seed);
+        let mut dice = Dice::pinned(seed);
         let mut header = |kind: u64| {
             let mut bytes = vec![0xF5, b'Q', kind as u8, dice.roll(2) as u8, dice.roll(4) as u8, 0, 0, 0];
             let first = dice.roll(7) as usize;

@@ -95,7 +95,7 @@ struct World<'a> {
 
 impl World<'_> {
     fn new(seed: u64, seen: &mut Seen) -> World<'_> {
-        let mut dice = Dice::new(seed);
+        let mut dice = Dice::pinned(seed);
         let is_shared = seed % 2 == 1;
         let processes = Processes::new(seed, is_shared);
         let time_limit = if dice.roll(4) == 0 { Duration::MAX } else { TIME_LIMIT };

@@ -168,7 +168,7 @@ fn random_calls_keep_the_limit_and_the_order_and_all_jobs_end() {
         let options = limited(WhenFull::Refuse).max_bytes(u64::MAX, WhenFull::Refuse).max_attempts(u32::MAX);
         let mut processes = Processes::new(seed, seed % 2 == 1);
         let process = processes.start(&options);
-        let dice = Dice::new(seed << 32);
+        let dice = Dice::pinned(seed << 32);
         let mut run =
             Run { dice, process, jobs: BTreeMap::new(), held: Vec::new(), refusals: 0, overtakings: 0 };
         for _ in 0..300 {

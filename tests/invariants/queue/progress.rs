@@ -412,7 +412,7 @@ fn run(mut run: Run) -> Run {
 #[test]
 fn a_drained_queue_takes_a_job_again() {
     for seed in [141, 144] {
-        run(Run::new(seed, Dice::new(seed), false));
+        run(Run::new(seed, Dice::pinned(seed), false));
     }
 }
 
@@ -420,10 +420,10 @@ fn a_drained_queue_takes_a_job_again() {
 #[test]
 fn a_queue_on_a_small_disk_drains_after_a_copy() {
     for seed in [371, 599] {
-        run(Run::new(seed, Dice::new(seed << 32), true));
+        run(Run::new(seed, Dice::pinned(seed << 32), true));
     }
     for seed in [102, 894] {
-        run(Run { has_options: true, ..Run::new(seed, Dice::new(seed << 32), true) });
+        run(Run { has_options: true, ..Run::new(seed, Dice::pinned(seed << 32), true) });
     }
 }
 
@@ -454,7 +454,7 @@ fn search(usual: Range<u64>, begin: fn(u64, Dice) -> Run) {
     for seed in seeds(usual) {
         println!("seed {seed}: {:?}", Limits::of(seed));
         // The dice of neighbouring seeds give the same rolls, only shifted.
-        let outcome = std::panic::catch_unwind(|| run(begin(seed, Dice::new(seed << 32))));
+        let outcome = std::panic::catch_unwind(|| run(begin(seed, Dice::pinned(seed << 32))));
         let Ok(run) = outcome.inspect_err(|_| failed.push(seed)) else { continue };
         refusals += run.refusals;
         dropped += run.dropped;

@@ -217,7 +217,7 @@ impl World {
 
 /// Returns how many jobs the damage has cost, or `None` if the queue was too small for any.
 fn story(seed: u64) -> Option<usize> {
-    let mut dice = Dice::new(seed);
+    let mut dice = Dice::pinned(seed);
     let has_keys = dice.roll(2) == 0;
     let mut world = World { dice, disk: disk(seed), model: Model::default(), has_keys, next_id: 0 };
     for _ in 0..1 + world.dice.roll(3) {

@@ -522,7 +522,7 @@ fn power_cuts_in_a_row_during_one_pass_leave_a_way_out() {
             (0..10).for_each(|_| drop(take(&queue)));
         }
         disk = before;
-        let mut dice = Dice::new(seed);
+        let mut dice = Dice::pinned(seed);
         for _ in 0..20 {
             disk.crash_mid_write(true);
             disk.crash_at_mutation(20 + dice.roll(200));

@@ -126,7 +126,7 @@ struct Step {
 
 /// Runs until several calls in a row have written parts, and several have moved jobs.
 fn for_each_step(seed: u64, mut judge: impl FnMut(Step)) {
-    let mut dice = Dice::new(seed << 32);
+    let mut dice = Dice::pinned(seed << 32);
     let disk = disk(seed);
     let queue = lived_in(&disk);
     let first_store = stores(&disk).remove(0);
@@ -165,7 +165,7 @@ fn for_each_step(seed: u64, mut judge: impl FnMut(Step)) {
 fn a_crash_within_a_checkpoint_or_a_move_changes_no_job() {
     for seed in super::seeds(0..size(1, 10)) {
         println!("seed {seed}");
-        let mut dice = Dice::new(seed);
+        let mut dice = Dice::pinned(seed);
         for_each_step(seed, |step| {
             let during = step.moments.iter().step_by(size(5, 1)).map(|disk| (disk, &step.before));
             for (disk, before) in during.chain([(&step.end, &step.later)]) {
@@ -227,7 +227,7 @@ fn check_damage(intact: &SimDisk, file: &str, position: u64, record: &[u8], jobs
 fn damage_within_a_checkpoint_or_a_move_costs_at_most_one_job() {
     let mut kinds = BTreeSet::new();
     for seed in super::seeds(0..size(1, 10)) {
-        let mut dice = Dice::new(seed);
+        let mut dice = Dice::pinned(seed);
         for_each_step(seed, |step| {
             let intact = killed(&step.end);
             let log = common::options(&intact).open_read_only(DIRECTORY).unwrap();
@@ -302,7 +302,7 @@ fn forged_labels_and_parts_cause_no_panic_and_no_endless_loop() {
     let mut opened = 0;
     for seed in super::seeds(0..size(200, 10_000)) {
         println!("seed {seed}");
-        let mut dice = Dice::new(seed << 32);
+        let mut dice = Dice::pinned(seed << 32);
         let mut any = |count: usize| dice.roll(count as u64) as usize;
         let mut records = intact.clone();
         for among in [2, 2, records.len()] {

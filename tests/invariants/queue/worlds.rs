@@ -97,7 +97,7 @@ impl World {
         let measured = Measured::on(disk(seed), Background::Inline);
         World {
             plan,
-            dice: Dice::new(seed),
+            dice: Dice::pinned(seed),
             queue: plan.open(&measured),
             measured,
             model: Model { max_attempts: plan.max_attempts, ..Model::default() },
@@ -479,7 +479,7 @@ fn a_failed_call_of_the_disk_breaks_no_promise() {
         [Operation::Write, Operation::Sync, Operation::Read, Operation::Remove, Operation::Create];
     let mut failures = 0;
     for seed in 0..size(150, 3000) {
-        let mut dice = Dice::new(seed);
+        let mut dice = Dice::pinned(seed);
         let disk = disk(seed);
         let queue = small(&disk, WhenFull::Refuse).open(DIRECTORY).unwrap();
         queue.push_batch((0..3).map(|id| content(id, 3000))).unwrap();

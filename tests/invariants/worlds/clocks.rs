@@ -215,7 +215,7 @@ fn take_step(mut device: Device, truth: &mut Truth, dice: &mut Dice, story: &mut
 #[test]
 fn records_stay_for_their_age_and_then_expire() {
     for seed in 0..testkit::size(150, 5000) {
-        let (mut dice, mut story) = (Dice::new(seed), vec![format!("seed {seed}")]);
+        let (mut dice, mut story) = (Dice::pinned(seed), vec![format!("seed {seed}")]);
         let mut truth = Truth { now: TODAY, written: BTreeMap::new() };
         let was_far_ahead = seed % 4 == 0;
         let first = if was_far_ahead { FAR_AHEAD } else { clock_at_start(&mut dice, &truth) };

@@ -103,7 +103,7 @@ fn on_random_damage() {
     let rounds = testkit::size(40, 300);
     let mut both = 0;
     for round in 0..rounds {
-        let mut dice = Dice::new(round);
+        let mut dice = Dice::pinned(round);
         let number = dice.roll(3) as usize;
         let log = logs[number].copy();
         let done: Vec<_> = (0..=dice.roll(3)).map(|_| damage(&log.directory, &other, &mut dice)).collect();
