@@ -89,7 +89,7 @@ pub mod recovery;
 pub mod repair;
 #[cfg(test)]
 #[path = "../tests/support/search.rs"]
-#[allow(unreachable_pub, clippy::disallowed_methods, reason = "shared with the tests outside of the library")]
+#[allow(unreachable_pub, clippy::disallowed_types, clippy::disallowed_methods, reason = "test code")]
 mod search;
 mod segment;
 mod sharing;

@@ -52,8 +52,8 @@ pub fn depth<T>(seed: u64, usual: T, deep: T) -> T {
 
 /// Returns one of each `stride` items. Together, any `stride` consecutive seeds return all items.
 pub fn sample<I: IntoIterator>(seed: u64, stride: usize, items: I) -> impl Iterator<Item = I::Item> {
-    let first = seed % stride as u64;
-    items.into_iter().skip(first as usize).step_by(stride)
+    let first = usize::try_from(seed % stride as u64).unwrap();
+    items.into_iter().skip(first).step_by(stride)
 }
 
 /// The output function of splitmix64. Similar numbers give unrelated results.
