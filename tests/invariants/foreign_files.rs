@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use stonelog::{Error, Log, Options};
 
 use testkit::common::{crash_everywhere, damage};
+use testkit::search;
 
 fn contents(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let paths = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
@@ -39,9 +40,11 @@ fn the_files_of_another_program_stay_as_they_are() {
 
 #[test]
 fn what_a_crash_during_the_creation_leaves_opens() {
-    for device in ["", "sector=1", "unwritten=stale", "unwritten=stale no-fallocate", "unwritten=never"] {
-        (0..testkit::size(1, 4)).for_each(|seed| crash_everywhere(&format!("seed={seed} {device}"), 0));
-    }
+    const DEVICES: [&str; 5] =
+        ["", "sector=1", "unwritten=stale", "unwritten=stale no-fallocate", "unwritten=never"];
+    search::seeds([0], |seed| {
+        DEVICES.iter().for_each(|device| crash_everywhere(&format!("seed={seed} {device}"), 0));
+    });
 }
 
 #[test]

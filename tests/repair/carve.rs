@@ -229,8 +229,19 @@ fn claims(size: usize, neighbours: bool) -> Vec<u8> {
 /// the search must check every possible frame in these bytes.
 #[test]
 fn carving_crafted_bytes_takes_bounded_work() {
+    carve_crafted_bytes(&[64 << 10, 1 << 20]);
+}
+
+#[test]
+fn carving_a_large_crafted_image_takes_bounded_work() {
+    if !testkit::skips_slow_test() {
+        carve_crafted_bytes(&[8 << 20]);
+    }
+}
+
+fn carve_crafted_bytes(sizes: &[usize]) {
     let mut dearest = 0;
-    for size in [64 << 10, 1 << 20, 8 << 20].into_iter().take(testkit::size(2, 3)) {
+    for &size in sizes {
         let own = [("claims of the rest", false), ("claims with neighbours", true)];
         let own = own.map(|(name, neighbours)| (name, claims(size, neighbours)));
         for (name, mut bytes) in craft::all(size).into_iter().chain(own) {

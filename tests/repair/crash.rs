@@ -13,6 +13,8 @@ use stonelog::{Error, Options};
 use crate::golden::load;
 use crate::mended::{check, contents, lock, repair, session, undo};
 use testkit::common::files;
+use testkit::dice::Dice;
+use testkit::search;
 
 type Contents = BTreeMap<String, Vec<u8>>;
 
@@ -128,30 +130,24 @@ fn a_repair_killed_at_any_step_can_be_restarted_or_resumed() {
 /// can be interrupted again.
 #[test]
 fn a_resumed_repair_survives_another_kill() {
-    if testkit::skips_slow_test() {
+    if search::has_fixed_seeds() && testkit::skips_slow_test() {
         return;
     }
     let mut tried = 0;
-    for log in ["frame-crc-unclean", "head-zeroed-sealed"] {
+    search::seeds(0..6, |seed| {
+        let log = ["frame-crc-unclean", "head-zeroed-sealed"][seed as usize % 2];
         let disk = load(log);
         let before = contents(&disk);
         let plan = repair(&disk.fork(), Basis::Manifest, None).unwrap();
-        let half: Vec<_> = killed(&disk, try_repair)
-            .into_iter()
-            .filter(|(_, state)| matches!(begun(state), Some(Pending::Repair { .. })))
-            .step_by(9)
-            .collect();
-        assert!(half.len() > 5);
-        for (first, state) in half.into_iter().step_by(testkit::size(6, 1)) {
-            for (second, again) in
-                killed(&state, |disk| drop(lock(disk).and_then(|session| session.resume())))
-            {
-                mend_and_undo(&again, &before, &plan, &format!("{log}, {first}, then {second}"));
-                tried += 1;
-            }
+        let mut half = killed(&disk, try_repair);
+        half.retain(|(_, state)| matches!(begun(state), Some(Pending::Repair { .. })));
+        let (first, state) = &half[Dice::new(seed).roll(half.len() as u64) as usize];
+        for (second, again) in killed(state, |disk| drop(lock(disk).and_then(|session| session.resume()))) {
+            mend_and_undo(&again, &before, &plan, &format!("{log}, {first}, then {second}"));
+            tried += 1;
         }
-    }
-    assert!(tried > testkit::size(50, 500), "{tried}");
+    });
+    assert!(tried > 50 || !search::has_fixed_seeds(), "{tried}");
 }
 
 /// If a kill interrupts the undo of a repair, the undo can be continued. In the end, every byte is

@@ -12,6 +12,8 @@ use stonelog::repair::Basis;
 
 use crate::mended::{check, contents, repair, undo};
 use testkit::common::{path, take_apart};
+use testkit::dice::Dice;
+use testkit::search;
 
 const RECORDS: u64 = 60;
 
@@ -89,15 +91,15 @@ fn a_store_can_be_cut_at_every_byte_of_a_header() {
 
 #[test]
 fn sectors_inside_records_can_be_exchanged() {
-    for seed in 0..40 {
-        let (disk, mut next) = (log(0..RECORDS), numbers(seed));
+    search::seeds(0..40, |seed| {
+        let (disk, mut dice) = (log(0..RECORDS), Dice::new(seed));
         let [mut one, mut other] = [1, 2].map(|id| take(&disk, &names::store(id)));
-        let [a, b] = [(); 2].map(|()| 512 * (2 + next() % 50));
+        let [a, b] = [(); 2].map(|()| 512 * (2 + dice.roll(50) as usize));
         one[a..a + 512].swap_with_slice(&mut other[b..b + 512]);
         disk.write_file(path(&names::store(1)), one).unwrap();
         disk.write_file(path(&names::store(2)), other).unwrap();
         assert_complete(&disk, &format!("seed {seed}"));
-    }
+    });
 }
 
 #[test]
@@ -123,17 +125,17 @@ fn headers_between_pages_are_removed() {
 /// In an old version, the repair moved intact frames beyond the end of the store, and so lost them.
 #[test]
 fn repairing_shuffled_parts_loses_no_intact_record() {
-    for seed in 0..20 {
-        let (disk, mut next) = (log(0..RECORDS), numbers(seed));
+    search::seeds(0..20, |seed| {
+        let (disk, mut dice) = (log(0..RECORDS), Dice::new(seed));
         let frames = take_apart(&disk).stores.remove(1).frames;
         let mut bytes = take(&disk, &names::store(2));
-        bytes[frames[1 + next() % 6].position as usize + 100..][..50].fill(0);
+        bytes[frames[1 + dice.roll(6) as usize].position as usize + 100..][..50].fill(0);
         let mut parts = Vec::from_iter(bytes.chunks(6000));
-        parts[1..].sort_by_cached_key(|_| next());
+        parts[1..].sort_by_cached_key(|_| dice.roll(u64::MAX));
         disk.write_file(path(&names::store(2)), parts.concat()).unwrap();
         let lost = RECORDS as usize - recovered(&disk, "shuffled").len();
         assert!((1..=2).contains(&lost), "seed {seed}: {lost}");
-    }
+    });
 }
 
 #[test]

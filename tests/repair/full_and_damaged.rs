@@ -12,6 +12,7 @@ use stonelog::disk::sim::{Loss, SimDisk};
 use stonelog::{AutoRepair, DamagePolicy, Durability, Error, Log, Options, Queue, QueueOptions};
 use testkit::common::{DIRECTORY, after, files, killed, options, path, stores};
 use testkit::dice::Dice;
+use testkit::search;
 
 const BLOCK: u64 = 4096;
 const CAPACITY: u64 = 160 * BLOCK;
@@ -177,8 +178,7 @@ fn end_of_run(disk: &SimDisk, kind: u64, seed: u64) -> SimDisk {
     }
 }
 
-fn live(seed: u64) {
-    let mut dice = Dice::pinned(seed);
+fn live(seed: u64, mut dice: Dice) {
     let program = Program {
         segment_bytes: [32 << 10, 128 << 10, 1 << 20][dice.roll(3) as usize],
         durability: [Durability::Always, Durability::Manual][dice.roll(2) as usize],
@@ -228,19 +228,19 @@ fn live(seed: u64) {
 
 #[test]
 fn a_full_and_damaged_log_starts_and_goes_on() {
-    (0..testkit::size(30, 150)).for_each(live);
+    search::seeds(0..30, |seed| live(seed, Dice::new(seed)));
 }
 
 /// In this life, the third repair finds a truncated store among the files of the first one.
 #[test]
 fn a_repair_without_room_does_without_the_files_of_earlier_ones() {
-    live(108);
+    live(108, Dice::pinned(108));
 }
 
 /// In this life, a kill hits the last step of a repair, and a power cut follows the next opening.
 #[test]
 fn old_files_go_only_after_the_end_of_their_repair_is_durable() {
-    live(66);
+    live(66, Dice::pinned(66));
 }
 
 #[test]
@@ -257,17 +257,19 @@ fn a_repair_on_a_full_disk_survives_a_crash_at_any_step() {
     leave_no_space(&disk);
     let expected = with_room(program, &disk, offsets.clone(), "with room");
     assert!(expected.intact.len() > 20 && !expected.reported.is_empty(), "{expected:?}");
-    let mut steps = 0;
-    while let Some(crashed) = crash_opening(program, &disk, steps + 1) {
-        steps += 1;
-        for kind in testkit::size(vec![steps / 2 % 3; steps as usize % 2], vec![0, 1, 2]) {
-            let story = format!("crash {kind} at {steps}");
-            let log = program.open(&end_of_run(&crashed, kind, steps), &story);
+    search::seeds([0], |seed| {
+        let mut crashes = 0;
+        for step in search::sample(seed, 2, 1..) {
+            let Some(crashed) = crash_opening(program, &disk, step) else { break };
+            let kind = (seed / 2 + step / 2) % 3;
+            let story = format!("crash {kind} at {step}");
+            let log = program.open(&end_of_run(&crashed, kind, seed + step), &story);
             assert_eq!(read(&log, offsets.clone(), &story), expected, "{story}");
             go_on(&log, &story);
+            crashes += 1;
         }
-    }
-    assert!(steps > 40, "{steps}");
+        assert!(crashes > 20, "{crashes}");
+    });
 }
 
 #[test]
@@ -381,9 +383,9 @@ fn a_full_and_damaged_queue_drains() {
     let queue = open_queue(&full).unwrap();
     let refusal = (0..).find_map(|id| queue.push_batch((id * 4..id * 4 + 4).map(record)).err()).unwrap();
     assert!(refusal.is_no_space(), "{refusal}");
-    for seed in 0..testkit::size(8, 300) {
+    search::seeds(0..8, |seed| {
         let disk = killed(&full);
-        let story = format!("seed {seed}, {}", damage(&disk, &mut Dice::pinned(seed)));
+        let story = format!("seed {seed}, {}", damage(&disk, &mut Dice::new(seed)));
         let roomy = disk.fork();
         roomy.set_capacity(None);
         leave_no_space(&disk);
@@ -392,5 +394,5 @@ fn a_full_and_damaged_queue_drains() {
         disk.set_capacity(Some(2 << 20));
         let pushed = open_queue(&disk).and_then(|queue| queue.push("the queue goes on"));
         pushed.unwrap_or_else(|error| panic!("{story}: {error}"));
-    }
+    });
 }

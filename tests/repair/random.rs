@@ -1,7 +1,6 @@
 //! Damages logs at random. The test knows the damaged bytes, so it also knows the expected losses.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Write;
 use std::sync::OnceLock;
 
 use stonelog::disk::sim::{Loss, SimDisk};
@@ -12,9 +11,7 @@ use testkit::common::{
     AtRest, after, append, append_batch, content, manual, open, options, path, take_apart,
 };
 use testkit::dice::Dice;
-
-/// The number of seeds in a usual run.
-const SEEDS: u64 = 4000;
+use testkit::search;
 
 struct World {
     name: &'static str,
@@ -227,7 +224,7 @@ fn hit(world: &World, disk: &SimDisk, has_manifest: bool, is_end_known: bool) ->
 }
 
 fn one(seed: u64) -> &'static str {
-    let mut dice = Dice::pinned(seed);
+    let mut dice = Dice::new(seed);
     let worlds = worlds();
     let world = &worlds[dice.roll(worlds.len() as u64) as usize];
     let disk = world.disk.fork();
@@ -254,7 +251,7 @@ fn one(seed: u64) -> &'static str {
             return "refused";
         }
     };
-    if std::env::var("STONELOG_REPAIR_SEED").is_ok() {
+    if search::chosen_seed().is_some() && search::time_limit().is_none() {
         eprintln!("{name}: {plan:#?}");
     }
     let records = check(&disk, &plan, &name);
@@ -299,29 +296,9 @@ fn one(seed: u64) -> &'static str {
 /// lost records. The repair can be undone.
 #[test]
 fn random_damage_is_repaired_without_losing_what_is_intact() {
-    if let Ok(seed) = std::env::var("STONELOG_REPAIR_SEED") {
-        one(seed.parse().unwrap());
-        return;
-    }
-    let seeds = std::env::var("STONELOG_REPAIR_SEEDS")
-        .ok()
-        .and_then(|n| n.parse().ok())
-        .unwrap_or(testkit::size(300, SEEDS));
     let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
-    let mut failed = Vec::new();
-    for seed in 0..seeds {
-        match std::panic::catch_unwind(|| one(seed)) {
-            Ok(outcome) => *counts.entry(outcome).or_default() += 1,
-            Err(_) => failed.push(seed),
-        }
-        if failed.len() > 20 {
-            break;
-        }
+    search::seeds(0..300, |seed| *counts.entry(one(seed)).or_default() += 1);
+    if search::has_fixed_seeds() {
+        assert!(counts["without loss"] > 50 && counts["with loss"] > 50, "{counts:?}");
     }
-    let _ = writeln!(std::io::stderr(), "{seeds} damaged logs: {counts:?}");
-    assert!(
-        failed.is_empty(),
-        "replay: STONELOG_REPAIR_SEED={} cargo test --test repair random (failed: {failed:?})",
-        failed[0]
-    );
 }

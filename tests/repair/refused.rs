@@ -8,7 +8,7 @@ use stonelog::internals::salvage::{Salvage, Wishes};
 use stonelog::repair::{Basis, plan};
 use stonelog::{Error, Result};
 use testkit::common::{DIRECTORY, append, open, options, path, save, stores};
-use testkit::property::size;
+use testkit::search;
 
 use crate::mended::contents;
 use crate::snapshots::searching;
@@ -16,8 +16,13 @@ use crate::snapshots::searching;
 /// The MANIFEST, and the indexes of a repair, must be right too, so this compares all files.
 type Files = BTreeMap<String, Vec<u8>>;
 
-/// Refuses each call of `work` in turn. Expects an error, or the result without a refusal.
-fn refuse_each<T: PartialEq>(
+/// One seed refuses one call in this many.
+const STRIDE: usize = 23;
+
+/// Refuses a sample of the calls of `work`, one at a time. Expects an error, or the result without a
+/// refusal.
+fn refuse_some<T: PartialEq>(
+    seed: u64,
     disk: &SimDisk,
     work: impl Fn(&SimDisk) -> Result<T>,
     failed: impl Fn(&SimDisk),
@@ -27,8 +32,9 @@ fn refuse_each<T: PartialEq>(
     let (expected, mut errors) = (work(&usual).unwrap(), 0);
     for operation in [Operation::List, Operation::Open, Operation::Length, Operation::Read] {
         let calls = usual.trace().iter().filter(|entry| entry.operation == operation).count() as u64;
-        // The last calls write the result, so the small search takes all of them.
-        for nth in (1..=calls).filter(|nth| nth % size(23, 1) == 0 || calls - nth < 4) {
+        // The last calls write the result, so each seed takes all of them.
+        let early = calls.saturating_sub(4);
+        for nth in search::sample(seed, STRIDE, 1..=early).chain(early + 1..=calls) {
             let disk = disk.fork();
             disk.inject(Fault::Error { operation, nth, error: FaultError::OutOfMemory });
             match work(&disk) {
@@ -43,7 +49,7 @@ fn refuse_each<T: PartialEq>(
             }
         }
     }
-    assert!(errors > 10, "{errors}");
+    assert!(errors > 10 || !search::has_fixed_seeds(), "{errors}");
 }
 
 /// Has three stores and a snapshot, and a backup.
@@ -72,18 +78,19 @@ fn a_repair_gives_up_no_record_because_a_read_was_refused() {
         disk.clear_faults();
         Ok(contents(disk))
     };
-    refuse_each(&disk, repair, |disk| assert!(contents(disk) == before));
+    search::seeds([22], |seed| refuse_some(seed, &disk, repair, |disk| assert!(contents(disk) == before)));
 }
 
 #[test]
 fn a_salvage_leaves_out_no_record_because_a_read_was_refused() {
-    for carve in [false, true] {
+    search::seeds([22, 45], |seed| {
+        let carve = seed % 2 == 1;
         let salvage = |disk: &SimDisk| {
             let salvage = Salvage::survey(disk, Path::new(DIRECTORY), Wishes { carve, ..Wishes::default() })?;
             let built = salvage.write_log(disk, &options(disk), Path::new("/new"), &|| {})?.built;
             let files = disk.file_names("/new").len();
             Ok((built.offsets, built.records, built.lost, files))
         };
-        refuse_each(&log(), salvage, |disk| assert!(disk.read_file("/new/MANIFEST").is_none()));
-    }
+        refuse_some(seed, &log(), salvage, |disk| assert!(disk.read_file("/new/MANIFEST").is_none()));
+    });
 }
