@@ -149,7 +149,9 @@ class Binaries(unittest.TestCase):
         for package in ["stonelog", "stonelog-static"]:
             flags = run("pkg-config", "--cflags", "--libs", libraries / f"pkgconfig/{package}.pc")
             run(*compiler, "device.c", "-o", "device", *shlex.split(flags))
-            assert self.upload_of_the_device(package, b"21.5\n") == b"0 21.5\n"
+            upload = self.upload_of_the_device(package, b"21.5\n")
+            # The first line is the queue's identity.
+            assert re.fullmatch(rb"[0-9a-f]{32}\n0 21\.5\n", upload), upload
 
     def upload_of_the_device(self, name, reading):
         with socket.create_server(("127.0.0.1", 0)) as receiver:
