@@ -74,11 +74,11 @@ pub fn time_limit() -> Option<Duration> {
 }
 
 /// Tells `.ci/search` that the cases of `seed` begin. It then knows the seed even after a hang or
-/// an abort.
+/// an abort. This uses a file, because some tests run in a process whose output is captured.
 pub fn announce(seed: u64, cases: u32) {
-    if time_limit().is_some() {
-        let line = format!("\nsearch: seed {seed} cases {cases}\n");
-        std::io::stderr().write_all(line.as_bytes()).unwrap();
+    if let Some(path) = std::env::var_os("STONELOG_SEARCH_PROGRESS") {
+        let mut file = std::fs::OpenOptions::new().create(true).append(true).open(path).unwrap();
+        file.write_all(format!("{seed} {cases}\n").as_bytes()).unwrap();
     }
 }
 

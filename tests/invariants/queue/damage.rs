@@ -7,7 +7,7 @@ use stonelog::disk::sim::{Fault, FaultError, Operation, SimDisk};
 use stonelog::{Backups, Error, Queue, QueueStats, RestorePoint, WhenFull};
 use testkit::common::{self, killed, path, stores, take_apart};
 use testkit::dice::Dice;
-use testkit::{DIRECTORY, size};
+use testkit::{DIRECTORY, search};
 
 use super::{content, disk, drain, failed_ids, small, take};
 
@@ -87,14 +87,27 @@ fn a_damaged_record_costs_at_most_its_own_job() {
 
 #[test]
 fn no_job_vanishes_in_silence() {
+    let damage = random_damage();
+    search::seeds(0..200, |seed| damage(seed, Dice::new(seed)));
+}
+
+/// The damage ends right before the last checkpoint, and in the block of the next records.
+#[test]
+fn no_job_vanishes_beside_the_last_checkpoint() {
+    let damage = random_damage();
+    for seed in [374, 3474] {
+        damage(seed, Dice::pinned(seed));
+    }
+}
+
+/// Returns a function that damages one file in a copy of a queue, and judges the result.
+fn random_damage() -> impl Fn(u64, Dice) {
     let intact = disk(1);
     let (queue, jobs) = lived_in(&intact);
     let identity = queue.identity().unwrap();
     let crashed = killed(&intact);
     queue.close().unwrap();
-    // With these seeds, the damage ends right before the last checkpoint, and in the block of the next records.
-    for seed in (0..size(200, 5000)).chain([374, 3474]) {
-        let mut dice = Dice::pinned(seed);
+    move |seed, mut dice| {
         let disk = [&intact, &crashed][(seed % 2) as usize].fork();
         let names: Vec<String> = stores(&disk).into_iter().chain(["MANIFEST".to_string()]).collect();
         let file = path(&names[dice.roll(names.len() as u64) as usize]);
@@ -106,7 +119,7 @@ fn no_job_vanishes_in_silence() {
         match dice.roll(4) {
             0 => disk.remove_file(&file),
             1 => disk.set_unreadable(&file, range),
-            _ if has_last_proof => continue,
+            _ if has_last_proof => return,
             2 => disk.zero(&file, range),
             _ => disk.truncate(&file, start),
         }
@@ -199,8 +212,8 @@ fn a_restored_queue_has_the_jobs_of_its_time() {
 #[test]
 fn forged_records_cause_no_panic_and_no_endless_loop() {
     const WORDS: [u64; 9] = [0, 1, 2, 3, 7, 30, 1 << 61, 1 << 62, u64::MAX];
-    for seed in 0..size(300, 20_000) {
-        let mut dice = Dice::pinned(seed);
+    search::seeds(0..300, |seed| {
+        let mut dice = Dice::new(seed);
         let mut header = |kind: u64| {
             let mut bytes = vec![0xF5, b'Q', kind as u8, dice.roll(2) as u8, dice.roll(4) as u8, 0, 0, 0];
             let first = dice.roll(7) as usize;
@@ -227,5 +240,5 @@ fn forged_records_cause_no_panic_and_no_endless_loop() {
             job.ack().unwrap();
         }
         assert_eq!(queue.stats().unwrap().waiting, 0, "seed {seed}");
-    }
+    });
 }

@@ -4,19 +4,17 @@
 //! later. A worker is idle beside it only for a suspect, and not for long. A suspect runs alone, so a
 //! healthy job meets at most one crash, and is never set aside. Priorities are strict, and the order above
 //! holds within each.
-//!
-//! `STONELOG_QUEUE_SEEDS=first..last` runs other seeds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, UNIX_EPOCH};
 
 use stonelog::{Error, Job, JobState, Queue, QueueOptions, WhenFull};
 use testkit::dice::Dice;
-use testkit::size;
+use testkit::search;
 
+use super::MIB;
 use super::model::Given;
 use super::processes::{Process, Processes};
-use super::{MIB, seeds};
 
 const TICK: Duration = Duration::from_secs(1);
 const TIME_LIMIT: Duration = Duration::from_secs(20);
@@ -95,7 +93,7 @@ struct World<'a> {
 
 impl World<'_> {
     fn new(seed: u64, seen: &mut Seen) -> World<'_> {
-        let mut dice = Dice::pinned(seed);
+        let mut dice = Dice::new(seed);
         let is_shared = seed % 2 == 1;
         let processes = Processes::new(seed, is_shared);
         let time_limit = if dice.roll(4) == 0 { Duration::MAX } else { TIME_LIMIT };
@@ -302,20 +300,22 @@ impl World<'_> {
 #[test]
 fn bad_jobs_hold_up_no_healthy_one() {
     let mut seen = Seen::default();
-    for seed in seeds(0..size(32, 700)) {
-        println!("seed {seed}");
+    search::seeds(0..32, |seed| {
         World::new(seed, &mut seen).run();
-    }
+    });
     println!("{seen:?}");
-    assert!(seen.retries > 0 && seen.innocent_suspects > 0 && seen.held_back > 0 && seen.late > 0);
+    if search::has_fixed_seeds() {
+        assert!(seen.retries > 0 && seen.innocent_suspects > 0 && seen.held_back > 0 && seen.late > 0);
+    }
 }
 
 #[test]
 fn priorities_are_strict_and_each_is_fair() {
     let mut seen = Seen::default();
-    for seed in seeds(0..size(18, 700)) {
-        println!("seed {seed}");
+    search::seeds(0..18, |seed| {
         World { usual_priority: Some((seed % 3) as i8 - 1), ..World::new(seed, &mut seen) }.run();
+    });
+    if search::has_fixed_seeds() {
+        assert!(seen.retries > 0 && seen.innocent_suspects > 0 && seen.held_back > 0, "{seen:?}");
     }
-    assert!(seen.retries > 0 && seen.innocent_suspects > 0 && seen.held_back > 0, "{seen:?}");
 }

@@ -8,11 +8,11 @@ use stonelog::disk::Background;
 use stonelog::{Error, Job, JobInfo, JobState, Queue, QueueOptions, WhenFull};
 use testkit::dice::Dice;
 use testkit::waits::spawn_blocked;
-use testkit::{DIRECTORY, size};
+use testkit::{DIRECTORY, search};
 
 use super::model::Given;
 use super::processes::{Process, Processes};
-use super::{DAY, HOUR, MIB, disk, drain, push_key, seeds, small, take, with_priority};
+use super::{DAY, HOUR, MIB, disk, drain, push_key, small, take, with_priority};
 use crate::sharing::machine::{Machine, begin, poll};
 
 const LIMIT: u64 = 100;
@@ -163,15 +163,14 @@ impl Run {
 
 #[test]
 fn random_calls_keep_the_limit_and_the_order_and_all_jobs_end() {
-    for seed in seeds(0..size(4, 200)) {
-        println!("seed {seed}");
+    search::seeds(0..4, |seed| {
         let options = limited(WhenFull::Refuse).max_bytes(u64::MAX, WhenFull::Refuse).max_attempts(u32::MAX);
         let mut processes = Processes::new(seed, seed % 2 == 1);
         let process = processes.start(&options);
-        let dice = Dice::pinned(seed << 32);
+        let dice = Dice::new(seed);
         let mut run =
             Run { dice, process, jobs: BTreeMap::new(), held: Vec::new(), refusals: 0, overtakings: 0 };
-        for _ in 0..300 {
+        for _ in 0..search::depth(seed, 300, 1500) {
             match run.dice.roll(60) {
                 0 => {
                     processes.restart(&mut run.process, &options);
@@ -186,6 +185,8 @@ fn random_calls_keep_the_limit_and_the_order_and_all_jobs_end() {
         run.held.clear();
         processes.pass(HOUR);
         assert_eq!(drain(&run.process.queue).len(), run.jobs.len());
-        assert!(run.refusals > 0 && run.overtakings > 0);
-    }
+        if search::has_fixed_seeds() {
+            assert!(run.refusals > 0 && run.overtakings > 0);
+        }
+    });
 }

@@ -26,7 +26,6 @@ mod turns;
 mod workers;
 mod worlds;
 
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -107,10 +106,4 @@ fn drain(queue: &Queue) -> Vec<u64> {
 
 fn failed_ids(queue: &Queue) -> Vec<u64> {
     queue.failed().map(|job| job.unwrap().id).collect()
-}
-
-pub fn seeds(usual: Range<u64>) -> Range<u64> {
-    let Ok(chosen) = std::env::var("STONELOG_QUEUE_SEEDS") else { return usual };
-    let (first, last) = chosen.split_once("..").unwrap();
-    first.parse().unwrap()..last.parse().unwrap()
 }

@@ -14,11 +14,11 @@ use stonelog::disk::{Background, Disk, OpenMode};
 use stonelog::{Durability, Error, Job, Queue, QueueOptions, WhenFull};
 use testkit::common::{after, killed};
 use testkit::dice::Dice;
-use testkit::{DIRECTORY, losses, size};
+use testkit::{DIRECTORY, losses, search};
 
 use super::copies::WAYS;
 use super::model::Given;
-use super::{DAY, MIB, content, disk, failed_ids, model, options, seeds};
+use super::{DAY, MIB, content, disk, failed_ids, model, options};
 use crate::size_limit::Measured;
 
 const MOMENT: Duration = Duration::from_millis(1);
@@ -429,17 +429,17 @@ fn a_queue_on_a_small_disk_drains_after_a_copy() {
 
 #[test]
 fn each_run_ends_with_all_jobs_finished() {
-    search(0..size(8, 400), |seed, dice| Run::new(seed, dice, seed % 3 != 1));
+    run_seeds(0..8, |seed, dice| Run::new(seed, dice, seed % 3 != 1));
 }
 
 #[test]
 fn each_run_with_priorities_keys_and_reminders_ends_too() {
-    search(0..size(4, 200), |seed, dice| Run { has_options: true, ..Run::new(seed, dice, true) });
+    run_seeds(0..4, |seed, dice| Run { has_options: true, ..Run::new(seed, dice, true) });
 }
 
 #[test]
 fn each_run_with_intervals_ends_too() {
-    search(0..size(8, 400), |seed, dice| {
+    run_seeds(0..8, |seed, dice| {
         let mut run = Run { has_intervals: true, ..Run::new(seed, dice, true) };
         let disk = run.stop();
         run.open(disk);
@@ -447,18 +447,16 @@ fn each_run_with_intervals_ends_too() {
     });
 }
 
-fn search(usual: Range<u64>, begin: fn(u64, Dice) -> Run) {
+fn run_seeds(fixed: Range<u64>, begin: fn(u64, Dice) -> Run) {
     let mut refusals = 0;
     let mut dropped = 0;
-    let mut failed = Vec::new();
-    for seed in seeds(usual) {
+    search::seeds(fixed, |seed| {
         println!("seed {seed}: {:?}", Limits::of(seed));
-        // The dice of neighbouring seeds give the same rolls, only shifted.
-        let outcome = std::panic::catch_unwind(|| run(begin(seed, Dice::pinned(seed << 32))));
-        let Ok(run) = outcome.inspect_err(|_| failed.push(seed)) else { continue };
+        let run = run(begin(seed, Dice::new(seed)));
         refusals += run.refusals;
         dropped += run.dropped;
+    });
+    if search::has_fixed_seeds() {
+        assert!(refusals > 0 && dropped > 0, "{refusals} refusals, {dropped} dropped jobs");
     }
-    assert_eq!(failed, [0u64; 0], "these seeds have failed");
-    assert!(refusals > 0 && dropped > 0, "{refusals} refusals, {dropped} dropped jobs");
 }

@@ -13,9 +13,9 @@ use stonelog::repair::{Basis, Places, Session, plan};
 use stonelog::{Backups, JobState, PushOptions, Queue, QueueStats, WhenFull};
 use testkit::common::{self, killed, path, take_apart};
 use testkit::dice::Dice;
-use testkit::{DIRECTORY, size};
+use testkit::{DIRECTORY, search};
 
-use super::{DAY, content, disk, drain, failed_ids, keyed, options, pass, seeds, small, take};
+use super::{DAY, content, disk, drain, failed_ids, keyed, options, pass, small, take};
 
 type Ids = BTreeSet<u64>;
 
@@ -217,7 +217,7 @@ impl World {
 
 /// Returns how many jobs the damage has cost, or `None` if the queue was too small for any.
 fn story(seed: u64) -> Option<usize> {
-    let mut dice = Dice::pinned(seed);
+    let mut dice = Dice::new(seed);
     let has_keys = dice.roll(2) == 0;
     let mut world = World { dice, disk: disk(seed), model: Model::default(), has_keys, next_id: 0 };
     for _ in 0..1 + world.dice.roll(3) {
@@ -261,11 +261,12 @@ fn story(seed: u64) -> Option<usize> {
 #[test]
 fn a_repair_with_a_backup_brings_back_each_job_and_all_looks_agree() {
     let mut costly = 0;
-    for seed in seeds(0..size(24, 600)) {
-        println!("seed {seed}");
+    search::seeds(0..24, |seed| {
         costly += u64::from(story(seed).is_some_and(|jobs| jobs > 0));
+    });
+    if search::has_fixed_seeds() {
+        assert!(costly >= 4, "damage has cost jobs in only {costly} stories");
     }
-    assert!(costly >= 4, "damage has cost jobs in only {costly} stories");
 }
 
 /// A closed queue with 60 reminders, and its backup. The second store is missing. Returns the ids that it had.

@@ -10,7 +10,7 @@ use stonelog::disk::{Background, Disk, wrap};
 use stonelog::{Error, PushOptions, Queue, QueueOptions, WhenFull};
 use testkit::common::{after, files, killed, path, stores};
 use testkit::dice::Dice;
-use testkit::{DIRECTORY, size};
+use testkit::{DIRECTORY, search, size};
 
 use super::copies::WAYS;
 use super::{DAY, MIB, content, disk, drain, failed_ids, open, options, small, take};
@@ -508,12 +508,11 @@ fn a_refused_push_does_not_move_the_same_jobs_again() {
 
 #[test]
 fn power_cuts_in_a_row_during_one_pass_leave_a_way_out() {
-    for seed in 0..size(3, 30) {
-        println!("seed {seed}");
+    search::seeds(0..3, |seed| {
         let open = |disk: &SimDisk| small(disk, WhenFull::Refuse).max_attempts(u32::MAX).open(DIRECTORY);
         let mut disk = disk(seed);
         let queue = open(&disk).unwrap();
-        let (jobs, _) = fill(&queue, [500, 12_000, 65_536][seed as usize % 3]);
+        let (jobs, _) = fill(&queue, [500, 12_000, 65_536][(seed % 3) as usize]);
         // Go up to the call that moves the first job.
         let first_store = stores(&disk).remove(1);
         let mut before = killed(&disk);
@@ -522,7 +521,7 @@ fn power_cuts_in_a_row_during_one_pass_leave_a_way_out() {
             (0..10).for_each(|_| drop(take(&queue)));
         }
         disk = before;
-        let mut dice = Dice::pinned(seed);
+        let mut dice = Dice::new(seed);
         for _ in 0..20 {
             disk.crash_mid_write(true);
             disk.crash_at_mutation(20 + dice.roll(200));
@@ -535,5 +534,5 @@ fn power_cuts_in_a_row_during_one_pass_leave_a_way_out() {
             disk = after(&disk, Loss::Seeded(dice.roll(1000)));
         }
         assert!(drain(&open(&disk).unwrap()).into_iter().eq(0..jobs), "seed {seed}");
-    }
+    });
 }

@@ -9,7 +9,7 @@ use stonelog::disk::sim::{Loss, Operation, SimDisk};
 use stonelog::{JobInfo, JobState, Queue, WhenFull};
 use testkit::common::{self, after, killed, path, stores, take_apart};
 use testkit::dice::Dice;
-use testkit::{DIRECTORY, size};
+use testkit::{DIRECTORY, search, size};
 
 use super::copies::WAYS;
 use super::model::{Given, key_of, list_and_check_keys};
@@ -126,7 +126,7 @@ struct Step {
 
 /// Runs until several calls in a row have written parts, and several have moved jobs.
 fn for_each_step(seed: u64, mut judge: impl FnMut(Step)) {
-    let mut dice = Dice::pinned(seed << 32);
+    let mut dice = Dice::new(seed);
     let disk = disk(seed);
     let queue = lived_in(&disk);
     let first_store = stores(&disk).remove(0);
@@ -163,11 +163,10 @@ fn for_each_step(seed: u64, mut judge: impl FnMut(Step)) {
 
 #[test]
 fn a_crash_within_a_checkpoint_or_a_move_changes_no_job() {
-    for seed in super::seeds(0..size(1, 10)) {
-        println!("seed {seed}");
-        let mut dice = Dice::pinned(seed);
+    search::seeds(0..1, |seed| {
+        let mut dice = Dice::new(!seed);
         for_each_step(seed, |step| {
-            let during = step.moments.iter().step_by(size(5, 1)).map(|disk| (disk, &step.before));
+            let during = search::sample(seed, 5, &step.moments).map(|disk| (disk, &step.before));
             for (disk, before) in during.chain([(&step.end, &step.later)]) {
                 for crashed in
                     [killed(disk), after(disk, Loss::LoseAll), after(disk, Loss::Seeded(dice.roll(1000)))]
@@ -193,7 +192,7 @@ fn a_crash_within_a_checkpoint_or_a_move_changes_no_job() {
                 }
             }
         });
-    }
+    });
 }
 
 /// Damages the record at `position`. Only the job that it is about may be lost, come back, or change.
@@ -226,8 +225,8 @@ fn check_damage(intact: &SimDisk, file: &str, position: u64, record: &[u8], jobs
 #[test]
 fn damage_within_a_checkpoint_or_a_move_costs_at_most_one_job() {
     let mut kinds = BTreeSet::new();
-    for seed in super::seeds(0..size(1, 10)) {
-        let mut dice = Dice::pinned(seed);
+    search::seeds(0..1, |seed| {
+        let mut dice = Dice::new(!seed);
         for_each_step(seed, |step| {
             let intact = killed(&step.end);
             let log = common::options(&intact).open_read_only(DIRECTORY).unwrap();
@@ -236,7 +235,7 @@ fn damage_within_a_checkpoint_or_a_move_costs_at_most_one_job() {
                     let Some(record) = frame.offset.and_then(|offset| log.read(offset).ok()) else {
                         continue;
                     };
-                    let cases = if [5, PART].contains(&record[2]) { size(4, 1) } else { size(150, 30) };
+                    let cases = if [5, PART].contains(&record[2]) { 4 } else { 150 };
                     if dice.roll(cases) == 0 {
                         kinds.insert(record[2]);
                         check_damage(&intact, &store.name, frame.position, &record, &step.later);
@@ -244,8 +243,10 @@ fn damage_within_a_checkpoint_or_a_move_costs_at_most_one_job() {
                 }
             }
         });
+    });
+    if search::has_fixed_seeds() {
+        assert!(kinds.contains(&PART) && kinds.contains(&COPIES[1]), "{kinds:?}");
     }
-    assert!(kinds.contains(&PART) && kinds.contains(&COPIES[1]), "{kinds:?}");
 }
 
 #[test]
@@ -300,9 +301,8 @@ fn forged_labels_and_parts_cause_no_panic_and_no_endless_loop() {
     queue.close().unwrap();
     let intact: Vec<Vec<u8>> = common::open(&source).records(..).map(|it| it.unwrap().to_vec()).collect();
     let mut opened = 0;
-    for seed in super::seeds(0..size(200, 10_000)) {
-        println!("seed {seed}");
-        let mut dice = Dice::pinned(seed << 32);
+    search::seeds(0..200, |seed| {
+        let mut dice = Dice::new(seed);
         let mut any = |count: usize| dice.roll(count as u64) as usize;
         let mut records = intact.clone();
         for among in [2, 2, records.len()] {
@@ -313,7 +313,7 @@ fn forged_labels_and_parts_cause_no_panic_and_no_endless_loop() {
         records.push(records[any(intact.len())].clone());
         let disk = disk(seed);
         common::open(&disk).append_batch(records).unwrap();
-        let Ok(queue) = small(&disk, WhenFull::Refuse).open(DIRECTORY) else { continue };
+        let Ok(queue) = small(&disk, WhenFull::Refuse).open(DIRECTORY) else { return };
         opened += 1;
         let outcomes = [
             queue.push_with("", &keyed(key_of(1))).err(),
@@ -327,6 +327,8 @@ fn forged_labels_and_parts_cause_no_panic_and_no_endless_loop() {
             !outcomes.iter().any(|it| matches!(it, Some(stonelog::Error::Internal { .. }))),
             "{outcomes:?}"
         );
+    });
+    if search::has_fixed_seeds() {
+        assert!(opened > 20, "{opened}");
     }
-    assert!(opened > 20, "{opened}");
 }

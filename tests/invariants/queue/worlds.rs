@@ -1,6 +1,4 @@
 //! Random calls on a queue of 1 MiB, with kills, power cuts and full disks. Each result must be the model's.
-//!
-//! `STONELOG_QUEUE_SEEDS=first..last` runs other seeds.
 
 mod backups;
 mod intervals;
@@ -14,10 +12,10 @@ use stonelog::disk::{Background, Disk};
 use stonelog::{Durability, Error, Job, Queue, WhenFull};
 use testkit::common::{after, killed};
 use testkit::dice::Dice;
-use testkit::{DIRECTORY, losses, size};
+use testkit::{DIRECTORY, losses, search};
 
 use super::model::{self, Given, Model, Stage};
-use super::{DAY, MIB, content, disk, seeds, small};
+use super::{DAY, MIB, content, disk, small};
 use crate::size_limit::Measured;
 
 const LONGEST_DELAY_MILLIS: u64 = 5000;
@@ -76,6 +74,8 @@ struct World {
     held: Vec<Job>,
     mood: [u64; 4],
     is_disk_limited: bool,
+    /// About how many writes of a sampled call are crashed.
+    crashes_per_call: usize,
     /// How often each rare thing has happened.
     seen: Seen,
 }
@@ -97,13 +97,14 @@ impl World {
         let measured = Measured::on(disk(seed), Background::Inline);
         World {
             plan,
-            dice: Dice::pinned(seed),
+            dice: Dice::new(seed),
             queue: plan.open(&measured),
             measured,
             model: Model { max_attempts: plan.max_attempts, ..Model::default() },
             held: Vec::new(),
             mood: MOODS[0],
             is_disk_limited: false,
+            crashes_per_call: search::depth(seed, 15, 40),
             seen: Seen::default(),
         }
     }
@@ -373,7 +374,7 @@ impl World {
         }
         let finished = Model { last_drops: Vec::new(), ..self.model.clone() };
         // A call that moves the whole backlog has thousands of writes.
-        let stride = 1 + moments.len() / size(15, 400);
+        let stride = 1 + moments.len() / self.crashes_per_call;
         let during = moments.iter().step_by(stride).map(|moment| (&moment.disk, &before, &self.model));
         let mut survivors = Vec::new();
         for (disk, before, later) in during.chain([(&self.measured.disk, &finished, &finished)]) {
@@ -408,12 +409,12 @@ impl World {
     }
 }
 
-fn run(plan: fn(u64) -> Plan, seeds: Range<u64>, calls: u64, mut call: impl FnMut(&mut World)) -> Seen {
+fn run(plan: fn(u64) -> Plan, fixed: Range<u64>, calls: u64, mut call: impl FnMut(&mut World)) -> Seen {
     let mut seen = Seen::default();
-    for seed in seeds {
+    search::seeds(fixed, |seed| {
         println!("seed {seed}: {:?}", plan(seed));
         let mut world = World::new(seed, plan(seed));
-        for _ in 0..calls {
+        for _ in 0..search::depth(seed, calls, 3 * calls) {
             call(&mut world);
             if world.dice.roll(200) == 0 {
                 world.change_surroundings();
@@ -428,7 +429,7 @@ fn run(plan: fn(u64) -> Plan, seeds: Range<u64>, calls: u64, mut call: impl FnMu
         seen.ended_delays += world.seen.ended_delays;
         seen.drops += world.seen.drops;
         seen.full_disks += world.seen.full_disks;
-    }
+    });
     println!("{seen:?}");
     seen
 }
@@ -438,9 +439,11 @@ fn each_call_gives_the_result_of_the_model() {
     if testkit::skips_slow_test() {
         return;
     }
-    let seen = run(Plan::of, seeds(0..size(30, 600)), 6000, World::call);
-    assert!(seen.refusals > 0 && seen.drops > 0 && seen.full_disks > 0, "{seen:?}");
-    assert!(seen.reasons > 0 && seen.late_jobs > 0, "{seen:?}");
+    let seen = run(Plan::of, 0..30, 6000, World::call);
+    if search::has_fixed_seeds() {
+        assert!(seen.refusals > 0 && seen.drops > 0 && seen.full_disks > 0, "{seen:?}");
+        assert!(seen.reasons > 0 && seen.late_jobs > 0, "{seen:?}");
+    }
 }
 
 #[test]
@@ -448,27 +451,40 @@ fn a_crash_at_any_write_keeps_every_promise() {
     if testkit::skips_slow_test() {
         return;
     }
-    let seen = run(Plan::of, seeds(0..size(3, 60)), size(500, 3000), call_with_some_crashes);
-    assert!(seen.crashes > 500, "{seen:?}");
+    let seen = run(Plan::of, 0..3, 500, call_with_some_crashes);
+    if search::has_fixed_seeds() {
+        assert!(seen.crashes > 500, "{seen:?}");
+    }
 }
 
 /// Most calls are alike. Those that begin or delete a segment have many more writes.
 fn call_with_some_crashes(world: &mut World) {
-    let is_sampled = world.dice.roll(size(100, 60)) == 0;
-    let is_thorough = world.dice.roll(size(20, 8)) == 0;
-    world.call_with_crashes(|moments| is_sampled || is_thorough && moments.len() > 12);
+    let is_sampled = world.dice.roll(100) == 0;
+    let is_thorough = world.dice.roll(20) == 0;
+    if is_sampled || is_thorough {
+        world.call_with_crashes(|moments| is_sampled || moments.len() > 12);
+    } else {
+        world.call();
+    }
 }
 
 #[test]
 fn pushes_with_options_give_the_results_of_the_model() {
-    let seen = run(Plan::with_options, seeds(0..size(3, 150)), size(2500, 6000), World::call);
-    assert!(seen.refusals > 0 && seen.drops > 0 && seen.found_keys > 0 && seen.ended_delays > 0, "{seen:?}");
+    let seen = run(Plan::with_options, 0..3, 2500, World::call);
+    if search::has_fixed_seeds() {
+        assert!(
+            seen.refusals > 0 && seen.drops > 0 && seen.found_keys > 0 && seen.ended_delays > 0,
+            "{seen:?}"
+        );
+    }
 }
 
 #[test]
 fn a_crash_at_any_write_keeps_the_options_of_each_push() {
-    let seen = run(Plan::with_options, seeds(0..size(3, 30)), size(600, 3000), call_with_some_crashes);
-    assert!(seen.crashes > 50 && seen.found_keys > 0, "{seen:?}");
+    let seen = run(Plan::with_options, 0..3, 600, call_with_some_crashes);
+    if search::has_fixed_seeds() {
+        assert!(seen.crashes > 50 && seen.found_keys > 0, "{seen:?}");
+    }
 }
 
 /// After a failure, the queue may refuse all calls. It must not lose or repeat anything.
@@ -478,8 +494,8 @@ fn a_failed_call_of_the_disk_breaks_no_promise() {
     const OPERATIONS: [Operation; 5] =
         [Operation::Write, Operation::Sync, Operation::Read, Operation::Remove, Operation::Create];
     let mut failures = 0;
-    for seed in 0..size(150, 3000) {
-        let mut dice = Dice::pinned(seed);
+    search::seeds(0..150, |seed| {
+        let mut dice = Dice::new(seed);
         let disk = disk(seed);
         let queue = small(&disk, WhenFull::Refuse).open(DIRECTORY).unwrap();
         queue.push_batch((0..3).map(|id| content(id, 3000))).unwrap();
@@ -511,6 +527,8 @@ fn a_failed_call_of_the_disk_breaks_no_promise() {
             );
         }
         drop(stuck);
+    });
+    if search::has_fixed_seeds() {
+        assert!(failures > 20, "{failures}");
     }
-    assert!(failures > 20, "{failures}");
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use stonelog::internals::QueueInternals;
 use stonelog::{Error, Options, Queue, QueueOptions, WhenFull};
-use testkit::{DIRECTORY, size};
+use testkit::{DIRECTORY, search};
 
 use super::machine::Machine;
 
@@ -42,8 +42,7 @@ fn is_error(outcome: stonelog::Result<()>) -> bool {
 #[test]
 fn garbage_harms_only_its_own_client() {
     let mut errors = 0;
-    for seed in 0..size(20, 3000) {
-        println!("seed {seed}");
+    search::seeds(0..20, |seed| {
         let machine = Machine::new(seed);
         let options =
             QueueOptions::new().max_bytes(8 << 20, WhenFull::Refuse).time_limit(Duration::from_secs(5));
@@ -57,19 +56,24 @@ fn garbage_harms_only_its_own_client() {
         (0..2).for_each(|process| machine.kill(process));
         sound.clear().unwrap();
         assert_eq!(sound.stats().unwrap(), Default::default());
+    });
+    if search::has_fixed_seeds() {
+        assert!(errors > 100, "{errors}");
     }
-    assert!(errors > 100, "{errors}");
 }
 
 #[test]
 fn garbage_harms_only_its_own_appender() {
-    let machine = Machine::new(1);
-    let open =
-        |()| Options::new().segment_bytes(1 << 16).disk(machine.spawn()).open_appender(DIRECTORY).unwrap();
-    let [owner, garbled] = [(); 2].map(open);
-    machine.state().processes[1].is_garbled = true;
-    let append =
-        || garbled.append_at(owner.append("sound").unwrap() + machine.roll(2), ["a", "bc"]).map(drop);
-    assert!((0..size(500, 20_000)).filter(|_| is_error(append())).count() > 20);
-    assert_eq!(machine.state().elections, 1);
+    search::seeds([1], |seed| {
+        let machine = Machine::new(seed);
+        let open = |()| {
+            Options::new().segment_bytes(1 << 16).disk(machine.spawn()).open_appender(DIRECTORY).unwrap()
+        };
+        let [owner, garbled] = [(); 2].map(open);
+        machine.state().processes[1].is_garbled = true;
+        let append =
+            || garbled.append_at(owner.append("sound").unwrap() + machine.roll(2), ["a", "bc"]).map(drop);
+        assert!((0..500).filter(|_| is_error(append())).count() > 20);
+        assert_eq!(machine.state().elections, 1);
+    });
 }

@@ -15,7 +15,7 @@ use std::time::Duration;
 use stonelog::disk::sim::{Fault, FaultError, Operation};
 use stonelog::internals::{QueueInternals, open_for_operator};
 use stonelog::{Error, Job, JobState, Pushed, Queue, WhenFull};
-use testkit::{DIRECTORY, size};
+use testkit::{DIRECTORY, search};
 
 use super::intervals::with_interval;
 use super::machine::{Machine, poll};
@@ -374,49 +374,61 @@ fn short_run_with(has_intervals: bool, seed: u64, fatal_steps: &[u64]) -> (u64, 
 
 #[test]
 fn a_death_at_any_step_breaks_no_promise() {
-    for seed in 0..size(3, 45) {
+    search::seeds(0..3, |seed| {
         let (steps, _) = short_run(seed, &[]);
         let takeovers = (1..=steps).filter(|step| short_run(seed, &[*step]).1 > 1).count() as u64;
-        assert!(takeovers > 50 && steps - takeovers > 10, "{takeovers} of {steps} deaths were the owner's");
-    }
+        if search::has_fixed_seeds() {
+            assert!(
+                takeovers > 50 && steps - takeovers > 10,
+                "{takeovers} of {steps} deaths were the owner's"
+            );
+        }
+    });
 }
 
 #[test]
 fn a_death_at_any_step_costs_an_opening_with_an_interval_nothing() {
-    for seed in 1..size(3, 45) {
+    search::seeds(1..3, |seed| {
         let (steps, _) = short_run_with(true, seed, &[]);
         let takeovers = (1..=steps).filter(|step| short_run_with(true, seed, &[*step]).1 > 1).count();
-        assert!(takeovers > 50, "{takeovers} of {steps} deaths were the owner's");
-    }
+        if search::has_fixed_seeds() {
+            assert!(takeovers > 50, "{takeovers} of {steps} deaths were the owner's");
+        }
+    });
 }
 
 #[test]
 fn the_successor_can_die_at_any_step_too() {
-    let (steps, _) = short_run(1, &[]);
     let mut second_takeovers = 0;
-    for first in (1..=steps - size(25, 0)).rev().step_by(size(50, 1)) {
-        let (steps, _) = short_run(1, &[first]);
-        second_takeovers += (first + 1..=steps).filter(|step| short_run(1, &[first, *step]).1 > 2).count();
+    search::seeds([1], |seed| {
+        let (steps, _) = short_run(seed, &[]);
+        // The fixed seed begins 25 steps before the end.
+        for first in search::sample(seed + 24, 50, (1..=steps).rev()) {
+            let (steps, _) = short_run(seed, &[first]);
+            let has_second_takeover = |step: &u64| short_run(seed, &[first, *step]).1 > 2;
+            second_takeovers += (first + 1..=steps).filter(has_second_takeover).count();
+        }
+    });
+    if search::has_fixed_seeds() {
+        assert!(second_takeovers > 50, "{second_takeovers}");
     }
-    assert!(second_takeovers > 50, "{second_takeovers}");
 }
 
 #[test]
 fn random_deaths_freezes_and_failed_syncs_break_no_promise() {
-    search(0..size(20, 1500), false);
+    disturb_at_random(0..20, false);
 }
 
 /// `losses` has the failed syncs, which can take back their calls.
 #[test]
 fn random_deaths_and_freezes_cost_openings_with_intervals_nothing() {
-    search(6..size(16, 1000), true);
+    disturb_at_random(6..16, true);
 }
 
-fn search(seeds: Range<u64>, has_intervals: bool) {
+fn disturb_at_random(fixed: Range<u64>, has_intervals: bool) {
     let mut refusals = 0;
     let mut found_keys = 0;
-    for seed in crate::queue::seeds(seeds) {
-        println!("seed {seed}");
+    search::seeds(fixed, |seed| {
         let new = if seed % 20 < 12 { World::new } else { World::with_options };
         let mut world = new(seed, [100, 5000, 60_000][(seed % 3) as usize]);
         world.has_intervals = has_intervals;
@@ -432,6 +444,8 @@ fn search(seeds: Range<u64>, has_intervals: bool) {
         }
         found_keys += world.judge.borrow().found.len();
         refusals += world.finish();
+    });
+    if search::has_fixed_seeds() {
+        assert!(refusals > 0 && found_keys > 0);
     }
-    assert!(refusals > 0 && found_keys > 0);
 }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use stonelog::{Error, Job, Queue};
-use testkit::size;
+use testkit::search;
 
 use super::intervals::{fail_in_silence, fail_next_sync, is_loss, jobs_after_a_power_cut, with_interval};
 use super::machine::Machine;
@@ -253,8 +253,7 @@ impl World<'_> {
 #[test]
 fn only_unpromised_calls_are_lost_and_their_openings_hear_of_it() {
     let mut seen = Seen::default();
-    for seed in crate::queue::seeds(0..size(30, 3000)) {
-        println!("seed {seed}");
+    search::seeds(0..30, |seed| {
         let mut world = World {
             machine: Machine::new(seed),
             processes: BTreeMap::new(),
@@ -265,10 +264,15 @@ fn only_unpromised_calls_are_lost_and_their_openings_hear_of_it() {
             seen: &mut seen,
         };
         (0..4).for_each(|_| world.start());
-        (0..200).for_each(|_| world.step());
+        (0..search::depth(seed, 200, 1000)).for_each(|_| world.step());
         world.finish();
-    }
+    });
     println!("{seen:?}");
     let Seen { errors, lost, repeated, reused_ids, undone_by_power_cut } = seen;
-    assert!([errors, lost, repeated, reused_ids, undone_by_power_cut].iter().all(|it| *it > 5), "{seen:?}");
+    if search::has_fixed_seeds() {
+        assert!(
+            [errors, lost, repeated, reused_ids, undone_by_power_cut].iter().all(|it| *it > 5),
+            "{seen:?}"
+        );
+    }
 }

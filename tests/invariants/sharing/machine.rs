@@ -175,7 +175,7 @@ impl State {
 impl Machine {
     pub fn new(seed: u64) -> Machine {
         Machine(Arc::new(Mutex::new(State {
-            dice: Dice::pinned(seed << 32),
+            dice: Dice::new(seed),
             clock: 1_000_000,
             disk: SimDisk::new(seed),
             processes: Vec::new(),

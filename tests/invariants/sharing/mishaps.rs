@@ -4,7 +4,7 @@
 
 use stonelog::{Error, Options};
 use testkit::common::{self, killed};
-use testkit::{DIRECTORY, size};
+use testkit::{DIRECTORY, search};
 
 use super::handover::World;
 use super::machine::{Machine, Mishap};
@@ -42,50 +42,60 @@ struct Seen {
     unanswered: u64,
 }
 
-fn at_each_step(mishaps: &[Mishap]) -> Seen {
+fn at_each_step(seed: u64, mishaps: &[Mishap]) -> Seen {
     let mut seen = Seen::default();
-    for seed in crate::queue::seeds(0..size(1, 60)) {
-        for step in steps_of_takeover(seed) {
-            println!("seed {seed}, {mishaps:?} at step {step}");
-            let mut world = before_takeover(seed, false);
-            world.judge.borrow_mut().has_deleted_files = mishaps.contains(&Mishap::DeletedClientFiles);
-            world.machine.state().mishaps = mishaps.iter().map(|mishap| (step, *mishap)).collect();
-            while world.advance() {}
-            world.start(1, 3);
-            while world.advance() {}
-            let elections = world.machine.state().elections;
-            assert!(elections < 20, "{elections} elections");
-            seen.handovers += elections - 2;
-            seen.unanswered += world.judge.borrow().unanswered;
-            world.finish();
-        }
+    for step in steps_of_takeover(seed) {
+        println!("seed {seed}, {mishaps:?} at step {step}");
+        let mut world = before_takeover(seed, false);
+        world.judge.borrow_mut().has_deleted_files = mishaps.contains(&Mishap::DeletedClientFiles);
+        world.machine.state().mishaps = mishaps.iter().map(|mishap| (step, *mishap)).collect();
+        while world.advance() {}
+        world.start(1, 3);
+        while world.advance() {}
+        let elections = world.machine.state().elections;
+        assert!(elections < 20, "{elections} elections");
+        seen.handovers += elections - 2;
+        seen.unanswered += world.judge.borrow().unanswered;
+        world.finish();
     }
     seen
 }
 
 #[test]
 fn an_owner_can_run_out_of_descriptors_at_any_step() {
-    assert!(at_each_step(&[Mishap::NoDescriptors]).handovers > 20);
+    search::seeds([0], |seed| {
+        let seen = at_each_step(seed, &[Mishap::NoDescriptors]);
+        if search::has_fixed_seeds() {
+            assert!(seen.handovers > 20, "{seen:?}");
+        }
+    });
 }
 
 #[test]
 fn new_files_can_become_impossible_at_any_step() {
-    assert_eq!(at_each_step(&[Mishap::NoNewFiles]).handovers, 0);
-    assert_eq!(at_each_step(&[&CLEANER[..], &[Mishap::NoNewFiles]].concat()).handovers, 0);
+    search::seeds([0], |seed| {
+        assert_eq!(at_each_step(seed, &[Mishap::NoNewFiles]).handovers, 0);
+        assert_eq!(at_each_step(seed, &[&CLEANER[..], &[Mishap::NoNewFiles]].concat()).handovers, 0);
+    });
 }
 
 #[test]
 fn files_can_be_deleted_at_any_step() {
-    for mishaps in [&[Mishap::DeletedClientFiles][..], &CLEANER] {
-        let seen = at_each_step(mishaps);
-        assert!(seen.handovers == 0 && seen.unanswered > 0, "{seen:?}");
-    }
+    search::seeds([0], |seed| {
+        for mishaps in [&[Mishap::DeletedClientFiles][..], &CLEANER] {
+            let seen = at_each_step(seed, mishaps);
+            assert_eq!(seen.handovers, 0);
+            if search::has_fixed_seeds() {
+                assert!(seen.unanswered > 0, "{seen:?}");
+            }
+        }
+    });
 }
 
 #[test]
 fn an_operator_can_change_jobs_at_any_turn() {
     let mut changed = 0;
-    for seed in crate::queue::seeds(0..size(6, 300)) {
+    search::seeds(0..6, |seed| {
         for turns in 0..TURNS {
             println!("seed {seed}, after {turns} turns");
             let mut world = before_takeover(seed, true);
@@ -95,8 +105,10 @@ fn an_operator_can_change_jobs_at_any_turn() {
             changed += world.operate();
             world.finish();
         }
+    });
+    if search::has_fixed_seeds() {
+        assert!(changed > 20, "{changed}");
     }
-    assert!(changed > 20, "{changed}");
 }
 
 /// Returns whether the run has reached the step.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use stonelog::QueueOptions;
 use stonelog::internals::{QueueInternals, put_back};
-use testkit::size;
+use testkit::search;
 
 use super::handover::World;
 use super::machine::{Machine, begin};
@@ -18,7 +18,7 @@ fn owner_and_elections(machine: &Machine) -> (Option<usize>, u64) {
 
 #[test]
 fn a_worker_gets_the_queue_in_one_election_and_senders_can_then_freeze() {
-    for seed in 0..size(10, 200) {
+    search::seeds(0..10, |seed| {
         let machine = Machine::new(seed);
         let senders = [(); 4].map(|()| machine.open());
         senders[0].push("held").unwrap();
@@ -34,12 +34,12 @@ fn a_worker_gets_the_queue_in_one_election_and_senders_can_then_freeze() {
         put_back(take(&worker));
         assert_eq!(take(&worker).attempts(), 1);
         (0..4).for_each(|sender| machine.freeze(sender, 0));
-    }
+    });
 }
 
 #[test]
 fn two_workers_do_not_pass_the_queue_back_and_forth() {
-    for seed in 0..size(10, 200) {
+    search::seeds(0..10, |seed| {
         let machine = Machine::new(seed);
         let [sender, first, second] = [(); 3].map(|()| machine.open());
         first.ask_to_serve().unwrap();
@@ -53,7 +53,7 @@ fn two_workers_do_not_pass_the_queue_back_and_forth() {
         sender.push("job").unwrap();
         machine.pass(2000);
         assert_eq!(machine.state().owner, Some(2));
-    }
+    });
 }
 
 #[test]
@@ -106,9 +106,9 @@ fn run_with_two_workers(seed: u64, fatal_steps: &[u64]) -> u64 {
 
 #[test]
 fn a_death_at_any_step_of_the_handover_breaks_no_promise() {
-    for seed in 0..size(1, 30) {
-        for step in (1..=run_with_two_workers(seed, &[])).step_by(size(3, 1)) {
+    search::seeds([0], |seed| {
+        for step in search::sample(seed, 3, 1..=run_with_two_workers(seed, &[])) {
             run_with_two_workers(seed, &[step]);
         }
-    }
+    });
 }

@@ -10,13 +10,13 @@ use stonelog::disk::sim::{Loss, SimDisk};
 use stonelog::disk::{Background, Disk};
 use stonelog::{BackupInfo, Backups, Error, RestorePoint};
 use testkit::common::{after, killed, options};
-use testkit::{DIRECTORY, size};
+use testkit::{DIRECTORY, search};
 
 use super::{LONGEST_DELAY_MILLIS, Plan, World};
 use crate::queue::holds::count_warnings;
 use crate::queue::model::{self, Found, Model};
 use crate::queue::restores::named_points;
-use crate::queue::{MIB, disk, pass, seeds};
+use crate::queue::{MIB, disk, pass};
 use crate::size_limit::Measured;
 
 /// A queue warns once in this time.
@@ -297,7 +297,7 @@ fn check_between(before: &Model, after: &Model, found: &Found) {
     }
 }
 
-fn search(seed: u64, warnings: &dyn Fn() -> usize, seen: &mut Seen) {
+fn run(seed: u64, warnings: &dyn Fn() -> usize, seen: &mut Seen) {
     let plan = if seed % 4 == 3 { Plan::of(seed) } else { Plan::with_options(seed) };
     let hold = [Some(64 * MIB), None, Some(MIB / 4), Some(64 * MIB)][(seed / 2 % 4) as usize];
     let keep = if seed % 3 == 1 { 4 * MINUTE } else { Duration::MAX };
@@ -305,7 +305,7 @@ fn search(seed: u64, warnings: &dyn Fn() -> usize, seen: &mut Seen) {
     let (world, shelf) = (World::new(seed, plan), disk(seed));
     let (marks, saved, warnings_at_hold) = Default::default();
     let mut search = Search { world, shelf, hold, keep, marks, saved, warnings_at_hold, warnings, seen };
-    for step in 1..=size(120, 400) {
+    for step in 1..=search::depth(seed, 120, 400) {
         search.step();
         if step % 40 == 0 {
             search.examine();
@@ -321,10 +321,12 @@ fn search(seed: u64, warnings: &dyn Fn() -> usize, seen: &mut Seen) {
 fn a_restore_gives_the_jobs_of_its_point_or_is_refused() {
     testkit::alone::alone(|_| {
         let (warnings, mut seen) = (count_warnings(), Seen::default());
-        seeds(0..size(3, 120)).for_each(|seed| search(seed, &warnings, &mut seen));
+        search::seeds(0..3, |seed| run(seed, &warnings, &mut seen));
         println!("{seen:?}");
         let Seen { refused, joined, named, moved, held, yielded, pruned, expired, crashes } = seen;
         let counts = [refused, joined, named, moved, held, yielded, pruned, expired, crashes];
-        assert!(counts.iter().all(|count| *count > 0), "{seen:?}");
+        if search::has_fixed_seeds() {
+            assert!(counts.iter().all(|count| *count > 0), "{seen:?}");
+        }
     });
 }

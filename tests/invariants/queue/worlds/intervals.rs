@@ -9,11 +9,10 @@ use stonelog::disk::sim::{Loss, SimDisk};
 use stonelog::disk::{Background, Disk};
 use stonelog::{Durability, Queue};
 use testkit::common::{after, killed};
-use testkit::{losses, size};
+use testkit::{losses, search};
 
 use super::{LONGEST_DELAY_MILLIS, Plan, World};
 use crate::queue::model::{self, Model};
-use crate::queue::seeds;
 use crate::size_limit::Measured;
 
 const INTERVAL_MILLIS: u64 = 3000;
@@ -157,15 +156,20 @@ impl Search<'_> {
 #[test]
 fn a_kill_keeps_each_call_and_a_power_cut_takes_back_at_most_the_interval() {
     let mut seen = Seen::default();
-    for seed in seeds(0..size(5, 35)) {
+    search::seeds(0..5, |seed| {
         let plan = if seed % 4 == 3 { Plan::with_options(seed) } else { Plan::of(seed) };
         let plan = Plan { durability: Durability::Interval(Duration::from_millis(INTERVAL_MILLIS)), ..plan };
         println!("seed {seed}: {plan:?}");
         let mut search = Search { world: World::new(seed, plan), unsynced: Vec::new(), seen: &mut seen };
-        (0..size(300, 1000)).for_each(|_| search.step());
+        (0..search::depth(seed, 300, 1000)).for_each(|_| search.step());
         search.world.drain();
         search.seen.full += search.world.seen.refusals + search.world.seen.drops;
-    }
+    });
     println!("{seen:?}");
-    assert!(seen.crashes > 100 && seen.undone > 10 && seen.passed_intervals > 0 && seen.full > 0, "{seen:?}");
+    if search::has_fixed_seeds() {
+        assert!(
+            seen.crashes > 100 && seen.undone > 10 && seen.passed_intervals > 0 && seen.full > 0,
+            "{seen:?}"
+        );
+    }
 }
