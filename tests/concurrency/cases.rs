@@ -21,8 +21,7 @@ use crate::stage::{
 };
 use crate::threads;
 
-/// This bound allows one preemption in each schedule. `STONELOG_PREEMPTIONS=2` allows two
-/// preemptions, but then some tests take minutes.
+/// This bound allows one preemption in each schedule. With two, some tests take minutes.
 const BOUND: Bound = Bound { preemptions: 1, wakes: 0, schedules: 100_000 };
 /// This bound allows two preemptions in each schedule. Only fast tests use this bound.
 const WIDER: Bound = Bound { preemptions: 2, ..BOUND };

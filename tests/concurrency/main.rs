@@ -2,7 +2,7 @@
 //! So the tests decide when each thread runs, including the background threads.
 //!
 //! ```text
-//! RUSTFLAGS="--cfg shuttle" cargo test --release --target-dir target/shuttle --test concurrency
+//! .ci/search 10 schedules
 //! ```
 //!
 //! Without `--cfg shuttle`, this test binary is empty.

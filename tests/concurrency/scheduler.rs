@@ -20,12 +20,16 @@ use shuttle::scheduler::{Schedule, Scheduler, Task, TaskId};
 use shuttle::{Config, FailurePersistence, MaxSteps, Runner};
 
 use crate::dice::Dice;
+use crate::search::{announce, chosen_seed, mix};
 
 /// The message of a panic that a test causes on purpose.
 pub const ON_PURPOSE: &str = "a panic on purpose";
 
-const COMMAND: &str =
-    "RUSTFLAGS=\"--cfg shuttle\" cargo test --release --target-dir target/shuttle --test concurrency";
+const COMMAND: &str = "RUSTFLAGS=\"--cfg shuttle\" cargo test -p stonelog-tests --no-default-features \
+                       --target-dir target/shuttle --test concurrency";
+
+/// With a random seed, each call of [`search`] or [`sample`] tries at most this many schedules.
+const SCHEDULES_FOR_A_SEED: usize = 200;
 
 thread_local! {
     static NOW: RefCell<Now> = RefCell::default();
@@ -118,6 +122,10 @@ impl Scheduler for Explorer {
                 let mut found = found.borrow_mut();
                 if found.schedules > 0 {
                     found.longest = found.longest.max(levels.len());
+                    // The search goes back from the last step, so a short one must begin anywhere.
+                    if let Some(seed) = chosen_seed().filter(|_| found.schedules == 1) {
+                        levels.truncate(1 + (mix(seed) % found.longest.max(1) as u64) as usize);
+                    }
                     while levels.last().is_some_and(|level| level.allowed >> level.chosen <= 1) {
                         levels.pop();
                     }
@@ -139,7 +147,7 @@ impl Scheduler for Explorer {
                 *left = left.checked_sub(1)?;
                 let seed = *next;
                 *next += 1;
-                *dice = Dice::pinned(seed);
+                *dice = Dice::new(seed);
                 *manner = match dice.roll(3) {
                     0 => Manner::Uniform,
                     1 => Manner::Steady,
@@ -285,20 +293,12 @@ fn run(strategy: Strategy, body: impl Fn() + Send + Sync + 'static) -> std::thre
     catch_unwind(AssertUnwindSafe(|| Runner::new(Explorer(strategy), config).run(body)))
 }
 
-fn variable<T: std::str::FromStr>(name: &str) -> Option<T> {
-    let value = std::env::var(name).ok()?;
-    Some(value.parse().unwrap_or_else(|_| panic!("{name}: {value:?} is no number")))
-}
-
-fn replayed() -> bool {
-    std::env::var_os("STONELOG_SCHEDULE").is_some() || std::env::var_os("STONELOG_SCHEDULE_SEED").is_some()
-}
-
 fn test_name() -> String {
     std::thread::current().name().unwrap_or_default().to_string()
 }
 
-/// Tries every schedule that `bound` allows. Environment variables can increase the limits.
+/// Tries every schedule that `bound` allows. With a random seed, it tries a few of them, beginning
+/// at a random step.
 pub fn search(bound: Bound, body: impl Fn() + Send + Sync + 'static) {
     let name = test_name();
     if let Ok(text) = std::env::var("STONELOG_SCHEDULE") {
@@ -313,14 +313,11 @@ pub fn search(bound: Bound, body: impl Fn() + Send + Sync + 'static) {
         }
         return;
     }
-    if replayed() {
-        return;
+    let mut bound = bound;
+    if let Some(seed) = chosen_seed() {
+        bound.schedules = SCHEDULES_FOR_A_SEED;
+        announce(seed, 0);
     }
-    let bound = Bound {
-        preemptions: variable("STONELOG_PREEMPTIONS").unwrap_or(bound.preemptions),
-        schedules: variable("STONELOG_SCHEDULES_AT_MOST").unwrap_or(bound.schedules),
-        ..bound
-    };
     let found = Rc::<RefCell<Found>>::default();
     let strategy =
         Strategy::Search { bound, levels: Vec::new(), found: found.clone(), preemptions: 0, wakes: 0 };
@@ -333,6 +330,9 @@ pub fn search(bound: Bound, body: impl Fn() + Send + Sync + 'static) {
         println!("STONELOG_SCHEDULE={} {COMMAND} {name} -- --exact --nocapture", choices.join(","));
         resume_unwind(panic);
     }
+    if let Some(seed) = chosen_seed() {
+        return announce(seed, schedules as u32);
+    }
     let extent = if complete { "all there are" } else { "NOT all there are" };
     println!(
         "{name}: {schedules} schedules, {extent} with {} preemptions and {} idle wake-ups at most; {longest} steps",
@@ -340,28 +340,22 @@ pub fn search(bound: Bound, body: impl Fn() + Send + Sync + 'static) {
     );
 }
 
-/// Runs `body` with `count` different seeds. The environment variable `STONELOG_SCHEDULES`
-/// multiplies `count`, and `STONELOG_SEEDS_AT_MOST` limits it. Returns the number of runs.
+/// Runs `body` with `count` different seeds. Returns the number of runs.
 pub fn sample(count: u64, body: impl Fn() + Send + Sync + 'static) -> u64 {
     let name = test_name();
     if std::env::var_os("STONELOG_SCHEDULE").is_some() {
         return 0;
     }
-    let (first, count) = match variable::<u64>("STONELOG_SCHEDULE_SEED") {
-        Some(seed) => (seed, 1),
-        None => (
-            variable("STONELOG_FIRST_SEED").unwrap_or(1),
-            (count * variable("STONELOG_SCHEDULES").unwrap_or(1))
-                .min(variable("STONELOG_SEEDS_AT_MOST").unwrap_or(u64::MAX)),
-        ),
-    };
+    let first = chosen_seed().unwrap_or(1);
+    let count = if chosen_seed().is_some() { count.min(SCHEDULES_FOR_A_SEED as u64) } else { count };
+    announce(first, count as u32);
     let strategy =
-        Strategy::Seeds { next: first, left: count, dice: Dice::pinned(first), manner: Manner::Uniform };
+        Strategy::Seeds { next: first, left: count, dice: Dice::new(first), manner: Manner::Uniform };
     match run(strategy, body) {
         Ok(_) => println!("{name}: {count} seeds from {first}"),
         Err(panic) => {
             println!("{name} failed with seed {}. Replay it with", seed());
-            println!("STONELOG_SCHEDULE_SEED={} {COMMAND} {name} -- --exact --nocapture", seed());
+            println!("STONELOG_SEED={} {COMMAND} {name} -- --exact --nocapture", seed());
             resume_unwind(panic);
         }
     }
@@ -370,7 +364,7 @@ pub fn sample(count: u64, body: impl Fn() + Send + Sync + 'static) -> u64 {
 
 /// Runs one seed and returns the hash of its schedule.
 pub fn trace_of(seed: u64, body: impl Fn() + Send + Sync + 'static) -> u64 {
-    let strategy = Strategy::Seeds { next: seed, left: 1, dice: Dice::pinned(seed), manner: Manner::Uniform };
+    let strategy = Strategy::Seeds { next: seed, left: 1, dice: Dice::new(seed), manner: Manner::Uniform };
     run(strategy, body).unwrap_or_else(|panic| resume_unwind(panic));
     trace()
 }

@@ -88,7 +88,7 @@ struct World {
 
 impl World {
     fn of(seed: u64) -> World {
-        let mut dice = Dice::pinned(seed ^ 0x57_0E);
+        let mut dice = Dice::new(seed ^ 0x57_0E);
         World {
             durability: match dice.roll(4) {
                 0 => Durability::Manual,
@@ -409,9 +409,7 @@ impl Knowledge {
 /// Does one random run. Returns a hash of everything that the test can observe.
 fn live(seed: u64, traced: bool) -> u64 {
     let world = World::of(seed);
-    if std::env::var_os("STONELOG_SCHEDULE_SEED").is_some() {
-        println!("{world:?}");
-    }
+    println!("seed {seed}: {world:?}");
     let mut capabilities = Capabilities::default();
     capabilities.fallocate = !seed.is_multiple_of(4);
     let disk = SimDisk::with_capabilities(seed, capabilities).with_background(Background::Threads);
@@ -432,7 +430,7 @@ fn live(seed: u64, traced: bool) -> u64 {
                 disk: disk.clone(),
                 knowledge: knowledge.clone(),
                 always: world.durability == Durability::Always,
-                dice: Dice::pinned(seed.wrapping_mul(31).wrapping_add(number)),
+                dice: Dice::new(seed.wrapping_mul(31).wrapping_add(number)),
                 counter: 0,
                 tickets: Vec::new(),
             };

@@ -21,6 +21,7 @@ use testkit::common::{
     after, append, append_batch, check, content, killed, manual, open, options, path, stores,
 };
 use testkit::losses;
+use testkit::search;
 
 const BACKUP: &str = "/backups/log";
 
@@ -266,15 +267,15 @@ fn crash_at_every_step(start: &SimDisk, earlier: Option<Range<u64>>, allowed: &[
 /// log do not change the backup either.
 #[test]
 fn the_log_never_changes_its_backup() {
-    for seed in 0..12u64 {
+    search::seeds(0..12, |seed| {
         let mut disk = SimDisk::new(seed);
         let mut log = manual(&disk).open("/log").unwrap();
-        append(&log, 60 + seed);
+        append(&log, 60 + seed % 12);
         linking().save(&log).unwrap();
         let mut rounds = 0;
         while rounds < 8 {
             rounds += 1;
-            append(&log, 7 + seed * rounds % 30);
+            append(&log, 7 + seed % 30 * rounds % 30);
             match (seed + rounds) % 4 {
                 0 => log.truncate_back(log.offsets().end - 5).unwrap(),
                 1 => log.truncate_front(log.offsets().start + 9).unwrap(),
@@ -283,17 +284,17 @@ fn the_log_never_changes_its_backup() {
             }
             drop(log);
             disk = after(&disk, [Loss::LoseAll, Loss::KeepAll, Loss::Seeded(rounds)][rounds as usize % 3]);
-            assert_eq!(clean(&disk, &format!("seed {seed}, round {rounds}")), 0..60 + seed);
+            assert_eq!(clean(&disk, &format!("seed {seed}, round {rounds}")), 0..60 + seed % 12);
             log = manual(&disk).open("/log").unwrap();
         }
-    }
+    });
 }
 
 /// A backup is opened for writing, and gets new records. The log and the other backups must not
 /// change.
 #[test]
 fn a_restored_backup_never_changes_the_log() {
-    for seed in 0..12u64 {
+    search::seeds(0..12, |seed| {
         let disk = SimDisk::new(seed);
         let log = open(&disk);
         append(&log, 90);
@@ -315,7 +316,7 @@ fn a_restored_backup_never_changes_the_log() {
             assert_eq!(clean(&world, "the backup"), 0..90);
             check(&open(&world.fork()), 0..90);
         }
-    }
+    });
 }
 
 /// While a writer works, another process makes a backup. The test repeats this for every step of
@@ -323,7 +324,7 @@ fn a_restored_backup_never_changes_the_log() {
 /// backup must contain every record that was acknowledged before the backup began.
 #[test]
 fn a_backup_is_intact_at_every_step_of_a_concurrent_writer() {
-    for seed in 0..2 {
+    search::seeds(0..2, |seed| {
         let disk = SimDisk::new(seed);
         let log = open(&disk);
         append(&log, 12);
@@ -362,7 +363,7 @@ fn a_backup_is_intact_at_every_step_of_a_concurrent_writer() {
             }
         }
         assert!(backups > 60, "{backups}");
-    }
+    });
 }
 
 /// A truncation seals a large segment, but the power fails before the seal is durable. So the next

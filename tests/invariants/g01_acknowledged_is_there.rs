@@ -17,13 +17,14 @@ use testkit::losses;
 use testkit::model::Model;
 use testkit::op::Dice;
 use testkit::run::{Setup, Writes, observe};
+use testkit::search;
 use testkit::world::{Crash, Fate, World, recover_and_check};
 
 /// The log can acknowledge records in several ways. The power fails right after each
 /// acknowledgement.
 #[test]
 fn the_power_fails_after_each_acknowledgement() {
-    for seed in 0..6 {
+    search::seeds(0..6, |seed| {
         let disk = SimDisk::new(seed);
         let log = open(&disk);
         for number in 0..45u64 {
@@ -41,14 +42,14 @@ fn the_power_fails_after_each_acknowledgement() {
                 check_records(&log, 0..end);
             }
         }
-    }
+    });
 }
 
 /// When `sync` returns or a ticket is ready, all earlier records in all segments are durable.
 /// This is also true with `Durability::Manual`.
 #[test]
 fn tickets_and_sync_make_all_earlier_records_durable() {
-    for seed in 0..12 {
+    search::seeds(0..12, |seed| {
         let disk = SimDisk::new(seed);
         let log = manual(&disk).open(DIRECTORY).unwrap();
         let mut acknowledged = 0;
@@ -72,7 +73,7 @@ fn tickets_and_sync_make_all_earlier_records_durable() {
                 check_records(&log, log.offsets());
             }
         }
-    }
+    });
 }
 
 /// If a named value survives a crash, all earlier records survive too.
@@ -154,8 +155,9 @@ fn on_other_devices() {
 /// moments, and its recoveries crash too.
 #[test]
 fn random_operations_on_other_devices() {
-    let devices = devices().into_iter().filter(|device| device.sector_bytes > 1);
-    for (seed, capabilities) in (0..).zip(devices) {
+    let devices = Vec::from_iter(devices().into_iter().filter(|device| device.sector_bytes > 1));
+    search::seeds(0..devices.len() as u64, |seed| {
+        let capabilities = devices[(seed % devices.len() as u64) as usize];
         let durability = if seed % 3 == 0 { Durability::Manual } else { Durability::Always };
         let setup = Setup {
             seed,
@@ -165,7 +167,7 @@ fn random_operations_on_other_devices() {
             capabilities,
             has_journal: false,
         };
-        let ops = Dice::pinned(seed).ops(16);
+        let ops = Dice::new(seed).ops(search::depth(seed, 16, 64));
         let mut moments = Vec::new();
         observe(&setup, &setup.disk(), &ops, &mut Model::default(), 0, &mut |model, new| {
             moments.extend(new.into_iter().map(|moment| (moment, model.clone())));
@@ -173,7 +175,7 @@ fn random_operations_on_other_devices() {
         })
         .unwrap();
         let stride = moments.len() / 14 + 1;
-        for (moment, model) in moments.iter().skip(seed as usize % stride).step_by(stride) {
+        for (moment, model) in search::sample(seed, stride, &moments) {
             let pending = moment.disk.pending();
             let seeds = [moment.mutation, moment.mutation ^ 0x5555].map(Loss::Seeded);
             let one = losses(pending, 0).into_iter().skip(2 + (moment.mutation as usize * 7) % (pending + 1));
@@ -190,5 +192,5 @@ fn random_operations_on_other_devices() {
                     .unwrap_or_else(|why| panic!("{why}\n  replay: {}", world.command()));
             }
         }
-    }
+    });
 }

@@ -13,6 +13,7 @@ use stonelog::disk::sim::{Fault, Loss, SimDisk};
 
 use testkit::common::{DIRECTORY, after, killed, manual, open};
 use testkit::losses;
+use testkit::search;
 
 /// Each run writes different bytes. So the test notices if the log returns a record of an earlier
 /// run.
@@ -25,7 +26,7 @@ fn record(life: u64, offset: u64) -> Vec<u8> {
 /// Each run ends with a power cut. The power cut may remove only the last records of the run.
 #[test]
 fn life_after_life() {
-    for seed in 0..25u64 {
+    search::seeds(0..25, |seed| {
         let mut disk = SimDisk::new(seed);
         let mut truth: Vec<Vec<u8>> = Vec::new();
         let mut durable = 0;
@@ -70,14 +71,14 @@ fn life_after_life() {
             disk =
                 after(&disk, [Loss::Seeded(seed ^ life), Loss::KeepAll, Loss::LoseAll][(life % 3) as usize]);
         }
-    }
+    });
 }
 
 /// A commit writes one large group of records to several segments. A power cut can remove any part
 /// of this group.
 #[test]
 fn any_part_of_a_group_may_be_missing() {
-    for seed in 0..8 {
+    search::seeds(0..8, |seed| {
         let disk = SimDisk::new(seed);
         let log = manual(&disk).open(DIRECTORY).unwrap();
         for offset in 0..20 {
@@ -111,7 +112,7 @@ fn any_part_of_a_group_may_be_missing() {
                 assert_eq!(&*found.unwrap(), record(u64::from(offset >= end), offset), "{loss:?}");
             }
         }
-    }
+    });
 }
 
 /// A write of two records fails after the first record. The log removes both records, and another

@@ -13,6 +13,7 @@ use stonelog::{Error, Log, Options, ReadMode};
 
 use testkit::common::{DIRECTORY, after, append, check, content, killed, open, options};
 use testkit::losses;
+use testkit::search;
 
 fn worlds(disk: &SimDisk) -> Vec<(String, SimDisk)> {
     let mut worlds: Vec<_> =
@@ -89,7 +90,7 @@ fn the_back() {
 /// truncation has copied. After a crash, the log must be in the same state as before the crash.
 #[test]
 fn again_and_again() {
-    for seed in 0..30u64 {
+    search::seeds(0..30, |seed| {
         let disk = SimDisk::new(seed);
         let log = open(&disk);
         let mut truth: Vec<Vec<u8>> = Vec::new();
@@ -127,7 +128,7 @@ fn again_and_again() {
                 }
             }
         }
-    }
+    });
 }
 
 /// A truncation copies small segments into one new store. The new store must be durable before the

@@ -16,11 +16,12 @@ use stonelog::disk::sim::{Loss, SimDisk};
 use stonelog::internals::store::{BASE_POSITION, FIRST_FRAME};
 use stonelog::{DamagePolicy, Error};
 
-use crate::damaged::{first_batch_hit, hit_records, judge, never_wrong, nothing_left, proven, subjects};
+use crate::damaged::{Subject, first_batch_hit, hit_records, judge, never_wrong, nothing_left, proven, subjects};
 use testkit::common::{
     DIRECTORY, after, append, append_batch, check_records, content, damage, files, manual, open, options,
     path, serve, take_apart,
 };
+use testkit::search;
 
 /// Flips one bit in each field of every frame header: the checksum, the kind and length, the
 /// ordinal, and the lag. In the payload, flips a bit in the first, the middle and the last byte.
@@ -29,7 +30,12 @@ fn bit_flips_in_every_field_of_every_frame() {
     if testkit::skips_slow_test() {
         return;
     }
-    for subject in subjects() {
+    let subjects = subjects();
+    search::seeds([0], |seed| flip_bits_in_frames(&subjects, seed));
+}
+
+fn flip_bits_in_frames(subjects: &[Subject], seed: u64) {
+    for subject in subjects {
         for store in &subject.rest.stores {
             for frame in &store.frames {
                 let mut positions = vec![0, 3, 4, 7, 8, 11, 12, 15]
@@ -45,12 +51,12 @@ fn bit_flips_in_every_field_of_every_frame() {
                 }
                 // Test only some of the positions. The position also decides which bit is
                 // flipped.
-                positions.retain(|at| (at / 8 + at + store.id) % testkit::size(9, 3) == 0);
+                positions.retain(|at| (at / 8 + at + store.id) % 9 == seed % 9);
                 for position in positions {
                     let damaged = subject.disk.fork();
-                    damaged.flip_bit(path(&store.name), position, (position % 7) as u8).unwrap();
+                    damaged.flip_bit(path(&store.name), position, ((position + seed) % 8) as u8).unwrap();
                     let what = format!("bit of byte {position} of {} (frame {frame:?})", store.name);
-                    judge(&subject, store, &damaged, &(position..position + 1), &what);
+                    judge(subject, store, &damaged, &(position..position + 1), &what);
                 }
             }
         }
@@ -303,12 +309,17 @@ fn swapped_and_foreign_stores() {
 /// not matter. Unused bytes never matter. Sometimes the last edit does not matter either.
 #[test]
 fn damage_to_each_byte_of_the_manifest_is_detected_or_harmless() {
-    for subject in subjects() {
+    let subjects = subjects();
+    search::seeds([0], |seed| flip_bits_in_manifests(&subjects, seed));
+}
+
+fn flip_bits_in_manifests(subjects: &[Subject], seed: u64) {
+    for subject in subjects {
         let bytes = subject.disk.read_file(path("MANIFEST")).unwrap();
         let written = bytes.iter().rposition(|byte| *byte != 0).unwrap() + 1;
-        for position in (0..(written + 40).min(bytes.len())).step_by(testkit::size(5, 1)) {
+        for position in search::sample(seed, 5, 0..(written + 40).min(bytes.len())) {
             let disk = subject.disk.fork();
-            disk.flip_bit(path("MANIFEST"), position as u64, (position % 8) as u8).unwrap();
+            disk.flip_bit(path("MANIFEST"), position as u64, ((position as u64 + seed) % 8) as u8).unwrap();
             let what = format!("{}: byte {position} of {written} of MANIFEST", subject.label);
             for policy in [DamagePolicy::Refuse, DamagePolicy::Serve] {
                 match options(&disk.fork()).on_damage(policy).open(DIRECTORY) {
@@ -363,7 +374,7 @@ fn read_only_open_reports_a_missing_manifest_as_damage() {
 /// may survive the crash.
 #[test]
 fn plain_crashes_open() {
-    for seed in 0..60 {
+    search::seeds(0..60, |seed| {
         let disk = SimDisk::new(seed);
         let log = if seed % 2 == 0 { open(&disk) } else { manual(&disk).open(DIRECTORY).unwrap() };
         append(&log, 10 + seed % 30);
@@ -383,7 +394,7 @@ fn plain_crashes_open() {
             );
             check_records(&log, offsets);
         }
-    }
+    });
 }
 
 /// The error contains all facts about the damage. In this test, the first frame of a segment is

@@ -22,6 +22,7 @@ use stonelog::{DamagePolicy, Error, Log};
 
 use testkit::common::{DIRECTORY, after, damage, options};
 use testkit::op::Dice;
+use testkit::search;
 
 /// What the device does with the faulty write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -82,7 +83,7 @@ impl History {
     /// The run ends without closing the log, as in a crash.
     fn run(seed: u64, disk: &SimDisk, lied: u64) -> History {
         let mut history = History::default();
-        let mut dice = Dice::pinned(seed);
+        let mut dice = Dice::new(seed);
         let mut log = options(disk).open(DIRECTORY).unwrap();
         for _ in 0..22 {
             let told = writes(disk) >= lied;
@@ -162,7 +163,8 @@ impl History {
 #[test]
 fn a_lost_or_misdirected_write_gives_no_wrong_data_or_hidden_proven_loss() {
     let (mut refused, mut opened, mut shortened) = (0, 0, 0);
-    for (seed, sector) in (0..testkit::size(1, 5)).flat_map(|seed| [(seed, 8), (seed, 512)]) {
+    search::seeds(0..2, |seed| {
+        let sector = if seed % 2 == 0 { 8 } else { 512 };
         let honest = device(seed, sector);
         History::run(seed, &honest, u64::MAX);
         for nth in 1..=writes(&honest) {
@@ -204,12 +206,11 @@ fn a_lost_or_misdirected_write_gives_no_wrong_data_or_hidden_proven_loss() {
                 }
             }
         }
-    }
+    });
     println!("{opened} opened, {shortened} of these shorter, {refused} refused");
-    assert!(
-        opened > testkit::size(80, 500) && refused > testkit::size(40, 300),
-        "{opened} opened, {refused} refused: the lies do not bite"
-    );
+    if search::has_fixed_seeds() {
+        assert!(opened > 80 && refused > 40, "{opened} opened, {refused} refused: the lies do not bite");
+    }
 }
 
 /// The device loses the write of one record. The test repeats this for each record. If a later

@@ -11,26 +11,25 @@ use stonelog::disk::sim::{Loss, SimDisk};
 
 use testkit::common::{DIRECTORY, after, append, append_batch, check, killed, manual, open, options};
 use testkit::losses;
+use testkit::search;
 
 /// Returns logs that have crashed. Some logs have several unsealed segments or a torn end. In other
 /// logs, the recovery must copy records.
-fn crashed() -> Vec<(SimDisk, u64)> {
+fn crashed(seed: u64) -> Vec<(SimDisk, u64)> {
     let mut worlds = Vec::new();
-    for seed in 0..4 {
-        let disk = SimDisk::new(seed);
-        let log = manual(&disk).open(DIRECTORY).unwrap();
-        append(&log, 20 + seed);
-        log.put_meta("vote", b"me").unwrap();
-        log.sync().unwrap();
-        let durable = log.durable_end();
-        append(&log, 18);
-        append_batch(&log, 4).unwrap();
-        disk.crash_at_mutation(3 + seed);
-        let _ = log.sync();
-        worlds.push((after(&disk, Loss::KeepAll), durable));
-        worlds.push((after(&disk, Loss::Seeded(seed)), durable));
-        worlds.push((killed(&disk), durable));
-    }
+    let disk = SimDisk::new(seed);
+    let log = manual(&disk).open(DIRECTORY).unwrap();
+    append(&log, 20 + seed % 16);
+    log.put_meta("vote", b"me").unwrap();
+    log.sync().unwrap();
+    let durable = log.durable_end();
+    append(&log, 18);
+    append_batch(&log, 4).unwrap();
+    disk.crash_at_mutation(3 + seed % 4);
+    let _ = log.sync();
+    worlds.push((after(&disk, Loss::KeepAll), durable));
+    worlds.push((after(&disk, Loss::Seeded(seed)), durable));
+    worlds.push((killed(&disk), durable));
     worlds
 }
 
@@ -41,8 +40,17 @@ fn records_survive_two_nested_recovery_crashes_at_every_step() {
     if testkit::skips_slow_test() {
         return;
     }
+    let mut recoveries = 0;
+    search::seeds(0..4, |seed| recoveries += crash_recoveries(seed));
+    if search::has_fixed_seeds() {
+        assert!(recoveries > 300, "{recoveries}");
+    }
+}
+
+/// Returns how many recoveries have crashed.
+fn crash_recoveries(seed: u64) -> u32 {
     let mut recoveries = 0u32;
-    for (world, durable) in crashed() {
+    for (world, durable) in crashed(seed) {
         let undisturbed = open(&world.fork());
         let most = undisturbed.offsets().end;
         for step in 1.. {
@@ -55,7 +63,7 @@ fn records_survive_two_nested_recovery_crashes_at_every_step() {
             drop(opened);
             recoveries += 1;
             let mut kept = losses(disk.pending(), 2);
-            kept.truncate(testkit::size(3, 14));
+            kept.truncate(search::depth(seed, 3, 14));
             for loss in kept {
                 let once = after(&disk, loss);
                 finish(&once, durable, most, &format!("step {step}, {loss:?}"));
@@ -83,7 +91,7 @@ fn records_survive_two_nested_recovery_crashes_at_every_step() {
             }
         }
     }
-    assert!(recoveries > 300, "{recoveries}");
+    recoveries
 }
 
 fn finish(disk: &SimDisk, durable: u64, most: u64, what: &str) {
@@ -101,7 +109,7 @@ fn finish(disk: &SimDisk, durable: u64, most: u64, what: &str) {
 /// If a log is opened several times without appends, only the generation of the MANIFEST changes.
 #[test]
 fn opening_settles() {
-    for (world, _) in crashed() {
+    for (world, _) in (0..4).flat_map(crashed) {
         let mut disk = world;
         let end = open(&disk).offsets().end;
         for round in 0..12 {

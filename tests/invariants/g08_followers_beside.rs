@@ -18,6 +18,7 @@ use stonelog::{Durability, Error, Follower, Log, Options, ReadMode};
 use testkit::common::{DIRECTORY, options};
 use testkit::dice::Dice;
 use testkit::neighbour::Neighbour;
+use testkit::search;
 
 /// A writer, its durable records, and a follower. The follower uses a read-only log that is never
 /// reopened.
@@ -133,13 +134,13 @@ impl Pair {
 #[test]
 fn each_durable_record_is_seen_at_once() {
     let mut told = [0; 2];
-    for seed in 0..60 {
+    search::seeds(0..60, |seed| {
         let durability = [Durability::Always, Durability::Manual][(seed % 2) as usize];
-        let (mut pair, mut dice) = (Pair::new(seed, durability), Dice::pinned(seed));
+        let (mut pair, mut dice) = (Pair::new(seed, durability), Dice::new(seed));
         // Some followers read only after several steps. Such a follower finds several changes at
         // once.
         let every = 1 + seed % 9;
-        for number in 0..150 {
+        for number in 0..search::depth(seed, 150, 1000) {
             pair.step(&mut dice);
             if number % every == 0 {
                 pair.follow();
@@ -147,8 +148,10 @@ fn each_durable_record_is_seen_at_once() {
         }
         pair.follow();
         told = [told[0] + pair.told[0], told[1] + pair.told[1]];
+    });
+    if search::has_fixed_seeds() {
+        assert!(told.iter().all(|told| *told > 20), "{told:?}");
     }
-    assert!(told.iter().all(|told| *told > 20), "{told:?}");
 }
 
 /// The log writes large records to the file before the fsync. No follower may return these records

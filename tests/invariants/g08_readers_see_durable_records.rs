@@ -11,12 +11,13 @@ use stonelog::disk::sim::{Loss, SimDisk};
 use stonelog::{Durability, Error};
 
 use testkit::common::{DIRECTORY, after, append, check_records, content, manual, open, options};
+use testkit::search;
 
 /// Every read function stops at the durable end. If a reader has returned a record, this record
 /// survives even the worst power cut.
 #[test]
 fn readers_stop_at_the_durable_end() {
-    for seed in 0..10 {
+    search::seeds(0..10, |seed| {
         let disk = SimDisk::new(seed);
         let log = manual(&disk).open(DIRECTORY).unwrap();
         let mut reader = log.reader(0);
@@ -41,7 +42,7 @@ fn readers_stop_at_the_durable_end() {
             let dark = open(&after(&disk, Loss::LoseAll));
             assert!(dark.offsets().end >= seen, "{seen} records were seen, and {:?} survive", dark.offsets());
         }
-    }
+    });
 }
 
 /// At the end of the log, a reader returns `None`. After new records were appended, the same reader
@@ -159,7 +160,7 @@ fn truncate_front_is_reported_to_affected_readers() {
 /// records, and must not change any file.
 #[test]
 fn a_read_only_log_sees_only_durable_records_of_an_active_writer() {
-    for seed in 0..6 {
+    search::seeds(0..6, |seed| {
         let disk = SimDisk::new(seed);
         let log = if seed % 2 == 0 { open(&disk) } else { manual(&disk).open(DIRECTORY).unwrap() };
         for round in 0..20 {
@@ -182,5 +183,5 @@ fn a_read_only_log_sees_only_durable_records_of_an_active_writer() {
             drop(looking);
             assert_eq!(disk.mutations(), mutations, "a read-only log changed something");
         }
-    }
+    });
 }

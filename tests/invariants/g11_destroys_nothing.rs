@@ -18,6 +18,7 @@ use testkit::common::{
     take_apart,
 };
 use testkit::losses;
+use testkit::search;
 
 type Files = BTreeMap<String, Vec<u8>>;
 
@@ -76,11 +77,11 @@ fn torn_tails_stay() {
         return;
     }
     let (mut cuts, mut quarantined, mut tried) = (0, 0, 0);
-    for seed in 0..12 {
+    search::seeds(0..12, |seed| {
         for crash in 1..9 {
             let disk = SimDisk::new(seed);
             let log = manual(&disk).open(DIRECTORY).unwrap();
-            append(&log, 5 + seed * 3);
+            append(&log, 5 + seed % 13 * 3);
             log.sync().unwrap();
             append(&log, 3 * (seed % 5));
             append_batch(&log, 2 + seed % 9).unwrap();
@@ -90,7 +91,7 @@ fn torn_tails_stay() {
             if log.sync().is_ok() {
                 continue;
             }
-            for loss in losses(disk.pending(), 6).into_iter().step_by(testkit::size(3, 1)) {
+            for loss in search::sample(seed / 12, 3, losses(disk.pending(), 6)) {
                 let before = after(&disk, loss);
                 let world = before.fork();
                 let log = open(&world);
@@ -119,18 +120,17 @@ fn torn_tails_stay() {
                 nothing_is_gone(&before, &dark, end, &what);
             }
         }
-    }
+    });
     println!("{tried} recoveries, {cuts} cuts, {quarantined} files in quarantine");
-    assert!(
-        cuts > testkit::size(30, 100) && quarantined > 0,
-        "{cuts} cuts, {quarantined} in quarantine of {tried}"
-    );
+    if search::has_fixed_seeds() {
+        assert!(cuts > 30 && quarantined > 0, "{cuts} cuts, {quarantined} in quarantine of {tried}");
+    }
 }
 
 /// A recovery destroys no data, even if it crashes.
 #[test]
 fn a_crashed_recovery_destroys_nothing() {
-    for seed in 0..testkit::size(2, 6) {
+    search::seeds(0..2, |seed| {
         let disk = SimDisk::new(seed);
         let log = manual(&disk).open(DIRECTORY).unwrap();
         append(&log, 12);
@@ -156,7 +156,7 @@ fn a_crashed_recovery_destroys_nothing() {
                 }
             }
         }
-    }
+    });
 }
 
 /// `Serve` does not move or shorten damaged files.

@@ -9,7 +9,7 @@ use stonelog::disk::{Background, Disk};
 use stonelog::{AutoRepair, DamagePolicy, Durability, Error, Options};
 use testkit::common::{after, check, check_records, content, killed, options};
 use testkit::members::{LOGS, Members, after_power_cut, check_all, check_has, is_linked, journal_bytes};
-use testkit::{JOURNAL, losses, size};
+use testkit::{JOURNAL, losses, search};
 
 fn syncs_of(disk: &SimDisk, work: impl FnOnce()) -> usize {
     disk.record_trace(true);
@@ -39,18 +39,21 @@ fn every_crash_keeps_what_each_log_has_acknowledged() {
     if testkit::skips_slow_test() {
         return;
     }
-    let disk = SimDisk::new(1);
+    search::seeds([1], crash_each_append);
+}
+
+fn crash_each_append(seed: u64) {
+    let disk = SimDisk::new(seed);
     let mut members = Members::open(&disk);
     disk.record_moments(true);
     let mut shared_moments = 0;
     // Enough to fill a segment of each log.
-    for turn in 0..size(100, 300) {
+    for turn in 0..search::depth(seed, 100, 300) {
         let acknowledged = members.acknowledged;
         members.append(turn % 3).unwrap();
         for moment in disk.take_moments() {
             shared_moments += usize::from(is_linked(&moment.disk, LOGS[0]));
-            let few = vec![Loss::LoseAll, Loss::Seeded(moment.mutation)];
-            for loss in size(few, losses(moment.disk.pending(), 2)) {
+            for loss in [Loss::LoseAll, Loss::Seeded(search::mix(seed) ^ moment.mutation)] {
                 check_all(&after(&moment.disk, loss), acknowledged);
             }
         }

@@ -8,13 +8,14 @@ use stonelog::repair::{Basis, Session, plan};
 use stonelog::{AutoRepair, Error};
 use testkit::common::{after, check, check_records, options};
 use testkit::members::{LOGS, Members, after_power_cut, check_all, check_has, is_linked};
-use testkit::{JOURNAL, size};
+use testkit::{JOURNAL, search};
 
 #[test]
 fn a_failed_sync_loses_nothing_and_stops_at_most_one_log() {
     let mut stopped_runs = 0;
-    for nth in 1..size(90, 300) {
-        let disk = SimDisk::new(nth % 4);
+    search::seeds(0..89, |seed| {
+        let nth = 1 + seed % 300;
+        let disk = SimDisk::new(seed);
         let mut members = Members::open(&disk);
         members.take_turns(4);
         disk.inject(Fault::sync_error(nth));
@@ -39,8 +40,10 @@ fn a_failed_sync_loses_nothing_and_stops_at_most_one_log() {
             options(&disk).journal(&members.journal).open(directory).unwrap().close().unwrap();
         }
         check_all(&after(&disk, Loss::LoseAll), acknowledged);
-    }
-    assert!(stopped_runs > 5, "{stopped_runs}");
+    });
+    if search::has_fixed_seeds() {
+assert!(stopped_runs > 5, "{stopped_runs}");
+}
 }
 
 #[test]
@@ -60,8 +63,9 @@ fn a_journal_works_again_after_its_own_sync_has_failed() {
 
 #[test]
 fn a_full_disk_loses_nothing_and_the_logs_go_on_afterwards() {
-    for pages in 0..size(12, 60) {
-        let disk = SimDisk::new(pages);
+    search::seeds(0..12, |seed| {
+        let pages = seed % 60;
+        let disk = SimDisk::new(seed);
         let mut members = Members::open(&disk);
         members.take_turns(11);
         disk.set_capacity(Some(disk.used_bytes() + pages * 4096));
@@ -73,11 +77,11 @@ fn a_full_disk_loses_nothing_and_the_logs_go_on_afterwards() {
         members.take_turns(20);
         let crashed = after(&disk, Loss::LoseAll);
         check_all(&crashed, members.acknowledged);
-    }
+    });
 }
 
 /// Each way to damage one file of the journal, with its description.
-fn damaged_journals(disk: &SimDisk) -> Vec<(String, SimDisk)> {
+fn damaged_journals(disk: &SimDisk, seed: u64) -> Vec<(String, SimDisk)> {
     let mut all = Vec::new();
     let mut add = |what: String, damage: &dyn Fn(&SimDisk)| {
         let disk = disk.fork();
@@ -91,7 +95,7 @@ fn damaged_journals(disk: &SimDisk) -> Vec<(String, SimDisk)> {
         let bytes = disk.read_file(path).unwrap();
         // Without a journal too, damage to the last commit before a power cut looks like a torn write.
         let end = bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0).saturating_sub(256) as u64;
-        for position in (0..end).step_by(size(97, 8)) {
+        for position in search::sample(seed, 97, 0..end) {
             add(format!("zeros in {path} at {position}"), &|disk| {
                 disk.zero(path, position..position + 8).unwrap()
             });
@@ -105,9 +109,13 @@ fn damaged_journals(disk: &SimDisk) -> Vec<(String, SimDisk)> {
 
 #[test]
 fn no_log_looks_whole_without_its_part_of_the_journal() {
+    search::seeds([0], open_beside_damaged_journals);
+}
+
+fn open_beside_damaged_journals(seed: u64) {
     let (disk, records) = after_power_cut();
     let mut refusals = 0;
-    for (what, damaged) in damaged_journals(&disk) {
+    for (what, damaged) in damaged_journals(&disk, seed) {
         // The journal repairs itself and goes on, but it must not forget the loss.
         let used = damaged.fork();
         options(&used)

@@ -14,6 +14,7 @@ use stonelog::{Log, QueueOptions, Retention, WhenFull};
 
 use testkit::common::{DIRECTORY, append, killed, manual, options};
 use testkit::op::Dice;
+use testkit::search;
 
 /// The values of all metrics, by name. A histogram has two entries: `NAME` has the sum of all
 /// values, and `NAME#` has the number of values. `NAME?` has the length of the help text.
@@ -248,11 +249,11 @@ fn failed_upkeep_is_counted() {
 /// runs random operations.
 #[test]
 fn metrics_match_the_log_after_random_operations() {
-    for seed in 0..20 {
+    search::seeds(0..20, |seed| {
         let board = Board::default();
         let disk = SimDisk::new(seed);
         let log = metrics::with_local_recorder(&board, || manual(&disk).open(DIRECTORY).unwrap());
-        let mut dice = Dice::pinned(seed);
+        let mut dice = Dice::new(seed);
         for step in 0..60 {
             let offsets = log.offsets();
             let place = offsets.start + dice.roll(offsets.end - offsets.start + 1);
@@ -274,5 +275,5 @@ fn metrics_match_the_log_after_random_operations() {
             );
         }
         assert!(log.follow(log.offsets().end).wait(Duration::ZERO).unwrap().is_none());
-    }
+    });
 }

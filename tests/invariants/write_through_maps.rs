@@ -11,6 +11,7 @@ use stonelog::{Durability, Log, Options, ReadMode, Verdict};
 use testkit::JOURNAL;
 use testkit::common::{DIRECTORY, append, check, check_records, killed, manual, open, options, path};
 use testkit::gated::Gated;
+use testkit::search;
 
 const FIRST_STORE: &str = "0000000000000001.store";
 
@@ -89,12 +90,16 @@ fn each_copied_record_has_its_own_time() {
 
 #[test]
 fn a_kill_inside_a_copy_leaves_a_torn_tail_and_no_damage() {
-    let disk = SimDisk::new(1);
+    search::seeds([1], kill_inside_each_copy);
+}
+
+fn kill_inside_each_copy(seed: u64) {
+    let disk = SimDisk::new(seed);
     let log = mapped(&disk).open(DIRECTORY).unwrap();
     append(&log, 1);
     // For each torn copy, whether its first and its last changed byte had arrived.
     let mut shapes = BTreeSet::new();
-    for offset in 1..testkit::size(120, 1500) {
+    for offset in 1..search::depth(seed, 120, 400) {
         if offset % 5 == 0 {
             // The next copy overwrites a mark.
             log.sync().unwrap();
@@ -122,7 +127,9 @@ fn a_kill_inside_a_copy_leaves_a_torn_tail_and_no_damage() {
             }
         }
     }
-    assert_eq!(shapes.len(), 4, "{shapes:?}");
+    if search::has_fixed_seeds() {
+        assert_eq!(shapes.len(), 4, "{shapes:?}");
+    }
     assert_eq!(log.stats().writes, 1);
 }
 

@@ -1,14 +1,12 @@
 //! Creates every short sequence of operations. A search runs each sequence as a job.
 
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicUsize, Ordering};
-
 use stonelog::Durability;
 use stonelog::disk::sim::Capabilities;
 
 use super::explore::{Reach, Search};
 use super::op::{FaultKind, Op};
 use super::run::{Setup, Writes};
+use super::search::depth;
 
 /// The operations that a sequence can contain. The list has at least one operation of each kind.
 /// Some appends stay in the active segment, and others start a new segment. One operation is a
@@ -55,7 +53,8 @@ pub const PRELUDES: [&[Op]; 5] = [
     ],
 ];
 
-struct Job {
+/// One sequence of operations, and the first of them during which the machine crashes.
+pub struct Job {
     setup: Setup,
     ops: Vec<Op>,
     from: usize,
@@ -69,7 +68,7 @@ struct Job {
 /// Some jobs use a filesystem without `fallocate`. On such a filesystem, the log reserves space in
 /// several steps, and a crash can happen between two steps. The sequences of these jobs are one
 /// operation shorter.
-fn jobs(seed: u64, has_journal: bool, preludes: &[&[Op]], length: usize) -> Vec<Job> {
+pub fn jobs(has_journal: bool, preludes: &[&[Op]], length: usize) -> Vec<Job> {
     let mut slow_reservations = Capabilities::default();
     slow_reservations.fallocate = false;
     let mut devices = vec![(Capabilities::default(), length)];
@@ -78,7 +77,7 @@ fn jobs(seed: u64, has_journal: bool, preludes: &[&[Op]], length: usize) -> Vec<
     for (capabilities, length) in devices {
         for durability in [Durability::Always, Durability::Manual] {
             let setup = Setup {
-                seed,
+                seed: 1,
                 durability,
                 writes: Writes::Buffered,
                 segment_bytes: 4096,
@@ -102,60 +101,40 @@ fn add_sequences(jobs: &mut Vec<Job>, setup: Setup, alphabet: &[Op], prelude: &[
     }
 }
 
-/// Runs all sequences, on every processor core. Returns the finished `Search`, and the number of
-/// sequences.
-///
-/// # Errors
-/// The error names the broken promise, and the command that repeats the failure.
-pub fn search(
-    seed: u64,
-    has_journal: bool,
-    preludes: &[&[Op]],
-    length: usize,
-    reach: Reach,
-) -> Result<(Search, usize), String> {
-    run_jobs(&jobs(seed, has_journal, preludes, length), reach)
-}
-
-/// Like [`search`], for logs that write through or flush.
-///
-/// # Errors
-/// See [`search`].
-pub fn search_flushes(
-    setups: &[Setup],
-    preludes: &[&[Op]],
-    length: usize,
-    reach: Reach,
-) -> Result<(Search, usize), String> {
+/// Like [`jobs`], for a log that writes through or flushes.
+pub fn flushing_jobs(setup: Setup, preludes: &[&[Op]], length: usize) -> Vec<Job> {
     let alphabet = [&[Op::Flush], &ALPHABET[..]].concat();
     let mut jobs = Vec::new();
     for prelude in preludes {
-        setups.iter().for_each(|setup| add_sequences(&mut jobs, *setup, &alphabet, prelude, length));
+        add_sequences(&mut jobs, setup, &alphabet, prelude, length);
     }
-    run_jobs(&jobs, reach)
+    jobs
 }
 
-fn run_jobs(jobs: &[Job], reach: Reach) -> Result<(Search, usize), String> {
+/// Runs the jobs in order, until `reach` ends the search. Returns the finished search.
+///
+/// # Errors
+/// The error names the broken promise, and the command that repeats the failure.
+pub fn run_jobs(jobs: &[Job], reach: Reach) -> Result<Search, String> {
     let search = Search::new(reach);
-    let next = AtomicUsize::new(0);
-    let failed = Mutex::new(None);
-    let threads = std::thread::available_parallelism().map_or(2, usize::from);
-    std::thread::scope(|scope| {
-        for _ in 0..threads {
-            scope.spawn(|| {
-                while let Some(job) = jobs.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    if failed.lock().unwrap().is_some() {
-                        return;
-                    }
-                    if let Err(why) = search.run(&job.setup, &job.ops, job.from) {
-                        failed.lock().unwrap().get_or_insert(why);
-                    }
-                }
-            });
-        }
-    });
-    match failed.into_inner().unwrap() {
-        Some(why) => Err(why),
-        None => Ok((search, jobs.len())),
+    for job in jobs.iter().take_while(|_| !search.has_ended()) {
+        search.run(&job.setup, &job.ops, job.from)?;
     }
+    Ok(search)
+}
+
+/// Runs the job that `seed` names. The seed also chooses the timing of the background work. If
+/// recoveries crash, one job has millions of states, so the seed chooses a sample of its moments.
+///
+/// # Errors
+/// See [`run_jobs`].
+pub fn run_job(jobs: &[Job], seed: u64, recoveries: u8) -> Result<(), String> {
+    let job = &jobs[(seed % jobs.len() as u64) as usize];
+    let reach = Reach {
+        recoveries,
+        every_loss: depth(seed, false, true),
+        most_states: 10_000,
+        moment_odds: 1 + 7 * u64::from(recoveries),
+    };
+    Search::new(reach).run(&Setup { seed, ..job.setup }, &job.ops, job.from)
 }

@@ -5,11 +5,9 @@
 //! log at that moment. Usually, the search tries each state only once. It tries a state again only
 //! if it now has more recovery crashes left to simulate.
 
+use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, DefaultHasher, Hash, Hasher};
-use std::io::Write;
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use stonelog::disk::sim::{Loss, Moment, SimDisk};
 use stonelog::internals::fingerprint;
@@ -17,10 +15,8 @@ use stonelog::internals::fingerprint;
 use super::model::{Found, Model};
 use super::op::Op;
 use super::run::{Setup, observe};
+use super::search::mix;
 use super::world::{Crash, Fate, World, are_kills, losses, promised, recover_and_check};
-
-/// After this many new states, a long search reports its progress.
-const PROGRESS: u64 = 1_000_000;
 
 /// The limits of a search.
 #[derive(Debug, Clone, Copy)]
@@ -34,37 +30,15 @@ pub struct Reach {
     pub every_loss: bool,
     /// After this many distinct states, the search ends.
     pub most_states: u64,
+    /// The machine crashes at about one in this many moments. The seed of the run chooses them.
+    pub moment_odds: u64,
 }
 
 impl Reach {
     /// Limits for a search in which the recovery crashes `recoveries` times in a row. After each
     /// crash, the search tries only a few kinds of loss.
     pub fn deep(recoveries: u8) -> Reach {
-        Reach { recoveries, every_loss: false, most_states: u64::MAX }
-    }
-}
-
-/// What a search has done so far.
-#[derive(Debug, Default)]
-pub struct Counts {
-    /// How many times a run crashed.
-    pub moments: AtomicU64,
-    /// The number of crash states.
-    pub tried: AtomicU64,
-    /// The number of distinct crash states. In each of these states, the log was recovered and
-    /// checked. Then the log crashed, recovered again, and got new records.
-    pub distinct: AtomicU64,
-    /// How many times a recovery crashed.
-    pub recoveries: AtomicU64,
-}
-
-impl Counts {
-    fn add(counter: &AtomicU64, count: usize) {
-        counter.fetch_add(count as u64, Ordering::Relaxed);
-    }
-
-    pub fn read(&self) -> [u64; 4] {
-        [&self.moments, &self.tried, &self.distinct, &self.recoveries].map(|c| c.load(Ordering::Relaxed))
+        Reach { recoveries, every_loss: false, most_states: u64::MAX, moment_odds: 1 }
     }
 }
 
@@ -86,14 +60,14 @@ impl Hasher for Unchanged {
 
 type Seen = HashMap<u64, u8, BuildHasherDefault<Unchanged>>;
 
-/// A search that several threads share.
+/// A search over the crash states of one or more runs.
 pub struct Search {
     reach: Reach,
-    pub counts: Counts,
+    /// How many moments the search has passed, with or without a crash.
+    moments: Cell<u64>,
     /// The visited states, each with its search depth. The depth is the number of recovery crashes
-    /// that were still allowed. The map is split into parts, so that threads seldom wait for each
-    /// other.
-    seen: Vec<Mutex<Seen>>,
+    /// that were still allowed.
+    seen: RefCell<Seen>,
 }
 
 /// The current position of the search: the run, and the crashes so far.
@@ -106,7 +80,7 @@ struct Branch<'a> {
 
 impl Search {
     pub fn new(reach: Reach) -> Search {
-        Search { reach, counts: Counts::default(), seen: (0..64).map(|_| Mutex::default()).collect() }
+        Search { reach, moments: Cell::default(), seen: RefCell::default() }
     }
 
     /// Runs `ops`. Crashes the run at every step after operation `from` has begun.
@@ -128,10 +102,9 @@ impl Search {
 
     /// Tries every state that a crash at this moment can leave.
     fn crash(&self, branch: &Branch<'_>, moment: &Moment) -> Result<(), String> {
-        if self.has_ended() {
+        if self.has_ended() || !self.samples_next_moment(branch) {
             return Ok(());
         }
-        Counts::add(&self.counts.moments, 1);
         let power = losses(moment.disk.pending(), 3).into_iter().map(Fate::Power);
         for fate in power.chain([Fate::Process]) {
             let crash = Crash::at(moment, fate);
@@ -153,7 +126,6 @@ impl Search {
         if self.has_ended() {
             return Ok(());
         }
-        Counts::add(&self.counts.tried, 1);
         let left = (self.reach.recoveries + 1).saturating_sub(crashes.len() as u8);
         let needs_flushed = are_kills(crashes) && branch.model.flushed > branch.model.acknowledged;
         if !self.is_new(branch, &disk, (expected, needs_flushed), left) {
@@ -169,7 +141,9 @@ impl Search {
         // the same records.
         let expected = if is_durable { Some(expected.unwrap_or(&recovered.found)) } else { None };
         for moment in recovered.moments.iter().take_while(|_| !self.has_ended()) {
-            Counts::add(&self.counts.recoveries, 1);
+            if !self.samples_next_moment(branch) {
+                continue;
+            }
             for fate in self.recovery_fates(moment, crashes.len()) {
                 let crash = Crash::at(moment, fate);
                 let mut crashes = crashes.to_vec();
@@ -191,17 +165,12 @@ impl Search {
 
     /// Whether the search has reached its limit.
     pub fn has_ended(&self) -> bool {
-        self.counts.distinct.load(Ordering::Relaxed) >= self.reach.most_states
+        self.seen.borrow().len() as u64 >= self.reach.most_states
     }
 
-    /// Reports the progress of a long search. The message is visible even if the test harness
-    /// captures the output.
-    fn tell_progress(&self) {
-        let [moments, tried, distinct, recoveries] = self.counts.read();
-        let _ = writeln!(
-            std::io::stderr(),
-            "worlds: so far {distinct} distinct of {tried} tried, {moments} moments, {recoveries} recoveries crashed"
-        );
+    fn samples_next_moment(&self, branch: &Branch<'_>) -> bool {
+        let number = self.moments.replace(self.moments.get() + 1);
+        mix(mix(branch.setup.seed) ^ number).is_multiple_of(self.reach.moment_odds)
     }
 
     fn is_new(&self, branch: &Branch<'_>, disk: &SimDisk, expected: impl Hash, left: u8) -> bool {
@@ -210,22 +179,11 @@ impl Search {
         (branch.signature, expected, branch.setup.durability == stonelog::Durability::Always)
             .hash(&mut hasher);
         let key = hasher.finish();
-        let mut seen = self.seen[(key % self.seen.len() as u64) as usize].lock().unwrap();
-        match seen.get_mut(&key) {
-            Some(before) if *before >= left => false,
-            Some(before) => {
-                *before = left;
-                true
-            }
-            None => {
-                seen.insert(key, left);
-                drop(seen);
-                let before = self.counts.distinct.fetch_add(1, Ordering::Relaxed);
-                if (before + 1).is_multiple_of(PROGRESS) {
-                    self.tell_progress();
-                }
-                true
-            }
+        let mut seen = self.seen.borrow_mut();
+        let is_new = seen.get(&key).is_none_or(|before| *before < left);
+        if is_new {
+            seen.insert(key, left);
         }
+        is_new
     }
 }

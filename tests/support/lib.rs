@@ -25,8 +25,7 @@ pub mod snapshots;
 pub mod waits;
 pub mod world;
 
-pub use property::size;
-pub use skip::{skip, skips_slow_test};
+pub use skip::{size, skip, skips_slow_test};
 pub use world::losses;
 
 pub const DIRECTORY: &str = "/log";

@@ -9,11 +9,6 @@ use super::search;
 /// The seed under `cargo test`.
 const FIXED_SEED: u64 = 57;
 
-/// Returns the size of a search: `full` if `STONELOG_FULL=1`, and `small` otherwise.
-pub fn size<T>(small: T, full: T) -> T {
-    if std::env::var_os("STONELOG_FULL").is_some_and(|value| value == "1") { full } else { small }
-}
-
 /// The settings for a property test with `cases` inputs for each seed. The file `regressions`
 /// keeps the seeds of failures. `.ci/search` neither reads nor writes that file.
 pub fn config(cases: u32, regressions: Option<&'static str>) -> Config {

@@ -30,3 +30,8 @@ pub fn skips_slow_test() -> bool {
     skip("time", "set STONELOG_SLOW=1");
     true
 }
+
+/// The size of a slow test that is not a search: `full` if `STONELOG_FULL=1`, and `small` otherwise.
+pub fn size<T>(small: T, full: T) -> T {
+    if std::env::var_os("STONELOG_FULL").is_some_and(|value| value == "1") { full } else { small }
+}

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex};
 use crate::support::{Bench, payload, run};
 use log_repair::Streams;
 use serde_json::Value;
-use testkit::property::size;
+use testkit::size;
 
 const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/golden");
 

@@ -13,7 +13,7 @@ use shared::{bytes::Bytes, logs, mutate};
 use stonelog::disk::sim::SimDisk;
 use stonelog::internals::manifest::{Close, Edit, Seal};
 use stonelog::internals::names;
-use testkit::{craft, fuzz as shared, property};
+use testkit::{craft, fuzz as shared, property, search};
 
 const MIB: u64 = 1 << 20;
 
@@ -49,11 +49,14 @@ fn seeds_of_repair() {
     if testkit::skips_slow_test() {
         return;
     }
-    for (path, bytes) in seeds().into_iter().step_by(property::size(24, 1)) {
+    let inputs = seeds();
+    let count = inputs.len() as u64;
+    search::seeds((0..count).step_by(24), |number| {
+        let (path, bytes) = &inputs[(number % count) as usize];
         println!("cargo fuzz run --fuzz-dir tests/fuzz -s none repair {}", path.display());
-        repair::repair(&bytes);
-        weigh(&mutate::world(&mut Bytes(&bytes)), &path.display().to_string());
-    }
+        repair::repair(bytes);
+        weigh(&mutate::world(&mut Bytes(bytes)), &path.display().to_string());
+    });
 }
 
 proptest! {
@@ -73,7 +76,7 @@ fn crafted_stores() {
     if testkit::skips_slow_test() {
         return;
     }
-    weigh_crafted_stores(property::size(8 << 10, 64 << 10));
+    weigh_crafted_stores(testkit::size(8 << 10, 64 << 10));
 }
 
 #[test]

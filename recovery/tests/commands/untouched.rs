@@ -116,7 +116,7 @@ fn looking_changes_nothing() {
         let practice = Practice::new(kind);
         look(&practice, "as it was made");
         // A small run repairs only some kinds.
-        if !kind.len().is_multiple_of(testkit::property::size(5, 1)) {
+        if !kind.len().is_multiple_of(testkit::size(5, 1)) {
             return;
         }
         let arguments = practice.repair_arguments();

@@ -30,7 +30,7 @@ fn child() {
     let Some(directory) = std::env::var_os(DIRECTORY) else { return };
     let life: u64 = std::env::var(LIFE).unwrap().parse().unwrap();
     let log = Options::new().segment_bytes(4096).open(directory).unwrap();
-    let mut dice = Dice::pinned(life);
+    let mut dice = Dice::new(life);
     for number in 0.. {
         let offsets = log.offsets();
         match dice.roll(40) {
@@ -95,7 +95,7 @@ fn a_follower_outlives_the_writer() {
     Log::open(directory.path()).unwrap().close().unwrap();
     let beside = Log::open_read_only(directory.path()).unwrap();
     let mut seen = Seen { records: BTreeMap::new(), follower: beside.follow(0), told: 0 };
-    let mut dice = Dice::pinned(7);
+    let mut dice = Dice::new(7);
     for life in 0..LIVES {
         let mut writer = start(directory.path(), life);
         let mut said = BufReader::new(writer.stdout.take().unwrap()).lines();

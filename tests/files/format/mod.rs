@@ -16,6 +16,8 @@ use reader::{Directory, Found, read_log, read_manifest};
 use stonelog::disk::sim::{Loss, SimDisk};
 use stonelog::disk::{Disk, wrap};
 use stonelog::{Durability, Error, Log, Options, ReadMode};
+use testkit::dice::Dice;
+use testkit::search;
 
 const FORMAT_MD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/FORMAT.md");
 
@@ -154,16 +156,6 @@ fn options(disk: &SimDisk, durability: Durability) -> Options {
     options.segment_bytes(4096).read_mode(ReadMode::Buffered)
 }
 
-/// A random number generator that starts from a seed.
-struct Dice(u64);
-
-impl Dice {
-    fn roll(&mut self, sides: u64) -> u64 {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) % sides
-    }
-}
-
 /// Runs one random operation on a log. Returns the open log.
 fn act(disk: &SimDisk, durability: Durability, dice: &mut Dice, log: Log) -> stonelog::Result<Log> {
     let size = |dice: &mut Dice| match dice.roll(3) {
@@ -198,7 +190,7 @@ fn act(disk: &SimDisk, durability: Durability, dice: &mut Dice, log: Log) -> sto
 
 /// Creates a log, and runs random operations on it. The seed determines the operations.
 fn live(disk: &SimDisk, seed: u64, durability: Durability) -> stonelog::Result<Log> {
-    let mut dice = Dice(seed);
+    let mut dice = Dice::new(seed);
     let mut log = options(disk, durability).open("/log")?;
     for _ in 0..80 {
         log = act(disk, durability, &mut dice, log)?;
@@ -229,7 +221,7 @@ fn compare(files: &Directory, log: &Log, world: &str) -> Found {
 #[test]
 fn the_reference_reader_and_the_log_return_the_same_records() {
     let (mut segments, mut indexes, mut torn) = (0, 0, 0);
-    for seed in 0..testkit::size(20, 80) {
+    search::seeds(0..20, |seed| {
         let durability = if seed % 2 == 0 { Durability::Always } else { Durability::Manual };
         let disk = SimDisk::new(seed);
         let log = live(&disk, seed, durability).unwrap();
@@ -241,7 +233,7 @@ fn the_reference_reader_and_the_log_return_the_same_records() {
 
         // Cut the power at a random step of the run. After the power cut, `Log` and `reader` must
         // return the same records.
-        let mut dice = Dice(!seed);
+        let mut dice = Dice::new(!seed);
         for _ in 0..12 {
             let step = dice.roll(disk.mutations()) + 1;
             let world = format!("world {seed}, crashed at mutation {step}");
@@ -264,20 +256,22 @@ fn the_reference_reader_and_the_log_return_the_same_records() {
             log.close().unwrap();
             compare(&files_of(&crashed), &log, &format!("{world}, recovered"));
         }
-    }
+    });
     // Check that the random logs covered enough cases. Together, the logs must have many segments,
     // many indexes, and many torn ends.
-    assert!(
-        segments.min(indexes) > testkit::size(40, 200) && torn > testkit::size(8, 50),
-        "{segments} segments, {indexes} indexes, {torn} torn"
-    );
+    if search::has_fixed_seeds() {
+        assert!(
+            segments.min(indexes) > 40 && torn > 8,
+            "{segments} segments, {indexes} indexes, {torn} torn"
+        );
+    }
 }
 
 #[test]
 fn the_reference_reader_and_the_log_agree_on_damaged_records() {
-    for seed in 0..40 {
+    search::seeds(0..40, |seed| {
         let disk = SimDisk::new(seed);
-        let mut dice = Dice(seed);
+        let mut dice = Dice::new(seed);
         let log = options(&disk, Durability::Always).open("/log").unwrap();
         for number in 0..60u8 {
             log.append(vec![number; 20 + dice.roll(300) as usize]).unwrap();
@@ -299,14 +293,14 @@ fn the_reference_reader_and_the_log_agree_on_damaged_records() {
         // A flipped bit in the padding has no effect. The reader detects a flipped bit anywhere
         // else.
         assert!(found.missing.len() <= 1);
-    }
+    });
 }
 
 #[test]
 fn the_reference_reader_and_the_log_agree_on_a_bit_flip_after_a_crash() {
     let (mut refused, mut opened) = (0, 0);
-    for seed in 0..400 {
-        let mut dice = Dice(seed);
+    search::seeds(0..400, |seed| {
+        let mut dice = Dice::new(!seed);
         let disk = SimDisk::new(seed);
         let lived = live(&disk, seed, Durability::Always);
         disk.power_loss(Loss::Seeded(dice.roll(1 << 20)));
@@ -333,6 +327,8 @@ fn the_reference_reader_and_the_log_agree_on_a_bit_flip_after_a_crash() {
                 assert!(read_log(&files).is_err(), "{world}: {error}");
             }
         }
+    });
+    if search::has_fixed_seeds() {
+        assert!(refused > 50 && opened > 50, "{refused} refused, {opened} opened");
     }
-    assert!(refused > 50 && opened > 50, "{refused} refused, {opened} opened");
 }

@@ -10,6 +10,7 @@ use stonelog::disk::sim::{Loss, SimDisk};
 use stonelog::{Log, Retention};
 use testkit::common::{DIRECTORY, after, append, check, killed, options};
 use testkit::dice::Dice;
+use testkit::search;
 
 const HOUR: u64 = 3_600_000;
 const DAY: u64 = 24 * HOUR;
@@ -214,8 +215,8 @@ fn take_step(mut device: Device, truth: &mut Truth, dice: &mut Dice, story: &mut
 
 #[test]
 fn records_stay_for_their_age_and_then_expire() {
-    for seed in 0..testkit::size(150, 5000) {
-        let (mut dice, mut story) = (Dice::pinned(seed), vec![format!("seed {seed}")]);
+    search::seeds(0..150, |seed| {
+        let (mut dice, mut story) = (Dice::new(seed), vec![format!("seed {seed}")]);
         let mut truth = Truth { now: TODAY, written: BTreeMap::new() };
         let was_far_ahead = seed % 4 == 0;
         let first = if was_far_ahead { FAR_AHEAD } else { clock_at_start(&mut dice, &truth) };
@@ -224,7 +225,7 @@ fn records_stay_for_their_age_and_then_expire() {
             truth.append(&device.log, 1);
             device.set_clock(truth.now);
         }
-        for _ in 0..30 {
+        for _ in 0..search::depth(seed, 30, 150) {
             device = take_step(device, &mut truth, &mut dice, &mut story);
             truth.judge(&device.log, &story);
         }
@@ -232,5 +233,5 @@ fn records_stay_for_their_age_and_then_expire() {
         truth.judge(&device.log, &story);
         let end = device.log.offsets().end;
         assert_eq!(device.front_at(truth.now + WEEK + 1), end, "records never expire: {story:#?}");
-    }
+    });
 }

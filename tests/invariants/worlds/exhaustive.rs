@@ -5,77 +5,62 @@
 //! search has shorter sequences, and the recovery crashes too. The third search has the shortest
 //! sequences, with two crashed recoveries. The first two also run with a shared journal.
 //!
-//! Without `STONELOG_FULL=1`, each search ends after a thousand states.
-//!
-//! `STONELOG_DEEP=1` makes all sequences one operation longer. Then the third search ends after
-//! `STONELOG_STATES` distinct states, by default ten million. `STONELOG_SEED` controls the timing
-//! of background work.
-
-use std::io::Write;
+//! Each sequence is a numbered job. `cargo test` runs the first jobs, up to a thousand states. A
+//! random seed runs the job with its number, among sequences that are one or two operations longer.
 
 use stonelog::Durability;
 use stonelog::disk::sim::Capabilities;
-use testkit::exhaustive::{PRELUDES, search, search_flushes};
+use testkit::exhaustive::{Job, PRELUDES, flushing_jobs, jobs, run_job, run_jobs};
 use testkit::explore::Reach;
 use testkit::op::Op;
-use testkit::property::size;
 use testkit::run::{Setup, Writes};
+use testkit::search;
 
-fn number(name: &str) -> Option<u64> {
-    std::env::var(name).ok().and_then(|text| text.parse().ok())
-}
+const FIXED_STATES: u64 = 1000;
 
-fn is_deep() -> bool {
-    number("STONELOG_DEEP") == Some(1)
-}
-
-fn explore(has_journal: bool, length: usize, recoveries: u8, preludes: &[&[Op]]) {
-    let most_states = match (is_deep(), recoveries) {
-        (true, 2) => number("STONELOG_STATES").unwrap_or(10_000_000),
-        (true, _) => u64::MAX,
-        (false, _) => size(1_000, u64::MAX),
-    };
-    let reach = Reach { recoveries, every_loss: is_deep(), most_states };
-    let (search, sequences) =
-        search(number("STONELOG_SEED").unwrap_or(1), has_journal, preludes, length, reach)
-            .unwrap_or_else(|why| panic!("{why}"));
-    let [moments, tried, distinct, crashed] = search.counts.read();
-    // These counts are the result of the test. So print them even if the test harness captures the
-    // output.
-    let _ = writeln!(
-        std::io::stderr(),
-        "worlds: {sequences} sequences (up to {length} operations behind {} preludes), crashed at {moments} \
-         moments, recoveries crashed {recoveries} deep at {crashed} moments: {tried} crash states tried, \
-         {distinct} distinct{}",
-        preludes.len(),
-        if search.has_ended() { " (ended there)" } else { "" },
-    );
-    assert!(distinct >= size(1_000, 5_000), "{distinct}");
+/// After the first crash, `recoveries` recoveries in a row crash too. `jobs` returns the sequences
+/// up to a given length.
+fn explore(recoveries: u8, jobs: impl Fn(usize) -> Vec<Job>) {
+    let length = usize::from(recoveries == 0);
+    if search::has_fixed_seeds() {
+        let reach = Reach { most_states: FIXED_STATES, ..Reach::deep(recoveries) };
+        let explored = run_jobs(&jobs(length), reach).unwrap_or_else(|why| panic!("{why}"));
+        assert!(explored.has_ended(), "the jobs have fewer than {FIXED_STATES} states");
+        return;
+    }
+    let usual = jobs(length + 1);
+    let longer = jobs(length + 2);
+    search::seeds([], |seed| {
+        let jobs = search::depth(seed, &usual, &longer);
+        run_job(jobs, seed, recoveries).unwrap_or_else(|why| panic!("{why}"));
+    });
 }
 
 #[test]
 fn every_short_sequence() {
-    explore(false, size(1, 2) + usize::from(is_deep()), 0, &PRELUDES);
+    explore(0, |length| jobs(false, &PRELUDES, length));
 }
 
 #[test]
 fn every_recovery_crashed() {
-    explore(false, usize::from(is_deep()), 1, &PRELUDES);
+    explore(1, |length| jobs(false, &PRELUDES, length));
 }
 
 #[test]
 fn every_short_sequence_with_a_journal() {
-    explore(true, 1 + usize::from(is_deep()), 0, &PRELUDES[1..]);
+    explore(0, |length| jobs(true, &PRELUDES[1..], length));
 }
 
 #[test]
 fn every_replay_crashed() {
-    explore(true, usize::from(is_deep()), 1, &PRELUDES[1..]);
+    explore(1, |length| jobs(true, &PRELUDES[1..], length));
 }
 
 #[test]
 fn every_recovery_survives_two_nested_crashes() {
-    explore(false, usize::from(is_deep()), 2, if is_deep() { &PRELUDES } else { &PRELUDES[3..4] });
+    // The fixed jobs end early, so they begin with a log that was killed.
+    let preludes = [&PRELUDES[3..], &PRELUDES[..3]].concat();
+    explore(2, |length| jobs(false, &preludes, length));
 }
 
 /// Most of these records go straight into a map, if the log has one.
@@ -89,50 +74,42 @@ const SMALL_APPENDS: &[Op] = &[
     Op::Append(40),
 ];
 
-/// A small search ends early, so it begins with logs in use.
-fn explore_flushes(writes: Writes, has_journal: bool, length: usize, recoveries: u8) {
+/// The fixed jobs end early, so they begin with logs in use.
+fn explore_flushes(writes: Writes, has_journal: bool, recoveries: u8) {
     let setup = Setup {
-        seed: number("STONELOG_SEED").unwrap_or(1),
+        seed: 1,
         durability: Durability::Manual,
         writes,
         segment_bytes: 4096,
         capabilities: Capabilities::default(),
         has_journal,
     };
-    let reach = Reach { recoveries, every_loss: is_deep(), most_states: size(1_000, u64::MAX) };
-    let preludes = &[&[SMALL_APPENDS][..], size(&PRELUDES[1..], &PRELUDES)].concat();
-    let (search, sequences) = search_flushes(&[setup], preludes, length + usize::from(is_deep()), reach)
-        .unwrap_or_else(|why| panic!("{why}"));
-    let [_, tried, distinct, _] = search.counts.read();
-    let _ = writeln!(
-        std::io::stderr(),
-        "worlds: {writes:?}, {sequences} sequences: {tried} crash states tried, {distinct} distinct"
-    );
-    assert!(distinct >= 1_000, "{distinct}");
+    let preludes = [&[SMALL_APPENDS][..], &PRELUDES[1..], &PRELUDES[..1]].concat();
+    explore(recoveries, |length| flushing_jobs(setup, &preludes, length));
 }
 
 #[test]
 fn every_short_sequence_that_writes_through() {
-    explore_flushes(Writes::Through, false, size(1, 2), 0);
+    explore_flushes(Writes::Through, false, 0);
 }
 
 #[test]
 fn every_short_sequence_that_writes_through_with_a_journal() {
-    explore_flushes(Writes::Through, true, 1, 0);
+    explore_flushes(Writes::Through, true, 0);
 }
 
 /// Among these states are a kill, a restart, and a power cut at each step of that restart.
 #[test]
 fn every_recovery_of_written_records_crashed() {
-    explore_flushes(Writes::Through, false, 0, 1);
+    explore_flushes(Writes::Through, false, 1);
 }
 
 #[test]
 fn every_short_sequence_that_copies() {
-    explore_flushes(Writes::Mapped, false, size(1, 2), 0);
+    explore_flushes(Writes::Mapped, false, 0);
 }
 
 #[test]
 fn every_recovery_of_copied_records_crashed() {
-    explore_flushes(Writes::Mapped, false, 0, 1);
+    explore_flushes(Writes::Mapped, false, 1);
 }

@@ -6,11 +6,11 @@ mod exhaustive;
 mod random;
 mod replay;
 
-use testkit::exhaustive::{PRELUDES, search};
+use testkit::exhaustive::{PRELUDES, jobs, run_jobs};
 use testkit::explore::Reach;
 
 #[test]
 fn every_single_operation() {
-    search(1, false, testkit::size(&PRELUDES[1..2], &PRELUDES), 1, Reach::deep(0))
-        .unwrap_or_else(|why| panic!("{why}"));
+    let jobs = jobs(false, &PRELUDES[1..2], 1);
+    run_jobs(&jobs, Reach::deep(0)).unwrap_or_else(|why| panic!("{why}"));
 }

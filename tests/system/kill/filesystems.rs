@@ -7,10 +7,10 @@ use std::process::Command;
 
 use stonelog::{Durability, Error, Log, Options};
 
-use super::dice::{Dice, variable};
+use super::dice::Dice;
 use super::machine::{Place, place, run_in};
 use super::power::Switch;
-use super::rounds::{ROUNDS, seed, tell};
+use super::rounds::{seed, tell};
 use super::scratch::Scratch;
 use super::small_disk::Filler;
 use super::write_through::{Work, Writer, check_and_clear, kill_writers};
@@ -66,7 +66,7 @@ fn inside() {
     let Some(place) = place() else { return };
     let seed = seed();
     let mut dice = Dice(seed);
-    let rounds = variable(ROUNDS).unwrap_or(testkit::size(3, 50));
+    let rounds = testkit::size(3, 50);
     let scratch = || Scratch::on(&place.directory, Some(place.keep.clone()), seed, REPLAY);
     let copies = copies(&scratch().log());
     assert_eq!(copies, ["Tmpfs", "Ext4", "XfsWithoutReflinks"].contains(&&*place.kind));

@@ -18,18 +18,18 @@ use stonelog::{Durability, Error, Log};
 
 use super::check::{Openings, go_on, open_and_check};
 use super::child::{self, Lives, Work};
-use super::dice::{Dice, variable};
+use super::dice::Dice;
 use super::machine::{place, run_in};
 use super::model::Model;
 use super::parent::Running;
 use super::record::Name;
-use super::rounds::{ROUNDS, seed, tell};
+use super::rounds::{seed, tell};
 use super::said::Said;
 use super::scratch::Scratch;
 use super::small_disk::{Filler, os_disk_names_a_full_disk};
 use testkit::mounted::Filesystem;
 
-const DEFAULT_ROUNDS: u32 = 8;
+const ROUNDS: u32 = 8;
 const REPLAY: &str = "full";
 const HINT: &str = "STONELOG_SMALL_DISK=DIR, on a filesystem of 2 to 64 MiB, will do as well";
 /// The maximum size of the disk in STONELOG_SMALL_DISK. A larger disk may contain other data, so
@@ -166,7 +166,7 @@ struct Tally {
 fn killed_while_full(place: &Path, keep: Option<PathBuf>, seed: u64, kind: &str) {
     let mut dice = Dice(seed);
     let (mut tally, mut openings) = (Tally::default(), Openings::default());
-    for round in 0..variable(ROUNDS).unwrap_or(DEFAULT_ROUNDS) {
+    for round in 0..ROUNDS {
         let scratch = Scratch::on(place, keep.clone(), seed, REPLAY);
         let mut model = Model::default();
         tally.rounds += 1;

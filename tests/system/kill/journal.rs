@@ -11,10 +11,10 @@ use stonelog::{Log, Options};
 use testkit::common::{check_records, content};
 use testkit::mounted::{Filesystem, open_files_in};
 
-use super::dice::{Dice, variable};
+use super::dice::Dice;
 use super::machine::{Place, place, run_in};
 use super::power::{Switch, remount};
-use super::rounds::{ROUNDS, seed, tell};
+use super::rounds::{seed, tell};
 
 const LOGS: usize = 12;
 const THREADS: usize = 3;
@@ -34,7 +34,7 @@ fn inside() {
     let mut dice = Dice(seed());
     let acknowledged: Vec<AtomicU64> = (0..LOGS).map(|_| AtomicU64::new(0)).collect();
     let mut replays = 0;
-    for _ in 0..variable(ROUNDS).unwrap_or(5) + 1 {
+    for _ in 0..5 + 1 {
         remount(&place, ["data=ordered", "data=writeback"][dice.below(2) as usize]).unwrap();
         replays += (0..LOGS).filter(|log| place.directory.join(format!("{log}/JOURNAL")).exists()).count();
         let logs = open_and_check(&place, &acknowledged);

@@ -31,9 +31,8 @@
 //! sectors with a simulated disk. The tests in [`full_disk`] and [`power`] need a mount namespace.
 //! If the machine does not allow mounts, these tests are skipped with a message.
 //!
-//! To run more rounds, use `STONELOG_KILL_ROUNDS=500 cargo test --test system kill`. The `#[ignore]` tests
-//! in [`rounds`] run for ten minutes on each filesystem. `STONELOG_KILL_SEED` repeats the random
-//! choices of a run, but not its timing.
+//! `.ci/search 10 kills` runs more rounds. The `#[ignore]` tests in [`rounds`] run for ten minutes on
+//! each filesystem. `STONELOG_SEED` repeats the random choices of a run, but not its timing.
 //!
 //! `STONELOG_SMALL_DISK` can contain the path of a small filesystem. The tests fill this
 //! filesystem. If a test fails, its files are kept.

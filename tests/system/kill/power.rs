@@ -19,17 +19,17 @@ use std::time::{Duration, Instant};
 
 use super::check::{Openings, go_on, open_and_check};
 use super::child::{self, Lives, Work};
-use super::dice::{Dice, variable};
+use super::dice::Dice;
 use super::machine::{Place, place, run_in};
 use super::model::Model;
 use super::parent::{Aim, Habits, Running, strike};
 use super::phase::Phase;
-use super::rounds::{Histogram, ROUNDS, seed, tell};
+use super::rounds::{Histogram, seed, tell};
 use super::said::Said;
 use super::scratch::Scratch;
 use testkit::mounted::{Filesystem, image, succeeds};
 
-const DEFAULT_ROUNDS: u32 = 13;
+const ROUNDS: u32 = 13;
 const REPLAY: &str = "the_disk_stops";
 
 /// FS_IOC_SHUTDOWN is _IOR('X', 125, u32). With flag 2, the kernel flushes nothing. With flag 1, it
@@ -104,7 +104,7 @@ fn inside() {
     if let Err(why) = Switch::ready(&place.directory).and_then(|mut switch| switch.stop(2)) {
         return testkit::skip("mounts", why);
     }
-    run_rounds(&place, seed(), variable(ROUNDS).unwrap_or(DEFAULT_ROUNDS));
+    run_rounds(&place, seed(), ROUNDS);
 }
 
 fn run_rounds(place: &Place, seed: u64, rounds: u32) {

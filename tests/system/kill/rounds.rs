@@ -18,18 +18,19 @@ use super::parent::{Aim, Habits, Running, strike};
 use super::phase::Phase;
 use super::scratch::Scratch;
 use testkit::mounted::Filesystem;
+use testkit::search;
 
-pub const ROUNDS: &str = "STONELOG_KILL_ROUNDS";
-pub const SEED: &str = "STONELOG_KILL_SEED";
 const MINUTES: &str = "STONELOG_MINUTES";
-const DEFAULT_ROUNDS: u32 = 26;
+const ROUNDS: u32 = 26;
 /// The maximum number of extra rounds for phases that no kill has interrupted yet.
 const MORE_ROUNDS: u32 = 200;
 
-/// The seed of this run.
+/// The seed of this run. The timing of real processes never repeats, so there is no fixed seed.
 pub fn seed() -> u64 {
     let clock = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_nanos() as u64;
-    variable(SEED).unwrap_or_else(clock)
+    let seed = search::chosen_seed().unwrap_or_else(clock);
+    search::announce(seed, 1);
+    seed
 }
 
 /// Prints a line even if the test harness captures the output.
@@ -176,15 +177,12 @@ impl Rounds {
 
 #[test]
 fn a_killed_process_loses_nothing_that_was_acknowledged() {
-    let rounds = variable(ROUNDS).unwrap_or(DEFAULT_ROUNDS);
     let mut run = Rounds::new(seed(), None);
     let mut aims: Vec<Phase> = Vec::new();
     loop {
-        let asked_for = run.tally.rounds < rounds;
+        let asked_for = run.tally.rounds < ROUNDS;
         let missed = run.histogram.missed();
-        // If somebody asks for only a few rounds, the run should be short. So a short run may leave
-        // out some phases.
-        let goes_on = rounds >= DEFAULT_ROUNDS && run.tally.rounds < rounds + MORE_ROUNDS;
+        let goes_on = run.tally.rounds < ROUNDS + MORE_ROUNDS;
         if !asked_for && (missed.is_empty() || !goes_on) {
             break;
         }
@@ -194,14 +192,10 @@ fn a_killed_process_loses_nothing_that_was_acknowledged() {
         let phase = aims.pop().unwrap();
         let looks = !run.dice.one_in(3);
         let number = run.tally.rounds;
-        run.round(phase, looks).unwrap_or_else(|what| panic!("round {number} of {rounds}, {phase}: {what}"));
+        run.round(phase, looks).unwrap_or_else(|what| panic!("round {number} of {ROUNDS}, {phase}: {what}"));
     }
     run.finish();
-    assert!(
-        rounds < DEFAULT_ROUNDS || run.histogram.missed().is_empty(),
-        "no kill landed in {:?}",
-        run.histogram.missed()
-    );
+    assert!(run.histogram.missed().is_empty(), "no kill landed in {:?}", run.histogram.missed());
 }
 
 /// Kills child processes at random moments, with the log on `filesystem`. Runs for ten minutes,

@@ -57,10 +57,7 @@ impl Drop for Scratch {
                 None => directory.keep(),
             };
             eprintln!("kept: {} (log-as-killed: before the last opening)", kept.display());
-            eprintln!(
-                "replay: STONELOG_KILL_SEED={} cargo test --test system kill::{}",
-                self.seed, self.replay
-            );
+            eprintln!("replay: STONELOG_SEED={} cargo test --test system kill::{}", self.seed, self.replay);
         }
     }
 }

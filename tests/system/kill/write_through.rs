@@ -11,7 +11,7 @@ use std::time::Duration;
 use stonelog::{Durability, Log, Options, ReadMode};
 
 use super::dice::{Dice, variable};
-use super::rounds::{ROUNDS, seed, tell};
+use super::rounds::{seed, tell};
 use super::scratch::Scratch;
 
 const DIRECTORY: &str = "STONELOG_KILL_THROUGH";
@@ -210,7 +210,7 @@ pub(super) fn kill_writers(scratch: &Scratch, rounds: u32, dice: &mut Dice) -> S
 #[test]
 fn a_killed_writer_loses_no_append() {
     let seed = seed();
-    let rounds = variable(ROUNDS).unwrap_or(testkit::size(10, 1000));
+    let rounds = testkit::size(10, 1000);
     let summary = kill_writers(&Scratch::new(seed, "write_through"), rounds, &mut Dice(seed));
     tell(&format!("write-through, seed {seed}: {summary}"));
 }

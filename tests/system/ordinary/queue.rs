@@ -41,7 +41,7 @@ fn used(path: &Path) -> u64 {
 
 /// Pushes faster than it works, so that the queue is mostly full. Tells each step through `pipe`.
 fn work(queue: &Queue, mut pipe: &PipeWriter, seed: u64) {
-    let mut dice = Dice::pinned(seed);
+    let mut dice = Dice::new(seed);
     let mut tell = |what: &str, id: u64| pipe.write_all(format!("{what} {id}\n").as_bytes()).unwrap();
     loop {
         for _ in 0..2 {
@@ -68,7 +68,7 @@ fn kill_often(place: &Path, max_bytes: u64) {
 }
 
 fn kill_with(place: &Path, max_bytes: u64, durability: Durability, lives: u64) {
-    let mut dice = Dice::pinned(max_bytes);
+    let mut dice = Dice::new(max_bytes);
     let mut unfinished = BTreeSet::new();
     let mut ending = BTreeSet::new();
     let mut ended = BTreeSet::new();

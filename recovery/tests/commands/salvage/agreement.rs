@@ -5,6 +5,7 @@ use stonelog::internals::manifest::{self, Edit, Reading};
 use stonelog::internals::store::FIRST_FRAME;
 use testkit::dice::Dice;
 use testkit::fuzz::mutate::forge_manifest;
+use testkit::search;
 
 use super::*;
 use crate::support::options;
@@ -100,10 +101,10 @@ fn on_every_kind_of_practice_log() {
 fn on_random_damage() {
     let logs = [Practice::new("clean"), Practice::new("killed"), unsealed()];
     let other = Practice::new("foreign-manifest");
-    let rounds = testkit::size(40, 300);
+    let rounds = 40;
     let mut both = 0;
-    for round in 0..rounds {
-        let mut dice = Dice::pinned(round);
+    search::seeds(0..rounds, |round| {
+        let mut dice = Dice::new(round);
         let number = dice.roll(3) as usize;
         let log = logs[number].copy();
         let done: Vec<_> = (0..=dice.roll(3)).map(|_| damage(&log.directory, &other, &mut dice)).collect();
@@ -112,11 +113,13 @@ fn on_random_damage() {
             // GUARANTEES lists this pair among the damage that cannot be detected.
             let [salvaged, repaired] = salvaged_and_repaired(&log);
             assert!(repaired.iter().all(|(offset, bytes)| salvaged.get(offset).is_none_or(|it| it == bytes)));
-            continue;
+            return;
         }
         both += agree(&log, order, &format!("round {round}, log {number}, {done:?}")) as u64;
+    });
+    if search::has_fixed_seeds() {
+        assert!(both > rounds * 36, "only {both} records were compared");
     }
-    assert!(both > rounds * 36, "only {both} records were compared");
 }
 
 /// Returns the kind of the damage, and the store.

@@ -17,6 +17,8 @@ use stonelog::internals::scan::{Extent, Frame, scan};
 use stonelog::internals::store::Head;
 use stonelog::internals::{Importer, names};
 use stonelog::{DamagePolicy, Error, Log, Options};
+use testkit::dice::Dice;
+use testkit::search;
 
 const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/golden");
 
@@ -327,22 +329,17 @@ fn an_unfinished_batch_is_salvaged_only_on_request() {
 }
 
 /// Damages the log at random positions. `salvage` copies the intact records, and reports the
-/// damaged records. For more rounds, run `STONELOG_ROUNDS=5000 cargo test -p log-repair
-/// salvage what_random`.
+/// damaged records.
 #[test]
 fn salvage_recovers_what_random_damage_left_intact() {
     if testkit::skips_slow_test() {
         return;
     }
-    let home = tempfile::tempdir().unwrap();
     let (closed, killed) = (Bench::closed(250), Bench::killed(250));
-    let mut state = 0x5707_e106_u64;
-    let mut random = |below: usize| {
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (state >> 33) as usize % below
-    };
-    let rounds = std::env::var("STONELOG_ROUNDS").map_or(60, |rounds| rounds.parse().unwrap());
-    for round in 0..rounds {
+    search::seeds(0..60, |round| {
+        let mut dice = Dice::new(round);
+        let mut random = |below: usize| dice.roll(below as u64) as usize;
+        let home = tempfile::tempdir().unwrap();
         let is_closed = random(2) == 0;
         let bench = if is_closed { &closed } else { &killed };
         let directory = home.path().join(round.to_string());
@@ -375,7 +372,7 @@ fn salvage_recovers_what_random_damage_left_intact() {
         let intact = untouched(bench, &directory);
         let salvaged = salvage(&directory, &[]);
         if intact.is_empty() && salvaged.code == 8 {
-            continue;
+            return;
         }
         let records = if salvaged.report["log"].is_null() { BTreeMap::new() } else { salvaged.records() };
         for (offset, bytes) in &records {
@@ -394,7 +391,7 @@ fn salvage_recovers_what_random_damage_left_intact() {
         if intact.len() < 250 && is_closed {
             assert_eq!(salvaged.code, 4, "round {round}: {:#}", salvaged.report);
         }
-    }
+    });
 }
 
 /// The offsets of the records whose frames did not change.
