@@ -16,7 +16,9 @@ use stonelog::disk::sim::{Loss, SimDisk};
 use stonelog::internals::store::{BASE_POSITION, FIRST_FRAME};
 use stonelog::{DamagePolicy, Error};
 
-use crate::damaged::{Subject, first_batch_hit, hit_records, judge, never_wrong, nothing_left, proven, subjects};
+use crate::damaged::{
+    Subject, first_batch_hit, hit_records, judge, never_wrong, nothing_left, proven, subjects,
+};
 use testkit::common::{
     DIRECTORY, after, append, append_batch, check_records, content, damage, files, manual, open, options,
     path, serve, take_apart,

@@ -227,8 +227,8 @@ fn a_bad_block_stops_only_the_logs_that_lose_a_record() {
         }
     });
     if search::has_fixed_seeds() {
-assert!(lost > 40, "{lost}");
-}
+        assert!(lost > 40, "{lost}");
+    }
 }
 
 #[test]

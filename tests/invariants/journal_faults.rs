@@ -42,8 +42,8 @@ fn a_failed_sync_loses_nothing_and_stops_at_most_one_log() {
         check_all(&after(&disk, Loss::LoseAll), acknowledged);
     });
     if search::has_fixed_seeds() {
-assert!(stopped_runs > 5, "{stopped_runs}");
-}
+        assert!(stopped_runs > 5, "{stopped_runs}");
+    }
 }
 
 #[test]
