@@ -154,7 +154,7 @@ class NamedQueues:
     def _opening_of(self, name: str) -> _Opening:
         return self.path_of(name), self._interval
 
-    def _real_path_of(self, name: str) -> str:
+    def real_path_of(self, name: str) -> str:
         return os.path.join(real_directory(self.directory), folder_of(name))
 
     def open(self, name: str) -> Queue:
@@ -164,7 +164,7 @@ class NamedQueues:
         if queue is None:
             _close_unneeded()
             # There is no lock, because a fork could leave it locked.
-            new = self._new_opening(self._real_path_of(name))
+            new = self._new_opening(self.real_path_of(name))
             queue = _open_queues.setdefault(opening, new)
             if queue is not new:
                 new.close()
@@ -191,11 +191,11 @@ class NamedQueues:
             return nullcontext(queue)
         unstored = self._options.keys() & {"shared", "durability", "lock_timeout", "file_mode"}
         options = {key: self._options[key] for key in unstored}
-        return Queue(self._real_path_of(name), create=False, **options)
+        return Queue(self.real_path_of(name), create=False, **options)
 
     def _exists(self, name: str) -> bool:
         try:
-            os.stat(os.path.join(self._real_path_of(name), "MANIFEST"))
+            os.stat(os.path.join(self.real_path_of(name), "MANIFEST"))
         except (FileNotFoundError, NotADirectoryError):
             return False
         return True
@@ -212,3 +212,6 @@ class NamedQueues:
         queue = _open_queues.pop(self._opening_of(name), None)
         if queue is not None:
             queue.close()
+
+    def close_unless_used(self, name: str) -> None:
+        _close_unless_used(self._opening_of(name))

@@ -8,9 +8,14 @@ Options:
     `max_tracked_jobs`. The last is two million here. It limits each queue's tasks that are delayed,
     set aside or have a priority. Give all processes the same value.
 
-    Ignored are a message's `expiration`, and a queue's `max_length` and `expires`: delete its
-    folder when no worker reads it. Celery ignores `worker_disable_prefetch`, so set
-    `worker_prefetch_multiplier = 1`. With `task_protocol = 1`, delayed tasks wait in a worker.
+    Ignored are a message's `expiration`, and a queue's `max_length` and `expires`. Celery ignores
+    `worker_disable_prefetch`, so set `worker_prefetch_multiplier = 1`. With `task_protocol = 1`,
+    delayed tasks wait in a worker.
+
+kombu's calls:
+    `queue_declare` counts the tasks that a worker could get now, which includes those that are due
+    within 10 s. `queue_delete` also removes delayed tasks, and `if_empty` counts them. It removes
+    the queue's folder too, unless the queue has a consumer or an unacknowledged task.
 
 Revoked and paused tasks:
     `revoke` visits all queues, and removes up to 8 delayed tasks with that id. A worker then
@@ -26,12 +31,15 @@ Messages that a worker keeps:
     - If it is killed or stops, the tasks that sent them run again, and `rpc` results are lost.
     - With `worker_deduplicate_successful_tasks`, Celery can skip those tasks, which ends chains.
     - Without `task_acks_late`, a kill loses them, and a warm shutdown waits until they are stored.
+    - If a task sends from a thread of its own, all tasks that run in its process count as senders.
+      A warm shutdown then waits until the message is stored.
     - Above 64 MiB, it takes no more tasks. Above 128 MiB, the sends of its tasks wait.
     - With `worker_pool_start_method = "spawn"`, each task waits in its send, until its time limit.
 
 A frozen owner:
     A task that a worker sends meanwhile can be stored twice. A worker that stops gives up after
-    about 20 s, and its last tasks may run again. With gevent, it waits for the owner.
+    about 20 s, and its last tasks may run again. With gevent, it waits for the owner. With
+    eventlet, each call to a queue blocks the whole worker, also while it waits for the disk.
 
 A failed sync, with an interval as `durability`:
     Each sender's next `delay` raises `OperationalError`, and stores nothing. So can one `revoke`.
@@ -77,4 +85,6 @@ def _let_workers_talk(**_: object) -> None:
 TRANSPORT_ALIASES["stonelog"] = "stonelog.celery:Transport"
 signals.worker_init.connect(_let_workers_talk)
 signals.worker_init.connect(_worker.on_start)
+signals.worker_process_init.connect(_worker.on_child_start)
+signals.beat_embedded_init.connect(_worker.on_child_start)
 signals.worker_shutdown.connect(_worker.on_shutdown)

@@ -16,13 +16,15 @@ from urllib.parse import unquote
 
 from kombu.exceptions import OperationalError
 
-from .._errors import Error
+from .._errors import DiskError, Error
 from .._named import NamedQueues, real_directory
-from . import _mailboxes, _messages, _revoking, _worker
+from .._queue import Queue
+from . import _deleting, _mailboxes, _messages, _revoking, _worker
 from ._bindings import Binding, Bindings
 from ._errors import is_disk_full, warn_rarely
 from ._files import Files
 from ._messages import Message
+from ._outbox import Causes
 
 _QUEUE_OPTIONS = ("durability", "file_mode", "lock_timeout", "max_tracked_jobs")
 # Attempts count the kills of a task, and never set it aside. Nothing takes it from a living worker.
@@ -66,6 +68,19 @@ def _check_spare_room(files: Files) -> None:
         raise OSError(errno.ENOSPC, why)
 
 
+def count_due(queue: Queue) -> int:
+    stats = queue.stats()
+    return stats.waiting - stats.delayed
+
+
+def _push_to(queue: Queue, message: Message) -> None:
+    delay = _messages.delay(message, time.time())
+    if delay is None:
+        queue.push(_messages.encode_job(message), priority=_messages.priority(message), timeout=0)
+    else:
+        _revoking.push_revocable(queue, message, delay)
+
+
 class Broker:
     def __init__(self, directory: str, options: Options) -> None:
         self.directory = directory
@@ -77,24 +92,35 @@ class Broker:
         self._declared_queues: set[str] = set()
 
     def declare_queue(self, name: str) -> int:
-        """Returns the number of its waiting tasks."""
+        """Returns the number of its due tasks."""
         try:
-            waiting = len(self.queues.open(name))
+            due = count_due(self.queues.open(name))
         except Error as error:
             # The push that follows creates it too.
             if not _worker.outlasts(error):
                 raise
-            waiting = 0
+            due = 0
         self._declared_queues.add(name)
-        return waiting
+        return due
 
     def delete_queue(self, name: str) -> None:
-        """The folder stays, because other processes may have the queue open."""
         for binding in self.bindings.all():
             if binding.queue == name and binding.process is None:
                 self.bindings.remove(binding)
-        if (queue := self.queues.find(name)) is not None:
-            queue.clear()
+        self._declared_queues.discard(name)
+        is_empty = self._clear(name)
+        self.queues.close_unless_used(name)
+        if is_empty:
+            _deleting.remove_unless_consumed(self.files, name, self.queues.real_path_of(name))
+
+    def _clear(self, name: str) -> bool:
+        """Returns whether the queue exists, and has no task left."""
+        queue = self.queues.find(name)
+        if queue is None:
+            return False
+        queue.clear()
+        stats = queue.stats()
+        return stats.waiting + stats.running == 0
 
     def bind(self, binding: Binding) -> None:
         try:
@@ -105,7 +131,8 @@ class Broker:
             if binding not in self.bindings.unwritten:
                 self.bindings.unwritten.add(binding)
                 call = partial(_bind_later, self.directory, self._options, binding)
-                _worker.send_later(call, self.bindings.folder, f"a binding of {binding.queue!r}")
+                title = f"a binding of {binding.queue!r}"
+                _worker.send_later(call, self.bindings.folder, title, Causes())
 
     def _targets_named(self, name: str, message: Message) -> set[_Target]:
         if name in self._declared_queues:
@@ -140,11 +167,14 @@ class Broker:
 
     def _push(self, name: str, message: Message) -> None:
         queue = self.queues.open(name)
-        delay = _messages.delay(message, time.time())
-        if delay is None:
-            queue.push(_messages.encode(message), priority=_messages.priority(message), timeout=0)
-        else:
-            _revoking.push_revocable(queue, message, delay)
+        try:
+            _push_to(queue, message)
+        except DiskError:
+            # Another process may have deleted the queue during the push.
+            successor = self.queues.open(name)
+            if successor is queue:
+                raise
+            _push_to(successor, message)
 
     def _store(self, target: _Target, message: Message) -> None:
         name, process = target
@@ -169,7 +199,7 @@ class Broker:
                 raise
             # A task that waited for its result could not free the disk.
             is_result = not is_durable and not _messages.is_task(message)
-            causes = [] if is_result else _worker.causes_of(message["headers"])
+            causes = Causes() if is_result else _worker.causes_of(message["headers"])
             call = partial(_store_later, self.directory, self._options, target, message)
             _worker.send_later(call, f"{self.directory}/{name}", _messages.title(message), causes)
 

@@ -17,7 +17,7 @@ from kombu.utils.uuid import uuid
 
 from . import _mailboxes, _messages, _worker
 from ._bindings import Binding
-from ._broker import Broker
+from ._broker import Broker, count_due
 from ._consumers import Consumer, Consumers, Unacknowledged
 from ._deliveries import Delivery, FromMailbox, FromQueue
 from ._errors import as_kombu_errors
@@ -83,7 +83,14 @@ class Channel(virtual.Channel):  # type: ignore[misc, unused-ignore]
         if mailbox := self._mailbox(queue):
             return len(mailbox.names())
         found = self.broker.queues.find(queue)
-        return 0 if found is None else len(found)
+        return 0 if found is None else count_due(found)
+
+    def _is_empty(self, queue: str) -> bool:
+        """Unlike `_size`, it counts the delayed tasks."""
+        if mailbox := self._mailbox(queue):
+            return not mailbox.names()
+        found = self.broker.queues.find(queue)
+        return found is None or len(found) == 0
 
     @_with_kombu_errors
     def queue_purge(self, queue: str, **_: Any) -> int:
@@ -96,7 +103,7 @@ class Channel(virtual.Channel):  # type: ignore[misc, unused-ignore]
     def queue_delete(
         self, queue: str, if_unused: bool = False, if_empty: bool = False, **_: Any
     ) -> None:
-        if if_empty and self._size(queue):
+        if if_empty and not self._is_empty(queue):
             return
         if mailbox := self._mailbox(queue):
             self._subscriptions.pop(queue, None)
@@ -158,7 +165,7 @@ class Channel(virtual.Channel):  # type: ignore[misc, unused-ignore]
         if mailbox := self._mailbox(queue):
             source = MailboxSource(mailbox, waiter, self.connection.is_job_coming)
         else:
-            source = QueueSource(queue, self.broker.queues.open(queue), waiter, endings)
+            source = QueueSource(queue, self.broker, waiter, endings)
         self.consumers.add(consumer_tag, Consumer(source, no_ack, callback))
         waiter.wake()
 

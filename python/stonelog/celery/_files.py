@@ -42,6 +42,18 @@ def read(path: str) -> bytes:
         return file.read()
 
 
+def read_pipe(pipe: int, most_bytes: int) -> bytes:
+    """Raises `BlockingIOError` if it is empty. eventlet replaces `os.read` with one that waits."""
+    buffer = bytearray(most_bytes)
+    count = os.readv(pipe, [buffer])
+    return bytes(buffer[:count])
+
+
+def write_pipe(pipe: int, data: bytes) -> None:
+    """eventlet's `os.write` waits for a full pipe, and never notices that its reader has gone."""
+    os.writev(pipe, [data])
+
+
 def remove(path: str) -> None:
     with contextlib.suppress(FileNotFoundError):
         os.unlink(path)

@@ -83,7 +83,7 @@ def _store(files: Files, folder: str, name: str, data: bytes) -> None:
     with contextlib.suppress(FileNotFoundError, BlockingIOError):
         files.write(folder, name, data)
         with _files.opened(f"{folder}/{_PIPE}", os.O_RDWR) as pipe:
-            os.write(pipe, b"!")
+            _files.write_pipe(pipe, b"!")
 
 
 def _trim(folder: str, queue: str) -> None:

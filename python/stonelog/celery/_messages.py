@@ -11,6 +11,8 @@ from typing import Any
 
 from kombu.utils import json
 
+from .._errors import UsageError
+
 # What kombu's `prepare_message` returns.
 Message = dict[str, Any]
 
@@ -18,6 +20,8 @@ _VERSION = 1
 # A worker gets a task this long before it is due, shows it as scheduled, and starts it on time.
 _LEAD_SECONDS = 10
 _LONGEST_DELAY_SECONDS = 3650 * 24 * 3600
+# The limit of each queue.
+_MOST_JOB_BYTES = 16 << 20
 
 # `json.dumps` would make a new encoder for each message.
 _encoder = json.JSONEncoder(separators=(",", ":"))
@@ -35,6 +39,17 @@ def encode(message: Message) -> bytes:
         stored["base64"] = True
     text: str = _encoder.encode(stored)
     return text.encode()
+
+
+def encode_job(message: Message) -> bytes:
+    """The queue's own error would advise an option that Celery's users do not have."""
+    data = encode(message)
+    if len(data) > _MOST_JOB_BYTES:
+        raise UsageError(
+            f"{title(message)} takes {len(data)} bytes, but the limit is 16 MiB. That holds 12 MiB "
+            "of pickled or binary arguments. Store large data elsewhere, and pass its name"
+        )
+    return data
 
 
 def _message_in(stored: dict[str, Any]) -> Message:

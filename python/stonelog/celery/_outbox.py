@@ -22,6 +22,7 @@ from typing import NamedTuple
 from .. import _native
 from .._errors import Error, UsageError
 from ._errors import logger, warn_rarely
+from ._files import read_pipe, write_pipe
 from ._waiting import read_away
 
 # Above this, the worker takes no more tasks. Above twice this, the sends of its tasks wait.
@@ -34,12 +35,18 @@ _PART_BYTES = select.PIPE_BUF - 16
 _SIZE = struct.Struct("Q")
 
 
+class Causes(NamedTuple):
+    ids: frozenset[str] = frozenset()
+    """The tasks that would send a message again. Without any, it may be lost."""
+    is_guess: bool = False
+    """A thread without a task has sent it. So a repetition of these may not send it again."""
+
+
 class Unsent(NamedTuple):
     line: str
     """The messages of one line wait for the same thing, and leave in order."""
     title: str
-    causes: frozenset[str]
-    """The ids of the tasks that would send it again. Without any, it may be lost."""
+    causes: Causes
     pickled_call: bytes
 
 
@@ -91,19 +98,20 @@ class Outbox:
         token = os.urandom(8)
         data = pickle.dumps(unsent)
         for start in range(0, len(data), _PART_BYTES):
-            os.write(self._writer, _FRAME.pack(token, len(data), data[start : start + _PART_BYTES]))
+            part = data[start : start + _PART_BYTES]
+            write_pipe(self._writer, _FRAME.pack(token, len(data), part))
 
     def _keep(self, unsent: Unsent) -> None:
         if unsent.line not in self._lines:
             self._bell.ring()
         self._lines.setdefault(unsent.line, deque()).append(unsent)
-        self._causes.update(unsent.causes)
+        self._causes.update(unsent.causes.ids)
         self._grow(len(unsent.pickled_call))
 
     def _receive(self) -> None:
         with contextlib.suppress(BlockingIOError):
             while True:
-                token, length, part = _FRAME.unpack(os.read(self._reader, _FRAME.size))
+                token, length, part = _FRAME.unpack(read_pipe(self._reader, _FRAME.size))
                 data = self._parts.setdefault(token, bytearray())
                 data += part
                 if len(data) >= length:
@@ -127,8 +135,8 @@ class Outbox:
             if not self._lines[line]:
                 del self._lines[line]
             self._grow(-len(unsent.pickled_call))
-            self._causes.subtract(unsent.causes)
-            done = [task_id for task_id in unsent.causes if self._causes[task_id] == 0]
+            self._causes.subtract(unsent.causes.ids)
+            done = [task_id for task_id in unsent.causes.ids if self._causes[task_id] == 0]
             for task_id in done:
                 del self._causes[task_id]
             return [ack for task_id in done for ack in self._held_acks.pop(task_id, [])]
@@ -155,11 +163,14 @@ class Outbox:
                         self._send_line(line)
                     next_try_at = time.monotonic() + _PAUSE_SECONDS
 
+    def _is_only_copy(self, causes: Causes) -> bool:
+        return causes.is_guess or (bool(causes.ids) and causes.ids.isdisjoint(self._held_acks))
+
     def _would_lose(self) -> list[str]:
         with self._lock:
             self._receive()
-            needed = (each for line in self._lines.values() for each in line if each.causes)
-            return [each.title for each in needed if self._held_acks.keys().isdisjoint(each.causes)]
+            kept = (each for line in self._lines.values() for each in line)
+            return [each.title for each in kept if self._is_only_copy(each.causes)]
 
     def finish(self) -> None:
         """Waits for the messages that no task would send again."""

@@ -34,7 +34,7 @@ def _keys(task_id: object) -> list[bytes]:
 
 
 def push_revocable(queue: Queue, message: Message, delay: float) -> None:
-    data, priority = _messages.encode(message), _messages.priority(message)
+    data, priority = _messages.encode_job(message), _messages.priority(message)
     for key in _keys(message["headers"]["id"]):
         if queue.push(data, delay=delay, priority=priority, key=key, timeout=0).is_new:
             return

@@ -17,8 +17,9 @@ from .. import _native
 from .._errors import Error
 from .._jobs import Batch
 from .._loops import _can_pass
-from .._queue import Queue
 from . import _worker
+from ._broker import Broker
+from ._deleting import ConsumerLock
 from ._deliveries import Endings, FromMailbox, FromQueue
 from ._errors import warn_rarely
 from ._files import Descriptor
@@ -35,11 +36,12 @@ _LONGEST_HOLD_SECONDS = 0.25
 class QueueSource:
     """It is waiting for a job, taking some, pausing after an error, or else ready to take."""
 
-    def __init__(self, name: str, queue: Queue, waiter: Waiter, endings: Endings) -> None:
+    def __init__(self, name: str, broker: Broker, waiter: Waiter, endings: Endings) -> None:
         self._name = name
+        self._lock = ConsumerLock(broker.files, name)
         # This reference keeps it open.
-        self._queue = queue
-        self._internals = queue._internals
+        self._queue = broker.queues.open(name)
+        self._internals = self._queue._internals
         # Otherwise, a task that ends while the owner is frozen would run again.
         self._internals.keep_endings()
         if _worker.is_main_process():
@@ -119,6 +121,7 @@ class QueueSource:
         self._cancel_calls()
         while self._arrived:
             self._arrived.popleft().give_back()
+        self._lock.release()
 
 
 class MailboxSource:

@@ -16,6 +16,7 @@ from amqp.exceptions import RecoverableConnectionError
 from kombu.transport import virtual
 
 from .. import _native
+from . import _worker
 from ._broker import Broker, directory_in
 from ._channel import Channel
 from ._deliveries import Endings
@@ -66,6 +67,7 @@ class Transport(virtual.Transport):  # type: ignore[misc, unused-ignore]
 
     def establish_connection(self) -> Any:
         self._process = os.getpid()
+        _worker.on_connection()
         directory = directory_in(self.client.hostname)
         with as_kombu_errors(directory):
             self.broker = Broker(directory, self.client.transport_options)

@@ -6,13 +6,13 @@ Invariant: whatever can bring a message makes a descriptor readable, so nothing 
 from __future__ import annotations
 
 import contextlib
-import os
 import selectors
 import time
 from collections.abc import Callable
 from typing import Any, Protocol, TypeVar
 
 from .. import _native
+from ._files import read_pipe
 
 T = TypeVar("T")
 
@@ -23,7 +23,7 @@ class Readable(Protocol):
 
 def read_away(pipe: Readable) -> None:
     with contextlib.suppress(BlockingIOError):
-        os.read(pipe.fileno(), 4096)
+        read_pipe(pipe.fileno(), 4096)
 
 
 class Waiter:

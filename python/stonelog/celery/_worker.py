@@ -1,4 +1,4 @@
-"""What differs in a worker: it has an outbox, and may open more files.
+"""What differs in a worker: it has an outbox, hears Ctrl-Z, and may open more files.
 
 Invariant: a worker with another broker is left as it is.
 """
@@ -10,15 +10,17 @@ import contextlib
 import os
 import pickle
 import resource
-from collections.abc import Callable, Iterable
+import threading
+from collections.abc import Callable
 from typing import Any
 
-from celery._state import _task_stack
+from celery import current_app
 
 from .._errors import DiskError
 from .._named import close_all
+from . import _running, _signals
 from ._errors import can_pass, logger
-from ._outbox import Outbox, Unsent, send_here
+from ._outbox import Causes, Outbox, Unsent, send_here
 
 # Some libraries close each possible descriptor after a fork, so a million would slow them.
 _ENOUGH_DESCRIPTORS = 65_536
@@ -38,15 +40,33 @@ def _raise_descriptor_limit() -> None:
             resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
 
 
+def _has_our_broker(app: Any) -> bool:
+    return "stonelog://" in f"{app.conf.broker_read_url} {app.conf.broker_write_url}"
+
+
 def on_start(sender: Any, **_: object) -> None:
     """It runs before the pool forks its children."""
     global _outbox
-    conf = sender.app.conf
-    if "stonelog://" not in f"{conf.broker_read_url} {conf.broker_write_url}":
+    if not _has_our_broker(sender.app):
         return
     _raise_descriptor_limit()
+    _signals.hand_over_at_ctrl_z()
+    _running.watch()
     if _own_outbox() is None:
         _outbox = Outbox()
+
+
+def on_child_start(**_: object) -> None:
+    """The solo pool sends this signal too, in the main process."""
+    if _outbox is not None and not is_main_process():
+        _signals.ignore_ctrl_z()
+        _signals.die_with(_outbox.process)
+
+
+def on_connection() -> None:
+    """A spawned child may import this package only now, and so miss `on_child_start`."""
+    if _outbox is None and _running.is_in_pool() and _has_our_broker(current_app):
+        _signals.ignore_ctrl_z()
 
 
 def on_shutdown(**_: object) -> None:
@@ -59,15 +79,6 @@ def on_shutdown(**_: object) -> None:
 
 def _own_outbox() -> Outbox | None:
     return _outbox if _outbox is not None and _outbox.process == os.getpid() else None
-
-
-def _running_task() -> str | None:
-    """The id of the task that a worker has given to this thread. That task may call others."""
-    tasks = _task_stack.stack
-    requests = tasks[0].request_stack.stack if tasks else []
-    if not requests or requests[0].called_directly or requests[0].is_eager:
-        return None
-    return str(requests[0].id)
 
 
 def is_main_process() -> bool:
@@ -85,8 +96,8 @@ def is_terminating() -> bool:
 
 
 def is_calling() -> bool:
-    """Whether a task calls, or the main process. Beat can be a child too, and is only a sender."""
-    return is_main_process() or _running_task() is not None
+    """Whether any thread of a worker calls. Beat can be a child too, and is only a sender."""
+    return is_main_process() or _running.is_in_pool() or _running.in_this_thread() is not None
 
 
 def outlasts(error: Exception) -> bool:
@@ -106,21 +117,30 @@ def despite_earlier_loss(push: Callable[[], None]) -> None:
     push()
 
 
-def causes_of(headers: dict[str, Any]) -> list[str]:
-    if (task_id := _running_task()) is not None:
-        return [task_id]
+def causes_of(headers: dict[str, Any]) -> Causes:
+    if (task_id := _running.in_this_thread()) is not None:
+        return Causes(frozenset([task_id]))
     # The main process sends the retry or the errbacks of a task that has lost its child.
-    return [str(headers[name]) for name in ("id", "parent_id") if headers.get(name)]
+    named = [str(headers[name]) for name in ("id", "parent_id") if headers.get(name)]
+    # Each running task may have started this thread.
+    running = _running.in_this_process()
+    return Causes(frozenset(named + running), is_guess=bool(running))
 
 
-def send_later(call: Callable[[], None], line: str, title: str, causes: Iterable[str] = ()) -> None:
+def _may_be_consumer() -> bool:
+    """The consumer must not wait for room in the outbox: its acknowledgements free the disk."""
+    is_main_thread = threading.current_thread() is threading.main_thread()
+    return is_main_process() and is_main_thread and _running.in_this_thread() is None
+
+
+def send_later(call: Callable[[], None], line: str, title: str, causes: Causes) -> None:
     if _outbox is None or not _outbox.is_within_reach():
         # The pool has spawned this child, or its parent has died.
         send_here(call)
         return
-    if _running_task() is not None:
+    if not _may_be_consumer():
         _outbox.wait_for_room()
-    _outbox.add(Unsent(line, title, frozenset(causes), pickle.dumps(call)))
+    _outbox.add(Unsent(line, title, causes, pickle.dumps(call)))
 
 
 def holds_back(task_id: str, ack: Callable[[], None]) -> bool:

@@ -41,6 +41,26 @@ def kill(process):
         process.wait()
 
 
+def living_members(process):
+    """The ids of the processes in its group."""
+    members = []
+    for path in Path("/proc").glob("[0-9]*/stat"):
+        with contextlib.suppress(OSError):
+            state, _, group, *_ = path.read_text().rpartition(")")[2].split()
+            if int(group) == process.pid and state != "Z":
+                members.append(int(path.parent.name))
+    return members
+
+
+def queues_with_descriptors(directory):
+    paths = set()
+    for number in os.listdir("/proc/self/fd"):
+        with contextlib.suppress(FileNotFoundError):
+            paths.add(os.readlink(f"/proc/self/fd/{number}").removesuffix(" (deleted)"))
+    inner = [Path(path) for path in paths if path.startswith(f"{directory}/")]
+    return {path.relative_to(directory).parts[0] for path in inner} - {".celery-1"}
+
+
 def freeze(process):
     process.send_signal(signal.SIGSTOP)
     os.waitpid(process.pid, os.WUNTRACED)
@@ -67,6 +87,8 @@ class Shop:
         # For the next processes.
         self.variables = {}
         self.prefix = []
+        # As a shell starts it. In a session of its own, Ctrl-Z would not suspend a process.
+        self.is_job = False
         self._bytecode = bytecode
         self._processes = []
 
@@ -95,7 +117,8 @@ class Shop:
                 env=environment,
                 stdout=output,
                 stderr=output,
-                start_new_session=True,
+                start_new_session=not self.is_job,
+                preexec_fn=os.setpgrp if self.is_job else None,
             )
         process.output = log.read_text
         self._processes.append(process)
@@ -110,9 +133,9 @@ class Shop:
         until(lambda: "serves" in process.output())
         return process
 
-    def owner_process(self):
+    def owner_process(self, queue="celery"):
         """The id is at the start of the file, while a process serves the queue."""
-        digits = re.match(rb"\d*", (self.directory / "celery" / "LOCK").read_bytes())[0]
+        digits = re.match(rb"\d*", (self.directory / queue / "LOCK").read_bytes())[0]
         return int(digits or 0)
 
     def celery(self, *arguments, **settings):

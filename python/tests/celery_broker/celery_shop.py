@@ -4,6 +4,7 @@ import json
 import os
 import signal
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import celery
 import kombu
@@ -64,6 +65,14 @@ def swell(task, text, size):
     return len(text)
 
 
+def scatter(task, size):
+    """Sends from a thread that Celery does not know."""
+    with ThreadPoolExecutor() as threads:
+        sending = threads.submit(task.app.send_task, "add", ["x" * size, ""], queue="mails")
+        sending.result()
+    write_note("scattered")
+
+
 def make_app(settings):
     app = celery.Celery("shop", set_as_current=False, fixups=[])
     app.conf.update(settings)
@@ -72,7 +81,7 @@ def make_app(settings):
         app.conf.task_queues = [kombu.Queue("celery"), mails]
     if "outbox_bytes" in settings:
         stonelog.celery._outbox.MOST_BYTES = settings["outbox_bytes"]
-    for function in (note, add, total, hold, stubborn, poison, devour, step, swell):
+    for function in (note, add, total, hold, stubborn, poison, devour, step, swell, scatter):
         if function.__name__ != settings.get("missing_task"):
             app.task(function, name=function.__name__, bind=True, shared=False)
     return app

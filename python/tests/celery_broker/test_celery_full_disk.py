@@ -19,7 +19,7 @@ pytestmark = pytest.mark.filterwarnings("ignore::ResourceWarning")
 KEPT = "keeps the messages that it cannot store yet"
 # More than a queue has in store when the disk fills.
 LARGE = 1 << 20
-POOLS = ["prefork", *(["threads", "solo", "gevent"] if IS_FULL else [])]
+POOLS = ["prefork", *(["threads", "solo", "gevent", "eventlet"] if IS_FULL else [])]
 
 
 class Disk:
@@ -30,6 +30,10 @@ class Disk:
         with pytest.raises(OSError), self._filler.open("ab", buffering=0) as filler:
             while True:
                 filler.write(bytes(1 << 20))
+
+    def leave(self, free_bytes):
+        self.fill()
+        os.truncate(self._filler, self._filler.stat().st_size - free_bytes)
 
     def free(self):
         self._filler.unlink()
@@ -139,6 +143,36 @@ def test_a_task_ends_only_when_its_successor_is_stored(shop, disk, is_killed):
     assert (notes(), shop.counts("mails")) == (["a 1"] * (1 + is_killed), {"waiting": 1})
     with kombu.Connection(shop.url) as connection:
         until(lambda: ("mails", "shop", "mail.#") in connection.default_channel.list_bindings())
+
+
+@pytest.mark.parametrize("pool", ["prefork", "threads"])
+def test_a_thread_of_a_task_may_use_the_room_of_the_workers(shop, disk, pool):
+    shop.send("scatter", 1)
+    assert shop.counts("mails") == {}
+    disk.leave(2 << 20)
+    with pytest.raises(OperationalError, match="Free some space"):
+        shop.send("note", "refused")
+    worker = shop.worker("-c1", "-P", pool)
+    until(lambda: shop.counts() == {})
+    assert (notes(), shop.counts("mails")) == (["scattered"], {"waiting": 1})
+    assert KEPT not in worker.output()
+
+
+@pytest.mark.parametrize("pool", ["prefork", "threads", "eventlet"])
+def test_a_task_ends_only_when_the_messages_of_its_threads_are_stored(shop, disk, pool):
+    shop.send("scatter", 4 * LARGE)
+    shop.send("note", "behind")
+    assert shop.counts("mails") == {}
+    disk.fill()
+    worker = shop.worker("-c1", "-P", pool)
+    until(lambda: "behind" in notes() and shop.counts() in ({}, {"running": 1}))
+    assert (notes(), shop.counts()) == (["scattered", "behind"], {"running": 1})
+    worker.terminate()
+    until(lambda: "this worker cannot stop" in worker.output() or worker.poll() is not None)
+    assert worker.poll() is None
+    disk.free()
+    assert worker.wait(PATIENCE) == 0
+    assert shop.counts("mails") == {"waiting": 1}
 
 
 def test_a_worker_that_acknowledges_early_stops_only_after_its_sends(shop, disk):

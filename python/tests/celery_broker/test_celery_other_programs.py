@@ -1,6 +1,5 @@
 """What programs do that were written for another broker, and how services are set up."""
 
-import contextlib
 import os
 import shutil
 import signal
@@ -11,7 +10,15 @@ from pathlib import Path
 import celery_shop
 import kombu
 import pytest
-from celery_rig import IS_FULL, freeze, notes, shop_fixture, stop, until  # noqa: F401
+from celery_rig import (  # noqa: F401
+    IS_FULL,
+    freeze,
+    notes,
+    queues_with_descriptors,
+    shop_fixture,
+    stop,
+    until,
+)
 from conftest import PATIENCE
 
 from stonelog import _named
@@ -50,7 +57,7 @@ def test_an_app_and_a_command_need_no_import(shop):
 
 def test_users_of_other_brokers_notice_nothing(shop):
     program = """if True:
-        import sys, threading, resource, celery, kombu.serialization as formats
+        import signal, sys, threading, resource, celery, kombu.serialization as formats
         app = celery.Celery(broker="memory://")
         app.send_task("any")
         assert "_stonelog_kombu" in sys.modules and "stonelog" not in sys.modules
@@ -62,6 +69,7 @@ def test_users_of_other_brokers_notice_nothing(shop):
         app.WorkController(pool_cls="solo")
         assert resource.getrlimit(resource.RLIMIT_NOFILE) == (500, 1000)
         assert threading.active_count() == 1
+        assert signal.getsignal(signal.SIGTSTP) == signal.SIG_DFL
     """
     succeeds(shop.python("-c", program))
 
@@ -157,15 +165,6 @@ def test_a_worker_restarts_after_sighup_and_a_cold_shutdown_marks_its_tasks(shop
     with kombu.Connection(shop.url) as connection:
         message = until(lambda: connection.default_channel.basic_get("celery"))
         assert message.delivery_info["redelivered"]
-
-
-def queues_with_descriptors(directory):
-    paths = set()
-    for number in os.listdir("/proc/self/fd"):
-        with contextlib.suppress(FileNotFoundError):
-            paths.add(os.readlink(f"/proc/self/fd/{number}").removesuffix(" (deleted)"))
-    inner = [Path(path) for path in paths if path.startswith(f"{directory}/")]
-    return {path.relative_to(directory).parts[0] for path in inner}
 
 
 def test_a_sender_closes_the_queues_of_deleted_directories(shop, tmp_path):

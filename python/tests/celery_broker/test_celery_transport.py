@@ -17,7 +17,7 @@ from kombu.common import Broadcast
 from kombu.exceptions import OperationalError
 
 import stonelog.celery
-from stonelog.celery import _deliveries, _mailboxes, _sources, _waiting
+from stonelog.celery import _deliveries, _files, _mailboxes, _sources, _waiting
 
 DAY = 24 * 3600
 
@@ -165,6 +165,39 @@ def test_an_unbound_or_deleted_queue_gets_nothing(connection):
     queues[1].delete()
     connection.Producer().publish("new", exchange="shop")
     assert list(map(bodies_in, queues)) == [[], [], ["new"]]
+
+
+def test_a_declaration_counts_only_the_due_tasks(shop, connection):
+    shop.send("note", "now")
+    shop.send("note", "tomorrow", countdown=DAY)
+    channel = connection.default_channel
+    for passive in (True, False):
+        assert channel.queue_declare("celery", passive=passive).message_count == 1
+
+
+@pytest.mark.parametrize(
+    "serializer, letter, most_bytes",
+    [("pickle", b"x", 12 << 20), ("json", b"\xff", 12 << 20), ("json", "x", 16 << 20)],
+)
+def test_the_largest_arguments_are_those_of_the_manual(shop, serializer, letter, most_bytes):
+    shop.send("note", letter * (most_bytes - 4096), serializer=serializer)
+    with pytest.raises(OperationalError, match="12 MiB"):
+        shop.send("note", letter * most_bytes, serializer=serializer)
+    assert shop.counts() == {"waiting": 1}
+
+
+def test_a_full_pipe_of_a_mailbox_does_not_stop_a_sender_with_eventlet(shop, connection):
+    declared(connection, kombu.Queue("unread", exclusive=True))
+    [pipe] = shop.directory.rglob(".pipe")
+    with _files.opened(str(pipe), os.O_RDWR) as descriptor:
+        with pytest.raises(BlockingIOError):
+            while True:
+                os.write(descriptor, bytes(4096))
+        sending = f"kombu.Connection({shop.url!r}).Producer().publish('sent', routing_key='unread')"
+        patching = "import eventlet; eventlet.monkey_patch()"
+        program = f"{patching}; import kombu, stonelog.celery; {sending}"
+        assert shop.python("-c", program).wait(PATIENCE) == 0
+    assert connection.default_channel.basic_get("unread").payload == "sent"
 
 
 def test_each_worker_gets_a_broadcast_task(shop, connection):

@@ -18,7 +18,7 @@ from conftest import PATIENCE, log_repair
 MONTHS = 90 * 24 * 3600
 
 
-@pytest.mark.parametrize("pool", ["prefork", "threads", "solo", "gevent"])
+@pytest.mark.parametrize("pool", ["prefork", "threads", "solo", "gevent", "eventlet"])
 def test_each_pool_runs_tasks_and_commands_and_stops_cleanly(shop, pool):
     shop.configure(result_backend="rpc://")
     late = shop.send("add", 1, 2)
