@@ -11,8 +11,10 @@ use std::net::UdpSocket;
 use std::path::Path;
 
 /// Oldest first.
-pub(crate) const RELEASES: [&str; 8] =
-    ["16b4fb43", "fb34738d", "f9fe43e2", "5e246bc1", "e2ee60d3", "754884cf", "993eb8ce", "117555e3"];
+pub(crate) const RELEASES: [&str; 9] = [
+    "16b4fb43", "fb34738d", "f9fe43e2", "5e246bc1", "e2ee60d3", "754884cf", "993eb8ce", "117555e3",
+    "b294d5b6",
+];
 
 /// The releases from `first` on.
 pub(crate) fn since(first: &str) -> &'static [&'static str] {

@@ -1,7 +1,6 @@
 //! Writes the golden data of a release, with that release's own libraries. `make` builds and runs it.
 //!
 //! The first run ends without closing its files, like a killed program. The second run adds the rest.
-//! The features `no-backups` (which also means no cluster) and `no-snapshots` are for old releases.
 
 use std::ops::Range;
 use std::path::Path;
@@ -52,7 +51,6 @@ fn run(home: &Path) {
         let killed = [("killed", 120), ("killed-full", 96), ("killed-empty", 0), ("recovered", 100)];
         let _open = killed.map(|(name, end)| begin(&logs.join(name), 0..end));
         let _open = truncated(&logs.join("killed-truncated"));
-        #[cfg(not(feature = "no-backups"))]
         let _running = cluster::write(&home.join("cluster"));
         std::process::exit(0);
     }
@@ -64,18 +62,13 @@ fn run(home: &Path) {
         log.close().unwrap();
     }
     let log = begin(&logs.join("reset"), 0..20);
-    #[cfg(feature = "no-backups")]
-    log.truncate_front(1000).unwrap();
-    #[cfg(not(feature = "no-backups"))]
     log.reset_to(1000).unwrap();
     append(&log, 1000..1020);
     log.close().unwrap();
-    #[cfg(not(feature = "no-backups"))]
     backups(home);
 }
 
 /// Backs up the records 0..60, and then 30..120.
-#[cfg(not(feature = "no-backups"))]
 fn backups(home: &Path) {
     std::fs::create_dir_all(home.join("backups/objects")).unwrap();
     let store = stonelog::object_store::local::LocalFileSystem::new_with_prefix(home.join("backups"));
@@ -88,17 +81,12 @@ fn backups(home: &Path) {
         consumer.commit(saved.replace(position), position).unwrap();
         consumer.hold(true).unwrap();
         log.truncate_front(offsets.start / 2).unwrap();
-        #[cfg(not(feature = "no-snapshots"))]
-        {
-            let mut snapshot = log.save_snapshot(offsets.end - 10).unwrap();
-            std::io::Write::write_all(&mut snapshot, format!("state {}", offsets.end - 10).as_bytes())
-                .unwrap();
-            snapshot.commit().unwrap();
-        }
+        let mut snapshot = log.save_snapshot(offsets.end - 10).unwrap();
+        std::io::Write::write_all(&mut snapshot, format!("state {}", offsets.end - 10).as_bytes()).unwrap();
+        snapshot.commit().unwrap();
         log.backup_to(home.join("backups/directory")).unwrap();
         objects.save(&log).unwrap();
     }
-    #[cfg(not(feature = "no-snapshots"))]
     log.outside_consumer("audit").unwrap().commit(None, log.position(70)).unwrap();
     log.close().unwrap();
 
@@ -108,7 +96,6 @@ fn backups(home: &Path) {
     log.close().unwrap();
 }
 
-#[cfg(not(feature = "no-backups"))]
 mod cluster {
     use std::path::Path;
     use std::sync::Arc;
@@ -139,13 +126,10 @@ mod cluster {
         }
         orders.consumer("billing").commit(None, 100).await.unwrap();
         orders.truncate_front(30).await.unwrap();
-        #[cfg(not(feature = "no-snapshots"))]
-        {
-            let owner = stonelog_cluster::Change::default().set("owner", Some(b"anna".to_vec()));
-            assert!(orders.change(owner).await.unwrap());
-            orders.set_retention(Some(stonelog_cluster::Retention::new().max_records(1000))).await.unwrap();
-            nodes[0].log("deleted").await.unwrap().delete().await.unwrap();
-        }
+        let owner = stonelog_cluster::Change::default().set("owner", Some(b"anna".to_vec()));
+        assert!(orders.change(owner).await.unwrap());
+        orders.set_retention(Some(stonelog_cluster::Retention::new().max_records(1000))).await.unwrap();
+        nodes[0].log("deleted").await.unwrap().delete().await.unwrap();
         let position = orders.position().await.unwrap();
         for node in &nodes {
             node.log("orders").await.unwrap().catch_up(position).await.unwrap();

@@ -6,6 +6,7 @@ mod e2ee60d3;
 mod f9fe43e2;
 #[path = "../released.rs"]
 mod fb34738d;
+mod intervals;
 mod labels;
 mod queues;
 #[path = "117555e3.rs"]

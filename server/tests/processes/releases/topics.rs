@@ -9,21 +9,17 @@ use rskafka::client::ClientBuilder;
 use rskafka::client::partition::{Compression, PartitionClient};
 use rskafka::record::Record;
 
-use super::data::{record, unpack};
+use super::data::{record, since, unpack};
 use crate::raw::{Raw, string};
 use crate::server::{Server, stonelogd, until};
 
-/// Each release, whether it can compact, and whether it has transactions.
-const RELEASES: [(&str, bool, bool); 9] = [
+/// Each early release, whether it can compact, and whether it has transactions. The later ones have both.
+const EARLY_RELEASES: [(&str, bool, bool); 5] = [
     ("caf1ac28", false, false),
     ("9e11d07d", true, false),
     ("5e246bc1", true, false),
     ("baededda", true, false),
     ("5f705af7", true, true),
-    ("e2ee60d3", true, true),
-    ("754884cf", true, true),
-    ("993eb8ce", true, true),
-    ("117555e3", true, true),
 ];
 const ONE: &[u8] = &[0, 0, 0, 1];
 
@@ -125,7 +121,8 @@ pub fn has_transactions(server: &Server) {
 
 #[tokio::test]
 async fn batches_and_compacted_topics_go_on_in_place_and_after_a_restore() {
-    for (release, compacts, transacts) in RELEASES {
+    let later = since("e2ee60d3").iter().map(|release| (*release, true, true));
+    for (release, compacts, transacts) in EARLY_RELEASES.into_iter().chain(later) {
         let home = unpack(&format!("{release}-topics"), "server");
         for words in [&["repair"][..], &["restore", "backup", "--data", "restored"]] {
             let done = stonelogd().args(words).current_dir(&home).output().unwrap();

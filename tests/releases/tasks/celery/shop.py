@@ -7,12 +7,11 @@ from pathlib import Path
 import celery
 import kombu
 
-import stonelog.celery  # noqa: F401
-
 app = celery.Celery("shop", broker=f"stonelog://{Path('broker').absolute()}")
 app.conf.task_acks_late = True
 app.conf.task_reject_on_worker_lost = True
 app.conf.broker_transport_options = {"lock_timeout": 120, "file_mode": 0o600, "max_tracked_jobs": 5000}
+app.conf.broker_transport_options["durability"] = 3600
 app.conf.task_queues = [
     kombu.Queue("celery"),
     kombu.Queue("Eu Mails", kombu.Exchange("mails", "topic"), "eu.*"),

@@ -17,5 +17,14 @@ TASKS = {
             # Otherwise, a worker would remove the golden results after two weeks.
             "EXPIRE_AFTER": None,
         },
-    }
+    },
+    "committing": {
+        "BACKEND": "stonelog.django.StonelogBackend",
+        "OPTIONS": {
+            "DIRECTORY": Path("committed").absolute(),
+            "ON_COMMIT": True,
+            "DURABILITY": 3600,
+            "EXPIRE_AFTER": None,
+        },
+    },
 }
