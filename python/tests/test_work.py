@@ -331,6 +331,31 @@ def test_the_children_die_with_their_parent(method):
         until(lambda: all(map(is_dead, ids)))
 
 
+def test_the_children_die_with_their_parent_although_it_has_forked_another_process():
+    push("a")
+    code = """
+        def fork_when_told(signal_number, frame):
+            if os.fork() == 0:
+                note(os.getpid())
+                wait_for_go()
+                os._exit(0)
+        signal.signal(signal.SIGUSR1, fork_when_told)
+        def do(job):
+            note(os.getpid())
+            signal.pause()
+    """
+    with worker(code) as process:
+        [child] = noted(1)
+        process.send_signal(signal.SIGUSR1)
+        _, other = noted(2)
+        process.kill()
+        try:
+            until(lambda: is_dead(child))
+            assert not is_dead(other)
+        finally:
+            go()
+
+
 def test_ctrl_z_stops_the_takes_and_no_push():
     push("a")
     code = textwrap.dedent(WAIT_FOR_GO) + "pushed_to = stonelog.Queue('other', shared=True)"

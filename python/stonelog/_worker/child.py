@@ -16,7 +16,6 @@ import signal
 import sys
 import threading
 import time
-from collections.abc import Sequence
 from multiprocessing.connection import Connection, wait
 from typing import NamedTuple, NoReturn
 
@@ -45,11 +44,9 @@ class Pipes(NamedTuple):
         self.liveness.close()
 
 
-def main(plan: Plan, token: int, pipes: Pipes, inherited: Sequence[Pipes]) -> None:
+def main(plan: Plan, token: int, pipes: Pipes) -> None:
     os.setpgrp()
     signals.restore_defaults()
-    for of_parent in inherited:
-        of_parent.close()
     _die_with_parent(pipes.liveness)
     if multiprocessing.get_start_method() != "spawn":
         telemetry.resume_after_fork()

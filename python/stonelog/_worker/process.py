@@ -13,7 +13,6 @@ import pickle
 import secrets
 import signal
 import time
-from collections.abc import Iterable
 from multiprocessing.connection import Connection
 from typing import Any
 
@@ -28,6 +27,17 @@ from .source import Taken
 EXIT_SECONDS = 15
 # What `multiprocessing` says of each child whose fork server has died.
 _UNKNOWN_EXIT_CODE = 255
+
+_ends_of_parent: set[Pipes] = set()
+
+
+def _close_ends_of_parent() -> None:
+    while _ends_of_parent:
+        _ends_of_parent.pop().close()
+
+
+# For each fork, because another thread of the program can start a process too.
+os.register_at_fork(after_in_child=_close_ends_of_parent)
 
 
 def _start_method(plan: Plan) -> str:
@@ -47,7 +57,7 @@ def check_start_method(plan: Plan) -> None:
 
 
 class Process:
-    def __init__(self, plan: Plan, siblings: Iterable[Process]) -> None:
+    def __init__(self, plan: Plan) -> None:
         # Names the child to the queue's owner. Containers can have equal process ids.
         self.token = secrets.randbits(64)
         self.started_at = time.monotonic()
@@ -62,18 +72,25 @@ class Process:
         self.seized: Taken | None = None
         self._is_silent = False
         self._method = _start_method(plan)
-        self._start(plan, [sibling._pipes for sibling in siblings])
-
-    def _start(self, plan: Plan, of_siblings: list[Pipes]) -> None:
         messages, messages_of_child = multiprocessing.Pipe()
         liveness_of_child, liveness = multiprocessing.Pipe(duplex=False)
         self._pipes = Pipes(messages, liveness)
-        of_child = Pipes(messages_of_child, liveness_of_child)
+        _ends_of_parent.add(self._pipes)
+        try:
+            self._start(plan, Pipes(messages_of_child, liveness_of_child))
+        except BaseException:
+            self._close_pipes()
+            raise
+
+    def _close_pipes(self) -> None:
+        _ends_of_parent.discard(self._pipes)
+        self._pipes.close()
+
+    def _start(self, plan: Plan, of_child: Pipes) -> None:
         forks = self._method == "fork"
-        inherited = [self._pipes, *of_siblings] if forks else []
         context: Any = multiprocessing.get_context(self._method)
         self._process: multiprocessing.Process = context.Process(
-            target=child.main, args=(plan, self.token, of_child, inherited), name="stonelog-worker"
+            target=child.main, args=(plan, self.token, of_child), name="stonelog-worker"
         )
         with contextlib.closing(of_child), signals.blocked() if forks else contextlib.nullcontext():
             self._process.start()
@@ -150,6 +167,6 @@ class Process:
         code = self._process.exitcode or 0
         self._kill_group()
         self.read_reports()
-        self._pipes.close()
+        self._close_pipes()
         self._process.close()
         return f"signal {-code} ({signal.strsignal(-code)})" if code < 0 else f"exit status {code}"

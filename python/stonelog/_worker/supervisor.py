@@ -187,7 +187,7 @@ class _Supervisor:
             self._stop(error)
             return
         try:
-            self._children.append(Process(self._plan, self._children))
+            self._children.append(Process(self._plan))
             self._vacancies -= 1
         except OSError as error:
             self._note_failed_start(f"the worker cannot start a child: {error}")

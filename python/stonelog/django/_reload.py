@@ -1,7 +1,8 @@
 """Runs the worker as a subprocess, and starts it again when the code changes.
 
 Django's own reloader needs the main thread, and misses the modules that only a child imports.
-Invariant: a worker ends as after SIGTERM, so a reload kills no task.
+Invariants: a reload ends the worker with SIGTERM, and so kills no task. If this process is killed,
+the worker dies too.
 """
 
 from __future__ import annotations
@@ -11,8 +12,10 @@ import os
 import signal
 import subprocess
 import sysconfig
+import threading
 import time
 from collections.abc import Callable, Iterator
+from multiprocessing.connection import wait
 from pathlib import Path
 
 from django.apps import apps
@@ -22,12 +25,27 @@ from .._worker.signals import STOPPING
 from . import _project
 
 _IS_WATCHED = "STONELOG_WORKER_IS_WATCHED"
+# The descriptor of a pipe that carries nothing. It closes when the watching process dies.
+_LIVENESS = "STONELOG_WATCHER_PIPE"
 _SECONDS_BETWEEN_LOOKS = 0.5
 
 
 def is_watched() -> bool:
     """Whether this process is such a subprocess. Those that it starts are not."""
     return os.environ.pop(_IS_WATCHED, None) is not None
+
+
+def die_with_watcher() -> None:
+    descriptor = os.environ.pop(_LIVENESS, None)
+    if descriptor is None:
+        return
+    os.set_inheritable(int(descriptor), False)
+
+    def watch() -> None:
+        wait([int(descriptor)])
+        signal.raise_signal(signal.SIGKILL)
+
+    threading.Thread(target=watch, name="stonelog-watcher", daemon=True).start()
 
 
 class Reloader:
@@ -40,10 +58,13 @@ class Reloader:
         """Returns the exit status of the last worker."""
         for number in STOPPING:
             signal.signal(number, self._pass_on)
+        # The other end stays open until this process ends.
+        liveness, _ = os.pipe()
+        variables = {**os.environ, _IS_WATCHED: "1", _LIVENESS: str(liveness)}
         while True:
             before = _times_of_change()
-            variables = {**os.environ, _IS_WATCHED: "1"}
-            self._worker = subprocess.Popen(autoreload.get_child_arguments(), env=variables)
+            command = autoreload.get_child_arguments()
+            self._worker = subprocess.Popen(command, env=variables, pass_fds=[liveness])
             if self._is_stopping:
                 # The signal has come while it was starting.
                 self._worker.terminate()

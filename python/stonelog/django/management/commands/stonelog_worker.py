@@ -43,6 +43,7 @@ class Command(BaseCommand):  # type: ignore[misc]
             elif options["reload"] and not _reload.is_watched():
                 sys.exit(_reload.Reloader(self._say).run())
             else:
+                _reload.die_with_watcher()
                 self._supervise(backend, names, options)
         except (Error, OSError) as error:
             raise CommandError(error) from error
