@@ -140,7 +140,9 @@ class _Child:
     def _is_done(self) -> bool:
         """Whether a take without a job ends the work."""
         is_idle = self._source.is_healthy() and self._until_maintenance() > 0
-        return self._plan.until_idle and is_idle and self._may_take()
+        if not (self._plan.until_idle and is_idle and self._may_take()):
+            return False
+        return not self._plan.handler.find_more_jobs(self._waits)
 
     def _run_job(self, taken: Taken) -> str | None:
         """Returns the reason if it has failed."""

@@ -87,6 +87,10 @@ class Handler(abc.ABC):
         """Runs before the first job, and between jobs. Returns the seconds until the next call."""
         return math.inf
 
+    def find_more_jobs(self, waits: Waits) -> bool:
+        """Runs before `until_idle` ends a child. Returns whether it must take again."""
+        return False
+
     def end_late_job(self, queue: Queue, job: Job) -> None:
         """Runs in the parent, after it has killed the child."""
         queue._time_out(job)

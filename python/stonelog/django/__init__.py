@@ -4,19 +4,32 @@
     TASKS = {
         "default": {
             "BACKEND": "stonelog.django.StonelogBackend",
-            "OPTIONS": {"DIRECTORY": "/var/lib/shop/tasks", "ON_COMMIT": True},
+            "OPTIONS": {"DIRECTORY": "/var/lib/shop/tasks", "OUTBOX": "default"},
         }
     }
 
 `manage.py stonelog_worker` then runs the tasks. The manual is docs/library/TASKS.md.
 
-Transactions, with `ON_COMMIT`:
+Transactions, with `OUTBOX` or `ON_COMMIT`:
     Until the commit, a task is READY in its process, and unknown to others. After a rollback, it
     does not exist. At the commit, tasks come before your `on_commit` hooks.
 
+The outbox:
+    A task in it is READY, but the admin shows it only when it is in its queue. It can be pushed
+    after younger tasks. If its sender dies after the commit, no `task_enqueued` may come.
+
+    Each child of a worker looks at the table every 2 s between its tasks, for all queues. With
+    `--until-idle`, it pushes the young rows too before it ends. Before you remove the option, let
+    a worker empty the table `stonelog_outbox`.
+
+    A task can be pushed twice, as when its sender dies before it deletes the row. Its key, and then
+    its result, usually prevent a second run. With `RESULTS` off, only the key does.
+
+    A wrong `DIRECTORY` or a missing right fails no request. The logger `stonelog` gets a warning.
+
 Queues:
     A queue holds up to two million tasks that are delayed, have failed, have a priority or have
-    waited for a commit.
+    waited for a commit. With `OUTBOX`, each task counts, and further ones wait in the outbox.
 
     With `QUEUES=[]`, any name is allowed. A worker then serves `default` and the queues that exist
     when it starts. Restart it for a new name, or pass `--queue`.
@@ -42,6 +55,7 @@ A duration as `DURABILITY`:
     `get_result` does not find a task that a power cut has lost. No other task gets its id, and a
     stored success still prevents a second run. After a failed sync, each sender's next `enqueue`
     raises `stonelog.DiskError`, also inside a task, and stores nothing. Workers log it, and go on.
+    With `OUTBOX`, that `enqueue` logs the error, and uses the outbox.
 
 Tests:
     Run the tasks of `setUpTestData` there. To share queues with another process, name a new

@@ -1,14 +1,13 @@
 """The back end: it pushes tasks, and looks up what has become of them.
 
-Invariant: `get_result` asks the held tasks, then the queue, and then the table. A task moves in
-that direction, and arrives before it leaves. So none is missed that moves meanwhile.
+Invariant: `get_result` asks the held tasks, the outbox, the queue, and then the table. A task moves
+in that direction, and arrives before it leaves. So none is missed that moves meanwhile.
 """
 
 from __future__ import annotations
 
 import os
-import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import cached_property, partial
 from typing import Any
 
@@ -16,11 +15,12 @@ from asgiref.sync import sync_to_async
 from django.apps import apps
 from django.core import checks
 
-from .._errors import UsageError
+from .._errors import Error, UsageError
 from .._jobs import JobInfo
 from .._named import NamedQueues, folder_of
-from . import _commit, _project, _table, _testing
+from . import _commit, _project, _pushing, _sending, _table, _testing
 from ._calls import Call, KeyedId, TaskId, hash_of_queue, parse_id
+from ._commit import KeyedTask
 from ._compat import (
     BaseTaskBackend,
     InvalidTask,
@@ -35,14 +35,12 @@ from ._compat import (
 from ._finding import Place
 from ._history import History
 from ._options import Options, problems
+from ._outbox import Outbox
 
-# The queue rounds both its clock and a delay to milliseconds, and no task may run early.
-_ROUNDING_SECONDS = 0.002
-# The limits of a queue. A held task must meet them while `enqueue` can still raise.
-_MOST_JOB_BYTES = 16 << 20
-_LONGEST_DELAY_SECONDS = 3653 * 86_400
-# No test needs to survive a power cut.
-_DURABILITY_OF_TESTS = 3600
+# With a backoff, the queue counts crashes. `RETRIES` and `TIME_LIMIT` belong to the worker.
+_QUEUE_OPTIONS = {"backoff": True, "when_full": "refuse"}
+
+_Store = Callable[[], None]
 
 
 class StonelogBackend(BaseTaskBackend):  # type: ignore[misc]
@@ -50,7 +48,8 @@ class StonelogBackend(BaseTaskBackend):  # type: ignore[misc]
 
     Its `OPTIONS` are:
         DIRECTORY: An absolute path outside the code. Each queue gets a folder there.
-        ON_COMMIT: Whether `enqueue` in a transaction waits for the commit. The default is `False`.
+        OUTBOX: An alias in `DATABASES`. A task runs if and only if its transaction there commits.
+        ON_COMMIT: Whether `enqueue` in a transaction waits for the commit. `OUTBOX` turns it on.
         RETRIES: How often a task runs again after an exception, with a backoff. The default is 0.
         TIME_LIMIT: After this time, the worker kills a task. The default is `None`.
         RESULTS: Whether workers store results. The default is `True`.
@@ -76,14 +75,31 @@ class StonelogBackend(BaseTaskBackend):  # type: ignore[misc]
 
     @cached_property
     def _real_queues(self) -> NamedQueues:
-        return _queues_in(self._options.directory, self._options.durability)
+        options = self._options
+        return NamedQueues(options.directory, durability=options.durability, **_QUEUE_OPTIONS)
+
+    @cached_property
+    def _real_syncing_queues(self) -> NamedQueues:
+        return NamedQueues(self._options.directory, **_QUEUE_OPTIONS)
+
+    def _stand_in(self) -> NamedQueues | None:
+        if not _testing.is_testing():
+            return None
+        return _testing.stand_in_for(self._options.directory, **_QUEUE_OPTIONS)
 
     @property
     def _named(self) -> NamedQueues:
-        if not _testing.is_testing():
-            return self._real_queues
-        queues_in = partial(_queues_in, durability=_DURABILITY_OF_TESTS)
-        return _testing.stand_in_for(self._options.directory, queues_in) or self._real_queues
+        return self._stand_in() or self._real_queues
+
+    @property
+    def _syncing_queues(self) -> NamedQueues:
+        """The same queues, whatever `DURABILITY` says."""
+        return self._stand_in() or self._real_syncing_queues
+
+    @property
+    def _outbox(self) -> Outbox | None:
+        database = self._options.outbox_database
+        return None if database is None else Outbox(database, self.alias)
 
     def validate_task(self, task: Task) -> None:
         super().validate_task(task)
@@ -95,7 +111,9 @@ class StonelogBackend(BaseTaskBackend):  # type: ignore[misc]
     def enqueue(self, task: Task, args: Any, kwargs: Any) -> TaskResult:
         if self._options.waits_for_commit and (held := self._hold(task, args, kwargs)):
             return held
-        result = self._push_now(task, args, kwargs)
+        result, store = self._push_now(task, args, kwargs)
+        if store is not None:
+            store()
         signals.task_enqueued.send(type(self), task_result=result)
         return result
 
@@ -105,41 +123,65 @@ class StonelogBackend(BaseTaskBackend):  # type: ignore[misc]
         if self._options.waits_for_commit and (held := await hold(task, args, kwargs)):
             return held
         # It needs no database, so any thread will do, and concurrent calls share their syncs.
-        result = await sync_to_async(self._push_now, thread_sensitive=False)(task, args, kwargs)
+        push = sync_to_async(self._push_now, thread_sensitive=False)
+        result, store = await push(task, args, kwargs)
+        if store is not None:
+            await sync_to_async(store, thread_sensitive=True)()
         await signals.task_enqueued.asend(type(self), task_result=result)
         return result
 
-    def _push_now(self, task: Task, args: Any, kwargs: Any) -> TaskResult:
+    def _push_now(self, task: Task, args: Any, kwargs: Any) -> tuple[TaskResult, _Store | None]:
+        """If the queue has not taken the task, it also returns a call that writes the outbox."""
+        queues = self._named
+        if (outbox := self._outbox) is not None:
+            keyed = self._keyed(task, args, kwargs)
+            error = _pushing.push_promptly(queues, [_sending.push_of(keyed)]).get(keyed.id)
+            if error is None:
+                return keyed.result, None
+            return keyed.result, partial(_sending.store_after_failure, outbox, keyed, error)
         self.validate_task(task)
         call = Call.of(task, args, kwargs)
         data = call.encode()
-        job_id = self._push(task.queue_name, call, data)
-        return History().as_result(task, TaskId.of(task.queue_name, job_id, data), call)
+        queue = queues.open(task.queue_name)
+        delay = _pushing.delay_in(queues, call.run_after)
+        job_id = queue.push(data, delay=delay, priority=call.priority)
+        return History().as_result(task, TaskId.of(task.queue_name, job_id, data), call), None
 
-    def _push(self, queue_name: str, call: Call, data: bytes) -> int:
-        queue = self._named.open(queue_name)
-        return queue.push(data, delay=_delay_of(call), priority=call.priority, key=call.id)
-
-    def _hold(self, task: Task, args: Any, kwargs: Any) -> TaskResult | None:
-        """Returns `None` outside a transaction."""
-        transactions = _commit.open_transactions()
-        if not transactions:
-            return None
+    def _keyed(self, task: Task, args: Any, kwargs: Any, database: str | None = None) -> KeyedTask:
         self.validate_task(task)
         task_id = KeyedId.new(task.queue_name)
         call = Call.of(task, args, kwargs, task_id)
         data = call.encode()
-        _check_limits(call, data)
-        # A wrong directory or a missing right must fail while the transaction can roll back.
-        self._named.open(task.queue_name)
+        _pushing.check_limits(call, data)
         result = History().as_result(task, task_id, call)
+        return KeyedTask(task.queue_name, call, data, result, outbox_database=database)
 
-        def push() -> None:
-            self._push(task.queue_name, call, data)
-            signals.task_enqueued.send_robust(type(self), task_result=result)
-
-        _commit.Held(self.alias, task.queue_name, call, push).wait_for(transactions)
-        return result
+    def _hold(self, task: Task, args: Any, kwargs: Any) -> TaskResult | None:
+        """Returns `None` outside a transaction."""
+        outbox = self._outbox
+        if outbox is not None and _commit.has_manual_transaction(outbox.connection):
+            # Django tells nobody of this commit, so a worker pushes the task.
+            keyed = self._keyed(task, args, kwargs, outbox.database)
+            _sending.store(outbox, keyed)
+            signals.task_enqueued.send(type(self), task_result=keyed.result)
+            return keyed.result
+        transactions = _commit.open_transactions()
+        if not transactions:
+            if _testing.is_testing():
+                # In production, the earlier tasks would be in their queues by now.
+                _commit.commit_within_test()
+            return None
+        if outbox is not None and outbox.connection in transactions:
+            keyed = self._keyed(task, args, kwargs, outbox.database)
+            _sending.store(outbox, keyed)
+        else:
+            keyed = self._keyed(task, args, kwargs)
+        if outbox is None:
+            # A wrong directory or a missing right must fail while the transaction can roll back.
+            self._named.open(task.queue_name)
+        sender = _sending.Sender(type(self), self._named, self._syncing_queues, outbox)
+        _commit.Held(self.alias, keyed, sender).wait_for(transactions)
+        return keyed.result
 
     def get_result(self, result_id: str) -> TaskResult:
         if not self.supports_get_result:
@@ -155,14 +197,34 @@ class StonelogBackend(BaseTaskBackend):  # type: ignore[misc]
         """Returns what the row would say if it were up to date."""
         if held := _commit.find(self.alias, str(task_id)):
             return _table.Row(self.alias, held.queue_name, held.call, History())
-        place = self._place_of(task_id)
+        left = self._left_in_outbox(task_id)
+        # A task in the outbox may be further already. But it often waits there for a frozen owner.
+        is_reachable = left is None or self._answers(left.queue_name)
+        place = self._place_of(task_id) if is_reachable else None
         job, row = _job_and_row(place, task_id)
         if place is not None and job is not None:
             history = (History() if row is None else row.history).updated_by(job)
             return _table.Row(self.alias, place.name, Call.decode(job.data), history)
+        if left is not None and (row is None or row.history.status == Status.READY):
+            return row or left
         if row is None or row.backend != self.alias:
             return None
         return row._replace(history=row.history.updated_by(None))
+
+    def _left_in_outbox(self, task_id: TaskId | KeyedId) -> _table.Row | None:
+        if (outbox := self._outbox) is None or not isinstance(task_id, KeyedId):
+            return None
+        for push in outbox.read([str(task_id)]):
+            return _table.Row(self.alias, push.queue_name, Call.decode(push.data), History())
+        return None
+
+    def _answers(self, queue_name: str) -> bool:
+        queues = self._named
+        try:
+            _pushing.promptly(queues, queue_name, partial(_pushing.ping, queues, queue_name))
+        except (Error, OSError):
+            return False
+        return True
 
     def _place_of(self, task_id: TaskId | KeyedId) -> Place | None:
         for name in self._queue_names():
@@ -185,6 +247,8 @@ class StonelogBackend(BaseTaskBackend):  # type: ignore[misc]
         if not apps.is_installed("stonelog.django"):
             message = f"TASKS[{self.alias!r}] needs 'stonelog.django' in INSTALLED_APPS."
             found.append(checks.Error(message, id="stonelog.E002"))
+        elif not self._problems and self._options.outbox_database is not None:
+            found += _project.problems_of_outbox(self.alias, self._options.outbox_database)
         for other in all_backends():
             if other.alias < self.alias and self._shares_directory_with(other):
                 message = f"TASKS[{other.alias!r}] and TASKS[{self.alias!r}] have one DIRECTORY."
@@ -203,29 +267,13 @@ class StonelogBackend(BaseTaskBackend):  # type: ignore[misc]
         return found
 
     def _lacks_on_commit(self) -> bool:
-        return not self._problems and "ON_COMMIT" not in self.options
+        return not (self._problems or "ON_COMMIT" in self.options or self._options.waits_for_commit)
 
     def _shares_directory_with(self, other: StonelogBackend) -> bool:
         if self._problems or other._problems:
             return False
         directories = self._options.directory, other._options.directory
         return len(set(map(os.path.realpath, directories))) == 1
-
-
-def _queues_in(directory: str, durability: object) -> NamedQueues:
-    # With a backoff, the queue counts crashes. `RETRIES` and `TIME_LIMIT` belong to the worker.
-    return NamedQueues(directory, backoff=True, durability=durability, when_full="refuse")
-
-
-def _delay_of(call: Call) -> float:
-    return 0 if call.run_after is None else max(0, call.run_after - time.time() + _ROUNDING_SECONDS)
-
-
-def _check_limits(call: Call, data: bytes) -> None:
-    if len(data) > _MOST_JOB_BYTES:
-        raise UsageError(f"the task has {len(data)} bytes, but the limit is 16 MiB. Pass less")
-    if _delay_of(call) > _LONGEST_DELAY_SECONDS:
-        raise UsageError("run_after is more than ten years away. Pass an earlier time")
 
 
 def _job_and_row(

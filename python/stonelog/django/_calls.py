@@ -59,7 +59,7 @@ class Call:
     nonce: str
     """Makes the task's id unique, although a restored queue uses the ids of jobs again."""
     id: str | None = None
-    """A `KeyedId`. Only a task that has waited for a commit has one."""
+    """A `KeyedId`. Only a task that has waited for a commit, or may wait in the outbox, has one."""
 
     @classmethod
     def of(cls, task: Task, args: object, kwargs: object, task_id: KeyedId | None = None) -> Call:

@@ -28,7 +28,7 @@ from .._named import real_directory
 from .._queue import Queue
 from .._worker.handler import Attempt, Death, Handler
 from .._worker.outage import Waits
-from . import _expiry, _kills, _table
+from . import _expiry, _kills, _relay, _table
 from ._backend import StonelogBackend
 from ._calls import KeyedId, TaskId
 from ._compat import signals, task_backends
@@ -38,6 +38,7 @@ T = TypeVar("T")
 logger = logging.getLogger("stonelog")
 
 _SECONDS_BETWEEN_EXPIRIES = 3600
+_SECONDS_BETWEEN_RELAYS = 2
 _SECONDS_BETWEEN_WARNINGS = 60
 _DATABASE_PAUSE_SECONDS = 0.25
 _REFUSALS = (db.DataError, db.IntegrityError)
@@ -54,6 +55,8 @@ class TaskHandler(Handler):
         self._verbosity = verbosity
         self._backend: StonelogBackend | None = None
         self._note = _kills.Note(self._directory)
+        self._expire_at = -math.inf
+        self._warned_of_outbox_at = -math.inf
 
     def start_method(self, of_program: str) -> str:
         # From Python 3.14 on, that is the default. Its children lack what `manage.py` has set up.
@@ -69,6 +72,46 @@ class TaskHandler(Handler):
         return self._backend
 
     def maintain(self, waits: Waits) -> float:
+        if time.monotonic() >= self._expire_at:
+            pause = self._expire(waits)
+            self._expire_at = time.monotonic() + pause
+        until_expiry = max(0, self._expire_at - time.monotonic())
+        if self._options.outbox_database is None:
+            return until_expiry
+        has_moved = self._relay(waits, _relay.LEAST_AGE_SECONDS)
+        return 0 if has_moved else min(until_expiry, _SECONDS_BETWEEN_RELAYS)
+
+    def find_more_jobs(self, waits: Waits) -> bool:
+        has_moved = self._relay(waits, least_age=0)
+        if has_moved is None:
+            time.sleep(_DATABASE_PAUSE_SECONDS)
+        return has_moved is not False
+
+    def _relay(self, waits: Waits, least_age: float) -> bool | None:
+        """Returns whether it has moved tasks from the outbox, or `None` if the database is away."""
+        backend = self._set_up()
+        if (outbox := backend._outbox) is None:
+            return False
+        try:
+            with waits.waiting_for("the database"), _like_a_request():
+                step = _relay.move_some(backend, outbox, least_age)
+                # Without autocommit, the next look would have the snapshot of this one.
+                _table.commit_if_manual(outbox.connection)
+        except db.Error as error:
+            db.connections.close_all()
+            self._warn_of_outbox("the worker cannot use the outbox", error)
+            return None
+        for name, failure in step.failures.items():
+            self._warn_of_outbox(f"the worker cannot push from the outbox to {name!r}", failure)
+        return step.moved > 0
+
+    def _warn_of_outbox(self, message: str, error: Exception) -> None:
+        if time.monotonic() - self._warned_of_outbox_at >= _SECONDS_BETWEEN_WARNINGS:
+            self._warned_of_outbox_at = time.monotonic()
+            logger.warning("%s, so it tries later: %s", message, error)
+
+    def _expire(self, waits: Waits) -> float:
+        """Returns the seconds until the next step."""
         backend = self._set_up()
         age = self._options.expire_after
         if age is None:

@@ -99,6 +99,9 @@ class History:
             status=Status.FAILED,
             errors=[*self.errors, ("stonelog.Error", job.reason or "the task was set aside")],
             ended_at=(job.failed_at or job.pushed_at).timestamp(),
+            # With these, a row that stores this history does not get the error again.
+            job_attempts=job.attempts,
+            reason=job.reason or "",
         )
 
     def as_result(self, task: Task, task_id: TaskId | KeyedId, call: Call) -> TaskResult:

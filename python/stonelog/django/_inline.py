@@ -12,7 +12,7 @@ from django import db
 from django.utils import timezone
 
 from .._jobs import JobInfo
-from . import _commit, _table
+from . import _commit, _relay, _table, _testing
 from ._backend import StonelogBackend
 from ._calls import Call, KeyedId, TaskId
 from ._compat import InvalidTask
@@ -23,8 +23,23 @@ def run_due_tasks(backend: StonelogBackend, queue_names: Callable[[], list[str]]
     """Also runs those that the tasks enqueue."""
     while True:
         _commit.commit_within_test()
+        _relay_entries_of_test(backend)
         if not any([_run_one(backend, name) for name in queue_names()]):
             return
+
+
+def _relay_entries_of_test(backend: StonelogBackend) -> None:
+    outbox = backend._outbox
+    if outbox is None or not _testing.outbox_entries:
+        return
+    connection = outbox.connection
+    # A worker would not see the rows of an open transaction.
+    if _commit.has_transaction(connection) or _commit.has_manual_transaction(connection):
+        return
+    left = outbox.existing(_testing.outbox_entries)
+    for task_id in list(_testing.outbox_entries):
+        if task_id in left and _commit.find(backend.alias, task_id) is None:
+            _relay.move(backend, outbox, [task_id])
 
 
 def _run_one(backend: StonelogBackend, queue_name: str) -> bool:
@@ -33,7 +48,9 @@ def _run_one(backend: StonelogBackend, queue_name: str) -> bool:
         return False
     # A test moves Django's clock, which the queue does not see.
     now = timezone.now().timestamp()
-    queue.run_now([job.id for job in queue.jobs("delayed") if _due_at(job) <= now])
+    # Even without a job, `run_now` would sync.
+    if due := [job.id for job in queue.jobs("delayed") if _due_at(job) <= now]:
+        queue.run_now(due)
     job = queue.take(0)
     if job is None:
         return False

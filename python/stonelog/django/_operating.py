@@ -5,14 +5,20 @@ Invariant: a row goes only after its job, and never if it says SUCCESSFUL.
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 from collections.abc import Iterable
 from typing import Literal, NamedTuple
 
+from django import db
+from django.db import transaction
+
+from .._errors import Error
 from .._jobs import JobInfo
 from .._queue import Queue
 from . import _table
-from ._calls import Call, KeyedId, TaskId
+from ._backend import StonelogBackend
+from ._calls import Call, KeyedId, TaskId, parse_id
 from ._compat import InvalidTask, Status
 from ._finding import Place
 
@@ -21,6 +27,7 @@ State = Literal["waiting", "delayed", "running", "failed"]
 # A queue lists its jobs only from the oldest on, and a request must end.
 _MOST_LISTED = 200_000
 _RETRY_STEP = 10_000
+_MOST_ROWS_CHECKED = 500
 
 
 class Page(NamedTuple):
@@ -43,6 +50,24 @@ def newest(queue: Queue, state: State, skipped: int, count: int) -> Page:
 def _rank(job: JobInfo) -> tuple[float, int]:
     failed_at = (job.failed_at or job.pushed_at).timestamp() if job.state == "failed" else 0
     return failed_at, job.id
+
+
+def record_failures(backend: StonelogBackend) -> None:
+    """Corrects the rows that promise a retry, although the task has failed for good.
+
+    No worker writes the row if the last attempt is killed, or if the queue gives the task up.
+    """
+    rows = _table.rows().filter(backend=backend.alias, status=Status.READY)
+    # Each retry renews a row, so the wrong ones become the oldest.
+    oldest = rows.order_by("finished_at").values_list("id", "history")[:_MOST_ROWS_CHECKED]
+    # The page reports a queue that does not answer. It needs no database that it can write.
+    with contextlib.suppress(Error, OSError, db.Error):
+        for row_id, text in oldest:
+            task_id = parse_id(row_id)
+            state = None if task_id is None else backend._state_of(task_id)
+            if state is not None and state.history.status == Status.FAILED:
+                with transaction.atomic(rows.db):
+                    _table.replace_history(row_id, text, state.history)
 
 
 def task_id_of(queue_name: str, job: JobInfo) -> TaskId | KeyedId:

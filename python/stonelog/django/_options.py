@@ -12,6 +12,8 @@ from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any, Literal
 
+from django.conf import settings
+
 from .._arguments import as_interval, as_optional_seconds
 from .._errors import UsageError
 from .._named import folder_of
@@ -21,6 +23,7 @@ from .._named import folder_of
 class Options:
     directory: str
     waits_for_commit: bool
+    outbox_database: str | None
     retries: int
     time_limit: float | None
     stores_results: bool
@@ -33,7 +36,8 @@ class Options:
         expire_after = given.get("EXPIRE_AFTER", timedelta(days=14))
         return cls(
             directory=os.fsdecode(given["DIRECTORY"]),
-            waits_for_commit=given.get("ON_COMMIT", False),
+            waits_for_commit=given.get("ON_COMMIT", given.get("OUTBOX") is not None),
+            outbox_database=given.get("OUTBOX"),
             retries=given.get("RETRIES", 0),
             time_limit=as_optional_seconds("TIME_LIMIT", given.get("TIME_LIMIT")),
             stores_results=given.get("RESULTS", True),
@@ -63,12 +67,17 @@ def _is_durability(value: Any) -> bool:
     return True
 
 
+def _is_database(value: object) -> bool:
+    return value is None or (isinstance(value, str) and value in settings.DATABASES)
+
+
 _EXAMPLE = "such as '/var/lib/shop/tasks'"
 _SWITCH = (lambda value: isinstance(value, bool), "True or False")
 _DURATION = (_is_duration, "a timedelta or seconds above 0, or None")
 _RULES: dict[str, tuple[Callable[[Any], bool], str]] = {
     "DIRECTORY": (_is_directory, f"the absolute path of a directory, {_EXAMPLE}"),
     "ON_COMMIT": _SWITCH,
+    "OUTBOX": (_is_database, "an alias in DATABASES, such as 'default', or None"),
     "RETRIES": (lambda value: type(value) is int and value >= 0, "a whole number from 0 up"),
     "TIME_LIMIT": _DURATION,
     "RESULTS": _SWITCH,
@@ -92,6 +101,8 @@ def problems(entry: Mapping[str, Any]) -> Iterator[str]:
     for name, (is_valid, expected) in _RULES.items():
         if name in given and not is_valid(given[name]):
             yield f"{name} is {given[name]!r}. Set it to {expected}"
+    if given.get("OUTBOX") is not None and given.get("ON_COMMIT") is False:
+        yield "ON_COMMIT is False, but tasks in an OUTBOX wait for the commit. Remove one of them"
 
 
 def _problems_of_queues(names: Any) -> Iterator[str]:

@@ -7,11 +7,15 @@ from __future__ import annotations
 
 import os
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 
 from django.apps import apps
 from django.conf import settings
 from django.core import checks
+from django.db import connections, router
+
+from . import _outbox
 
 
 def code_directories() -> set[Path]:
@@ -44,8 +48,28 @@ def enqueues_in_transactions() -> bool:
 
 def advice_of_on_commit(alias: str) -> checks.CheckMessage:
     message = (
-        f"TASKS[{alias!r}] lacks the option ON_COMMIT. "
+        f"TASKS[{alias!r}] has neither the option OUTBOX nor ON_COMMIT. "
         "A task that is enqueued in a transaction can run before the commit, or after a rollback."
     )
-    hint = "Add 'ON_COMMIT': True to its OPTIONS. False keeps this behaviour, without the warning."
+    hint = (
+        "Add 'OUTBOX': 'default' to its OPTIONS. "
+        "'ON_COMMIT': False keeps this behaviour, without the warning."
+    )
     return checks.Warning(message, hint, id="stonelog.W001")
+
+
+def problems_of_outbox(alias: str, database: str) -> Iterator[checks.CheckMessage]:
+    subject = f"TASKS[{alias!r}] has its OUTBOX in the database {database!r}"
+    if not router.allow_migrate_model(database, _outbox.model()):
+        message = f"{subject}, but a router keeps the table out of it."
+        hint = "Let allow_migrate accept the model 'outboxentry' of the app 'stonelog' there."
+        yield checks.Error(message, hint, id="stonelog.E004")
+    connection = connections[database]
+    mode = connection.settings_dict["OPTIONS"].get("transaction_mode") or "DEFERRED"
+    if connection.vendor == "sqlite" and str(mode).upper() == "DEFERRED":
+        message = (
+            f"{subject}, whose transactions are deferred. "
+            "Beside another writer, an enqueue after a read fails with 'database is locked'."
+        )
+        hint = f"Add 'transaction_mode': 'IMMEDIATE' to the OPTIONS of DATABASES[{database!r}]."
+        yield checks.Warning(message, hint, id="stonelog.W003")

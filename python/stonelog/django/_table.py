@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import contextlib
 import secrets
+from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from django.apps import apps
@@ -109,7 +110,7 @@ def write(task_id: TaskId | KeyedId, row: Row, is_new: bool) -> None:
             raise
         # Another run of this task has ended meanwhile.
         _update(task_id, values)
-    _commit(connection)
+    commit_if_manual(connection)
 
 
 def refuses(task_id: TaskId | KeyedId, row: Row) -> bool:
@@ -145,15 +146,27 @@ def _update(task_id: TaskId | KeyedId, values: dict[str, Any]) -> bool:
     return bool(earlier.update(**values))
 
 
+def finished_among(task_ids: Sequence[str]) -> set[str]:
+    finished = rows().filter(id__in=task_ids).exclude(status=Status.READY)
+    return set(finished.values_list("id", flat=True))
+
+
+def replace_history(task_id: str, old_text: str, history: History) -> None:
+    """Leaves the row alone if a worker has written it since `old_text` was read."""
+    status, finished_at = str(history.status), time_of(history.ended_at)
+    unchanged = rows().filter(id=task_id, history=old_text)
+    unchanged.update(status=status, finished_at=finished_at, history=history.encode())
+
+
 def delete_older(backend: str, timestamp: float, most: int) -> int:
     old = rows().filter(backend=backend, finished_at__lt=time_of(timestamp))
     ids = list(old.values_list("id", flat=True)[:most])
     if ids:
         old.filter(id__in=ids).delete()
-        _commit(_connection())
+        commit_if_manual(_connection())
     return len(ids)
 
 
-def _commit(connection: Any) -> None:
+def commit_if_manual(connection: Any) -> None:
     if not connection.get_autocommit() and not connection.in_atomic_block:
         connection.commit()

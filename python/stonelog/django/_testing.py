@@ -1,36 +1,72 @@
 """Gives each of a project's tests empty queues of its own, as Django does with mails.
 
+Creating and closing a queue takes about twenty syncs. So a process keeps its queues, and empties
+them between two tests.
 Invariant: under Django's test runner or pytest-django, nothing opens a directory of the settings.
 """
 
 from __future__ import annotations
 
 import functools
+import multiprocessing.util
 import os
+import shutil
 import sys
 import tempfile
-from collections.abc import Callable
 from typing import Any
 
 from django.conf import Settings, UserSettingsHolder, settings
 
 from .._named import NamedQueues
+from .._queue import Queue
 from . import _commit
 
+# No test needs to survive a power cut.
+_SECONDS_BETWEEN_SYNCS = 86_400
+_STEP = 1000
 
-class _StandIn:
-    def __init__(self, queues_in: Callable[[str], NamedQueues]) -> None:
-        self._directory = tempfile.TemporaryDirectory(prefix="stonelog-test-")
-        self.queues = queues_in(self._directory.name)
 
-    def remove(self) -> None:
-        for name in self.queues.names():
-            self.queues.close(name)
-        self._directory.cleanup()
+class StandIn(NamedQueues):
+    def __init__(self, **options: Any) -> None:
+        directory = tempfile.mkdtemp(prefix="stonelog-test-")
+        super().__init__(directory, durability=_SECONDS_BETWEEN_SYNCS, **options)
+        self._used: set[str] = set()
+        # Unlike `atexit`, this also runs in the processes of parallel tests.
+        multiprocessing.util.Finalize(None, self._remove, exitpriority=0)
+
+    def open(self, name: str) -> Queue:
+        self._used.add(name)
+        return super().open(name)
+
+    def find(self, name: str) -> Queue | None:
+        return super().find(name) if name in self._used else None
+
+    def names(self) -> list[str]:
+        return [name for name in super().names() if name in self._used]
+
+    def reset(self) -> None:
+        while self._used:
+            _empty(super().open(self._used.pop()))
+
+    def _remove(self) -> None:
+        for name in super().names():
+            self.close(name)
+        shutil.rmtree(self.directory, ignore_errors=True)
+
+
+def _empty(queue: Queue) -> None:
+    """`clear` syncs, so it gets only the delayed and the failed jobs."""
+    while batch := queue.take_batch(_STEP, timeout=0):
+        queue.ack_batch(batch)
+    stats = queue.stats()
+    if stats.waiting or stats.failed:
+        queue.clear()
 
 
 # By the id of the process, because parallel tests fork. Then by the directory of the settings.
-_stand_ins: dict[int, dict[str, _StandIn]] = {}
+_stand_ins: dict[int, dict[str, StandIn]] = {}
+# Only those of the running test. Its transaction can also see the rows of `setUpTestData`.
+outbox_entries: list[str] = []
 
 
 def is_testing() -> bool:
@@ -39,14 +75,18 @@ def is_testing() -> bool:
     return hasattr(state, "saved_data")
 
 
-def stand_in_for(directory: str, queues_in: Callable[[str], NamedQueues]) -> NamedQueues | None:
+def note_outbox_entry(task_id: str) -> None:
+    if is_testing():
+        outbox_entries.append(task_id)
+
+
+def stand_in_for(directory: str, **options: Any) -> StandIn | None:
     """Returns `None` for a directory that the test itself has chosen, with `override_settings`."""
     if os.path.realpath(directory) not in _directories_of_project():
         return None
     _reset_around_each_test()
     own = _stand_ins.setdefault(os.getpid(), {})
-    stand_in = own.get(directory) or own.setdefault(directory, _StandIn(queues_in))
-    return stand_in.queues
+    return own.get(directory) or own.setdefault(directory, StandIn(**options))
 
 
 def _directories_of_project() -> set[str]:
@@ -59,8 +99,9 @@ def _directories_of_project() -> set[str]:
 
 def _reset() -> None:
     _commit.forget_all()
-    for stand_in in _stand_ins.pop(os.getpid(), {}).values():
-        stand_in.remove()
+    outbox_entries.clear()
+    for stand_in in _stand_ins.get(os.getpid(), {}).values():
+        stand_in.reset()
 
 
 @functools.cache

@@ -187,9 +187,19 @@ class ResultAdmin(admin.ModelAdmin):  # type: ignore[misc]
         def queues() -> list[dict[str, Any]]:
             return [queue for backend in all_backends() for queue in _queues_of(backend)]
 
+        self._record_failures(request)
         # The template calls it, and so only after the check of permissions.
         context = {"title": "Tasks", "queues": queues, **(extra_context or {})}
         return super().changelist_view(request, context)
+
+    def change_view(self, request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponse:
+        self._record_failures(request)
+        return super().change_view(request, *args, **kwargs)
+
+    def _record_failures(self, request: HttpRequest) -> None:
+        if self.has_view_permission(request):
+            for backend in all_backends():
+                _operating.record_failures(backend)
 
     def get_urls(self) -> list[Any]:
         view = self.admin_site.admin_view(self._jobs_view)

@@ -1,6 +1,6 @@
-"""The table of results. Only workers add rows. Programs read it through `get_result`.
+"""The table of results, and the outbox. Programs read both through `get_result`.
 
-Invariant: its JSON is ASCII text. Some databases refuse a JSON column with NUL or NaN in it.
+Invariant: their JSON is ASCII text. Some databases refuse a JSON column with NUL or NaN in it.
 """
 
 from django.db import models
@@ -28,3 +28,19 @@ class Result(models.Model):  # type: ignore[misc]
 
     def __str__(self) -> str:
         return str(self.task)
+
+
+class OutboxEntry(models.Model):  # type: ignore[misc]
+    id = models.BigAutoField(primary_key=True)
+    task_id = models.CharField(max_length=64, unique=True)
+    backend = models.CharField(max_length=255)
+    queue_name = models.CharField(max_length=255)
+    stored_at = models.FloatField()
+    call = models.TextField()
+
+    class Meta:
+        db_table = "stonelog_outbox"
+        default_permissions = ()
+
+    def __str__(self) -> str:
+        return str(self.task_id)

@@ -1,6 +1,7 @@
 """The admin's pages. STONELOG_PICTURES names a directory for pictures of them."""
 
 import contextlib
+import json
 import os
 import re
 import shutil
@@ -10,14 +11,27 @@ from pathlib import Path
 import pytest
 from django.apps import apps
 from django.db import transaction
+from django.tasks import task_backends
 from django.tasks.exceptions import TaskResultDoesNotExist
 from django.test import Client
 from playwright.sync_api import sync_playwright
 from supervised import PATIENCE
-from trial import default_queue, drain, example_under_gunicorn, manage, project, status, tasks
+from trial import (
+    default_queue,
+    drain,
+    example_under_gunicorn,
+    finish_without_pauses,
+    manage,
+    project,
+    setting_of,
+    status,
+    tasks,
+)
 
 import stonelog
 from stonelog.django import _operating
+from stonelog.django._inline import _TestHost
+from stonelog.django._running import run_job
 
 MARKUP = "<u>emil</u>"
 ONLY_LOOPBACK = "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"
@@ -166,6 +180,33 @@ def test_reading_and_retrying_need_their_permissions():
         assert status(result) == "FAILED"
         staff(*both).post(FAILED, {"id": ["nonsense", result.id]})
         assert status(result) == "READY"
+
+
+@pytest.mark.parametrize("ending", ["time limit", "set aside", "cancelled"])
+def test_a_task_whose_last_attempt_wrote_no_row_is_shown_as_failed(ending):
+    with project(RETRIES=1):
+        client = staff("view_result")
+        result = tasks.fail_and_then_hang.enqueue()
+        # Only the test ends the pause before the retry.
+        default_queue()
+        stonelog.Queue("queues/default", shared=True, backoff=(3600, 3600)).close()
+        with default_queue().take() as job:
+            run_job(task_backends["default"], "default", job, _TestHost())
+        assert "To be retried</td>" in client.get(TASKS).text
+        if ending == "time limit":
+            Path("tasks.json").write_text(json.dumps(setting_of(RETRIES=1, TIME_LIMIT=0.3)))
+            finish_without_pauses(result)
+        elif ending == "set aside":
+            default_queue().run_now([0])
+            default_queue().take().set_aside("the task is unknown")
+        else:
+            default_queue().cancel([0])
+        before = status(result), result.attempts, result.errors
+        assert result.id in client.get(f"{TASKS}?status__exact=FAILED").text
+        assert "To be retried</td>" not in client.get(TASKS).text
+        reason = result.errors[-1].traceback.splitlines()[-1]
+        assert reason in client.get(f"{TASKS}{result.id}/change/").text
+        assert (status(result), result.attempts, result.errors) == before
 
 
 def choices(client, state):

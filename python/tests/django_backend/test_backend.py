@@ -327,6 +327,9 @@ def test_times_are_local_without_time_zones():
         ({"EXPIRE_AFTER": False}, "or None"),
         ({"RESULTS": "no"}, "True or False"),
         ({"ON_COMMIT": "yes"}, "True or False"),
+        ({"OUTBOX": True}, "an alias in DATABASES"),
+        ({"OUTBOX": "missing"}, "an alias in DATABASES"),
+        ({"OUTBOX": "default", "ON_COMMIT": False}, "Remove one of them"),
         ({"queues": ["default", ""]}, "not empty"),
     ],
 )

@@ -2,6 +2,7 @@
 
 import contextlib
 import gc
+import signal
 from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 from pathlib import Path
@@ -12,6 +13,7 @@ from django.db import connection, transaction
 from django.tasks.exceptions import TaskResultDoesNotExist
 from django.utils import timezone
 from supervised import notes
+from syncing import serving, syncs, watched_fixture  # noqa: F401
 from trial import default_queue, drain, project, status, tasks
 
 import stonelog
@@ -60,7 +62,7 @@ def test_outside_atomic_a_task_is_pushed_at_once_and_needs_no_key():
 
 
 @pytest.mark.parametrize("failing", [None, "default", "second"])
-def test_it_waits_for_the_transactions_of_all_databases(failing):
+def test_it_waits_for_the_transactions_of_all_databases(failing, caplog):
     with transaction.atomic():
         with transaction.atomic("second"):
             result = tasks.echo.enqueue()
@@ -70,6 +72,47 @@ def test_it_waits_for_the_transactions_of_all_databases(failing):
         transaction.set_rollback(failing == "default")
     assert len(default_queue()) == (0 if failing else 1)
     assert exists(result) == (not failing)
+    errors = [each.getMessage() for each in caplog.records if each.levelname == "ERROR"]
+    assert len(errors) == bool(failing)
+    assert all(result.id in text and f"{failing!r} has rolled back" in text for text in errors)
+
+
+def test_a_rollback_of_all_databases_is_no_error(caplog):
+    with pytest.raises(KeyError), transaction.atomic(), transaction.atomic("second"):
+        tasks.echo.enqueue()
+        raise KeyError
+    assert (len(default_queue()), caplog.records) == (0, [])
+
+
+def test_the_pushes_of_one_commit_share_their_syncs_and_keep_their_order(watched, monkeypatch):
+    push = stonelog.Queue.push
+
+    def resume_and_push(*arguments, **options):
+        owner.send_signal(signal.SIGCONT)
+        return push(*arguments, **options)
+
+    # Otherwise, a fast disk and a slow sender could give each push its own sync.
+    monkeypatch.setattr(stonelog.Queue, "push", resume_and_push)
+    with serving("queues/default") as owner:
+        with transaction.atomic():
+            with contextlib.suppress(KeyError), transaction.atomic():
+                tasks.echo.enqueue("the first hook is rolled back")
+                raise KeyError
+            ids = [tasks.echo.enqueue().id for _ in range(1000)]
+            before = syncs()
+            owner.send_signal(signal.SIGSTOP)
+        assert syncs() - before < len(ids) / 4
+        assert [job.key.decode() for job in default_queue().jobs()] == ids
+
+
+def test_each_task_that_a_full_queue_refuses_is_logged(caplog):
+    default_queue()
+    stonelog.Queue("queues/default", shared=True, max_tracked_jobs=100).close()
+    with transaction.atomic():
+        results = [tasks.echo.enqueue() for _ in range(110)]
+    lost = [result.id for result in results if not exists(result)]
+    assert 0 < len(lost) < len(results)
+    assert [each.args[0] for each in caplog.records if each.levelname == "ERROR"] == lost
 
 
 def test_enqueue_raises_what_it_can_know():

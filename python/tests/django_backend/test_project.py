@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 from supervised import (
     PATIENCE,
+    children_of,
     ends_well,
     environment,
     go,
@@ -24,6 +25,7 @@ from supervised import (
     text_of,
     until,
 )
+from syncing import watched_fixture  # noqa: F401
 
 import stonelog
 
@@ -86,15 +88,32 @@ def mails():
     return [each.get_payload(decode=True).decode().splitlines()[0] for each in messages]
 
 
+@pytest.mark.parametrize("options", ["{}", '{"OUTBOX": "default"}'], ids=["on_commit", "outbox"])
 @pytest.mark.parametrize("runner", RUNNERS)
-def test_the_projects_tests_run_their_own_tasks_and_no_real_one(runner):
+def test_the_projects_tests_run_their_own_tasks_and_no_real_one(runner, options):
     enqueue("greet", "real")
     os.mkdir("temporary")
-    output = run(*RUNNERS[runner], TMPDIR=os.path.abspath("temporary"))
-    assert "Ran 17 tests" in output or "17 passed" in output
+    output = run(*RUNNERS[runner], TMPDIR=os.path.abspath("temporary"), OPTIONS=options)
+    assert "Ran 22 tests" in output or "22 passed" in output
     assert list(Path("temporary").glob("stonelog*")) == []
     drain()
     assert notes() == ["hello real"]
+
+
+def test_only_the_first_of_the_projects_tests_syncs(watched):
+    run(*MANAGE, "test", "store.many_tests")
+    counts = [line for line in notes() if line.startswith("syncs")]
+    assert len(counts) == 30 and len(set(counts)) == 1, counts
+
+
+@pytest.mark.parametrize("flags", [[], ["--reload"]])
+def test_no_process_outlives_a_killed_worker(flags):
+    enqueue("wait")
+    with worker("--processes=2", *flags) as process:
+        [child] = noted(1)
+        ids = [child, *children_of(process)]
+        process.kill()
+        until(lambda: all(map(is_dead, ids)))
 
 
 def test_sigterm_to_the_group_lets_a_task_end_with_the_settings_of_manage_py():

@@ -57,6 +57,13 @@ def wait():
     return "done"
 
 
+@task(takes_context=True)
+def fail_and_then_hang(context):
+    if context.attempt == 1:
+        raise ValueError("attempt 1")
+    wait_for_go()
+
+
 @task
 def crash():
     os.kill(os.getpid(), signal.SIGKILL)

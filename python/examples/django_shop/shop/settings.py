@@ -1,4 +1,4 @@
-"""Settings for a trial on your own machine. Only `TASKS` and the first app are about Stonelog."""
+"""Settings for a trial on your own machine. Stonelog needs `TASKS` and the first app."""
 
 from pathlib import Path
 
@@ -10,7 +10,7 @@ TASKS = {
     "default": {
         "BACKEND": "stonelog.django.StonelogBackend",
         "QUEUES": ["default", "mails"],
-        "OPTIONS": {"DIRECTORY": DATA_DIR / "shop-tasks", "ON_COMMIT": True},
+        "OPTIONS": {"DIRECTORY": DATA_DIR / "shop-tasks", "OUTBOX": "default"},
     }
 }
 INSTALLED_APPS = [
@@ -33,7 +33,8 @@ DATABASES = {
         "ENGINE": "django.db.backends.sqlite3",
         "NAME": DATA_DIR / "shop.sqlite3",
         # A request may have to wait while several workers store their results.
-        "OPTIONS": {"timeout": 60},
+        # The outbox writes in a transaction that may have only read so far.
+        "OPTIONS": {"timeout": 60, "transaction_mode": "IMMEDIATE"},
     }
 }
 MIDDLEWARE = [

@@ -1,5 +1,6 @@
 from django.contrib import admin
 from django.contrib.staticfiles.urls import staticfiles_urlpatterns
+from django.db import transaction
 from django.http import Http404, HttpRequest, JsonResponse
 from django.tasks import TaskResultStatus
 from django.tasks.exceptions import TaskResultDoesNotExist
@@ -9,7 +10,9 @@ from .tasks import send_welcome
 
 
 def signup(request: HttpRequest) -> JsonResponse:
-    result = send_welcome.enqueue(request.POST.get("address", ""))  # on disk when this returns
+    with transaction.atomic():
+        # Save your own rows here. The task runs if and only if they commit.
+        result = send_welcome.enqueue(request.POST.get("address", ""))
     return JsonResponse({"id": result.id}, status=202)
 
 

@@ -10,7 +10,8 @@ from django.conf import settings
 from django.core.management import execute_from_command_line
 
 MAILS = "django.core.mail.backends.filebased.EmailBackend"
-DATABASE = {"ENGINE": "django.db.backends.sqlite3", "NAME": "db.sqlite3"}
+SQLITE = {"ENGINE": "django.db.backends.sqlite3", "NAME": "db.sqlite3"}
+SQLITE["OPTIONS"] = {"init_command": "pragma synchronous=off", "transaction_mode": "IMMEDIATE"}
 CONTRIB = ["admin", "auth", "contenttypes", "messages", "sessions"]
 
 
@@ -29,7 +30,7 @@ def configure():
             *["stonelog.django", "store"],
         ],
         TASKS={"default": {"BACKEND": "stonelog.django.StonelogBackend", "OPTIONS": options}},
-        DATABASES={"default": {**DATABASE, "OPTIONS": {"init_command": "pragma synchronous=off"}}},
+        DATABASES={"default": json.loads(os.environ.get("DATABASE", "null")) or SQLITE},
         MIDDLEWARE=[
             "django.contrib.sessions.middleware.SessionMiddleware",
             "django.contrib.auth.middleware.AuthenticationMiddleware",

@@ -6,6 +6,7 @@ Invariant: only this command sets the time limit of a queue, so no sender can re
 from __future__ import annotations
 
 import argparse
+import contextlib
 import sys
 from typing import Any
 
@@ -55,7 +56,13 @@ class Command(BaseCommand):  # type: ignore[misc]
 
     def _supervise(self, backend: StonelogBackend, names: list[str], options: Any) -> None:
         if backend._options.stores_results:
-            _check_table()
+            _check_table(_table.rows(), "The table of results")
+        if (outbox := backend._outbox) is not None:
+            _check_table(outbox.rows(), "The table of the outbox")
+            if not options["queue"] and not backend.queues:
+                # A queue may be missing only because nobody could create it.
+                with contextlib.suppress(db.OperationalError):
+                    names = sorted({*names, *outbox.queue_names()})
         close_connections()
         plan = Plan(
             queues=tuple(_open_for_worker(backend, name) for name in names),
@@ -102,12 +109,12 @@ def _open_for_worker(backend: StonelogBackend, name: str) -> Queue:
     return queue
 
 
-def _check_table() -> None:
-    rows = _table.rows()
+def _check_table(rows: Any, subject: str) -> None:
     try:
         tables = db.connections[rows.db].introspection.table_names()
     except db.OperationalError:
         # The children wait for a database that is locked or down, and say so.
         return
     if rows.model._meta.db_table not in tables:
-        raise CommandError("The table of results is missing. Run `manage.py migrate`.")
+        flag = f" --database {rows.db}" * (rows.db != db.DEFAULT_DB_ALIAS)
+        raise CommandError(f"{subject} is missing. Run `manage.py migrate{flag}`.")

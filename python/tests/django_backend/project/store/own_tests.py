@@ -3,7 +3,7 @@
 import contextlib
 import os
 import tempfile
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from unittest import mock
 
 from django.conf import settings
@@ -50,6 +50,26 @@ class Cases:
         with mock.patch("django.utils.timezone.now", return_value=due):
             assert (work(result), result.status) == (["later"], "SUCCESSFUL")
 
+    def test_run_after_follows_a_clock_in_any_year(self):
+        for year, delay in (2024, timedelta(days=3)), (2070, timedelta(microseconds=1)):
+            now = datetime(year, 1, 1, tzinfo=UTC)
+            with mock.patch("django.utils.timezone.now", return_value=now) as clock:
+                later = tasks.greet.using(run_after=now + delay)
+                later.enqueue("outside")
+                with transaction.atomic():
+                    later.enqueue("inside")
+                tasks.greet.using(run_after=now).enqueue("due")
+                assert work() == ["due"]
+                clock.return_value += delay
+                assert work() == ["outside", "inside"]
+
+    def test_tasks_run_in_the_order_of_production(self):
+        for name in "ac":
+            with transaction.atomic():
+                tasks.greet.enqueue(name)
+            tasks.greet.enqueue(chr(ord(name) + 1))
+        assert work() == list("abcd")
+
     def test_a_transaction_holds_its_tasks_back(self):
         with transaction.atomic():
             tasks.greet.enqueue("kept")
@@ -60,12 +80,19 @@ class Cases:
         assert work() == ["kept"]
 
     def test_one_leaves_a_task_behind(self):
-        assert work() == []
+        self.assert_queues_are_empty()
+        tasks.sign_up.enqueue(None)
+        work()
+        tasks.greet.using(run_after=timezone.now() + timedelta(days=1)).enqueue("delayed")
         tasks.greet.enqueue("left")
+
+    def assert_queues_are_empty(self):
+        assert work() == []
+        assert list(tasks.greet.get_backend()._named.open("default").jobs()) == []
 
     def test_another_leaves_one_behind_with_other_options(self):
         with with_options(RETRIES=1):
-            assert work() == []
+            self.assert_queues_are_empty()
             tasks.greet.enqueue("left")
 
     def test_it_can_choose_a_directory(self):
@@ -88,10 +115,17 @@ class InTransaction(Cases, TestCase):
             tasks.greet.enqueue("of the class")
 
     def test_captured_hooks_push_only_once(self):
+        with transaction.atomic():
+            tasks.greet.enqueue("earlier")
         with self.captureOnCommitCallbacks(execute=True), transaction.atomic():
             tasks.greet.enqueue("once")
-        assert work() == ["once"]
+        assert work() == ["earlier", "once"]
 
 
 class WithCommits(Cases, TransactionTestCase):
-    pass
+    def test_a_task_of_a_manual_transaction_runs(self):
+        transaction.set_autocommit(False)
+        tasks.greet.enqueue("by hand")
+        transaction.commit()
+        transaction.set_autocommit(True)
+        assert work() == ["by hand"]

@@ -15,6 +15,11 @@ def greet(name):
 
 
 @task()
+def welcome(name, padding):
+    note(name, User.objects.filter(username=name).exists())
+
+
+@task()
 def wait():
     note(os.getpid())
     wait_for_go()
