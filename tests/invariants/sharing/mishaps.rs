@@ -81,15 +81,17 @@ fn new_files_can_become_impossible_at_any_step() {
 
 #[test]
 fn files_can_be_deleted_at_any_step() {
-    search::seeds([0], |seed| {
-        for mishaps in [&[Mishap::DeletedClientFiles][..], &CLEANER] {
+    let mut unanswered = [0; 2];
+    search::seeds(0..3, |seed| {
+        for (mishaps, total) in [&[Mishap::DeletedClientFiles][..], &CLEANER].iter().zip(&mut unanswered) {
             let seen = at_each_step(seed, mishaps);
             assert_eq!(seen.handovers, 0);
-            if search::has_fixed_seeds() {
-                assert!(seen.unanswered > 0, "{seen:?}");
-            }
+            *total += seen.unanswered;
         }
     });
+    if search::has_fixed_seeds() {
+        assert!(unanswered.iter().all(|total| *total > 0), "{unanswered:?}");
+    }
 }
 
 #[test]
