@@ -5,12 +5,76 @@ on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
 
 permissions:
   contents: read
 
 jobs:
+  lints:
+    if: github.event_name != 'schedule'
+    runs-on: ubuntu-latest
+    timeout-minutes: 45
+    env:
+      CARGO_INCREMENTAL: 0
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup update stable --no-self-update
+      - uses: Swatinem/rust-cache@v2
+        with:
+          workspaces: |
+            .
+            openraft
+      - uses: mamba-org/setup-micromamba@v2
+      - name: Formatting
+        run: |
+          cargo fmt --all -- --check
+          for package in benches/kafka benches/peers openraft python server/fuzz; do
+            cargo fmt --manifest-path "$package/Cargo.toml" -- --check
+          done
+      - run: cargo clippy --workspace --all-targets -- -D warnings
+      - run: cargo clippy --manifest-path openraft/Cargo.toml --all-targets -- -D warnings
+      - run: cargo doc --workspace --no-deps
+        env:
+          RUSTDOCFLAGS: -D warnings
+      - run: .ci/lint
+      - name: The hosted workflows
+        run: |
+          source .ci/setup
+          from_conda actionlint actionlint
+          actionlint .github/workflows/*.yml
+      - name: The released names
+        run: |
+          sha256sum --check --quiet .ci/released.sha256
+          python3 tests/releases/names check rust c
+
+  # Each run has new seeds. Its output has the command that repeats each failure.
+  search:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-latest
+    timeout-minutes: 240
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup update stable --no-self-update
+      - uses: Swatinem/rust-cache@v2
+        with:
+          cache-on-failure: true
+          workspaces: |
+            .
+            openraft
+      - run: .ci/search 120
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: search
+          path: |
+            target/search
+            tests/fuzz/artifacts
+
   test:
+    if: github.event_name != 'schedule'
     strategy:
       fail-fast: false
       matrix:
@@ -23,6 +87,11 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: rustup update stable --no-self-update
+      - uses: Swatinem/rust-cache@v2
+        with:
+          workspaces: |
+            .
+            openraft
       - if: runner.os != 'Windows'
         run: |
           cargo run --example crash
@@ -36,6 +105,7 @@ jobs:
           -p log-repair --features stonelog-unit/core --tests
 
   wheel:
+    if: github.event_name != 'schedule'
     strategy:
       fail-fast: false
       matrix:
@@ -52,6 +122,7 @@ jobs:
         with:
           args: --release --locked --manifest-path python/Cargo.toml --out dist
           manylinux: auto
+          sccache: true
       - run: pip install pytest flask gunicorn gevent
       - run: pip install --no-index --find-links dist stonelog
       - run: >-
