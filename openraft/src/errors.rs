@@ -9,6 +9,7 @@ use std::path::Path;
 
 const REPLACE: &str = "remove this node from the membership, and add an empty node with a new id. Do not wipe \
                        and restart it: that can lose committed entries";
+const CHECK: &str = "`LogStore::check_request` finds such a request before it can stop a node";
 
 fn error(kind: ErrorKind, directory: &Path, what: impl Display) -> io::Error {
     io::Error::new(kind, format!("the Raft log in {} {what}", directory.display()))
@@ -55,6 +56,14 @@ pub(crate) fn newer(directory: &Path, version: u8) -> io::Error {
     error(ErrorKind::Unsupported, directory, what)
 }
 
+pub(crate) fn other_encoding(directory: &Path, stored: &str, given: &str) -> io::Error {
+    let what = format!(
+        "has the encoding `{stored}`, but this program uses `{given}`. Open it with its own encoding. To \
+         change the encoding, copy the entries and the vote into a new store"
+    );
+    error(ErrorKind::InvalidInput, directory, what)
+}
+
 pub(crate) fn stopped(directory: &Path) -> io::Error {
     error(ErrorKind::Other, directory, "has stopped, because an earlier write failed. Open it again")
 }
@@ -66,6 +75,28 @@ pub(crate) fn gap(directory: &Path, what: impl Display) -> io::Error {
 
 pub(crate) fn unencodable(directory: &Path, what: impl Display, cause: impl Display) -> io::Error {
     let what = format!("cannot encode {what}: {cause}. Check `Serialize` of its type");
+    error(ErrorKind::InvalidInput, directory, what)
+}
+
+pub(crate) fn unreadable(
+    directory: &Path,
+    what: impl Display,
+    encoding: &str,
+    cause: impl Display,
+) -> io::Error {
+    let what = format!(
+        "refuses {what}, because the encoding `{encoding}` could not read it back: {cause}. Change its type, \
+         or use another `Encoding`. {CHECK}"
+    );
+    error(ErrorKind::InvalidInput, directory, what)
+}
+
+pub(crate) fn too_large(directory: &Path, what: impl Display, bytes: usize, limit: usize) -> io::Error {
+    let what = format!(
+        "refuses {what}, because it needs {bytes} bytes, and `max_record_bytes` is {limit}. Split the request, \
+         or raise that option on all nodes. Without `serde_bytes`, a `Vec<u8>` can need twice its length or \
+         more. {CHECK}"
+    );
     error(ErrorKind::InvalidInput, directory, what)
 }
 

@@ -13,6 +13,7 @@
 #[cfg(not(any(feature = "v0_9", feature = "v0_10")))]
 compile_error!("stonelog-openraft needs the feature `v0_10` or `v0_9`, for your version of openraft");
 
+mod encoding;
 mod errors;
 mod format;
 mod open;
@@ -24,6 +25,7 @@ mod v0_10;
 #[cfg(feature = "v0_9")]
 mod v0_9;
 
+pub use encoding::{Encoding, MessagePack};
 /// The log that the store is built on. It has `Options` and `Journal`.
 pub use stonelog;
 pub use store::LogStore;

@@ -9,7 +9,7 @@ use std::path::Path;
 use stonelog::{AutoRepair, DamagePolicy, Durability, Error, Log, Options, Retention};
 
 use crate::errors;
-use crate::format::{MARKER, Marker};
+use crate::format::{BadMarker, MARKER, Marker, VERSION};
 
 /// What an interrupted first opening leaves, and what a new filesystem has.
 const HARMLESS: [&str; 3] = ["LOCK", "MANIFEST.next", "lost+found"];
@@ -17,11 +17,13 @@ const HARMLESS: [&str; 3] = ["LOCK", "MANIFEST.next", "lost+found"];
 #[derive(Debug, PartialEq, Eq)]
 enum Found {
     Store,
+    /// The marker has an older version.
+    OlderStore,
     /// The log was never used. A crash can come between its creation and the marker.
     NewLog,
 }
 
-pub(crate) fn open(directory: &Path, options: Options) -> io::Result<Log> {
+pub(crate) fn open(directory: &Path, options: Options, encoding: &str) -> io::Result<Log> {
     let options = options
         .durability(Durability::Always)
         .write_through(false)
@@ -30,22 +32,23 @@ pub(crate) fn open(directory: &Path, options: Options) -> io::Result<Log> {
         .on_damage(DamagePolicy::Refuse)
         .readers_see_appended(false)
         .verify_reads(true);
-    look(directory, &options)?;
+    look(directory, &options, encoding)?;
     let log = options.first_offset(0).open(directory).map_err(|error| errors::of_log(directory, error))?;
-    if check(directory, &log)? == Found::NewLog {
-        log.put_meta(MARKER, Marker::encode(0)).map_err(|error| errors::of_log(directory, error))?;
+    if check(directory, &log, encoding)? != Found::Store {
+        let marker = Marker::encode(log.offsets().start, encoding);
+        log.put_meta(MARKER, marker).map_err(|error| errors::of_log(directory, error))?;
     }
     Ok(log)
 }
 
 /// Checks the directory without a write.
-fn look(directory: &Path, options: &Options) -> io::Result<()> {
+fn look(directory: &Path, options: &Options, encoding: &str) -> io::Result<()> {
     let names = options.file_names(directory)?;
     if names.iter().any(|name| name == "repair") {
         return Err(errors::repaired(directory));
     }
     match options.clone().open_read_only(directory) {
-        Ok(log) => check(directory, &log).map(drop),
+        Ok(log) => check(directory, &log, encoding).map(drop),
         // A new log beside the files of another store would forget that store's vote.
         Err(Error::NoLog { .. }) => {
             let is_foreign = |name: &&String| !name.starts_with('.') && !HARMLESS.contains(&name.as_str());
@@ -60,7 +63,7 @@ fn look(directory: &Path, options: &Options) -> io::Result<()> {
     }
 }
 
-fn check(directory: &Path, log: &Log) -> io::Result<Found> {
+fn check(directory: &Path, log: &Log, encoding: &str) -> io::Result<Found> {
     let offsets = log.offsets();
     let Some(marker) = log.meta(MARKER)? else {
         if offsets == (0..0) && log.meta_keys("")?.is_empty() {
@@ -68,17 +71,20 @@ fn check(directory: &Path, log: &Log) -> io::Result<Found> {
         }
         return Err(errors::no_store(directory, format!("a log without the named value `{MARKER}`")));
     };
-    match Marker::decode(&marker) {
-        Marker::Start(start) if start == offsets.start => {}
-        Marker::Start(start) => {
-            let what = format!("it begins at entry {}, but should begin at entry {start}", offsets.start);
-            return Err(errors::lost(directory, what));
-        }
-        Marker::NewerVersion(version) => return Err(errors::newer(directory, version)),
-        Marker::Malformed => return Err(errors::no_store(directory, format!("a malformed `{MARKER}`"))),
+    let marker = Marker::decode(&marker).map_err(|bad| match bad {
+        BadMarker::NewerVersion(version) => errors::newer(directory, version),
+        BadMarker::Malformed => errors::no_store(directory, format!("a malformed `{MARKER}`")),
+    })?;
+    if marker.start != offsets.start {
+        let what =
+            format!("it begins at entry {}, but should begin at entry {}", offsets.start, marker.start);
+        return Err(errors::lost(directory, what));
     }
-    match log.lost_offsets().first() {
-        Some(lost) => Err(errors::lost(directory, format!("a repair has given up the entries {lost:?}"))),
-        None => Ok(Found::Store),
+    if let Some(lost) = log.lost_offsets().first() {
+        return Err(errors::lost(directory, format!("a repair has given up the entries {lost:?}")));
     }
+    if marker.encoding != encoding {
+        return Err(errors::other_encoding(directory, marker.encoding, encoding));
+    }
+    Ok(if marker.version < VERSION { Found::OlderStore } else { Found::Store })
 }

@@ -4,6 +4,7 @@
 //! removal reaches the [`Tail`] before the log, and an append after it, so the log has all that the
 //! tail lists.
 
+use std::collections::BTreeMap;
 use std::marker::PhantomData;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -12,31 +13,49 @@ use std::{fmt, io};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use stonelog::{Change, Follower, Log, Options, Ticket};
+use stonelog::{Change, Log, Options, Ticket};
 
-use crate::format::{self, COMMITTED, MARKER, Marker, PURGED, VOTE};
+use crate::encoding::{Encoding, MessagePack};
+use crate::format::{COMMITTED, MARKER, Marker, PROOF, PURGED, VOTE};
+use crate::read::Cursor;
 use crate::tail::{Encoded, Tail};
 use crate::{errors, open};
 
-/// openraft's `RaftLogStorage`, and its `RaftLogReader`, for the type configuration `C`.
+/// What [`LogStore::check_request`] allows for the log id, which a request does not have yet.
+const LOG_ID_BYTES: usize = 512;
+
+/// openraft's `RaftLogStorage`, and its `RaftLogReader`, for the type configuration `C` and the
+/// [`Encoding`] `E`.
 ///
-/// Clones use the same store. While openraft has one, use the others only to read entries and the vote.
+/// Clones use the same store. While openraft has one, use the others only to check requests, and to
+/// read entries and the vote.
 ///
 /// Dropping the last clone closes the store, and blocks until that is done. To avoid that, or to see
 /// an error, call [`LogStore::close`] first.
-pub struct LogStore<C> {
-    pub(crate) shared: Arc<Shared>,
-    /// Where the last read from the disk ended, and the tail's `removals` at that time.
-    pub(crate) cursor: Option<(Follower, u64)>,
+pub struct LogStore<C, E = MessagePack> {
+    pub(crate) shared: Arc<Shared<E>>,
+    pub(crate) cursor: Option<Cursor>,
     config: PhantomData<fn() -> C>,
 }
 
-pub(crate) struct Shared {
+pub(crate) struct Shared<E> {
     pub(crate) log: Log,
     pub(crate) directory: PathBuf,
+    encoding: E,
     tail: Mutex<Tail>,
     /// The log shows a lazy value only when it is durable.
     committed: Mutex<Option<Vec<u8>>>,
+    /// `None` once a vote has replaced the one that the opening found.
+    #[cfg(feature = "v0_9")]
+    opening: Mutex<Option<Opening>>,
+}
+
+/// What the opening found beside the vote.
+#[cfg(feature = "v0_9")]
+#[derive(Clone)]
+struct Opening {
+    committed: Option<Vec<u8>>,
+    end: u64,
 }
 
 /// Encoded entries with consecutive indexes.
@@ -63,17 +82,58 @@ impl<C> LogStore<C> {
     /// `retention`, `auto_repair`, `on_damage`, `readers_see_appended`, `verify_reads` and
     /// `first_offset`.
     ///
+    /// Opening a store of version 0.1.8 upgrades it. That version then refuses the store.
+    ///
     /// # Errors
     /// `InvalidData` if the store is damaged, has lost data or was repaired, or if the directory
-    /// holds something else. `Unsupported` if a newer version wrote it. These change no file. Other
-    /// errors are those of [`Options::open`], such as `StorageFull`.
+    /// holds something else. `Unsupported` if a newer version wrote it. `InvalidInput` if it has another
+    /// encoding. These change no file. Other errors are those of [`Options::open`], such as
+    /// `StorageFull`.
     pub fn open_with(directory: impl AsRef<Path>, options: Options) -> io::Result<LogStore<C>> {
+        LogStore::open_with_encoding(directory, options, MessagePack)
+    }
+}
+
+impl<C, E: Encoding> LogStore<C, E> {
+    /// Like [`LogStore::open_with`], with your own [`Encoding`]. A store keeps the encoding with which
+    /// it was created.
+    ///
+    /// # Errors
+    /// See [`LogStore::open_with`].
+    pub fn open_with_encoding(
+        directory: impl AsRef<Path>,
+        options: Options,
+        encoding: E,
+    ) -> io::Result<LogStore<C, E>> {
         let directory = directory.as_ref().to_path_buf();
-        let log = open::open(&directory, options)?;
-        let tail = Mutex::new(Tail::new(log.offsets()));
-        let committed = Mutex::new(log.meta(COMMITTED)?);
-        let shared = Arc::new(Shared { log, directory, tail, committed });
-        Ok(LogStore { shared, cursor: None, config: PhantomData })
+        let log = open::open(&directory, options, E::NAME)?;
+        let committed = log.meta(COMMITTED)?;
+        let shared = Shared {
+            #[cfg(feature = "v0_9")]
+            opening: Mutex::new(Some(Opening { committed: committed.clone(), end: log.offsets().end })),
+            committed: Mutex::new(committed),
+            tail: Mutex::new(Tail::new(log.offsets())),
+            log,
+            directory,
+            encoding,
+        };
+        Ok(LogStore { shared: Arc::new(shared), cursor: None, config: PhantomData })
+    }
+
+    /// Checks that the store would accept an entry with `request`, and stores nothing. Call it on a
+    /// clone before `Raft::client_write`, because openraft stops the node if the store refuses an entry.
+    ///
+    /// The check encodes and decodes the request. It allows 512 bytes for the entry's log id. If you
+    /// have your own type of entry, pass a whole entry.
+    ///
+    /// # Errors
+    /// `InvalidInput` if the request cannot be encoded, cannot be decoded again, or does not fit into
+    /// `max_record_bytes`.
+    pub fn check_request<T: Serialize + DeserializeOwned>(&self, request: &T) -> io::Result<()> {
+        // An encoding can limit the depth of a value, so nest the request as an entry does.
+        type Nested<T> = BTreeMap<String, BTreeMap<String, T>>;
+        let nested = BTreeMap::from([("payload", BTreeMap::from([("Normal", request)]))]);
+        self.shared.encode_record::<Nested<T>>("the request", &nested, LOG_ID_BYTES).map(drop)
     }
 
     /// Saves the committed id, and unlocks the directory. Call it on a clone, after `Raft::shutdown`.
@@ -105,23 +165,23 @@ impl<C> LogStore<C> {
     }
 }
 
-impl Shared {
+impl<E: Encoding> Shared<E> {
     pub(crate) fn tail(&self) -> MutexGuard<'_, Tail> {
-        self.tail.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.tail)
     }
 
     pub(crate) fn failed(&self, error: stonelog::Error) -> io::Error {
         errors::of_log(&self.directory, error)
     }
 
-    pub(crate) fn batch<E: Serialize>(
+    pub(crate) fn batch<T: Serialize + DeserializeOwned>(
         &self,
-        entries: impl IntoIterator<Item = E>,
-        index_of: impl Fn(&E) -> u64,
+        entries: impl IntoIterator<Item = T>,
+        index_of: impl Fn(&T) -> u64,
     ) -> io::Result<Batch> {
         let indexes = self.tail().indexes();
         // A snapshot has replaced these entries. The suite of 0.9 appends one.
-        let is_purged = |entry: &E| index_of(entry) < indexes.start && self.has_purged();
+        let is_purged = |entry: &T| index_of(entry) < indexes.start && self.has_purged();
         let mut entries = entries.into_iter().skip_while(is_purged).peekable();
         let first = entries.peek().map_or(indexes.end, &index_of);
         let mut batch = Batch { first, entries: Vec::new() };
@@ -131,7 +191,7 @@ impl Shared {
             if index != expected {
                 return Err(self.misplaced(index, expected));
             }
-            batch.entries.push(self.encode(format_args!("entry {index}"), &entry)?.into());
+            batch.entries.push(self.encode_record::<T>(format_args!("entry {index}"), &entry, 0)?.into());
         }
         Ok(batch)
     }
@@ -161,17 +221,31 @@ impl Shared {
         Ok(ticket)
     }
 
-    pub(crate) async fn save_vote(&self, vote: &impl Serialize) -> io::Result<()> {
+    pub(crate) async fn save_vote(&self, vote: &(impl Serialize + DeserializeOwned)) -> io::Result<()> {
         let change = Change::values().put(VOTE, self.encode("the vote", vote)?);
-        self.change(change).await
+        self.change(change).await?;
+        #[cfg(feature = "v0_9")]
+        lock(&self.opening).take();
+        // Damage in the last edit of the MANIFEST looks like a torn write, and would bring back the
+        // previous vote. Any later edit proves that this vote was durable.
+        self.change(Change::values().remove(PROOF)).await
+    }
+
+    /// Whether the vote is still the one that the opening found, and that opening found entries
+    /// beyond the committed id. A crash can lose that id, so these entries may be committed too.
+    #[cfg(feature = "v0_9")]
+    pub(crate) fn committed_may_lag<T: DeserializeOwned>(&self, index_of: fn(&T) -> u64) -> io::Result<bool> {
+        let Some(Opening { committed, end }) = lock(&self.opening).clone() else { return Ok(false) };
+        let id = self.decode_committed(committed)?;
+        Ok(id.as_ref().map(index_of) != end.checked_sub(1))
     }
 
     /// Does not wait. The id becomes durable with the next vote, truncation, purge or close.
-    pub(crate) fn save_committed(&self, id: &impl Serialize) -> io::Result<()> {
+    pub(crate) fn save_committed(&self, id: &(impl Serialize + DeserializeOwned)) -> io::Result<()> {
         let id = self.encode("the committed id", id)?;
         // A lost id only lags, and the change that would have stored it reports the error.
         drop(self.log.start(Change::values().put(COMMITTED, id.clone()).lazy())?);
-        *self.committed.lock().unwrap_or_else(PoisonError::into_inner) = Some(id);
+        *lock(&self.committed) = Some(id);
         Ok(())
     }
 
@@ -186,7 +260,7 @@ impl Shared {
     }
 
     /// Removes the entry `index`, whose id is `id`, and all earlier ones.
-    pub(crate) async fn purge(&self, index: u64, id: &impl Serialize) -> io::Result<()> {
+    pub(crate) async fn purge(&self, index: u64, id: &(impl Serialize + DeserializeOwned)) -> io::Result<()> {
         let indexes = self.tail().indexes();
         let start = index.saturating_add(1);
         if start <= indexes.start && self.has_purged() {
@@ -207,7 +281,7 @@ impl Shared {
     async fn remove(&self, kept: Range<u64>, change: Change) -> io::Result<()> {
         self.check()?;
         self.tail().keep(kept.clone());
-        self.change(change.put(MARKER, Marker::encode(kept.start))).await
+        self.change(change.put(MARKER, Marker::encode(kept.start, E::NAME))).await
     }
 
     async fn change(&self, change: Change) -> io::Result<()> {
@@ -230,28 +304,64 @@ impl Shared {
 
     /// Returns the committed id, unless its entry has not arrived. openraft could not apply that.
     pub(crate) fn committed<T: DeserializeOwned>(&self, index_of: fn(&T) -> u64) -> io::Result<Option<T>> {
-        let saved = self.committed.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let Some(saved) = saved else { return Ok(None) };
-        let id: Option<T> = self.decode(format_args!("`{COMMITTED}`"), &saved)?;
+        let saved = lock(&self.committed).clone();
+        let id = self.decode_committed(saved)?;
         Ok(id.filter(|id| index_of(id) < self.tail().indexes().end))
     }
 
-    fn encode(&self, what: impl fmt::Display, value: &impl Serialize) -> io::Result<Vec<u8>> {
-        format::encode(value).map_err(|cause| errors::unencodable(&self.directory, what, cause))
+    fn decode_committed<T: DeserializeOwned>(&self, saved: Option<Vec<u8>>) -> io::Result<Option<T>> {
+        saved.map_or(Ok(None), |saved| self.decode(format_args!("`{COMMITTED}`"), &saved))
+    }
+
+    fn encode<T: Serialize + DeserializeOwned>(&self, what: &str, value: &T) -> io::Result<Vec<u8>> {
+        let bytes = self.bytes_of(what, value)?;
+        self.check_readable::<T>(what, &bytes)?;
+        Ok(bytes)
+    }
+
+    /// Returns bytes that can be read as a `T`, and that leave `spare_bytes` in a record.
+    fn encode_record<T: DeserializeOwned>(
+        &self,
+        what: impl fmt::Display,
+        value: &impl Serialize,
+        spare_bytes: usize,
+    ) -> io::Result<Vec<u8>> {
+        let bytes = self.bytes_of(&what, value)?;
+        let needed = bytes.len() + spare_bytes;
+        let limit = self.log.max_record_bytes() as usize;
+        if needed > limit {
+            return Err(errors::too_large(&self.directory, what, needed, limit));
+        }
+        self.check_readable::<T>(what, &bytes)?;
+        Ok(bytes)
+    }
+
+    fn bytes_of(&self, what: impl fmt::Display, value: &impl Serialize) -> io::Result<Vec<u8>> {
+        self.encoding.encode(value).map_err(|cause| errors::unencodable(&self.directory, what, cause))
+    }
+
+    /// A stored value that cannot be read would keep the node from starting again.
+    fn check_readable<T: DeserializeOwned>(&self, what: impl fmt::Display, bytes: &[u8]) -> io::Result<()> {
+        let decoded = self.encoding.decode::<T>(bytes);
+        decoded.map(drop).map_err(|cause| errors::unreadable(&self.directory, what, E::NAME, cause))
     }
 
     pub(crate) fn decode<T: DeserializeOwned>(&self, what: impl fmt::Display, bytes: &[u8]) -> io::Result<T> {
-        format::decode(bytes).map_err(|cause| errors::undecodable(&self.directory, what, cause))
+        self.encoding.decode(bytes).map_err(|cause| errors::undecodable(&self.directory, what, cause))
     }
 }
 
-impl<C> Clone for LogStore<C> {
-    fn clone(&self) -> LogStore<C> {
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl<C, E> Clone for LogStore<C, E> {
+    fn clone(&self) -> LogStore<C, E> {
         LogStore { shared: self.shared.clone(), cursor: None, config: PhantomData }
     }
 }
 
-impl<C> fmt::Debug for LogStore<C> {
+impl<C, E> fmt::Debug for LogStore<C, E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("LogStore").field("directory", &self.shared.directory).finish_non_exhaustive()
     }

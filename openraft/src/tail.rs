@@ -21,6 +21,8 @@ pub(crate) struct Tail {
 
 /// Where the entries of one read are.
 pub(crate) struct Plan {
+    /// The store begins here.
+    pub(crate) first_index: u64,
     pub(crate) on_disk: Range<u64>,
     /// These follow the entries on disk.
     pub(crate) in_memory: Vec<Encoded>,
@@ -76,6 +78,7 @@ impl Tail {
         let first = self.first_in_memory();
         let place = |index: u64| index.saturating_sub(first) as usize;
         Plan {
+            first_index: self.indexes.start,
             on_disk: start..first.clamp(start, end),
             in_memory: self.newest.range(place(start)..place(end)).cloned().collect(),
             removals: self.removals,

@@ -9,11 +9,12 @@ use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::type_config::alias::{LogIdOf, VoteOf};
 use openraft::{LogIdOptionExt, OptionalSend, RaftTypeConfig};
 
+use crate::encoding::Encoding;
 use crate::format::{PURGED, VOTE};
 use crate::read::{MESSAGE_BYTES, bounds};
 use crate::store::LogStore;
 
-impl<C: RaftTypeConfig> RaftLogReader<C> for LogStore<C> {
+impl<C: RaftTypeConfig, E: Encoding> RaftLogReader<C> for LogStore<C, E> {
     async fn try_get_log_entries<R>(&mut self, range: R) -> io::Result<Vec<C::Entry>>
     where
         R: RangeBounds<u64> + Clone + Debug + OptionalSend,
@@ -31,11 +32,11 @@ impl<C: RaftTypeConfig> RaftLogReader<C> for LogStore<C> {
 }
 
 // The bound can fail only with openraft's feature `single-threaded`.
-impl<C: RaftTypeConfig> RaftLogStorage<C> for LogStore<C>
+impl<C: RaftTypeConfig, E: Encoding> RaftLogStorage<C> for LogStore<C, E>
 where
     IOFlushed<C>: Send,
 {
-    type LogReader = LogStore<C>;
+    type LogReader = LogStore<C, E>;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<C>> {
         let last_purged_log_id = self.shared.value(PURGED)?;
@@ -44,7 +45,7 @@ where
         Ok(LogState { last_purged_log_id, last_log_id })
     }
 
-    async fn get_log_reader(&mut self) -> LogStore<C> {
+    async fn get_log_reader(&mut self) -> LogStore<C, E> {
         self.clone()
     }
 

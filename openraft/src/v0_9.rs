@@ -1,4 +1,4 @@
-//! The traits of openraft 0.9. Invariant: this module only translates, and decides nothing.
+//! The traits of openraft 0.9. Invariant: this module only translates, except in `read_vote`.
 
 use std::fmt::Debug;
 use std::io;
@@ -9,6 +9,7 @@ use openraft_0_9::{
     ErrorSubject, ErrorVerb, LogId, NodeId, OptionalSend, RaftLogId, RaftTypeConfig, StorageError, Vote,
 };
 
+use crate::encoding::Encoding;
 use crate::format::{PURGED, VOTE};
 use crate::read::{MESSAGE_BYTES, bounds};
 use crate::store::LogStore;
@@ -23,7 +24,7 @@ fn writing<N: NodeId>(subject: ErrorSubject<N>) -> impl FnOnce(io::Error) -> Sto
     |error| StorageError::from_io_error(subject, ErrorVerb::Write, error)
 }
 
-impl<C: RaftTypeConfig> RaftLogReader<C> for LogStore<C> {
+impl<C: RaftTypeConfig, E: Encoding> RaftLogReader<C> for LogStore<C, E> {
     async fn try_get_log_entries<R>(&mut self, range: R) -> Result<Vec<C::Entry>, C>
     where
         R: RangeBounds<u64> + Clone + Debug + OptionalSend,
@@ -37,11 +38,11 @@ impl<C: RaftTypeConfig> RaftLogReader<C> for LogStore<C> {
 }
 
 // The bound can fail only with openraft's feature `singlethreaded`.
-impl<C: RaftTypeConfig> RaftLogStorage<C> for LogStore<C>
+impl<C: RaftTypeConfig, E: Encoding> RaftLogStorage<C> for LogStore<C, E>
 where
     LogFlushed<C>: Send,
 {
-    type LogReader = LogStore<C>;
+    type LogReader = LogStore<C, E>;
 
     async fn get_log_state(&mut self) -> Result<LogState<C>, C> {
         let last_purged_log_id = self.shared.value(PURGED).map_err(reading(ErrorSubject::Logs))?;
@@ -50,7 +51,7 @@ where
         Ok(LogState { last_purged_log_id, last_log_id })
     }
 
-    async fn get_log_reader(&mut self) -> LogStore<C> {
+    async fn get_log_reader(&mut self) -> LogStore<C, E> {
         self.clone()
     }
 
@@ -58,8 +59,15 @@ where
         self.shared.save_vote(vote).await.map_err(writing(ErrorSubject::Vote))
     }
 
+    /// In 0.9, a node with its own committed vote resumes as the leader, and serves reads from the stored
+    /// committed id. If that id may lag, the vote is reported as not committed, which forces an election.
+    /// 0.10 does the same by itself.
     async fn read_vote(&mut self) -> Result<Option<Vote<C::NodeId>>, C> {
-        self.shared.value(VOTE).map_err(reading(ErrorSubject::Vote))
+        // In this order, a vote that openraft saves meanwhile cannot make the old one look safe.
+        let may_lag = self.shared.committed_may_lag(|id: &LogId<C::NodeId>| id.index);
+        let may_lag = may_lag.map_err(reading(ErrorSubject::Vote))?;
+        let vote = self.shared.value::<Vote<C::NodeId>>(VOTE).map_err(reading(ErrorSubject::Vote))?;
+        Ok(vote.map(|vote| Vote { committed: vote.committed && !may_lag, ..vote }))
     }
 
     async fn save_committed(&mut self, committed: Option<LogId<C::NodeId>>) -> Result<(), C> {

@@ -66,4 +66,10 @@ impl Log {
     pub fn lost_offsets(&self) -> Vec<Range<u64>> {
         self.handle.core.shared.view().lost.iter().collect()
     }
+
+    /// For `stonelog-openraft`, and not promised: the value of [`Options::max_record_bytes`].
+    #[doc(hidden)]
+    pub fn max_record_bytes(&self) -> u32 {
+        self.handle.core.shared.options.max_record_bytes
+    }
 }

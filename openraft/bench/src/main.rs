@@ -19,6 +19,7 @@ use openraft::entry::RaftEntry;
 use openraft::impls::leader_id_adv::LeaderId;
 use openraft::storage::{RaftLogReader, RaftLogStorage, RaftLogStorageExt};
 use openraft::{Config, EntryPayload, LogId, Raft, ServerState, SnapshotPolicy};
+use rustix::time::{ClockId, clock_gettime};
 use stonelog_openraft::LogStore;
 
 use node::{Entry, Machine, NoNetwork, Put, Types};
@@ -29,6 +30,8 @@ type Outcome<T> = Result<T, Box<dyn Error>>;
 const OLD_ENTRIES: u64 = 200_000;
 /// openraft's default for `max_payload_entries`.
 const MESSAGE_ENTRIES: u64 = 300;
+/// At its start, openraft reads the unapplied entries backwards, this many at a time.
+const SCAN_ENTRIES: u64 = 64;
 
 #[derive(Debug, Clone, Copy)]
 enum Kind {
@@ -89,17 +92,21 @@ async fn write(mut store: impl RaftLogStorage<Types>, clients: u64, time: Durati
     Ok([latencies.len() as f64 / time.as_secs_f64(), p99.as_secs_f64() * 1e6])
 }
 
-/// Reads a reopened store as a leader does for a follower that is far behind. Returns the entries a
-/// second, and the milliseconds of the opening.
-async fn read<S: RaftLogStorage<Types>>(open: impl Fn() -> std::io::Result<S>) -> Outcome<[f64; 2]> {
-    let entry =
-        |index| Entry::new_normal(LogId::new(LeaderId { term: 1, node_id: 1 }, index), Put::new(index));
-    let mut store = open()?;
+fn entry(index: u64) -> Entry {
+    Entry::new_normal(LogId::new(LeaderId { term: 1, node_id: 1 }, index), Put::new(index))
+}
+
+async fn fill(mut store: impl RaftLogStorage<Types>) -> Outcome<()> {
     for first in (0..OLD_ENTRIES).step_by(1000) {
         store.blocking_append((first..first + 1000).map(entry)).await?;
     }
-    drop(store);
+    Ok(())
+}
 
+/// Reads a reopened store as a leader does for a follower that is far behind. Returns the entries a
+/// second, and the milliseconds of the opening.
+async fn read<S: RaftLogStorage<Types>>(open: impl Fn() -> std::io::Result<S>) -> Outcome<[f64; 2]> {
+    fill(open()?).await?;
     let opening = Instant::now();
     let mut reader = open()?.get_log_reader().await;
     let opening = opening.elapsed();
@@ -111,6 +118,25 @@ async fn read<S: RaftLogStorage<Types>>(open: impl Fn() -> std::io::Result<S>) -
         assert_eq!(entries.last(), Some(&entry(next - 1)));
     }
     Ok([OLD_ENTRIES as f64 / reading.elapsed().as_secs_f64(), opening.as_secs_f64() * 1e3])
+}
+
+/// Reads a reopened store forwards, and then backwards. Returns the milliseconds of processor time.
+async fn scan<S: RaftLogStorage<Types>>(open: impl Fn() -> std::io::Result<S>) -> Outcome<[f64; 2]> {
+    let processor_time = || Duration::try_from(clock_gettime(ClockId::ProcessCPUTime));
+    fill(open()?).await?;
+    let mut firsts: Vec<u64> = (0..OLD_ENTRIES).step_by(SCAN_ENTRIES as usize).collect();
+    let mut times = [0.0; 2];
+    for time in &mut times {
+        let mut reader = open()?.get_log_reader().await;
+        let before = processor_time()?;
+        for &first in &firsts {
+            let entries = reader.try_get_log_entries(first..first + SCAN_ENTRIES).await?;
+            assert_eq!(entries.last(), Some(&entry(first + SCAN_ENTRIES - 1)));
+        }
+        *time = (processor_time()? - before).as_secs_f64() * 1e3;
+        firsts.reverse();
+    }
+    Ok(times)
 }
 
 async fn table(
@@ -155,5 +181,8 @@ async fn main() -> Outcome<()> {
     }
     let readers = [Kind::Stonelog, waits[0], Kind::RaftLog(peer::Setting::SmallCache)];
     let run = async |kind| with_store!(kind, directory, |open| read(open).await);
-    table("old entries: entries/s, and the opening in ms", &readers, rounds.get(), run).await
+    table("old entries: entries/s, and the opening in ms", &readers, rounds.get(), run).await?;
+    let run = async |kind| with_store!(kind, directory, |open| scan(open).await);
+    table("old entries: ms of processor time forwards, and backwards", &[Kind::Stonelog], rounds.get(), run)
+        .await
 }

@@ -14,10 +14,11 @@ use openraft::raft::{
     AppendEntriesRequest, AppendResult, SnapshotResponse, StreamAppendResult, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
-use openraft::{BasicNode, RaftNetworkFactory, RaftNetworkV2};
+use openraft::{BasicNode, RaftNetworkFactory, RaftNetworkV2, ReadPolicy};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, to_value};
+use stonelog_openraft::LogStore;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -25,48 +26,79 @@ use crate::machine::{Machine, Put, State, Types, Values};
 use crate::processes::address_file;
 
 type Raft = openraft::Raft<Types, Machine>;
-type Failure = Box<dyn Error + Send + Sync>;
+pub type Failure = Box<dyn Error + Send + Sync>;
 
 #[derive(Serialize, Deserialize)]
-enum Request {
+pub enum Request {
     Append(AppendEntriesRequest<Types>),
     Vote(VoteRequest<Types>),
     Snapshot(VoteOf<Types>, State),
     Put(Put),
+    /// A linearizable read.
+    Get(String),
     /// What this node has applied so far.
     Values,
 }
 
-pub async fn serve(directory: &Path, id: u64, raft: Raft, machine: Machine) -> io::Result<()> {
+pub async fn listen(directory: &Path, id: u64) -> io::Result<TcpListener> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let unfinished = directory.join(format!("{id}.next"));
     std::fs::write(&unfinished, listener.local_addr()?.to_string())?;
     std::fs::rename(unfinished, address_file(directory, id))?;
+    Ok(listener)
+}
+
+pub async fn serve<R, A>(
+    listener: TcpListener,
+    answer: impl FnOnce(R) -> A + Clone + Send + 'static,
+) -> io::Result<()>
+where
+    R: DeserializeOwned + Send,
+    A: Future<Output = Result<Value, Failure>> + Send,
+{
     loop {
         let (mut stream, _) = listener.accept().await?;
-        let raft = raft.clone();
-        let machine = machine.clone();
+        let answer = answer.clone();
         // If the caller has gone, nobody needs the task's error.
         tokio::spawn(async move {
-            let answer = answer(receive(&mut stream).await?, &raft, &machine).await;
+            let answer = answer(receive(&mut stream).await?).await;
             send(&mut stream, &answer.map_err(|error| error.to_string())).await
         });
     }
 }
 
-async fn answer(request: Request, raft: &Raft, machine: &Machine) -> Result<Value, Failure> {
-    Ok(match request {
-        Request::Append(append) => {
-            let appended: StreamAppendResult<Types> = raft.append_entries(append).await?.map_err(Into::into);
-            to_value(appended)?
-        }
-        Request::Vote(vote) => to_value(raft.vote(vote).await?)?,
-        Request::Snapshot(vote, state) => {
-            to_value(raft.install_full_snapshot(vote, state.into_snapshot()).await?)?
-        }
-        Request::Put(put) => to_value(raft.client_write(put).await?.log_id)?,
-        Request::Values => to_value(&machine.state.lock().await.values)?,
-    })
+#[derive(Clone)]
+pub struct Service {
+    pub raft: Raft,
+    pub store: LogStore<Types>,
+    pub machine: Machine,
+}
+
+impl Service {
+    pub async fn answer(self, request: Request) -> Result<Value, Failure> {
+        let Service { raft, store, machine } = self;
+        Ok(match request {
+            Request::Append(append) => {
+                let appended: StreamAppendResult<Types> =
+                    raft.append_entries(append).await?.map_err(Into::into);
+                to_value(appended)?
+            }
+            Request::Vote(vote) => to_value(raft.vote(vote).await?)?,
+            Request::Snapshot(vote, state) => {
+                to_value(raft.install_full_snapshot(vote, state.into_snapshot()).await?)?
+            }
+            Request::Put(put) => {
+                // Without this check, a value that is too large would stop the node.
+                store.check_request(&put)?;
+                to_value(raft.client_write(put).await?.log_id)?
+            }
+            Request::Get(key) => {
+                raft.ensure_linearizable(ReadPolicy::ReadIndex).await?;
+                to_value(machine.state.lock().await.values.get(&key))?
+            }
+            Request::Values => to_value(&machine.state.lock().await.values)?,
+        })
+    }
 }
 
 /// Waits until the node stops, for example after an error of its store.
@@ -97,11 +129,17 @@ pub struct Peers {
     pub directory: PathBuf,
 }
 
+impl Peers {
+    pub fn peer(&self, id: u64) -> Peer {
+        Peer { address_file: address_file(&self.directory, id) }
+    }
+}
+
 impl RaftNetworkFactory<Types> for Peers {
     type Network = Peer;
 
     async fn new_client(&mut self, id: u64, _: &BasicNode) -> Peer {
-        Peer { address_file: address_file(&self.directory, id) }
+        self.peer(id)
     }
 }
 
@@ -110,13 +148,14 @@ pub struct Peer {
 }
 
 impl Peer {
+    pub async fn ask<T: DeserializeOwned>(&self, request: &impl Serialize) -> io::Result<T> {
+        let mut stream = TcpStream::connect(std::fs::read_to_string(&self.address_file)?).await?;
+        send(&mut stream, request).await?;
+        receive::<Result<T, String>>(&mut stream).await?.map_err(io::Error::other)
+    }
+
     async fn call<T: DeserializeOwned>(&self, request: Request) -> Result<T, Unreachable<Types>> {
-        let call = async {
-            let mut stream = TcpStream::connect(std::fs::read_to_string(&self.address_file)?).await?;
-            send(&mut stream, &request).await?;
-            receive::<Result<T, String>>(&mut stream).await?.map_err(io::Error::other)
-        };
-        call.await.map_err(|error| Unreachable::new(&error))
+        self.ask(&request).await.map_err(|error| Unreachable::new(&error))
     }
 }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, ErrorKind, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command};
+use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
@@ -33,16 +33,27 @@ pub fn try_put(directory: &Path, key: &str, value: &str) -> Option<u64> {
     IDS.into_iter().find(|id| call(directory, *id, &request).is_ok())
 }
 
+/// Asks the node `id` for the current value of `key`. Only the leader answers without an error.
+pub fn try_get(directory: &Path, id: u64, key: &str) -> io::Result<Option<String>> {
+    Ok(serde_json::from_value(call(directory, id, &json!({ "Get": key }))?)?)
+}
+
 pub struct Processes {
     program: PathBuf,
+    arguments: Vec<String>,
     directory: PathBuf,
     running: BTreeMap<u64, Child>,
 }
 
 impl Processes {
-    pub fn start(program: &Path, directory: &Path) -> io::Result<Processes> {
-        let mut nodes =
-            Processes { program: program.into(), directory: directory.into(), running: BTreeMap::new() };
+    /// Each node gets `arguments`, and then the directory and its id.
+    pub fn start(program: &Path, arguments: &[&str], directory: &Path) -> io::Result<Processes> {
+        let mut nodes = Processes {
+            program: program.into(),
+            arguments: arguments.iter().map(ToString::to_string).collect(),
+            directory: directory.into(),
+            running: BTreeMap::new(),
+        };
         IDS.into_iter().try_for_each(|id| nodes.revive(id))?;
         Ok(nodes)
     }
@@ -50,8 +61,9 @@ impl Processes {
     /// Starts a node, unless it runs.
     pub fn revive(&mut self, id: u64) -> io::Result<()> {
         if !self.running.contains_key(&id) {
-            let child = Command::new(&self.program).arg(&self.directory).arg(id.to_string()).spawn()?;
-            self.running.insert(id, child);
+            let mut command = Command::new(&self.program);
+            command.args(&self.arguments).arg(&self.directory).arg(id.to_string());
+            self.running.insert(id, command.stdout(Stdio::null()).spawn()?);
         }
         Ok(())
     }
@@ -71,6 +83,11 @@ impl Processes {
     /// Returns the leader that has committed the value.
     pub fn put(&mut self, key: &str, value: &str) -> io::Result<u64> {
         self.wait_for(&format!("a commit of {key}"), |directory| try_put(directory, key, value))
+    }
+
+    pub fn get(&mut self, key: &str) -> io::Result<Option<String>> {
+        let ask = |directory: &Path| IDS.into_iter().find_map(|id| try_get(directory, id, key).ok());
+        self.wait_for(&format!("a read of {key}"), ask)
     }
 
     /// Waits until the node `id` has applied `key`, and returns all its values.

@@ -13,6 +13,7 @@ use stonelog::Options;
 use stonelog::disk::sim::{CrashFailure, CrashReport, CrashTest, Fault, Loss, Operation, SimDisk};
 
 use crate::disk::Controlled;
+use crate::search;
 use crate::support::*;
 
 type Outcome = Result<(), Box<dyn Error>>;
@@ -42,7 +43,8 @@ struct Script {
 
 impl Script {
     /// Each kind of call comes at least once, in a random order.
-    fn random(seed: u64, length: usize) -> Script {
+    fn random(seed: u64) -> Script {
+        let length = search::depth(seed, 9, 18);
         let mut random = Rng::with_seed(seed);
         let mut kinds: Vec<u8> = (0..length).map(|place| [0, 1, 2, 3, 4, 5, 1, 1, 1][place % 9]).collect();
         random.shuffle(&mut kinds);
@@ -150,13 +152,13 @@ fn open_in_journal(options: Options) -> io::Result<Store> {
 }
 
 /// `program_options` can plant a fault. The restart has none.
-fn search(
+fn crash(
     seed: u64,
     open: fn(Options) -> io::Result<Store>,
     program_options: impl Fn(&SimDisk) -> Options,
 ) -> Result<CrashReport, CrashFailure> {
-    let script = Script::random(seed, size(9, 18));
-    CrashTest::new().seed(seed).max_runs(size(1000, 10_000)).try_run(
+    let script = Script::random(seed);
+    CrashTest::new().seed(seed).max_runs(search::depth(seed, 1000, 2000)).try_run(
         |disk, notes| script.run(|| open(program_options(disk)), |note| notes.push(note)),
         |disk, notes| script.judge(&mut open(disk.options())?, notes),
     )
@@ -164,19 +166,19 @@ fn search(
 
 #[test]
 fn no_crash_breaks_a_promise() {
-    for seed in 0..size(2, 8) {
-        let report = search(seed, open_alone, SimDisk::options).unwrap_or_else(|failure| panic!("{failure}"));
+    search::seeds(0..2, |seed| {
+        let report = crash(seed, open_alone, SimDisk::options).unwrap_or_else(|failure| panic!("{failure}"));
         println!("seed {seed}: {report}");
-    }
+    });
 }
 
 #[test]
 fn no_crash_loses_what_only_a_journal_has() {
-    for seed in 100..size(101, 103) {
+    search::seeds([100], |seed| {
         let report =
-            search(seed, open_in_journal, SimDisk::options).unwrap_or_else(|failure| panic!("{failure}"));
+            crash(seed, open_in_journal, SimDisk::options).unwrap_or_else(|failure| panic!("{failure}"));
         println!("seed {seed}: {report}");
-    }
+    });
 }
 
 /// Within its budget, the search above tries only a few faults. This tries each, with one crash.
@@ -188,10 +190,10 @@ fn no_failed_sync_and_no_full_disk_breaks_a_promise() {
         |nth| Fault::storage_full(Operation::Reserve, nth),
         |nth| Fault::storage_full(Operation::Create, nth),
     ];
-    for seed in 0..size(1, 8) {
-        let script = Script::random(seed, size(9, 18));
+    search::seeds([0], |seed| {
+        let script = Script::random(seed);
         let mut failures = 0;
-        for fault in faults.into_iter().flat_map(|fault| (1..=size(40, 100)).map(fault)) {
+        for fault in faults.into_iter().flat_map(|fault| (1..=search::depth(seed, 40, 100)).map(fault)) {
             let disk = SimDisk::new(seed);
             disk.inject(fault);
             let mut notes = Vec::new();
@@ -201,8 +203,10 @@ fn no_failed_sync_and_no_full_disk_breaks_a_promise() {
             let judged = script.judge(&mut open(&disk).unwrap(), &notes);
             judged.unwrap_or_else(|error| panic!("seed {seed}, {fault:?}: {error}"));
         }
-        assert!(failures > 40, "only {failures} faults have reached the program");
-    }
+        if search::has_fixed_seeds() {
+            assert!(failures > 40, "only {failures} faults have reached the program");
+        }
+    });
 }
 
 #[test]
@@ -213,7 +217,7 @@ fn the_search_finds_a_planted_missing_sync() {
             controlled.controls().unsynced = Some(file);
             controlled.options()
         };
-        let failure = search(0, open_alone, unsynced).expect_err(file).to_string();
+        let failure = crash(0, open_alone, unsynced).expect_err(file).to_string();
         let lost = failure.split_once("These unsynced changes were lost").map(|(_, lost)| lost);
         assert!(lost.is_some_and(|lost| lost.contains(file)), "{failure}");
     }

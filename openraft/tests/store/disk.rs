@@ -17,6 +17,7 @@ pub struct Controls {
     pub held: Option<Call>,
     pub waiting: usize,
     pub syncs: usize,
+    pub reads: usize,
     /// The syncs of each file whose name contains this do nothing.
     pub unsynced: Option<&'static str>,
     /// The threads that have written or synced.
@@ -66,6 +67,7 @@ impl Controlled {
     fn pass(&self, call: Call) {
         let mut controls = self.controls();
         controls.syncs += usize::from(call == Call::Sync);
+        controls.reads += usize::from(call == Call::Read);
         if call != Call::Read {
             controls.writers.push(thread::current().id());
         }

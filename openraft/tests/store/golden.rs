@@ -1,6 +1,7 @@
 //! The directories in `tests/golden`, which every later version must read. Never change them.
 //!
 //! Each version of openraft has written the same history, once with a close, and once with a power cut.
+//! The names with `v2` have version 2 of the store, and the others version 1.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -9,13 +10,22 @@ use openraft::entry::RaftEntry;
 use openraft::storage::RaftLogStorage;
 use openraft::{BasicNode, Membership};
 use stonelog::Log;
-use stonelog::disk::sim::{Loss, SimDisk};
+use stonelog::disk::sim::{CrashTest, Loss, SimDisk};
 use tempfile::TempDir;
 
 use crate::support::*;
 
 /// The names, and the index of the committed id. A power cut takes back the last one.
-pub const GOLDEN: [(&str, u64); 4] = [("0.10-closed", 5), ("0.10-cut", 3), ("0.9-closed", 5), ("0.9-cut", 3)];
+pub const GOLDEN: [(&str, u64); 8] = [
+    ("0.10-closed", 5),
+    ("0.10-cut", 3),
+    ("0.9-closed", 5),
+    ("0.9-cut", 3),
+    ("v2-0.10-closed", 5),
+    ("v2-0.10-cut", 3),
+    ("v2-0.9-closed", 5),
+    ("v2-0.9-cut", 3),
+];
 
 fn path_of(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(name)
@@ -61,7 +71,7 @@ pub fn save(version: &str, disk: &SimDisk, close: impl FnOnce()) {
     cut.power_loss(Loss::LoseAll);
     close();
     for (end, disk) in [("cut", &cut), ("closed", disk)] {
-        let target = path_of(&format!("{version}-{end}"));
+        let target = path_of(&format!("v2-{version}-{end}"));
         std::fs::create_dir(&target).expect("golden directories never change");
         for name in disk.file_names(DIRECTORY) {
             std::fs::write(target.join(&name), disk.read_file(format!("{DIRECTORY}/{name}")).unwrap())
@@ -89,6 +99,40 @@ fn openraft_0_10_goes_on_from_each_golden_directory() {
     }
 }
 
+/// Release 0.1.8 would take a new value for a broken one. It refuses each version above 1.
+#[test]
+fn no_crash_of_an_upgrade_loses_data_or_leaves_a_new_value_under_version_1() {
+    let released = Log::open_read_only(path_of("0.10-closed")).unwrap();
+    let copy = |disk: &SimDisk| {
+        let log = options(disk).open(DIRECTORY)?;
+        log.reset_to(2)?;
+        log.append_batch(released.records(..).map(Result::unwrap))?;
+        for key in released.meta_keys("")? {
+            log.put_meta(&key, released.meta(&key)?.unwrap())?;
+        }
+        log.close()
+    };
+    CrashTest::new().max_runs(300).run(
+        |disk, copied| {
+            copy(disk)?;
+            copied.push(());
+            Ok(append(&mut open(disk)?, entries(2, 6..7))?)
+        },
+        |disk, copied| {
+            if copied.is_empty() {
+                return Ok(());
+            }
+            let log = options(disk).open_read_only(DIRECTORY)?;
+            assert!(log.offsets().end == 6 || log.meta("openraft.store")?.unwrap()[0] == 2);
+            drop(log);
+            let mut found = Contents::of(&mut open(disk)?)?;
+            found.entries.retain(|found| *found != entry(2, 6, 100));
+            assert_eq!(found, expected());
+            Ok(())
+        },
+    );
+}
+
 /// The records, and then the named values.
 fn bytes_of(log: &Log) -> Vec<Vec<u8>> {
     let records = log.records(..).map(|record| record.unwrap().to_vec());
@@ -102,13 +146,13 @@ fn the_store_still_writes_the_golden_bytes() {
     let disk = SimDisk::new(1);
     drop(write_history(&disk));
     let written = bytes_of(&options(&disk).open_read_only(DIRECTORY).unwrap());
-    for name in ["0.10-closed", "0.9-closed"] {
+    for name in ["v2-0.10-closed", "v2-0.9-closed"] {
         assert_eq!(bytes_of(&Log::open_read_only(path_of(name)).unwrap()), written, "{name}");
     }
     // These are the examples of `docs/FORMAT.md`.
     let blank =
-        b"\x82\xa6log_id\x82\xa9leader_id\x82\xa4term\x02\xa7node_id\x01\xa5index\x04\xa7payload\xa5Blank";
+        b"\xc1\x82\xa6log_id\x82\xa9leader_id\x82\xa4term\x02\xa7node_id\x01\xa5index\x04\xa7payload\xa5Blank";
     assert_eq!(written[2], blank);
-    assert_eq!(written[6], [1, 2, 0, 0, 0, 0, 0, 0, 0]);
-    assert_eq!(written[7], b"\x82\xa9leader_id\x82\xa4term\x02\xa7node_id\x01\xa9committed\xc3");
+    assert_eq!(written[6], b"\x02\x02\0\0\0\0\0\0\0messagepack");
+    assert_eq!(written[7], b"\xc1\x82\xa9leader_id\x82\xa4term\x02\xa7node_id\x01\xa9committed\xc3");
 }

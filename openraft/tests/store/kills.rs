@@ -1,6 +1,7 @@
-//! Kills the processes of the example at random, while clients write.
+//! Kills real nodes at random, while clients write and read.
+//!
+//! Each node is this test program, which runs one ignored test. So a search needs no other program.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Mutex;
@@ -8,8 +9,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use std::{io, thread};
 
-use crate::processes::{IDS, Processes, try_put};
-use crate::support::{Contents, Store, size};
+use crate::processes::{IDS, Processes, address_file, try_get, try_put};
+use crate::search;
+use crate::support::{Contents, Store};
 
 fn example() -> PathBuf {
     let test = std::env::current_exe().unwrap();
@@ -23,17 +25,15 @@ fn example() -> PathBuf {
 fn the_example_keeps_its_values_on_each_node() {
     let output = Command::new(example()).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    assert!(String::from_utf8_lossy(&output.stdout).contains(r#"order 43 is Some("shipped")"#));
     let values = r#"has {"order 42": "paid", "order 43": "shipped", "restarted": "yes"}"#;
     assert_eq!(String::from_utf8_lossy(&output.stdout).matches(values).count(), 3);
 }
 
 /// Kills the leader, any node, or all of them. A revived node can be killed during its recovery.
-fn kill_at_random(
-    nodes: &mut Processes,
-    random: &mut fastrand::Rng,
-    confirmed: impl Fn() -> usize,
-) -> io::Result<()> {
-    for round in 0..size(9, 150) {
+fn kill_at_random(nodes: &mut Processes, seed: u64, confirmed: impl Fn() -> usize) -> io::Result<()> {
+    let mut random = fastrand::Rng::with_seed(seed);
+    for round in 0..search::depth(seed, 6, 12) {
         let enough = confirmed() + random.usize(10..30);
         let leader = loop {
             let leader = nodes.put("round", &round.to_string())?;
@@ -54,47 +54,97 @@ fn kill_at_random(
     Ok(())
 }
 
-fn write(directory: &Path, client: u64, is_done: &AtomicBool, confirmed: &Mutex<BTreeMap<String, String>>) {
-    for number in (0..).take_while(|_| !is_done.load(Ordering::Relaxed)) {
-        let key = format!("{client}/{number}");
-        if try_put(directory, &key, &number.to_string()).is_some() {
-            confirmed.lock().unwrap().insert(key, number.to_string());
+struct Clients<'a> {
+    directory: &'a Path,
+    is_done: AtomicBool,
+    /// The keys, in the order of their confirmation. Each key is also its value.
+    confirmed: Mutex<Vec<String>>,
+}
+
+impl Clients<'_> {
+    fn write(&self, client: u64) {
+        for number in (0..).take_while(|_| !self.is_done.load(Ordering::Relaxed)) {
+            let key = format!("{client}/{number}");
+            if try_put(self.directory, &key, &key).is_some() {
+                self.confirmed.lock().unwrap().push(key);
+            }
+            // Each snapshot has all values, so they must not grow too fast.
+            thread::sleep(Duration::from_millis(10));
         }
-        // Each snapshot has all values, so they must not grow too fast.
-        thread::sleep(Duration::from_millis(10));
+    }
+
+    /// Asks the node `id` for the newest confirmed key, again and again. Returns the number of answers.
+    fn read(&self, id: u64) -> usize {
+        let mut answers = 0;
+        while !self.is_done.load(Ordering::Relaxed) {
+            // A node listens before it opens its store. So a read awaits it in its very first moment.
+            let listens = address_file(self.directory, id).exists();
+            let newest = self.confirmed.lock().unwrap().last().cloned();
+            if let Some(key) = newest
+                && let Ok(value) = try_get(self.directory, id, &key)
+            {
+                assert_eq!(value, Some(key), "node {id} has served a stale read");
+                answers += 1;
+            }
+            thread::sleep(Duration::from_millis(if listens { 25 } else { 1 }));
+        }
+        answers
     }
 }
 
-#[test]
-fn no_kill_loses_a_confirmed_value() {
-    let seed = fastrand::u64(..);
-    println!("seed {seed}");
+/// The last arguments of a node. To the test harness, they are names that match no test.
+pub fn own_directory_and_id() -> (PathBuf, u64) {
+    let arguments: Vec<String> = std::env::args().collect();
+    let [.., directory, id] = &arguments[..] else { panic!("only `kill_nodes` runs this test") };
+    (directory.into(), id.parse().expect("only `kill_nodes` runs this test"))
+}
+
+/// `node` is the name of the test that runs one node.
+pub fn kill_nodes(node: &str, seed: u64) {
     let directory = tempfile::tempdir().unwrap();
-    let mut nodes = Processes::start(&example(), directory.path()).unwrap();
-    let is_done = AtomicBool::new(false);
-    let confirmed = Mutex::new(BTreeMap::new());
-    thread::scope(|scope| {
+    let arguments = ["--ignored", "--nocapture", "--exact", node];
+    let mut nodes =
+        Processes::start(&std::env::current_exe().unwrap(), &arguments, directory.path()).unwrap();
+    let clients =
+        &Clients { directory: directory.path(), is_done: false.into(), confirmed: Mutex::default() };
+    let answers: usize = thread::scope(|scope| {
         for client in 0..3 {
-            let write = |client| write(directory.path(), client, &is_done, &confirmed);
-            scope.spawn(move || write(client));
+            scope.spawn(move || clients.write(client));
         }
-        let count = || confirmed.lock().unwrap().len();
-        let killed = kill_at_random(&mut nodes, &mut fastrand::Rng::with_seed(seed), count);
-        is_done.store(true, Ordering::Relaxed);
+        let readers = IDS.map(|id| scope.spawn(move || clients.read(id)));
+        let killed = kill_at_random(&mut nodes, seed, || clients.confirmed.lock().unwrap().len());
+        clients.is_done.store(true, Ordering::Relaxed);
         killed.unwrap();
+        readers.into_iter().map(|reader| reader.join().unwrap()).sum()
     });
 
+    let confirmed = clients.confirmed.lock().unwrap();
+    println!("{} confirmed values, and {answers} reads", confirmed.len());
+    assert!(answers > 0 || !search::has_fixed_seeds(), "no node has answered a read");
+    let newest = confirmed.last().unwrap();
+    assert_eq!(nodes.get(newest).unwrap().as_ref(), Some(newest));
     nodes.put("end", "").unwrap();
-    let confirmed = confirmed.into_inner().unwrap();
-    println!("{} confirmed values", confirmed.len());
     for id in IDS {
         let values = nodes.values_with(id, "end").unwrap();
-        let lost: Vec<_> = confirmed.iter().filter(|(key, value)| values.get(*key) != Some(value)).collect();
+        let lost: Vec<_> = confirmed.iter().filter(|key| values.get(*key) != Some(key)).collect();
         assert!(lost.is_empty(), "node {id} lacks {lost:?}");
     }
     drop(nodes);
     for id in IDS {
         let mut store = Store::open(directory.path().join(format!("{id}/log"))).unwrap();
-        assert!(Contents::of(&mut store).unwrap().purged.is_some(), "node {id} has never purged");
+        let purged = Contents::of(&mut store).unwrap().purged;
+        assert!(purged.is_some() || !search::has_fixed_seeds(), "node {id} has never purged");
     }
+}
+
+#[test]
+#[ignore = "is a node of another test"]
+fn process() {
+    let (directory, id) = own_directory_and_id();
+    crate::node::run(&directory, id).unwrap();
+}
+
+#[test]
+fn no_kill_loses_a_confirmed_value_or_makes_a_read_stale() {
+    search::seeds([0], |seed| kill_nodes("kills::process", seed));
 }

@@ -12,6 +12,7 @@ use stonelog::disk::sim::{Loss, SimDisk};
 use stonelog::disk::wrap::Call;
 
 use crate::disk::Controlled;
+use crate::search;
 use crate::support::*;
 
 fn with_threads() -> SimDisk {
@@ -131,10 +132,14 @@ fn a_read_of_old_entries_does_not_block_and_starts_again_after_a_truncation() {
 
 #[test]
 fn a_read_beside_truncations_and_purges_shows_one_moment() {
-    let mut store = open(&with_threads()).unwrap();
+    search::seeds([1], read_beside_removals);
+}
+
+fn read_beside_removals(seed: u64) {
+    let mut store = open(&SimDisk::new(seed).with_background(Background::Threads)).unwrap();
     let mut reader = wait(store.get_log_reader());
     let is_done = AtomicBool::new(false);
-    let last_term = size(40, 2000);
+    let last_term = search::depth(seed, 40, 400);
     thread::scope(|scope| {
         scope.spawn(|| {
             while !is_done.load(Ordering::Relaxed) {

@@ -5,6 +5,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use openraft::storage::RaftLogStorage;
+use stonelog::disk::sim::{Loss, SimDisk};
 use stonelog::{AutoRepair, Log, Options, Queue};
 use tempfile::{TempDir, tempdir};
 
@@ -79,9 +80,9 @@ fn a_new_filesystem_is_empty_enough_and_a_store_ignores_other_files() {
 #[test]
 fn a_marker_of_a_newer_version_or_of_none_is_refused() {
     let directory = used_store();
-    Log::open(directory.path()).unwrap().put_meta("openraft.store", [2]).unwrap();
-    assert_refused(directory.path(), ErrorKind::Unsupported, &["version 2", "Upgrade"]);
-    for marker in [&[][..], &[0], &[1, 0]] {
+    Log::open(directory.path()).unwrap().put_meta("openraft.store", [3]).unwrap();
+    assert_refused(directory.path(), ErrorKind::Unsupported, &["version 3", "Upgrade"]);
+    for marker in [&[][..], &[0], &[1, 0], &[2], &[0; 9], &[1; 10], b"\x02\0\0\0\0\0\0\0\0\xff"] {
         Log::open(directory.path()).unwrap().put_meta("openraft.store", marker).unwrap();
         assert_refused(directory.path(), ErrorKind::InvalidData, &["malformed"]);
     }
@@ -114,6 +115,32 @@ fn a_lost_manifest_is_refused_before_and_after_a_repair() {
     assert_refused(directory.path(), ErrorKind::InvalidData, &["was repaired", ADVICE]);
     fs::remove_dir_all(directory.path().join("repair")).unwrap();
     assert_refused(directory.path(), ErrorKind::InvalidData, &["without the named value", ADVICE]);
+}
+
+/// Without a later edit, the log would take the damage for a torn write, and open with term 2.
+#[test]
+fn a_flipped_bit_in_the_last_vote_is_damage_even_after_a_crash() {
+    let disk = SimDisk::new(1);
+    let mut store = Store::open_with(DIRECTORY, disk.options()).unwrap();
+    for term in 1..=3 {
+        wait(store.save_vote(&Vote::new(term, 1))).unwrap();
+        append(&mut store, entries(term, term..term + 1)).unwrap();
+    }
+    let manifest = format!("{DIRECTORY}/MANIFEST");
+    let bytes = disk.read_file(&manifest).unwrap();
+    let find = |text: &[u8]| bytes.windows(text.len()).rposition(|window| window == text).unwrap();
+    // This includes the end of the frame's header.
+    let last_vote = find(b"openraft.vote") - 12..=find(b"committed") + "committed".len();
+    for (place, loss) in last_vote.zip([Loss::KeepAll, Loss::LoseAll].into_iter().cycle()) {
+        let crashed = disk.fork();
+        crashed.power_loss(loss);
+        crashed.flip_bit(&manifest, place as u64, (place % 8) as u8).unwrap();
+        assert_says(
+            &open(&crashed).unwrap_err(),
+            ErrorKind::InvalidData,
+            &["is damaged", "MANIFEST", ADVICE],
+        );
+    }
 }
 
 /// The rebuilt MANIFEST has the marker and all entries, so only the folder `repair` shows the loss.

@@ -27,10 +27,6 @@ pub type Vote = VoteOf<Types>;
 
 pub const DIRECTORY: &str = "/raft";
 
-pub fn size<T>(usual: T, full: T) -> T {
-    if std::env::var_os("STONELOG_FULL").is_some_and(|value| value == "1") { full } else { usual }
-}
-
 /// The store needs no runtime, so most tests have none.
 pub fn wait<T>(future: impl Future<Output = T>) -> T {
     struct Unpark(Thread);
