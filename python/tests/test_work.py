@@ -337,7 +337,8 @@ def test_the_children_die_with_their_parent_although_it_has_forked_another_proce
         def fork_when_told(signal_number, frame):
             if os.fork() == 0:
                 note(os.getpid())
-                wait_for_go()
+                while not os.path.exists("go"):
+                    time.sleep(0.02)
                 os._exit(0)
         signal.signal(signal.SIGUSR1, fork_when_told)
         def do(job):

@@ -70,9 +70,9 @@ def new_database(request, tmp_path_factory):
 
 @pytest.fixture
 def run_case(new_database, in_own_directory):
-    def run(name, timeout=2 * PATIENCE, **options):
+    def run(name, timeout=2 * PATIENCE, database=None, **options):
         options = json.dumps({"OUTBOX": "default", **options})
-        variables = environment(OPTIONS=options, DATABASE=json.dumps(new_database()))
+        variables = environment(OPTIONS=options, DATABASE=json.dumps(database or new_database()))
         code = f"from store import outbox_cases; outbox_cases.{name}()"
         with running([*MANAGE, "shell", "-v0", "-c", code], env=variables) as process:
             assert process.wait(timeout) == 0, text_of("output")[-6000:]
@@ -101,6 +101,14 @@ def small_disk(in_own_directory):
 
 def test_a_full_disk_only_delays_the_tasks(run_case, small_disk):
     run_case("a_full_disk", DIRECTORY=f"{small_disk}/queues")
+
+
+@pytest.mark.parametrize("new_database", [on_sqlite], indirect=True)
+def test_a_full_disk_under_the_database_too_keeps_rows_and_tasks_together(
+    new_database, run_case, small_disk
+):
+    database = {**new_database(), "NAME": shutil.move("db.sqlite3", small_disk)}
+    run_case("a_full_disk_with_the_database", database=database, DIRECTORY=f"{small_disk}/queues")
 
 
 OPTIONS = [{}, *[{"DURABILITY": 3600, "RESULTS": False}] * IS_FULL]

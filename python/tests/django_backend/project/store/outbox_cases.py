@@ -255,6 +255,24 @@ def a_full_disk():
     assert_each_row_has_had_its_task(["before", *names])
 
 
+def a_full_disk_with_the_database():
+    _pushing._PATIENCE_SECONDS = PATIENCE
+    disk = Path(connection.settings_dict["NAME"]).parent
+    request("before")
+    fill(disk)
+    committed = ["before"]
+    # The space returns in steps, so that the database and the queue each fail at some point.
+    for number in range(16):
+        with contextlib.suppress(DatabaseError):
+            request(f"user {number}", padding="x" * 300_000)
+            committed.append(f"user {number}")
+        os.truncate(disk / "filler", (disk / "filler").stat().st_size - 150_000)
+    assert 1 < len(committed) < 17 and left() > 0
+    (disk / "filler").unlink()
+    drain()
+    assert_each_row_has_had_its_task(committed)
+
+
 def send_for_ever(prefix, seed):
     dice = random.Random(seed)
     names = (f"{prefix}-{number}" for number in itertools.count())
