@@ -84,13 +84,16 @@ def push_all(queues: NamedQueues, pushes: Iterable[Push]) -> Failures:
     return failures
 
 
-def push_promptly(queues: NamedQueues, pushes: Iterable[Push]) -> Failures:
-    """For tasks that can wait in the outbox. It soon gives up on a frozen owner."""
+def push_promptly(
+    queues: NamedQueues, pushes: Iterable[Push], *, awaits_overdue: bool = False
+) -> Failures:
+    """For tasks that can wait in the outbox. See `promptly`."""
     failures: Failures = {}
     for name, of_queue in _by_queue(pushes).items():
         for step in _steps(of_queue):
+            push_step = partial(_push_together, queues, step)
             try:
-                failures |= promptly(queues, name, partial(_push_together, queues, step))
+                failures |= promptly(queues, name, push_step, awaits_overdue=awaits_overdue)
             except Exception as error:
                 failures |= dict.fromkeys((push.task_id for push in step), error)
     return failures
@@ -162,10 +165,13 @@ def _delay_of(queues: NamedQueues, push: Push) -> float:
 _overdue: dict[tuple[int, str], threading.Thread] = {}
 
 
-def promptly(queues: NamedQueues, name: str, call: Callable[[], T]) -> T:
+def promptly(
+    queues: NamedQueues, name: str, call: Callable[[], T], *, awaits_overdue: bool = False
+) -> T:
     """Makes a call to that queue in a thread, because even an opening waits for a frozen owner.
 
-    After a call that is overdue, all fail at once, until the owner answers again.
+    After a call that is overdue, all fail at once, until the owner answers again. That call itself
+    fails too, unless `awaits_overdue` is set.
     """
     if isinstance(queues, _testing.StandIn):
         return call()
@@ -175,6 +181,9 @@ def promptly(queues: NamedQueues, name: str, call: Callable[[], T]) -> T:
         if background.wait(_PATIENCE_SECONDS):
             return background.result()
         _overdue[key] = background.thread
+        if awaits_overdue:
+            background.wait_for_end()
+            return background.result()
     raise UnansweredError(
         f"the queue {key[1]} has not answered within {_PATIENCE_SECONDS:g} s. "
         "If the process that serves it is frozen, resume or kill it"
@@ -228,6 +237,11 @@ class _BackgroundCall(Generic[T]):
             self._run()
         self._is_overdue = not self._has_ended.wait(seconds)
         return not self._is_overdue
+
+    def wait_for_end(self) -> None:
+        self._has_ended.wait()
+        # If the owner was only slow, the next call must find the thread gone.
+        self.thread.join(_PATIENCE_SECONDS)
 
     def result(self) -> T:
         if self._error is not None:

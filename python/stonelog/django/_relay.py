@@ -49,7 +49,8 @@ def move(backend: StonelogBackend, outbox: Outbox, task_ids: Sequence[str]) -> S
     # The key of a job prevents a second one only until the task has finished.
     finished = _table.finished_among(task_ids) if backend._options.stores_results else set()
     unfinished = [push for push in pushes if push.task_id not in finished]
-    failures = push_promptly(backend._syncing_queues, unfinished)
+    # On a slow disk, a worker that gave up early would push the same rows for ever.
+    failures = push_promptly(backend._syncing_queues, unfinished, awaits_overdue=True)
     moved = [push.task_id for push in pushes if push.task_id not in failures]
     outbox.delete(moved)
     failed = (push for push in pushes if push.task_id in failures)

@@ -13,7 +13,7 @@ from django.db import OperationalError, connection, transaction
 from django.tasks import task_backends
 from django.test import override_settings
 from django.utils import timezone
-from supervised import PATIENCE, notes
+from supervised import PATIENCE, notes, until
 from syncing import HOUR, serving, syncs, watched_fixture  # noqa: F401
 from trial import default_queue, drain, project, status, tasks
 
@@ -121,6 +121,23 @@ def test_neither_a_broken_queue_nor_a_damaged_row_holds_up_other_tasks(monkeypat
         os.remove("queues/mails")
         drain(*stuck)
         assert {result.status for result in stuck} == {"SUCCESSFUL"}
+
+
+def test_a_worker_waits_for_a_queue_that_is_only_slow(monkeypatch):
+    push_together = _pushing._push_together
+
+    def push_when_overdue(*arguments):
+        until(lambda: _pushing._overdue)
+        return push_together(*arguments)
+
+    monkeypatch.setattr(_pushing, "_overdue", {})
+    monkeypatch.setattr(_pushing, "_PATIENCE_SECONDS", 0.01)
+    monkeypatch.setattr(_pushing, "_push_together", push_when_overdue)
+    with project(OUTBOX="default"):
+        leave_in_outbox(tasks.echo)
+        assert (relay(), len(default_queue())) == ((1, {}), 1)
+        for thread in _pushing._overdue.values():
+            thread.join()
 
 
 def test_a_worker_for_any_name_serves_a_queue_that_only_the_outbox_knows():
