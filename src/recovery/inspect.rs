@@ -254,6 +254,22 @@ impl Inspector<'_> {
         }
     }
 
+    /// Like `open`, but any error counts if the store has opened before. The findings then show no
+    /// damage, so a store without a scan would look empty, and recovery would drop its records.
+    fn reopen(&self, segment: &SegmentFindings) -> Result<Option<(Arc<dyn DiskFile>, u64)>> {
+        if segment.store.length().is_none() {
+            return self.open(segment.id);
+        }
+        match open(self.disk, self.directory, segment.id) {
+            Ok(opened) => Ok(Some(opened)),
+            // Another process has removed the store.
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+            Err(error) => {
+                Err(Error::io("opening", &self.directory.join(names::store(segment.id)), None, error))
+            }
+        }
+    }
+
     /// Scans an open store. Fails if the OS refuses a read.
     fn scan_store(
         &self,
@@ -328,7 +344,7 @@ impl Inspector<'_> {
             (Some(base), Some(next)) => u32::try_from(next.saturating_sub(base)).ok(),
             _ => None,
         };
-        let Some((file, length)) = self.open(segment.id)? else { return Ok(None) };
+        let Some((file, length)) = self.reopen(segment)? else { return Ok(None) };
         let extent = Extent {
             seed: self.seed(segment.id),
             start: FIRST_FRAME,
@@ -396,7 +412,7 @@ impl Inspector<'_> {
     fn has_later_record(&self, segment: &SegmentFindings, close: Close) -> Result<bool> {
         let base = segment.base.unwrap_or_else(|| self.state.sealed_end());
         let next = close.next_offset.checked_sub(base).and_then(|ordinal| u32::try_from(ordinal).ok());
-        let (Some(next), Some((file, length))) = (next, self.open(segment.id)?) else { return Ok(false) };
+        let (Some(next), Some((file, length))) = (next, self.reopen(segment)?) else { return Ok(false) };
         let mut head = [0; HEADER_LENGTH];
         let can_read =
             |buffer: &mut [u8], position| match disk::read_exact_at(file.as_ref(), buffer, position) {
@@ -430,7 +446,7 @@ impl Inspector<'_> {
         if index_matches(self.disk, self.directory, &self.state.uuid, segment.id, count, close.length) {
             return Ok(false);
         }
-        let Some((file, length)) = self.open(segment.id)? else { return Ok(false) };
+        let Some((file, length)) = self.reopen(segment)? else { return Ok(false) };
         let seed = self.seed(segment.id);
         let extent =
             Extent { seed, start: FIRST_FRAME, end: length, base: Some(base), ordinal_end: Some(count) };
