@@ -8,7 +8,7 @@ use super::assessment::Assessment;
 use crate::format::frame::Seed;
 use crate::format::names;
 use crate::format::scan::Outcome;
-use crate::manifest::{Reading, SegmentState};
+use crate::manifest::{Reading, SegmentState, State};
 use crate::segment::store::{self, Head};
 use crate::support::mutant::{self, Mutant};
 
@@ -150,6 +150,36 @@ pub struct SegmentFindings {
     pub scanned_bytes: u64,
     /// A description of the defect in the index. `None` if the index is intact or was not checked.
     pub index_defect: Option<String>,
+}
+
+impl SegmentFindings {
+    /// Whether the store has an intact frame.
+    pub(crate) fn has_frames(&self) -> bool {
+        self.scan.as_ref().is_some_and(|scan| !scan.runs.is_empty())
+    }
+
+    /// Whether the segment may have been empty at the last edit of `state`. A truncation gives such a
+    /// segment a new first offset, so its base in `state` is right only if no edit is lost.
+    fn may_have_moved(&self, state: &State) -> bool {
+        state.closed.is_none() && self.state.seal.is_none() && self.state.born.is_none()
+    }
+
+    /// Whether the store was begun after a truncation that `state` lacks.
+    pub(crate) fn follows_lost_truncation(&self, state: &State) -> bool {
+        self.may_have_moved(state) && self.store.epoch().is_some_and(|epoch| !state.history.may_know(epoch))
+    }
+
+    /// Whether the store has lost its base sector, so that its offsets depend on the last edit of `state`.
+    pub(crate) fn needs_last_edit(&self, state: &State) -> bool {
+        self.may_have_moved(state) && self.has_frames() && self.store.base().is_none()
+    }
+
+    /// Forgets a first offset that a lost truncation would have changed.
+    pub(crate) fn doubt_base(&mut self, state: &State) {
+        if self.needs_last_edit(state) {
+            self.base = None;
+        }
+    }
 }
 
 /// A store that is not in the manifest.

@@ -12,13 +12,14 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::findings::{Findings, Listing, SegmentFindings, StoreFindings, UnnamedStore};
+use super::lost_truncation::is_end_in_doubt;
 use super::{parallel, verdict};
 use crate::disk::{self, Disk, DiskFile, OpenMode};
 use crate::error::{Error, Result};
 use crate::format::frame::{self, HEADER_BYTES, HEADER_LENGTH, PayloadChecksum, Seed};
 use crate::format::names;
 use crate::format::scan::{self, Extent, Outcome, Run};
-use crate::manifest::{self, Close, Reading, State};
+use crate::manifest::{self, Close, Reading, State, Tail};
 use crate::segment::store::{self, FIRST_FRAME, FileSource, Head};
 use crate::segment::{IndexCheck, index_matches, record_count, unless_refused};
 
@@ -104,7 +105,7 @@ pub(crate) fn inspect_again(
         unnamed: Vec::new(),
         assessment: None,
     };
-    let Reading::Whole { state, .. } = &findings.manifest else {
+    let Reading::Whole { state, tail, .. } = &findings.manifest else {
         findings.unnamed =
             findings.listing.stores.iter().map(|(id, length)| unlooked(*id, *length)).collect();
         return Ok(findings);
@@ -112,9 +113,14 @@ pub(crate) fn inspect_again(
     let inspector = Inspector { disk, directory, state, listing: &findings.listing, depth, before };
     let mut segments = inspector.named()?;
     inspector.scan_all(&mut segments)?;
+    let is_in_doubt = is_end_in_doubt(disk, directory, (state, *tail != Tail::Clean), &segments)?;
+    if is_in_doubt {
+        segments.iter_mut().for_each(|segment| segment.doubt_base(state));
+    }
     inspector.look_for_bases(&mut segments)?;
     let unnamed = inspector.unnamed()?;
-    let mut assessment = verdict::assess(state, &segments, &unnamed);
+    let assess = if is_in_doubt { verdict::assess } else { verdict::assess_inferring };
+    let mut assessment = assess(state, &segments, &unnamed);
     find_positions(disk, directory, &mut assessment)?;
     findings.segments = segments;
     findings.unnamed = unnamed;
@@ -326,9 +332,7 @@ impl Inspector<'_> {
     /// concurrent writer may have written the sector just after the inspection read it. Without
     /// this retry, the inspection would wrongly report the sector as damaged.
     fn look_for_bases(&self, segments: &mut [SegmentFindings]) -> Result<()> {
-        let holds =
-            |segment: &SegmentFindings| segment.scan.as_ref().is_some_and(|scan| !scan.runs.is_empty());
-        for segment in segments.iter_mut().filter(|segment| segment.base.is_none() && holds(segment)) {
+        for segment in segments.iter_mut().filter(|segment| segment.base.is_none() && segment.has_frames()) {
             let store = self.sectors(segment.id)?;
             if store.base().is_some() {
                 (segment.base, segment.store) = (store.base(), store);

@@ -15,6 +15,7 @@ mod beside_writer;
 mod damage;
 mod findings;
 mod inspect;
+mod lost_truncation;
 mod parallel;
 mod plan;
 pub(crate) mod redo;
@@ -61,6 +62,7 @@ pub(crate) use damage::{describe_gap, gaps};
 pub(crate) use inspect::{
     Before, find_positions, inspect_again, inspect_as, is_history, list, position_after, sectors,
 };
+pub(crate) use lost_truncation::is_end_in_doubt;
 pub(crate) use parallel::each;
 pub(crate) use plan::copy_is_named;
 pub(crate) use plan::{Thrift, check_end, lost_edit, plan_with, reach_beyond, standing_damage};

@@ -203,18 +203,30 @@ fn proves_a_lost_edit(store: &UnnamedStore, state: &State) -> bool {
 /// Reports damage if the manifest has lost an edit. In that case, opening the log fails regardless
 /// of the `DamagePolicy`.
 pub(crate) fn lost_edit(findings: &Findings, state: &State) -> Option<Damage> {
-    let store = findings.unnamed.iter().find(|store| proves_a_lost_edit(store, state))?;
+    let unlisted = findings.unnamed.iter().find(|store| proves_a_lost_edit(store, state)).map(|store| {
+        format!("{} contains records, but the MANIFEST does not list this store", names::store(store.id))
+    });
+    let moved = moved_by_lost_truncation(findings, state).map(|id| {
+        format!("{} was begun after a truncation, but the MANIFEST lacks that truncation", names::store(id))
+    });
+    let proof = unlisted.or(moved)?;
     Some(Damage {
         directory: findings.directory.clone(),
         file: findings.directory.join(manifest::FILE_NAME),
         position: None,
         offsets: None,
         what: "the MANIFEST is outdated: its latest entries are missing".to_string(),
-        proof: Some(format!(
-            "{} contains records, but the MANIFEST does not list this store",
-            names::store(store.id)
-        )),
+        proof: Some(proof),
     })
+}
+
+/// Finds a store that contradicts the manifest about its first offset, and whose epoch shows that the
+/// manifest is the one that is wrong.
+fn moved_by_lost_truncation(findings: &Findings, state: &State) -> Option<u64> {
+    let moved = findings.segments.iter().find(|segment| segment.follows_lost_truncation(state))?;
+    // Beside a writer, the assessment keeps only the damage that the writer's work does not explain.
+    let mut damage = findings.assessment.iter().flat_map(|assessment| &assessment.damage);
+    damage.any(|found| found.id == moved.id && found.kind == DamageKind::Base).then_some(moved.id)
 }
 
 /// When Stonelog refuses to open a damaged log, the error reports one problem. This function

@@ -85,10 +85,24 @@ pub const fn judge(store: StoreFile, reach: Reach, rest: Rest) -> Verdict {
     }
 }
 
-/// Assesses the segments that are in `state`.
+/// Assesses the segments that are in `state`. No segment gets its first offset from the previous store.
 pub fn assess(state: &State, segments: &[SegmentFindings], unnamed: &[UnnamedStore]) -> Assessment {
+    assess_with(Walk::new(state), segments, unnamed)
+}
+
+/// Like [`assess`], but a segment without a base sector can begin where the previous store ends. That is
+/// right only if the manifest has lost no truncation.
+pub(crate) fn assess_inferring(
+    state: &State,
+    segments: &[SegmentFindings],
+    unnamed: &[UnnamedStore],
+) -> Assessment {
+    assess_with(Walk { may_infer: true, ..Walk::new(state) }, segments, unnamed)
+}
+
+fn assess_with(mut walk: Walk<'_>, segments: &[SegmentFindings], unnamed: &[UnnamedStore]) -> Assessment {
+    let state = walk.state;
     let unsealed: Vec<&SegmentFindings> = segments.iter().filter(|s| s.state.seal.is_none()).collect();
-    let mut walk = Walk::new(state);
     unsealed.iter().for_each(|segment| walk.step(segment));
     let (proven_end, proof) = prove(state, &unsealed, &walk.placed, unnamed);
 
@@ -153,6 +167,8 @@ struct Walk<'a> {
     gapless: bool,
     /// Whether the previous store has only zeros after its last complete batch.
     ended: bool,
+    /// Whether a segment can get its first offset from the end of the previous store.
+    may_infer: bool,
     loss_is_bounded: bool,
 }
 
@@ -166,6 +182,7 @@ impl<'a> Walk<'a> {
             valid_end: after_lost(state, state.sealed_end()),
             gapless: true,
             ended: true,
+            may_infer: false,
             loss_is_bounded: true,
         }
     }
@@ -173,18 +190,15 @@ impl<'a> Walk<'a> {
     fn step(&mut self, segment: &SegmentFindings) {
         let is_ours = store_file(self.state, segment) == StoreFile::Ours;
         self.check_sectors(segment, is_ours);
-        let holds_frames = segment.scan.as_ref().is_some_and(|scan| !scan.runs.is_empty());
+        let holds_frames = segment.has_frames();
         if !is_ours && !holds_frames {
             // The store is missing or unusable, so its record count is unknown.
             (self.gapless, self.loss_is_bounded) = (false, false);
         }
         let Some(scan) = &segment.scan else { return };
-        match segment.base.or_else(|| self.base_after_previous(segment.id, scan)) {
+        match segment.base.or_else(|| self.base_after_previous(segment, scan)) {
             Some(base) => self.place(segment.id, base, scan),
-            None if scan.tail.is_some() || holds_frames => {
-                self.unplaced.push(segment.id);
-                self.ended = false;
-            }
+            None if scan.tail.is_some() || holds_frames => self.leave_unplaced(segment.id, scan),
             None => {}
         }
     }
@@ -214,12 +228,30 @@ impl<'a> Walk<'a> {
     /// returns the offset only if three checks pass. First, a watermark in this segment must prove
     /// that all earlier segments were durable. Second, the previous store must have no gaps. Third,
     /// that store must contain only zeros after its last complete batch.
-    fn base_after_previous(&self, id: u64, scan: &Outcome) -> Option<u64> {
+    fn base_after_previous(&self, segment: &SegmentFindings, scan: &Outcome) -> Option<u64> {
+        let id = segment.id;
+        // Such a segment begins at the log's first offset, so it needs no previous store.
+        let begins_the_log = segment.state.base.is_none() && self.state.segments.keys().next() == Some(&id);
+        if !self.may_infer && !begins_the_log {
+            return None;
+        }
         let was_complete = scan.watermark.is_some_and(|mark| mark.relative >= 0);
         // Records that were durable only in a lost journal leave the same zeros as unused space.
         let is_first = self.state.unsealed().next().is_some_and(|(first, _)| first == id);
         let was_synced = is_first || self.state.journal.is_none();
         (was_complete && was_synced && self.gapless && self.ended).then_some(self.valid_end)
+    }
+
+    /// Notes a store whose records have no known offsets. A crash can cause that, but only until the
+    /// store's first sync.
+    fn leave_unplaced(&mut self, id: u64, scan: &Outcome) {
+        self.unplaced.push(id);
+        self.ended = false;
+        if scan.watermark.is_some_and(|mark| mark.relative > 0) {
+            let (kind, position, what) = (DamageKind::Base, Some(BASE_POSITION), UNPLACED.to_string());
+            self.damage.push(DamageFound { kind, id, position, offsets: None, what });
+            self.loss_is_bounded = false;
+        }
     }
 
     /// Adds a segment that starts at offset `base`. Advances `valid_end` past each intact batch,
@@ -362,6 +394,8 @@ fn ends_unreadable(segment: &SegmentFindings) -> bool {
     scan.unreadable.iter().any(|range| range.end > end && (range.start <= end || scan.tail.is_some()))
 }
 
+const UNPLACED: &str = "the store has acknowledged records, but their offsets are unknown. Its bytes 512..1024 \
+                        are damaged, and the other files do not prove where it begins";
 const UNREADABLE: &str = "the disk cannot read these bytes";
 
 fn worst(verdicts: impl Iterator<Item = Verdict>) -> Verdict {

@@ -27,6 +27,8 @@ pub(super) struct Rules {
     /// Whether the segments are those of a MANIFEST. If not, a whole store may be missing between
     /// two of them. So only segments with consecutive ids are neighbours.
     pub(super) is_listed: bool,
+    /// Whether the MANIFEST may have lost a truncation. A store can then end with removed records.
+    pub(super) is_end_in_doubt: bool,
     /// Whether to assume that no records are missing at the end of a segment.
     pub(super) assumes_whole: bool,
 }
@@ -53,12 +55,8 @@ impl Rules {
 }
 
 /// Sets `base` in each segment whose first offset follows from its neighbours. A guess from one
-/// neighbour needs a MANIFEST, or `rules.assumes_whole`. Also returns the number of guesses that
-/// `rules` forbids.
-///
-/// A watermark is relative to the first offset. So this function removes the watermark of a segment
-/// whose offset stays unknown. Otherwise, an assessment would place the segment after the previous
-/// one, even if the next one contradicts that.
+/// neighbour needs a MANIFEST whose end is not in doubt, or `rules.assumes_whole`. Also returns the
+/// number of guesses that `rules` forbids.
 pub(super) fn infer(segments: &mut [SegmentFindings], rules: Rules) -> (Vec<Inferred>, usize) {
     let mut inferred = Vec::new();
     let count = segments.len();
@@ -77,12 +75,10 @@ pub(super) fn infer(segments: &mut [SegmentFindings], rules: Rules) -> (Vec<Infe
             guesses.push((number, guess));
         }
     }
-    if rules.is_listed || rules.assumes_whole {
+    if (rules.is_listed && !rules.is_end_in_doubt) || rules.assumes_whole {
         inferred.extend(guesses.drain(..).map(|(_, guess)| guess));
     }
     guesses.iter().for_each(|(number, _)| set_base(segments, *number, None));
-    let unknown = segments.iter_mut().skip(1).filter(|segment| segment.base.is_none());
-    unknown.filter_map(|segment| segment.scan.as_mut()).for_each(|scan| scan.watermark = None);
     (inferred, guesses.len())
 }
 

@@ -32,7 +32,8 @@ use crate::manifest::{self, OffsetRanges, Reading, Seal, State, Tail};
 use crate::recovery::redo::{Fate, JournalFiles, LostStores, Redo};
 use crate::recovery::verdict::Verdict;
 use crate::recovery::{
-    Before, find_positions, inspect_again, inspect_as, list, lost_edit, position_after, sectors, verdict,
+    Before, find_positions, inspect_again, inspect_as, is_end_in_doubt, list, lost_edit, position_after,
+    sectors, verdict,
 };
 use crate::recovery::{Depth, Findings, SegmentFindings, StoreFindings};
 use crate::segment::store::FIRST_FRAME;
@@ -524,7 +525,7 @@ fn sealed_length(disk: &dyn Disk, directory: &Path, segment: &SegmentFindings, r
 /// Finds the first offset of each segment whose base sector is damaged. Then scans these segments
 /// again, because a scan is more accurate if the first offset is known.
 fn with_bases(disk: &dyn Disk, mut findings: Findings) -> Result<Findings> {
-    while infer_bases(&mut findings) {
+    while infer_bases(disk, &mut findings)? {
         let Findings { directory, listing, manifest, .. } = findings;
         findings = inspect_as(disk, &directory, listing, manifest, Depth::Everything)?;
     }
@@ -532,30 +533,35 @@ fn with_bases(disk: &dyn Disk, mut findings: Findings) -> Result<Findings> {
 }
 
 /// Returns whether it has added a first offset to the state in `findings`.
-fn infer_bases(findings: &mut Findings) -> bool {
-    let Findings { manifest: Reading::Whole { state, .. }, segments, unnamed, .. } = findings else {
-        return false;
+fn infer_bases(disk: &dyn Disk, findings: &mut Findings) -> Result<bool> {
+    let Findings { manifest: Reading::Whole { state, tail, .. }, segments, unnamed, directory, .. } =
+        findings
+    else {
+        return Ok(false);
     };
-    if segments.iter().all(|it| it.base.is_some() || it.scan.as_ref().is_none_or(|scan| scan.runs.is_empty()))
-    {
-        return false;
+    if segments.iter().all(|it| it.base.is_some() || !it.has_frames()) {
+        return Ok(false);
     }
+    let is_end_in_doubt = is_end_in_doubt(disk, directory, (state, *tail != Tail::Clean), segments)?;
     // Without its journal, a store that looks whole can lack its end. So one neighbour proves nothing.
     let is_listed = state.journal.is_none();
-    let (inferred, _) = offsets::infer(segments, Rules { is_listed, assumes_whole: false });
+    let (mut inferred, _) =
+        offsets::infer(segments, Rules { is_listed, is_end_in_doubt, assumes_whole: false });
+    // The neighbours may have confirmed a base that `state` has. Another inspection would doubt it again.
+    inferred.retain(|it| state.segments.get(&it.segment).is_some_and(|listed| listed.base.is_none()));
     let assessment = verdict::assess(state, segments, unnamed);
     // The first segment has no previous neighbour. The assessment may know where the log begins.
     let first = segments.first().filter(|segment| segment.base.is_none()).map(|segment| segment.id);
     let first = assessment.placed.first().filter(|place| Some(place.id) == first && !place.runs.is_empty());
     if inferred.is_empty() && first.is_none() {
         findings.assessment = Some(assessment);
-        return false;
+        return Ok(false);
     }
     for (id, base) in inferred.iter().map(|it| (it.segment, it.base)).chain(first.map(|it| (it.id, it.base)))
     {
         state.segments.entry(id).and_modify(|known| known.base = Some(base));
     }
-    true
+    Ok(true)
 }
 
 /// Lists the stores that can be fixed by rewriting them, for example stores with a damaged head.

@@ -439,7 +439,6 @@ impl IndexHeader {
     }
 
     #[inline]
-    #[cfg(test)]
     pub(crate) fn count(&self) -> u32 {
         self.count
     }

@@ -9,8 +9,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::{Unusable, open_index};
-use crate::disk::{self, Disk, DiskFile};
-use crate::segment::index::{IndexHeader, NO_FRAME};
+use crate::disk::{self, Disk, DiskFile, OpenMode};
+use crate::format::names;
+use crate::segment::index::{INDEX_HEADER_BYTES, IndexHeader, NO_FRAME};
 
 /// The number of index entries that the check loads at a time. This number must be a multiple of
 /// 64.
@@ -83,6 +84,30 @@ pub(crate) fn index_matches(
     store_length: u64,
 ) -> bool {
     open_index(disk, directory, uuid, id, count, store_length, true).is_ok()
+}
+
+/// What the header of an index file says.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Indexed {
+    Missing,
+    Unreadable,
+    Records(u64),
+}
+
+/// Reads how many records the index of segment `id` has. Fails if the system refuses the read.
+pub(crate) fn indexed(disk: &dyn Disk, directory: &Path, id: u64) -> std::io::Result<Indexed> {
+    let path = directory.join(names::index(id));
+    let mut head = [0; INDEX_HEADER_BYTES];
+    let file = disk::retry_interrupted(|| disk.open(&path, OpenMode::Read));
+    match file.and_then(|file| disk::read_exact_at(file.as_ref(), &mut head, 0)) {
+        Ok(()) => {
+            let header = IndexHeader::parse(&head);
+            Ok(header.map_or(Indexed::Unreadable, |header| Indexed::Records(header.count().into())))
+        }
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Indexed::Missing),
+        Err(error) if disk::is_refusal(&error) => Err(error),
+        Err(_) => Ok(Indexed::Unreadable),
+    }
 }
 
 impl Open {

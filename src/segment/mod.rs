@@ -31,7 +31,7 @@ use crate::segment::index::MemoryIndex;
 use crate::segment::store::{FIRST_FRAME, Payload, ReadFailure, Store};
 use crate::support::sync::{Mutex, PoisonError};
 
-pub(crate) use index_check::{IndexCheck, index_matches};
+pub(crate) use index_check::{IndexCheck, Indexed, index_matches, indexed};
 use index_file::{FileIndex, Unusable, open_index, write_index_bytes};
 pub(crate) use index_file::{
     Scanned, encode_index, has_index, index_frames, reopen_active_index, scan_index, write_index,

@@ -15,6 +15,7 @@ mod golden;
 mod importer;
 mod inspect;
 mod life;
+mod lost_truncation;
 mod mended;
 mod misnamed;
 mod mutants;

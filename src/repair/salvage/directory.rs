@@ -13,9 +13,9 @@ use crate::error::{Error, Result};
 use crate::format::frame::Seed;
 use crate::format::names;
 use crate::format::scan::{self, Extent, MOST_RUNS, Outcome, Source};
-use crate::manifest::{self, Reading};
+use crate::manifest::{self, Reading, SegmentState, Tail};
 use crate::options::MAX_OFFSET;
-use crate::recovery::{self, StoreFindings};
+use crate::recovery::{self, SegmentFindings, StoreFindings};
 use crate::repair::rebuild::manifest::Hints;
 use crate::repair::search::carve;
 use crate::repair::search::identify::{Known, uuid_of_stores};
@@ -38,9 +38,9 @@ impl StoreFile {
         Ok(StoreFile { head: Head::parse(&sectors), opened, sectors })
     }
 
-    /// The offset in the base sector, if this sector belongs to segment `id` of the log `uuid`.
-    fn base(&self, uuid: &[u8; 16], id: u64) -> Option<u64> {
-        StoreFindings::of_sectors(self.opened.length(), &self.sectors, uuid, id).base()
+    /// Reads the first two sectors as those of segment `id` of the log `uuid`.
+    fn findings(&self, uuid: &[u8; 16], id: u64) -> StoreFindings {
+        StoreFindings::of_sectors(self.opened.length(), &self.sectors, uuid, id)
     }
 
     /// Finds the frames with `seed`.
@@ -75,8 +75,9 @@ pub(super) fn directory(disk: &dyn Disk, directory: &Path, wanted: Option<[u8; 1
             usable.stores.remove(id);
         }
     }
-    let mut known = Known::by_heads(disk, directory, &usable, reading)?;
     let mut found = Found::new(manifest);
+    let is_torn = matches!(reading, Some(Reading::Whole { tail: Tail::Torn(_), .. }));
+    let mut known = Known::by_heads(disk, directory, &usable, reading)?;
     found.uuid =
         wanted.or(known.uuid.filter(|_| known.is_confirmed)).or_else(|| uuid_of_stores(heads.clone()));
     if found.uuid != known.uuid {
@@ -85,9 +86,6 @@ pub(super) fn directory(disk: &dyn Disk, directory: &Path, wanted: Option<[u8; 1
     if let Some(state) = found.manifest.state().filter(|state| Some(state.uuid) != found.uuid) {
         let why = format!("it belongs to another log, {}", words::uuid(&state.uuid));
         found.manifest = Manifest::Unusable { word: "another log's", why };
-    }
-    if let Some(name) = known.entries_in.as_ref().filter(|_| found.manifest.state().is_none()) {
-        found.hints = Hints::of(manifest::remains_of(disk, directory, name).unwrap_or_default().edits);
     }
     let created =
         heads.iter().filter(|(_, head)| Some(head.uuid) == found.uuid).map(|(_, head)| head.created_millis);
@@ -99,6 +97,10 @@ pub(super) fn directory(disk: &dyn Disk, directory: &Path, wanted: Option<[u8; 1
             Ok(store) => take(&store, found.add_file(file), id, &mut found),
             Err(error) => found.unknown.push(format!("{} cannot be read ({error})", file.name)),
         }
+    }
+    look_for_lost_truncation(disk, directory, is_torn, &mut found)?;
+    if let Some(name) = known.entries_in.as_ref().filter(|_| found.manifest.state().is_none()) {
+        found.hints = Hints::of(manifest::remains_of(disk, directory, name).unwrap_or_default().edits);
     }
     // List only the missing stores whose end is unknown (no Seal or Close entry). For the other
     // missing stores, the report already lists the missing records.
@@ -117,6 +119,28 @@ pub(super) fn directory(disk: &dyn Disk, directory: &Path, wanted: Option<[u8; 1
         quarantine(disk, &directory.join(names::QUARANTINE), &mut found);
     }
     Ok(found)
+}
+
+/// Gives up a MANIFEST that has lost a truncation, because its offsets are wrong. Also notes a doubt.
+fn look_for_lost_truncation(
+    disk: &dyn Disk,
+    directory: &Path,
+    is_torn: bool,
+    found: &mut Found,
+) -> Result<()> {
+    let Some(state) = found.manifest.state() else { return Ok(()) };
+    let findings = |(id, listed): (&u64, &SegmentState)| {
+        let segment = found.segments.get(id)?;
+        Some(segment.findings(*id, listed.clone(), listed.base.or(segment.base())))
+    };
+    let segments: Vec<SegmentFindings> = state.segments.iter().filter_map(findings).collect();
+    if segments.iter().any(|segment| segment.follows_lost_truncation(state)) {
+        let why = "it is outdated: its latest entries are missing".to_string();
+        found.manifest = Manifest::Unusable { word: "damaged", why };
+    } else {
+        found.is_end_in_doubt = recovery::is_end_in_doubt(disk, directory, (state, is_torn), &segments)?;
+    }
+    Ok(())
 }
 
 /// Reads the MANIFEST. The second result is `None` if not even a part of the file can be used.
@@ -154,8 +178,9 @@ fn take(store: &StoreFile, file: usize, id: u64, found: &mut Found) {
         // store. In the second case, the file has records of both segments.
         for id in [id].into_iter().chain(own.map(|head| head.id).filter(|other| *other != id)) {
             let head = own.filter(|head| head.id == id);
-            taken |=
-                take_as(store, file, (id, Seed::of_segment(&uuid, id)), store.base(&uuid, id), head, found);
+            let sectors = store.findings(&uuid, id);
+            taken |= take_as(store, file, (id, Seed::of_segment(&uuid, id)), sectors.base(), head, found);
+            found.segments.entry(id).and_modify(|segment| segment.epoch = segment.epoch.or(sectors.epoch()));
         }
     }
     if let Some(head) = store.head.filter(|head| Some(head.uuid) != found.uuid) {
@@ -246,11 +271,12 @@ fn quarantine(disk: &dyn Disk, directory: &Path, found: &mut Found) {
         let Some(uuid) = store.head.map(|head| head.uuid).or(found.uuid) else { continue };
         let seed = Seed::of_segment(&uuid, id);
         let pieces = Piece::all(0, seed, store.scan(seed).runs);
-        let offsets =
-            store.base(&uuid, id).zip(pieces.first().zip(pieces.last())).map(|(base, (first, last))| {
+        let offsets = store.findings(&uuid, id).base().zip(pieces.first().zip(pieces.last())).map(
+            |(base, (first, last))| {
                 base.saturating_add(first.run.ordinals.start.into())
                     ..base.saturating_add(last.run.ordinals.end.into())
-            });
+            },
+        );
         let records = pieces.iter().map(Piece::records).sum();
         found.quarantined.push(Quarantined { file: file.name, records, offsets });
     }

@@ -98,6 +98,8 @@ pub(super) struct Segment {
     /// The first offset of the segment, according to its base sector. The set has several values
     /// only if copies of that sector disagree.
     pub(super) bases: BTreeSet<u64>,
+    /// The epoch in the base sector.
+    pub(super) epoch: Option<u64>,
     pub(super) pieces: Vec<Piece>,
     /// The highest watermark in the segment's frames, relative to the segment's first offset. A
     /// watermark proves that all records below it were durable.
@@ -133,7 +135,8 @@ impl Segment {
         let watermark = self.watermark.map(|relative| Watermark { relative, position: 0 });
         let tail = (!self.looks_complete).then_some(0..0);
         let scan = Some(Outcome { runs, watermark, tail, ..Outcome::default() });
-        let store = StoreFindings::Present { length: 0, head: self.head, base: self.base(), epoch: None };
+        let store =
+            StoreFindings::Present { length: 0, head: self.head, base: self.base(), epoch: self.epoch };
         SegmentFindings { id, state, base, store, scan, scanned_bytes: 0, index_defect: None }
     }
 }
@@ -186,6 +189,8 @@ impl Manifest {
 pub struct Found {
     /// The MANIFEST of the source.
     pub manifest: Manifest,
+    /// Whether an intact MANIFEST may have lost a truncation, which would change the offsets of a store.
+    pub(super) is_end_in_doubt: bool,
     /// The intact edits, if the MANIFEST cannot be used.
     pub(super) hints: Hints,
     pub(super) files: Vec<SourceFile>,
@@ -211,6 +216,7 @@ impl Found {
     pub(super) fn new(manifest: Manifest) -> Found {
         Found {
             manifest,
+            is_end_in_doubt: false,
             hints: Hints::default(),
             files: Vec::new(),
             uuid: None,

@@ -46,12 +46,20 @@ impl Layout {
         let mut end = None;
         let mut segments = Vec::new();
         for (id, listed) in &state.segments {
-            segments
-                .push(self.segment(found, *id, listed.clone(), |written| listed.base.or(written).or(end)));
+            let mut segment =
+                self.segment(found, *id, listed.clone(), |written| listed.base.or(written).or(end));
+            if found.is_end_in_doubt {
+                segment.doubt_base(&state);
+            }
+            if segment.base.is_none() {
+                self.bases.remove(id);
+            }
+            segments.push(segment);
             end = listed.seal.map(|seal| seal.next_offset);
         }
         // Without its journal, a store that looks whole can lack its end.
-        self.infer(&mut segments, Rules { is_listed: state.journal.is_none(), assumes_whole });
+        let is_listed = state.journal.is_none();
+        self.infer(&mut segments, Rules { is_listed, is_end_in_doubt: found.is_end_in_doubt, assumes_whole });
         let mut unnamed = Vec::new();
         for id in found.segments.keys().filter(|id| !state.segments.contains_key(id)) {
             let segment = self.segment(found, *id, SegmentState::default(), |written| written);
@@ -75,7 +83,7 @@ impl Layout {
         let segment =
             |id: &u64| self.segment(found, *id, SegmentState::default(), |it| found.hints.base(*id, it));
         let mut segments: Vec<SegmentFindings> = found.segments.keys().map(segment).collect();
-        self.infer(&mut segments, Rules { is_listed: false, assumes_whole });
+        self.infer(&mut segments, Rules { is_listed: false, is_end_in_doubt: true, assumes_whole });
         // A damaged MANIFEST gives only first offsets. Its other edits may be outdated, and must
         // not keep a record out of the new log.
         self.settled = settle(&Hints::default(), &segments);

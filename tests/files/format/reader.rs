@@ -201,6 +201,8 @@ pub(crate) struct Manifest {
     /// The length of the last store, and the offset after the last record. `None` if the log was
     /// not closed.
     pub(crate) closed: Option<(u64, u64)>,
+    /// Whether other bytes than zeros follow the last edit.
+    is_torn: bool,
 }
 
 pub(crate) fn read_manifest(bytes: &[u8]) -> Result<Manifest, String> {
@@ -219,7 +221,7 @@ pub(crate) fn read_manifest(bytes: &[u8]) -> Result<Manifest, String> {
     if (frames.whole.0 as i64) < proven {
         return Err("damage in the manifest".into());
     }
-    let mut manifest = Manifest::default();
+    let mut manifest = Manifest { is_torn: !frames.looks_whole, ..Manifest::default() };
     for (number, frame) in frames.chain.iter().filter(|frame| frame.end() <= frames.whole.1).enumerate() {
         fold(&mut manifest, number, frame.payload(bytes))?;
     }
@@ -370,9 +372,10 @@ pub(crate) fn read_log(files: &Directory) -> Result<Found, String> {
         let store = store.get(..length).ok_or(format!("{name} is shorter than the manifest says"))?;
         let ordinals = limit.zip(bases[index]).map(|(limit, base)| limit.saturating_sub(base));
         let held = frames(store, 1024, seed, bases[index], ordinals);
-        let attested = held.watermark().is_some_and(|watermark| watermark >= 0);
-        let guess = (attested && whole_so_far && looked_whole).then_some(valid);
+        let guess = (held.watermark() >= Some(0) && whole_so_far && looked_whole && !manifest.is_torn)
+            .then_some(valid);
         let Some(base) = bases[index].or(guess) else {
+            check_unplaced(&name, &held)?;
             looked_whole &= held.chain.is_empty() && held.beyond.is_empty() && held.looks_whole;
             continue;
         };
@@ -419,13 +422,26 @@ pub(crate) fn read_log(files: &Directory) -> Result<Found, String> {
     Ok(found)
 }
 
+/// A crash can leave a store without a known first offset, but only if none of its records is durable.
+fn check_unplaced(name: &str, held: &Frames) -> Result<(), String> {
+    match held.watermark() {
+        Some(1..) => Err(format!("{name} has durable records, but their offsets are unknown")),
+        _ => Ok(()),
+    }
+}
+
 /// Returns the first offset of a segment, from the manifest or from the base sector.
 fn base_of(files: &Directory, manifest: &Manifest, id: u64) -> Option<u64> {
-    let known = manifest.segments[&id].base;
+    let segment = &manifest.segments[&id];
     let seed = segment_seed(manifest, id).to_le_bytes();
     let store = files.get(&format!("{id:016x}.store"));
     let sector = store.and_then(|store| base_sector(store, &seed));
-    known.or_else(|| sector?.u64().ok())
+    // The unreadable edit may have been a truncation, which gives an unused segment another base.
+    let is_unused = manifest.closed.is_none() && segment.seal.is_none() && segment.born.is_none();
+    if manifest.is_torn && is_unused && sector.is_none() {
+        return None;
+    }
+    segment.base.or_else(|| sector?.u64().ok())
 }
 
 /// Returns the bytes of a store, after checking its head.

@@ -1,0 +1,178 @@
+//! The MANIFEST loses the edit of a truncation, and the store that follows may lose its base sector.
+//!
+//! Removed records may then come back, but no record may appear at another record's offset. That
+//! holds for opening, for a repair, and for a salvage.
+
+use std::ops::Range;
+use std::path::Path;
+
+use stonelog::disk::sim::SimDisk;
+use stonelog::internals::manifest::{self, Reading};
+use stonelog::internals::recovery::verdict::Verdict;
+use stonelog::internals::recovery::{Depth, inspect};
+use stonelog::internals::salvage::{Salvage, Wishes};
+use stonelog::{AutoRepair, DamagePolicy, Error, Log};
+use testkit::common::{DIRECTORY, append, content, killed, open, options, path, take_apart};
+
+/// A crashed log whose newest store was begun after a truncation.
+struct Crashed {
+    disk: SimDisk,
+    /// The position of the truncation's edits in the MANIFEST.
+    edits: u64,
+    /// The offsets that were appended after the truncation.
+    appended: Range<u64>,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum EditDamage {
+    Garbage,
+    /// The MANIFEST looks as if the edits had never been written.
+    Zeros,
+}
+
+impl Crashed {
+    fn after(truncate: impl Fn(&Log, &SimDisk) -> u64, count: u64) -> Crashed {
+        let disk = SimDisk::new(1);
+        let log = open(&disk);
+        let edits = truncate(&log, &disk);
+        let start = log.offsets().end;
+        append(&log, count);
+        Crashed { disk: killed(&disk), edits, appended: start..start + count }
+    }
+
+    fn damaged(&self, edit: EditDamage, has_base: bool) -> SimDisk {
+        let disk = self.disk.fork();
+        let mut stores = take_apart(&disk).stores.into_iter();
+        let newest = stores.rfind(|store| !store.frames.is_empty()).unwrap();
+        if !has_base {
+            disk.zero(path(&newest.name), 512..1024).unwrap();
+        }
+        match edit {
+            EditDamage::Garbage => disk.overwrite(path("MANIFEST"), self.edits, [0xa5; 600]),
+            EditDamage::Zeros => disk.zero(path("MANIFEST"), self.edits..self.edits + 600),
+        }
+        .unwrap();
+        disk
+    }
+}
+
+fn end_of_edits(disk: &SimDisk) -> u64 {
+    match manifest::read(disk, Path::new(DIRECTORY)).unwrap() {
+        Reading::Whole { length, .. } => length,
+        other => panic!("{other:?}"),
+    }
+}
+
+/// The MANIFEST before this truncation has no first offset for the next store.
+fn cut_the_active_segment(log: &Log, disk: &SimDisk) -> u64 {
+    append(log, 45);
+    let edits = end_of_edits(disk);
+    log.truncate_back(43).unwrap();
+    edits
+}
+
+/// The MANIFEST before this truncation says that the next store begins at offset 45.
+fn cut_a_sealed_segment(log: &Log, disk: &SimDisk) -> u64 {
+    append(log, 45);
+    log.seal().unwrap();
+    let edits = end_of_edits(disk);
+    log.truncate_back(43).unwrap();
+    edits
+}
+
+fn reset_an_empty_log(log: &Log, disk: &SimDisk) -> u64 {
+    append(log, 1);
+    log.reset_to(500).unwrap();
+    let edits = end_of_edits(disk);
+    log.reset_to(1000).unwrap();
+    edits
+}
+
+/// Returns the offsets of the readable records.
+fn right_records(log: &Log, story: &str) -> Vec<u64> {
+    let offsets = (0..60).chain(500..510).chain(1000..1010);
+    let is_readable = |offset: &u64| {
+        let record = log.read(*offset);
+        record.inspect(|record| assert_eq!(**record, content(*offset), "{story}: record {offset}")).is_ok()
+    };
+    offsets.filter(is_readable).collect()
+}
+
+/// Tries each way to get at the records. Returns those of a repair, and those of a salvage.
+fn read_in_each_way(disk: &SimDisk, story: &str) -> [Vec<u64>; 2] {
+    for policy in [DamagePolicy::Refuse, DamagePolicy::Serve] {
+        let options = || options(&disk.fork()).on_damage(policy);
+        for opened in [options().open(DIRECTORY), options().open_read_only(DIRECTORY)] {
+            match opened {
+                Ok(log) => drop(right_records(&log, &format!("{story}, {policy:?}"))),
+                Err(error) => assert!(matches!(error, Error::Damaged(_)), "{story}: {error}"),
+            }
+        }
+    }
+    let repaired = options(&disk.fork()).auto_repair(AutoRepair::AcceptLoss).open(DIRECTORY);
+    let repaired = repaired.unwrap_or_else(|error| panic!("{story}: {error}"));
+
+    let disk = disk.fork();
+    let salvage = Salvage::survey(&disk, Path::new(DIRECTORY), Wishes::default()).unwrap();
+    salvage.write_log(&disk, &options(&disk), Path::new("/new"), &|| {}).unwrap();
+    let salvaged = options(&disk).open("/new").unwrap();
+    [
+        right_records(&repaired, &format!("{story}, repaired")),
+        right_records(&salvaged, &format!("{story}, salvaged")),
+    ]
+}
+
+fn assert_reported(disk: &SimDisk, story: &str) {
+    let findings = inspect(disk, Path::new(DIRECTORY), Depth::Everything).unwrap();
+    assert_eq!(findings.assessment.unwrap().verdict, Verdict::Damage, "{story}");
+    let error = options(&disk.fork()).open(DIRECTORY).unwrap_err();
+    assert!(error.to_string().contains("their offsets are unknown"), "{story}: {error}");
+}
+
+#[test]
+fn a_store_does_not_get_its_offsets_from_the_end_of_the_previous_one() {
+    for edit in [EditDamage::Garbage, EditDamage::Zeros] {
+        let story = format!("{edit:?}");
+        let disk = Crashed::after(cut_the_active_segment, 4).damaged(edit, false);
+        assert_reported(&disk, &story);
+        for records in read_in_each_way(&disk, &story) {
+            assert_eq!(records, Vec::from_iter(0..45), "{story}");
+        }
+        read_in_each_way(&Crashed::after(cut_the_active_segment, 1).damaged(edit, false), &story);
+    }
+}
+
+#[test]
+fn a_first_offset_in_the_manifest_is_in_doubt_if_the_last_edit_is_unreadable() {
+    for (story, truncate) in [("cut", cut_a_sealed_segment as fn(&_, &_) -> _), ("reset", reset_an_empty_log)]
+    {
+        let disk = Crashed::after(truncate, 4).damaged(EditDamage::Garbage, false);
+        assert_reported(&disk, story);
+        read_in_each_way(&disk, story);
+        read_in_each_way(&Crashed::after(truncate, 1).damaged(EditDamage::Garbage, false), story);
+    }
+}
+
+#[test]
+fn an_index_shows_a_truncation_whose_edit_has_become_zeros() {
+    let disk = Crashed::after(cut_a_sealed_segment, 4).damaged(EditDamage::Zeros, false);
+    assert_reported(&disk, "zeros");
+    read_in_each_way(&disk, "zeros");
+}
+
+#[test]
+fn the_base_sector_wins_over_a_manifest_that_lacks_its_epoch() {
+    for (story, truncate) in [
+        ("active", cut_the_active_segment as fn(&_, &_) -> _),
+        ("sealed", cut_a_sealed_segment),
+        ("reset", reset_an_empty_log),
+    ] {
+        let crashed = Crashed::after(truncate, 4);
+        for edit in [EditDamage::Garbage, EditDamage::Zeros] {
+            let story = format!("{story}, {edit:?}");
+            for records in read_in_each_way(&crashed.damaged(edit, true), &story) {
+                assert!(records.ends_with(&Vec::from_iter(crashed.appended.clone())), "{story}: {records:?}");
+            }
+        }
+    }
+}
