@@ -32,6 +32,10 @@ const ROOM_BYTES: u64 = 32 << 10;
 /// at most `BUSY_BYTES`.
 const BUSY_BYTES: u64 = 256 << 10;
 
+/// The length of a new log's MANIFEST on a disk that is nearly full. It fits into one block, and is
+/// an unlikely length for another program's file.
+pub(super) const SMALL_FIRST_BYTES: u64 = 4088;
+
 /// Encodes edits as one batch of frames.
 fn encode_batch(edits: &[Edit], first_ordinal: u32, seed: Seed) -> Vec<u8> {
     let mut bytes = Vec::new();
@@ -198,15 +202,14 @@ impl ManifestFile {
         let seed = Seed::of_manifest(&state.uuid, generation);
         let encoded = encode(directory, &state, generation).map_err(Failure::Refused)?;
         let Encoded { position, reserved, edits, .. } = encoded;
+        let is_first = generation == 1 && state.last_id == 0;
+        let padded = if is_first { reserved } else { padded };
+        let least = if is_first { SMALL_FIRST_BYTES.max(position) } else { encoded.least() };
         let write = |reserved: u64| {
             let mut bytes = encoded.linked_bytes(&state.uuid, generation, reserved, link.as_ref());
             bytes.resize(bytes.len().max(usize::try_from(padded.min(reserved)).unwrap_or(0)), 0);
-            disk::remove_if_present(disk.as_ref(), &next)
-                .map_err(|error| Error::io("creating", &next, None, error))?;
-            let file = disk::retry_interrupted(|| disk.open(&next, OpenMode::CreateNew))
-                .map_err(|error| Error::io_or_no_space("creating", &next, reserved, error))?;
-            disk::retry_interrupted(|| file.reserve(reserved))
-                .map_err(|error| Error::io_or_no_space("reserving space in", &next, reserved, error))?;
+            let create = if is_first { create_first } else { create_next };
+            let file = create(disk.as_ref(), &next, reserved)?;
             disk::write_all_at(file.as_ref(), &bytes, 0)
                 .map_err(|error| Error::io_or_no_space("writing", &next, reserved, error))?;
             if !mutant::on(Mutant::ManifestUnsynced) {
@@ -217,7 +220,7 @@ impl ManifestFile {
         };
         // If the write fails for lack of disk space, retry with the smallest possible file.
         let written = write(reserved.max(padded))
-            .or_else(|error: Error| if error.is_no_space() { write(encoded.least()) } else { Err(error) });
+            .or_else(|error: Error| if error.is_no_space() { write(least) } else { Err(error) });
         let (file, reserved) = match written {
             Ok(written) => written,
             Err(error) => {
@@ -538,6 +541,34 @@ pub(crate) fn lend_reserve(disk: &dyn Disk, directory: &Path, manifest_bytes: u6
     if let Err(error) = lent {
         tracing::debug!(%error, "the recovery does without the queue's reserve");
     }
+}
+
+/// Replaces the ballast `next` by an empty file, and reserves `length` bytes in it.
+fn create_next(disk: &dyn Disk, next: &Path, length: u64) -> Result<Arc<dyn DiskFile>> {
+    disk::remove_if_present(disk, next).map_err(|error| Error::io("creating", next, None, error))?;
+    let file = disk::retry_interrupted(|| disk.open(next, OpenMode::CreateNew))
+        .map_err(|error| Error::io_or_no_space("creating", next, length, error))?;
+    disk::retry_interrupted(|| file.reserve(length))
+        .map_err(|error| Error::io_or_no_space("reserving space in", next, length, error))?;
+    Ok(file)
+}
+
+/// Creates the file for the MANIFEST of a new log. The caller must write all `length` bytes.
+///
+/// A power cut can leave any bytes in that file, and no other file shows yet that the directory is
+/// a log's. So the length is durable before the first write, and [`foreign`](super::foreign) can
+/// recognise the file by it.
+fn create_first(disk: &dyn Disk, next: &Path, length: u64) -> Result<Arc<dyn DiskFile>> {
+    let create = || disk::retry_interrupted(|| disk.open(next, OpenMode::CreateNew));
+    let created = create().or_else(|error| match error.kind() {
+        std::io::ErrorKind::AlreadyExists => disk::remove_if_present(disk, next).and_then(|()| create()),
+        _ => Err(error),
+    });
+    let file = created.map_err(|error| Error::io_or_no_space("creating", next, length, error))?;
+    disk::retry_interrupted(|| file.set_length(length))
+        .map_err(|error| Error::io_or_no_space("reserving space in", next, length, error))?;
+    disk::sync_file(disk, file.as_ref()).map_err(|error| Error::failed_sync(next, error))?;
+    Ok(file)
 }
 
 /// Renames the new manifest `file` from `next` to `path`.

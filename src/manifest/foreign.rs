@@ -49,9 +49,9 @@ pub(crate) fn refuse_foreign(disk: &dyn Disk, directory: &Path) -> Result<()> {
         return Err(refusal(directory, names::LOCK));
     }
     // After a power cut, some filesystems show stale bytes in a new file. Only its length tells then.
-    // If the device also tears inside a sector, nothing may tell. No log exists yet, so this refuses.
+    let usual_length = file::encode(directory, &State::begin([0; 16], 0, 0), 1)?.reserved;
     if let Some(next) = has_bytes(NEXT_NAME)
-        && next.length != file::encode(directory, &State::begin([0; 16], 0, 0), 1)?.reserved
+        && ![usual_length, file::SMALL_FIRST_BYTES].contains(&next.length)
         && !is_part_of_a_head(&start_of(NEXT_NAME)?)
     {
         return Err(refusal(directory, NEXT_NAME));

@@ -40,8 +40,15 @@ fn the_files_of_another_program_stay_as_they_are() {
 
 #[test]
 fn what_a_crash_during_the_creation_leaves_opens() {
-    const DEVICES: [&str; 5] =
-        ["", "sector=1", "unwritten=stale", "unwritten=stale no-fallocate", "unwritten=never"];
+    const DEVICES: [&str; 7] = [
+        "",
+        "sector=1",
+        "unwritten=stale",
+        "unwritten=stale no-fallocate",
+        "unwritten=never",
+        "sector=1 unwritten=stale",
+        "sector=1 unwritten=stale no-fallocate",
+    ];
     search::seeds([0], |seed| {
         DEVICES.iter().for_each(|device| crash_everywhere(&format!("seed={seed} {device}"), 0));
     });

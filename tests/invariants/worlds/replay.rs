@@ -37,6 +37,8 @@ fn previously_failing_worlds_pass() {
         "seed=51669 durability=interval segment=65536 writes=mapped ops=batch:2:0,install,append:0,sync,cut:28183,\
          append:0,append:0,front:3,sync,append:0,append:0,append:0,reset:0,reset:0,append:0,sync,meta:0:0,append:0,\
          meta:0:0,fill:0,append:0,sync,append:1,meta:0:0,reopen,submit:4200,kill crash=",
+        // A power cut tore the first MANIFEST, which then looked like another program's file.
+        "seed=586 durability=manual segment=4096 journal sector=1 unwritten=stale ops= crash=19m:seeded:4",
     ];
     for text in failed {
         let world: World = text.parse().unwrap();
