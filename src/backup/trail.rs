@@ -1,9 +1,10 @@
 //! Decides which backups of continuous shipping stay. Most rounds make the one before redundant.
 //!
 //! Invariant: a backup is discarded only if the last kept backup and the new one together hold all
-//! its records, and can be restored to all its points.
+//! its records in the same files, and can be restored to all its points.
 
 use super::kind::Kind;
+use super::part::parts;
 use super::points::{first_end, first_with_state};
 use super::vault::Vault;
 use crate::manifest::catalog::Catalog;
@@ -86,7 +87,14 @@ impl Trail {
         if !self.is_passing(new.made_millis) {
             return Trail::keeping(number, new);
         }
-        // After a truncation, the kept backup has other records at the offsets of the new ones.
-        Trail { newest: number, kept_end: if is_superset { kept.kept_end } else { 0 }, ..kept }
+        // After a truncation, the kept backup has other records at the offsets of the new ones. After a
+        // recovery, it has them in another file. No round reads that file, so it may be damaged.
+        let stands_in = is_superset && !has_second_copy(new, old);
+        Trail { newest: number, kept_end: if stands_in { kept.kept_end } else { 0 }, ..kept }
     }
+}
+
+/// Whether `new` has records of `old` in a store that `old` lacks.
+fn has_second_copy(new: &Catalog, old: &Catalog) -> bool {
+    parts(&new.state).any(|part| part.base < old.offsets().end && !old.stores.contains_key(&part.id))
 }

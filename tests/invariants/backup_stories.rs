@@ -334,16 +334,42 @@ impl World {
     }
 }
 
+fn play(seed: u64, steps: &[Step]) {
+    let (saved, shipped) = Default::default();
+    let (disk, shelf) = (SimDisk::new(seed), Shelf::new());
+    let mut world = World {
+        disk,
+        shelf,
+        serial: 0,
+        copy: None,
+        saved,
+        shipped,
+        has_damage: false,
+        has_links: false,
+        may_differ: false,
+    };
+    steps.iter().for_each(|step| world.run(step));
+    world.check();
+}
+
+const SAVE: Step = Step::Save { is_forced: false, links: false };
+
+/// A recovery copies the records to a new store, and the backup of the old store is damaged.
+#[test]
+fn shipping_keeps_the_second_copy_of_a_record() {
+    let changes = vec![Change::Append(76), Change::Append(27), Change::Retain(103)];
+    let crash = Step::Crash(Box::new(SAVE), 1, 0);
+    play(
+        0,
+        &[Step::Change(Change::Append(14)), SAVE, crash, Step::DamageTheBackup(0, 1100), Step::Ship(changes)],
+    );
+}
+
 proptest! {
     #![proptest_config(testkit::property::config(150, None))]
 
     #[test]
     fn every_saved_record_can_be_restored_until_a_prune(seed in any::<u64>(), steps in prop::collection::vec(step(), 1..40)) {
-        let (saved, shipped) = Default::default();
-        let (disk, shelf) = (SimDisk::new(seed), Shelf::new());
-        let mut world =
-            World { disk, shelf, serial: 0, copy: None, saved, shipped, has_damage: false, has_links: false, may_differ: false };
-        steps.iter().for_each(|step| world.run(step));
-        world.check();
+        play(seed, &steps);
     }
 }
