@@ -32,8 +32,8 @@ impl Options {
     ///
     /// In a directory without a log, a `LOCK` counts as another program's if it has more than 11
     /// bytes, or if it is text such as `locked`. Stonelog writes only a process id there. On ext4
-    /// with `data=writeback`, a power cut during the very first `open` can leave a file that looks
-    /// foreign. No record exists then, so delete that file.
+    /// with `data=writeback`, a power cut during the very first `open` can leave such text in `LOCK`.
+    /// No record exists then, so delete that file.
     ///
     /// # Errors
     /// Returns [`Error::InvalidOption`] if a new log would overwrite another program's `LOCK` or
@@ -99,8 +99,8 @@ impl Options {
     ///
     /// On a full disk, the repair corrects stores in place, and uses the space that the log has
     /// reserved. If the log needs more, it deletes the replaced files, with a warning. The repair needs
-    /// about 32 KiB from these sources, and room for a copy of a store that was renamed or shifted.
-    /// Otherwise, `open` returns [`Error::NoSpace`].
+    /// about 32 KiB from these sources, room for the records that it restores to a store that was cut,
+    /// and room for a copy of a store that was renamed or shifted. Otherwise, `open` returns [`Error::NoSpace`].
     ///
     /// ```
     /// # fn main() -> Result<(), Box<dyn std::error::Error>> {

@@ -272,6 +272,22 @@ impl ManifestFile {
         }
     }
 
+    /// A manifest that was written on a full disk is small, and so is its ballast. An automatic repair
+    /// needs more. So this call gives the ballast its usual size, once the disk can easily spare that.
+    pub(crate) fn regrow_ballast(&mut self, free_bytes: u64) {
+        const USUAL_BYTES: u64 = 2 * ROOM_BYTES;
+        if !self.has_ballast() || self.ballast >= USUAL_BYTES || free_bytes < 4 * USUAL_BYTES {
+            return;
+        }
+        let next = self.directory.join(NEXT_NAME);
+        // After an error, the next call tries again.
+        if disk::retry_interrupted(|| self.disk.open(&next, OpenMode::ReadWrite)?.reserve(USUAL_BYTES))
+            .is_ok()
+        {
+            self.ballast = USUAL_BYTES;
+        }
+    }
+
     /// Returns the reason why no space is reserved for the next manifest.
     pub(crate) fn shortage(&self) -> Error {
         let needed = self.least_ballast();

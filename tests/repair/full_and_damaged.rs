@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use stonelog::disk::sim::{Loss, SimDisk};
 use stonelog::{AutoRepair, DamagePolicy, Durability, Error, Log, Options, Queue, QueueOptions};
-use testkit::common::{DIRECTORY, after, files, killed, options, path, stores};
+use testkit::common::{DIRECTORY, after, files, killed, options, path, stores, take_apart};
 use testkit::dice::Dice;
 use testkit::search;
 
@@ -79,14 +79,21 @@ fn used_stores(disk: &SimDisk) -> Vec<(String, u64)> {
 /// Damages one file, and says how.
 fn damage(disk: &SimDisk, dice: &mut Dice) -> String {
     let mut used = used_stores(disk);
+    let manifest = (path("MANIFEST"), 700);
     let (file, end) = match dice.roll(8) {
-        0 | 1 => (path("MANIFEST"), 700),
-        2 => (path(&stores(disk).pop().unwrap()), 512),
+        0 | 1 => manifest,
+        2 => stores(disk).pop().map_or(manifest, |newest| (path(&newest), 512)),
+        _ if used.is_empty() => manifest,
         3 | 4 => used.swap_remove(dice.roll(used.len() as u64) as usize),
         _ => used.pop().unwrap(),
     };
     let position = [0, end - 1, dice.roll(end), dice.roll(end)][dice.roll(4) as usize];
     let length = disk.read_file(&file).unwrap().len() as u64;
+    if position >= length {
+        // A crash has interrupted the creation of the newest store.
+        disk.remove_file(&file).unwrap();
+        return format!("{file} removed, with {length} bytes");
+    }
     let block = position / BLOCK * BLOCK..(position / BLOCK * BLOCK + BLOCK).min(length);
     let (how, done) = match dice.roll(7) {
         0 => ("removed", disk.remove_file(&file)),
@@ -272,6 +279,31 @@ fn a_repair_on_a_full_disk_survives_a_crash_at_any_step() {
     });
 }
 
+/// The repair restores such a record from its checksum, so the store has to grow again.
+#[test]
+fn a_store_that_is_cut_in_the_zeros_of_a_record_does_not_stop_the_start() {
+    for (segment_bytes, is_closed) in [(32 << 10, false), (1 << 20, false), (1 << 20, true)] {
+        let program = Program { segment_bytes, durability: Durability::Always, policy: DamagePolicy::Refuse };
+        let full = SimDisk::new(1);
+        full.set_capacity(Some(80 * BLOCK));
+        let log = program.open(&full, "new");
+        let offsets = 0..fill(&full, &log, 0);
+        if is_closed {
+            log.close().unwrap();
+        }
+        let store = take_apart(&full).stores.remove(0);
+        // These records end with 5000 zeros.
+        for frame in store.frames.iter().filter(|frame| matches!(frame.offset, Some(2 | 5 | 8))) {
+            let story = format!("{program:?}, closed: {is_closed}, cut in record {:?}", frame.offset);
+            let disk = killed(&full);
+            disk.truncate(path(&store.name), frame.end - 4500).unwrap();
+            leave_no_space(&disk);
+            let expected = with_room(program, &disk, offsets.clone(), &story);
+            judge(&read(&program.open(&disk, &story), offsets.clone(), &story), &expected, &story);
+        }
+    }
+}
+
 #[test]
 fn a_correction_in_place_survives_a_power_cut() {
     let program =
@@ -310,6 +342,31 @@ fn a_log_that_stays_full_starts_after_each_new_damage() {
         fill(&disk, &log, log.offsets().end);
     }
     go_on(&log, "at last");
+}
+
+/// The log opens on a full disk, and so gets a small MANIFEST. Later it frees space, and fills it again.
+#[test]
+fn a_log_that_has_once_opened_without_space_reserves_enough_for_a_repair_again() {
+    let program =
+        Program { segment_bytes: 1 << 20, durability: Durability::Always, policy: DamagePolicy::Refuse };
+    let disk = SimDisk::new(1);
+    disk.set_capacity(Some(CAPACITY));
+    let log = program.open(&disk, "new");
+    fill(&disk, &log, 0);
+    log.close().unwrap();
+    disk.truncate(path("MANIFEST.next"), 2 * BLOCK).unwrap();
+    leave_no_space(&disk);
+    let log = program.open(&disk, "full");
+    assert_eq!(disk.read_file(path("MANIFEST")).unwrap().len() as u64, BLOCK);
+    disk.set_capacity(Some(CAPACITY));
+    let next = go_on(&log, "full");
+    let end = fill(&disk, &log, next);
+
+    let disk = killed(&disk);
+    disk.remove_file(path(&stores(&disk).pop().unwrap())).unwrap();
+    leave_no_space(&disk);
+    let expected = with_room(program, &disk, next..end, "with room");
+    judge(&read(&program.open(&disk, "damaged"), next..end, "damaged"), &expected, "damaged");
 }
 
 #[test]

@@ -31,21 +31,38 @@ pub(super) fn apply(session: &Session, survey: &Survey, mut plan: Plan) -> Resul
     for (id, needed) in savings.needed_lengths {
         cut_zeros(disk, &directory.join(names::store(id)), needed)?;
     }
+    let free_derived = |plan: &mut Plan| {
+        savings.derived.iter().try_for_each(|name| remove_if_present(disk, &directory.join(name)))?;
+        plan.take_out.retain(|name| !savings.derived.contains(name));
+        sync_dir(disk, directory)
+    };
     for overwrite in &savings.overwrites {
+        let mut outcome = grow(disk, directory, overwrite);
+        if lacks_space(&outcome) {
+            free_derived(&mut plan)?;
+            outcome = grow(disk, directory, overwrite);
+        }
+        outcome?;
         write_in_place(disk, directory, &plan, overwrite)?;
     }
     let apply = |plan: &Plan| session.apply(plan, &plan.to_accept()).map(drop);
     let mut outcome = apply(&plan);
     if lacks_space(&outcome) {
-        savings.derived.iter().try_for_each(|name| remove_if_present(disk, &directory.join(name)))?;
-        sync_dir(disk, directory)?;
-        plan.take_out.retain(|name| !savings.derived.contains(name));
+        free_derived(&mut plan)?;
         outcome = apply(&plan);
     }
     if lacks_space(&outcome) && !savings.copies && reports::give_way(disk, directory)? {
         outcome = apply(&plan);
     }
     outcome
+}
+
+/// Reserves the space for the records that a store gets back at its end.
+fn grow(disk: &dyn Disk, directory: &Path, overwrite: &Overwrite) -> Result<()> {
+    let Some(length) = overwrite.grown_length else { return Ok(()) };
+    let path = directory.join(names::store(overwrite.mend.id));
+    disk::retry_interrupted(|| disk.open(&path, OpenMode::ReadWrite)?.reserve(length))
+        .map_err(|error| Error::io_or_no_space("reserving space in", &path, length, error))
 }
 
 /// Frees the reserved space of a store, which has only zeros. The first `needed` bytes stay.

@@ -25,6 +25,8 @@ pub(super) struct Overwrite {
     /// Unreadable bytes in records whose checksums prove that these bytes were zeros. Other unreadable
     /// bytes stay, because they show that records may be missing.
     pub(super) zeros: Vec<Range<u64>>,
+    /// The length that the file must grow to, if it was cut inside records that the repair restores.
+    pub(super) grown_length: Option<u64>,
 }
 
 /// What a repair does before it writes its new files.
@@ -49,7 +51,12 @@ pub(super) fn take_savings(plan: &mut Plan, survey: &Survey) -> Savings {
     plan.take_out.retain(|name| !in_place.iter().any(|mend| mend.is_in(name)));
     plan.mends = copied;
     plan.indexes.clear();
+    in_place.iter().for_each(|mend| seal_within_file(plan, survey, mend.id));
     let overwrite = |mend: Mend| Overwrite {
+        grown_length: survey
+            .segment(mend.id)
+            .map(frames_end)
+            .filter(|end| *end > file_length(survey, mend.id)),
         positions: positions_to_write(survey, &mend),
         zeros: unreadable_zeros(survey, &mend),
         mend,
@@ -73,6 +80,25 @@ fn sources_of(survey: &Survey, id: u64) -> impl Iterator<Item = u64> {
 
 fn runs_of(segment: &SegmentFindings) -> impl Iterator<Item = &Run> {
     segment.scan.iter().flat_map(|scan| &scan.runs)
+}
+
+fn frames_end(segment: &SegmentFindings) -> u64 {
+    runs_of(segment).last().map_or(FIRST_FRAME, |run| run.positions.end)
+}
+
+/// The length of a store on the disk, without the corrections that the survey has seen.
+fn file_length(survey: &Survey, id: u64) -> u64 {
+    let scanned = survey.scanned.iter().find(|segment| segment.id == id);
+    scanned.and_then(|segment| segment.store.length()).unwrap_or(0)
+}
+
+/// A copy of a store that was cut gets its old length back. In place, there is no room for that.
+fn seal_within_file(plan: &mut Plan, survey: &Survey, id: u64) {
+    let end = survey.segment(id).map_or(FIRST_FRAME, frames_end);
+    let seal = plan.state.segments.get_mut(&id).and_then(|segment| segment.seal.as_mut());
+    if let Some(seal) = seal.filter(|seal| seal.length > file_length(survey, id)) {
+        seal.length = seal.length.min(end);
+    }
 }
 
 fn positions_to_write(survey: &Survey, mend: &Mend) -> OffsetRanges {
@@ -120,11 +146,10 @@ fn needed_lengths(plan: &Plan, survey: &Survey) -> Vec<(u64, u64)> {
     let closed = survey.state().and_then(|state| state.closed).map_or(0, |close| close.length);
     let needed = |segment: &SegmentFindings| {
         let seals = [segment.state.seal, plan.state.segments.get(&segment.id).and_then(|after| after.seal)];
-        let frames = runs_of(segment).last().map_or(FIRST_FRAME, |run| run.positions.end);
         let born = segment.state.born.map_or(0, |born| born.length);
         let is_active = segment.state.seal.is_none() && plan.state.segments.contains_key(&segment.id);
         let listed = born.max(if is_active { closed } else { 0 });
-        seals.into_iter().flatten().map(|seal| seal.length).fold(frames.max(listed), u64::max)
+        seals.into_iter().flatten().map(|seal| seal.length).fold(frames_end(segment).max(listed), u64::max)
     };
     let is_plain = |segment: &&SegmentFindings| {
         let is_misnamed = survey.arranged.misnamed.contains_key(&segment.id);
