@@ -3,27 +3,19 @@
 import sys
 from collections import Counter
 from pathlib import Path
-from xml.etree import ElementTree
+
+import outcomes
 
 # These cut the TCP connection to Redis, and skip themselves with any other broker.
-ABOUT_REDIS = "t.integration.test_connection_recovery"
+ABOUT_REDIS = "t/integration/test_connection_recovery.py"
 # A control that passes fewer tests is broken, and so proves nothing.
 FEWEST_PASSED = {"kombu": 20, "celery": 250}
 
 
-def outcomes(report):
-    found = {}
-    for case in ElementTree.parse(report).iter("testcase"):
-        bad = [each.tag for each in case if each.tag in ("failure", "error", "skipped")]
-        # The suite repeats the tests that it marks as flaky. The last entry is their result.
-        found[f"{case.get('classname')}::{case.get('name')}"] = bad[0] if bad else "passed"
-    return found
-
-
 def compare(directory, suite):
     """Prints the differences, and returns the faults."""
-    control = outcomes(directory / f"redis-{suite}.xml")
-    ours = outcomes(directory / f"stonelog-{suite}.xml")
+    control = outcomes.read(directory / f"redis-{suite}.jsonl")
+    ours = outcomes.read(directory / f"stonelog-{suite}.jsonl")
     print(f"{suite} with Redis:    {dict(Counter(control.values()))}")
     print(f"{suite} with Stonelog: {dict(Counter(ours.values()))}")
     faults = []
