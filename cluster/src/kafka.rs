@@ -28,7 +28,9 @@ pub use crate::api::reports::survey::{CopyReport, NodeReport};
 pub use crate::api::transactions::{ProducerState, has_level, has_transactions, open_transactions};
 pub use crate::format::kafka::MOST_UNPACKED;
 pub use crate::format::kafka::check::{Invalid, Rules};
-pub use crate::format::kafka::client::{FetchedBatch, OwnedRecord, Producer, decode_batches, encode_batch};
+pub use crate::format::kafka::client::{
+    FetchedBatch, OwnedRecord, Producer, compress_batch, decode_batches, encode_batch,
+};
 pub use crate::format::kafka::codecs::Codec;
 pub use crate::format::parts::kept::COMPACTION_LEVEL;
 pub use crate::format::parts::page::Size;

@@ -92,16 +92,41 @@ class Forward(Guarded):
         self.assertIn("max.message.bytes", too_large.reason)
         self.assertEqual(len(queue), 0)
 
-    def test_jobs_become_records_and_impossible_ones_are_set_aside(self):
-        self.cluster.start(1)
-        self.check_records_and_refusals()
+    def check_compression(self):
+        """The topic takes these records only while they are compressed."""
+        queue, expected = self.open(), []
+        self.cluster.create("t", **{"max.message.bytes": "2000"})
+        for codec in "gzip", "snappy", "lz4", "zstd":
+            values = [f"{codec} {number} " * 500 for number in range(50)]
+            queue.push_batch([value.encode() for value in values])
+            self.drain("--compression", codec)
+            flags = ["--server", self.cluster.servers, "--compression", codec]
+            run(STONELOGD, "produce", "t", *flags, input="\n".join(values), check=True)
+            expected += 2 * values
+        read = run("kcat", "-b", self.cluster.servers, "-C", "-t", "t", "-e", "-X", "check.crcs=true", check=True)
+        self.assertEqual(read.stdout.splitlines(), expected)
 
-    def test_it_works_with_apache_kafka(self):
+    def test_kcat_reads_each_codec(self):
+        self.cluster.start(1)
+        self.check_compression()
+
+    def start_kafka(self):
         kafka = jvm.Kafka()
         self.addCleanup(kafka.close)
         kafka.start()
         kafka.wait()
         self.cluster.add().address = kafka.address
+
+    def test_apache_kafka_takes_each_codec(self):
+        self.start_kafka()
+        self.check_compression()
+
+    def test_jobs_become_records_and_impossible_ones_are_set_aside(self):
+        self.cluster.start(1)
+        self.check_records_and_refusals()
+
+    def test_it_works_with_apache_kafka(self):
+        self.start_kafka()
         self.check_records_and_refusals()
 
     def test_it_outlasts_outages_and_logs_each_once(self):

@@ -108,6 +108,31 @@ fn a_record_can_get_the_time_of_sending() {
     assert!(record["timestamp"].as_u64().unwrap() > pushed.parse::<u64>().unwrap(), "{record}");
 }
 
+/// The topic takes a batch of these jobs only if it is compressed.
+#[test]
+fn each_codec_brings_jobs_and_lines_below_the_limit_of_the_topic() {
+    let server = Server::alone(&[]);
+    ok(&server, "topic create t max.message.bytes=2000");
+    let queue = open(&server.path("queue"));
+    let mut expected = String::new();
+    for codec in ["gzip", "snappy", "lz4", "zstd"] {
+        let jobs = Vec::from_iter((0..20).map(|number| format!("{codec} {number} ").repeat(500)));
+        queue.push_batch(&jobs).unwrap();
+        drain(&server, &["--compression", codec]);
+        let lines = jobs.join("\n") + "\n";
+        fs::write(server.path("lines"), &lines).unwrap();
+        let mut produce = stonelogd();
+        produce.args(["produce", "t", "--server", &server.address, "--compression", codec]);
+        let output = produce.stdin(fs::File::open(server.path("lines")).unwrap()).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        expected += &lines.repeat(2);
+    }
+    assert!(ok(&server, "consume t") == expected);
+
+    queue.push("off by default ".repeat(500).as_bytes()).unwrap();
+    assert!(drain(&server, &[]).contains("max.message.bytes"));
+}
+
 const AN_HOUR: &str = "--sync-interval-ms=3600000";
 
 fn open_with_interval(directory: &Path) -> Queue {

@@ -4,6 +4,7 @@
 
 use bytes::Bytes;
 
+use super::codecs::Codec;
 use super::records::{Fields, put_fields, put_varint};
 use super::{COUNTED_AT, COVERED_AT, Head, MOST_UNPACKED, NO_TIMESTAMP, open};
 use crate::format::codec::{Malformed, length};
@@ -85,6 +86,12 @@ pub fn encode_batch(records: &[OwnedRecord], producer: Producer, sequence: i32) 
         ..Head::default()
     };
     head.join(&body)
+}
+
+/// Compresses a batch from [`encode_batch`]. `None` if this build lacks the codec.
+pub fn compress_batch(batch: &[u8], codec: Codec) -> Option<Bytes> {
+    let (head, records) = Head::split(batch).ok()?;
+    Head { attributes: head.attributes | codec as i16, ..head }.pack(records).ok()
 }
 
 /// The batches in the answer to a fetch. As in Kafka, an incomplete one at the end does not count.

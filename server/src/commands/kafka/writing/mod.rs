@@ -1,5 +1,6 @@
 //! `produce` and `forward`. Both put records into an `outbox`, and the `sender` empties it in rounds.
-//! `pace` fits the rounds to the link, `request` reads their answers, and `retention` warns of old records.
+//! `pace` fits the rounds to the link, `packing` fills their batches, and `request` reads their answers.
+//! `retention` warns of old records.
 //!
 //! Invariant: a record leaves the outbox only when the cluster has stored it, or has refused it for good.
 
@@ -7,6 +8,7 @@ mod forward;
 mod input;
 mod outbox;
 mod pace;
+mod packing;
 mod produce;
 mod request;
 mod retention;

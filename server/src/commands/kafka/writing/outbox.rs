@@ -7,13 +7,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use stonelog_cluster::kafka::OwnedRecord;
 
+use super::packing::{Batch, Packer, size_of};
 use crate::support::limits::REQUEST_BYTES;
 
 pub const RECORD_BYTES: usize = REQUEST_BYTES - (1 << 20);
-/// What a batch adds to a request, and what a record or a header adds to a batch, at most.
-const BATCH_OVERHEAD: usize = 80;
-const RECORD_OVERHEAD: usize = 32;
-const HEADER_OVERHEAD: usize = 8;
 
 #[derive(Default)]
 pub struct Outbox {
@@ -41,14 +38,6 @@ struct Waiting {
     in_doubt: usize,
 }
 
-fn size_of(record: &OwnedRecord) -> usize {
-    record.bytes() + RECORD_OVERHEAD + HEADER_OVERHEAD * record.headers.len()
-}
-
-pub fn size_of_batch(records: &[OwnedRecord]) -> usize {
-    BATCH_OVERHEAD + records.iter().map(size_of).sum::<usize>()
-}
-
 impl Outbox {
     pub fn add(&mut self, partition: i32, number: u64, record: OwnedRecord) -> Result<(), String> {
         if record.bytes() > RECORD_BYTES || size_of(&record) > REQUEST_BYTES - 1024 {
@@ -63,19 +52,24 @@ impl Outbox {
     }
 
     /// One batch for each partition, oldest first, as far as they fit into the round. The first always does.
-    pub fn next_batches(&mut self, round_bytes: usize, batch_bytes: usize) -> Vec<(i32, &[OwnedRecord])> {
+    pub fn next_batches(
+        &mut self,
+        round_bytes: usize,
+        batch_bytes: usize,
+        packer_of: impl Fn(i32) -> Packer,
+    ) -> BTreeMap<i32, Batch> {
         let mut partitions =
             Vec::from_iter(self.partitions.iter_mut().filter(|(_, it)| !it.records.is_empty()));
         partitions.sort_by_key(|(_, waiting)| waiting.numbers.front().copied());
-        let mut batches = Vec::new();
+        let mut batches = BTreeMap::new();
         let mut bytes = 0;
         for (partition, waiting) in partitions {
-            let records = waiting.next_batch(round_bytes.min(batch_bytes));
-            bytes += size_of_batch(records);
+            let batch = waiting.next_batch(&packer_of(*partition), round_bytes.min(batch_bytes));
+            bytes += batch.size;
             if bytes > round_bytes && !batches.is_empty() {
                 break;
             }
-            batches.push((*partition, records));
+            batches.insert(*partition, batch);
         }
         batches
     }
@@ -158,13 +152,12 @@ impl Outbox {
 }
 
 impl Waiting {
-    fn next_batch(&mut self, most_bytes: usize) -> &[OwnedRecord] {
-        let mut bytes = BATCH_OVERHEAD;
-        let fitting = self.records.iter().take(self.most.unwrap_or(usize::MAX)).take_while(|record| {
-            bytes += size_of(record);
-            bytes <= most_bytes
-        });
-        let count = self.unanswered.unwrap_or_else(|| fitting.count().max(1));
-        self.records.make_contiguous().get(..count).unwrap_or_default()
+    fn next_batch(&mut self, packer: &Packer, most_bytes: usize) -> Batch {
+        let records = &*self.records.make_contiguous();
+        let first = |count: usize| records.get(..count).unwrap_or(records);
+        match self.unanswered {
+            Some(count) => packer.pack(first(count)),
+            None => packer.fill(first(self.most.unwrap_or(usize::MAX).max(1)), most_bytes),
+        }
     }
 }

@@ -11,6 +11,7 @@ use stonelog_cluster::kafka::OwnedRecord;
 use super::input::{Input, Oddity, lines_of, without_byte_order_mark};
 use super::outbox::Outbox;
 use super::pace::Pace;
+use super::packing::Compression;
 use super::retention::Retention;
 use super::sender::Sender;
 use crate::commands::kafka::cluster::Cluster;
@@ -45,6 +46,9 @@ pub struct Produce {
     /// Each record goes to the partition that its line names
     #[arg(long, requires = "json_input", conflicts_with = "partition")]
     keep_partitions: bool,
+    /// Compresses each batch of records
+    #[arg(long, value_name = "CODEC", value_enum, default_value_t)]
+    compression: Compression,
 }
 
 fn parse_header(text: &str) -> Result<(String, String), String> {
@@ -69,7 +73,9 @@ impl Action for Produce {
         output.set("records", 0);
         let cluster = Cluster::connect(target).await?;
         let pace = Pace::for_steady_link();
-        let sender = Sender::start(cluster, &self.topic, self.partition, random() as u16, pace).await?;
+        let sender =
+            Sender::start(cluster, &self.topic, self.partition, random() as u16, pace, self.compression)
+                .await?;
         let mut run = Run {
             flags: self,
             sender,

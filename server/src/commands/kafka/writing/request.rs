@@ -5,21 +5,13 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
-
+use super::packing::Batch;
 use crate::commands::kafka::answers::Failed;
 use crate::commands::kafka::cluster::{ForLeaders, TIMEOUT_MILLIS};
 use crate::protocol::codes::{self, Code};
 use crate::protocol::messages::*;
 
 pub const WRONG_TIME: &str = "the topic's message.timestamp configs refuse the time of the record";
-
-pub struct Batch {
-    pub encoded: Bytes,
-    pub records: usize,
-    /// As the outbox counts it.
-    pub size: usize,
-}
 
 pub enum Outcome {
     Stored,
@@ -59,6 +51,10 @@ impl Outcome {
                 Outcome::Forgotten(Failed { code, why })
             }
             code @ codes::TOPIC_AUTHORIZATION_FAILED => Outcome::NotStored(Failed::of(code)),
+            code @ codes::UNSUPPORTED_COMPRESSION_TYPE => {
+                let why = "the cluster refuses this codec. Choose another one with --compression".to_string();
+                Outcome::NotStored(Failed { code, why })
+            }
             // Kafka can even say that it is not the leader after it has appended the batch.
             code => Outcome::Unknown(Failed::of(code)),
         }

@@ -4,15 +4,15 @@
 //! Invariant: a sequence number that may be stored never goes to another record. The partition would take
 //! that record for a repetition, and confirm it without storing it.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use stonelog_cluster::kafka::{OwnedRecord, Producer, encode_batch};
+use stonelog_cluster::kafka::{OwnedRecord, Producer};
 use tokio::time::Instant;
 
-use super::outbox::{Outbox, size_of_batch};
+use super::outbox::Outbox;
 use super::pace::Pace;
-use super::request::{Batch, Batches, Outcome};
+use super::packing::{Batch, Compression, Packer};
+use super::request::{Batches, Outcome};
 use crate::commands::kafka::answers::{Failed, RETRIABLE, check, in_partition};
 use crate::commands::kafka::cluster::{Cluster, Receiver};
 use crate::commands::kafka::position::choose_partitions;
@@ -34,11 +34,13 @@ pub struct Sender<'a> {
     producer: Option<Producer>,
     streams: BTreeMap<i32, Stream>,
     pace: Pace,
+    compression: Compression,
     /// The start of the first round, while all rounds fail.
     failing_since: Option<Instant>,
 }
 
 /// The batches of one producer for one partition.
+#[derive(Clone, Copy)]
 struct Stream {
     producer: Producer,
     next_sequence: i32,
@@ -60,6 +62,7 @@ impl<'a> Sender<'a> {
         partition: Option<u16>,
         keyless: u16,
         pace: Pace,
+        compression: Compression,
     ) -> Result<Sender<'a>, String> {
         let described = cluster.topic_for_writing(topic).await?;
         let partitions = choose_partitions(&described, partition)?;
@@ -75,6 +78,7 @@ impl<'a> Sender<'a> {
             producer: None,
             streams: BTreeMap::new(),
             pace,
+            compression,
             failing_since: None,
         };
         sender.producer().await?;
@@ -147,13 +151,19 @@ impl<'a> Sender<'a> {
             self.producer = None;
         }
         let producer = self.producer().await?;
-        let mut batches = BTreeMap::new();
-        for (partition, records) in outbox.next_batches(self.pace.round_bytes, self.pace.batch_bytes) {
-            let new = Stream { producer, next_sequence: 0, is_in_doubt: false };
-            let stream = self.streams.entry(partition).or_insert(new);
-            let encoded = encode_batch(&with_timestamps(records), stream.producer, stream.next_sequence);
-            batches
-                .insert(partition, Batch { encoded, records: records.len(), size: size_of_batch(records) });
+        let new = Stream { producer, next_sequence: 0, is_in_doubt: false };
+        let packer_of = |partition| {
+            let stream = self.streams.get(&partition).unwrap_or(&new);
+            Packer {
+                compression: self.compression,
+                producer: stream.producer,
+                sequence: stream.next_sequence,
+                now_millis: now_millis(),
+            }
+        };
+        let batches = outbox.next_batches(self.pace.round_bytes, self.pace.batch_bytes, packer_of);
+        for partition in batches.keys() {
+            self.streams.entry(*partition).or_insert(new);
         }
         Ok(batches)
     }
@@ -245,18 +255,6 @@ impl Stream {
             self.next_sequence.wrapping_add(i32::try_from(count).unwrap_or(i32::MAX)) & i32::MAX;
         self.is_in_doubt = false;
     }
-}
-
-/// A record without a timestamp gets the time of each attempt, so it does not age during an outage.
-fn with_timestamps(records: &[OwnedRecord]) -> Cow<'_, [OwnedRecord]> {
-    if records.iter().all(|record| record.timestamp.is_some()) {
-        return records.into();
-    }
-    let now = Some(now_millis());
-    records
-        .iter()
-        .map(|record| OwnedRecord { timestamp: record.timestamp.or(now), ..record.clone() })
-        .collect()
 }
 
 /// MurmurHash2 with Kafka's seed. So a key goes to the same partition as from the Java client.

@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep};
 
 use super::input::without_byte_order_mark;
 use super::outbox::Outbox;
+use super::packing::Compression;
 use super::request::WRONG_TIME;
 use crate::commands::archive::readable;
 use crate::commands::kafka::lines;
@@ -58,7 +59,10 @@ pub struct Forward {
     /// Gives a record the time of sending, instead of the time of its push
     #[arg(long)]
     send_time: bool,
-    /// The most bytes that a partition gets at once. The default suits links down to 16 kbit/s
+    /// Compresses each batch of records. For a slow link, choose zstd or gzip
+    #[arg(long, value_name = "CODEC", value_enum, default_value_t)]
+    compression: Compression,
+    /// The most bytes that a partition gets at once, after compression. The default suits links down to 16 kbit/s
     #[arg(long, value_name = "BYTES", default_value_t = BATCH_BYTES)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     batch_bytes: u32,
@@ -203,6 +207,7 @@ impl<'a> Forwarder<'a> {
                 &flags.topic,
                 keyless,
                 flags.batch_bytes as usize,
+                flags.compression,
                 stop.clone(),
             ),
             stop,

@@ -13,6 +13,7 @@ use crate::commands::kafka::cluster::{Cluster, PATIENCE};
 use crate::commands::kafka::output::note;
 use crate::commands::kafka::writing::outbox::Outbox;
 use crate::commands::kafka::writing::pace::Pace;
+use crate::commands::kafka::writing::packing::Compression;
 use crate::commands::kafka::writing::retention::Retention;
 use crate::commands::kafka::writing::sender::{Sender, TopicChange};
 use crate::commands::remote::Target;
@@ -30,6 +31,7 @@ pub struct Uplink<'a> {
     topic: &'a str,
     keyless: u16,
     first_pace: Pace,
+    compression: Compression,
     stop: Stop,
     sender: Option<Sender<'a>>,
     refreshed: Instant,
@@ -43,6 +45,7 @@ impl<'a> Uplink<'a> {
         topic: &'a str,
         keyless: u16,
         batch_bytes: usize,
+        compression: Compression,
         stop: Stop,
     ) -> Uplink<'a> {
         Uplink {
@@ -50,6 +53,7 @@ impl<'a> Uplink<'a> {
             topic,
             keyless,
             first_pace: Pace::for_changing_link(batch_bytes),
+            compression,
             stop,
             sender: None,
             refreshed: Instant::now(),
@@ -88,7 +92,7 @@ impl<'a> Uplink<'a> {
         let mut cluster = Cluster::connect(self.target).await?;
         cluster.patience = SHORTEST_OUTAGE;
         cluster.allow_for(self.outage.duration());
-        Sender::start(cluster, self.topic, None, self.keyless, self.first_pace).await
+        Sender::start(cluster, self.topic, None, self.keyless, self.first_pace, self.compression).await
     }
 
     /// Sends for a short time, and then until no batch is in doubt. Returns whether to go on with this outbox.

@@ -51,6 +51,8 @@ struct Batch {
     producer: u64,
     sequence: u32,
     numbers: Vec<u64>,
+    /// The bytes of its records, without their framing.
+    unpacked: usize,
 }
 
 #[derive(Default)]
@@ -62,6 +64,11 @@ pub struct Broker {
     /// Whether a refusal lists the invalid records.
     pub names_records: bool,
     pub max_message_bytes: Option<usize>,
+    /// As with `compression.type=uncompressed`, that limit applies after decompression too.
+    pub stores_uncompressed: bool,
+    /// Among the batches of several records: the most bytes on the wire, and the most after decompression.
+    pub largest_batch: usize,
+    pub largest_unpacked: usize,
     /// The records that the topic has refused alone, or by name.
     pub blamed: BTreeSet<u64>,
     /// The link's bytes per second, from this much traffic on.
@@ -149,7 +156,12 @@ impl Broker {
     fn produce(&mut self, data: &PartitionProduceData) -> Result<PartitionProduceResponse, Event> {
         let batch = Batch::of(data);
         let mut event = self.events.pop_front().unwrap_or(Event::Normal);
-        if self.max_message_bytes.is_some_and(|most| data.records.len() > most) {
+        if batch.numbers.len() > 1 {
+            self.largest_batch = self.largest_batch.max(data.records.len());
+            self.largest_unpacked = self.largest_unpacked.max(batch.unpacked);
+        }
+        let stored_bytes = if self.stores_uncompressed { batch.unpacked } else { data.records.len() };
+        if self.max_message_bytes.is_some_and(|most| stored_bytes > most) {
             event = Event::Before(codes::MESSAGE_TOO_LARGE);
         }
         let late = self.late.take();
@@ -228,9 +240,11 @@ impl Broker {
 impl Batch {
     fn of(data: &PartitionProduceData) -> Batch {
         let (producer, _, sequence) = Claims::of(&data.records).unwrap().numbers.unwrap();
-        let records = decode_batches(data.records.clone()).flat_map(|batch| batch.unwrap().records);
-        let numbers = records.map(|(_, it)| u64::from_le_bytes(*it.value.unwrap().first_chunk().unwrap()));
-        Batch { partition: data.index, producer, sequence, numbers: numbers.collect() }
+        let records = Vec::from_iter(decode_batches(data.records.clone()).flat_map(|it| it.unwrap().records));
+        let unpacked = records.iter().map(|(_, it)| it.bytes()).sum();
+        let numbers =
+            records.into_iter().map(|(_, it)| u64::from_le_bytes(*it.value.unwrap().first_chunk().unwrap()));
+        Batch { partition: data.index, producer, sequence, numbers: numbers.collect(), unpacked }
     }
 }
 

@@ -7,16 +7,16 @@ use super::{Command, Load, Run, run};
 use crate::protocol::codes;
 
 /// In bytes per second.
-const KBIT_16: u32 = 2000;
+pub const KBIT_16: u32 = 2000;
 const KBIT_64: u32 = 8000;
 /// What a record of 200 bytes takes in a batch.
 const SENT_BYTES: usize = 210;
 
 fn jobs(records_each: u64) -> Load {
-    Load { outboxes: 1, records_each, record_bytes: 200 }
+    Load::plain(1, records_each, 200)
 }
 
-fn behind_link(partitions: usize, fast_bytes: usize, speed: u32) -> Broker {
+pub fn behind_link(partitions: usize, fast_bytes: usize, speed: u32) -> Broker {
     let mut broker = Broker::new(partitions);
     broker.speeds.insert(fast_bytes, speed);
     broker.latency = Duration::from_millis(300);
@@ -57,7 +57,7 @@ fn a_stored_batch_whose_answer_is_lost_passes_the_slow_link_whole() {
 
 #[test]
 fn a_large_job_gets_the_time_that_it_needs_or_the_log_names_the_limit() {
-    let load = Load { outboxes: 20, records_each: 1, record_bytes: 300_000 };
+    let load = Load::plain(20, 1, 300_000);
     let mut kafka = behind_link(1, 0, KBIT_16);
     kafka.request_limit = None;
     assert_speed(&run(Command::Forward, load, kafka), 20 * 300_000, KBIT_16);

@@ -1,9 +1,10 @@
 //! Runs the senders of `produce` and `forward` against a model of a `broker`, in simulated time. `orders`
-//! tries each order of faults, and `links` checks the speed and the traffic.
+//! tries each order of faults, and `links` and `compression` check the speed and the traffic.
 //!
 //! Invariant: each run is judged by what the broker has really stored.
 
 mod broker;
+mod compression;
 mod links;
 mod orders;
 
@@ -22,6 +23,7 @@ use super::forward::stop::Stop;
 use super::forward::uplink::Uplink;
 use super::outbox::Outbox;
 use super::pace::Pace;
+use super::packing::Compression;
 use super::produce;
 use super::sender::Sender;
 use crate::commands::kafka::cluster::Cluster;
@@ -49,6 +51,19 @@ struct Load {
     outboxes: u64,
     records_each: u64,
     record_bytes: usize,
+    content: Content,
+    compression: Compression,
+}
+
+/// What follows the number in a record's value.
+#[derive(Debug, Clone, Copy)]
+enum Content {
+    Zeros,
+    Noise,
+    /// Zeros and noise take turns, after about 100 KB each.
+    Changing,
+    /// A sensor's reading in JSON. Its record also has the forwarder's header.
+    Readings,
 }
 
 /// What the command tells its user or its queue.
@@ -68,21 +83,54 @@ struct Run {
 }
 
 impl Load {
+    fn plain(outboxes: u64, records_each: u64, record_bytes: usize) -> Load {
+        Load { outboxes, records_each, record_bytes, content: Content::Zeros, compression: Compression::None }
+    }
+
+    fn record(self, number: u64) -> OwnedRecord {
+        let random = Stream::new(number, "content");
+        let is_odd_turn = number * self.record_bytes as u64 / 100_000 % 2 == 1;
+        let noise = || (0..self.record_bytes).map(|_| random.draw() as u8).collect();
+        let mut value = match self.content {
+            Content::Readings => return reading(number, &random),
+            Content::Noise => noise(),
+            Content::Changing if is_odd_turn => noise(),
+            Content::Changing | Content::Zeros => vec![0; self.record_bytes],
+        };
+        value[..8].copy_from_slice(&number.to_le_bytes());
+        OwnedRecord { value: Some(value), ..OwnedRecord::default() }
+    }
+
     fn outbox(self, index: u64, partitions: usize) -> Outbox {
         let mut outbox = Outbox::default();
         for number in index * self.records_each..(index + 1) * self.records_each {
-            let mut value = vec![0; self.record_bytes];
-            value[..8].copy_from_slice(&number.to_le_bytes());
-            let record = OwnedRecord { value: Some(value), ..OwnedRecord::default() };
+            let record = self.record(number);
             outbox.add(number as i32 % partitions as i32, number, record).unwrap();
         }
         outbox
     }
 }
 
+fn reading(number: u64, random: &Stream) -> OwnedRecord {
+    let millis = 1_800_000_000_000 + 1000 * number;
+    let [sensor, tenths, humidity] = [8, 100, 20].map(|limit| random.draw() % limit);
+    let json = format!(
+        r#"{{"device":"pump-station-7","sensor":"probe-{sensor}","time":{millis},"temperature":{:.1},"humidity":{},"status":"ok"}}"#,
+        15.0 + tenths as f64 / 10.0,
+        40 + humidity
+    );
+    let origin = format!("7d444840-9dc0-41d1-b245-5ffdce74fad2:{number}:{millis}");
+    OwnedRecord {
+        value: Some([&number.to_le_bytes(), json.as_bytes()].concat()),
+        headers: vec![("stonelog-job".into(), Some(origin.into()))],
+        ..OwnedRecord::default()
+    }
+}
+
 async fn produce(load: Load) -> Told {
     let cluster = Cluster::connect(&TARGET).await.unwrap();
-    let mut sender = Sender::start(cluster, "t", None, 0, Pace::for_steady_link()).await.unwrap();
+    let mut sender =
+        Sender::start(cluster, "t", None, 0, Pace::for_steady_link(), load.compression).await.unwrap();
     let mut told = Told::default();
     for index in 0..load.outboxes {
         let mut outbox = load.outbox(index, sender.partitions.len());
@@ -96,7 +144,7 @@ async fn produce(load: Load) -> Told {
 }
 
 async fn forward(load: Load, stop: Stop) -> Told {
-    let mut uplink = Uplink::new(&TARGET, "t", 0, BATCH_BYTES as usize, stop);
+    let mut uplink = Uplink::new(&TARGET, "t", 0, BATCH_BYTES as usize, load.compression, stop);
     let mut told = Told::default();
     for index in 0..load.outboxes {
         let Some(sender) = uplink.connect().await else { break };
@@ -162,7 +210,10 @@ impl Run {
         let first_open = (0..records).find(|it| !stored.contains(it) && !refused.contains(it));
         let is_all_told =
             self.in_logs().is_subset(&(stored | uncertain)) || self.messages.contains("may arrive twice");
+        let is_within_limit =
+            command == Command::Produce || self.broker.largest_batch <= BATCH_BYTES as usize;
         let promises = [
+            (is_within_limit, "a batch exceeds --batch-bytes"),
             (stored.is_subset(&self.in_logs()), "a confirmed record is nowhere"),
             (is_all_told, "a record is stored without a word"),
             (refused.is_subset(&self.broker.blamed), "a good record is set aside"),

@@ -3,7 +3,7 @@
 use stonelog_cluster::sim::Stream;
 
 use super::broker::{Broker, Event};
-use super::{Command, Load, Run, run};
+use super::{Command, Compression, Content, Load, Run, run};
 use crate::protocol::codes;
 
 /// After these, the same batch can still succeed.
@@ -39,7 +39,7 @@ fn is_full() -> bool {
 fn one_by_one(command: Command, events: &[Event]) -> Run {
     let mut broker = Broker::new(1);
     broker.events.extend(events);
-    run(command, Load { outboxes: 4, records_each: 1, record_bytes: 8 }, broker)
+    run(command, Load::plain(4, 1, 8), broker)
 }
 
 fn check(events: &[Event], load: Load, partitions: usize, names_records: bool) {
@@ -79,23 +79,27 @@ fn each_short_order_of_faults_keeps_the_promises() {
     let length = if is_full() { 3 } else { 2 };
     for order in 0..all.len().pow(length) {
         let events = Vec::from_iter((0..length).map(|place| all[order / all.len().pow(place) % all.len()]));
-        check(&events, Load { outboxes: 3, records_each: 1, record_bytes: 8 }, 1, true);
+        check(&events, Load::plain(3, 1, 8), 1, true);
         // A producer that has stored something is treated differently.
         let later = [&[Event::Normal], &events[..]].concat();
-        check(&later, Load { outboxes: 3, records_each: 3, record_bytes: 8 }, 1, true);
+        check(&later, Load::plain(3, 3, 8), 1, true);
     }
 }
 
 #[test]
 fn long_random_orders_of_faults_keep_the_promises() {
     let all = [&PASSING[..], &PASSING[..5], &REFUSALS].concat();
+    let codecs = [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd];
     for seed in 0..if is_full() { 10_000 } else { 200 } {
         let numbers = Stream::new(seed, "faults");
         let below = |limit: usize| numbers.draw() as usize % limit;
         let kinds = Vec::from_iter((0..2 + below(5)).map(|_| all[below(all.len())]));
         let events = Vec::from_iter((0..3 + below(14)).map(|_| kinds[below(kinds.len())]));
-        let load =
-            Load { outboxes: 3, records_each: 1 + below(12) as u64, record_bytes: [8, 1500][below(2)] };
+        let load = Load {
+            content: [Content::Zeros, Content::Noise, Content::Readings][below(3)],
+            compression: if below(2) == 0 { Compression::None } else { codecs[below(codecs.len())] },
+            ..Load::plain(3, 1 + below(12) as u64, [8, 1500][below(2)])
+        };
         check(&events, load, 1 + below(3), below(2) == 0);
     }
 }
