@@ -10,7 +10,7 @@ mod samples;
 use std::time::Instant;
 
 use samples::logs::{drain, queue};
-use samples::{Outcome, Sample, Version, each_sample, files, line, logs, numbers};
+use samples::{Outcome, Sample, Version, each_sample, faults, files, line, logs, model, numbers};
 use stonelog::disk::sim::CrashTest;
 
 fn timed(search: impl FnOnce() -> Outcome) -> (f64, Outcome) {
@@ -25,7 +25,7 @@ fn measure(name: &str, sample: Sample) {
     let (twin_seconds, twin) = timed(|| sample(&CrashTest::new(), Version::Correct));
     let report = twin.unwrap();
     let extent = if report.is_complete { "complete" } else { "sampled" };
-    println!("{name:34} {bug_seconds:8.3} {twin_seconds:8.3} {:7} {extent}", report.states);
+    println!("{name:40} {bug_seconds:8.3} {twin_seconds:8.3} {:7} {extent}", report.states);
 }
 
 /// Each of 200 orders is appended to a log, and pushed to a queue. The restart reads and takes them all.
@@ -61,7 +61,7 @@ macro_rules! measure_each {
 }
 
 fn main() {
-    println!("{:34} {:>8} {:>8} {:>7}", "seconds for", "the bug", "its twin", "states");
+    println!("{:40} {:>8} {:>8} {:>7}", "seconds for", "the bug", "its twin", "states");
     each_sample!(measure_each);
     let (seconds, outcome) = timed(many_orders);
     println!("\n200 appends with a queue: {seconds:.1} s\n{}", outcome.unwrap());

@@ -37,6 +37,7 @@
 //! # }
 //! ```
 
+mod calls;
 mod capabilities;
 mod change;
 mod content;
@@ -51,6 +52,7 @@ pub(crate) mod loss;
 mod medium;
 mod misdirected;
 mod moment;
+mod names;
 mod random;
 mod trace;
 
@@ -67,13 +69,14 @@ pub use loss::Loss;
 pub use moment::Moment;
 pub use trace::{Operation, Outcome, TraceEntry};
 
-use super::host::Host;
-use super::{Background, DirectoryEntry, Disk, DiskFile, LockAttempt, OpenMode};
+use super::Background;
+#[cfg(doc)]
+use super::{Disk, DiskFile};
 use change::Entry;
-use crash_test::Watch;
+use crash_test::{CallLimit, Watch, stop_endless_run};
 use fault::{Fate, Faults, crash_error};
-use handle::{SimFile, SimLock};
-use medium::{Medium, components};
+use medium::Medium;
+use names::components;
 use random::{Chance, hash};
 
 /// The id of the first process.
@@ -86,7 +89,7 @@ const TICK_MILLIS: u64 = 10;
 /// A simulated disk. A clone refers to the same disk.
 ///
 /// Relative paths start at the root, so `a/./b`, `/a/b`, and `a/c/../b` are the same path. The root
-/// directory always exists. Directories cannot be renamed or removed.
+/// directory always exists. Directories can be renamed or removed only in a [`CrashTest`].
 ///
 /// A change is *pending* until it is synced. A pending change is visible to readers, but a power
 /// loss can undo it. [`DiskFile::sync`] makes a file's bytes and length durable, and
@@ -125,9 +128,8 @@ struct State {
     mutations: u64,
     trace: Option<Vec<TraceEntry>>,
     moments: Option<Vec<Moment>>,
-    /// Whether this disk, or the disk that it is a copy of, belongs to a [`CrashTest`].
-    is_in_crash_test: bool,
     watch: Option<Box<Watch>>,
+    call_limit: CallLimit,
     /// The number of calls of any kind. It shows whether a restart has looked at the disk.
     uses: u64,
 }
@@ -164,8 +166,8 @@ impl SimDisk {
             mutations: 0,
             trace: None,
             moments: None,
-            is_in_crash_test: false,
             watch: None,
+            call_limit: CallLimit::NONE,
             uses: 0,
         };
         Self { state: Arc::new(Mutex::new(state)) }
@@ -345,13 +347,17 @@ impl SimDisk {
         #[cfg(shuttle)]
         crate::support::sync::scheduling_point();
         let mut state = self.state();
+        if !state.call_limit.admit() {
+            drop(state);
+            return Err(stop_endless_run());
+        }
         state.admit(boot)?;
         let fate = state.begin(call.operation);
         let outcome = body(&mut state, fate);
         state.record(call, &outcome);
-        if state.watch.is_some() && call.operation.is_mutation() {
+        if state.watch.as_ref().is_some_and(|watch| watch.keeps(call.operation)) {
             let entry = state.entry(call, &outcome);
-            state.watch_step(entry);
+            state.watch_call(entry);
         }
         outcome.map(|done| done.value)
     }
@@ -454,9 +460,9 @@ impl State {
                 self.crashed = true;
                 return Fate::Crash;
             }
-            if let Some(fate) = self.watch_before_step(operation) {
-                return fate;
-            }
+        }
+        if let Some(fate) = self.watch_before_call(operation) {
+            return fate;
         }
         let chance = &mut self.chance;
         self.faults.strike(operation, || chance.coin())
@@ -488,10 +494,12 @@ impl State {
     }
 
     fn write(&mut self, fate: Fate, file: u64, bytes: &[u8], position: u64) -> io::Result<usize> {
-        if matches!(fate, Fate::Proceed | Fate::Short) {
+        let bytes = if matches!(fate, Fate::Proceed | Fate::Short) {
             self.note_mid_write(file, bytes, position);
-            self.watch_inside_step(|state| state.write_partly(file, bytes, position));
-        }
+            self.watch_write(file, bytes, position)?
+        } else {
+            bytes
+        };
         match fate {
             Fate::Proceed | Fate::False => self.medium.write(file, bytes, position),
             Fate::Short => {
@@ -512,14 +520,6 @@ impl State {
                 fate.plain().map(|()| 0)
             }
         }
-    }
-
-    /// Writes the first bytes: at least one, but never all.
-    fn write_partly(&mut self, file: u64, bytes: &[u8], position: u64) {
-        let Some(most) = bytes.len().checked_sub(1).filter(|most| *most > 0) else { return };
-        let count = 1 + self.chance.below_length(most);
-        // On a full disk, the crash finds fewer bytes, or none.
-        drop(self.medium.write(file, bytes.get(..count).unwrap_or(bytes), position));
     }
 
     fn sync(&mut self, fate: Fate, file: u64) -> io::Result<()> {
@@ -545,7 +545,7 @@ impl State {
         // Count the lock as an open handle, so that the file stays open.
         self.medium.opened(file)?;
         // The process id is only for messages, and would make equal crash states differ.
-        if self.is_in_crash_test {
+        if self.medium.is_in_crash_test {
             return Ok((file, None));
         }
         self.medium.set_length(file, 0)?;
@@ -561,129 +561,4 @@ impl State {
 fn shown(path: &Path) -> String {
     let names = components(path);
     if names.is_empty() { String::from("/") } else { names.join("/") }
-}
-
-impl Disk for SimDisk {
-    fn create_dir(&self, path: &Path) -> io::Result<()> {
-        self.step(None, &Call::on(Operation::CreateDir, path), |state, fate| {
-            fate.plain()?;
-            state.medium.create_dir(path).map(Done::new)
-        })
-    }
-
-    fn list(&self, path: &Path) -> io::Result<Vec<DirectoryEntry>> {
-        self.step(None, &Call::on(Operation::List, path), |state, fate| {
-            fate.plain()?;
-            let entries = state.medium.list(path)?;
-            let count = entries.len() as u64;
-            Ok(Done::counting(entries, count))
-        })
-    }
-
-    fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        self.step(None, &Call::on(Operation::SyncDir, path), |state, fate| {
-            fate.plain()?;
-            state.medium.sync_dir(path).map(Done::new)
-        })
-    }
-
-    fn confirm_sync(&self) -> io::Result<()> {
-        self.step(None, &Call::on(Operation::ConfirmSync, Path::new("/")), |state, fate| {
-            fate.plain()?;
-            if state.has_lied { Err(FaultError::Io.to_error()) } else { Ok(Done::new(())) }
-        })
-    }
-
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let call = Call { to: Some(to), ..Call::on(Operation::Rename, from) };
-        self.step(None, &call, |state, fate| {
-            fate.plain()?;
-            state.medium.rename(from, to).map(Done::new)
-        })
-    }
-
-    fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let call = Call { to: Some(to), ..Call::on(Operation::Link, from) };
-        self.step(None, &call, |state, fate| {
-            fate.plain()?;
-            state.medium.link(from, to).map(Done::new)
-        })
-    }
-
-    fn remove(&self, path: &Path) -> io::Result<()> {
-        self.step(None, &Call::on(Operation::Remove, path), |state, fate| {
-            fate.plain()?;
-            state.medium.remove(path).map(Done::new)
-        })
-    }
-
-    fn exists(&self, path: &Path) -> io::Result<bool> {
-        self.step(None, &Call::on(Operation::Exists, path), |state, fate| {
-            fate.plain()?;
-            // Treat a lookup error as "does not exist". For example, the lookup of `a/b` fails if
-            // `a` is missing or is a file.
-            let exists = state.medium.find(path).is_ok_and(|entry| entry.is_some());
-            Ok(Done::counting(exists, u64::from(exists)))
-        })
-    }
-
-    fn free_space(&self, _directory: &Path) -> io::Result<Option<u64>> {
-        let mut state = self.state();
-        let free = state.medium.free_pages().saturating_mul(content::PAGE);
-        state.watch_wait_for_space();
-        Ok(Some(free))
-    }
-
-    fn sharing_host(&self, _directory: &Path) -> io::Result<Option<Arc<dyn Host>>> {
-        if self.state().is_in_crash_test {
-            return Err(io::Error::other(
-                "a crash test cannot run a shared queue or an Appender, because they start a thread. \
-                 In the test, open the queue without `shared`, or open a Log",
-            ));
-        }
-        Ok(None)
-    }
-
-    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        let create = mode == OpenMode::CreateNew;
-        let operation = if create { Operation::Create } else { Operation::Open };
-        let (file, boot) = self.step(None, &Call::on(operation, path), |state, fate| {
-            fate.plain()?;
-            let file = if create { state.medium.create_file(path)? } else { state.medium.find_file(path)? };
-            state.medium.opened(file)?;
-            Ok(Done::new((file, state.boots)))
-        })?;
-        let writable = mode != OpenMode::Read;
-        Ok(Arc::new(SimFile { disk: self.clone(), file, boot, writable, path: Arc::from(path) }))
-    }
-
-    fn lock(&self, path: &Path) -> io::Result<LockAttempt> {
-        let (file, held, boot) = self.step(None, &Call::on(Operation::Lock, path), |state, fate| {
-            fate.plain()?;
-            let (file, held) = state.lock(path)?;
-            Ok(Done::counting((file, held, state.boots), u64::from(held.is_none())))
-        })?;
-        Ok(match held {
-            Some(pid) => LockAttempt::Held { pid: Some(pid) },
-            None => LockAttempt::Acquired(Box::new(SimLock { disk: self.clone(), file, boot })),
-        })
-    }
-
-    fn now_millis(&self) -> u64 {
-        let mut state = self.state();
-        state.millis = state.millis.saturating_add(state.tick_millis);
-        state.millis
-    }
-
-    fn random(&self) -> u64 {
-        self.state().random.next()
-    }
-
-    fn process_id(&self) -> u32 {
-        self.state().process_id()
-    }
-
-    fn background(&self) -> Background {
-        self.state().background
-    }
 }

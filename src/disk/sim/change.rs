@@ -42,12 +42,13 @@ pub(super) enum Change {
         entry: Entry,
     },
     Rename {
-        file: u64,
+        entry: Entry,
         from: Name,
         to: Name,
+        replaced: Option<Entry>,
     },
     Remove {
-        file: u64,
+        entry: Entry,
         from: Name,
     },
 }
@@ -76,6 +77,32 @@ impl Change {
         }
     }
 
+    /// Whether this change moves a directory into another one.
+    pub(super) fn moves_directory(&self) -> bool {
+        matches!(self, Self::Rename { entry: Entry::Directory(_), .. }) && self.moves_into().is_some()
+    }
+
+    /// The empty directory that this change removes or replaces.
+    pub(super) const fn removes_directory(&self) -> Option<u64> {
+        match self {
+            Self::Remove { entry: Entry::Directory(id), .. }
+            | Self::Rename { replaced: Some(Entry::Directory(id)), .. } => Some(*id),
+            _ => None,
+        }
+    }
+
+    /// The durable length of the file after this change, if it was `durable` before.
+    pub(super) fn length_after(&self, durable: u64) -> u64 {
+        match self {
+            Self::Write { position, image, length, .. } => {
+                durable.max(position.saturating_add(image.len() as u64).min(*length))
+            }
+            Self::SetLength { length, .. } => *length,
+            Self::Reserve { length, .. } => durable.max(*length),
+            Self::Create { .. } | Self::Rename { .. } | Self::Remove { .. } => durable,
+        }
+    }
+
     /// The file whose bytes are changed.
     pub(super) const fn writes_to(&self) -> Option<u64> {
         match self {
@@ -90,8 +117,8 @@ impl Change {
     pub(super) const fn names_file(&self) -> Option<u64> {
         match self {
             Self::Create { entry: Entry::File(file), .. }
-            | Self::Rename { file, .. }
-            | Self::Remove { file, .. } => Some(*file),
+            | Self::Rename { entry: Entry::File(file), .. }
+            | Self::Remove { entry: Entry::File(file), .. } => Some(*file),
             _ => None,
         }
     }
@@ -124,8 +151,8 @@ impl Change {
             Self::Reserve { file, length, .. } => (3, *file, *length),
             Self::Create { entry: Entry::File(file), .. } => (4, *file, 0),
             Self::Create { entry: Entry::Directory(directory), .. } => (5, *directory, 0),
-            Self::Rename { file, .. } => (6, *file, 0),
-            Self::Remove { file, .. } => (7, *file, 0),
+            Self::Rename { entry: Entry::File(id) | Entry::Directory(id), .. } => (6, *id, 0),
+            Self::Remove { entry: Entry::File(id) | Entry::Directory(id), .. } => (7, *id, 0),
         };
         [kind, subject, at].into_iter().for_each(|word| digest.word(word));
         if let Self::Write { image, length, .. } = self {

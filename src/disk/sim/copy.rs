@@ -19,7 +19,7 @@ impl State {
         match fate {
             Fate::Proceed | Fate::Short => {
                 self.keep_moment(self.mutations, true, |state| state.copy_partly(file, bytes, position));
-                self.watch_inside_step(|state| state.copy_partly(file, bytes, position));
+                self.watch_copy(file, bytes, position);
                 self.medium.write(file, bytes, position).map(drop)
             }
             Fate::Crash => {
@@ -32,7 +32,7 @@ impl State {
         }
     }
 
-    fn copy_partly(&mut self, file: u64, bytes: &[u8], position: u64) {
+    pub(super) fn copy_partly(&mut self, file: u64, bytes: &[u8], position: u64) {
         let mut torn = vec![0; bytes.len()];
         let Ok(content) = self.medium.content(file) else { return };
         content.read(&mut torn, position);

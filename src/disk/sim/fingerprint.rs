@@ -50,8 +50,7 @@ impl Medium {
     }
 
     fn digest_directory(&self, directory: u64, durable: bool, of_file: DigestFile, digest: &mut Digest) {
-        // This recursion is never deeper than the longest path that was passed to `create_dir`. The
-        // tree cannot get deeper, because directories cannot be moved.
+        // This recursion ends, because each directory has only one name.
         let Some(directory) = self.directories.get(&directory) else { return };
         let entries = if durable { &directory.durable } else { &directory.cache };
         digest.word(entries.len() as u64);

@@ -111,23 +111,23 @@ impl Growth {
         let together = self.unwritten == UnwrittenBytes::Never;
         match (change, keep) {
             (_, Keep::No) => {}
-            (Change::Write { position, image, length, before, .. }, Keep::Sectors { seed, spoilt }) => {
+            (
+                Change::Write { position, image, length, before, .. },
+                Keep::Sectors { .. } | Keep::Gap { .. },
+            ) => {
                 let first = Self::reach(durable, *position, *before);
-                let mut chance = Chance::new(seed);
                 let sectors = image.chunks(usize::try_from(self.sector).unwrap_or(usize::MAX));
-                let spoilt = spoilt.then(|| chance.below_length(sectors.len()));
+                let tear = Tear::new(keep, sectors.len(), self.tears_keep_length);
                 let mut at = *position;
-                for (index, bytes) in sectors.enumerate() {
+                for (bytes, kept) in sectors.zip(tear.kept_sectors) {
                     let end = at.saturating_add(bytes.len() as u64);
-                    let kept = chance.coin() && Some(index) != spoilt;
                     if kept && (!together || at <= first.max(durable.length())) {
                         lay(durable, at, bytes, *length);
                         grown.written.push((at, end));
                     }
                     at = end;
                 }
-                let keeps_length = chance.coin() || (spoilt.is_some() && self.tears_keep_length);
-                if length > before && keeps_length && !together {
+                if length > before && tear.keeps_length && !together {
                     durable.extend(*length);
                 }
             }
@@ -206,6 +206,31 @@ impl Growth {
             (_, Some(content)) => {
                 let sectors = content.length().div_ceil(self.sector);
                 content.read(bytes, chance.below(sectors).saturating_mul(self.sector));
+            }
+        }
+    }
+}
+
+/// What survives of one write.
+struct Tear {
+    kept_sectors: Vec<bool>,
+    keeps_length: bool,
+}
+
+impl Tear {
+    fn new(keep: Keep, sectors: usize, tears_keep_length: bool) -> Tear {
+        match keep {
+            Keep::No => Tear { kept_sectors: vec![false; sectors], keeps_length: false },
+            Keep::Whole => Tear { kept_sectors: vec![true; sectors], keeps_length: true },
+            Keep::Gap { first, end } => {
+                let kept_sectors = (0..sectors).map(|index| !(first..end).contains(&index)).collect();
+                Tear { kept_sectors, keeps_length: true }
+            }
+            Keep::Sectors { seed, spoilt } => {
+                let mut chance = Chance::new(seed);
+                let lost = spoilt.then(|| chance.below_length(sectors));
+                let kept_sectors = (0..sectors).map(|index| chance.coin() && Some(index) != lost).collect();
+                Tear { kept_sectors, keeps_length: chance.coin() || (spoilt && tears_keep_length) }
             }
         }
     }

@@ -2,14 +2,15 @@
 //!
 //! Invariants: changes to the same directory entry reach the disk in order. If a rename survives a
 //! power loss, its target directory survives too. Without that directory, the renamed file would be
-//! unreachable. All other changes are independent of each other, because real disks can reorder
-//! them.
+//! unreachable. For the same reason, a directory is removed only after the names in it, and
+//! directories move in order. All other changes are independent of each other, because real disks
+//! can reorder them.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
 
 use super::Capabilities;
-use super::change::{Change, Entry};
+use super::change::{Change, Entry, Name};
 use super::random::{Chance, scramble};
 
 /// Selects the unsynced changes that survive a power loss. The disk keeps all pending changes in
@@ -60,6 +61,11 @@ pub(super) enum Keep {
     Sectors {
         seed: u64,
         spoilt: bool,
+    },
+    /// A write loses its sectors `first..end`, counted from its first one. The file keeps its new length.
+    Gap {
+        first: usize,
+        end: usize,
     },
 }
 
@@ -122,7 +128,9 @@ fn seeded(seed: u64, pending: &[Change], capabilities: Capabilities) -> Vec<Keep
 pub(super) fn keep_foundations(pending: &[Change], kept: &mut [bool], capabilities: Capabilities) {
     let mut names = BTreeSet::new();
     let mut directories = BTreeSet::new();
+    let mut removed = BTreeSet::new();
     let mut later_kept = false;
+    let mut later_move_kept = false;
     for (change, keep) in pending.iter().zip(kept.iter_mut()).rev() {
         if !change.is_naming() {
             continue;
@@ -134,13 +142,17 @@ pub(super) fn keep_foundations(pending: &[Change], kept: &mut [bool], capabiliti
         let is_home = created.is_some_and(|id| directories.contains(&id));
         let in_order = capabilities.directory_operations_in_order && later_kept;
         let touched = change.names();
-        if !*keep && !is_home && !in_order && !touched.clone().any(|name| names.contains(name)) {
+        let is_needed = touched.clone().any(|name| names.contains(name) || removed.contains(&name.0));
+        let precedes_move = later_move_kept && change.moves_directory();
+        if !*keep && !is_home && !in_order && !is_needed && !precedes_move {
             continue;
         }
         *keep = true;
         later_kept = true;
         names.extend(touched);
         directories.extend(change.moves_into());
+        removed.extend(change.removes_directory());
+        later_move_kept |= change.moves_directory();
         // This directory survives the power loss, so keep its parent directory too.
         if is_home && let Some((parent, _)) = change.names().next() {
             directories.insert(*parent);
@@ -150,9 +162,10 @@ pub(super) fn keep_foundations(pending: &[Change], kept: &mut [bool], capabiliti
 
 /// If a directory change was dropped, also drops the changes that depend on it.
 fn drop_dependents(pending: &[Change], kept: &mut [bool], capabilities: Capabilities) {
-    let mut names = BTreeSet::new();
+    let mut names: BTreeSet<&Name> = BTreeSet::new();
     let mut directories = BTreeSet::new();
     let mut earlier_dropped = false;
+    let mut earlier_move_dropped = false;
     for (change, keep) in pending.iter().zip(kept.iter_mut()) {
         if !change.is_naming() {
             continue;
@@ -160,7 +173,10 @@ fn drop_dependents(pending: &[Change], kept: &mut [bool], capabilities: Capabili
         let touched = change.names();
         let homeless = change.moves_into().is_some_and(|id| directories.contains(&id));
         let in_order = capabilities.directory_operations_in_order && earlier_dropped;
-        let fallen = !*keep || homeless || in_order || touched.clone().any(|name| names.contains(name));
+        let follows_name = touched.clone().any(|name| names.contains(name));
+        let follows_move = earlier_move_dropped && change.moves_directory();
+        let is_not_empty = change.removes_directory().is_some_and(|id| names.iter().any(|name| name.0 == id));
+        let fallen = !*keep || homeless || in_order || follows_name || follows_move || is_not_empty;
         if let Change::Create { parent: (parent, _), entry: Entry::Directory(id) } = change
             && (fallen || directories.contains(parent))
         {
@@ -169,6 +185,7 @@ fn drop_dependents(pending: &[Change], kept: &mut [bool], capabilities: Capabili
         if fallen {
             *keep = false;
             earlier_dropped = true;
+            earlier_move_dropped |= change.moves_directory();
             names.extend(touched);
         }
     }

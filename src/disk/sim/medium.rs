@@ -19,7 +19,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
-use std::path::{Component, Path};
+use std::path::Path;
 use std::sync::Arc;
 
 use super::capabilities::{Capabilities, UnwrittenBytes};
@@ -27,7 +27,6 @@ use super::change::{Change, Entry, Name};
 use super::content::{Content, PAGE};
 use super::growth::{self, Growth, Recycled};
 use super::loss::{Keep, Loss, decide, keep_foundations};
-use crate::disk::DirectoryEntry;
 
 pub(super) const ROOT: u64 = 0;
 
@@ -43,12 +42,18 @@ pub(super) struct File {
     pub(super) cache: Arc<Content>,
     pub(super) durable: Arc<Content>,
     /// The file's link count in the cache.
-    names: u32,
+    pub(super) names: u32,
     /// The file's durable link count.
     durable_names: u32,
     handles: u64,
     /// The ranges of bytes that the device cannot read.
     bad: Vec<Range<u64>>,
+}
+
+impl File {
+    pub(super) fn with_one_name() -> File {
+        File { names: 1, ..File::default() }
+    }
 }
 
 #[derive(Debug, Clone, Default)]
@@ -62,29 +67,15 @@ pub(super) struct Medium {
     pub(super) files: BTreeMap<u64, Arc<File>>,
     pub(super) directories: BTreeMap<u64, Arc<Directory>>,
     pub(super) pending: Vec<Change>,
-    next_id: u64,
+    pub(super) next_id: u64,
     /// Decides how writes are torn.
     pub(super) salt: u64,
-    /// Whether [`Loss::TearOne`] always keeps the new length of the file. Otherwise, the salt decides.
-    pub(super) tears_keep_length: bool,
+    /// Whether this disk, or the disk that it is a copy of, belongs to a [`CrashTest`](super::CrashTest). Such
+    /// a disk is closer to a real one. All others keep the behaviour on which stored seeds depend.
+    pub(super) is_in_crash_test: bool,
     recycled: Recycled,
     pub(super) capacity: Option<u64>,
     pub(super) capabilities: Capabilities,
-}
-
-/// The parts of a path, starting at the root.
-pub(super) fn components(path: &Path) -> Vec<Arc<str>> {
-    let mut names = Vec::new();
-    for component in path.components() {
-        match component {
-            Component::Normal(name) => names.push(Arc::from(name.to_string_lossy())),
-            Component::ParentDir => {
-                names.pop();
-            }
-            Component::Prefix(_) | Component::RootDir | Component::CurDir => {}
-        }
-    }
-    names
 }
 
 impl Medium {
@@ -95,7 +86,7 @@ impl Medium {
             pending: Vec::new(),
             next_id: ROOT + 1,
             salt: seed,
-            tears_keep_length: false,
+            is_in_crash_test: false,
             recycled: Recycled::default(),
             capacity: None,
             capabilities: Capabilities::default(),
@@ -104,147 +95,6 @@ impl Medium {
 
     pub(super) fn pending(&self) -> usize {
         self.pending.len()
-    }
-
-    // ---- names -------------------------------------------------------------------------------
-
-    pub(super) fn find(&self, path: &Path) -> io::Result<Option<Entry>> {
-        let names = components(path);
-        let Some((name, way)) = names.split_last() else { return Ok(Some(Entry::Directory(ROOT))) };
-        let parent = self.walk(way)?;
-        Ok(self.directory(parent)?.cache.get(name).copied())
-    }
-
-    pub(super) fn find_file(&self, path: &Path) -> io::Result<u64> {
-        match self.find(path)? {
-            Some(Entry::File(file)) => Ok(file),
-            Some(Entry::Directory(_)) => Err(io::ErrorKind::IsADirectory.into()),
-            None => Err(io::ErrorKind::NotFound.into()),
-        }
-    }
-
-    fn find_directory(&self, path: &Path) -> io::Result<u64> {
-        self.walk(&components(path))
-    }
-
-    /// Looks up the last component of `path`. The parent directory must exist, but the last
-    /// component may be missing.
-    fn place(&self, path: &Path) -> io::Result<(Name, Option<Entry>)> {
-        let mut names = components(path);
-        let Some(name) = names.pop() else { return Err(io::ErrorKind::IsADirectory.into()) };
-        let parent = self.walk(&names)?;
-        let entry = self.directory(parent)?.cache.get(&name).copied();
-        Ok(((parent, name), entry))
-    }
-
-    fn walk(&self, names: &[Arc<str>]) -> io::Result<u64> {
-        names.iter().try_fold(ROOT, |at, name| match self.directory(at)?.cache.get(name) {
-            Some(Entry::Directory(id)) => Ok(*id),
-            Some(Entry::File(_)) => Err(io::ErrorKind::NotADirectory.into()),
-            None => Err(io::ErrorKind::NotFound.into()),
-        })
-    }
-
-    pub(super) fn list(&self, path: &Path) -> io::Result<Vec<DirectoryEntry>> {
-        let directory = self.directory(self.find_directory(path)?)?;
-        let entry = |(name, entry): (&Arc<str>, &Entry)| {
-            let (is_directory, length) = match entry {
-                Entry::File(file) => (false, self.file(*file)?.cache.length()),
-                Entry::Directory(_) => (true, 0),
-            };
-            Ok(DirectoryEntry { name: name.to_string(), is_directory, length })
-        };
-        directory.cache.iter().map(entry).collect()
-    }
-
-    pub(super) fn create_dir(&mut self, path: &Path) -> io::Result<()> {
-        if components(path).is_empty() {
-            return Err(io::ErrorKind::AlreadyExists.into());
-        }
-        let id = self.next_id;
-        self.create(path, Entry::Directory(id))?;
-        self.directories.insert(id, Arc::default());
-        Ok(())
-    }
-
-    pub(super) fn create_file(&mut self, path: &Path) -> io::Result<u64> {
-        let id = self.next_id;
-        self.create(path, Entry::File(id))?;
-        self.files.insert(id, Arc::new(File { names: 1, ..File::default() }));
-        Ok(id)
-    }
-
-    fn create(&mut self, path: &Path, entry: Entry) -> io::Result<()> {
-        let (parent, taken) = self.place(path)?;
-        if taken.is_some() {
-            return Err(io::ErrorKind::AlreadyExists.into());
-        }
-        self.directory_mut(parent.0)?.cache.insert(Arc::clone(&parent.1), entry);
-        self.pending.push(Change::Create { parent, entry });
-        self.next_id += 1;
-        Ok(())
-    }
-
-    pub(super) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
-        let (from, moved) = self.place(from)?;
-        let (to, replaced) = self.place(to)?;
-        let file = match (moved, replaced) {
-            (None, _) => return Err(io::ErrorKind::NotFound.into()),
-            // As in POSIX, nothing changes if both names belong to the same file.
-            (Some(Entry::File(file)), Some(Entry::File(same))) if file == same => return Ok(()),
-            // Only files can be renamed. See the trait `Disk`.
-            (Some(Entry::Directory(_)), _) | (_, Some(Entry::Directory(_))) => {
-                return Err(io::ErrorKind::IsADirectory.into());
-            }
-            (Some(Entry::File(file)), _) => file,
-        };
-        self.directory_mut(from.0)?.cache.remove(&from.1);
-        self.directory_mut(to.0)?.cache.insert(Arc::clone(&to.1), Entry::File(file));
-        if let Some(Entry::File(replaced)) = replaced {
-            self.file_mut(replaced)?.names -= 1;
-        }
-        self.pending.push(Change::Rename { file, from, to });
-        Ok(())
-    }
-
-    pub(super) fn remove(&mut self, path: &Path) -> io::Result<()> {
-        let (from, entry) = self.place(path)?;
-        let file = match entry {
-            Some(Entry::File(file)) => file,
-            Some(Entry::Directory(_)) => return Err(io::ErrorKind::IsADirectory.into()),
-            None => return Err(io::ErrorKind::NotFound.into()),
-        };
-        self.directory_mut(from.0)?.cache.remove(&from.1);
-        self.file_mut(file)?.names -= 1;
-        self.pending.push(Change::Remove { file, from });
-        Ok(())
-    }
-
-    pub(super) fn is_linked(&self, file: u64) -> io::Result<bool> {
-        Ok(self.file(file)?.names > 1)
-    }
-
-    pub(super) fn link(&mut self, from: &Path, to: &Path) -> io::Result<()> {
-        if !self.capabilities.hard_links {
-            return Err(io::ErrorKind::Unsupported.into());
-        }
-        let file = self.find_file(from)?;
-        let (parent, taken) = self.place(to)?;
-        if taken.is_some() {
-            return Err(io::ErrorKind::AlreadyExists.into());
-        }
-        let entry = Entry::File(file);
-        self.directory_mut(parent.0)?.cache.insert(Arc::clone(&parent.1), entry);
-        self.file_mut(file)?.names += 1;
-        self.pending.push(Change::Create { parent, entry });
-        Ok(())
-    }
-
-    pub(super) fn sync_dir(&mut self, path: &Path) -> io::Result<()> {
-        let id = self.find_directory(path)?;
-        let kept = self.pending.iter().map(|change| change.home() == Some(id)).collect();
-        self.persist_marked(kept);
-        Ok(())
     }
 
     // ---- bytes -------------------------------------------------------------------------------
@@ -321,6 +171,8 @@ impl Medium {
         if before != length {
             Arc::make_mut(&mut node.cache).set_length(length);
             self.pending.push(Change::SetLength { file, length, before });
+        } else if let Some(before) = self.length_after_failed_sync(file) {
+            self.pending.push(Change::SetLength { file, length, before });
         }
         Ok(())
     }
@@ -336,7 +188,25 @@ impl Medium {
         if missing > 0 || before < length {
             Arc::make_mut(&mut node.cache).reserve(length);
             self.pending.push(Change::Reserve { file, length, before });
+        } else if let Some(before) = self.length_after_failed_sync(file).filter(|before| *before < length) {
+            self.pending.push(Change::Reserve { file, length, before });
         }
+        Ok(())
+    }
+
+    /// Returns the length that the next sync would make durable, if a failed sync has made it differ from
+    /// the length in the cache. On a real disk, a call that repeats the lost change then takes effect.
+    fn length_after_failed_sync(&self, id: u64) -> Option<u64> {
+        let file = self.files.get(&id).filter(|_| self.is_in_crash_test)?;
+        let changes = self.pending.iter().filter(|change| change.writes_to() == Some(id));
+        let length = changes.fold(file.durable.length(), |length, change| change.length_after(length));
+        (length != file.cache.length()).then_some(length)
+    }
+
+    pub(super) fn sync_dir(&mut self, path: &Path) -> io::Result<()> {
+        let id = self.find_directory(path)?;
+        let kept = self.pending.iter().map(|change| change.home() == Some(id)).collect();
+        self.persist_marked(kept);
         Ok(())
     }
 
@@ -435,9 +305,9 @@ impl Medium {
                 }
             }
             Change::Create { parent, entry } => self.assign(parent, Some(*entry)),
-            Change::Rename { file, from, to } => {
+            Change::Rename { entry, from, to, .. } => {
                 self.assign(from, None);
-                self.assign(to, Some(Entry::File(*file)));
+                self.assign(to, Some(*entry));
             }
             Change::Remove { from, .. } => self.assign(from, None),
         }
@@ -467,7 +337,15 @@ impl Medium {
     /// pending changes survive.
     pub(super) fn lose_power(&mut self, loss: Loss) {
         let keeps = decide(loss, &self.pending, self.capabilities, self.salt);
-        let mut growth = Growth::new(self.capabilities, loss, self.salt, self.tears_keep_length);
+        self.lose_power_keeping(keeps, loss);
+    }
+
+    /// `keeps` has the fate of each pending change. `loss` only seeds the stale bytes.
+    pub(super) fn lose_power_keeping(&mut self, keeps: Vec<Keep>, loss: Loss) {
+        // The other losses try the old length. In a crash test, a new length without its bytes must not
+        // depend on luck.
+        let tears_keep_length = self.is_in_crash_test;
+        let mut growth = Growth::new(self.capabilities, loss, self.salt, tears_keep_length);
         for (change, keep) in std::mem::take(&mut self.pending).iter().zip(keeps) {
             match change.writes_to() {
                 Some(file) => {
@@ -575,11 +453,11 @@ impl Medium {
         self.capabilities.sector_bytes.max(1)
     }
 
-    fn file(&self, id: u64) -> io::Result<&File> {
+    pub(super) fn file(&self, id: u64) -> io::Result<&File> {
         self.files.get(&id).map(Arc::as_ref).ok_or_else(|| missing("file"))
     }
 
-    fn file_mut(&mut self, id: u64) -> io::Result<&mut File> {
+    pub(super) fn file_mut(&mut self, id: u64) -> io::Result<&mut File> {
         self.files.get_mut(&id).map(Arc::make_mut).ok_or_else(|| missing("file"))
     }
 
@@ -587,11 +465,11 @@ impl Medium {
         self.file_mut(id).ok().map(|file| Arc::make_mut(&mut file.durable))
     }
 
-    fn directory(&self, id: u64) -> io::Result<&Directory> {
+    pub(super) fn directory(&self, id: u64) -> io::Result<&Directory> {
         self.directories.get(&id).map(Arc::as_ref).ok_or_else(|| missing("directory"))
     }
 
-    fn directory_mut(&mut self, id: u64) -> io::Result<&mut Directory> {
+    pub(super) fn directory_mut(&mut self, id: u64) -> io::Result<&mut Directory> {
         self.directories.get_mut(&id).map(Arc::make_mut).ok_or_else(|| missing("directory"))
     }
 }

@@ -43,6 +43,8 @@ pub enum Operation {
     SetLength,
     /// `DiskFile::reserve`.
     Reserve,
+    /// `Disk::remove_dir`.
+    RemoveDir,
 }
 
 impl Operation {
@@ -65,6 +67,7 @@ impl Operation {
             Self::Rename => "rename",
             Self::Link => "link",
             Self::Remove => "remove",
+            Self::RemoveDir => "remove_dir",
             Self::Exists => "exists",
             Self::Open => "open",
             Self::Create => "create",

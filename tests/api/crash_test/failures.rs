@@ -212,3 +212,33 @@ fn proptest_shrinks_a_failure_to_the_record_that_is_not_synced() {
     assert_eq!(lengths, [70]);
     assert!(reason.message().contains(".replay("), "{reason}");
 }
+
+/// Version 0.1.8 has computed these digests. Its kill could stop a write at any byte.
+#[test]
+fn a_stored_replay_names_the_same_state_as_in_its_release() {
+    for (text, digest) in [
+        ("3:kill", 12390932072896278133),
+        ("6:kill 2:tear:0", 14935086676689197413),
+        ("8:tear:0", 1190977942481256036),
+        ("10:seeded:7", 8481531831436791873),
+        ("full:3:1 1:seeded:7", 66670003037513468),
+    ] {
+        let found = Cell::new(0);
+        CrashTest::new().seed(12).replay(text).run(
+            |disk, promises| {
+                let mut file = create(disk, "a")?;
+                file.write_all(&[1; 9000])?;
+                file.sync()?;
+                promises.push(());
+                file.write_all(&[2; 5000])?;
+                file.write_all(&[3; 700])?;
+                Ok(disk.rename("a".as_ref(), "b".as_ref())?)
+            },
+            |disk, _| {
+                found.set(disk.digest());
+                Ok(File::create(disk, "r")?.write_all(&[4; 2000])?)
+            },
+        );
+        assert_eq!(found.get(), digest, "{text}");
+    }
+}

@@ -36,7 +36,8 @@ fn the_manual_has_the_real_output() {
     let (_, story) = failure.split_once("\n\n").unwrap();
     assert!(page.contains(story), "{failure}");
     // The figures change with the engine, so the manual need not follow them.
-    let words = |text: &str| text.replace(|character: char| character.is_ascii_digit(), "");
+    let words =
+        |text: &str| text.replace(|character: char| character.is_ascii_digit(), "").replace(" of ", "");
     let report = outcome(true);
     assert!(words(&page).contains(&words(&report)), "{report}");
 }

@@ -1,33 +1,28 @@
 //! The default search finds the bug of each small program, and blames no twin.
 
 use stonelog::disk::sim::CrashTest;
-use testkit::size;
+use testkit::search;
 
 use super::failures::replay_text;
-use super::samples::{Sample, Version, each_sample, files, logs};
+use super::samples::{Sample, Version, each_sample, faults, files, logs, model};
 
 fn check(sample: Sample, clue: &str) {
-    let failure = sample(&CrashTest::new(), Version::Buggy).expect_err("the bug is missed").to_string();
-    println!("{failure}");
-    assert!(failure.starts_with("The restart failed") && failure.contains(clue), "{failure}");
-    assert!(failure.lines().skip(1).all(|line| line.chars().count() <= 100), "{failure}");
+    search::seeds([0, 12], |seed| {
+        let test = CrashTest::new().seed(seed);
+        let failure = sample(&test, Version::Buggy).expect_err("the bug is missed").to_string();
+        assert!(failure.starts_with("The restart failed"), "{failure}");
+        // Another seed can meet the same bug on another way.
+        assert!(failure.contains(clue) || !search::has_fixed_seeds(), "{failure}");
+        assert!(failure.lines().skip(1).all(|line| line.chars().count() <= 100), "{failure}");
 
-    let replay = CrashTest::new().replay(replay_text(&failure));
-    let again = sample(&replay, Version::Buggy).expect_err("the replay passes").to_string();
-    let story = |text: &str| text.split_once("\n\n").unwrap().1.to_string();
-    assert_eq!(story(&again), story(&failure));
+        let replay = CrashTest::new().replay(replay_text(&failure));
+        let again = sample(&replay, Version::Buggy).expect_err("the replay passes").to_string();
+        let story = |text: &str| text.split_once("\n\n").unwrap().1.to_string();
+        assert_eq!(story(&again), story(&failure));
 
-    let report = sample(&CrashTest::new(), Version::Correct).unwrap();
-    println!("{report}");
-    assert!(report.states > 3, "{report}");
-
-    // No lucky seed has found the bug, or spared the twin.
-    for seed in 1..size(4, 100) {
-        assert!(sample(&CrashTest::new().seed(seed), Version::Buggy).is_err(), "seed {seed} misses the bug");
-    }
-    for seed in 1..size(1, 6) {
-        sample(&CrashTest::new().seed(seed), Version::Correct).unwrap();
-    }
+        let report = sample(&test.max_runs(search::depth(seed, 1500, 10_000)), Version::Correct).unwrap();
+        assert!(report.states > 3, "{report}");
+    });
 }
 
 macro_rules! tests {

@@ -81,7 +81,7 @@ impl CrashFailure {
         ))
     }
 
-    const fn saying(text: String) -> CrashFailure {
+    pub(super) const fn saying(text: String) -> CrashFailure {
         CrashFailure { text, disk: None }
     }
 }

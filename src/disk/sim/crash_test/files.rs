@@ -5,9 +5,11 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use super::history::Ending;
+use super::point::fates;
+use crate::disk::sim::SimDisk;
 use crate::disk::sim::change::{Change, Entry, Name};
-use crate::disk::sim::loss::{Keep, decide};
-use crate::disk::sim::{Loss, SimDisk};
+use crate::disk::sim::loss::Keep;
 
 /// Each file and directory, with its path from the root. A directory comes before its content.
 pub(super) fn entries(disk: &SimDisk) -> Vec<(String, Entry)> {
@@ -28,22 +30,16 @@ pub(super) fn entries(disk: &SimDisk) -> Vec<(String, Entry)> {
     found
 }
 
-/// What `loss` does to each pending change.
-pub(super) fn fates(disk: &SimDisk, loss: Loss) -> Vec<Keep> {
-    let medium = &disk.state().medium;
-    decide(loss, &medium.pending, medium.capabilities, medium.salt)
-}
-
-/// The changes that `loss` takes, by the path of their file.
-pub(super) fn lost_changes(disk: &SimDisk, loss: Loss) -> BTreeMap<String, Vec<String>> {
+/// The changes that `ending` takes, by the path of their file.
+pub(super) fn lost_changes(disk: &SimDisk, ending: Ending) -> BTreeMap<String, Vec<String>> {
     let paths = Paths(entries(disk).into_iter().map(|(path, entry)| (entry, path)).collect());
     let pending = disk.state().medium.pending.clone();
     let mut lost: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for (change, keep) in pending.iter().zip(fates(disk, loss)) {
+    for (change, keep) in pending.iter().zip(fates(disk, ending)) {
         let part = match keep {
             Keep::Whole => continue,
             Keep::No => "",
-            Keep::Sectors { .. } => "sectors of ",
+            Keep::Sectors { .. } | Keep::Gap { .. } => "sectors of ",
         };
         lost.entry(paths.of_change(change)).or_default().push(format!("{part}{}", paths.describe(change)));
     }

@@ -1,36 +1,49 @@
 //! Crash tests for the programs of users.
 //!
-//! `watch` copies the disk at the crash points of one run. `search` decides which runs to make, and checks
-//! each state with the user's restart. A `history` names one state, and `explanation` describes it.
+//! `watch` copies the disk at the crash points of one run. `point`, `cuts` and `troubles` say which crashes
+//! and faults are possible there. `search` decides which of them to try, and `runner` runs a `Subject` on each.
+//! Only this file knows that the subject is two closures. A `history` names one state, and `explanation`
+//! describes it.
 //!
 //! Invariant: a test that passes has checked at least one state, with a program that changed the simulated
 //! disk and a restart that looked at it.
 
 mod attempt;
+mod cuts;
+mod endless;
 mod explanation;
 mod failure;
 mod files;
 mod history;
+mod point;
 mod report;
 mod runner;
 mod sample;
 mod search;
+mod tasks;
+mod troubles;
 mod watch;
 
+use std::cell::RefCell;
 use std::error::Error;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
+pub(super) use endless::{CallLimit, stop_endless_run};
 pub use failure::CrashFailure;
 pub use report::CrashReport;
 pub(super) use watch::Watch;
 
 use super::SimDisk;
-use attempt::attempt;
-use runner::{Program, Runner};
+use attempt::{Verdict, attempt};
+use history::{Closure, History};
+use runner::{Runner, Subject};
 use search::{Limits, Search};
 
 /// The default of [`CrashTest::max_runs`].
 const MAX_RUNS: u64 = 10_000;
+/// The default of [`CrashTest::timeout`].
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Crashes a program at each step in each way, and runs its restart on each state.
 ///
@@ -57,14 +70,22 @@ const MAX_RUNS: u64 = 10_000;
 ///
 /// # What it tries
 ///
-/// - A *step* is a call that changes the disk. The program crashes before each step, in the middle of each
-///   write, before each promise, and after its end.
-/// - Each crash is a kill, and a power cut with each kind of [`Loss`](super::Loss).
-/// - The program runs again with a failure of each sync, and with a disk that is full at each step that
-///   needs space. The space returns after the first call that it failed, or else after the hundredth. An
-///   error or a panic of the program is then one more crash.
-/// - The restart is crashed like the program, and runs again. It meets no fault. So a check that changes the
-///   disk, such as taking the jobs of a queue, must work on a [`fork`](SimDisk::fork).
+/// - A *step* is a call that changes the disk. The program crashes before each step, inside each write, before
+///   each promise, and after its end.
+/// - Each crash is a kill, and a power cut with each kind of [`Loss`](super::Loss). A kill stops a write only
+///   at the end of a page of 4096 bytes. A power cut keeps each sector whole.
+/// - The program runs again for each of its calls, and that call fails. A write that extends a file can stop
+///   at any byte before it fails, and an overwrite at the end of a sector.
+/// - It also runs with a disk that is full from each step that needs space. The space returns after the first
+///   call that it failed, or else after the hundredth. After any fault, an error or a panic of the program is
+///   one more crash.
+/// - The restart meets the same crashes and faults, and then runs again without any. Only that run is judged.
+///   So a check that changes the disk, such as taking the jobs of a queue, must work on a
+///   [`fork`](SimDisk::fork).
+/// - With [`resume`](Self::resume), the program runs again after the restart, and is crashed again.
+///
+/// The search tries the first and the last place at which each write can stop. If it ends before its budget, it
+/// goes on with other places and other random losses, as long as those give new states, for up to 50,000 runs.
 ///
 /// Equal states run once. Two states are equal if their files, their unsynced changes, and the `Debug` text
 /// of their promises are equal.
@@ -81,6 +102,7 @@ pub struct CrashTest {
     limits: Limits,
     disk: Option<SimDisk>,
     replay: Option<String>,
+    timeout: Duration,
 }
 
 impl Default for CrashTest {
@@ -92,8 +114,9 @@ impl Default for CrashTest {
 impl CrashTest {
     /// A test with all kinds of crashes and faults, on an empty disk.
     pub fn new() -> CrashTest {
-        let limits = Limits { seed: 0, max_runs: MAX_RUNS, has_faults: true, has_power_cuts: true };
-        CrashTest { limits, disk: None, replay: None }
+        let limits =
+            Limits { seed: 0, max_runs: MAX_RUNS, has_faults: true, has_power_cuts: true, resumes: false };
+        CrashTest { limits, disk: None, replay: None, timeout: TIMEOUT }
     }
 
     /// Sets the budget: about how often the two closures run in all. The default is 10,000. A search that
@@ -110,7 +133,7 @@ impl CrashTest {
         self
     }
 
-    /// With `false`, no sync fails, and the disk is never full.
+    /// With `false`, no call fails, and the disk is never full.
     pub fn faults(mut self, faults: bool) -> CrashTest {
         self.limits.has_faults = faults;
         self
@@ -123,6 +146,24 @@ impl CrashTest {
         self
     }
 
+    /// With `true`, the program runs a second time after the restart, on the disk that the restart has left.
+    /// It meets crashes and faults again, and the next restart gets the promises of both runs. The program must
+    /// be able to go on from the files that it finds. The default is `false`.
+    pub fn resume(mut self, resume: bool) -> CrashTest {
+        self.limits.resumes = resume;
+        self
+    }
+
+    /// Sets after how long one run of a closure counts as an endless loop. The default is 20 seconds. Ten times
+    /// the duration of the longest run so far is added, and the program has no limit without a crash or a fault.
+    ///
+    /// Such a run cannot be stopped. So the test prints its state, and **ends the process** with status 101.
+    /// [`Duration::MAX`] turns that off. A loop that calls the disk fails earlier, like any other restart.
+    pub fn timeout(mut self, timeout: Duration) -> CrashTest {
+        self.timeout = timeout;
+        self
+    }
+
     /// Starts each run of the program on a copy of this disk, with its files and its
     /// [`Capabilities`](super::Capabilities). Use it for a set-up that the test need not crash.
     pub fn disk(mut self, disk: &SimDisk) -> CrashTest {
@@ -130,8 +171,8 @@ impl CrashTest {
         self
     }
 
-    /// Checks only one state. A failure prints this text. The program, the disk and the seed must be the same.
-    /// Panics go to the usual hook, so `RUST_BACKTRACE` works.
+    /// Checks only one state. A failure prints this text, which includes its seed unless that is 0. The program
+    /// and the disk must be the same. Panics go to the usual hook, so `RUST_BACKTRACE` works.
     pub fn replay(mut self, state: &str) -> CrashTest {
         self.replay = Some(state.to_string());
         self
@@ -168,27 +209,50 @@ impl CrashTest {
         restart: impl Fn(&SimDisk, &[T]) -> Result<(), Box<dyn Error>>,
     ) -> Result<CrashReport, CrashFailure> {
         let is_quiet = self.replay.is_none();
-        let restart = &restart;
         // The search does not know `T`. So it is compiled once, with the library's optimisation.
-        self.search(&|disk| {
-            let promises = Promises { disk: disk.clone(), values: Arc::default() };
-            let outcome = attempt(is_quiet, &|| program(disk, &promises));
-            let values = promises.values;
-            let restart = move |disk: &SimDisk, count: usize| {
-                let values = values.lock().unwrap_or_else(PoisonError::into_inner);
-                attempt(is_quiet, &|| restart(disk, values.get(..count).unwrap_or(&values)))
-            };
-            (outcome, Box::new(restart))
+        self.search(&Closures {
+            program: &program,
+            restart: &restart,
+            promises: RefCell::default(),
+            is_quiet,
         })
     }
 
-    fn search<'a>(&self, program: &'a Program<'a>) -> Result<CrashReport, CrashFailure> {
-        let start = self.disk.clone().unwrap_or_else(|| SimDisk::new(self.limits.seed));
-        let search = Search::new(Runner::new(&start, self.limits.seed, program), self.limits);
-        match &self.replay {
-            Some(state) => search.replay(state),
-            None => search.run(),
+    fn search(&self, subject: &dyn Subject) -> Result<CrashReport, CrashFailure> {
+        let Some(text) = &self.replay else { return self.search_with(self.limits.seed, subject).run() };
+        let history = History::parse(text).ok_or_else(|| CrashFailure::no_history(text))?;
+        self.search_with(history.seed.unwrap_or(self.limits.seed), subject).replay(history, text)
+    }
+
+    fn search_with<'a>(&self, seed: u64, subject: &'a dyn Subject) -> Search<'a> {
+        let start = self.disk.clone().unwrap_or_else(|| SimDisk::new(seed));
+        Search::new(Runner::new(&start, seed, self.timeout, subject), Limits { seed, ..self.limits })
+    }
+}
+
+type UserClosure<'a, P> = &'a dyn Fn(&SimDisk, &P) -> Result<(), Box<dyn Error>>;
+
+struct Closures<'a, T> {
+    program: UserClosure<'a, Promises<T>>,
+    restart: UserClosure<'a, [T]>,
+    /// Each run of the program gets a new list, because a thread of an earlier run may still have the old one.
+    promises: RefCell<Arc<Mutex<Vec<T>>>>,
+    is_quiet: bool,
+}
+
+impl<T> Subject for Closures<'_, T> {
+    fn run(&self, closure: Closure, disk: &SimDisk, promises: usize) -> Verdict {
+        let list = self.promises.borrow().clone();
+        let mut values = list.lock().unwrap_or_else(PoisonError::into_inner);
+        if closure == Closure::Restart {
+            let promised = values.get(..promises).unwrap_or(&values);
+            return attempt(self.is_quiet, &|| (self.restart)(disk, promised));
         }
+        let kept = values.drain(..).take(promises).collect();
+        drop(values);
+        let promises = Promises { disk: disk.clone(), values: Arc::new(Mutex::new(kept)) };
+        self.promises.replace(promises.values.clone());
+        attempt(self.is_quiet, &|| (self.program)(disk, &promises))
     }
 }
 

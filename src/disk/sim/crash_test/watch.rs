@@ -1,17 +1,19 @@
 //! Watches one run of a closure: counts its crash points, copies the disk at some, and injects the trouble.
 //!
 //! Invariant: a point has exactly the promises that were made before it. A long run keeps at most
-//! `most_points` copies, and names the samples that it has left out.
+//! `most_points` copies, and names the samples that it has left out. Replay texts name steps and points by
+//! their numbers, so what counts as one never changes.
 
 use std::io;
 
-use super::history::{Ending, Trouble};
+use super::cuts::Span;
+use super::history::Trouble;
+use super::point::{Place, Point, Promised, Write};
 use super::sample::Sample;
 use crate::disk::sim::content::PAGE;
 use crate::disk::sim::fault::Fate;
 use crate::disk::sim::random::{Chance, Digest, scramble};
-use crate::disk::sim::{FaultError, Loss, Operation, Outcome, SimDisk, State, TraceEntry};
-use crate::support::mutant::{self, Mutant};
+use crate::disk::sim::{FaultError, Operation, Outcome, SimDisk, State, TraceEntry};
 
 /// After this many failed calls or looks at the free space, a full disk has space again. Otherwise, a program
 /// that waits for space would never end.
@@ -24,47 +26,7 @@ pub(super) struct Plan {
     pub(super) trouble: Option<Trouble>,
     pub(super) sample: Sample,
     pub(super) most_points: usize,
-}
-
-/// The promises before a point.
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Promised {
-    pub(super) count: usize,
-    pub(super) digest: u64,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Place {
-    BeforeStep,
-    InsideStep,
-    BeforePromise,
-    End,
-}
-
-/// A place where the run can crash.
-#[derive(Debug, Clone)]
-pub(super) struct Point {
-    pub(super) number: u64,
-    pub(super) place: Place,
-    /// The number of steps that have ended.
-    pub(super) steps: usize,
-    pub(super) promised: Promised,
-    pub(super) disk: SimDisk,
-}
-
-impl Point {
-    /// Returns the disk as the restart finds it.
-    pub(super) fn crash(&self, ending: Ending) -> SimDisk {
-        let disk = self.disk.fork();
-        disk.clear_faults();
-        disk.set_capacity(None);
-        match ending {
-            Ending::Kill if mutant::on(Mutant::CrashTestKillSyncs) => disk.power_loss(Loss::KeepAll),
-            Ending::Kill => disk.process_crash(),
-            Ending::PowerCut(loss) => disk.power_loss(loss),
-        }
-        disk
-    }
+    pub(super) is_replay: bool,
 }
 
 /// A call that changes the disk.
@@ -72,7 +34,8 @@ impl Point {
 pub(super) struct Step {
     pub(super) call: TraceEntry,
     /// How many pages of free space it took.
-    pages: u64,
+    pub(super) pages: u64,
+    pub(super) write: Option<Span>,
 }
 
 /// A disk that the trouble has filled.
@@ -92,15 +55,23 @@ pub(in crate::disk::sim) struct Watch {
     /// The number of all crash points, also those outside the sample.
     pub(super) point_count: u64,
     pub(super) steps: Vec<Step>,
+    /// The number of calls that only looked at the disk.
+    pub(super) reads: u64,
+    pub(super) failed_read: Option<TraceEntry>,
+    /// A hash of the kinds of all calls. Runs with the same hash have probably run the same code.
+    pub(super) operations: Digest,
     /// The `Debug` text of each promise of this run.
     pub(super) promises: Vec<String>,
-    promised: Promised,
+    pub(super) promised: Promised,
     pages_before_step: u64,
+    write_of_step: Option<Span>,
     shortage: Option<Shortage>,
+    /// A write that stops early returns its count. Only the next one returns the error.
+    error_of_next_write: Option<FaultError>,
 }
 
 impl Watch {
-    /// Runs `closure`, which uses `disk`. A restart begins with what its program has `promised`.
+    /// Runs `closure`, which uses `disk`. A run after a crash begins with what its program has `promised`.
     pub(super) fn over<T>(
         disk: &SimDisk,
         plan: Plan,
@@ -113,43 +84,54 @@ impl Watch {
             points: Vec::new(),
             point_count: 0,
             steps: Vec::new(),
+            reads: 0,
+            failed_read: None,
+            operations: Digest::new(),
             promises: Vec::new(),
             promised,
             pages_before_step: 0,
+            write_of_step: None,
             shortage: None,
+            error_of_next_write: None,
         };
         disk.state().watch = Some(Box::new(empty.clone()));
         let result = closure();
         let mut state = disk.state();
-        state.watch_point(Place::End, |_| {});
+        state.watch_point(Place::End);
         (state.watch.take().map_or(empty, |watch| *watch), result)
     }
 
-    /// Each fault that one of this run's steps could meet.
-    pub(super) fn troubles(&self) -> Vec<Trouble> {
-        let mut troubles = Vec::new();
-        for (step, Step { call, pages }) in (1..).zip(&self.steps) {
-            if is_sync(call.operation) {
-                troubles.push(Trouble::FailedSync { step });
-            } else if *pages > 0 || adds_name(call.operation) {
-                // Half of a large write fits.
-                let full = |is_brief| Trouble::FullDisk { step, free_pages: pages / 2, is_brief };
-                troubles.extend([true, false].map(full));
-            }
+    /// Whether the call that has just ended is a step, or the read that the trouble has failed.
+    pub(in crate::disk::sim) fn keeps(&self, operation: Operation) -> bool {
+        operation.is_mutation() || (is_read(operation) && self.is_at_failed_read())
+    }
+
+    fn is_at_failed_read(&self) -> bool {
+        self.plan.trouble == Some(Trouble::FailedRead { read: self.reads })
+    }
+
+    fn trouble_of_this_step(&self) -> Option<Trouble> {
+        self.plan.trouble.filter(|trouble| trouble.step() == Some(self.steps.len() + 1))
+    }
+
+    fn is_before_trouble(&self) -> bool {
+        match self.plan.trouble {
+            None => false,
+            Some(Trouble::FailedRead { read }) => self.reads < read,
+            Some(trouble) => Some(self.steps.len()) < trouble.step(),
         }
-        troubles
     }
 
     /// Counts a crash point. Returns its number if the sample has it. The run without the trouble has the points
     /// before the trouble.
-    fn next_point(&mut self, place: Place) -> Option<u64> {
-        if self.plan.trouble.is_some_and(|trouble| self.steps.len() < trouble.step()) {
+    fn next_point(&mut self, is_end: bool) -> Option<u64> {
+        if self.is_before_trouble() {
             return None;
         }
         let number = self.point_count;
         self.point_count += 1;
         let is_wanted = match self.plan.sample {
-            Sample::End => place == Place::End,
+            Sample::End => is_end,
             sample => sample.contains(number, self.plan.seed),
         };
         is_wanted.then_some(number)
@@ -164,24 +146,55 @@ impl Watch {
             self.points.retain(|point| kept.contains(point.number, self.plan.seed));
         }
     }
+
+    /// Returns how many bytes the trouble lets this write have, if it cuts the write.
+    fn cut_by_trouble(&mut self, span: Span) -> io::Result<Option<usize>> {
+        if let Some(error) = self.error_of_next_write.take() {
+            return Err(error.to_error());
+        }
+        let Some(Trouble::FailedStep { written, error, .. }) = self.trouble_of_this_step() else {
+            return Ok(None);
+        };
+        let count = span.cuts_by_fault(error).at_most(written);
+        if count == 0 {
+            return Err(error.to_error());
+        }
+        self.error_of_next_write = Some(error);
+        Ok(Some(count))
+    }
 }
 
-const fn is_sync(operation: Operation) -> bool {
+pub(super) const fn is_sync(operation: Operation) -> bool {
     matches!(operation, Operation::Sync | Operation::SyncDir)
 }
 
-const fn adds_name(operation: Operation) -> bool {
+pub(super) const fn adds_name(operation: Operation) -> bool {
     matches!(operation, Operation::Create | Operation::CreateDir | Operation::Link)
+}
+
+/// A failed confirmation is a failed sync, which the search tries already.
+const fn is_read(operation: Operation) -> bool {
+    !operation.is_mutation() && !matches!(operation, Operation::ConfirmSync)
 }
 
 /// The simulated disk calls these. Without a watch, they do nothing.
 impl State {
-    /// Returns the fate of the step, if the trouble decides it.
-    pub(in crate::disk::sim) fn watch_before_step(&mut self, operation: Operation) -> Option<Fate> {
-        self.watch_point(Place::BeforeStep, |_| {});
+    /// Returns the fate of the call, if the trouble decides it.
+    pub(in crate::disk::sim) fn watch_before_call(&mut self, operation: Operation) -> Option<Fate> {
+        let watch = self.watch.as_mut()?;
+        watch.operations.word(operation as u64);
+        if is_read(operation) {
+            watch.reads += 1;
+            return watch.is_at_failed_read().then_some(Fate::Fail(FaultError::Io));
+        }
+        if operation.is_mutation() { self.watch_before_step(operation) } else { None }
+    }
+
+    fn watch_before_step(&mut self, operation: Operation) -> Option<Fate> {
+        self.watch_point(Place::BeforeStep);
         let watch = self.watch.as_mut()?;
         watch.pages_before_step = self.medium.used_pages();
-        match watch.plan.trouble.filter(|trouble| trouble.step() == watch.steps.len() + 1)? {
+        match watch.trouble_of_this_step()? {
             Trouble::FailedSync { .. } => is_sync(operation).then_some(Fate::Fail(FaultError::Io)),
             Trouble::FullDisk { free_pages, is_brief, .. } => {
                 let pages = watch.pages_before_step.saturating_add(free_pages);
@@ -190,19 +203,65 @@ impl State {
                 // Names take no space in the simulation, but they do on a real disk.
                 adds_name(operation).then_some(Fate::Fail(FaultError::StorageFull))
             }
+            // `watch_write` fails a write, because only it knows where the write lies.
+            Trouble::FailedStep { error, .. } => (operation != Operation::Write).then_some(Fate::Fail(error)),
+            Trouble::FailedRead { .. } => None,
         }
     }
 
-    /// `begin` does a part of the step, on a copy of the disk.
-    pub(in crate::disk::sim) fn watch_inside_step(&mut self, begin: impl FnOnce(&mut State)) {
-        self.watch_point(Place::InsideStep, begin);
+    /// Returns the bytes that the trouble lets through.
+    pub(in crate::disk::sim) fn watch_write<'b>(
+        &mut self,
+        file: u64,
+        bytes: &'b [u8],
+        position: u64,
+    ) -> io::Result<&'b [u8]> {
+        let span = self.span(file, bytes, position);
+        let Some((watch, span)) = self.watch.as_mut().zip(span) else { return Ok(bytes) };
+        if let Some(count) = watch.cut_by_trouble(span)? {
+            return Ok(bytes.get(..count).unwrap_or(bytes));
+        }
+        self.watch_inside_step(file, bytes, span);
+        Ok(bytes)
     }
 
-    pub(in crate::disk::sim) fn watch_step(&mut self, call: TraceEntry) {
+    pub(in crate::disk::sim) fn watch_copy(&mut self, file: u64, bytes: &[u8], position: u64) {
+        if let Some(span) = self.span(file, bytes, position) {
+            self.watch_inside_step(file, bytes, Span { is_copy: true, ..span });
+        }
+    }
+
+    fn span(&self, file: u64, bytes: &[u8], position: u64) -> Option<Span> {
+        self.watch.as_ref()?;
+        let file_length = self.medium.length(file).ok()?;
+        Some(Span {
+            position,
+            length: bytes.len() as u64,
+            file_length,
+            sector: self.medium.sector(),
+            is_copy: false,
+        })
+    }
+
+    fn watch_inside_step(&mut self, file: u64, bytes: &[u8], span: Span) {
         let Some(watch) = &mut self.watch else { return };
+        watch.write_of_step = Some(span);
+        let Some(number) = watch.next_point(false) else { return };
+        let write = Write { file, bytes: bytes.into(), span, is_replayed: watch.plan.is_replay };
+        self.keep_point(number, Place::InsideStep(write));
+    }
+
+    /// Notes a call that the watch [`keeps`](Watch::keeps).
+    pub(in crate::disk::sim) fn watch_call(&mut self, call: TraceEntry) {
+        let Some(watch) = &mut self.watch else { return };
+        if !call.operation.is_mutation() {
+            watch.failed_read = Some(call);
+            return;
+        }
         let lacked_space = call.outcome == Outcome::Failed(io::ErrorKind::StorageFull);
         let pages = self.medium.used_pages().saturating_sub(watch.pages_before_step);
-        watch.steps.push(Step { call, pages });
+        let write = watch.write_of_step.take();
+        watch.steps.push(Step { call, pages, write });
         if !lacked_space {
             return;
         }
@@ -223,7 +282,7 @@ impl State {
     }
 
     pub(super) fn watch_promise(&mut self, text: String) {
-        self.watch_point(Place::BeforePromise, |_| {});
+        self.watch_point(Place::BeforePromise);
         let Some(watch) = &mut self.watch else { return };
         let mut digest = Digest::new();
         digest.word(watch.promised.digest);
@@ -232,20 +291,22 @@ impl State {
         watch.promises.push(text);
     }
 
-    fn watch_point(&mut self, place: Place, change: impl FnOnce(&mut State)) {
+    fn watch_point(&mut self, place: Place) {
         let Some(watch) = &mut self.watch else { return };
-        let Some(number) = watch.next_point(place) else { return };
-        let steps = watch.steps.len();
-        let promised = watch.promised;
+        if let Some(number) = watch.next_point(matches!(place, Place::End)) {
+            self.keep_point(number, place);
+        }
+    }
+
+    fn keep_point(&mut self, number: u64, place: Place) {
+        let Some(mut watch) = self.watch.take() else { return };
         let seed = watch.plan.seed ^ scramble(number + 1);
         let disk = self.fork(|copy| {
             // Otherwise, each point of a loop would tear its write in the same way.
             copy.medium.salt = scramble(copy.medium.salt ^ seed);
             copy.chance = Chance::new(copy.medium.salt);
-            change(copy);
         });
-        if let Some(watch) = &mut self.watch {
-            watch.keep(Point { number, place, steps, promised, disk });
-        }
+        watch.keep(Point { number, place, steps: watch.steps.len(), promised: watch.promised, disk });
+        self.watch = Some(watch);
     }
 }

@@ -8,13 +8,13 @@ use stonelog::disk::{Disk, File, OpenMode};
 use super::Version::{Buggy, Correct};
 use super::{Checked, Outcome, Version, create, line, numbers, read, read_number, replace, root};
 
-fn has_the_last_state(disk: &SimDisk, promised: &[u64]) -> Checked {
+pub fn has_the_last_state(disk: &SimDisk, promised: &[u64]) -> Checked {
     let state = read_number(disk, "state")?;
     assert!(promised.iter().all(|promise| *promise <= state), "the state went back to {state}");
     Ok(())
 }
 
-fn has_each_order(disk: &SimDisk, promised: &[u64]) -> Checked {
+pub fn has_each_order(disk: &SimDisk, promised: &[u64]) -> Checked {
     let orders = numbers(&read(disk, "orders")?.unwrap_or_default());
     for order in promised {
         assert!(orders.contains(order), "order {order} is lost");

@@ -4,8 +4,10 @@
 //! Several kinds are from "All File Systems Are Not Created Equal" (Pillai and others, OSDI 2014), whose
 //! tool is ALICE. Invariant: the twins differ only where they ask for their `Version`, and share their check.
 
+pub mod faults;
 pub mod files;
 pub mod logs;
+pub mod model;
 
 use std::error::Error;
 use std::io::{self, Read, Write};
@@ -41,6 +43,23 @@ macro_rules! each_sample {
             files::sync_before_flush "orders: a write within bytes 0..",
             files::restart_rewrites_in_place "stopped the first restart",
             files::restart_trusts_the_cache "A kill stopped the program",
+            faults::file_ends_inside_a_header "It wrote only 1 of its bytes",
+            faults::file_ends_inside_a_checksum "of its bytes, and the next write got the error",
+            faults::append_error_ignored "is lost",
+            faults::rename_error_ignored "rename state.new to state (failed",
+            faults::removal_error_ignored "remove session (failed)",
+            faults::read_error_taken_for_the_end "A call of the restart met an I/O error: read orders",
+            faults::open_error_taken_for_a_missing_file "A call of the restart met an I/O error: open state",
+            faults::compaction_on_a_full_disk "stopped the first restart",
+            faults::length_not_repeated_after_a_failed_sync "even if a later sync succeeds",
+            model::found_file_is_not_synced "The restart passed, and the program resumed",
+            model::resumed_after_a_torn_record "stopped the resumed program",
+            model::garbage_in_the_tail "nobody ordered",
+            model::overwrite_across_two_sectors "A power cut",
+            model::only_both_ends_are_checked "sectors of a write",
+            model::directory_renamed_too_early "its creation",
+            model::directory_removed_without_sync "its removal",
+            model::restart_loops_over_zeros "seems to loop for ever",
             logs::promise_before_sync "order 0 is lost",
             logs::two_logs_out_of_step "a shipment has no order",
             logs::consumer_commits_too_early "an order is never billed",
