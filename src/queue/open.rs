@@ -2,7 +2,6 @@
 //!
 //! Invariant: a plain log is never repaired, and never gets a record.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -77,9 +76,7 @@ pub(super) fn open(options: &QueueOptions, directory: &Path, given_limit: Option
 #[inline(never)] // for the stack
 fn start(options: &QueueOptions, log: Log, quota: Arc<Quota>, given_limit: Option<u64>) -> Result<Opened> {
     let replayed = replay_and_seal_damage(&log)?;
-    let missing = replayed.missing.clone();
     check_limit(&replayed.state, given_limit)?;
-    let stored_limit = replayed.state.totals.most_tracked;
     let repaired = log.repaired()?;
     let is_uncertain =
         replayed.is_uncertain_for_good() || repaired.as_ref().is_some_and(|it| it.uncertain_from.is_some());
@@ -90,34 +87,8 @@ fn start(options: &QueueOptions, log: Log, quota: Arc<Quota>, given_limit: Optio
         skip_foreign_records(&log, foreign)?;
     }
 
-    let mut writer = Box::new(Writer::new(log.clone(), options.settings, quota, replayed));
-    writer.spares_jobs = options.user == User::Operator;
-    if let Some(interval) = options.interval().filter(|_| !options.is_shared) {
-        writer.upkeep_interval = interval;
-    }
-    if options.user == User::Operator && !options.is_shared {
-        writer.settings.max_tracked_jobs = stored_limit;
-    }
-    if let Some(missing) = missing {
-        writer.adopt_missing(missing);
-    }
-    writer.recognise_version_5()?;
-    writer.adopt_size()?;
-    writer.raise_version_if_needed()?;
-    if !options.is_shared {
-        writer.store_limit(writer.settings.most_tracked())?;
-        writer.keep_only_clients(&BTreeSet::new());
-    }
-    let noted = if is_uncertain { writer.note_uncounted_loss() } else { Ok(()) };
-    // The report of a repair stays until the queue's own records have its news.
-    let reported = noted.and_then(|()| repaired.map_or(Ok(()), |_| log.acknowledge_repair()));
-    match reported {
-        // The queue must open on a full disk. Its next checkpoint has the news.
-        Err(error) if error.is_no_space() => {}
-        reported => reported?,
-    }
-    writer.keep_reserve();
-    writer.finish_call();
+    let mut writer = Box::new(Writer::new(log.clone(), options, quota, replayed));
+    writer.start(options.is_shared, is_uncertain, repaired.is_some())?;
     match options.interval() {
         // A kill must not make the pauses of the crashed jobs begin again.
         None => log.engine()?.flush()?,

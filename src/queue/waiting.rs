@@ -24,14 +24,14 @@ enum Line {
 
 impl Line {
     fn is_allowed(self, writer: &Writer) -> bool {
-        self == Line::Job || writer.settings.patience().is_some()
+        self == Line::Job || writer.settings().patience().is_some()
     }
 
     /// The outcome of a command that waits no longer.
     fn refusal(self, writer: &Writer) -> Result<Applied> {
         match self {
             Line::Job | Line::Room(Lack::Bytes) => Ok(Applied::new(Reply::Nothing, Needs::Nothing)),
-            Line::Room(Lack::Tracking) => Err(full(writer.log.directory(), AT_MAX_TRACKED)),
+            Line::Room(Lack::Tracking) => Err(full(writer.log().directory(), AT_MAX_TRACKED)),
         }
     }
 }
@@ -144,7 +144,7 @@ impl<Id: Copy + Ord> Waiting<Id> {
         match self.entries.get(&place) {
             Some(take) if place.line == Line::Job => writer.note_taking(take.origin),
             _ => {
-                writer.wakes.pushers |=
+                writer.wakes().pushers |=
                     self.line(place.line, 0).next().is_some_and(|(first, _)| first == place)
             }
         }
@@ -155,7 +155,7 @@ impl<Id: Copy + Ord> Waiting<Id> {
     pub(super) fn serve(&mut self, writer: &mut Writer) -> Duration {
         self.serve_pushes(writer);
         let held_back = self.serve_takes(writer);
-        if writer.wakes.pushers && self.pushes().next().is_some() {
+        if writer.wakes().pushers && self.pushes().next().is_some() {
             return Duration::ZERO;
         }
         if self.takes().next().is_none() {
@@ -168,7 +168,7 @@ impl<Id: Copy + Ord> Waiting<Id> {
     }
 
     fn serve_pushes(&mut self, writer: &mut Writer) {
-        if std::mem::take(&mut writer.wakes.pushers) {
+        if std::mem::take(&mut writer.wakes().pushers) {
             for line in [Lack::Bytes, Lack::Tracking].map(Line::Room) {
                 while self.serve_first(writer, line) {}
             }
@@ -189,7 +189,7 @@ impl<Id: Copy + Ord> Waiting<Id> {
                 let line = Line::Room(lack);
                 self.remove(place).into_iter().for_each(|entry| self.insert(Place { line, ..place }, entry));
                 // The settings may no longer let it wait, and its new line may have had its turn.
-                writer.wakes.pushers = true;
+                writer.wakes().pushers = true;
             }
             Ok(_) if line.is_allowed(writer) => return false,
             Ok(_) => self.finish(place, line.refusal(writer)),

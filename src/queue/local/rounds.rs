@@ -102,8 +102,8 @@ impl Guarded {
             return;
         }
         self.next_look = Some(Deadline::after(TIME_BETWEEN_LOOKS));
-        if is_deleted(&self.writer.log) == Some(true) {
-            self.presence = check_fate(Fate::Deleted, self.writer.log.directory());
+        if is_deleted(self.writer.log()) == Some(true) {
+            self.presence = check_fate(Fate::Deleted, self.writer.log().directory());
         }
     }
 
@@ -116,7 +116,7 @@ impl Guarded {
         self.presence.clone()?;
         match &self.panic {
             Some(cause) => Err(Error::Poisoned { cause: cause.clone() }),
-            None => self.writer.log.engine()?.check_writable(),
+            None => self.writer.log().engine()?.check_writable(),
         }
     }
 
@@ -168,12 +168,12 @@ impl Local {
     pub(super) fn new(writer: Box<Writer>, interval: Option<Duration>) -> Arc<Local> {
         let local = Arc::new(Local {
             interval,
-            log: writer.log.clone(),
+            log: writer.log().clone(),
             is_stopped: AtomicBool::new(false),
-            has_threads: matches!(writer.log.outer_disk().background(), Background::Threads),
+            has_threads: matches!(writer.log().outer_disk().background(), Background::Threads),
             inbox: Mutex::default(),
             guarded: Mutex::new(Guarded {
-                next_look: is_deleted(&writer.log).map(|_| Deadline::after(TIME_BETWEEN_LOOKS)),
+                next_look: is_deleted(writer.log()).map(|_| Deadline::after(TIME_BETWEEN_LOOKS)),
                 presence: Ok(()),
                 writer,
                 waiting: Waiting::new(),

@@ -80,7 +80,7 @@ impl Serving {
         let settings = given.over(stored.unwrap_or(known.settings));
         let given_limit = given.settings.max_tracked_jobs;
         let mut opened = open(&QueueOptions { settings, ..options.clone() }, directory, given_limit)?;
-        opened.writer.releases = Some(releases.clone());
+        opened.writer.serve_clients(releases.clone());
 
         // A repair can have changed them.
         let stored = stored_settings(&options.log.disk, directory)?;
@@ -97,7 +97,7 @@ impl Serving {
         }
 
         // A simulated disk must not lose a random number to it.
-        let term = Term { random: OsDisk.random(), first_offset: opened.writer.log.recovery().next_offset };
+        let term = Term { random: OsDisk.random(), first_offset: opened.writer.log().recovery().next_offset };
         let mut serving = Serving {
             writer: Ok(opened.writer),
             options,
@@ -125,7 +125,7 @@ impl Serving {
 
     fn apply_opening(&mut self, given: Given) -> Result<()> {
         self.writer()?.check_limit(given.settings.max_tracked_jobs)?;
-        let settings = given.over(self.writer()?.settings);
+        let settings = given.over(self.writer()?.settings());
         self.configure(settings)?;
         self.restoration.note_opening(given);
         Ok(())
@@ -147,18 +147,18 @@ impl Serving {
 
     /// After an error, the queue goes on with its earlier settings.
     fn configure(&mut self, settings: Settings) -> Result<()> {
-        let earlier = self.writer()?.settings;
+        let earlier = self.writer()?.settings();
         let least_revision = self.restoration.best_revision;
         if settings.max_bytes() == earlier.max_bytes() {
             self.writer()?.share(settings, least_revision)?;
         } else {
             // The log's own limits follow from the size.
             self.writer()?.close()?;
-            let processes = std::mem::take(&mut self.writer()?.processes);
+            let processes = std::mem::take(self.writer()?.processes());
             let reopened = self
                 .reopen(settings, least_revision)
                 .or_else(|error| self.reopen(earlier, 0).and(Err(error)));
-            self.writer()?.processes = processes;
+            *self.writer()?.processes() = processes;
             reopened?;
         }
         self.told = KnownSettings { revision: self.writer()?.revision()?, settings }.encode();
@@ -170,7 +170,7 @@ impl Serving {
         self.writer = Err(Error::Closed);
         let opened = open(&QueueOptions { settings, ..self.options.clone() }, &self.directory, None);
         self.writer = opened.and_then(|Opened { mut writer, .. }| {
-            writer.releases = Some(self.releases.clone());
+            writer.serve_clients(self.releases.clone());
             writer.share(settings, least_revision).map(|()| writer)
         });
         self.writer().map(drop)
@@ -179,7 +179,7 @@ impl Serving {
 
 impl Service for Serving {
     fn log(&self) -> Result<&Log> {
-        self.writer.as_ref().map(|writer| &writer.log).map_err(Error::clone)
+        self.writer.as_ref().map(|writer| writer.log()).map_err(Error::clone)
     }
 
     fn greet(&mut self, client: u32, greeting: &[u8]) -> Result<(), Garbage> {
@@ -192,13 +192,10 @@ impl Service for Serving {
         let interval = greeting.details.as_ref().and_then(|details| details.interval);
         self.origins
             .insert(client, Origin { is_operator: greeting.is_operator, interval, ..Origin::default() });
-        if !greeting.is_operator {
-            writer.spares_jobs = false;
-        }
         if let Some(details) = greeting.details {
-            writer.processes.introduce(client, details.identity, details.supervision);
+            writer.processes().introduce(client, details.identity, details.supervision);
         }
-        writer.restate(client, &greeting.jobs);
+        writer.restate(client, greeting.is_operator, &greeting.jobs);
         Ok(())
     }
 
@@ -252,7 +249,7 @@ impl Service for Serving {
 
     fn keep_only_slots(&mut self, client: u32, in_use: Slots) {
         if let Ok(writer) = &mut self.writer {
-            in_use.others().for_each(|slot| writer.forget_receipt(client, slot));
+            writer.keep_only_slots(client, in_use);
         }
     }
 
@@ -266,7 +263,7 @@ impl Service for Serving {
 
     fn workers(&self) -> BTreeSet<u32> {
         let mut workers = BTreeSet::new();
-        workers.extend(self.writer.iter().flat_map(|writer| writer.jobs_of_clients().into_keys()));
+        workers.extend(self.writer.iter().flat_map(|writer| writer.workers()));
         workers
     }
 

@@ -13,6 +13,7 @@ pub(super) mod part;
 pub(super) mod read;
 pub(super) mod ready;
 mod reasons;
+mod receipts;
 pub(super) mod recognise;
 pub(super) mod record;
 pub(super) mod replay;

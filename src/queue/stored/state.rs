@@ -3,7 +3,6 @@
 //! A running queue and a replay change the state in the same way, with [`State::apply`]. Invariant: a job
 //! is in either `backlog` or `table`, and its id is below the next one.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::backlog::Backlog;
@@ -11,7 +10,8 @@ use super::label::{self, Digest, Label};
 use super::part::{self, Item};
 use super::ready::Ready;
 use super::reasons::Reasons;
-use super::record::{self, Event, JobHeader, Listing, Outcome, ReasonAt, Receipt, Run, Totals, Tracked};
+use super::receipts::Receipts;
+use super::record::{self, Event, JobHeader, Listing, Outcome, ReasonAt, Run, Totals, Tracked};
 use super::sorted::merge;
 use super::status::{Stage, Status};
 use super::table::{Entry, Table};
@@ -27,8 +27,7 @@ pub(crate) struct State {
     pub(crate) totals: Totals,
     pub(crate) backlog: Backlog,
     pub(crate) reasons: Reasons,
-    /// By client and slot.
-    pub(crate) receipts: BTreeMap<(u32, u8), Receipt>,
+    pub(crate) receipts: Receipts,
     table: Table,
     /// The delays up to this time have ended, although one step was not enough to make their jobs ready.
     overdue_millis: Option<u64>,
@@ -75,7 +74,7 @@ impl State {
                 let bytes = record::stored_bytes(text.len()).try_into().unwrap_or(u32::MAX);
                 self.reasons.insert(ReasonAt { id, attempts, offset, bytes });
             }
-            Event::Receipt(receipt) => self.keep(receipt),
+            Event::Receipt(receipt) => self.receipts.keep(receipt),
             Event::Checkpoint { totals, receipts, listing } => {
                 match listing {
                     Some(listing) => *self = State::listed(*totals, listing),
@@ -83,8 +82,8 @@ impl State {
                         self.totals = Totals { next_id: totals.next_id.max(self.totals.next_id), ..*totals }
                     }
                 }
-                self.receipts.clear();
-                receipts.iter().for_each(|receipt| self.keep(receipt));
+                self.receipts = Receipts::default();
+                receipts.iter().for_each(|receipt| self.receipts.keep(receipt));
             }
         }
     }
@@ -150,10 +149,6 @@ impl State {
     pub(super) fn finish_replay(&mut self) {
         self.forget_reasons_without_jobs();
         self.table.build_indexes();
-    }
-
-    fn keep(&mut self, receipt: &Receipt) {
-        self.receipts.insert((receipt.caller.client, receipt.caller.slot), *receipt);
     }
 
     /// Damage can leave such a text, which nothing would ever free.
@@ -428,7 +423,7 @@ impl State {
 
     pub(crate) fn needs_version_4(&self) -> bool {
         self.reasons.bytes() > 0
-            || !self.receipts.is_empty()
+            || self.receipts.all().len() > 0
             || self.table.unordered().any(|entry| entry.job.status.needs_version_4())
     }
 

@@ -5,9 +5,9 @@
 
 use std::ops::Range;
 
-use super::Writer;
-use super::plan::{self, CHECKPOINT_EVERY_BYTES};
-use super::tally::Gathered;
+use super::ledger::Ledger;
+use super::plan;
+use super::warnings::report;
 use crate::error::Result;
 use crate::format::queue::{segment_bytes, segment_exponent};
 use crate::log::Ticket;
@@ -35,193 +35,192 @@ struct Progress {
     unlisted_ids: Range<u64>,
 }
 
-/// When the last checkpoints were written.
 pub(super) struct Checkpoints {
     /// The offset of the newest one. The log keeps it, because no other record has the counts.
-    pub(super) offset: Option<u64>,
-    bytes_since: u64,
-    since_listing: Gathered,
-    /// Whether the state has something that no record shows.
-    pub(super) is_overdue: bool,
+    offset: Option<u64>,
     parts: Option<Parts>,
 }
 
 impl Checkpoints {
     pub(super) fn after(replayed: &Replayed) -> Checkpoints {
-        let has_met_damage = !replayed.unreadable.is_empty() || replayed.missing.is_some();
-        Checkpoints {
-            offset: replayed.checkpoint,
-            bytes_since: replayed.bytes,
-            // Without a new listing, each opening would meet that damage again.
-            since_listing: if has_met_damage { Gathered::Overdue } else { Gathered::Bytes(replayed.bytes) },
-            is_overdue: replayed.checkpoint.is_none() || has_met_damage || replayed.foreign.is_some(),
-            parts: None,
-        }
+        Checkpoints { offset: replayed.checkpoint, parts: None }
     }
 
-    pub(super) fn is_far_back(&self) -> bool {
-        self.bytes_since >= CHECKPOINT_EVERY_BYTES
+    pub(super) fn newest_offset(&self) -> Option<u64> {
+        self.offset
     }
 
-    pub(super) fn count(&mut self, event: &Event<'_>, bytes: u64) {
-        self.bytes_since += bytes;
-        // Otherwise, one listing could be the reason for the next.
-        if !matches!(event, Event::Part { .. }) {
-            self.since_listing.add(bytes);
-        }
-    }
-
-    /// A listing that is under way would leave out the jobs that are now missing. One is due once they are lost.
-    pub(super) fn abandon_listing(&mut self) {
-        self.parts = None;
-        self.since_listing = Gathered::Overdue;
-    }
-
-    /// Counts only an eighth of these copies. Listings would use up the little space that their move frees.
-    pub(super) fn postpone_listing(&mut self, copied_bytes: u64) {
-        self.since_listing.subtract(copied_bytes / 8 * 7);
-    }
-
-    /// The last record of `written` is a checkpoint.
-    fn note(&mut self, written: &Ticket) {
-        self.offset = Some(written.offsets().end - 1);
-        self.bytes_since = 0;
-        self.is_overdue = false;
-    }
-}
-
-impl Writer {
     /// Stores the counts, and where the jobs are if that is cheap enough.
-    pub(super) fn checkpoint(&mut self) -> Result<()> {
-        if self.missing.is_some() && !mutant::on(Mutant::QueueMissingUnlisted) {
-            return self.checkpoint_counts();
+    pub(super) fn write(&mut self, ledger: &mut Ledger) -> Result<()> {
+        if ledger.damage().has_missing() && !mutant::on(Mutant::QueueMissingUnlisted) {
+            return self.write_counts(ledger);
         }
-        if !self.has_version_5() {
-            return self.checkpoint_in_one_record();
+        if !ledger.has_version_5() {
+            return self.write_in_one_record(ledger);
         }
-        let listing_bytes = self.state.listing_bytes();
-        if listing_bytes <= self.plan().part_bytes() {
-            return self.checkpoint_in_one_part();
+        let listing_bytes = ledger.state().listing_bytes();
+        if listing_bytes <= ledger.plan().part_bytes() {
+            return self.write_in_one_part(ledger);
         }
-        let is_due = self.checkpoints.since_listing.reaches(listing_bytes.saturating_mul(PARTS_SHARE));
-        if is_due && listing_bytes <= self.reserve.free_bytes() / 2 {
-            self.checkpoints.parts.get_or_insert(Parts::Due);
+        let is_due = ledger.tally.is_listing_due(listing_bytes.saturating_mul(PARTS_SHARE));
+        if is_due && listing_bytes <= ledger.reserve.free_bytes() / 2 {
+            self.parts.get_or_insert(Parts::Due);
         }
-        self.checkpoint_counts()
+        self.write_counts(ledger)
     }
 
-    fn checkpoint_in_one_record(&mut self) -> Result<()> {
-        let listing_bytes = self.state.listing_bytes();
-        let listed =
-            |writer: &Writer| [writer.checkpoint_with(writer.state.totals, Some(writer.state.listing()))];
-        let is_due = self.checkpoints.since_listing.reaches(listing_bytes.saturating_mul(LISTING_SHARE));
-        let with_listing = if listing_bytes <= self.plan().part_bytes() {
-            Some(self.append_essential(&listed(self))?)
+    fn write_in_one_record(&mut self, ledger: &mut Ledger) -> Result<()> {
+        let listing_bytes = ledger.state().listing_bytes();
+        let listed = |ledger: &Ledger| {
+            [checkpoint_with(ledger, ledger.state().totals, Some(ledger.state().listing()))]
+        };
+        let is_due = ledger.tally.is_listing_due(listing_bytes.saturating_mul(LISTING_SHARE));
+        let with_listing = if listing_bytes <= ledger.plan().part_bytes() {
+            Some(ledger.append_essential(&listed(ledger))?)
         } else if is_due
-            && listing_bytes <= self.settings.most_job_bytes()
-            && self.has_room_for(listing_bytes)?
+            && listing_bytes <= ledger.settings().most_job_bytes()
+            && ledger.has_room_for(listing_bytes)?
         {
-            self.append_if_room(&listed(self), listing_bytes)?
+            ledger.append_if_room(&listed(ledger), listing_bytes)?
         } else {
             None
         };
-        let Some(ticket) = with_listing else { return self.checkpoint_counts() };
-        self.checkpoints.since_listing = Gathered::NOTHING;
-        self.note_listing(ticket.offsets().start, &ticket);
+        let Some(ticket) = with_listing else { return self.write_counts(ledger) };
+        ledger.tally.note_listing();
+        self.note_listing(ledger, ticket.offsets().start, &ticket);
         Ok(())
     }
 
-    fn checkpoint_in_one_part(&mut self) -> Result<()> {
-        let Progress { first_offset, unlisted_ids } = self.new_listing();
-        let (items, ids) = part::encode(self.state.items_from(0), unlisted_ids, u64::MAX);
+    fn write_in_one_part(&mut self, ledger: &mut Ledger) -> Result<()> {
+        let Progress { first_offset, unlisted_ids } = new_listing(ledger);
+        let (items, ids) = part::encode(ledger.state().items_from(0), unlisted_ids, u64::MAX);
         let part = Event::Part { ids, is_last: true, items: &items };
-        let ticket = self.append_essential(&[part, self.checkpoint_naming(first_offset)])?;
+        let ticket = ledger.append_essential(&[part, checkpoint_naming(ledger, first_offset)])?;
         assert_eq!(ticket.offsets().start, first_offset, "the checkpoint names another record");
-        self.checkpoints.since_listing = Gathered::NOTHING;
-        self.note_listing(first_offset, &ticket);
+        ledger.tally.note_listing();
+        self.note_listing(ledger, first_offset, &ticket);
         Ok(())
-    }
-
-    fn new_listing(&self) -> Progress {
-        Progress { first_offset: self.log.offsets().end, unlisted_ids: 0..self.state.totals.next_id }
     }
 
     /// Goes on with a long listing, after a call that has appended `call_bytes`.
-    pub(super) fn list_some(&mut self, call_bytes: u64) -> Result<()> {
-        let enough = self.tally.call_bytes().saturating_add(plan::bytes_to_list(call_bytes));
-        while self.checkpoints.parts.is_some() && self.tally.call_bytes() <= enough {
-            self.append_part()?;
+    pub(super) fn list_some(&mut self, ledger: &mut Ledger, call_bytes: u64) -> Result<()> {
+        let enough = ledger.tally.call_bytes().saturating_add(plan::bytes_to_list(call_bytes));
+        while self.parts.is_some() && ledger.tally.call_bytes() <= enough {
+            self.append_part(ledger)?;
         }
         Ok(())
     }
 
     /// A long listing only speeds up the next opening. So it is given up if there is no room for it.
-    fn append_part(&mut self) -> Result<()> {
-        let mut progress = match self.checkpoints.parts.take() {
+    fn append_part(&mut self, ledger: &mut Ledger) -> Result<()> {
+        self.abandon_listing_if_damaged(ledger);
+        let mut progress = match self.parts.take() {
             None => return Ok(()),
             Some(Parts::Due) => {
-                self.checkpoints.since_listing = Gathered::NOTHING;
-                self.new_listing()
+                ledger.tally.note_listing();
+                new_listing(ledger)
             }
             Some(Parts::Begun(progress)) => progress,
         };
-        let unlisted = self.state.items_from(progress.unlisted_ids.start);
-        let (items, ids) = part::encode(unlisted, progress.unlisted_ids.clone(), self.plan().part_bytes());
+        let unlisted = ledger.state().items_from(progress.unlisted_ids.start);
+        let (items, ids) = part::encode(unlisted, progress.unlisted_ids.clone(), ledger.plan().part_bytes());
         progress.unlisted_ids.start = ids.end;
         let is_last = progress.unlisted_ids.is_empty();
         let mut events = vec![Event::Part { ids, is_last, items: &items }];
-        events.extend(is_last.then(|| self.checkpoint_naming(progress.first_offset)));
-        match self.append_if_room(&events, record::stored_bytes(items.len()))? {
-            Some(ticket) if is_last => self.note_listing(progress.first_offset, &ticket),
-            Some(_) => self.checkpoints.parts = Some(Parts::Begun(progress)),
+        events.extend(is_last.then(|| checkpoint_naming(ledger, progress.first_offset)));
+        match ledger.append_if_room(&events, record::stored_bytes(items.len()))? {
+            Some(ticket) if is_last => self.note_listing(ledger, progress.first_offset, &ticket),
+            Some(_) => self.parts = Some(Parts::Begun(progress)),
             None => {}
         }
         Ok(())
     }
 
-    fn note_listing(&mut self, first_offset: u64, written: &Ticket) {
-        self.state.totals.listing_offset = Some(first_offset);
-        self.checkpoints.parts = None;
-        self.checkpoints.note(written);
-    }
-
-    fn checkpoint_naming(&self, listing_offset: u64) -> Event<'static> {
-        self.checkpoint_with(Totals { listing_offset: Some(listing_offset), ..self.state.totals }, None)
-    }
-
-    fn checkpoint_with(&self, totals: Totals, listing: Option<Listing>) -> Event<'static> {
-        let mut receipts: Vec<_> = self.state.receipts.values().copied().collect();
-        if mutant::on(Mutant::QueueReceiptsUnlisted) {
-            receipts.clear();
-        }
-        let mut totals = self.without_missing(totals);
-        if !mutant::on(Mutant::QueueSegmentsUnstored) {
-            let usual_bytes = segment_bytes(totals.max_bytes, totals.job_bytes);
-            totals.segment_exponent = segment_exponent(self.reserve.segment_bytes(), usual_bytes);
-        }
-        Event::Checkpoint { totals, receipts, listing }
+    fn note_listing(&mut self, ledger: &mut Ledger, first_offset: u64, written: &Ticket) {
+        ledger.state_mut().totals.listing_offset = Some(first_offset);
+        self.parts = None;
+        self.note_written(ledger, written);
     }
 
     /// Stores only the counts.
-    pub(super) fn checkpoint_counts(&mut self) -> Result<()> {
-        let ticket = self.append_essential(&[self.checkpoint_with(self.state.totals, None)])?;
-        self.checkpoints.note(&ticket);
+    pub(super) fn write_counts(&mut self, ledger: &mut Ledger) -> Result<()> {
+        let ticket = ledger.append_essential(&[checkpoint_with(ledger, ledger.state().totals, None)])?;
+        self.note_written(ledger, &ticket);
         Ok(())
     }
 
-    pub(super) fn checkpoint_if_due(&mut self) -> Result<()> {
-        let is_due = self.checkpoints.is_overdue || self.checkpoints.is_far_back();
-        if is_due { self.checkpoint() } else { Ok(()) }
+    pub(super) fn write_if_due(&mut self, ledger: &mut Ledger) -> Result<()> {
+        let is_due = ledger.tally.is_checkpoint_overdue() || ledger.tally.is_checkpoint_far_back();
+        if is_due { self.write(ledger) } else { Ok(()) }
     }
 
     /// It also finishes a long listing. Programs that make only a few calls would never get one otherwise.
-    pub(super) fn checkpoint_if_changed(&mut self) -> Result<()> {
-        if self.checkpoints.is_overdue || self.checkpoints.bytes_since > 0 {
-            self.checkpoint()?;
+    pub(super) fn write_if_changed(&mut self, ledger: &mut Ledger) -> Result<()> {
+        if ledger.tally.has_news_for_checkpoint() {
+            self.write(ledger)?;
         }
-        while self.checkpoints.parts.is_some() {
-            self.append_part()?;
+        while self.parts.is_some() {
+            self.append_part(ledger)?;
         }
         Ok(())
     }
+
+    /// Makes it durable that damage may have cost more jobs than were counted.
+    pub(super) fn note_uncounted_loss(&mut self, ledger: &mut Ledger) -> Result<()> {
+        report!(ledger.warnings, error;
+            "damage hides whether the queue has lost jobs, and how many. Check the disk. If the queue was \
+             restored to a point, restore a whole backup instead");
+        ledger.state_mut().totals.uncounted_losses = ledger.state().totals.uncounted_losses.saturating_add(1);
+        ledger.tally.demand_checkpoint();
+        self.write(ledger)?;
+        ledger.log.sync()
+    }
+
+    /// A listing that is under way would leave out the jobs that are now missing. One is due once they are lost.
+    fn abandon_listing_if_damaged(&mut self, ledger: &mut Ledger) {
+        if ledger.damage().has_missing() {
+            self.parts = None;
+            ledger.tally.demand_listing();
+        }
+    }
+
+    /// The last record of `written` is a checkpoint.
+    fn note_written(&mut self, ledger: &mut Ledger, written: &Ticket) {
+        self.offset = Some(written.offsets().end - 1);
+        ledger.tally.note_checkpoint();
+    }
+
+    /// Gives up the missing jobs for good, if damaged records are before `offset`.
+    pub(super) fn accept_loss_before(&mut self, ledger: &mut Ledger, offset: u64) -> Result<()> {
+        self.abandon_listing_if_damaged(ledger);
+        let Some(missing) = ledger.damage_mut().take_before(offset) else { return Ok(()) };
+        if let Err(error) = self.write(ledger) {
+            ledger.damage_mut().put_back(missing);
+            return Err(error);
+        }
+        report!(ledger.warnings, error, jobs = missing.jobs;
+            "the queue gives up its damaged jobs for good. No repair brings them back any more");
+        Ok(())
+    }
+}
+
+fn new_listing(ledger: &Ledger) -> Progress {
+    Progress { first_offset: ledger.log.offsets().end, unlisted_ids: 0..ledger.state().totals.next_id }
+}
+
+fn checkpoint_naming(ledger: &Ledger, listing_offset: u64) -> Event<'static> {
+    checkpoint_with(ledger, Totals { listing_offset: Some(listing_offset), ..ledger.state().totals }, None)
+}
+
+fn checkpoint_with(ledger: &Ledger, totals: Totals, listing: Option<Listing>) -> Event<'static> {
+    let mut receipts: Vec<_> = ledger.state().receipts.all().collect();
+    if mutant::on(Mutant::QueueReceiptsUnlisted) {
+        receipts.clear();
+    }
+    let mut totals = ledger.damage().without_missing(totals);
+    if !mutant::on(Mutant::QueueSegmentsUnstored) {
+        let usual_bytes = segment_bytes(totals.max_bytes, totals.job_bytes);
+        totals.segment_exponent = segment_exponent(ledger.reserve.segment_bytes(), usual_bytes);
+    }
+    Event::Checkpoint { totals, receipts, listing }
 }

@@ -3,21 +3,10 @@
 //! Only the jobs of the first segment move. So while that is held, no job moves twice. Invariant: a hold never
 //! makes a call fail. Whatever needs the space deletes held segments too, and warns.
 
-use super::Writer;
-use super::warnings::{Pause, report};
+use super::ledger::Ledger;
+use super::warnings::{Topic, report};
 use crate::error::Result;
 use crate::log::{BackupHold, SegmentInfo};
-
-/// While a hold keeps segments, a call looks this often whether a backup has released them.
-const LOOK_EVERY_MILLIS: u64 = 1000;
-
-/// What the queue remembers about holds.
-#[derive(Debug, Default)]
-pub(super) struct Holding {
-    /// When the queue last looked for space, if a hold has left work for later.
-    postponed_millis: Option<u64>,
-    warnings: Pause,
-}
 
 /// The hold of one place of backups.
 #[derive(Debug)]
@@ -53,58 +42,41 @@ impl Holds {
     }
 }
 
-impl Writer {
-    pub(super) fn holds(&mut self) -> Holds {
-        self.read_holds().map(Holds::Known).unwrap_or_else(|error| {
-            self.failed_upkeep("reading the holds of backups", &error);
-            Holds::Unknown
-        })
-    }
+pub(super) fn current(ledger: &mut Ledger) -> Holds {
+    read(ledger).map(Holds::Known).unwrap_or_else(|error| {
+        ledger.warnings.failed_upkeep("reading the holds of backups", &error);
+        Holds::Unknown
+    })
+}
 
-    fn read_holds(&self) -> Result<Vec<Hold>> {
-        let with_size = |BackupHold { name, unsaved, most_bytes }| Hold {
-            name,
-            unsaved,
-            within_size: first_within(&self.log.segments(), most_bytes),
-        };
-        Ok(self.log.engine()?.holds_of_backups()?.into_iter().map(with_size).collect())
-    }
+fn read(ledger: &Ledger) -> Result<Vec<Hold>> {
+    let with_size = |BackupHold { name, unsaved, most_bytes }| Hold {
+        name,
+        unsaved,
+        within_size: first_within(&ledger.log.segments(), most_bytes),
+    };
+    Ok(ledger.log.engine()?.holds_of_backups()?.into_iter().map(with_size).collect())
+}
 
-    /// Warns if the records before `front`, which are now deleted, had some that a backup lacks.
-    pub(super) fn warn_of_broken_hold(&mut self, holds: &Holds, front: u64) {
-        let Holds::Known(holds) = holds else { return };
-        let Some(hold) = holds.iter().find(|hold| hold.unsaved < front) else { return };
-        if !self.holding.warnings.begin(self.now_millis()) {
-            return;
-        }
-        let name = hold.name.as_str();
-        let offsets = tracing::field::debug(hold.unsaved..front);
-        if front <= hold.within_size {
-            report!(self, warn, hold = name, offsets = &offsets;
-                "the queue deletes records that a backup lacks, because they exceed the size of its hold. No \
-                 job is lost, but no point before the next backup can be restored. Back up more often, or \
-                 raise the hold's size");
-        } else {
-            report!(self, warn, hold = name, offsets = &offsets;
-                "the queue deletes records that a backup holds, because it needs their space. No job is lost, \
-                 but no point before the next backup can be restored. Back up more often, raise max_bytes, or \
-                 free some disk space");
-        }
+/// Warns if the records before `front`, which are now deleted, had some that a backup lacks.
+pub(super) fn warn_if_broken(ledger: &mut Ledger, holds: &Holds, front: u64) {
+    let Holds::Known(holds) = holds else { return };
+    let Some(hold) = holds.iter().find(|hold| hold.unsaved < front) else { return };
+    if !ledger.warnings.begin_pause(Topic::Holds) {
+        return;
     }
-
-    /// Makes a later call look for space again, even if no call appends anything.
-    pub(super) fn postpone_for_hold(&mut self) {
-        self.holding.postponed_millis = Some(self.steady_millis());
-    }
-
-    /// Begins a look for space. Returns whether a hold has postponed work until now.
-    pub(super) fn take_postponed(&mut self) -> bool {
-        self.holding.postponed_millis.take().is_some()
-    }
-
-    pub(super) fn is_postponed_work_due(&self) -> bool {
-        let is_due = |since: u64| since.abs_diff(self.steady_millis()) >= LOOK_EVERY_MILLIS;
-        self.holding.postponed_millis.is_some_and(is_due)
+    let name = hold.name.as_str();
+    let offsets = tracing::field::debug(hold.unsaved..front);
+    if front <= hold.within_size {
+        report!(ledger.warnings, warn, hold = name, offsets = &offsets;
+            "the queue deletes records that a backup lacks, because they exceed the size of its hold. No \
+             job is lost, but no point before the next backup can be restored. Back up more often, or \
+             raise the hold's size");
+    } else {
+        report!(ledger.warnings, warn, hold = name, offsets = &offsets;
+            "the queue deletes records that a backup holds, because it needs their space. No job is lost, \
+             but no point before the next backup can be restored. Back up more often, raise max_bytes, or \
+             free some disk space");
     }
 }
 

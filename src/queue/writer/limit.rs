@@ -3,7 +3,8 @@
 //! Damage, or an opening without that option, can leave more. Invariant: no push or take then adds to them,
 //! and those that are due still run.
 
-use super::Writer;
+use super::ledger::Ledger;
+use super::lookup;
 use crate::error::{Error, Result};
 use crate::queue::request::{Push, TOO_MANY_DELAYED, full};
 use crate::queue::settings::MOST_TRACKED;
@@ -26,65 +27,55 @@ pub(in crate::queue) fn check_limit(state: &State, given: Option<u64>) -> Result
     Err(Error::InvalidOption { option: "max_tracked_jobs", why })
 }
 
-impl Writer {
-    pub(in crate::queue) fn check_limit(&self, given: Option<u64>) -> Result<()> {
-        check_limit(&self.state, given)
-    }
+pub(super) fn room_of_client(ledger: &Ledger, client: u32) -> u64 {
+    MOST_OF_A_CLIENT.saturating_sub(ledger.state().jobs_of_client(client))
+}
 
-    pub(super) fn room_to_track(&self) -> u64 {
-        self.settings.most_tracked().saturating_sub(self.state.tracked_jobs())
+/// Refuses a push that could wait for years, or for ever.
+pub(super) fn check_tracking(ledger: &Ledger, push: &Push<&[u8]>) -> Result<()> {
+    let jobs = push.jobs.len() as u64;
+    let limit = ledger.settings().most_tracked();
+    let for_delays = if mutant::on(Mutant::QueueDelaysFillLimit) {
+        limit
+    } else {
+        ledger.settings().most_tracked_for_delays()
+    };
+    if !push.options.delay.is_zero() && ledger.state().tracked_jobs() + jobs > for_delays {
+        return Err(full(ledger.log.directory(), TOO_MANY_DELAYED));
     }
-
-    pub(super) fn room_of_client(&self, client: u32) -> u64 {
-        MOST_OF_A_CLIENT.saturating_sub(self.state.jobs_of_client(client))
+    if push.options.has_priority_or_key() && jobs > limit {
+        let why = format!(
+            "it is {limit}, so a batch of {jobs} jobs with a priority can never fit. Nothing was pushed. \
+             Push smaller batches, or raise the limit"
+        );
+        return Err(Error::InvalidOption { option: "max_tracked_jobs", why });
     }
+    Ok(())
+}
 
-    /// Refuses a push that could wait for years, or for ever.
-    pub(super) fn check_tracking(&self, push: &Push<&[u8]>) -> Result<()> {
-        let jobs = push.jobs.len() as u64;
-        let limit = self.settings.most_tracked();
-        let for_delays = if mutant::on(Mutant::QueueDelaysFillLimit) {
-            limit
-        } else {
-            self.settings.most_tracked_for_delays()
-        };
-        if !push.options.delay.is_zero() && self.state.tracked_jobs() + jobs > for_delays {
-            return Err(full(self.log.directory(), TOO_MANY_DELAYED));
+/// How many jobs of `push` the limit has no room for.
+fn excess_of(ledger: &Ledger, push: &Push<&[u8]>) -> u64 {
+    let tracked = if push.options.has_priority_or_key() { push.jobs.len() as u64 } else { 0 };
+    tracked.saturating_sub(ledger.room_to_track())
+}
+
+pub(super) fn can_track(ledger: &Ledger, push: &Push<&[u8]>, may_drop: bool) -> bool {
+    let droppable = if may_drop { ledger.state().tracked_jobs() - ledger.state().running_jobs() } else { 0 };
+    excess_of(ledger, push) <= droppable
+}
+
+/// The ends of the oldest tracked jobs that must give way to `push`. Dropping others would free no room.
+/// They go into the batch of that push, so one that fails drops nothing.
+pub(super) fn drops_for(ledger: &mut Ledger, push: &Push<&[u8]>) -> Result<Vec<Event<'static>>> {
+    let mut ends = Vec::new();
+    let mut from_id = 0;
+    for _ in 0..excess_of(ledger, push) {
+        let Some(oldest) = ledger.state().first_idle_from(from_id) else { break };
+        from_id = oldest.id + 1;
+        if let Some(job) = lookup::read_by_id(ledger, oldest.id)? {
+            let job_bytes = job.stored_bytes();
+            ends.push(Event::End { ids: oldest.id..from_id, outcome: Outcome::Dropped, job_bytes });
         }
-        if push.options.has_priority_or_key() && jobs > limit {
-            let why = format!(
-                "it is {limit}, so a batch of {jobs} jobs with a priority can never fit. Nothing was pushed. \
-                 Push smaller batches, or raise the limit"
-            );
-            return Err(Error::InvalidOption { option: "max_tracked_jobs", why });
-        }
-        Ok(())
     }
-
-    /// How many jobs of `push` the limit has no room for.
-    fn excess_of(&self, push: &Push<&[u8]>) -> u64 {
-        let tracked = if push.options.has_priority_or_key() { push.jobs.len() as u64 } else { 0 };
-        tracked.saturating_sub(self.room_to_track())
-    }
-
-    pub(super) fn can_track(&self, push: &Push<&[u8]>, may_drop: bool) -> bool {
-        let droppable = if may_drop { self.state.tracked_jobs() - self.state.running_jobs() } else { 0 };
-        self.excess_of(push) <= droppable
-    }
-
-    /// The ends of the oldest tracked jobs that must give way to `push`. Dropping others would free no room.
-    /// They go into the batch of that push, so one that fails drops nothing.
-    pub(super) fn drops_for(&mut self, push: &Push<&[u8]>) -> Result<Vec<Event<'static>>> {
-        let mut ends = Vec::new();
-        let mut from_id = 0;
-        for _ in 0..self.excess_of(push) {
-            let Some(oldest) = self.state.first_idle_from(from_id) else { break };
-            from_id = oldest.id + 1;
-            if let Some(job) = self.read_by_id(oldest.id)? {
-                let job_bytes = job.stored_bytes();
-                ends.push(Event::End { ids: oldest.id..from_id, outcome: Outcome::Dropped, job_bytes });
-            }
-        }
-        Ok(ends)
-    }
+    Ok(ends)
 }

@@ -1,11 +1,9 @@
 //! The one place that changes a queue. A lock lets one thread at a time use it.
 //!
-//! `push`, `take`, `changes`, `clients` and `attempts` have the calls. `space` decides when jobs move, `moves`
-//! frees the log's front, `events` appends, and `reserve` holds the space that `plan` asks for.
-//! `tally` counts the bytes that make such work due. `requests` leads each command to its call.
-//! `order` and `isolation` decide which job a take gets. `keys` and `limit` admit tracked jobs.
-//! `copies` and `checkpoints` do the long work in steps. `damage` waits for a repair.
-//! `syncs` and `deadline` make the records durable that no call waits for.
+//! `requests` leads each command to its call: `push`, `take`, `changes`, `clients`, `supervision` or `attempts`.
+//! A call names the components that it can change. [`Ledger`] appends records and applies them, and `lookup` reads
+//! jobs. [`Upkeep`] frees space and writes checkpoints. [`Attempts`] times the running jobs. [`Order`] chooses the
+//! next job. [`Syncs`] makes the records durable that no call waits for.
 //!
 //! Invariant: no method waits for another thread of the program, and only the freeing of space waits for a
 //! sync. So the pushes and acknowledgements of all threads share their syncs.
@@ -17,162 +15,108 @@ mod clients;
 mod copies;
 mod damage;
 mod deadline;
-mod events;
 mod failure;
 mod holds;
 mod isolation;
 mod keys;
+mod ledger;
 mod limit;
+mod lookup;
 mod moves;
+mod opening;
 mod order;
+mod origin;
 mod plan;
 mod processes;
 mod push;
+mod reasons;
 mod requests;
 mod reserve;
-mod space;
 mod supervision;
 mod syncs;
 mod take;
 mod tally;
 mod timers;
+mod upkeep;
 mod version;
 mod warnings;
 
-use std::ops::Range;
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::io;
 use std::time::Duration;
 
+use super::request::Restated;
 use super::settings::Settings;
-use super::stored::missing::MissingJobs;
-use super::stored::record::Caller;
-use super::stored::replay::Replayed;
-use super::stored::state::State;
 use super::stored::stats::{PushTime, QueueStats};
-use crate::disk::Disk;
-use crate::disk::quota::Quota;
 use crate::error::Result;
-use crate::format::queue::most_segment_bytes;
-use crate::log::{Log, Ticket};
-use crate::sharing::Releases;
+use crate::log::Log;
+use crate::sharing::{Releases, Slots};
 use crate::support::metrics::{self, QueueMetrics};
 use crate::support::mutant::{self, Mutant};
-use checkpoints::Checkpoints;
-use deadline::SyncDeadline;
-use isolation::Isolation;
+use attempts::Attempts;
+use ledger::{Ledger, Wakes};
 pub(super) use limit::check_limit;
+use order::Order;
+pub(super) use origin::Origin;
 use processes::Processes;
 pub(super) use requests::{Applied, Tried};
-use reserve::Reserve;
-pub(super) use space::too_small;
-use tally::Tally;
-use timers::Timers;
-use warnings::Warnings;
+use syncs::Syncs;
+use upkeep::Upkeep;
+pub(super) use upkeep::too_small;
 
 pub(super) struct Writer {
-    pub(super) log: Log,
-    pub(super) settings: Settings,
-    /// Only an operator's command has the queue, and that sets no job aside.
-    pub(super) spares_jobs: bool,
+    ledger: Ledger,
+    upkeep: Upkeep,
+    attempts: Attempts,
+    order: Order,
+    syncs: Syncs,
     /// `None` without sharing.
-    pub(super) releases: Option<Releases>,
-    state: State,
-    /// The jobs that a repair could bring back.
-    missing: Option<MissingJobs>,
-    /// The jobs that are set aside only in memory, because their record could not be appended.
-    unstored_failures: Vec<u64>,
-    pub(super) processes: Processes,
-    timers: Timers,
-    isolation: Isolation,
-    checkpoints: Checkpoints,
-    holding: holds::Holding,
-    reserve: Reserve,
-    tally: Tally,
-    deadline: SyncDeadline,
-    /// For the records that no call has caused.
-    pub(super) upkeep_interval: Duration,
-    disk: Arc<dyn Disk>,
-    /// The end of the first segment, while its jobs move in steps.
-    moving_before: Option<u64>,
+    releases: Option<Releases>,
     oldest: PushTime,
-    first_untried: PushTime,
     metrics: QueueMetrics,
-    warnings: Warnings,
-    pub(super) wakes: Wakes,
-}
-
-/// Which waiting calls may succeed now.
-#[derive(Debug, Default)]
-pub(super) struct Wakes {
-    pub(super) pushers: bool,
-}
-
-/// Jobs that the log has accepted.
-pub(super) struct Accepted {
-    pub(super) ids: Range<u64>,
-    /// Otherwise, `ids` names the job that has the key.
-    pub(super) is_new: bool,
-    /// `None` if there were no jobs.
-    pub(super) ticket: Option<Ticket>,
-}
-
-/// Where a call comes from. The default is a program that has the queue for itself.
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Origin {
-    /// A call with a caller gets a receipt.
-    pub(super) caller: Option<Caller>,
-    /// Whether an earlier owner may have got this call.
-    pub(super) is_repeat: bool,
-    pub(super) is_operator: bool,
-    /// `None` if the opening waits for the sync of each push and acknowledgement.
-    pub(super) interval: Option<Duration>,
 }
 
 impl Writer {
-    pub(super) fn new(log: Log, settings: Settings, quota: Arc<Quota>, replayed: Replayed) -> Writer {
-        Writer {
-            checkpoints: Checkpoints::after(&replayed),
-            holding: holds::Holding::default(),
-            reserve: Reserve::new(log.clone(), quota, most_segment_bytes(settings.max_bytes())),
-            tally: Tally::new(),
-            deadline: SyncDeadline::after(log.durable_end()),
-            upkeep_interval: syncs::USUAL_INTERVAL,
-            disk: log.outer_disk(),
-            warnings: Warnings::default(),
-            moving_before: None,
-            releases: None,
-            oldest: PushTime::default(),
-            first_untried: PushTime::default(),
-            metrics: QueueMetrics::of(log.directory()),
-            processes: Processes::unshared(log.outer_disk().process_id()),
-            wakes: Wakes::default(),
-            state: replayed.state,
-            missing: None,
-            unstored_failures: Vec::new(),
-            log,
-            settings,
-            spares_jobs: false,
-            timers: Timers::default(),
-            isolation: Isolation::default(),
-        }
+    pub(super) fn log(&self) -> &Log {
+        &self.ledger.log
+    }
+
+    pub(super) fn settings(&self) -> Settings {
+        self.ledger.settings()
+    }
+
+    pub(super) fn wakes(&mut self) -> &mut Wakes {
+        &mut self.ledger.wakes
+    }
+
+    pub(super) fn end_late_attempts(&mut self) {
+        self.attempts.end_late_attempts(&mut self.ledger, &mut self.upkeep);
+    }
+
+    pub(super) fn time_to_next_expiry(&self) -> Duration {
+        self.attempts.time_to_next_expiry(&self.ledger)
+    }
+
+    pub(super) fn sync_if_due(&mut self) -> Duration {
+        self.syncs.sync_if_due(&self.ledger)
     }
 
     fn oldest_millis(&mut self) -> Result<Option<u64>> {
-        let Some(oldest) = self.state.oldest_unfailed() else { return Ok(None) };
-        self.oldest.pushed_millis(&self.log, &oldest)
+        let Some(oldest) = self.ledger.state().oldest_unfailed() else { return Ok(None) };
+        self.oldest.pushed_millis(&self.ledger.log, &oldest)
     }
 
     /// Does what follows each call. The call has taken effect, so a failure here is only logged.
     pub(super) fn finish_call(&mut self) {
         if !mutant::on(Mutant::QueueNeverFreed)
-            && let Err(error) = self.tidy_if_due()
+            && let Err(error) = self.upkeep.tidy_if_due(&mut self.ledger)
         {
-            self.failed_upkeep("freeing the space of finished jobs", &error);
+            self.ledger.warnings.failed_upkeep("freeing the space of finished jobs", &error);
         }
         if metrics::ON {
             // The next take reports a job that cannot be read.
             let oldest_millis = self.oldest_millis().ok().flatten();
-            let stats = QueueStats::of(&self.state, None);
+            let stats = QueueStats::of(self.ledger.state(), None);
             self.metrics.jobs(stats.waiting, stats.running, stats.failed, oldest_millis);
             self.metrics.losses(stats.dropped, stats.lost, stats.uncounted_losses);
         }
@@ -180,17 +124,55 @@ impl Writer {
 
     pub(super) fn close(&mut self) -> Result<()> {
         // It only spares the next opening a replay.
-        if let Err(error) = self.checkpoint_if_changed() {
-            self.failed_upkeep("writing a checkpoint", &error);
+        if let Err(error) = self.upkeep.checkpoints().write_if_changed(&mut self.ledger) {
+            self.ledger.warnings.failed_upkeep("writing a checkpoint", &error);
         }
-        self.log.close()
+        self.ledger.log.close()
     }
 
-    fn now_millis(&self) -> u64 {
-        self.disk.now_millis()
+    /// How long until a delay ends.
+    pub(in crate::queue) fn time_to_next_delay_end(&self) -> Duration {
+        let left =
+            self.ledger.state().next_delay_end().map(|end| end.saturating_sub(self.ledger.now_millis()));
+        left.map_or(Duration::MAX, Duration::from_millis)
+    }
+}
+
+/// What only the owner of a shared queue needs.
+impl Writer {
+    pub(super) fn restate(&mut self, client: u32, is_operator: bool, jobs: &[Restated]) {
+        if !is_operator {
+            self.attempts.note_program();
+        }
+        clients::restate(&mut self.ledger, &mut self.upkeep, &mut self.attempts, client, jobs);
     }
 
-    fn steady_millis(&self) -> u64 {
-        self.disk.steady_millis()
+    pub(super) fn keep_only_clients(&mut self, living: &BTreeSet<u32>) {
+        clients::keep_only_clients(&mut self.ledger, &mut self.upkeep, &mut self.attempts, living);
+    }
+
+    /// The clients that have jobs.
+    pub(super) fn workers(&self) -> impl Iterator<Item = u32> {
+        self.ledger.state().running().filter_map(|job| Some(job.status.holder()?.client))
+    }
+
+    pub(super) fn processes(&mut self) -> &mut Processes {
+        &mut self.attempts.processes
+    }
+
+    pub(super) fn keep_only_slots(&mut self, client: u32, in_use: Slots) {
+        in_use.others().for_each(|slot| self.ledger.forget_receipt(client, slot));
+    }
+
+    pub(super) fn lend_reserve(&mut self, create: &mut dyn FnMut() -> io::Result<()>) -> io::Result<()> {
+        self.ledger.lend_reserve(create)
+    }
+
+    pub(super) fn has_version_5(&self) -> bool {
+        self.ledger.has_version_5()
+    }
+
+    pub(super) fn take_warnings(&mut self) -> Vec<String> {
+        self.ledger.warnings.take()
     }
 }

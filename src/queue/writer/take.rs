@@ -5,8 +5,12 @@
 
 use std::time::Duration;
 
-use super::Writer;
-use super::order::Next;
+use super::attempts::Attempts;
+use super::ledger::Ledger;
+use super::order::{self, Next, Order};
+use super::upkeep::Upkeep;
+use super::warnings::{Topic, report};
+use super::{clients, limit, lookup};
 use crate::error::Result;
 use crate::queue::request::{Bytes, TOO_MANY_FAILED, Take, Taken, full};
 use crate::queue::stored::read::{RunReader, StoredJob, TrackedReader};
@@ -21,14 +25,14 @@ use crate::support::mutant::{self, Mutant};
 const MOST_BATCH_BYTES: u64 = 64 << 20;
 
 /// The jobs of one take.
-pub(in crate::queue) struct Batch {
-    pub(in crate::queue) jobs: Vec<Taken>,
+pub(super) struct Batch {
+    pub(super) jobs: Vec<Taken>,
     /// What their attempts need.
-    pub(in crate::queue) needs: Needs,
+    pub(super) needs: Needs,
     /// A power cut could take back such a job, and give its id to another.
-    pub(in crate::queue) has_unsynced_jobs: bool,
+    pub(super) has_unsynced_jobs: bool,
     /// See [`Next::HeldBack`].
-    pub(in crate::queue) held_back: Option<Duration>,
+    pub(super) held_back: Option<Duration>,
 }
 
 /// A job for a take, with its status before that.
@@ -67,27 +71,30 @@ impl Room {
     }
 }
 
-impl Writer {
+/// What a take can change.
+pub(super) struct Taking<'a> {
+    pub(super) ledger: &'a mut Ledger,
+    pub(super) upkeep: &'a mut Upkeep,
+    pub(super) attempts: &'a mut Attempts,
+    pub(super) order: &'a mut Order,
+}
+
+impl Taking<'_> {
     /// Hands out the next jobs, and appends their attempts.
-    pub(in crate::queue) fn take(&mut self, take: Take, holder: Holder) -> Result<Batch> {
-        self.follow_clock();
-        self.state.end_delays_for(take.most_jobs.min(self.room_of_client(holder.client)));
+    pub(super) fn take(&mut self, take: Take, holder: Holder) -> Result<Batch> {
+        self.attempts.follow_clock(self.ledger, self.upkeep);
+        let most_jobs = take.most_jobs.min(limit::room_of_client(self.ledger, holder.client));
+        self.ledger.state_mut().end_delays_for(most_jobs);
         let mut batch =
             Batch { jobs: Vec::new(), needs: Needs::Nothing, has_unsynced_jobs: false, held_back: None };
         match self.fill(&mut batch, take, holder) {
             Err(error) if batch.jobs.is_empty() => return Err(error),
             // The jobs so far are running, so their worker must get them.
             Err(error) => tracing::debug!(%error, "a batch ends early, and the next take reports why"),
-            Ok(()) if batch.jobs.is_empty() => self.warn_if_takes_stall(),
+            Ok(()) if batch.jobs.is_empty() => warn_if_takes_stall(self.ledger),
             Ok(()) => {}
         }
         Ok(batch)
-    }
-
-    /// How long until a delay ends.
-    pub(in crate::queue) fn time_to_next_delay_end(&self) -> Duration {
-        let left = self.state.next_delay_end().map(|end| end.saturating_sub(self.now_millis()));
-        left.map_or(Duration::MAX, Duration::from_millis)
     }
 
     fn fill(&mut self, batch: &mut Batch, take: Take, holder: Holder) -> Result<()> {
@@ -95,7 +102,7 @@ impl Writer {
         while !room.is_full {
             let mut next = self.next_to_take(holder)?;
             if matches!(next, Next::Job { .. }) {
-                self.keep_reserve();
+                self.upkeep.keep_reserve(self.ledger);
                 next = self.next_to_take(holder)?;
             }
             let jobs = match next {
@@ -117,25 +124,27 @@ impl Writer {
     }
 
     pub(super) fn next_to_take(&mut self, holder: Holder) -> Result<Next> {
-        let is_blocked = self.state.backlog.jobs() > 0 && self.state.ready().is_empty();
-        if is_blocked && self.state.failed_jobs() >= self.settings.most_tracked() {
-            let oldest = self.state.oldest_failed().filter(|_| self.settings.drops_oldest());
-            let oldest = oldest.ok_or_else(|| full(self.log.directory(), TOO_MANY_FAILED))?;
-            self.keep_reserve();
-            self.end_tracked(oldest.id, Outcome::Dropped)?;
-            self.warn_of_drops();
+        let (state, settings) = (self.ledger.state(), self.ledger.settings());
+        let is_blocked = state.backlog.jobs() > 0 && state.ready().is_empty();
+        if is_blocked && state.failed_jobs() >= settings.most_tracked() {
+            let oldest = state.oldest_failed().filter(|_| settings.drops_oldest());
+            let oldest = oldest.ok_or_else(|| full(self.ledger.log.directory(), TOO_MANY_FAILED))?;
+            self.upkeep.keep_reserve(self.ledger);
+            lookup::end_tracked(self.ledger, oldest.id, Outcome::Dropped)?;
+            lookup::warn_of_drops(self.ledger);
         }
-        self.choose(holder)
+        self.attempts.forget_lost(self.ledger);
+        self.order.choose(self.ledger, self.attempts.isolation(), holder)
     }
 
     /// How many attempts one append may begin.
     fn most_attempts(&self, holder: Holder) -> u64 {
-        self.records_in_a_step().min(self.room_of_client(holder.client))
+        self.ledger.records_in_a_step().min(limit::room_of_client(self.ledger, holder.client))
     }
 
     fn is_after(&self, job: &StoredJob, retry: Option<Retry>) -> bool {
         let retry = retry.filter(|_| !mutant::on(Mutant::QueueBatchOvertakes));
-        retry.is_some_and(|retry| retry.precedes(job.header.pushed_millis, self.now_millis()))
+        retry.is_some_and(|retry| retry.precedes(job.header.pushed_millis, self.ledger.now_millis()))
     }
 
     /// Reads `first` and the tracked jobs that follow, until it is the turn of `retry`.
@@ -146,14 +155,15 @@ impl Writer {
         holder: Holder,
         room: &mut Room,
     ) -> Result<Vec<Chosen>> {
-        let job = self.read_or_give_up(&Location::Tracked(first))?.filter(|job| room.admit(job));
+        let job =
+            lookup::read_or_give_up(self.ledger, &Location::Tracked(first))?.filter(|job| room.admit(job));
         let mut jobs = Vec::from_iter(job.map(|job| Chosen { job, status: first.status }));
         if jobs.is_empty() || room.is_full {
             return Ok(jobs);
         }
         let most = self.most_attempts(holder);
-        let mut reader = TrackedReader::new(&self.log);
-        for next in self.tracked_after(first.id, holder) {
+        let mut reader = TrackedReader::new(&self.ledger.log);
+        for next in order::tracked_after(self.ledger, first.id, holder) {
             if room.is_full || jobs.len() as u64 >= most {
                 break;
             }
@@ -173,11 +183,11 @@ impl Writer {
         holder: Holder,
         room: &mut Room,
     ) -> Result<Vec<Chosen>> {
-        let most = self.most_attempts(holder).min(self.room_to_track());
+        let most = self.most_attempts(holder).min(self.ledger.room_to_track());
         let expected = most.min(room.take.most_jobs).min(run.ids.end - run.ids.start);
-        let mut reader = RunReader::new(&self.log, run).expecting(expected);
+        let mut reader = RunReader::new(&self.ledger.log, run).expecting(expected);
         let mut jobs = Vec::with_capacity(expected.try_into().unwrap_or(0));
-        let mut next = self.next_of(&mut reader, run.ids.clone())?;
+        let mut next = lookup::next_of(self.ledger, &mut reader, run.ids.clone())?;
         while let Some(job) = next.filter(|job| room.admit(job)) {
             let next_id = job.header.id + 1;
             jobs.push(Chosen { job, status: Status::NEW });
@@ -193,25 +203,27 @@ impl Writer {
     fn begin_attempts(&mut self, jobs: Vec<Chosen>, holder: Holder, batch: &mut Batch) -> Result<()> {
         let Some(last) = jobs.iter().map(|it| &it.job).max_by_key(|job| job.offset()) else { return Ok(()) };
         // The jobs are all tracked, or all from the backlog.
-        let may_have_run = holder.client != Holder::UNSHARED && self.state.tracked(last.header.id).is_some();
-        let must_be_durable = may_have_run && !jobs.iter().all(|it| self.is_as_pushed(&it.job));
+        let may_have_run =
+            holder.client != Holder::UNSHARED && self.ledger.state().tracked(last.header.id).is_some();
+        let must_be_durable =
+            may_have_run && !jobs.iter().all(|it| clients::is_as_pushed(self.ledger, &it.job));
         let running = jobs.iter().map(|job| job.running(holder));
         if holder.needs_record() {
             let events: Vec<Event<'_>> = running.map(Event::Status).collect();
-            self.append_essential(&events).map(drop)?;
+            self.ledger.append_essential(&events).map(drop)?;
         } else {
-            running.for_each(|job| self.state.track(job));
+            running.for_each(|job| self.ledger.state_mut().track(job));
         }
-        self.pass(last);
+        lookup::pass(self.ledger, last);
         batch.needs = batch.needs.max(needs_of_attempts(must_be_durable));
         batch.has_unsynced_jobs |=
-            last.offset() >= self.log.durable_end() && !mutant::on(Mutant::QueueTakenUnsynced);
+            last.offset() >= self.ledger.log.durable_end() && !mutant::on(Mutant::QueueTakenUnsynced);
         batch.jobs.reserve(jobs.len());
         for chosen in jobs {
             let Tracked { id, status, .. } = chosen.running(holder);
             let job = chosen.job;
-            self.start_timer(id, holder, 0);
-            self.start_isolation(id, holder, status.crashes, 0);
+            self.attempts.start_timer(self.ledger, id, holder, 0);
+            self.attempts.start_isolation(self.ledger, id, holder, status.crashes, 0);
             batch.jobs.push(Taken {
                 id,
                 attempts: status.attempts,
@@ -221,6 +233,18 @@ impl Writer {
             });
         }
         Ok(())
+    }
+}
+
+/// A take has no job. That is usual unless jobs are ready.
+pub(super) fn warn_if_takes_stall(ledger: &mut Ledger) {
+    let is_stalled = ledger.room_to_track() == 0 && ledger.state().backlog.jobs() > 0;
+    if is_stalled && ledger.warnings.begin_pause(Topic::Takes) {
+        report!(ledger.warnings, warn, running = ledger.state().running_jobs(),
+            delayed = ledger.state().delayed_jobs(), failed = ledger.state().failed_jobs(),
+            max_tracked_jobs = ledger.settings().most_tracked();
+            "new jobs wait, because too many jobs are running, delayed or failed. Acknowledge jobs, call \
+             retry_failed or discard_failed, or raise max_tracked_jobs");
     }
 }
 

@@ -2,30 +2,33 @@
 //!
 //! Invariant: a count may be too high, but never too low. Then work comes early, and is never forgotten.
 
+use super::plan::CHECKPOINT_EVERY_BYTES;
+use crate::queue::stored::replay::Replayed;
+
 /// The bytes that have gathered since some work was last done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Gathered {
+enum Gathered {
     Bytes(u64),
     /// The work is due, whatever it has to wait for.
     Overdue,
 }
 
 impl Gathered {
-    pub(super) const NOTHING: Gathered = Gathered::Bytes(0);
+    const NOTHING: Gathered = Gathered::Bytes(0);
 
-    pub(super) fn add(&mut self, more: u64) {
+    fn add(&mut self, more: u64) {
         if let Gathered::Bytes(bytes) = self {
             *bytes = bytes.saturating_add(more);
         }
     }
 
-    pub(super) fn subtract(&mut self, less: u64) {
+    fn subtract(&mut self, less: u64) {
         if let Gathered::Bytes(bytes) = self {
             *bytes = bytes.saturating_sub(less);
         }
     }
 
-    pub(super) fn reaches(self, least: u64) -> bool {
+    fn reaches(self, least: u64) -> bool {
         match self {
             Gathered::Bytes(bytes) => bytes >= least,
             Gathered::Overdue => true,
@@ -53,17 +56,28 @@ pub(super) struct Tally {
     useless_bytes: u64,
     /// What this call has appended.
     call_bytes: u64,
+    since_checkpoint: u64,
+    since_listing: Gathered,
+    /// Whether the state has something that no record shows.
+    is_checkpoint_overdue: bool,
 }
 
 impl Tally {
-    /// Nothing is known of a queue that was just opened, so all work is due.
-    pub(super) fn new() -> Tally {
+    /// Nothing is known of a queue that was just opened, so all work on its space is due.
+    pub(super) fn after(replayed: &Replayed) -> Tally {
+        let has_met_damage = !replayed.unreadable.is_empty() || replayed.missing.is_some();
         Tally {
             untidy: Gathered::Overdue,
             untried: Gathered::Overdue,
             earlier_job_bytes: 0,
             useless_bytes: u64::MAX,
             call_bytes: 0,
+            since_checkpoint: replayed.bytes,
+            // Without a new listing, each opening would meet that damage again.
+            since_listing: if has_met_damage { Gathered::Overdue } else { Gathered::Bytes(replayed.bytes) },
+            is_checkpoint_overdue: replayed.checkpoint.is_none()
+                || has_met_damage
+                || replayed.foreign.is_some(),
         }
     }
 
@@ -120,5 +134,49 @@ impl Tally {
 
     pub(super) fn note_try(&mut self) {
         self.untried = Gathered::NOTHING;
+    }
+
+    /// The parts of a listing do not count towards the next one, or one listing could be the reason for another.
+    pub(super) fn count_for_checkpoint(&mut self, bytes: u64, is_part: bool) {
+        self.since_checkpoint += bytes;
+        self.since_listing.add(if is_part { 0 } else { bytes });
+    }
+
+    pub(super) fn demand_checkpoint(&mut self) {
+        self.is_checkpoint_overdue = true;
+    }
+
+    pub(super) fn is_checkpoint_overdue(&self) -> bool {
+        self.is_checkpoint_overdue
+    }
+
+    pub(super) fn is_checkpoint_far_back(&self) -> bool {
+        self.since_checkpoint >= CHECKPOINT_EVERY_BYTES
+    }
+
+    pub(super) fn has_news_for_checkpoint(&self) -> bool {
+        self.is_checkpoint_overdue || self.since_checkpoint > 0
+    }
+
+    pub(super) fn note_checkpoint(&mut self) {
+        self.since_checkpoint = 0;
+        self.is_checkpoint_overdue = false;
+    }
+
+    pub(super) fn demand_listing(&mut self) {
+        self.since_listing = Gathered::Overdue;
+    }
+
+    /// Counts only an eighth of these copies. Listings would use up the little space that their move frees.
+    pub(super) fn postpone_listing(&mut self, copied_bytes: u64) {
+        self.since_listing.subtract(copied_bytes / 8 * 7);
+    }
+
+    pub(super) fn is_listing_due(&self, every_bytes: u64) -> bool {
+        self.since_listing.reaches(every_bytes)
+    }
+
+    pub(super) fn note_listing(&mut self) {
+        self.since_listing = Gathered::NOTHING;
     }
 }

@@ -1,0 +1,239 @@
+//! The log of a queue, the state that its records give, and the space that they take. All records pass here.
+//!
+//! Invariant: the state changes only when the log has accepted the record. After a failed append, both are
+//! as before.
+
+use std::io;
+use std::sync::Arc;
+
+use super::damage::Damage;
+use super::plan::{Load, Plan};
+use super::reserve::{Admission, Contents, Reserve};
+use super::tally::Tally;
+use super::warnings::Warnings;
+use crate::disk::Disk;
+use crate::disk::quota::Quota;
+use crate::error::{Error, Result};
+use crate::format::queue::{most_segment_bytes, segment_bytes_above};
+use crate::log::{Log, Ticket};
+use crate::manifest::OffsetRanges;
+use crate::queue::settings::Settings;
+use crate::queue::stored::record::{self, Event, HEADER_BYTES};
+use crate::queue::stored::replay::Replayed;
+use crate::queue::stored::state::State;
+
+/// The log gets the reserve in small steps, because another program may take what it does not use.
+const LEAST_RELEASE_BYTES: u64 = 16 << 10;
+
+pub(super) struct Ledger {
+    pub(super) log: Log,
+    pub(super) reserve: Reserve,
+    pub(super) tally: Tally,
+    pub(super) warnings: Warnings,
+    pub(super) wakes: Wakes,
+    settings: Settings,
+    state: State,
+    damage: Damage,
+    disk: Arc<dyn Disk>,
+}
+
+/// Which waiting calls may succeed now.
+#[derive(Debug, Default)]
+pub(in crate::queue) struct Wakes {
+    pub(in crate::queue) pushers: bool,
+}
+
+impl Ledger {
+    pub(super) fn new(log: Log, settings: Settings, quota: Arc<Quota>, mut replayed: Replayed) -> Ledger {
+        let mut warnings = Warnings::new(log.clone());
+        Ledger {
+            reserve: Reserve::new(log.clone(), quota, most_segment_bytes(settings.max_bytes())),
+            tally: Tally::after(&replayed),
+            damage: Damage::after(&mut replayed, &mut warnings),
+            warnings,
+            wakes: Wakes::default(),
+            settings,
+            state: replayed.state,
+            disk: log.outer_disk(),
+            log,
+        }
+    }
+
+    pub(super) fn settings(&self) -> Settings {
+        self.settings
+    }
+
+    pub(super) fn set_settings(&mut self, settings: Settings) {
+        self.settings = settings;
+    }
+
+    pub(super) fn state(&self) -> &State {
+        &self.state
+    }
+
+    /// For a change that no record shows, or only a later checkpoint.
+    pub(super) fn state_mut(&mut self) -> &mut State {
+        &mut self.state
+    }
+
+    pub(super) fn damage(&self) -> &Damage {
+        &self.damage
+    }
+
+    pub(super) fn damage_mut(&mut self) -> &mut Damage {
+        &mut self.damage
+    }
+
+    /// Takes the jobs in these records out of the state, until a repair.
+    pub(super) fn set_missing(&mut self, damaged: &OffsetRanges) -> Result<()> {
+        self.wakes.pushers |= self.damage.add(&self.log, &mut self.state, damaged, &mut self.warnings)?;
+        Ok(())
+    }
+
+    pub(super) fn disk(&self) -> &dyn Disk {
+        self.disk.as_ref()
+    }
+
+    /// Appends records, all or none. It does not wait for a sync.
+    pub(super) fn append(&mut self, events: &[Event<'_>]) -> Result<Ticket> {
+        let mut bytes = Vec::with_capacity(events.iter().map(Event::least_length).sum());
+        let mut records = Vec::with_capacity(events.len());
+        for event in events {
+            let start = bytes.len();
+            event.encode_into(&mut bytes);
+            records.push(start..bytes.len());
+        }
+        let slices = records.iter().map(|record| bytes.get(record.clone()).unwrap_or_default());
+        let ticket = self.log.submit_batch(slices).wait()?;
+        for (event, record) in events.iter().zip(&records) {
+            self.note(event, record::stored_bytes(record.len() - HEADER_BYTES));
+        }
+        self.state.apply_all(events, ticket.offsets().start);
+        debug_assert!(self.state.accounted_ids() >= self.state.totals.next_id, "a job has vanished");
+        Ok(ticket)
+    }
+
+    /// Like [`Ledger::append`], for records without which no job could end. They may use the reserve.
+    pub(super) fn append_essential(&mut self, events: &[Event<'_>]) -> Result<Ticket> {
+        let mut step = LEAST_RELEASE_BYTES.max(self.reserve.segment_bytes() / 8);
+        let mut last_resorts = [Reserve::tighten, Reserve::squeeze].into_iter();
+        loop {
+            match self.append(events) {
+                Err(error) if error.is_no_space() => {}
+                appended => return appended,
+            }
+            if self.reserve.release(step)? {
+                step = step.saturating_add(step / 2);
+                continue;
+            }
+            let free_space = last_resorts.next().ok_or_else(|| self.reserve.shortfall(self.contents()))?;
+            let contents = self.contents();
+            free_space(&mut self.reserve, contents).map(Some).or_else(unless_no_space)?;
+        }
+    }
+
+    /// Like [`Ledger::append`], for `bytes` of records that can wait. They leave the reserve whole, as a push does.
+    pub(super) fn append_if_room(&mut self, events: &[Event<'_>], bytes: u64) -> Result<Option<Ticket>> {
+        if !self.has_room_for(bytes)? {
+            return Ok(None);
+        }
+        self.append(events).map(Some).or_else(unless_no_space)
+    }
+
+    pub(super) fn has_room_for(&mut self, bytes: u64) -> Result<bool> {
+        let admitted = self.admit(Load { bytes, ..Load::default() });
+        Ok(admitted.map(Some).or_else(unless_no_space)? == Some(true))
+    }
+
+    /// Counts what a record of `bytes` means for the space, and for the waiting calls.
+    fn note(&mut self, event: &Event<'_>, bytes: u64) {
+        let useless = match event {
+            Event::Job { .. } | Event::Reason { .. } => 0,
+            Event::Status(_) | Event::Receipt(_) => bytes,
+            Event::End { ids, outcome, job_bytes } => {
+                self.damage.note_end(ids, *outcome, &mut self.state.totals);
+                self.wakes.pushers = true;
+                bytes + job_bytes
+            }
+            // Otherwise, the checkpoint after one pass could be the reason for the next.
+            Event::Checkpoint { .. } | Event::Part { .. } => 0,
+        };
+        let useless = useless + self.state.reasons.take_freed_bytes();
+        self.tally.count_record(bytes, useless);
+        self.tally.count_for_checkpoint(bytes, matches!(event, Event::Part { .. }));
+    }
+
+    pub(super) fn now_millis(&self) -> u64 {
+        self.disk.now_millis()
+    }
+
+    pub(super) fn steady_millis(&self) -> u64 {
+        self.disk.steady_millis()
+    }
+
+    pub(super) fn room_to_track(&self) -> u64 {
+        self.settings.most_tracked().saturating_sub(self.state.tracked_jobs())
+    }
+
+    pub(super) fn has_version_5(&self) -> bool {
+        self.state.totals.most_tracked.is_some()
+    }
+
+    pub(super) fn contents(&self) -> Contents {
+        let totals = &self.state.totals;
+        let load = Load {
+            jobs: self.state.jobs(),
+            bytes: totals.job_bytes.saturating_add(self.state.reasons.bytes()),
+            largest_bytes: totals.largest_bytes.into(),
+        };
+        // The header and the frame of a part, and the item that names it.
+        let headers = if self.has_version_5() { 3 } else { 0 };
+        let least_bytes = self.reserve.least_segment_bytes();
+        Contents {
+            load,
+            receipt_bytes: ((self.state.receipts.all().len() + headers) * HEADER_BYTES) as u64,
+            wanted_segment_bytes: segment_bytes_above(
+                least_bytes,
+                self.settings.max_bytes(),
+                totals.job_bytes,
+            ),
+        }
+    }
+
+    pub(super) fn plan(&self) -> Plan {
+        self.reserve.plan(self.contents())
+    }
+
+    /// The reserve pays for each receipt, so this can make room for a push.
+    pub(super) fn forget_receipt(&mut self, client: u32, slot: u8) {
+        self.wakes.pushers |= self.state.receipts.forget(client, slot);
+    }
+
+    /// A call looks at the reserve again after this many small records.
+    pub(super) fn records_in_a_step(&self) -> u64 {
+        self.plan().step_bytes() / record::stored_bytes(0)
+    }
+
+    /// Makes the reserve whole for more records. Returns `false` if the queue's size has no room for both.
+    pub(super) fn admit(&mut self, pushed: Load) -> Result<bool> {
+        self.admit_deferring(pushed, 0)
+    }
+
+    /// See [`Reserve::admit`](super::reserve::Reserve::admit).
+    pub(super) fn admit_deferring(&mut self, pushed: Load, deferred_bytes: u64) -> Result<bool> {
+        let admission = self.reserve.admit(self.contents(), pushed, deferred_bytes)?;
+        if admission == Admission::Barely {
+            self.tally.demand_look();
+        }
+        Ok(admission != Admission::Refused)
+    }
+
+    /// See [`Reserve::lend`](super::reserve::Reserve::lend).
+    pub(super) fn lend_reserve(&mut self, create: &mut dyn FnMut() -> io::Result<()>) -> io::Result<()> {
+        self.reserve.lend(self.contents(), create)
+    }
+}
+
+pub(super) fn unless_no_space<T>(error: Error) -> Result<Option<T>> {
+    if error.is_no_space() { Ok(None) } else { Err(error) }
+}
