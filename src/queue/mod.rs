@@ -125,9 +125,9 @@ pub struct Queue {
 impl QueueOptions {
     /// Opens the queue in `directory`, or creates it. The jobs that were running come again.
     ///
-    /// A damaged queue opens, and logs an error. [`Queue::stats`] says what it has lost. If a store is missing, a
-    /// repair with a backup brings its jobs back. Until then, the queue frees space only when it has no room, or
-    /// could free 256 MiB. When it deletes the damaged segment, those jobs are lost for good.
+    /// A damaged queue opens, and logs an error. [`Queue::stats`] says what it has lost. A repair with a backup
+    /// brings those jobs back. Until then, the queue frees space only when it has no room, or could free 256 MiB.
+    /// When it deletes the damaged segment, those jobs are lost for good.
     ///
     /// # Errors
     /// [`Error::Locked`] if the queue is open, unless both openings are shared. [`Error::NotAQueue`] if the
@@ -277,7 +277,8 @@ impl Queue {
     /// # Errors
     /// [`Error::Closed`] when another thread [closes](Queue::close) the queue. [`Error::QueueFull`] if failed
     /// jobs fill that limit, unless the queue drops its oldest jobs. Also [`Error::Poisoned`], and errors
-    /// of the disk. A damaged job gives no error: the queue [counts it](QueueStats::lost), and goes on.
+    /// of the disk. A damaged job gives no error: the queue [counts it](QueueStats::lost) until a repair,
+    /// and goes on.
     pub fn take(&self, timeout: Duration) -> Result<Option<Job>> {
         let claim = now(self.handle.take(Take::ONE, timeout, Mode::Blocking))?.pop();
         Ok(claim.map(|claim| Job::new(claim, self.handle.clone())))

@@ -164,10 +164,15 @@ pub(crate) fn page(log: &Log, state: &State, query: Query) -> Result<Page> {
         if !is_wanted(&next.status) {
             continue;
         }
+        if page.damaged.contains(next.offset) {
+            continue;
+        }
         let text = state.reasons.of(next.id).map(|at| read::reason(log, &at)).transpose()?;
         match read::tracked_job(log, &next)? {
             Some(job) => page.add(describe(&job, &next.status, text.flatten())),
-            None => page.damaged.insert(read::damage_at(log, next.offset)?),
+            None => {
+                read::damage_at(log, next.offset)?.iter().for_each(|offsets| page.damaged.insert(offsets))
+            }
         }
     }
     Ok(page)

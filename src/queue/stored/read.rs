@@ -1,7 +1,7 @@
 //! Reads the records of a queue, and goes on after damage.
 //!
 //! Invariant: a record counts as unreadable only if two reads fail, and never if the system refuses a read.
-//! The queue gives up such a job for ever.
+//! Only a repair brings such a job back.
 
 use std::ops::Range;
 
@@ -32,15 +32,16 @@ pub(crate) fn record_at(log: &Log, offset: u64) -> Result<Option<Record>> {
     }
 }
 
-/// The records from `offset` on that cannot be read, as far as one read shows that.
-pub(crate) fn damage_at(log: &Log, offset: u64) -> Result<Range<u64>> {
-    if !log.offsets().contains(&offset) {
-        return Ok(offset..offset);
+/// The records from `offset` up to the next one that can be read.
+pub(crate) fn damage_at(log: &Log, offset: u64) -> Result<OffsetRanges> {
+    let mut damaged = OffsetRanges::default();
+    if log.offsets().contains(&offset) {
+        let mut scan = Scan::new(log, offset..u64::MAX);
+        while let Some(Scanned::Unreadable(offsets)) = scan.next()? {
+            damaged.insert(offsets);
+        }
     }
-    match Scan::new(log, offset..u64::MAX).next()? {
-        Some(Scanned::Unreadable(offsets)) => Ok(offsets),
-        Some(Scanned::Record(_)) | None => Ok(offset..offset),
-    }
+    Ok(damaged)
 }
 
 /// Returns `None` for a record that no queue has written.

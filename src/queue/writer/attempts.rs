@@ -95,7 +95,12 @@ impl Attempts {
                         let label_bytes = ledger.state().label(held.id).stored_bytes();
                         add_end(&mut ends, held.id, u64::from(held.stored_bytes) + label_bytes);
                     }
-                    Attempt::Gone if is_repeat || !has_time_limit(ledger, held.holder) => {}
+                    Attempt::Gone if is_repeat || !has_time_limit(ledger, held.holder) => {
+                        // Its record was damaged while it ran. A repair must not bring it back.
+                        if ledger.damage().is_missing(held.id) {
+                            add_end(&mut ends, held.id, 0);
+                        }
+                    }
                     Attempt::Gone | Attempt::Replaced => reply = Reply::Late(held.id),
                 }
             }

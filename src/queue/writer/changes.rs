@@ -40,7 +40,7 @@ pub(super) fn change(
             failed_among(ledger, ids).map(|job| retried(job, now_millis)).collect(),
         )?,
         Change::DiscardFailed(ids) => ends_of(ledger, failed_among(ledger, ids).map(|job| job.id).collect())?,
-        Change::Cancel(ids) => cancel(ledger, ids)?,
+        Change::Cancel(ids) => ends_of(ledger, distinct(ids).filter(|id| is_idle(ledger, *id)).collect())?,
         Change::RunNow(ids) => {
             distinct(ids).filter_map(|id| made_due(ledger.state().tracked(id)?, now_millis)).collect()
         }
@@ -69,22 +69,15 @@ fn is_idle(ledger: &Ledger, id: u64) -> bool {
     ledger.state().tracked(id).is_none_or(|job| job.status.holder().is_none())
 }
 
-fn cancel(ledger: &mut Ledger, ids: &[u64]) -> Result<Events> {
-    for id in distinct(ids) {
-        // Otherwise, a repair would bring it back.
-        if ledger.damage().is_missing(id) {
-            lookup::give_up(ledger, id..id + 1)?;
-        }
-    }
-    ends_of(ledger, distinct(ids).filter(|id| is_idle(ledger, *id)).collect())
-}
-
 fn ends_of(ledger: &mut Ledger, ids: Vec<u64>) -> Result<Events> {
     let mut ends = Vec::new();
     for id in ids {
         debug_assert!(is_idle(ledger, id), "a worker has this job");
         if let Some(job) = lookup::read_by_id(ledger, id)? {
             add_end(&mut ends, id, job.stored_bytes());
+        } else if ledger.damage().is_missing(id) {
+            // Otherwise, a repair would bring it back.
+            lookup::give_up(ledger, id..id + 1)?;
         }
     }
     Ok(ends)

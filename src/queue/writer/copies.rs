@@ -64,14 +64,14 @@ fn copy_tracked(ledger: &mut Ledger, end: u64, budget: Budget) -> Result<Copied>
     for tracked in ledger.state().tracked_before(end) {
         match reader.read(&tracked)? {
             Some(job) => originals.add(job, tracked.status),
-            None => lost = Some(tracked.id),
+            None => lost = Some(tracked),
         }
         if lost.is_some() || originals.bytes >= step_bytes {
             break;
         }
     }
-    if let Some(id) = lost {
-        lookup::give_up(ledger, id..id + 1)?;
+    if let Some(job) = lost {
+        lookup::note_unreadable(ledger, &job)?;
     }
     copy_jobs(ledger, &originals, budget)
 }

@@ -94,13 +94,11 @@ impl Damage {
         if outcome == Outcome::Lost {
             self.newly_lost.push(ids.clone());
         }
-        let id = ids.start;
-        let Some(missing) = self.missing.as_mut().filter(|missing| missing.ids.contains(id)) else { return };
-        missing.ids.remove(id..id + 1);
-        if missing.jobs > 0 {
-            missing.jobs -= 1;
-            totals.lost -= 1;
-        }
+        let Some(missing) = &mut self.missing else { return };
+        let ended = missing.ids.count_in(ids).min(missing.jobs);
+        missing.ids.remove(ids.clone());
+        missing.jobs -= ended;
+        totals.lost = totals.lost.saturating_sub(ended);
     }
 
     /// Forgets the missing jobs, if damaged records are before `offset`. The next checkpoint stores their loss.

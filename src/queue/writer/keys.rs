@@ -7,7 +7,6 @@ use super::attempts::Attempts;
 use super::ledger::Ledger;
 use super::lookup;
 use crate::error::Result;
-use crate::manifest::OffsetRanges;
 use crate::queue::stored::read::{self, StoredJob};
 use crate::queue::stored::record::{Event, Tracked};
 use crate::support::mutant::{self, Mutant};
@@ -26,9 +25,7 @@ fn look_at(ledger: &mut Ledger, id: u64) -> Result<Option<StoredJob>> {
     let Some(tracked) = ledger.state().tracked(id) else { return Ok(None) };
     let job = read::tracked_job(&ledger.log, &tracked)?;
     if job.is_none() {
-        let mut damaged = OffsetRanges::default();
-        damaged.insert(read::damage_at(&ledger.log, tracked.offset)?);
-        lookup::note_damage(ledger, damaged)?;
+        lookup::note_damage(ledger, read::damage_at(&ledger.log, tracked.offset)?)?;
     }
     Ok(job)
 }

@@ -86,7 +86,11 @@ impl Ledger {
 
     /// Takes the jobs in these records out of the state, until a repair.
     pub(super) fn set_missing(&mut self, damaged: &OffsetRanges) -> Result<()> {
-        self.wakes.pushers |= self.damage.add(&self.log, &mut self.state, damaged, &mut self.warnings)?;
+        if self.damage.add(&self.log, &mut self.state, damaged, &mut self.warnings)? {
+            // A recovery can also give up the record after the damage, which may be the last checkpoint.
+            self.tally.demand_checkpoint();
+            self.wakes.pushers = true;
+        }
         Ok(())
     }
 

@@ -1,6 +1,7 @@
 //! Reads jobs for the calls that need their bytes, and deals with those that cannot be read.
 //!
-//! Invariant: a job that cannot be read leaves the state, and counts as lost. So no call meets it twice.
+//! Invariant: a job that cannot be read leaves the state, so no call meets it twice. If a damaged record explains
+//! that, no record ends the job, and a repair can bring it back.
 
 use std::ops::Range;
 
@@ -9,27 +10,26 @@ use super::warnings::{Topic, report};
 use crate::error::Result;
 use crate::manifest::OffsetRanges;
 use crate::queue::stored::read::{self, RunReader, StoredJob};
-use crate::queue::stored::record::{Event, Outcome};
-use crate::queue::stored::state::Location;
+use crate::queue::stored::record::{Event, Outcome, Tracked};
 
-/// Reads the job at `location`, or in a run the first one that is intact. The others are lost.
-pub(super) fn read_or_give_up(ledger: &mut Ledger, location: &Location) -> Result<Option<StoredJob>> {
-    match location {
-        Location::Tracked(tracked) => {
-            let job = read::tracked_job(&ledger.log, tracked)?;
-            if job.is_none() {
-                give_up(ledger, tracked.id..tracked.id + 1)?;
-            }
-            Ok(job)
-        }
-        Location::Backlog(run) => next_of(ledger, &mut RunReader::new(&ledger.log, run), run.ids.clone()),
+/// Returns `None` if the job is lost.
+pub(super) fn read_tracked(ledger: &mut Ledger, tracked: &Tracked) -> Result<Option<StoredJob>> {
+    let job = read::tracked_job(&ledger.log, tracked)?;
+    if job.is_none() {
+        note_unreadable(ledger, tracked)?;
     }
+    Ok(job)
 }
 
-/// Returns `None` if the queue has no such job, or has to give it up.
+pub(super) fn note_unreadable(ledger: &mut Ledger, job: &Tracked) -> Result<()> {
+    note_damage(ledger, read::damage_at(&ledger.log, job.offset)?)?;
+    if ledger.state().tracked(job.id).is_some() { give_up(ledger, job.id..job.id + 1) } else { Ok(()) }
+}
+
+/// Returns `None` if the queue has no such job, or cannot read it.
 pub(super) fn read_by_id(ledger: &mut Ledger, id: u64) -> Result<Option<StoredJob>> {
     if let Some(tracked) = ledger.state().tracked(id) {
-        return read_or_give_up(ledger, &Location::Tracked(tracked));
+        return read_tracked(ledger, &tracked);
     }
     let Some(run) = ledger.state().backlog.run_with(id) else { return Ok(None) };
     let ids = id..run.ids.end;
@@ -37,7 +37,7 @@ pub(super) fn read_by_id(ledger: &mut Ledger, id: u64) -> Result<Option<StoredJo
     Ok(next_of(ledger, &mut reader, ids)?.filter(|job| job.header.id == id))
 }
 
-/// Returns the next intact job of a run that still has `ids`, and gives up those before it.
+/// Returns the next intact job of a run that still has `ids`. Those before it are lost.
 pub(super) fn next_of(
     ledger: &mut Ledger,
     reader: &mut RunReader,
@@ -46,7 +46,8 @@ pub(super) fn next_of(
     let job = reader.next()?;
     let first_intact = job.as_ref().map_or(ids.end, |job| job.header.id);
     if ids.start < first_intact {
-        give_up(ledger, ids.start..first_intact)?;
+        note_damage(ledger, std::mem::take(&mut reader.damaged))?;
+        give_up_unexplained(ledger, ids.start..first_intact)?;
     }
     if let Some(job) = &job {
         ledger.state_mut().backlog.skip_to(job.header.id, job.offset());
@@ -54,6 +55,14 @@ pub(super) fn next_of(
     Ok(job)
 }
 
+/// Gives up those of these unreadable jobs that are still in the backlog. A take would meet them for ever.
+fn give_up_unexplained(ledger: &mut Ledger, ids: Range<u64>) -> Result<()> {
+    let runs = ledger.state().backlog.runs_from(ids.start).take_while(|run| run.ids.start < ids.end);
+    let left: Vec<_> = runs.map(|run| run.ids.start.max(ids.start)..run.ids.end.min(ids.end)).collect();
+    left.into_iter().try_for_each(|ids| give_up(ledger, ids))
+}
+
+/// Ends jobs that cannot be read. No repair brings them back.
 pub(super) fn give_up(ledger: &mut Ledger, ids: Range<u64>) -> Result<()> {
     let tracked = ledger.state().tracked(ids.start).map(|job| job.offset);
     if let Some(offset) = tracked.or_else(|| ledger.state().backlog.run_with(ids.start).map(|run| run.offset))
@@ -90,12 +99,12 @@ pub(super) fn pass(ledger: &mut Ledger, job: &StoredJob) {
 /// Ends a job that no worker has. Returns the space that it took.
 pub(super) fn end_tracked(ledger: &mut Ledger, id: u64, outcome: Outcome) -> Result<u64> {
     let Some(tracked) = ledger.state().tracked(id) else { return Ok(0) };
-    let Some(job) = read_or_give_up(ledger, &Location::Tracked(tracked))? else { return Ok(0) };
+    let Some(job) = read_tracked(ledger, &tracked)? else { return Ok(0) };
     let job_bytes = job.stored_bytes();
     ledger.append_essential(&[Event::End { ids: id..id + 1, outcome, job_bytes }]).map(|_| job_bytes)
 }
 
-/// Notes records that a look at the jobs could not read. That ends no job.
+/// Notes records that a call could not read. Their jobs are then missing, but have not ended.
 pub(super) fn note_damage(ledger: &mut Ledger, mut damaged: OffsetRanges) -> Result<()> {
     if damaged.is_empty() {
         return Ok(());

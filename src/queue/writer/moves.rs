@@ -188,7 +188,7 @@ fn has_jobs_before(ledger: &mut Ledger, end: u64) -> Result<bool> {
         let mut reader = RunReader::new(&ledger.log, &run);
         match reader.next()?.filter(|job| job.header.id == run.ids.start) {
             Some(job) => ledger.state_mut().backlog.skip_to(job.header.id, job.offset()),
-            // Only a take or a move gives up a job that cannot be read.
+            // A take or a move deals with a job that cannot be read.
             None => return Ok(true),
         }
         if ledger.state().backlog.run_with(run.ids.start).is_some_and(|run| run.offset < end) {

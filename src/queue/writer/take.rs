@@ -155,8 +155,7 @@ impl Taking<'_> {
         holder: Holder,
         room: &mut Room,
     ) -> Result<Vec<Chosen>> {
-        let job =
-            lookup::read_or_give_up(self.ledger, &Location::Tracked(first))?.filter(|job| room.admit(job));
+        let job = lookup::read_tracked(self.ledger, &first)?.filter(|job| room.admit(job));
         let mut jobs = Vec::from_iter(job.map(|job| Chosen { job, status: first.status }));
         if jobs.is_empty() || room.is_full {
             return Ok(jobs);
