@@ -4,7 +4,6 @@
 
 pub(super) mod backlog;
 mod delayed;
-pub(super) mod due;
 pub(super) mod foreign;
 pub(super) mod label;
 pub(super) mod list;

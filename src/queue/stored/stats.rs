@@ -1,12 +1,13 @@
 //! The counts of a queue, for the program that has it open, and for any other.
 //!
-//! Invariant: the age of the oldest job costs one read, whatever the backlog.
+//! Invariant: the ages cost three reads, whatever the backlog. A damaged job must not hide those behind it, so it
+//! becomes missing, and the reads are repeated.
 
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::due::oldest_due_millis;
+use super::missing::MissingJobs;
 use super::read::{self, RunReader};
 use super::recognise;
 use super::replay::{Replayed, replay};
@@ -14,6 +15,7 @@ use super::state::{Location, State};
 use crate::disk::Disk;
 use crate::error::Result;
 use crate::log::Log;
+use crate::manifest::OffsetRanges;
 
 /// The counts of a queue. See [`Queue::stats`](crate::Queue::stats).
 #[derive(Debug, Clone, Eq, Default)]
@@ -83,24 +85,47 @@ impl PushTime {
     /// `None` if the job is lost.
     pub(crate) fn pushed_millis(&mut self, log: &Log, location: &Location) -> Result<Option<u64>> {
         if self.id != Some(location.id()) {
-            self.millis = pushed_millis(log, location)?;
+            self.millis = pushed_millis(log, location, &mut OffsetRanges::default())?;
             self.id = Some(location.id());
         }
         Ok(self.millis)
     }
 }
 
-/// When the job at `location` was pushed. `None` if it is lost.
-fn pushed_millis(log: &Log, location: &Location) -> Result<Option<u64>> {
-    let job = match location {
-        Location::Tracked(job) => read::tracked_job(log, job)?,
-        Location::Backlog(run) => RunReader::new(log, run).next()?,
+/// When the job at `location` was pushed, or the next intact one of its run. Adds the records that hide it.
+fn pushed_millis(log: &Log, location: &Location, damaged: &mut OffsetRanges) -> Result<Option<u64>> {
+    let (job, passed) = match location {
+        Location::Tracked(tracked) => match read::tracked_job(log, tracked)? {
+            None => (None, read::damage_at(log, tracked.offset)?),
+            job => (job, OffsetRanges::default()),
+        },
+        Location::Backlog(run) => {
+            let mut reader = RunReader::new(log, run);
+            (reader.next()?, reader.damaged)
+        }
     };
+    if job.as_ref().is_none_or(|job| job.header.id != location.id()) {
+        passed.iter().for_each(|offsets| damaged.insert(offsets));
+    }
     Ok(job.map(|job| job.header.pushed_millis))
 }
 
-pub(crate) fn age(pushed_millis: u64, now_millis: u64) -> Duration {
-    Duration::from_millis(now_millis.saturating_sub(pushed_millis))
+/// Returns the counts with the ages, and the damaged records that it has met. Call [`State::end_delays`] first.
+pub(crate) fn with_ages(log: &Log, state: &State, now_millis: u64) -> Result<(QueueStats, OffsetRanges)> {
+    let mut damaged = OffsetRanges::default();
+    let mut pushed =
+        |job: Option<Location>| job.map_or(Ok(None), |job| pushed_millis(log, &job, &mut damaged));
+    let oldest = pushed(state.oldest_unfailed())?;
+    let undated = state.ready().oldest_undated().and_then(|id| state.tracked(id));
+    let plain = state.backlog.runs().next().cloned();
+    let due = [
+        pushed(undated.map(Location::Tracked))?,
+        pushed(plain.map(Location::Backlog))?,
+        state.first_due_millis(),
+    ];
+    let age = |millis: u64| Duration::from_millis(now_millis.saturating_sub(millis));
+    let oldest_due = due.into_iter().flatten().min().map(age);
+    Ok((QueueStats { oldest_due, ..QueueStats::of(state, oldest.map(age)) }, damaged))
 }
 
 /// Reads the counts of the queue in `directory`, which another process may have open. Changes nothing.
@@ -116,9 +141,11 @@ pub fn queue_stats(disk: Arc<dyn Disk>, directory: &Path) -> Result<Option<Queue
 pub(crate) fn stats_of(log: &Log, replayed: &mut Replayed) -> Result<QueueStats> {
     let now_millis = log.outer_disk().now_millis();
     replayed.state.end_delays(now_millis);
-    let oldest = replayed.state.oldest_unfailed().map(|oldest| pushed_millis(log, &oldest)).transpose()?;
-    let mut stats = QueueStats::of(&replayed.state, oldest.flatten().map(|pushed| age(pushed, now_millis)));
-    stats.oldest_due = oldest_due_millis(log, &replayed.state)?.map(|due| age(due, now_millis));
-    stats.uncounted_losses += u64::from(replayed.is_uncertain);
-    Ok(stats)
+    loop {
+        let (mut stats, damaged) = with_ages(log, &replayed.state, now_millis)?;
+        if MissingJobs::add_damaged(&mut replayed.missing, log, &mut replayed.state, &damaged)?.is_empty() {
+            stats.uncounted_losses += u64::from(replayed.is_uncertain);
+            return Ok(stats);
+        }
+    }
 }

@@ -15,7 +15,6 @@ use crate::error::Result;
 use crate::log::Ticket;
 use crate::queue::push_options::Pushed;
 use crate::queue::request::{Command, Held, Lack, Push, Reply, Request, Return, Stamp, Take, Taken};
-use crate::queue::stored::due::oldest_due_millis;
 use crate::queue::stored::list::{self, JobInfo, Query, time_of};
 use crate::queue::stored::stats::{self, QueueStats};
 use crate::queue::stored::status::Holder;
@@ -237,15 +236,15 @@ impl Writer {
     fn stats(&mut self) -> Result<QueueStats> {
         self.attempts.follow_clock(&mut self.ledger, &mut self.upkeep);
         let now_millis = self.ledger.now_millis();
-        let oldest = self.oldest_millis()?.map(|pushed| stats::age(pushed, now_millis));
-        let due_millis = oldest_due_millis(&self.ledger.log, self.ledger.state())?;
-        Ok(QueueStats {
-            oldest_due: due_millis.map(|due| stats::age(due, now_millis)),
-            taking_processes: Some(
-                self.attempts.processes.taking(self.workers(), self.ledger.steady_millis()),
-            ),
-            ..QueueStats::of(self.ledger.state(), oldest)
-        })
+        loop {
+            let jobs = self.ledger.state().jobs();
+            let (stats, damaged) = stats::with_ages(&self.ledger.log, self.ledger.state(), now_millis)?;
+            lookup::note_damage(&mut self.ledger, damaged)?;
+            if self.ledger.state().jobs() == jobs {
+                let taking = self.attempts.processes.taking(self.workers(), self.ledger.steady_millis());
+                return Ok(QueueStats { taking_processes: Some(taking), ..stats });
+            }
+        }
     }
 }
 
