@@ -19,6 +19,8 @@ pub(crate) const VALUE_MAGIC: [u8; 8] = *b"STONEQUE";
 pub(crate) const VERSION_5_KEY: &str = "queue/version-5";
 /// This named value changes together with the settings, so a client can tell that damage has undone a change.
 pub(crate) const REVISION_KEY: &str = "queue/revision";
+/// This named value has the end of the ids that workers may have seen before their pushes were durable.
+pub(crate) const RESERVED_IDS_KEY: &str = "queue/reserved-ids";
 
 /// The segments of the smallest queue.
 pub(crate) const SMALLEST_SEGMENT: u64 = 32 << 10;

@@ -150,8 +150,8 @@ impl Queue {
         QueueOptions::new().open(directory)
     }
 
-    /// Adds a job, and returns its id. Ids rise with each push. The job is durable when this call returns,
-    /// unless the queue syncs [at an interval](QueueOptions::durability).
+    /// Adds a job, and returns its id. Ids rise with each push, and can have gaps after a crash. The job is
+    /// durable when this call returns, unless the queue syncs [at an interval](QueueOptions::durability).
     ///
     /// Pushes that wait for room are served in order.
     ///
@@ -508,8 +508,7 @@ impl Queue {
     /// | damage that changes [`uncounted_losses`](QueueStats::uncounted_losses) | new |
     /// | a plain copy of the files, as by `cp` or in a disk image | the same, so use only one of them |
     ///
-    /// With a new identity, the receiver can get old jobs a second time. With an
-    /// [interval](QueueOptions::durability), call [`Queue::sync`] before you send an id.
+    /// With a new identity, the receiver can get old jobs a second time.
     ///
     /// # Errors
     /// See [`Queue::stats`].

@@ -88,7 +88,7 @@ fn start(options: &QueueOptions, log: Log, quota: Arc<Quota>, given_limit: Optio
     }
 
     let mut writer = Box::new(Writer::new(log.clone(), options, quota, replayed));
-    writer.start(options.is_shared, is_uncertain, repaired.is_some())?;
+    writer.start(options, is_uncertain, repaired.is_some())?;
     match options.interval() {
         // A kill must not make the pauses of the crashed jobs begin again.
         None => log.engine()?.flush()?,

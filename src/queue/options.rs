@@ -180,8 +180,10 @@ impl QueueOptions {
     /// # }
     /// ```
     ///
-    /// A power cut takes back the calls that were not synced. Their jobs are then gone, or come again, and new
-    /// jobs get the same ids. A worker with an interval can get a job that is not durable yet.
+    /// A power cut takes back the calls that were not synced. Their jobs are then gone, or come again. A worker
+    /// with an interval can get a job that is not durable yet. No other job gets its id, because the queue
+    /// reserves ids in blocks, and skips the rest of the block after a crash: usually up to 65,536 ids, and after a
+    /// long run up to 17 million. Release 0.1.8 ignores the reservation, so upgrade each process.
     ///
     /// The choice belongs to this opening, and is not stored. An opening with the default keeps its promises
     /// beside it, and never gets such a job. While a process of an earlier release serves, each call is synced.
@@ -198,8 +200,7 @@ impl QueueOptions {
     /// `close`. A job that was taken before it was durable can then go to a second worker.
     ///
     /// If the serving process dies before it tells anybody, its successor shows the loss. An opening misses it
-    /// only if that one is of an earlier release, or ends before they speak. A late acknowledgement never ends the
-    /// next job with its id, unless such a release serves.
+    /// only if that one is of an earlier release, or ends before they speak.
     pub fn durability(mut self, durability: Durability) -> QueueOptions {
         self.durability = durability;
         self

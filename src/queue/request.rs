@@ -36,8 +36,7 @@ pub(super) fn full(directory: &Path, why: &'static str) -> Error {
 /// The error of an opening with an interval, after a failure that can have taken back its calls.
 pub(super) fn lost_calls(directory: &Path, why: &str) -> Error {
     let text = format!(
-        "the pushes, attempts and acknowledgements since the last sync may be lost, and new jobs can get their \
-         ids. The cause: {why}"
+        "the pushes, attempts and acknowledgements since the last sync may be lost. The cause: {why}"
     );
     Error::io("syncing the queue in", directory, None, std::io::Error::other(text))
 }
@@ -139,7 +138,7 @@ pub(super) struct Restated {
     pub(super) standing: Standing,
 }
 
-/// Whether the id of a taken job can have gone to another job since.
+/// Whether the id of a taken job can have gone to another job since. Only an owner of release 0.1.8 does that.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Standing {
     Durable,

@@ -269,6 +269,7 @@ mutants! {
     QueueIdentityKept "queue-identity-kept" "a queue keeps its identity although its ids can repeat",
     QueueHoldIgnored "queue-hold-ignored" "a queue deletes the records that a backup holds, although it has room",
     QueueDeletionNeedsRoom "queue-deletion-needs-room" "a queue without room for a checkpoint deletes nothing",
+    QueueIdsUnskipped "queue-ids-unskipped" "after a power cut, a queue with an interval gives out an id again",
     QueueOldClientWelcome "queue-old-client-welcome" "a client of an older release joins a queue that it cannot read",
     CrashTestRestartUncrashed "crashtest-restart-uncrashed" "a crash test never crashes the restart",
     CrashTestKillSyncs "crashtest-kill-syncs" "in a crash test, a kill makes the unsynced changes durable",

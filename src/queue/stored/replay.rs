@@ -169,6 +169,7 @@ impl Replayed {
 
     fn apply(&mut self, event: &Event<'_>, offset: u64) {
         let before = self.state.totals;
+        let had_checkpoint = self.checkpoint.is_some();
         let unreadable_before = self.unreadable_at_end;
         match event {
             Event::Job { header, .. } if !header.is_copy => self.unreadable_at_end = 0,
@@ -182,6 +183,15 @@ impl Replayed {
         if unreadable_before > 0 {
             let first_possible = totals.next_id.saturating_sub(unreadable_before.saturating_add(1));
             self.hidden_ids.insert(before.next_id.max(first_possible)..totals.next_id);
+            // An opening has skipped the ids for which there are too few records: this checkpoint's, or a hidden one.
+            let skipped = first_possible.saturating_sub(before.next_id);
+            match event {
+                _ if !had_checkpoint || skipped == 0 => {}
+                Event::Checkpoint { .. } => {
+                    self.hidden_ids.insert(before.next_id..before.next_id + unreadable_before);
+                }
+                _ => totals.finished = totals.finished.saturating_add(skipped),
+            }
         }
         match event {
             Event::End { ids, .. } => self.hidden_ids.remove(ids.clone()),

@@ -3,7 +3,7 @@
 //! `requests` leads each command to its call: `push`, `take`, `changes`, `clients`, `supervision` or `attempts`.
 //! A call names the components that it can change. [`Ledger`] appends records and applies them, and `lookup` reads
 //! jobs. [`Upkeep`] frees space and writes checkpoints. [`Attempts`] times the running jobs. [`Order`] chooses the
-//! next job. [`Syncs`] makes the records durable that no call waits for.
+//! next job. [`Syncs`] makes the records durable that no call waits for, and [`ReservedIds`] keeps their ids unique.
 //!
 //! Invariant: no method waits for another thread of the program, and only the freeing of space waits for a
 //! sync. So the pushes and acknowledgements of all threads share their syncs.
@@ -17,6 +17,7 @@ mod damage;
 mod deadline;
 mod failure;
 mod holds;
+mod ids;
 mod isolation;
 mod keys;
 mod ledger;
@@ -54,6 +55,7 @@ use crate::sharing::{Releases, Slots};
 use crate::support::metrics::{self, QueueMetrics};
 use crate::support::mutant::{self, Mutant};
 use attempts::Attempts;
+use ids::ReservedIds;
 use ledger::{Ledger, Wakes};
 pub(super) use limit::check_limit;
 use order::Order;
@@ -70,6 +72,7 @@ pub(super) struct Writer {
     attempts: Attempts,
     order: Order,
     syncs: Syncs,
+    ids: ReservedIds,
     /// `None` without sharing.
     releases: Option<Releases>,
     oldest: PushTime,
@@ -126,6 +129,9 @@ impl Writer {
         // It only spares the next opening a replay.
         if let Err(error) = self.upkeep.checkpoints().write_if_changed(&mut self.ledger) {
             self.ledger.warnings.failed_upkeep("writing a checkpoint", &error);
+        }
+        if let Err(error) = self.ids.release(&self.ledger) {
+            self.ledger.warnings.failed_upkeep("releasing the reserved ids", &error);
         }
         self.ledger.log.close()
     }

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::attempts::Attempts;
+use super::ids::ReservedIds;
 use super::ledger::Ledger;
 use super::order::Order;
 use super::processes::Processes;
@@ -40,6 +41,7 @@ impl Writer {
             attempts: Attempts::new(Processes::unshared(log.outer_disk().process_id()), is_operator),
             order: Order::default(),
             syncs: Syncs::new(log.durable_end(), upkeep_interval),
+            ids: ReservedIds::default(),
             releases: None,
             oldest: PushTime::default(),
             metrics: QueueMetrics::of(log.directory()),
@@ -50,14 +52,15 @@ impl Writer {
     /// Makes the files fit the options. `is_uncertain` says that damage may have cost uncounted jobs.
     pub(in crate::queue) fn start(
         &mut self,
-        is_shared: bool,
+        options: &QueueOptions,
         is_uncertain: bool,
         is_repaired: bool,
     ) -> Result<()> {
+        self.ids.skip_earlier(&mut self.ledger)?;
         version::recognise_version_5(&mut self.ledger)?;
         self.upkeep.adopt_size(&mut self.ledger)?;
         version::raise_version_if_needed(&mut self.ledger)?;
-        if !is_shared {
+        if !options.is_shared {
             let limit = self.settings().most_tracked();
             version::store_limit(&mut self.ledger, None, limit)?;
             self.keep_only_clients(&BTreeSet::new());
@@ -73,6 +76,9 @@ impl Writer {
             reported => reported?,
         }
         self.upkeep.keep_reserve(&mut self.ledger);
+        if options.interval().is_some() {
+            self.ids.reserve(&mut self.ledger, 0);
+        }
         self.finish_call();
         Ok(())
     }

@@ -58,6 +58,10 @@ impl Writer {
     pub(in crate::queue) fn run(&mut self, command: &Command<'_>, origin: Origin) -> Result<Tried> {
         self.attempts.end_late_attempts(&mut self.ledger, &mut self.upkeep);
         self.syncs.note_upkeep(&self.ledger);
+        if origin.interval.is_some() {
+            let new_jobs = if let Command::Push(push) = command { push.jobs.len() as u64 } else { 0 };
+            self.ids.reserve(&mut self.ledger, new_jobs);
+        }
         let mut tried = match command {
             Command::Push(push) => self.run_push(&push.slices(), origin),
             Command::Request(request) => self.apply(request, origin),
@@ -68,7 +72,11 @@ impl Writer {
             && applied.needs == Needs::Write
             && origin.interval.is_some()
         {
-            applied.stamp = Some(syncs::stamp(&self.ledger, &applied.reply));
+            if self.ids.cover_all(&self.ledger) {
+                applied.stamp = Some(syncs::stamp(&self.ledger, &applied.reply));
+            } else {
+                applied.needs = Needs::Sync;
+            }
         }
         tried
     }
