@@ -127,7 +127,8 @@ impl QueueOptions {
     ///
     /// A damaged queue opens, and logs an error. [`Queue::stats`] says what it has lost. A repair with a backup
     /// brings those jobs back. Until then, the queue frees space only when it has no room, or could free 256 MiB.
-    /// When it deletes the damaged segment, those jobs are lost for good.
+    /// When it deletes the damaged segment, those jobs are lost for good. If the queue cannot open at all,
+    /// it [repairs itself](QueueOptions::auto_repair).
     ///
     /// # Errors
     /// [`Error::Locked`] if the queue is open, unless both openings are shared. [`Error::NotAQueue`] if the

@@ -19,7 +19,7 @@ use crate::error::{Error, Result};
 use crate::format::queue::{VALUE_KEY, VALUE_MAGIC};
 use crate::log::Log;
 use crate::manifest::{self, Reading};
-use crate::options::AutoRepair;
+use crate::options::{AutoRepair, DamagePolicy};
 
 pub(super) fn check_directory(options: &QueueOptions, directory: &Path) -> Result<()> {
     if recognise::content(&options.log.disk, directory) == Some(Content::PlainLog) {
@@ -125,14 +125,22 @@ fn skip_foreign_records(log: &Log, foreign: &ForeignRecords) -> Result<()> {
 }
 
 fn open_or_repair(options: &QueueOptions, directory: &Path) -> Result<(Log, Arc<Quota>)> {
-    match open_within_size(options, directory) {
-        Err(Error::Damaged(_) | Error::RepairUnfinished { .. } | Error::ReadOnly { .. })
-            if options.user != User::Operator => {}
-        opened => return opened,
+    let may_repair = options.user != User::Operator && options.auto_repair != AutoRepair::Never;
+    let mut opened = open_within_size(options, directory);
+    let needs_repair =
+        matches!(opened, Err(Error::Damaged(_) | Error::RepairUnfinished { .. } | Error::ReadOnly { .. }));
+    if needs_repair && may_repair {
+        // A repair works in `repair/`, which is outside the size.
+        options.of_log().auto_repair(options.auto_repair).open(directory)?.close()?;
+        opened = open_within_size(options, directory);
     }
-    // A repair works in `repair/`, which is outside the size.
-    options.of_log().auto_repair(AutoRepair::AcceptLoss).open(directory)?.close()?;
-    open_within_size(options, directory)
+    match opened {
+        // A queue is never read-only for its program. This opening names the damage instead.
+        Err(error @ Error::ReadOnly { .. }) if options.auto_repair != AutoRepair::AcceptLoss => {
+            Err(options.of_log().on_damage(DamagePolicy::Refuse).open(directory).err().unwrap_or(error))
+        }
+        opened => opened,
+    }
 }
 
 fn open_within_size(options: &QueueOptions, directory: &Path) -> Result<(Log, Arc<Quota>)> {

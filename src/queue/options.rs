@@ -9,7 +9,7 @@ use super::settings::{Backoff, Given, LARGEST_JOB, Settings, WhenFull};
 use crate::disk::Disk;
 use crate::error::{Error, Result};
 use crate::format::queue::most_segment_bytes;
-use crate::options::{DamagePolicy, Durability, Options, ReadMode};
+use crate::options::{AutoRepair, DamagePolicy, Durability, Options, ReadMode};
 
 /// The header and the label of a job, or the header of a checkpoint, fit into this.
 const HEADER_ROOM: u32 = 320;
@@ -32,6 +32,7 @@ pub struct QueueOptions {
     pub(super) settings: Settings,
     pub(super) resets_attempts: bool,
     pub(super) durability: Durability,
+    pub(super) auto_repair: AutoRepair,
     pub(super) is_shared: bool,
     pub(super) user: User,
     pub(super) log: Options,
@@ -58,6 +59,7 @@ impl QueueOptions {
             settings: Settings::default(),
             resets_attempts: false,
             durability: Durability::Always,
+            auto_repair: AutoRepair::AcceptLoss,
             is_shared: false,
             user: User::Program,
             log: Options::new(),
@@ -210,6 +212,24 @@ impl QueueOptions {
     /// worker with a wrong path does not wait at an empty queue. The default is `true`.
     pub fn create_if_missing(mut self, create: bool) -> QueueOptions {
         self.log = self.log.create_if_missing(create);
+        self
+    }
+
+    /// Sets what an opening does if the queue is too damaged to open, as without its MANIFEST.
+    ///
+    /// | value | the opening |
+    /// |---|---|
+    /// | [`AutoRepair::AcceptLoss`], the default | repairs the queue, and gives up what its own files cannot restore |
+    /// | [`AutoRepair::Lossless`] | repairs it only if that loses nothing, and otherwise refuses |
+    /// | [`AutoRepair::Never`] | refuses |
+    ///
+    /// A refusal is [`Error::Damaged`], or [`Error::RepairUnfinished`] after an interrupted repair. Then run
+    /// `log-repair`, which can also use a backup. A queue that only has damaged jobs opens with any value.
+    ///
+    /// The choice is not stored. Each process of a shared queue must set it, because any of them may take over,
+    /// and then opens the files.
+    pub fn auto_repair(mut self, repair: AutoRepair) -> QueueOptions {
+        self.auto_repair = repair;
         self
     }
 
