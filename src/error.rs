@@ -338,6 +338,8 @@ impl std::error::Error for Error {
 
 /// The value of `action` in an [`Error::Io`] for a failed sync.
 const SYNCING: &str = "syncing";
+/// The same for a queue with an interval, whose failure can have taken back calls.
+const SYNCING_QUEUE: &str = "syncing the queue in";
 /// The same for a thread that the system has refused.
 const STARTING_THREAD: &str = "starting a thread for";
 
@@ -423,6 +425,26 @@ impl Error {
     /// there is enough space again.
     pub fn is_no_space(&self) -> bool {
         matches!(self, Error::NoSpace { .. })
+    }
+
+    /// Whether a failed write or sync may have taken back earlier calls of a queue
+    /// [with an interval](crate::QueueOptions::durability): those since its last sync.
+    ///
+    /// The error is then [`Error::Io`] for a shared queue, which goes on, and [`Error::Poisoned`] for any other.
+    pub fn may_have_lost_calls(&self) -> bool {
+        match self {
+            Error::Io { action, .. } => *action == SYNCING_QUEUE,
+            Error::Poisoned { cause } => cause.may_have_lost_calls(),
+            _ => false,
+        }
+    }
+
+    /// The error of a queue's opening with an interval, after a failure that can have taken back its calls.
+    pub(crate) fn lost_calls(directory: &Path, why: &str) -> Error {
+        let text = format!(
+            "the pushes, attempts and acknowledgements since the last sync may be lost. The cause: {why}"
+        );
+        Error::io(SYNCING_QUEUE, directory, None, io::Error::other(text))
     }
 
     fn kind(&self) -> io::ErrorKind {

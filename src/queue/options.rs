@@ -200,6 +200,7 @@ impl QueueOptions {
     /// shared one goes on, and each opening with an interval gets [`Error::Io`] if it has made a call since its
     /// last `sync`. The error comes once from a push or a take, which then has not run, and once from `sync` or
     /// `close`. A job that was taken before it was durable can then go to a second worker.
+    /// [`Error::may_have_lost_calls`] tells these errors from all others.
     ///
     /// If the serving process dies before it tells anybody, its successor shows the loss. An opening misses it
     /// only if that one is of an earlier release, or ends before they speak.

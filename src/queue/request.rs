@@ -33,14 +33,6 @@ pub(super) fn full(directory: &Path, why: &'static str) -> Error {
     Error::QueueFull { directory: directory.to_path_buf(), why }
 }
 
-/// The error of an opening with an interval, after a failure that can have taken back its calls.
-pub(super) fn lost_calls(directory: &Path, why: &str) -> Error {
-    let text = format!(
-        "the pushes, attempts and acknowledgements since the last sync may be lost. The cause: {why}"
-    );
-    Error::io("syncing the queue in", directory, None, std::io::Error::other(text))
-}
-
 /// `Job` is a slice or a copy of the caller's bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Push<Job> {

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use super::claim::Answer;
 use super::identity::Lineage;
-use super::request::{Command, Reply, Request, lost_calls};
+use super::request::{Command, Reply, Request};
 use super::writer::Writer;
 use crate::engine::Waiter;
 use crate::error::{Error, Result};
@@ -148,7 +148,7 @@ impl Unshared {
             Error::Io { .. } if is_poisoned() => error.to_string(),
             _ => return error,
         };
-        Error::Poisoned { cause: Arc::new(lost_calls(self.directory(), &cause)) }
+        Error::Poisoned { cause: Arc::new(Error::lost_calls(self.directory(), &cause)) }
     }
 
     async fn run_and_sync(&self, command: Command<'_>, timeout: Duration, mode: Mode) -> Result<Answer> {

@@ -18,7 +18,7 @@ use std::time::Duration;
 use super::claim::{Answer, Lender};
 use super::open::{check_directory, stored_settings};
 use super::options::QueueOptions;
-use super::request::{Command, Held, Request, Return, lost_calls};
+use super::request::{Command, Held, Request, Return};
 use super::settings::Settings;
 use crate::disk::Disk;
 use crate::error::{Error, Result};
@@ -96,7 +96,7 @@ impl Shared {
         let Some(why) = lock(&link.role.unsynced).report_to_call().map(str::to_string) else { return Ok(()) };
         // A deleted queue has a better error.
         link.check_presence()?;
-        Err(lost_calls(self.directory(), &format!("{why}. This call has not run")))
+        Err(Error::lost_calls(self.directory(), &format!("{why}. This call has not run")))
     }
 
     pub(super) async fn sync(&self, mode: Mode) -> Result<()> {
@@ -104,7 +104,7 @@ impl Shared {
         let reported = lock(&link.role.unsynced).begin_sync();
         self.call(Request::Sync.into(), Duration::ZERO, mode).await?;
         let mut unsynced = lock(&link.role.unsynced);
-        unsynced.report_to_sync(reported).map_or(Ok(()), |why| Err(lost_calls(self.directory(), why)))
+        unsynced.report_to_sync(reported).map_or(Ok(()), |why| Err(Error::lost_calls(self.directory(), why)))
     }
 
     pub(super) fn set_may_serve(&self, may_serve: bool) -> Result<()> {
