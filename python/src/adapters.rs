@@ -87,7 +87,7 @@ impl Internals {
 
     fn ack_and_take(&self, py: Python<'_>, taken: &Taken, place: usize) -> PyResult<Taken> {
         let job = taken.remove(place)?;
-        let next = self.queue.call(py, |queue| queue.ack_and_take(job))?;
+        let next = self.queue.call(py, |_| job.ack_and_take())?;
         Ok(Taken::new(Vec::from_iter(next)))
     }
 

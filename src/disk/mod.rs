@@ -233,10 +233,11 @@ pub trait Disk: Send + Sync + fmt::Debug {
         false
     }
 
-    /// Whether somebody has deleted the log that was passed to [`enter`](Self::enter). Returns `None` if the
-    /// disk can never tell. Any release may change this method.
+    /// Whether somebody has deleted or replaced the log that was passed to [`enter`](Self::enter). Symbolic links
+    /// count as they were at the first call. Returns `None` if the disk can never tell. Any release may change
+    /// this method.
     #[doc(hidden)]
-    fn is_log_deleted(&self) -> Option<bool> {
+    fn log_fate(&self) -> Option<host::Fate> {
         None
     }
 

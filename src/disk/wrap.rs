@@ -10,7 +10,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::host::Host;
+use super::host::{Fate, Host};
 use super::{
     Background, DirectoryEntry, Disk, DiskFile, Entered, FileIdentity, Identity, LockAttempt, Map, OpenMode,
 };
@@ -90,7 +90,7 @@ hooks! {
     identity(&self, directory: &Path) -> io::Result<Option<Identity>> = self.inner().identity(directory);
     free_space(&self, directory: &Path) -> io::Result<Option<u64>> = self.inner().free_space(directory);
     is_replaced(&self) -> bool = self.inner().is_replaced();
-    is_log_deleted(&self) -> Option<bool> = self.inner().is_log_deleted();
+    log_fate(&self) -> Option<Fate> = self.inner().log_fate();
     close_deleted(&self) = self.inner().close_deleted();
     now_millis(&self) -> u64 = self.inner().now_millis();
     now_nanos(&self) -> u64 = self.inner().now_nanos();

@@ -36,9 +36,6 @@ pub trait QueueInternals {
     /// Waits until a take would get a job, but takes none. Gives `false` after `timeout` or [`Queue::stop`].
     fn wait_for_job(&self, timeout: Duration) -> impl Future<Output = Result<bool>> + Send;
 
-    /// Acknowledges a job, and takes the next one if there is any, in one call. After an error it took none.
-    fn ack_and_take(&self, job: Job) -> Result<Option<Job>>;
-
     /// Returns a job that has not started to its place. Its attempt does not count.
     fn give_back(&self, job: Job) -> Result<()>;
 
@@ -92,10 +89,6 @@ impl QueueInternals for Queue {
         }
         let request = Request::AwaitJob { is_borrowed: false, will_take: false };
         Ok(matches!(self.handle.call(request.into(), timeout, Mode::Async).await?.reply, Reply::Done))
-    }
-
-    fn ack_and_take(&self, job: Job) -> Result<Option<Job>> {
-        job.ack_and_take()
     }
 
     fn give_back(&self, job: Job) -> Result<()> {

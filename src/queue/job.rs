@@ -61,6 +61,44 @@ impl Job {
         self.end(Request::Ack(vec![self.held()?]), Mode::Async).await
     }
 
+    /// Acknowledges this job, and takes the next one if one is ready now. In a shared queue, that needs one round
+    /// trip instead of two.
+    ///
+    /// It never waits for a job. After `None`, call [`Queue::take`](crate::Queue::take), which can wait, and which
+    /// reports any error that has kept this call from taking a job. The next job is never a borrowed one.
+    ///
+    /// ```
+    /// # fn main() -> stonelog::Result<()> {
+    /// # let directory = tempfile::tempdir().unwrap();
+    /// # let queue = stonelog::Queue::open(directory.path())?;
+    /// # queue.push_batch(["order 42", "order 43"])?;
+    /// # let timeout = std::time::Duration::ZERO;
+    /// while let Some(first) = queue.take(timeout)? {
+    ///     let mut next = Some(first);
+    ///     while let Some(job) = next {
+    ///         println!("{}", String::from_utf8_lossy(&job));
+    ///         next = job.ack_and_take()?;
+    ///     }
+    /// }
+    /// # queue.close()
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// See [`Job::ack`]. After an error, the worker has no next job.
+    pub fn ack_and_take(self) -> Result<Option<Job>> {
+        now(self.end_and_take(Mode::Blocking))
+    }
+
+    /// Like [`Job::ack_and_take`], without blocking the thread. If the future is dropped, this job may come again.
+    /// That costs the next job no attempt.
+    ///
+    /// # Errors
+    /// See [`Job::ack_and_take`].
+    pub async fn ack_and_take_async(self) -> Result<Option<Job>> {
+        self.end_and_take(Mode::Async).await
+    }
+
     /// Gives the job back, and notes why this attempt has failed. The job comes again after its
     /// [backoff](crate::QueueOptions::backoff), or is set aside after its last attempt. A borrowed job just
     /// returns to its place.
@@ -166,14 +204,16 @@ impl Job {
         self.handle.check_done(reply)
     }
 
-    pub(super) fn ack_and_take(mut self) -> Result<Option<Job>> {
+    async fn end_and_take(mut self, mode: Mode) -> Result<Option<Job>> {
+        let held = self.held()?;
         if self.handle.is_stopped() {
-            return self.ack().map(|()| None);
+            return self.end(Request::Ack(vec![held]), mode).await.map(|()| None);
         }
-        let command = Request::AckAndTake(self.held()?).into();
-        let mut answer = match now(self.handle.call(command, Duration::ZERO, Mode::Blocking)) {
+        let mut answer = match self.handle.call(Request::AckAndTake(held).into(), Duration::ZERO, mode).await {
             // The owner is of release 0.1.6.
-            Err(Error::InvalidOption { option: "shared", .. }) => return self.ack().map(|()| None),
+            Err(Error::InvalidOption { option: "shared", .. }) => {
+                return self.end(Request::Ack(vec![held]), mode).await.map(|()| None);
+            }
             answer => answer?,
         };
         self.claim.on_drop = None;

@@ -82,7 +82,8 @@ use stored::list::{PAGE_JOBS, Query};
 /// [`Job`] are dropped. For several processes, see [`QueueOptions::shared`].
 ///
 /// The directory is a log, so `log-repair` can check it and back it up. Never append to it as a
-/// [`Log`](crate::Log). The queue skips such a record, warns, and later deletes it.
+/// [`Log`](crate::Log). The queue skips such a record, warns, and later deletes it. If somebody deletes or replaces
+/// the directory, all calls return [`Error::Io`] with `NotFound` within 10 seconds, except on Windows.
 ///
 /// # A full queue or disk
 ///

@@ -261,7 +261,6 @@ impl QueueOptions {
     ///   again. On macOS and between containers, that waits for a call of a connected process.
     /// - A full xfs needs about 200 KiB to make a file, and each opening makes one. The reserve of a queue below
     ///   8 MiB lasts for only one or two takeovers, and that of an [`Appender`](crate::Appender) for none.
-    /// - If the queue is deleted or replaced, calls return [`Error::Io`] with `NotFound`.
     pub fn shared(mut self, shared: bool) -> QueueOptions {
         self.is_shared = shared;
         self

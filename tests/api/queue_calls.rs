@@ -204,7 +204,7 @@ fn a_running_job_names_its_process_and_its_start_while_many_others_pass() {
         pass(disk, HOUR);
         let mut next = Some(take(queue));
         while let Some(job) = next {
-            next = queue.ack_and_take(job).unwrap();
+            next = job.ack_and_take().unwrap();
         }
         assert_eq!(queue.stats().unwrap().waiting, 0);
         assert_eq!(running(), (Some(disk.process_id()), Some(taken_at)));

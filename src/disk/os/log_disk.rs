@@ -16,8 +16,8 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use rustix::fs::{AtFlags, CWD, Dir, FileType, Gid, Mode, OFlags, Uid};
 use rustix::io::Errno;
@@ -28,6 +28,7 @@ use super::lock::{self, LogDirectory};
 use super::permissions::{Permissions, create_directory, let_owner_in, mode_of};
 use super::{OsDisk, deletion, flush, limits};
 use crate::disk::fork::Unshared;
+use crate::disk::host::Fate;
 use crate::disk::{Background, Closing, DirectoryEntry, Disk, DiskFile, Entered, LockAttempt, OpenMode};
 use crate::support::sort;
 
@@ -42,6 +43,8 @@ pub(super) struct Directory {
     /// The absolute path that the directory had when it was opened. All paths passed to this disk
     /// must begin with this prefix. Messages show this path, but system calls use `handle` instead.
     path: PathBuf,
+    /// See [`deletion::real_path`]. Only a queue needs it.
+    real_path: OnceLock<PathBuf>,
     /// The user id of the directory's owner, or `None` if the current user owns the directory.
     stranger: Option<u32>,
     creation: Creation,
@@ -107,6 +110,7 @@ impl Directory {
         let disk = Directory {
             handle,
             path: directory.clone(),
+            real_path: OnceLock::new(),
             stranger: Some(owner).filter(|owner| *owner != rustix::process::geteuid().as_raw()),
             creation: Creation { permissions: outer.permissions, owner: None },
             serves_clients: outer.serves_clients,
@@ -216,6 +220,7 @@ impl Disk for Directory {
         Ok(Some(Arc::new(Directory {
             handle: self.handle.clone(),
             path: self.path.clone(),
+            real_path: self.real_path.clone(),
             stranger: self.stranger,
             creation: Creation { permissions, owner },
             serves_clients: self.serves_clients,
@@ -322,15 +327,12 @@ impl Disk for Directory {
     }
 
     fn is_replaced(&self) -> bool {
-        // The open handle keeps the inode number in use, so no other directory can have it.
-        match (rustix::fs::stat(&self.path), rustix::fs::fstat(&*self.handle.file)) {
-            (Ok(named), Ok(open)) => (named.st_dev, named.st_ino) != (open.st_dev, open.st_ino),
-            _ => false,
-        }
+        deletion::is_named_by(self.handle.file.as_fd(), &self.path) == Some(false)
     }
 
-    fn is_log_deleted(&self) -> Option<bool> {
-        Some(deletion::is_deleted(self.handle.file.as_fd()))
+    fn log_fate(&self) -> Option<Fate> {
+        let log = self.handle.file.as_fd();
+        Some(deletion::fate(log, self.real_path.get_or_init(|| deletion::real_path(log, &self.path))))
     }
 
     fn free_space(&self, _directory: &Path) -> io::Result<Option<u64>> {

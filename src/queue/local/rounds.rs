@@ -83,7 +83,7 @@ struct Guarded {
     alarm: Option<(Deadline, Alarm)>,
     /// After a panic, the state may differ from the records.
     panic: Option<Arc<Error>>,
-    /// When to look whether somebody has deleted the queue. `None` if the disk cannot tell.
+    /// When to look whether somebody has deleted or replaced the queue. `None` if the disk cannot tell.
     next_look: Option<Deadline>,
     /// An error once somebody has done that.
     presence: Result<()>,
@@ -91,8 +91,8 @@ struct Guarded {
 
 type Outcomes = Vec<(Weak<Mutex<Slot>>, Result<Applied>)>;
 
-fn is_deleted(log: &Log) -> Option<bool> {
-    log.engine().ok()?.disk().is_log_deleted()
+fn fate_of(log: &Log) -> Option<Fate> {
+    log.engine().ok()?.disk().log_fate()
 }
 
 impl Guarded {
@@ -102,8 +102,8 @@ impl Guarded {
             return;
         }
         self.next_look = Some(Deadline::after(TIME_BETWEEN_LOOKS));
-        if is_deleted(self.writer.log()) == Some(true) {
-            self.presence = check_fate(Fate::Deleted, self.writer.log().directory());
+        if let Some(fate) = fate_of(self.writer.log()).filter(|_| self.presence.is_ok()) {
+            self.presence = check_fate(fate, self.writer.log().directory());
         }
     }
 
@@ -173,7 +173,7 @@ impl Local {
             has_threads: matches!(writer.log().outer_disk().background(), Background::Threads),
             inbox: Mutex::default(),
             guarded: Mutex::new(Guarded {
-                next_look: is_deleted(writer.log()).map(|_| Deadline::after(TIME_BETWEEN_LOOKS)),
+                next_look: fate_of(writer.log()).map(|_| Deadline::after(TIME_BETWEEN_LOOKS)),
                 presence: Ok(()),
                 writer,
                 waiting: Waiting::new(),

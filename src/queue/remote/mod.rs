@@ -66,6 +66,12 @@ impl Shared {
         if matches!(command, Command::Push(_) | Command::Request(Request::Take(_))) {
             self.report_loss(&link)?;
         }
+        // The job must end, so the take that follows reports the loss.
+        if let Command::Request(Request::AckAndTake(held)) = command
+            && lock(&link.role.unsynced).has_loss_for_call()
+        {
+            command = Request::Ack(vec![held]).into();
+        }
         let is_sync = matches!(command, Command::Request(Request::Sync));
         let mut ending = Vec::new();
         match &mut command {

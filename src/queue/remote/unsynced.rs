@@ -75,6 +75,10 @@ impl Unsynced {
         self.end.is_some() || self.by_sync.0 < self.losses
     }
 
+    pub(super) fn has_loss_for_call(&self) -> bool {
+        self.by_any_call.0 < self.losses
+    }
+
     /// The cause of a loss that no call has reported yet.
     pub(super) fn report_to_call(&mut self) -> Option<&str> {
         let earlier = std::mem::replace(&mut self.by_any_call, Reported(self.losses));

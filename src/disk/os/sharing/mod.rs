@@ -71,13 +71,6 @@ fn inode_at(path: &Path) -> io::Result<Inode> {
     Ok(Inode::of(&rustix::fs::stat(path)?))
 }
 
-/// A deployment can delete or change a link on the way to the log, so this path has none.
-fn real_path(given: &Path, inode: Inode) -> PathBuf {
-    // A link in /proc can lead to a directory that has no other path in this container.
-    let real = std::fs::canonicalize(given).ok().filter(|real| inode_at(real).is_ok_and(|it| it == inode));
-    real.unwrap_or_else(|| given.to_path_buf())
-}
-
 impl OsHost {
     pub(super) fn new(disk: Arc<dyn Disk>, permissions: Permissions, directory: &Path) -> io::Result<OsHost> {
         let log = rustix::fs::open(directory, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
@@ -86,7 +79,7 @@ impl OsHost {
         bell_writer.set_nonblocking(true)?;
         let inode = Inode::of(&rustix::fs::fstat(&log)?);
         let given = std::path::absolute(directory)?;
-        let path = real_path(&given, inode);
+        let path = deletion::real_path(log.as_fd(), &given);
         let path_for_socket =
             if path.as_os_str().len() > LONGEST_PATH_WITH_SOCKET { given } else { path.clone() };
         Ok(OsHost {
@@ -160,11 +153,7 @@ impl Host for OsHost {
     }
 
     fn fate(&self) -> Option<Fate> {
-        if deletion::is_deleted(self.log.as_fd()) {
-            return Some(Fate::Deleted);
-        }
-        let is_replaced = inode_at(&self.path).is_ok_and(|named| named != self.inode);
-        Some(if is_replaced { Fate::Replaced } else { Fate::Present })
+        Some(deletion::fate(self.log.as_fd(), &self.path))
     }
 
     fn enrol(&self, client: u32) -> io::Result<bool> {
