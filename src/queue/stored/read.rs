@@ -242,6 +242,18 @@ impl RunReader {
         }
     }
 
+    /// Goes on with `earlier` and what it has read ahead, if that has stopped where this reader begins.
+    pub(crate) fn continuing(mut self, earlier: Option<RunReader>) -> RunReader {
+        if let Some(earlier) = earlier.filter(|it| it.scan.offsets.start == self.scan.offsets.start) {
+            self.scan = Scan { offsets: self.scan.offsets, ..earlier.scan };
+        }
+        self
+    }
+
+    pub(crate) fn is_finished(&self) -> bool {
+        self.ids.is_empty()
+    }
+
     /// Reads ahead from the start, if the caller wants that many jobs.
     pub(crate) fn expecting(mut self, jobs: u64) -> RunReader {
         if jobs > SINGLE_READS.into() {

@@ -18,7 +18,8 @@ use crate::format::queue::{most_segment_bytes, segment_bytes_above};
 use crate::log::{Log, Ticket};
 use crate::manifest::OffsetRanges;
 use crate::queue::settings::Settings;
-use crate::queue::stored::record::{self, Event, HEADER_BYTES};
+use crate::queue::stored::read::RunReader;
+use crate::queue::stored::record::{self, Event, HEADER_BYTES, Run};
 use crate::queue::stored::replay::Replayed;
 use crate::queue::stored::state::State;
 
@@ -34,6 +35,8 @@ pub(super) struct Ledger {
     settings: Settings,
     state: State,
     damage: Damage,
+    /// That of the last take from the backlog. It keeps a store open.
+    reader: Option<RunReader>,
     disk: Arc<dyn Disk>,
 }
 
@@ -54,6 +57,7 @@ impl Ledger {
             wakes: Wakes::default(),
             settings,
             state: replayed.state,
+            reader: None,
             disk: log.outer_disk(),
             log,
         }
@@ -92,6 +96,21 @@ impl Ledger {
             self.wakes.pushers = true;
         }
         Ok(())
+    }
+
+    /// Single takes then read ahead together, as one batch does.
+    pub(super) fn reader_for_take(&mut self, run: &Run) -> RunReader {
+        RunReader::new(&self.log, run).continuing(self.reader.take())
+    }
+
+    pub(super) fn keep_reader(&mut self, reader: RunReader) {
+        self.reader = Some(reader).filter(|reader| !reader.is_finished());
+    }
+
+    pub(super) fn truncate_front(&mut self, front: u64) -> Result<()> {
+        // A deleted store takes space while it is open.
+        self.reader = None;
+        self.log.truncate_front(front)
     }
 
     pub(super) fn disk(&self) -> &dyn Disk {

@@ -231,7 +231,7 @@ fn delete_before(
         ledger.log.sync()?;
     }
     assert_is_unneeded(ledger, checkpoints, front);
-    ledger.log.truncate_front(front)?;
+    ledger.truncate_front(front)?;
     holds::warn_if_broken(ledger, holds, front);
     ledger.log.engine()?.remove_files();
     ledger.reserve.measure_segments(ledger.contents());

@@ -13,7 +13,7 @@ use super::warnings::{Topic, report};
 use super::{clients, limit, lookup};
 use crate::error::Result;
 use crate::queue::request::{Bytes, TOO_MANY_FAILED, Take, Taken, full};
-use crate::queue::stored::read::{RunReader, StoredJob, TrackedReader};
+use crate::queue::stored::read::{StoredJob, TrackedReader};
 use crate::queue::stored::ready::Retry;
 use crate::queue::stored::record::{Event, Outcome, Run, Tracked};
 use crate::queue::stored::state::Location;
@@ -184,7 +184,7 @@ impl Taking<'_> {
     ) -> Result<Vec<Chosen>> {
         let most = self.most_attempts(holder).min(self.ledger.room_to_track());
         let expected = most.min(room.take.most_jobs).min(run.ids.end - run.ids.start);
-        let mut reader = RunReader::new(&self.ledger.log, run).expecting(expected);
+        let mut reader = self.ledger.reader_for_take(run).expecting(expected);
         let mut jobs = Vec::with_capacity(expected.try_into().unwrap_or(0));
         let mut next = lookup::next_of(self.ledger, &mut reader, run.ids.clone())?;
         while let Some(job) = next.filter(|job| room.admit(job)) {
@@ -196,6 +196,7 @@ impl Taking<'_> {
             // After a gap, the next call counts the lost jobs.
             next = reader.next()?.filter(|job| job.header.id == next_id && !self.is_after(job, retry));
         }
+        self.ledger.keep_reader(reader);
         Ok(jobs)
     }
 
