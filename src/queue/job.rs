@@ -209,7 +209,8 @@ impl Job {
         if self.handle.is_stopped() {
             return self.end(Request::Ack(vec![held]), mode).await.map(|()| None);
         }
-        let mut answer = match self.handle.call(Request::AckAndTake(held).into(), Duration::ZERO, mode).await {
+        let mut answer = match self.handle.call(Request::AckAndTake(held).into(), Duration::ZERO, mode).await
+        {
             // The owner is of release 0.1.6.
             Err(Error::InvalidOption { option: "shared", .. }) => {
                 return self.end(Request::Ack(vec![held]), mode).await.map(|()| None);
