@@ -71,6 +71,8 @@ pub(crate) struct Scan {
     offsets: Range<u64>,
     single_reads: u32,
     ahead: Option<Records>,
+    /// The next record, if it was read and put back.
+    returned: Option<Record>,
 }
 
 impl Scan {
@@ -78,7 +80,7 @@ impl Scan {
     pub(crate) fn new(log: &Log, offsets: Range<u64>) -> Scan {
         let present = log.offsets();
         let offsets = offsets.start.max(present.start)..offsets.end.min(present.end);
-        Scan { log: log.clone(), offsets, single_reads: 0, ahead: None }
+        Scan { log: log.clone(), offsets, single_reads: 0, ahead: None, returned: None }
     }
 
     pub(crate) fn next(&mut self) -> Result<Option<Scanned>> {
@@ -86,7 +88,7 @@ impl Scan {
             return Ok(None);
         }
         let offset = self.offsets.start;
-        let record = match self.read_ahead() {
+        let record = match self.returned.take().or_else(|| self.read_ahead()) {
             Some(record) => Some(record),
             None => record_at(&self.log, offset)?,
         };
@@ -248,6 +250,13 @@ impl RunReader {
             self.scan = Scan { offsets: self.scan.offsets, ..earlier.scan };
         }
         self
+    }
+
+    /// Makes the job that it has just read the next one again.
+    pub(crate) fn put_back(&mut self, job: StoredJob) {
+        self.ids.start = job.header.id;
+        self.scan.offsets.start = job.offset();
+        self.scan.returned = Some(job.record);
     }
 
     pub(crate) fn is_finished(&self) -> bool {

@@ -84,9 +84,17 @@ pub(crate) struct PushTime {
 impl PushTime {
     /// `None` if the job is lost.
     pub(crate) fn pushed_millis(&mut self, log: &Log, location: &Location) -> Result<Option<u64>> {
-        if self.id != Some(location.id()) {
-            self.millis = pushed_millis(log, location, &mut OffsetRanges::default())?;
-            self.id = Some(location.id());
+        self.or_read(location.id(), || pushed_millis(log, location, &mut OffsetRanges::default()))
+    }
+
+    pub(crate) fn or_read(
+        &mut self,
+        id: u64,
+        read: impl FnOnce() -> Result<Option<u64>>,
+    ) -> Result<Option<u64>> {
+        if self.id != Some(id) {
+            self.millis = read()?;
+            self.id = Some(id);
         }
         Ok(self.millis)
     }

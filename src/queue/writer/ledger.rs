@@ -107,6 +107,19 @@ impl Ledger {
         self.reader = Some(reader).filter(|reader| !reader.is_finished());
     }
 
+    /// When the first job of `run` was pushed. Its take then needs no second read.
+    pub(super) fn peek_pushed_millis(&mut self, run: &Run) -> Result<Option<u64>> {
+        let mut reader = self.reader_for_take(run);
+        let Some(job) = reader.next()? else { return Ok(None) };
+        let pushed_millis = job.header.pushed_millis;
+        if job.header.id == run.ids.start {
+            self.state.backlog.skip_to(job.header.id, job.offset());
+            reader.put_back(job);
+            self.keep_reader(reader);
+        }
+        Ok(Some(pushed_millis))
+    }
+
     pub(super) fn truncate_front(&mut self, front: u64) -> Result<()> {
         // A deleted store takes space while it is open.
         self.reader = None;

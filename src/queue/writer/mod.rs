@@ -48,6 +48,8 @@ use std::time::Duration;
 
 use super::request::Restated;
 use super::settings::Settings;
+use super::stored::read;
+use super::stored::state::Location;
 use super::stored::stats::{PushTime, QueueStats};
 use crate::error::Result;
 use crate::log::Log;
@@ -106,7 +108,12 @@ impl Writer {
 
     fn oldest_millis(&mut self) -> Result<Option<u64>> {
         let Some(oldest) = self.ledger.state().oldest_unfailed() else { return Ok(None) };
-        self.oldest.pushed_millis(&self.ledger.log, &oldest)
+        self.oldest.or_read(oldest.id(), || match &oldest {
+            Location::Backlog(run) => self.ledger.peek_pushed_millis(run),
+            Location::Tracked(job) => {
+                Ok(read::tracked_job(&self.ledger.log, job)?.map(|it| it.header.pushed_millis))
+            }
+        })
     }
 
     /// Does what follows each call. The call has taken effect, so a failure here is only logged.
