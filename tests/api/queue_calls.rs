@@ -214,6 +214,22 @@ fn a_running_job_names_its_process_and_its_start_while_many_others_pass() {
 }
 
 #[test]
+fn one_call_acknowledges_a_job_and_takes_the_next() {
+    both_kinds(QueueOptions::new(), |queue, disk| {
+        queue.push_batch(["first", "second", "third", "fourth"]).unwrap();
+        let second = take(queue).ack_and_take().unwrap().unwrap();
+        let durable = QueueOptions::new().disk(Arc::new(after(disk, Loss::LoseAll))).open(DIRECTORY).unwrap();
+        assert_eq!(durable.job(0).unwrap(), None);
+        let third = testkit::common::poll_to_end(second.ack_and_take_async()).0.unwrap().unwrap();
+        assert_eq!((&*third, third.attempts()), (&b"third"[..], 1));
+        queue.stop();
+        assert!(third.ack_and_take().unwrap().is_none());
+        let stats = queue.stats().unwrap();
+        assert_eq!([stats.waiting, stats.running], [1, 0]);
+    });
+}
+
+#[test]
 fn a_push_that_waits_at_the_limit_holds_up_no_plain_one() {
     both_kinds(QueueOptions::new().max_tracked_jobs(100), |queue, _| {
         let urgent = PushOptions::new().priority(1);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use stonelog::disk::sim::{Fault, FaultError, Operation, SimDisk};
-use stonelog::{Backups, Error, Queue, QueueStats, RestorePoint, WhenFull};
+use stonelog::{AutoRepair, Backups, Error, Queue, QueueStats, RestorePoint, WhenFull};
 use testkit::common::{self, killed, path, stores, take_apart};
 use testkit::dice::Dice;
 use testkit::{DIRECTORY, search};
@@ -85,6 +85,19 @@ fn a_damaged_record_costs_at_most_its_own_job() {
     }
 }
 
+/// Opens a copy of the queue. Returns that copy if the opening was refused.
+fn refuse_or_lose_nothing(disk: &SimDisk, repair: AutoRepair) -> Option<SimDisk> {
+    let disk = disk.fork();
+    match small(&disk, WhenFull::Refuse).max_attempts(2).auto_repair(repair).open(DIRECTORY) {
+        Err(Error::Damaged(_)) => return Some(disk),
+        opened => opened.unwrap().close().unwrap(),
+    }
+    let log = common::serve(&disk).unwrap();
+    let is_given_up = |offset: &u64| matches!(log.read(*offset), Err(Error::Lost { .. }));
+    assert_eq!(log.offsets().find(is_given_up), None, "{repair:?} has given up a record");
+    None
+}
+
 #[test]
 fn no_job_vanishes_in_silence() {
     let damage = random_damage();
@@ -128,7 +141,10 @@ fn random_damage() -> impl Fn(u64, Dice) {
         let probe = open(&disk.fork());
         let is_old_id = probe.push("a new job").unwrap() < JOBS;
         assert!(!is_old_id || probe.identity().unwrap() != identity, "a receiver would skip the new job");
+        let after_refusal =
+            refuse_or_lose_nothing(&disk, [AutoRepair::Never, AutoRepair::Lossless][(seed / 2 % 2) as usize]);
         let (found, stats) = finish(&disk);
+        assert!(after_refusal.is_none_or(|disk| finish(&disk).0 == found), "a refusal has changed the jobs");
         let missing = jobs.difference(&found).count() as u64;
         assert!(stats.lost >= missing || stats.uncounted_losses > 0, "{missing} missing: {stats:?}");
         assert!(missing <= 8, "{missing} jobs are more than one store has");

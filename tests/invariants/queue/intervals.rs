@@ -117,6 +117,7 @@ fn a_failed_write_or_sync_says_what_may_be_lost() {
         for error in [queue.push("late").unwrap_err(), queue.sync().unwrap_err(), queue.close().unwrap_err()]
         {
             let says_what = error.to_string().contains("since the last sync may be lost");
+            assert!(error.may_have_lost_calls(), "{error}");
             assert!(matches!(error, Error::Poisoned { .. }) && says_what, "{error}");
         }
         assert_eq!(after_a_power_cut(&disk), [0]);
@@ -144,6 +145,16 @@ fn a_backup_has_each_call_and_the_next_one_follows_a_power_cut() {
 
     let disk = after(&disk, Loss::LoseAll);
     let queue = with_interval(&disk, HOUR);
-    assert_eq!(queue.push_batch(["a"; 5]).unwrap(), 2..7);
-    assert_eq!(restored(&disk, "/second")[..4], [(0, 20), (1, 20), (2, 1), (3, 1)]);
+    let id = queue.push_batch(["a"; 2]).unwrap().start;
+    assert_eq!(restored(&disk, "/second"), [(0, 20), (1, 20), (id, 1), (id + 1, 1)]);
+}
+
+#[test]
+fn without_an_interval_a_failed_sync_takes_back_no_call() {
+    let disk = disk(1);
+    let queue = open(&disk);
+    disk.inject(Fault::Error { operation: Operation::Sync, nth: 1, error: FaultError::Io });
+    for error in [queue.push("fails").unwrap_err(), queue.push("late").unwrap_err()] {
+        assert!(!error.may_have_lost_calls(), "{error}");
+    }
 }

@@ -9,6 +9,7 @@ mod damage;
 mod fairness;
 mod holds;
 mod identity;
+mod ids;
 mod intervals;
 mod keys;
 mod limit;
@@ -16,6 +17,7 @@ mod model;
 mod priorities;
 mod processes;
 mod progress;
+mod refusals;
 mod reminders;
 mod repairs;
 mod restores;
@@ -102,6 +104,13 @@ fn drain(queue: &Queue) -> Vec<u64> {
         job.ack().unwrap();
     }
     ids
+}
+
+/// Only this error tells the next id without a push, for which a full queue has no room.
+fn next_id(queue: &Queue) -> u64 {
+    let text = queue.cancel([u64::MAX]).unwrap_err().to_string();
+    let (_, rest) = text.split_once("gets the id ").unwrap();
+    rest.split('.').next().unwrap().parse().unwrap()
 }
 
 fn failed_ids(queue: &Queue) -> Vec<u64> {

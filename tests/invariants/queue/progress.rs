@@ -137,6 +137,11 @@ impl Run {
         let options = self.any_options(&disk);
         self.measured = Measured::on(disk, Background::Inline);
         self.queue = options.disk(Arc::new(self.measured.clone())).open(DIRECTORY).unwrap();
+        if self.has_intervals {
+            let next_id = super::next_id(&self.queue);
+            assert!(next_id >= self.next_id, "the id {next_id} would be given out twice");
+            self.next_id = next_id;
+        }
     }
 
     fn step(&mut self) {

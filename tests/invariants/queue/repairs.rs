@@ -2,6 +2,8 @@
 //!
 //! The judge drains the queue. Each way to look at the jobs must agree with that, and with the calls' results.
 
+mod bits;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;

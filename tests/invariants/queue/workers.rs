@@ -299,3 +299,12 @@ fn bad_input_names_its_cause_and_loses_nothing() {
     }
     assert_eq!(drain(&queue), [0, 1]);
 }
+
+#[test]
+fn single_takes_share_their_reads() {
+    let disk = disk(1);
+    let queue = open(&disk);
+    queue.push_batch((0..2000).map(|id| content(id, 128))).unwrap();
+    let reads = traced(&disk, Operation::Read, || assert_eq!(super::drain(&queue).len(), 2000)).len();
+    assert!(reads < 100, "{reads} reads");
+}

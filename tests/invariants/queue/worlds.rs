@@ -30,6 +30,8 @@ struct Plan {
     has_all_calls: bool,
     /// Whether pushes have priorities, keys and long delays.
     has_options: bool,
+    /// Whether workers also call `ack_and_take`.
+    combines_calls: bool,
     durability: Durability,
 }
 
@@ -41,6 +43,7 @@ impl Plan {
             longest_job: [6000, 2000, MIB / 16, 20, 300][(seed % 5) as usize],
             has_all_calls: (seed % 7).is_multiple_of(2),
             has_options: false,
+            combines_calls: true,
             durability: Durability::Always,
         }
     }
@@ -228,6 +231,10 @@ impl World {
             [1, _] => Vec::from_iter(self.queue.take(Duration::ZERO).unwrap()),
             [jobs, bytes] => self.queue.take_batch(jobs, bytes, Duration::ZERO).unwrap(),
         };
+        self.check_taken(taken, limits, borrows);
+    }
+
+    fn check_taken(&mut self, taken: Vec<Job>, limits: [usize; 2], borrows: bool) {
         let found: Vec<_> = taken.iter().map(|job| (job.id(), job.attempts(), job.len())).collect();
         assert_eq!(found, self.model.take(self.disk().now_millis(), limits, borrows));
         for job in taken {
@@ -250,6 +257,9 @@ impl World {
             let others: Vec<Job> = (0..self.dice.roll(12)).filter_map(|_| self.any_held()).collect();
             others.iter().for_each(|job| assert!(self.model.jobs.remove(&job.id()).is_some()));
             self.queue.ack_batch(others.into_iter().chain([job])).unwrap();
+        } else if self.plan.combines_calls && self.varies(4) {
+            let next = Vec::from_iter(job.ack_and_take().unwrap());
+            self.check_taken(next, [1, usize::MAX], false);
         } else {
             job.ack().unwrap();
         }
@@ -350,6 +360,11 @@ impl World {
         // The closed queue would keep deleted files open.
         self.queue = super::open(&disk(0));
         self.queue = self.plan.open(&self.measured);
+        // A full disk can keep the queue from releasing its reserved ids.
+        let next_id = super::next_id(&self.queue);
+        let may_skip = self.plan.durability != Durability::Always && self.is_disk_limited;
+        assert!(next_id == self.model.next_id || may_skip && next_id > self.model.next_id, "{next_id}");
+        self.model.next_id = next_id;
     }
 
     /// Finishes all jobs, with no more space than the run had.

@@ -26,7 +26,7 @@ fn any_call(machine: &Machine, queue: &Queue) -> stonelog::Result<()> {
         10 if id < 5 => queue.clear().map(drop),
         11 => queue.push_with("keyed", &crate::queue::keyed([id as u8]).priority(1).delay(moment)).map(drop),
         12 => queue.run_now([id]).and(queue.id_of_key(&[id as u8])).and(queue.settings()).map(drop),
-        13 => queue.take(moment)?.map_or(Ok(()), |job| queue.ack_and_take(job).map(drop)),
+        13 => queue.take(moment)?.map_or(Ok(()), |job| job.ack_and_take().map(drop)),
         14 => queue.take(moment)?.map_or(Ok(()), |job| queue.time_out(job)),
         15 => queue.supervise(id).and(queue.seize_late(id)).map(drop),
         16 => machine.finish(queue.wait_for_job(moment)).map(drop),

@@ -188,9 +188,7 @@ impl Program {
         let ids: Vec<u64> = jobs.iter().map(Job::id).collect();
         let sets_aside = self.judge.borrow().has_operator && self.machine.roll(2) == 0;
         if !sets_aside && self.machine.roll(3) > 0 {
-            self.judge.borrow_mut().unfinished.retain(|id| !ids.contains(id));
-            self.queue.ack_batch_async(jobs).await.unwrap();
-            return self.judge.borrow_mut().finished.extend(ids);
+            return self.finish(jobs).await;
         }
         self.judge.borrow_mut().holders.retain(|id, _| !ids.contains(id));
         // Any second job is dropped.
@@ -198,6 +196,23 @@ impl Program {
             Some(job) if sets_aside => job.set_aside_async("for the operator").await.unwrap(),
             Some(job) => job.fail_async("on purpose").await.unwrap(),
             None => {}
+        }
+    }
+
+    async fn finish(&self, mut jobs: Vec<Job>) {
+        loop {
+            let ids: Vec<u64> = jobs.iter().map(Job::id).collect();
+            self.judge.borrow_mut().unfinished.retain(|id| !ids.contains(id));
+            let combines_calls = self.judge.borrow().has_options && jobs.len() == 1;
+            let next = if combines_calls {
+                jobs.remove(0).ack_and_take_async().await.unwrap()
+            } else {
+                self.queue.ack_batch_async(jobs).await.map(|()| None).unwrap()
+            };
+            self.judge.borrow_mut().finished.extend(ids);
+            let Some(job) = next else { return };
+            self.judge.borrow_mut().note_take(&self.machine, self.process, &job);
+            jobs = vec![job];
         }
     }
 }

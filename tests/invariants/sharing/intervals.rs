@@ -5,12 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stonelog::disk::sim::{Fault, FaultError, Loss, Operation};
-use stonelog::internals::QueueInternals;
 use stonelog::{Durability, Error, JobInfo, Queue, QueueOptions};
 use testkit::DIRECTORY;
-use testkit::common::after;
+use testkit::common::{self, after};
 
-use super::machine::Machine;
+use super::machine::{Machine, poll};
 use crate::queue::{push_key, take};
 
 pub fn with_interval(millis: Option<u64>) -> QueueOptions {
@@ -49,7 +48,7 @@ pub fn fail_in_silence(machine: &Machine) {
 }
 
 pub fn is_loss(error: &Error) -> bool {
-    matches!(error, Error::Io { .. }) && error.to_string().contains("since the last sync may be lost")
+    matches!(error, Error::Io { .. }) && error.may_have_lost_calls()
 }
 
 #[test]
@@ -101,9 +100,9 @@ fn a_retry_keeps_its_sync_and_a_close_brings_one() {
     slow.push_batch(["first", "second", "third"]).unwrap();
     let first = take(&slow);
     take(&slow).fail("once").unwrap();
-    let retry = slow.ack_and_take(first).unwrap().unwrap();
+    let retry = first.ack_and_take().unwrap().unwrap();
     assert_eq!(jobs_after_a_power_cut(&machine)[0].attempts, 2);
-    let third = slow.ack_and_take(retry).unwrap().unwrap();
+    let third = retry.ack_and_take().unwrap().unwrap();
     third.ack().unwrap();
     assert_eq!(durable_ids(&machine), [1, 2]);
     slow.close().unwrap();
@@ -123,11 +122,12 @@ fn each_opening_with_unsynced_calls_learns_of_a_loss() {
         fail(&machine);
         machine.pass(5000);
         assert!(is_loss(&pusher.push("refused").unwrap_err()));
-        assert_eq!(pusher.push("next").unwrap(), 1);
+        let next = pusher.push("next").unwrap();
+        assert!(next > 2, "a lost job had the id {next}");
         assert!(is_loss(&pusher.sync().unwrap_err()));
         assert!(is_loss(&closer.close().unwrap_err()));
         [pusher, synced, usual].iter().for_each(|queue| queue.sync().unwrap());
-        assert_eq!(durable_ids(&machine), [0, 1]);
+        assert_eq!(durable_ids(&machine), [0, next]);
     }
 }
 
@@ -151,26 +151,53 @@ fn a_kill_and_a_frozen_owner_are_no_loss() {
     machine.pass(20_000);
     let job = take(&client);
     machine.kill(0);
-    client.push("second").unwrap();
+    let second = client.push("second").unwrap();
     job.ack().unwrap();
     client.sync().unwrap();
-    assert_eq!(durable_ids(&machine), [1]);
+    assert_eq!(durable_ids(&machine), [second]);
+}
+
+#[test]
+fn an_id_is_reserved_before_a_worker_with_an_interval_sees_it() {
+    let (machine, [owner, worker]) = open([None, Some(60_000)]);
+    let mut push = Box::pin(owner.push_async("waits for its sync"));
+    assert!(poll(push.as_mut()).is_pending());
+    let seen = take(&worker);
+    let disk = after(&machine.state().disk, Loss::LoseAll);
+    let restarted = QueueOptions::new().disk(Arc::new(disk)).open(DIRECTORY).unwrap();
+    assert!(restarted.push("new").unwrap() > seen.id());
+}
+
+#[test]
+fn a_worker_that_only_acknowledges_and_takes_learns_of_a_loss() {
+    let (machine, [_owner, worker]) = open([None, Some(100)]);
+    worker.push_batch(["first", "second"]).unwrap();
+    let first = take(&worker);
+    worker.sync().unwrap();
+    worker.push("lost").unwrap();
+    fail_next_sync(&machine);
+    machine.pass(5000);
+    assert!(first.ack_and_take().unwrap().is_none());
+    assert!(is_loss(&worker.take(Duration::ZERO).unwrap_err()));
+    assert_eq!(&*take(&worker), b"second");
 }
 
 #[test]
 fn a_late_acknowledgement_does_not_end_the_next_job_with_its_id() {
-    for fail in [fail_next_sync, fail_in_silence] {
-        let (machine, [_owner, worker, usual]) = open([None, Some(100), None]);
-        worker.push("lost").unwrap();
-        let lost = take(&worker);
-        machine.freeze(1, u64::MAX);
-        fail(&machine);
-        machine.pass(5000);
-        assert_eq!(usual.push("news").unwrap(), lost.id());
-        machine.freeze(1, 0);
-        assert!(matches!(lost.ack(), Err(Error::JobExpired { .. })));
-        assert_eq!(&*take(&usual), b"news");
-    }
+    let (machine, [_owner, worker, usual]) = open([None, Some(100), None]);
+    worker.push("lost").unwrap();
+    let lost = take(&worker);
+    machine.freeze(1, u64::MAX);
+    machine.kill(0);
+    // An owner of release 0.1.8 reserves no ids.
+    let disk = after(&machine.state().disk, Loss::LoseAll);
+    common::open(&disk).remove_meta("queue/reserved-ids").unwrap();
+    machine.state().disk = disk;
+    machine.pass(5000);
+    assert_eq!(usual.push("news").unwrap(), lost.id());
+    machine.freeze(1, 0);
+    assert!(matches!(lost.ack(), Err(Error::JobExpired { .. })));
+    assert_eq!(&*take(&usual), b"news");
 }
 
 /// The ids in the part of the next greeting that each release reads.

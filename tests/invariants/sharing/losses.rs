@@ -1,6 +1,6 @@
 //! Random openings, with and without intervals, meet kills, freezes, failed syncs and power cuts.
 //!
-//! Ids can be used again here, so the judge knows each job by a tag in its bytes. A call is *promised* if its
+//! The judge knows each job by a tag in its bytes, and no id may ever have two tags. A call is *promised* if its
 //! opening has the default, if a `sync` has succeeded, or if its interval has passed. Only a failed sync or a
 //! power cut takes back any other call, and after a failed sync its opening hears of that.
 
@@ -40,7 +40,7 @@ struct Seen {
     errors: u64,
     lost: u64,
     repeated: u64,
-    reused_ids: u64,
+    skipped_blocks: u64,
     undone_by_power_cut: u64,
 }
 
@@ -50,8 +50,8 @@ struct World<'a> {
     next_tag: u64,
     pushes: BTreeMap<u64, Call>,
     acks: BTreeMap<u64, Call>,
-    /// The tag that each id has last had, and whether an opening with the default has seen that.
-    tags: BTreeMap<u64, (u64, bool)>,
+    /// By id.
+    tags: BTreeMap<u64, u64>,
     seen: &'a mut Seen,
 }
 
@@ -84,7 +84,8 @@ impl World<'_> {
         match self.machine.roll(40) {
             0..=11 => self.push(process),
             12..=20 => self.take(process),
-            21..=29 => self.ack(process),
+            21..=26 => self.ack(process),
+            27..=29 => self.end(process, Job::ack_and_take),
             30 | 31 => self.sync(process),
             32..=34 => self.pass([5, 100, 2000][self.machine.roll(3) as usize]),
             35 | 36 => self.check_power_cut(),
@@ -100,15 +101,10 @@ impl World<'_> {
         Call { process, due_millis, is_promised: interval.is_none(), is_at_risk: false }
     }
 
-    fn note_id(&mut self, process: usize, id: u64, tag: u64) {
-        let is_default = self.processes[&process].interval.is_none();
-        let (earlier, is_durable) = self.tags.entry(id).or_insert((tag, false));
-        if *earlier != tag {
-            assert!(!*is_durable && self.pushes[earlier].is_at_risk, "tag {tag} has the id of {earlier}");
-            self.seen.reused_ids += 1;
-        }
-        *earlier = tag;
-        *is_durable |= is_default;
+    fn note_id(&mut self, id: u64, tag: u64) {
+        let is_after_gap = self.tags.last_key_value().is_some_and(|(last, _)| id > last + 1000);
+        self.seen.skipped_blocks += u64::from(is_after_gap);
+        assert_eq!(*self.tags.entry(id).or_insert(tag), tag, "two jobs have the id {id}");
     }
 
     fn hear(&mut self, process: usize, error: &Error) {
@@ -122,21 +118,23 @@ impl World<'_> {
         match self.processes[&process].queue.push(tag.to_le_bytes()) {
             Ok(id) => {
                 self.pushes.insert(tag, self.answered(process));
-                self.note_id(process, id, tag);
+                self.note_id(id, tag);
             }
             Err(error) => self.hear(process, &error),
         }
     }
 
     fn take(&mut self, process: usize) {
-        let job = match self.processes[&process].queue.take(Duration::ZERO) {
-            Ok(Some(job)) => job,
-            Ok(None) => return,
-            Err(error) => return self.hear(process, &error),
-        };
+        match self.processes[&process].queue.take(Duration::ZERO) {
+            Ok(job) => job.into_iter().for_each(|job| self.note_take(process, job)),
+            Err(error) => self.hear(process, &error),
+        }
+    }
+
+    fn note_take(&mut self, process: usize, job: Job) {
         let tag = tag_of(&job);
         assert!(self.pushes.contains_key(&tag), "a push that has failed has stored tag {tag}");
-        self.note_id(process, job.id(), tag);
+        self.note_id(job.id(), tag);
         let mut held = self.processes.values().flat_map(|it| &it.jobs);
         assert!(held.all(|(other, is_at_risk)| *is_at_risk || tag_of(other) != tag), "two have tag {tag}");
         if let Some(ack) = self.acks.get(&tag) {
@@ -147,14 +145,19 @@ impl World<'_> {
     }
 
     fn ack(&mut self, process: usize) {
+        self.end(process, |job| job.ack().map(|()| None));
+    }
+
+    fn end(&mut self, process: usize, ack: fn(Job) -> stonelog::Result<Option<Job>>) {
         let Some((job, is_at_risk)) = self.processes.get_mut(&process).unwrap().jobs.pop() else { return };
         let tag = tag_of(&job);
-        let call = match job.ack() {
-            Ok(()) => self.answered(process),
+        let next = match ack(job) {
+            Ok(next) => next,
             Err(Error::JobExpired { .. }) if is_at_risk => return,
             Err(error) => panic!("{error}"),
         };
-        self.acks.insert(tag, call);
+        self.acks.insert(tag, self.answered(process));
+        next.into_iter().for_each(|job| self.note_take(process, job));
     }
 
     fn calls(&mut self) -> impl Iterator<Item = &mut Call> {
@@ -268,10 +271,10 @@ fn only_unpromised_calls_are_lost_and_their_openings_hear_of_it() {
         world.finish();
     });
     println!("{seen:?}");
-    let Seen { errors, lost, repeated, reused_ids, undone_by_power_cut } = seen;
+    let Seen { errors, lost, repeated, skipped_blocks, undone_by_power_cut } = seen;
     if search::has_fixed_seeds() {
         assert!(
-            [errors, lost, repeated, reused_ids, undone_by_power_cut].iter().all(|it| *it > 5),
+            [errors, lost, repeated, skipped_blocks, undone_by_power_cut].iter().all(|it| *it > 5),
             "{seen:?}"
         );
     }

@@ -69,7 +69,7 @@ fn one_call_that_acknowledges_and_takes_skips_and_charges_no_job() {
         for id in 0..3 {
             let job = next.unwrap();
             assert_eq!((job.id(), job.attempts()), (id, 1));
-            next = worker.ack_and_take(job).unwrap();
+            next = job.ack_and_take().unwrap();
         }
         assert!(next.is_none() && other.jobs(None).next().is_none());
     });

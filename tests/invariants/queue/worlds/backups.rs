@@ -299,6 +299,8 @@ fn check_between(before: &Model, after: &Model, found: &Found) {
 
 fn run(seed: u64, warnings: &dyn Fn() -> usize, seen: &mut Seen) {
     let plan = if seed % 4 == 3 { Plan::of(seed) } else { Plan::with_options(seed) };
+    // Such a call has the same records as two, so a backup sees no difference.
+    let plan = Plan { combines_calls: false, ..plan };
     let hold = [Some(64 * MIB), None, Some(MIB / 4), Some(64 * MIB)][(seed / 2 % 4) as usize];
     let keep = if seed % 3 == 1 { 4 * MINUTE } else { Duration::MAX };
     println!("seed {seed}: {plan:?}, hold {hold:?}, keep {keep:?}");

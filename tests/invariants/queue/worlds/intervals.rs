@@ -1,18 +1,20 @@
 //! The random calls of `worlds`, on a queue that syncs at an interval.
 //!
 //! A kill must keep each call. A power cut must keep the calls up to some point, which is not before the last
-//! sync, nor further back than the interval. That also holds if it comes during the restart after a kill.
+//! sync, nor further back than the interval. That also holds if it comes during the restart after a kill. No
+//! crash may free an id that a push has returned.
 
 use std::time::Duration;
 
+use stonelog::Durability;
 use stonelog::disk::sim::{Loss, SimDisk};
 use stonelog::disk::{Background, Disk};
-use stonelog::{Durability, Queue};
 use testkit::common::{after, killed};
 use testkit::{losses, search};
 
 use super::{LONGEST_DELAY_MILLIS, Plan, World};
 use crate::queue::model::{self, Model};
+use crate::queue::next_id;
 use crate::size_limit::Measured;
 
 const INTERVAL_MILLIS: u64 = 3000;
@@ -37,13 +39,6 @@ struct Search<'a> {
     world: World,
     unsynced: Vec<Step>,
     seen: &'a mut Seen,
-}
-
-/// Only this error tells the next id without a push, for which a full queue has no room.
-fn next_id(queue: &Queue) -> u64 {
-    let text = queue.cancel([u64::MAX]).unwrap_err().to_string();
-    let (_, rest) = text.split_once("gets the id ").unwrap();
-    rest.split('.').next().unwrap().parse().unwrap()
 }
 
 impl Search<'_> {
@@ -123,6 +118,7 @@ impl Search<'_> {
         if self.world.dice.roll(3) == 0 {
             let (disk, model) = survivors.swap_remove(self.world.dice.roll(survivors.len() as u64) as usize);
             self.world.go_on_with(disk, model, true);
+            self.world.model.next_id = next_id(&self.world.queue);
             self.unsynced.clear();
         }
     }
@@ -137,12 +133,9 @@ impl Search<'_> {
         disk.set_now_millis(disk.now_millis() + LONGEST_DELAY_MILLIS);
         let queue = self.world.plan.open(&Measured::on(disk.fork(), Background::Inline));
         let next_id = next_id(&queue);
+        assert!(next_id >= last.before.next_id, "the id {next_id} would be given out twice");
         let found = model::empty(&queue, self.world.plan.max_attempts);
-        let fit =
-            |step: &Step| match step.before.try_judge(&step.after, &found, may_undo, disk.now_millis())? {
-                model if model.next_id == next_id => Ok(model),
-                model => Err(format!("the next id is {next_id}, not {}", model.next_id)),
-            };
+        let fit = |step: &Step| step.before.try_judge(&step.after, &found, may_undo, disk.now_millis());
         self.seen.crashes += 1;
         fit(last).unwrap_or_else(|why| {
             assert!(may_undo, "a kill has taken back a call: {why}");

@@ -82,14 +82,7 @@ fn each_waiting_call_fails_with_the_cause() {
         for (number, mishap) in mishaps.into_iter().enumerate() {
             for kind in ["owner", "client", "unshared"] {
                 let options = patient().shared(kind != "unshared");
-                // An unshared queue goes on in a directory that has moved.
-                if (kind, number) != ("unshared", 3) {
-                    cases.push((
-                        options.open(directory(kind, number)).unwrap(),
-                        directory(kind, number),
-                        mishap,
-                    ));
-                }
+                cases.push((options.open(directory(kind, number)).unwrap(), directory(kind, number), mishap));
             }
         }
         let full = QueueOptions::new().max_bytes(1 << 20, WhenFull::Wait(Duration::MAX));
@@ -172,9 +165,28 @@ fn neither_a_move_nor_a_lost_manifest_is_a_deletion() {
 
         let unshared = Queue::open(place.join("unshared")).unwrap();
         move_away(&place.join("unshared"));
-        let _other = Queue::open(place.join("unshared")).unwrap();
         assert!(unshared.push_with("job", &once).unwrap().is_new);
     });
+}
+
+#[test]
+fn an_unshared_queue_notices_a_replacement_but_no_changed_link() {
+    let place = tempfile::tempdir().unwrap();
+    let [link, first, second] = ["link", "first", "second"].map(|name| place.path().join(name));
+    [&first, &second].into_iter().for_each(|folder| fs::create_dir(folder).unwrap());
+    symlink(&first, &link).unwrap();
+    let queue = Queue::open(link.join("queue")).unwrap();
+    // A push with a key looks at the directory at once.
+    let push = || queue.push_with("job", &PushOptions::new().key("once"));
+    fs::remove_file(&link).unwrap();
+    symlink(&second, &link).unwrap();
+    drop(Queue::open(link.join("queue")).unwrap());
+    assert!(push().unwrap().is_new);
+
+    move_away(&first.join("queue"));
+    drop(Queue::open(first.join("queue")).unwrap());
+    assert_gone(push(), &first.join("queue"));
+    assert_gone(queue.stats(), &first.join("queue"));
 }
 
 #[test]
