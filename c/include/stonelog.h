@@ -102,6 +102,10 @@ int stonelog_error_errno(const stonelog_error *error);
  * STONELOG_ERR_REMOVED. It is -1 if the error does not say that. */
 int64_t stonelog_error_next_offset(const stonelog_error *error);
 
+/* Whether a failed write or sync may have taken back earlier calls of a queue with an interval:
+ * those since its last sync. */
+bool stonelog_error_may_have_lost_calls(const stonelog_error *error);
+
 void stonelog_error_free(stonelog_error *error);
 
 /* ---- Warnings -------------------------------------------------------------------------------- */
@@ -136,10 +140,11 @@ typedef struct stonelog_options stonelog_options;
 /* A queue does not store these two. They hold for one handle, also in a forked child. */
 #define STONELOG_OPT_DURABILITY 101       /* STONELOG_DURABILITY_ALWAYS */
 #define STONELOG_OPT_SYNC_INTERVAL_MS 102 /* STONELOG_DURABILITY_INTERVAL needs it */
+/* It is not stored either, so each process of a shared queue must set it. */
+#define STONELOG_OPT_AUTO_REPAIR 103 /* STONELOG_REPAIR_NEVER; for a queue, ..._ACCEPT_LOSS */
 
 /* For logs. */
 #define STONELOG_OPT_READ_ONLY 100        /* a switch: take no lock, and create nothing; 0 */
-#define STONELOG_OPT_AUTO_REPAIR 103      /* STONELOG_REPAIR_NEVER */
 #define STONELOG_OPT_SEGMENT_BYTES 104    /* the size of a file, from 4 KiB to 16 GiB; 64 MiB */
 #define STONELOG_OPT_MAX_RECORD_BYTES 105 /* below 256 MiB; 16 MiB */
 #define STONELOG_OPT_SAVE_SPACE 106       /* a switch: reserve little disk space in advance; 0 */
@@ -156,15 +161,15 @@ typedef struct stonelog_options stonelog_options;
 #define STONELOG_OPT_WRITE_THROUGH 113
 
 /* With an interval, the calls of a queue survive the kill of any process. A power cut takes back
- * those of the last interval, and new jobs can then get the same ids. So can a failed sync. A
- * shared queue then gives STONELOG_ERR_IO once to a push or a take, and once to a sync or the
- * close. Another gives STONELOG_ERR_POISONED. The message says what may be lost. */
+ * those of the last interval, and so can a failed sync. A shared queue then gives STONELOG_ERR_IO
+ * once to a push or a take, and once to a sync or the close. Another gives STONELOG_ERR_POISONED.
+ * stonelog_error_may_have_lost_calls recognises both. Ids have gaps after a crash. */
 #define STONELOG_DURABILITY_ALWAYS 10   /* a call returns when its change is on the disk */
 #define STONELOG_DURABILITY_INTERVAL 11 /* a background thread syncs it later */
 #define STONELOG_DURABILITY_MANUAL 12   /* you call stonelog_log_sync; not for a queue */
 
-#define STONELOG_REPAIR_NEVER 20       /* opening a damaged log fails */
-#define STONELOG_REPAIR_LOSSLESS 21    /* it repairs the log, if that loses nothing */
+#define STONELOG_REPAIR_NEVER 20       /* opening a damaged log or queue fails */
+#define STONELOG_REPAIR_LOSSLESS 21    /* it repairs the files, if that loses nothing */
 #define STONELOG_REPAIR_ACCEPT_LOSS 22 /* it keeps the intact records, and gives up the rest */
 
 /* For queues. A shared queue stores those from MAX_BYTES on, except FULL_TIMEOUT_MS. An omitted one
@@ -354,7 +359,8 @@ void stonelog_consumer_free(stonelog_consumer *consumer);
 /* Threads may share a queue. It hands out each job until a worker acknowledges it. */
 typedef struct stonelog_queue stonelog_queue;
 
-/* Opens or creates a queue in a directory. A damaged queue repairs itself, and counts the loss.
+/* Opens or creates a queue in a directory. A damaged queue goes on, and counts the loss. If it
+ * is too damaged to open, it repairs itself, as far as STONELOG_OPT_AUTO_REPAIR allows that.
  *
  * If its jobs do not fit a new MAX_BYTES, the result is STONELOG_ERR_INVALID. Then open it without
  * that option, cancel some of the oldest jobs, free it, and try again. device.c does that. */
@@ -451,6 +457,11 @@ int stonelog_job_get(const stonelog_job *job, uint64_t *id, uint32_t *attempts, 
 /* After STONELOG_OK, the job never comes again, unless a power cut or a failed sync takes back an
  * interval. It also works if the queue or the disk is full. */
 int stonelog_job_ack(stonelog_job *job, stonelog_error **error);
+
+/* The same, and it takes the next job if one is ready now. In a shared queue, that saves a round
+ * trip. STONELOG_NONE means that `job` is acknowledged, and that there is no next one: call
+ * stonelog_queue_take then. You still free `job`. */
+int stonelog_job_ack_and_take(stonelog_job *job, stonelog_job **next, stonelog_error **error);
 
 /* The job comes again after its backoff, or is set aside after its last attempt. The reason may be
  * NULL. The queue keeps its first 1,000 bytes, and stonelog_list_next gives them. */

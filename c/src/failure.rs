@@ -125,6 +125,11 @@ extern "C" fn stonelog_error_next_offset(error: Option<&Error>) -> i64 {
 }
 
 #[unsafe(no_mangle)]
+extern "C" fn stonelog_error_may_have_lost_calls(error: Option<&Error>) -> bool {
+    error.and_then(|error| error.cause.as_ref()).is_some_and(stonelog::Error::may_have_lost_calls)
+}
+
+#[unsafe(no_mangle)]
 extern "C" fn stonelog_error_free(error: Option<Box<Error>>) {
     drop(error);
 }

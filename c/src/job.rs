@@ -23,14 +23,8 @@ pub struct Job {
 }
 
 impl Job {
-    fn new(job: stonelog::Job, queue: &Queue) -> Job {
-        Job {
-            queue: queue.id,
-            id: job.id(),
-            attempts: job.attempts(),
-            data: job.to_vec(),
-            running: Some(job),
-        }
+    fn new(job: stonelog::Job, queue: QueueId) -> Job {
+        Job { queue, id: job.id(), attempts: job.attempts(), data: job.to_vec(), running: Some(job) }
     }
 
     fn misuse(&self, what: &str) -> Failure {
@@ -75,7 +69,7 @@ unsafe fn fill_batch(
     count.set(taken.len());
     for (index, job) in taken.into_iter().enumerate() {
         // SAFETY: the index is below `max_jobs`.
-        unsafe { jobs.set_element(index, Box::new(Job::new(job, queue))) };
+        unsafe { jobs.set_element(index, Box::new(Job::new(job, queue.id))) };
     }
     Ok(())
 }
@@ -110,7 +104,7 @@ extern "C" fn stonelog_queue_take(
         job.create("job", || {
             let queue = required(queue, "queue")?;
             let taken = queue.inner.take(timeout(timeout_ms)?)?.ok_or_else(|| no_job(queue))?;
-            Ok(Job::new(taken, queue))
+            Ok(Job::new(taken, queue.id))
         })
     })
 }
@@ -182,6 +176,21 @@ extern "C" fn stonelog_job_get(
 #[unsafe(no_mangle)]
 extern "C" fn stonelog_job_ack(job: Option<&mut Job>, error: Out<Box<Error>>) -> c_int {
     call(error, || Ok(required(job, "job")?.end()?.ack()?))
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn stonelog_job_ack_and_take(
+    job: Option<&mut Job>,
+    next: Out<Box<Job>>,
+    error: Out<Box<Error>>,
+) -> c_int {
+    call(error, || {
+        next.create("next", || {
+            let job = required(job, "job")?;
+            let taken = job.end()?.ack_and_take()?.ok_or(Failure::NothingThere)?;
+            Ok(Job::new(taken, job.queue))
+        })
+    })
 }
 
 #[unsafe(no_mangle)]

@@ -51,6 +51,7 @@ pub fn of_queue(given: &mut Options) -> Result<QueueOptions> {
         .with(QueueOptions::lock_timeout, given.take_time(OPT_LOCK_TIMEOUT_MS)?)
         .with(QueueOptions::file_mode, file_mode(given)?)
         .with(QueueOptions::durability, durability_of_queue(given)?)
+        .with(QueueOptions::auto_repair, auto_repair(given)?)
         .with(QueueOptions::shared, given.take_switch(OPT_SHARED)?)
         .with(QueueOptions::max_attempts, given.take_u32(OPT_MAX_ATTEMPTS)?)
         .with(QueueOptions::time_limit, given.take_time(OPT_TIME_LIMIT_MS)?)
@@ -210,6 +211,7 @@ mod tests {
             (&[(OPT_DURABILITY, DURABILITY_ALWAYS)], new()),
             (&interval, new().durability(Durability::Interval(7 * MS))),
             (&[(OPT_SHARED, 1)], new().shared(true)),
+            (&[(OPT_AUTO_REPAIR, REPAIR_NEVER)], new().auto_repair(AutoRepair::Never)),
             (&[(OPT_MAX_BYTES, UNLIMITED)], new().max_bytes(u64::MAX, WhenFull::Wait(Duration::MAX))),
             (&[size, (OPT_FULL_TIMEOUT_MS, 7)], new().max_bytes(9, WhenFull::Wait(7 * MS))),
             (&[size, (OPT_WHEN_FULL, FULL_REFUSE)], new().max_bytes(9, WhenFull::Refuse)),

@@ -85,12 +85,6 @@ impl Internals {
         sleep_on(py, first)
     }
 
-    fn ack_and_take(&self, py: Python<'_>, taken: &Taken, place: usize) -> PyResult<Taken> {
-        let job = taken.remove(place)?;
-        let next = self.queue.call(py, |_| job.ack_and_take())?;
-        Ok(Taken::new(Vec::from_iter(next)))
-    }
-
     fn step_back(&self, py: Python<'_>, steps_back: bool) -> PyResult<()> {
         self.queue.call(py, move |queue| queue.step_back(steps_back))
     }

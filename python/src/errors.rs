@@ -138,12 +138,10 @@ fn errno_of_library(error: &Error) -> Errno {
 fn of_library<'py>(py: Python<'py>, error: &Error) -> Exception<'py> {
     let message = &in_python_terms(&error.to_string());
     match error {
-        Error::Io { .. } | Error::NoSpace { .. } | Error::NoLog { .. } => {
-            of_disk(py, errno_of_library(error), message)
-        }
-        Error::Poisoned { .. } => {
+        Error::Io { .. } | Error::NoSpace { .. } | Error::NoLog { .. } | Error::Poisoned { .. } => {
             let exception = of_disk(py, errno_of_library(error), message)?;
-            exception.setattr("_is_poisoned", true)?;
+            exception.setattr("_is_poisoned", matches!(error, Error::Poisoned { .. }))?;
+            exception.setattr("may_have_lost_calls", error.may_have_lost_calls())?;
             Ok(exception)
         }
         Error::Damaged(damage) => {

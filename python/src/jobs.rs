@@ -38,6 +38,10 @@ impl Taken {
         Taken { places: Slot::new(jobs.into_iter().map(Some).collect(), HAS_ENDED) }
     }
 
+    fn of_next(job: Option<Job>) -> Taken {
+        Taken::new(Vec::from_iter(job))
+    }
+
     /// Removes the job in this place, or all for `None`, as far as they have not ended.
     pub fn remove_any(&self, place: Option<usize>) -> Result<Vec<Job>, Failure> {
         self.places.change(|places| match place {
@@ -98,6 +102,16 @@ impl Taken {
 
     fn start_ack(&self, place: usize) -> PyResult<Pending> {
         Ok(Pending::new(self.remove(place)?.ack_async()))
+    }
+
+    fn ack_and_take(&self, py: Python<'_>, place: usize) -> PyResult<Taken> {
+        let job = self.remove(place)?;
+        waiting(py, move || job.ack_and_take()).map(Taken::of_next)
+    }
+
+    fn start_ack_and_take(&self, place: usize) -> PyResult<Pending> {
+        let call = self.remove(place)?.ack_and_take_async();
+        Ok(Pending::new(async { call.await.map(Taken::of_next) }))
     }
 
     fn retry_after(&self, py: Python<'_>, place: usize, delay: Seconds) -> PyResult<()> {

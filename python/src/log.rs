@@ -60,6 +60,14 @@ struct Repaired {
     text: String,
 }
 
+pub fn auto_repair(repairs: bool, accepts_loss: bool) -> AutoRepair {
+    match (repairs, accepts_loss) {
+        (false, _) => AutoRepair::Never,
+        (true, false) => AutoRepair::Lossless,
+        (true, true) => AutoRepair::AcceptLoss,
+    }
+}
+
 /// Calls a builder's method only if there is a value for it.
 pub fn set<B, T>(builder: B, value: Option<T>, method: fn(B, T) -> B) -> B {
     match value {
@@ -75,11 +83,7 @@ impl Settings {
             f64::INFINITY => Durability::Manual,
             seconds => Durability::Interval(duration(seconds)),
         };
-        let auto_repair = match (self.repairs, self.accepts_loss) {
-            (false, _) => AutoRepair::Never,
-            (true, false) => AutoRepair::Lossless,
-            (true, true) => AutoRepair::AcceptLoss,
-        };
+        let auto_repair = auto_repair(self.repairs, self.accepts_loss);
         // Under a memory map, a bad sector would end the interpreter. Python gets a copy anyway.
         let mut options = Options::new().read_mode(ReadMode::Buffered).auto_repair(auto_repair);
         options = options.create_if_missing(self.create).durability(durability).retention(self.retention());

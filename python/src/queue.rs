@@ -15,7 +15,7 @@ use crate::calls::{Deadline, SLICE, blocking};
 use crate::errors::Failure;
 use crate::greenlets;
 use crate::jobs::{FailedJobs, Listing, Row, Taken, row, state_named};
-use crate::log::set;
+use crate::log::{auto_repair, set};
 use crate::pending::Pending;
 use crate::sleeping::sleep_on;
 use crate::slot::Slot;
@@ -43,6 +43,8 @@ struct Settings {
     max_tracked_jobs: Option<u64>,
     /// `None` syncs each call.
     interval: Option<Seconds>,
+    repairs: bool,
+    accepts_loss: bool,
     create: bool,
     shared: bool,
     lock_timeout: Seconds,
@@ -61,6 +63,7 @@ impl Settings {
         let mut options = with_size(QueueOptions::new().shared(self.shared), self.max_bytes, when_full);
         options = set(options, self.max_attempts, QueueOptions::max_attempts);
         options = set(options, self.max_tracked_jobs, QueueOptions::max_tracked_jobs)
+            .auto_repair(auto_repair(self.repairs, self.accepts_loss))
             .create_if_missing(self.create);
         if self.resets_max_attempts {
             options = options.default_max_attempts();

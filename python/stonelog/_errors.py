@@ -12,6 +12,8 @@ class Error(Exception):
 class DiskError(Error, OSError):
     """The disk is full, or has failed. After `errno.ENOSPC`, free some space and try again."""
 
+    may_have_lost_calls: bool = False
+    """Whether a queue with an interval may have lost the calls since its last sync."""
     _is_poisoned = False
 
 

@@ -42,7 +42,7 @@ class QueueInternals:
 
     def _ack_and_take(self, job: Job) -> Job | None:
         """Acknowledges a job, and takes the next one if there is any, in one call."""
-        return _jobs.only_job(self._internals.ack_and_take(job._taken, job._end()))
+        return job.ack_and_take()
 
     def _supervise(self, token: int) -> None:
         """Leaves the late jobs of this process to the supervisor that knows `token`, for 30 s."""

@@ -151,6 +151,17 @@ class Job:
         """Like `ack`. If the task is cancelled, the job may come again."""
         await finish(self._taken.start_ack(self._end()))
 
+    def ack_and_take(self) -> Job | None:
+        """Like `ack`, and returns the next job if one is ready now. It never waits for one.
+
+        In a shared queue, that needs one round trip instead of two. After `None`, call `take`.
+        """
+        return only_job(self._taken.ack_and_take(self._end()))
+
+    async def ack_and_take_async(self) -> Job | None:
+        """Like `ack_and_take`. If the task is cancelled, this job may come again."""
+        return only_job(await finish(self._taken.start_ack_and_take(self._end())))
+
     def fail(self, reason: Reason) -> None:
         """Gives the job back. It comes again after its backoff, unless this was its last attempt.
 

@@ -22,6 +22,7 @@ from ._arguments import Buffer, Directory, Duration
 from ._errors import ClosedError
 from ._internals import QueueInternals
 from ._jobs import Batch, FailedJob, Job, JobInfo, Pushed
+from ._log import _repair_settings
 from ._loops import Loop
 from ._tasks import finish
 
@@ -155,8 +156,12 @@ class Queue(QueueInternals):
         when_full: What a push does at those two: "wait" (the default), "refuse" or "drop_oldest".
         durability: With "always", a push or an acknowledgement is on the disk when it returns.
             With a duration, it survives the kill of any process, and is synced that much later. A
-            power cut can then take it back, and new jobs can get the same ids. This is not
+            power cut can then take it back, and ids have gaps after a crash. This is not
             stored: it holds only for this object, its copies and its forked children.
+        auto_repair: What to do if damage keeps the queue from opening. "accept_loss" repairs it,
+            and gives up what its files cannot restore. "lossless" repairs it only if that loses
+            nothing. Otherwise, and with "never", the opening raises `DamagedError`. This is not
+            stored either, so each process of a shared queue must pass it.
         create: With `False`, a missing queue raises `DiskError`, and nothing is created.
         lock_timeout: How long to wait while another process has the queue. `None` waits for ever.
             If the process that serves a shared queue is frozen, calls raise `UnansweredError`
@@ -178,6 +183,7 @@ class Queue(QueueInternals):
         | None = _OMITTED,
         max_tracked_jobs: int | _Omitted | None = _OMITTED,
         durability: Literal["always"] | Duration = "always",
+        auto_repair: Literal["never", "lossless", "accept_loss"] = "accept_loss",
         create: bool = True,
         lock_timeout: Duration | None = 0,
         file_mode: int | None = None,
@@ -189,6 +195,7 @@ class Queue(QueueInternals):
             "create": bool(create),
             "lock_timeout": check.as_timeout("lock_timeout", lock_timeout),
             "file_mode": check.as_optional_number("file_mode", file_mode, 32),
+            **_repair_settings(auto_repair, read_only=False),
         }
         if not isinstance(backoff, _Omitted):
             settings["backoff"] = _pauses(backoff)
@@ -215,6 +222,7 @@ class Queue(QueueInternals):
         self._queue = _native.Queue(self._directory, settings)
         self._internals = _native.Internals(self._queue)
         self._creates = bool(create)
+        self._auto_repair = auto_repair
         self._is_stopped = False
         self._shared_path = os.path.realpath(self._directory) if shared else None
         self._lock_timeout = lock_timeout
@@ -231,6 +239,8 @@ class Queue(QueueInternals):
                 "only a Queue with shared=True can be passed to another process"
             )
         state = self._shared_path, self._lock_timeout
+        if self._auto_repair != "accept_loss":
+            return (*state, self._creates, self._interval or "always", self._auto_repair)
         if self._interval is not None:
             # Release 0.1.7 takes it for a second `create`, which is true, and syncs each call.
             return (*state, self._creates, self._interval)
@@ -239,7 +249,7 @@ class Queue(QueueInternals):
 
     def __setstate__(self, state: tuple[Any, ...]) -> None:
         path, lock_timeout, *rest = state
-        given = dict(zip(("create", "durability"), rest))
+        given = dict(zip(("create", "durability", "auto_repair"), rest))
         Queue.__init__(self, path, shared=True, lock_timeout=lock_timeout, **given)
 
     def __copy__(self) -> Queue:
@@ -264,7 +274,7 @@ class Queue(QueueInternals):
     def sync(self) -> None:
         """Makes all earlier pushes and acknowledgements durable. "always" needs no such call.
 
-        If a failed sync has taken some back, it raises a `DiskError` that says what may be lost.
+        If a failed sync has taken some back, it raises a `DiskError` with `may_have_lost_calls`.
         """
         self._queue.sync()
 

@@ -200,6 +200,12 @@ def test_a_failed_sync_of_an_unshared_queue_says_what_may_be_lost(watched):
     assert done.returncode == 1 and "DiskError" in done.stderr and MAY_BE_LOST in done.stderr
 
 
+def test_another_error_of_the_disk_has_lost_no_calls():
+    with pytest.raises(DiskError) as missing:
+        Queue("missing", create=False, durability=HOUR)
+    assert not missing.value.may_have_lost_calls
+
+
 def test_a_push_and_a_sync_each_report_a_failed_sync_once(watched):
     with serving("queue"), Queue("queue", shared=True, durability=HOUR) as sender:
         sender.push(b"durable")
@@ -208,8 +214,9 @@ def test_a_push_and_a_sync_each_report_a_failed_sync_once(watched):
         fail_a_sync("queue")
         # After this answer, the sender knows of the failure.
         sender.stats()
-        with pytest.raises(DiskError, match=MAY_BE_LOST):
+        with pytest.raises(DiskError, match=MAY_BE_LOST) as refused:
             sender.push(b"refused")
+        assert pickle.loads(pickle.dumps(refused.value)).may_have_lost_calls
         sender.push(b"later")
         with pytest.raises(DiskError, match=MAY_BE_LOST):
             sender.sync()

@@ -164,6 +164,41 @@ def test_each_owner_knows_the_processes_that_have_jobs(process):
         assert queue.stats().taking_processes == 2
 
 
+def test_one_call_acknowledges_a_job_and_takes_the_next(queue):
+    queue.push_batch([b"a", b"b", b"c"])
+    with queue.take(0) as first:
+        second = first.ack_and_take()
+    third = asyncio.run(second.ack_and_take_async())
+    assert [(job.data, job.attempts) for job in (second, third)] == [(b"b", 1), (b"c", 1)]
+    with pytest.raises(stonelog.UsageError, match="already acknowledged"):
+        first.ack_and_take()
+    assert third.ack_and_take() is None
+    assert list(queue.jobs()) == []
+
+
+def test_a_queue_repairs_itself_only_as_far_as_it_may(shared):
+    with stonelog.Queue("damaged") as queue:
+        queue.push(b"kept")
+    os.remove("damaged/MANIFEST")
+    for auto_repair in ("never", "lossless"):
+        with pytest.raises(stonelog.DamagedError, match="log-repair"):
+            stonelog.Queue("damaged", shared=shared, auto_repair=auto_repair)
+    with pytest.raises(stonelog.UsageError, match="auto_repair"):
+        stonelog.Queue("damaged", shared=shared, auto_repair=False)
+    with stonelog.Queue("damaged", shared=shared) as queue:
+        assert queue.take(0).data == b"kept"
+
+
+@unix_only
+def test_a_pickle_of_a_queue_repairs_no_more_than_its_original():
+    with stonelog.Queue("damaged", shared=True, auto_repair="never") as queue:
+        queue.push(b"kept")
+        pickled = pickle.dumps(queue)
+    os.remove("damaged/MANIFEST")
+    with pytest.raises(stonelog.DamagedError):
+        pickle.loads(pickled)
+
+
 def test_a_wait_on_several_queues_takes_nothing(queue):
     with stonelog.Queue("other") as other:
         both = [other, queue]
@@ -172,7 +207,7 @@ def test_a_wait_on_several_queues_takes_nothing(queue):
         assert stonelog.Queue._wait_any(both) is queue
         first = queue.take(0)
         assert (first.id, first.attempts) == (0, 1)
-        assert queue._ack_and_take(queue._ack_and_take(first)) is None
+        assert first.ack_and_take().ack_and_take() is None
         threading.Timer(0.05, queue.stop).start()
         assert stonelog.Queue._wait_any(both) is None
 

@@ -8,8 +8,8 @@
  * failure or a crash, readings can come twice, so it skips the ids that it has for this identity.
  * SIGTERM or Ctrl-C stops the device, and the rest waits for its next start.
  *
- * To spare the flash, set STONELOG_DURABILITY_INTERVAL. Then call stonelog_queue_sync between the
- * borrow and the upload. Otherwise, a power cut gives ids that the receiver has to new readings.
+ * To spare the flash, set STONELOG_DURABILITY_INTERVAL. A power cut can then cost the newest
+ * readings, but no other reading gets their ids.
  */
 #define _POSIX_C_SOURCE 200809L
 

@@ -43,6 +43,52 @@ QUEUE_TEST(a_job_comes_until_it_ends) {
     stonelog_queue_free(queue);
 }
 
+QUEUE_TEST(one_call_acknowledges_a_job_and_takes_the_next) {
+    stonelog_queue *queue = open_queue(OPTIONS(SHARING));
+    push(queue, "first", NULL);
+    push(queue, "second", NULL);
+    stonelog_job *first = take(queue, "first", 1), *second = NULL, *none = NULL;
+    FAILS(MISUSE, "next", stonelog_job_ack_and_take(first, NULL, &error));
+    OK(stonelog_job_ack_and_take(first, &second, &error));
+    CHECK(job_is(second, "second", 1));
+    FAILS(MISUSE, "ended", stonelog_job_ack_and_take(first, &none, &error));
+    GIVES(NONE, stonelog_job_ack_and_take(second, &none, &error));
+    CHECK(!none && stat_of(queue, STONELOG_STAT_RUNNING) == 0);
+    stonelog_job_free(first);
+    stonelog_job_free(second);
+    CHECK(stat_of(queue, STONELOG_STAT_WAITING) == 0);
+    stonelog_queue_free(queue);
+}
+
+QUEUE_TEST(a_queue_repairs_itself_only_as_far_as_it_may) {
+    stonelog_queue *queue = open_queue(NULL);
+    push(queue, "kept", NULL);
+    stonelog_queue_free(queue);
+    CHECK(unlink("queue/MANIFEST") == 0);
+    for (int repair = STONELOG_REPAIR_NEVER; repair <= STONELOG_REPAIR_LOSSLESS; repair++) {
+        stonelog_options *options = OPTIONS(SHARING, STONELOG_OPT_AUTO_REPAIR, repair);
+        FAILS(DAMAGED, "log-repair", stonelog_queue_open("queue", options, &queue, &error));
+    }
+    queue = open_queue(OPTIONS(SHARING));
+    finish(take(queue, "kept", 1));
+    stonelog_queue_free(queue);
+}
+
+TEST(an_error_says_whether_calls_may_be_lost) {
+    stonelog_queue *queue = open_queue(OPTIONS(INTERVAL(HOUR_MS)));
+    stonelog_error *refused = NULL, *failed = NULL;
+    CHECK(stonelog_queue_take(queue, 0, NULL, &refused) == STONELOG_ERR_MISUSE);
+    CHECK(!stonelog_error_may_have_lost_calls(refused));
+    push(queue, "in doubt", NULL);
+    /* The next sync notices that. */
+    CHECK(unlink("queue/0000000000000001.store") == 0);
+    CHECK(stonelog_queue_sync(queue, &failed) == STONELOG_ERR_POISONED);
+    CHECK(stonelog_error_may_have_lost_calls(failed));
+    stonelog_error_free(refused);
+    stonelog_error_free(failed);
+    stonelog_queue_free(queue);
+}
+
 QUEUE_TEST(delays_priorities_and_keys_survive_a_reopening) {
     stonelog_queue *queue = open_queue(OPTIONS(SHARING));
     push(queue, "reminder", OPTIONS(STONELOG_OPT_DELAY_MS, INT64_C(90) * 24 * HOUR_MS));
