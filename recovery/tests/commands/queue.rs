@@ -150,6 +150,46 @@ fn each_command_names_a_missing_store_and_a_repair_brings_back_its_jobs() {
     }
 }
 
+fn flip_a_bit_of(bench: &Bench, job: &[u8]) {
+    let store = &bench.stores()[0];
+    let mut bytes = std::fs::read(store).unwrap();
+    let place = bytes.windows(job.len()).position(|bytes| bytes == job).unwrap();
+    bytes[place] ^= 1;
+    std::fs::write(store, bytes).unwrap();
+}
+
+#[test]
+fn a_job_runs_after_a_repair_although_a_take_has_found_its_damage() {
+    let bench = Bench::empty();
+    let backups = bench.directory.with_file_name("backups").to_str().unwrap().to_string();
+    Queue::open(&bench.directory).unwrap().push_batch((0..10).map(|id| format!("job {id}"))).unwrap();
+    assert_eq!(bench.run("backup", &[&backups]).code, 0);
+    flip_a_bit_of(&bench, b"job 3");
+    let program = Queue::open(&bench.directory).unwrap();
+    (0..9).for_each(|_| take(&program).ack().unwrap());
+    program.close().unwrap();
+
+    let repair = bench.run("repair", &["--search", &backups, "--apply"]);
+    assert!(repair.code == 1 && !repair.stdout.contains("stays lost"), "{repair:?}");
+    let program = Queue::open(&bench.directory).unwrap();
+    assert_eq!((&*take(&program), program.stats().unwrap().lost), (&b"job 3"[..], 0));
+}
+
+#[test]
+fn a_damaged_oldest_job_makes_a_queue_unhealthy_and_hides_no_wait() {
+    for priority in [0, 1] {
+        let bench = Bench::empty();
+        let program = Queue::open(&bench.directory).unwrap();
+        let jobs = (0..2001).map(|id| format!("job {id};"));
+        program.push_batch_with(jobs, &stonelog::PushOptions::new().priority(priority)).unwrap();
+        program.close().unwrap();
+        flip_a_bit_of(&bench, b"job 0;");
+        let health = queue(&bench, "health --allow-no-worker --max-wait 0s", 2);
+        assert!(health.contains("lacks 1 job") && health.contains("has been due for"), "{health}");
+        assert!(queue(&bench, "health --allow-no-worker", 2).contains("lacks 1 job"));
+    }
+}
+
 #[test]
 fn the_plan_names_the_jobs_that_stay_lost() {
     let (bench, backups) = reminders();
