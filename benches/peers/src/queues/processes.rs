@@ -19,12 +19,14 @@ use super::{FIRST_JOBS, JOB_BYTES};
 use crate::level::Level;
 
 const JOB: [u8; JOB_BYTES] = [7; JOB_BYTES];
-const ROWS: [&str; 3] = ["push, jobs/s", "take and acknowledge, jobs/s", "longest wait, ms"];
+const ROWS: [&str; 4] =
+    ["push, jobs/s", "take and acknowledge, jobs/s", "both in one call, jobs/s", "longest wait, ms"];
 
 // Before each call, a client reads one of these from a pipe that all share. With a fixed share for each, SQLite
 // would stand still at the end, while its last clients sleep before their next try.
 const PUSH: u8 = b'p';
 const FINISH: u8 = b'f';
+const COMBINED: u8 = b'c';
 const END: u8 = b'e';
 
 #[derive(Default, Serialize, Deserialize)]
@@ -44,14 +46,16 @@ pub fn measure(parent: &Path, level: Level, rounds: usize, jobs: u64) -> Result<
             theirs.push(round("SQLite", level, parent, count, jobs.try_into()?)?);
         }
         for (row, name) in ROWS.iter().enumerate() {
-            let [ours, theirs] = [&ours, &theirs].map(|rounds| median(rounds, row));
+            // In the row for one call, SQLite gets the faster of its two ways.
+            let at_least = if row == 2 { median(&theirs, 1) } else { 0.0 };
+            let [ours, theirs] = [median(&ours, row), median(&theirs, row).max(at_least)];
             println!("| {name} | {count} | {ours:.0} | {theirs:.0} | {:.2} |", ours / theirs);
         }
     }
     Ok(())
 }
 
-fn round(name: &str, level: Level, parent: &Path, count: usize, jobs: usize) -> Result<[f64; 3]> {
+fn round(name: &str, level: Level, parent: &Path, count: usize, jobs: usize) -> Result<[f64; 4]> {
     let directory = tempfile::tempdir_in(parent)?;
     let _first = open_warm(name, level, directory.path(), FIRST_JOBS)?;
     let (orders, mut to_orders) = std::io::pipe()?;
@@ -67,8 +71,10 @@ fn round(name: &str, level: Level, parent: &Path, count: usize, jobs: usize) -> 
         clients.push(client);
     }
     // A worker must find a job even if all others are still in a push.
-    let pushes = jobs + count;
-    to_orders.write_all(&[vec![PUSH; pushes], vec![FINISH; jobs], vec![END; count]].concat())?;
+    let pushes = 2 * jobs + count;
+    to_orders.write_all(
+        &[vec![PUSH; pushes], vec![FINISH; jobs], vec![COMBINED; jobs], vec![END; count]].concat(),
+    )?;
     let mut reports: Vec<Report> = Vec::new();
     for mut client in clients {
         reports.push(serde_json::from_str(&line_of(&mut client)?)?);
@@ -79,7 +85,8 @@ fn round(name: &str, level: Level, parent: &Path, count: usize, jobs: usize) -> 
     let longest = reports.iter().map(|it| it.longest_call).max().unwrap_or_default();
     Ok([
         pushes as f64 / (first(FINISH)? - first(PUSH)?).as_secs_f64(),
-        jobs as f64 / (first(END)? - first(FINISH)?).as_secs_f64(),
+        jobs as f64 / (first(COMBINED)? - first(FINISH)?).as_secs_f64(),
+        jobs as f64 / (first(END)? - first(COMBINED)?).as_secs_f64(),
         longest.as_secs_f64() * 1000.0,
     ])
 }
@@ -94,6 +101,7 @@ pub fn be_client(name: &str, level: Level, directory: &Path) -> Result<()> {
     let queue = open_warm(name, level, directory, 10)?;
     println!("ready");
     let mut report = Report::default();
+    let mut next_job = queue.worker();
     loop {
         let mut order = [END];
         // A buffer would take the orders of the others.
@@ -103,6 +111,7 @@ pub fn be_client(name: &str, level: Level, directory: &Path) -> Result<()> {
         match order {
             [PUSH] => push(&*queue)?,
             [FINISH] => finish(&*queue)?,
+            [COMBINED] => ensure!(next_job()? == JOB, "a job has changed"),
             _ => break,
         }
         report.longest_call = report.longest_call.max(start.elapsed());
@@ -120,14 +129,54 @@ fn finish(queue: &dyn JobQueue) -> Result<()> {
     Ok(())
 }
 
-fn open_warm(name: &str, level: Level, directory: &Path, jobs: u64) -> Result<Box<dyn JobQueue>> {
-    let queue: Box<dyn JobQueue> = match name {
+fn open_warm(name: &str, level: Level, directory: &Path, jobs: u64) -> Result<Box<dyn SharedQueue>> {
+    let queue: Box<dyn SharedQueue> = match name {
         "SQLite" => Box::new(SharedSqlite::open(directory, level)?),
         _ => Box::new(stonelog_options(level).shared(true).open(directory)?),
     };
     (0..jobs).try_for_each(|_| push(&*queue))?;
     (0..jobs).try_for_each(|_| finish(&*queue))?;
     Ok(queue)
+}
+
+/// Each call acknowledges the job of the last call, takes the next one, and returns its bytes.
+type Worker<'a> = Box<dyn FnMut() -> Result<Vec<u8>> + 'a>;
+
+trait SharedQueue: JobQueue {
+    fn worker(&self) -> Worker<'_>;
+}
+
+impl SharedQueue for stonelog::Queue {
+    fn worker(&self) -> Worker<'_> {
+        let mut running: Option<stonelog::Job> = None;
+        Box::new(move || {
+            running = match running.take() {
+                Some(job) => job.ack_and_take()?,
+                None => self.take(Duration::MAX)?,
+            };
+            Ok(running.as_ref().context("the queue is empty")?.to_vec())
+        })
+    }
+}
+
+const TAKE: &str = "update jobs set taken = 1 \
+    where id = (select id from jobs where not taken order by id limit 1) returning id, bytes";
+const DELETE: &str = "delete from jobs where id = ?1";
+
+impl SharedQueue for SharedSqlite {
+    fn worker(&self) -> Worker<'_> {
+        let mut running: Option<i64> = None;
+        Box::new(move || {
+            let connection = self.connection.lock().unwrap_or_else(PoisonError::into_inner);
+            connection.prepare_cached("begin immediate")?.execute(())?;
+            connection.prepare_cached(DELETE)?.execute([running])?;
+            let (id, bytes) =
+                connection.prepare_cached(TAKE)?.query_one((), |row| Ok((row.get(0)?, row.get(1)?)))?;
+            connection.prepare_cached("commit")?.execute(())?;
+            running = Some(id);
+            Ok(bytes)
+        })
+    }
 }
 
 /// A worker must mark its job for the others. That needs no sync, as in Stonelog.
@@ -162,8 +211,6 @@ impl JobQueue for SharedSqlite {
     }
 
     fn try_finish(&self) -> Result<Option<Vec<u8>>> {
-        const TAKE: &str = "update jobs set taken = 1 \
-            where id = (select id from jobs where not taken order by id limit 1) returning id, bytes";
         let connection = self.connection.lock().unwrap_or_else(PoisonError::into_inner);
         if self.level == Level::PowerCut {
             connection.execute_batch("pragma synchronous = normal")?;
@@ -176,7 +223,7 @@ impl JobQueue for SharedSqlite {
             connection.execute_batch("pragma synchronous = full")?;
         }
         let Some((id, bytes)) = taken else { return Ok(None) };
-        connection.prepare_cached("delete from jobs where id = ?1")?.execute([id])?;
+        connection.prepare_cached(DELETE)?.execute([id])?;
         Ok(Some(bytes))
     }
 }
