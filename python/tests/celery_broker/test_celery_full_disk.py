@@ -5,6 +5,7 @@ import os
 import subprocess
 import sys
 import time
+from pathlib import Path
 
 import celery
 import kombu
@@ -57,6 +58,15 @@ def disk(shop):
 def chain(shop, name, result_bytes=LARGE, argument="", **options_of_b):
     step = shop.app.tasks["step"]
     return step.s(argument, f"a {name}", result_bytes) | step.s(f"b {name}").set(**options_of_b)
+
+
+def worker_on_full_disk(shop, disk, *arguments):
+    """Send `hold("gate")` first. The disk fills only after the handover, which frees some space."""
+    worker = shop.worker("-c1", *arguments)
+    until(lambda: "start gate" in notes() and shop.owner_process() == worker.pid)
+    disk.fill()
+    Path("gate").touch()
+    return worker
 
 
 def steps_of(names):
@@ -160,13 +170,13 @@ def test_a_thread_of_a_task_may_use_the_room_of_the_workers(shop, disk, pool):
 
 @pytest.mark.parametrize("pool", ["prefork", "threads", "eventlet"])
 def test_a_task_ends_only_when_the_messages_of_its_threads_are_stored(shop, disk, pool):
-    shop.send("scatter", 4 * LARGE)
+    shop.send("hold", "gate")
+    shop.send("scatter", 3 * LARGE)
     shop.send("note", "behind")
     assert shop.counts("mails") == {}
-    disk.fill()
-    worker = shop.worker("-c1", "-P", pool)
+    worker = worker_on_full_disk(shop, disk, "-P", pool)
     until(lambda: "behind" in notes() and shop.counts() in ({}, {"running": 1}))
-    assert (notes(), shop.counts()) == (["scattered", "behind"], {"running": 1})
+    assert (notes()[2:], shop.counts()) == (["scattered", "behind"], {"running": 1})
     worker.terminate()
     until(lambda: "this worker cannot stop" in worker.output() or worker.poll() is not None)
     assert worker.poll() is None
@@ -207,10 +217,10 @@ def test_a_worker_with_a_full_outbox_takes_no_more_tasks(shop, disk):
 def test_the_main_process_keeps_the_errback_of_a_task_that_it_has_killed(shop, disk):
     shop.configure(result_backend="rpc://")
     errback = celery.signature("unknown here", ["x" * 1000], queue="errors", app=shop.app)
+    shop.send("hold", "gate")
     shop.send("hold", "never", time_limit=1, link_error=errback)
     shop.send("note", "behind")
-    disk.fill()
-    worker = shop.worker("-c1")
+    worker = worker_on_full_disk(shop, disk)
     until(lambda: "behind" in notes() and KEPT in worker.output())
     disk.free()
     until(lambda: shop.counts() == {} and shop.counts("errors"))
