@@ -40,10 +40,6 @@ class QueueInternals:
         )
         return None if place is None else queues[place]
 
-    def _ack_and_take(self, job: Job) -> Job | None:
-        """Acknowledges a job, and takes the next one if there is any, in one call."""
-        return job.ack_and_take()
-
     def _supervise(self, token: int) -> None:
         """Leaves the late jobs of this process to the supervisor that knows `token`, for 30 s."""
         self._internals.supervise(token)

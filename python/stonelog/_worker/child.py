@@ -178,7 +178,7 @@ class _Child:
             if failure is not None:
                 job.fail(failure)
             elif len(self._plan.queues) == 1 and self._may_take() and self._until_maintenance():
-                next_job = queue._ack_and_take(job)
+                next_job = job.ack_and_take()
                 return None if next_job is None else Taken(index, next_job)
             else:
                 job.ack()

@@ -24,8 +24,6 @@ from ._outbox import Causes, Outbox, Unsent, send_here
 
 # Some libraries close each possible descriptor after a fork, so a million would slow them.
 _ENOUGH_DESCRIPTORS = 65_536
-# A push whose error has these words has not run.
-_EARLIER_LOSS = "since the last sync may be lost"
 
 _outbox: Outbox | None = None
 
@@ -111,7 +109,7 @@ def despite_earlier_loss(push: Callable[[], None]) -> None:
         return push()
     except DiskError as error:
         is_in_worker = _outbox is not None or is_calling()
-        if not (is_in_worker and _EARLIER_LOSS in str(error)):
+        if not (is_in_worker and error.may_have_lost_calls):
             raise
         logger.error("%s", error)
     push()
