@@ -99,8 +99,8 @@ pub fn own_directory_and_id() -> (PathBuf, u64) {
     (directory.into(), id.parse().expect("only `kill_nodes` runs this test"))
 }
 
-/// `node` is the name of the test that runs one node.
-pub fn kill_nodes(node: &str, seed: u64) {
+/// `node` is the name of the test that runs one node. `has_purged` reads a store with that node's types.
+pub fn kill_nodes(node: &str, has_purged: fn(&Path) -> bool, seed: u64) {
     let directory = tempfile::tempdir().unwrap();
     let arguments = ["--ignored", "--nocapture", "--exact", node];
     let mut nodes =
@@ -131,9 +131,8 @@ pub fn kill_nodes(node: &str, seed: u64) {
     }
     drop(nodes);
     for id in IDS {
-        let mut store = Store::open(directory.path().join(format!("{id}/log"))).unwrap();
-        let purged = Contents::of(&mut store).unwrap().purged;
-        assert!(purged.is_some() || !search::has_fixed_seeds(), "node {id} has never purged");
+        let has_purged = has_purged(&directory.path().join(format!("{id}/log")));
+        assert!(has_purged || !search::has_fixed_seeds(), "node {id} has never purged");
     }
 }
 
@@ -146,5 +145,6 @@ fn process() {
 
 #[test]
 fn no_kill_loses_a_confirmed_value_or_makes_a_read_stale() {
-    search::seeds([0], |seed| kill_nodes("kills::process", seed));
+    let has_purged = |path: &Path| Contents::of(&mut Store::open(path).unwrap()).unwrap().purged.is_some();
+    search::seeds([0], |seed| kill_nodes("kills::process", has_purged, seed));
 }

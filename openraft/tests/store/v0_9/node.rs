@@ -10,7 +10,8 @@ use openraft_0_9::raft::{
     AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
     VoteRequest, VoteResponse,
 };
-use openraft_0_9::{BasicNode, Config, Raft, SnapshotPolicy};
+use openraft_0_9::storage::RaftLogStorage;
+use openraft_0_9::{BasicNode, Config, Raft, RaftLogReader, SnapshotPolicy};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, to_value};
 
@@ -20,7 +21,7 @@ use crate::kills::{kill_nodes, own_directory_and_id};
 use crate::network::{Failure, Peer, Peers, listen, serve};
 use crate::processes::IDS;
 use crate::search;
-use crate::support::Put;
+use crate::support::{Put, wait};
 
 #[derive(Serialize, Deserialize)]
 enum Request {
@@ -111,7 +112,13 @@ fn process() {
     run(&directory, id).unwrap();
 }
 
+fn has_purged(directory: &Path) -> bool {
+    let mut store = Store::open(directory).unwrap();
+    wait(store.try_get_log_entries(..)).unwrap();
+    wait(store.get_log_state()).unwrap().last_purged_log_id.is_some()
+}
+
 #[test]
 fn no_kill_loses_a_confirmed_value_or_makes_a_read_stale() {
-    search::seeds([0], |seed| kill_nodes("v0_9::node::process", seed));
+    search::seeds([0], |seed| kill_nodes("v0_9::node::process", has_purged, seed));
 }
