@@ -89,17 +89,28 @@ fn a_store_can_be_cut_at_every_byte_of_a_header() {
     }
 }
 
+/// Exchanges the sector at position `a` of the first store with that at `b` of the second one.
+fn assert_complete_after_exchange([a, b]: [usize; 2]) {
+    let disk = log(0..RECORDS);
+    let [mut one, mut other] = [1, 2].map(|id| take(&disk, &names::store(id)));
+    one[a..a + 512].swap_with_slice(&mut other[b..b + 512]);
+    disk.write_file(path(&names::store(1)), one).unwrap();
+    disk.write_file(path(&names::store(2)), other).unwrap();
+    assert_complete(&disk, &format!("sectors at {a} and {b}"));
+}
+
 #[test]
 fn sectors_inside_records_can_be_exchanged() {
     search::seeds(0..40, |seed| {
-        let (disk, mut dice) = (log(0..RECORDS), Dice::new(seed));
-        let [mut one, mut other] = [1, 2].map(|id| take(&disk, &names::store(id)));
-        let [a, b] = [(); 2].map(|()| 512 * (2 + dice.roll(50) as usize));
-        one[a..a + 512].swap_with_slice(&mut other[b..b + 512]);
-        disk.write_file(path(&names::store(1)), one).unwrap();
-        disk.write_file(path(&names::store(2)), other).unwrap();
-        assert_complete(&disk, &format!("seed {seed}"));
+        let mut dice = Dice::new(seed);
+        assert_complete_after_exchange([(); 2].map(|()| 512 * (2 + dice.roll(50) as usize)));
     });
+}
+
+/// Each record then has two possible starts, which doubles the work.
+#[test]
+fn sectors_of_two_records_with_the_same_ordinal_can_be_exchanged() {
+    [[26112, 26112], [24576, 23552], [20480, 17920]].into_iter().for_each(assert_complete_after_exchange);
 }
 
 #[test]

@@ -28,6 +28,10 @@ const FEW_TRIALS: u64 = 2048;
 const MOST_STARTS: usize = 256;
 /// The maximum number of start positions to try with the `quick_work` budget.
 const QUICK_STARTS: usize = 8;
+/// The bounds of the work budget, in bytes. Each possible start of a frame costs a fixed number of
+/// trials, so even a few small fragments need the lower bound.
+const LEAST_WORK: u64 = 128 << 20;
+const MOST_WORK: u64 = 8 << 30;
 /// The maximum total size of the reassembled frames, in bytes.
 const MOST_BYTES: usize = 64 << 20;
 
@@ -59,7 +63,7 @@ impl<'a> Reassembler<'a> {
         let bytes: u64 = fragments.all.iter().map(|it| it.bytes.len() as u64).sum();
         Reassembler {
             fragments,
-            work: (bytes << 13).min(8 << 30),
+            work: (bytes << 13).clamp(LEAST_WORK, MOST_WORK),
             quick_work: bytes << 10,
             failed: 0,
             bytes: 0,
