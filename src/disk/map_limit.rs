@@ -23,7 +23,8 @@ type Owners = Mutex<Vec<Weak<dyn Owner>>>;
 
 /// An open log that has memory-mapped files.
 pub(crate) trait Owner: Send + Sync {
-    /// Closes the files that were not read since the last call.
+    /// Closes the files that were not read since the last call, and a map for writing. The calling
+    /// thread may hold a lock of this log, so this must not wait for one.
     fn close_unread(&self);
 }
 
@@ -50,7 +51,7 @@ pub(super) fn count() -> usize {
 }
 
 /// Whether the process may have one more map.
-pub(crate) fn has_room() -> bool {
+fn has_room() -> bool {
     count() < LIMIT.load(Ordering::Relaxed).saturating_mul(2)
 }
 
@@ -73,6 +74,14 @@ pub(crate) fn add_owner(owner: Weak<dyn Owner>) {
 /// Returns an error if the process has too many maps. The caller can still read the file without a
 /// map.
 pub(crate) fn map(file: &dyn DiskFile, length: u64) -> io::Result<Option<Map>> {
+    Ok(within_limit(|| file.map(length))?.inspect(Map::advise_random))
+}
+
+/// Calls `make`, which creates a map. Closes other maps if the process has too many.
+///
+/// # Errors
+/// Those of `make`, and `OutOfMemory` if too many maps are in use.
+pub(crate) fn within_limit<T>(make: impl Fn() -> io::Result<T>) -> io::Result<T> {
     let limit = LIMIT.load(Ordering::Relaxed);
     if count() >= limit {
         give_back(limit - limit / 8);
@@ -80,7 +89,7 @@ pub(crate) fn map(file: &dyn DiskFile, length: u64) -> io::Result<Option<Map>> {
             return Err(io::ErrorKind::OutOfMemory.into());
         }
     }
-    match retry_interrupted(|| file.map(length)) {
+    match retry_interrupted(make) {
         Err(error) if error.kind() == io::ErrorKind::OutOfMemory => {
             // The operating system refused the map. Close half of the existing maps, to free
             // address space for the rest of the program.
@@ -89,7 +98,7 @@ pub(crate) fn map(file: &dyn DiskFile, length: u64) -> io::Result<Option<Map>> {
             give_back(half);
             Err(error)
         }
-        mapped => Ok(mapped?.inspect(Map::advise_random)),
+        mapped => mapped,
     }
 }
 

@@ -17,7 +17,7 @@ use crate::error::{Error, Result};
 use crate::format::frame::{self, HEADER_LENGTH, Header, Kind};
 use crate::format::scan::{self, Extent, Source};
 use crate::segment::index::{MemoryIndex, NO_FRAME};
-use crate::segment::store::{self, FIRST_FRAME, Store};
+use crate::segment::store::{self, FIRST_FRAME, FileSource, Store};
 
 /// The shortest and the longest pause between two searches behind the last record, in milliseconds.
 /// A search reads the store's reserved space, so it is too slow for every poll.
@@ -49,6 +49,8 @@ pub(crate) struct Growing {
     last: Option<Header>,
     /// The last position at which reading stopped without finding a mark.
     stall: Option<Stall>,
+    /// Whether the file has ended at `position`, without room for a mark.
+    is_trimmed: bool,
     /// The frames prove that all records below this offset are durable.
     pub(crate) durable_end: u64,
 }
@@ -91,6 +93,7 @@ impl Growing {
             unproven: VecDeque::new(),
             last: None,
             stall: None,
+            is_trimmed: false,
             durable_end,
         })
     }
@@ -110,6 +113,12 @@ impl Growing {
         (offset, self.unproven.get(whole).map_or(self.position, |next| next.position))
     }
 
+    /// Whether the writer has cut off the place of the mark that could prove the last records. It does
+    /// that only after the MANIFEST has got their proof.
+    pub(crate) fn has_lost_its_mark(&self) -> bool {
+        self.is_trimmed && !self.unproven.is_empty()
+    }
+
     fn next_ordinal(&self) -> u32 {
         let unproven = u32::try_from(self.unproven.len()).unwrap_or(u32::MAX);
         self.segment.memory_index().map_or(0, MemoryIndex::len).saturating_add(unproven)
@@ -125,7 +134,7 @@ impl Growing {
     /// normal while the writer is busy, so they cause a search only if they stay.
     fn is_search_due(&mut self) -> Result<bool> {
         let mut head = [0; HEADER_LENGTH];
-        self.store.read_now(&mut head, self.position)?;
+        self.is_trimmed = self.store.read_now(&mut head, self.position)? < HEADER_LENGTH;
         if self.mark.is_some() && frame::decode_header(&head) == self.mark {
             return Ok(false);
         }
@@ -148,14 +157,12 @@ impl Growing {
 
     /// Searches behind `position`, and skips the unreadable records that are proven durable.
     fn skip_damage(&mut self) -> Result<()> {
-        let extent = self.extent()?;
-        let outcome =
-            unless_refused(&Written(&self.store, extent.end), |source| scan::scan(source, &extent, |_| {}))
-                .map_err(|error| Error::io("reading", self.store.path(), None, error))?;
-        let Some(proven) = outcome.watermark.and_then(|mark| u32::try_from(mark.relative).ok()) else {
-            return Ok(());
-        };
-        for run in outcome.runs.iter().take_while(|run| run.ordinals.start <= proven) {
+        let source = Written(self.store.source_now()?);
+        let extent = self.extent(&source);
+        let outcome = unless_refused(&source, |source| scan::scan(source, &extent, |_| {}))
+            .map_err(|error| Error::io("reading", self.store.path(), None, error))?;
+        let proven = outcome.watermark.and_then(|mark| u32::try_from(mark.relative).ok());
+        for run in outcome.runs.iter().take_while(|run| Some(run.ordinals.start) <= proven) {
             // The search may have seen a frame while it was being written. That write ended before
             // the proof was written, so read the frame again.
             self.read_intact()?;
@@ -171,17 +178,18 @@ impl Growing {
             (self.position, self.mark) = (run.positions.start, None);
             self.durable_end = self.durable_end.max(self.end());
         }
+        // Even without a proof, the search may have read frames at which an earlier read has failed.
         self.read_intact()
     }
 
-    fn extent(&self) -> Result<Extent> {
-        Ok(Extent {
+    fn extent(&self, source: &Written<'_>) -> Extent {
+        Extent {
             seed: self.store.seed(),
             start: self.position,
-            end: self.store.length_now()?,
+            end: source.length(),
             base: Some(self.segment.base),
             ordinal_end: None,
-        })
+        }
     }
 
     fn index(&self) -> Result<&MemoryIndex> {
@@ -214,20 +222,20 @@ impl Growing {
         if next.is_none() || next == self.mark {
             return Ok(false);
         }
-        let extent = self.extent()?;
+        let source = Written(self.store.source_now()?);
+        let extent = self.extent(&source);
         let before = self.position;
         self.mark = None;
-        let watermark =
-            scan::follow(&Written(&self.store, extent.end), &extent, self.next_ordinal(), |frame| {
-                if frame.header.kind.is_record() {
-                    let ends_batch = frame.header.kind == Kind::Record;
-                    self.unproven.push_back(Unproven { position: frame.position, ends_batch });
-                    self.last = Some(frame.header);
-                    self.position = frame.position.saturating_add(frame.header.frame_bytes());
-                } else {
-                    self.mark = Some(frame.header);
-                }
-            });
+        let watermark = scan::follow(&source, &extent, self.next_ordinal(), |frame| {
+            if frame.header.kind.is_record() {
+                let ends_batch = frame.header.kind == Kind::Record;
+                self.unproven.push_back(Unproven { position: frame.position, ends_batch });
+                self.last = Some(frame.header);
+                self.position = frame.position.saturating_add(frame.header.frame_bytes());
+            } else {
+                self.mark = Some(frame.header);
+            }
+        });
         if let Some(end) = watermark.and_then(|mark| self.segment.base.checked_add_signed(mark.relative)) {
             self.durable_end = self.durable_end.max(end);
         }
@@ -269,19 +277,19 @@ pub(crate) fn base_of(store: &Store, if_damaged: Option<u64>) -> Result<Option<u
 }
 
 /// Allows the scanner to read a store while another process is writing to it. The newest bytes
-/// might not be durable yet.
-struct Written<'a>(&'a Store, u64);
+/// might not be durable yet. It never bypasses the page cache, which would force them to the disk.
+struct Written<'a>(FileSource<'a>);
 
 impl Source for Written<'_> {
     fn length(&self) -> u64 {
-        self.1
+        self.0.length()
     }
 
     fn read(&self, position: u64, buffer: &mut [u8]) -> std::io::Result<()> {
-        Source::read(self.0, position, buffer)
+        self.0.read(position, buffer)
     }
 
     fn next_data(&self, position: u64) -> u64 {
-        self.0.next_data_now(position)
+        self.0.next_data(position)
     }
 }

@@ -9,6 +9,7 @@
 //! published end are never changed or truncated. This invariant makes memory-mapped reads safe.
 
 mod sectors;
+mod source;
 
 use std::fmt;
 use std::io;
@@ -30,6 +31,7 @@ use crate::support::sync::{Mutex, PoisonError};
 
 pub use sectors::{Base, Head, Origin};
 pub(crate) use sectors::{SECTOR, encode_base, epoch_in, parse_base, parse_base_unseeded};
+pub(crate) use source::FileSource;
 
 /// The position of the first frame.
 pub const FIRST_FRAME: u64 = 2 * SECTOR_BYTES;
@@ -287,11 +289,8 @@ impl Store {
     /// Returns a writable map, and the hold that must last until the copies are synced. `None` means that
     /// the caller must [`write`](Store::write).
     pub(crate) fn map_for_writing(&self, positions: Range<u64>) -> Option<(WritableMap, Hold)> {
-        if !map_limit::has_room() {
-            return None;
-        }
         let mapped = Hold::on(&self.file).and_then(|hold| {
-            let map = disk::retry_interrupted(|| self.file.map_for_writing(positions.clone()))?;
+            let map = map_limit::within_limit(|| self.file.map_for_writing(positions.clone()))?;
             Ok(map.map(|map| (map, hold)))
         });
         mapped.unwrap_or_else(|error| {
@@ -391,15 +390,11 @@ impl Store {
         self.published.store(end.max(self.published()), Ordering::Release);
     }
 
-    /// Returns the current length of the file. Another process may be appending to this file.
-    pub(crate) fn length_now(&self) -> Result<u64> {
-        disk::retry_interrupted(|| self.file.length())
-            .map_err(|error| Error::io("measuring", &self.path, None, error))
-    }
-
-    /// Skips the hole at `position`. See [`DiskFile::next_data`].
-    pub(crate) fn next_data_now(&self, position: u64) -> u64 {
-        self.file.next_data(position).unwrap_or(position)
+    /// Returns the whole file at its current length. Another process may be appending to this file.
+    pub(crate) fn source_now(&self) -> Result<FileSource<'_>> {
+        let length = disk::retry_interrupted(|| self.file.length())
+            .map_err(|error| Error::io("measuring", &self.path, None, error))?;
+        Ok(FileSource { file: self.file.as_ref(), length })
     }
 
     /// Reads bytes that another process has written, even if they are beyond the published end.
@@ -625,30 +620,6 @@ pub(crate) fn check_header(
         return Err(ReadFailure::Defect(Defect::LengthBeyondEnd));
     }
     Ok(header)
-}
-
-/// Adapts an open file to the `Source` trait, for scanning.
-pub(crate) struct FileSource<'a> {
-    pub(crate) file: &'a dyn DiskFile,
-    pub(crate) length: u64,
-}
-
-impl Source for FileSource<'_> {
-    fn length(&self) -> u64 {
-        self.length
-    }
-
-    fn read(&self, position: u64, buffer: &mut [u8]) -> io::Result<()> {
-        disk::read_exact_at(self.file, buffer, position)
-    }
-
-    fn read_zeros(&self, position: u64, buffer: &mut [u8]) -> io::Result<()> {
-        disk::read_exact_past_cache_at(self.file, buffer, position)
-    }
-
-    fn next_data(&self, position: u64) -> u64 {
-        self.file.next_data(position).unwrap_or(position)
-    }
 }
 
 impl Source for Store {

@@ -14,7 +14,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use stonelog::disk::sim::SimDisk;
+use stonelog::disk::sim::{Fault, SimDisk};
 use stonelog::disk::{Disk, DiskFile, wrap};
 use stonelog::{Error, Log};
 
@@ -132,6 +132,80 @@ fn a_reader_tolerates_writes_between_any_two_reads() {
             }
         }
     }
+}
+
+/// A writer with 40 synced records. No segment is sealed, and no frame in the full ones proves a sync.
+fn with_unsealed_segments(disk: &SimDisk) -> Log {
+    #[derive(Debug)]
+    struct WithoutBackgroundWork(SimDisk);
+    impl wrap::DiskHooks for WithoutBackgroundWork {
+        fn inner(&self) -> &dyn Disk {
+            &self.0
+        }
+
+        fn random(&self) -> u64 {
+            self.0.random() | 1
+        }
+    }
+    let options = common::manual(disk).write_through(true).segment_bytes(16 << 10);
+    let log = options.disk(Arc::new(WithoutBackgroundWork(disk.clone()))).open(DIRECTORY).unwrap();
+    (0..40).for_each(|offset| _ = log.append([offset; 1000]).unwrap());
+    log.sync().unwrap();
+    log
+}
+
+/// Makes one backup for each of its disk calls. `disturb` runs before that call. Returns how many backups
+/// have failed. The others must be complete.
+fn failed_backups(disturb: impl Fn(&Log, &SimDisk) + Clone + Send + 'static) -> u64 {
+    let mut failures = 0;
+    for call in 0.. {
+        let disk = SimDisk::new(1);
+        let writer = with_unsealed_segments(&disk);
+        let deed = Deed::default();
+        let shared = Arc::new(Shared { inner: disk.clone(), deed: deed.clone() });
+        let reader = options(&disk).disk(shared).open_read_only(DIRECTORY).unwrap();
+        let (disturb, log, inner) = (disturb.clone(), writer.clone(), disk.clone());
+        *deed.lock().unwrap() = Some((call, Box::new(move || disturb(&log, &inner))));
+        match reader.backup_to(testkit::BACKUP) {
+            Ok(backup) => assert_eq!(backup.offsets, 0..40, "at call {call}"),
+            Err(_) => failures += 1,
+        }
+        if deed.lock().unwrap().is_some() {
+            break;
+        }
+    }
+    failures
+}
+
+/// Sealing cuts off the reserved space of a store, after the backup has measured it.
+#[test]
+fn a_backup_is_complete_although_the_writer_seals_its_stores() {
+    assert_eq!(failed_backups(|writer, _| writer.seal().unwrap()), 0);
+}
+
+/// Sealing also cuts off the mark, without which the last records have no proof in their store.
+#[test]
+fn a_refresh_shows_all_synced_records_although_the_writer_seals_their_store() {
+    for call in 0..60 {
+        let disk = SimDisk::new(1);
+        let writer = common::manual(&disk).open(DIRECTORY).unwrap();
+        let deed = Deed::default();
+        let shared = Arc::new(Shared { inner: disk.clone(), deed: deed.clone() });
+        let reader = options(&disk).disk(shared).open_read_only(DIRECTORY).unwrap();
+        common::append(&writer, 5);
+        writer.sync().unwrap();
+        let sealing = writer.clone();
+        *deed.lock().unwrap() = Some((call, Box::new(move || sealing.seal().unwrap())));
+        reader.refresh().unwrap();
+        assert_eq!(reader.offsets(), 0..5, "at call {call}");
+    }
+}
+
+/// The scanner repeats a failed read once, and then takes it for the end of the frames.
+#[test]
+fn a_backup_is_complete_or_fails_after_read_errors() {
+    let fail_twice = |_: &Log, disk: &SimDisk| (1..=2).for_each(|nth| disk.inject(Fault::read_error(nth)));
+    assert!(failed_backups(fail_twice) > 0);
 }
 
 /// A disk on which the writer acts before every call of the reader.

@@ -1,13 +1,13 @@
 //! Opens a log for reading only.
 //!
 //! Invariants: this module takes no lock, and writes nothing. It never waits for a writer to pause, and
-//! never starts again because of one.
+//! no writer can make it begin again more than once.
 
 use std::path::Path;
 use std::sync::Arc;
 
 use super::parts::{Opened, check_first_offset, enter, place, sealed_view};
-use crate::disk::OpenMode;
+use crate::disk::{Disk, OpenMode};
 use crate::engine::core::Parts;
 use crate::engine::shared::view::View;
 use crate::engine::tail::{Gate, Sizes, Tail};
@@ -15,7 +15,7 @@ use crate::error::{Error, Result};
 use crate::manifest::{Reading, State};
 use crate::options::{DamagePolicy, Options};
 use crate::recovery::redo::{PartSource, Redo};
-use crate::recovery::verdict::Assessment;
+use crate::recovery::verdict::{Assessment, Verdict};
 use crate::recovery::{self, Findings, Inspected, Recovery, refuse_unfinished};
 use crate::segment::store::{FIRST_FRAME, Store};
 use crate::segment::{self, Place, Segment};
@@ -33,7 +33,7 @@ pub(crate) fn open_read_only(options: &Options, directory: &Path, source: &dyn P
     };
     let redo = Redo::find(outside, options.disk.as_ref(), directory, source)?;
     let options = &Options { disk: Arc::new(redo.view(options.disk.clone(), directory)), ..options.clone() };
-    let inspected = recovery::inspect_beside_writer(options.disk.as_ref(), directory);
+    let inspected = inspect(options.disk.as_ref(), directory);
     // While this process was reading the files, a new repair may have moved them. So check for a
     // repair after reading, not before.
     if !mutant::on(Mutant::RepairOpenUnrefused) {
@@ -65,6 +65,18 @@ pub(crate) fn open_read_only(options: &Options, directory: &Path, source: &dyn P
     let mut parts = parts(options, place, state, view, state.front, OPENED_READ_ONLY);
     parts.is_live = true;
     Ok(Opened { parts, recovery, lock: None, needs_refresh: true, replayed: None })
+}
+
+/// A write destroys the mark before its own frames prove as much. So if a write may be under way behind
+/// records without a proof, this looks once more.
+fn inspect(disk: &dyn Disk, directory: &Path) -> Result<Inspected> {
+    let first = recovery::inspect_beside_writer(disk, directory)?;
+    let may_lack_a_mark = |it: &Assessment| it.verdict == Verdict::Tear && it.valid_end > it.proven_end;
+    if first.is_disturbed || !first.findings.assessment.as_ref().is_some_and(may_lack_a_mark) {
+        return Ok(first);
+    }
+    drop(first);
+    recovery::inspect_beside_writer(disk, directory)
 }
 
 fn refuse_damage(

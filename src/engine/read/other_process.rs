@@ -112,7 +112,13 @@ impl Files {
                 let end = read_end(&self.growing, &self.state);
                 // If all earlier segments are sealed, the MANIFEST says where this one begins.
                 let if_damaged = self.growing.is_empty().then_some(end);
-                other_process::base_of(&store, if_damaged)?.filter(|base| *base == end)
+                let base = other_process::base_of(&store, if_damaged)?;
+                if let Some(previous) = self.growing.last_mut().filter(|_| base > Some(end)) {
+                    // The writer fills a segment before it begins the next one. So the records in
+                    // between are there now, and stopping here would hide all later ones too.
+                    previous.read_more()?;
+                }
+                base.filter(|base| *base == read_end(&self.growing, &self.state))
             }
         };
         let Some(base) = base else {

@@ -14,6 +14,7 @@ use crate::engine::wait::wakes::Wakes;
 use crate::error::{Error, Result};
 use crate::manifest::{self, Reading, State};
 use crate::position::Position;
+use crate::segment::other_process::Growing;
 use crate::support::mutant::{self, Mutant};
 use crate::support::sync::{lock, thread};
 
@@ -29,14 +30,21 @@ impl Reads {
         let Some(live) = &self.live else { return Ok(()) };
         let mut last_id = None;
         let mut attempt = 0;
+        let mut has_missed_a_mark = false;
         loop {
             let mut wakes = self.shared.wakes();
-            let looked = self.look(&mut lock(&live.files), &mut last_id, &mut wakes);
+            let mut files = lock(&live.files);
+            let looked = self.look(&mut files, &mut last_id, &mut wakes);
+            let lacks_a_mark = files.iter().flat_map(Files::growing).any(Growing::has_lost_its_mark);
+            drop(files);
             attempt += 1;
             match looked {
                 // The writer deleted the file after this process read the MANIFEST. Retry with the
                 // new MANIFEST, which no longer lists the file.
                 Err(error) if error.is_not_found() && attempt < MOST_ATTEMPTS => thread::yield_now(),
+                // The writer sealed a store after this process read the MANIFEST. Only one mark proves
+                // the records that were durable before this call, so one more look is enough.
+                Ok(()) if lacks_a_mark && !has_missed_a_mark => has_missed_a_mark = true,
                 looked => return looked,
             }
         }
