@@ -260,6 +260,7 @@ impl Options {
     /// - [`Log::submit`](crate::Log::submit) still does not wait. Its records are written soon, and
     ///   before a later append or [`Log::flush`](crate::Log::flush) returns.
     /// - Readers still see only durable records, unless you set [`Options::readers_see_appended`].
+    ///   That works only in the writing process.
     /// - A busy log copies its records into a memory map where a full disk cannot make that fail: on ext4,
     ///   tmpfs, and xfs without reflinks. A failing disk then raises SIGBUS. With [`ReadMode::Buffered`],
     ///   or elsewhere, each append makes a system call.
@@ -310,6 +311,9 @@ impl Options {
     }
 
     /// Sets whether readers see records that are not durable yet. A crash may remove such records.
+    ///
+    /// It works only in the writing process. A log that is [read-only](Options::open_read_only) ignores
+    /// it, and shows only durable records, even if the writer [writes through](Options::write_through).
     pub fn readers_see_appended(mut self, see: bool) -> Options {
         self.readers_see_appended = see;
         self

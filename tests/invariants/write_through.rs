@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use stonelog::disk::Background;
 use stonelog::disk::sim::{Fault, Loss, Operation, SimDisk};
-use stonelog::{AutoRepair, Backups, Change, Durability, Error, Log, Options, ReadMode, RestorePoint};
+use stonelog::{
+    AutoRepair, Backups, Change, Durability, Error, Log, Options, QueueOptions, ReadMode, RestorePoint,
+};
 
 use testkit::common::{
     DIRECTORY, after, append, append_batch, check, check_records, content, killed, manual, open, options,
@@ -159,6 +161,71 @@ fn another_process_learns_of_a_sync_during_which_a_record_came() {
         let record = other.follow(10).wait(Duration::from_secs(10)).unwrap();
         assert_eq!(record.as_deref(), Some(&content(10)[..]));
     }
+}
+
+/// Runs `write` during a sync, and again during the sync that makes up for its mark. Returns whether a
+/// third sync follows. The results of `write` live until then.
+fn syncs_a_third_time<T>(
+    disk: &Gated,
+    sync: impl FnOnce() + Send,
+    write: impl Fn() -> T,
+    patience: Duration,
+) -> bool {
+    let [first, second, third] = [(); 3].map(|()| disk.hold(FIRST_STORE));
+    let mut kept = Vec::new();
+    std::thread::scope(|scope| {
+        scope.spawn(sync);
+        for (began, release) in [first, second] {
+            began.recv().unwrap();
+            kept.push(write());
+            release.send(()).unwrap();
+        }
+    });
+    let has_begun = third.0.recv_timeout(patience).is_ok();
+    third.1.send(()).unwrap();
+    has_begun
+}
+
+/// Otherwise, a slow disk would sync without end beside a steady writer.
+#[test]
+fn a_missing_mark_costs_one_sync_at_most() {
+    const PATIENCE: Duration = Duration::from_millis(300);
+    let (disk, log) = gated(Options::new().write_through(true));
+    append(&log, 1);
+    assert!(!syncs_a_third_time(&disk, || log.sync().unwrap(), || append(&log, 1), PATIENCE));
+    let other = options(&disk.inner).open_read_only(DIRECTORY).unwrap();
+    assert_eq!(other.offsets(), 0..11, "it lacks the acknowledged record");
+
+    let (disk, _) = Gated::open(Background::Threads, Durability::Manual);
+    let hourly = QueueOptions::new().durability(Durability::Interval(Duration::from_secs(3600)));
+    let queue = hourly.disk(Arc::new(disk.clone())).open("/queue").unwrap();
+    queue.push("first").unwrap();
+    assert!(!syncs_a_third_time(&disk, || queue.sync().unwrap(), || queue.push("next").unwrap(), PATIENCE));
+}
+
+#[test]
+fn another_process_learns_of_a_ticket_that_the_extra_sync_has_acknowledged() {
+    let (disk, log) = gated(Options::new().write_through(true));
+    append(&log, 1);
+    let submit = || {
+        let ticket = log.submit(content(log.offsets().end)).wait().unwrap();
+        log.flush().unwrap();
+        ticket
+    };
+    assert!(syncs_a_third_time(&disk, || log.sync().unwrap(), submit, Duration::from_secs(60)));
+    let other = options(&disk.inner).open_read_only(DIRECTORY).unwrap();
+    assert_eq!(other.follow(11).wait(Duration::from_secs(60)).unwrap().as_deref(), Some(&content(11)[..]));
+}
+
+#[test]
+fn a_read_only_log_ignores_readers_see_appended() {
+    let disk = SimDisk::new(1);
+    let log = through(&disk).readers_see_appended(true).open(DIRECTORY).unwrap();
+    append(&log, 3);
+    log.sync().unwrap();
+    append(&log, 2);
+    check(&log, 0..5);
+    check(&options(&disk).readers_see_appended(true).open_read_only(DIRECTORY).unwrap(), 0..3);
 }
 
 #[test]

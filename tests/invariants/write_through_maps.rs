@@ -66,7 +66,25 @@ fn only_a_busy_writer_copies() {
     log.sync().unwrap();
     assert_eq!(writes_among(&log, 200), 0, "after a large commit");
     disk.set_tick_millis(1000);
-    assert_eq!(writes_among(&log, 200), 199, "with pauses");
+    assert_eq!(writes_among(&log, 200), 200, "with pauses");
+}
+
+/// The filesystem can fail during a pause. A write then gives an error, where a copy raises SIGBUS.
+#[test]
+fn the_first_append_after_a_pause_is_no_copy() {
+    const NOW: u64 = 1_800_000_000_000;
+    let disk = SimDisk::new(1).with_background(Background::Threads);
+    let log = mapped(&disk).open(DIRECTORY).unwrap();
+    // In the last two pauses, the clock goes back, and is then behind the timestamps.
+    for millis in [NOW, NOW + 2000, NOW - 9000, NOW - 7000] {
+        disk.set_now_millis(millis);
+        assert_eq!(writes_among(&log, 1), 1, "at {millis}");
+        writes_among(&log, 100);
+        assert_eq!(writes_among(&log, 100), 0, "at {millis}");
+    }
+    disk.set_now_millis(NOW);
+    log.append_batch(["a", "batch"]).unwrap();
+    assert_eq!(writes_among(&log, 1), 1, "after a batch");
 }
 
 #[test]

@@ -46,7 +46,7 @@ fn tasks_on(pool: &Arc<Pool>, this: &Weak<Core>, rounds: Option<Arc<Rounds>>) ->
     Tasks {
         turns,
         commit_together: rounds.map(|rounds| rounds.seat(writer, users.clone())),
-        commit: task(commit),
+        commit: task(|core| core.writer.commit_if_needed()),
         values: task(|core| core.changes.store_waiting_values()),
         keep: task(keep),
         write: task(write),
@@ -82,14 +82,6 @@ impl Drop for Running {
         if self.group.outcome().is_none() {
             self.settle(&Err(self.core.shared.panicked()));
         }
-    }
-}
-
-fn commit(core: &Core) {
-    if core.writer.has_uncommitted() {
-        // The error can be ignored here. The waiting threads receive it through their `Group`. The
-        // error also poisons the log, so future calls will fail.
-        let _ = core.writer.commit_now();
     }
 }
 
@@ -174,7 +166,7 @@ impl Core {
         if let Durability::Interval(_) = self.shared.options.durability
             && comes(8)
         {
-            commit(self);
+            self.writer.commit_if_needed();
         }
         if self.shared.tasks.values.is_demanded() && comes(2) {
             self.shared.tasks.values.take();

@@ -140,6 +140,7 @@ impl fmt::Debug for Core {
 
 impl map_limit::Owner for Core {
     fn close_unread(&self) {
+        self.writer.free_window();
         self.shared.change_view(|view| view.with_unread_closed().unwrap_or_else(|| view.clone()));
     }
 }

@@ -81,6 +81,11 @@ impl Sizes {
 }
 
 impl Tail {
+    /// The size at which the active segment is full.
+    pub(crate) fn segment_bytes(&self) -> u64 {
+        self.sizes.segment_bytes
+    }
+
     /// See [`Log::limit_segments`](crate::Log::limit_segments).
     pub(crate) fn set_segment_bytes(&mut self, bytes: u64) {
         self.sizes.by_program = bytes;

@@ -21,10 +21,9 @@ pub(crate) fn nanos_of(age: Duration) -> u64 {
 }
 
 impl Writer {
-    /// Returns the timestamp for the current write.
+    /// Returns the timestamp for the current write, at which the clock shows `now`.
     #[inline]
-    pub(super) fn time_of_write(&self, stage: &mut WriteStage) -> u64 {
-        let now = self.shared.options.disk.now_nanos();
+    pub(super) fn time_of_write(&self, stage: &mut WriteStage, now: u64) -> u64 {
         let is_usual = |last: u64| last >= YEAR_2000_NANOS && now >= last.max(stage.usual_from);
         if stage.last_nanos.is_some_and(is_usual) && !stage.is_behind {
             stage.last_nanos = Some(now);

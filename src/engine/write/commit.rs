@@ -21,6 +21,7 @@ use crate::engine::wait::group::Group;
 use crate::engine::wait::wakes::Wakes;
 use crate::engine::wait::{commit_delay, wait_or_lead};
 use crate::engine::write::Writer;
+use crate::engine::write::leader::Leader;
 use crate::engine::write::member::{LARGEST_SHARED_BYTES, Member};
 use crate::engine::write::unsynced::{Unsynced, WriteStage};
 use crate::error::{Error, Result};
@@ -98,6 +99,17 @@ impl Writer {
         self.lead(self.leader_with(lock(&self.sync_stage)))
     }
 
+    /// The commit of the background task. Its error reaches the waiting threads through their `Group`,
+    /// and later calls through the poisoned log.
+    pub(crate) fn commit_if_needed(&self) {
+        let is_make_up = self.take_make_up();
+        if self.has_uncommitted() {
+            let mut leader = self.leader_with(lock(&self.sync_stage));
+            leader.is_make_up = is_make_up;
+            let _ = self.lead(leader);
+        }
+    }
+
     fn lead(&self, leader: Leader<'_>) -> Result<()> {
         // After a panic, the leader must give up its lock before anybody is woken. So it is declared last.
         let mut wakes = self.shared.wakes();
@@ -157,7 +169,7 @@ impl Writer {
     /// publishes the durable end. Poisons the log after a failed sync.
     pub(super) fn finish_commit(
         &self,
-        _leader: &Leader<'_>,
+        leader: &Leader<'_>,
         written: &Written,
         is_in_journal: bool,
         wakes: &mut Wakes,
@@ -188,9 +200,13 @@ impl Writer {
         let mut stage = lock(&self.write_stage);
         stage.syncing_bytes = 0;
         let groups = stage.written_groups.len().min(*groups);
+        // A ticket or a waiting caller shares its group.
+        let has_acknowledged = stage.written_groups.iter().take(groups).any(|it| Arc::strong_count(it) > 1);
         wakes.settle(stage.written_groups.drain(..groups), &Ok(()));
         self.leave_mark(&stage, *end);
-        self.note_missing_mark(&mut stage);
+        if has_acknowledged || !leader.is_make_up {
+            self.note_missing_mark(&mut stage);
+        }
         Ok(())
     }
 
@@ -246,7 +262,7 @@ impl Writer {
         let holds = taken.holds;
         let mut unwritten = taken.chunks;
         let chunks = unwritten.len();
-        let time = if chunks > 0 { self.time_of_write(stage) } else { 0 };
+        let time = if chunks > 0 { self.begin_write(stage) } else { 0 };
         for (index, mut chunk) in unwritten.drain(..).enumerate() {
             let durable_end = (index + 1 == chunks).then(|| self.shared.durable_end());
             if finish_frames(&mut chunk, time, durable_end).is_none() {
@@ -254,7 +270,7 @@ impl Writer {
                 stage.writing = false;
                 return Err(self.poison(stage, error, wakes));
             }
-            let failed = self.write_chunk(stage, &chunk, time).err();
+            let failed = self.write_chunk(stage, &chunk).err();
             self.counters.written_bytes.fetch_add(chunk.bytes.len() as u64, Ordering::Relaxed);
             if let Some(error) = failed {
                 stage.writing = false;
@@ -275,10 +291,17 @@ impl Writer {
         Ok(taken.end)
     }
 
-    fn write_chunk(&self, stage: &mut WriteStage, chunk: &Chunk, nanos: u64) -> Result<()> {
+    /// Reads the clock, and returns the timestamp of the write.
+    fn begin_write(&self, stage: &mut WriteStage) -> u64 {
+        let now = self.shared.options.disk.now_nanos();
+        stage.windows.iter_mut().for_each(|windows| windows.note_time(now));
+        self.time_of_write(stage, now)
+    }
+
+    fn write_chunk(&self, stage: &mut WriteStage, chunk: &Chunk) -> Result<()> {
         if let Some(windows) = &mut stage.windows {
-            windows.note_write(chunk.bytes.len() as u64, nanos);
-            if let Some(window) = windows.for_chunk(chunk) {
+            windows.count(chunk.bytes.len() as u64);
+            if let Some(window) = windows.for_chunk(chunk, || lock(&self.tail).segment_bytes()) {
                 return chunk.store.copy(&mut window.map, [&chunk.bytes], chunk.position);
             }
         }
@@ -548,46 +571,6 @@ impl Writer {
             self.sync_store(store).map_err(Failure::Unknown)?;
         }
         Ok(())
-    }
-}
-
-/// A guard that a thread holds while it commits or writes records. On a panic, the guard poisons
-/// the log before it releases `sync_stage`. Otherwise, the next commit could acknowledge the
-/// records without a sync.
-pub(super) struct Leader<'a> {
-    writer: &'a Writer,
-    /// The `sync_stage` lock. It is `None` if the thread writes without syncing.
-    sync: Option<MutexGuard<'a, ()>>,
-    /// Becomes `true` when the commit or write ends, with or without an error. If `drop` sees
-    /// `false`, a panic interrupted the operation. Do not use `thread::panicking()` instead. It is
-    /// also `true` when a destructor commits successfully during an unrelated panic.
-    done: bool,
-}
-
-impl<'a> Leader<'a> {
-    fn new(writer: &'a Writer, sync: Option<MutexGuard<'a, ()>>) -> Leader<'a> {
-        Leader { writer, sync, done: false }
-    }
-
-    pub(super) fn done(mut self) {
-        self.done = true;
-    }
-}
-
-impl Drop for Leader<'_> {
-    fn drop(&mut self) {
-        if self.done {
-            return;
-        }
-        let mut wakes = self.writer.shared.wakes();
-        {
-            let error = self.writer.shared.panicked();
-            let mut stage = lock(&self.writer.write_stage);
-            self.writer.poison(&mut stage, error, &mut wakes);
-        }
-        self.sync = None;
-        // Wake a waiting thread, if any, to lead the next commit.
-        self.writer.hand_over();
     }
 }
 

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use crate::engine::tail::{Claim, Hashed, Tail};
 use crate::engine::write::Writer;
 use crate::engine::write::unsynced::WriteStage;
-use crate::engine::write::window::{LARGEST_COPY, Window};
+use crate::engine::write::window::{LARGEST_COPY, Window, Windows};
 use crate::error::{Error, Result};
 use crate::format::frame;
 use crate::options::Durability;
@@ -31,11 +31,11 @@ impl Writer {
             return Ok(None);
         }
         let mut stage = lock(&self.write_stage);
-        let Some(window) = stage.window().filter(|_| !stage.writing) else { return Ok(None) };
+        let Some((window, now)) = self.busy_window(&mut stage) else { return Ok(None) };
         let Some((claim, accepted)) = self.claim(window, record.0, bytes, expected) else { return Ok(None) };
         // After a panic from here on, the next thread that takes this lock poisons the log.
         stage.writing = true;
-        let copied = self.copy_frame(&mut stage, &claim, record);
+        let copied = self.copy_frame(&mut stage, &claim, record, now);
         stage.writing = false;
         if let Err(error) = copied {
             let mut wakes = self.shared.wakes();
@@ -57,6 +57,22 @@ impl Writer {
             self.keep_bound(unsynced).or_else(|error| self.shared.check_poison().and(Err(error)))?;
         }
         Ok(Some(claim.offset))
+    }
+
+    /// Returns the open window and the clock's time, unless the writer has paused.
+    #[inline(always)]
+    fn busy_window<'a>(&self, stage: &'a mut WriteStage) -> Option<(&'a Window, u64)> {
+        let windows = stage.windows.as_mut().filter(|windows| windows.open.is_some() && !stage.writing)?;
+        let now = self.shared.options.disk.now_nanos();
+        windows.note_time(now);
+        Some((windows.open.as_ref()?, now))
+    }
+
+    /// Removes the map, unless a write is under way.
+    pub(crate) fn free_window(&self) {
+        if let Ok(mut stage) = self.write_stage.try_lock() {
+            stage.windows.iter_mut().for_each(Windows::end_streak);
+        }
     }
 
     /// Also returns what the log has accepted so far.
@@ -102,8 +118,9 @@ impl Writer {
         stage: &mut WriteStage,
         claim: &Claim,
         (record, checksum): Hashed<'_>,
+        now: u64,
     ) -> Result<()> {
-        let time = self.time_of_write(stage);
+        let time = self.time_of_write(stage, now);
         let closed =
             || Error::internal(&self.shared.place.directory, "the window of a claimed record is closed");
         let Window { segment, store, map } = stage.window_mut().ok_or_else(closed)?;
@@ -117,7 +134,7 @@ impl Writer {
         )?;
         segment.touch(time);
         store.publish_alone(claim.positions.end);
-        stage.note_copy(claim, time);
+        stage.note_copy(claim);
         // Only the holder of `write_stage` changes it, and an atomic addition costs more.
         let written_bytes = &self.counters.written_bytes;
         written_bytes

@@ -2,7 +2,8 @@
 //!
 //! Other processes learn of a sync from its mark, or from the next frame. A flush during the sync
 //! takes the mark's place, and its frame names the sync before. Invariant: if no write follows such
-//! a flush, the log syncs once more, and so leaves a mark.
+//! a flush, the log syncs once more, and so leaves a mark. A flush can meet that sync too. Its frame
+//! then names the first sync, so a third one follows only if the second has acknowledged records.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -47,9 +48,19 @@ impl Writer {
 
     /// Asks for a commit if no frame shows the last one.
     pub(crate) fn make_up_for_mark(&self) {
-        if self.has_flushed.load(Ordering::Relaxed) && std::mem::take(&mut lock(&self.write_stage).owes_mark)
-        {
+        if !self.has_flushed.load(Ordering::Relaxed) {
+            return;
+        }
+        let mut stage = lock(&self.write_stage);
+        if std::mem::take(&mut stage.owes_mark) {
+            stage.is_make_up_due = true;
             self.shared.tasks.commit.demand();
         }
+    }
+
+    /// Whether [`Writer::make_up_for_mark`] has asked for the commit that begins now.
+    pub(super) fn take_make_up(&self) -> bool {
+        self.has_flushed.load(Ordering::Relaxed)
+            && std::mem::take(&mut lock(&self.write_stage).is_make_up_due)
     }
 }

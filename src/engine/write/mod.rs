@@ -12,6 +12,7 @@ mod commit;
 mod copy;
 mod early_records;
 mod flush;
+mod leader;
 pub(super) mod member;
 mod poison;
 pub(super) mod together;

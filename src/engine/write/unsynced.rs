@@ -40,6 +40,8 @@ pub(crate) struct WriteStage {
     pub(super) mark_place: Option<(Arc<Store>, u64, u32)>,
     /// Whether neither a mark nor a record shows the last commit. See the module `flush`.
     pub(super) owes_mark: bool,
+    /// Whether the next background commit is there to leave such a mark.
+    pub(super) is_make_up_due: bool,
     /// `None` if the log never copies into a map.
     pub(super) windows: Option<Windows>,
     /// Empty buffers that the tail can use again.
@@ -69,11 +71,6 @@ impl WriteStage {
     }
 
     #[inline]
-    pub(super) fn window(&self) -> Option<&Window> {
-        self.windows.as_ref()?.open.as_ref()
-    }
-
-    #[inline]
     pub(super) fn window_mut(&mut self) -> Option<&mut Window> {
         self.windows.as_mut()?.open.as_mut()
     }
@@ -85,7 +82,7 @@ impl WriteStage {
 
     /// Counts a record that was copied into the window, and so follows the last write in its store.
     #[inline]
-    pub(super) fn note_copy(&mut self, claim: &Claim, nanos: u64) {
+    pub(super) fn note_copy(&mut self, claim: &Claim) {
         let bytes = claim.header.frame_bytes();
         self.unsynced_bytes += bytes;
         self.owes_mark = false;
@@ -95,7 +92,7 @@ impl WriteStage {
             *ordinal += 1;
         }
         if let Some(windows) = &mut self.windows {
-            windows.note_write(bytes, nanos);
+            windows.count(bytes);
         }
     }
 

@@ -19,7 +19,8 @@ use crate::support::sync::EXPLORED;
 
 /// A larger write gains nothing from a map.
 pub(super) const LARGEST_COPY: u64 = 32 << 10;
-/// More than lies between two syncs by default. So the thread that commits removes most maps.
+/// More than lies between two syncs by default. So the thread that commits removes most maps. A
+/// window also ends with its segment.
 const WINDOW_BYTES: u64 = 32 << 20;
 /// A window opens when a streak has this many bytes. A smaller commit ends the streak.
 const BUSY_BYTES: u64 = 64 << 10;
@@ -57,6 +58,7 @@ pub(super) struct Windows {
     /// One for each window since the last commit began.
     holds: Vec<Hold>,
     streak_bytes: u64,
+    /// The clock at the last write. Unlike a timestamp, it also moves while the clock is behind.
     last_nanos: u64,
     /// The id of the last store that gave no map.
     refused: Option<u64>,
@@ -78,24 +80,33 @@ impl Windows {
         })
     }
 
-    /// Counts a write at the time `nanos`.
+    /// Call this before a write, with the clock's time. A pause ends the streak, because the filesystem
+    /// may have failed meanwhile, which a copy would turn into SIGBUS.
     #[inline]
-    pub(super) fn note_write(&mut self, bytes: u64, nanos: u64) {
-        if nanos.saturating_sub(self.last_nanos) > PAUSE_NANOS {
+    pub(super) fn note_time(&mut self, now: u64) {
+        if now.abs_diff(self.last_nanos) > PAUSE_NANOS {
             self.end_streak();
         }
-        self.last_nanos = nanos;
+        self.last_nanos = now;
+    }
+
+    #[inline]
+    pub(super) fn count(&mut self, bytes: u64) {
         self.streak_bytes += bytes;
     }
 
     #[cold]
-    fn end_streak(&mut self) {
+    pub(super) fn end_streak(&mut self) {
         self.streak_bytes = 0;
         self.open = None;
     }
 
     /// Returns the window for `chunk`, or `None` if the caller must write it.
-    pub(super) fn for_chunk(&mut self, chunk: &Chunk) -> Option<&mut Window> {
+    pub(super) fn for_chunk(
+        &mut self,
+        chunk: &Chunk,
+        segment_bytes: impl FnOnce() -> u64,
+    ) -> Option<&mut Window> {
         let positions = chunk.position..chunk.end_position();
         // Other processes rely on a base sector that is there before the first frame.
         if positions.start < FIRST_FRAME || positions.end - positions.start > LARGEST_COPY {
@@ -106,15 +117,16 @@ impl Windows {
             && self.streak_bytes >= self.busy_bytes
             && self.refused != Some(chunk.store.id())
         {
-            self.open = self.map(chunk);
+            self.open = self.map(chunk, segment_bytes());
         }
         self.open.as_mut().filter(|open| open.has_place(&positions))
     }
 
     #[cold]
-    fn map(&mut self, chunk: &Chunk) -> Option<Window> {
-        let Some((map, hold)) = chunk.store.map_for_writing(chunk.position..chunk.position + WINDOW_BYTES)
-        else {
+    fn map(&mut self, chunk: &Chunk, segment_bytes: u64) -> Option<Window> {
+        // Only the first batch of a store can reach beyond `segment_bytes`.
+        let end = (chunk.position + WINDOW_BYTES).min(segment_bytes).max(chunk.end_position());
+        let Some((map, hold)) = chunk.store.map_for_writing(chunk.position..end) else {
             self.refused = Some(chunk.store.id());
             return None;
         };

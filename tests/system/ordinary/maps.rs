@@ -101,3 +101,44 @@ fn a_large_batch_without_memory_is_refused() {
         assert_eq!(log.append_batch(&batch).unwrap(), 2..19);
     });
 }
+
+/// The sizes of the writable maps of stores.
+fn windows() -> Vec<u64> {
+    let maps = std::fs::read_to_string("/proc/self/maps").unwrap();
+    let size = |line: &str| {
+        let (start, end) = line.split(' ').next().unwrap().split_once('-').unwrap();
+        u64::from_str_radix(end, 16).unwrap() - u64::from_str_radix(start, 16).unwrap()
+    };
+    maps.lines().filter(|line| line.contains(" rw-s ") && line.ends_with(".store")).map(size).collect()
+}
+
+#[test]
+fn a_window_fits_its_segment_and_is_freed_like_other_maps() {
+    alone(|_| {
+        // Not every filesystem gives a writable map, but tmpfs does.
+        let Ok(place) = tempfile::tempdir_in("/dev/shm") else {
+            return testkit::skip("tmpfs", "there is no /dev/shm");
+        };
+        let sealed = filled(place.path(), 12);
+        let open_busy = |number: u32| {
+            let log = options().write_through(true).open(place.path().join(number.to_string())).unwrap();
+            let is_copy = |_: &u32| {
+                let before = log.stats().writes;
+                log.append([1; RECORD]).unwrap();
+                log.stats().writes == before
+            };
+            assert!((0..1000).any(|attempt| is_copy(&attempt)), "log {number} never copies");
+            log
+        };
+        let mut logs: Vec<Log> = (0..12).map(open_busy).collect();
+        assert!(windows().len() > 8 && windows().iter().all(|bytes| *bytes <= 1 << 20), "{:?}", windows());
+
+        // A new map first brings the others down to the limit.
+        OsDisk::set_max_maps(4);
+        logs.extend((12..16).map(open_busy));
+        assert!(windows().len() <= 5, "a new window has freed no idle ones: {:?}", windows());
+        read_some(&sealed, &mut 1);
+        assert!(windows().len() < 5, "the reads have freed no idle windows");
+        logs.iter().for_each(|log| _ = log.append("more").unwrap());
+    });
+}
