@@ -12,7 +12,7 @@ use std::path::Path;
 
 use anstyle::Style;
 use serde::Serialize;
-use stonelog::disk::{Disk, OsDisk};
+use stonelog::disk::Disk;
 use stonelog::internals::manifest::{self, OffsetRanges, Reading};
 use stonelog::internals::names;
 use stonelog::internals::recovery::{Depth, Findings, SegmentFindings, inspect};
@@ -28,6 +28,7 @@ use crate::output::{self, BAD, FAINT, GOOD, ODD, Output, SCHEMA_VERSION, STRONG,
 use crate::progress::Progress;
 use crate::read_only::ReadOnlyDisk;
 use crate::repair::{self, Outlook, RecoveredDocument};
+use crate::system;
 
 /// The maximum number of attempts to check a log that keeps changing.
 const MOST_LOOKS: usize = 8;
@@ -81,6 +82,8 @@ pub(crate) struct Report {
     pub(crate) opening: NextOpening,
     holder: Option<Holder>,
     changed: bool,
+    /// Whether a writer has kept the check from reading records that the log still has.
+    is_incomplete: bool,
     pub(crate) list: Vec<Finding>,
     pub(crate) lost: OffsetRanges,
     pub(crate) records: u64,
@@ -105,12 +108,15 @@ pub(crate) fn look(directory: &Path, search: &Search, progress: bool) -> Result<
         looks += 1;
         progress.begin();
         let mut report = look_once(directory, &disk, holder, (search, &places))?;
+        if report.is_incomplete && looks == MOST_LOOKS {
+            return Err(stonelog::Error::Busy { path: directory.to_path_buf() }.into());
+        }
         let damage = report.list.iter().filter(|finding| finding.is_damage());
         let moved: Vec<&Finding> =
             damage.clone().filter(|new| !before.iter().any(|old| old.is(new))).collect();
         // If a writer has the log open, newly found damage may be just an unfinished write. So
         // repeat the check, even if `report.changed` is false.
-        if !report.is_advisory() || moved.is_empty() {
+        if !report.is_incomplete && (!report.is_advisory() || moved.is_empty()) {
             break report;
         }
         if looks == MOST_LOOKS {
@@ -143,7 +149,10 @@ pub(crate) fn look(directory: &Path, search: &Search, progress: bool) -> Result<
         let end = report.opening.recovery().filter(|_| !report.has(Code::Unclean)).map(|it| it.next_offset);
         let later = outlook.later_records(directory, end);
         report.replace_notes(outlook.archives(directory));
-        if !later.is_empty() {
+        // A writer whose lock does not show may have appended those records during the search.
+        report.changed = !later.is_empty()
+            && state_of(&inspect(&disk, directory, Depth::Opening)?) != state_of(&report.findings);
+        if !later.is_empty() && !report.changed {
             report.list.retain(|finding| !matches!(finding.code, Code::TailTorn | Code::Unclean));
             report.list.splice(..0, later);
             (report.lost, report.outlook) = (findings::unreadable(&report.list), Some(outlook));
@@ -207,7 +216,20 @@ fn look_once(
     let records =
         intact(&findings).saturating_add(orphans.iter().filter_map(|l| l.scan.as_ref()).map(in_runs).sum());
     let outlook = None;
-    Ok(Report { opening, holder, changed, list, lost, records, bytes_read: 0, orphans, outlook, findings })
+    let is_incomplete = changed && has_skipped_records(&findings, &second);
+    Ok(Report {
+        opening,
+        holder,
+        changed,
+        is_incomplete,
+        list,
+        lost,
+        records,
+        bytes_read: 0,
+        orphans,
+        outlook,
+        findings,
+    })
 }
 
 /// Whether a store only seemed to be missing, because a writer created or dropped it during the check.
@@ -215,6 +237,31 @@ fn is_work_of_a_writer(finding: &Finding, later: &Findings) -> bool {
     let is_still_missing =
         |segment: &SegmentFindings| Some(segment.id) == finding.segment && segment.store.length().is_none();
     finding.code == Code::SegmentMissing && !later.segments.iter().any(is_still_missing)
+}
+
+/// Whether a store was gone during the first pass, although the log may still have its records, or those
+/// behind it. Retention deletes stores all the time, and is no reason to begin again.
+fn has_skipped_records(first: &Findings, later: &Findings) -> bool {
+    let (Reading::Whole { state: before, .. }, Reading::Whole { state: after, .. }) =
+        (&first.manifest, &later.manifest)
+    else {
+        return false;
+    };
+    let is_missing = |segment: &&SegmentFindings| segment.store.length().is_none();
+    let lost: BTreeSet<u64> = later.segments.iter().filter(is_missing).map(|segment| segment.id).collect();
+    // A recovery or a truncation moves records into a new store.
+    let has_new_copy =
+        after.segments.iter().any(|(id, segment)| *id > before.last_id && segment.born.is_some());
+    let has_vanished = |segment: &&SegmentFindings| match segment.store.length() {
+        None => !lost.contains(&segment.id),
+        // The store was still there when the pass read its head.
+        Some(_) => segment.scan.is_none() && !after.segments.contains_key(&segment.id),
+    };
+    first.segments.iter().filter(has_vanished).any(|gone| {
+        // Without a seal, nothing says where the later stores begin.
+        let affected = gone.id..=if gone.state.seal.is_some() { gone.id } else { before.last_id };
+        has_new_copy || after.segments.keys().any(|id| affected.contains(id))
+    })
 }
 
 /// Handles a directory that has no MANIFEST and no stores. Searches the directory recursively for
@@ -262,7 +309,13 @@ fn elsewhere(
 enum State {
     NoManifest(usize),
     Closed(u64, u64),
-    Open(u64, u64, Option<(u64, u64)>, usize, Vec<u64>),
+    Open {
+        manifest: (u64, u64),
+        ends: Option<(u64, u64)>,
+        stores: usize,
+        unnamed: Vec<u64>,
+        runs: Vec<Range<u32>>,
+    },
 }
 
 fn state_of(findings: &Findings) -> State {
@@ -276,7 +329,11 @@ fn state_of(findings: &Findings) -> State {
             // Include the stores that the MANIFEST does not list. A running program may have
             // created them after the MANIFEST was read.
             let unnamed = findings.unnamed.iter().filter(|store| store.has_frames).map(|store| store.id);
-            State::Open(*generation, *length, ends, stores, unnamed.collect())
+            // A scan that a writer overtakes sees a gap, although it may end at the same record.
+            let unsealed = findings.segments.iter().filter(|segment| segment.state.seal.is_none());
+            let runs = unsealed.filter_map(|segment| segment.scan.as_ref()).flat_map(|scan| &scan.runs);
+            let runs = runs.map(|run| run.ordinals.clone()).collect();
+            State::Open { manifest: (*generation, *length), ends, stores, unnamed: unnamed.collect(), runs }
         }
         Reading::Absent | Reading::Damaged(_) => State::NoManifest(stores),
     }
@@ -285,7 +342,7 @@ fn state_of(findings: &Findings) -> State {
 /// Whether the directory contains no Stonelog files.
 fn is_no_log(findings: &Findings) -> bool {
     let listing = &findings.listing;
-    let lock = OsDisk.exists(&findings.directory.join(names::LOCK)).unwrap_or(false);
+    let lock = system::disk().exists(&findings.directory.join(names::LOCK)).unwrap_or(false);
     matches!(findings.manifest, Reading::Absent)
         && listing.proof_of_a_log().is_none()
         && listing.temporary.is_empty()

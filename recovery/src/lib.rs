@@ -47,9 +47,11 @@ mod repair;
 mod salvage;
 mod saved_text;
 mod stat;
+mod system;
 mod time;
 
 use std::ffi::OsString;
+use std::sync::Arc;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
@@ -150,6 +152,18 @@ pub fn run_program(commit: Option<&str>, arguments: std::env::ArgsOs, streams: S
     let commit = commit.map(|id| format!("commit {id}, ")).unwrap_or_default();
     let (number, format) = (env!("CARGO_PKG_VERSION"), stonelog::internals::store::FORMAT_VERSION);
     run_as(format!("{number} ({commit}file format {format})").leak(), arguments.collect(), streams)
+}
+
+/// Like [`run`], on a simulated disk. `lock_holder` returns the id of the process that has locked the
+/// log. It is only for tests of the commands that read a live log, and no stable API.
+#[doc(hidden)]
+pub fn run_simulated(
+    disk: Arc<dyn stonelog::disk::Disk>,
+    lock_holder: impl Fn() -> Option<u32> + 'static,
+    arguments: impl IntoIterator<Item = OsString>,
+    streams: Streams,
+) -> u8 {
+    system::Simulation { disk, lock_holder: Box::new(lock_holder) }.run(|| run(arguments, streams))
 }
 
 fn run_as(version: &'static str, arguments: Vec<OsString>, streams: Streams) -> u8 {

@@ -11,6 +11,7 @@ use stonelog::disk::{self, Disk, OpenMode};
 use stonelog::internals::names;
 
 use crate::read_only::ReadOnlyDisk;
+use crate::system;
 
 /// The maximum number of bytes to read from `/proc/locks`. That file is normally much smaller than
 /// this limit.
@@ -27,6 +28,9 @@ pub(crate) struct Holder {
 /// no lock on the log. Even with `None`, the log may be locked, for example by a program in another
 /// container.
 pub(crate) fn holder(directory: &Path) -> Option<Holder> {
+    if let Some(simulation) = system::simulation() {
+        return (simulation.lock_holder)().map(|pid| Holder { pid: Some(pid) });
+    }
     // Use a separate `ReadOnlyDisk`, so that these reads are not counted in the caller's
     // `bytes_read`.
     let disk = &ReadOnlyDisk::of(directory);

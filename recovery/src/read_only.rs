@@ -13,17 +13,21 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use stonelog::disk::{self, DirectoryEntry, Disk, DiskFile, Entered, Map, OpenMode, OsDisk, wrap};
+use stonelog::disk::{self, DirectoryEntry, Disk, DiskFile, Entered, Map, OpenMode, wrap};
 use stonelog::internals::recovery::{StoreFindings, through_journal};
 use stonelog::internals::scan::Source;
 use stonelog::internals::{is_busy, manifest, names, store, uuid_of_stores};
+
+use crate::system;
 
 /// A callback that receives the size of each read, in bytes.
 pub(crate) type OnRead = Arc<dyn Fn(u64) + Send + Sync>;
 
 /// The operating system's disk, for reading only.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub(crate) struct ReadOnlyDisk {
+    /// The disk for all paths outside the log's directory.
+    outside: Arc<dyn Disk>,
     /// The path from the command line.
     named: PathBuf,
     /// A handle to the log directory. `None` if `named` could not be opened as a directory.
@@ -34,15 +38,27 @@ pub(crate) struct ReadOnlyDisk {
     busy: Arc<OnceLock<stonelog::Error>>,
 }
 
+impl Default for ReadOnlyDisk {
+    fn default() -> ReadOnlyDisk {
+        let (named, log, bytes_read, on_read, busy) = Default::default();
+        ReadOnlyDisk { outside: system::disk(), named, log, bytes_read, on_read, busy }
+    }
+}
+
 impl ReadOnlyDisk {
     /// A disk for the log in `directory`. It also shows the records that only a shared journal has.
     pub(crate) fn of(directory: &Path) -> ReadOnlyDisk {
+        ReadOnlyDisk::default().for_log(directory)
+    }
+
+    /// Returns a disk for the log in `directory`, which shares this disk's counters.
+    fn for_log(&self, directory: &Path) -> ReadOnlyDisk {
         // Ignore an error here, because the next access to the directory will report the same
         // error.
-        let log = disk::retry_interrupted(|| OsDisk.enter(directory)).ok().flatten();
+        let log = disk::retry_interrupted(|| self.outside.enter(directory)).ok().flatten();
         // A journal that cannot be read stays in the log's MANIFEST, where each command reports it.
-        let log = log.map(|log| Arc::new(through_journal(&OsDisk, &log).unwrap_or(log)));
-        ReadOnlyDisk { named: directory.to_path_buf(), log, ..ReadOnlyDisk::default() }
+        let log = log.map(|log| Arc::new(through_journal(self.outside.as_ref(), &log).unwrap_or(log)));
+        ReadOnlyDisk { named: directory.to_path_buf(), log, ..self.clone() }
     }
 
     /// Like [`ReadOnlyDisk::of`], but the disk calls `on_read` for each read.
@@ -72,14 +88,14 @@ impl ReadOnlyDisk {
     }
 
     /// Calls `read` with the disk that handles `path`. Paths inside the log's directory go through
-    /// the open handle `self.log`. All other paths go through `OsDisk`.
+    /// the open handle `self.log`. All other paths go through `self.outside`.
     fn at<T>(&self, path: &Path, read: impl Fn(&dyn Disk, &Path) -> io::Result<T>) -> io::Result<T> {
         match (&self.log, path.strip_prefix(&self.named)) {
             // The path to a shared journal can lead out of the directory again.
             (Some(log), Ok(below)) if !below.starts_with("..") => {
                 read(log.disk.as_ref(), &log.directory.join(below))
             }
-            _ => read(&OsDisk, path),
+            _ => read(self.outside.as_ref(), path),
         }
     }
 }
@@ -96,7 +112,7 @@ fn refused<T>() -> io::Result<T> {
 
 impl wrap::DiskHooks for ReadOnlyDisk {
     fn inner(&self) -> &dyn Disk {
-        &OsDisk
+        self.outside.as_ref()
     }
 
     fn around<T>(&self, call: wrap::Call, run: impl Fn() -> io::Result<T>) -> io::Result<T> {
@@ -104,13 +120,7 @@ impl wrap::DiskHooks for ReadOnlyDisk {
     }
 
     fn enter(&self, directory: &Path) -> io::Result<Option<Entered>> {
-        let disk = ReadOnlyDisk {
-            bytes_read: self.bytes_read.clone(),
-            on_read: self.on_read.clone(),
-            busy: self.busy.clone(),
-            ..ReadOnlyDisk::of(directory)
-        };
-        Ok(Some(Entered { disk: Arc::new(disk), directory: directory.to_path_buf() }))
+        Ok(Some(Entered { disk: Arc::new(self.for_log(directory)), directory: directory.to_path_buf() }))
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirectoryEntry>> {
@@ -243,7 +253,13 @@ impl Source for StoreSource {
         if self.stopped.load(Ordering::Relaxed) {
             return Err(io::ErrorKind::BrokenPipe.into());
         }
-        disk::read_exact_at(self.file.as_ref(), buffer, position)
+        let count = disk::read_up_to(self.file.as_ref(), buffer, position)?;
+        if position.saturating_add(buffer.len() as u64) > self.length {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        // A writer may have cut off reserved space since the store was measured.
+        buffer.get_mut(count..).unwrap_or_default().fill(0);
+        Ok(())
     }
 }
 

@@ -6,10 +6,10 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 use anstyle::Style;
 use serde::Serialize;
-use stonelog::ConsumerInfo;
 use stonelog::disk::{self, Disk, OpenMode};
 use stonelog::internals::frame::HEADER_BYTES;
 use stonelog::internals::manifest::outside::Outside;
@@ -18,6 +18,7 @@ use stonelog::internals::names;
 use stonelog::internals::recovery::verdict::{Assessment, Verdict};
 use stonelog::internals::recovery::{Findings, SegmentFindings, StoreFindings, inspect_beside_writer};
 use stonelog::internals::store::{FIRST_FRAME, Origin};
+use stonelog::{ConsumerInfo, DamagePolicy, Options};
 
 use crate::arguments::Directory;
 use crate::exit::{Exit, Failure};
@@ -43,7 +44,8 @@ pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
     let directory = &arguments.directory.path;
     let disk = ReadOnlyDisk::of(directory);
     repair::refuse_unfinished(&disk, directory)?;
-    let findings = inspect_beside_writer(&disk, directory)?.findings;
+    let inspected = inspect_beside_writer(&disk, directory)?;
+    let findings = inspected.findings;
     let shown = names::shell(directory);
     if !findings.listing.exists {
         return Err(Failure::Said(format!(
@@ -55,9 +57,13 @@ pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
     let segments: Vec<Segment> =
         findings.segments.iter().map(|segment| describe(segment, state, assessment)).collect();
     let damaged = assessment.verdict == Verdict::Damage || !state.damaged.is_empty();
+    // A writer that has disturbed the inspection can have hidden records from it.
+    let is_short = inspected.is_disturbed && state.closed.is_none();
+    let later_end = if is_short { durable_end(&disk, directory)? } else { 0 };
+    let proven_end = assessment.proven_end.max(later_end);
     let next = match state.closed {
         Some(close) if assessment.damage.is_empty() => close.next_offset.max(state.front),
-        _ => assessment.valid_end.max(assessment.proven_end).max(state.front),
+        _ => assessment.valid_end.max(proven_end).max(state.front),
     };
     let json = Json {
         schema_version: SCHEMA_VERSION,
@@ -74,8 +80,8 @@ pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
         in_use_by: in_use.map(|holder| InUseBy { pid: holder.pid }),
         offsets: Span { start: state.front, end: next },
         records: next.saturating_sub(state.front),
-        proven_end: assessment.proven_end,
-        valid_end: if state.closed.is_some() { next } else { assessment.valid_end },
+        proven_end,
+        valid_end: if state.closed.is_some() { next } else { assessment.valid_end.max(later_end) },
         proof: assessment.proof.describe(assessment.proven_end),
         damaged: state.damaged.iter().map(|range| Span::from(&range)).collect(),
         found_damaged: assessment.damage.len(),
@@ -104,6 +110,12 @@ pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
         show(&json, output)?;
     }
     Ok(Exit::of(damaged))
+}
+
+/// Opening a log copes with any writer.
+fn durable_end(disk: &ReadOnlyDisk, directory: &Path) -> Result<u64, Failure> {
+    let options = Options::new().on_damage(DamagePolicy::Serve).disk(Arc::new(disk.clone()));
+    Ok(options.open_read_only(directory)?.durable_end())
 }
 
 /// Returns the state of the log. Fails if the MANIFEST is damaged or missing.

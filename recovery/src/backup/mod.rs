@@ -19,6 +19,7 @@ use crate::address;
 use crate::exit::Failure;
 use crate::output::Output;
 use crate::progress::Progress;
+use crate::system;
 
 pub(crate) use history::{HistoryArguments, PruneArguments, history, prune};
 pub(crate) use restore::{Arguments as RestoreArguments, run as restore};
@@ -36,7 +37,7 @@ struct Place {
 /// Opens a log whose intact records are to be copied, even if it has damage.
 fn open_source(directory: &Path) -> Result<Log, Failure> {
     let options = Options::new().on_damage(DamagePolicy::Serve).read_mode(ReadMode::Buffered);
-    Ok(options.open_read_only(directory)?)
+    Ok(options.disk(system::disk()).open_read_only(directory)?)
 }
 
 /// Returns the backups at `place`, with a progress bar for their long calls.

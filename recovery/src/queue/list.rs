@@ -4,11 +4,9 @@
 #![expect(clippy::disallowed_types, reason = "this prints stored times, and reads no clock")]
 
 use std::path::Path;
-use std::sync::Arc;
 use std::time::SystemTime;
 
 use serde::Serialize;
-use stonelog::disk::OsDisk;
 use stonelog::internals::{OutsideJobs, names};
 use stonelog::{Error, JobInfo, JobState};
 
@@ -17,6 +15,7 @@ use super::owner::Workers;
 use crate::arguments::Directory;
 use crate::exit::{Exit, Failure};
 use crate::output::{self, ODD, Output, SCHEMA_VERSION, STRONG, styled};
+use crate::system;
 
 const COLUMNS: usize = 100;
 
@@ -55,7 +54,7 @@ pub(super) fn name_of(state: JobState) -> &'static str {
 }
 
 pub(super) fn jobs_in(directory: &Path, state: Option<JobState>) -> OutsideJobs {
-    OutsideJobs::new(Arc::new(OsDisk), directory, state)
+    OutsideJobs::new(system::disk(), directory, state)
 }
 
 /// The library's advice is for a program that opens a log.

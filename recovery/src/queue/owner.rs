@@ -3,15 +3,14 @@
 //! Invariant: a command that only shows something still does so if the owner is frozen, or out of its reach.
 
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
-use stonelog::disk::OsDisk;
 use stonelog::internals::{QueueReport, Visit, running_jobs_of_owner, stats_of_owner};
 use stonelog::{Error, JobInfo, JobState};
 
 use crate::lock;
 use crate::output::Output;
+use crate::system;
 
 /// For the commands that can do without an answer.
 pub(super) const SHORT_PATIENCE: Duration = Duration::from_secs(3);
@@ -27,11 +26,8 @@ pub(super) fn explain(error: &Error) -> String {
 
 /// Replaces the counts from the files by those of the owner, which are newer and include the processes.
 pub(super) fn update(report: &mut QueueReport, directory: &Path, patience: Duration) -> stonelog::Result<()> {
-    let visit = if report.is_shared {
-        stats_of_owner(Arc::new(OsDisk), directory, patience)?
-    } else {
-        Visit::NoOwner
-    };
+    let visit =
+        if report.is_shared { stats_of_owner(system::disk(), directory, patience)? } else { Visit::NoOwner };
     match visit {
         // The owner does not notice a store that vanishes while it has the queue open.
         Visit::Answer(stats) if report.missing.is_some() => {
@@ -74,7 +70,7 @@ impl Workers<'_> {
     }
 
     fn ask(&self, from_id: u64, output: &mut Output) -> Vec<JobInfo> {
-        match running_jobs_of_owner(Arc::new(OsDisk), self.directory, from_id, SHORT_PATIENCE) {
+        match running_jobs_of_owner(system::disk(), self.directory, from_id, SHORT_PATIENCE) {
             Ok(Visit::Answer(jobs)) => return jobs,
             Ok(Visit::NoOwner | Visit::Refused) => {}
             Err(error) => {

@@ -7,10 +7,9 @@ mod report;
 
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
-use std::sync::Arc;
 
 use stonelog::Options;
-use stonelog::disk::{self, Disk, OpenMode, OsDisk};
+use stonelog::disk::{self, OpenMode};
 use stonelog::internals::names;
 use stonelog::internals::salvage::{Salvage, Wishes};
 
@@ -19,6 +18,7 @@ use crate::exit::{Exit, Failure};
 use crate::lock;
 use crate::output::Output;
 use crate::progress::Progress;
+use crate::system;
 
 // Keep each paragraph on one line, because `clap` wraps the text to the terminal width.
 const HELP: &str = "\
@@ -90,8 +90,21 @@ impl FromStr for Uuid {
 }
 
 pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Failure> {
-    let (source, destination) = (arguments.source.as_path(), arguments.out.as_path());
     check_paths(arguments)?;
+    // A program can open or close the log during the salvage.
+    let is_locked = || !arguments.carve && lock::holder(&arguments.source).is_some();
+    let was_locked = is_locked();
+    let in_use = || was_locked || is_locked();
+    copy(arguments, &in_use, output).map_err(|failure| match failure {
+        Failure::Said(why) if in_use() => {
+            Failure::Said(format!("{why}. The source log is in use, so first stop its program"))
+        }
+        failure => failure,
+    })
+}
+
+fn copy(arguments: &Arguments, in_use: &dyn Fn() -> bool, output: &mut Output) -> Result<Exit, Failure> {
+    let (source, destination) = (arguments.source.as_path(), arguments.out.as_path());
     let progress = Progress::open_ended(output.wants_progress());
     let disk = progress.read_only_disk(source);
     let wishes = Wishes {
@@ -102,7 +115,6 @@ pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
         guess_offsets: arguments.guess_offsets,
     };
     let salvage = Salvage::survey(&disk, source, wishes)?;
-    let in_use = !arguments.carve && lock::holder(source).is_some();
     progress.count_records(salvage.records());
     let (options, on_record) = (options_like(salvage.found.first_path()), || progress.record());
     let written = salvage.has_log().then(|| salvage.write_log(&disk, &options, destination, &on_record));
@@ -115,7 +127,7 @@ pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
     let unplaced = unplaced.transpose().map_err(|failure| explain(failure, &directory))?;
     progress.end();
     let report =
-        Report::of(arguments, &salvage, written.as_ref(), unplaced.as_ref(), in_use, disk.bytes_read());
+        Report::of(arguments, &salvage, written.as_ref(), unplaced.as_ref(), in_use(), disk.bytes_read());
     let complete = report.is_complete();
     if arguments.json {
         output.document(&report)?;
@@ -129,7 +141,7 @@ pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
 /// records stay private.
 #[cfg_attr(windows, allow(unused_variables, reason = "Windows has no file modes"))]
 fn options_like(source: Option<&Path>) -> Options {
-    let options = Options::new().disk(Arc::new(OsDisk));
+    let options = Options::new().disk(system::disk());
     #[cfg(unix)]
     if let Some(status) = source.and_then(|path| path.metadata().ok()).filter(|status| status.is_file()) {
         return options.file_mode(std::os::unix::fs::MetadataExt::mode(&status));
@@ -148,7 +160,7 @@ fn unplaced_paths(destination: &Path) -> (PathBuf, PathBuf) {
 }
 
 fn save(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
-    disk::retry_interrupted(|| OsDisk.open(path, OpenMode::CreateNew))
+    disk::retry_interrupted(|| system::disk().open(path, OpenMode::CreateNew))
         .and_then(|file| disk::write_all_at(file.as_ref(), bytes, 0).and_then(|()| file.sync()))
         .map_err(|error| Failure::Said(format!("{} cannot be written: {error}", names::shell(path))))
 }
@@ -157,8 +169,9 @@ fn save(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
 fn explain(failure: Failure, made: &Path) -> Failure {
     match failure {
         Failure::Said(why) | Failure::Damaged(why) => {
-            let began =
-                OsDisk.list(made).is_ok_and(|entries| entries.iter().any(|e| e.name.ends_with(".store")));
+            let began = system::disk()
+                .list(made)
+                .is_ok_and(|entries| entries.iter().any(|e| e.name.ends_with(".store")));
             let next = if began {
                 format!(". {} is unfinished. Delete it before you try again", names::shell(made))
             } else {
@@ -174,10 +187,11 @@ fn explain(failure: Failure, made: &Path) -> Failure {
 fn check_paths(arguments: &Arguments) -> Result<(), Failure> {
     let (source, destination) = (&arguments.source, &arguments.out);
     let said = |words: String| Err(Failure::Said(words));
-    let Ok(real) = source.canonicalize() else {
+    if !system::disk().exists(source).unwrap_or(false) {
         return said(format!("{} does not exist. Choose the log's directory", names::shell(source)));
-    };
-    if !real.is_dir() && !arguments.carve {
+    }
+    let real = source.canonicalize().unwrap_or_else(|_| source.clone());
+    if real.metadata().is_ok_and(|status| !status.is_dir()) && !arguments.carve {
         return said(format!(
             "{} is not a directory. To search a file for records, add --carve",
             names::shell(source)
@@ -203,7 +217,7 @@ fn check_paths(arguments: &Arguments) -> Result<(), Failure> {
                 names::shell(source)
             ));
         }
-        let entries = OsDisk.list(path).unwrap_or_default();
+        let entries = system::disk().list(path).unwrap_or_default();
         if let Some(entry) = entries.iter().find(|entry| entry.name != stonelog::internals::names::LOCK) {
             return said(format!(
                 "{} is not empty: it contains {}. Choose a new directory",

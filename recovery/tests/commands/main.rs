@@ -22,6 +22,7 @@ mod map;
 mod object_storage;
 mod outside;
 mod queue;
+mod races;
 mod repair;
 mod restored_state;
 mod root;
