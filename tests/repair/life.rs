@@ -381,6 +381,8 @@ fn a_repair_does_not_guess_a_lost_base() {
     let holder = stores.iter().find(|store| store.frames.iter().any(|f| f.offset == Some(7))).unwrap();
     assert_ne!(holder.name, stores[0].name);
     disk.zero(path(&holder.name), 512..1024).unwrap();
+    // The index would show the truncation.
+    disk.remove_file(path(&stores[0].name.replace(".store", ".index"))).unwrap();
     disk.remove_file(path("MANIFEST")).unwrap();
     let before = contents(&disk);
     let plan = repair(&disk, Basis::Manifest, None).unwrap();
