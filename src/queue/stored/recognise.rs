@@ -55,6 +55,11 @@ fn first_record_is(disk: &dyn Disk, directory: &Path, id: u64, test: fn(&[u8]) -
     Some(test(first.bytes()))
 }
 
+fn store_ids(disk: &dyn Disk, directory: &Path) -> Vec<u64> {
+    let entries = disk::retry_interrupted(|| disk.list(directory)).unwrap_or_default();
+    entries.iter().filter_map(|entry| names::id_of_store(&entry.name)).collect()
+}
+
 /// Calls `read` with the log of the queue in `directory`, which another process may have open.
 pub(crate) fn read_if_queue<T>(
     disk: Arc<dyn Disk>,
@@ -62,11 +67,16 @@ pub(crate) fn read_if_queue<T>(
     read: impl Fn(&Log) -> Result<T>,
 ) -> Result<Option<T>> {
     const TRIES: usize = 10;
-    if !is_queue(&disk, directory) {
-        return Ok(None);
-    }
-    let options = Options::new().disk(disk).on_damage(DamagePolicy::Serve).read_mode(ReadMode::Buffered);
+    let options =
+        Options::new().disk(disk.clone()).on_damage(DamagePolicy::Serve).read_mode(ReadMode::Buffered);
     for _ in 0..TRIES {
+        let stores = store_ids(disk.as_ref(), directory);
+        match content(&disk, directory) {
+            Some(Content::Queue) => {}
+            // The writer has replaced the stores that had records.
+            None if store_ids(disk.as_ref(), directory) != stores => continue,
+            None | Some(Content::PlainLog) => return Ok(None),
+        }
         match read(&options.clone().open_read_only(directory)?) {
             // The writer has deleted a segment meanwhile.
             Err(Error::OutOfRange { .. }) => {}
