@@ -467,7 +467,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(property::config(256, Some(
+        #![proptest_config(property::config(32, Some(
             concat!(env!("CARGO_MANIFEST_DIR"), "/proptest-regressions/frame.txt"))))]
         #[test]
         fn encode_and_decode_round_trip(payload in prop::collection::vec(any::<u8>(), 0..300),

@@ -413,7 +413,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(property::config(256, Some(
+        #![proptest_config(property::config(32, Some(
             concat!(env!("CARGO_MANIFEST_DIR"), "/proptest-regressions/manifest_edit.txt"))))]
         #[test]
         fn encode_and_decode_round_trip(edit in edits()) {

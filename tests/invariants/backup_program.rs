@@ -389,7 +389,7 @@ impl Judge<'_> {
 }
 
 proptest! {
-    #![proptest_config(testkit::property::config(96, None))]
+    #![proptest_config(testkit::property::config(12, None))]
 
     #[test]
     fn a_restore_gives_the_programs_state(

@@ -366,7 +366,7 @@ fn shipping_keeps_the_second_copy_of_a_record() {
 }
 
 proptest! {
-    #![proptest_config(testkit::property::config(150, None))]
+    #![proptest_config(testkit::property::config(19, None))]
 
     #[test]
     fn every_saved_record_can_be_restored_until_a_prune(seed in any::<u64>(), steps in prop::collection::vec(step(), 1..40)) {

@@ -193,7 +193,7 @@ fn config(cases: u32) -> ProptestConfig {
 }
 
 proptest! {
-    #![proptest_config(config(1500))]
+    #![proptest_config(config(188))]
 
     /// Damages random files. There must be no panic and no wrong data. If the log opens, it must
     /// accept appends.

@@ -298,7 +298,7 @@ fn noise_or_text() -> impl Strategy<Value = Vec<u8>> {
 }
 
 proptest! {
-    #![proptest_config(property::config(400, Some(
+    #![proptest_config(property::config(50, Some(
         concat!(env!("CARGO_MANIFEST_DIR"), "/../proptest-regressions/carve.txt"))))]
 
     /// The image contains stores in any order, with any bytes between them. If a store has a head

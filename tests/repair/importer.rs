@@ -280,7 +280,7 @@ fn invalid_imports_are_rejected() {
 }
 
 proptest! {
-    #![proptest_config(property::config(200, Some(
+    #![proptest_config(property::config(25, Some(
         concat!(env!("CARGO_MANIFEST_DIR"), "/../proptest-regressions/builder.txt"))))]
     #[test]
     fn arbitrary_records_with_gaps_can_be_imported(front in 0u64..50, steps in prop::collection::vec(prop_oneof![

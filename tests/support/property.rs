@@ -12,7 +12,7 @@ const FIXED_SEED: u64 = 57;
 /// The settings for a property test with `cases` inputs for each seed. The file `regressions`
 /// keeps the seeds of failures. `.ci/search` neither reads nor writes that file.
 pub fn config(cases: u32, regressions: Option<&'static str>) -> Config {
-    let cases = cases.div_ceil(8);
+    search::assert_is_listed();
     let usual = Config::default();
     let rng_seed = match (search::chosen_seed(), usual.rng_seed) {
         (Some(seed), _) => {

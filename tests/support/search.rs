@@ -10,6 +10,7 @@
 #![allow(dead_code, reason = "each test needs only a part of this module")]
 
 use std::io::Write;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// Fixed seeds are below this number, and the seeds of `.ci/search` are above it.
@@ -21,6 +22,7 @@ const DEEP_ODDS: u64 = 8;
 /// Runs `case` with each seed of this run. A test calls this once, and a case takes a few seconds
 /// at most. Random seeds are consecutive, so `seed % jobs` sweeps a finite set of jobs.
 pub fn seeds(fixed: impl IntoIterator<Item = u64>, mut case: impl FnMut(u64)) {
+    assert_is_listed();
     let mut run = |seed| {
         let _names_the_seed = Running(seed);
         case(seed);
@@ -80,6 +82,21 @@ pub fn announce(seed: u64, cases: u32) {
         let mut file = std::fs::OpenOptions::new().create(true).append(true).open(path).unwrap();
         file.write_all(format!("{seed} {cases}\n").as_bytes()).unwrap();
     }
+}
+
+/// A search that no list names would never get a random seed.
+pub fn assert_is_listed() {
+    let thread = std::thread::current();
+    // A harness with one thread may not name it after the test.
+    let Some(test) = thread.name().filter(|name| *name != "main") else { return };
+    let folders = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors();
+    // A test binary can run without the repository, for example in an emulator.
+    let Some(lists) = folders.flat_map(|it| std::fs::read_dir(it.join("tests/searches"))).next() else {
+        return;
+    };
+    let mut texts = lists.map(|list| std::fs::read_to_string(list.unwrap().path()).unwrap());
+    let is_listed = texts.any(|text| text.split_whitespace().any(|word| word == test));
+    assert!(is_listed, "add the search {test} to a list in tests/searches");
 }
 
 fn number(variable: &str) -> Option<u64> {

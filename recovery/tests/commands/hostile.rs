@@ -60,7 +60,7 @@ fn seeds_of_repair() {
 }
 
 proptest! {
-    #![proptest_config(property::config(150, Some(
+    #![proptest_config(property::config(19, Some(
         concat!(env!("CARGO_MANIFEST_DIR"), "/../proptest-regressions/hostile_repair.txt"))))]
 
     #[test]

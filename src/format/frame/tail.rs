@@ -79,7 +79,7 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
-        #![proptest_config(property::config(256, None))]
+        #![proptest_config(property::config(32, None))]
         #[test]
         fn the_continued_checksum_matches_crc32fast(checksum in any::<u32>(), words in any::<[u32; 4]>()) {
             let mut hasher = crc32fast::Hasher::new_with_initial(checksum);

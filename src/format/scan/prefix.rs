@@ -149,7 +149,7 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
-        #![proptest_config(property::config(64, None))]
+        #![proptest_config(property::config(8, None))]
         #[test]
         fn a_range_checksum_is_computed_from_two_prefix_checksums(
             bytes in prop::collection::vec(any::<u8>(), 0..5000), cut in any::<prop::sample::Index>(),

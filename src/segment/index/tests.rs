@@ -239,7 +239,7 @@ fn malicious_index_entries_give_no_position() {
 }
 
 fn config() -> ProptestConfig {
-    property::config(256, Some(concat!(env!("CARGO_MANIFEST_DIR"), "/proptest-regressions/index.txt")))
+    property::config(32, Some(concat!(env!("CARGO_MANIFEST_DIR"), "/proptest-regressions/index.txt")))
 }
 
 proptest! {

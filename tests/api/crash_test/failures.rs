@@ -197,7 +197,7 @@ fn proptest_shrinks_a_failure_to_the_record_that_is_not_synced() {
         }
         Ok(())
     };
-    let config = Config { failure_persistence: None, ..testkit::property::config(256, None) };
+    let config = Config { failure_persistence: None, ..testkit::property::config(32, None) };
     let outcome = TestRunner::new(config).run(&prop::collection::vec(0..100_usize, 1..8), |lengths| {
         CrashTest::new().max_runs(400).run(
             |disk, promises| program(&lengths, disk, promises),

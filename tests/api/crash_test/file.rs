@@ -45,7 +45,7 @@ fn results<F: Read + Write + Seek>(
 }
 
 proptest! {
-    #![proptest_config(testkit::property::config(512, None))]
+    #![proptest_config(testkit::property::config(64, None))]
 
     #[test]
     fn it_acts_like_a_file_of_the_standard_library(calls in prop::collection::vec(call(), 0..20)) {

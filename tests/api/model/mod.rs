@@ -657,29 +657,29 @@ fn on_os(
 
 #[test]
 fn simulated_always() {
-    against_the_model(300, on_sim(Durability::Always, false));
+    against_the_model(38, on_sim(Durability::Always, false));
 }
 
 #[test]
 fn simulated_manual() {
-    against_the_model(300, on_sim(Durability::Manual, false));
+    against_the_model(38, on_sim(Durability::Manual, false));
 }
 
 #[test]
 fn simulated_interval() {
-    against_the_model(150, on_sim(Durability::Interval(Duration::from_millis(5)), false));
+    against_the_model(19, on_sim(Durability::Interval(Duration::from_millis(5)), false));
 }
 
 #[test]
 fn simulated_readers_see_appended() {
-    against_the_model(150, on_sim(Durability::Manual, true));
-    against_the_model(100, on_sim(Durability::Always, true));
+    against_the_model(19, on_sim(Durability::Manual, true));
+    against_the_model(13, on_sim(Durability::Always, true));
 }
 
 /// With background threads, a call that does not wait takes effect only after it has returned.
 #[test]
 fn simulated_with_threads() {
-    against_the_model(60, |seed| {
+    against_the_model(8, |seed| {
         let (world, guard) = on_sim(Durability::Manual, false)(seed);
         let disk = Arc::new(SimDisk::new(seed).with_background(Background::Threads));
         (World { options: world.options.disk(disk), threads: true, ..world }, guard)
@@ -688,7 +688,7 @@ fn simulated_with_threads() {
 
 #[test]
 fn simulated_flushes_and_write_through() {
-    against_the_model(240, |seed| {
+    against_the_model(30, |seed| {
         let (world, guard) = on_sim(Durability::Manual, seed % 5 == 0)(seed);
         let threads = seed % 7 < 2;
         let disk = SimDisk::new(seed);
@@ -701,7 +701,7 @@ fn simulated_flushes_and_write_through() {
 
 #[test]
 fn real_write_through() {
-    against_the_model(16, |seed| {
+    against_the_model(2, |seed| {
         let (world, guard) = on_os(Durability::Manual, ReadMode::Mapped, seed % 2 == 0)(seed);
         (World { write_through: true, ..world }, guard)
     });
@@ -709,15 +709,15 @@ fn real_write_through() {
 
 #[test]
 fn real_mapped() {
-    against_the_model(12, on_os(Durability::Always, ReadMode::Mapped, false));
-    against_the_model(16, on_os(Durability::Manual, ReadMode::Mapped, false));
-    against_the_model(8, on_os(Durability::Manual, ReadMode::Mapped, true));
+    against_the_model(2, on_os(Durability::Always, ReadMode::Mapped, false));
+    against_the_model(2, on_os(Durability::Manual, ReadMode::Mapped, false));
+    against_the_model(1, on_os(Durability::Manual, ReadMode::Mapped, true));
 }
 
 #[test]
 fn real_buffered() {
-    against_the_model(8, on_os(Durability::Always, ReadMode::Buffered, false));
-    against_the_model(12, on_os(Durability::Interval(Duration::from_millis(1)), ReadMode::Buffered, true));
+    against_the_model(1, on_os(Durability::Always, ReadMode::Buffered, false));
+    against_the_model(2, on_os(Durability::Interval(Duration::from_millis(1)), ReadMode::Buffered, true));
 }
 
 /// After a record was read, its bytes stay readable, even if a truncation removes the record from

@@ -83,7 +83,7 @@ fn input(most: usize) -> impl Strategy<Value = Vec<u8>> {
 }
 
 proptest! {
-    #![proptest_config(config(4000))]
+    #![proptest_config(config(500))]
 
     #[test]
     fn frames(data in input(80)) {
@@ -97,7 +97,7 @@ proptest! {
 }
 
 proptest! {
-    #![proptest_config(config(400))]
+    #![proptest_config(config(50))]
 
     #[test]
     fn manifests(data in input(200)) {

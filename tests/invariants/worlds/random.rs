@@ -163,7 +163,7 @@ fn told(world: &World, why: &str) -> String {
 proptest! {
     #![proptest_config(ProptestConfig {
         max_shrink_iters: 20_000,
-        ..property::config(1500, Some(
+        ..property::config(188, Some(
             concat!(env!("CARGO_MANIFEST_DIR"), "/../proptest-regressions/worlds.txt")))
     })]
 

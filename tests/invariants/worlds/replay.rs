@@ -66,7 +66,7 @@ fn a_world_is_deterministic() {
         let setup = Setup { seed, ..setup.setup };
         let disk = SimDisk::new(seed);
         disk.record_trace(true);
-        let _ = run(&setup, &disk, &Dice::pinned(seed).ops(30), &mut Model::default());
+        let _ = run(&setup, &disk, &Dice::new(seed).ops(30), &mut Model::default());
         disk.trace()
     };
     for seed in 0..6 {

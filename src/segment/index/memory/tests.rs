@@ -287,7 +287,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 fn config() -> ProptestConfig {
-    property::config(256, Some(concat!(env!("CARGO_MANIFEST_DIR"), "/proptest-regressions/index_memory.txt")))
+    property::config(32, Some(concat!(env!("CARGO_MANIFEST_DIR"), "/proptest-regressions/index_memory.txt")))
 }
 
 proptest! {
