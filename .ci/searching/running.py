@@ -53,7 +53,8 @@ class Process:
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=subprocess.STDOUT,
-                start_new_session=True,
+                # A session of its own would escape `nice` on Linux.
+                preexec_fn=os.setpgrp,
             )
 
     def seconds(self) -> float:
