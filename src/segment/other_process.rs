@@ -119,6 +119,15 @@ impl Growing {
         self.is_trimmed && !self.unproven.is_empty()
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.next_ordinal() == 0
+    }
+
+    /// Whether the store says that its records begin at another offset than this segment does.
+    pub(crate) fn has_other_base(&self) -> Result<bool> {
+        Ok(base_of(&self.store, None)?.is_some_and(|base| base != self.segment.base))
+    }
+
     fn next_ordinal(&self) -> u32 {
         let unproven = u32::try_from(self.unproven.len()).unwrap_or(u32::MAX);
         self.segment.memory_index().map_or(0, MemoryIndex::len).saturating_add(unproven)

@@ -201,6 +201,29 @@ fn a_refresh_shows_all_synced_records_although_the_writer_seals_their_store() {
     }
 }
 
+/// A reset gives the unused segment another base, after the reader has read the MANIFEST.
+#[test]
+fn a_refresh_gives_no_record_the_offset_of_an_earlier_reset() {
+    for call in 0..40 {
+        let disk = SimDisk::new(1);
+        let writer = common::open(&disk);
+        common::append(&writer, 3);
+        writer.reset_to(35).unwrap();
+        let deed = Deed::default();
+        let shared = Arc::new(Shared { inner: disk.clone(), deed: deed.clone() });
+        let reader = options(&disk).disk(shared).open_read_only(DIRECTORY).unwrap();
+        let resetting = writer.clone();
+        let reset = move || {
+            resetting.reset_to(37).unwrap();
+            common::append(&resetting, 2);
+        };
+        *deed.lock().unwrap() = Some((call, Box::new(reset)));
+        reader.refresh().unwrap();
+        let offsets = reader.offsets();
+        assert!(offsets.is_empty() || offsets.start == 37, "at call {call}: {offsets:?}");
+    }
+}
+
 /// The scanner repeats a failed read once, and then takes it for the end of the frames.
 #[test]
 fn a_backup_is_complete_or_fails_after_read_errors() {

@@ -77,6 +77,7 @@ impl Files {
             return Ok(false);
         }
         let known = self.growing.len();
+        let was_empty = self.growing.first().is_none_or(Growing::is_empty);
         for growing in &mut self.growing {
             growing.read_more()?;
         }
@@ -93,7 +94,21 @@ impl Files {
                 Err(error) => return Err(error),
             }
         }
+        if was_empty {
+            self.forget_later_epoch(place)?;
+        }
         Ok(self.growing.len() > known)
+    }
+
+    /// A reset gives an unused segment another base. If that has happened since the MANIFEST was read, its
+    /// first records would get wrong offsets. So leave them to the next refresh.
+    fn forget_later_epoch(&mut self, place: &Place) -> Result<()> {
+        let Some(first) = self.growing.first().filter(|first| !first.is_empty()) else { return Ok(()) };
+        if first.has_other_base()? && !self.is_current(place)? {
+            self.growing.clear();
+            self.ending = None;
+        }
+        Ok(())
     }
 
     /// Adds segment `id` to `growing`. Returns `false` if the segment has no records yet.
