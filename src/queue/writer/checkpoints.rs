@@ -92,10 +92,7 @@ impl Checkpoints {
     }
 
     fn write_in_one_part(&mut self, ledger: &mut Ledger) -> Result<()> {
-        let Progress { first_offset, unlisted_ids } = new_listing(ledger);
-        let (items, ids) = part::encode(ledger.state().items_from(0), unlisted_ids, u64::MAX);
-        let part = Event::Part { ids, is_last: true, items: &items };
-        let ticket = ledger.append_essential(&[part, checkpoint_naming(ledger, first_offset)])?;
+        let (first_offset, ticket) = with_one_part(ledger, Ledger::append_essential)?;
         assert_eq!(ticket.offsets().start, first_offset, "the checkpoint names another record");
         ledger.tally.note_listing();
         self.note_listing(ledger, first_offset, &ticket);
@@ -202,6 +199,36 @@ impl Checkpoints {
             "the queue gives up its damaged jobs for good. No repair brings them back any more");
         Ok(())
     }
+}
+
+/// Lists all jobs if that is cheap, also those that are about to be missing. A replay then begins after the
+/// damaged records. Otherwise, it could not tell which pushes and ends they hide.
+pub(super) fn list_before_loss(ledger: &mut Ledger) -> Result<()> {
+    let bytes = ledger.state().listing_bytes();
+    if ledger.damage().has_missing() || bytes > ledger.plan().part_bytes() {
+        return Ok(());
+    }
+    let written = if ledger.has_version_5() {
+        with_one_part(ledger, |ledger, events| ledger.append_if_room(events, bytes))?.1
+    } else {
+        let listed = checkpoint_with(ledger, ledger.state().totals, Some(ledger.state().listing()));
+        ledger.append_if_room(&[listed], bytes)?
+    };
+    if let Some(ticket) = written {
+        ledger.state_mut().totals.listing_offset = Some(ticket.offsets().start);
+    }
+    Ok(())
+}
+
+/// Calls `append` with a whole listing and its checkpoint. Also returns the offset that this names.
+fn with_one_part<T>(
+    ledger: &mut Ledger,
+    append: impl FnOnce(&mut Ledger, &[Event<'_>]) -> Result<T>,
+) -> Result<(u64, T)> {
+    let Progress { first_offset, unlisted_ids } = new_listing(ledger);
+    let (items, ids) = part::encode(ledger.state().items_from(0), unlisted_ids, u64::MAX);
+    let events = [Event::Part { ids, is_last: true, items: &items }, checkpoint_naming(ledger, first_offset)];
+    Ok((first_offset, append(ledger, &events)?))
 }
 
 fn new_listing(ledger: &Ledger) -> Progress {

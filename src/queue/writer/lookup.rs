@@ -5,6 +5,7 @@
 
 use std::ops::Range;
 
+use super::checkpoints;
 use super::ledger::{Ledger, unless_no_space};
 use super::warnings::{Topic, report};
 use crate::error::Result;
@@ -116,6 +117,12 @@ pub(super) fn note_damage(ledger: &mut Ledger, mut damaged: OffsetRanges) -> Res
         if let Err(error) = declare_damaged(ledger, offsets) {
             ledger.warnings.failed_upkeep("storing that records are damaged", &error);
         }
+    }
+    let replayed = ledger.state().totals.listing_offset.unwrap_or(0)..u64::MAX;
+    if damaged.count_in(&replayed) > 0
+        && let Err(error) = checkpoints::list_before_loss(ledger)
+    {
+        ledger.warnings.failed_upkeep("writing a checkpoint", &error);
     }
     ledger.set_missing(&damaged)
 }

@@ -88,6 +88,25 @@ fn a_take_that_finds_a_damaged_job_does_not_end_it() {
 }
 
 #[test]
+fn damage_that_a_running_queue_has_counted_stays_counted_after_a_kill() {
+    for priority in [0, 1] {
+        let disk = disk(1);
+        let queue = open(&disk);
+        let identity = queue.identity().unwrap();
+        queue
+            .push_batch_with((0..10).map(|id| content(id, 100)), &PushOptions::new().priority(priority))
+            .unwrap();
+        back_up(&disk);
+        [3, 4].into_iter().for_each(|id| damage_job(&disk, id));
+        assert_eq!(drain(&queue).len(), 8);
+        let restarted = open(&killed(&disk));
+        let stats = restarted.stats().unwrap();
+        assert_eq!((stats.lost, stats.uncounted_losses, restarted.identity().unwrap()), (2, 0, identity));
+        assert_repair_gives(&disk, [3, 4], 0);
+    }
+}
+
+#[test]
 fn a_move_that_finds_a_damaged_job_does_not_end_it() {
     // The plain jobs wait behind more urgent ones.
     for resting in [PushOptions::new().delay(DAY), PushOptions::new()] {
