@@ -50,6 +50,11 @@ impl<'a> Engine<'a> {
         self.core.check_writable()
     }
 
+    /// Whether a read-only log shows only the records before a store that its writer has deleted.
+    pub(crate) fn lacks_a_store(self) -> bool {
+        self.core.reads.lacks_a_store()
+    }
+
     pub(crate) fn is_poisoned(self) -> bool {
         matches!(self.core.check_over(), Err(Error::Poisoned { .. }))
     }

@@ -50,6 +50,12 @@ impl Reads {
         }
     }
 
+    /// Whether the last refresh has ended early, because the writer had deleted a newer store already.
+    pub(crate) fn lacks_a_store(&self) -> bool {
+        let files = self.files();
+        files.as_deref().and_then(Option::as_ref).is_some_and(|files| files.lacks_a_store)
+    }
+
     /// Like `refresh`, for a caller that waits for new records. Such a caller would wait for ever
     /// if the writer now uses another directory at the same path.
     pub(crate) fn refresh_following(&self) -> Result<()> {

@@ -77,7 +77,12 @@ pub(crate) fn read_if_queue<T>(
             None if store_ids(disk.as_ref(), directory) != stores => continue,
             None | Some(Content::PlainLog) => return Ok(None),
         }
-        match read(&options.clone().open_read_only(directory)?) {
+        let log = options.clone().open_read_only(directory)?;
+        // That store can have the only checkpoint, without which jobs would look lost.
+        if log.engine()?.lacks_a_store() {
+            continue;
+        }
+        match read(&log) {
             // The writer has deleted a segment meanwhile.
             Err(Error::OutOfRange { .. }) => {}
             outcome => return outcome.map(Some),

@@ -25,7 +25,9 @@ const ROUNDS: usize = 5;
 
 #[test]
 fn readers_miss_nothing_beside_a_writer() {
-    search::seeds(0..writers::WRITERS, |seed| {
+    // With this seed, a queue deletes the store of its checkpoint while `queue list` opens the log.
+    let fixed = (0..writers::WRITERS).chain([9_000_000_023]);
+    search::seeds(fixed, |seed| {
         let history = Arc::new(writers::record(seed));
         let mut dice = Dice::new(!seed);
         let readers = READERS.iter().filter(|(name, _)| history.is_queue() || !name.starts_with("queue"));
