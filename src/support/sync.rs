@@ -64,6 +64,9 @@ pub(crate) mod thread {
 /// threads. So these threads need no `shuttle` replacement.
 pub(crate) mod scoped {
     pub(crate) use std::thread::{Builder, JoinHandle, available_parallelism, scope};
+    /// For the watchdog of a crash test, which never runs under shuttle.
+    #[cfg(feature = "sim")]
+    pub(crate) use std::thread::{current, panicking};
 }
 
 #[cfg(shuttle)]

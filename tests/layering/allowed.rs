@@ -95,7 +95,8 @@ pub(super) const RESERVED: &[(&str, &[&str])] = &[
     ("fs2", &["disk/os/"]),
     ("rustix", &["disk/os/"]),
     ("winapi_util", &["disk/os/"]),
-    ("std::process", &["disk/os/"]),
+    // A crash test can end an endless loop only with its process.
+    ("std::process", &["disk/os/", "disk/sim/crash_test/endless.rs"]),
     ("std::net", &["disk/os/"]),
     ("RandomState", &["disk/os/"]),
     // `mutant.rs` reads an environment variable, but only in test builds.
@@ -136,7 +137,6 @@ pub(super) const PURE: &[&str] = &[
     "queue/remote/unsynced.rs",
     "queue/writer/deadline.rs",
     "queue/writer/isolation.rs",
-    "queue/writer/origin.rs",
     "queue/writer/tally.rs",
     "queue/writer/timers.rs",
     "sharing/frames.rs",

@@ -5,12 +5,13 @@
 //! Invariant: both limits grow with the runs that have ended, so a large program does not reach them.
 
 use std::io::{self, Write};
-use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::thread;
 use std::time::Duration;
 
 use super::history::History;
+use crate::disk::raw::without_signals;
+use crate::support::inbox::Inbox;
+use crate::support::sync::scoped;
 
 pub(super) const TOO_MANY_CALLS: &str = "it does not stop calling the disk, so it seems to loop for ever";
 
@@ -49,7 +50,7 @@ impl CallLimit {
 
 /// Panics, because a loop may ignore errors. Only a destructor during that panic gets an error.
 pub(in crate::disk::sim) fn stop_endless_run() -> io::Error {
-    assert!(thread::panicking(), "{TOO_MANY_CALLS}");
+    assert!(scoped::panicking(), "{TOO_MANY_CALLS}");
     io::Error::other(TOO_MANY_CALLS)
 }
 
@@ -63,19 +64,20 @@ struct Running {
 /// Its thread ends when it is dropped.
 pub(super) struct Watchdog {
     running: Arc<Mutex<Running>>,
-    _stop: Sender<()>,
+    stop: Arc<Inbox<()>>,
 }
 
 impl Watchdog {
     pub(super) fn start(timeout: Duration) -> Watchdog {
         let running = Arc::<Mutex<Running>>::default();
-        let (stop, stopped) = mpsc::channel();
-        let test = thread::current().name().unwrap_or("unnamed").to_string();
+        let stop = Arc::<Inbox<()>>::default();
+        let stopped = stop.clone();
+        let test = scoped::current().name().unwrap_or("unnamed").to_string();
         let watched = running.clone();
-        let builder = thread::Builder::new().name("stonelog-watchdog".to_string());
+        let builder = scoped::Builder::new().name("stonelog-watchdog".to_string());
         // Without the thread, the search is still right. Only an endless loop then hangs it.
-        drop(builder.spawn(move || watch(&watched, &stopped, timeout, &test)));
-        Watchdog { running, _stop: stop }
+        drop(without_signals(|| builder.spawn(move || watch(&watched, &stopped, timeout, &test))));
+        Watchdog { running, stop }
     }
 
     pub(super) fn begin_run(&self, history: Option<History>) {
@@ -84,12 +86,18 @@ impl Watchdog {
     }
 }
 
-fn watch(running: &Mutex<Running>, stopped: &Receiver<()>, timeout: Duration, test: &str) {
+impl Drop for Watchdog {
+    fn drop(&mut self) {
+        self.stop.put(());
+    }
+}
+
+fn watch(running: &Mutex<Running>, stopped: &Inbox<()>, timeout: Duration, test: &str) {
     let mut number = 0;
     let mut age = Duration::ZERO;
     let mut longest = Duration::ZERO;
     let mut has_warned = false;
-    while stopped.recv_timeout(TICK) == Err(RecvTimeoutError::Timeout) {
+    while stopped.take_all(TICK).is_empty() {
         let now = *running.lock().unwrap_or_else(PoisonError::into_inner);
         if now.number != number {
             number = now.number;
