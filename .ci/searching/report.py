@@ -15,8 +15,7 @@ def shorten(name: str, width: int) -> str:
     return name if len(name) <= width else name[: width - 3] + "..."
 
 
-def show(runs: list[Run], searches: list[Search]) -> int:
-    """Returns the exit code."""
+def show(runs: list[Run], searches: list[Search]) -> None:
     print(f"\n{'cases':>10} {'seconds':>7} {'failed':>6}  search")
     waiting = 0
     for search in searches:
@@ -32,4 +31,3 @@ def show(runs: list[Run], searches: list[Search]) -> int:
     failures = [run.failure for run in runs if run.failure]
     for failure in failures:
         print(f"\n{failure}")
-    return int(bool(failures))

@@ -337,10 +337,8 @@ fn fold(manifest: &mut Manifest, number: usize, payload: &[u8]) -> Result<(), St
     if fields.0.is_empty() { Ok(()) } else { Err(format!("bytes follow edit {number}")) }
 }
 
-/// Reads a log directory. The section "Reading a log" in docs/FORMAT.md describes the steps.
-pub(crate) fn read_log(files: &Directory) -> Result<Found, String> {
-    let manifest = read_manifest(files.get("MANIFEST").ok_or("there is no log")?)?;
-    let mut found = Found {
+fn nothing_found(manifest: &Manifest) -> Found {
+    Found {
         clean: manifest.closed.is_some(),
         front: manifest.front,
         end: 0,
@@ -349,7 +347,13 @@ pub(crate) fn read_log(files: &Directory) -> Result<Found, String> {
         missing: Vec::new(),
         meta: manifest.meta.clone(),
         indexes: 0,
-    };
+    }
+}
+
+/// Reads a log directory. The section "Reading a log" in docs/FORMAT.md describes the steps.
+pub(crate) fn read_log(files: &Directory) -> Result<Found, String> {
+    let manifest = read_manifest(files.get("MANIFEST").ok_or("there is no log")?)?;
+    let mut found = nothing_found(&manifest);
     let mut closed = manifest.closed;
     // `valid` and `proven` describe the segments that were read so far. `valid` is the offset after
     // their last valid record. `proven` is the offset after the last record that is proven to be
