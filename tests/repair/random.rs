@@ -189,8 +189,9 @@ fn hit(world: &World, disk: &SimDisk, has_manifest: bool, is_end_known: bool) ->
         let before = world.disk.read_file(path(&store.name)).unwrap();
         let last = store.frames.iter().filter_map(|frame| frame.offset).max();
         let mut is_start_known = true;
-        // The previous record, if one bit of its length or ordinal has flipped.
-        let mut unconfirmed = None;
+        // The previous record, if one bit of its length or of its ordinal has flipped.
+        let mut wrong_length = None;
+        let mut wrong_ordinal = None;
         for frame in &store.frames {
             let range = frame.position as usize..frame.end as usize;
             let bits = |now: &[u8], before: &[u8]| {
@@ -199,10 +200,11 @@ fn hit(world: &World, disk: &SimDisk, has_manifest: bool, is_end_known: bool) ->
             let frames = files.iter().filter_map(|now| now.get(range.clone()));
             let best = frames.min_by_key(|now| bits(now, &before[range.clone()]));
             let damage = best.map_or(u32::MAX, |now| bits(now, &before[range.clone()]));
-            // Only the header of the next frame confirms such a correction.
+            // The next header must confirm a corrected length, and the next checksum an ordinal.
             let header = range.start..range.start + HEADER_BYTES as usize;
             let has_header = files.iter().any(|now| now.get(header.clone()) == before.get(header.clone()));
-            hit.unsure.extend(unconfirmed.take().filter(|_| !has_header));
+            hit.unsure.extend(wrong_length.take().filter(|_| !has_header));
+            hit.unsure.extend(wrong_ordinal.take().filter(|_| damage > 0));
             if damage > 1 {
                 hit.lost.extend(frame.offset);
                 is_start_known = false;
@@ -215,7 +217,9 @@ fn hit(world: &World, disk: &SimDisk, has_manifest: bool, is_end_known: bool) ->
                 // check a corrected length or ordinal (bytes 4 to 11) of the last record.
                 let fields = range.start + 4..range.start + 12;
                 let is_in_fields = best.is_some_and(|now| now[4..12] != before[fields]);
-                unconfirmed = frame.offset.filter(|_| is_in_fields);
+                let is_in_length = best.is_some_and(|now| now[4..8] != before[range.start + 4..][..4]);
+                wrong_length = frame.offset.filter(|_| is_in_length);
+                wrong_ordinal = frame.offset.filter(|_| is_in_fields && !is_in_length);
                 let is_end_unknown = !has_manifest && frame.offset == last && is_in_fields;
                 // If the previous frame is lost, the repair does not know where this frame begins.
                 if !is_start_known || is_end_unknown {

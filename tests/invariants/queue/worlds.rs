@@ -466,7 +466,7 @@ fn a_crash_at_any_write_keeps_every_promise() {
     if testkit::skips_slow_test() {
         return;
     }
-    let seen = run(Plan::of, 0..4, 500, call_with_some_crashes);
+    let seen = run(Plan::of, 0..4, 700, call_with_some_crashes);
     if search::has_fixed_seeds() {
         assert!(seen.crashes > 500, "{seen:?}");
     }
