@@ -55,6 +55,11 @@ impl<'a> Engine<'a> {
         self.core.reads.lacks_a_store()
     }
 
+    /// Whether a read-only log hides its writer's last records, because nothing proves them durable.
+    pub(crate) fn has_unproven_records(self) -> bool {
+        self.core.reads.has_unproven_records()
+    }
+
     pub(crate) fn is_poisoned(self) -> bool {
         matches!(self.core.check_over(), Err(Error::Poisoned { .. }))
     }

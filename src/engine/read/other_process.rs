@@ -181,6 +181,11 @@ impl Files {
         state.lost.end_of(proven).unwrap_or(proven).max(state.front)
     }
 
+    /// Whether records follow that no frame proves to be durable.
+    pub(crate) fn has_unproven_records(&self) -> bool {
+        self.growing.last().is_some_and(|last| last.end() > self.durable_end())
+    }
+
     /// The unsealed segments that have records, in order.
     pub(crate) fn growing(&self) -> &[Growing] {
         &self.growing

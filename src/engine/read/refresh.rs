@@ -56,6 +56,12 @@ impl Reads {
         files.as_deref().and_then(Option::as_ref).is_some_and(|files| files.lacks_a_store)
     }
 
+    /// Whether the last refresh has found records that readers may not see yet.
+    pub(crate) fn has_unproven_records(&self) -> bool {
+        let files = self.files();
+        files.as_deref().and_then(Option::as_ref).is_some_and(Files::has_unproven_records)
+    }
+
     /// Like `refresh`, for a caller that waits for new records. Such a caller would wait for ever
     /// if the writer now uses another directory at the same path.
     pub(crate) fn refresh_following(&self) -> Result<()> {

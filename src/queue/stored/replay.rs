@@ -67,8 +67,9 @@ pub(crate) fn replay_without(log: &Log, damaged: &OffsetRanges) -> Result<Replay
         None if gaps.lost.is_empty() => Gap::BeforeStart,
         None => Gap::GivenUp,
     };
-    // After a power cut, a reader may not see the last commit. That can have the copies of deleted jobs.
-    let sees_all = log.recovery().valid_end <= log.offsets().end;
+    // After a power cut, or while a write replaces its mark, a reader may not see the last commit. That
+    // commit can have the copies of deleted jobs.
+    let sees_all = log.recovery().valid_end <= log.offsets().end && !log.engine()?.has_unproven_records();
     let mut absent = gaps.damaged;
     gaps.lost.iter().for_each(|offsets| absent.insert(offsets));
     if sees_all {
