@@ -65,6 +65,8 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
+        #![proptest_config(crate::property::config(256, None))]
+
         #[test]
         fn the_result_is_that_of_the_standard_library(items: Vec<(u8, u16)>) {
             let mut expected = items.clone();

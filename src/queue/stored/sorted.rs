@@ -271,6 +271,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(crate::property::config(256, None))]
+
         #[test]
         fn it_agrees_with_a_tree(steps in prop::collection::vec((0..10, 0..120u64, 0..30u64), 0..300)) {
             let mut sorted = Sorted::<Large>::default();

@@ -89,6 +89,8 @@ fn answers(state: &State) -> impl PartialEq + std::fmt::Debug {
 }
 
 proptest! {
+    #![proptest_config(crate::property::config(256, None))]
+
     #[test]
     fn a_listing_between_calls_gives_the_same_state(calls in prop::collection::vec((0..7u8, 0..90u64), 60)) {
         let mut writer = empty();
