@@ -65,7 +65,7 @@ pub(crate) mod thread {
 pub(crate) mod scoped {
     pub(crate) use std::thread::{Builder, JoinHandle, available_parallelism, scope};
     /// For the watchdog of a crash test, which never runs under shuttle.
-    #[cfg(feature = "sim")]
+    #[allow(unused_imports, reason = "only the feature `sim` has crash tests")]
     pub(crate) use std::thread::{current, panicking};
 }
 
