@@ -307,22 +307,26 @@ fn elsewhere(
 /// variant `Closed` holds only the MANIFEST's generation and length.
 #[derive(PartialEq, Eq)]
 enum State {
-    NoManifest(usize),
-    Closed(u64, u64),
+    NoManifest(Vec<u64>),
+    Closed {
+        manifest: (u64, u64),
+        stores: Vec<u64>,
+    },
     Open {
         manifest: (u64, u64),
         ends: Option<(u64, u64)>,
-        stores: usize,
+        stores: Vec<u64>,
         unnamed: Vec<u64>,
         runs: Vec<Range<u32>>,
     },
 }
 
 fn state_of(findings: &Findings) -> State {
-    let stores = findings.listing.stores.len();
+    // A writer can create one store and delete another, so their number shows too little.
+    let stores = findings.listing.stores.keys().copied().collect();
     match &findings.manifest {
         Reading::Whole { generation, length, state, .. } if state.closed.is_some() => {
-            State::Closed(*generation, *length)
+            State::Closed { manifest: (*generation, *length), stores }
         }
         Reading::Whole { generation, length, .. } => {
             let ends = findings.assessment.as_ref().map(|a| (a.valid_end, a.proven_end));

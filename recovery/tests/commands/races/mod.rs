@@ -25,9 +25,15 @@ const ROUNDS: usize = 5;
 
 #[test]
 fn readers_miss_nothing_beside_a_writer() {
-    // With the first large seed, a queue deletes the store of its checkpoint while `queue list` opens
-    // the log. With the second, `check` sees the deletion of moved jobs, but no proof of their copies.
-    let fixed = (0..writers::WRITERS).chain([9_000_000_023, 80_603_311_194_023]);
+    let regressions = [
+        // A queue deletes the store of its checkpoint while `queue list` opens the log.
+        9_000_000_023,
+        // `check` sees the deletion of moved jobs, but no proof of their copies.
+        80_603_311_194_023,
+        // One store appears and another vanishes after `check` has listed the directory.
+        145_768_636_184_819,
+    ];
+    let fixed = (0..writers::WRITERS).chain(regressions);
     search::seeds(fixed, |seed| {
         let history = Arc::new(writers::record(seed));
         let mut dice = Dice::new(!seed);
