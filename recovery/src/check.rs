@@ -253,6 +253,8 @@ fn has_skipped_records(first: &Findings, later: &Findings) -> bool {
     let has_new_copy =
         after.segments.iter().any(|(id, segment)| *id > before.last_id && segment.born.is_some());
     let has_vanished = |segment: &&SegmentFindings| match segment.store.length() {
+        // The writer has created this store after the check began, so only copied records in it are older.
+        None if after.segments.contains_key(&segment.id) && segment.state.born.is_none() => false,
         None => !lost.contains(&segment.id),
         // The store was still there when the pass read its head.
         Some(_) => segment.scan.is_none() && !after.segments.contains_key(&segment.id),
