@@ -1,5 +1,5 @@
-//! Compares `stonelogd` with Apache Kafka. `--help` lists the flags, and docs/internals/PERFORMANCE.md has the
-//! results.
+//! Compares `stonelogd` with Apache Kafka. `--help` lists the flags, and
+//! docs/internals/SERVER-PERFORMANCE.md has the results.
 
 mod client;
 mod count;

@@ -1,4 +1,4 @@
-"""Makes the picture of the page for the README, from three real nodes:
+"""Makes the picture of the page for docs/server/GUIDE.md, from three real nodes:
 
     server/tests/clients/run picture_page
 

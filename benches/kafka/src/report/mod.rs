@@ -1,4 +1,4 @@
-//! Turns results into the tables and the plot of docs/internals/PERFORMANCE.md.
+//! Turns results into the tables and the plot of docs/internals/SERVER-PERFORMANCE.md.
 //!
 //! In the page, each table stands between the lines `<!-- NAME -->` and `<!-- end -->`.
 
