@@ -1,5 +1,6 @@
-//! Stonelog is an embeddable, append-only log. Acknowledged records survive any crash. If a record
-//! is damaged, reading it returns an error.
+//! Stonelog is a crash-safe, append-only log that runs inside your program, with a job queue built on
+//! top of it. A log lives in one directory. Each record is a sequence of bytes, and is identified by its
+//! *offset*, which is its sequence number in the log.
 //!
 //! ```
 //! # fn main() -> stonelog::Result<()> {
@@ -14,6 +15,68 @@
 //! # Ok(())
 //! # }
 //! ```
+//!
+//! # What is guaranteed
+//!
+//! A record is *acknowledged* once the log has told your program that the record is fsynced. With the
+//! default options, that is when `append` returns. With a weaker [`Durability`], it is when a later
+//! [`Log::sync`] or [`Log::close`] returns, or when the record's [`Ticket`] completes.
+//!
+//! - **Acknowledged records survive every crash, unchanged,** whether the process is killed or the
+//!   machine loses power. So do acknowledged truncations.
+//! - **A crash loses only the newest records.** Afterwards the log holds a prefix of what was appended,
+//!   in order and without gaps, and each batch is either complete or absent.
+//! - **Readers see only durable records,** so they never act on a record that a crash then removes,
+//!   unless you set [`Options::readers_see_appended`].
+//! - **Damage is detected.** By default, every read verifies the record's checksum, and returns
+//!   [`Error::Damaged`] instead of wrong bytes.
+//! - **A failed fsync is never retried,** because the kernel may already have dropped the unwritten data.
+//!   All waiting and later writes fail with [`Error::Poisoned`] until you reopen the log.
+//! - **A full disk loses no accepted record.** The log reserves space before it accepts a record, so an
+//!   append fails with [`Error::NoSpace`], and works again once there is space.
+//!
+//! These guarantees have limits:
+//!
+//! - They need a local filesystem with a working fsync, and a disk that keeps what it has synced and
+//!   writes each sector of 512 bytes atomically.
+//! - Reads use memory maps by default. If the disk cannot read a page, or another program shortens a
+//!   file, the process can therefore get SIGBUS. Set [`ReadMode::Buffered`] to get an error instead.
+//! - If the last records are damaged and the log also crashes, the damage can look exactly like an
+//!   interrupted write, and is then not reported. The checksum is a CRC-32, so it does not detect
+//!   deliberate forgery either.
+//! - A copy-on-write filesystem, such as btrfs, APFS or ZFS, needs free space even to overwrite a block,
+//!   so a full disk can poison the log there.
+//!
+//! `docs/library/GUARANTEES.md` in the repository lists every guarantee with its exceptions, including
+//! those of queues, repairs and backups.
+//!
+//! # How recovery works
+//!
+//! You never run recovery yourself, because [`Log::open`] does so whenever the log was not closed.
+//!
+//! The records are stored in *segments*. A segment consists of a data file, called a *store*, and an
+//! index. When a segment is full, the log *seals* it and starts the next one. The file `MANIFEST` is a
+//! write-ahead log of these changes, so it says which segments exist. Each record carries a checksum and
+//! a *watermark*, which is the offset up to which the log had been synced when the record was written.
+//!
+//! After a crash, `open` does the following:
+//!
+//! 1. It reads the manifest, and scans only the segments that were not sealed. So recovery does not have
+//!    to read all the records of a large log.
+//! 2. It finds where the intact records end, and compares that offset with the one up to which the
+//!    watermarks and the manifest prove that the log was synced.
+//! 3. If the intact records reach at least that far, any broken bytes after them are a *torn write*
+//!    that the crash interrupted, and recovery cuts them off the log. The bytes stay in their file or
+//!    move to the folder `quarantine/`, which keeps only its newest files. If the intact records end
+//!    earlier, acknowledged data is missing, so `open` changes nothing and returns [`Error::Damaged`].
+//!    [`DamagePolicy`] and [`Options::auto_repair`] offer alternatives.
+//! 4. It copies the intact records that may not have been synced into a new store, and fsyncs that
+//!    store. It never appends to a file that was open during the crash.
+//! 5. It rebuilds the missing indexes, and replaces the manifest with an atomic rename. Recovery can
+//!    itself be interrupted any number of times, and still gives the same result.
+//!
+//! [`Log::recovery`] reports what was found and done. Because `open` does not read the records of sealed
+//! segments, call [`Log::scrub`] regularly to find damage in older records.
 //!
 //! # Where to look
 //!

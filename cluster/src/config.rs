@@ -270,7 +270,7 @@ impl Config {
     }
 
     /// Sets whether the node's logs share their syncs through a `stonelog::Journal` (off by default). That
-    /// makes small appends to many logs much faster. It begins once all members run 0.1.5 or later.
+    /// makes small appends to many logs much faster. It takes effect once all members support it.
     pub fn journal(mut self, is_on: bool) -> Config {
         self.shares_syncs = is_on;
         self

@@ -82,8 +82,6 @@ impl<C> LogStore<C> {
     /// `retention`, `auto_repair`, `on_damage`, `readers_see_appended`, `verify_reads` and
     /// `first_offset`.
     ///
-    /// Opening a store of version 0.1.8 upgrades it. That version then refuses the store.
-    ///
     /// # Errors
     /// `InvalidData` if the store is damaged, has lost data or was repaired, or if the directory
     /// holds something else. `Unsupported` if a newer version wrote it. `InvalidInput` if it has another

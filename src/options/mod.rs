@@ -33,6 +33,11 @@ const UNSYNCED_RANGE: RangeInclusive<u64> = (4 << 20)..=(4 << 30);
 
 /// Decides when an append returns, and which records a crash can lose.
 ///
+/// With `Interval` and `Manual`, an append normally returns before its record is synced. If the
+/// program keeps appending faster than the disk can write, appends block until the disk has caught
+/// up, because the log limits the amount of unsynced data. [`Options::max_unsynced_bytes`] sets that
+/// limit. For a call that never blocks, use [`Log::submit`](crate::Log::submit).
+///
 /// ```
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// # let directory = tempfile::tempdir()?;
@@ -49,16 +54,20 @@ const UNSYNCED_RANGE: RangeInclusive<u64> = (4 << 20)..=(4 << 30);
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Durability {
-    /// `append` returns when its record is on the disk. The record survives any crash.
+    /// `append` returns once its record has been written and fsynced, so the record survives any crash.
     Always,
-    /// `append` returns immediately. A background thread syncs the record later. The `Duration` is
-    /// the approximate delay. A crash can lose the records that were appended after the last sync.
-    Interval(Duration),
-    /// `append` returns immediately. To make records durable, call `sync`, or wait for a ticket. If
-    /// the process is killed, you lose the records that are still in its write buffer, unless you
-    /// set [`Options::write_through`]. If the power fails, you can lose all unsynced records.
+    /// A background thread syncs each record about this long after it was appended. `append` does not
+    /// wait for that sync, and blocks only while the disk is too far behind.
     ///
-    /// To keep recovery fast, the log syncs automatically after every 16 MiB. See
+    /// A power cut can lose every record that was appended after the last sync. If the process is
+    /// killed, it loses the records that are still in its write buffer, unless you set
+    /// [`Options::write_through`].
+    Interval(Duration),
+    /// Records are synced when you call `sync` or wait for a ticket. `append` does not wait for a sync
+    /// of its record, and blocks only while the disk is too far behind. A crash can lose the same
+    /// records as with `Interval`.
+    ///
+    /// To keep recovery fast, the log also starts a sync after every 16 MiB by default. See
     /// [`Options::max_unsynced_bytes`].
     Manual,
 }

@@ -486,7 +486,8 @@ impl ReplicatedLog {
     ///
     /// # Errors
     /// Returns [`Error::Config`] if the limits contradict each other, and [`Error::Refused`] while a
-    /// member runs version 0.1.0. For other errors, see [`ReplicatedLog::read_latest`].
+    /// member runs a release that lacks this feature. For other errors, see
+    /// [`ReplicatedLog::read_latest`].
     pub async fn set_retention(&self, retention: Option<Retention>) -> Result<()> {
         retention.as_ref().map_or(Ok(()), Retention::check)?;
         done(self.operate(Operation::Retain { retention }, self.deadline()).await?)

@@ -156,7 +156,8 @@ impl Node {
     ///
     /// # Errors
     /// Returns [`Error::NoSuchLog`] if the log does not exist, and [`Error::Refused`] while a member
-    /// runs version 0.1.0. After [`Error::TimedOut`], the log may or may not be deleted.
+    /// runs a release that lacks this feature. After [`Error::TimedOut`], the log may or may not be
+    /// deleted.
     pub async fn delete_log(&self, name: &str) -> Result<()> {
         self.host.names.delete_log(name).await
     }

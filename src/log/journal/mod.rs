@@ -100,7 +100,6 @@ use upkeep::JournalUpkeep;
 ///   log.
 /// - It keeps the records of a crashed log in its file `PARTS`, until you open that log. If the
 ///   log's directory is gone, it keeps at most 4 MiB of such records.
-/// - Releases before 0.1.5 refuse a log that needs a journal. Close the log before you go back.
 ///
 /// # Damage
 ///
