@@ -1,4 +1,7 @@
-"""Runs the library under the limits of a service manager. It works, or its error names the cause."""
+"""Runs the library under the limits of a service manager. It works, or its error names the cause.
+
+The limits are seccomp filters, rlimits, mounts and umasks.
+"""
 
 import os
 import re

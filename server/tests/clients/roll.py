@@ -1,4 +1,7 @@
-"""Upgrades three nodes, one by one, under a producer and a consumer group. `.ci/roll` runs this."""
+"""Upgrades three nodes, one by one, under a producer and a consumer group. `.ci/roll` runs this.
+
+While the nodes run different versions, it also compacts, moves a partition, and changes ACLs.
+"""
 
 import os
 import signal

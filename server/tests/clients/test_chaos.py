@@ -2,6 +2,8 @@
 
 The clients are librdkafka in one test, and the Java client in the other. CHAOS_SECONDS sets the
 length, and CHAOS_SEED the order of the faults.
+
+The test with the Java client needs STONELOG_FULL=1.
 """
 
 import collections

@@ -1,4 +1,7 @@
-"""`stonelogd topic`, `group`, `acl`, `produce` and `consume`. librdkafka checks what they do."""
+"""`stonelogd topic`, `group`, `acl`, `produce` and `consume`. librdkafka checks what they do.
+
+`produce` and `consume` must pass each line exactly once while nodes are killed.
+"""
 
 import json
 import os

@@ -1,4 +1,9 @@
-"""Groups with group.protocol=consumer (KIP-848): Java, librdkafka and franz-go, and Kafka's tools."""
+"""Groups with group.protocol=consumer (KIP-848): Java, librdkafka and franz-go, and Kafka's tools.
+
+All members of a group report to one file, in which no partition may have two owners. In the chaos
+test, which needs STONELOG_FULL=1, 20 members come and go while nodes are killed, and no record may
+be skipped.
+"""
 
 import itertools
 import json

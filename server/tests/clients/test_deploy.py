@@ -1,4 +1,9 @@
-"""The files in deploy/: their usual validators, and real nodes with their commands and variables."""
+"""The files in deploy/: their usual validators, and real nodes with their commands and variables.
+
+The validators are dockerfile-utils, `docker-compose config`, kubernetes-validate and promtool. As
+root, the commands also run in namespaces, with names that resolve late, new addresses, and a lost
+volume. `.ci/deep containers` runs the files in podman and Kubernetes.
+"""
 
 import json
 import os

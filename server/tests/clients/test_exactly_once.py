@@ -1,4 +1,8 @@
-"""Programs that promise exactly-once results, on three nodes, while nodes and the programs are killed."""
+"""Programs that promise exactly-once results, on three nodes, while nodes and the programs are killed.
+
+A Streams application moves money, and the balances must be exact. STONELOG_FULL=1 adds Flink's sink
+and a Connect source.
+"""
 
 import collections
 import os

@@ -1,4 +1,8 @@
-"""One careless program stops no other: the shared limits at their real sizes, as clients and operators see them."""
+"""One careless program stops no other: the shared limits at their real sizes, as clients and operators see them.
+
+It fills the limit of offsets, and checks what Java and librdkafka then show. STONELOG_FULL=1 also
+moves and restores that registry, and creates 4,000 partitions.
+"""
 
 import base64
 import json

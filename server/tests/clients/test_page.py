@@ -1,4 +1,8 @@
-"""The web page, in Chromium. STONELOG_FULL=1 adds a cluster with 1,000 partitions."""
+"""The web page, in Chromium. STONELOG_FULL=1 adds a cluster with 1,000 partitions.
+
+It meets hostile names and records, dead nodes, and damage. picture_page.py makes the picture for
+the manual.
+"""
 
 import http.server
 import json

@@ -1,4 +1,7 @@
-"""Requests that meet other work: a deletion, a move, or a slow disk."""
+"""Requests that meet other work: a deletion, a move, or a slow disk.
+
+A test that delays syncs needs `strace`, and is skipped without it.
+"""
 
 import shutil
 import subprocess

@@ -1,6 +1,9 @@
 """One node with a bad disk: what real clients see before and after `stonelogd repair`.
 
 CHAOS_SECONDS sets the length of the random test, and CHAOS_SEED its damage.
+
+The random test damages any file, and then runs `repair`. No intact entry may be lost, and no offset
+may be reused. cluster/src/tests/repairs checks the same on simulated disks.
 """
 
 import asyncio

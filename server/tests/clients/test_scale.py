@@ -1,6 +1,8 @@
 """A cluster grows from three nodes to seven, and shrinks to four, while random nodes are killed.
 
 It has the clients and the checks of the chaos test. CHAOS_SEED sets the order of the kills.
+
+In the end, the nodes must hold even shares, and about three copies together.
 """
 
 import os

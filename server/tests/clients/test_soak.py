@@ -1,4 +1,7 @@
-"""Clients, groups, topics and restarts come and go. Threads, handles, memory and files must level off."""
+"""Clients, groups, topics and restarts come and go. Threads, handles, memory and files must level off.
+
+Two of the three nodes restart under load. The test runs for half an hour, or for SOAK_SECONDS.
+"""
 
 import contextlib
 import itertools

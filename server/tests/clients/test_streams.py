@@ -1,4 +1,7 @@
-"""Kafka Streams, with a key-value store and a window store in RocksDB."""
+"""Kafka Streams, with a key-value store and a window store in RocksDB.
+
+A word count must survive a killed node, and then rebuild its state from compacted changelogs.
+"""
 
 import programs
 from processing import Counting, Processing

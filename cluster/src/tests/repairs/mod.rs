@@ -1,4 +1,7 @@
 //! Tests the repair of a node. This file has the nodes that the tests damage.
+//!
+//! No intact entry may be lost and no offset reused, even with a power cut at each step of the
+//! repair. The tests of damage run with and without a journal.
 
 /// Runs each of these tests once more, on nodes with a journal. That is the default of `stonelogd`.
 macro_rules! also_with_journal {

@@ -1,4 +1,8 @@
 //! The readers, each with its judge. An error describes the broken promise.
+//!
+//! They are `backup`, the rounds of `backup --follow`, `check`, `stat`, `dump`, `salvage`,
+//! `queue list` and a follower. Each must succeed once the writer rests, except that `salvage` need
+//! only warn.
 
 use std::ffi::OsString;
 use std::io::{self, Write};

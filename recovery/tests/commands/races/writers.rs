@@ -1,4 +1,6 @@
 //! Runs a random writer, and records its history.
+//!
+//! The writer is a queue, or a log at any level of durability, with or without a journal.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,6 +2,8 @@
 //!
 //! Invariants: each order gives back all records that any order does. While a record is missing, no step
 //! calls the node whole, and the repair names that record.
+//!
+//! With `STONELOG_FULL`, it damages each file and block of the journal in turn.
 
 use std::path::Path;
 

@@ -1,4 +1,6 @@
 //! Damages the journal of a server after a power cut, and does what the commands advise.
+//!
+//! With `STONELOG_FULL=1`, the journal holds 10 MB.
 
 mod power_cut;
 pub mod reading;

@@ -1,6 +1,9 @@
 //! Moves files away after a power cut, starts the node, and copies them back in small steps.
 //!
 //! The witnesses are behind, so they do not show what half a copy lacks.
+//!
+//! The files are those of the journal, a log or a store. The node and the tools also start on a
+//! copy of the journal that has stopped halfway.
 
 use std::time::Duration;
 

@@ -2,6 +2,9 @@
 //!
 //! Each record that the best order gives back can still be had after any other. No step calls a log whole
 //! before a repair has named its loss, and no offset is used twice.
+//!
+//! The search damages each file and block of the journal. It damages the journal's last writes only
+//! if the witnesses know them, because nothing else tells such damage from a power cut.
 
 mod copies;
 mod damage;

@@ -1,4 +1,8 @@
 //! Lost answers and each kind of refusal, in any order.
+//!
+//! The tests try each pair of the outcomes of a batch, or each triple with `STONELOG_FULL=1`, and
+//! long random orders that also vary the codec. Each confirmed record must be stored, in order, and
+//! each stored record must be reported. No batch of several records may exceed `--batch-bytes`.
 
 use stonelog_cluster::sim::Stream;
 
