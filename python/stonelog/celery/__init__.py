@@ -1,61 +1,71 @@
 """A broker for Celery that needs no server. The manual is docs/library/TASKS.md.
 
-Set the broker to a directory: `stonelog:///var/lib/shop/tasks`. kombu then imports this module,
-through `_stonelog_kombu`. If it says "No such transport", import this module yourself.
+Set the broker URL to a directory: `stonelog:///var/lib/shop/tasks`. kombu then imports this module
+through `_stonelog_kombu`. If kombu says "No such transport", import this module yourself.
 
 Options:
-    `broker_transport_options` can have the queue's `durability`, `lock_timeout`, `file_mode` and
-    `max_tracked_jobs`. The last is two million here. It limits each queue's tasks that are delayed,
-    set aside or have a priority. Give all processes the same value.
+    `broker_transport_options` accepts these options of `stonelog.Queue`: `durability`,
+    `lock_timeout`, `file_mode` and `max_tracked_jobs`. The last one limits how many tasks in each
+    queue can be delayed, be set aside (dead-lettered) or have a priority. Its default here is two
+    million, and all processes should have the same value.
 
-    Ignored are a message's `expiration`, and a queue's `max_length` and `expires`. Celery ignores
-    `worker_disable_prefetch`, so set `worker_prefetch_multiplier = 1`. With `task_protocol = 1`,
-    delayed tasks wait in a worker.
+    The broker ignores a message's `expiration`, and a queue's `max_length` and `expires`. Celery
+    ignores `worker_disable_prefetch` with this broker, so set `worker_prefetch_multiplier = 1`
+    instead. With `task_protocol = 1`, delayed tasks wait in a worker instead of on the disk.
 
 kombu's calls:
-    `queue_declare` counts the tasks that a worker could get now, which includes those that are due
-    within 10 s. `queue_delete` also removes delayed tasks, and `if_empty` counts them. It removes
-    the queue's folder too, unless the queue has a consumer or an unacknowledged task.
+    `queue_declare` counts the tasks that a worker could get now, including those that are due
+    within 10 s. `queue_delete` also removes delayed tasks, and its `if_empty` counts them. It
+    removes the queue's folder too, unless the queue has a consumer or an unacknowledged task.
 
 Revoked and paused tasks:
-    `revoke` visits all queues, and removes up to 8 delayed tasks with that id. A worker then
-    reports the task as revoked, with the reason "expired".
+    `revoke` searches all queues, and removes up to 8 delayed tasks that have the given id. A worker
+    then reports the task as revoked, with the reason "expired".
 
-    If a task kills its worker, the worker's other tasks pause too, for other times. After its
+    A kill counts against all tasks that the worker had, so the innocent ones are paused too. The
+    pauses are randomised, so that these tasks do not run beside the guilty one again. After its
     pause, a task also waits for any other such task that the worker has had for two minutes.
 
 Messages that a worker keeps:
-    A worker keeps its own messages in memory while the disk or a queue is full, or a queue's owner
-    is frozen. It logs a warning. Events and commands are dropped on a full disk.
+    While the disk or a queue is full, or a queue's owner is frozen, a worker logs a warning and
+    keeps the messages that it sends in memory. It drops events and commands on a full disk.
 
-    - If it is killed or stops, the tasks that sent them run again, and `rpc` results are lost.
-    - With `worker_deduplicate_successful_tasks`, Celery can skip those tasks, which ends chains.
-    - Without `task_acks_late`, a kill loses them, and a warm shutdown waits until they are stored.
-    - If a task sends from a thread of its own, all tasks that run in its process count as senders.
-      A warm shutdown then waits until the message is stored.
-    - Above 64 MiB, it takes no more tasks. Above 128 MiB, the sends of its tasks wait.
-    - With `worker_pool_start_method = "spawn"`, each task waits in its send, until its time limit.
+    - If the worker is killed or stops, the tasks that sent the messages run again, and `rpc`
+      results are lost.
+    - With `worker_deduplicate_successful_tasks`, Celery can skip those repeated tasks, so their
+      chains end early.
+    - Without `task_acks_late`, a kill loses the messages, and a warm shutdown waits until they are
+      stored.
+    - If a task sends from a thread of its own, the worker cannot tell which task it was, so all
+      tasks that run in that process count as senders. A warm shutdown then waits until the message
+      is stored.
+    - When the messages exceed 64 MiB, the worker takes no more tasks. Above 128 MiB, the sends of
+      its tasks block.
+    - With `worker_pool_start_method = "spawn"`, the worker cannot keep the messages of its
+      children, so a task blocks in its send, at most until its time limit.
 
 A frozen owner:
-    A task that a worker sends meanwhile can be stored twice. A worker that stops gives up after
-    about 20 s, and its last tasks may run again. With gevent, it waits for the owner. With
-    eventlet, each call to a queue blocks the whole worker, also while it waits for the disk.
+    A task that a worker sends while the queue's owner is frozen can be stored twice. A worker that
+    is shutting down gives up after about 20 s, and its last tasks may then run again. With gevent,
+    it waits for the owner instead. With eventlet, each call to a queue blocks the whole worker,
+    even while the call only waits for the disk.
 
 A failed sync, with an interval as `durability`:
-    Each sender's next `delay` raises `OperationalError`, and stores nothing. So can one `revoke`.
-    Workers log it, and go on.
+    The next `delay` in each sender raises `OperationalError` and stores nothing. One `revoke` can
+    fail in the same way. Workers log the failure and continue.
 
 Mailboxes:
-    Commands, replies, events, broadcast tasks and the results of `rpc` go to mailboxes. A mailbox
-    is not synced, and ends with the process that has declared it. A dead or frozen reader stops
-    nobody. It keeps only the newest 10,000 events or commands. Unread results go after
-    `result_expires`.
+    Commands, replies, events, broadcast tasks and `rpc` results go to temporary queues called
+    mailboxes. A mailbox is not synced to disk, and disappears with the process that declared it.
+    Senders never wait for its reader, so a dead or frozen reader blocks nobody. A mailbox keeps
+    only the newest 10,000 events or commands, and drops unread results after `result_expires`.
 
-    Your own queue is a mailbox if it is `exclusive`. It also is if it has `auto_delete`, and a name
-    such as `UUID` or `PREFIX.UUID`. Send no task to such a queue: the sender would declare it.
+    One of your own queues is a mailbox if it is `exclusive`, or if it has `auto_delete` and a name
+    such as `UUID` or `PREFIX.UUID`. Do not send tasks to such a queue, because the sender would
+    declare it, and the tasks would disappear with the sender.
 
-    If an exchange has no queue at all, as for a broadcast without workers, the task is dropped, and
-    the sender logs a warning.
+    If an exchange has no queue at all, as for a broadcast while no worker runs, the task is
+    dropped, and the sender logs a warning.
 
 Space:
     A queue takes less than 4 MiB, plus its tasks. docs/FORMAT.md describes the files.
