@@ -40,15 +40,18 @@ class ConflictError(Error):
 
 
 class QueueFullError(Error, queue.Full):
-    """The queue has no room. Nothing was pushed."""
+    """The queue has no room, so nothing was pushed."""
 
 
 class JobExpiredError(Error):
-    """The job has exceeded its time limit, so this worker no longer has it."""
+    """The job has exceeded its time limit, so it no longer belongs to this worker."""
 
 
 class UnansweredError(Error):
-    """The process that serves the others gave no answer. The call may have taken effect."""
+    """The owner (the process that serves the others) did not answer.
+
+    The call may or may not have taken effect.
+    """
 
 
 class ClosedError(Error):

@@ -24,7 +24,7 @@ Reason = Union[str, BaseException]
 
 @dataclass(frozen=True)
 class JobInfo:
-    """A job as `Queue.jobs` shows it."""
+    """The description of a job that `Queue.jobs` and `Queue.job` return."""
 
     id: int
     state: Literal["waiting", "delayed", "running", "failed"]
@@ -32,31 +32,35 @@ class JobInfo:
     data: bytes
     pushed_at: datetime
     due_at: datetime | None
-    """When its delay ends."""
+    """When the job's delay ends."""
     failed_at: datetime | None
-    """When its last attempt has failed."""
+    """When the job's last attempt failed."""
     reason: str | None
-    """Why. It is `None` if the worker gave no reason, or the queue had no room for it."""
+    """Why that attempt failed, or `None` if the worker gave no reason or the queue had no room."""
     priority: int = field(default=0, compare=False)
     key: bytes | None = field(default=None, compare=False)
-    """A `str` was stored as UTF-8."""
+    """The job's deduplication key. A key that was pushed as a `str` is returned as UTF-8."""
     process_id: int | None = field(default=None, compare=False)
-    """The process that has this running job, by the id in its own container."""
+    """The id of the process that is running the job, as seen inside that process's container."""
     taken_at: datetime | None = field(default=None, compare=False)
-    """When that has taken it. Both are `None` beside processes of release 0.1.6."""
+    """When that process took the job.
+
+    This field and `process_id` are `None` if that process, or the owner of a shared queue, runs a
+    release that does not report them.
+    """
 
 
 @final
 class Pushed(int):
-    """The id that a push with a key returns."""
+    """The job id that `Queue.push` returns when you pass a key."""
 
     is_new: bool
-    """It is `False` if the push has stored nothing, because the job with this id has its key."""
+    """`False` if the push has stored nothing, because the job with this id already had the key."""
 
 
 @dataclass(frozen=True)
 class FailedJob:
-    """A job that was set aside. See `JobInfo` for its fields."""
+    """A job that was set aside (a dead letter). `JobInfo` describes its fields."""
 
     id: int
     attempts: int
@@ -116,16 +120,17 @@ def _text(reason: Reason | None) -> str:
 
 
 class Job:
-    """A job that one worker has. Unless it is acknowledged, it comes again, even after a crash.
+    """A job that a worker has taken. It is retried unless it is acknowledged, even after a crash.
 
-    `with job:` and `async with job:` acknowledge it at the end of the block. After an exception,
-    they let it fail with that reason. After its time limit, its calls raise `JobExpiredError`.
+    `with job:` and `async with job:` acknowledge the job at the end of the block. If the block
+    raises an exception, they call `fail` with that exception as the reason. Once the job has
+    exceeded the queue's `time_limit`, its methods raise `JobExpiredError`.
     """
 
     id: int
-    """The number that `Queue.push` has returned."""
+    """The id that `Queue.push` returned for this job. It is the same in every attempt."""
     attempts: int
-    """How often the job was handed out, including this time. Borrowing it does not count."""
+    """How many times the job has been handed out, including this time. Borrowing does not count."""
     data: bytes
 
     # There is no `__init__`, because a call for each job would slow a batch down.
@@ -144,28 +149,31 @@ class Job:
         return not self._has_ended and self._taken.has(self._place)
 
     def ack(self) -> None:
-        """Finishes the job. With the default `durability`, it never comes again."""
+        """Acknowledges the job. With the default `durability`, it is never handed out again."""
         self._taken.ack(self._end())
 
     async def ack_async(self) -> None:
-        """Like `ack`. If the task is cancelled, the job may come again."""
+        """Like `ack`. If the task is cancelled, the job may be handed out again."""
         await finish(self._taken.start_ack(self._end()))
 
     def ack_and_take(self) -> Job | None:
-        """Like `ack`, and returns the next job if one is ready now. It never waits for one.
+        """Acknowledges this job, and returns the next job if one is ready now.
 
-        In a shared queue, that needs one round trip instead of two. After `None`, call `take`.
+        In a shared queue, this takes one round trip to the owner instead of two. The call never
+        waits for a job, so call `Queue.take` if it returns `None`.
         """
         return only_job(self._taken.ack_and_take(self._end()))
 
     async def ack_and_take_async(self) -> Job | None:
-        """Like `ack_and_take`. If the task is cancelled, this job may come again."""
+        """Like `ack_and_take`. If the task is cancelled, this job may be handed out again."""
         return only_job(await finish(self._taken.start_ack_and_take(self._end())))
 
     def fail(self, reason: Reason) -> None:
-        """Gives the job back. It comes again after its backoff, unless this was its last attempt.
+        """Reports that this attempt has failed, and why.
 
-        The queue keeps the first 1,000 bytes of the reason. A borrowed job just returns.
+        The job is retried after its backoff, or is set aside if this was its last attempt. A
+        borrowed job simply returns to its place in the queue. The queue stores the first 1,000
+        bytes of the reason.
         """
         text = _text(reason)
         self._taken.fail(self._end(), text)
@@ -176,7 +184,10 @@ class Job:
         await finish(self._taken.start_fail(self._end(), text))
 
     def set_aside(self, reason: Reason) -> None:
-        """Like `fail`, for a job that can never succeed. It gets no further attempt."""
+        """Like `fail`, for a job that can never succeed.
+
+        The job is set aside (dead-lettered) at once, without further attempts.
+        """
         text = _text(reason)
         self._taken.set_aside(self._end(), text)
 
@@ -186,9 +197,10 @@ class Job:
         await finish(self._taken.start_set_aside(self._end(), text))
 
     def retry_after(self, delay: Duration) -> None:
-        """Gives the job back. It comes again after `delay`, unless this was its last attempt.
+        """Returns the job to the queue, to be retried after `delay`.
 
-        A delay above 30 days is cut to 30 days, with a warning.
+        If this was the job's last attempt, it is set aside instead. A delay of more than 30 days is
+        shortened to 30 days, and the queue logs a warning.
         """
         seconds = check.as_seconds("delay", delay)
         self._taken.retry_after(self._end(), seconds)
@@ -199,7 +211,7 @@ class Job:
         await finish(self._taken.start_retry_after(self._end(), seconds))
 
     def extend(self) -> None:
-        """Gives this worker the whole `time_limit` again, from now on."""
+        """Restarts the job's `time_limit`, so that the worker has the full time again from now."""
         self._taken.extend(self._place)
 
     async def extend_async(self) -> None:
@@ -231,10 +243,11 @@ class Job:
 
 
 class Batch(Sequence[Job]):
-    """The jobs of one `Queue.take_batch` or `Queue.borrow_batch`, oldest first.
+    """The jobs that one call of `Queue.take_batch` or `Queue.borrow_batch` took, oldest first.
 
-    `with jobs:` and `async with jobs:` acknowledge all that have not ended, with one sync. After
-    an exception, they let those fail with that reason.
+    At the end of the block, `with jobs:` and `async with jobs:` acknowledge all jobs that you have
+    not finished yourself, with one sync. If the block raises an exception, those jobs fail instead,
+    with that exception as the reason.
     """
 
     def __init__(self, queue: _native.Queue, taken: _native.Taken) -> None:
@@ -259,7 +272,10 @@ class Batch(Sequence[Job]):
         return self._jobs[index]
 
     def fail(self, reason: Reason) -> None:
-        """Like `Job.fail`, for all that have not ended. It never waits, so a task can call it."""
+        """Like `Job.fail`, for all jobs of the batch that you have not finished yet.
+
+        The call never waits, so an asyncio task can use it too.
+        """
         self._taken.release(None, _text(reason))
 
     def __enter__(self) -> Batch:

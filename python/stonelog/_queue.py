@@ -49,28 +49,30 @@ _OMITTED = _Omitted.OMITTED
 
 @dataclass(frozen=True)
 class QueueStats:
-    """The numbers of a queue's jobs."""
+    """The counts and the waiting times of a queue's jobs, as `Queue.stats` returns them."""
 
     waiting: int
-    """This includes the delayed ones."""
+    """The number of jobs that are waiting for a worker, including delayed jobs."""
     delayed: int
     running: int
     failed: int
-    """They were set aside after their last attempt."""
+    """The number of jobs that are set aside (dead letters)."""
     dropped: int
-    """All that `when_full="drop_oldest"` has ever dropped."""
+    """The number of jobs that `when_full="drop_oldest"` has dropped in the queue's lifetime."""
     lost: int
-    """All that damage has ever cost."""
+    """The number of jobs that were lost to damage. A repair that brings jobs back lowers it."""
     uncounted_losses: int
-    """How often damage has hidden whether more jobs were lost."""
+    """How many times damage has made it impossible to tell whether more jobs were lost."""
     oldest: timedelta | None
-    """The age of the oldest job that is waiting or running."""
+    """The age of the oldest waiting or running job, measured from its push."""
     oldest_due: timedelta | None = field(default=None, compare=False)
-    """The longest time that a job which could run has waited for a worker. Delays do not count."""
+    """The longest time for which a ready job has been waiting for a worker, not counting delays."""
     taking_processes: int | None = field(default=None, compare=False)
-    """The processes that have a job, wait for one, or have asked for one in the last minute.
+    """The number of processes that are taking jobs.
 
-    It is `None` if a process of release 0.1.6 serves the queue.
+    A process counts if it is running a job, is waiting for one, or has asked for one in the last
+    minute. The value is `None` if the owner of a shared queue runs a release that does not report
+    it.
     """
 
 
@@ -130,43 +132,58 @@ def _ids(ids: Iterable[int]) -> list[int]:
 
 
 class Queue(QueueInternals):
-    """A durable queue in a directory. Any number of threads and tasks share its jobs.
+    """A durable job queue in a directory. Any number of threads and asyncio tasks can share it.
 
-    `for job in queue` and `async for job in queue` wait for jobs until `stop` or `close`. Use
-    `with job:` in the loop. A job that the body does not end stays running until the next arrives.
-    If the serving process is frozen, the disk is full, or too many jobs have failed, a single take
-    raises an error. But these loops and `batches` log a warning, and go on waiting.
+    The queue hands out each job until a worker acknowledges it, across any crash. Delivery is at
+    least once, so a job must be safe to run twice. In the repository, docs/library/QUEUE.md is the
+    introduction, and docs/library/GUARANTEES.md lists every promise with its exceptions.
+
+    `for job in queue` and `async for job in queue` wait for jobs until you call `stop` or `close`.
+    Use `with job:` in the body of the loop, because a job that the body does not finish stays
+    running until the next job arrives.
+
+    A single `take` raises an error if the disk is full, if too many jobs have failed, or if the
+    owner of a shared queue (the process that serves the others) is frozen. These loops and
+    `batches` log a warning instead, and keep waiting.
 
     Args:
-        shared: Lets any number of processes open the queue, if all pass it. It then survives a
-            fork, and stores the next six options. An omitted one keeps its stored value, and a
-            given one changes it for all processes. `None` brings its default back.
-        backoff: Lets a job pause after each failure. With `True`, the pause doubles from a second
-            to ten minutes. You can also pass `(first, longest)`. By default there is none.
-            A retry waits behind the jobs that were pushed before it became due. After a crash,
-            each interrupted job runs alone: its process gets no other job for up to 10 seconds.
-        max_attempts: How often a job is handed out before it is set aside. The default is 5. With
-            a backoff, a job is tried for a day, or until it has crashed five times in a row.
-        time_limit: How long a worker may have a job, before another gets it. The default is `None`.
-            It does not interrupt the late worker.
-        max_bytes: A size that the directory never exceeds, from 1 MiB up. The default is `None`.
-        max_tracked_jobs: How many jobs can be running, delayed or failed, wait for a retry, or have
-            a priority or a key. From 100 to 10,000,000, and 100,000 by default. Each takes about
-            160 bytes of memory, whatever its key. Other jobs take none, and have no limit.
-        when_full: What a push does at those two: "wait" (the default), "refuse" or "drop_oldest".
-        durability: With "always", a push or an acknowledgement is on the disk when it returns.
-            With a duration, it survives the kill of any process, and is synced that much later. A
-            power cut can then take it back, and ids have gaps after a crash. This is not
-            stored: it holds only for this object, its copies and its forked children.
-        auto_repair: What to do if damage keeps the queue from opening. "accept_loss" repairs it,
-            and gives up what its files cannot restore. "lossless" repairs it only if that loses
-            nothing. Otherwise, and with "never", the opening raises `DamagedError`. This is not
-            stored either, so each process of a shared queue must pass it.
-        create: With `False`, a missing queue raises `DiskError`, and nothing is created.
-        lock_timeout: How long to wait while another process has the queue. `None` waits for ever.
-            If the process that serves a shared queue is frozen, calls raise `UnansweredError`
-            after this time, but not before 10 seconds.
-        file_mode: The mode of new files. The default is 0o600.
+        shared: Lets any number of processes open the queue, provided that all of them pass it. A
+            shared queue also keeps working in a forked child. It stores the next six options: if
+            you omit one, it keeps its stored value, and if you pass one, it changes for all
+            processes. Pass `None` to restore an option's default.
+        backoff: Makes a job pause after each failed attempt. With `True`, the pause doubles from
+            one second up to ten minutes. You can also pass your own `(first, longest)`. By default
+            there is no backoff. With a backoff, a retry waits behind the jobs that were pushed
+            before its pause ended, and each job that a crash has interrupted runs alone. Other
+            takes can then get nothing for up to 10 seconds before that job starts, and for up to 10
+            seconds while it runs.
+        max_attempts: How many times a job is handed out before it is set aside as failed
+            (dead-lettered). The default is 5. With a backoff, the default is to retry a job for a
+            day, or until its process has crashed during five attempts in a row.
+        time_limit: How long a worker may keep a job before another worker can take it (the
+            visibility timeout). The first worker is not interrupted. By default there is no limit.
+        max_bytes: A limit for the size of the directory, at least 1 MiB. By default there is none.
+        max_tracked_jobs: How many jobs the queue can track in memory, from 100 to 10,000,000. The
+            default is 100,000. The queue tracks each job that is running, delayed or failed, is
+            waiting for a retry, or has a priority or a key. A tracked job takes about 160 bytes,
+            however long its key is. Other jobs take no memory, and this option does not limit them.
+        when_full: What a push does when the queue has reached `max_bytes` or `max_tracked_jobs`:
+            "wait" (the default), "refuse" or "drop_oldest".
+        durability: With "always", a push or an acknowledgement is on disk when it returns. With a
+            duration, the call survives the kill of any process when it returns, and the queue syncs
+            it after that interval. A power cut can then undo the call, and ids have gaps after a
+            crash. The option is not stored, so it applies only to this object, its copies, and
+            forked children that use it.
+        auto_repair: What happens if the queue is too damaged to open. With "accept_loss", the queue
+            repairs itself, and gives up what its own files cannot restore. With "lossless", it
+            repairs itself only if that loses nothing, and otherwise raises `DamagedError`. With
+            "never", it always raises that error. The option is not stored, so every process of a
+            shared queue must pass it.
+        create: With `False`, a missing queue is not created, and opening it raises `DiskError`.
+        lock_timeout: How long to wait if another process has locked the queue. `None` waits for
+            ever. If the owner of a shared queue is frozen, calls raise `UnansweredError` after this
+            time, or after 10 seconds if that is longer.
+        file_mode: The permissions of new files. The default is 0o600.
     """
 
     def __init__(
@@ -268,13 +285,17 @@ class Queue(QueueInternals):
         self.close()
 
     def close(self) -> None:
-        """Closes the queue. Jobs that are still running come again. A second call does nothing."""
+        """Closes the queue. A second call does nothing.
+
+        Jobs that are still running are handed out again.
+        """
         self._queue.close()
 
     def sync(self) -> None:
-        """Makes all earlier pushes and acknowledgements durable. "always" needs no such call.
+        """Makes all earlier pushes and acknowledgements durable.
 
-        If a failed sync has taken some back, it raises a `DiskError` with `may_have_lost_calls`.
+        You need this only if `durability` is an interval. If a failed sync may have undone earlier
+        calls, this method raises a `DiskError` whose `may_have_lost_calls` is true.
         """
         self._queue.sync()
 
@@ -283,16 +304,17 @@ class Queue(QueueInternals):
         await finish(self._queue.start_sync())
 
     def stop(self) -> None:
-        """Ends the loops and waiting takes of this process. A handler of SIGTERM can call it.
+        """Stops handing out jobs, for a graceful shutdown. A SIGTERM handler can call it.
 
-        From now on, a take gets no job. Running jobs can still end, and all other calls work.
+        It ends the loops and the waiting takes on this queue in this process, and later takes get
+        no job. Workers can still finish the jobs that they have, and all other calls still work.
         """
         self._is_stopped = True
         self._queue.stop()
 
     @property
     def is_stopped(self) -> bool:
-        """Whether `stop` was called."""
+        """Whether `stop` has been called."""
         return self._is_stopped
 
     @overload
@@ -324,15 +346,18 @@ class Queue(QueueInternals):
         key: str | bytes | None = None,
         timeout: Duration | None = None,
     ) -> int:
-        """Adds a copy of a bytes-like object, and returns its id. By default, it is then durable.
+        """Adds a copy of a bytes-like object to the queue as a job, and returns the job's id.
 
-        Raises `QueueFullError` if a full queue refuses, or has no room within `timeout`.
+        With the default `durability`, the job is on disk when the call returns. If the queue is
+        full, the call raises `QueueFullError`: at once with `when_full="refuse"`, or when it has
+        waited for room for `timeout`.
 
         Args:
-            delay: No worker gets the job before this has passed. It can be up to ten years.
-            priority: From -128 to 127. The job runs before all that have a lower one.
-            key: While a job with this key waits, is delayed or runs, the push stores nothing. It
-                returns that job's id, whose `is_new` is then `False`. A key has 1 to 255 bytes.
+            delay: No worker gets the job until this time has passed. It can be up to ten years.
+            priority: From -128 to 127. The job runs before all jobs with a lower priority.
+            key: A deduplication key of 1 to 255 bytes. While another job with this key is waiting,
+                delayed or running, the push stores nothing. It then returns the id of that job, as
+                a `Pushed` whose `is_new` is `False`.
         """
         if (
             type(job) is bytes
@@ -356,7 +381,10 @@ class Queue(QueueInternals):
         priority: int = 0,
         timeout: Duration | None = None,
     ) -> range:
-        """Like `push`, without a key. All or none of the jobs survive a crash."""
+        """Like `push`, for several jobs without keys. Returns the range of their ids.
+
+        The batch is atomic: after a crash, the queue has either all of its jobs or none.
+        """
         batch = check.as_batch(jobs)
         seconds = check.as_timeout("timeout", timeout)
         first, _ = self._queue.push(batch, _how(delay, priority), seconds)
@@ -391,7 +419,7 @@ class Queue(QueueInternals):
         key: str | bytes | None = None,
         timeout: Duration | None = None,
     ) -> int:
-        """Like `push`. Jobs are stored in the order in which their pushes begin.
+        """Like `push`. Jobs are stored in the order in which their pushes start.
 
         If the task is cancelled, the job may still be pushed.
         """
@@ -423,9 +451,10 @@ class Queue(QueueInternals):
     @overload
     def take(self, timeout: Duration) -> Job | None: ...
     def take(self, timeout: Duration | None = None) -> Job | None:
-        """Waits for the next job. Returns `None` if none comes within `timeout`, or after `stop`.
+        """Takes the next job, and waits for one if none is ready.
 
-        Without a timeout, it raises `ClosedError` after `stop`.
+        Returns `None` if no job becomes available within `timeout`, or after `stop`. Without a
+        timeout, the call never returns `None`, and raises `ClosedError` after `stop`.
         """
         seconds = math.inf if timeout is None else check.as_seconds("timeout", timeout)
         taken = self._queue.take(_ONE_JOB, seconds)
@@ -436,7 +465,7 @@ class Queue(QueueInternals):
     @overload
     async def take_async(self, timeout: Duration) -> Job | None: ...
     async def take_async(self, timeout: Duration | None = None) -> Job | None:
-        """Like `take`. A cancelled task loses no job, and uses none of its attempts."""
+        """Like `take`. Cancelling the task loses no job, and uses none of a job's attempts."""
         taken = await finish(
             self._queue.start_take(_ONE_JOB, check.as_timeout("timeout", timeout))
         )
@@ -449,10 +478,10 @@ class Queue(QueueInternals):
         max_bytes: int | None = None,
         timeout: Duration | None = None,
     ) -> Batch:
-        """Takes up to `max_jobs` with up to `max_bytes` together, and at most 64 MiB.
+        """Takes up to `max_jobs` jobs whose total size is at most `max_bytes`, and at most 64 MiB.
 
-        It waits only for the first job, which comes whatever its size. The batch is empty after
-        `timeout` or `stop`.
+        The call waits only for the first job, and returns that job whatever its size. The batch is
+        empty if no job becomes available within `timeout`, or after `stop`.
         """
         wanted = _wanted(max_jobs, max_bytes, is_borrowed=False)
         return Batch(
@@ -480,10 +509,11 @@ class Queue(QueueInternals):
         max_bytes: int | None = None,
         timeout: Duration | None = None,
     ) -> Batch:
-        """Like `take_batch`, for work whose failure is not the jobs' fault, such as an upload.
+        """Like `take_batch`, for work that can fail through no fault of the jobs, such as uploads.
 
-        It uses no attempt, and has no time limit. After an exception or a crash, the jobs return to
-        their places at once. So one worker gets all jobs in order, however often it fails.
+        Borrowing uses no attempt, and has no time limit. After an exception or a crash, the jobs
+        return to their places in the queue at once. So a single worker gets all jobs in order,
+        however often it fails.
         """
         wanted = _wanted(max_jobs, max_bytes, is_borrowed=True)
         return Batch(
@@ -505,14 +535,15 @@ class Queue(QueueInternals):
         return Batch(self._queue, taken)
 
     def ack_batch(self, jobs: Iterable[Job]) -> None:
-        """Acknowledges a batch, or any jobs of this queue, with one sync.
+        """Acknowledges a `Batch`, or any other jobs of this queue, with one sync.
 
-        Raises `JobExpiredError` if a job was late. The others are acknowledged then.
+        Raises `JobExpiredError` if a job had exceeded its time limit. The other jobs are still
+        acknowledged.
         """
         self._queue.ack(_jobs.places_of(jobs))
 
     async def ack_batch_async(self, jobs: Iterable[Job]) -> None:
-        """Like `ack_batch`. If the task is cancelled, the jobs may come again."""
+        """Like `ack_batch`. If the task is cancelled, the jobs may be handed out again."""
         await finish(self._queue.start_ack(_jobs.places_of(jobs)))
 
     def _new_loop(self) -> Loop:
@@ -527,7 +558,10 @@ class Queue(QueueInternals):
     def batches(
         self, max_jobs: int, *, max_bytes: int | None = None, borrow: bool = False
     ) -> Iterator[Batch]:
-        """Like `for job in queue`, with `take_batch`, or with `borrow_batch` if `borrow` is set."""
+        """Like `for job in queue`, but yields batches.
+
+        Each batch comes from `take_batch`, or from `borrow_batch` if `borrow` is true.
+        """
         take = self.borrow_batch if borrow else self.take_batch
         return self._new_loop().run(
             lambda: _unless_stopped(take(max_jobs, max_bytes=max_bytes))
@@ -545,11 +579,11 @@ class Queue(QueueInternals):
         return self._new_loop().run_async(next_batch)
 
     def __len__(self) -> int:
-        """The number of waiting jobs."""
+        """The number of waiting jobs, including delayed jobs."""
         return self.stats().waiting
 
     def stats(self) -> QueueStats:
-        """Counts the jobs."""
+        """Returns how many jobs are in each state, and how long they have waited."""
         return _stats(self._queue.stats())
 
     async def stats_async(self) -> QueueStats:
@@ -557,10 +591,12 @@ class Queue(QueueInternals):
         return _stats(await finish(self._queue.start_stats()))
 
     def identity(self) -> str:
-        """32 hexadecimal digits that tell this queue's ids from those of any other.
+        """Returns 32 hexadecimal digits that distinguish this queue's job ids from any other's.
 
-        A receiver that skips duplicates compares both. Read it after the take, for each upload. It
-        is new after the loss of all files, a restore, or damage that hides how many jobs were lost.
+        The identity changes when ids could start to repeat: after the loss of all files, after a
+        restore, and after damage that hides how many jobs were lost. So a receiver that skips
+        duplicates must compare both the identity and the id. Read the identity again for each
+        upload, after you have taken the jobs.
         """
         return self._queue.identity()
 
@@ -569,7 +605,10 @@ class Queue(QueueInternals):
         return await asyncio.to_thread(self.identity)
 
     def job(self, job_id: int, /) -> JobInfo | None:
-        """Looks up one job, whatever the backlog. It is `None` if it has ended, or never was."""
+        """Looks up a job by its id, without taking it or reading through the backlog.
+
+        Returns `None` if the job has ended, or if no job ever had this id.
+        """
         row = self._queue.job(check.as_number("an id", job_id))
         return None if row is None else _jobs.job_info(row)
 
@@ -581,7 +620,7 @@ class Queue(QueueInternals):
     def jobs(
         self, state: Literal["waiting", "delayed", "running", "failed"] | None = None
     ) -> Iterator[JobInfo]:
-        """Lists the jobs in a state, or all, oldest first. It takes none of them."""
+        """Lists the jobs that are in `state`, or all jobs, oldest first, without taking them."""
         return map(_jobs.job_info, iter(self._queue.jobs(state).next, None))
 
     async def jobs_async(
@@ -601,9 +640,10 @@ class Queue(QueueInternals):
         return await finish(self._queue.start_run_now(_ids(ids)))
 
     def cancel(self, ids: Iterable[int]) -> int:
-        """Removes jobs for good, unless they are running or have ended. Returns how many.
+        """Permanently removes these jobs, and returns how many it has removed.
 
-        For an id that no push has got, it raises `UsageError`, and cancels nothing.
+        It skips jobs that are running or have already ended. If an id has not been given to any job
+        yet, the call raises `UsageError`, and cancels nothing.
         """
         return self._queue.cancel(_ids(ids))
 
@@ -612,7 +652,7 @@ class Queue(QueueInternals):
         return await finish(self._queue.start_cancel(_ids(ids)))
 
     def clear(self) -> int:
-        """Cancels all waiting, delayed and failed jobs. Returns how many."""
+        """Cancels all waiting, delayed and failed jobs, and returns how many it has cancelled."""
         return self._queue.clear()
 
     async def clear_async(self) -> int:
@@ -620,13 +660,16 @@ class Queue(QueueInternals):
         return await finish(self._queue.start_clear())
 
     def failed(self) -> Iterator[FailedJob]:
-        """The jobs that were set aside, oldest first."""
+        """Lists the failed jobs, which were set aside (dead letters), oldest first."""
         return (_jobs.failed_job(row) for row in iter(self._queue.failed().next, None))
 
     def retry_failed(self, ids: Iterable[int]) -> int:
-        """Gives these failed jobs all their attempts again. Returns how many it has found."""
+        """Puts these failed jobs back into the queue, each with its full number of attempts.
+
+        Returns how many of `ids` were failed jobs.
+        """
         return self._queue.retry_failed(_ids(ids))
 
     def discard_failed(self, ids: Iterable[int]) -> int:
-        """Removes these failed jobs for good. Returns how many it has found."""
+        """Permanently removes these failed jobs. Returns how many of `ids` were failed jobs."""
         return self._queue.discard_failed(_ids(ids))

@@ -15,10 +15,12 @@ use crate::error::{Error, Result};
 use crate::format::names::shell;
 use crate::sharing::{Mode, now};
 
-/// A job that a worker has taken from a [`Queue`](crate::Queue). It dereferences to the job's bytes.
+/// A job that a worker has taken from a [`Queue`](crate::Queue). It dereferences to the job's
+/// bytes.
 ///
-/// Call [`Job::ack`] when the work is done. If the job is dropped instead, for example by a panic, it
-/// [fails](Job::fail) without a reason, and comes again. A job keeps its queue open.
+/// Call [`Job::ack`] when the work is done. If you drop the `Job` instead, for example in a panic,
+/// the attempt [fails](Job::fail) without a reason, and the job is retried. A `Job` keeps its queue
+/// open.
 #[must_use = "a job that is dropped without `ack` comes again"]
 pub struct Job {
     // The claim is dropped first, so that the last handle can store the job's return.
@@ -32,28 +34,32 @@ impl Job {
         Job { claim, handle }
     }
 
-    /// The number that [`Queue::push`](crate::Queue::push) has returned. It is the same in each attempt, so
-    /// a worker can use it to notice a repetition.
+    /// Returns the id that [`Queue::push`](crate::Queue::push) returned for this job. The id is the
+    /// same in every attempt, so a worker can use it to detect that a job is running again.
     pub fn id(&self) -> u64 {
         self.claim.taken.id
     }
 
-    /// How often the job has been handed out, including this time. Borrowing it does not count.
+    /// Returns how many times the job has been handed out, including this time. Borrowing the job
+    /// does not count as an attempt.
     pub fn attempts(&self) -> u32 {
         self.claim.taken.attempts
     }
 
-    /// Ends the job. When this call returns, the job never comes again, unless a power cut comes within the
-    /// queue's [interval](crate::QueueOptions::durability). It also works if the queue or the disk is full.
+    /// Acknowledges the job, which removes it from the queue. Once this call has returned, the job
+    /// is never handed out again, unless the handle syncs [at an
+    /// interval](crate::QueueOptions::durability) and the power fails within that interval.
+    /// Acknowledging also works when the queue or the disk is full.
     ///
     /// # Errors
-    /// [`Error::JobExpired`], [`Error::Closed`], [`Error::Poisoned`], [`Error::Unanswered`], and errors of the
-    /// disk. The job may then come again.
+    /// [`Error::JobExpired`], [`Error::Closed`], [`Error::Poisoned`], [`Error::Unanswered`], and
+    /// errors of the disk. After an error, the job may be handed out again.
     pub fn ack(mut self) -> Result<()> {
         now(self.end(Request::Ack(vec![self.held()?]), Mode::Blocking))
     }
 
-    /// Like [`Job::ack`], without blocking the thread. If the future is dropped, the job may come again.
+    /// Like [`Job::ack`], without blocking the thread. If you drop the future, the job may be
+    /// handed out again.
     ///
     /// # Errors
     /// See [`Job::ack`].
@@ -61,11 +67,13 @@ impl Job {
         self.end(Request::Ack(vec![self.held()?]), Mode::Async).await
     }
 
-    /// Acknowledges this job, and takes the next one if one is ready now. In a shared queue, that needs one round
-    /// trip instead of two.
+    /// Acknowledges this job, and takes the next job if one is ready now. In a shared queue, this
+    /// takes one round trip to the owner instead of two. The next job is always taken normally,
+    /// even if this one was borrowed.
     ///
-    /// It never waits for a job. After `None`, call [`Queue::take`](crate::Queue::take), which can wait, and which
-    /// reports any error that has kept this call from taking a job. The next job is never a borrowed one.
+    /// The call never waits for a job. If it returns `None`, call
+    /// [`Queue::take`](crate::Queue::take), which can wait, and which also reports any error that
+    /// kept this call from taking a job.
     ///
     /// ```
     /// # fn main() -> stonelog::Result<()> {
@@ -85,13 +93,13 @@ impl Job {
     /// ```
     ///
     /// # Errors
-    /// See [`Job::ack`]. After an error, the worker has no next job.
+    /// See [`Job::ack`]. After an error, the worker has not received a next job.
     pub fn ack_and_take(self) -> Result<Option<Job>> {
         now(self.end_and_take(Mode::Blocking))
     }
 
-    /// Like [`Job::ack_and_take`], without blocking the thread. If the future is dropped, this job may come again.
-    /// That costs the next job no attempt.
+    /// Like [`Job::ack_and_take`], without blocking the thread. If you drop the future, this job
+    /// may be handed out again, but the next job loses no attempt.
     ///
     /// # Errors
     /// See [`Job::ack_and_take`].
@@ -99,11 +107,11 @@ impl Job {
         self.end_and_take(Mode::Async).await
     }
 
-    /// Gives the job back, and notes why this attempt has failed. The job comes again after its
-    /// [backoff](crate::QueueOptions::backoff), or is set aside after its last attempt. A borrowed job just
-    /// returns to its place.
+    /// Reports that this attempt has failed, and why. The job is retried after its
+    /// [backoff](crate::QueueOptions::backoff), or is set aside if this was its last attempt. A
+    /// borrowed job simply returns to its place in the queue.
     ///
-    /// The queue keeps the first 1,000 bytes of the reason, if it has room.
+    /// The queue stores the first 1,000 bytes of the reason, if it has room for them.
     ///
     /// # Errors
     /// See [`Job::ack`].
@@ -111,7 +119,8 @@ impl Job {
         now(self.give_back(Return::Failed(Reason::new(&reason.to_string())), Mode::Blocking))
     }
 
-    /// Like [`Job::fail`], without blocking the thread. It also takes effect if the future is dropped.
+    /// Like [`Job::fail`], without blocking the thread. The call takes effect even if you drop the
+    /// future.
     ///
     /// # Errors
     /// See [`Job::ack`].
@@ -119,8 +128,9 @@ impl Job {
         self.give_back(Return::Failed(Reason::new(&reason.to_string())), Mode::Async)
     }
 
-    /// Like [`Job::fail`], for a job that can never succeed. It is [set aside](crate::Queue::failed) at once,
-    /// as durably as an acknowledgement.
+    /// Like [`Job::fail`], for a job that can never succeed. The job is [set
+    /// aside](crate::Queue::failed) (dead-lettered) at once, without further attempts. The change
+    /// is as durable as an acknowledgement.
     ///
     /// # Errors
     /// See [`Job::ack`].
@@ -128,7 +138,8 @@ impl Job {
         now(self.give_back(Return::SetAside(Reason::new(&reason.to_string())), Mode::Blocking))
     }
 
-    /// Like [`Job::set_aside`], without blocking the thread. It also takes effect if the future is dropped.
+    /// Like [`Job::set_aside`], without blocking the thread. The call takes effect even if you drop
+    /// the future.
     ///
     /// # Errors
     /// See [`Job::ack`].
@@ -139,11 +150,13 @@ impl Job {
         self.give_back(Return::SetAside(Reason::new(&reason.to_string())), Mode::Async)
     }
 
-    /// Gives the job back, to come again after `delay`. Other jobs run meanwhile. After its last attempt, the
-    /// job is set aside instead. A delay above 30 days is cut to 30 days, and the queue logs a warning.
+    /// Returns the job to the queue, to be retried after `delay`. Other jobs run in the meantime.
+    /// If this was the job's last attempt, it is set aside instead. A delay of more than 30 days is
+    /// shortened to 30 days, and the queue logs a warning.
     ///
-    /// The delay follows the system's clock, as [that of a push](crate::PushOptions::delay) does. A power
-    /// cut within a second, or within the queue's interval, can end it.
+    /// The delay follows the system clock, like [the delay of a push](crate::PushOptions::delay).
+    /// This call does not wait for a sync, so a power cut within a second, or within the handle's
+    /// interval, can undo the delay.
     ///
     /// # Errors
     /// See [`Job::ack`].
@@ -159,10 +172,12 @@ impl Job {
         self.give_back_for(delay, Mode::Async).await
     }
 
-    /// Gives this worker the whole [time limit](crate::QueueOptions::time_limit) again, from now on.
+    /// Restarts the job's [time limit](crate::QueueOptions::time_limit), so that the worker has the
+    /// full time again from now. Call it as a heartbeat during long work.
     ///
     /// # Errors
-    /// After [`Error::JobExpired`], stop the work: another worker may have the job. See [`Job::ack`].
+    /// After [`Error::JobExpired`], stop working on the job, because another worker may have it.
+    /// See also [`Job::ack`].
     pub fn extend(&self) -> Result<()> {
         self.handle.check_done(now(self.handle.request(Request::Extend(self.held()?), Mode::Blocking))?)
     }

@@ -56,7 +56,8 @@ use pages::JobStream;
 use request::{Change, Push, Take};
 use stored::list::{PAGE_JOBS, Query};
 
-/// A durable queue of jobs. A pushed job is handed out until a worker acknowledges it, across any crash.
+/// A durable job queue. The queue hands out each job until a worker acknowledges it, across any
+/// crash. Delivery is at least once, so a job must be safe to run twice.
 ///
 /// ```
 /// # fn main() -> stonelog::Result<()> {
@@ -77,65 +78,64 @@ use stored::list::{PAGE_JOBS, Query};
 /// # }
 /// ```
 ///
-/// Clones use the same queue, so threads and tasks can share the work. Their pushes and acknowledgements
-/// share syncs. The async forms work on any runtime. The queue is closed when its last clone and its last
-/// [`Job`] are dropped. For several processes, see [`QueueOptions::shared`].
+/// Each call of `open` returns a *handle*, which threads and tasks share by cloning it. Concurrent
+/// pushes and acknowledgements share their syncs (group commit). The methods that end in `_async`
+/// work on any runtime. A handle is closed when its last clone and its last [`Job`] are dropped. To
+/// use a queue from several processes, see [`QueueOptions::shared`].
 ///
-/// The directory is a log, so `log-repair` can check it and back it up. Never append to it as a
-/// [`Log`](crate::Log). The queue skips such a record, warns, and later deletes it. If somebody deletes or replaces
-/// the directory, all calls return [`Error::Io`] with `NotFound` within 10 seconds, except on Windows.
+/// The queue's directory is a log, so `log-repair` can check it and back it up. Never append to it
+/// as a [`Log`](crate::Log): the queue skips such a record with a warning, and later deletes it. On
+/// Unix, if the directory is deleted or replaced, all calls return [`Error::Io`] with the kind
+/// `NotFound` within 10 seconds, and you must open the queue again.
+///
+/// In the repository, `docs/library/QUEUE.md` is the introduction, and `docs/library/GUARANTEES.md`
+/// lists every promise with its exceptions.
 ///
 /// # A full queue or disk
 ///
-/// The queue accepts a push only while a reserve on the disk is enough to finish every job. The
-/// reserve has about two segments, and up to three times the largest job. If the disk has less than
-/// 32 MiB for a queue that has no such reserve yet, the segments are smaller. Each attempt writes a
-/// small record. Before very many attempts use up the reserve, one call rewrites the backlog to
-/// free that space. Other calls wait meanwhile.
+/// Finishing a job also takes disk space, so the queue keeps a *reserve*, and accepts a push only
+/// while that reserve is large enough to finish every job. The reserve is about two segments, plus
+/// up to three times the largest job. If less than 32 MiB are available to a queue that has no such
+/// reserve yet, the queue uses smaller segments.
 ///
-/// The reserve can fall short:
-///
-/// - Another program takes the space that the queue frees, also while the queue opens.
-/// - A copy of a queue, or one that 0.1.5 has filled, has no room for the reserve.
-/// - More than four crashes tear writes during one rewrite.
-///
-/// The queue then refuses pushes, and hands out jobs as long as it can. After that,
-/// [`Error::NoSpace`] names the free space with which all jobs finish.
+/// Each attempt to run a job writes a small record, so a very large number of attempts could use up
+/// the reserve. Before that happens, one call rewrites the backlog to free the space, and other
+/// calls wait until the rewrite is done.
 ///
 /// # Memory
 ///
-/// Memory grows only with the [tracked jobs](QueueOptions::max_tracked_jobs), and with the gaps that
-/// those and cancelled jobs leave among the others. Opening the queue replays about 256 KiB of records,
-/// or 256 bytes for each tracked job. Untracked jobs take about 100 bytes for each range of consecutive ids.
+/// Memory use grows only with the number of [tracked jobs](QueueOptions::max_tracked_jobs), and
+/// with the gaps that tracked and cancelled jobs leave among the others. The queue remembers
+/// untracked jobs as ranges of consecutive ids, at about 100 bytes for each range. Opening the
+/// queue replays about 256 KiB of records, or 256 bytes for each tracked job.
 ///
 /// # Long calls
 ///
-/// The queue copies old jobs to free their segments, and lists its jobs for the next opening. Each call does up
-/// to about 1 MiB of either, unless it is that large itself. There are three limits:
-///
-/// - A queue that has filled its disk or `max_bytes` can move all its jobs in one call. To avoid that, let
-///   delayed and failed jobs take at most 70 % of `max_bytes`.
-/// - One call makes at most 20,000 delayed jobs ready, unless it takes more. If more are due at once, those of
-///   one priority can run by their due time, not by their push.
-/// - If the clock goes back, one call corrects all delays that begin after the new time.
+/// Calls also do the queue's housekeeping: they copy old jobs so that their segments can be freed,
+/// and they write the checkpoints from which the queue is next opened. A call normally does up to
+/// about 1 MiB of either kind of work, unless the call is that large itself. To keep calls short in
+/// a queue with a size limit, let delayed and failed jobs take at most 70 % of `max_bytes`.
 #[derive(Clone)]
 pub struct Queue {
     handle: Arc<Handle>,
 }
 
 impl QueueOptions {
-    /// Opens the queue in `directory`, or creates it. The jobs that were running come again.
+    /// Opens the queue in `directory`, or creates it. Jobs that were running when their process
+    /// ended are handed out again.
     ///
-    /// A damaged queue opens, and logs an error. [`Queue::stats`] says what it has lost. A repair with a backup
-    /// brings those jobs back. Until then, the queue frees space only when it has no room, or could free 256 MiB.
-    /// When it deletes the damaged segment, those jobs are lost for good. If the queue cannot open at all,
-    /// it [repairs itself](QueueOptions::auto_repair).
+    /// A queue with damaged jobs still opens, logs an error, and counts those jobs in
+    /// [`Queue::stats`]. A repair with a backup brings them back. To keep that repair possible, the
+    /// queue frees space only when it has no room left, or when it could free 256 MiB. Once it has
+    /// deleted the damaged segment, the jobs are lost for good. If the queue is too damaged to open
+    /// at all, it [repairs itself](QueueOptions::auto_repair) by default.
     ///
     /// # Errors
-    /// [`Error::Locked`] if the queue is open, unless both openings are shared. [`Error::NotAQueue`] if the
-    /// directory has a plain log with records.
-    /// [`Error::InvalidOption`] if the size or `max_tracked_jobs` is too small for the jobs that are already
-    /// there. Also the errors of [`Options::open`](crate::Options::open).
+    /// - [`Error::Locked`] if the queue is already open, unless both handles are shared.
+    /// - [`Error::NotAQueue`] if the directory contains a plain log with records.
+    /// - [`Error::InvalidOption`] if `max_bytes` or `max_tracked_jobs` is too small for the jobs
+    ///   that the queue already has.
+    /// - The errors of [`Options::open`](crate::Options::open).
     pub fn open(self, directory: impl AsRef<Path>) -> Result<Queue> {
         let directory = directory.as_ref();
         let handle = Handle::open(self, directory).map_err(|error| error.of_queue(directory))?;
@@ -152,20 +152,25 @@ impl Queue {
         QueueOptions::new().open(directory)
     }
 
-    /// Adds a job, and returns its id. Ids rise with each push, and can have gaps after a crash. The job is
-    /// durable when this call returns, unless the queue syncs [at an interval](QueueOptions::durability).
+    /// Adds a job to the queue, and returns its id. The job is durable when this call returns,
+    /// unless the handle syncs [at an interval](QueueOptions::durability). Ids increase with each
+    /// push, and can have gaps after a crash.
     ///
-    /// Pushes that wait for room are served in order.
+    /// If the queue is full and pushes wait for room, they are served in the order of their
+    /// arrival.
     ///
     /// # Errors
-    /// After [`Error::TooLarge`], [`Error::QueueFull`], [`Error::NoSpace`] or [`Error::Closed`], the job is
-    /// not in the queue. After [`Error::Poisoned`] or [`Error::Io`], it may be there when you open the queue
-    /// again. After [`Error::Unanswered`], it may be there too.
+    /// - After [`Error::TooLarge`], [`Error::QueueFull`], [`Error::NoSpace`] or [`Error::Closed`],
+    ///   the job is not in the queue.
+    /// - After [`Error::Poisoned`] or [`Error::Io`], the job may be there when you open the queue
+    ///   again.
+    /// - After [`Error::Unanswered`], the job may have been stored too.
     pub fn push(&self, job: impl AsRef<[u8]>) -> Result<u64> {
         Ok(self.push_with(job, &PushOptions::new())?.id)
     }
 
-    /// Adds several jobs with one sync, and returns their ids. A crash keeps all of them or none.
+    /// Adds several jobs with one sync, and returns their ids. The batch is atomic: after a crash,
+    /// the queue has either all of its jobs or none.
     ///
     /// # Errors
     /// See [`Queue::push`].
@@ -173,7 +178,8 @@ impl Queue {
         self.push_batch_with(jobs, &PushOptions::new())
     }
 
-    /// Like [`Queue::push`], for a job that no worker gets before its [delay](PushOptions::delay) has passed.
+    /// Like [`Queue::push`], but no worker gets the job until the [delay](PushOptions::delay) has
+    /// passed.
     ///
     /// # Errors
     /// See [`Queue::push_with`].
@@ -181,20 +187,25 @@ impl Queue {
         Ok(self.push_with(job, &PushOptions::new().delay(delay))?.id)
     }
 
-    /// Like [`Queue::push`], with a delay, a priority or a key. If it finds its key, that job is durable too.
+    /// Like [`Queue::push`], with a delay, a priority or a deduplication key. If another job
+    /// already has the key, the call stores nothing, and that job is as durable as a new one would
+    /// be.
     ///
     /// # Errors
-    /// [`Error::InvalidOption`] for a bad key or delay, or if the options need a newer release than another
-    /// process of the queue has. [`Error::QueueFull`] at [`max_tracked_jobs`](QueueOptions::max_tracked_jobs).
-    /// See also [`Queue::push`].
+    /// - [`Error::InvalidOption`] if the key or the delay is invalid, or if another process of the
+    ///   queue runs a release that does not support the options.
+    /// - [`Error::QueueFull`] if the queue is at
+    ///   [`max_tracked_jobs`](QueueOptions::max_tracked_jobs).
+    /// - The errors of [`Queue::push`].
     pub fn push_with(&self, job: impl AsRef<[u8]>, options: &PushOptions) -> Result<Pushed> {
         now(self.handle.push(Push::new([job.as_ref()], options), self.handle.patience, Mode::Blocking))
     }
 
-    /// Like [`Queue::push_batch`], with one delay and one priority for all jobs.
+    /// Like [`Queue::push_batch`], but gives all the jobs the same delay and priority.
     ///
     /// # Errors
-    /// [`Error::InvalidOption`] if the options have a key. See also [`Queue::push_with`].
+    /// [`Error::InvalidOption`] if the options have a key, because a batch cannot have one. See
+    /// also [`Queue::push_with`].
     pub fn push_batch_with(
         &self,
         jobs: impl IntoIterator<Item = impl AsRef<[u8]>>,
@@ -204,8 +215,9 @@ impl Queue {
         now(self.handle.push_batch(Push::new(jobs.iter().map(AsRef::as_ref), options), Mode::Blocking))
     }
 
-    /// Like [`Queue::push`], without blocking the thread. If the future is dropped, the job may be in the
-    /// queue or not. Jobs are stored in the order in which their futures are first polled.
+    /// Like [`Queue::push`], without blocking the thread. Jobs are stored in the order in which
+    /// their futures are first polled. If you drop the future, the job may or may not be in the
+    /// queue.
     ///
     /// # Errors
     /// See [`Queue::push`].
@@ -254,39 +266,41 @@ impl Queue {
         self.handle.push_batch(push, Mode::Async).await
     }
 
-    /// Hands out the oldest job of the highest priority that can run. Returns `None` if there is none within
-    /// `timeout`, or after [`Queue::stop`]. `Duration::MAX` waits for ever.
+    /// Takes the next job: the oldest of the jobs that are ready and have the highest priority.
+    /// Returns `None` if no job becomes available within `timeout`, or after [`Queue::stop`]. With
+    /// `Duration::MAX`, the call waits indefinitely.
     ///
-    /// The timeout limits only the wait for a job. Like each blocking call, a take can also wait for the disk,
-    /// and for another call that frees space. An event loop needs the async forms, or a thread.
+    /// The timeout limits only the wait for a job. Like every blocking call, a take can also wait
+    /// for the disk, or for another call that is freeing space. In an event loop, use
+    /// [`Queue::take_async`] or a separate thread.
     ///
-    /// With a [backoff](QueueOptions::backoff), a retry is as old as the end of its pause. And after a crash,
-    /// each interrupted job runs alone: before and during its run, the other takes of this process get nothing
-    /// for up to 10 seconds each. So `None` does not prove that no job waits.
-    ///
-    /// At [`max_tracked_jobs`](QueueOptions::max_tracked_jobs), only the jobs that count towards it can run.
+    /// With a [backoff](QueueOptions::backoff), a retry is ordered by the time at which its backoff
+    /// ends. If the queue is at [`max_tracked_jobs`](QueueOptions::max_tracked_jobs), it hands out
+    /// only jobs that are already tracked.
     ///
     /// # Jobs that a crash has interrupted
     ///
-    /// Such a job is a *suspect*. Takes wait for a running job only during its first 10 seconds. After that,
-    /// other jobs can run beside a suspect, and a crash counts against all of them. Takes never wait for borrowed
-    /// jobs, for jobs past their time limit, or for those of another opening.
-    ///
-    /// While one suspect runs, takes pass over the other suspects, and hand out jobs of any priority instead.
-    /// That lasts for up to 10 minutes, and four times as long after each further crash of both. If suspects
-    /// crash together, the queue cannot tell the cause. So it sets none aside until that one has had seven crashes.
+    /// With a backoff, each job that was running during a crash is a *suspect*. The queue runs a
+    /// suspect alone among the jobs of its handle, so that another crash shows which job is the
+    /// cause. Other takes on the same handle can therefore get nothing for up to 10 seconds before
+    /// the suspect starts, and for up to 10 seconds while it runs. So `None` does not prove that no
+    /// job is waiting. `docs/library/GUARANTEES.md` gives the limits of this isolation.
     ///
     /// # Errors
-    /// [`Error::Closed`] when another thread [closes](Queue::close) the queue. [`Error::QueueFull`] if failed
-    /// jobs fill that limit, unless the queue drops its oldest jobs. Also [`Error::Poisoned`], and errors
-    /// of the disk. A damaged job gives no error: the queue [counts it](QueueStats::lost) until a repair,
-    /// and goes on.
+    /// - [`Error::Closed`] if another thread [closes](Queue::close) the queue.
+    /// - [`Error::QueueFull`] if failed jobs alone fill `max_tracked_jobs`, unless the queue is set
+    ///   to drop its oldest jobs.
+    /// - [`Error::Poisoned`], and errors of the disk.
+    ///
+    /// A damaged job causes no error. The queue skips it, and [counts it as lost](QueueStats::lost)
+    /// until a repair brings it back.
     pub fn take(&self, timeout: Duration) -> Result<Option<Job>> {
         let claim = now(self.handle.take(Take::ONE, timeout, Mode::Blocking))?.pop();
         Ok(claim.map(|claim| Job::new(claim, self.handle.clone())))
     }
 
-    /// Like [`Queue::take`], without blocking the thread. Dropping the future costs no job and no attempt.
+    /// Like [`Queue::take`], without blocking the thread. It is safe to drop the future, because
+    /// that loses no job and uses no attempt.
     ///
     /// # Errors
     /// See [`Queue::take`].
@@ -294,13 +308,14 @@ impl Queue {
         Ok(self.take_jobs(Take::ONE, timeout, Mode::Async).await?.pop())
     }
 
-    /// Like [`Queue::take`], for up to `max_jobs` with up to `max_bytes` together, and at most 64 MiB. It waits
-    /// only for the first job, which comes whatever its size. The result is empty if there is none in time.
+    /// Like [`Queue::take`], but takes up to `max_jobs` jobs whose total size is at most
+    /// `max_bytes`, and at most 64 MiB. The call waits only for the first job, and returns that job
+    /// whatever its size. The result is empty if no job becomes available in time.
     ///
-    /// End the jobs with [`Queue::ack_batch`], or one by one.
+    /// Finish the jobs together with [`Queue::ack_batch`], or one by one.
     ///
     /// # Errors
-    /// [`Error::InvalidOption`] if a limit is 0. See also [`Queue::take`].
+    /// [`Error::InvalidOption`] if `max_jobs` or `max_bytes` is 0. See also [`Queue::take`].
     pub fn take_batch(&self, max_jobs: usize, max_bytes: usize, timeout: Duration) -> Result<Vec<Job>> {
         now(self.take_jobs(Take::counted(max_jobs, max_bytes), timeout, Mode::Blocking))
     }
@@ -318,9 +333,10 @@ impl Queue {
         self.take_jobs(Take::counted(max_jobs, max_bytes), timeout, Mode::Async).await
     }
 
-    /// Like [`Queue::take_batch`], for work whose failure is not the jobs' fault, such as an upload. It uses no
-    /// attempt, and has no time limit. If the jobs are dropped, or their process dies, they return to their
-    /// places at once. So one worker gets all jobs in order, however often it fails.
+    /// Like [`Queue::take_batch`], for work that can fail through no fault of the jobs, such as an
+    /// upload. Borrowing uses no attempt, and has no time limit. If you drop the jobs, or your
+    /// process dies, they return to their places in the queue at once. So a single worker gets all
+    /// jobs in order, however often it fails.
     ///
     /// # Errors
     /// See [`Queue::take_batch`].
@@ -346,10 +362,13 @@ impl Queue {
         Ok(claims.into_iter().map(|claim| Job::new(claim, self.handle.clone())).collect())
     }
 
-    /// Acknowledges any jobs of this queue with one sync. A crash during the call can leave some of them.
+    /// Acknowledges several jobs of this queue with one sync. They need not come from the same
+    /// take. The call is not atomic, so a crash during it can leave some of the jobs
+    /// unacknowledged.
     ///
     /// # Errors
-    /// [`Error::JobExpired`] if a job was late. The others are acknowledged then. See also [`Job::ack`].
+    /// [`Error::JobExpired`] if a job had exceeded its time limit. The other jobs are still
+    /// acknowledged. See also [`Job::ack`].
     pub fn ack_batch(&self, jobs: impl IntoIterator<Item = Job>) -> Result<()> {
         now(Job::ack_all(&self.handle, jobs.into_iter().collect(), Mode::Blocking))
     }
@@ -362,20 +381,23 @@ impl Queue {
         Job::ack_all(&self.handle, jobs.into_iter().collect(), Mode::Async).await
     }
 
-    /// Lets all takes of this queue and its clones return no job from now on, also those that are waiting. Use
-    /// it for a graceful stop: workers can still end their jobs, and all other calls work. It does not wait, and
-    /// does not affect other processes.
+    /// Stops handing out jobs through this handle and its clones, for a graceful shutdown. From now
+    /// on, every take returns no job, including the takes that are already waiting. Workers can
+    /// still finish the jobs that they have, and all other calls still work.
+    ///
+    /// This call does not wait for the workers, and does not affect other processes.
     pub fn stop(&self) {
         self.handle.stop();
     }
 
-    /// Whether [`Queue::stop`] was called. A loop that takes with a timeout must check this.
+    /// Returns whether [`Queue::stop`] has been called. A loop that takes with a timeout must check
+    /// this, because a take returns `None` both after its timeout and after a stop.
     pub fn is_stopped(&self) -> bool {
         self.handle.is_stopped()
     }
 
-    /// Returns the job with this id, without taking it. `None` if it has ended, or no push has got this id.
-    /// It reads only a few records, whatever the backlog.
+    /// Looks up a job by its id, without taking it. Returns `None` if the job has ended, or if no
+    /// job ever had this id. The call reads only a few records, however long the backlog is.
     ///
     /// # Errors
     /// See [`Queue::stats`].
@@ -391,8 +413,10 @@ impl Queue {
         self.handle.job(id, Mode::Async).await
     }
 
-    /// Lists the jobs in a state, or all jobs for `None`, oldest first. It takes none, and holds about 1 MiB of
-    /// them at a time. A job that changes meanwhile may be missed. The list ends after an error.
+    /// Lists the jobs that are in `state`, or all jobs if `state` is `None`, oldest first. Listing
+    /// takes no job, and keeps only about 1 MiB of jobs in memory at a time. The list is not a
+    /// snapshot, so it may miss a job that changes meanwhile. The iterator ends after its first
+    /// error.
     pub fn jobs(&self, state: Option<JobState>) -> impl Iterator<Item = Result<JobInfo>> + Send + use<> {
         pages::iterator(self.handle.clone(), Query { state, from_id: 0, most_jobs: PAGE_JOBS })
     }
@@ -405,12 +429,14 @@ impl Queue {
         JobStream::new(self.handle.clone(), Query { state, from_id: 0, most_jobs: PAGE_JOBS })
     }
 
-    /// Ends the delay or the backoff of these jobs. Returns how many of `ids` were delayed. They keep their
-    /// priorities and attempts. The change is durable when this call returns.
+    /// Ends the delay or the backoff of these jobs, so that they are ready now. They keep their
+    /// priorities and their counts of attempts. Returns how many of `ids` were delayed. The change
+    /// is durable when this call returns.
     ///
     /// # Errors
-    /// [`Error::InvalidOption`] if a process of release 0.1.6 serves the queue. After the errors of
-    /// [`Job::ack`], some of the jobs may have changed.
+    /// [`Error::InvalidOption`] if the owner of a shared queue runs a release that lacks this call.
+    /// The call can also return the errors of [`Job::ack`], after which some of the jobs may have
+    /// changed.
     pub fn run_now(&self, ids: impl IntoIterator<Item = u64>) -> Result<u64> {
         now(self.handle.change(ids.into_iter(), Change::RunNow, Mode::Blocking))
     }
@@ -424,12 +450,13 @@ impl Queue {
         self.handle.change(ids.into_iter(), Change::RunNow, Mode::Async).await
     }
 
-    /// Removes jobs for ever, and returns how many. It leaves out those that are running or have ended. The
-    /// change is durable when this call returns.
+    /// Permanently removes these jobs, and returns how many it has removed. It skips jobs that are
+    /// running or have already ended. The change is durable when this call returns.
     ///
     /// # Errors
-    /// [`Error::InvalidOption`] for an id that no push has got. Nothing is cancelled then. After the errors of
-    /// [`Job::ack`], some of the jobs may be gone.
+    /// [`Error::InvalidOption`] if an id has not been given to any job yet. In that case nothing is
+    /// cancelled. The call can also return the errors of [`Job::ack`], after which some of the jobs
+    /// may be gone.
     pub fn cancel(&self, ids: impl IntoIterator<Item = u64>) -> Result<u64> {
         now(self.handle.cancel(ids.into_iter().collect(), Mode::Blocking))
     }
@@ -442,10 +469,11 @@ impl Queue {
         self.handle.cancel(ids.into_iter().collect(), Mode::Async).await
     }
 
-    /// Cancels all waiting, delayed and failed jobs that were pushed before this call. Returns how many.
+    /// Cancels all waiting, delayed and failed jobs that were pushed before this call, and returns
+    /// how many it has cancelled.
     ///
     /// # Errors
-    /// See [`Job::ack`]. Some of the jobs may be gone.
+    /// See [`Job::ack`]. After an error, some of the jobs may be gone.
     pub fn clear(&self) -> Result<u64> {
         now(self.handle.clear(Mode::Blocking))
     }
@@ -458,33 +486,36 @@ impl Queue {
         self.handle.clear(Mode::Async).await
     }
 
-    /// Lists the jobs that were set aside after their [last attempt](QueueOptions::max_attempts), oldest
-    /// first. They count towards the size until you retry or discard them. The list ends after an error.
+    /// Lists the failed jobs (dead letters), oldest first. These are the jobs that were set aside
+    /// after their [last attempt](QueueOptions::max_attempts), or by [`Job::set_aside`]. They count
+    /// towards `max_bytes` until you retry or discard them. The iterator ends after its first
+    /// error.
     pub fn failed(&self) -> impl Iterator<Item = Result<FailedJob>> + Send + use<> {
         // One at a time, so that the list has no job that the caller has just discarded.
         let query = Query { state: Some(JobState::Failed), from_id: 0, most_jobs: 1 };
         pages::iterator(self.handle.clone(), query).map(|job| job.map(FailedJob::of))
     }
 
-    /// Gives failed jobs all their attempts again. Returns how many of `ids` were failed jobs. The change is
-    /// durable when this call returns.
+    /// Puts failed jobs back into the queue, each with its full number of attempts. Returns how
+    /// many of `ids` were failed jobs. The change is durable when this call returns.
     ///
     /// # Errors
-    /// See [`Job::ack`]. Some of the jobs may have changed.
+    /// See [`Job::ack`]. After an error, some of the jobs may have changed.
     pub fn retry_failed(&self, ids: impl IntoIterator<Item = u64>) -> Result<u64> {
         now(self.handle.change(ids.into_iter(), Change::RetryFailed, Mode::Blocking))
     }
 
-    /// Removes failed jobs for ever. Returns how many of `ids` were failed jobs. The change is durable when
-    /// this call returns.
+    /// Permanently removes failed jobs. Returns how many of `ids` were failed jobs. The change is
+    /// durable when this call returns.
     ///
     /// # Errors
-    /// See [`Job::ack`]. Some of the jobs may be gone.
+    /// See [`Job::ack`]. After an error, some of the jobs may be gone.
     pub fn discard_failed(&self, ids: impl IntoIterator<Item = u64>) -> Result<u64> {
         now(self.handle.change(ids.into_iter(), Change::DiscardFailed, Mode::Blocking))
     }
 
-    /// Returns the counts of the jobs, how long they have waited, and how many processes take them.
+    /// Returns how many jobs are in each state, how long they have waited, and how many processes
+    /// are taking jobs.
     ///
     /// # Errors
     /// [`Error::Closed`], [`Error::Poisoned`] and [`Error::Io`].
@@ -500,17 +531,20 @@ impl Queue {
         self.handle.stats(Mode::Async).await
     }
 
-    /// Returns 32 hexadecimal digits that tell this queue's ids from those of any other. A receiver that skips
-    /// duplicates compares both the identity and the id. Read it after the take, for each upload.
+    /// Returns the queue's identity: 32 hexadecimal digits that distinguish this queue's job ids
+    /// from those of any other queue. The identity changes when ids could start to repeat, so a
+    /// receiver that skips duplicates must compare both the identity and the id. Read the identity
+    /// again for each upload, after you have taken the jobs.
     ///
     /// | after | the identity is |
     /// |---|---|
     /// | a crash, a move of the directory, or a repair that knows what it has lost | the same |
     /// | the loss of all files, a restore of a backup, or a salvage | new |
     /// | damage that changes [`uncounted_losses`](QueueStats::uncounted_losses) | new |
-    /// | a plain copy of the files, as by `cp` or in a disk image | the same, so use only one of them |
     ///
-    /// With a new identity, the receiver can get old jobs a second time.
+    /// After the identity has changed, the receiver can get old jobs a second time. The identity is
+    /// stored in the queue's files, so create a new queue for each device instead of copying one
+    /// with `cp` or in a disk image.
     ///
     /// # Errors
     /// See [`Queue::stats`].
@@ -520,11 +554,12 @@ impl Queue {
         Ok(self.handle.lineage()?.identity(losses))
     }
 
-    /// Makes all earlier calls durable. Only an opening [with an interval](QueueOptions::durability) needs it.
+    /// Makes all earlier calls durable. You need this only if the handle syncs [at an
+    /// interval](QueueOptions::durability).
     ///
     /// # Errors
-    /// [`Error::Closed`] and [`Error::Unanswered`]. After [`Error::Poisoned`] or [`Error::Io`], the calls since the
-    /// last sync may be lost.
+    /// [`Error::Closed`] and [`Error::Unanswered`]. After [`Error::Poisoned`] or [`Error::Io`], the
+    /// calls since the last sync may be lost.
     pub fn sync(&self) -> Result<()> {
         now(self.handle.sync(Mode::Blocking))
     }
@@ -537,9 +572,9 @@ impl Queue {
         self.handle.sync(Mode::Async).await
     }
 
-    /// Syncs the queue, and closes it for all clones.
-    /// Waiting calls return [`Error::Closed`]. The jobs that workers still
-    /// have come again, as after a crash. Other processes of a shared queue go on.
+    /// Syncs the queue, and closes this handle and all its clones. Calls that are waiting return
+    /// [`Error::Closed`]. Jobs that workers have not finished are handed out again, as after a
+    /// crash. The other processes of a shared queue keep running.
     ///
     /// # Errors
     /// See [`Log::close`](crate::Log::close) and [`Queue::sync`].

@@ -14,7 +14,8 @@ use crate::options::{AutoRepair, DamagePolicy, Durability, Options, ReadMode};
 /// The header and the label of a job, or the header of a checkpoint, fit into this.
 const HEADER_ROOM: u32 = 320;
 
-/// The options for opening a [`Queue`](crate::Queue). You can change them each time that you open it.
+/// The options for opening a [`Queue`](crate::Queue). You can choose different options each time
+/// you open the queue.
 ///
 /// ```
 /// # fn main() -> stonelog::Result<()> {
@@ -53,7 +54,8 @@ impl Default for QueueOptions {
 }
 
 impl QueueOptions {
-    /// Returns the default options: no size but that of the disk, and 5 attempts for each job.
+    /// Returns the default options: only the disk limits the queue's size, and each job gets 5
+    /// attempts.
     pub fn new() -> QueueOptions {
         QueueOptions {
             settings: Settings::default(),
@@ -66,22 +68,26 @@ impl QueueOptions {
         }
     }
 
-    /// Sets a size that the directory never exceeds, from 1 MiB up. Only its folder `repair/` does not count.
+    /// Limits the size of the queue's directory, and sets what a push does when the queue is full.
+    /// The limit must be at least 1 MiB, and covers everything except the subdirectory `repair/`.
+    /// By default there is no limit, and `when_full` is `WhenFull::Wait(Duration::MAX)`. To remove
+    /// the limit that a shared queue has stored, pass `u64::MAX`.
     ///
-    /// Jobs can fill about half of 1 MiB, and four fifths of a large size. The rest is kept for
-    /// acknowledgements and for a recovery. A job or a batch can have at most a 16th of the size.
-    /// `u64::MAX` removes the size of a shared queue. The default for a full queue is
-    /// `WhenFull::Wait(Duration::MAX)`.
+    /// Jobs can fill about half of a 1 MiB queue, and four fifths of a large one, because the queue
+    /// keeps the rest for acknowledgements and for crash recovery. A single job or batch can be at
+    /// most a 16th of the limit. Each job takes its own length plus about 50 bytes, but at least
+    /// 120 bytes, and each push to a shared queue takes 48 bytes more.
     ///
-    /// A job takes its bytes and about 50 more, but at least 120. Each push to a shared queue takes
-    /// 48 more. `quarantine/` and the reasons of failures each take at most a 32nd of the size. If the jobs
-    /// fit a smaller size only without the other reasons, the opening removes those, and warns.
+    /// `quarantine/` and the stored failure reasons each take at most a 32nd of the limit. If you
+    /// lower the limit, and the jobs fit only without the reasons beyond that share, opening the
+    /// queue removes those reasons and logs a warning.
     ///
-    /// [`WhenFull::DropOldest`] drops no job while the jobs fit. A push then drops about a 32nd of
-    /// the size. A large push can drop six times its own space on top, because the reserve grows
-    /// with it.
+    /// [`WhenFull::DropOldest`] drops nothing while the jobs fit. When they no longer do, a push
+    /// drops jobs that add up to about a 32nd of the limit. A large push can drop six times its own
+    /// size on top of that, because the reserve has to grow with it.
     ///
-    /// An opening never drops jobs to fit a smaller size. A program can do that:
+    /// Opening a queue never drops jobs to fit a lower limit, and fails instead. If you prefer to
+    /// lose the oldest jobs, cancel them yourself:
     ///
     /// ```
     /// use stonelog::{Error, Queue, QueueOptions, Result, WhenFull};
@@ -107,66 +113,75 @@ impl QueueOptions {
         self
     }
 
-    /// Sets how often a job is handed out before it is [set aside](crate::Queue::failed). With `u32::MAX`, a
-    /// job never is. See also [`default_max_attempts`](Self::default_max_attempts).
+    /// Sets how many times a job is handed out before it is [set aside](crate::Queue::failed) as
+    /// failed (dead-lettered). With `u32::MAX`, a job is retried for ever. The default is 5, unless
+    /// the queue has a [backoff](Self::backoff). See also
+    /// [`default_max_attempts`](Self::default_max_attempts).
     pub fn max_attempts(mut self, attempts: u32) -> QueueOptions {
         self.settings.max_attempts = Some(attempts);
         self.resets_attempts = false;
         self
     }
 
-    /// Removes the [`max_attempts`](Self::max_attempts) that a shared queue has stored, so that the default
-    /// applies again. The opening fails if there is one, and a process of release 0.1.6 serves the queue.
+    /// Removes the [`max_attempts`](Self::max_attempts) that a shared queue has stored, so that the
+    /// default applies again.
     pub fn default_max_attempts(mut self) -> QueueOptions {
         self.settings.max_attempts = None;
         self.resets_attempts = true;
         self
     }
 
-    /// Lets a job pause after each failed attempt, while other jobs run. The pause doubles from `first` up to
-    /// `longest`, and is up to a quarter shorter at random. One second and ten minutes suit most programs. Two
-    /// zeros turn it off.
+    /// Turns on exponential backoff: after each failed attempt, a job pauses while other jobs run.
+    /// The pause starts at `first` and doubles up to `longest`. Random jitter shortens each pause
+    /// by up to a quarter. One second and ten minutes suit most programs. By default there is no
+    /// backoff, and two zero durations turn it off again.
     ///
-    /// Unless you set [`max_attempts`](Self::max_attempts), a job is then tried until its pauses add up to a
-    /// day, or until its process has crashed in five attempts in a row. A retry waits behind the jobs that
-    /// were pushed before its pause ended. After a crash, each interrupted job runs alone in its process: see
-    /// [`Queue::take`](crate::Queue::take). So a job that kills its process takes no other along.
+    /// A backoff also changes three other things:
     ///
-    /// A first crash sets a job aside only if it ran alone. So a job can get one attempt more than
-    /// `max_attempts`, as it can if `log-repair queue` finds the crash. Interrupted jobs can get a few more if
-    /// one of them runs for over ten minutes.
+    /// - Unless you set [`max_attempts`](Self::max_attempts), a job is retried until its pauses add
+    ///   up to a day, or until its process has crashed during five attempts in a row.
+    /// - A retry waits behind the jobs that were pushed before its pause ended.
+    /// - After a crash, each interrupted job runs alone, so that a job which kills its process does
+    ///   not get other jobs set aside with it. See [`Queue::take`](crate::Queue::take).
     pub fn backoff(mut self, first: Duration, longest: Duration) -> QueueOptions {
         self.settings.backoff = Some(Backoff { first, longest });
         self
     }
 
-    /// Sets how long a worker may have a job. Then the attempt has failed, the queue logs a warning, and
-    /// another worker can get the job. The first one is not interrupted, but its calls for that job return
-    /// [`Error::JobExpired`].
+    /// Sets how long a worker may keep a job (the visibility timeout). When the time is up, the
+    /// attempt counts as failed, the queue logs a warning, and another worker can take the job. The
+    /// first worker is not interrupted, but its calls for that job return [`Error::JobExpired`].
     ///
-    /// [`Job::extend`](crate::Job::extend) begins the time again. `Duration::MAX` turns the limit off.
-    ///
-    /// The limit ignores steps of the clock.
+    /// [`Job::extend`](crate::Job::extend) restarts the timer. By default there is no limit, and
+    /// `Duration::MAX` turns it off again. Setting the system clock does not affect the timer.
     pub fn time_limit(mut self, limit: Duration) -> QueueOptions {
         self.settings.time_limit = Some(limit);
         self
     }
 
-    /// Sets how many jobs the queue can *track*, from 100 to 10,000,000. The default is 100,000. It tracks each
-    /// job that is running, delayed or failed, waits for a retry, or has a priority or a key. Such a job takes
-    /// about 160 bytes of memory, whatever its key. Other jobs take none, and have no limit.
+    /// Sets how many jobs the queue can *track* in memory, from 100 to 10,000,000. The default is
+    /// 100,000.
     ///
-    /// At the limit, only tracked jobs are handed out, and a push with a priority or a key obeys [`WhenFull`].
-    /// Delayed pushes can use 95 % of it. The opening fails if the queue already tracks more jobs. With any
-    /// value but the default, release 0.1.6 can no longer open the queue.
+    /// The queue tracks each job that is running, delayed or failed, is waiting for a retry, or has
+    /// a priority or a key. A tracked job takes about 160 bytes of memory, however long its key is.
+    /// Other jobs take no memory, and this option does not limit them.
+    ///
+    /// At the limit, the queue hands out only jobs that are already tracked, and a push with a
+    /// priority or a key does what [`WhenFull`] says. Delayed pushes can use only 95 % of the
+    /// limit, which leaves room for jobs to run. If you lower the limit below the number of jobs
+    /// that the queue already tracks, opening fails.
     pub fn max_tracked_jobs(mut self, jobs: u64) -> QueueOptions {
         self.settings.max_tracked_jobs = Some(jobs);
         self
     }
 
-    /// Sets when pushes and acknowledgements return. With the default, [`Durability::Always`], they are durable
-    /// then. With [`Durability::Interval`], they survive the kill of any process, and are synced after that time.
-    /// [`Queue::sync`](crate::Queue::sync) does that at once. A queue has no [`Durability::Manual`].
+    /// Sets whether pushes and acknowledgements wait for the disk.
+    ///
+    /// - With [`Durability::Always`], the default, a call is durable when it returns.
+    /// - With [`Durability::Interval`], a call survives the kill of any process when it returns,
+    ///   and the queue syncs it after the interval. [`Queue::sync`](crate::Queue::sync) syncs at
+    ///   once.
+    /// - A queue does not accept [`Durability::Manual`].
     ///
     /// ```
     /// # fn main() -> stonelog::Result<()> {
@@ -182,85 +197,82 @@ impl QueueOptions {
     /// # }
     /// ```
     ///
-    /// A power cut takes back the calls that were not synced. Their jobs are then gone, or come again. A worker
-    /// with an interval can get a job that is not durable yet. No other job gets its id, because the queue
-    /// reserves ids in blocks, and skips the rest of the block after a crash: usually up to 65,536 ids, and after a
-    /// long run up to 17 million. Release 0.1.8 ignores the reservation, so upgrade each process.
+    /// With an interval, a power cut undoes the calls that were not synced yet: pushed jobs
+    /// disappear, and acknowledged jobs are handed out again. A worker with an interval can take a
+    /// job that is not durable yet. So that no other job gets the same id, the queue reserves ids
+    /// in blocks, and skips the rest of the block after a crash. That is usually up to 65,536 ids,
+    /// and up to 17 million after a long run.
     ///
-    /// The choice belongs to this opening, and is not stored. An opening with the default keeps its promises
-    /// beside it, and never gets such a job. While a process of an earlier release serves, each call is synced.
+    /// The option belongs to this handle, and is not stored. A handle with the default keeps all
+    /// its promises beside handles with an interval, and never gets a job that is not durable.
     ///
-    /// These still wait for a sync: calls that change jobs by their ids, [`clear`](crate::Queue::clear), a take of
-    /// a retry from a shared queue, and freeing a segment. So a small queue syncs more often than its interval.
-    /// A busy shared queue polls for up to 80 µs after a call, which costs processor time.
+    /// Even with an interval, the queue waits for a sync when you change jobs by their ids, when
+    /// you call [`clear`](crate::Queue::clear), when you take a retry from a shared queue, and when
+    /// it frees a segment. A small queue frees segments often, so it syncs more often than its
+    /// interval. A busy shared queue also polls for up to 80 µs after a call, which costs processor
+    /// time.
     ///
     /// # A failed write or sync
     ///
-    /// It can take back the same calls as a power cut. An unshared queue then returns [`Error::Poisoned`]. A
-    /// shared one goes on, and each opening with an interval gets [`Error::Io`] if it has made a call since its
-    /// last `sync`. The error comes once from a push or a take, which then has not run, and once from `sync` or
-    /// `close`. A job that was taken before it was durable can then go to a second worker.
-    /// [`Error::may_have_lost_calls`] tells these errors from all others.
+    /// A failed write or sync can undo the same calls as a power cut. An unshared queue then
+    /// returns [`Error::Poisoned`] until you open it again.
     ///
-    /// If the serving process dies before it tells anybody, its successor shows the loss. An opening misses it
-    /// only if that one is of an earlier release, or ends before they speak.
+    /// A shared queue keeps running, and reports [`Error::Io`] to each handle with an interval that
+    /// has made a call since its last `sync`. The handle gets the error once from a push or a take,
+    /// which then has had no effect, and once from `sync` or `close`.
+    ///
+    /// Use [`Error::may_have_lost_calls`] to tell these errors from all others.
     pub fn durability(mut self, durability: Durability) -> QueueOptions {
         self.durability = durability;
         self
     }
 
-    /// With `false`, opening a directory without a queue creates nothing, and returns [`Error::NoLog`]. So a
-    /// worker with a wrong path does not wait at an empty queue. The default is `true`.
+    /// Sets whether opening creates the queue if the directory has none. The default is `true`.
+    /// With `false`, opening creates nothing and returns [`Error::NoLog`], so a worker with a wrong
+    /// path fails instead of waiting at an empty queue.
     pub fn create_if_missing(mut self, create: bool) -> QueueOptions {
         self.log = self.log.create_if_missing(create);
         self
     }
 
-    /// Sets what an opening does if the queue is too damaged to open, as without its MANIFEST.
+    /// Sets what happens if the queue is too damaged to open, for example because its MANIFEST is
+    /// missing.
     ///
-    /// | value | the opening |
+    /// | value | what `open` does with the queue |
     /// |---|---|
-    /// | [`AutoRepair::AcceptLoss`], the default | repairs the queue, and gives up what its own files cannot restore |
-    /// | [`AutoRepair::Lossless`] | repairs it only if that loses nothing, and otherwise refuses |
-    /// | [`AutoRepair::Never`] | refuses |
+    /// | [`AutoRepair::AcceptLoss`], the default | repairs it, and gives up what its files cannot restore |
+    /// | [`AutoRepair::Lossless`] | repairs it only if that loses nothing, and otherwise fails |
+    /// | [`AutoRepair::Never`] | fails |
     ///
-    /// A refusal is [`Error::Damaged`], or [`Error::RepairUnfinished`] after an interrupted repair. Then run
-    /// `log-repair`, which can also use a backup. A queue that only has damaged jobs opens with any value.
+    /// The error is [`Error::Damaged`], or [`Error::RepairUnfinished`] if an earlier repair was
+    /// interrupted. In both cases, run `log-repair`, which can also use a backup. A queue in which
+    /// only jobs are damaged opens with any of these values.
     ///
-    /// The choice is not stored. Each process of a shared queue must set it, because any of them may take over,
-    /// and then opens the files.
+    /// The option is not stored. Every process of a shared queue must set it, because any of them
+    /// may become the owner, and then opens the files with its own value.
     pub fn auto_repair(mut self, repair: AutoRepair) -> QueueOptions {
         self.auto_repair = repair;
         self
     }
 
-    /// Lets any number of processes on this machine open the queue, if all of them set this. One serves the
-    /// others. When it ends or dies, another one takes over, and no call fails. A forked child can go on using
-    /// the queue, but not its parent's jobs.
+    /// Lets any number of processes on this machine open the queue, provided that all of them set
+    /// this option. One process, the *owner*, serves the others. When the owner exits or dies,
+    /// another process takes over, and no call fails. A forked child can keep using the queue, but
+    /// not the jobs that its parent has taken.
     ///
-    /// A shared queue stores `max_bytes`, `max_attempts`, `backoff`, `time_limit` and `max_tracked_jobs`. An
-    /// omitted one keeps its stored value, and a given one changes it for all processes. The time of
-    /// [`WhenFull::Wait`] belongs to each process, and has no limit if `max_bytes` is omitted.
+    /// A shared queue stores `max_bytes`, `max_attempts`, `backoff`, `time_limit` and
+    /// `max_tracked_jobs`. If you omit one of these options, it keeps its stored value. If you set
+    /// it, it changes for all processes. Only the timeout of [`WhenFull::Wait`] belongs to each
+    /// process, and a process that omits `max_bytes` waits without a timeout.
     ///
-    /// If the serving process is frozen, calls return [`Error::Unanswered`] after 10 seconds, or after a longer
-    /// [`lock_timeout`](Self::lock_timeout). A call that was already waiting for a job or for room first waits
-    /// to the end of its own timeout.
+    /// If the owner is frozen, for example by SIGSTOP, calls return [`Error::Unanswered`] after 10
+    /// seconds, or after [`lock_timeout`](Self::lock_timeout) if that is longer. A call that was
+    /// already waiting for a job or for room first waits until its own timeout ends.
     ///
-    /// On Windows, and with your own [`Disk`], a second opening still gets [`Error::Locked`].
+    /// Sharing does not work on Windows or with your own [`Disk`]. There, a second attempt to open
+    /// the queue still returns [`Error::Locked`].
     ///
-    /// # Rare cases
-    ///
-    /// - If damage costs the stored options, the running processes restore them. The queue warns, because
-    ///   otherwise only an opening can give them again.
-    /// - A long repair or rewrite of the queue looks to the others like a frozen process.
-    /// - A process that takes over waits 100 ms for the others to name their jobs. If one is frozen
-    ///   for longer, its time limits begin again. If a write or a sync has failed just before,
-    ///   another worker may also get the jobs that it took last.
-    /// - If somebody deletes files in `sharing/`, unanswered pushes can return [`Error::Unanswered`] at the
-    ///   next takeover, and a worker that is not back within 100 ms loses its jobs. The owner makes its socket
-    ///   again. On macOS and between containers, that waits for a call of a connected process.
-    /// - A full xfs needs about 200 KiB to make a file, and each opening makes one. The reserve of a queue below
-    ///   8 MiB lasts for only one or two takeovers, and that of an [`Appender`](crate::Appender) for none.
+    /// `docs/library/GUARANTEES.md` lists the promises of a shared queue with their exceptions.
     pub fn shared(mut self, shared: bool) -> QueueOptions {
         self.is_shared = shared;
         self

@@ -9,7 +9,7 @@ use crate::error::{Error, Result};
 
 const LONGEST_KEY: usize = 255;
 
-/// The options of [`Queue::push_with`](crate::Queue::push_with).
+/// The delay, the priority and the key of a job, for [`Queue::push_with`](crate::Queue::push_with).
 ///
 /// ```
 /// # fn main() -> stonelog::Result<()> {
@@ -24,8 +24,8 @@ const LONGEST_KEY: usize = 255;
 /// # }
 /// ```
 ///
-/// A job with any of them counts towards [`max_tracked_jobs`](crate::QueueOptions::max_tracked_jobs). After a
-/// priority, a key, or a delay above 30 days, release 0.1.6 can no longer open the queue.
+/// A job that has any of these options counts towards
+/// [`max_tracked_jobs`](crate::QueueOptions::max_tracked_jobs).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PushOptions {
     pub(super) delay: Duration,
@@ -39,23 +39,24 @@ impl PushOptions {
         PushOptions::default()
     }
 
-    /// No worker gets the job before this time has passed. It can be up to ten years, and is durable.
-    ///
-    /// It follows the system's clock. A delay above 30 days always keeps its due time. A shorter one begins
-    /// again if the clock goes back to before the push, and ends if the clock goes back over a day further.
+    /// Delays the job, so that no worker gets it until this time has passed. The delay can be up to
+    /// ten years. It is stored with the job, so it survives a crash, and it follows the system
+    /// clock. `docs/library/GUARANTEES.md` says what happens if that clock is set wrongly.
     pub fn delay(mut self, delay: Duration) -> PushOptions {
         self.delay = delay;
         self
     }
 
-    /// A job runs before all that have a lower priority, however long those have waited. Its retries keep it.
+    /// Sets the job's priority, which is 0 by default. The job runs before all jobs with a lower
+    /// priority, however long they have waited, and keeps its priority when it is retried.
     pub fn priority(mut self, priority: i8) -> PushOptions {
         self.priority = priority;
         self
     }
 
-    /// While a job with this key waits, is delayed or runs, the push stores nothing, and returns that job's id.
-    /// The key is free again when the job ends or is set aside. It has 1 to 255 bytes.
+    /// Sets a deduplication key of 1 to 255 bytes. While another job with this key is waiting,
+    /// delayed or running, the push stores nothing, and returns the id of that job. The key becomes
+    /// free again when its job ends or is set aside.
     pub fn key(mut self, key: impl AsRef<[u8]>) -> PushOptions {
         self.key = Some(key.as_ref().to_vec());
         self
@@ -104,9 +105,10 @@ impl PushOptions {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Pushed {
-    /// The id of the new job, or of the one that has the key.
+    /// The id of the new job, or of the existing job that has the same key.
     pub id: u64,
-    /// It is `false` if the push has stored nothing, because a job has its [key](PushOptions::key).
+    /// Whether the push has stored a new job. It is `false` if another job already had the
+    /// [key](PushOptions::key).
     pub is_new: bool,
 }
 

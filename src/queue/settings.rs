@@ -23,19 +23,20 @@ const USUAL_ATTEMPTS: u32 = 5;
 /// With a backoff and no `max_attempts`, the pauses of a job add up to at least this.
 const OUTAGE: Duration = Duration::from_secs(DAY_SECONDS);
 
-/// What a push does if the queue has reached its size. See
+/// What a push does when the queue is full. See
 /// [`QueueOptions::max_bytes`](crate::QueueOptions::max_bytes).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum WhenFull {
-    /// It waits until workers have made room. After this time, it returns [`Error::QueueFull`].
-    /// `Duration::MAX` waits for ever. Waiting pushes are served in order.
+    /// The push waits until workers have made room, and returns [`Error::QueueFull`] if that takes
+    /// longer than this timeout. With `Duration::MAX`, it waits indefinitely. Waiting pushes are
+    /// served in the order of their arrival.
     Wait(Duration),
-    /// It returns [`Error::QueueFull`].
+    /// The push returns [`Error::QueueFull`] at once.
     Refuse,
-    /// It drops the oldest jobs that no worker has, failed ones too, and
-    /// [counts them](crate::QueueStats::dropped). It drops about a 32nd of the size at a time, and
-    /// warns at most once a minute.
+    /// The push drops the oldest jobs that are not running, including failed jobs, and the queue
+    /// [counts them](crate::QueueStats::dropped). The queue drops about a 32nd of its size at a
+    /// time, and logs a warning at most once a minute.
     DropOldest,
 }
 

@@ -26,36 +26,34 @@ def work(
     max_jobs_per_process: int | None = None,
     until_idle: bool = False,
 ) -> None:
-    """Calls `function(job)` for each job of shared queues, in child processes.
+    """Runs a worker, which calls `function(job)` in child processes for each job of the queues.
 
-    A return acknowledges the job, unless the function has ended it. An exception lets it fail. A
-    job that exceeds the queue's `time_limit` is killed, with the processes that it has started.
+    The queues must be shared. When the function returns, the worker acknowledges the job, unless
+    the function has already finished it, for example with `job.set_aside`. When the function raises
+    an exception, the attempt fails. If a job exceeds the queue's `time_limit`, the worker kills its
+    child process, along with the processes that the job has started.
 
-    After SIGTERM or Ctrl-C, it returns when the running jobs have ended. A second signal kills
-    them, and raises `SystemExit`. Call it in the main thread, below `if __name__ == "__main__":`.
+    After SIGTERM or Ctrl-C, `work` returns when the running jobs have ended. A second signal kills
+    those jobs, and raises `SystemExit`. Call `work` in the main thread, below
+    `if __name__ == "__main__":`.
+
+    In the repository, docs/library/PYTHON.md shows how to deploy the worker, and
+    docs/library/GUARANTEES.md lists its promises with their exceptions.
 
     Args:
-        queues: One queue, or several, which take turns.
-        function: It can be `async`. Unless `multiprocessing` forks, it must be picklable.
-        processes: How many jobs run at a time. A child that dies is replaced.
-        max_jobs_per_process: Replaces a child after that many jobs, which frees leaked memory.
-        until_idle: Returns when no job is due. Delayed jobs stay in the queue.
+        queues: One queue, or several. The worker takes jobs from several queues in turn.
+        function: The job handler, which can be `async`. It must be picklable, unless the start
+            method of `multiprocessing` is "fork".
+        processes: How many child processes run jobs, one job each at a time. The worker replaces a
+            child that dies.
+        max_jobs_per_process: Replaces each child after this many jobs, which frees leaked memory.
+        until_idle: Makes `work` return when no job is due. Delayed jobs stay in the queue.
 
-    Reports:
-        A forked child runs none of its parent's `atexit` handlers. But it restarts each
-        `QueueListener`, and flushes `logging`, Sentry and OpenTelemetry before it ends, for up to
-        15 s. Sentry 3 needs `LoggingIntegration(event_level=logging.ERROR)` to see a failed job.
-
-    Limits:
-        - A child that is killed loses the reports that it has not sent yet.
-        - SIGSTOP or a debugger freezes a process without a handover. If it is the owner, calls
-          fail.
-        - A suspended parent kills no job. Another worker gets a late job 30 s after its limit.
-        - Ctrl-Z hands over no `Appender`, so open those in the function.
-        - While the owner is frozen, a late job runs for up to twice its limit plus about 30 s. Its
-          kill then counts as a crash.
-        - A job that ends while the owner is frozen can run again.
-        - A new `time_limit` applies to the jobs that start at least a second later.
+    Logging and error reports:
+        A forked child does not run its parent's `atexit` handlers. So that its reports still
+        arrive, the child restarts each `QueueListener`, and spends up to 15 seconds on flushing
+        `logging`, Sentry and OpenTelemetry before it exits. Sentry 3 sees a failed job only if you
+        configure `LoggingIntegration(event_level=logging.ERROR)`.
     """
     is_one = isinstance(queues, (Queue, str)) or not isinstance(queues, Iterable)
     plan = Plan(

@@ -15,17 +15,17 @@ use crate::manifest::OffsetRanges;
 pub(crate) const PAGE_JOBS: u32 = 1000;
 const PAGE_BYTES: usize = 1 << 20;
 
-/// What a job is doing. See [`Queue::jobs`](crate::Queue::jobs).
+/// The state of a job. See [`Queue::jobs`](crate::Queue::jobs).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum JobState {
-    /// A worker can take it now.
+    /// The job is ready, so a worker can take it now.
     Waiting,
-    /// It waits for the end of a delay or a backoff.
+    /// The job is waiting for its delay or its backoff to end.
     Delayed,
-    /// A worker has it.
+    /// A worker has taken the job.
     Running,
-    /// It is set aside.
+    /// The job is set aside (a dead letter), and is not handed out unless you retry it.
     Failed,
 }
 
@@ -43,34 +43,38 @@ impl JobState {
     }
 }
 
-/// A job as [`Queue::jobs`](crate::Queue::jobs) shows it.
+/// The description of a job that [`Queue::jobs`](crate::Queue::jobs) and
+/// [`Queue::job`](crate::Queue::job) return.
 #[derive(Debug, Clone, Eq)]
 #[non_exhaustive]
 pub struct JobInfo {
     /// See [`Job::id`](crate::Job::id).
     pub id: u64,
-    /// What it is doing.
+    /// The job's current state.
     pub state: JobState,
-    /// How often it was handed out.
+    /// How many times the job has been handed out.
     pub attempts: u32,
     /// The bytes that were pushed.
     pub bytes: Vec<u8>,
-    /// When it was pushed.
+    /// When the job was pushed.
     pub pushed_at: SystemTime,
-    /// When its delay ends.
+    /// When the job's delay ends.
     pub due_at: Option<SystemTime>,
-    /// When its last attempt has failed, in whole seconds. `None` while it runs.
+    /// When the job's last attempt failed, in whole seconds. It is `None` while the job is running.
     pub failed_at: Option<SystemTime>,
-    /// Why its last attempt has failed. `None` if the worker gave no reason, or the queue had no room for it.
+    /// Why the job's last attempt failed. It is `None` if the worker gave no reason, or if the
+    /// queue had no room to store the reason.
     pub reason: Option<String>,
     /// See [`PushOptions::priority`](crate::PushOptions::priority).
     pub priority: i8,
     /// See [`PushOptions::key`](crate::PushOptions::key).
     pub key: Option<Vec<u8>>,
-    /// The process that has this running job, by the id in its own container. `None` if that process or the
-    /// serving one has release 0.1.6, or if it has been frozen since a takeover. Comparisons ignore it.
+    /// The id of the process that is running the job, as seen inside that process's own container.
+    /// It is `None` if that process has been frozen since a new owner took over the queue, or if
+    /// that process or the owner runs a release that does not report it. `==` ignores this field.
     pub process_id: Option<u32>,
-    /// When that process has taken it. It can be unknown for the same reasons. Comparisons ignore it.
+    /// When that process took the job. It can be `None` for the same reasons as `process_id`. `==`
+    /// ignores this field.
     pub taken_at: Option<SystemTime>,
 }
 
@@ -85,19 +89,19 @@ impl PartialEq for JobInfo {
     }
 }
 
-/// A job that was set aside. See [`Queue::failed`](crate::Queue::failed).
+/// A job that was set aside (a dead letter). See [`Queue::failed`](crate::Queue::failed).
 #[derive(Debug, Clone, Eq)]
 #[non_exhaustive]
 pub struct FailedJob {
     /// See [`Job::id`](crate::Job::id).
     pub id: u64,
-    /// How often the job was handed out.
+    /// How many times the job was handed out.
     pub attempts: u32,
     /// The bytes that were pushed.
     pub bytes: Vec<u8>,
-    /// See [`JobInfo::failed_at`]. Comparisons ignore it.
+    /// See [`JobInfo::failed_at`]. `==` ignores this field.
     pub failed_at: Option<SystemTime>,
-    /// See [`JobInfo::reason`]. Comparisons ignore it.
+    /// See [`JobInfo::reason`]. `==` ignores this field.
     pub reason: Option<String>,
 }
 

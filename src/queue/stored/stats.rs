@@ -17,34 +17,38 @@ use crate::error::Result;
 use crate::log::Log;
 use crate::manifest::OffsetRanges;
 
-/// The counts of a queue. See [`Queue::stats`](crate::Queue::stats).
+/// The counts and the waiting times of a queue's jobs. See [`Queue::stats`](crate::Queue::stats).
 #[derive(Debug, Clone, Eq, Default)]
 #[non_exhaustive]
 pub struct QueueStats {
-    /// The jobs that wait for a worker, including the delayed ones.
+    /// The number of jobs that are waiting for a worker, including delayed jobs.
     pub waiting: u64,
-    /// The waiting jobs whose [delay](crate::Job::retry_after) has not ended.
+    /// The number of waiting jobs whose [delay](crate::Job::retry_after) or backoff has not ended
+    /// yet.
     pub delayed: u64,
-    /// The jobs that workers have.
+    /// The number of jobs that workers have taken and not yet finished.
     pub running: u64,
-    /// The jobs that were set aside after their last attempt.
+    /// The number of jobs that are set aside (dead letters).
     pub failed: u64,
-    /// The jobs that [`WhenFull::DropOldest`](crate::WhenFull::DropOldest) has ever dropped.
+    /// The number of jobs that [`WhenFull::DropOldest`](crate::WhenFull::DropOldest) has dropped in
+    /// the queue's lifetime.
     pub dropped: u64,
-    /// The jobs that damage has cost. They are in no other count. Opening the queue notices a missing or short
-    /// store. A damaged record is noticed when a call reads it. A repair that brings jobs back lowers the count.
+    /// The number of jobs that were lost to damage. No other count includes them. A missing or
+    /// truncated store (a data file) is noticed when the queue is opened, and a damaged record when
+    /// a call reads it. A repair that brings jobs back lowers this count.
     pub lost: u64,
-    /// How often damage has hidden whether more jobs were lost than `lost` says.
+    /// How many times damage has made it impossible to tell whether more jobs were lost than `lost`
+    /// says.
     pub uncounted_losses: u64,
-    /// The time since the push of the oldest job that is waiting or running.
+    /// The age of the oldest waiting or running job, measured from its push.
     pub oldest: Option<Duration>,
-    /// The longest time that a job which could run has waited for a worker. It counts from the push, the last
-    /// failure, the end of the delay, or `retry_failed`. `None` if no such job waits. Comparisons ignore it.
-    ///
-    /// If a process of release 0.1.6 serves the queue, it is `oldest` while such a job waits.
+    /// The longest time for which a job that is ready has been waiting for a worker (the queue's
+    /// latency), or `None` if no job is ready. The time counts from the job's push, its last
+    /// failure, the end of its delay, or `retry_failed`. `==` ignores this field.
     pub oldest_due: Option<Duration>,
-    /// The processes that have a job, wait for one, or have asked for one in the last minute. `None` if a
-    /// process of release 0.1.6 serves the queue. Comparisons ignore it.
+    /// The number of processes that are running a job, are waiting for one, or have asked for one
+    /// in the last minute. It is `None` if the owner of a shared queue runs a release that does not
+    /// report it. `==` ignores this field.
     pub taking_processes: Option<u64>,
 }
 
