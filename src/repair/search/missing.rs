@@ -4,13 +4,16 @@
 //! edit, or a record with a higher offset. It can also be a frame that marks the record as durable.
 //! But damage at the end of the log can destroy both the records and the proof. So if the log's end
 //! is unknown, the repair also searches beyond the last known record.
+//!
+//! [`is_open`] says whether a store's end is unknown, [`Store::missing`] says which records the store
+//! lacks, and [`is_needed`] says which of them are worth a search.
 
 use std::ops::Range;
 
 use super::carve::Wanted;
 use crate::format::frame::Seed;
 use crate::format::scan::Run;
-use crate::manifest::State;
+use crate::manifest::{OffsetRanges, State};
 use crate::recovery::verdict::Assessment;
 use crate::recovery::{Findings, SegmentFindings, StoreFindings};
 
@@ -81,80 +84,196 @@ pub(crate) fn wanted(lacking: &[Lacking]) -> Wanted {
     wanted
 }
 
+/// Collects the facts about one store, and lets the functions below decide. `before` is the end of the
+/// previous segment, and `next_base` is the start of the next one.
 fn look(
     segment: &SegmentFindings,
     state: &State,
     assessment: &Assessment,
     before: Option<u64>,
-    next: Option<u64>,
+    next_base: Option<u64>,
     may_be_outdated: bool,
 ) -> Option<Lacking> {
     let placed = assessment.placed.iter().find(|place| place.id == segment.id).map(|place| place.base);
-    let base = segment.base.or(placed).or(before);
-    let runs = segment.scan.as_ref().map_or(&[][..], |scan| scan.runs.as_slice());
-    let ordinal = |offset: u64| u32::try_from(offset.saturating_sub(base?)).ok();
-    let is_active = state.unsealed().next().is_some_and(|(id, _)| id == segment.id);
-    let close = state.closed.filter(|close| is_active && close.length > 0);
-    let (end, length) = match (segment.state.seal, close) {
-        (Some(seal), _) => (Some(seal.next_offset), Some(seal.length)),
-        (None, Some(close)) => (Some(close.next_offset), Some(close.length)),
-        (None, None) => (None, None),
-    };
-    let is_gone = match &segment.store {
-        StoreFindings::Missing | StoreFindings::Unreadable { .. } => true,
-        StoreFindings::Present { head, .. } => {
-            runs.is_empty() && head.is_none_or(|head| head.uuid != state.uuid || head.id != segment.id)
-        }
-        StoreFindings::Listed { .. } => false,
-    };
-    // Count the records that certainly existed in this store. If the MANIFEST gives the store's end
-    // offset, count up to that offset. Otherwise, count up to `proven` or up to the last intact
-    // record, whichever is higher.
-    let proven = next.unwrap_or(u64::MAX).min(assessment.proven_end);
-    let last = runs.last().map_or(0, |run| run.ordinals.end);
-    let certain = end.unwrap_or(proven);
-    let certain = ordinal(certain).unwrap_or(0).max(if end.is_some() { 0 } else { last });
-    let mut missing = missing_of(runs, certain);
-    let may_go_on = next.and_then(ordinal).is_none_or(|count| count > last);
-    // The last segment of a backup is sealed. But in the original log, the same segment may have
-    // received more records.
-    let ends_backup =
-        may_be_outdated && state.copied == end && segment.store.epoch() == Some(state.history.current().id);
-    let is_open =
-        (segment.state.seal.is_none() || ends_backup) && (state.closed.is_none() || may_be_outdated);
-    if (is_open && (is_gone || may_go_on || !missing.is_empty())) || (is_gone && base.is_none()) {
-        // The store's record count is unknown, so also search for records beyond the last known
-        // one.
-        let from = runs.last().map_or(0, |run| run.ordinals.end).max(certain);
-        missing.push(from..u32::MAX);
-    }
-    if let Some(base) = base {
-        // Do not search for records that `truncate_front` removed, or that a previous repair marked
-        // as lost.
-        let is_needed = |ordinals: &Range<u32>| {
-            let offsets = base.saturating_add(u64::from(ordinals.start)).max(state.front)
-                ..base.saturating_add(u64::from(ordinals.end));
-            !offsets.is_empty() && !state.lost.covers(&offsets)
-        };
-        missing.retain(is_needed);
-    }
-    if missing.is_empty() {
-        return None;
-    }
     let head = segment.store.head().filter(|head| head.uuid == state.uuid && head.id == segment.id);
-    Some(Lacking {
+    let (end, length) = stated_end(segment, state).unzip();
+    let store = Store {
+        base: segment.base.or(placed).or(before),
+        end,
+        next_base,
+        runs: segment.scan.as_ref().map_or(&[], |scan| &scan.runs),
+        is_gone: match segment.store {
+            StoreFindings::Missing | StoreFindings::Unreadable { .. } => true,
+            StoreFindings::Present { .. } => head.is_none() && !segment.has_frames(),
+            StoreFindings::Listed { .. } => false,
+        },
+        is_open: is_open(Sealing::of(segment, state), Manifest::of(state, may_be_outdated)),
+    };
+    let mut missing = store.missing(assessment.proven_end);
+    missing.retain(|ordinals| is_needed(store.base, ordinals, state.front, &state.lost));
+    (!missing.is_empty()).then(|| Lacking {
         id: segment.id,
         seed: Seed::of_segment(&state.uuid, segment.id),
-        base,
+        base: store.base,
         epoch: segment.store.epoch(),
-        runs: runs.to_vec(),
-        count: end.and_then(ordinal),
+        runs: store.runs.to_vec(),
+        count: end.and_then(|end| store.ordinal(end)),
         length,
         missing,
         has_head: head.is_some(),
         has_base: segment.store.base().is_some(),
-        is_open,
+        is_open: store.is_open,
     })
+}
+
+/// Returns the offset and the position after the store's last record, if the MANIFEST states them.
+fn stated_end(segment: &SegmentFindings, state: &State) -> Option<(u64, u64)> {
+    let is_active = state.unsealed().next().is_some_and(|(id, _)| id == segment.id);
+    match (segment.state.seal, state.closed) {
+        (Some(seal), _) => Some((seal.next_offset, seal.length)),
+        (None, Some(close)) if is_active && close.length > 0 => Some((close.next_offset, close.length)),
+        (None, _) => None,
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Sealing {
+    Unsealed,
+    Sealed,
+    /// The last segment of a backup. In the original log, it may have received more records.
+    SealedByBackup,
+}
+
+impl Sealing {
+    fn of(segment: &SegmentFindings, state: &State) -> Sealing {
+        let is_of_last_epoch = segment.store.epoch() == Some(state.history.current().id);
+        match segment.state.seal {
+            None => Sealing::Unsealed,
+            Some(seal) if state.copied == Some(seal.next_offset) && is_of_last_epoch => {
+                Sealing::SealedByBackup
+            }
+            Some(_) => Sealing::Sealed,
+        }
+    }
+}
+
+/// What the MANIFEST knows about the end of the log.
+#[derive(Debug, Clone, Copy)]
+enum Manifest {
+    /// It ends with a `Close` edit, so nothing was appended afterwards.
+    Closed,
+    /// The writer did not close the log.
+    Unclosed,
+    /// It may be an old copy, so even a `Close` edit proves no end.
+    MaybeOutdated,
+}
+
+impl Manifest {
+    fn of(state: &State, may_be_outdated: bool) -> Manifest {
+        match (may_be_outdated, state.closed) {
+            (true, _) => Manifest::MaybeOutdated,
+            (false, Some(_)) => Manifest::Closed,
+            (false, None) => Manifest::Unclosed,
+        }
+    }
+}
+
+/// Whether the store may have received records that the MANIFEST does not know of.
+fn is_open(sealing: Sealing, manifest: Manifest) -> bool {
+    match (sealing, manifest) {
+        (Sealing::Sealed, _) | (_, Manifest::Closed) => false,
+        (Sealing::SealedByBackup, Manifest::Unclosed) => false,
+        (Sealing::SealedByBackup, Manifest::MaybeOutdated) => true,
+        (Sealing::Unsealed, Manifest::Unclosed | Manifest::MaybeOutdated) => true,
+    }
+}
+
+/// The facts that decide which records a store lacks.
+#[derive(Debug, Clone, Copy)]
+struct Store<'a> {
+    /// The offset of the first record.
+    base: Option<u64>,
+    /// The offset after the last record, if the MANIFEST states it.
+    end: Option<u64>,
+    /// The offset of the next store's first record.
+    next_base: Option<u64>,
+    runs: &'a [Run],
+    /// Whether the file is missing or unreadable, or has neither this store's head nor one of its frames.
+    is_gone: bool,
+    /// See [`is_open`].
+    is_open: bool,
+}
+
+/// What is left of the records that a store certainly had.
+#[derive(Debug, Clone, Copy)]
+enum Remains {
+    All,
+    Part,
+    Nothing,
+}
+
+impl Store<'_> {
+    /// Returns the ordinals to search for. The log is known to have reached the offset `proven_end`.
+    fn missing(&self, proven_end: u64) -> Vec<Range<u32>> {
+        let count = self.proven_count(proven_end);
+        let mut missing = missing_of(self.runs, count);
+        let remains = match (self.is_gone, missing.is_empty()) {
+            (true, _) => Remains::Nothing,
+            (false, false) => Remains::Part,
+            (false, true) => Remains::All,
+        };
+        if self.may_have_had_more(remains) {
+            missing.push(count.max(self.intact_end())..u32::MAX);
+        }
+        missing
+    }
+
+    /// Returns the number of records that the store certainly had.
+    fn proven_count(&self, proven_end: u64) -> u32 {
+        let count_below = |offset| self.ordinal(offset).unwrap_or(0);
+        match (self.end, self.next_base) {
+            (Some(end), _) => count_below(end),
+            (None, Some(next_base)) => count_below(proven_end.min(next_base)).max(self.intact_end()),
+            (None, None) => count_below(proven_end).max(self.intact_end()),
+        }
+    }
+
+    /// Whether to search beyond the last record that is proven or intact.
+    fn may_have_had_more(&self, remains: Remains) -> bool {
+        match (self.is_open, remains) {
+            // Without a first offset, even a stated end gives no number of records.
+            (false, Remains::Nothing) => self.base.is_none(),
+            (false, Remains::Part | Remains::All) => false,
+            // The damage may also have destroyed the proof of later records.
+            (true, Remains::Nothing | Remains::Part) => true,
+            (true, Remains::All) => !self.reaches_next_store(),
+        }
+    }
+
+    /// Whether no offset lies between the last intact record and the next store.
+    fn reaches_next_store(&self) -> bool {
+        let room = self.next_base.and_then(|next_base| self.ordinal(next_base));
+        room.is_some_and(|room| room <= self.intact_end())
+    }
+
+    /// The ordinal after the last intact record.
+    fn intact_end(&self) -> u32 {
+        self.runs.last().map_or(0, |run| run.ordinals.end)
+    }
+
+    /// `None` if the first offset is unknown, or if no store can hold that many records.
+    fn ordinal(&self, offset: u64) -> Option<u32> {
+        u32::try_from(offset.saturating_sub(self.base?)).ok()
+    }
+}
+
+/// Whether the log still needs one of these records. It needs none below `front`, which
+/// `truncate_front` has removed, and none that a previous repair has marked as `lost`.
+fn is_needed(base: Option<u64>, ordinals: &Range<u32>, front: u64, lost: &OffsetRanges) -> bool {
+    let Some(base) = base else { return true };
+    let offset = |ordinal: u32| base.saturating_add(ordinal.into());
+    let offsets = offset(ordinals.start).max(front)..offset(ordinals.end);
+    !offsets.is_empty() && !lost.covers(&offsets)
 }
 
 /// Returns the ordinals below `end` whose records have no intact frame.
@@ -170,3 +289,6 @@ fn missing_of(runs: &[Run], end: u32) -> Vec<Range<u32>> {
     missing.extend((next < end).then_some(next..end));
     missing
 }
+
+#[cfg(test)]
+mod tests;
