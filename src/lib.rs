@@ -123,7 +123,8 @@
     clippy::disallowed_types,
     clippy::disallowed_methods
 )]
-// Some functions of the inner modules are used only by `log-repair`.
+// Without `internals`, the code that only our other packages use looks dead. `.ci/dead-code` finds
+// the code that nobody uses.
 #![cfg_attr(not(feature = "internals"), allow(dead_code, unreachable_pub, unused_imports))]
 
 mod appender;

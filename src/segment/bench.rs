@@ -55,11 +55,6 @@ impl SealedIndex {
     pub fn get(&self, ordinal: u32) -> Option<u64> {
         self.header.lookup_in(self.file.get(INDEX_HEADER_BYTES..)?, ordinal)
     }
-
-    /// The size of the index file in bytes.
-    pub fn file_bytes(&self) -> usize {
-        self.file.len()
-    }
 }
 
 /// The log's writable map, with nothing around it.
