@@ -9,7 +9,8 @@
 In the first table, each contestant syncs each push and each acknowledgement. In the second, a queue
 that syncs each second meets SQLite with `synchronous=normal`: both survive a kill. The contestants
 take turns, and each figure is the median of the rounds. One more process opens the queue first, and
-then makes no calls. So it serves Stonelog's queue, except in the rows "1 that serves".
+then makes no calls. So it serves Stonelog's queue, except in the rows "1 that serves". The rows
+"both in one call" use `ack_and_take`. There, SQLite has one transaction or two, whichever is faster.
 """
 
 from __future__ import annotations
@@ -40,22 +41,30 @@ UNSYNCED_FACTOR = 5
 FORK = multiprocessing.get_context("fork")
 # Before each call, a process reads one of these from a pipe that all share. With a fixed share for
 # each, SQLite would stand still at the end, while its last processes sleep before their next try.
-PUSH, FINISH, END = b"p", b"f", b"e"
+PUSH, FINISH, COMBINED, END = b"p", b"f", b"c", b"e"
 
-# One call pushes a job, and the other finishes one.
-Calls = tuple[Callable[[], object], Callable[[], bytes]]
+# The first call pushes a job, and the second finishes one. The third acknowledges the job of its last
+# call, and takes the next one.
+Calls = tuple[Callable[[], object], Callable[[], bytes], Callable[[], bytes]]
 
 
 def of_stonelog(directory: Path, durability: Literal["always"] | float = "always") -> Calls:
     queue = stonelog.Queue(directory / "queue", shared=True, durability=durability)
     loop = iter(queue)
+    running: stonelog.Job | None = None
 
     def finish_one() -> bytes:
         # One turn of `for job in queue`.
         with next(loop) as job:
             return bytes(job.data)
 
-    return lambda: queue.push(JOB), finish_one
+    def next_job() -> bytes:
+        nonlocal running
+        running = queue.take() if running is None else running.ack_and_take()
+        assert running is not None
+        return bytes(running.data)
+
+    return lambda: queue.push(JOB), finish_one, next_job
 
 
 def of_sqlite(directory: Path, syncs: bool = True) -> Calls:
@@ -70,6 +79,10 @@ def of_sqlite(directory: Path, syncs: bool = True) -> Calls:
     db.execute("create table if not exists jobs (id integer primary key, taken, data blob)")
     oldest = "select id from jobs where not taken order by id limit 1"
     take = f"update jobs set taken = 1 where id = ({oldest}) returning id, data"
+    running = None
+
+    def push() -> None:
+        db.execute("insert into jobs (taken, data) values (0, ?)", [JOB])
 
     def finish_one() -> bytes:
         # This is faster than a second connection, which would empty the cache of the first.
@@ -81,13 +94,25 @@ def of_sqlite(directory: Path, syncs: bool = True) -> Calls:
         db.execute("delete from jobs where id = ?", [number])
         return bytes(data)
 
-    return lambda: db.execute("insert into jobs (taken, data) values (0, ?)", [JOB]), finish_one
+    def next_job() -> bytes:
+        nonlocal running
+        db.execute("begin immediate")
+        db.execute("delete from jobs where id = ?", [running])
+        [(running, data)] = db.execute(take).fetchall()
+        db.execute("commit")
+        return bytes(data)
+
+    return push, finish_one, next_job
 
 
 def of_huey(directory: Path) -> Calls:
     """It has no acknowledgement: `dequeue` removes the job, so a crash of the worker loses it."""
     storage = huey.storage.SqliteStorage(filename=str(directory / "db"), fsync=True, timeout=600)
-    return lambda: storage.enqueue(JOB), lambda: bytes(storage.dequeue())
+
+    def dequeue() -> bytes:
+        return bytes(storage.dequeue())
+
+    return lambda: storage.enqueue(JOB), dequeue, dequeue
 
 
 CONTESTANTS: dict[str, Callable[[Path], Calls]] = {
@@ -104,7 +129,7 @@ UNSYNCED_CONTESTANTS: dict[str, Callable[[Path], Calls]] = {
 def open_warm(name: str, directory: Path) -> Calls:
     is_first = not any(directory.iterdir())
     calls = (CONTESTANTS | UNSYNCED_CONTESTANTS)[name](directory)
-    for call in calls:
+    for call in calls[:2]:
         for _ in range(FIRST_JOBS if is_first else 10):
             call()
     return calls
@@ -118,7 +143,7 @@ def keep_open(name: str, directory: Path, results: Connection) -> None:
 
 def work(name: str, directory: Path, orders: int, results: Connection) -> None:
     """Sends each order that it has got, with the time."""
-    push, finish_one = open_warm(name, directory)
+    push, finish_one, next_job = open_warm(name, directory)
     results.send("ready")
     got = []
     order = None
@@ -129,6 +154,8 @@ def work(name: str, directory: Path, orders: int, results: Connection) -> None:
             push()
         elif order == FINISH:
             assert finish_one() == JOB
+        elif order == COMBINED:
+            assert next_job() == JOB
     results.send(got)
     signal.pause()
 
@@ -150,26 +177,29 @@ def end_all() -> None:
 
 def measure_row(name: str, parent: Path, jobs: int, count: int, serves: bool) -> dict[str, float]:
     # A worker must find a job even if all others are still in a push.
-    pushes = jobs + count
+    pushes = 2 * jobs + count
     orders, to_orders = os.pipe()
     with tempfile.TemporaryDirectory(dir=parent) as own:
         if not serves:
             start(keep_open, name, Path(own))
         readers = [start(work, name, Path(own), orders) for _ in range(count)]
         with open(to_orders, "wb") as pipe:
-            pipe.write(PUSH * pushes + FINISH * jobs + END * count)
+            pipe.write(PUSH * pushes + FINISH * jobs + COMBINED * jobs + END * count)
         series = [reader.recv() for reader in readers]
         end_all()
     os.close(orders)
     first = {
         kind: min(moment for got in series for order, moment in got if order == kind)
-        for kind in (PUSH, FINISH, END)
+        for kind in (PUSH, FINISH, COMBINED, END)
     }
     waits = [end - begin for got in series for (_, begin), (_, end) in zip(got, got[1:])]
     label = f"{count} that serves" if serves else str(count)
+    separate = jobs / (first[COMBINED] - first[FINISH])
+    combined = jobs / (first[END] - first[COMBINED])
     return {
         f"push, {label}": pushes / (first[FINISH] - first[PUSH]),
-        f"take and acknowledge, {label}": jobs / (first[END] - first[FINISH]),
+        f"take and acknowledge, {label}": separate,
+        f"both in one call, {label}": combined if name.startswith("stonelog") else max(combined, separate),
         f"longest wait in ms, {label}": max(waits) * 1000,
     }
 
