@@ -283,7 +283,7 @@ impl Medium {
     /// Makes pending change `i` durable if `kept[i]` is true. Its dependencies become durable too.
     /// For example, a file's rename depends on the file's creation.
     fn persist_marked(&mut self, mut kept: Vec<bool>) {
-        keep_foundations(&self.pending, &mut kept, self.capabilities);
+        keep_foundations(self, &mut kept);
         let mut rest = Vec::new();
         for (change, keep) in std::mem::take(&mut self.pending).into_iter().zip(kept) {
             if keep {
@@ -336,7 +336,7 @@ impl Medium {
     /// Simulates a power failure. All durable data survives. The argument `loss` decides which
     /// pending changes survive.
     pub(super) fn lose_power(&mut self, loss: Loss) {
-        let keeps = decide(loss, &self.pending, self.capabilities, self.salt);
+        let keeps = decide(loss, self);
         self.lose_power_keeping(keeps, loss);
     }
 

@@ -124,6 +124,27 @@ fn no_power_cut_loses_a_file_that_was_only_moved() {
     });
 }
 
+/// The sync makes the entry of the target directory durable, while the entry of its parent is still pending.
+#[test]
+fn a_moved_file_keeps_each_directory_above_its_target() {
+    for target in ["new/synced", "new/synced/unsynced"] {
+        crash_test(0).run::<()>(
+            |disk, _| {
+                disk.create_dir("new".as_ref())?;
+                disk.create_dir("new/synced".as_ref())?;
+                disk.sync_dir("new".as_ref())?;
+                disk.create_dir("new/synced/unsynced".as_ref())?;
+                disk.rename("c".as_ref(), &Path::new(target).join("c"))?;
+                Ok(disk.sync_dir(target.as_ref())?)
+            },
+            |disk, _| {
+                assert_eq!(count_files(disk), FILES.len(), "{:?}", tree(disk, root()));
+                Ok(())
+            },
+        );
+    }
+}
+
 #[test]
 fn a_refusal_names_its_cause() {
     crash_test(0).replay("0:kill").run::<()>(
