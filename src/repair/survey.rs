@@ -142,6 +142,22 @@ impl Survey {
         })
     }
 
+    /// Whether nothing but the store of segment `id` says where that segment ends.
+    fn can_have_grown(&self, id: u64) -> bool {
+        let is_closed = self.state().is_some_and(|state| state.closed.is_some());
+        let is_sealed = self.segment(id).is_some_and(|segment| segment.state.seal.is_some());
+        let has_successor = self.findings.segments.iter().any(|later| later.id > id && later.base.is_some());
+        !is_closed && !is_sealed && !has_successor
+    }
+
+    /// Whether restoring segment `id` relies on a copy of its store, which can be older than the store.
+    fn needs_copy(&self, id: u64, restored: Option<&Vec<Back>>) -> bool {
+        match restored.filter(|restored| !restored.is_empty()) {
+            Some(restored) => restored.iter().any(Back::may_be_from_copy),
+            None => !self.segment(id).is_some_and(SegmentFindings::has_frames),
+        }
+    }
+
     fn damaged_segments(&self) -> BTreeSet<u64> {
         let damage = self.findings.assessment.iter().flat_map(|assessment| &assessment.damage);
         self.mends.iter().map(|mend| mend.id).chain(damage.map(|damage| damage.id)).collect()
@@ -371,6 +387,9 @@ fn survey_in(reach: Reach<'_>, basis: Basis, seen: &[SegmentFindings]) -> Result
             restored.back.remove(&id);
             continue;
         }
+        let is_from_copy = |id: &u64| survey.needs_copy(*id, restored.back.get(id));
+        let may_be_old = |id: &u64| whole.can_have_grown(*id) && is_from_copy(id);
+        whole.open_end |= survey.lacks_its_end() && arranged.patched.keys().any(may_be_old);
         let mut hit = survey.hit;
         // The first scan can report damage by mistake. For example, if store 3 is missing, the scan
         // can report that store 2 is too short. Keep only the damage that the second scan confirms.

@@ -2,11 +2,12 @@
 //! subdirectories.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use stonelog::disk::Disk;
 use stonelog::disk::sim::SimDisk;
 use stonelog::internals::names;
-use stonelog::repair::{Basis, plan};
+use stonelog::repair::{Basis, Places, Session, plan};
 
 use crate::golden::load;
 use crate::mended::{check, contents, repair, session, undo};
@@ -69,4 +70,41 @@ fn a_copy_of_the_active_store_does_not_prove_the_log_end() {
     let survey = session(&disk).survey(Basis::Manifest).unwrap();
     let plan = plan(&survey, None).unwrap();
     assert!(plan.loss.open_from.is_some(), "{plan:?}");
+}
+
+/// More records were acknowledged after the copy was made. Only a Close entry can count them.
+#[test]
+fn a_search_that_finds_an_old_copy_does_not_hide_the_loss_of_newer_records() {
+    let store = names::store(1);
+    for (copied, is_closed, is_emptied) in
+        [(10, false, false), (10, false, true), (0, false, false), (10, true, false)]
+    {
+        let disk = SimDisk::new(1);
+        let log = disk.options().open("/log").unwrap();
+        log.append_batch((0..10).map(content)).unwrap();
+        disk.create_dir(Path::new("/backup")).unwrap();
+        let mut copy = disk.read_file(path(&store)).unwrap();
+        if copied == 0 {
+            // Only the head and the base sector.
+            copy.truncate(1024);
+        }
+        disk.write_file(format!("/backup/{store}"), copy).unwrap();
+        log.append_batch((10..20).map(content)).unwrap();
+        if is_closed {
+            log.close().unwrap();
+        }
+        let disk = disk.fork();
+        disk.process_crash();
+        disk.remove_file(path(&store)).unwrap();
+        if is_emptied {
+            disk.write_file(path(&store), []).unwrap();
+        }
+
+        let mut places = Places::default();
+        places.add(Arc::new(disk.clone()), "/backup");
+        let session = Session::lock_with(Arc::new(disk), Path::new("/log"), places).unwrap();
+        let plan = plan(&session.survey(Basis::Manifest).unwrap(), None).unwrap();
+        assert!(!plan.loss.is_nothing(), "{copied}, {is_closed}, {is_emptied}: {plan:?}");
+        assert_eq!(plan.loss.open_from, (!is_closed).then_some(copied));
+    }
 }

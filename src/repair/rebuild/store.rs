@@ -75,6 +75,19 @@ pub struct Back {
     pub how: How,
 }
 
+impl Back {
+    /// Only a file directly in the log's directory counts as the store itself, or as a piece of it.
+    pub(crate) fn may_be_from_copy(&self) -> bool {
+        match &self.how {
+            How::Found(file, _) | How::Joined(file, _) | How::Reassembled { file, .. } => {
+                file.within().is_none_or(|path| path.components().count() > 1)
+            }
+            How::Moved(path) => path.contains('/'),
+            How::Hidden | How::Corrected { .. } => false,
+        }
+    }
+}
+
 /// A store that was rebuilt from several parts.
 #[derive(Debug, Clone)]
 pub(crate) struct Assembled {
