@@ -320,6 +320,7 @@ impl Options {
     }
 
     /// Sets whether readers see records that are not durable yet. A crash may remove such records.
+    /// A [`Follower`](crate::Follower) always waits until a record is durable.
     ///
     /// It works only in the writing process. A log that is [read-only](Options::open_read_only) ignores
     /// it, and shows only durable records, even if the writer [writes through](Options::write_through).
