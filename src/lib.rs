@@ -173,7 +173,7 @@ pub mod internals {
     pub use crate::disk::host_inner::Fate;
     pub use crate::disk::refusal::is_busy;
     #[cfg(feature = "sim")]
-    pub use crate::disk::sim::{fingerprint::fingerprint, loss::each_loss};
+    pub use crate::disk::sim::{crash_test::recorded, fingerprint::fingerprint, loss::each_loss};
     pub use crate::format::{frame, names, scan};
     pub use crate::queue::{
         ForeignRecords, Forwarded, Gap, Lateness, MissingJobs, OutsideJobs, QueueInternals, QueueReport,

@@ -8,6 +8,7 @@ import os
 import re
 import shutil
 import subprocess
+import sys
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -94,6 +95,19 @@ class Simulation(Program):
         return Progress(int(has_begun), str(seed))
 
 
+class Bindings(Program):
+    """The tests in c/tests, with the libraries for C and Python. A process runs one seed."""
+
+    def repeat(self, test: str, case: str) -> Command:
+        places = {"STONELOG_PREFIX": self.executable / "c", "PYTHONPATH": self.executable / "python"}
+        words = [sys.executable, "-B", "-m", "unittest", test]
+        return Command(words, environment(STONELOG_SEED=case, **places))
+
+    def progress(self, seed: int, place: Path) -> Progress:
+        has_run = "Ran 1 test" in (place / "output").read_text(errors="replace")
+        return Progress(int(has_run), str(seed))
+
+
 class Fuzzer(Program):
     """The folder with the fuzz targets. Their corpus grows from run to run."""
 
@@ -155,17 +169,17 @@ def build_openraft() -> Program:
     return cargo("test", "--no-run", *selection)["store"]
 
 
-def install_cpp_compiler() -> None:
-    if shutil.which("c++"):
+def install(program: str, package: str, purpose: str) -> None:
+    if shutil.which(program):
         return
     if os.geteuid() != 0 or not shutil.which("apt-get"):
-        raise Unusable("install a C++ compiler, which builds libFuzzer")
+        raise Unusable(f"install {program}, which {purpose}")
     subprocess.run(["apt-get", "update", "-qq"], check=True)
-    subprocess.run(["apt-get", "install", "-y", "-qq", "g++"], check=True)
+    subprocess.run(["apt-get", "install", "-y", "-qq", package], check=True)
 
 
 def build_fuzzers() -> Program:
-    install_cpp_compiler()
+    install("c++", "g++", "builds libFuzzer")
     # With a target, the flags do not apply to build scripts and macros.
     host = subprocess.check_output(["rustc", "--print", "host-tuple"], text=True).strip()
     place = ["--release", "--target", host, "--target-dir", str(TARGET / "fuzz")]
@@ -186,9 +200,27 @@ def build_simulations() -> dict[str, Program]:
     return {name: Simulation(it.executable, it.directory) for name, it in built.items()}
 
 
+def build_bindings() -> Program:
+    install("strace", "strace", "records the programs")
+    install("pkg-config", "pkg-config", "finds the library for C")
+    place = TARGET / "search/bindings"
+    for command in (
+        [".ci/python", "--unpack", str(place / "python")],
+        ["c/install", "--debug", str(place / "c")],
+    ):
+        if subprocess.call(command, cwd=ROOT) != 0:
+            raise Unusable(f"this build has failed: {' '.join(command)}")
+    return Bindings(place, ROOT / "c/tests")
+
+
 def build(binaries: set[str]) -> dict[str, Program]:
     """Builds only what these binaries need."""
-    apart = {"concurrency": build_schedules, "store": build_openraft, "fuzz": build_fuzzers}
+    apart = {
+        "concurrency": build_schedules,
+        "store": build_openraft,
+        "fuzz": build_fuzzers,
+        "bindings": build_bindings,
+    }
     simulations = {"stonelog_cluster", "stonelogd"}
     programs: dict[str, Program] = {}
     usual = sorted(binaries - apart.keys() - simulations)

@@ -5,11 +5,12 @@
 use clap::Command;
 
 /// The first command of each group, and the heading of the group.
-const GROUPS: [(&str, &str); 5] = [
+const GROUPS: [(&str, &str); 6] = [
     ("check", "Commands to check and repair a log"),
     ("salvage", "Commands to copy a log and to manage backups"),
     ("stat", "Commands to inspect a log"),
     ("queue", "Commands for a queue"),
+    ("crash-test", "Commands to test your own program"),
     ("demo", "Commands for practice and help"),
 ];
 

@@ -27,6 +27,7 @@ mod backup;
 mod cancel;
 mod check;
 mod completions;
+mod crash_test;
 mod demo;
 mod dump;
 mod exit;
@@ -63,7 +64,7 @@ pub use crate::exit::CANCELLED;
 pub use crate::output::Streams;
 
 const HELP: &str = "\
-Only `repair --apply` and `undo --apply` change a log. The commands `backup`, `restore`, `salvage`, `import` and `demo` write into a separate directory. `prune --apply` and `verify --heal-from` change only backups. `forget` and `dump --consumer` change only a consumer, and `queue` only jobs. All other commands only read the log. They work even on a read-only disk, or while a program \
+Only `repair --apply` and `undo --apply` change a log. The commands `backup`, `restore`, `salvage`, `import` and `demo` write into a separate directory. `prune --apply` and `verify --heal-from` change only backups. `forget` and `dump --consumer` change only a consumer, and `queue` only jobs. `crash-test` works on copies. All other commands only read the log. They work even on a read-only disk, or while a program \
 uses the log.
 
 Start with `check`, then `plan`. To practise, make a damaged log with `demo`.";
@@ -115,6 +116,7 @@ enum Verb {
     Explain(explain::Arguments),
     Map(map::Arguments),
     Queue(queue::Arguments),
+    CrashTest(crash_test::Arguments),
     Demo(demo::Arguments),
     Completions(completions::Arguments),
     Man(man::Arguments),
@@ -166,6 +168,13 @@ pub fn run_simulated(
     system::Simulation { disk, lock_holder: Box::new(lock_holder) }.run(|| run(arguments, streams))
 }
 
+/// Interprets any bytes as a recording of `crash-test`. It is only for fuzzing, and no stable API.
+#[doc(hidden)]
+#[cfg(target_os = "linux")]
+pub fn interpret_recording(trace: &[u8]) -> Result<stonelog::internals::recorded::Recording, String> {
+    crash_test::try_on_any_text(trace)
+}
+
 fn run_as(version: &'static str, arguments: Vec<OsString>, streams: Streams) -> u8 {
     let cli = match parse(arguments, version) {
         Ok(cli) => cli,
@@ -205,6 +214,7 @@ fn run_as(version: &'static str, arguments: Vec<OsString>, streams: Streams) -> 
         Verb::Explain(arguments) => explain::run(arguments, &mut output),
         Verb::Map(arguments) => map::run(arguments, &mut output),
         Verb::Queue(arguments) => queue::run(arguments, &mut output),
+        Verb::CrashTest(arguments) => crash_test::run(arguments, &mut output),
         Verb::Demo(arguments) => demo::run(arguments, &mut output),
         Verb::Completions(arguments) => completions::run(arguments, Cli::command(), &mut output),
         Verb::Man(arguments) => man::run(arguments, Cli::command(), &mut output),

@@ -7,6 +7,8 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+#[cfg(target_os = "linux")]
+use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 use stonelog::disk::{Disk, DiskFile, Entered, OpenMode, OsDisk, wrap};
@@ -46,6 +48,19 @@ impl Progress {
     pub(crate) fn reached(&self, done: u64, total: u64) {
         self.bar.set_length(total);
         self.bar.set_position(done);
+    }
+
+    /// Creates the progress bar for a search that ends after `budget` at the latest.
+    #[cfg(target_os = "linux")]
+    pub(crate) fn of_states(wanted: bool, budget: Duration) -> Progress {
+        let bar = if wanted { ProgressBar::new(budget.as_secs()) } else { ProgressBar::hidden() };
+        Progress::new(bar, "{bar:32} {pos}/{len} s, {msg} states")
+    }
+
+    #[cfg(target_os = "linux")]
+    pub(crate) fn searched(&self, states: usize, time: Duration) {
+        self.bar.set_position(time.as_secs());
+        self.bar.set_message(states.to_string());
     }
 
     fn new(bar: ProgressBar, template: &str) -> Progress {

@@ -42,7 +42,7 @@ mod capabilities;
 mod change;
 mod content;
 mod copy;
-mod crash_test;
+pub(crate) mod crash_test;
 mod damage;
 mod fault;
 pub(crate) mod fingerprint;

@@ -258,6 +258,15 @@ impl Output {
         }
     }
 
+    /// Prints lines on stderr that another process has printed. They must be escaped.
+    #[cfg(target_os = "linux")]
+    pub(crate) fn quote(&mut self, lines: &[String]) {
+        for line in lines {
+            // If stderr is closed, the lines are lost.
+            let _ = writeln!(self.complaints, "{line}");
+        }
+    }
+
     /// Prints an error on stderr.
     pub(crate) fn complain(&mut self, message: &str) {
         // Escape control characters, because the message can contain untrusted file names. If

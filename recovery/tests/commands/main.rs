@@ -4,6 +4,8 @@ mod backup;
 mod beside_a_writer;
 mod browser;
 mod check;
+#[cfg(target_os = "linux")]
+mod crash_test;
 mod demo;
 mod explain;
 mod follow;

@@ -55,6 +55,7 @@ const OTHERS: &[&str] = &[
     "queue-job",
     "queue-change",
     "queue-health",
+    "crash-test",
 ];
 
 /// Runs a command in this process. There are thousands of runs, and starting a process for each
@@ -155,6 +156,7 @@ fn wrong(root: &Value, schema: &Value, value: &Value, at: &str) -> Vec<String> {
                     "string" => value.is_string(),
                     "boolean" => value.is_boolean(),
                     "integer" => value.is_u64() || value.is_i64(),
+                    "number" => value.is_number(),
                     "null" => value.is_null(),
                     other => panic!("{at}: type {other}"),
                 };
@@ -176,6 +178,7 @@ fn wrong(root: &Value, schema: &Value, value: &Value, at: &str) -> Vec<String> {
                     }
                 }
             }
+            "required" if value.is_null() => {}
             "required" => {
                 for name in said.as_array().unwrap() {
                     check(value.get(name.as_str().unwrap()).is_some(), &format!("{name} is missing"));

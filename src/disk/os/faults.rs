@@ -20,6 +20,10 @@ const XFS_REFLINKS: u32 = 1 << 20;
 
 /// The answer holds while the file grows only through `reserve`.
 pub(super) fn need_no_space(file: &File) -> bool {
+    // `log-repair crash-test` records system calls, so it would not see a copy into a map.
+    if std::env::var_os("STONELOG_RECORDED").is_some() {
+        return false;
+    }
     check(file).unwrap_or_else(|error| {
         tracing::debug!(%error, "a file is not known to have its blocks, so the log does not copy into it");
         false

@@ -16,7 +16,7 @@ pub(super) enum Entry {
     Directory(u64),
 }
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Change {
     /// `image` contains whole sectors. The first sector begins at `position`. `before` is the old
     /// file length, and `length` is the new one.

@@ -170,6 +170,14 @@ impl Content {
         Some(bytes)
     }
 
+    /// The position and the bytes of each page that has anything but zeros.
+    pub(super) fn written_pages(&self) -> impl Iterator<Item = (u64, &[u8])> {
+        self.pages.iter().filter(|(_, page)| page.hash().is_some()).map(|(index, page)| {
+            let left = usize::try_from(self.length - index * PAGE).unwrap_or(PAGE_BYTES);
+            (index * PAGE, page.bytes.get(..left).unwrap_or(&page.bytes))
+        })
+    }
+
     /// Hashes the bytes that a read would return. So holes and reserved space are hashed like
     /// zeros.
     pub(super) fn digest(&self, digest: &mut Digest) {

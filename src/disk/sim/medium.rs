@@ -48,6 +48,8 @@ pub(super) struct File {
     handles: u64,
     /// The ranges of bytes that the device cannot read.
     bad: Vec<Range<u64>>,
+    /// The permission bits. Only the recording of a real program sets them.
+    pub(super) mode: u32,
 }
 
 impl File {
@@ -60,6 +62,7 @@ impl File {
 pub(super) struct Directory {
     pub(super) cache: BTreeMap<Arc<str>, Entry>,
     pub(super) durable: BTreeMap<Arc<str>, Entry>,
+    pub(super) mode: u32,
 }
 
 #[derive(Debug, Clone)]
@@ -282,7 +285,7 @@ impl Medium {
 
     /// Makes pending change `i` durable if `kept[i]` is true. Its dependencies become durable too.
     /// For example, a file's rename depends on the file's creation.
-    fn persist_marked(&mut self, mut kept: Vec<bool>) {
+    pub(super) fn persist_marked(&mut self, mut kept: Vec<bool>) {
         keep_foundations(self, &mut kept);
         let mut rest = Vec::new();
         for (change, keep) in std::mem::take(&mut self.pending).into_iter().zip(kept) {

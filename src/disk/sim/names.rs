@@ -164,7 +164,11 @@ impl Medium {
         if !self.capabilities.hard_links {
             return Err(io::ErrorKind::Unsupported.into());
         }
-        let file = self.find_file(from)?;
+        self.link_file(self.find_file(from)?, to)
+    }
+
+    pub(super) fn link_file(&mut self, file: u64, to: &Path) -> io::Result<()> {
+        self.file(file)?;
         let (parent, taken) = self.place(to)?;
         if taken.is_some() {
             return Err(io::ErrorKind::AlreadyExists.into());

@@ -16,7 +16,9 @@ use crate::disk::{Disk, OpenMode, OsDisk, write_all_at};
 pub struct CrashFailure {
     text: String,
     /// The disk as the failed restart found it.
-    disk: Option<SimDisk>,
+    pub(super) disk: Option<SimDisk>,
+    /// The lines of `text` that describe the crash.
+    pub(super) story: Vec<String>,
 }
 
 impl CrashFailure {
@@ -48,8 +50,8 @@ impl CrashFailure {
         Ok(())
     }
 
-    pub(super) const fn of_restart(text: String, disk: SimDisk) -> CrashFailure {
-        CrashFailure { text, disk: Some(disk) }
+    pub(super) const fn of_restart(text: String, disk: SimDisk, story: Vec<String>) -> CrashFailure {
+        CrashFailure { text, disk: Some(disk), story }
     }
 
     pub(super) fn of_program(message: &str) -> CrashFailure {
@@ -82,7 +84,7 @@ impl CrashFailure {
     }
 
     pub(super) const fn saying(text: String) -> CrashFailure {
-        CrashFailure { text, disk: None }
+        CrashFailure { text, disk: None, story: Vec::new() }
     }
 }
 

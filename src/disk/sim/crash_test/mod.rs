@@ -3,7 +3,7 @@
 //! `watch` copies the disk at the crash points of one run. `point`, `cuts` and `troubles` say which crashes
 //! and faults are possible there. `search` decides which of them to try, and `runner` runs a `Subject` on each.
 //! Only this file knows that the subject is two closures. A `history` names one state, and `explanation`
-//! describes it.
+//! describes it. `recorded` gives the same search the recording of a real program.
 //!
 //! Invariant: a test that passes has checked at least one state, with a program that changed the simulated
 //! disk and a restart that looked at it.
@@ -16,6 +16,8 @@ mod failure;
 mod files;
 mod history;
 mod point;
+#[cfg(feature = "internals")]
+pub mod recorded;
 mod report;
 mod runner;
 mod sample;
@@ -114,8 +116,14 @@ impl Default for CrashTest {
 impl CrashTest {
     /// A test with all kinds of crashes and faults, on an empty disk.
     pub fn new() -> CrashTest {
-        let limits =
-            Limits { seed: 0, max_runs: MAX_RUNS, has_faults: true, has_power_cuts: true, resumes: false };
+        let limits = Limits {
+            seed: 0,
+            max_runs: MAX_RUNS,
+            has_faults: true,
+            has_power_cuts: true,
+            crashes_restarts: true,
+            resumes: false,
+        };
         CrashTest { limits, disk: None, replay: None, timeout: TIMEOUT }
     }
 

@@ -40,6 +40,7 @@ pub(super) struct Limits {
     pub(super) max_runs: u64,
     pub(super) has_faults: bool,
     pub(super) has_power_cuts: bool,
+    pub(super) crashes_restarts: bool,
     pub(super) resumes: bool,
 }
 
@@ -132,6 +133,9 @@ impl<'a> Search<'a> {
     }
 
     fn runs_left(&self) -> u64 {
+        if self.runner.subject.is_out_of_time() {
+            return 0;
+        }
         self.limits.max_runs.saturating_sub(self.runner.runs + self.repeats / REPEATS_PER_RUN)
     }
 
@@ -148,9 +152,9 @@ impl<'a> Search<'a> {
     }
 
     fn take_turn(&mut self, stage: Stage) -> Result<(), CrashFailure> {
-        let budget =
-            if stage.is_optional() { self.runs_left().min(MOST_FURTHER_RUNS) } else { self.runs_left() };
-        let end = self.runs_left() - stage.share_of(budget);
+        let left = self.runs_left();
+        let budget = if stage.is_optional() { left.min(MOST_FURTHER_RUNS) } else { left };
+        let end = left - stage.share_of(budget);
         while self.runs_left() > end {
             let Some(task) = self.tasks.take(stage) else { break };
             self.perform(&task)?;
@@ -343,7 +347,8 @@ impl<'a> Search<'a> {
         // Even a restart that only reads can meet a fault, or a power cut that takes what the kill has left.
         let can_meet_more =
             crash.ending == Ending::Kill && (self.limits.has_power_cuts || self.limits.has_faults);
-        if (restart_may_write || can_meet_more) && !mutant::on(Mutant::CrashTestRestartUncrashed) {
+        let is_worth_crashing = self.limits.crashes_restarts && (restart_may_write || can_meet_more);
+        if is_worth_crashing && !mutant::on(Mutant::CrashTestRestartUncrashed) {
             let stage = if is_plain { Stage::RestartsAfterPlainCrashes } else { Stage::OtherRestarts };
             self.report.restarts.found += 1;
             self.tasks.add(Task::at_each_point(stage, then(Closure::Restart)));

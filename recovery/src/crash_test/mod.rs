@@ -1,0 +1,78 @@
+//! `crash-test` records a program with strace, and runs a check on each state that a crash can leave.
+//!
+//! `running` starts the processes and owns their directories. `recording` turns the output of strace into
+//! events, on which the library searches. Invariant: the command passes only if it has understood the whole
+//! recording, the program has changed a file, and the check accepts the state without a crash.
+
+#[cfg(target_os = "linux")]
+mod command;
+#[cfg(target_os = "linux")]
+mod recording;
+#[cfg(target_os = "linux")]
+mod report;
+#[cfg(target_os = "linux")]
+mod running;
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::time::Duration;
+
+#[cfg(target_os = "linux")]
+pub(crate) use command::run;
+#[cfg(target_os = "linux")]
+pub(crate) use recording::try_on_any_text;
+
+const DETAILS: &str = "\
+The program and the check run in fresh directories below TMPDIR, so they must use relative paths for their \
+data. If a word of either command is the relative path of a file, that file is copied there.
+
+Each line that the program prints is a promise, from the moment it is written. The check gets the promises so \
+far on its standard input, and fails with any exit code but 0.
+
+The exit code is 0 if each state passed, 4 if one failed, and 8 if the program could not be tested. The command \
+needs Linux and strace. A recording can have up to 256 MiB, which holds about 60 MiB of written data.
+
+Example:
+  log-repair crash-test --check 'python3 check.py' -- python3 orders.py";
+
+/// Tests whether a program in any language survives kills and power cuts.
+#[derive(Debug, clap::Args)]
+#[command(after_help = DETAILS)]
+#[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "the command only refuses there"))]
+pub(crate) struct Arguments {
+    /// The shell command that recovers from a crash, and checks the promises.
+    #[arg(long, value_name = "COMMAND")]
+    check: String,
+    /// Also copies this file or directory into the fresh directory. Can be repeated.
+    #[arg(long, value_name = "PATH")]
+    copy: Vec<PathBuf>,
+    /// Leaves out files that need not survive a crash, such as '*-shm'. Can be repeated.
+    #[arg(long, value_name = "PATTERN")]
+    exclude: Vec<glob::Pattern>,
+    /// Ends the search after this many seconds. It then has tried an even sample of the states.
+    #[arg(long, value_name = "SECONDS", value_parser = parse_seconds, default_value = "60")]
+    budget: Duration,
+    /// How many seconds the program, and each run of the check, may take.
+    #[arg(long, value_name = "SECONDS", value_parser = parse_seconds, default_value = "60")]
+    timeout: Duration,
+    /// Chooses the sample, and how writes are torn.
+    #[arg(long, value_name = "NUMBER", default_value_t = 0)]
+    seed: u64,
+    /// Prints the result as JSON.
+    #[arg(long)]
+    json: bool,
+    /// The program and its arguments.
+    #[arg(last = true, required = true, value_name = "PROGRAM")]
+    program: Vec<OsString>,
+}
+
+fn parse_seconds(text: &str) -> Result<Duration, &'static str> {
+    let seconds = text.parse().ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+    seconds.filter(|seconds| !seconds.is_zero()).ok_or("give a positive number of seconds, such as 60")
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn run(_: &Arguments, _: &mut crate::Output) -> Result<crate::Exit, crate::Failure> {
+    let why = "crash-test needs Linux, because it records the program with strace. Run it in a Linux VM";
+    Err(crate::Failure::Said(why.to_string()))
+}
