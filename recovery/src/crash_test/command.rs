@@ -83,6 +83,11 @@ fn record_whole(arguments: &Arguments, scratch: &Scratch, signal: &Delay) -> Res
     let (trace, surroundings) = record(arguments, scratch, exclusions.clone(), signal)?;
     let recorded = interpret(&trace, &surroundings, recording)?;
     compare(&recorded.recording.last_tree(), &scratch.directory(), &exclusions)?;
+    if scratch.printed_bytes() > recorded.printed_bytes {
+        let why = "the recording lacks a part of the program's output. Check that TMPDIR has room, and that the \
+                   program only appends to its standard output";
+        return Err(why.to_string().into());
+    }
     if recorded.recording.end_of_changes().is_some() {
         return Ok(recorded);
     }

@@ -58,7 +58,7 @@ impl Surroundings {
     }
 }
 
-fn normalised(path: &Path) -> PathBuf {
+pub(super) fn normalised(path: &Path) -> PathBuf {
     let mut result = PathBuf::new();
     for component in path.components() {
         if component == Component::ParentDir {

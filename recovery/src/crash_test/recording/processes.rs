@@ -10,6 +10,7 @@ use std::rc::Rc;
 
 use stonelog::internals::recorded::Node;
 
+use super::places::normalised;
 use super::strace::{self, Call};
 
 /// What Linux calls an open file description.
@@ -95,7 +96,10 @@ impl Thread {
                 }
             }
             "umask" => self.context.borrow_mut().umask = call.number(0)?,
-            "chdir" => self.context.borrow_mut().directory.push(strace::path(call.argument(0))),
+            "chdir" => {
+                let mut context = self.context.borrow_mut();
+                context.directory = normalised(&context.directory.join(strace::path(call.argument(0))));
+            }
             "fchdir" => {
                 let directory = strace::annotation(call.argument(0)).ok_or("its directory is unknown")?;
                 self.context.borrow_mut().directory = directory;

@@ -44,6 +44,12 @@ impl Scratch {
         self.0.join("program")
     }
 
+    /// The length of the program's standard output.
+    pub(super) fn printed_bytes(&self) -> u64 {
+        let [stdout, _] = tracer::OUTPUTS;
+        fs::metadata(self.0.join(stdout)).map_or(0, |file| file.len())
+    }
+
     /// Leaves out the pipes, the devices and our own files among `paths`. A file that is gone stays.
     pub(super) fn regular_files_outside(&self, paths: &BTreeSet<PathBuf>) -> Vec<String> {
         let is_stored = |path: &Path| {

@@ -22,6 +22,7 @@ fn a_test_that_would_prove_nothing_is_refused() {
         ("true", "echo only words; sync .", "has changed no file in its directory"),
         ("true", &outside, "absolute instead"),
         ("true", "touch file; echo broken >&2; exit 3", "broken log-repair: the program exited with 3"),
+        ("true", "touch file; truncate -s 9 /dev/stdout", "lacks a part of the program's output"),
         ("true", "touch file; kill -9 $$", "was killed by signal 9"),
         ("echo typo; false", "touch file", "typo log-repair: the check exited with 1 without any crash"),
         ("yes", "touch file", "the check printed too much"),

@@ -16,7 +16,6 @@ mod failure;
 mod files;
 mod history;
 mod point;
-#[cfg(feature = "internals")]
 pub mod recorded;
 mod report;
 mod runner;

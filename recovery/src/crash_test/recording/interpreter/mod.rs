@@ -72,6 +72,7 @@ struct Interpreter<'a> {
 struct Lines {
     complete: Vec<Vec<u8>>,
     partial: Vec<u8>,
+    bytes: u64,
     first_write: Option<usize>,
     last_write: usize,
 }
@@ -179,6 +180,7 @@ impl Interpreter<'_> {
 
     fn print(&mut self, bytes: &[u8]) -> Result<(), String> {
         self.output.first_write.get_or_insert(self.recording.position());
+        self.output.bytes += bytes.len() as u64;
         for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
             self.output.partial.extend(piece.strip_suffix(b"\n").unwrap_or(piece));
             if piece.ends_with(b"\n") {
@@ -203,6 +205,7 @@ impl Interpreter<'_> {
             are_promises_late: is_output_late && promises.len() > 1,
             recording,
             promises,
+            printed_bytes: output.bytes,
             changed_outside,
         }
     }
