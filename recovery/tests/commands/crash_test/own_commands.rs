@@ -67,7 +67,10 @@ fn the_same_command_completes_a_crashed_repair() {
         copy(&damaged.directory, &desk.path("log"));
         dump(&desk, &repaired.directory, "repaired");
         let repair = format!("{{ log-repair repair -q log {} || [ $? = 1 ]; }}", arguments.join(" "));
-        let check = format!("[ \"$done\" ] || {repair}\nlog-repair check -q log\nhas repaired log");
+        // A repair that is complete refuses `--accept-loss`. `plan` then finds nothing to do.
+        let check = format!(
+            "[ \"$done\" ] || {repair} || log-repair plan -q log\nlog-repair check -q log\nhas repaired log"
+        );
         assert_survives(&desk, seed, &repair, &check);
     });
 }
