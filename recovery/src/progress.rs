@@ -59,8 +59,8 @@ impl Progress {
 
     #[cfg(target_os = "linux")]
     pub(crate) fn searched(&self, states: usize, time: Duration) {
-        self.bar.set_position(time.as_secs());
         self.bar.set_message(states.to_string());
+        self.bar.set_position(time.as_secs());
     }
 
     fn new(bar: ProgressBar, template: &str) -> Progress {

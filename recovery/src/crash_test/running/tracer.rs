@@ -50,6 +50,8 @@ pub(in crate::crash_test) fn record(
     if ending == Ending::TooLarge {
         return Err("the recording is larger than 256 MiB. Give the program less work".to_string().into());
     }
+    // On a full disk, strace drops lines, and the program cannot even say why it has failed.
+    fs::write(scratch.0.join("room"), [0; 4096]).map_err(|error| failed("write to", &scratch.0, &error))?;
     let text = fs::read(&trace).unwrap_or_default();
     if ending != Ending::Exited(0) {
         let output = child::tail(&stderr);
