@@ -34,7 +34,10 @@ pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
 
 fn test(arguments: &Arguments, signal: &Delay, wants_progress: bool) -> Result<Report, Untestable> {
     let scratch = Scratch::create()?;
-    let recorded = record_whole(arguments, &scratch, signal)?;
+    let exclusions = Exclusions(arguments.exclude.clone());
+    let mut start = Recording::default();
+    let copied = inputs::add(arguments, &exclusions, &mut start)?;
+    let recorded = record_whole(arguments, &scratch, &exclusions, start, signal)?;
     let Recorded { recording, promises, .. } = &recorded;
     let checks = Checks::new(arguments, &scratch, promises, signal);
     if let Some(refusal) = checks.run_once(&recording.last_tree())? {
@@ -45,13 +48,7 @@ fn test(arguments: &Arguments, signal: &Delay, wants_progress: bool) -> Result<R
         );
         return Err(Untestable { why, output: refusal.output });
     }
-    let mut warnings = Vec::new();
-    if recorded.are_promises_late {
-        warnings.push(Warning::LatePromises);
-    }
-    if checks.run_once(&recording.first_tree())?.is_none() {
-        warnings.push(Warning::WeakCheck);
-    }
+    let is_check_weak = checks.run_once(&recording.first_tree())?.is_none();
 
     let progress = Progress::of_states(wants_progress, arguments.budget);
     let searched = checks.search(recording, &progress)?;
@@ -62,6 +59,13 @@ fn test(arguments: &Arguments, signal: &Delay, wants_progress: bool) -> Result<R
         Ok(coverage) => Outcome::Passed(coverage),
         Err(failed) => Outcome::Failed(keep(failed, promises)?),
     };
+    let mut warnings = Vec::new();
+    if recorded.are_promises_late {
+        warnings.push(Warning::LatePromises);
+    }
+    if is_check_weak && matches!(outcome, Outcome::Passed(_)) {
+        warnings.push(Warning::WeakCheck);
+    }
     Ok(Report {
         check: arguments.check.clone(),
         seed: arguments.seed,
@@ -69,20 +73,24 @@ fn test(arguments: &Arguments, signal: &Delay, wants_progress: bool) -> Result<R
         states: searched.states,
         seconds: searched.time.as_secs_f64(),
         warnings,
+        copied,
         changed_outside: scratch.regular_files_outside(&recorded.changed_outside),
         outcome,
     })
 }
 
 /// Runs the program, and makes sure that its recording explains each byte that it has left.
-fn record_whole(arguments: &Arguments, scratch: &Scratch, signal: &Delay) -> Result<Recorded, Untestable> {
-    let mut recording = Recording::default();
-    let exclusions = Exclusions(arguments.exclude.clone());
-    inputs::add(arguments, &exclusions, &mut recording)?;
+fn record_whole(
+    arguments: &Arguments,
+    scratch: &Scratch,
+    exclusions: &Exclusions,
+    recording: Recording,
+    signal: &Delay,
+) -> Result<Recorded, Untestable> {
     write_tree(&recording.first_tree(), &scratch.directory())?;
     let (trace, surroundings) = record(arguments, scratch, exclusions.clone(), signal)?;
     let recorded = interpret(&trace, &surroundings, recording)?;
-    compare(&recorded.recording.last_tree(), &scratch.directory(), &exclusions)?;
+    compare(&recorded.recording.last_tree(), &scratch.directory(), exclusions)?;
     if scratch.printed_bytes() > recorded.printed_bytes {
         let why = "the recording lacks a part of the program's output. Check that TMPDIR has room, and that the \
                    program only appends to its standard output";
@@ -95,7 +103,7 @@ fn record_whole(arguments: &Arguments, scratch: &Scratch, signal: &Delay) -> Res
     let instead = outside.first().map(|path| format!(" It has changed {path} instead.")).unwrap_or_default();
     let why = format!(
         "the program has changed no file in its directory, so there is nothing to test.{instead} \
-         Let it use relative paths for its data"
+         Let it use relative paths for its data, and note that its standard input is empty"
     );
     Err(why.into())
 }

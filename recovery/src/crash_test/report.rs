@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use stonelog::internals::names::shell;
 use stonelog::internals::recorded::Coverage;
 
-use crate::output::{BAD, GOOD, ODD, Output, SCHEMA_VERSION, count, for_terminal, visible};
+use crate::output::{BAD, FAINT, GOOD, ODD, Output, SCHEMA_VERSION, count, for_terminal, visible};
 
 const SHOWN_LINES: usize = 12;
 const SHOWN_COLUMNS: usize = 96;
@@ -23,6 +23,8 @@ pub(super) struct Report {
     pub(super) states: u64,
     pub(super) seconds: f64,
     pub(super) warnings: Vec<Warning>,
+    /// The user's files and directories that are the starting state.
+    pub(super) copied: Vec<String>,
     pub(super) changed_outside: Vec<String>,
     pub(super) outcome: Outcome,
 }
@@ -77,8 +79,8 @@ impl Warning {
             ),
             Warning::LatePromises => (
                 "late-promises",
-                "all lines of the program were written after its last change, so no earlier state has a \
-                 promise to keep. Flush the output after each line, for example with `python3 -u`.",
+                "the program has written all its lines at once, or after its last change, so earlier states \
+                 have no promise to keep. Flush the output after each line, for example with `python3 -u`.",
             ),
         }
     }
@@ -90,6 +92,9 @@ impl Report {
             Outcome::Passed(_) if output.is_quiet() => {}
             Outcome::Passed(coverage) => output.item(GOOD, "Passed: ", &self.describe(*coverage))?,
             Outcome::Failed(failure) => self.print_failure(failure, output)?,
+        }
+        if !self.copied.is_empty() && !output.is_quiet() {
+            output.item(FAINT, "Copied: ", &visible(&self.copied.join(", ")))?;
         }
         for warning in &self.warnings {
             output.item(ODD, "Warning: ", warning.code_and_text().1)?;
@@ -115,8 +120,8 @@ impl Report {
             format!("The search has tried all {points} crash points. Only random losses are a sample")
         } else {
             format!(
-                "The budget has ended the search, which has tried some losses at {points_tried} of {points} \
-                 crash points. For more, raise --budget, or change --seed"
+                "The budget has ended the search. It has reached {points_tried} of {points} crash points, but has \
+                 not tried each loss at them. For more, raise --budget, or change --seed"
             )
         };
         format!("{states} in {seconds:.1} s, with {promises} and the seed {seed}. {extent}.")
@@ -159,6 +164,7 @@ impl Report {
             "coverage": coverage,
             "failure": failure,
             "warnings": warnings.map(|(code, what)| json!({ "code": code, "what": what })).collect::<Value>(),
+            "copied": self.copied,
             "changed_outside": self.changed_outside,
         })
     }

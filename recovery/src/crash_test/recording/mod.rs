@@ -22,7 +22,7 @@ pub(super) struct Recorded {
     /// The lines of its output, without their line breaks.
     pub(super) promises: Vec<Vec<u8>>,
     pub(super) printed_bytes: u64,
-    /// Whether it has several, and has made them all after its last change.
+    /// Whether it has several, and has made them all at once, or after its last change.
     pub(super) are_promises_late: bool,
     pub(super) changed_outside: BTreeSet<PathBuf>,
 }

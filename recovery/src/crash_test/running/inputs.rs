@@ -2,6 +2,7 @@
 //!
 //! Invariant: those files are only read. The program and the check get copies of their bytes, never links.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::os::unix::fs::PermissionsExt;
@@ -16,11 +17,13 @@ use crate::crash_test::recording::{Exclusions, MOST_FILE_BYTES};
 const MOST_BYTES: usize = 512 << 20;
 const PIECE_BYTES: u64 = 64 << 10;
 
+/// Returns the paths that it has copied, without the content of directories.
 pub(in crate::crash_test) fn add(
     arguments: &Arguments,
     exclusions: &Exclusions,
     recording: &mut Recording,
-) -> Result<(), String> {
+) -> Result<Vec<String>, String> {
+    let mut copied = BTreeSet::new();
     let mut copier = Copier { recording, exclusions, bytes: 0 };
     let named = words(arguments).into_iter().filter(|word| inner_path(word).is_some() && word.is_file());
     for source in arguments.copy.iter().cloned().chain(named) {
@@ -29,9 +32,12 @@ pub(in crate::crash_test) fn add(
         let target =
             target.ok_or_else(|| format!("--copy {} names no file or directory", source.display()))?;
         copier.copy(&source, &target)?;
+        if !exclusions.contains(&target) {
+            copied.insert(source.to_string_lossy().into_owned());
+        }
     }
     recording.start_here();
-    Ok(())
+    Ok(copied.into_iter().collect())
 }
 
 /// The words of both commands. An argument of the program can itself be a command, as after `sh -c`.

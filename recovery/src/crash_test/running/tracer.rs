@@ -78,15 +78,28 @@ fn strace(trace: &Path) -> Command {
 
 fn explain_failure(ending: Ending, trace: &[u8], stderr: &str) -> String {
     let trace = String::from_utf8_lossy(trace);
-    if !trace.contains("execve(") && stderr.to_lowercase().contains("ptrace") {
-        let why = "ptrace is forbidden here, so strace cannot record. In a container, add the capability \
-                   SYS_PTRACE. Elsewhere, check kernel.yama.ptrace_scope, and that no debugger traces this command";
+    let has_started = trace.lines().next().is_some_and(|line| line.ends_with(" = 0"));
+    if !has_started && matches!(ending, Ending::Exited(_)) {
+        let why = if stderr.to_lowercase().contains("ptrace") {
+            "ptrace is forbidden here, so strace cannot record. In a container, add the capability SYS_PTRACE. \
+             Elsewhere, check kernel.yama.ptrace_scope, and that no debugger traces this command"
+        } else {
+            "strace cannot start the program. It must be an executable file, and runs without a shell. For a \
+             shell command, write: -- sh -c 'COMMAND'"
+        };
         return why.to_string();
     }
-    let advice = if trace.contains("io_uring_setup(") {
-        "It has asked for io_uring, which strace cannot record. Let it use ordinary calls"
-    } else {
-        "It must succeed in a fresh directory. If it lacks a file, add --copy PATH, or use an absolute path"
+    let advice = match ending {
+        Ending::TimedOut => {
+            "Raise the limit, or let the program end, with all that it starts in the background"
+        }
+        _ if trace.contains("io_uring_setup(") => {
+            "It has asked for io_uring, which strace cannot record. Let it use ordinary calls"
+        }
+        Ending::Exited(_) => {
+            "It must succeed in a fresh directory. If it lacks a file, add --copy PATH, or use an absolute path"
+        }
+        _ => "It must end by itself, because this command simulates the crashes",
     };
     format!("the program {}, so there is nothing to test. {advice}", ending.describe())
 }

@@ -28,7 +28,7 @@ fn the_python_script_of_the_manual_fails_without_fsync_and_passes_with_it() {
     }
 
     // The advice repeats the failure.
-    let advice = ran.stdout.split_once("on them again:\n").unwrap().1;
+    let advice = ran.stdout.split_once("on them again:\n").unwrap().1.split_once("Copied: ").unwrap().0;
     let repeated = Command::new("sh").args(["-ec", advice]).output().unwrap();
     assert_says(&String::from_utf8_lossy(&repeated.stderr), "order 1 is lost");
     assert_eq!(desk.leftovers(), 1);
@@ -36,6 +36,7 @@ fn the_python_script_of_the_manual_fails_without_fsync_and_passes_with_it() {
     desk.write("orders.py", fixed);
     let report = desk.passes(&[], "python3 check.py", &["python3", "orders.py"]);
     assert_eq!(report["warnings"], serde_json::json!([]));
+    assert_eq!(report["copied"], serde_json::json!(["check.py", "orders.py"]));
     assert_eq!(report["changed_outside"], serde_json::json!([]));
     assert_eq!(desk.leftovers(), 1, "a pass leaves nothing");
     assert_eq!(fs::read_dir(desk.path("")).unwrap().count(), 2);
@@ -161,6 +162,9 @@ fn the_report_has_warnings_and_the_files_outside() {
         assert_says(&ran.stdout, words);
     }
     assert!(!ran.stdout.contains("Flush the output"), "{ran:?}");
+
+    let ran = desk.run(&[], "true", &["sh", "-c", r"touch a lock; printf 'a\nb\n'; rm lock"]);
+    assert_says(&ran.stdout, "Flush the output");
 }
 
 #[test]

@@ -30,6 +30,10 @@ fn a_test_that_would_prove_nothing_is_refused() {
         assert_refused(&desk, &desk.run(&[], check, &["sh", "-c", program]), words);
     }
     assert_refused(&desk, &desk.run(&[], "true", &["no-such-program"]), "no-such-program");
+    desk.write("not-executable", "touch file");
+    for program in ["touch file", "./not-executable"] {
+        assert_refused(&desk, &desk.run(&[], "true", &[program]), "cannot start the program");
+    }
     assert_refused(&desk, &desk.run(&["--copy", "absent"], "true", &["touch", "a"]), "cannot copy absent");
     assert_refused(&desk, &desk.run(&["--timeout", "0.3"], "true", &["sleep", "600"]), "within --timeout");
     assert_ne!(desk.report(&["--budget", "1e-9"], "true", &["touch", "a"])["states"], 0);

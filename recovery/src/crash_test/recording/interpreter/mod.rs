@@ -195,7 +195,9 @@ impl Interpreter<'_> {
 
     fn finish(self) -> Recorded {
         let Interpreter { mut recording, output, changed_outside, .. } = self;
-        let is_output_late = output.first_write >= recording.end_of_changes();
+        // Each complete line is one event.
+        let is_at_once = output.first_write == output.last_write.checked_sub(output.complete.len());
+        let is_output_late = is_at_once || output.first_write >= recording.end_of_changes();
         let mut promises = output.complete;
         if !output.partial.is_empty() {
             recording.promise_at(output.last_write, String::from_utf8_lossy(&output.partial).into_owned());

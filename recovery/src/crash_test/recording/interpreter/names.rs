@@ -149,7 +149,10 @@ impl Interpreter<'_> {
 
     pub(super) fn refuse_symlink(&self, call: &Call<'_>, thread: &Thread) -> Result<(), String> {
         let Place::Inside(path) = self.named(call, thread, 1)?.place else { return Ok(()) };
-        Err(format!("{path} is a symbolic link. If it need not survive a crash, leave it out with --exclude"))
+        Err(format!(
+            "{path} is a symbolic link. If it need not survive a crash, leave it out with --exclude and a pattern \
+             for its name"
+        ))
     }
 
     pub(super) fn rename(&mut self, call: &Call<'_>, thread: &Thread) -> Result<(), String> {
