@@ -59,10 +59,8 @@ class Crashes(Case):
         self.assert_passes("shared")
 
     def test_a_burst_of_appends_is_recorded_although_it_would_use_a_map(self):
-        burst = "log = stonelog.Log('data', durability='manual', write_through=True)"
-        burst += "; [log.append(b'x') for _ in range(500)]; log.sync(); print('stored 499 x')"
-        command = "--budget", "0.1", "--check", "./orders check log"
-        report = run(*TOOL, "crash-test", *command, "--", sys.executable, "-c", f"import stonelog; {burst}")
+        build("burst", TESTS / "programs/burst.c")
+        report = run(*TOOL, "crash-test", "--budget", "0.1", "--check", "./orders check log", "--", "./burst")
         self.assertIn("Passed", report)
 
     def test_a_manual_log_without_sync_loses_a_record(self):

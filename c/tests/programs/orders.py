@@ -13,7 +13,7 @@ _, _, kind, durability, seed = sys.argv
 def open_orders():
     if kind == "log":
         level = "always" if durability == "always" else "manual"
-        writes_through = int(seed) % 2 == 1
+        writes_through = level == "manual" and int(seed) % 2 == 1
         return stonelog.Log("data", durability=level, write_through=writes_through, segment_bytes=8192)
     level = "always" if durability == "always" else 600
     return stonelog.Queue("data", durability=level, shared=kind == "shared", max_bytes=1 << 20)
