@@ -6,8 +6,8 @@ use std::ops::Range;
 
 use super::rebuild::store::Back;
 use crate::format::names;
-use crate::format::scan::Defect;
-use crate::manifest::State;
+use crate::format::scan::{Defect, Run};
+use crate::manifest::{OffsetRanges, State};
 use crate::recovery::{SegmentFindings, StoreFindings};
 use crate::segment::store::{self, FIRST_FRAME, Head, Origin};
 
@@ -37,6 +37,8 @@ pub struct Mend {
     pub unreadable: Vec<Range<u64>>,
     /// The damaged or missing records that the repair restores.
     pub back: Vec<Back>,
+    /// The positions of the frames that the plan counts on, without `unreadable`.
+    pub(super) intact: OffsetRanges,
 }
 
 impl Mend {
@@ -53,7 +55,14 @@ impl Mend {
             unsynced: false,
             unreadable: Vec::new(),
             back: Vec::new(),
+            intact: OffsetRanges::default(),
         }
+    }
+
+    /// Records that the new store must have the frames of `runs`.
+    pub(super) fn count_on(&mut self, runs: &[Run]) {
+        runs.iter().for_each(|run| self.intact.insert(run.positions.clone()));
+        self.unreadable.iter().for_each(|range| self.intact.remove(range.clone()));
     }
 
     /// Whether `name` is the store's current file name.
@@ -112,5 +121,6 @@ pub(super) fn mend(state: &State, segment: &mut SegmentFindings, base: Option<u6
         unsynced: false,
         unreadable,
         back: Vec::new(),
+        intact: OffsetRanges::default(),
     })
 }

@@ -274,6 +274,7 @@ impl Planner<'_> {
         let mut mends = self.mends(&core);
         mends.extend(self.unsynced(&core, &mends));
         sort::by_key(&mut mends, |mend| mend.id);
+        mends.iter_mut().for_each(|mend| mend.count_on(self.runs(mend.id)));
         let loss = self.settle_losses(&mut core);
         let indexes = self.indexes(&core);
         core.state.damaged = OffsetRanges::default();

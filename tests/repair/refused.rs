@@ -1,4 +1,5 @@
 //! A read that the system refuses is no damage. A repair or a salvage fails, or gives its usual result.
+//! The same holds for a sector that becomes unreadable between the plan and the repair.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -6,11 +7,11 @@ use std::path::Path;
 use stonelog::disk::sim::{Fault, FaultError, Operation, SimDisk};
 use stonelog::internals::salvage::{Salvage, Wishes};
 use stonelog::repair::{Basis, plan};
-use stonelog::{Error, Result};
+use stonelog::{DamagePolicy, Error, Result};
 use testkit::common::{DIRECTORY, append, open, options, path, save, stores};
 use testkit::search;
 
-use crate::mended::contents;
+use crate::mended::{contents, served, session};
 use crate::snapshots::searching;
 
 /// The MANIFEST, and the indexes of a repair, must be right too, so this compares all files.
@@ -93,4 +94,30 @@ fn a_salvage_leaves_out_no_record_because_a_read_was_refused() {
         };
         refuse_some(seed, &log(), salvage, |disk| assert!(disk.read_file("/new/MANIFEST").is_none()));
     });
+}
+
+#[test]
+fn a_sector_that_fails_after_the_survey_costs_no_record_that_the_plan_keeps() {
+    let damaged = log();
+    let store = path(&stores(&damaged)[0]);
+    damaged.zero(&store, 0..512).unwrap();
+    let (_, records, _) = served(&log(), DamagePolicy::Refuse).unwrap();
+    let mut errors = 0;
+    for start in (0..damaged.read_file(&store).unwrap().len() as u64).step_by(512) {
+        let disk = damaged.fork();
+        let session = session(&disk);
+        let plan = plan(&session.survey(Basis::Manifest).unwrap(), None).unwrap();
+        assert_eq!(plan.to_accept(), []);
+        let before = contents(&disk);
+        disk.set_unreadable(&store, start..start + 512).unwrap();
+        match session.apply(&plan, &[]) {
+            Ok(_) => assert!(served(&disk, DamagePolicy::Serve).unwrap().1 == records, "sector at {start}"),
+            Err(error) => {
+                assert!(matches!(error, Error::Io { .. }), "sector at {start}: {error}");
+                assert!(contents(&disk) == before, "sector at {start}");
+                errors += 1;
+            }
+        }
+    }
+    assert!(errors > 0);
 }

@@ -2,6 +2,7 @@
 //!
 //! When `stage` returns, all new files and their directory entries are durable.
 
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -104,7 +105,7 @@ pub(crate) fn write_file(disk: &dyn Disk, path: &Path, bytes: &[u8], length: u64
 }
 
 /// Rewrites a store. The new file has a correct head, a correct base sector, and the old frames.
-/// Unreadable bytes become zeros.
+/// Unreadable bytes become zeros, unless the plan counts on them.
 fn rewrite(disk: &dyn Disk, directory: &Path, target: &Path, state: &State, mend: &Mend) -> Result<u64> {
     let name = names::store(mend.id);
     let (from, to) = (directory.join(&name), target.join(&name));
@@ -125,7 +126,8 @@ fn rewrite(disk: &dyn Disk, directory: &Path, target: &Path, state: &State, mend
         }
         let take = usize::try_from(length - position).unwrap_or(PIECE_BYTES).min(PIECE_BYTES);
         let bytes = piece.get_mut(..take).unwrap_or_default();
-        read_what_can_be_read(source.as_ref(), bytes, position);
+        read_what_can_be_read(source.as_ref(), bytes, position, mend)
+            .map_err(|error| Error::io("reading", &from, Some(position), error))?;
         write(file.as_ref(), &to, bytes, position)?;
         position += take as u64;
     }
@@ -163,11 +165,24 @@ fn write_snapshot(reach: Reach<'_>, target: &Path, uuid: &[u8; 16], copy: &Snaps
 }
 
 /// Reads `file` into the buffer `bytes`, starting at `position`. Uses zeros for sectors that the
-/// disk cannot read.
-pub(crate) fn read_what_can_be_read(file: &dyn DiskFile, bytes: &mut [u8], position: u64) {
-    if disk::read_exact_at(file, bytes, position).is_err() {
-        read_sectors(file, bytes, position);
+/// disk cannot read. Fails if the survey could still read a frame in such a sector, because the
+/// plan does not list its record as lost.
+pub(crate) fn read_what_can_be_read(
+    file: &dyn DiskFile,
+    bytes: &mut [u8],
+    position: u64,
+    mend: &Mend,
+) -> io::Result<()> {
+    if disk::read_exact_at(file, bytes, position).is_ok() || read_sectors(file, bytes, position) {
+        return Ok(());
     }
+    let length = bytes.len();
+    let index = |at: u64| usize::try_from(at.saturating_sub(position)).unwrap_or(length).min(length);
+    for frames in mend.intact.iter() {
+        let part = bytes.get_mut(index(frames.start)..index(frames.end)).unwrap_or_default();
+        disk::read_exact_at(file, part, frames.start.max(position))?;
+    }
+    Ok(())
 }
 
 /// Writes the index of a sealed segment. `from` is the directory that contains the segment's store.

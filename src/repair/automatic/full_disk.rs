@@ -106,11 +106,13 @@ fn write_in_place(disk: &dyn Disk, directory: &Path, plan: &Plan, overwrite: &Ov
     }
     for (position, mut piece) in overwrite.positions.iter().flat_map(pieces) {
         if let Err(error) = disk::read_exact_at(corrected.as_ref(), &mut piece, position) {
+            let failed = |error| Error::io("reading", &path, Some(position), error);
             // Zeros may replace only the bytes that the survey could not read either.
             if disk::is_refusal(&error) || position > 0 || overwrite.mend.unreadable.is_empty() {
-                return Err(Error::io("reading", &path, Some(position), error));
+                return Err(failed(error));
             }
-            read_what_can_be_read(corrected.as_ref(), &mut piece, position);
+            read_what_can_be_read(corrected.as_ref(), &mut piece, position, &overwrite.mend)
+                .map_err(failed)?;
         }
         let rest = usize::try_from(position).ok().and_then(|position| first.get(position..));
         piece.iter_mut().zip(rest.unwrap_or_default()).for_each(|(byte, right)| *byte = *right);
