@@ -1,5 +1,30 @@
 //! Tests the promises of docs/library/GUARANTEES.md. If the name of a module begins with `g01`, the module
 //! tests promise G1, and so on. The first comment of the module contains the promise.
+//!
+//! These modules, here and in the other test binaries, check further promises:
+//!
+//! | test modules | promises |
+//! |---|---|
+//! | `worlds` | G1 to G8, G10, times, retention, backups |
+//! | `kill` | G1 to G4, G7, G10 |
+//! | `concurrency` | G1, G6, G8, the order of calls |
+//! | `model` | G2, G4, G8, the order of calls |
+//! | `write_through`, `write_through_maps`, `kill::filesystems` | write-through and `flush` |
+//! | `hostile`, and the fuzz targets | G9 |
+//! | `following` | G8 |
+//! | `freeing`, `small_disks`, `size_limit` | G10, disk space |
+//! | `full_and_damaged` | an automatic repair on a full disk |
+//! | `worlds::clocks` | retention under a wrong clock |
+//! | `journal`, `journal_faults`, `journal_damage` | a shared journal |
+//! | `queue` | a queue |
+//! | `sharing` | several processes |
+//! | `busy_files`, `windows` | busy files |
+//! | `installing`, `foreign_files` | snapshots, opening |
+//! | `order`, `times`, `retention`, `scrub`, `snapshots`, `outside`, `opening` | the promises with these names |
+//! | `repair`, and the tests of `log-repair` | repairs |
+//! | `backups`, `backup_rules`, `backup_stories`, `objects` | backups |
+//! | `backup_moments`, `backup_program` | the program's state after a restore |
+//! | `races`, in the tests of `log-repair` | G8 and backups, beside a writer |
 
 mod advice;
 mod backup_moments;

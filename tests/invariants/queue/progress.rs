@@ -2,6 +2,8 @@
 //! run ends by finishing all jobs, with no more space than it had.
 //!
 //! `worlds` judges each call. Here a step is thousands of calls, so that the real limits are reached.
+//!
+//! The runs also check that `DropOldest` drops no more jobs than it may.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -2,6 +2,8 @@
 //!
 //! Unlike the other children, this one reports only the last append of a burst. So it spends its time
 //! in the log, where the kill should come.
+//!
+//! `STONELOG_FULL=1` raises the number of kills to a thousand.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
