@@ -203,10 +203,31 @@ impl State {
             return Err(Contradiction { edit: 0, why: "the first entry does not create a log" });
         };
         let mut state = State { last_id, ..State::begin(uuid, created_millis, first_offset) };
+        let mut last = 0;
         for (edit, number) in edits {
             state.apply(edit).map_err(|why| Contradiction { edit: number, why })?;
+            last = number;
         }
+        state.join_segments().map_err(|why| Contradiction { edit: last, why })?;
         Ok(state)
+    }
+
+    /// Applies the rules of `create` and `seal` to the neighbours that a `Drop` or an `Epoch` has left.
+    /// Otherwise, a log could open whose next manifest cannot be written. This waits for the last edit,
+    /// because a truncation takes several.
+    fn join_segments(&mut self) -> Result<(), &'static str> {
+        let mut previous_end = None;
+        for segment in self.segments.values_mut() {
+            segment.base = segment.base.or(previous_end);
+            if segment.base < previous_end {
+                return Err("a segment overlaps the previous segment");
+            }
+            previous_end = segment.seal.map(|seal| seal.next_offset);
+            if previous_end.is_some() && previous_end < segment.base {
+                return Err("a segment ends before its first offset");
+            }
+        }
+        Ok(())
     }
 
     /// Applies one more edit.

@@ -221,6 +221,27 @@ fn a_rewritten_manifest_keeps_overlapping_damaged_and_lost_ranges() {
     assert_eq!(State::fold(state.edits()), Ok(state));
 }
 
+/// An Epoch or a Drop can give a segment a new first offset or a new predecessor. An old version did
+/// not check the result. It read such a manifest as intact, and could then not write the next one.
+#[test]
+fn an_epoch_or_a_drop_that_leaves_overlapping_segments_is_damage() {
+    let after_a_seal = |rest: &[Edit]| {
+        [&[init(0, 0), created(1, None), sealed(1, 61, 2000), created(2, None)], rest].concat()
+    };
+    let drop = Edit::Drop { id: 2, quarantine: false };
+    for rest in [
+        vec![Edit::Epoch(manifest::Epoch { id: 7, start: 57 })],
+        vec![created(3, Some(9)), drop.clone()],
+        vec![created(3, None), drop.clone(), sealed(3, 9, 2000)],
+    ] {
+        let reading = manifest::read(&forged(&after_a_seal(&rest)), Path::new(DIRECTORY)).unwrap();
+        assert!(matches!(reading, Reading::Damaged(_)), "{rest:?}: {reading:?}");
+    }
+    let state = State::fold(after_a_seal(&[created(3, None), drop])).unwrap();
+    assert_eq!(state.segments[&3].base, Some(61));
+    assert_eq!(State::fold(state.edits()), Ok(state));
+}
+
 /// An old version accepted a Close edit with a wrong end. If this end was below the last sealed
 /// segment, the log used some offsets twice. If this end was below the base of the store, reads
 /// returned a wrong record. Now a log with such an edit does not open.
