@@ -3,8 +3,10 @@
 A *case* is the text that repeats a failure: a seed, or for a fuzz target the path of an input.
 """
 
+import contextlib
 import json
 import os
+import random
 import re
 import shutil
 import subprocess
@@ -19,6 +21,11 @@ COVERAGE = ["level=4", "inline-8bit-counters", "pc-table", "trace-compares"]
 FUZZ_FLAGS = ["--cfg fuzzing", "-Cpasses=sancov-module"] + [
     f"-Cllvm-args=-sanitizer-coverage-{feature}" for feature in COVERAGE
 ]
+CORPUS = TARGET / "search/corpus"
+#: A target runs all its inputs before it tries a new one, and ignores its time limit meanwhile.
+#: So a turn starts from a sample of this size.
+MOST_INPUTS = 1000
+MOST_INPUTS_OF_SLOW_TARGETS = {"mend": 400, "repair": 24}
 
 
 @dataclass(frozen=True)
@@ -114,18 +121,29 @@ class Fuzzer(Program):
     def repeat(self, test: str, case: str) -> Command:
         return Command([str(self.executable / test), str(ROOT / case)], environment())
 
+    def copy_sample(self, test: str, seed: int, sample: Path) -> None:
+        folders = [ROOT / "tests/fuzz/seeds" / test, CORPUS / test]
+        inputs = [path for folder in folders for path in folder.rglob("*") if path.is_file()]
+        random.Random(seed).shuffle(inputs)
+        sample.mkdir()
+        for path in inputs[: MOST_INPUTS_OF_SLOW_TARGETS.get(test, MOST_INPUTS)]:
+            # Another turn deletes an input when it finds a shorter one.
+            with contextlib.suppress(FileNotFoundError):
+                shutil.copy(path, sample)
+
     def search(self, test: str, seed: int, seconds: int, place: Path) -> Command:
-        corpus = TARGET / "search/corpus" / test
-        corpus.mkdir(parents=True, exist_ok=True)
+        self.copy_sample(test, seed, place / "sample")
+        new_inputs = CORPUS / test / str(seed)
+        new_inputs.mkdir(parents=True)
         words = [
             str(self.executable / test),
             f"-seed={1 + seed % (2**32 - 1)}",
-            # A target first reads its corpus, so a short run would try little that is new.
+            # A target first runs its sample, so a short run would try little that is new.
             f"-max_total_time={6 * seconds}",
             "-timeout=120",
             f"-artifact_prefix={place}/",
-            str(corpus),
-            str(ROOT / "tests/fuzz/seeds" / test),
+            str(new_inputs),
+            str(place / "sample"),
         ]
         return Command(words, environment())
 
