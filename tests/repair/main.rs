@@ -6,6 +6,7 @@
 mod automatic;
 mod busy;
 mod carve;
+mod changing_source;
 mod crash;
 mod fragments;
 mod full_and_damaged;
@@ -17,8 +18,10 @@ mod inspect;
 mod life;
 mod lost_truncation;
 mod mended;
+mod messages;
 mod misnamed;
 mod mutants;
+mod offline_journal;
 mod only_a_snapshot;
 mod random;
 mod refused;
