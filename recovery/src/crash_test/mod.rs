@@ -38,7 +38,6 @@ Example:
 /// Tests whether a program in any language survives kills and power cuts.
 #[derive(Debug, clap::Args)]
 #[command(after_help = DETAILS)]
-#[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "the command only refuses there"))]
 pub(crate) struct Arguments {
     /// The shell command that recovers from a crash, and checks the promises.
     #[arg(long, value_name = "COMMAND")]

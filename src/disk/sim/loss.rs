@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::iter::successors;
 use std::ops::Range;
 
+use super::Capabilities;
 use super::change::{Change, Entry, Name};
-use super::medium::Medium;
 use super::random::{Chance, scramble};
 
 /// Selects the unsynced changes that survive a power loss. The disk keeps all pending changes in
@@ -70,38 +70,30 @@ pub(super) enum Keep {
     },
 }
 
-/// The parent of each directory whose own entry is durable. The parent's entry can still be pending.
-struct DurableParents(BTreeMap<u64, u64>);
+/// All that decides which changes can survive together.
+pub(super) struct Unsynced<'a> {
+    pub(super) pending: &'a [Change],
+    pub(super) capabilities: Capabilities,
+    pub(super) salt: u64,
+    /// The parent of each directory whose own entry is durable. The parent's entry can still be pending.
+    pub(super) durable_parents: BTreeMap<u64, u64>,
+}
 
-impl DurableParents {
-    /// Only a crash test has any, because stored seeds depend on the behaviour of all other disks.
-    fn of(medium: &Medium) -> DurableParents {
-        let mut parents = BTreeMap::new();
-        if medium.is_in_crash_test && medium.pending.iter().any(|change| change.moves_into().is_some()) {
-            for (parent, directory) in &medium.directories {
-                for entry in directory.durable.values() {
-                    if let Entry::Directory(id) = entry {
-                        parents.insert(*id, *parent);
-                    }
-                }
-            }
-        }
-        DurableParents(parents)
-    }
-
+impl Unsynced<'_> {
     /// The directory, its parent, and so on, up to the first one whose entry is not durable.
     fn upwards(&self, directory: Option<u64>) -> impl Iterator<Item = u64> {
-        successors(directory, |id| self.0.get(id).copied()).take(self.0.len() + 1)
+        let parents = &self.durable_parents;
+        successors(directory, |id| parents.get(id).copied()).take(parents.len() + 1)
     }
 }
 
 #[allow(deprecated, reason = "the old names keep working")]
-pub(super) fn decide(loss: Loss, medium: &Medium) -> Vec<Keep> {
-    let Medium { pending, salt, .. } = medium;
+pub(super) fn decide(loss: Loss, unsynced: &Unsynced<'_>) -> Vec<Keep> {
+    let Unsynced { pending, salt, .. } = unsynced;
     let whole = |keep: bool| if keep { Keep::Whole } else { Keep::No };
     let all_but = |one: usize| {
         let mut kept: Vec<bool> = (0..pending.len()).map(|index| index != one).collect();
-        drop_dependents(medium, &mut kept);
+        drop_dependents(unsynced, &mut kept);
         kept.into_iter().map(whole).collect::<Vec<_>>()
     };
     match loss {
@@ -117,12 +109,12 @@ pub(super) fn decide(loss: Loss, medium: &Medium) -> Vec<Keep> {
             let torn = |index| if index == one { Keep::Sectors { seed, spoilt: true } } else { Keep::Whole };
             (0..pending.len()).map(torn).collect()
         }
-        Loss::Seeded(seed) => seeded(seed, medium),
+        Loss::Seeded(seed) => seeded(seed, unsynced),
     }
 }
 
-fn seeded(seed: u64, medium: &Medium) -> Vec<Keep> {
-    let pending = &medium.pending;
+fn seeded(seed: u64, unsynced: &Unsynced<'_>) -> Vec<Keep> {
+    let pending = unsynced.pending;
     let mut chance = Chance::new(scramble(seed ^ 0x10_55));
     let mut decisions: Vec<Keep> = pending
         .iter()
@@ -142,7 +134,7 @@ fn seeded(seed: u64, medium: &Medium) -> Vec<Keep> {
         .zip(&decisions)
         .map(|(change, keep)| change.is_naming() && *keep != Keep::No)
         .collect();
-    keep_foundations(medium, &mut kept);
+    keep_foundations(unsynced, &mut kept);
     for ((decision, keep), change) in decisions.iter_mut().zip(kept).zip(pending) {
         if change.is_naming() && keep {
             *decision = Keep::Whole;
@@ -153,9 +145,8 @@ fn seeded(seed: u64, medium: &Medium) -> Vec<Keep> {
 
 /// If a change survives the power loss, its dependencies must survive too. This function marks
 /// those dependencies in `kept`. For example, a file's rename depends on the file's creation.
-pub(super) fn keep_foundations(medium: &Medium, kept: &mut [bool]) {
-    let Medium { pending, capabilities, .. } = medium;
-    let parents = DurableParents::of(medium);
+pub(super) fn keep_foundations(unsynced: &Unsynced<'_>, kept: &mut [bool]) {
+    let Unsynced { pending, capabilities, .. } = unsynced;
     let mut names = BTreeSet::new();
     let mut directories = BTreeSet::new();
     let mut removed = BTreeSet::new();
@@ -180,20 +171,19 @@ pub(super) fn keep_foundations(medium: &Medium, kept: &mut [bool]) {
         *keep = true;
         later_kept = true;
         names.extend(touched);
-        directories.extend(parents.upwards(change.moves_into()));
+        directories.extend(unsynced.upwards(change.moves_into()));
         removed.extend(change.removes_directory());
         later_move_kept |= change.moves_directory();
         // This directory survives the power loss, so keep its parent directory too.
         if is_home && let Some((parent, _)) = change.names().next() {
-            directories.extend(parents.upwards(Some(*parent)));
+            directories.extend(unsynced.upwards(Some(*parent)));
         }
     }
 }
 
 /// If a directory change was dropped, also drops the changes that depend on it.
-fn drop_dependents(medium: &Medium, kept: &mut [bool]) {
-    let Medium { pending, capabilities, .. } = medium;
-    let parents = DurableParents::of(medium);
+fn drop_dependents(unsynced: &Unsynced<'_>, kept: &mut [bool]) {
+    let Unsynced { pending, capabilities, .. } = unsynced;
     let mut names: BTreeSet<&Name> = BTreeSet::new();
     let mut directories = BTreeSet::new();
     let mut earlier_dropped = false;
@@ -203,14 +193,14 @@ fn drop_dependents(medium: &Medium, kept: &mut [bool]) {
             continue;
         }
         let touched = change.names();
-        let homeless = parents.upwards(change.moves_into()).any(|id| directories.contains(&id));
+        let homeless = unsynced.upwards(change.moves_into()).any(|id| directories.contains(&id));
         let in_order = capabilities.directory_operations_in_order && earlier_dropped;
         let follows_name = touched.clone().any(|name| names.contains(name));
         let follows_move = earlier_move_dropped && change.moves_directory();
         let is_not_empty = change.removes_directory().is_some_and(|id| names.iter().any(|name| name.0 == id));
         let fallen = !*keep || homeless || in_order || follows_name || follows_move || is_not_empty;
         if let Change::Create { parent: (parent, _), entry: Entry::Directory(id) } = change
-            && (fallen || parents.upwards(Some(*parent)).any(|id| directories.contains(&id)))
+            && (fallen || unsynced.upwards(Some(*parent)).any(|id| directories.contains(&id)))
         {
             directories.insert(*id);
         }

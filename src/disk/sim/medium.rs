@@ -26,7 +26,7 @@ use super::capabilities::{Capabilities, UnwrittenBytes};
 use super::change::{Change, Entry, Name};
 use super::content::{Content, PAGE};
 use super::growth::{self, Growth, Recycled};
-use super::loss::{Keep, Loss, decide, keep_foundations};
+use super::loss::{Keep, Loss, Unsynced, decide, keep_foundations};
 
 pub(super) const ROOT: u64 = 0;
 
@@ -283,10 +283,25 @@ impl Medium {
 
     // ---- durability --------------------------------------------------------------------------
 
+    pub(super) fn unsynced(&self) -> Unsynced<'_> {
+        let mut durable_parents = BTreeMap::new();
+        // Only a move needs them. Stored seeds depend on the behaviour of disks outside a crash test.
+        if self.is_in_crash_test && self.pending.iter().any(|change| change.moves_into().is_some()) {
+            for (parent, directory) in &self.directories {
+                for entry in directory.durable.values() {
+                    if let Entry::Directory(id) = entry {
+                        durable_parents.insert(*id, *parent);
+                    }
+                }
+            }
+        }
+        Unsynced { pending: &self.pending, capabilities: self.capabilities, salt: self.salt, durable_parents }
+    }
+
     /// Makes pending change `i` durable if `kept[i]` is true. Its dependencies become durable too.
     /// For example, a file's rename depends on the file's creation.
     pub(super) fn persist_marked(&mut self, mut kept: Vec<bool>) {
-        keep_foundations(self, &mut kept);
+        keep_foundations(&self.unsynced(), &mut kept);
         let mut rest = Vec::new();
         for (change, keep) in std::mem::take(&mut self.pending).into_iter().zip(kept) {
             if keep {
@@ -339,7 +354,7 @@ impl Medium {
     /// Simulates a power failure. All durable data survives. The argument `loss` decides which
     /// pending changes survive.
     pub(super) fn lose_power(&mut self, loss: Loss) {
-        let keeps = decide(loss, self);
+        let keeps = decide(loss, &self.unsynced());
         self.lose_power_keeping(keeps, loss);
     }
 

@@ -180,7 +180,7 @@ impl Write {
 pub(super) fn fates(disk: &SimDisk, ending: Ending) -> Vec<Keep> {
     let medium = &disk.state().medium;
     let loss = if let Ending::PowerCut(loss) = ending { loss } else { Loss::KeepAll };
-    let mut fates = decide(loss, medium);
+    let mut fates = decide(loss, &medium.unsynced());
     if let Ending::Gap { first, end } = ending
         && let (Some(Change::Write { .. }), Some(newest)) = (medium.pending.last(), fates.last_mut())
     {
