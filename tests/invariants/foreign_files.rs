@@ -49,8 +49,10 @@ fn what_a_crash_during_the_creation_leaves_opens() {
         "sector=1 unwritten=stale",
         "sector=1 unwritten=stale no-fallocate",
     ];
-    search::seeds([0], |seed| {
-        DEVICES.iter().for_each(|device| crash_everywhere(&format!("seed={seed} {device}"), 0));
+    let count = DEVICES.len() as u64;
+    search::seeds(0..count, |seed| {
+        let device = DEVICES[(seed % count) as usize];
+        crash_everywhere(&format!("seed={} {device}", seed / count), 0);
     });
 }
 
