@@ -98,12 +98,32 @@ impl Pushing<'_> {
             if self.make_room(&shortage, effort)? {
                 continue;
             }
+            if let Shortage::Disk(_) = shortage
+                && let Some(pushed) = self.push_into_smaller_segments(push, origin)?
+            {
+                return Ok(Ok(pushed));
+            }
             self.warn_if_pushes_stall();
             return match shortage {
                 Shortage::Size => Ok(Err(Lack::Bytes)),
                 Shortage::Disk(error) => Err(error),
             };
         }
+    }
+
+    /// The last resort of an empty queue on a full disk, which would otherwise refuse each push for ever.
+    fn push_into_smaller_segments(&mut self, push: &Push<&[u8]>, origin: Origin) -> Result<Option<Accepted>> {
+        let Some(smaller) = self.ledger.reserve.smaller_segments(self.ledger.contents())? else {
+            return Ok(None);
+        };
+        let earlier = self.ledger.reserve.least_segment_bytes();
+        self.ledger.reserve.set_least_segment_bytes(smaller);
+        let pushed = self.try_push(push, origin, 0)?.ok();
+        if pushed.is_none() {
+            self.ledger.reserve.set_least_segment_bytes(earlier);
+            self.ledger.reserve.refill(self.ledger.contents())?;
+        }
+        Ok(pushed)
     }
 
     /// Answers a push whose key the job `id` has. That job may end before a new owner gets the push again.

@@ -112,9 +112,29 @@ impl Reserve {
         if had_reserve || mutant::on(Mutant::QueueDiskUnmeasured) {
             return Ok(());
         }
+        self.least_segment_bytes = self.size_that_suits_disk(usual)?;
+        Ok(())
+    }
+
+    /// Returns smaller segments than the present ones, if an empty queue cannot get the reserve for those. The
+    /// whole reserve for small segments can look like one for usual segments, and so mislead the next opening.
+    pub(super) fn smaller_segments(&self, contents: Contents) -> Result<Option<u64>> {
+        let is_stuck = contents.load.jobs == 0 && self.bytes < self.wanted_plan(contents).enough();
+        if !is_stuck || mutant::on(Mutant::QueueDiskUnmeasured) {
+            return Ok(None);
+        }
+        let size = self.size_that_suits_disk(contents)?;
+        Ok((size < contents.wanted_segment_bytes).then_some(size))
+    }
+
+    pub(super) fn set_least_segment_bytes(&mut self, bytes: u64) {
+        self.least_segment_bytes = bytes;
+    }
+
+    fn size_that_suits_disk(&self, usual: Contents) -> Result<u64> {
         // A disk that cannot tell counts as large.
         let Ok(Some(free)) = self.log.engine()?.disk().free_space(self.log.directory()) else {
-            return Ok(());
+            return Ok(USUAL_SEGMENT);
         };
         let sizes = segment_sizes_on(free.saturating_add(self.quota.used_bytes()));
         // A pass that cuts the old segments needs more space, which a full disk does not have.
@@ -126,8 +146,7 @@ impl Reserve {
             let layout = self.layout_of(&self.log.segments(), segment_bytes);
             Plan { segment_bytes, layout, ..self.plan(usual) }.floor()
         };
-        self.least_segment_bytes = sizes.min_by_key(floor_with).unwrap_or(USUAL_SEGMENT);
-        Ok(())
+        Ok(sizes.min_by_key(floor_with).unwrap_or(USUAL_SEGMENT))
     }
 
     /// Lays the reserve of a queue that was just opened, and may have up to `max_bytes`.

@@ -423,6 +423,30 @@ fn a_drained_queue_takes_a_job_again() {
     }
 }
 
+/// The whole reserve for small segments is as large as the least one for usual segments. So the second opening
+/// chooses usual segments, whose reserve the disk cannot hold.
+#[test]
+fn a_queue_that_had_small_segments_takes_a_job_again_after_a_restart() {
+    for small_disk_kib in [400, 600, 1100] {
+        let open =
+            |disk: &SimDisk| options(disk).max_bytes(4 * MIB, WhenFull::Refuse).open(DIRECTORY).unwrap();
+        let disk = disk(0);
+        disk.set_capacity(Some(small_disk_kib << 10));
+        let queue = open(&disk);
+        queue.push("first").unwrap();
+        // Another program takes the rest of the disk.
+        disk.set_capacity(Some(disk.used_bytes()));
+        let capacity = disk.used_bytes();
+
+        let disk = killed(&disk);
+        disk.set_capacity(Some(capacity));
+        let queue = open(&disk);
+        queue.take(Duration::ZERO).unwrap().unwrap().ack().unwrap();
+        queue.push("second").unwrap_or_else(|error| panic!("{small_disk_kib} KiB: {error}"));
+        assert_eq!(&*queue.take(Duration::ZERO).unwrap().unwrap(), b"second");
+    }
+}
+
 /// In these runs, a salvage or an import must keep the segments small.
 #[test]
 fn a_queue_on_a_small_disk_drains_after_a_copy() {

@@ -103,6 +103,12 @@ fn what_is_not_understood_is_an_error() {
 }
 
 #[test]
+fn a_file_without_a_name_is_no_change() {
+    let trace = br#"1 open("/d", O_RDWR|O_TMPFILE, 0666) = 3</d/#1>(deleted)"#;
+    assert_eq!(interpret_recording(trace).unwrap().end_of_changes(), None);
+}
+
+#[test]
 fn each_seed_of_the_fuzzer_is_a_recording_and_no_part_of_one_panics() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fuzz/seeds/recording");
     for entry in std::fs::read_dir(folder).unwrap() {

@@ -88,7 +88,11 @@ impl Event {
     pub(super) const fn is_change(&self) -> bool {
         !matches!(
             self,
-            Self::SetMode { .. } | Self::BeginSync { .. } | Self::EndSync { .. } | Self::Promise(_)
+            Self::CreateUnnamedFile
+                | Self::SetMode { .. }
+                | Self::BeginSync { .. }
+                | Self::EndSync { .. }
+                | Self::Promise(_)
         )
     }
 }
