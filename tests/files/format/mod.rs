@@ -299,7 +299,8 @@ fn the_reference_reader_and_the_log_agree_on_damaged_records() {
 #[test]
 fn the_reference_reader_and_the_log_agree_on_a_bit_flip_after_a_crash() {
     let (mut refused, mut opened) = (0, 0);
-    search::seeds(0..400, |seed| {
+    // With the last seed, the bit hits the edit of a truncation.
+    search::seeds((0..400).chain([246_675_150_626_214]), |seed| {
         let mut dice = Dice::new(!seed);
         let disk = SimDisk::new(seed);
         let lived = live(&disk, seed, Durability::Always);

@@ -369,6 +369,7 @@ pub(crate) fn read_log(files: &Directory) -> Result<Found, String> {
         let segment = &manifest.segments[id];
         let name = format!("{id:016x}.store");
         let store = checked_store(files, &manifest, *id)?;
+        check_base(&name, store, &manifest, *id)?;
         let end = segment.seal.or_else(|| closed.take().map(|(length, next)| (next, length)));
         let seed = segment_seed(&manifest, *id);
         let limit = end.map(|(next, _)| next).or(bases.get(index + 1).copied().flatten());
@@ -446,6 +447,18 @@ fn base_of(files: &Directory, manifest: &Manifest, id: u64) -> Option<u64> {
         return None;
     }
     segment.base.or_else(|| sector?.u64().ok())
+}
+
+/// The base sector and the manifest must agree, if both give a base.
+fn check_base(name: &str, store: &[u8], manifest: &Manifest, id: u64) -> Result<(), String> {
+    let seed = segment_seed(manifest, id).to_le_bytes();
+    let written = base_sector(store, &seed).and_then(|mut sector| sector.u64().ok());
+    match written.zip(manifest.segments[&id].base) {
+        Some((written, listed)) if written != listed => {
+            Err(format!("{name} begins at {written}, not at {listed}"))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Returns the bytes of a store, after checking its head.
