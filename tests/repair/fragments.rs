@@ -113,6 +113,12 @@ fn sectors_of_two_records_with_the_same_ordinal_can_be_exchanged() {
     [[26112, 26112], [24576, 23552], [20480, 17920]].into_iter().for_each(assert_complete_after_exchange);
 }
 
+/// The second header looks as if 512 bytes had been inserted. Trying that must not use up the budget.
+#[test]
+fn a_sector_of_the_first_record_can_be_exchanged_with_the_start_of_another_store() {
+    [[1536, 1024], [1024, 1536]].into_iter().for_each(assert_complete_after_exchange);
+}
+
 #[test]
 fn copies_with_different_bad_sectors_are_merged() {
     let disk = log(0..RECORDS);

@@ -87,7 +87,7 @@ impl<'a> Reassembler<'a> {
         sort::by_key(&mut starts, |start| start.fragment.abs_diff(home));
         starts.truncate(MOST_STARTS);
         let limit = if self.is_limited() { FEW_TRIALS } else { MOST_TRIALS };
-        let share = self.work / 8;
+        let share = self.work / 6;
         let mut attempt = Attempt { fragments, seed, ordinal, trials: 0, limit, work: self.quick_work };
         let quick = starts
             .iter()
@@ -108,7 +108,13 @@ impl<'a> Reassembler<'a> {
         ];
         let found = quick.or_else(|| {
             methods.iter().find_map(|method| {
-                starts.iter().find_map(|start| Some((method(&mut attempt, *start)?, start.fragment)))
+                // A method that does not suit the damage must leave some work to the later ones.
+                let held_back = attempt.work / 4;
+                attempt.work -= held_back;
+                let found =
+                    starts.iter().find_map(|start| Some((method(&mut attempt, *start)?, start.fragment)));
+                attempt.work += held_back;
+                found
             })
         });
         self.work -= share - attempt.work;
