@@ -5,7 +5,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use stonelog::internals::recorded::Node;
@@ -107,6 +107,14 @@ impl Thread {
             _ => {}
         }
         Ok(())
+    }
+
+    /// A directory takes along the threads that work in it.
+    pub(super) fn follow_move(&self, from: &Path, to: &Path) {
+        let mut context = self.context.borrow_mut();
+        if let Ok(rest) = context.directory.strip_prefix(from) {
+            context.directory = to.join(rest);
+        }
     }
 
     fn set_closes_on_exec(&self, call: &Call<'_>, closes_on_exec: bool) -> Result<(), String> {

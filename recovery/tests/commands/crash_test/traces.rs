@@ -103,6 +103,15 @@ fn what_is_not_understood_is_an_error() {
 }
 
 #[test]
+fn the_working_directory_moves_with_its_rename() {
+    let lines = r#"1 mkdir("a", 0777) = 0
+1 chdir("a") = 0
+1 rename("/d/a", "/d/b") = 0
+1 mkdir("c", 0777) = 0"#;
+    assert!(interpret_recording(lines.as_bytes()).unwrap().find("b/c").is_some());
+}
+
+#[test]
 fn a_file_without_a_name_is_no_change() {
     let trace = br#"1 open("/d", O_RDWR|O_TMPFILE, 0666) = 3</d/#1>(deleted)"#;
     assert_eq!(interpret_recording(trace).unwrap().end_of_changes(), None);

@@ -94,6 +94,12 @@ impl Interpreter<'_> {
             threads.insert(call.returned()?, child);
             return Ok(());
         }
+        if matches!(call.name, "rename" | "renameat" | "renameat2") {
+            if let Some((from, to)) = self.rename(call, thread)? {
+                threads.values().for_each(|thread| thread.follow_move(&from, &to));
+            }
+            return Ok(());
+        }
         if let Some(file) = call.number(0).ok().and_then(|descriptor| thread.file(descriptor)) {
             self.files_in_use.insert(call.thread, file);
         }
@@ -103,7 +109,6 @@ impl Interpreter<'_> {
     fn begin(&mut self, call: &Call<'_>, thread: &mut Thread) -> Result<(), String> {
         match call.name {
             "open" | "creat" | "openat" | "openat2" => self.begin_open(call, thread),
-            "rename" | "renameat" | "renameat2" => self.rename(call, thread),
             "link" | "linkat" => self.link(call, thread),
             "unlink" | "unlinkat" | "rmdir" => self.remove(call, thread),
             "mkdir" | "mkdirat" => self.create_dir(call, thread),

@@ -38,7 +38,7 @@ impl Interpreter<'_> {
         let base = strace::annotation(directory);
         if directory.starts_with("AT_FDCWD") {
             let mut context = thread.context.borrow_mut();
-            // The kernel knows better, for example after the directory has been renamed.
+            // The kernel knows better, for example after a `chdir` through a symbolic link.
             context.directory = base.unwrap_or_else(|| context.directory.clone());
             return self.resolve(thread, &context.directory.join(path));
         }
@@ -155,18 +155,28 @@ impl Interpreter<'_> {
         ))
     }
 
-    pub(super) fn rename(&mut self, call: &Call<'_>, thread: &Thread) -> Result<(), String> {
-        let from = self.named(call, thread, 0)?.place;
+    /// Returns the old and the new path if a directory of the test has moved.
+    pub(super) fn rename(
+        &mut self,
+        call: &Call<'_>,
+        thread: &Thread,
+    ) -> Result<Option<(PathBuf, PathBuf)>, String> {
+        let Named { place: from, node } = self.named(call, thread, 0)?;
         let to = self.named(call, thread, width(call))?.place;
-        let event = match (from, to) {
+        match (from, to) {
             (Place::Inside(path), _) | (_, Place::Inside(path)) if call.has("RENAME_EXCHANGE") => {
                 return Err(format!("it exchanges {path} with another file, which the test does not model"));
             }
-            (Place::Inside(from), Place::Inside(to)) => Event::Rename { from, to },
+            (Place::Inside(from), Place::Inside(to)) => {
+                let root = &self.surroundings.directory;
+                let moved = node.is_some_and(Node::is_directory).then(|| (root.join(&from), root.join(&to)));
+                self.push(Event::Rename { from, to })?;
+                return Ok(moved);
+            }
             (_, Place::Inside(to)) => return Err(from_outside(&to)),
             (Place::Inside(from), to) => {
                 self.note_change(to);
-                Event::Remove(from)
+                self.push(Event::Remove(from))?;
             }
             (from, to) => {
                 // Nobody misses the temporary file of a safe replacement.
@@ -176,10 +186,9 @@ impl Interpreter<'_> {
                     self.note_change(from);
                 }
                 self.note_change(to);
-                return Ok(());
             }
-        };
-        self.push(event).map(drop)
+        }
+        Ok(None)
     }
 
     pub(super) fn link(&mut self, call: &Call<'_>, thread: &Thread) -> Result<(), String> {

@@ -18,6 +18,11 @@ use crate::disk::sim::{Call, Done, Operation, SimDisk, State};
 pub struct Node(pub(super) Entry);
 
 impl Node {
+    /// Otherwise, it is a file.
+    pub const fn is_directory(self) -> bool {
+        matches!(self.0, Entry::Directory(_))
+    }
+
     /// The disk forgets a file as soon as no crash can bring it back, even if the program still writes to it.
     pub(super) fn file_in(self, medium: &Medium) -> Option<u64> {
         match self.0 {
