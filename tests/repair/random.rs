@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 
 use stonelog::disk::sim::{Loss, SimDisk};
 use stonelog::internals::frame::HEADER_BYTES;
-use stonelog::repair::Basis;
+use stonelog::repair::{Basis, How};
 
 use crate::mended::{check, contents, repair, undo};
 use testkit::common::{
@@ -286,7 +286,11 @@ fn one(seed: u64) -> &'static str {
         assert!(plan.offsets.end >= world.end, "{name}");
     } else {
         // Without a MANIFEST, missing records at the start look like truncated records.
-        let hit: BTreeSet<u64> = hit.range(plan.offsets.start..).copied().collect();
+        let mut hit: BTreeSet<u64> = hit.range(plan.offsets.start..).copied().collect();
+        // Another record can happen to have the destroyed bytes. The result was compared above.
+        for recovered in plan.recovered.iter().filter(|it| matches!(it.how, How::Reassembled { .. })) {
+            hit.retain(|offset| !recovered.offsets.contains(offset));
+        }
         assert!(plan.offsets.start == 0 || manifest, "{name}: begins at {}", plan.offsets.start);
         let lost: BTreeSet<u64> = lost.difference(&unsure).copied().collect();
         assert_eq!(lost, hit, "{name}: what is lost is not what was hit");
