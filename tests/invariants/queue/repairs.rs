@@ -124,8 +124,12 @@ impl World {
 
     fn cancel(&mut self, queue: &Queue, id: u64) {
         let is_named = report(&self.disk).missing.is_some_and(|missing| missing.ids.contains(id));
-        if queue.cancel([id]).unwrap() == 1 || is_named {
-            self.model.given_up += u64::from(is_named);
+        let is_cancelled = queue.cancel([id]).unwrap() == 1;
+        // A running queue can know of a missing job before its files show that.
+        let is_missing =
+            !is_cancelled && self.model.jobs.contains_key(&id) && queue.job(id).unwrap().is_none();
+        if is_cancelled || is_named || is_missing {
+            self.model.given_up += u64::from(is_named || is_missing);
             self.end(id);
         }
     }
