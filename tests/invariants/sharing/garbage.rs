@@ -39,6 +39,12 @@ fn is_error(outcome: stonelog::Result<()>) -> bool {
     matches!(outcome, Err(Error::Io { .. } | Error::Unanswered { .. }))
 }
 
+/// Any client may ask the owner to hand over, and random bytes can become that request.
+fn assert_owner_has_stayed(machine: &Machine) {
+    let state = machine.state();
+    assert!(state.elections == 1 || state.has_forged_handover, "{} elections", state.elections);
+}
+
 #[test]
 fn garbage_harms_only_its_own_client() {
     let mut errors = 0;
@@ -52,7 +58,7 @@ fn garbage_harms_only_its_own_client() {
             errors += u64::from(is_error(any_call(&machine, &garbled)));
             sound.push("sound").unwrap();
         }
-        assert_eq!(machine.state().elections, 1);
+        assert_owner_has_stayed(&machine);
         (0..2).for_each(|process| machine.kill(process));
         sound.clear().unwrap();
         assert_eq!(sound.stats().unwrap(), Default::default());
@@ -74,6 +80,6 @@ fn garbage_harms_only_its_own_appender() {
         let append =
             || garbled.append_at(owner.append("sound").unwrap() + machine.roll(2), ["a", "bc"]).map(drop);
         assert!((0..500).filter(|_| is_error(append())).count() > 20);
-        assert_eq!(machine.state().elections, 1);
+        assert_owner_has_stayed(&machine);
     });
 }

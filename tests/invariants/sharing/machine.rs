@@ -44,6 +44,8 @@ pub struct State {
     pub owner: Option<usize>,
     pub backlog: VecDeque<usize>,
     pub elections: u64,
+    /// Whether garbled bytes have become a valid request to hand over.
+    pub has_forged_handover: bool,
     pub steps: u64,
     /// Whoever is about to take one of these steps dies.
     pub fatal_steps: Vec<u64>,
@@ -183,6 +185,7 @@ impl Machine {
             owner: None,
             backlog: VecDeque::new(),
             elections: 0,
+            has_forged_handover: false,
             steps: 0,
             fatal_steps: Vec::new(),
             mishaps: Vec::new(),

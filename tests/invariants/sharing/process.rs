@@ -304,6 +304,7 @@ fn garble(state: &mut State, bytes: &mut [u8]) {
         3 => bytes[start..end].fill(0),
         _ => {}
     }
+    state.has_forged_handover |= bytes.ends_with(&(u64::MAX - 1).to_le_bytes());
 }
 
 impl Drop for SimSocket {
