@@ -151,6 +151,7 @@ pub fn observe(
         full: false,
         was_faulty: false,
         may_be_poisoned: false,
+        has_unwaited_calls: false,
         expiries: 0,
     };
     for (index, op) in ops.iter().enumerate() {
@@ -241,6 +242,8 @@ struct Running<'a> {
     was_faulty: bool,
     /// Like `was_faulty`, but a busy file does not count.
     may_be_poisoned: bool,
+    /// Whether there was a lazy change or a `submit` after the log was opened.
+    has_unwaited_calls: bool,
     /// How many times all records have expired.
     expiries: u64,
 }
@@ -274,6 +277,7 @@ impl Running<'_> {
             Op::Submit(length) => {
                 let content = model.content(length);
                 model.records.push(content.clone());
+                self.has_unwaited_calls = true;
                 let submitted = self.log.submit(&content).wait();
                 self.tell(model, observer)?;
                 let ticket = submitted?;
@@ -368,6 +372,7 @@ impl Running<'_> {
             Op::PutLazy(key, value) => {
                 let (key, value) = (format!("key{}", key % 3), vec![value; 3]);
                 model.put(&key, &value);
+                self.has_unwaited_calls = true;
                 let put = self.log.change(Change::values().put(key, value).lazy());
                 self.tell(model, observer)?;
                 put?;
@@ -392,6 +397,10 @@ impl Running<'_> {
                     Ok(()) => {
                         model.acknowledged = model.end();
                         self.values_settled(model)?;
+                    }
+                    // Like `sync`, closing reports an earlier fault that no call has reported.
+                    Err(Error::Io { .. } | Error::NoSpace { .. }) if self.may_report_old_fault() => {
+                        model.acknowledged = model.end();
                     }
                     Err(error) if !self.faulty || self.disk.has_crashed() => return Err(error.into()),
                     Err(_) => {}
@@ -465,6 +474,11 @@ impl Running<'_> {
         observer(model, self.disk.take_moments())
     }
 
+    /// Whether the disk works again, but has undone a call for which nobody waited.
+    fn may_report_old_fault(&self) -> bool {
+        self.has_unwaited_calls && self.was_faulty && !self.faulty && !self.disk.has_crashed()
+    }
+
     fn heal(&mut self) {
         (self.faulty, self.full) = (false, false);
         self.disk.clear_faults();
@@ -490,6 +504,7 @@ impl Running<'_> {
         self.disk.clear_faults();
         (self.faulty, self.was_faulty) = (self.full, self.full);
         self.may_be_poisoned = self.full;
+        self.has_unwaited_calls = false;
         model.after_kills().check(&self.log)?;
         model.adopt(&self.log);
         Ok(())

@@ -37,6 +37,10 @@ fn previously_failing_worlds_pass() {
         "seed=51669 durability=interval segment=65536 writes=mapped ops=batch:2:0,install,append:0,sync,cut:28183,\
          append:0,append:0,front:3,sync,append:0,append:0,append:0,reset:0,reset:0,append:0,sync,meta:0:0,append:0,\
          meta:0:0,fill:0,append:0,sync,append:1,meta:0:0,reopen,submit:4200,kill crash=",
+        // Closing reported a lazy value that was lost before the disk healed. The test did not expect that.
+        "seed=30630 durability=always segment=4096 sector=4096 in-order sync-names no-fallocate ops=fault:write:7,seal,\
+         batch:4:181,fill:16,fault:write:3,append:0,lazy:1:177,submit:1411,retain,front:4,append:99,append:281,\
+         append:1500,heal,meta:1:233,batch:4:89,front:0,reopen crash=",
         // A power cut tore the first MANIFEST, which then looked like another program's file.
         "seed=586 durability=manual segment=4096 journal sector=1 unwritten=stale ops= crash=19m:seeded:4",
     ];
