@@ -406,6 +406,9 @@ pub(crate) fn read_log(files: &Directory) -> Result<Found, String> {
                     // not count as missing.
                     (valid, whole_so_far) = (base, true);
                 }
+                if base < valid {
+                    return Err(format!("{name} begins at {base}, before the previous store ends"));
+                }
                 whole_so_far &= base == valid;
                 if !whole_so_far {
                     continue;
