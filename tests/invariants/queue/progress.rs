@@ -134,7 +134,10 @@ impl Run {
         self.held.clear();
         // A script without the size can leave more, and so can a power cut that undoes a deletion.
         if disk.used_bytes() > self.limits.bytes() {
+            // A real disk holds all its files, because it reuses their space only after a durable deletion.
+            disk.set_capacity(self.limits.disk_bytes.map(|bytes| bytes.max(disk.used_bytes())));
             self.any_options(&disk).open(DIRECTORY).unwrap();
+            disk.set_capacity(self.limits.disk_bytes);
         }
         let options = self.any_options(&disk);
         self.measured = Measured::on(disk, Background::Inline);
