@@ -167,11 +167,14 @@ impl Upkeep {
     /// Makes at most one pass.
     fn move_to_fit(&mut self, ledger: &mut Ledger, limit: u64) -> Result<()> {
         let end = ledger.log.offsets().end;
-        ledger.reserve.tighten(ledger.contents())?;
-        while needed_bytes(ledger) > limit && self.moves.move_next(ledger, &mut self.checkpoints, end)? {
+        loop {
             ledger.reserve.tighten(ledger.contents())?;
+            // A refill changes the estimate by up to a block, and the caller decides after a refill.
+            ledger.reserve.refill(ledger.contents())?;
+            if needed_bytes(ledger) <= limit || !self.moves.move_next(ledger, &mut self.checkpoints, end)? {
+                return Ok(());
+            }
         }
-        Ok(())
     }
 }
 

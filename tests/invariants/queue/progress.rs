@@ -461,6 +461,14 @@ fn a_queue_on_a_small_disk_drains_after_a_copy() {
     }
 }
 
+/// In these runs, a script without the size leaves a full queue that fits by less than a block.
+#[test]
+fn a_queue_that_barely_fits_its_size_opens_after_a_script() {
+    for seed in [12974204184611, 173635554829747] {
+        run(Run { has_options: true, ..Run::new(seed, Dice::new(seed), true) });
+    }
+}
+
 #[test]
 fn each_run_ends_with_all_jobs_finished() {
     run_seeds(0..8, |seed, dice| Run::new(seed, dice, seed % 3 != 1));
