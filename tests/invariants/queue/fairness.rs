@@ -62,10 +62,11 @@ impl Worker {
         self.running.iter().filter(move |it| now < it.expiry && now - it.start < time)
     }
 
-    /// Whether the job is ready, and this process need not leave it to another.
-    fn may_take(&self, job: &Known, now: Duration) -> bool {
+    /// Whether the job was ready when the take began, and this process need not leave it to another. A take
+    /// on a shared queue lasts a moment, and may miss a job that becomes due meanwhile.
+    fn may_take(&self, job: &Known, asked: Duration, now: Duration) -> bool {
         let apart = job.crashes.checked_sub(1).map_or(Duration::ZERO, |more| FROM_SUSPECTS * 4u32.pow(more));
-        job.ready_from.is_some_and(|from| from <= now)
+        job.ready_from.is_some_and(|from| from <= asked)
             && !self.begun_within(apart, now).any(|it| it.is_suspect)
     }
 }
@@ -217,22 +218,23 @@ impl World<'_> {
             return false;
         }
         let count = 1 + self.dice.roll(free as u64) as usize;
+        let asked = self.processes.now();
         let jobs = process.queue.take_batch(count, usize::MAX, Duration::ZERO).unwrap();
         if jobs.is_empty() {
-            self.check_idle(worker);
+            self.check_idle(worker, asked);
             return false;
         }
         for job in jobs {
-            self.check_turn(worker, job.id());
+            self.check_turn(worker, job.id(), asked);
             self.begin(worker, job);
         }
         true
     }
 
-    fn check_idle(&mut self, worker: usize) {
+    fn check_idle(&mut self, worker: usize, asked: Duration) {
         let now = self.processes.now();
         let worker = &self.workers[worker];
-        let ready = || self.jobs.values().filter(|job| worker.may_take(job, now));
+        let ready = || self.jobs.values().filter(|job| worker.may_take(job, asked, now));
         let Some(waiting) = ready().next() else { return };
         let turn = |job: &Known| (-job.priority, job.ready_from);
         let is_due =
@@ -243,12 +245,13 @@ impl World<'_> {
         self.seen.held_back += 1;
     }
 
-    fn check_turn(&mut self, worker: usize, id: u64) {
+    fn check_turn(&mut self, worker: usize, id: u64, asked: Duration) {
         let now = self.processes.now();
         let from = self.jobs.get_mut(&id).unwrap().ready_from.take();
         assert!(from.is_some_and(|from| from <= now), "job {id} is not ready");
         let priority = self.jobs[&id].priority;
-        for (other, job) in self.jobs.iter_mut().filter(|(_, job)| self.workers[worker].may_take(job, now)) {
+        let worker = &self.workers[worker];
+        for (other, job) in self.jobs.iter_mut().filter(|(_, job)| worker.may_take(job, asked, now)) {
             assert!(priority >= job.priority, "job {id} overtakes the more urgent job {other}: {job:?}");
             if priority > job.priority {
                 continue;
@@ -312,7 +315,8 @@ fn bad_jobs_hold_up_no_healthy_one() {
 #[test]
 fn priorities_are_strict_and_each_is_fair() {
     let mut seen = Seen::default();
-    search::seeds(0..18, |seed| {
+    let due_during_a_take = 147_575_730_397_499;
+    search::seeds((0..18).chain([due_during_a_take]), |seed| {
         World { usual_priority: Some((seed % 3) as i8 - 1), ..World::new(seed, &mut seen) }.run();
     });
     if search::has_fixed_seeds() {
