@@ -60,7 +60,7 @@ impl Listing {
 }
 
 /// The facts about a store file.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StoreFindings {
     /// The manifest lists the store, but the file does not exist.
     Missing,
@@ -183,7 +183,7 @@ impl SegmentFindings {
 }
 
 /// A store that is not in the manifest.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnnamedStore {
     /// The segment id in the name of the file.
     pub id: u64,

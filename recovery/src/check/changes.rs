@@ -3,16 +3,19 @@
 //! Invariant: a store that a writer creates or deletes during a check is not damage.
 
 use std::collections::BTreeSet;
-use std::ops::Range;
 
-use stonelog::internals::manifest::Reading;
-use stonelog::internals::recovery::{Findings, SegmentFindings};
+use stonelog::internals::manifest::{Reading, Tail};
+use stonelog::internals::recovery::{Findings, SegmentFindings, StoreFindings, UnnamedStore};
+use stonelog::internals::scan::Outcome;
 
 use crate::findings::{Code, Finding};
 
 /// The log's state during one of the two passes of `check`. If the two states differ, the log
 /// changed during the check. If the log is closed, the second pass does not read the stores. So the
 /// variant `Closed` holds only the MANIFEST's generation and length.
+///
+/// The variant `Open` must hold everything that a pass reads from the files that a writer can change.
+/// Only then do two equal states prove that neither pass has mixed earlier bytes with later ones.
 #[derive(PartialEq, Eq)]
 pub(super) enum State {
     NoManifest(Vec<u64>),
@@ -21,11 +24,11 @@ pub(super) enum State {
         stores: Vec<u64>,
     },
     Open {
-        manifest: (u64, u64),
+        manifest: (u64, u64, Tail),
         ends: Option<(u64, u64)>,
         stores: Vec<u64>,
-        unnamed: Vec<u64>,
-        runs: Vec<Range<u32>>,
+        unnamed: Vec<UnnamedStore>,
+        unsealed: Vec<(StoreFindings, Option<Outcome>)>,
     },
 }
 
@@ -36,19 +39,29 @@ pub(super) fn state_of(findings: &Findings) -> State {
         Reading::Whole { generation, length, state, .. } if state.closed.is_some() => {
             State::Closed { manifest: (*generation, *length), stores }
         }
-        Reading::Whole { generation, length, .. } => {
+        Reading::Whole { generation, length, tail, .. } => {
             let ends = findings.assessment.as_ref().map(|a| (a.valid_end, a.proven_end));
-            // Include the stores that the MANIFEST does not list. A running program may have
-            // created them after the MANIFEST was read.
-            let unnamed = findings.unnamed.iter().filter(|store| store.has_frames).map(|store| store.id);
-            // A scan that a writer overtakes sees a gap, although it may end at the same record.
             let unsealed = findings.segments.iter().filter(|segment| segment.state.seal.is_none());
-            let runs = unsealed.filter_map(|segment| segment.scan.as_ref()).flat_map(|scan| &scan.runs);
-            let runs = runs.map(|run| run.ordinals.clone()).collect();
-            State::Open { manifest: (*generation, *length), ends, stores, unnamed: unnamed.collect(), runs }
+            State::Open {
+                manifest: (*generation, *length, tail.clone()),
+                ends,
+                stores,
+                // A running program may have created these stores after the MANIFEST was read.
+                unnamed: findings.unnamed.clone(),
+                unsealed: unsealed.map(|segment| (segment.store.clone(), segment.scan.clone())).collect(),
+            }
         }
         Reading::Absent | Reading::Damaged(_) => State::NoManifest(stores),
     }
+}
+
+/// Whether a writer has edited the MANIFEST between two readings of it.
+pub(super) fn is_edited(earlier: &Reading, later: &Reading) -> bool {
+    let end_of = |reading: &Reading| match reading {
+        Reading::Whole { generation, length, .. } => Some((*generation, *length)),
+        Reading::Absent | Reading::Damaged(_) => None,
+    };
+    end_of(earlier) != end_of(later)
 }
 
 /// Whether a store only seemed to be missing, because a writer created or dropped it during the check.

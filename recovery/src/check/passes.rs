@@ -13,7 +13,7 @@ use stonelog::internals::recovery::{Depth, Findings, inspect};
 use stonelog::internals::scan::Outcome;
 use stonelog::repair::{self as library, Places};
 
-use super::changes::{has_skipped_records, is_work_of_a_writer, state_of};
+use super::changes::{has_skipped_records, is_edited, is_work_of_a_writer, state_of};
 use super::no_log::{elsewhere, is_no_log};
 use super::report::Report;
 use crate::arguments::Search;
@@ -128,7 +128,9 @@ fn look_once(
     }
     let snapshots = findings::damaged_snapshots(disk, &findings)?;
     let second = inspect(disk, directory, Depth::Opening)?;
-    let changed = state_of(&findings) != state_of(&second);
+    // A writer can open a closed log during the second pass. It then edits the MANIFEST before any store.
+    let last_manifest = manifest::read(&ReadOnlyDisk::of(directory), directory)?;
+    let changed = state_of(&findings) != state_of(&second) || is_edited(&second.manifest, &last_manifest);
     let opening = NextOpening::of(&second);
     let orphans = match findings.manifest {
         Reading::Whole { .. } => Vec::new(),

@@ -32,6 +32,11 @@ fn readers_miss_nothing_beside_a_writer() {
         80_603_311_194_023,
         // One store appears and another vanishes after `check` has listed the directory.
         145_768_636_184_819,
+        // `check` reads a base sector before the store's first write, and the frames after it.
+        268_009_379_122_405,
+        151_793_812_742_544,
+        // A writer opens a closed log during the second pass of `check`, and replaces its last store.
+        114_797_337_980_339,
     ];
     let fixed = (0..writers::WRITERS).chain(regressions);
     search::seeds(fixed, |seed| {
