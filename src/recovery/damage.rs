@@ -43,6 +43,22 @@ pub fn gaps(base: u64, runs: &[Run], wanted: Range<u64>) -> Vec<Gap> {
     gaps
 }
 
+/// Returns the offset after the complete batches that follow the offset `from` without a gap.
+pub(super) fn end_of_batches(placed: &[Placed], from: u64) -> u64 {
+    let mut end = from;
+    for place in placed {
+        for run in &place.runs {
+            let start = place.base.saturating_add(u64::from(run.ordinals.start));
+            let whole = place.base.saturating_add(u64::from(run.whole_ordinal));
+            let limit = place.limit.unwrap_or(u64::MAX);
+            if start <= end && end < whole.min(limit) {
+                end = whole.min(limit);
+            }
+        }
+    }
+    end
+}
+
 /// Classifies and describes the damage at the start of `gap`.
 pub(crate) fn describe_gap(broken: Option<Broken>, gap: &Gap) -> (DamageKind, String) {
     let first = broken.filter(|broken| broken.position == gap.position).map(|broken| broken.defect);

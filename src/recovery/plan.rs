@@ -8,6 +8,7 @@
 
 use std::ops::Range;
 
+use super::damage::end_of_batches;
 use super::findings::{Findings, SegmentFindings, StoreFindings, UnnamedStore};
 use super::report::{CutTail, Recovery};
 use super::reserved::{self, Shortened};
@@ -271,18 +272,7 @@ pub(crate) fn reach_beyond(assessment: &Assessment, proven: u64) -> u64 {
     if assessment.verdict != Verdict::Damage {
         return assessment.valid_end.max(proven);
     }
-    let mut end = proven;
-    for place in &assessment.placed {
-        for run in &place.runs {
-            let start = place.base.saturating_add(u64::from(run.ordinals.start));
-            let whole = place.base.saturating_add(u64::from(run.whole_ordinal));
-            let limit = place.limit.unwrap_or(u64::MAX);
-            if start <= end && end < whole.min(limit) {
-                end = whole.min(limit);
-            }
-        }
-    }
-    end
+    end_of_batches(&assessment.placed, proven)
 }
 
 struct Planner<'a> {

@@ -12,7 +12,7 @@
 use std::ops::Range;
 use std::path::Path;
 
-use super::damage::{describe_gap, describe_gaps};
+use super::damage::{describe_gap, describe_gaps, end_of_batches};
 use super::findings::{SegmentFindings, StoreFindings, UnnamedStore};
 use crate::format::frame::HEADER_BYTES;
 use crate::format::names;
@@ -112,7 +112,10 @@ fn assess_with(mut walk: Walk<'_>, segments: &[SegmentFindings], unnamed: &[Unna
     let unscanned = unsealed.iter().all(|segment| segment.scan.is_none());
     let trusted_close = state.closed.filter(|_| unscanned && damage_of_unsealed.is_empty());
     let stated_end = trusted_close.map_or(0, |close| close.next_offset);
-    let valid_end = walk.valid_end.max(state.front).max(stated_end);
+    // A gap in durable records is no tear. If `truncate_front` has removed them, it is no damage either.
+    let is_gap_removed = walk.valid_end < proven_end && proven_end <= state.front;
+    let scanned_end = if is_gap_removed { end_of_batches(&placed, proven_end) } else { walk.valid_end };
+    let valid_end = scanned_end.max(state.front).max(stated_end);
     // A snapshot can lie inside a batch, where no segment should end. So it counts only as a proof
     // that records are missing.
     let (proven_end, proof) = match snapshots::listed(state).last().map(|newest| newest.offset) {

@@ -333,3 +333,31 @@ fn the_reference_reader_and_the_log_agree_on_a_bit_flip_after_a_crash() {
         assert!(refused > 50 && opened > 50, "{refused} refused, {opened} opened");
     }
 }
+
+/// The last batch is acknowledged, but a power cut has taken the mark that proves it.
+#[test]
+fn damage_to_a_removed_record_does_not_cut_the_last_batch() {
+    for (damaged, front) in (0..6).flat_map(|damaged| [(damaged, 6), (damaged, 7), (damaged, 8)]) {
+        let world = format!("record {damaged} is damaged, and the front is {front}");
+        let disk = SimDisk::new(front);
+        let log = options(&disk, Durability::Always).open("/log").unwrap();
+        for offset in 0..6 {
+            log.append([offset; 40]).unwrap();
+        }
+        log.append_batch([[6; 40], [7; 40], [8; 40]]).unwrap();
+        log.truncate_front(front).unwrap();
+        let disk = testkit::common::after(&disk, Loss::LoseAll);
+        let store = &testkit::common::take_apart(&disk).stores[0];
+        let frame = store.frames.iter().find(|frame| frame.offset == Some(damaged)).unwrap();
+        disk.flip_bit(format!("/log/{}", store.name), frame.position + 20, 0).unwrap();
+
+        for _ in 0..2 {
+            let files = files_of(&disk);
+            let log = options(&disk, Durability::Always).open("/log").unwrap();
+            assert_eq!(log.offsets(), front..9, "{world}");
+            assert_eq!(&*log.read(8).unwrap(), [8; 40], "{world}");
+            compare(&files, &log, &world);
+            log.close().unwrap();
+        }
+    }
+}

@@ -365,6 +365,7 @@ pub(crate) fn read_log(files: &Directory) -> Result<Found, String> {
     // If the base of a segment is unknown, the reader can use the end of the previous store
     // instead. This is safe only if the previous store looks complete.
     let (mut whole_so_far, mut looked_whole) = (true, true);
+    let mut unsealed_records = BTreeMap::new();
     for (index, id) in ids.iter().enumerate() {
         let segment = &manifest.segments[id];
         let name = format!("{id:016x}.store");
@@ -401,6 +402,8 @@ pub(crate) fn read_log(files: &Directory) -> Result<Found, String> {
             }
             None => {
                 looked_whole = held.looks_whole;
+                let records = held.all().filter(|frame| frame.is_record());
+                unsealed_records.extend(records.map(|frame| (base + frame.ordinal, (base, *frame, store))));
                 if base > valid && base <= manifest.front {
                     // A truncation has removed the records before this base. So these records do
                     // not count as missing.
@@ -422,12 +425,27 @@ pub(crate) fn read_log(files: &Directory) -> Result<Found, String> {
         }
     }
     proven = proven.max(proven_by_unnamed_stores(files, &manifest)?);
+    if valid < proven && proven <= manifest.front {
+        valid = add_batches_from(proven, &unsealed_records, &mut found);
+    }
     found.end = valid.max(manifest.front);
     if found.end < proven {
         return Err(format!("damage: {proven} is proven, {} is there", found.end));
     }
     remove_unreadable(&mut found, &manifest);
     Ok(found)
+}
+
+/// Adds the complete batches that follow `start` without a gap, and returns their end. `records` has the
+/// base, the frame and the store for each offset.
+fn add_batches_from(start: u64, records: &BTreeMap<u64, (u64, Frame, &[u8])>, found: &mut Found) -> u64 {
+    let mut gapless = (start..).take_while(|offset| records.contains_key(offset)).collect::<Vec<_>>();
+    while gapless.pop_if(|last| !records[last].1.ends_batch()).is_some() {}
+    for offset in &gapless {
+        let (base, frame, store) = &records[offset];
+        found.add(*base, frame, store);
+    }
+    start + gapless.len() as u64
 }
 
 /// A crash can leave a store without a known first offset, but only if none of its records is durable.
