@@ -122,6 +122,12 @@ impl Seed {
         Seed(if mutant::on(Mutant::ChecksumUnseeded) { 0 } else { hasher.finalize() })
     }
 
+    /// Returns the seed of the segment whose id differs from this segment's in the bits of `mask`.
+    pub(crate) fn with_flipped_id(self, mask: u32) -> Seed {
+        let difference = crc32fast::hash(&u64::from(mask).to_le_bytes()) ^ crc32fast::hash(&[0; 8]);
+        Seed(self.0 ^ difference)
+    }
+
     /// The seed as a number.
     pub const fn value(self) -> u32 {
         self.0

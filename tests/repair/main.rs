@@ -23,6 +23,7 @@ mod misnamed;
 mod mutants;
 mod offline_journal;
 mod only_a_snapshot;
+mod ordinals;
 mod random;
 mod refused;
 mod review;

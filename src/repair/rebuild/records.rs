@@ -9,6 +9,7 @@ use std::ops::Range;
 
 use super::join_fragments::Reassembler;
 use super::store::{Assembled, Back, assemble};
+use crate::format::frame::Seed;
 use crate::format::names;
 use crate::manifest::{OffsetRanges, State};
 use crate::recovery::Findings;
@@ -17,7 +18,7 @@ use crate::repair::files::places::{FileAt, Reach, store_at};
 use crate::repair::search::carve::FoundBase;
 use crate::repair::search::forks;
 use crate::repair::search::fragments::Fragments;
-use crate::repair::search::frames::{Block, Found, Pieces, Scanned, search};
+use crate::repair::search::frames::{Block, Found, Intact, Pieces, Scanned, search};
 use crate::repair::search::missing::{Lacking, lacking};
 use crate::repair::search::skipped::Skipped;
 use crate::repair::search::unlisted;
@@ -75,11 +76,7 @@ impl Restorer<'_> {
         if left.is_empty() && !self.is_rebuilt && !has_other_files && !has_other_stores {
             return restored;
         }
-        let segments = self.findings.segments.iter();
-        let scanned: Scanned<'_> = sort::into_map(
-            segments.filter_map(|it| Some((self.own(it.id)?, it.scan.as_ref()?.runs.as_slice()))),
-        );
-        let mut found = search(self.reach, &left, &scanned, self.state);
+        let mut found = search(self.reach, &left, &self.scanned(), self.state);
         for store in &mut left {
             let pieces = found.pieces.entry(store.id).or_default();
             found.forks.extend(self.remove_forks(store, pieces, &mut restored));
@@ -114,6 +111,13 @@ impl Restorer<'_> {
             other_logs: found.other_logs,
             ..restored
         }
+    }
+
+    fn scanned(&self) -> Scanned<'_> {
+        sort::into_map(self.findings.segments.iter().filter_map(|segment| {
+            let seed = Seed::of_segment(&self.state.uuid, segment.id);
+            Some((self.own(segment.id)?, Intact { seed, runs: &segment.scan.as_ref()?.runs }))
+        }))
     }
 
     /// Computes the offsets of the records in `found`. Omits records that `truncate_back` removed.

@@ -19,6 +19,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use super::candidates::skippable;
+use super::neighbours::Neighbours;
 use crate::format::frame::{self, HEADER_BYTES, Header, Kind, PayloadChecksum, Seed};
 use crate::format::scan::prefix::Prefixes;
 use crate::format::scan::window::{Ahead, Window};
@@ -144,11 +145,17 @@ impl Wanted {
 /// `range.start + 8 * n`.
 pub fn carve(source: &(impl Source + ?Sized), range: Range<u64>) -> Carved {
     let most_ordinals = LIKELY_ORDINALS.max(source.length() / HEADER_BYTES);
-    search(source, range, &Wanted::default(), frame::ALIGNMENT, most_ordinals)
+    let mut carved = search(source, range, &Wanted::default(), frame::ALIGNMENT, most_ordinals);
+    let neighbours = Neighbours::of(&carved);
+    carved.runs.retain(|found| !neighbours.claim(found));
+    carved
 }
 
 /// Like [`carve`], but tries every byte position. Finds the records in `wanted` even if no other
 /// frame is nearby. Hostile input can make this search eight times slower than [`carve`].
+///
+/// Unlike [`carve`], it also returns a lone frame that a damaged ordinal has made valid for another
+/// segment, because the frames that reveal this can lie outside `range`.
 pub fn carve_for(source: &(impl Source + ?Sized), range: Range<u64>, wanted: &Wanted) -> Carved {
     search(source, range, wanted, 1, LIKELY_ORDINALS + u64::from(wanted.highest_start))
 }

@@ -14,6 +14,7 @@ use std::path::Path;
 use super::carve::{self, Carved, FoundBase, Wanted};
 use super::fragments::{self, Gap};
 use super::missing::{Lacking, wanted};
+use super::neighbours::{Expected, Neighbours};
 use super::skipped::{Obstacle, Skipped, packing};
 use crate::disk::Disk;
 use crate::format::frame::Seed;
@@ -141,8 +142,15 @@ impl Found {
     }
 }
 
-/// Maps each scanned store file to its intact frames. The search skips these frames.
-pub(crate) type Scanned<'a> = BTreeMap<FileAt, &'a [Run]>;
+/// The intact frames of a store that has been scanned. The search skips these frames.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Intact<'a> {
+    pub(crate) seed: Seed,
+    pub(crate) runs: &'a [Run],
+}
+
+/// The scanned stores, by their files.
+pub(crate) type Scanned<'a> = BTreeMap<FileAt, Intact<'a>>;
 
 /// Searches for parts of the log's stores. A frame far from other parts of its store is found only
 /// if the store is in `lacking`.
@@ -156,9 +164,7 @@ pub(crate) fn search(reach: Reach<'_>, lacking: &[Lacking], scanned: &Scanned<'_
     reach.walk(|files| {
         for files in files.chunks(BATCH) {
             let results = each(reach.disk.background(), files.len(), |number| {
-                files
-                    .get(number)
-                    .map(|file| seeker.look(file, scanned.get(file).copied().unwrap_or_default()))
+                files.get(number).map(|file| seeker.look(file, scanned.get(file).copied()))
             });
             results.into_iter().flatten().for_each(|result| found.append(result));
         }
@@ -177,7 +183,7 @@ struct Seeker<'a> {
 
 impl Seeker<'_> {
     /// Searches one file, or reports why the file was skipped.
-    fn look(&self, file: &FileAt, intact: &[Run]) -> Found {
+    fn look(&self, file: &FileAt, intact: Option<Intact<'_>>) -> Found {
         let mut found = Found::default();
         let obstacle = match self.read(file, intact, &mut found) {
             Ok(obstacle) => obstacle,
@@ -189,7 +195,12 @@ impl Seeker<'_> {
 
     /// Adds the frames of one file to `found`. If the file is compressed or encoded, the returned
     /// `Obstacle` names its format.
-    fn read(&self, at: &FileAt, intact: &[Run], found: &mut Found) -> io::Result<Option<Obstacle>> {
+    fn read(
+        &self,
+        at: &FileAt,
+        intact: Option<Intact<'_>>,
+        found: &mut Found,
+    ) -> io::Result<Option<Obstacle>> {
         let file = self.reach.open(at)?;
         let source = FileSource { file: file.as_ref(), length: file.length()? };
         if at.conversion.is_none()
@@ -197,20 +208,21 @@ impl Seeker<'_> {
         {
             // Try to undo the conversion. Ignore errors, because the search of the raw bytes can
             // still succeed.
-            let _ = self.read(&at.original(conversion), &[], found);
+            let _ = self.read(&at.original(conversion), None, found);
         }
         // Maps each segment id to an epoch. The epoch comes from the last base sector that the
         // search found for that segment.
         let mut epochs = BTreeMap::new();
         let whole = Gap { file: at.clone(), bytes: 0..source.length, first: None, next: None };
-        for mut gap in between(whole, intact.iter()) {
+        for mut gap in between(whole, intact.iter().flat_map(|intact| intact.runs)) {
             while !gap.bytes.is_empty() {
                 let mut carved = carve::carve_for(&source, gap.bytes.clone(), &self.wanted);
                 sort::by_key(&mut carved.runs, |found| found.run.positions.start);
                 // `carve_for` stops after `MOST_FOUND` results, so continue where it stopped.
                 let end = carved.stopped_at.filter(|end| *end > gap.bytes.start).unwrap_or(gap.bytes.end);
                 let searched = Gap { bytes: gap.bytes.start..end, ..gap.clone() };
-                found.append(self.results(searched, &carved, &mut epochs));
+                let neighbours = neighbours_in(&gap, intact, &carved);
+                found.append(self.results(searched, &carved, &neighbours, &mut epochs));
                 gap.bytes.start = end;
             }
         }
@@ -224,12 +236,20 @@ impl Seeker<'_> {
         self.ids.get(&seed.value()).copied().or_else(|| seed.segment_id(uuid).filter(is_possible))
     }
 
-    fn results(&self, searched: Gap, carved: &Carved, epochs: &mut BTreeMap<u64, u64>) -> Found {
+    fn results(
+        &self,
+        searched: Gap,
+        carved: &Carved,
+        neighbours: &Neighbours,
+        epochs: &mut BTreeMap<u64, u64>,
+    ) -> Found {
         let (file, mut all) = (searched.file.clone(), Found::default());
         let own = |base: &FoundBase| FoundBase { epoch: epoch_in(&self.state.uuid, base.epoch), ..*base };
         let bases = carved.bases.iter().filter_map(|base| Some((self.id(base.seed)?, own(base))));
         let mut ahead = bases.clone().peekable();
-        for found in carved.runs.iter().filter(|found| !found.run.ordinals.is_empty()) {
+        for found in
+            carved.runs.iter().filter(|found| !found.run.ordinals.is_empty() && !neighbours.claim(found))
+        {
             while let Some((id, base)) = ahead.next_if(|(_, base)| base.position < found.run.positions.start)
             {
                 epochs.insert(id, base.epoch);
@@ -262,6 +282,19 @@ impl Seeker<'_> {
         all.gaps = gaps.filter(|gap| !is_head(gap)).flat_map(Gap::edges).collect();
         all
     }
+}
+
+/// Returns the records that are expected in `gap`, by the frames in it and by the `intact` ones around it.
+fn neighbours_in(gap: &Gap, intact: Option<Intact<'_>>, carved: &Carved) -> Neighbours {
+    let mut neighbours = Neighbours::of(carved);
+    let Some(Intact { seed, .. }) = intact else { return neighbours };
+    if let Some(ordinal) = gap.first {
+        neighbours.expect_from(gap.bytes.start, Expected { seed, ordinal });
+    }
+    if let Some(ordinal) = gap.next.and_then(|next| next.checked_sub(1)) {
+        neighbours.expect_until(gap.bytes.end, Expected { seed, ordinal });
+    }
+    neighbours
 }
 
 /// Subtracts the byte ranges of `runs` from the gap `rest`. Returns the remaining gaps. The runs

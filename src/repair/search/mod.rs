@@ -8,6 +8,7 @@ pub(super) mod frames;
 pub(crate) mod identify;
 pub(super) mod misplaced;
 pub(super) mod missing;
+mod neighbours;
 pub(super) mod renamed;
 pub(super) mod skipped;
 pub(super) mod snapshots;
