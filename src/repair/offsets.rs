@@ -61,6 +61,10 @@ pub(super) fn infer(segments: &mut [SegmentFindings], rules: Rules) -> (Vec<Infe
     let mut inferred = Vec::new();
     let count = segments.len();
     for number in 0..count {
+        if let Some(found) = confirmed(segments, number, rules) {
+            set_base(segments, number, Some(found.base));
+            inferred.push(found);
+        }
         for (number, found) in (number + 1..).zip(between(segments, number, rules).unwrap_or_default()) {
             set_base(segments, number, Some(found.base));
             inferred.push(found);
@@ -86,6 +90,15 @@ fn set_base(segments: &mut [SegmentFindings], number: usize, base: Option<u64>) 
     if let Some(segment) = segments.get_mut(number) {
         segment.base = base;
     }
+}
+
+/// Returns a first offset that the MANIFEST gives, but that was in doubt, if the segment's records lead
+/// from there exactly to the next segment.
+fn confirmed(segments: &[SegmentFindings], number: usize, rules: Rules) -> Option<Inferred> {
+    let [segment, next] = rules.pair(segments, number)?;
+    let base = segment.state.base.filter(|_| segment.base.is_none())?;
+    let end = base.checked_add(gapless_count(segment)?)?;
+    (next.base == Some(end)).then_some(Inferred { segment: segment.id, base, from: next.id })
 }
 
 /// Adds up record counts to find the first offsets of the segments that follow `segments[first]`.

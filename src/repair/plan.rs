@@ -420,6 +420,9 @@ impl Planner<'_> {
                 && !self.survey.mends.iter().any(|mend| mend.id == *id);
             let why =
                 why.or(stays_misnamed.then_some("its store is misnamed, and its first offset is unknown"));
+            // The recovery seals such a store without its records, if a later one has durable records.
+            let is_unplaced = self.findings.assessment.iter().any(|found| found.unplaced.contains(id));
+            let why = why.or((is_unplaced && state.seal.is_some()).then_some("its first offset is unknown"));
             gone.extend(why.map(|why| (*id, why)));
         }
         for (id, _) in &gone {

@@ -11,8 +11,11 @@ use stonelog::internals::manifest::{self, Reading};
 use stonelog::internals::recovery::verdict::Verdict;
 use stonelog::internals::recovery::{Depth, inspect};
 use stonelog::internals::salvage::{Salvage, Wishes};
+use stonelog::repair::Basis;
 use stonelog::{AutoRepair, DamagePolicy, Error, Log};
 use testkit::common::{DIRECTORY, append, content, killed, open, options, path, take_apart};
+
+use crate::mended::{check, repair};
 
 /// A crashed log whose newest store was begun after a truncation.
 struct Crashed {
@@ -174,5 +177,30 @@ fn the_base_sector_wins_over_a_manifest_that_lacks_its_epoch() {
                 assert!(records.ends_with(&Vec::from_iter(crashed.appended.clone())), "{story}: {records:?}");
             }
         }
+    }
+}
+
+/// The store's first offset is in doubt, but a later store proves that its records were durable.
+#[test]
+fn a_store_between_known_offsets_is_restored_or_listed_as_lost() {
+    for has_gap in [false, true] {
+        let disk = SimDisk::new(5);
+        let log = options(&disk).segment_bytes(8192).open(DIRECTORY).unwrap();
+        append(&log, 100);
+        let disk = killed(&disk);
+        let first = take_apart(&disk).stores.remove(0);
+        // The last edit seals the first store.
+        disk.flip_bit(path("MANIFEST"), end_of_edits(&disk) - 20, 0).unwrap();
+        disk.zero(path(&first.name), 0..1024).unwrap();
+        if has_gap {
+            disk.zero(path(&first.name), 2048..2560).unwrap();
+        }
+
+        let name = format!("with a gap: {has_gap}");
+        let plan = repair(&disk, Basis::Manifest, Some(100)).unwrap();
+        let records = check(&disk, &plan, &name);
+        let first_kept = if has_gap { first.seal.unwrap() } else { 0 };
+        assert!(records.keys().copied().eq(first_kept..100), "{name}: {:?}", records.keys());
+        assert!((0..first_kept).all(|offset| plan.to_accept().iter().any(|lost| lost.contains(&offset))));
     }
 }

@@ -108,6 +108,10 @@ fn strike(world: &World, disk: &SimDisk, dice: &mut Dice) -> Blow {
     let start = dice.roll(reach);
     let most = 1 << dice.roll(13);
     let end = (start + 1 + dice.roll(most)).min(length);
+    if search::chosen_seed().is_some() && search::time_limit().is_none() {
+        let frame = store.frames.iter().find(|frame| frame.padded_end > start);
+        eprintln!("{blow:?} at {start}..{end} of {name}, in {frame:?}");
+    }
     match blow {
         Blow::Flip => disk.flip_bit(&name, start, dice.roll(8) as u8).unwrap(),
         Blow::Zero => disk.zero(&name, start..end).unwrap(),
@@ -313,7 +317,13 @@ fn one(seed: u64) -> &'static str {
 #[test]
 fn random_damage_is_repaired_without_losing_what_is_intact() {
     let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
-    search::seeds(0..300, |seed| *counts.entry(one(seed)).or_default() += 1);
+    let regressions = [
+        // The MANIFEST's last edit is torn, and the first store has lost its base sector.
+        206_016_877_256_367,
+        // A bit of a length flips, and the store is cut inside the next frame.
+        189_169_277_003_775,
+    ];
+    search::seeds((0..300).chain(regressions), |seed| *counts.entry(one(seed)).or_default() += 1);
     if search::has_fixed_seeds() {
         assert!(counts["without loss"] > 50 && counts["with loss"] > 50, "{counts:?}");
     }

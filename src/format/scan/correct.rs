@@ -74,7 +74,11 @@ pub(crate) fn corrected(
         let flip = Flip { byte: u64::from(4 + bit / 8), mask: 1 << (bit % 8) };
         let Some(header) = flipped(&bytes, flip) else { continue };
         let after = at.saturating_add(header.frame_bytes());
-        let follows = || window.header(after).is_ok_and(|next| Some(next.ordinal) == ordinal.checked_add(1));
+        // The next header counts even if the file ends inside its frame.
+        let follows = || {
+            let next = window.header_bytes(after).and_then(|bytes| frame::decode_header(&bytes));
+            next.is_some_and(|next| Some(next.ordinal) == ordinal.checked_add(1))
+        };
         if end.map_or_else(follows, |end| end == after)
             && let Some(bytes) = with(&bytes, flip)
             && let Some(payload) = payload(&mut window, at, u64::from(header.length))
