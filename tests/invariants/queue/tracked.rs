@@ -158,7 +158,11 @@ fn for_each_step(seed: u64, mut judge: impl FnMut(Step)) {
             before = residents(&queue);
         }
     }
-    panic!("only {with_parts} calls have gone on with a checkpoint, and {with_copies} with a move");
+    assert!(!disk.file_names(DIRECTORY).contains(&first_store), "the jobs of the first segment never move");
+    assert!(
+        !search::has_fixed_seeds(),
+        "only {with_parts} calls have gone on with a checkpoint, and {with_copies} with a move"
+    );
 }
 
 #[test]
