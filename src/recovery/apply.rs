@@ -123,34 +123,55 @@ fn shorten(disk: &dyn Disk, directory: &Path, shortened: &Shortened) -> Result<(
     }
 }
 
-/// Frees space on a full disk, before the plan is applied. Removes spare and dropped stores. Also
+/// Frees space on a full disk, before the plan is applied. Removes spare and unlisted stores. Also
 /// truncates any unfinished copy left by an interrupted recovery. The truncation removes the copy's
 /// frames. The base sector stays, because it proves which records were durable.
 ///
 /// # Errors
 /// Returns an error if a file cannot be read or written.
 pub(crate) fn make_room(disk: &Arc<dyn Disk>, directory: &Path, plan: &mut Plan, old: &State) -> Result<()> {
-    for id in &plan.leftover_copies {
-        let path = directory.join(names::store(*id));
-        disk::retry_interrupted(|| disk.open(&path, OpenMode::ReadWrite)?.set_length(FIRST_FRAME))
-            .map_err(|error| Error::io("cutting", &path, Some(FIRST_FRAME), error))?;
-    }
-    // A crash may have come after the MANIFEST dropped these stores, for example in this function.
-    let is_dropped = |id: &u64| *id <= old.last_id && !old.segments.contains_key(id);
-    let dropped = plan.remove.iter().filter_map(|name| names::id_of_store(name)).filter(is_dropped);
-    plan.unused.extend(dropped.filter(|_| !mutant::on(Mutant::DroppedStoresKept)));
-    if plan.unused.is_empty() {
+    cut_to_first_frame(disk.as_ref(), directory, &plan.leftover_copies)?;
+    let spares = std::mem::take(&mut plan.unused);
+    // A crash may have come after the MANIFEST dropped a store, for example in this function, or before it
+    // listed a new one.
+    let is_unlisted = |id: &u64| !old.segments.contains_key(id) && !plan.leftover_copies.contains(id);
+    let unlisted = plan.remove.iter().filter_map(|name| names::id_of_store(name)).filter(is_unlisted);
+    let mut needless = spares.clone();
+    needless.extend(unlisted.filter(|_| !mutant::on(Mutant::DroppedStoresKept)));
+    if needless.is_empty() {
         return Ok(());
     }
     let mut state = State { closed: None, ..old.clone() };
-    state.segments.retain(|id, _| !plan.unused.contains(id));
-    ManifestFile::create(disk.clone(), directory, state, plan.generation)
-        .map_err(|failure| failure.into_error())?;
+    state.segments.retain(|id, _| !spares.contains(id));
+    let create = || {
+        ManifestFile::create(disk.clone(), directory, state.clone(), plan.generation)
+            .map_err(Failure::into_error)
+    };
+    match create() {
+        // A power cut can take back the reservation for this MANIFEST.
+        Err(error) if error.is_no_space() && !spares.is_empty() => {
+            cut_to_first_frame(disk.as_ref(), directory, &spares)?;
+            create()?
+        }
+        created => created?,
+    };
     plan.generation = plan.generation.saturating_add(1);
-    for id in std::mem::take(&mut plan.unused) {
+    for id in needless {
         remove_if_present(disk.as_ref(), &directory.join(names::store(id)))?;
     }
     disk::sync_dir(disk.as_ref(), directory).map_err(|error| Error::failed_sync(directory, error))
+}
+
+fn cut_to_first_frame(disk: &dyn Disk, directory: &Path, ids: &[u64]) -> Result<()> {
+    for id in ids {
+        let path = directory.join(names::store(*id));
+        let failed = |error| Error::io("cutting", &path, Some(FIRST_FRAME), error);
+        let file = disk::retry_interrupted(|| disk.open(&path, OpenMode::ReadWrite)).map_err(failed)?;
+        disk::retry_interrupted(|| file.set_length(FIRST_FRAME)).map_err(failed)?;
+        // Otherwise, a power cut could take back the space that the next steps use.
+        disk::sync_file(disk, file.as_ref()).map_err(|error| Error::failed_sync(&path, error))?;
+    }
+    Ok(())
 }
 
 /// Copies records from the stores in `directory` into a new store in `target`. Syncs the new store

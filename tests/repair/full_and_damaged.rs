@@ -154,6 +154,16 @@ fn judge(seen: &Seen, expected: &Seen, story: &str) {
     assert!(silent.is_empty(), "{story}: nothing reports the loss of {silent:?}");
 }
 
+/// A crash while a cut store grows in place hides where it was cut. So the record that the cut has hit can
+/// stay damaged, as the section "An automatic repair" of RECOVERY.md says. Reading it must report that.
+fn excuse_cut_record(expected: &mut Seen, after_crash: &Seen) {
+    let damaged: Vec<u64> = expected.intact.intersection(&after_crash.reported).copied().collect();
+    if let [offset] = damaged[..] {
+        expected.intact.remove(&offset);
+        expected.reported.insert(offset);
+    }
+}
+
 /// Commits the consumer, frees the space, and appends. Returns the next offset.
 fn go_on(log: &Log, story: &str) -> u64 {
     let (consumer, end) = (log.consumer(CONSUMER).unwrap(), log.offsets().end);
@@ -209,14 +219,18 @@ fn live(seed: u64, mut dice: Dice) {
         let used = disk.used_bytes();
         disk = end_of_run(&disk, end, seed);
         let free = used.saturating_sub(disk.used_bytes());
-        story += &format!("; end {end}, {}", damage(&disk, &mut dice));
+        let how = damage(&disk, &mut dice);
+        story += &format!("; end {end}, {how}");
         disk.set_capacity(Some(disk.used_bytes() + free));
-        let expected = with_room(program, &disk, durable.clone(), &story);
+        let mut expected = with_room(program, &disk, durable.clone(), &story);
         for _ in 0..dice.roll(3) {
             let (step, kind) = (1 + dice.roll(120), dice.roll(4));
             if let Some(crashed) = crash_opening(program, &disk, step) {
                 story += &format!(", crash {kind} at {step}");
                 disk = end_of_run(&crashed, kind, step);
+                if how.contains(" cut at ") {
+                    excuse_cut_record(&mut expected, &with_room(program, &disk, durable.clone(), &story));
+                }
             }
         }
         log = program.open(&disk, &story);
@@ -236,6 +250,43 @@ fn live(seed: u64, mut dice: Dice) {
 #[test]
 fn a_full_and_damaged_log_starts_and_goes_on() {
     search::seeds(0..30, |seed| live(seed, Dice::new(seed)));
+}
+
+#[test]
+fn a_full_log_starts_although_its_reserve_is_in_the_wrong_files() {
+    // The MANIFEST loses the edit that lists the spare store.
+    live(177_617_610_757_221, Dice::new(177_617_610_757_221));
+    // A power cut takes back the reservation for the next MANIFEST.
+    live(227_446_599_718_705, Dice::new(227_446_599_718_705));
+}
+
+/// Neither a resumed repair nor the log that opens after it may rely on a rename that is not durable.
+#[test]
+fn the_report_of_a_repair_survives_two_kills_and_a_power_cut() {
+    let program =
+        Program { segment_bytes: 1 << 20, durability: Durability::Always, policy: DamagePolicy::Refuse };
+    let disk = SimDisk::new(1);
+    let log = program.open(&disk, "new");
+    (0..9).for_each(|offset| _ = log.append(record(offset)).unwrap());
+    let disk = killed(&disk);
+    disk.zero(used_stores(&disk).remove(0).0, BLOCK..2 * BLOCK).unwrap();
+    let expected = with_room(program, &disk, 0..9, "without a crash");
+    assert!(!expected.reported.is_empty());
+
+    let has_file = |disk: &SimDisk, name: &str| disk.read_file(path(name)).is_some();
+    let kills = |disk: &SimDisk| -> Vec<SimDisk> {
+        (1..).map_while(|step| crash_opening(program, disk, step)).map(|crashed| killed(&crashed)).collect()
+    };
+    let begun = kills(&disk).into_iter().find(|disk| has_file(disk, "repair/1/journal")).unwrap();
+    for (step, disk) in kills(&begun).into_iter().enumerate() {
+        let story = format!("second kill at step {step}");
+        let at_once = with_room(program, &after(&disk, Loss::LoseAll), 0..9, &story);
+        assert_eq!(at_once, expected, "{story}");
+        let _running = program.open(&disk, &story);
+        let cut = after(&disk, Loss::LoseAll);
+        assert!(has_file(&cut, "repair/1/undo"), "{story}: the power cut has taken back the repair's end");
+        assert_eq!(with_room(program, &cut, 0..9, &story), expected, "{story}");
+    }
 }
 
 /// In this life, the third repair finds a truncated store among the files of the first one.

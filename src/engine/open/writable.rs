@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use super::parts::{Opened, check_first_offset, enter, place, sealed_view};
 use super::read_only::as_inspected;
-use crate::disk::{Disk, OpenMode, random_uuid};
+use crate::disk::{self, Disk, OpenMode, random_uuid};
 use crate::engine::core::Parts;
 use crate::engine::shared::view::View;
 use crate::engine::tail::{Active, Gate, Sizes, Tail};
@@ -44,6 +44,7 @@ pub(crate) fn open(options: &Options, directory: &Path, source: &dyn PartSource)
     if !mutant::on(Mutant::RepairOpenUnrefused) {
         refuse_unfinished(disk, directory)?;
     }
+    sync_newest_repair(disk, directory)?;
     // The plan comes from a view, so that a log which is refused stays unchanged.
     let redo = Redo::find(outside, disk, directory, source)?;
     let view = Arc::new(redo.view(options.disk.clone(), directory));
@@ -73,6 +74,18 @@ pub(crate) fn open(options: &Options, directory: &Path, source: &dyn PartSource)
     };
     tracing::info!(directory = %directory.display(), %recovery, "opened");
     Ok(Opened { parts, recovery, lock: Some(held), needs_refresh: false, replayed })
+}
+
+/// After a kill, the end of a repair may not be durable. A power cut would then resume that repair on a log
+/// that has changed since.
+fn sync_newest_repair(disk: &dyn Disk, directory: &Path) -> Result<()> {
+    let Some(number) = recovery::unfinished::numbers(disk, directory)?.pop() else { return Ok(()) };
+    let place = recovery::unfinished::place_of(directory, number);
+    match disk::sync_dir(disk, &place) {
+        // Another user, such as root, may have made the repair.
+        Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => Ok(()),
+        synced => synced.map_err(|error| Error::failed_sync(&place, error)),
+    }
 }
 
 /// Whether `directory` has no trace of a log. Call this before taking the lock, which writes a file.

@@ -262,6 +262,8 @@ impl Session {
         match self.pending()? {
             Some(Pending::Repair { number }) => {
                 let journal = self.read_journal(number, JOURNAL)?;
+                // After a kill, the journal may not be durable yet, and no file may move before it is.
+                sync_dir(self.disk.as_ref(), &place_of(&self.directory, number))?;
                 self.finish_or_take_back(number, &journal)
             }
             Some(pending @ Pending::Undo { .. }) => Err(pending.error(&self.directory)),
