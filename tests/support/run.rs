@@ -5,6 +5,7 @@ mod process;
 mod second_process;
 mod steps;
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -554,7 +555,21 @@ impl Running<'_> {
         }
         self.tickets.retain(|ticket| ticket.offsets().end <= offsets.end);
         model.reset_under_way = None;
-        model.check_values(&self.log, true, 0..=model.values_under_way.len()).map(drop)
+        model.check_values(&self.log, true, 0..=model.values_under_way.len())?;
+        if self.has_discarded_values(model) {
+            model.adopt_values(&self.log);
+        }
+        Ok(())
+    }
+
+    /// A failed write undoes the lazy values that it has taken along. The next `sync` reports that.
+    fn has_discarded_values(&self, model: &Model) -> bool {
+        let latest: BTreeMap<_, _> =
+            model.values_under_way.iter().map(|put| (&put.key, &put.value)).collect();
+        latest.into_iter().any(|(key, value)| {
+            let probe = self.log.change(Change::values().only_if(key, Some(value)).lazy());
+            matches!(probe, Err(Error::UnexpectedValue { .. }))
+        })
     }
 
     /// The follower must return durable records in order, or report which records were removed.

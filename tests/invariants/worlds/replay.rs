@@ -43,6 +43,10 @@ fn previously_failing_worlds_pass() {
          append:1500,heal,meta:1:233,batch:4:89,front:0,reopen crash=",
         // A power cut tore the first MANIFEST, which then looked like another program's file.
         "seed=586 durability=manual segment=4096 journal sector=1 unwritten=stale ops= crash=19m:seeded:4",
+        // A reset fails, and undoes the lazy value that it has taken along.
+        "seed=13786 durability=always segment=4096 journal sector=4096 in-order no-fallocate unwritten=stale \
+         ops=install,sync,snapshot:3:0,front:1,batch:5:190,append:57,fill:15,append:278,meta:2:249,submit:114,\
+         lazy:1:198,batch:2:390,batch:4:135,heal,heal,fault:busy:1,reset:0,submit:152,meta:0:146 crash=",
     ];
     for text in failed {
         let world: World = text.parse().unwrap();
