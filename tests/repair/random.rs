@@ -121,7 +121,7 @@ fn strike(world: &World, disk: &SimDisk, dice: &mut Dice) -> Blow {
         }
         Blow::Copy => {
             let (start, end) = (start / 8 * 8, end / 8 * 8);
-            let from = dice.roll(length - (end - start)) / 8 * 8;
+            let from = dice.roll((length - (end - start)).max(1)) / 8 * 8;
             let piece = bytes[from as usize..(from + end - start) as usize].to_vec();
             disk.overwrite(&name, start, piece).unwrap();
         }
