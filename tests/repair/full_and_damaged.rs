@@ -98,7 +98,8 @@ fn damage(disk: &SimDisk, dice: &mut Dice) -> String {
     let (how, done) = match dice.roll(7) {
         0 => ("removed", disk.remove_file(&file)),
         1 => ("flipped", disk.flip_bit(&file, position, 2)),
-        2 => ("unreadable", disk.set_unreadable(&file, block)),
+        // A sector fails as a whole, also where the file does not reach its end yet.
+        2 => ("unreadable", disk.set_unreadable(&file, block.start..block.end.next_multiple_of(512))),
         3 => ("cut", disk.truncate(&file, position)),
         _ => ("zeroed", disk.zero(&file, block)),
     };
