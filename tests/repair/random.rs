@@ -201,8 +201,9 @@ fn hit(world: &World, disk: &SimDisk, has_manifest: bool, is_end_known: bool) ->
             let bits = |now: &[u8], before: &[u8]| {
                 now.iter().zip(before).map(|(now, before)| (now ^ before).count_ones()).sum::<u32>()
             };
-            let frames = files.iter().filter_map(|now| now.get(range.clone()));
-            let best = frames.min_by_key(|now| bits(now, &before[range.clone()]));
+            let long_enough = files.iter().filter(|now| now.len() >= range.end);
+            let best_file = long_enough.min_by_key(|now| bits(&now[range.clone()], &before[range.clone()]));
+            let best = best_file.map(|now| &now[range.clone()]);
             let damage = best.map_or(u32::MAX, |now| bits(now, &before[range.clone()]));
             // The next header must confirm a corrected length, and the next checksum an ordinal.
             let header = range.start..range.start + HEADER_BYTES as usize;
@@ -214,6 +215,10 @@ fn hit(world: &World, disk: &SimDisk, has_manifest: bool, is_end_known: bool) ->
                 is_start_known = false;
             } else if damage == 0 {
                 last_intact = last_intact.max(frame.offset);
+                // A frame without its padding is not valid. Only the MANIFEST says that it was there.
+                let padded = range.start..frame.padded_end as usize;
+                let has_padding = best_file.is_some_and(|now| now.get(padded).is_some());
+                hit.unsure.extend(frame.offset.filter(|_| !has_padding && !has_manifest));
                 is_start_known = true;
             } else {
                 flipped.extend(frame.offset);
