@@ -165,6 +165,17 @@ fn excuse_cut_record(expected: &mut Seen, after_crash: &Seen) {
     }
 }
 
+/// If a correction in place has mended all proven records before a crash, the rest looks like a torn write.
+/// The recovery reports that instead of the repair, as the same section says.
+fn excuse_torn_end(expected: &mut Seen, after_crash: &SimDisk) {
+    let disk = after_crash.fork();
+    disk.set_capacity(None);
+    let Ok(log) = options(&disk).open(DIRECTORY) else { return };
+    if !log.recovery().cut.is_empty() {
+        expected.reported.retain(|offset| *offset < log.recovery().next_offset);
+    }
+}
+
 /// Commits the consumer, frees the space, and appends. Returns the next offset.
 fn go_on(log: &Log, story: &str) -> u64 {
     let (consumer, end) = (log.consumer(CONSUMER).unwrap(), log.offsets().end);
@@ -232,6 +243,7 @@ fn live(seed: u64, mut dice: Dice) {
                 if how.contains(" cut at ") {
                     excuse_cut_record(&mut expected, &with_room(program, &disk, durable.clone(), &story));
                 }
+                excuse_torn_end(&mut expected, &disk);
             }
         }
         log = program.open(&disk, &story);
