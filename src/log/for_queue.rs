@@ -60,6 +60,11 @@ impl<'a> Engine<'a> {
         self.core.reads.has_unproven_records()
     }
 
+    /// Makes a read-only log show those records too, as far as their batches are complete.
+    pub(crate) fn show_written_records(self) -> Result<()> {
+        self.core.reads.show_written_records()
+    }
+
     pub(crate) fn is_poisoned(self) -> bool {
         matches!(self.core.check_over(), Err(Error::Poisoned { .. }))
     }

@@ -186,6 +186,13 @@ impl Files {
         self.growing.last().is_some_and(|last| last.end() > self.durable_end())
     }
 
+    /// Counts each complete batch as durable, as crash recovery would.
+    pub(crate) fn trust_written_records(&mut self) {
+        for growing in &mut self.growing {
+            growing.durable_end = growing.durable_end.max(growing.written_end().0);
+        }
+    }
+
     /// The unsealed segments that have records, in order.
     pub(crate) fn growing(&self) -> &[Growing] {
         &self.growing

@@ -1,9 +1,9 @@
 //! Updates a read-only log after another process has changed its files.
 //!
 //! The module `other_process` reads the files. Invariants: a record
-//! is visible only after the files prove that it is durable. After a truncation, new records can
-//! reuse the offsets of removed records. A reader from before the truncation never returns these
-//! new records. It returns an error instead.
+//! is visible only after the files prove that it is durable, unless the caller has its own proof. After
+//! a truncation, new records can reuse the offsets of removed records. A reader from before the
+//! truncation never returns these new records. It returns an error instead.
 
 use std::sync::Arc;
 
@@ -60,6 +60,19 @@ impl Reads {
     pub(crate) fn has_unproven_records(&self) -> bool {
         let files = self.files();
         files.as_deref().and_then(Option::as_ref).is_some_and(Files::has_unproven_records)
+    }
+
+    /// Like `refresh`, but also shows the complete batches that no frame proves durable. The caller must
+    /// have another reason to believe that they are.
+    pub(crate) fn show_written_records(&self) -> Result<()> {
+        self.refresh()?;
+        let mut wakes = self.shared.wakes();
+        let mut files = self.files();
+        let Some(files) = files.as_deref_mut().and_then(Option::as_mut) else { return Ok(()) };
+        files.trust_written_records();
+        files.prove(files.durable_end())?;
+        self.publish(files, true, &mut wakes);
+        Ok(())
     }
 
     /// Like `refresh`, for a caller that waits for new records. Such a caller would wait for ever

@@ -48,6 +48,24 @@ pub(crate) fn replay(log: &Log) -> Result<Replayed> {
 
 /// Like [`replay`], for a caller who has read all records, and has found those in `damaged` unreadable.
 pub(crate) fn replay_without(log: &Log, damaged: &OffsetRanges) -> Result<Replayed> {
+    let engine = log.engine()?;
+    let replayed = replay_visible(log, damaged)?;
+    let hides_records = log.recovery().valid_end > log.offsets().end || engine.has_unproven_records();
+    if replayed.missing.is_none() || !hides_records {
+        return Ok(replayed);
+    }
+    // After a power cut, or while a write replaces its mark, a reader lacks the proof of the last commit. That
+    // commit can have the copies of deleted jobs. It is durable then, because a queue syncs before it deletes.
+    drop(replayed);
+    let offset = log.offsets().start;
+    engine.show_written_records()?;
+    if engine.lacks_a_store() {
+        return Err(Error::OutOfRange { offset, offsets: log.offsets() });
+    }
+    replay_visible(log, damaged)
+}
+
+fn replay_visible(log: &Log, damaged: &OffsetRanges) -> Result<Replayed> {
     // Another process can move jobs, and delete their segment, after the replay has ended.
     let front = log.offsets().start;
     let mut replayed = from_last_listing(log)?;
@@ -67,18 +85,13 @@ pub(crate) fn replay_without(log: &Log, damaged: &OffsetRanges) -> Result<Replay
         None if gaps.lost.is_empty() => Gap::BeforeStart,
         None => Gap::GivenUp,
     };
-    // After a power cut, or while a write replaces its mark, a reader may not see the last commit. That
-    // commit can have the copies of deleted jobs.
-    let sees_all = log.recovery().valid_end <= log.offsets().end && !log.engine()?.has_unproven_records();
     let mut absent = gaps.damaged;
     gaps.lost.iter().for_each(|offsets| absent.insert(offsets));
-    if sees_all {
-        absent.insert(0..front);
-    }
+    absent.insert(0..front);
     let ids = missing::ids_within(log, &replayed.state, &absent)?;
     let missing = replayed.count_losses(gap, &ids);
     let is_news = missing.jobs > 0 || replayed.is_uncertain;
-    replayed.missing = Some(missing).filter(|_| is_news && (sees_all || gap != Gap::BeforeStart));
+    replayed.missing = Some(missing).filter(|_| is_news);
     Ok(replayed)
 }
 

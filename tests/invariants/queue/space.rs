@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use stonelog::disk::sim::{Loss, SimDisk};
 use stonelog::disk::{Background, Disk, wrap};
+use stonelog::internals::OutsideJobs;
 use stonelog::{Error, PushOptions, Queue, QueueOptions, WhenFull};
 use testkit::common::{after, files, killed, path, stores};
 use testkit::dice::Dice;
@@ -72,7 +73,10 @@ fn a_power_cut_during_a_move_loses_no_job() {
         disk.record_moments(true);
         take(&queue).ack().unwrap();
         for moment in disk.take_moments() {
-            assert_eq!(failed_ids(&open(&after(&moment.disk, Loss::LoseAll))).first(), Some(&0));
+            let cut = after(&moment.disk, Loss::LoseAll);
+            let mut listed = OutsideJobs::new(Arc::new(cut.fork()), DIRECTORY.as_ref(), None);
+            assert_eq!(listed.next().map(|job| job.unwrap().id), Some(0), "the list omits the moved job");
+            assert_eq!(failed_ids(&open(&cut)).first(), Some(&0));
         }
         disk.record_moments(false);
     }

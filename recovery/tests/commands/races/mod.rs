@@ -37,6 +37,8 @@ fn readers_miss_nothing_beside_a_writer() {
         151_793_812_742_544,
         // A writer opens a closed log during the second pass of `check`, and replaces its last store.
         114_797_337_980_339,
+        // `queue list` sees the deletion of a moved job, but no proof of its copy.
+        248_884_775_492_770,
     ];
     let fixed = (0..writers::WRITERS).chain(regressions);
     search::seeds(fixed, |seed| {
