@@ -245,7 +245,8 @@ impl Plan {
             Oldest::Stays if full.has_backlog => sum([self.lives(), self.layout.bytes / 4]),
             Oldest::Stays => self.layout.bytes / 32,
         };
-        let waste = self.waste().min(full.useless_bytes);
+        // The estimate allows a time for each job, which the jobs of a batch do not have.
+        let waste = self.waste().max(full.unfreed_bytes).min(full.useless_bytes);
         match full.front {
             Front::FewJobs if waste >= self.segment_bytes / 4 => Remedy::Move,
             Front::FewJobs | Front::ManyJobs if waste >= least_waste.max(self.step_bytes()) => Remedy::Move,
@@ -278,6 +279,8 @@ pub(super) struct Full {
     pub(super) useless_bytes: u64,
     /// What this push has dropped since a segment was last deleted.
     pub(super) dropped_bytes: u64,
+    /// What this push has dropped behind the first segment, so that only a move can free it.
+    pub(super) unfreed_bytes: u64,
 }
 
 /// The first segment.
@@ -423,8 +426,15 @@ mod tests {
             (300_000, Front::Stays, Oldest::Stays, false, Remedy::Wait),
         ] {
             let plan = plan(MIB, 400, 1000, waste);
-            let full =
-                Full { max_bytes: MIB, front, oldest, has_backlog, useless_bytes: waste, dropped_bytes: 0 };
+            let full = Full {
+                max_bytes: MIB,
+                front,
+                oldest,
+                has_backlog,
+                useless_bytes: waste,
+                dropped_bytes: 0,
+                unfreed_bytes: 0,
+            };
             assert_eq!(plan.remedy(full), expected, "{full:?}");
             assert_ne!(plan.remedy(Full { useless_bytes: 0, ..full }), Remedy::Move, "a pass repeats");
         }

@@ -46,6 +46,8 @@ struct Effort {
     move_before: u64,
     /// Since a segment was last deleted.
     dropped_bytes: u64,
+    /// See [`Full::unfreed_bytes`].
+    unfreed_bytes: u64,
     /// What the drops have added to the reserve for tiny jobs. Large jobs pay for the ends of tiny ones, so
     /// dropping one frees little. Later pushes make room for this, or one push would drop all large jobs.
     deferred_bytes: u64,
@@ -55,7 +57,14 @@ struct Effort {
 
 impl Effort {
     fn new(move_before: u64, may_drop: bool) -> Effort {
-        Effort { move_before, dropped_bytes: 0, deferred_bytes: 0, has_trimmed: false, may_drop }
+        Effort {
+            move_before,
+            dropped_bytes: 0,
+            unfreed_bytes: 0,
+            deferred_bytes: 0,
+            has_trimmed: false,
+            may_drop,
+        }
     }
 }
 
@@ -215,9 +224,10 @@ impl Pushing<'_> {
             self.ledger.reserve.trim(self.ledger.contents())?;
             return Ok(true);
         }
-        match self.ledger.plan().remedy(self.describe(shortage, effort)) {
+        let full = self.describe(shortage, effort);
+        match self.ledger.plan().remedy(full) {
             Remedy::Move => self.move_for_push(effort)?,
-            Remedy::Drop => self.drop_for_push(effort)?,
+            Remedy::Drop => self.drop_for_push(full.oldest, effort)?,
             Remedy::Wait => return Ok(false),
         }
         Ok(true)
@@ -244,6 +254,7 @@ impl Pushing<'_> {
             has_backlog: self.ledger.state().backlog.jobs() > 0 || self.ledger.state().ready().has_untried(),
             useless_bytes: self.ledger.tally.most_useless_bytes(),
             dropped_bytes: effort.dropped_bytes,
+            unfreed_bytes: if oldest == Oldest::Behind { effort.unfreed_bytes } else { 0 },
         }
     }
 
@@ -257,9 +268,13 @@ impl Pushing<'_> {
         Ok(())
     }
 
-    fn drop_for_push(&mut self, effort: &mut Effort) -> Result<()> {
+    fn drop_for_push(&mut self, oldest: Oldest, effort: &mut Effort) -> Result<()> {
         let before = self.ledger.plan().reserved_for_tiny_jobs();
-        effort.dropped_bytes += self.drop_oldest()?;
+        let bytes = self.drop_oldest()?;
+        effort.dropped_bytes += bytes;
+        if oldest == Oldest::Behind {
+            effort.unfreed_bytes += bytes;
+        }
         let after = self.ledger.plan().reserved_for_tiny_jobs();
         effort.deferred_bytes = (effort.deferred_bytes + after).saturating_sub(before);
         effort.move_before = self.ledger.log.offsets().end;

@@ -469,6 +469,13 @@ fn a_queue_that_barely_fits_its_size_opens_after_a_script() {
     }
 }
 
+/// In this run, the oldest jobs have moved behind thousands of tiny ones, which were pushed in batches.
+#[test]
+fn a_push_moves_jobs_before_it_has_dropped_too_many_behind_them() {
+    let seed = 39_395_315_276_069;
+    run(Run::new(seed, Dice::new(seed), seed % 3 != 1));
+}
+
 #[test]
 fn each_run_ends_with_all_jobs_finished() {
     run_seeds(0..8, |seed, dice| Run::new(seed, dice, seed % 3 != 1));
