@@ -273,6 +273,12 @@ fn a_full_log_starts_although_its_reserve_is_in_the_wrong_files() {
     live(227_446_599_718_705, Dice::new(227_446_599_718_705));
 }
 
+/// In this life, a log without MANIFEST has a store with a gap, which is also cut in the zeros of a record.
+#[test]
+fn a_record_returns_to_the_end_of_a_store_without_a_copy_of_that_store() {
+    live(211_575_817_628_992, Dice::new(211_575_817_628_992));
+}
+
 /// Neither a resumed repair nor the log that opens after it may rely on a rename that is not durable.
 #[test]
 fn the_report_of_a_repair_survives_two_kills_and_a_power_cut() {

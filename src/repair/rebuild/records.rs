@@ -70,6 +70,9 @@ impl Restorer<'_> {
         let mut restored = Restored::default();
         let has_other_files = !self.findings.listing.strange.is_empty() || !self.reach.places.is_empty();
         let mut left = lacking(self.findings, self.state, has_other_files);
+        if self.is_rebuilt {
+            left.iter_mut().for_each(Lacking::forget_guessed_length);
+        }
         left.retain(|store| !self.assemble(store, &Pieces::default(), &mut restored) || store.is_open);
         let has_other_stores =
             !self.findings.unnamed.is_empty() || !self.findings.listing.quarantined.is_empty();

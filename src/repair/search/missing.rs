@@ -57,6 +57,16 @@ pub(crate) fn lacking(findings: &Findings, state: &State, may_be_outdated: bool)
 }
 
 impl Lacking {
+    /// A rebuilt MANIFEST ends a store after its last intact record. If later records are missing, that is not
+    /// the store's length, and the repair would shift all other records to fit a restored one into it.
+    pub(crate) fn forget_guessed_length(&mut self) {
+        let Some(last) = self.runs.last() else { return };
+        let lacks_its_end = self.count.is_some_and(|count| last.ordinals.end < count);
+        if lacks_its_end && self.length == Some(last.positions.end) {
+            self.length = None;
+        }
+    }
+
     /// Creates the description of a missing store. Only the store's id is known.
     pub(crate) fn unknown(id: u64, seed: Seed) -> Lacking {
         Lacking {
