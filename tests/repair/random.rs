@@ -1,6 +1,7 @@
 //! Damages logs at random. The test knows the damaged bytes, so it also knows the expected losses.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::OnceLock;
 
 use stonelog::disk::sim::{Loss, SimDisk};
@@ -182,6 +183,22 @@ struct Hit {
     unsure: BTreeSet<u64>,
 }
 
+/// Counts the bits that differ.
+fn bits(now: &[u8], before: &[u8]) -> u32 {
+    now.iter().zip(before).map(|(now, before)| (now ^ before).count_ones()).sum()
+}
+
+/// Whether the file ends inside `frame`, and zeros would complete that frame except for at most one bit.
+/// A repair that rewrites the store can then get the record back.
+fn ends_in_missing_zeros(now: &[u8], before: &[u8], frame: &Range<usize>) -> bool {
+    if !frame.contains(&now.len()) {
+        return false;
+    }
+    let mut completed = now[frame.start..].to_vec();
+    completed.resize(frame.len(), 0);
+    bits(&completed, &before[frame.clone()]) <= 1
+}
+
 /// Compares all frames with the frames before the damage. `has_manifest` is true if the MANIFEST is
 /// intact. `is_end_known` is true if this intact MANIFEST also says where the log ends.
 fn hit(world: &World, disk: &SimDisk, has_manifest: bool, is_end_known: bool) -> Hit {
@@ -198,9 +215,6 @@ fn hit(world: &World, disk: &SimDisk, has_manifest: bool, is_end_known: bool) ->
         let mut wrong_ordinal = None;
         for frame in &store.frames {
             let range = frame.position as usize..frame.end as usize;
-            let bits = |now: &[u8], before: &[u8]| {
-                now.iter().zip(before).map(|(now, before)| (now ^ before).count_ones()).sum::<u32>()
-            };
             let long_enough = files.iter().filter(|now| now.len() >= range.end);
             let best_file = long_enough.min_by_key(|now| bits(&now[range.clone()], &before[range.clone()]));
             let best = best_file.map(|now| &now[range.clone()]);
@@ -211,7 +225,9 @@ fn hit(world: &World, disk: &SimDisk, has_manifest: bool, is_end_known: bool) ->
             hit.unsure.extend(wrong_length.take().filter(|_| !has_header));
             hit.unsure.extend(wrong_ordinal.take().filter(|_| damage > 0));
             if damage > 1 {
-                hit.lost.extend(frame.offset);
+                let is_barely_cut = files.iter().any(|now| ends_in_missing_zeros(now, &before, &range));
+                let records = if is_barely_cut { &mut hit.unsure } else { &mut hit.lost };
+                records.extend(frame.offset);
                 is_start_known = false;
             } else if damage == 0 {
                 last_intact = last_intact.max(frame.offset);
@@ -327,6 +343,8 @@ fn random_damage_is_repaired_without_losing_what_is_intact() {
         206_016_877_256_367,
         // A bit of a length flips, and the store is cut inside the next frame.
         189_169_277_003_775,
+        // A cut takes only a zero from the header of an empty record.
+        203_152_263_844_338,
     ];
     search::seeds((0..300).chain(regressions), |seed| *counts.entry(one(seed)).or_default() += 1);
     if search::has_fixed_seeds() {
