@@ -70,7 +70,8 @@ fn garbage_harms_only_its_own_client() {
 
 #[test]
 fn garbage_harms_only_its_own_appender() {
-    search::seeds([1], |seed| {
+    // With the second seed, garbage becomes a request to hand over.
+    search::seeds([1, 92_095_516_625_897], |seed| {
         let machine = Machine::new(seed);
         let open = |()| {
             Options::new().segment_bytes(1 << 16).disk(machine.spawn()).open_appender(DIRECTORY).unwrap()
@@ -79,7 +80,8 @@ fn garbage_harms_only_its_own_appender() {
         machine.state().processes[1].is_garbled = true;
         let append =
             || garbled.append_at(owner.append("sound").unwrap() + machine.roll(2), ["a", "bc"]).map(drop);
-        assert!((0..500).filter(|_| is_error(append())).count() > 20);
+        let errors = (0..500).filter(|_| is_error(append())).count();
+        assert!(errors > 20 || machine.state().has_forged_handover, "{errors}");
         assert_owner_has_stayed(&machine);
     });
 }

@@ -285,7 +285,10 @@ impl Socket for SimSocket {
             if bytes.is_empty() {
                 return Err(ErrorKind::WouldBlock.into());
             }
-            if state.processes[number].is_garbled || state.processes[state.ends[other].process].is_garbled {
+            let receiver = state.ends[other].process;
+            let is_garbled = state.processes[number].is_garbled || state.processes[receiver].is_garbled;
+            // A handover can make the garbled process the owner, and then no client would be sound.
+            if is_garbled && !state.has_forged_handover {
                 garble(state, &mut bytes);
             }
             state.ends[other].inbox.extend(&bytes);
@@ -293,6 +296,9 @@ impl Socket for SimSocket {
         })
     }
 }
+
+/// The frame that asks the owner to hand over, without its length.
+const WANTS_TO_SERVE: [u8; 9] = [3, 0xFE, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF];
 
 fn garble(state: &mut State, bytes: &mut [u8]) {
     let start = state.dice.roll(bytes.len() as u64) as usize;
@@ -304,7 +310,7 @@ fn garble(state: &mut State, bytes: &mut [u8]) {
         3 => bytes[start..end].fill(0),
         _ => {}
     }
-    state.has_forged_handover |= bytes.ends_with(&(u64::MAX - 1).to_le_bytes());
+    state.has_forged_handover |= bytes.windows(WANTS_TO_SERVE.len()).any(|it| it == WANTS_TO_SERVE);
 }
 
 impl Drop for SimSocket {
