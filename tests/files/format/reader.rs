@@ -413,14 +413,12 @@ pub(crate) fn read_log(files: &Directory) -> Result<Found, String> {
                     return Err(format!("{name} begins at {base}, before the previous store ends"));
                 }
                 whole_so_far &= base == valid;
-                if !whole_so_far {
-                    continue;
+                if whole_so_far {
+                    let records = held.chain.iter().filter(|frame| frame.is_record());
+                    let whole = records.filter(|frame| frame.end() <= held.whole.1);
+                    whole.for_each(|frame| found.add(base, frame, store));
+                    valid = base + held.whole.0;
                 }
-                let records = held.chain.iter().filter(|frame| frame.is_record());
-                for frame in records.filter(|frame| frame.end() <= held.whole.1) {
-                    found.add(base, frame, store);
-                }
-                valid = base + held.whole.0;
             }
         }
     }
