@@ -497,7 +497,10 @@ impl Planner<'_> {
                     continue;
                 }
                 let position = match self.assessment.proven_position {
-                    Some((id, position)) if id == place.id && next == self.assessment.proven_end => position,
+                    // If a gap follows the last proven record, the next run begins behind that gap.
+                    Some((id, position)) if id == place.id && next == self.assessment.proven_end => {
+                        position.max(run.positions.start)
+                    }
                     _ => run.positions.start,
                 };
                 let Ok(first) = u32::try_from(next - place.base) else { continue };

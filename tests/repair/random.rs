@@ -345,6 +345,8 @@ fn random_damage_is_repaired_without_losing_what_is_intact() {
         189_169_277_003_775,
         // A cut takes only a zero from the header of an empty record.
         203_152_263_844_338,
+        // A misplaced copy of the last proven record leaves a gap before the next record.
+        255_490_612_238_302,
     ];
     search::seeds((0..300).chain(regressions), |seed| *counts.entry(one(seed)).or_default() += 1);
     if search::has_fixed_seeds() {
