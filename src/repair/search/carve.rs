@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use super::candidates::skippable;
-use super::neighbours::Neighbours;
+use super::neighbours::{Expected, Neighbours};
 use crate::format::frame::{self, HEADER_BYTES, Header, Kind, PayloadChecksum, Seed};
 use crate::format::scan::prefix::Prefixes;
 use crate::format::scan::window::{Ahead, Window};
@@ -146,9 +146,25 @@ impl Wanted {
 pub fn carve(source: &(impl Source + ?Sized), range: Range<u64>) -> Carved {
     let most_ordinals = LIKELY_ORDINALS.max(source.length() / HEADER_BYTES);
     let mut carved = search(source, range, &Wanted::default(), frame::ALIGNMENT, most_ordinals);
-    let neighbours = Neighbours::of(&carved);
-    carved.runs.retain(|found| !neighbours.claim(found));
+    let neighbours = neighbours_in(&carved);
+    carved.runs.retain(|found| !neighbours.claim(found.seed, &found.run));
     carved
+}
+
+/// Returns the records that the heads and frames of `carved` expect beside themselves.
+pub(super) fn neighbours_in(carved: &Carved) -> Neighbours {
+    let mut neighbours = Neighbours::default();
+    for found in &carved.heads {
+        let seed = Seed::of_segment(&found.head.uuid, found.head.id);
+        neighbours.expect_from(found.position.saturating_add(FIRST_FRAME), Expected { seed, ordinal: 0 });
+    }
+    for CarvedRun { seed, run, .. } in &carved.runs {
+        neighbours.expect_from(run.positions.end, Expected { seed: *seed, ordinal: run.ordinals.end });
+        if let Some(ordinal) = run.ordinals.start.checked_sub(1) {
+            neighbours.expect_until(run.positions.start, Expected { seed: *seed, ordinal });
+        }
+    }
+    neighbours
 }
 
 /// Like [`carve`], but tries every byte position. Finds the records in `wanted` even if no other

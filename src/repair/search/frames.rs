@@ -247,8 +247,10 @@ impl Seeker<'_> {
         let own = |base: &FoundBase| FoundBase { epoch: epoch_in(&self.state.uuid, base.epoch), ..*base };
         let bases = carved.bases.iter().filter_map(|base| Some((self.id(base.seed)?, own(base))));
         let mut ahead = bases.clone().peekable();
-        for found in
-            carved.runs.iter().filter(|found| !found.run.ordinals.is_empty() && !neighbours.claim(found))
+        for found in carved
+            .runs
+            .iter()
+            .filter(|found| !found.run.ordinals.is_empty() && !neighbours.claim(found.seed, &found.run))
         {
             while let Some((id, base)) = ahead.next_if(|(_, base)| base.position < found.run.positions.start)
             {
@@ -286,7 +288,7 @@ impl Seeker<'_> {
 
 /// Returns the records that are expected in `gap`, by the frames in it and by the `intact` ones around it.
 fn neighbours_in(gap: &Gap, intact: Option<Intact<'_>>, carved: &Carved) -> Neighbours {
-    let mut neighbours = Neighbours::of(carved);
+    let mut neighbours = carve::neighbours_in(carved);
     let Some(Intact { seed, .. }) = intact else { return neighbours };
     if let Some(ordinal) = gap.first {
         neighbours.expect_from(gap.bytes.start, Expected { seed, ordinal });

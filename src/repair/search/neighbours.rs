@@ -7,9 +7,8 @@
 
 use std::collections::BTreeMap;
 
-use super::carve::{Carved, CarvedRun};
 use crate::format::frame::Seed;
-use crate::segment::store::FIRST_FRAME;
+use crate::format::scan::Run;
 
 /// The record that an intact frame or head expects beside itself.
 #[derive(Debug, Clone, Copy)]
@@ -26,21 +25,6 @@ pub(super) struct Neighbours {
 }
 
 impl Neighbours {
-    pub(super) fn of(carved: &Carved) -> Neighbours {
-        let mut neighbours = Neighbours::default();
-        for found in &carved.heads {
-            let seed = Seed::of_segment(&found.head.uuid, found.head.id);
-            neighbours.expect_from(found.position.saturating_add(FIRST_FRAME), Expected { seed, ordinal: 0 });
-        }
-        for CarvedRun { seed, run, .. } in &carved.runs {
-            neighbours.expect_from(run.positions.end, Expected { seed: *seed, ordinal: run.ordinals.end });
-            if let Some(ordinal) = run.ordinals.start.checked_sub(1) {
-                neighbours.expect_until(run.positions.start, Expected { seed: *seed, ordinal });
-            }
-        }
-        neighbours
-    }
-
     pub(super) fn expect_from(&mut self, start: u64, expected: Expected) {
         self.by_start.insert(start, expected);
     }
@@ -49,12 +33,11 @@ impl Neighbours {
         self.by_end.insert(end, expected);
     }
 
-    /// Whether `found` is one frame, which is a neighbour's expected record with a damaged ordinal.
-    pub(super) fn claim(&self, found: &CarvedRun) -> bool {
-        let CarvedRun { seed, run, .. } = found;
+    /// Whether `run` is one frame, which is a neighbour's expected record with a damaged ordinal.
+    pub(super) fn claim(&self, seed: Seed, run: &Run) -> bool {
         let explains = |expected: &Expected| {
             let flipped_bits = run.ordinals.start ^ expected.ordinal;
-            flipped_bits != 0 && expected.seed.with_flipped_id(flipped_bits) == *seed
+            flipped_bits != 0 && expected.seed.with_flipped_id(flipped_bits) == seed
         };
         let before = self.by_start.get(&run.positions.start);
         let after = self.by_end.get(&run.positions.end);
