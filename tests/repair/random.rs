@@ -126,21 +126,7 @@ fn strike(world: &World, disk: &SimDisk, dice: &mut Dice) -> Blow {
             let piece = bytes[from as usize..(from + end - start) as usize].to_vec();
             disk.overwrite(&name, start, piece).unwrap();
         }
-        Blow::Swap => {
-            let other = &world.rest.stores[dice.roll(world.rest.stores.len() as u64) as usize];
-            let other = path(&other.name);
-            let size = 512 << dice.roll(3);
-            let blocks = |name: &str| disk.read_file(name).map_or(0, |bytes| bytes.len() as u64 / size);
-            if blocks(&name) > 0 && blocks(&other) > 0 {
-                let (from, to) = (dice.roll(blocks(&name)) * size, dice.roll(blocks(&other)) * size);
-                let block = |name: &str, at: u64| {
-                    disk.read_file(name).unwrap()[at as usize..(at + size) as usize].to_vec()
-                };
-                let (one, two) = (block(&name, from), block(&other, to));
-                disk.overwrite(&name, from, two).unwrap();
-                disk.overwrite(&other, to, one).unwrap();
-            }
-        }
+        Blow::Swap => swap_blocks(world, disk, &name, dice),
         Blow::Rename => {
             let renamed = path(&format!("found-{}", dice.roll(1 << 20)));
             disk.copy_file(&name, renamed).unwrap();
@@ -170,6 +156,22 @@ fn strike(world: &World, disk: &SimDisk, dice: &mut Dice) -> Blow {
         }
     }
     blow
+}
+
+/// Exchanges a block of the file `name` with a block of any store.
+fn swap_blocks(world: &World, disk: &SimDisk, name: &str, dice: &mut Dice) {
+    let other = &world.rest.stores[dice.roll(world.rest.stores.len() as u64) as usize];
+    let other = path(&other.name);
+    let size = 512 << dice.roll(3);
+    let blocks = |name: &str| disk.read_file(name).map_or(0, |bytes| bytes.len() as u64 / size);
+    if blocks(name) > 0 && blocks(&other) > 0 {
+        let (from, to) = (dice.roll(blocks(name)) * size, dice.roll(blocks(&other)) * size);
+        let block =
+            |name: &str, at: u64| disk.read_file(name).unwrap()[at as usize..(at + size) as usize].to_vec();
+        let (one, two) = (block(name, from), block(&other, to));
+        disk.overwrite(name, from, two).unwrap();
+        disk.overwrite(&other, to, one).unwrap();
+    }
 }
 
 /// The records that were damaged.
