@@ -39,6 +39,8 @@ fn readers_miss_nothing_beside_a_writer() {
         114_797_337_980_339,
         // `queue list` sees the deletion of a moved job, but no proof of its copy.
         248_884_775_492_770,
+        // `salvage` runs while a writer rests after it has copied the end of a batch into its map.
+        119_557_821_763_122,
     ];
     let fixed = (0..writers::WRITERS).chain(regressions);
     search::seeds(fixed, |seed| {

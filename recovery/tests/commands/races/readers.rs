@@ -246,7 +246,27 @@ fn salvage(replay: &Replay) -> Result<(), String> {
     if replay.history.required(&run.steps, promise).is_empty() {
         return Ok(());
     }
-    replay.history.check_complete(&run.steps, promise, &contents_of(replay, SALVAGED)?)
+    let salvaged = match promise {
+        Promise::Records => {
+            salvaged_records(replay).map_err(|error| format!("the copy cannot be read: {error}"))?
+        }
+        _ => contents_of(replay, SALVAGED)?,
+    };
+    replay.history.check_complete(&run.steps, promise, &salvaged)
+}
+
+/// A salvage also keeps the end of a half-written batch, and marks the records before that end as lost.
+fn salvaged_records(replay: &Replay) -> stonelog::Result<Items> {
+    let log = Options::new().disk(Arc::new(replay.quiet.clone())).open_read_only(SALVAGED)?;
+    let mut items = Items::new();
+    for offset in log.offsets() {
+        match log.read(offset) {
+            Ok(record) => _ = items.insert(offset, record[..].into()),
+            Err(Error::Lost { .. }) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(items)
 }
 
 /// Follows the moving writer for a while. When the writer rests, the follower must catch up.
