@@ -512,8 +512,9 @@ impl Running<'_> {
     }
 
     /// Returns whether the log is poisoned. To find this out, makes a call that changes nothing.
+    /// That call must have no ticket, or `close` would report the errors that the ticket has missed.
     fn is_poisoned(&self) -> bool {
-        matches!(self.log.start(Change::values().lazy()), Err(Error::Poisoned { .. }))
+        matches!(self.log.change(Change::values().lazy()), Err(Error::Poisoned { .. }))
     }
 
     /// Call this function after an operation that also makes all waiting values durable.
