@@ -98,10 +98,8 @@ fn run_with_two_workers(seed: u64, fatal_steps: &[u64]) -> u64 {
     (2..4).for_each(|worker| world.ask_to_serve(worker));
     while world.advance() {}
     let steps = world.machine.state().steps;
-    // The programs can end in the middle of the handover.
-    if owner_and_elections(&world.machine).0.is_none() {
-        world.machine.pass(2000);
-    }
+    // The programs can end before the handover, or in the middle of it.
+    world.machine.pass(2000);
     let (_, elections) = owner_and_elections(&world.machine);
     assert!((2..=4).contains(&elections), "{elections} elections");
     world.finish();
