@@ -142,6 +142,7 @@ impl Upkeep {
         let can_fit = ledger.state().totals.job_bytes < limit;
         if can_fit && needed_bytes(ledger) > limit {
             ledger.reserve.remove_leftovers()?;
+            self.store_segment_size(ledger)?;
             self.move_to_fit(ledger, limit)?;
         }
         // A script without the size can have stored many more reasons. They must not lock the program out.
@@ -162,6 +163,15 @@ impl Upkeep {
             return Err(too_small(max_bytes, needed.saturating_add(max_bytes - limit)));
         }
         Ok(())
+    }
+
+    /// A salvage or an import cuts segments as the last checkpoint says. With the old size, it would put all
+    /// jobs that move now into one segment, which the new size has no room to move again.
+    fn store_segment_size(&mut self, ledger: &mut Ledger) -> Result<()> {
+        match self.checkpoints.write_counts(ledger) {
+            Err(error) if error.is_no_space() => Ok(()),
+            written => written,
+        }
     }
 
     /// Makes at most one pass.

@@ -461,6 +461,13 @@ fn a_queue_on_a_small_disk_drains_after_a_copy() {
     }
 }
 
+/// In this run, a salvage follows the moves with which the queue has returned to its size after a script.
+#[test]
+fn a_queue_drains_after_a_script_and_a_salvage() {
+    let seed = 39_517_651_305_977;
+    run(Run { has_options: true, ..Run::new(seed, Dice::new(seed), true) });
+}
+
 /// In these runs, a script without the size leaves a full queue that fits by less than a block.
 #[test]
 fn a_queue_that_barely_fits_its_size_opens_after_a_script() {
