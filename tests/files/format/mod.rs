@@ -221,7 +221,8 @@ fn compare(files: &Directory, log: &Log, world: &str) -> Found {
 #[test]
 fn the_reference_reader_and_the_log_return_the_same_records() {
     let (mut segments, mut indexes, mut torn) = (0, 0, 0);
-    search::seeds(0..20, |seed| {
+    // With the last seed, a crash tears the index of a segment, and the base sector of the next one.
+    search::seeds((0..20).chain([130_343_294_776_973]), |seed| {
         let durability = if seed % 2 == 0 { Durability::Always } else { Durability::Manual };
         let disk = SimDisk::new(seed);
         let log = live(&disk, seed, durability).unwrap();

@@ -401,7 +401,7 @@ pub(crate) fn read_log(files: &Directory) -> Result<Found, String> {
                 check_index(files, *id, seed, base, (next, length), &held, &mut found)?;
             }
             None => {
-                looked_whole = held.looks_whole;
+                looked_whole = held.looks_whole && !index_shows_cut(files, &manifest, *id, base, &held);
                 let records = held.all().filter(|frame| frame.is_record());
                 unsealed_records.extend(records.map(|frame| (base + frame.ordinal, (base, *frame, store))));
                 if base > valid && base <= manifest.front {
@@ -452,6 +452,16 @@ fn check_unplaced(name: &str, held: &Frames) -> Result<(), String> {
         Some(1..) => Err(format!("{name} has durable records, but their offsets are unknown")),
         _ => Ok(()),
     }
+}
+
+/// Whether the index of an unsealed segment hints at a truncation that the manifest has lost.
+fn index_shows_cut(files: &Directory, manifest: &Manifest, id: u64, base: u64, held: &Frames) -> bool {
+    let Some(index) = files.get(&format!("{id:016x}.index")) else { return false };
+    let header = sector(index, b"STONEIDX", 60, b"");
+    let Some(count) = header.and_then(|_| Fields(&index[28..]).u32().ok()).map(u64::from) else {
+        return true;
+    };
+    count != held.whole.0 && Some(base + count) != manifest.segments[&id].born
 }
 
 /// Returns the first offset of a segment, from the manifest or from the base sector.
