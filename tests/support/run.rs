@@ -261,6 +261,7 @@ impl Running<'_> {
                 let expected = model.end();
                 model.records.push(content.clone());
                 let appended = self.log.append(&content);
+                let expected = self.skip_failed_submits(appended.as_ref().ok().copied(), expected, model)?;
                 self.tell(model, observer)?;
                 same("append", appended?, expected)?;
                 self.note_append(model);
@@ -271,6 +272,8 @@ impl Running<'_> {
                 model.records.extend(contents.iter().cloned());
                 model.batches.push(start..model.end());
                 let appended = self.log.append_batch(&contents);
+                let start =
+                    self.skip_failed_submits(appended.as_ref().ok().map(|it| it.start), start, model)?;
                 self.tell(model, observer)?;
                 same("append_batch", appended?, start..model.end())?;
                 self.note_append(model);
@@ -561,6 +564,33 @@ impl Running<'_> {
             model.adopt_values(&self.log);
         }
         Ok(())
+    }
+
+    /// An append may first commit the submitted records before it. If that fails, their tickets return the
+    /// error, and the append gets their offsets. Returns the offset that the append must then have.
+    fn skip_failed_submits(
+        &mut self,
+        got: Option<u64>,
+        expected: u64,
+        model: &mut Model,
+    ) -> Result<u64, String> {
+        let unacknowledged = model.acknowledged.max(model.flushed)..expected;
+        let Some(got) = got.filter(|got| self.faulty && unacknowledged.contains(got)) else {
+            return Ok(expected);
+        };
+        let failed = self.tickets.split_off(self.tickets.partition_point(|it| it.offsets().start < got));
+        let errors = failed.into_iter().filter_map(|ticket| ticket.wait().err()).count() as u64;
+        if errors != expected - got {
+            return Err(format!("G2: the offsets {got}..{expected} are reused, but {errors} tickets fail"));
+        }
+        model.records.drain((got - model.start) as usize..(expected - model.start) as usize);
+        for batch in model.batches.iter_mut().filter(|batch| batch.start == expected) {
+            *batch = got..batch.end - errors;
+        }
+        if self.has_discarded_values(model) {
+            model.adopt_values(&self.log);
+        }
+        Ok(got)
     }
 
     /// A failed write undoes the lazy values that it has taken along. The next `sync` reports that.

@@ -47,6 +47,9 @@ fn previously_failing_worlds_pass() {
         "seed=2685 durability=manual segment=1048576 sector=4096 in-order unwritten=stale ops=snapshot:2:1,heal,\
          install,append:235,front:1,reopen,snapshot:2:1,front:6,append:63,backvalue:2:31,append:4200,fault:busy:4,\
          meta:1:157,fault:eintr:1,append:73,append:0,snapshot:1:0,heal,reopen crash=",
+        // An append runs the commit of a submitted record, which fails. The append then gets its offset.
+        "seed=38157 durability=always segment=1048576 journal sector=1 in-order ops=back:1,submit:201,batch:3:292,\
+         submit:0,fault:enospc:1,append:241 crash=",
         // A reset fails, and undoes the lazy value that it has taken along.
         "seed=13786 durability=always segment=4096 journal sector=4096 in-order no-fallocate unwritten=stale \
          ops=install,sync,snapshot:3:0,front:1,batch:5:190,append:57,fill:15,append:278,meta:2:249,submit:114,\
