@@ -221,8 +221,9 @@ fn compare(files: &Directory, log: &Log, world: &str) -> Found {
 #[test]
 fn the_reference_reader_and_the_log_return_the_same_records() {
     let (mut segments, mut indexes, mut torn) = (0, 0, 0);
-    // With the last seed, a crash tears the index of a segment, and the base sector of the next one.
-    search::seeds((0..20).chain([130_343_294_776_973]), |seed| {
+    // With the last two seeds, a crash takes the base sector of a segment. The index of the previous
+    // segment is torn in one case, and has fewer records than its Seal in the other.
+    search::seeds((0..20).chain([130_343_294_776_973, 37_819_068_718_303]), |seed| {
         let durability = if seed % 2 == 0 { Durability::Always } else { Durability::Manual };
         let disk = SimDisk::new(seed);
         let log = live(&disk, seed, durability).unwrap();

@@ -378,8 +378,8 @@ pub(crate) fn read_log(files: &Directory) -> Result<Found, String> {
         let store = store.get(..length).ok_or(format!("{name} is shorter than the manifest says"))?;
         let ordinals = limit.zip(bases[index]).map(|(limit, base)| limit.saturating_sub(base));
         let held = frames(store, 1024, seed, bases[index], ordinals);
-        let guess = (held.watermark() >= Some(0) && whole_so_far && looked_whole && !manifest.is_torn)
-            .then_some(valid);
+        let is_certain = whole_so_far && looked_whole && !is_end_in_doubt(files, &manifest, *id);
+        let guess = (held.watermark() >= Some(0) && is_certain).then_some(valid);
         let Some(base) = bases[index].or(guess) else {
             check_unplaced(&name, &held)?;
             looked_whole &= held.chain.is_empty() && held.beyond.is_empty() && held.looks_whole;
@@ -454,13 +454,28 @@ fn check_unplaced(name: &str, held: &Frames) -> Result<(), String> {
     }
 }
 
+/// Returns the number of records in an index, if its header is valid.
+fn record_count(index: &[u8]) -> Option<u64> {
+    sector(index, b"STONEIDX", 60, b"")?;
+    Fields(&index[28..]).u32().ok().map(u64::from)
+}
+
+/// Whether the manifest's last edit is unreadable, or the segment before `id` has fewer records in its
+/// index than in its Seal.
+fn is_end_in_doubt(files: &Directory, manifest: &Manifest, id: u64) -> bool {
+    if manifest.is_torn {
+        return true;
+    }
+    let Some((previous, segment)) = manifest.segments.range(..id).next_back() else { return false };
+    let Some((base, (next, _))) = segment.base.zip(segment.seal) else { return false };
+    let count = files.get(&format!("{previous:016x}.index")).and_then(|index| record_count(index));
+    count.is_some_and(|count| base + count < next)
+}
+
 /// Whether the index of an unsealed segment hints at a truncation that the manifest has lost.
 fn index_shows_cut(files: &Directory, manifest: &Manifest, id: u64, base: u64, held: &Frames) -> bool {
     let Some(index) = files.get(&format!("{id:016x}.index")) else { return false };
-    let header = sector(index, b"STONEIDX", 60, b"");
-    let Some(count) = header.and_then(|_| Fields(&index[28..]).u32().ok()).map(u64::from) else {
-        return true;
-    };
+    let Some(count) = record_count(index) else { return true };
     count != held.whole.0 && Some(base + count) != manifest.segments[&id].born
 }
 
@@ -470,9 +485,9 @@ fn base_of(files: &Directory, manifest: &Manifest, id: u64) -> Option<u64> {
     let seed = segment_seed(manifest, id).to_le_bytes();
     let store = files.get(&format!("{id:016x}.store"));
     let sector = store.and_then(|store| base_sector(store, &seed));
-    // The unreadable edit may have been a truncation, which gives an unused segment another base.
+    // A lost edit may have been a truncation, which gives an unused segment another base.
     let is_unused = manifest.closed.is_none() && segment.seal.is_none() && segment.born.is_none();
-    if manifest.is_torn && is_unused && sector.is_none() {
+    if is_unused && sector.is_none() && is_end_in_doubt(files, manifest, id) {
         return None;
     }
     segment.base.or_else(|| sector?.u64().ok())
