@@ -165,12 +165,9 @@ pub fn observe(
             return Ok(Ended::Crashed);
         }
         match outcome {
-            Ok(()) if run.faulty && run.log.offsets().end < model.end() => {
-                // A background commit has failed, and the log has removed the records of that
-                // commit. The tickets of these records return the error.
-                run.reconcile(model).map_err(|why| format!("after a cut behind {op}: {why}"))?;
+            Ok(()) => {
+                run.note_failed_commit(model).map_err(|why| format!("after a cut behind {op}: {why}"))?
             }
-            Ok(()) => {}
             Err(Trouble::Broken(why)) => return Err(format!("{op}: {why}")),
             Err(Trouble::Refused(error)) => {
                 // A fault may have happened in the background, and the log reports it only now.
@@ -194,6 +191,8 @@ pub fn observe(
             return Ok(Ended::Crashed);
         }
         run.check_second_process(model).map_err(|why| format!("after {op}, in a second process: {why}"))?;
+        // The checks make calls too, after which background work runs.
+        run.note_failed_commit(model).map_err(|why| format!("after the checks of {op}: {why}"))?;
     }
     observer(model, vec![last_moment(disk)])?;
     Ok(Ended::Done(run.log))
@@ -261,7 +260,6 @@ impl Running<'_> {
                 let expected = model.end();
                 model.records.push(content.clone());
                 let appended = self.log.append(&content);
-                let expected = self.skip_failed_submits(appended.as_ref().ok().copied(), expected, model)?;
                 self.tell(model, observer)?;
                 same("append", appended?, expected)?;
                 self.note_append(model);
@@ -272,8 +270,6 @@ impl Running<'_> {
                 model.records.extend(contents.iter().cloned());
                 model.batches.push(start..model.end());
                 let appended = self.log.append_batch(&contents);
-                let start =
-                    self.skip_failed_submits(appended.as_ref().ok().map(|it| it.start), start, model)?;
                 self.tell(model, observer)?;
                 same("append_batch", appended?, start..model.end())?;
                 self.note_append(model);
@@ -566,31 +562,11 @@ impl Running<'_> {
         Ok(())
     }
 
-    /// An append may first commit the submitted records before it. If that fails, their tickets return the
-    /// error, and the append gets their offsets. Returns the offset that the append must then have.
-    fn skip_failed_submits(
-        &mut self,
-        got: Option<u64>,
-        expected: u64,
-        model: &mut Model,
-    ) -> Result<u64, String> {
-        let unacknowledged = model.acknowledged.max(model.flushed)..expected;
-        let Some(got) = got.filter(|got| self.faulty && unacknowledged.contains(got)) else {
-            return Ok(expected);
-        };
-        let failed = self.tickets.split_off(self.tickets.partition_point(|it| it.offsets().start < got));
-        let errors = failed.into_iter().filter_map(|ticket| ticket.wait().err()).count() as u64;
-        if errors != expected - got {
-            return Err(format!("G2: the offsets {got}..{expected} are reused, but {errors} tickets fail"));
-        }
-        model.records.drain((got - model.start) as usize..(expected - model.start) as usize);
-        for batch in model.batches.iter_mut().filter(|batch| batch.start == expected) {
-            *batch = got..batch.end - errors;
-        }
-        if self.has_discarded_values(model) {
-            model.adopt_values(&self.log);
-        }
-        Ok(got)
+    /// If a commit fails while no call waits for it, the log removes its records. Their tickets return
+    /// the error.
+    fn note_failed_commit(&mut self, model: &mut Model) -> Result<(), String> {
+        let has_failed = self.faulty && self.log.offsets().end < model.end();
+        if has_failed { self.reconcile(model) } else { Ok(()) }
     }
 
     /// A failed write undoes the lazy values that it has taken along. The next `sync` reports that.

@@ -47,7 +47,10 @@ fn previously_failing_worlds_pass() {
         "seed=2685 durability=manual segment=1048576 sector=4096 in-order unwritten=stale ops=snapshot:2:1,heal,\
          install,append:235,front:1,reopen,snapshot:2:1,front:6,append:63,backvalue:2:31,append:4200,fault:busy:4,\
          meta:1:157,fault:eintr:1,append:73,append:0,snapshot:1:0,heal,reopen crash=",
-        // An append runs the commit of a submitted record, which fails. The append then gets its offset.
+        // The commit of a submitted record fails between two calls. A seal succeeds without that record,
+        // and an append gets its offset.
+        "seed=10442 durability=always segment=1048576 unwritten=never ops=append:0,cut:36048,snapshot:6:0,reopen,\
+         snapshot:6:0,fault:write:3,submit:33000,seal,append:1604 crash=",
         "seed=38157 durability=always segment=1048576 journal sector=1 in-order ops=back:1,submit:201,batch:3:292,\
          submit:0,fault:enospc:1,append:241 crash=",
         // A reset fails, and undoes the lazy value that it has taken along.
