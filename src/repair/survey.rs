@@ -118,8 +118,8 @@ pub struct Survey {
     pub(super) unplaced: Vec<u64>,
     /// Messages for the operator about records that the search found but could not use.
     pub(super) notes: Vec<String>,
-    /// Whether the log's first offset comes from a MANIFEST.
-    knows_start: bool,
+    /// The log's first offset, if a MANIFEST contains it.
+    stated_start: Option<u64>,
     /// The offsets of all found records, including records of removed segments.
     pub(super) seen: Vec<(Range<u64>, FileAt)>,
     /// The intact copies of damaged snapshots.
@@ -361,10 +361,10 @@ fn survey_in(reach: Reach<'_>, basis: Basis, seen: &[SegmentFindings]) -> Result
     survey.was_damaged =
         survey.findings.assessment.as_ref().is_some_and(|found| found.verdict == Verdict::Damage);
     let files: BTreeSet<u64> = listing.stores.keys().copied().collect();
-    let (findings, is_rebuilt, knows_start) =
-        (&survey.findings, survey.rebuilt.is_some(), survey.knows_start);
+    let (findings, is_rebuilt, stated_start) =
+        (&survey.findings, survey.rebuilt.is_some(), survey.stated_start);
     let mut restored = survey.state().map_or_else(Restored::default, |state| {
-        Restorer { reach, findings, state, arranged: &arranged, files: &files, is_rebuilt, knows_start }
+        Restorer { reach, findings, state, arranged: &arranged, files: &files, is_rebuilt, stated_start }
             .restore()
     });
     if matches!(known.reading, Reading::Absent)
@@ -514,7 +514,7 @@ fn rebuild(
     let findings = with_bases(disk, findings)?;
     let mut survey = mended(disk, findings, Some(Rebuilt { why, found_in: None, unknown }))?;
     let reach = survey.findings.assessment.as_ref().map_or(0, |found| found.proven_end.max(found.valid_end));
-    survey.knows_start = hints.knows_start();
+    survey.stated_start = hints.stated_start();
     survey.unplaced = settled.unplaced.clone();
     // The old MANIFEST may list more records than the stores contain. In that case, the end of the
     // log is unknown.
@@ -604,11 +604,12 @@ fn mended(disk: &dyn Disk, mut findings: Findings, rebuilt: Option<Rebuilt>) -> 
         shadowed: Vec::new(),
         unplaced: Vec::new(),
         notes: Vec::new(),
-        knows_start: true,
+        stated_start: None,
         seen: Vec::new(),
         snapshots: Vec::new(),
     });
     let Reading::Whole { state, .. } = &survey.findings.manifest else { return Ok(survey) };
+    survey.stated_start = Some(state.front);
     let placed: Vec<(u64, u64)> = findings
         .assessment
         .iter()

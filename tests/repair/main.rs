@@ -8,6 +8,7 @@ mod busy;
 mod carve;
 mod changing_source;
 mod crash;
+mod first_store;
 mod fragments;
 mod full_and_damaged;
 mod full_disk;

@@ -349,6 +349,8 @@ fn random_damage_is_repaired_without_losing_what_is_intact() {
         203_152_263_844_338,
         // A misplaced copy of the last proven record leaves a gap before the next record.
         255_490_612_238_302,
+        // The first store has lost its name, its first sectors, and its Create edit.
+        206_534_130_010_961,
     ];
     search::seeds((0..300).chain(regressions), |seed| *counts.entry(one(seed)).or_default() += 1);
     if search::has_fixed_seeds() {

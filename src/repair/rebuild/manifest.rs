@@ -106,9 +106,14 @@ impl Hints {
         self.first_offset.is_some()
     }
 
-    /// Whether any intact edit contains the log's first offset.
-    pub(crate) fn knows_start(&self) -> bool {
-        self.front.or(self.first_offset).is_some()
+    /// Returns the log's first offset, if an intact edit contains it.
+    pub(crate) fn stated_start(&self) -> Option<u64> {
+        self.front.or(self.first_offset)
+    }
+
+    /// Returns the first segment that an intact edit creates or seals, and that none removes.
+    fn first_id(&self) -> Option<u64> {
+        self.bases.keys().chain(self.seals.keys()).min().copied()
     }
 
     /// Whether the log's uuid is missing from the damaged MANIFEST. Without the uuid, the hints are
@@ -317,6 +322,18 @@ fn guess(segments: &[SegmentFindings], place: usize) -> Option<u64> {
     before.base.map(|base| base.saturating_add(u64::from(whole)))
 }
 
+/// If the first store begins after the log's stated start, and nothing shows that there was an earlier
+/// store, returns its first offset. The edit of a truncation has then probably been lost.
+fn assumed_start(hints: &Hints, settled: &Settled) -> Option<u64> {
+    // `places` omits every store whose first offset is unknown, for example a missing store.
+    let lacks_first_store = hints.first_id().is_some_and(|id| settled.place(id).is_none());
+    if lacks_first_store || settled.unplaced_before() {
+        return None;
+    }
+    let first = settled.places.first()?.base;
+    (first > hints.stated_start().unwrap_or(0)).then_some(first)
+}
+
 /// Computes the state from the stores and from the intact edits. For each segment that must be
 /// sealed, `seals` gives the end offset and the length in bytes.
 pub(crate) fn state(guess: &State, hints: &Hints, settled: &Settled, seals: &BTreeMap<u64, Seal>) -> State {
@@ -336,18 +353,7 @@ pub(crate) fn state(guess: &State, hints: &Hints, settled: &Settled, seals: &BTr
         let seal = place.and_then(|place| place.seal).and_then(|_| seals.get(id).copied());
         state.segments.insert(*id, SegmentState { base, born: segment.born, seal });
     }
-    let first = settled.places.first().map(|place| place.base);
-    // The log may begin before the first store in `places`. `places` omits every store whose first
-    // offset is unknown, for example a missing store.
-    let missing = |id: &u64| settled.place(*id).is_none();
-    let missing = hints.bases.keys().next().is_some_and(missing) || settled.unplaced_before();
-    let stated = hints.front.or(hints.first_offset);
-    state.front = match (stated, first) {
-        (Some(stated), Some(first)) if !missing => stated.max(first),
-        (Some(stated), _) => stated,
-        (None, Some(first)) if !missing => first,
-        (None, _) => 0,
-    };
+    state.front = assumed_start(hints, settled).or(hints.stated_start()).unwrap_or(0);
     // Keep the invariant `first_offset <= front`, even if the edits contradict each other.
     if hints.first_offset.is_none() || state.first_offset > state.front {
         state.first_offset = state.front;
@@ -371,6 +377,12 @@ pub(crate) fn state(guess: &State, hints: &Hints, settled: &Settled, seals: &BTr
 /// Returns messages that tell the operator which information was lost with the MANIFEST.
 pub(crate) fn unknown(hints: &Hints, settled: &Settled) -> Vec<String> {
     let mut unknown = Vec::new();
+    let assumption = assumed_start(hints, settled).map(|start| {
+        format!(
+            "the repaired log begins at offset {start}. The repair assumes that all earlier records were \
+             removed by truncation"
+        )
+    });
     if hints.is_empty() {
         unknown.push(
             "the newest records may be missing. Without the MANIFEST, the repair cannot check where the log ended"
@@ -380,12 +392,7 @@ pub(crate) fn unknown(hints: &Hints, settled: &Settled) -> Vec<String> {
         unknown.push(
             "records removed by truncation may reappear at the start or the end of the log".to_string(),
         );
-        if let Some(first) = settled.places.first().filter(|place| place.base > 0) {
-            unknown.push(format!(
-                "the repaired log begins at offset {}. The repair assumes that all earlier records were removed by truncation",
-                first.base
-            ));
-        }
+        unknown.extend(assumption);
         unknown.push("this plan may also list old losses from an earlier repair".to_string());
     } else {
         unknown.push(
@@ -395,6 +402,7 @@ pub(crate) fn unknown(hints: &Hints, settled: &Settled) -> Vec<String> {
             "records removed by a recent truncation may reappear at the start or the end of the log"
                 .to_string(),
         );
+        unknown.extend(assumption);
     }
     for (id, end) in &settled.cut_back {
         unknown.push(format!(

@@ -60,8 +60,8 @@ pub(crate) struct Restorer<'a> {
     pub(crate) files: &'a BTreeSet<u64>,
     /// Whether `state` may lack some segments and epochs.
     pub(crate) is_rebuilt: bool,
-    /// Whether the log's first offset comes from a MANIFEST.
-    pub(crate) knows_start: bool,
+    /// The log's first offset, if a MANIFEST contains it. A rebuilt `state` can begin later.
+    pub(crate) stated_start: Option<u64>,
 }
 
 impl Restorer<'_> {
@@ -88,7 +88,7 @@ impl Restorer<'_> {
         self.find_forks_of_intact_stores(&left, &mut found);
         self.remove_later_forks(&mut found);
         let unlisted =
-            unlisted::choose(self.findings, self.state, self.is_rebuilt, self.knows_start, &mut found);
+            unlisted::choose(self.findings, self.state, self.is_rebuilt, self.stated_start, &mut found);
         for store in unlisted.accepted {
             found.forks.extend(forks::remove_rivals(self.reach, found.pieces.entry(store.id).or_default()));
             left.push(store);
@@ -293,7 +293,7 @@ impl Restorer<'_> {
         let full =
             |file: &FileAt| file.within().map_or(shown(file), |path| names::shell(&directory.join(path)));
         let mut notes = Vec::new();
-        if let Some((file, position)) = found.manifest.as_ref().filter(|_| !self.knows_start) {
+        if let Some((file, position)) = found.manifest.as_ref().filter(|_| self.stated_start.is_none()) {
             notes.push(format!(
                 "{} contains a MANIFEST of this log, which may help to recover more data. Extract it, and then \
                  make a new plan. To extract it, run: tail -c +{} {} | head -c 16M > {}",

@@ -29,18 +29,18 @@ pub(crate) struct Unlisted {
     pub(crate) unplaced: BTreeMap<u64, FileAt>,
 }
 
-/// Chooses the segments to add to the log. `knows_start` says whether the log's first offset comes
-/// from a MANIFEST.
+/// Chooses the segments to add to the log. `stated_start` is the log's first offset, if a MANIFEST
+/// contains it.
 pub(crate) fn choose(
     findings: &Findings,
     state: &State,
     is_rebuilt: bool,
-    knows_start: bool,
+    stated_start: Option<u64>,
     found: &mut Found,
 ) -> Unlisted {
     let mut placed = offsets(findings);
     let last = placed.last_key_value().map(|(id, _)| *id);
-    let epoch = last_epoch(findings, state, knows_start);
+    let epoch = last_epoch(findings, state, stated_start.is_some());
     let with_head = found.pieces.iter().filter(|(_, pieces)| !pieces.heads.is_empty()).map(|(id, _)| id);
     let known: BTreeSet<u64> = with_head.chain(state.segments.keys()).copied().collect();
     let mut unlisted = Unlisted::default();
@@ -56,7 +56,7 @@ pub(crate) fn choose(
         found.forks.extend(pieces.keep_epochs(|other| Some(other) == epoch));
         let before = placed.range(..id).next_back().map(|(_, offsets)| offsets.end);
         let next = placed.range(id..).next().map(|(id, offsets)| (*id, offsets.start));
-        let start = before.unwrap_or(0).max(if knows_start { state.front } else { 0 });
+        let start = before.max(stated_start).unwrap_or(0);
         let gap = start..next.map_or(u64::MAX, |(_, base)| base);
         if gap.is_empty() || state.lost.covers(&gap) {
             continue;
