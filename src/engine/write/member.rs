@@ -10,7 +10,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 
-use crate::disk::{Disk, OsDisk};
+use crate::disk::{Disk, Hold, OsDisk};
 use crate::error::{Error, Result};
 use crate::format::redo::Link;
 use crate::segment::store::Store;
@@ -61,7 +61,9 @@ impl Handles {
 /// The stores of one log whose newest records are durable only in the journal.
 pub(crate) struct Backlog {
     disk: Arc<dyn Disk>,
-    stores: Mutex<Vec<Arc<Store>>>,
+    /// Each file is held open. A large commit can sync it meanwhile, which would let the disk close it.
+    /// A failure to open it again would then count as a failed sync, and poison the log.
+    stores: Mutex<Vec<(Arc<Store>, Hold)>>,
     handles: Arc<Handles>,
     /// A thread holds this lock while it syncs any store of the log.
     syncing: Mutex<()>,
@@ -77,19 +79,20 @@ impl Backlog {
             return false;
         }
         for store in dirty {
-            if stores.iter().any(|known| Arc::ptr_eq(known, store)) {
+            if stores.iter().any(|(known, _)| Arc::ptr_eq(known, store)) {
                 continue;
             }
             if self.handles.used.load(Ordering::Relaxed) >= self.handles.most {
                 return false;
             }
+            let Ok(hold) = store.hold() else { return false };
             self.handles.used.fetch_add(1, Ordering::Relaxed);
-            stores.push(store.clone());
+            stores.push((store.clone(), hold));
         }
         true
     }
 
-    fn take(&self) -> Vec<Arc<Store>> {
+    fn take(&self) -> Vec<(Arc<Store>, Hold)> {
         let stores = std::mem::take(&mut *lock(&self.stores));
         self.handles.used.fetch_sub(stores.len(), Ordering::Relaxed);
         stores
@@ -114,7 +117,7 @@ impl Backlog {
 
     /// Syncs the stores. Afterwards, the log needs nothing that the journal had before this call.
     pub(crate) fn sync(&self) -> Result<()> {
-        self.alone(|| self.take().iter().try_for_each(|store| store.sync(self.disk.as_ref())))
+        self.alone(|| self.take().iter().try_for_each(|(store, _)| store.sync(self.disk.as_ref())))
     }
 
     /// Whether no later sync can succeed.

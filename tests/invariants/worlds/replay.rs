@@ -53,6 +53,11 @@ fn previously_failing_worlds_pass() {
          snapshot:6:0,fault:write:3,submit:33000,seal,append:1604 crash=",
         "seed=38157 durability=always segment=1048576 journal sector=1 in-order ops=back:1,submit:201,batch:3:292,\
          submit:0,fault:enospc:1,append:241 crash=",
+        // A store in the journal's backlog gets a sync of its own, and then cannot be opened again.
+        "seed=46601 durability=always segment=65536 journal in-order sync-names ops=append:4200,append:189,heal,\
+         append:213,kill,lazy:0:68,append:157,append:0,append:277,snapshot:4:0,batch:2:366,lazy:1:1,append:216,\
+         meta:2:179,snapshot:7:1,append:93,batch:5:180,back:3,front:8,meta:0:159,batch:3:291,submit:237,front:3,\
+         back:8,fault:busy:4,append:4200,append:33000,install crash=",
         // A reset fails, and undoes the lazy value that it has taken along.
         "seed=13786 durability=always segment=4096 journal sector=4096 in-order no-fallocate unwritten=stale \
          ops=install,sync,snapshot:3:0,front:1,batch:5:190,append:57,fill:15,append:278,meta:2:249,submit:114,\
