@@ -47,7 +47,7 @@ pub(crate) fn other_logs(survey: &Survey) -> Vec<Finding> {
             output::uuid(uuid)
         );
         Finding::new(Code::Unnamed, "this file contains a store of another log", next)
-            .in_file(output::escaped(file.path().as_os_str().as_encoded_bytes()))
+            .in_file(output::escaped_path(file.path()))
     };
     // Skip files that have replaced one of this log's stores. They are already reported as
     // `E-HEAD`.
@@ -67,5 +67,5 @@ pub(crate) fn other_logs(survey: &Survey) -> Vec<Finding> {
 fn fork(fork: &Fork) -> Finding {
     let what = "this copy of the log has records that differ from the records of this log";
     let next = format!("do not delete the copy yet. To save its records in a new log, run: {}", fork.command);
-    Finding::new(Code::Unnamed, what, next).in_file(output::escaped(fork.path.as_os_str().as_encoded_bytes()))
+    Finding::new(Code::Unnamed, what, next).in_file(output::escaped_path(&fork.path))
 }

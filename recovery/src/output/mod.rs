@@ -18,7 +18,8 @@ pub(crate) use layout::Columns;
 use layout::{LABEL_COLUMNS, NAME, RUN, TEXT_COLUMNS, broken, command_lines, message_lines, wrapped};
 use values::json;
 pub(crate) use values::{
-    Span, bytes, capital, count, durable, escaped, for_terminal, hex, hexdump, records, time, uuid, visible,
+    Span, bytes, capital, count, durable, escaped, escaped_path, for_terminal, hex, hexdump, records, time,
+    uuid, visible,
 };
 
 /// The schema version of all JSON output. The version increases when a field changes its meaning.

@@ -5,6 +5,7 @@
 use std::borrow::Cow;
 use std::fmt::Write as _;
 use std::ops::Range;
+use std::path::{MAIN_SEPARATOR, MAIN_SEPARATOR_STR, Path};
 use std::time::Duration;
 
 use jiff::Timestamp;
@@ -114,6 +115,13 @@ pub(crate) fn escaped(bytes: &[u8]) -> String {
     text
 }
 
+/// Escapes each name in `path`. The separators stay as they are, though Windows uses a backslash.
+pub(crate) fn escaped_path(path: &Path) -> String {
+    let bytes = path.as_os_str().as_encoded_bytes();
+    let names = bytes.split(|byte| char::from(*byte) == MAIN_SEPARATOR);
+    names.map(escaped).collect::<Vec<_>>().join(MAIN_SEPARATOR_STR)
+}
+
 /// Returns plain text as it is, and escapes anything that could disturb a terminal.
 pub(crate) fn for_terminal(bytes: &[u8]) -> Cow<'_, str> {
     match std::str::from_utf8(bytes) {
@@ -194,6 +202,13 @@ mod tests {
     fn nothing_reaches_a_terminal_unescaped() {
         assert_eq!(escaped("grün \"5\" \\\n\u{1b}[2J".as_bytes()), "grün \"5\" \\\\\\n\\u{1b}[2J");
         assert_eq!(escaped(b"ab\xffc\x80"), "ab\\xffc\\x80");
+    }
+
+    #[test]
+    fn a_path_keeps_its_separators() {
+        let path = Path::new("copy").join("new\nline");
+        let expected = if cfg!(windows) { r"copy\new\nline" } else { r"copy/new\nline" };
+        assert_eq!(escaped_path(&path), expected);
     }
 
     #[test]

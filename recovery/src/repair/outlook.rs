@@ -114,7 +114,7 @@ impl Outlook {
                 it.command.as_ref()?
             );
             let name = Path::new(&it.file).strip_prefix(directory).unwrap_or(Path::new(&it.file));
-            Some(Finding::new(Code::Strange, &it.what, next).in_file(words::shown(name)))
+            Some(Finding::new(Code::Strange, &it.what, next).in_file(output::escaped_path(name)))
         });
         findings.collect()
     }

@@ -80,7 +80,7 @@ pub(super) fn summary(planned: &Planned, extent: Extent, output: &mut Output) ->
     }
     fields(output, GOOD, "repair", plan.recovered.iter().map(words::comes_back), most)?;
     for (offset, file) in plan.recovered_snapshots() {
-        let from = words::shown(file.path());
+        let from = output::escaped_path(file.path());
         output.field(
             GOOD,
             "repair",

@@ -1,7 +1,5 @@
 //! Tells the operator what caused the damage, and how a repair restores records.
 
-use std::path::Path;
-
 use stonelog::internals::names;
 use stonelog::internals::recovery::verdict::COPY_THEN_RENAME;
 use stonelog::repair::{Basis, Cause, How, Plan, Rebuilt, Recovered, Survey};
@@ -142,15 +140,18 @@ pub(crate) fn comes_back(recovered: &Recovered) -> String {
     match &recovered.how {
         How::Moved(path) => format!("{records} can be restored from {}", output::escaped(path.as_bytes())),
         How::Found(file, position) => {
-            format!("{records} can be restored from {} (byte {position})", shown(file.path()))
+            format!("{records} can be restored from {} (byte {position})", output::escaped_path(file.path()))
         }
         How::Hidden => format!("{records}: found at the correct position, after damaged data"),
         How::Joined(file, position) => {
-            format!("{records}: the missing part was found in {}, at byte {position}", shown(file.path()))
+            format!(
+                "{records}: the missing part was found in {}, at byte {position}",
+                output::escaped_path(file.path())
+            )
         }
         How::Reassembled { file, odds } => format!(
             "{records}: reassembled from fragments, starting in {}. The chance of a mistake is 1 in {}",
-            shown(file.path()),
+            output::escaped_path(file.path()),
             rounded(*odds)
         ),
         How::Corrected { position, odds } => format!(
@@ -158,10 +159,6 @@ pub(crate) fn comes_back(recovered: &Recovered) -> String {
             rounded(*odds)
         ),
     }
-}
-
-pub(super) fn shown(path: &Path) -> String {
-    output::escaped(path.as_os_str().as_encoded_bytes())
 }
 
 /// Whether any recovered bytes were found outside their original file or position.

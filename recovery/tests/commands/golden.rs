@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::{MAIN_SEPARATOR, Path, PathBuf};
 
 use serde_json::{Value, json};
 
@@ -37,7 +37,8 @@ fn check(name: &str) -> Value {
     let finding = |finding: &Value| {
         let file = finding["file"].as_str().map(|file| {
             let within = Path::new(file).strip_prefix(&directory);
-            within.map_or_else(|_| file.to_string(), |within| within.to_str().unwrap().to_string())
+            let name = within.map_or(file, |within| within.to_str().unwrap());
+            name.replace(MAIN_SEPARATOR, "/")
         });
         json!({
             "code": finding["code"],
