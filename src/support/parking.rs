@@ -133,6 +133,10 @@ mod tests {
             LATER.set(Some(Parks(inbox)));
         });
         thread.join().unwrap();
-        assert!(were_registered.take_all(Duration::ZERO).contains(&false));
+        let were_registered = were_registered.take_all(Duration::ZERO);
+        assert_eq!(were_registered.len(), 2);
+        // With MinGW, `std` creates a destroyed thread-local value again when a destructor uses it.
+        let is_mingw = cfg!(all(windows, target_env = "gnu"));
+        assert_eq!(were_registered.contains(&false), !is_mingw);
     }
 }
