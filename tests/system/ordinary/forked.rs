@@ -130,6 +130,8 @@ fn a_child_can_open_other_logs_and_the_parent_log_once_it_is_closed() {
             closed.read_exact(&mut [0]).unwrap();
             use_log(&place.join("log"), 1);
         });
+        // Otherwise, the read would wait for ever if the child failed.
+        drop(tell_looked);
         looked.read_exact(&mut [0]).unwrap();
         log.close().unwrap();
         tell_closed.write_all(b"!").unwrap();
