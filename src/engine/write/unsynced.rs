@@ -101,7 +101,9 @@ impl WriteStage {
         let bytes = chunk.bytes.len() as u64;
         self.unsynced_bytes += bytes;
         let is_small = self.unsynced_bytes <= LARGEST_SHARED_BYTES;
-        if let Some(member) = member.filter(|member| is_small && member.may_share()) {
+        // After a rollback, a base sector can be written alone. The journal takes only writes with frames.
+        let has_frames = chunk.last.is_some();
+        if let Some(member) = member.filter(|member| is_small && has_frames && member.may_share()) {
             self.copy_for_journal(chunk, member);
             self.copied_bytes += bytes;
         }

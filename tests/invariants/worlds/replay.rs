@@ -62,6 +62,11 @@ fn previously_failing_worlds_pass() {
         "seed=13786 durability=always segment=4096 journal sector=4096 in-order no-fallocate unwritten=stale \
          ops=install,sync,snapshot:3:0,front:1,batch:5:190,append:57,fill:15,append:278,meta:2:249,submit:114,\
          lazy:1:198,batch:2:390,batch:4:135,heal,heal,fault:busy:1,reset:0,submit:152,meta:0:146 crash=",
+        // The first write of a segment is rolled back, so the next commit has a base sector but no frame.
+        "seed=17648 durability=always segment=4096 journal sector=4096 in-order sync-names no-fallocate \
+         unwritten=never ops=batch:3:62,batch:3:279,append:4200,front:8,front:5,small:7,reset:7,lazy:0:54,\
+         submit:215,snapshot:6:0,heal,heal,heal,batch:2:44,meta:1:21,snapshot:0:0,append:4200,fault:write:5,\
+         append:4 crash=",
     ];
     for text in failed {
         let world: World = text.parse().unwrap();
