@@ -229,9 +229,17 @@ fn live(seed: u64, mut dice: Dice) {
         }
         // A power cut can take back a reservation. The log must then get that space again.
         let used = disk.used_bytes();
+        let present = stores(&disk);
         disk = end_of_run(&disk, end, seed);
-        let free = used.saturating_sub(disk.used_bytes());
+        let mut free = used.saturating_sub(disk.used_bytes());
+        let used_after_crash = disk.used_bytes();
+        let mut returned = stores(&disk);
+        returned.retain(|store| !present.contains(store));
         let how = damage(&disk, &mut dice);
+        // The same power cut can bring back a deleted store, which then has the space of that reservation.
+        if returned.iter().any(|store| how.starts_with(&path(store))) {
+            free += used_after_crash - disk.used_bytes();
+        }
         story += &format!("; end {end}, {how}");
         disk.set_capacity(Some(disk.used_bytes() + free));
         let mut expected = with_room(program, &disk, durable.clone(), &story);
@@ -271,6 +279,8 @@ fn a_full_log_starts_although_its_reserve_is_in_the_wrong_files() {
     live(177_617_610_757_221, Dice::new(177_617_610_757_221));
     // A power cut takes back the reservation for the next MANIFEST.
     live(227_446_599_718_705, Dice::new(227_446_599_718_705));
+    // It also brings back a deleted store, which the damage then removes.
+    live(151_334_438_579_723, Dice::new(151_334_438_579_723));
 }
 
 /// In this life, a log without MANIFEST has a store with a gap, which is also cut in the zeros of a record.
