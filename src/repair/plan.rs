@@ -64,6 +64,8 @@ pub struct Plan {
     pub(super) snapshots: Vec<SnapshotCopy>,
     /// The content of the file `report`, which only an automatic repair has.
     pub(super) report: Option<String>,
+    /// The `open_from` of the plan without an end, if the caller has stated one.
+    asked_from: Option<u64>,
 }
 
 impl Plan {
@@ -95,6 +97,7 @@ impl Plan {
             arranged: Arrangement::default(),
             snapshots: Vec::new(),
             report: None,
+            asked_from: None,
         }
     }
 
@@ -121,6 +124,9 @@ impl Plan {
 
     /// Checks that `named` contains exactly the records that will be lost.
     ///
+    /// If the log's end was unknown, `named` may also include all offsets from the [`Loss::open_from`]
+    /// of the plan without an end. The repair still keeps the intact records among them.
+    ///
     /// # Errors
     /// Fails if `named` has missing or extra offsets. The error lists the expected ranges.
     pub fn accepts(&self, named: &[Range<u64>]) -> std::result::Result<(), LossRefused> {
@@ -139,6 +145,14 @@ impl Plan {
         if union(&wanted) == union(named) && wanted.iter().all(said) {
             return Ok(());
         }
+        // A stated end can save unproven records, which the first plan has asked the caller to give up.
+        if let Some(from) = self.asked_from.filter(|from| *from < self.offsets.end) {
+            let mut asked = union(&wanted);
+            asked.insert(from..self.offsets.end);
+            if asked == union(named) {
+                return Ok(());
+            }
+        }
         let open_from = self.loss.open_from.filter(|_| named.is_empty());
         Err(LossRefused { wanted, named: named.to_vec(), open_from })
     }
@@ -156,7 +170,12 @@ impl Plan {
 /// Returns [`Error::RepairRefused`] if there is no log, or if `end` is not a possible end offset
 /// for this log. [`Error::Damaged`] if the files contradict each other.
 pub fn plan(survey: &Survey, end: Option<u64>) -> Result<Plan> {
-    plan_with(survey, end, Thrift::Comfortable)
+    let mut plan = plan_with(survey, end, Thrift::Comfortable)?;
+    if end.is_some() {
+        let without_end = plan_with(survey, None, Thrift::Comfortable);
+        plan.asked_from = without_end.ok().and_then(|it| it.loss.open_from);
+    }
+    Ok(plan)
 }
 
 /// Like [`plan`]. A sparing plan copies no record: it seals the records of a crash where they are.
@@ -300,6 +319,7 @@ impl Planner<'_> {
             arranged: self.survey.arranged.clone(),
             snapshots: self.survey.snapshots.clone(),
             report: None,
+            asked_from: None,
         };
         plan.unknown.extend(substitutes(
             &self.findings.directory,

@@ -166,6 +166,35 @@ fn neither_guesses_between_neighbours_that_contradict_each_other() {
     }
 }
 
+/// Intact records can follow the offset from which the plan asks to accept a loss: in a batch that has
+/// lost its end, or after a gap.
+#[test]
+fn the_command_of_a_plan_with_an_unknown_end_works_and_keeps_unproven_records() {
+    let whole = unsealed();
+    for (zeroed_record, kept) in [(None, 44), (Some(44), 45)] {
+        let log = whole.copy();
+        let stores = used_stores(&log.directory);
+        let second = frames(&fs::read(&stores[1]).unwrap());
+        let position = |offset: usize| second[offset - 28].position as usize;
+        // Records 44 to 46 are one batch.
+        match zeroed_record {
+            None => zero(&stores[1], position(45)..usize::MAX),
+            Some(offset) => {
+                zero(&stores[1], position(offset)..position(offset + 1));
+                zero(&stores[1], position(47)..usize::MAX);
+            }
+        }
+        fs::remove_file(&stores[2]).unwrap();
+        assert!(log.run("plan", &[]).stdout.contains("--accept-loss 44..B"), "{zeroed_record:?}");
+
+        let too_much = log.run("repair", &["--apply", "--accept-loss", "43..72"]);
+        assert_eq!(too_much.code, 4, "{too_much:?}");
+        let ran = log.run("repair", &["--apply", "--accept-loss", "44..72"]);
+        assert_eq!(ran.code, 1, "{ran:?}");
+        assert_eq!(readable(&log.directory).get(&kept), Some(&order(kept)), "{zeroed_record:?}");
+    }
+}
+
 #[test]
 fn a_renamed_store_with_unknown_offsets_leaves_no_damage_behind() {
     let log = unsealed();
