@@ -281,6 +281,8 @@ fn a_full_log_starts_although_its_reserve_is_in_the_wrong_files() {
     live(227_446_599_718_705, Dice::new(227_446_599_718_705));
     // It also brings back a deleted store, which the damage then removes.
     live(151_334_438_579_723, Dice::new(151_334_438_579_723));
+    // The damage removes the spare store instead, so the repair needs the space of the deleted one.
+    live(76_106_745_871_936, Dice::new(76_106_745_871_936));
 }
 
 /// In this life, a log without MANIFEST has a store with a gap, which is also cut in the zeros of a record.

@@ -31,15 +31,15 @@ pub(super) fn apply(session: &Session, survey: &Survey, mut plan: Plan) -> Resul
     for (id, needed) in savings.needed_lengths {
         cut_zeros(disk, &directory.join(names::store(id)), needed)?;
     }
-    let free_derived = |plan: &mut Plan| {
-        savings.derived.iter().try_for_each(|name| remove_if_present(disk, &directory.join(name)))?;
-        plan.take_out.retain(|name| !savings.derived.contains(name));
+    let delete = |plan: &mut Plan, files: &[String]| {
+        files.iter().try_for_each(|name| remove_if_present(disk, &directory.join(name)))?;
+        plan.take_out.retain(|name| !files.contains(name));
         sync_dir(disk, directory)
     };
     for overwrite in &savings.overwrites {
         let mut outcome = grow(disk, directory, overwrite);
         if lacks_space(&outcome) {
-            free_derived(&mut plan)?;
+            delete(&mut plan, &savings.derived)?;
             outcome = grow(disk, directory, overwrite);
         }
         outcome?;
@@ -48,7 +48,12 @@ pub(super) fn apply(session: &Session, survey: &Survey, mut plan: Plan) -> Resul
     let apply = |plan: &Plan| session.apply(plan, &plan.to_accept()).map(drop);
     let mut outcome = apply(&plan);
     if lacks_space(&outcome) {
-        free_derived(&mut plan)?;
+        delete(&mut plan, &savings.derived)?;
+        outcome = apply(&plan);
+    }
+    // The records that the repair has restored from such stores are durable by now.
+    if lacks_space(&outcome) && !savings.copies && !savings.dropped.is_empty() {
+        delete(&mut plan, &savings.dropped)?;
         outcome = apply(&plan);
     }
     if lacks_space(&outcome) && !savings.copies && reports::give_way(disk, directory)? {

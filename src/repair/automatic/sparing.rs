@@ -10,7 +10,7 @@ use crate::disk::quota::BLOCK_BYTES;
 use crate::format::names;
 use crate::format::scan::Run;
 use crate::manifest::OffsetRanges;
-use crate::recovery::SegmentFindings;
+use crate::recovery::{SegmentFindings, UnnamedStore};
 use crate::repair::files::corrected_view::From;
 use crate::repair::mend::Mend;
 use crate::repair::plan::Plan;
@@ -36,6 +36,8 @@ pub(super) struct Savings {
     pub(super) needed_lengths: Vec<(u64, u64)>,
     /// The files that the log can do without, or make again.
     pub(super) derived: Vec<String>,
+    /// The stores that the log had already dropped, but whose deletion a crash has prevented or undone.
+    pub(super) dropped: Vec<String>,
     /// Whether the repair still has to copy bytes, which may lie in the files of an earlier repair.
     pub(super) copies: bool,
 }
@@ -65,6 +67,7 @@ pub(super) fn take_savings(plan: &mut Plan, survey: &Survey) -> Savings {
         overwrites: in_place.into_iter().map(overwrite).collect(),
         needed_lengths: needed_lengths(plan, survey),
         derived: derived_files(plan, survey),
+        dropped: dropped_stores(survey),
         copies: !plan.mends.is_empty() || !plan.snapshots.is_empty(),
     }
 }
@@ -164,4 +167,16 @@ fn derived_files(plan: &Plan, survey: &Survey) -> Vec<String> {
     // A crash can leave a whole MANIFEST under this name. It matters only if the real one is lost.
     let next = survey.rebuilt.is_none().then(|| crate::manifest::NEXT_NAME.to_string());
     indexed.map(|id| names::index(*id)).chain(next).collect()
+}
+
+/// A recovery would delete these too. Only the log's own MANIFEST proves that a store was dropped, and only
+/// if the names of the files can be trusted.
+fn dropped_stores(survey: &Survey) -> Vec<String> {
+    let is_trusted = survey.rebuilt.is_none() && survey.arranged.misnamed.is_empty();
+    let Some(state) = survey.state().filter(|_| is_trusted) else { return Vec::new() };
+    let is_dropped = |store: &&UnnamedStore| {
+        let is_own = store.head.is_some_and(|head| head.id == store.id && head.uuid == state.uuid);
+        is_own && store.id <= state.last_id && !state.quarantined.contains(&store.id)
+    };
+    survey.findings.unnamed.iter().filter(is_dropped).map(|store| names::store(store.id)).collect()
 }
