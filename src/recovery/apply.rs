@@ -105,6 +105,22 @@ pub(crate) fn apply(disk: &Arc<dyn Disk>, directory: &Path, plan: &mut Plan, old
     Ok(Applied { manifest, copied, unlinked })
 }
 
+/// Syncs the stores that `plan` seals. No opening reads a sealed store, so none would notice if a power
+/// cut changed it.
+pub(crate) fn sync_before_sealing(disk: &dyn Disk, directory: &Path, plan: &Plan, old: &State) -> Result<()> {
+    let gets_seal = |id: &u64| plan.state.segments.get(id).is_some_and(|segment| segment.seal.is_some());
+    for id in old.unsealed().map(|(id, _)| id).filter(gets_seal) {
+        let path = directory.join(names::store(id));
+        let file = match disk::retry_interrupted(|| disk.open(&path, OpenMode::ReadWrite)) {
+            // With `DamagePolicy::Serve`, a missing store can get a seal too.
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
+            opened => opened.map_err(|error| Error::io("opening", &path, None, error))?,
+        };
+        disk::sync_file(disk, file.as_ref()).map_err(|error| Error::failed_sync(&path, error))?;
+    }
+    Ok(())
+}
+
 /// Truncates the unused space at the end of a store, and syncs the store. Without the sync, a power
 /// cut could undo the truncation, and the space would stay wasted.
 fn shorten(disk: &dyn Disk, directory: &Path, shortened: &Shortened) -> Result<()> {

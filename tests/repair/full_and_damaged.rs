@@ -406,6 +406,12 @@ fn a_correction_in_place_survives_a_power_cut() {
     assert_eq!(read(&log, 0..end, "corrected").intact.len() as u64, end);
 }
 
+/// The killed repair leaves a log that looks intact, although its correction is only in the page cache.
+#[test]
+fn a_correction_in_place_survives_a_kill_before_its_sync_and_a_later_power_cut() {
+    live(205_546_347_719_054, Dice::new(205_546_347_719_054));
+}
+
 #[test]
 fn a_log_that_stays_full_starts_after_each_new_damage() {
     let program =

@@ -18,7 +18,7 @@ use crate::manifest::file::{ManifestFile, lend_reserve};
 use crate::manifest::log_directory::{self, durable_directory};
 use crate::manifest::{Epoch, Reading, State};
 use crate::options::Options;
-use crate::recovery::apply::{Applied, apply, make_room};
+use crate::recovery::apply::{Applied, apply, make_room, sync_before_sealing};
 use crate::recovery::redo::{Fate, PartSource, Redo, WITHOUT_JOURNAL};
 use crate::recovery::verdict::Verdict;
 use crate::recovery::{self, Depth, Findings, Plan, Planned, Recovery, Thrift, refuse_unfinished};
@@ -135,6 +135,14 @@ fn begin(options: &Options, directory: &Path) -> Result<(Box<Parts>, Recovery)> 
     Ok((Box::new(parts), recovery))
 }
 
+fn sync_and_apply(options: &Options, directory: &Path, plan: &mut Plan, old: &State) -> Result<Applied> {
+    if options.repair.is_some() {
+        // A repair on a full disk corrects stores in place, and may have been killed before its sync.
+        sync_before_sealing(options.disk.as_ref(), directory, plan, old)?;
+    }
+    apply(&options.disk, directory, plan, old)
+}
+
 /// Recovers a log, and creates the engine for this log.
 fn recover(
     options: &Options,
@@ -151,7 +159,7 @@ fn recover(
         // Without this space, each recovery of a full queue would cut a segment in two.
         lend_reserve(options.disk.as_ref(), directory, *length, copy.bytes());
     }
-    let applied = match apply(&options.disk, directory, &mut plan, old) {
+    let applied = match sync_and_apply(options, directory, &mut plan, old) {
         Err(error) if error.is_no_space() => {
             tracing::warn!(%error, "the disk is full, so the recovery uses as little space as possible");
             let spare = recovery::plan_with(findings, options.on_damage, Thrift::Sparing)?;
@@ -159,7 +167,7 @@ fn recover(
             plan = *sparing;
             begin_epoch_of_copy(options, &mut plan);
             make_room(&options.disk, directory, &mut plan, old)?;
-            apply(&options.disk, directory, &mut plan, old)?
+            sync_and_apply(options, directory, &mut plan, old)?
         }
         applied => applied?,
     };
