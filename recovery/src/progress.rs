@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
-use stonelog::disk::{Disk, DiskFile, Entered, OpenMode, OsDisk, wrap};
+use stonelog::disk::{Disk, DiskFile, Entered, LockAttempt, OpenMode, OsDisk, wrap};
 
 use crate::read_only::{OnRead, ReadOnlyDisk};
 
@@ -191,6 +191,10 @@ impl wrap::DiskHooks for CountedDisk {
 
     fn wrap_file(&self, file: Arc<dyn DiskFile>, _: &Path) -> Arc<dyn DiskFile> {
         Arc::new(CountedFile { file, on_read: self.on_read.clone() })
+    }
+
+    fn lock_deferring_id(&self, path: &Path) -> io::Result<LockAttempt> {
+        self.inner.lock_deferring_id(path)
     }
 
     fn enter(&self, directory: &Path) -> io::Result<Option<Entered>> {

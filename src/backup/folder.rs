@@ -14,7 +14,7 @@ use crate::format::names;
 use crate::format::scan::Source;
 use crate::manifest::State;
 use crate::manifest::file::{ManifestFile, remove_if_present};
-use crate::manifest::log_directory::{durable_directory, enter, lock};
+use crate::manifest::log_directory::{durable_directory, enter, lock, lock_deferring_id};
 use crate::recovery::{self, Listing};
 use crate::segment::index::MemoryIndex;
 use crate::segment::{self, Place, SealedEnd};
@@ -52,9 +52,15 @@ impl Folder {
     pub(super) fn create(disk: &Arc<dyn Disk>, path: &Path) -> Result<Folder> {
         durable_directory(disk.as_ref(), path)?;
         let Entered { disk, directory } = enter(disk, path)?;
-        let mut folder = Folder { disk, directory, lock: None };
-        folder.lock()?;
-        Ok(folder)
+        let lock = lock_deferring_id(disk.as_ref(), &directory)?;
+        Ok(Folder { disk, directory, lock: Some(lock) })
+    }
+
+    /// Completes the lock of [`Folder::create`], once the directory has a durable marker or MANIFEST.
+    pub(super) fn write_deferred_id(&self) {
+        if let Some(lock) = &self.lock {
+            lock.write_deferred_id();
+        }
     }
 
     /// Returns another handle for the directory.
@@ -111,7 +117,9 @@ impl Folder {
         disk::write_all_at(file.as_ref(), &content, 0).map_err(failed)?;
         disk::retry_interrupted(|| file.set_length(content.len() as u64)).map_err(failed)?;
         self.sync_file(file.as_ref(), &path)?;
-        self.sync(&self.directory)
+        self.sync(&self.directory)?;
+        self.write_deferred_id();
+        Ok(())
     }
 
     /// Creates the file `path` with `bytes`, but does not sync it. Returns the file, and the

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, TryLockError, Weak};
 
-use super::{Disk, DiskFile, FileIdentity, Map, OpenMode, WritableMap, is_out_of_handles, wrap};
+use super::{Disk, DiskFile, FileIdentity, LockAttempt, Map, OpenMode, WritableMap, is_out_of_handles, wrap};
 
 /// Limits the number of open files. Several disks can share one pool.
 #[derive(Debug)]
@@ -129,6 +129,10 @@ impl wrap::DiskHooks for Closing {
         let like = self.pool.with_room(|| self.disk.like(path))?;
         let closing = |disk| Closing { disk, pool: self.pool.clone(), keeps_writable: self.keeps_writable };
         Ok(like.map(|disk| Arc::new(closing(disk)) as Arc<dyn Disk>))
+    }
+
+    fn lock_deferring_id(&self, path: &Path) -> io::Result<LockAttempt> {
+        self.pool.with_room(|| self.disk.lock_deferring_id(path))
     }
 
     fn close_deleted(&self) {

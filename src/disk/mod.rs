@@ -129,8 +129,23 @@ pub enum LockAttempt {
     },
 }
 
+impl LockAttempt {
+    /// Completes a call of [`Disk::lock_deferring_id`] at once, as [`Disk::lock`] must.
+    fn with_process_id(self) -> LockAttempt {
+        if let LockAttempt::Acquired(lock) = &self {
+            lock.write_deferred_id();
+        }
+        self
+    }
+}
+
 /// An advisory lock. It is released when this value is dropped, or when the process exits.
-pub trait DiskLock: Send + Sync + fmt::Debug {}
+pub trait DiskLock: Send + Sync + fmt::Debug {
+    /// Writes this process's id into the locked file, if that file is still empty. The id is only for
+    /// messages, so errors are ignored. Any release may change this method.
+    #[doc(hidden)]
+    fn write_deferred_id(&self) {}
+}
 
 /// Provides files, a clock, the process id, and random numbers.
 ///
@@ -266,6 +281,13 @@ pub trait Disk: Send + Sync + fmt::Debug {
     /// Tries to lock the file `path` exclusively, without waiting. Creates the file if necessary,
     /// and writes this process's id into it.
     fn lock(&self, path: &Path) -> io::Result<LockAttempt>;
+
+    /// Like [`lock`](Self::lock), but a new or empty file stays empty until
+    /// [`DiskLock::write_deferred_id`] is called. Any release may change this method.
+    #[doc(hidden)]
+    fn lock_deferring_id(&self, path: &Path) -> io::Result<LockAttempt> {
+        self.lock(path)
+    }
 
     /// The time in milliseconds since the Unix epoch.
     fn now_millis(&self) -> u64;

@@ -129,7 +129,10 @@ impl Quota {
         let mut files = Vec::new();
         for entry in retry_interrupted(|| disk.list(directory))? {
             let path = directory.join(&entry.name);
-            if !entry.is_directory {
+            if entry.name == "LOCK" {
+                // The process id may be written later, and does not pass through this disk.
+                files.push((path, entry.length.max(1)));
+            } else if !entry.is_directory {
                 files.push((path, entry.length));
             } else if entry.name == "quarantine" {
                 let inside = retry_interrupted(|| disk.list(&path))?;
@@ -198,7 +201,11 @@ impl DiskHooks for LimitedDisk {
     }
 
     fn lock(&self, path: &Path) -> io::Result<LockAttempt> {
-        let attempt = self.disk.lock(path)?;
+        DiskHooks::lock_deferring_id(self, path).map(LockAttempt::with_process_id)
+    }
+
+    fn lock_deferring_id(&self, path: &Path) -> io::Result<LockAttempt> {
+        let attempt = self.disk.lock_deferring_id(path)?;
         // From now on, only this process changes the files.
         if let (LockAttempt::Acquired(_), Some(directory)) = (&attempt, path.parent()) {
             self.quota.measure(self.disk.as_ref(), directory)?;
@@ -289,5 +296,30 @@ impl FileHooks for LimitedFile {
     fn renamed(&self, path: &Path) {
         *self.name.lock().unwrap_or_else(PoisonError::into_inner) = Name::of(path);
         self.file.renamed(path);
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "tests: they fail by panic")]
+mod tests {
+    use super::*;
+    use crate::disk::OsDisk;
+
+    #[test]
+    fn a_lock_is_charged_before_it_gets_its_process_id() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("LOCK");
+        let quota = Quota::new(1 << 20);
+        let attempt = quota.on(Arc::new(OsDisk)).lock_deferring_id(&path).unwrap();
+        let content = || {
+            let mut bytes = [0; 16];
+            let file = OsDisk.open(&path, OpenMode::Read).unwrap();
+            let length = file.read_at(&mut bytes, 0).unwrap();
+            String::from_utf8_lossy(&bytes).get(..length).unwrap().to_owned()
+        };
+        assert_eq!(content(), "");
+        assert_eq!(quota.used_bytes(), BLOCK_BYTES);
+        let _held = attempt.with_process_id();
+        assert_eq!(content(), format!("{}\n", OsDisk.process_id()));
     }
 }

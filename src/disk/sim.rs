@@ -544,15 +544,23 @@ impl State {
         self.locks.insert(file, self.process_id());
         // Count the lock as an open handle, so that the file stays open.
         self.medium.opened(file)?;
+        if self.medium.length(file)? > 0 {
+            self.write_process_id(file)?;
+        }
+        Ok((file, None))
+    }
+
+    /// Replaces the content of a locked file by the id of this process.
+    fn write_process_id(&mut self, file: u64) -> io::Result<()> {
         // The process id is only for messages, and would make equal crash states differ.
         if self.medium.is_in_crash_test {
-            return Ok((file, None));
+            return Ok(());
         }
         self.medium.set_length(file, 0)?;
         // Ignore a full disk here: the lock works even without the process id in the file.
         match self.medium.write(file, self.process_id().to_string().as_bytes(), 0) {
             Err(error) if error.kind() != io::ErrorKind::StorageFull => Err(error),
-            _ => Ok((file, None)),
+            _ => Ok(()),
         }
     }
 }

@@ -87,6 +87,9 @@ hooks! {
     sync_dir(&self, path: &Path) -> io::Result<()> = self.around(Call::Sync, || self.inner().sync_dir(path));
     confirm_sync(&self) -> io::Result<()> = self.around(Call::Write, || self.inner().confirm_sync());
 
+    // A wrapper with its own `lock` must see this call too. So only a wrapper that passes it on defers the id.
+    lock_deferring_id(&self, path: &Path) -> io::Result<LockAttempt> = DiskHooks::lock(self, path);
+
     identity(&self, directory: &Path) -> io::Result<Option<Identity>> = self.inner().identity(directory);
     free_space(&self, directory: &Path) -> io::Result<Option<u64>> = self.inner().free_space(directory);
     is_replaced(&self) -> bool = self.inner().is_replaced();

@@ -31,9 +31,7 @@ impl Options {
     /// each time.
     ///
     /// In a directory without a log, a `LOCK` counts as another program's if it has more than 11
-    /// bytes, or if it is text such as `locked`. Stonelog writes only a process id there. On ext4
-    /// with `data=writeback`, a power cut during the very first `open` can leave such text in `LOCK`.
-    /// No record exists then, so delete that file.
+    /// bytes, or if it is text such as `locked`. Stonelog writes only a process id there.
     ///
     /// # Errors
     /// Returns [`Error::InvalidOption`] if a new log would overwrite another program's `LOCK` or

@@ -74,8 +74,9 @@ fn is_only_ours(entry: &DirectoryEntry) -> bool {
     id.is_some() || markers.contains(&entry.name.as_str())
 }
 
-/// A power cut can leave zeros or stale bytes in place of a process id, but hardly a word. The stale
-/// bytes of our own files begin with `STONE`.
+/// Older releases and custom disks write the process id before a MANIFEST exists. A power cut can leave
+/// zeros or stale bytes in its place, but hardly a word. The stale bytes of our own files begin with
+/// `STONE`.
 fn is_a_word(bytes: &[u8]) -> bool {
     let are_letters =
         |run: &[u8]| run.iter().all(u8::is_ascii_lowercase) || run.iter().all(u8::is_ascii_uppercase);

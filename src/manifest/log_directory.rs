@@ -32,9 +32,18 @@ pub(crate) fn enter(disk: &Arc<dyn Disk>, directory: &Path) -> Result<Entered> {
 
 /// Takes the lock of a log's directory, unless the directory belongs to another program.
 pub(crate) fn lock(disk: &dyn Disk, directory: &Path) -> Result<Box<dyn DiskLock>> {
+    let lock = lock_deferring_id(disk, directory)?;
+    lock.write_deferred_id();
+    Ok(lock)
+}
+
+/// Like [`lock`], for a directory that may be new. Call [`DiskLock::write_deferred_id`] once a MANIFEST
+/// or a marker file is durable. Before that, a power cut could leave stale text in place of the id, and
+/// nothing would distinguish this `LOCK` from another program's.
+pub(crate) fn lock_deferring_id(disk: &dyn Disk, directory: &Path) -> Result<Box<dyn DiskLock>> {
     foreign::refuse_foreign(disk, directory)?;
     let path = directory.join(names::LOCK);
-    let attempt = disk::retry_interrupted(|| disk.lock(&path));
+    let attempt = disk::retry_interrupted(|| disk.lock_deferring_id(&path));
     match attempt.map_err(|error| Error::io_or_no_space("locking", &path, 1, error))? {
         LockAttempt::Acquired(lock) => Ok(lock),
         LockAttempt::Held { pid } => Err(Error::Locked { path, pid }),

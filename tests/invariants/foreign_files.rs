@@ -3,8 +3,12 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use stonelog::{Error, Log, Options};
+use stonelog::disk::Disk;
+use stonelog::disk::sim::{Loss, SimDisk};
+use stonelog::internals::Importer;
+use stonelog::{Backups, Error, Log, Options, QueueOptions, RestorePoint};
 
 use testkit::common::{crash_everywhere, damage};
 use testkit::search;
@@ -54,6 +58,59 @@ fn what_a_crash_during_the_creation_leaves_opens() {
         let device = DEVICES[(seed % count) as usize];
         crash_everywhere(&format!("seed={} {device}", seed / count), 0);
     });
+}
+
+type Work<'a> = &'a dyn Fn(Arc<dyn Disk>);
+
+/// The disks that a kill can leave while `work` runs, or right after it.
+fn killed_during(disk: &SimDisk, work: Work<'_>) -> Vec<SimDisk> {
+    disk.record_moments(true);
+    work(Arc::new(disk.clone()));
+    let mut disks: Vec<SimDisk> = disk.take_moments().into_iter().map(|moment| moment.disk).collect();
+    disks.push(disk.fork());
+    disks.iter().for_each(SimDisk::process_crash);
+    disks
+}
+
+/// Whether `/new/LOCK` has content. If so, checks that a durable file shows whose directory this is.
+fn has_process_id(disk: &SimDisk) -> bool {
+    let list = |disk: &SimDisk| disk.list(Path::new("/new")).unwrap_or_default();
+    if !list(disk).iter().any(|entry| entry.name == "LOCK" && entry.length > 0) {
+        return false;
+    }
+    let after_power_cut = disk.fork();
+    after_power_cut.power_loss(Loss::LoseAll);
+    let durable = list(&after_power_cut);
+    let proofs = ["MANIFEST", "BACKUP.unfinished", "IMPORT.unfinished"];
+    assert!(durable.iter().any(|entry| proofs.contains(&entry.name.as_str())), "{durable:?}");
+    true
+}
+
+/// A power cut can replace the id by any text, and such a `LOCK` alone would count as another program's.
+#[test]
+fn a_new_lock_gets_its_process_id_only_after_a_durable_manifest_or_marker() {
+    let on = |disk: Arc<dyn Disk>| Options::new().disk(disk);
+    let prepared = SimDisk::new(0);
+    let source = on(Arc::new(prepared.clone())).open("/source").unwrap();
+    source.append("one").unwrap();
+    source.backup_to("/backup").unwrap();
+    drop(source);
+    let creations: [Work<'_>; 5] = [
+        &|disk| drop(on(disk).open("/new")),
+        &|disk| drop(QueueOptions::new().disk(disk).open("/new")),
+        &|disk| drop(Importer::begin(&on(disk), "/new", 0)),
+        &|disk| drop(on(disk).open("/source").unwrap().backup_to("/new")),
+        &|disk| drop(Backups::new("/backup").options(on(disk)).restore("/new", RestorePoint::newest())),
+    ];
+    for create in creations {
+        let first_attempts = killed_during(&prepared.fork(), create);
+        assert!(has_process_id(first_attempts.last().unwrap()));
+        for disk in first_attempts.iter().filter(|disk| !has_process_id(disk)) {
+            for disk in killed_during(disk, create) {
+                has_process_id(&disk);
+            }
+        }
+    }
 }
 
 #[test]

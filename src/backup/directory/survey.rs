@@ -41,6 +41,9 @@ impl Directory {
             }
             let mut directory = Directory::read(Folder::create(&disk, path)?)?;
             directory.admit(&uuid)?;
+            if matches!(directory.top, Top::Whole(_)) {
+                directory.folder.write_deferred_id();
+            }
             return directory.adopt(options).map(|()| directory);
         }
         let no_log = || Error::NoLog { directory: path.to_path_buf() };

@@ -73,7 +73,13 @@ struct OsLock {
     _directory: Option<DirectoryLock>,
 }
 
-impl DiskLock for OsLock {}
+impl DiskLock for OsLock {
+    fn write_deferred_id(&self) {
+        if process_id::is_missing(&self.file) && is_only_lock(&self.file) {
+            process_id::leave(&self.file);
+        }
+    }
+}
 
 impl Drop for OsLock {
     fn drop(&mut self) {
@@ -84,7 +90,8 @@ impl Drop for OsLock {
 }
 
 /// Tries to lock `directory` (if given), and then the file LOCK. `open` opens or creates LOCK. On
-/// success, writes the process id into LOCK, and passes the file to the callback `locked`.
+/// success, replaces the process id in LOCK if it has one, and passes the file to the callback
+/// `locked`.
 pub(super) fn try_lock(
     directory: Option<&Arc<LogDirectory>>,
     open: impl Fn() -> io::Result<File>,
@@ -100,7 +107,7 @@ pub(super) fn try_lock(
     let file = Arc::new(Unshared::open(|| open().map(OsFile::new))?);
     match fs2::FileExt::try_lock_exclusive(&file.file) {
         Ok(()) => {
-            if is_only_lock(&file) {
+            if !process_id::is_missing(&file) && is_only_lock(&file) {
                 process_id::leave(&file);
             }
             locked(&file);

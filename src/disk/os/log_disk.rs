@@ -352,6 +352,10 @@ impl Disk for Directory {
     }
 
     fn lock(&self, path: &Path) -> io::Result<LockAttempt> {
+        self.lock_deferring_id(path).map(LockAttempt::with_process_id)
+    }
+
+    fn lock_deferring_id(&self, path: &Path) -> io::Result<LockAttempt> {
         let (parent, name) = self.parent(path)?;
         let open = || open_lock(&parent, name, self.creation);
         // Between two owners of a shared log, its lock is free for a moment.

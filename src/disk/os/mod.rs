@@ -227,13 +227,17 @@ impl Disk for OsDisk {
         Ok(Arc::new(file))
     }
 
-    #[cfg(windows)]
     fn lock(&self, path: &Path) -> io::Result<LockAttempt> {
+        self.lock_deferring_id(path).map(LockAttempt::with_process_id)
+    }
+
+    #[cfg(windows)]
+    fn lock_deferring_id(&self, path: &Path) -> io::Result<LockAttempt> {
         windows_lock::try_lock(path)
     }
 
     #[cfg(unix)]
-    fn lock(&self, path: &Path) -> io::Result<LockAttempt> {
+    fn lock_deferring_id(&self, path: &Path) -> io::Result<LockAttempt> {
         let open = || {
             let creation = log_disk::Creation { permissions: self.permissions, owner: None };
             log_disk::open_lock(rustix::fs::CWD, path.as_os_str(), creation)

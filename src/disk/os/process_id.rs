@@ -6,6 +6,11 @@
 use super::file::OsFile;
 use crate::disk::{DiskFile, read_up_to, write_all_at};
 
+/// Whether LOCK has no content yet. If that is unknown, it may hold the id of an earlier holder.
+pub(super) fn is_missing(file: &OsFile) -> bool {
+    file.length().is_ok_and(|length| length == 0)
+}
+
 /// Writes the process id over the start of LOCK, and then truncates the rest. The opposite order
 /// could fail on a full disk: truncating would free the block that the write needs.
 pub(super) fn leave(file: &OsFile) {

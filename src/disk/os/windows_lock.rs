@@ -15,10 +15,16 @@ const FILE_SHARE_READ: u32 = 1;
 /// The open LOCK file.
 #[derive(Debug)]
 struct Lock {
-    _file: OsFile,
+    file: OsFile,
 }
 
-impl DiskLock for Lock {}
+impl DiskLock for Lock {
+    fn write_deferred_id(&self) {
+        if process_id::is_missing(&self.file) {
+            process_id::leave(&self.file);
+        }
+    }
+}
 
 /// Takes the lock. Fails as [busy](is_busy) if LOCK is open in a program that is no writer of the log.
 pub(super) fn try_lock(path: &Path) -> io::Result<LockAttempt> {
@@ -33,8 +39,10 @@ fn attempt(path: &Path) -> io::Result<LockAttempt> {
     options.read(true).write(true).create(true).truncate(false).share_mode(FILE_SHARE_READ);
     match options.open(path).map(OsFile::new) {
         Ok(file) => {
-            process_id::leave(&file);
-            Ok(LockAttempt::Acquired(Box::new(Lock { _file: file })))
+            if !process_id::is_missing(&file) {
+                process_id::leave(&file);
+            }
+            Ok(LockAttempt::Acquired(Box::new(Lock { file })))
         }
         Err(error) if is_busy(&error) && is_open_for_writing(path) => {
             // A writer of the log lets others read, so this fails for a program that shares nothing.

@@ -117,6 +117,10 @@ impl Disk for SimDisk {
     }
 
     fn lock(&self, path: &Path) -> io::Result<LockAttempt> {
+        self.lock_deferring_id(path).map(LockAttempt::with_process_id)
+    }
+
+    fn lock_deferring_id(&self, path: &Path) -> io::Result<LockAttempt> {
         let (file, held, boot) = self.step(None, &Call::on(Operation::Lock, path), |state, fate| {
             fate.plain()?;
             let (file, held) = state.lock(path)?;

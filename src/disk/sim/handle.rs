@@ -180,7 +180,15 @@ pub(super) struct SimLock {
     pub(super) boot: u32,
 }
 
-impl DiskLock for SimLock {}
+impl DiskLock for SimLock {
+    fn write_deferred_id(&self) {
+        let mut state = self.disk.state();
+        let is_alive = state.admit(Some(self.boot)).is_ok();
+        if is_alive && state.medium.length(self.file).is_ok_and(|length| length == 0) {
+            let _ = state.write_process_id(self.file);
+        }
+    }
+}
 
 impl Drop for SimLock {
     fn drop(&mut self) {

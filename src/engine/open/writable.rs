@@ -40,7 +40,7 @@ pub(crate) fn open(options: &Options, directory: &Path, source: &dyn PartSource)
     if !options.creates && is_without_log(disk, directory)? {
         return Err(no_log());
     }
-    let held = log_directory::lock(disk, directory)?;
+    let held = log_directory::lock_deferring_id(disk, directory)?;
     if !mutant::on(Mutant::RepairOpenUnrefused) {
         refuse_unfinished(disk, directory)?;
     }
@@ -72,6 +72,7 @@ pub(crate) fn open(options: &Options, directory: &Path, source: &dyn PartSource)
             as_inspected(&Options { disk: view, ..options.clone() }, directory, &findings, why)?
         }
     };
+    held.write_deferred_id();
     tracing::info!(directory = %directory.display(), %recovery, "opened");
     Ok(Opened { parts, recovery, lock: Some(held), needs_refresh: false, replayed })
 }

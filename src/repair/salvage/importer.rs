@@ -24,7 +24,7 @@ use crate::format::names::{self, LARGEST_END};
 use crate::format::queue;
 use crate::manifest::edit::{check_meta_size, check_meta_total};
 use crate::manifest::file::{ManifestFile, remove_if_present};
-use crate::manifest::log_directory::{durable_directory, lock};
+use crate::manifest::log_directory::{durable_directory, lock_deferring_id};
 use crate::manifest::snapshot_file::{self, Stored};
 use crate::manifest::snapshots::{self, Entry};
 use crate::manifest::{self, Close, Seal, SegmentState, State};
@@ -145,13 +145,14 @@ impl Importer {
         durable_directory(disk.as_ref(), directory)?;
         let Entered { disk, directory } = disk::enter(&disk, directory)
             .map_err(|error| Error::io("opening directory", directory, None, error))?;
-        let lock = lock(disk.as_ref(), &directory)?;
+        let lock = lock_deferring_id(disk.as_ref(), &directory)?;
         // Check again, because another program may have created a log before this program locked
         // the directory.
         check_empty(disk.as_ref(), &directory)?;
         if !mutant::on(Mutant::ImportUnmarked) {
             mark(disk.as_ref(), &directory)?;
         }
+        lock.write_deferred_id();
         let uuid = disk::random_uuid(disk.as_ref());
         let state = State { front, ..State::begin(uuid, disk.now_millis(), first_offset) };
         Ok(Importer {

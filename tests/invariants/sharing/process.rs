@@ -10,7 +10,7 @@ use std::time::Duration;
 use stonelog::disk::host::{Census, Host, Interest, Socket};
 use stonelog::disk::sim::{Loss, SimDisk};
 use stonelog::disk::wrap::{Call, DiskHooks, FileHooks};
-use stonelog::disk::{Disk, DiskFile, OpenMode};
+use stonelog::disk::{Disk, DiskFile, LockAttempt, OpenMode};
 use stonelog::internals::Fate;
 use stonelog::{Queue, QueueOptions};
 use testkit::DIRECTORY;
@@ -343,6 +343,10 @@ impl DiskHooks for ProcessDisk {
     fn around<T>(&self, call: Call, run: impl Fn() -> io::Result<T>) -> io::Result<T> {
         self.process.note(call);
         run()
+    }
+
+    fn lock_deferring_id(&self, path: &Path) -> io::Result<LockAttempt> {
+        DiskHooks::around(self, Call::Write, || self.disk.lock_deferring_id(path))
     }
 
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {

@@ -43,6 +43,9 @@ fn previously_failing_worlds_pass() {
          append:1500,heal,meta:1:233,batch:4:89,front:0,reopen crash=",
         // A power cut tore the first MANIFEST, which then looked like another program's file.
         "seed=586 durability=manual segment=4096 journal sector=1 unwritten=stale ops= crash=19m:seeded:4",
+        // Two power cuts during the creation left a word in LOCK, which then looked like another program's.
+        "seed=52789 durability=manual segment=65536 journal sector=1 unwritten=stale \
+         ops=kill,batch:5:140,append:4200,meta:0:130 crash=14:tear:1,29:seeded:2",
         // The test dropped a ticket when it looked for poison, so closing repeated a snapshot's error.
         "seed=2685 durability=manual segment=1048576 sector=4096 in-order unwritten=stale ops=snapshot:2:1,heal,\
          install,append:235,front:1,reopen,snapshot:2:1,front:6,append:63,backvalue:2:31,append:4200,fault:busy:4,\

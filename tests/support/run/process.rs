@@ -4,9 +4,10 @@
 //! but it could create and rename others.
 
 use std::io;
+use std::path::Path;
 
 use stonelog::disk::sim::SimDisk;
-use stonelog::disk::{Disk, wrap};
+use stonelog::disk::{Disk, LockAttempt, wrap};
 
 #[derive(Debug)]
 pub(super) struct OfProcess {
@@ -27,5 +28,9 @@ impl wrap::DiskHooks for OfProcess {
 
     fn around<T>(&self, _: wrap::Call, run: impl Fn() -> io::Result<T>) -> io::Result<T> {
         if self.disk.process_id() == self.id { run() } else { Err(io::Error::other("the process is dead")) }
+    }
+
+    fn lock_deferring_id(&self, path: &Path) -> io::Result<LockAttempt> {
+        self.around(wrap::Call::Write, || self.disk.lock_deferring_id(path))
     }
 }
