@@ -52,7 +52,8 @@ pub(super) fn compare(
         {
             (common.identical, equal_end) = (Some(ours.id), ours.end.min(theirs.end));
         }
-        let offsets = equal_end.max(state.front).max(old.state.front)..theirs.end.min(common.agreed_end);
+        // This includes the records below the backup's front, because a merge would take them for the log's.
+        let offsets = equal_end.max(state.front)..theirs.end.min(common.agreed_end);
         if !offsets.is_empty() && common.refusal.is_none() && !mutant::on(Mutant::BackupUncompared) {
             let stored = theirs.read(vault.open(theirs.id, pieces)?.slice(0..theirs.length))?;
             if let Some(offset) = first_difference(origin, &stored, &offsets, &mut last_read)? {

@@ -365,6 +365,15 @@ fn shipping_keeps_the_second_copy_of_a_record() {
     );
 }
 
+/// The backup's store still has the records below its front, and the older copy gets a store with that id.
+#[test]
+fn an_older_copy_does_not_get_the_deleted_records_of_the_backup() {
+    let shipped = Step::Ship(vec![Change::Append(31), Change::Retain(0)]);
+    let appended = Step::Change(Change::Append(41));
+    let forced = Step::Save { is_forced: true, links: false };
+    play(0, &[SAVE, Step::CopyTheLog, shipped, Step::RollBack, appended, SAVE, forced]);
+}
+
 proptest! {
     #![proptest_config(testkit::property::config(19, None))]
 
