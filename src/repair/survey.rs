@@ -164,13 +164,14 @@ impl Survey {
     }
 
     /// Whether segment `id` now lacks a record that was intact in the earlier survey (`before`).
-    /// Restoring a store must never lose an intact record.
-    fn has_lost_records(&self, before: &Survey, id: u64) -> bool {
+    /// Restoring a store must never lose an intact record, other than one that is `foreign`.
+    fn has_lost_records(&self, before: &Survey, id: u64, foreign: &BTreeSet<(u64, u32)>) -> bool {
         let Some((old, new)) = before.segment(id).zip(self.segment(id)) else { return false };
         let count = new.state.seal.zip(new.base).map(|(seal, base)| seal.next_offset.saturating_sub(base));
         let ordinals = |run: &Run| u64::from(run.ordinals.start)..u64::from(run.ordinals.end);
         let mut lost = OffsetRanges::default();
-        old.scan.iter().flat_map(|scan| &scan.runs).for_each(|run| lost.insert(ordinals(run)));
+        let is_own = |run: &&Run| !foreign.contains(&(id, run.ordinals.start));
+        old.scan.iter().flat_map(|scan| &scan.runs).filter(is_own).for_each(|run| lost.insert(ordinals(run)));
         new.scan.iter().flat_map(|scan| &scan.runs).for_each(|run| lost.remove(ordinals(run)));
         lost.iter().any(|range| count.is_none_or(|count| range.start < count))
     }
@@ -382,7 +383,8 @@ fn survey_in(reach: Reach<'_>, basis: Basis, seen: &[SegmentFindings]) -> Result
         let changed = arranged.patched.keys().copied().collect();
         let before = Before { segments: &survey.scanned, changed };
         let mut whole = survey_as_named(&view, directory, &known, basis, &before)?;
-        if let Some(id) = arranged.patched.keys().copied().find(|id| whole.has_lost_records(&survey, *id)) {
+        let has_lost_records = |id: &u64| whole.has_lost_records(&survey, *id, &restored.foreign);
+        if let Some(id) = arranged.patched.keys().copied().find(has_lost_records) {
             arranged.patched.remove(&id);
             restored.back.remove(&id);
             continue;

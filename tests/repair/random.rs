@@ -10,7 +10,7 @@ use stonelog::repair::{Basis, How};
 
 use crate::mended::{check, contents, repair, undo};
 use testkit::common::{
-    AtRest, after, append, append_batch, content, manual, open, options, path, take_apart,
+    AtRest, FrameAt, after, append, append_batch, content, manual, open, options, path, take_apart,
 };
 use testkit::dice::Dice;
 use testkit::search;
@@ -215,6 +215,7 @@ fn hit(world: &World, disk: &SimDisk, has_manifest: bool, is_end_known: bool) ->
         // The previous record, if one bit of its length or of its ordinal has flipped.
         let mut wrong_length = None;
         let mut wrong_ordinal = None;
+        let mut previous = None;
         for frame in &store.frames {
             let range = frame.position as usize..frame.end as usize;
             let long_enough = files.iter().filter(|now| now.len() >= range.end);
@@ -224,8 +225,14 @@ fn hit(world: &World, disk: &SimDisk, has_manifest: bool, is_end_known: bool) ->
             // The next header must confirm a corrected length, and the next checksum an ordinal.
             let header = range.start..range.start + HEADER_BYTES as usize;
             let has_header = files.iter().any(|now| now.get(header.clone()) == before.get(header.clone()));
-            hit.unsure.extend(wrong_length.take().filter(|_| !has_header));
-            hit.unsure.extend(wrong_ordinal.take().filter(|_| damage > 0));
+            let unconfirmed = wrong_length.take().filter(|_| !has_header);
+            let unconfirmed = unconfirmed.or(wrong_ordinal.take().filter(|_| damage > 0));
+            hit.unsure.extend(unconfirmed);
+            is_start_known &= unconfirmed.is_none();
+            // No such confirmation is needed if the previous frame is intact, and ends in the same sector.
+            let is_intact = |it: Range<usize>| best_file.is_some_and(|now| now[it.clone()] == before[it]);
+            let needs_no_next =
+                previous.replace(range.clone()).is_some_and(is_intact) && range.start % 512 != 0;
             if damage > 1 {
                 let is_barely_cut = files.iter().any(|now| ends_in_missing_zeros(now, &before, &range));
                 let records = if is_barely_cut { &mut hit.unsure } else { &mut hit.lost };
@@ -243,6 +250,7 @@ fn hit(world: &World, disk: &SimDisk, has_manifest: bool, is_end_known: bool) ->
                 // The MANIFEST says where a store ends. Without the MANIFEST, the repair cannot
                 // check a corrected length or ordinal (bytes 4 to 11) of the last record.
                 let fields = range.start + 4..range.start + 12;
+                let best = best.filter(|_| !needs_no_next);
                 let is_in_fields = best.is_some_and(|now| now[4..12] != before[fields]);
                 let is_in_length = best.is_some_and(|now| now[4..8] != before[range.start + 4..][..4]);
                 wrong_length = frame.offset.filter(|_| is_in_length);
@@ -269,6 +277,44 @@ fn one(seed: u64) -> &'static str {
     let disk = world.disk.fork();
     let blows: Vec<Blow> =
         (0..1 + dice.roll(4) / 2 * dice.roll(3)).map(|_| strike(world, &disk, &mut dice)).collect();
+    judge(world, disk, &blows)
+}
+
+/// Flips a bit in the header of any frame. Random positions seldom hit a header.
+fn flip_in_header(disk: &SimDisk, name: &str, frames: &[&FrameAt], dice: &mut Dice) {
+    let frame = frames[dice.roll(frames.len() as u64) as usize];
+    let (position, bit) = (frame.position + dice.roll(HEADER_BYTES), dice.roll(8) as u8);
+    if search::chosen_seed().is_some() && search::time_limit().is_none() {
+        eprintln!("Flip of bit {bit} at {position} of {name}, in {frame:?}");
+    }
+    disk.flip_bit(name, position, bit).unwrap();
+}
+
+/// Two stores exchange a block, and up to `most_flips` headers in it get a flipped bit.
+fn exchange_and_flip(seed: u64, most_flips: u64) {
+    let mut dice = Dice::new(seed);
+    let world = &worlds()[dice.roll(worlds().len() as u64) as usize];
+    let disk = world.disk.fork();
+    let stores = world.rest.stores.iter().filter(|store| !store.frames.is_empty());
+    let mut stores: Vec<_> = stores.collect();
+    let [from, to] = [(); 2].map(|()| stores.swap_remove(dice.roll(stores.len() as u64) as usize));
+    let size = 512 << dice.roll(2);
+    let start = 1024 + size * dice.roll((from.end_of_frames().min(to.end_of_frames()) - 1024) / size);
+    let block = start..start + size;
+    let bytes = |name: &str| disk.read_file(path(name)).unwrap()[start as usize..][..size as usize].to_vec();
+    let (moved, displaced) = (bytes(&from.name), bytes(&to.name));
+    disk.overwrite(path(&to.name), start, moved).unwrap();
+    disk.overwrite(path(&from.name), start, displaced).unwrap();
+    let is_inside = |frame: &&FrameAt| block.contains(&frame.position) && frame.end <= block.end;
+    let frames: Vec<_> = from.frames.iter().filter(is_inside).collect();
+    for _ in 0..most_flips.min(1 + dice.roll(2)) {
+        flip_in_header(&disk, &path(&to.name), &frames, &mut dice);
+    }
+    judge(world, disk, &[Blow::Swap, Blow::Flip]);
+}
+
+/// Repairs `disk`, and compares the result with what the damage has left.
+fn judge(world: &World, disk: SimDisk, blows: &[Blow]) -> &'static str {
     let manifest = blows.iter().any(|blow| matches!(blow, Blow::ManifestFlip | Blow::ManifestGone));
     // The MANIFEST contains the log's end offset only after a clean close.
     let is_end_known = world.name != "unclean" && !manifest;
@@ -351,9 +397,26 @@ fn random_damage_is_repaired_without_losing_what_is_intact() {
         255_490_612_238_302,
         // The first store has lost its name, its first sectors, and its Create edit.
         206_534_130_010_961,
+        // Two stores exchange their first blocks of records, and a bit of the first ordinal flips.
+        141_039_917_326_063,
     ];
     search::seeds((0..300).chain(regressions), |seed| *counts.entry(one(seed)).or_default() += 1);
     if search::has_fixed_seeds() {
         assert!(counts["without loss"] > 50 && counts["with loss"] > 50, "{counts:?}");
     }
+}
+
+#[test]
+fn a_flipped_bit_in_the_header_of_a_misplaced_frame_is_corrected() {
+    // With seed 2148, the flip makes the frame valid for the store in which it now lies.
+    search::seeds((0..60).chain([163, 2148]), |seed| exchange_and_flip(seed, 1));
+}
+
+/// Two flips can leave an ordinal without an intact neighbour, which G9 excludes. These cases are decidable.
+#[test]
+fn a_frame_with_a_flipped_ordinal_displaces_no_record() {
+    // The frame is valid for the other store, whose real record is split or intact.
+    [284, 1716, 2141].into_iter().for_each(|seed| exchange_and_flip(seed, 2));
+    // The frame makes an intact frame beside it look damaged.
+    [1237, 1284].into_iter().for_each(|seed| exchange_and_flip(seed, 2));
 }

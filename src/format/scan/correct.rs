@@ -28,14 +28,38 @@ pub(crate) struct Corrected {
     pub(crate) odds: u64,
 }
 
+/// What confirms the correction of a frame's length or ordinal.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Evidence {
+    /// The previous record ends in the sector in which the frame begins, so the frame is of this store.
+    PreviousRecord,
+    /// The frame must end at this position.
+    End(u64),
+    /// The next record must follow the frame.
+    NextRecord,
+}
+
+impl Evidence {
+    pub(crate) fn of_end(end: Option<u64>) -> Evidence {
+        end.map_or(Evidence::NextRecord, Evidence::End)
+    }
+
+    fn confirms(self, frame_end: u64, next_record_follows: impl FnOnce() -> bool) -> bool {
+        match self {
+            Evidence::PreviousRecord => true,
+            Evidence::End(end) => end == frame_end,
+            Evidence::NextRecord => next_record_follows(),
+        }
+    }
+}
+
 /// Finds the flipped bit in the frame at position `at`. `ordinal` is the frame's expected ordinal.
-/// `end` is the position after the frame, if known.
 pub(crate) fn corrected(
     source: &impl Source,
     at: u64,
     seed: Seed,
     ordinal: u32,
-    end: Option<u64>,
+    evidence: Evidence,
 ) -> Option<Corrected> {
     let mut window = Window::new(source, source.length(), PROBE_BYTES, Ahead::No);
     let bytes = window.header_bytes(at)?;
@@ -48,28 +72,23 @@ pub(crate) fn corrected(
     let length = u64::from(length_of(&bytes));
     // A flipped bit in the ordinal needs an extra check. The checksum covers both the ordinal and
     // the segment id. Suppose another segment's id differs from this segment's id in one bit. The
-    // wrong id can then look like a flipped bit in the ordinal. So also check that the record
-    // `ordinal + 1` follows the frame.
-    let follows = |header: &Header| {
+    // wrong id can then look like a flipped bit in the ordinal.
+    let is_confirmed = |header: &Header| {
         let after = at.saturating_add(header.frame_bytes());
         let next = || scan::frame_at(source, seed, after, source.length()).ok().map(|next| next.ordinal);
-        end.map_or_else(
-            || next().is_some_and(|next| Some(next) == ordinal.checked_add(1)),
-            |end| end == after,
-        )
+        evidence.confirms(after, || next().is_some_and(|next| Some(next) == ordinal.checked_add(1)))
     };
     if let Some(payload) = payload(&mut window, at, length)
         && let Some(flip) = frame::flip::flipped_bit(&bytes, payload, seed)
         && let Some(header) = flipped(&bytes, flip)
         && u64::from(header.length) == length
-        && (!ORDINAL.contains(&flip.byte) || follows(&header))
+        && (!ORDINAL.contains(&flip.byte) || is_confirmed(&header))
         && let Some(corrected) = accept(flip, header)
     {
         return Some(corrected);
     }
     // The flipped bit may be in the length field, so try flipping each bit of that field. Compute
-    // the checksum only for plausible lengths. A length is plausible if the frame then ends at
-    // `end`. If `end` is `None`, the next record must directly follow the frame.
+    // the checksum only for a length that is confirmed, and short enough to be corrected.
     for bit in 0..u32::BITS - MAX_PAYLOAD_BYTES.leading_zeros() {
         let flip = Flip { byte: u64::from(4 + bit / 8), mask: 1 << (bit % 8) };
         let Some(header) = flipped(&bytes, flip) else { continue };
@@ -79,11 +98,11 @@ pub(crate) fn corrected(
             let next = window.header_bytes(after).and_then(|bytes| frame::decode_header(&bytes));
             next.is_some_and(|next| Some(next.ordinal) == ordinal.checked_add(1))
         };
-        if end.map_or_else(follows, |end| end == after)
+        if let Some(corrected) = accept(flip, header)
+            && evidence.confirms(after, follows)
             && let Some(bytes) = with(&bytes, flip)
             && let Some(payload) = payload(&mut window, at, u64::from(header.length))
             && frame::verifies(&bytes, payload, seed)
-            && let Some(corrected) = accept(flip, header)
         {
             return Some(corrected);
         }

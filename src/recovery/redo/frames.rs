@@ -96,8 +96,8 @@ fn read_corrected(source: &impl Source, frames: &[Frame], extent: &Extent, sink:
 
 fn corrected_frame(source: &impl Source, position: u64, seed: Seed, ordinal: u32) -> Option<Vec<u8>> {
     // Only the last frame has no successor that confirms its length and its ordinal. Zeros follow it.
-    let corrected = correct::corrected(source, position, seed, ordinal, None)
-        .or_else(|| correct::corrected(source, position, seed, ordinal, end_of_data(source, position)))?;
+    let attempt = |end| correct::corrected(source, position, seed, ordinal, correct::Evidence::of_end(end));
+    let corrected = attempt(None).or_else(|| attempt(end_of_data(source, position)))?;
     let mut bytes = read(source, position, corrected.bytes)?;
     *bytes.get_mut(usize::try_from(corrected.flip.byte).ok()?)? ^= corrected.flip.mask;
     Some(bytes)

@@ -29,6 +29,8 @@ use crate::support::sort;
 pub(crate) struct Restored {
     pub(crate) patched: BTreeMap<u64, Patched>,
     pub(crate) back: BTreeMap<u64, Vec<Back>>,
+    /// The frames that only seemed to be intact records, each with its segment's id and its ordinal.
+    pub(crate) foreign: BTreeSet<(u64, u32)>,
     /// Messages for the operator about records that the search found but could not use.
     pub(crate) notes: BTreeSet<String>,
     /// Segments whose records were found, but whose first offset is unknown.
@@ -79,8 +81,10 @@ impl Restorer<'_> {
         if left.is_empty() && !self.is_rebuilt && !has_other_files && !has_other_stores {
             return restored;
         }
-        let mut found = search(self.reach, &left, &self.scanned(), self.state);
+        let scanned = self.scanned();
+        let mut found = search(self.reach, &left, &scanned, self.state);
         for store in &mut left {
+            self.reject_foreign_frames(store, &found, &scanned, &mut restored);
             let pieces = found.pieces.entry(store.id).or_default();
             found.forks.extend(self.remove_forks(store, pieces, &mut restored));
             found.forks.extend(forks::remove_rivals(self.reach, pieces));
@@ -121,6 +125,30 @@ impl Restorer<'_> {
             let seed = Seed::of_segment(&self.state.uuid, segment.id);
             Some((self.own(segment.id)?, Intact { seed, runs: &segment.scan.as_ref()?.runs }))
         }))
+    }
+
+    /// A misplaced frame with a damaged ordinal can be valid for the store in which it lies: see
+    /// `search::neighbours`. The frames beside it reveal that, and so does the real record.
+    fn reject_foreign_frames(
+        &self,
+        store: &mut Lacking,
+        found: &Found,
+        scanned: &Scanned<'_>,
+        restored: &mut Restored,
+    ) {
+        let Some(own) = self.own(store.id) else { return };
+        // Other files can be forks, and a lone frame can itself be the foreign one.
+        let is_trusted = |block: &&Block| block.ordinals.len() > 1 && scanned.contains_key(&block.file);
+        let blocks = found.pieces.get(&store.id).into_iter().flat_map(|pieces| &pieces.blocks);
+        let mut elsewhere = OffsetRanges::default();
+        for block in blocks.filter(is_trusted) {
+            elsewhere.insert(block.ordinals.start.into()..block.ordinals.end.into());
+        }
+        store.reject_lone_frames(|run| {
+            let ordinals = run.ordinals.start.into()..run.ordinals.end.into();
+            elsewhere.covers(&ordinals) || found.foreign.contains(&(own.clone(), run.positions.start))
+        });
+        restored.foreign.extend(store.foreign.iter().map(|run| (store.id, run.ordinals.start)));
     }
 
     /// Computes the offsets of the records in `found`. Omits records that `truncate_back` removed.

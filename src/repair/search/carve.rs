@@ -152,13 +152,23 @@ pub fn carve(source: &(impl Source + ?Sized), range: Range<u64>) -> Carved {
 }
 
 /// Returns the records that the heads and frames of `carved` expect beside themselves.
+///
+/// A frame with a damaged ordinal and a lone frame beside it each make the other look damaged. A third
+/// frame that nothing puts in doubt can settle that.
 pub(super) fn neighbours_in(carved: &Carved) -> Neighbours {
+    let of_all = neighbours_of(carved, &Neighbours::default());
+    let of_undoubted = neighbours_of(carved, &of_all);
+    neighbours_of(carved, &of_undoubted)
+}
+
+/// Like [`neighbours_in`], but without the expectations of the frames that `doubts` claims.
+fn neighbours_of(carved: &Carved, doubts: &Neighbours) -> Neighbours {
     let mut neighbours = Neighbours::default();
     for found in &carved.heads {
         let seed = Seed::of_segment(&found.head.uuid, found.head.id);
         neighbours.expect_from(found.position.saturating_add(FIRST_FRAME), Expected { seed, ordinal: 0 });
     }
-    for CarvedRun { seed, run, .. } in &carved.runs {
+    for CarvedRun { seed, run, .. } in carved.runs.iter().filter(|it| !doubts.claim(it.seed, &it.run)) {
         neighbours.expect_from(run.positions.end, Expected { seed: *seed, ordinal: run.ordinals.end });
         if let Some(ordinal) = run.ordinals.start.checked_sub(1) {
             neighbours.expect_until(run.positions.start, Expected { seed: *seed, ordinal });

@@ -67,6 +67,8 @@ impl Block {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Pieces {
     pub(crate) blocks: Vec<Block>,
+    /// Lone frames that a neighbour claims: see [`Neighbours`]. Only their position can prove them right.
+    pub(crate) doubted: Vec<Block>,
     /// The files and positions at which the search found the store's first sector.
     pub(crate) heads: Vec<(FileAt, u64)>,
     /// The files and positions at which the search found the store's second sector.
@@ -75,13 +77,14 @@ pub(crate) struct Pieces {
 
 impl Pieces {
     fn count(&self) -> usize {
-        self.blocks.len() + self.heads.len() + self.bases.len()
+        self.blocks.len() + self.doubted.len() + self.heads.len() + self.bases.len()
     }
 
     /// Filters the search results by epoch, with the predicate `is_kept`. Returns the files in
     /// which the removed frames were found.
     pub(crate) fn keep_epochs(&mut self, is_kept: impl Fn(u64) -> bool) -> Vec<FileAt> {
         self.bases.retain(|(_, base)| is_kept(base.epoch));
+        self.doubted.retain(|block| block.epoch.is_none_or(&is_kept));
         let others = self.blocks.extract_if(.., |block| !block.epoch.is_none_or(&is_kept));
         others.map(|block| block.file).collect()
     }
@@ -91,11 +94,13 @@ impl Pieces {
     pub(crate) fn remove_files(&mut self, is_removed: impl Fn(&FileAt) -> bool) -> Vec<FileAt> {
         self.heads.retain(|(file, _)| !is_removed(file));
         self.bases.retain(|(file, _)| !is_removed(file));
+        self.doubted.retain(|block| !is_removed(&block.file));
         self.blocks.extract_if(.., |block| is_removed(&block.file)).map(|block| block.file).collect()
     }
 
     fn append(&mut self, mut other: Pieces) {
         self.blocks.append(&mut other.blocks);
+        self.doubted.append(&mut other.doubted);
         self.heads.append(&mut other.heads);
         self.bases.append(&mut other.bases);
     }
@@ -108,6 +113,9 @@ pub(crate) struct Found {
     /// Files from a fork of this log. A fork is a copy of the log that later received different
     /// records.
     pub(crate) forks: BTreeSet<FileAt>,
+    /// The lone frames that a scan has accepted, although the frames beside them show that they belong to
+    /// another segment. Each is given by its file and its position.
+    pub(crate) foreign: BTreeSet<(FileAt, u64)>,
     pub(crate) skipped: BTreeSet<Skipped>,
     /// Whether the search dropped results because of `MOST_PIECES`.
     pub(crate) is_cut: bool,
@@ -133,6 +141,7 @@ impl Found {
             self.pieces.entry(id).or_default().append(pieces);
         }
         self.other_logs.extend(other.other_logs.into_iter().take(MOST_LOGS - self.other_logs.len()));
+        self.foreign.extend(other.foreign);
         self.gaps.extend(other.gaps);
         fragments::limit(&mut self.gaps);
         self.manifest = self.manifest.take().or(other.manifest);
@@ -147,6 +156,15 @@ impl Found {
 pub(crate) struct Intact<'a> {
     pub(crate) seed: Seed,
     pub(crate) runs: &'a [Run],
+}
+
+impl Intact<'_> {
+    /// The positions of the frames just before and after `gap`, if `neighbours` claim them.
+    fn claimed_beside(self, gap: &Gap, neighbours: &Neighbours) -> Vec<u64> {
+        let after = self.runs.partition_point(|run| run.positions.start < gap.bytes.end);
+        let beside = self.runs.iter().skip(after.saturating_sub(1)).take(2);
+        beside.filter(|run| neighbours.claim(self.seed, run)).map(|run| run.positions.start).collect()
+    }
 }
 
 /// The scanned stores, by their files.
@@ -222,6 +240,8 @@ impl Seeker<'_> {
                 let end = carved.stopped_at.filter(|end| *end > gap.bytes.start).unwrap_or(gap.bytes.end);
                 let searched = Gap { bytes: gap.bytes.start..end, ..gap.clone() };
                 let neighbours = neighbours_in(&gap, intact, &carved);
+                let foreign = intact.into_iter().flat_map(|intact| intact.claimed_beside(&gap, &neighbours));
+                found.foreign.extend(foreign.map(|position| (at.clone(), position)));
                 found.append(self.results(searched, &carved, &neighbours, &mut epochs));
                 gap.bytes.start = end;
             }
@@ -247,21 +267,17 @@ impl Seeker<'_> {
         let own = |base: &FoundBase| FoundBase { epoch: epoch_in(&self.state.uuid, base.epoch), ..*base };
         let bases = carved.bases.iter().filter_map(|base| Some((self.id(base.seed)?, own(base))));
         let mut ahead = bases.clone().peekable();
-        for found in carved
-            .runs
-            .iter()
-            .filter(|found| !found.run.ordinals.is_empty() && !neighbours.claim(found.seed, &found.run))
-        {
+        for found in carved.runs.iter().filter(|found| !found.run.ordinals.is_empty()) {
             while let Some((id, base)) = ahead.next_if(|(_, base)| base.position < found.run.positions.start)
             {
                 epochs.insert(id, base.epoch);
             }
-            if let Some(id) = self.id(found.seed) {
-                all.pieces.entry(id).or_default().blocks.push(Block::of(
-                    &file,
-                    &found.run,
-                    epochs.get(&id).copied(),
-                ));
+            let Some(id) = self.id(found.seed) else { continue };
+            let block = Block::of(&file, &found.run, epochs.get(&id).copied());
+            if !neighbours.claim(found.seed, &found.run) {
+                all.pieces.entry(id).or_default().blocks.push(block);
+            } else if self.ids.contains_key(&found.seed.value()) {
+                all.pieces.entry(id).or_default().doubted.push(block);
             }
         }
         epochs.extend(ahead.map(|(id, base)| (id, base.epoch)));

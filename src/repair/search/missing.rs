@@ -16,6 +16,7 @@ use crate::format::scan::Run;
 use crate::manifest::{OffsetRanges, State};
 use crate::recovery::verdict::Assessment;
 use crate::recovery::{Findings, SegmentFindings, StoreFindings};
+use crate::support::sort;
 
 /// A store in which records are missing.
 #[derive(Debug, Clone)]
@@ -28,6 +29,8 @@ pub(crate) struct Lacking {
     pub(crate) epoch: Option<u64>,
     /// The intact frames in the store's file.
     pub(crate) runs: Vec<Run>,
+    /// Frames that are valid for this store, but belong to another one. The repair must erase them.
+    pub(crate) foreign: Vec<Run>,
     /// The expected number of records in the store, if known.
     pub(crate) count: Option<u32>,
     /// The position after the last record, if it is known.
@@ -67,6 +70,13 @@ impl Lacking {
         }
     }
 
+    /// Moves lone frames from `runs` to `foreign`, and counts their records as missing.
+    pub(crate) fn reject_lone_frames(&mut self, is_foreign: impl Fn(&Run) -> bool) {
+        self.foreign.extend(self.runs.extract_if(.., |run| run.ordinals.len() == 1 && is_foreign(run)));
+        self.missing.extend(self.foreign.iter().map(|run| run.ordinals.clone()));
+        sort::by_key(&mut self.missing, |ordinals| ordinals.start);
+    }
+
     /// Creates the description of a missing store. Only the store's id is known.
     pub(crate) fn unknown(id: u64, seed: Seed) -> Lacking {
         Lacking {
@@ -75,6 +85,7 @@ impl Lacking {
             base: None,
             epoch: None,
             runs: Vec::new(),
+            foreign: Vec::new(),
             count: None,
             length: None,
             missing: missing_of(&[], u32::MAX),
@@ -127,6 +138,7 @@ fn look(
         base: store.base,
         epoch: segment.store.epoch(),
         runs: store.runs.to_vec(),
+        foreign: Vec::new(),
         count: end.and_then(|end| store.ordinal(end)),
         length,
         missing,

@@ -9,17 +9,17 @@
 //! Every frame in the result has a valid checksum. The checksum also proves that the frame belongs
 //! to this segment and this log.
 
+mod one_frame;
+
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::fix_frame::{self, Half};
 use super::join_fragments::Reassembled;
 use crate::disk::DiskFile;
 use crate::format::frame::{ALIGNMENT, HEADER_BYTES};
 use crate::format::scan;
-use crate::format::scan::correct;
 use crate::repair::files::corrected_view::{From, Patch, Patched};
 use crate::repair::files::places::{FileAt, Reach};
 use crate::repair::search::frames::{Block, Pieces};
@@ -163,6 +163,17 @@ pub(crate) fn assemble(
     assembler.finish(pieces)
 }
 
+/// What ends at the assembler's position.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Before {
+    /// A record that ends in the assembler's current stream.
+    RecordInStream,
+    /// The store's base sector, or a reassembled record. So the position is right, but the stream is a guess.
+    StartOrReassembled,
+    /// Missing records, so even the position is a guess.
+    Gap,
+}
+
 struct Assembler<'a> {
     /// The reassembled frames, keyed by ordinal.
     frames: &'a BTreeMap<u32, Reassembled>,
@@ -174,6 +185,8 @@ struct Assembler<'a> {
     is_shifted: bool,
     /// The parts, sorted by their first ordinals.
     parts: Vec<Part>,
+    /// The frames of [`Pieces::doubted`], by their ordinals.
+    doubted: BTreeMap<u32, Vec<Part>>,
     /// The parts that contain record `ordinal`, as indexes into `parts`.
     active: Vec<usize>,
     /// How many elements of `parts` begin at or before `ordinal`.
@@ -182,6 +195,7 @@ struct Assembler<'a> {
     ordinal: u32,
     /// The file from which the last record was taken.
     stream: Stream,
+    before: Before,
     records: u64,
     has_gap: bool,
     patches: Vec<Patch>,
@@ -215,18 +229,21 @@ impl<'a> Assembler<'a> {
                 is_known: true,
             }));
         }
-        for block in &pieces.blocks {
-            let known = files.iter().position(|file| file.at == block.file);
-            let file = match known {
+        let mut part_of = |block: &Block| {
+            let file = match files.iter().position(|file| file.at == block.file) {
                 Some(file) => file,
                 None if files.len() < MOST_FILES => {
-                    let Some(opened) = open(&block.file) else { continue };
-                    files.push(opened);
+                    files.push(open(&block.file)?);
                     files.len() - 1
                 }
-                None => continue,
+                None => return None,
             };
-            parts.push(Part { file, block: block.clone(), is_known: false });
+            Some(Part { file, block: block.clone(), is_known: false })
+        };
+        parts.extend(pieces.blocks.iter().filter_map(&mut part_of));
+        let mut doubted: BTreeMap<u32, Vec<Part>> = BTreeMap::new();
+        for part in pieces.doubted.iter().filter_map(part_of) {
+            doubted.entry(part.block.ordinals.start).or_default().push(part);
         }
         parts.retain(|part| !part.block.ordinals.is_empty());
         sort::by_key(&mut parts, |part| (part.block.ordinals.start, part.file, part.block.positions.start));
@@ -242,11 +259,13 @@ impl<'a> Assembler<'a> {
             files,
             has_own,
             parts,
+            doubted,
             active: Vec::new(),
             seen: 0,
             position: FIRST_FRAME,
             ordinal: 0,
             stream: OWN,
+            before: Before::StartOrReassembled,
             records: 0,
             has_gap: false,
             patches: Vec::new(),
@@ -257,8 +276,13 @@ impl<'a> Assembler<'a> {
     fn run(&mut self) {
         while self.lacking.count.is_none_or(|count| self.ordinal < count) {
             self.activate();
-            let went_on = self.take() || self.correct() || self.join() || self.insert() || self.skip();
-            if !went_on {
+            // A lone frame may be of another segment, with a damaged ordinal: see `search::neighbours`.
+            if self.has_only_a_misplaced_frame() && self.join() {
+                continue;
+            }
+            let is_restored =
+                self.take() || self.correct() || self.join() || self.take_doubted() || self.insert();
+            if !is_restored && !self.skip() {
                 break;
             }
         }
@@ -329,6 +353,7 @@ impl<'a> Assembler<'a> {
     fn advance(&mut self, position: u64, ordinal: u32, stream: Stream) {
         self.records += u64::from(ordinal.saturating_sub(self.ordinal));
         (self.position, self.ordinal, self.stream) = (position, ordinal, stream);
+        self.before = Before::RecordInStream;
     }
 
     /// Adds a patch, or extends the last patch.
@@ -362,94 +387,6 @@ impl<'a> Assembler<'a> {
         self.back.push(Back { ordinals, how });
     }
 
-    /// Corrects one flipped bit of the frame at the current position.
-    fn correct(&mut self) -> bool {
-        let own = self.has_own.then_some(OWN);
-        let streams = own.into_iter().chain(Some(self.stream).filter(|stream| Some(*stream) != own));
-        for stream in streams {
-            let (Some(file), Some(at)) = (self.files.get(stream.file), stream.at(self.position)) else {
-                continue;
-            };
-            let is_last = self.lacking.count.is_some_and(|count| count == self.ordinal + 1);
-            let end = self.lacking.length.filter(|_| is_last).and_then(|end| stream.at(end));
-            let found = correct::corrected(&file.source(), at, self.lacking.seed, self.ordinal, end);
-            let Some(corrected) = found.filter(|found| self.is_plausible(found.lag)) else { continue };
-            let byte = self.position + corrected.flip.byte;
-            let next = self.position.saturating_add(corrected.bytes);
-            self.patch(self.position..byte, stream, 0);
-            self.patch(byte..byte + 1, stream, corrected.flip.mask);
-            self.patch(byte + 1..next, stream, 0);
-            self.back.push(Back {
-                ordinals: self.ordinal..self.ordinal + 1,
-                how: How::Corrected { position: byte, odds: corrected.odds },
-            });
-            self.advance(next, self.ordinal + 1, stream);
-            return true;
-        }
-        false
-    }
-
-    /// Checks that `lag` does not exceed the record's offset. The lag counts the unsynced records
-    /// before a frame. For example, at most 5 records come before offset 5, so a lag of 6 is
-    /// impossible there.
-    fn is_plausible(&self, lag: Option<u32>) -> bool {
-        match (self.lacking.base, lag) {
-            (Some(base), Some(lag)) => u64::from(lag) <= base.saturating_add(u64::from(self.ordinal)),
-            _ => true,
-        }
-    }
-
-    /// Joins a frame whose two halves were found separately.
-    fn join(&mut self) -> bool {
-        let own = self.has_own.then_some(OWN);
-        let before = Some(self.stream).filter(|stream| Some(*stream) != own && !self.files.is_empty());
-        for first in before.into_iter().chain(own) {
-            let Some(half) = self.half(first) else { continue };
-            let Some(length) = fix_frame::frame_bytes(&half) else { continue };
-            let end = self.position.saturating_add(length);
-            // The second half ends where the next record begins. So also try the bytes before each
-            // copy of that record.
-            let next = self.parts.iter().skip(self.seen);
-            let next = next.take_while(|part| part.block.ordinals.start == self.ordinal + 1);
-            let next = next.map(|part| Stream::of(part.file, end, part.block.positions.start));
-            let seconds: Vec<Stream> = own.into_iter().chain(before).chain(next).collect();
-            for second in seconds.into_iter().filter(|second| *second != first) {
-                let Some(other) = self.half(second) else { continue };
-                let is_aligned = (first.shift.wrapping_sub(second.shift)) % 512 == 0;
-                let cut =
-                    fix_frame::cut(&half, &other, self.position, is_aligned, self.lacking.seed, self.ordinal);
-                let Some(cut) = cut else { continue };
-                self.patch(self.position..cut, first, 0);
-                self.patch(cut..end, second, 0);
-                let found = if self.is_own(second) { (first, self.position) } else { (second, cut) };
-                if let Some((file, at)) = self.files.get(found.0.file).zip(found.0.at(found.1)) {
-                    let how = How::Joined(file.at.clone(), at);
-                    self.back.push(Back { ordinals: self.ordinal..self.ordinal + 1, how });
-                }
-                self.advance(end, self.ordinal + 1, second);
-                return true;
-            }
-        }
-        false
-    }
-
-    fn half(&self, stream: Stream) -> Option<Half<'_>> {
-        let file = self.files.get(stream.file)?;
-        Some(Half { source: file.source(), at: self.position.cast_signed().checked_add(stream.shift)? })
-    }
-
-    /// If `frames` has a reassembled frame for the next record, adds that frame.
-    fn insert(&mut self) -> bool {
-        let Some(Reassembled { bytes, file, odds }) = self.frames.get(&self.ordinal).cloned() else {
-            return false;
-        };
-        let end = self.position.saturating_add(bytes.len() as u64);
-        self.patches.push(Patch { at: self.position..end, from: From::Memory(bytes), flip: 0 });
-        self.note(self.ordinal..self.ordinal + 1, How::Reassembled { file, odds });
-        self.advance(end, self.ordinal + 1, self.stream);
-        true
-    }
-
     /// Skips missing records, and continues with the next record that was found.
     fn skip(&mut self) -> bool {
         let intact = self.parts.get(self.seen).map(|next| next.block.ordinals.start);
@@ -475,23 +412,24 @@ impl<'a> Assembler<'a> {
             position.filter(|at| !self.is_shifted && at.is_multiple_of(ALIGNMENT)).unwrap_or(least);
         // Fill the gap with zeros, to erase any misplaced frames. A scan could accept those frames,
         // and then miss the frames after the gap.
-        let is_here = |part: &Part| {
-            let at = &part.block.positions;
-            part.file == 0 && at.start < position && self.position < at.end
-        };
-        if self.is_shifted || (self.has_own && self.parts.iter().any(is_here)) {
+        let own_parts = self.parts.iter().filter(|part| self.has_own && part.file == 0);
+        let foreign = self.lacking.foreign.iter().map(|run| &run.positions);
+        let mut frames = own_parts.map(|part| &part.block.positions).chain(foreign);
+        if self.is_shifted || frames.any(|at| at.start < position && self.position < at.end) {
             self.patches.push(Patch { at: self.position..position, from: From::Zeros, flip: 0 });
         }
         (self.position, self.ordinal, self.has_gap) = (position, first, true);
+        self.before = Before::Gap;
         true
     }
 
     fn finish(mut self, pieces: &Pieces) -> Option<Assembled> {
         let before = self.lacking.runs.iter().map(|run| u64::from(run.ordinals.end - run.ordinals.start));
         let gains_base = !self.lacking.has_base && !pieces.bases.is_empty();
+        let has_foreign = !self.lacking.foreign.is_empty();
         let is_better = match self.records.cmp(&before.sum()) {
             Ordering::Greater => true,
-            Ordering::Equal => self.records > 0 && gains_base && self.lacking.base.is_none(),
+            Ordering::Equal => has_foreign || (self.records > 0 && gains_base && self.lacking.base.is_none()),
             Ordering::Less => false,
         };
         if !is_better {
@@ -502,7 +440,7 @@ impl<'a> Assembler<'a> {
         // blocks from another store.
         let is_moved =
             self.patches.iter().any(|patch| matches!(patch.from, From::File(..) | From::Memory(_)));
-        if self.has_own && self.position < own_length && is_moved {
+        if self.has_own && self.position < own_length && (is_moved || has_foreign) {
             self.patches.push(Patch { at: self.position..own_length, from: From::Zeros, flip: 0 });
         }
         self.patches.retain(|patch| patch.from != From::Own || patch.flip != 0);
