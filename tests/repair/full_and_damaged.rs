@@ -412,6 +412,36 @@ fn a_correction_in_place_survives_a_kill_before_its_sync_and_a_later_power_cut()
     live(205_546_347_719_054, Dice::new(205_546_347_719_054));
 }
 
+/// The MANIFEST is still missing after the kill, so a second repair follows, which sees intact stores.
+#[test]
+fn a_second_repair_syncs_the_corrections_of_one_that_was_killed() {
+    let program =
+        Program { segment_bytes: 32 << 10, durability: Durability::Always, policy: DamagePolicy::Refuse };
+    let disk = SimDisk::new(1);
+    disk.set_capacity(Some(80 * BLOCK));
+    let log = program.open(&disk, "new");
+    let end = fill(&disk, &log, 0);
+    let disk = killed(&disk);
+    used_stores(&disk).iter().for_each(|(store, _)| disk.flip_bit(store, 1100, 2).unwrap());
+    disk.remove_file(path("MANIFEST")).unwrap();
+    leave_no_space(&disk);
+    let mut unsynced = 0;
+    for (step, crashed) in (1..).map_while(|step| crash_opening(program, &disk, step)).enumerate() {
+        let story = format!("kill at step {step}");
+        let disk = killed(&crashed);
+        let cut = after(&disk, Loss::LoseAll);
+        let differs = |(store, _): &(String, u64)| cut.read_file(store) != disk.read_file(store);
+        if !used_stores(&disk).iter().any(differs) {
+            continue;
+        }
+        unsynced += 1;
+        let _running = program.open(&disk, &story);
+        let later = with_room(program, &after(&disk, Loss::LoseAll), 0..end, &story);
+        assert_eq!(later.intact.len() as u64, end, "{story}");
+    }
+    assert!(unsynced >= 2, "only {unsynced} kills have hit a correction before its sync");
+}
+
 #[test]
 fn a_log_that_stays_full_starts_after_each_new_damage() {
     let program =

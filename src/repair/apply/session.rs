@@ -13,7 +13,7 @@ use super::history::{
     JOURNAL_NEXT, NEW, OLD, REPORT, REPORTED, check_kept, check_untouched, last_done, read_journal,
 };
 use super::journal::{self, Journal, MOST_LOCK_BYTES, OldLock};
-use super::stage::{Room, stage, sync_dir, write_file};
+use super::stage::{Room, stage, sync_dir, sync_kept_stores, write_file};
 use crate::disk::{self, Disk, DiskLock, Entered, LockAttempt, OpenMode};
 use crate::error::{Error, Result};
 use crate::format::names;
@@ -347,6 +347,7 @@ impl Session {
         let mut journal = self
             .places
             .unless_refused(disk, &self.directory, |reach| stage(reach, &place.join(NEW), plan, room))?;
+        sync_kept_stores(disk, &self.directory, plan)?;
         journal.ballast = ballast;
         journal.lock.clone_from(&self.old_lock);
         // If a new file's name is already in use, move the existing file to `old/`.

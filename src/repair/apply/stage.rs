@@ -3,6 +3,7 @@
 //! When `stage` returns, all new files and their directory entries are durable.
 
 use std::io;
+use std::io::ErrorKind::{NotFound, PermissionDenied};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -24,6 +25,7 @@ use crate::segment::index::MemoryIndex;
 use crate::segment::store::{Base, FIRST_FRAME, Store, encode_base};
 use crate::segment::{encode_index, record_count, scan_index};
 use crate::support::mutant::{self, Mutant};
+use crate::support::sort;
 
 /// The number of bytes that are copied at once.
 const PIECE_BYTES: usize = 1 << 20;
@@ -75,6 +77,24 @@ pub(crate) fn stage(reach: Reach<'_>, target: &Path, plan: &Plan, room: Room) ->
 
 pub(crate) fn sync_dir(disk: &dyn Disk, path: &Path) -> Result<()> {
     disk::sync_dir(disk, path).map_err(|error| Error::failed_sync(path, error))
+}
+
+/// Syncs the stores that stay in the log as they are. An earlier repair may have corrected one of them in
+/// place, and been killed before its sync. Such a store looks intact until a power cut.
+pub(super) fn sync_kept_stores(disk: &dyn Disk, directory: &Path, plan: &Plan) -> Result<()> {
+    let replaced = sort::into_set(plan.take_out.iter().map(String::as_str));
+    let stores = plan.state.segments.keys().map(|id| names::store(*id));
+    for name in stores.filter(|name| !replaced.contains(name.as_str())) {
+        let path = directory.join(name);
+        let file = match disk::retry_interrupted(|| disk.open(&path, OpenMode::ReadWrite)) {
+            Ok(file) => file,
+            // No repair can have written to such a store.
+            Err(error) if matches!(error.kind(), NotFound | PermissionDenied) => continue,
+            Err(error) => return Err(Error::io("opening", &path, None, error)),
+        };
+        disk::sync_file(disk, file.as_ref()).map_err(|error| Error::failed_sync(&path, error))?;
+    }
+    Ok(())
 }
 
 /// Creates the file `path`, and reserves `length` bytes for it.
