@@ -18,6 +18,7 @@ use super::head::{FORMAT_VERSION, Head, LABELLED_QUEUE_VERSION, LINKED_VERSION, 
 use super::link;
 use super::reading::{FILE_NAME, MAX_FILE_BYTES, NEXT_NAME, damage, ending_in};
 use super::state::State;
+use crate::disk::quota::BLOCK_BYTES;
 use crate::disk::{self, Disk, DiskFile, Hold, OpenMode, SECTOR_BYTES};
 use crate::error::{Error, Result};
 use crate::format::frame::{self, Header, Kind, Lag, Seed};
@@ -273,19 +274,24 @@ impl ManifestFile {
     }
 
     /// A manifest that was written on a full disk is small, and so is its ballast. An automatic repair
-    /// needs more. So this call gives the ballast its usual size, once the disk can easily spare that.
-    pub(crate) fn regrow_ballast(&mut self, free_bytes: u64) {
+    /// needs more. So this call enlarges the ballast to half of the free space, up to its usual size.
+    /// Returns the space that is still free.
+    pub(crate) fn regrow_ballast(&mut self, free_bytes: u64) -> u64 {
         const USUAL_BYTES: u64 = 2 * ROOM_BYTES;
-        if !self.has_ballast() || self.ballast >= USUAL_BYTES || free_bytes < 4 * USUAL_BYTES {
-            return;
+        let half = free_bytes / 2 / BLOCK_BYTES * BLOCK_BYTES;
+        let wanted = half.min(USUAL_BYTES);
+        if !self.has_ballast() || self.ballast >= wanted {
+            return free_bytes;
         }
         let next = self.directory.join(NEXT_NAME);
+        let grown = disk::retry_interrupted(|| self.disk.open(&next, OpenMode::ReadWrite)?.reserve(wanted));
         // After an error, the next call tries again.
-        if disk::retry_interrupted(|| self.disk.open(&next, OpenMode::ReadWrite)?.reserve(USUAL_BYTES))
-            .is_ok()
-        {
-            self.ballast = USUAL_BYTES;
+        if grown.is_err() {
+            return free_bytes;
         }
+        let taken = wanted - self.ballast;
+        self.ballast = wanted;
+        free_bytes - taken
     }
 
     /// Returns the reason why no space is reserved for the next manifest.

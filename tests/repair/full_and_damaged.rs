@@ -462,11 +462,8 @@ fn a_log_that_stays_full_starts_after_each_new_damage() {
     go_on(&log, "at last");
 }
 
-/// The log opens on a full disk, and so gets a small MANIFEST. Later it frees space, and fills it again.
-#[test]
-fn a_log_that_has_once_opened_without_space_reserves_enough_for_a_repair_again() {
-    let program =
-        Program { segment_bytes: 1 << 20, durability: Durability::Always, policy: DamagePolicy::Refuse };
+/// Opens a log on a full disk, so that it gets a small MANIFEST and a small reserve.
+fn open_without_space(program: Program) -> (SimDisk, Log) {
     let disk = SimDisk::new(1);
     disk.set_capacity(Some(CAPACITY));
     let log = program.open(&disk, "new");
@@ -476,6 +473,14 @@ fn a_log_that_has_once_opened_without_space_reserves_enough_for_a_repair_again()
     leave_no_space(&disk);
     let log = program.open(&disk, "full");
     assert_eq!(disk.read_file(path("MANIFEST")).unwrap().len() as u64, BLOCK);
+    (disk, log)
+}
+
+#[test]
+fn a_log_that_has_once_opened_without_space_reserves_enough_for_a_repair_again() {
+    let program =
+        Program { segment_bytes: 1 << 20, durability: Durability::Always, policy: DamagePolicy::Refuse };
+    let (disk, log) = open_without_space(program);
     disk.set_capacity(Some(CAPACITY));
     let next = go_on(&log, "full");
     let end = fill(&disk, &log, next);
@@ -485,6 +490,43 @@ fn a_log_that_has_once_opened_without_space_reserves_enough_for_a_repair_again()
     leave_no_space(&disk);
     let expected = with_room(program, &disk, next..end, "with room");
     judge(&read(&program.open(&disk, "damaged"), next..end, "damaged"), &expected, "damaged");
+}
+
+#[test]
+fn new_records_leave_room_for_a_repair_although_only_a_little_space_has_become_free() {
+    let program =
+        Program { segment_bytes: 1 << 20, durability: Durability::Always, policy: DamagePolicy::Refuse };
+    for freed_blocks in [24, 32, 48, 63] {
+        let story = format!("{freed_blocks} blocks have become free");
+        let (disk, log) = open_without_space(program);
+        disk.set_capacity(Some(disk.used_bytes() + freed_blocks * BLOCK));
+        let next = log.offsets().end;
+        fill(&disk, &log, next);
+        let reserve = disk.read_file(path("MANIFEST.next")).unwrap().len();
+        assert!(reserve >= 32 << 10, "{story}: the reserve has {reserve} bytes");
+    }
+    // Here the second repair found a reserve of two blocks.
+    live(33_300_119_768_180, Dice::new(33_300_119_768_180));
+}
+
+/// The reserve must not keep the space that an empty log needs for its next segments.
+#[test]
+fn an_empty_log_with_a_small_reserve_appends_as_soon_as_its_segments_fit() {
+    let program =
+        Program { segment_bytes: 1 << 20, durability: Durability::Always, policy: DamagePolicy::Refuse };
+    let (full, log) = open_without_space(program);
+    let end = log.offsets().end;
+    log.truncate_front(end).and_then(|()| log.close()).unwrap();
+    program.open(&full, "drained").close().unwrap();
+    full.truncate(path("MANIFEST.next"), 2 * BLOCK).unwrap();
+    // The log needs two segments of 16 blocks.
+    for free_blocks in 32..48 {
+        let disk = full.fork();
+        leave_no_space(&disk);
+        let log = program.open(&disk, "empty");
+        disk.set_capacity(Some(disk.used_bytes() + free_blocks * BLOCK));
+        log.append(record(end)).unwrap_or_else(|error| panic!("{free_blocks} free blocks: {error}"));
+    }
 }
 
 #[test]

@@ -60,7 +60,7 @@ impl Upkeep {
             self.writer.tail().fit_steps_to_disk(free_bytes);
             return;
         }
-        manifest.regrow_ballast(free_bytes);
+        let free_bytes = manifest.regrow_ballast(free_bytes);
         let missing = {
             let mut tail = self.writer.tail();
             tail.fit_to_disk(free_bytes);
