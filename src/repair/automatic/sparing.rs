@@ -9,13 +9,13 @@ use std::ops::Range;
 use crate::disk::quota::BLOCK_BYTES;
 use crate::format::names;
 use crate::format::scan::Run;
-use crate::manifest::OffsetRanges;
-use crate::recovery::{SegmentFindings, UnnamedStore};
+use crate::manifest::{OffsetRanges, State};
+use crate::recovery::SegmentFindings;
 use crate::repair::files::corrected_view::From;
 use crate::repair::mend::Mend;
 use crate::repair::plan::Plan;
 use crate::repair::survey::Survey;
-use crate::segment::store::{BASE_POSITION, FIRST_FRAME};
+use crate::segment::store::{BASE_POSITION, FIRST_FRAME, Head};
 
 /// A store that gets its corrections in place.
 pub(super) struct Overwrite {
@@ -174,9 +174,34 @@ fn derived_files(plan: &Plan, survey: &Survey) -> Vec<String> {
 fn dropped_stores(survey: &Survey) -> Vec<String> {
     let is_trusted = survey.rebuilt.is_none() && survey.arranged.misnamed.is_empty();
     let Some(state) = survey.state().filter(|_| is_trusted) else { return Vec::new() };
-    let is_dropped = |store: &&UnnamedStore| {
-        let is_own = store.head.is_some_and(|head| head.id == store.id && head.uuid == state.uuid);
-        is_own && store.id <= state.last_id && !state.quarantined.contains(&store.id)
-    };
-    survey.findings.unnamed.iter().filter(is_dropped).map(|store| names::store(store.id)).collect()
+    let dropped = survey.findings.unnamed.iter().filter(|store| is_dropped(store.id, store.head, state));
+    dropped.map(|store| names::store(store.id)).collect()
+}
+
+/// Whether the log has dropped the store with the name `id`, which `state` does not list.
+fn is_dropped(id: u64, head: Option<Head>, state: &State) -> bool {
+    let is_own = head.is_some_and(|head| head.id == id && head.uuid == state.uuid);
+    is_own && id <= state.last_id && !state.quarantined.contains(&id)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::segment::store::Origin;
+
+    #[test]
+    fn a_repair_deletes_only_a_store_that_this_log_has_dropped() {
+        let uuid = [1; 16];
+        let mut state = State::begin(uuid, 0, 0);
+        state.last_id = 5;
+        state.quarantined.insert(4);
+        let head = |id, uuid| Some(Head { version: 1, origin: Origin::Roll, uuid, id, created_millis: 0 });
+
+        assert!(is_dropped(5, head(5, uuid), &state));
+        assert!(!is_dropped(5, head(5, [2; 16]), &state), "a store of another log");
+        assert!(!is_dropped(5, head(3, uuid), &state), "a store under a wrong name");
+        assert!(!is_dropped(5, None, &state), "a store with a damaged head");
+        assert!(!is_dropped(4, head(4, uuid), &state), "a store on its way into quarantine");
+        assert!(!is_dropped(6, head(6, uuid), &state), "a store that is newer than the MANIFEST");
+    }
 }
