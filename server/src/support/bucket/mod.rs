@@ -142,10 +142,15 @@ impl Storage {
 impl Bucket for Storage {
     fn create(&self, path: String, content: Bytes) -> BoxFuture<'static, io::Result<bool>> {
         let path = self.path(&path);
-        let Storage { uploads, directory, .. } = self.clone();
+        let Storage { client, uploads, directory, .. } = self.clone();
         Box::pin(async move {
             if let Some(directory) = directory {
                 spawn_blocking(move || create_directory(&directory)).await??;
+                // A put first writes a temporary file, which a kill would leave behind. Each start of a node
+                // repeats the put of an existing object.
+                if client.head(&path).await.is_ok() {
+                    return Ok(false);
+                }
             }
             match uploads.create(&path, content).await {
                 Err(object_store::Error::AlreadyExists { .. }) => Ok(false),
@@ -201,5 +206,19 @@ mod tests {
         for place in ["s3://key:hunter22@bucket", "az://container?sig=hunter22"] {
             assert!(open(place).is_err_and(|why| !why.contains("hunter22")));
         }
+    }
+
+    #[tokio::test]
+    #[allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "it needs a folder's time")]
+    async fn a_name_that_is_taken_leaves_its_folder_untouched() {
+        let home = tempfile::tempdir().unwrap();
+        let bucket = open(home.path().to_str().unwrap()).unwrap();
+        let create = || bucket.create("clusters/1".to_string(), Bytes::from_static(b"greeting"));
+        assert!(create().await.unwrap());
+        let folder = std::fs::File::open(home.path().join("clusters")).unwrap();
+        folder.set_modified(std::time::UNIX_EPOCH).unwrap();
+
+        assert!(!create().await.unwrap());
+        assert_eq!(folder.metadata().unwrap().modified().unwrap(), std::time::UNIX_EPOCH);
     }
 }
