@@ -160,6 +160,13 @@ fn with_an_interval_it_sends_a_backlog_and_then_waits() {
 #[test]
 #[cfg(target_os = "linux")]
 fn after_a_failed_sync_it_goes_on_and_sends_no_job_that_was_taken_back() {
+    assert!((0..5).any(|_| fail_a_sync()), "the sync has always failed before the push had its answer");
+}
+
+/// Returns whether the failure has taken back a push that had returned. If the sync fails before the owner
+/// has answered, the client repeats the push, and so loses nothing.
+#[cfg(target_os = "linux")]
+fn fail_a_sync() -> bool {
     let server = Server::alone(&[]);
     let directory = server.path("queue");
     let library = server.path("syncs.so");
@@ -178,13 +185,18 @@ fn after_a_failed_sync_it_goes_on_and_sends_no_job_that_was_taken_back() {
     fs::write(server.path("failing-sync"), "").unwrap();
     let id = queue.push(b"taken back").unwrap();
     forwarder.says("may be lost");
-    assert!(queue.sync().unwrap_err().to_string().contains("may be lost"));
+    let failure = queue.sync().err();
+    if let Some(error) = &failure {
+        assert!(error.to_string().contains("may be lost"), "{error}");
+        assert!(queue.job(id).unwrap().is_none());
+    }
 
-    assert!(queue.job(id).unwrap().is_none());
     push_and_wait(&queue, "last");
-    assert_eq!(ok(&server, "consume t"), "first\nlast\n");
+    let forwarded = if failure.is_some() { "first\nlast\n" } else { "first\ntaken back\nlast\n" };
+    assert_eq!(ok(&server, "consume t"), forwarded);
     forwarder.process.signal(Signal::TERM);
     forwarder.ends_with(0);
+    failure.is_some()
 }
 
 #[test]
