@@ -16,7 +16,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::support::{Bench, Ran, backups, payload, run};
+use crate::support::{Bench, Picture, Ran, backups, payload, picture, run};
 use stonelog::Log;
 
 /// Checks that the log in `directory` has no damage, and that it contains exactly the records
@@ -158,6 +158,19 @@ fn shipping_survives_kills() {
     holds(&backup, shown);
 }
 
+/// The log prepares segments in the background. A picture that overlaps with that work can have a MANIFEST
+/// that lists a store which the picture lacks. No plan can tell where such a log has ended.
+fn picture_of_one_moment(directory: &Path) -> Picture {
+    let mut earlier = picture(directory);
+    loop {
+        let later = picture(directory);
+        if later == earlier {
+            return later;
+        }
+        earlier = later;
+    }
+}
+
 /// Each file of the copy comes from another moment of the writer's work.
 #[test]
 fn check_passes_after_the_repair_of_a_file_by_file_copy() {
@@ -167,7 +180,7 @@ fn check_passes_after_the_repair_of_a_file_by_file_copy() {
     for offset in 1..400 {
         log.append(payload(offset)).unwrap();
         if offset % 25 == 0 {
-            moments.push(crate::support::picture(&bench.directory));
+            moments.push(picture_of_one_moment(&bench.directory));
         }
     }
     let last = moments.last().unwrap();

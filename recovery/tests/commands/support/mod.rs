@@ -205,9 +205,11 @@ pub fn finding<'a>(check: &'a serde_json::Value, code: &str) -> &'a serde_json::
     one
 }
 
+pub type Picture = BTreeMap<PathBuf, (Option<Vec<u8>>, SystemTime)>;
+
 /// The content and the timestamps of everything in a directory. A read-only command must not change
 /// anything in this directory.
-pub fn picture(directory: &Path) -> BTreeMap<PathBuf, (Option<Vec<u8>>, SystemTime)> {
+pub fn picture(directory: &Path) -> Picture {
     let mut picture = BTreeMap::new();
     let mut left = vec![directory.to_path_buf()];
     while let Some(path) = left.pop() {
