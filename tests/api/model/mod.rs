@@ -5,6 +5,7 @@
 //! Some tests use a simulated disk with segments of 4 KiB. Other tests use the real disk, with
 //! mapped reads and with buffered reads.
 
+mod lazy;
 mod started;
 
 use std::collections::BTreeMap;
@@ -171,8 +172,8 @@ struct Model {
     /// All records before this offset are known to be durable.
     durable: u64,
     meta: BTreeMap<String, Vec<u8>>,
-    /// Lazy values that may not be durable yet.
-    lazy: BTreeMap<String, Vec<u8>>,
+    /// The lazy changes that may not be durable yet, oldest first.
+    lazy: Vec<(String, Vec<u8>)>,
     follower: Option<Follower>,
     counter: u32,
 }
@@ -185,7 +186,7 @@ impl Model {
     /// Marks the lazy values as durable. Call this function after every operation that syncs named
     /// values, because such an operation also syncs the lazy values.
     fn store_lazy(&mut self) {
-        self.meta.append(&mut self.lazy);
+        self.meta.extend(self.lazy.drain(..));
     }
 
     fn truncate_back(&mut self, end: u64, tickets: &mut Vec<Ticket>) {
@@ -460,15 +461,11 @@ fn step(world: &World, log: &mut Log, model: &mut Model, tickets: &mut Vec<Ticke
             model.meta.insert("key0".to_string(), vec![*value]);
             assert_eq!(log.meta("key0").unwrap(), Some(vec![*value]));
         }
-        Op::PutLazy(key, value) => {
-            let key = format!("key{key}");
-            log.change(Change::values().put(&key, [*value]).lazy()).unwrap();
-            model.lazy.insert(key.clone(), vec![*value]);
-            assert_eq!(log.meta(&key).unwrap().as_ref(), model.meta.get(&key), "shown before it is durable");
-        }
+        Op::PutLazy(key, value) => lazy::put(world, log, model, &format!("key{key}"), *value),
         Op::PutIf(key, right) => {
             let key = format!("key{key}");
-            let present = model.lazy.get(&key).or(model.meta.get(&key));
+            let newest_lazy = model.lazy.iter().rfind(|(name, _)| *name == key).map(|(_, value)| value);
+            let present = newest_lazy.or(model.meta.get(&key));
             let expected = if *right { present.cloned() } else { Some(b"something else".to_vec()) };
             let changed = log.change(Change::values().only_if(&key, expected.as_deref()).put(&key, "if"));
             if *right {
