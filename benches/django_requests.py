@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures a request of Django that writes a row and enqueues tasks, all in one transaction.
 
-    pip install ./python django django-tasks-db      # Python 3.12 or later
+    pip install ./python django django-tasks-db
     benches/django_requests.py DIRECTORY
 
 It compares the options `ON_COMMIT` and `OUTBOX` with django-tasks-db. Another process serves the

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Compares `stonelog.work` with huey, and `stonelog.django` with django-tasks-db, both on SQLite.
 
-    pip install ./python huey django django-tasks-db      # Python 3.12 or later
+    pip install ./python huey django django-tasks-db
     benches/workers.py DIRECTORY
     benches/workers.py DIRECTORY --only-interval
 

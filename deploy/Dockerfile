@@ -1,5 +1,5 @@
 # In the root of the repository: docker build -f deploy/Dockerfile -t stonelogd:0.1.9 .
-FROM rust:1.95-slim-bookworm AS build
+FROM rust:1.100-slim-bookworm AS build
 WORKDIR /source
 COPY . .
 RUN CARGO_PROFILE_RELEASE_STRIP=true cargo build --release --locked -p stonelogd && mkdir /empty

@@ -6,7 +6,6 @@ Each result is appended as soon as it is known, so that a stopped run loses noth
 import json
 import subprocess
 from dataclasses import asdict, dataclass
-from typing import Optional
 
 from .catalog import ROOT, TARGET
 
@@ -18,7 +17,7 @@ class Run:
     seconds: float
     processor_seconds: float
     #: What went wrong, and how to repeat it.
-    failure: Optional[str]
+    failure: str | None
 
 
 class Record:

@@ -14,7 +14,6 @@ import tempfile
 import time
 from collections import Counter, defaultdict
 from pathlib import Path
-from typing import Optional
 
 from .catalog import CANARY, CANARY_MUTANT, ROOT, Search
 from .programs import Program
@@ -64,7 +63,7 @@ class Process:
         with contextlib.suppress(ProcessLookupError, PermissionError):
             os.killpg(self.child.pid, signal.SIGKILL)
 
-    def poll(self, is_time_over: bool = False) -> Optional[Run]:
+    def poll(self, is_time_over: bool = False) -> Run | None:
         """Returns the result if the process has ended, or if this call has ended it."""
         hangs = self.seconds() > HANG_SECONDS
         must_end = hangs or is_time_over

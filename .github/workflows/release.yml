@@ -23,6 +23,8 @@ jobs:
         if: github.ref_type == 'tag'
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/setup-python@v5
+      - run: rustup update stable --no-self-update
       - run: |
           sudo apt-get update
           sudo apt-get install -y binutils-aarch64-linux-gnu pkg-config python3-venv qemu-user
@@ -54,11 +56,11 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5
         with:
-          python-version: "3.12"
+          python-version: "3.15"
       - run: rustup update stable --no-self-update
       - name: The wheel
         run: |
-          pip install maturin==1.17.2
+          pip install maturin==1.17.3
           python .ci/releasing/notices.py "$(rustc --print host-tuple)" python/Cargo.toml \
             stonelog-python > python/LICENSE-THIRD-PARTY
           maturin build --release --locked --manifest-path python/Cargo.toml --out dist

@@ -28,6 +28,10 @@ jobs:
             .
             openraft
       - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/setup-python@v5
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 26
       - name: Formatting
         run: |
           cargo fmt --all -- --check
@@ -64,6 +68,7 @@ jobs:
           workspaces: |
             .
             openraft
+      - uses: actions/setup-python@v5
       - run: .ci/search 120
       - if: failure()
         uses: actions/upload-artifact@v4
@@ -116,7 +121,7 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5
         with:
-          python-version: "3.12"
+          python-version: "3.15"
       # On Linux, the action builds in a container with an old C library.
       - uses: PyO3/maturin-action@v1
         with:

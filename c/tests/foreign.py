@@ -10,7 +10,7 @@ from pathlib import Path
 
 from support import CRATE, PATIENCE, TESTS, Case, build, output_of, run, started
 
-STATIC = {"package": "stonelog-static", "compiler": (os.environ["CC"], "-std=c99")}
+STATIC = {"package": "stonelog-static", "compiler": (os.environ["CC"], "-std=c2x")}
 
 
 class Foreign(Case):

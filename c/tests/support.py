@@ -58,7 +58,7 @@ def run(*command, status=0, **options):
         return output_of(program, status)
 
 
-def build(name, *arguments, package="stonelog", compiler=("cc", "-std=c99")):
+def build(name, *arguments, package="stonelog", compiler=("cc", "-std=c23")):
     flags = shlex.split(run("pkg-config", "--cflags", "--libs", *package.split())) if package else []
     warnings = run(*compiler, *WARNINGS, "-pthread", "-o", name, *arguments, *flags)
     assert not warnings, warnings

@@ -144,7 +144,7 @@ class Manual(Case):
         self.assertEqual(run(static), "0 paid 42\n1 paid 42\n")
 
     def test_the_queue_in_cpp(self):
-        program = build("mails", self.program("cpp"), *SANITIZERS, compiler=("c++", "-std=c++17"))
+        program = build("mails", self.program("cpp"), *SANITIZERS, compiler=("c++", "-std=c++23"))
         self.assertEqual(run(program), "reset password\nnewsletter\n")
 
     def test_the_event_loop_of_the_header(self):

@@ -8,22 +8,16 @@ from __future__ import annotations
 import math
 import operator
 import os
+from collections.abc import Buffer as Buffer
 from collections.abc import Iterable
-from datetime import datetime, timedelta, timezone
-from typing import TYPE_CHECKING, Union
+from datetime import UTC, datetime, timedelta
 
 from ._errors import UsageError
 
-if TYPE_CHECKING:
-    from typing_extensions import Buffer as Buffer
-else:
-    # Python has the name only since 3.12.
-    Buffer = Union[bytes, bytearray, memoryview]
+Directory = str | os.PathLike[str]
+Duration = float | timedelta
 
-Directory = Union[str, "os.PathLike[str]"]
-Duration = Union[float, timedelta]
-
-_EPOCH = datetime.fromtimestamp(0, timezone.utc)
+_EPOCH = datetime.fromtimestamp(0, UTC)
 _PRIORITIES = range(-128, 128)
 _MICROSECOND = timedelta(microseconds=1)
 

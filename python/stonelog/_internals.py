@@ -6,14 +6,12 @@ Invariant: nothing here is promised, so each name begins with an underscore.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from . import _arguments as check
 from . import _jobs, _native
 from ._arguments import Duration
 from ._jobs import Job
-
-Q = TypeVar("Q", bound="QueueInternals")
 
 
 class QueueInternals:
@@ -29,7 +27,7 @@ class QueueInternals:
         return self._internals.settings()
 
     @staticmethod
-    def _wait_any(queues: Sequence[Q], timeout: Duration | None = None) -> Q | None:
+    def _wait_any[Q: QueueInternals](queues: Sequence[Q], timeout: Duration | None = None) -> Q | None:
         """Waits until a take from one of the queues would get a job, but takes none.
 
         Returns `None` after `timeout`, or when one of them is stopped.

@@ -11,7 +11,7 @@ import traceback
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Literal, Union, final, overload
+from typing import Literal, final, overload
 
 from . import _arguments as check
 from . import _native
@@ -19,7 +19,7 @@ from ._arguments import Duration
 from ._errors import Error, UsageError
 from ._tasks import finish
 
-Reason = Union[str, BaseException]
+Reason = str | BaseException
 
 
 @dataclass(frozen=True)
@@ -85,9 +85,7 @@ def failed_job(row: _native._FailedRow) -> FailedJob:
 
 
 def _members(error: BaseException) -> Sequence[BaseException]:
-    # By its name, because before Python 3.11 the class comes from the package `exceptiongroup`.
-    is_group = any(kind.__name__ == "BaseExceptionGroup" for kind in type(error).__mro__)
-    return getattr(error, "exceptions", ()) if is_group else ()
+    return error.exceptions if isinstance(error, BaseExceptionGroup) else ()
 
 
 def _leaves(group: BaseException) -> Iterator[BaseException]:

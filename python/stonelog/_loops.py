@@ -15,12 +15,9 @@ import sys
 import threading
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from typing import TypeVar
 
 from . import _native
 from ._errors import ClosedError, DiskError, Error, LockedError, QueueFullError, UnansweredError
-
-T = TypeVar("T")
 
 # Nothing tells a worker that the cause of an error is gone. So it asks again after this pause.
 _PAUSE_SECONDS = 0.25
@@ -76,7 +73,7 @@ class Loop:
             self._warned_at[type(error)] = now
             logging.getLogger("stonelog").warning("this worker gets no job, and waits: %s", error)
 
-    def run(self, take: Callable[[], T]) -> Iterator[T]:
+    def run[T](self, take: Callable[[], T]) -> Iterator[T]:
         while True:
             try:
                 yield take()
@@ -86,7 +83,7 @@ class Loop:
                 self._warn_or_raise(error)
                 _native.pause(_PAUSE_SECONDS)
 
-    async def run_async(self, take: Callable[[], Awaitable[T]]) -> AsyncIterator[T]:
+    async def run_async[T](self, take: Callable[[], Awaitable[T]]) -> AsyncIterator[T]:
         while True:
             try:
                 yield await take()

@@ -2,9 +2,7 @@
 
 import sys
 from collections.abc import Mapping, Sequence
-from typing import Any, Generic, TypeVar, final
-
-from typing_extensions import TypeAlias
+from typing import Any, final
 
 __all__ = [
     "VERSION",
@@ -30,17 +28,16 @@ __all__ = [
     "wait_for_warning",
 ]
 
-_T = TypeVar("_T")
-_Offsets: TypeAlias = tuple[int, int]
-_Record: TypeAlias = tuple[int, bytes]
-_Values: TypeAlias = list[tuple[str, bytes | None]]
-_Copied: TypeAlias = tuple[int, _Offsets, _Offsets]
-_Row: TypeAlias = dict[str, Any]
-_HowToPush: TypeAlias = tuple[float, int, bytes | None]
-_FirstJob: TypeAlias = tuple[int, bool]
-_FailedRow: TypeAlias = tuple[int, int, bytes, int | None, str | None]
-_Places: TypeAlias = list[tuple[Taken, int | None]]
-_Wanted: TypeAlias = tuple[int, int, bool]
+type _Offsets = tuple[int, int]
+type _Record = tuple[int, bytes]
+type _Values = list[tuple[str, bytes | None]]
+type _Copied = tuple[int, _Offsets, _Offsets]
+type _Row = dict[str, Any]
+type _HowToPush = tuple[float, int, bytes | None]
+type _FirstJob = tuple[int, bool]
+type _FailedRow = tuple[int, int, bytes, int | None, str | None]
+type _Places = list[tuple[Taken, int | None]]
+type _Wanted = tuple[int, int, bool]
 
 VERSION: str
 
@@ -56,7 +53,7 @@ class Wakes:
     def receive(self) -> list[int]: ...
 
 @final
-class Pending(Generic[_T]):
+class Pending[_T]:
     def poll(self, wakes: Wakes, number: int) -> tuple[_T] | None: ...
     def cancel(self) -> None: ...
     if sys.platform != "win32":

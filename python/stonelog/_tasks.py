@@ -15,11 +15,8 @@ import sys
 import threading
 import weakref
 from collections.abc import Callable
-from typing import TypeVar
 
 from . import _native
-
-T = TypeVar("T")
 
 
 def _start_thread(run: Callable[[], None]) -> None:
@@ -70,14 +67,14 @@ def own_dispatcher() -> _Dispatcher:
     return _dispatchers.get(process) or _dispatchers.setdefault(process, _Dispatcher())
 
 
-async def finish(pending: _native.Pending[T]) -> T:
+async def finish[T](pending: _native.Pending[T]) -> T:
     """Returns the result. If the task is cancelled, the call is dropped."""
     result = await finish_within(pending, math.inf)
     assert result is not None, "it has no timeout"
     return result[0]
 
 
-async def finish_within(pending: _native.Pending[T], timeout: float) -> tuple[T] | None:
+async def finish_within[T](pending: _native.Pending[T], timeout: float) -> tuple[T] | None:
     """Like `finish`, but returns `None` after `timeout`, and else the result in a tuple."""
     dispatcher = own_dispatcher()
     number = next(dispatcher.numbers)

@@ -5,7 +5,7 @@ import json
 import logging
 import pickle
 import threading
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
@@ -48,7 +48,7 @@ def test_an_append_can_insist_on_its_offset(log):
 
 def test_records_are_found_by_time(log):
     log.append(b"old")
-    while datetime.now(timezone.utc) <= log.written_at(0) + timedelta(milliseconds=20):
+    while datetime.now(UTC) <= log.written_at(0) + timedelta(milliseconds=20):
         pass
     log.append(b"new")
     time = log.written_at(1)

@@ -3,8 +3,7 @@
 import asyncio
 import functools
 import signal
-import sys
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 import pytest
 from conftest import PATIENCE, start
@@ -26,7 +25,7 @@ def opened(shared):
 def test_an_exception_is_the_reason_and_the_job_pauses(opened):
     with opened(backoff=(timedelta(hours=1), 7200)) as queue:
         queue.push_batch([b"a", b"b"])
-        before = datetime.now(timezone.utc).replace(microsecond=0)
+        before = datetime.now(UTC).replace(microsecond=0)
         with pytest.raises(OSError, match="no route"), queue.take():
             raise OSError("no route to \udcff")
         queue.take().set_aside(KeyError("user"))
@@ -39,7 +38,6 @@ def test_an_exception_is_the_reason_and_the_job_pauses(opened):
         assert (failed, failed.reason) == (stonelog.FailedJob(1, 1, b"b"), "KeyError: 'user'")
 
 
-@pytest.mark.skipif(sys.version_info < (3, 11), reason="it needs TaskGroup")
 @pytest.mark.parametrize("is_batch", [False, True])
 def test_the_reason_has_the_real_errors_of_a_task_group(queue, is_batch):
     async def fail(error):

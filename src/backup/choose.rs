@@ -256,8 +256,8 @@ impl Walk<'_> {
         }
         let start = valid_end.unwrap_or(u64::MAX).min(earlier.1.offsets().end);
         let is_in_gap = start < front.min(end) && millis > earlier.1.made_millis;
-        let gap = Some(Gap { offsets: start..front, next: later.0 })
-            .filter(|_| is_in_gap && !mutant::on(Mutant::RestoreIntoGap));
+        let is_refused = is_in_gap && !mutant::on(Mutant::RestoreIntoGap);
+        let gap = is_refused.then_some(Gap { offsets: start..front, next: later.0 });
         Ok(Target { gap, ..Target::at(earlier, earlier_end) })
     }
 

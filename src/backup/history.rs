@@ -149,7 +149,7 @@ fn remove(vault: &mut dyn Vault, newest: &(u64, Catalog), numbers: &[u64], has_c
         }
     }
     needed.unknown_to = unknown_to;
-    needed.unclaimed_above = Some(newest.0).filter(|_| !has_claim);
+    needed.unclaimed_above = (!has_claim).then_some(newest.0);
     removed.extend(claims.into_iter().filter(|_| has_claim));
     vault.remove(&removed.into_iter().collect::<Vec<u64>>(), &needed)
 }

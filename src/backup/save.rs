@@ -209,7 +209,7 @@ fn pinned(newest: &Newest, is_pinning: bool, numbers: &[u64]) -> BTreeSet<u64> {
         |pinned: &&u64| numbers.first().is_some_and(|first| *pinned < first) || numbers.contains(pinned);
     // A damaged catalog may have pinned the backup before it.
     let is_pinning = is_pinning || !newest.skipped.is_empty();
-    let new = Some(*number).filter(|_| is_pinning && !mutant::on(Mutant::BackupUnpinned));
+    let new = (is_pinning && !mutant::on(Mutant::BackupUnpinned)).then_some(*number);
     old.pinned.iter().filter(exists).copied().chain(new).collect()
 }
 

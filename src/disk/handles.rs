@@ -45,7 +45,7 @@ impl Pool {
     fn add(&self, file: Weak<ClosingFile>) {
         self.open().push_back(file);
         let take_one = |slack: usize| slack.checked_sub(1);
-        if self.slack.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take_one).is_ok() {
+        if self.slack.try_update(Ordering::Relaxed, Ordering::Relaxed, take_one).is_ok() {
             return;
         }
         let limit = self.limit.load(Ordering::Relaxed);

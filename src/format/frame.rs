@@ -292,8 +292,8 @@ pub fn encode_header(header: &Header, payload: PayloadChecksum, seed: Seed) -> [
     let mut bytes = [0u8; HEADER_LENGTH];
     let (place, rest) = bytes.split_at_mut(4);
     place.copy_from_slice(&payload.seal(fields, seed).to_le_bytes());
-    for (place, field) in rest.chunks_exact_mut(4).zip(fields) {
-        place.copy_from_slice(&field.to_le_bytes());
+    for (place, field) in rest.as_chunks_mut().0.iter_mut().zip(fields) {
+        *place = field.to_le_bytes();
     }
     bytes
 }

@@ -576,7 +576,7 @@ impl Planner<'_> {
         // misnamed stores in place.
         let real = |id: u64| match self.survey.arranged.misnamed.get(&id) {
             Some(path) => Some(path.clone()).filter(|path| names::id_of_store(path).is_some()),
-            None => Some(names::store(id)).filter(|_| self.survey.files.contains(&id)),
+            None => self.survey.files.contains(&id).then_some(names::store(id)),
         };
         out.extend(listing.stores.keys().filter(|id| !keeps(id)).filter_map(|id| real(*id)));
         out.extend(mends.iter().filter_map(|mend| real(mend.id)));

@@ -182,7 +182,7 @@ fn shipping_goes_on_after_a_full_disk() {
         rounds.push(round.ok().map(|made| made.offsets.end));
         disk.set_capacity(None);
         append(&log, if rounds.len() == 2 { 2000 } else { 10 });
-        disk.set_capacity(Some(disk.used_bytes()).filter(|_| rounds.len() == 2));
+        disk.set_capacity((rounds.len() == 2).then_some(disk.used_bytes()));
         if rounds.len() < 4 { std::ops::ControlFlow::Continue(()) } else { std::ops::ControlFlow::Break(()) }
     };
     backups.follow(&log, std::time::Duration::ZERO, on_round).unwrap();

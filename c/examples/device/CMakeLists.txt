@@ -1,6 +1,7 @@
 # cmake -B build -DCMAKE_PREFIX_PATH=PREFIX && cmake --build build
-cmake_minimum_required(VERSION 3.13)
+cmake_minimum_required(VERSION 4.4)
 project(device C)
+set(CMAKE_C_STANDARD 23)
 
 find_package(stonelog 0.1 REQUIRED)
 find_package(Threads REQUIRED)

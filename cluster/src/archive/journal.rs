@@ -197,7 +197,7 @@ pub(super) fn seal(path: &str, value: &impl Wire) -> Bytes {
     let (body, mut bytes) = (value.encoded(), MAGIC.to_vec());
     bytes.put_u8(VERSION);
     bytes.put_u32(length(body.len()));
-    bytes.extend(lz4_flex::compress(&body));
+    bytes.extend(lz4_flex::block::compress(&body));
     bytes.put_u32(checksum(path, &bytes));
     bytes.into()
 }
@@ -213,7 +213,7 @@ pub(super) fn unseal<T: Wire>(path: &str, bytes: &Bytes) -> Result<T, Malformed>
     let (size, block) = (reader.u32()?, reader.rest());
     // One byte of LZ4 never stands for more than 255.
     let is_possible = u64::from(size) <= MOST_BYTES.min(block.len() as u64 * 255);
-    let body = is_possible.then(|| lz4_flex::decompress(&block, size as usize).ok()).flatten();
+    let body = is_possible.then(|| lz4_flex::block::decompress(&block, size as usize).ok()).flatten();
     T::decoded(body.ok_or(Malformed("compression"))?.into())
 }
 

@@ -243,7 +243,7 @@ impl Operations {
             let (size, block) = (reader.u32()? as usize, reader.rest());
             // One byte of LZ4 never stands for more than 255.
             let is_possible = size <= MOST_UNPACKED.min(block.len().saturating_mul(255));
-            let unpacked = is_possible.then(|| lz4_flex::decompress(&block, size).ok()).flatten();
+            let unpacked = is_possible.then(|| lz4_flex::block::decompress(&block, size).ok()).flatten();
             reader =
                 Reader::new(unpacked.ok_or(Malformed("entry: its records cannot be decompressed"))?.into());
         }
@@ -307,7 +307,7 @@ impl Batch {
         body.extend_from_slice(&self.operations);
         self.payloads.iter().for_each(|payloads| body.extend_from_slice(&payloads.lengths));
         self.payloads.iter().for_each(|payloads| body.extend_from_slice(&payloads.data));
-        let block = self.compress.then(|| lz4_flex::compress(body.get(start..).unwrap_or_default()));
+        let block = self.compress.then(|| lz4_flex::block::compress(body.get(start..).unwrap_or_default()));
         let block = block.filter(|block| block.len() < size - size / 8);
         if let Some(block) = &block {
             body.truncate(start);

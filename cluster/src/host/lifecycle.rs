@@ -236,7 +236,7 @@ impl Run<'_> {
         if store.vote()?.is_none() && !broken(Rule::ReturnHasVote) {
             self.node.tasks.on_files(move || store.put_vote(Vote::new(leader.term, leader.node_id))).await?;
         }
-        ledger.set_floor(self.name, Some(floor).filter(|_| !broken(Rule::ReturnHasFloor)));
+        ledger.set_floor(self.name, (!broken(Rule::ReturnHasFloor)).then_some(floor));
         Ok(())
     }
 

@@ -7,7 +7,7 @@ first, and then finds no such report, a kill can hit no later job.
 from __future__ import annotations
 
 import enum
-from typing import NamedTuple, Union
+from typing import NamedTuple
 
 from .._errors import Error
 
@@ -33,4 +33,4 @@ class Exit(enum.Enum):
 
 
 # An error is one that a new child would get too.
-Report = Union[Timed, Event, Exit, Error]
+Report = Timed | Event | Exit | Error

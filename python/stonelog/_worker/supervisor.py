@@ -15,7 +15,6 @@ import time
 from collections import deque
 from collections.abc import Callable
 from multiprocessing.connection import wait
-from typing import TypeVar
 
 from .. import _exiting, _loops
 from .._errors import ClosedError, Error
@@ -28,7 +27,6 @@ from .process import EXIT_SECONDS, Process, check_start_method
 from .reports import Exit, Timed
 from .source import Taken
 
-T = TypeVar("T")
 logger = logging.getLogger("stonelog")
 
 # A child that dies sooner than this, and before its first job, has failed to start.
@@ -273,7 +271,7 @@ class _Supervisor:
             lambda _: self._add_vacancy(),
         )
 
-    def _call(self, call: Callable[[], T], then: Callable[[T | None], None]) -> None:
+    def _call[T](self, call: Callable[[], T], then: Callable[[T | None], None]) -> None:
         """Runs `call` in a thread, and later `then` in the loop, with `None` after an error."""
 
         def run() -> None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import functools
 import math
 from collections.abc import Callable
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from amqp.protocol import queue_declare_ok_t
 from kombu.exceptions import ChannelError
@@ -25,10 +25,8 @@ from ._mailboxes import Mailbox
 from ._messages import Message, UnreadableError
 from ._sources import MailboxSource, QueueSource, Source
 
-_Method = TypeVar("_Method", bound=Callable[..., Any])
 
-
-def _with_kombu_errors(method: _Method) -> _Method:
+def _with_kombu_errors[_Method: Callable[..., Any]](method: _Method) -> _Method:
     @functools.wraps(method)
     def call(channel: Channel, /, *arguments: Any, **options: Any) -> Any:
         with as_kombu_errors(channel.broker.directory):

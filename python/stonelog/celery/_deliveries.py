@@ -9,7 +9,7 @@ import random
 import time
 from collections import deque
 from collections.abc import Callable, Iterable
-from typing import Any, Union
+from typing import Any
 
 from .. import _jobs, _native
 from .._errors import Error
@@ -176,4 +176,4 @@ class FromMailbox:
         logger.warning("the mailbox %r drops a message: %r", self._mailbox.queue, reason)
 
 
-Delivery = Union[FromQueue, FromMailbox]
+Delivery = FromQueue | FromMailbox

@@ -6,7 +6,7 @@ Invariant: each release reads version 1, and ignores fields that it does not kno
 from __future__ import annotations
 
 import base64
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from typing import Any
 
 from kombu.utils import json
@@ -111,6 +111,6 @@ def delay(message: Message, now: float) -> float | None:
     lead = _LEAD_SECONDS
     if eta.tzinfo is None:
         # Only the worker knows which zone is meant.
-        eta = eta.replace(tzinfo=timezone.utc)
+        eta = eta.replace(tzinfo=UTC)
         lead = 24 * 3600
     return max(0, min(eta.timestamp() - lead - now, _LONGEST_DELAY_SECONDS))

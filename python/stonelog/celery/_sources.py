@@ -11,7 +11,6 @@ import sys
 import time
 from collections import deque
 from collections.abc import Callable
-from typing import Union
 
 from .. import _native
 from .._errors import Error
@@ -183,4 +182,4 @@ class MailboxSource:
             self._waiter.unwatch(self._pipe)
 
 
-Source = Union[QueueSource, MailboxSource]
+Source = QueueSource | MailboxSource

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import math
 import os
-import socket
 import time
 from functools import cached_property
 from typing import Any
@@ -133,5 +132,5 @@ class Transport(virtual.Transport):  # type: ignore[misc, unused-ignore]
         self.waiter.sleep(-math.inf)
         while not self._deliver_some():
             if time.monotonic() >= deadline:
-                raise socket.timeout()
+                raise TimeoutError()
             self.waiter.sleep(deadline)

@@ -9,12 +9,10 @@ import contextlib
 import selectors
 import time
 from collections.abc import Callable
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from .. import _native
 from ._files import read_pipe
-
-T = TypeVar("T")
 
 
 class Readable(Protocol):
@@ -34,7 +32,7 @@ class Waiter:
         self._watched: dict[Readable, Callable[[], None] | None] = {self._bell: None}
         self._alarms: list[float] = []
 
-    def poll(self, call: _native.Pending[T]) -> tuple[T] | None:
+    def poll[T](self, call: _native.Pending[T]) -> tuple[T] | None:
         """Returns the result in a tuple. Otherwise, the call wakes the connection later."""
         return call.poll_with(self._bell)
 

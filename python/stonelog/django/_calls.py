@@ -12,7 +12,7 @@ import secrets
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from typing import Any, NamedTuple
 
 from django.conf import settings
@@ -22,8 +22,8 @@ from .._jobs import Job, JobInfo
 from ._compat import InvalidTask, Task, normalize_json
 
 # In any time zone, `datetime` can show the times in between.
-_EARLIEST = datetime(2, 1, 1, tzinfo=timezone.utc).timestamp()
-_LATEST = datetime(9999, 1, 1, tzinfo=timezone.utc).timestamp()
+_EARLIEST = datetime(2, 1, 1, tzinfo=UTC).timestamp()
+_LATEST = datetime(9999, 1, 1, tzinfo=UTC).timestamp()
 
 
 def _is_time(value: object) -> bool:
@@ -45,7 +45,7 @@ _FIELDS: dict[str, Callable[[object], bool]] = {
 def time_of(timestamp: float | None) -> datetime | None:
     if timestamp is None:
         return None
-    return datetime.fromtimestamp(timestamp, timezone.utc if settings.USE_TZ else None)
+    return datetime.fromtimestamp(timestamp, UTC if settings.USE_TZ else None)
 
 
 @dataclass(frozen=True)

@@ -13,7 +13,6 @@ import os
 import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
-from typing import TypeVar
 
 import django
 from django import db
@@ -34,7 +33,6 @@ from ._calls import KeyedId, TaskId
 from ._compat import signals, task_backends
 from ._running import Host, run_job, tasks_logger
 
-T = TypeVar("T")
 logger = logging.getLogger("stonelog")
 
 _SECONDS_BETWEEN_EXPIRIES = 3600
@@ -59,7 +57,7 @@ class TaskHandler(Handler):
         self._warned_of_outbox_at = -math.inf
 
     def start_method(self, of_program: str) -> str:
-        # From Python 3.14 on, that is the default. Its children lack what `manage.py` has set up.
+        # The fork server is the default, but its children lack what `manage.py` has set up.
         return "fork" if of_program == "forkserver" and sys.platform == "linux" else of_program
 
     def _set_up(self) -> StonelogBackend:
@@ -245,7 +243,7 @@ class _ChildHost(Host):
             return error
         return None
 
-    def _patiently(self, task_id: TaskId | KeyedId, call: Callable[[], T]) -> T:
+    def _patiently[T](self, task_id: TaskId | KeyedId, call: Callable[[], T]) -> T:
         """Waits as long as the database is locked or down. That is no failure of the task."""
         warned_at = -math.inf
         with self._attempt.waiting_for("the database"):

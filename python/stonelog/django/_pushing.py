@@ -12,7 +12,7 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, NamedTuple
 
 from django.utils import timezone
 
@@ -23,7 +23,6 @@ from .._queue import Queue, _how
 from . import _testing
 from ._calls import Call
 
-T = TypeVar("T")
 Failures = dict[str, Exception]
 """By the id of the task."""
 if TYPE_CHECKING:
@@ -165,7 +164,7 @@ def _delay_of(queues: NamedQueues, push: Push) -> float:
 _overdue: dict[tuple[int, str], threading.Thread] = {}
 
 
-def promptly(
+def promptly[T](
     queues: NamedQueues, name: str, call: Callable[[], T], *, awaits_overdue: bool = False
 ) -> T:
     """Makes a call to that queue in a thread, because even an opening waits for a frozen owner.
@@ -210,7 +209,7 @@ def ping(queues: NamedQueues, name: str) -> None:
         queue.stats()
 
 
-class _BackgroundCall(Generic[T]):
+class _BackgroundCall[T]:
     def __init__(self, call: Callable[[], T], if_overdue: Callable[[], None]) -> None:
         self._call = call
         self._if_overdue = if_overdue

@@ -117,10 +117,6 @@ def test_no_process_outlives_a_killed_worker(flags):
 
 
 def test_sigterm_to_the_group_lets_a_task_end_with_the_settings_of_manage_py():
-    # From Python 3.14 on, this is the default.
-    if sys.version_info < (3, 14):
-        method = "import multiprocessing; multiprocessing.set_start_method('forkserver', True)"
-        Path("code/store/__init__.py").write_text(method)
     run(*MANAGE, "shell", "-c", "from store.tasks import wait; wait.enqueue()")
     with worker() as process:
         noted(1)

@@ -116,7 +116,7 @@ fn consumer(state: &State, consumer: ConsumerInfo) -> Consumer {
     let resume_error =
         position.and_then(|position| match state.history.check(&state.uuid, position, state.front) {
             Err(_) => Some("PositionMismatch"),
-            Ok(()) => Some("OutOfRange").filter(|_| position.offset() < state.front),
+            Ok(()) => (position.offset() < state.front).then_some("OutOfRange"),
         });
     let offset = state.history.unseen_from(&state.uuid, position, state.front);
     Consumer { name, offset, outside: is_outside, resume_error }

@@ -342,7 +342,7 @@ fn of_file(context: &mut Context, file: &str, position: u64, most: u64) -> Resul
         });
     }
     let known = match names::id_of_store(inner) {
-        Some(id) if apart => Some(id).filter(|_| listing.quarantined.iter().any(|found| found == inner)),
+        Some(id) if apart => listing.quarantined.iter().any(|found| found == inner).then_some(id),
         Some(id) => Some(id).filter(|id| listing.stores.contains_key(id)),
         None => None,
     };

@@ -176,7 +176,7 @@ impl Broker {
             }
         };
         let leftovers = async {
-            for round in 1_u64.. {
+            for round in 1..u64::MAX {
                 sleep(Duration::from_secs(5)).await;
                 let _ = self.transactions.recovery().end_forgotten().await;
                 if round % 12 == 0 {
@@ -185,7 +185,7 @@ impl Broker {
             }
         };
         let others = async {
-            for round in 0_u64.. {
+            for round in 0..u64::MAX {
                 let _ = self.registry.announce(&self.node, &self.address).await;
                 if let Err(refusal) = self.topics.tidy().await {
                     tracing::debug!(why = refusal.message, "a change of a topic is not finished yet");

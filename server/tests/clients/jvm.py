@@ -38,7 +38,7 @@ def jars(pom="pom.xml", folder="jars"):
         fetched = place / "pom.xml"
         if not fetched.exists() or fetched.read_bytes() != pom.read_bytes():
             shutil.rmtree(place, ignore_errors=True)
-            goal = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies"
+            goal = "org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies"
             subprocess.run(["mvn", "-q", "-B", "-f", pom, goal, f"-DoutputDirectory={place}"], check=True)
             shutil.copy(pom, fetched)
     return place

@@ -137,7 +137,7 @@ impl Task {
             tracing::error!("background work panicked");
         }
         let rest = |state| (state & DEMANDED == 0).then_some(state & !ACTIVE);
-        self.state.fetch_update(Ordering::AcqRel, Ordering::Acquire, rest).is_err()
+        self.state.try_update(Ordering::AcqRel, Ordering::Acquire, rest).is_err()
     }
 }
 
@@ -364,7 +364,7 @@ impl Shared {
         state.running.insert(number, Instant::now());
         drop(state);
         let again = task.run();
-        let task = Some(task).filter(|_| again);
+        let task = again.then_some(task);
         let mut state = self.lock();
         if state.running.remove(&number).is_none() {
             // The supervisor had marked this worker as stuck.

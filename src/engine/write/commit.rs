@@ -91,7 +91,7 @@ impl Writer {
     }
 
     fn leader_with<'a>(&'a self, sync: MutexGuard<'a, ()>) -> Leader<'a> {
-        Leader::new(self, Some(sync).filter(|_| !mutant::on(Mutant::FsyncErrorSplit)))
+        Leader::new(self, (!mutant::on(Mutant::FsyncErrorSplit)).then_some(sync))
     }
 
     /// Commits all records that are already encoded.

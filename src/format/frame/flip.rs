@@ -29,7 +29,7 @@ pub(crate) struct Flip {
 /// the standard CRC table. The highest byte of the checksum selects the entry.
 static UNDO: [(u32, u32); 256] = undo();
 
-#[expect(clippy::indexing_slicing, reason = "runs at compile time, so a wrong index is a compile error")]
+#[allow(clippy::indexing_slicing, reason = "runs at compile time, so a wrong index is a compile error")]
 const fn undo() -> [(u32, u32); 256] {
     let mut table = [(0, 0); 256];
     let mut byte = 0u32;

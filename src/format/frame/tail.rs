@@ -14,7 +14,7 @@ const POLYNOMIAL: u32 = 0xEDB8_8320;
 /// before it, and so on.
 static BEHIND: [[u32; 256]; 16] = tables();
 
-#[expect(clippy::indexing_slicing, reason = "runs at compile time, so a wrong index is a compile error")]
+#[allow(clippy::indexing_slicing, reason = "runs at compile time, so a wrong index is a compile error")]
 const fn tables() -> [[u32; 256]; 16] {
     let mut tables = [[0u32; 256]; 16];
     let mut byte = 0u32;

@@ -91,7 +91,7 @@ fn replay_visible(log: &Log, damaged: &OffsetRanges) -> Result<Replayed> {
     let ids = missing::ids_within(log, &replayed.state, &absent)?;
     let missing = replayed.count_losses(gap, &ids);
     let is_news = missing.jobs > 0 || replayed.is_uncertain;
-    replayed.missing = Some(missing).filter(|_| is_news);
+    replayed.missing = is_news.then_some(missing);
     Ok(replayed)
 }
 

@@ -148,7 +148,7 @@ fn allowed_plan(options: &Options, session: &Session, thrift: Thrift) -> Result<
     }
     // Only the newest report counts, so it includes what the program has not acknowledged yet.
     let report = repaired.clone().after(reports::unacknowledged(disk, directory)?);
-    planned.plan.report = Some(report.encode()).filter(|_| !mutant::on(Mutant::RepairUnreported));
+    planned.plan.report = (!mutant::on(Mutant::RepairUnreported)).then_some(report.encode());
     Ok(Some(planned))
 }
 

@@ -123,7 +123,7 @@ impl FileAt {
     /// Returns the file's path, relative to the log's directory. Returns `None` for a file from
     /// `Places`.
     pub fn within(&self) -> Option<&Path> {
-        Some(self.path.as_path()).filter(|_| self.place.is_none())
+        self.place.is_none().then_some(self.path.as_path())
     }
 }
 

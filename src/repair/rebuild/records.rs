@@ -344,6 +344,6 @@ fn own_file(id: u64, arranged: &Arrangement, files: &BTreeSet<u64>) -> Option<Fi
         Some(path) => Some(FileAt::inside(path)),
         // Another segment's store uses this file name.
         None if arranged.misnamed.values().any(|path| *path == names::store(id)) => None,
-        None => Some(store_at(id)).filter(|_| files.contains(&id)),
+        None => files.contains(&id).then_some(store_at(id)),
     }
 }

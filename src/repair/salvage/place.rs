@@ -242,5 +242,5 @@ fn copied_end(id: u64, piece: &Piece, found: &Found, layout: &Layout) -> Option<
     // `piece` unless it starts at ordinal 0.
     let chain = piece.run.ordinals.start == 0;
     let end = layout.bases.get(&id)?.saturating_add(u64::from(piece.run.whole_ordinal));
-    Some(end).filter(|_| copied && chain)
+    (copied && chain).then_some(end)
 }

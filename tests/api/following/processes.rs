@@ -31,7 +31,7 @@ fn child() {
     let life: u64 = std::env::var(LIFE).unwrap().parse().unwrap();
     let log = Options::new().segment_bytes(4096).open(directory).unwrap();
     let mut dice = Dice::new(life);
-    for number in 0.. {
+    for number in 0..i32::MAX {
         let offsets = log.offsets();
         match dice.roll(40) {
             0 => log.truncate_front(offsets.end.saturating_sub(60).max(offsets.start)).unwrap(),

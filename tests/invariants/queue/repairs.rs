@@ -104,7 +104,9 @@ impl World {
     }
 
     fn push(&mut self, queue: &Queue) {
-        let key = Some(self.dice.roll(200)).filter(|_| self.has_keys && self.dice.roll(3) == 0);
+        let key = self.dice.roll(200);
+        let has_key = self.has_keys && self.dice.roll(3) == 0;
+        let key = has_key.then_some(key);
         let options = key.map_or(PushOptions::new(), |key| keyed(key.to_string()));
         let options = options.delay([Duration::ZERO, 20 * DAY][self.dice.roll(2) as usize]);
         let length = [20, 700, 3000][self.dice.roll(3) as usize];

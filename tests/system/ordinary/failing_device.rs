@@ -143,7 +143,7 @@ fn answer(operation: u32, body: &[u8], medium: &Medium) -> Result<Option<Vec<u8>
         // The FUSE request FSYNC.
         20 => {
             let count = |left: u32| left.checked_sub(1);
-            if medium.fail_in.fetch_update(Ordering::SeqCst, Ordering::SeqCst, count) == Ok(1) {
+            if medium.fail_in.try_update(Ordering::SeqCst, Ordering::SeqCst, count) == Ok(1) {
                 return Err(EIO);
             }
             Vec::new()

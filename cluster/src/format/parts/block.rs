@@ -27,7 +27,7 @@ impl Block {
     }
 
     pub(crate) fn compressed(content: &[u8]) -> Block {
-        let compressed = lz4_flex::compress(content);
+        let compressed = lz4_flex::block::compress(content);
         if compressed.len() >= content.len() {
             return Block::plain(content);
         }
@@ -43,7 +43,7 @@ impl Block {
         if self.stored.len() == self.size {
             return Some(self.stored.clone());
         }
-        let content = lz4_flex::decompress(&self.stored, self.size).ok()?;
+        let content = lz4_flex::block::decompress(&self.stored, self.size).ok()?;
         (content.len() == self.size).then(|| content.into())
     }
 

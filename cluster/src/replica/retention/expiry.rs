@@ -306,8 +306,8 @@ pub(crate) async fn watch(compactor: Compactor, proposer: mpsc::Sender<Expired>)
             (Progress::of(&state), state.kept.clone())
         };
         // The time is read first, so that a jump before the comparison cannot count.
-        let clock =
-            Some(Duration::from_nanos(config.disk.now_nanos())).filter(|_| compactor.is_clock_agreed());
+        let time = Duration::from_nanos(config.disk.now_nanos());
+        let clock = compactor.is_clock_agreed().then_some(time);
         let copies = counted.take().filter(|(term, _)| *term == leader.term).unwrap_or_default().1;
         let arrivals = lock(&compactor.arrivals).clone();
         let mut check = Box::new(Check {

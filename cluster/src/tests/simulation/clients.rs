@@ -56,7 +56,7 @@ async fn create_and_delete(node: Weak<Node>, history: Arc<History>) {
 
 /// Appends one batch after another.
 async fn append(log: ReplicatedLog, history: Arc<History>, name: String, pace: u32) {
-    for number in 0.. {
+    for number in 0..i32::MAX {
         let records: Vec<String> = (0..=random() % 3).map(|part| format!("{name}.{number}.{part}")).collect();
         let mut options = AppendOptions::new();
         let expected = if chance(4) { log.end().await.ok() } else { None };
@@ -89,7 +89,7 @@ async fn append(log: ReplicatedLog, history: Arc<History>, name: String, pace: u
 
 /// Appends Kafka batches while this node leads, and repeats a batch whose outcome is unknown.
 async fn produce(log: ReplicatedLog, history: Arc<History>, name: String, pace: u32) {
-    for number in 0.. {
+    for number in 0..i64::MAX {
         sleep(between(20, 120) * pace).await;
         let records: Vec<String> = (0..=random() % 3).map(|part| format!("{name}.{number}.{part}")).collect();
         let timed: Vec<_> = records.iter().map(|record| (number, record)).collect();

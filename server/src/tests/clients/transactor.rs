@@ -211,7 +211,7 @@ impl Transactor {
                 self.client.metadata().await?;
                 self.coordinator = self.client.coordinator(1).await?;
                 self.end(&mut own, is_commit).await?;
-                self.instance = Some(own).filter(|_| !self.client.is_classic);
+                self.instance = (!self.client.is_classic).then_some(own);
             }
         }
         Ok(())

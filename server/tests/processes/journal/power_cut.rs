@@ -53,11 +53,11 @@ pub fn produce(server: &Server, offset: i64) -> Vec<i64> {
         request.extend(sized(&batch(0, 1, (-1, -1), &with_length(&record))));
     }
     let answer = Raw::to(server).call(0, 3, &request).unwrap();
-    let offset_in = |outcome: &[u8]| {
+    let offset_in = |outcome: &[u8; 22]| {
         assert_eq!(outcome[4..6], [0, 0], "partition {}", outcome[3]);
         i64::from_be_bytes(*outcome[6..].first_chunk().unwrap())
     };
-    answer[topic.len()..].chunks_exact(22).map(offset_in).collect()
+    answer[topic.len()..].as_chunks().0.iter().map(offset_in).collect()
 }
 
 /// The last writes of a partition to its last store, each with the offset of its record. Newest first.

@@ -114,7 +114,7 @@ pub fn append_without_checksum(test: &CrashTest, version: Version) -> Outcome {
         },
         |disk, promised| {
             let mut amounts = Vec::new();
-            for record in read(disk, "orders")?.unwrap_or_default().chunks_exact(8) {
+            for record in read(disk, "orders")?.unwrap_or_default().as_chunks::<8>().0 {
                 let amount = u32::from_le_bytes(record[..4].try_into()?);
                 if version == Correct && encode(amount) != record {
                     break;

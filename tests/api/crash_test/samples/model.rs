@@ -71,7 +71,8 @@ pub fn garbage_in_the_tail(test: &CrashTest, version: Version) -> Outcome {
                 Correct => crc32fast::hash(&sector[..508]).to_le_bytes() == sector[508..],
             };
             let bytes = read(disk, "orders")?.unwrap_or_default();
-            let orders: Vec<&[u8]> = bytes.chunks_exact(512).take_while(is_whole).collect();
+            let sectors = bytes.as_chunks::<512>().0.iter().map(|sector| sector.as_slice());
+            let orders: Vec<&[u8]> = sectors.take_while(is_whole).collect();
             assert!(orders.iter().all(|order| *order == record), "nobody ordered that");
             assert!(orders.len() >= promised.len(), "an order is lost");
             Ok(())
