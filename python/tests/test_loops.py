@@ -34,7 +34,9 @@ def work():
     asyncio.run(main())
 """
 WORKERS = {
-    "service": SERVICE,
+    # The children of this worker must be able to import its function.
+    "service": f"import pathlib; pathlib.Path('service.py').write_text({SERVICE!r})\n"
+    "from service import work\n",
     "manual": MANUAL,
     "gevent": "from gevent import monkey; monkey.patch_all(ssl=False)\n" + MANUAL,
     "async": OTHER.format(loop="async for taken in mails", job="taken"),

@@ -27,6 +27,7 @@ from supervised import (
     until,
 )
 from test_bad_days import can_mount
+from test_processes import freeze, owner
 
 import stonelog
 
@@ -382,21 +383,39 @@ def test_a_job_that_reads_the_terminal_does_not_freeze():
 
 def test_a_frozen_owner_stops_neither_the_worker_nor_its_other_queue():
     code = "import signal, stonelog; queue = stonelog.Queue('jobs', shared=True); print('owns')"
-    with running([sys.executable, "-uc", f"{code}; signal.pause()"]) as owner:
+    with running([sys.executable, "-uc", f"{code}; signal.pause()"]) as frozen:
         logged("owns")
         push("a")
         with worker(NOTE_DATA, names=["jobs", "other"]) as process:
             until(lambda: not left())
-            owner.send_signal(signal.SIGSTOP)
-            until(lambda: state_of(owner.pid) == "T")
+            frozen.send_signal(signal.SIGSTOP)
+            until(lambda: state_of(frozen.pid) == "T")
             push(*"b" * 50, name="other")
             assert noted(51)[1:] == ["b 1"] * 50
             logged("gets no job, and waits")
-            owner.send_signal(signal.SIGCONT)
+            frozen.send_signal(signal.SIGCONT)
             push("c")
             assert noted(52)[-1] == "c 1"
             process.terminate()
             ends_well(process)
+
+
+@pytest.mark.parametrize("method, is_resumed", [("forkserver", True), ("spawn", False)])
+def test_a_new_child_waits_for_a_frozen_owner(method, is_resumed):
+    with owner("jobs") as frozen, worker("def do(job): note(os.getpid())", method=method) as process:
+        push("a")
+        until(lambda: not left())
+        freeze(frozen)
+        os.kill(int(notes()[0]), signal.SIGKILL)
+        logged(f"process {frozen.pid},")
+        assert "gets no job, and waits" in text_of("output")
+        if is_resumed:
+            frozen.send_signal(signal.SIGCONT)
+            push("b")
+            noted(2)
+        process.terminate()
+        ends_well(process)
+    assert "Traceback" not in text_of("output")
 
 
 def test_it_outlives_a_queue_that_is_full_of_failed_jobs():

@@ -11,6 +11,7 @@ import logging
 import math
 import multiprocessing
 import os
+import pickle
 import select
 import signal
 import sys
@@ -21,6 +22,7 @@ from typing import NamedTuple, NoReturn
 
 from .. import _exiting
 from .._errors import Error, JobExpiredError
+from .._loops import _PAUSE_SECONDS, Loop
 from . import signals, telemetry
 from .handler import Attempt, reason_of
 from .outage import Wait, Waits
@@ -62,6 +64,23 @@ def main(plan: Plan, token: int, pipes: Pipes) -> None:
         # After the last message, so that the parent kills a child that hangs here.
         if os.getpid() == process_id:
             telemetry.flush()
+
+
+def main_from_pickle(pickled_plan: bytes, token: int, pipes: Pipes) -> None:
+    """For a child that is not forked. It opens the queues again, and outlives what a take would."""
+    loop = Loop(is_shared=True)
+    while not pipes.messages.poll():
+        try:
+            plan = pickle.loads(pickled_plan)
+        except Error as error:
+            loop._warn_or_raise(error)
+            time.sleep(_PAUSE_SECONDS)
+        else:
+            main(plan, token, pipes)
+            return
+    # The parent has asked it to stop, or has died.
+    with contextlib.suppress(OSError):
+        pipes.messages.send(Exit.REPLACEABLE)
 
 
 def _die_with_parent(liveness: Connection) -> None:

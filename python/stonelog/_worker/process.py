@@ -89,8 +89,9 @@ class Process:
     def _start(self, plan: Plan, of_child: Pipes) -> None:
         forks = self._method == "fork"
         context: Any = multiprocessing.get_context(self._method)
+        main, given = (child.main, plan) if forks else (child.main_from_pickle, pickle.dumps(plan))
         self._process: multiprocessing.Process = context.Process(
-            target=child.main, args=(plan, self.token, of_child), name="stonelog-worker"
+            target=main, args=(given, self.token, of_child), name="stonelog-worker"
         )
         with contextlib.closing(of_child), signals.blocked() if forks else contextlib.nullcontext():
             self._process.start()
