@@ -15,7 +15,7 @@ static int call(void *plugin, const char *name) {
     int (*function)(void) = NULL;
     void *symbol = dlsym(plugin, name);
     CHECK(symbol);
-    memcpy(&function, &symbol, sizeof function);
+    memcpy((void *)&function, (const void *)&symbol, sizeof function);
     return function();
 }
 

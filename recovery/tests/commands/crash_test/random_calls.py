@@ -68,6 +68,13 @@ def fallocate():
     libc.fallocate(file(), mode, ctypes.c_long(place()), ctypes.c_long(place()))
 
 
+def with_flags(call, content, how):
+    """A Python that was built for an old glibc has no flags in os.preadv and os.pwritev."""
+    buffer = ctypes.create_string_buffer(content, len(content))
+    vector = (ctypes.c_size_t * 2)(ctypes.addressof(buffer), len(content))
+    call(file(), vector, 1, ctypes.c_long(dice.choice([-1, place()])), how)
+
+
 def in_thread():
     thread = threading.Thread(target=calls, args=[3])
     thread.start()
@@ -97,10 +104,10 @@ CALLS = [
     lambda: os.write(file(), data()),
     lambda: os.writev(file(), [data() for _ in range(dice.choice([2, 40]))]),
     lambda: os.pwrite(file(), data(), place()),
-    lambda: os.pwritev(file(), [data()], dice.choice([-1, place()]), dice.choice([0, 2, 16])),
+    lambda: with_flags(libc.pwritev2, data(), dice.choice([0, 2, 16])),
     lambda: os.read(file(), place()),
     lambda: os.readv(file(), [bytearray(3), bytearray(place())]),
-    lambda: os.preadv(file(), [bytearray(9)], dice.choice([-1, place()]), 1),
+    lambda: with_flags(libc.preadv2, bytes(9), 1),
     lambda: os.lseek(file(), place(), dice.randrange(3)),
     lambda: os.ftruncate(file(), place()),
     lambda: os.truncate(path(), place()),
