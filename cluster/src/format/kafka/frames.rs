@@ -26,9 +26,8 @@ fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
     rest.split_off(..N)?.try_into().ok()
 }
 
-/// Kafka reads several members, and ignores what follows them.
+/// Kafka reads several members. On Java 25, it ignores what follows them unless that has a header.
 fn gzip(input: &[u8], limit: usize) -> Result<Decompressed, Failure> {
-    const HEADER_AND_TRAILER: usize = 18;
     const RESERVED_FLAGS: u8 = 0xe0;
     let (mut records, mut members) = (Vec::with_capacity(limit + 1), 0);
     let mut decoder = flate2::bufread::DeflateDecoder::new(after_gzip_header(input).ok_or(Failure::Invalid)?);
@@ -44,7 +43,7 @@ fn gzip(input: &[u8], limit: usize) -> Result<Decompressed, Failure> {
             return Err(Failure::Invalid);
         }
         members += 1;
-        match after_gzip_header(rest).filter(|_| rest.len() > HEADER_AND_TRAILER) {
+        match after_gzip_header(rest) {
             Some(next) => _ = decoder.reset(next),
             None => break rest,
         }

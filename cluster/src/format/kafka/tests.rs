@@ -117,6 +117,17 @@ fn what_would_mislead_a_consumer_is_corrected() {
 }
 
 #[test]
+fn a_gzip_member_that_ends_after_its_header_is_refused() {
+    const HEADER: usize = 10;
+    let whole = Codec::Gzip.compress(&two()).unwrap();
+    let followed_by = |length| head(Codec::Gzip, 2).join(&[&whole[..], &whole[..length]].concat());
+    assert_two(&followed_by(HEADER - 1), &Rules::default());
+    for length in HEADER..whole.len() {
+        assert!(matches!(judge(&followed_by(length)), Err(Invalid::Malformed(_))), "{length} bytes");
+    }
+}
+
+#[test]
 fn an_lz4_frame_that_stops_java_consumers_is_refused_but_a_stored_one_is_read() {
     let linked = lz4_flex::frame::FrameInfo::new().block_mode(lz4_flex::frame::BlockMode::Linked);
     let mut linked = lz4_flex::frame::FrameEncoder::with_frame_info(linked, Vec::new());
