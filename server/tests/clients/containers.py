@@ -77,6 +77,8 @@ class Container:
         for library in re.findall(r"(/\S+) \(", run("ldd", STONELOGD).stdout):
             assert re.search(r"/(libc|libm|libgcc_s)\.|/ld-linux", library), f"the base image lacks {library}"
             shutil.copy(library, self.path(library))
+        # A compiler can have its own libgcc_s, outside the loader's usual directories.
+        shutil.copy("/etc/ld.so.cache", self.path("/etc/ld.so.cache"))
         for path, text in files.items():
             self.path(path).write_text(text)
         self.path("/proc").mkdir()

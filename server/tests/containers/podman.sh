@@ -27,7 +27,7 @@ END
   import_bases "$1"
 }
 
-copy_libraries() { ldd "$1" | grep -o '/[^ ]*' | xargs cp -L --parents -t "$2"; }
+copy_libraries() { ldd "$1" | grep -o '/[^ ]*' | xargs cp -L --parents -t "$2" /etc/ld.so.cache; }
 
 import_bases() {
   local root=$work/base builder runtime tool
