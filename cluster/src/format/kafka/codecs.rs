@@ -99,7 +99,7 @@ mod built {
                 Codec::Uncompressed => read(&mut input),
                 Codec::Gzip => read(&mut flate2::bufread::MultiGzDecoder::new(&mut input)),
                 Codec::Snappy => snappy(std::mem::take(&mut input), &mut output, limit),
-                Codec::Lz4 => read(&mut FrameDecoder::new(&mut input)),
+                Codec::Lz4 => read(&mut FrameDecoder::new(&mut input)).or_else(allow_missing_end_mark),
                 Codec::Zstd => with_zstd(&mut input, limit <= SMALL_OUTPUT, read),
             };
             match outcome {
@@ -137,6 +137,15 @@ mod built {
             };
             output.map_err(|_| Failure::Invalid)
         }
+    }
+
+    /// Releases have stored LZ4 frames without an end mark, or with an empty uncompressed block in its
+    /// place. If a block is missing too, so are records, and the batch's count shows that.
+    fn allow_missing_end_mark(error: io::Error) -> io::Result<()> {
+        let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
+        let is_empty_block = matches!(cause, Some(lz4_flex::frame::Error::InvalidBlockInfo));
+        let is_cut_off = error.kind() == io::ErrorKind::UnexpectedEof;
+        if is_empty_block || is_cut_off { Ok(()) } else { Err(error) }
     }
 
     fn with_zstd(

@@ -140,6 +140,19 @@ fn an_lz4_frame_that_stops_java_consumers_is_refused_but_a_stored_one_is_read() 
     }
 }
 
+#[test]
+fn a_stored_lz4_frame_may_end_with_an_empty_block_but_must_have_all_records() {
+    let whole = Codec::Lz4.compress(&two()).unwrap();
+    let blocks = &whole[..whole.len() - 4];
+    let stored = head(Codec::Lz4, 2).join(&[blocks, &[0, 0, 0, 0x80]].concat());
+    assert_eq!(open(&stored, 1000).unwrap().1, two());
+    for length in 0..blocks.len() {
+        let batch = head(Codec::Lz4, 2).join(&blocks[..length]);
+        assert!(judge(&batch).is_err(), "{length} bytes");
+        assert!(to_payloads(&batch, 1000).is_err(), "{length} bytes");
+    }
+}
+
 /// The Java client streams, so its frames name the window of their level, and not their size.
 #[test]
 fn a_zstd_frame_may_have_the_window_of_level_22() {
