@@ -6,7 +6,8 @@ use std::process::Command;
 /// Returns the path of an example's program. `cargo test --test NAME` builds no examples, so the
 /// program can be missing or stale. Then Cargo builds it first.
 pub fn example(package: &str, name: &str) -> PathBuf {
-    let profile = std::env::current_exe().unwrap().ancestors().nth(2).unwrap().to_path_buf();
+    let test = std::env::current_exe().unwrap();
+    let profile = test.ancestors().find(|folder| folder.join("examples").is_dir()).unwrap();
     let program = profile.join("examples").join(format!("{name}{}", std::env::consts::EXE_SUFFIX));
     if is_fresh(&program) != Some(true) {
         let folder = profile.file_name().unwrap().to_str().unwrap();

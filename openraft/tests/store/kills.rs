@@ -16,7 +16,8 @@ use crate::support::{Contents, Store};
 fn example() -> PathBuf {
     let test = std::env::current_exe().unwrap();
     let name = format!("key-value{}", std::env::consts::EXE_SUFFIX);
-    let example = test.ancestors().nth(2).unwrap().join("examples").join(name);
+    let profile = test.ancestors().find(|folder| folder.join("examples").is_dir()).unwrap();
+    let example = profile.join("examples").join(name);
     assert!(example.exists(), "run `cargo test` without `--test`, so that it builds the example");
     example
 }
