@@ -14,7 +14,6 @@
 
 use std::fs;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::support::{Bench, Picture, Ran, backups, payload, picture, run};
 use stonelog::Log;
@@ -74,29 +73,25 @@ fn a_log_is_restored_from_its_backup() {
 
 #[test]
 fn backup_works_during_concurrent_appends() {
+    // Without a limit, a slow backup lets the log grow, which makes the next backup slower still.
+    const MOST_APPENDS: u64 = 2000;
     let bench = Bench::closed(100);
     let home = tempfile::tempdir().unwrap();
     let log = bench.open();
-    let is_done = AtomicBool::new(false);
-    std::thread::scope(|scope| {
-        scope.spawn(|| {
-            for offset in 100.. {
+    for round in 0..6 {
+        let backup = home.path().join(format!("backup{}", round % 2));
+        let acknowledged = log.durable_end();
+        std::thread::scope(|scope| {
+            let command = scope.spawn(|| ok(&bench.run("backup", &[backup.to_str().unwrap()])));
+            let offsets = acknowledged..acknowledged + MOST_APPENDS;
+            for offset in offsets.take_while(|_| !command.is_finished()) {
                 assert_eq!(log.append(payload(offset)).unwrap(), offset);
-                if is_done.load(Ordering::Relaxed) {
-                    break;
-                }
             }
         });
-        for round in 0..6 {
-            let backup = home.path().join(format!("backup{}", round % 2));
-            let acknowledged = log.durable_end();
-            ok(&bench.run("backup", &[backup.to_str().unwrap()]));
-            let end = Log::open_read_only(&backup).unwrap().offsets().end;
-            assert!(end >= acknowledged);
-            holds(&backup, end);
-        }
-        is_done.store(true, Ordering::Relaxed);
-    });
+        let end = Log::open_read_only(&backup).unwrap().offsets().end;
+        assert!(end >= acknowledged);
+        holds(&backup, end);
+    }
 }
 
 #[test]
