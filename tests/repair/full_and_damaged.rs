@@ -156,7 +156,7 @@ fn judge(seen: &Seen, expected: &Seen, story: &str) {
 }
 
 /// A crash while a cut store grows in place hides where it was cut. So the record that the cut has hit can
-/// stay damaged, as the section "An automatic repair" of RECOVERY.md says. Reading it must report that.
+/// stay damaged, as the section "Repairs" of GUARANTEES.md says. Reading it must report that.
 fn excuse_cut_record(expected: &mut Seen, after_crash: &Seen) {
     let damaged: Vec<u64> = expected.intact.intersection(&after_crash.reported).copied().collect();
     if let [offset] = damaged[..] {
@@ -404,6 +404,54 @@ fn a_correction_in_place_survives_a_power_cut() {
     assert!(cut.read_file(store) == disk.read_file(store), "the power cut has changed the store");
     let log = options(&cut).open(DIRECTORY).unwrap();
     assert_eq!(read(&log, 0..end, "corrected").intact.len() as u64, end);
+}
+
+/// Makes a closed log without any reserve. A block of its store has landed in a store that the log had
+/// dropped, and whose deletion was undone. Returns the log's offsets, and the path of the dropped store.
+fn misplace_block_in_dropped_store(program: Program, disk: &SimDisk) -> (Range<u64>, String) {
+    let log = program.open(disk, "new");
+    log.append_batch((0..6).map(record)).unwrap();
+    log.seal().unwrap();
+    log.append_batch((6..12).map(record)).unwrap();
+    let dropped = used_stores(disk).remove(0).0;
+    let mut dropped_bytes = disk.read_file(&dropped).unwrap();
+    log.truncate_front(6).unwrap();
+    log.close().unwrap();
+
+    let kept = used_stores(disk).remove(0).0;
+    let mut kept_bytes = disk.read_file(&kept).unwrap();
+    let block = BLOCK as usize..2 * BLOCK as usize;
+    dropped_bytes[block.clone()].copy_from_slice(&kept_bytes[block.clone()]);
+    kept_bytes[block].fill(0xee);
+    // Opening a closed log reads no records, but it notices a store that is too short.
+    kept_bytes.pop();
+    disk.write_file(&dropped, &dropped_bytes).unwrap();
+    disk.write_file(&kept, &kept_bytes).unwrap();
+    for (name, _) in files(disk) {
+        if name.ends_with(".index") || name == "MANIFEST.next" {
+            disk.remove_file(path(&name)).unwrap();
+        }
+    }
+    leave_no_space(disk);
+    (6..12, dropped)
+}
+
+/// The repair needs the space of the dropped store, which has the only other copy of the restored records.
+#[test]
+fn a_correction_in_place_is_durable_before_its_source_is_deleted() {
+    let program =
+        Program { segment_bytes: 1 << 20, durability: Durability::Always, policy: DamagePolicy::Refuse };
+    let disk = SimDisk::new(1);
+    let (offsets, dropped) = misplace_block_in_dropped_store(program, &disk);
+    let mut without_source = 0;
+    for (step, crashed) in (1..).map_while(|step| crash_opening(program, &disk, step)).enumerate() {
+        let story = format!("power cut at step {step}");
+        let cut = after(&crashed, Loss::LoseAll);
+        without_source += usize::from(cut.read_file(&dropped).is_none());
+        let seen = with_room(program, &cut, offsets.clone(), &story);
+        assert_eq!(seen.intact, offsets.clone().collect(), "{story}");
+    }
+    assert!(without_source > 0, "the repair has not deleted the dropped store");
 }
 
 /// The killed repair leaves a log that looks intact, although its correction is only in the page cache.
