@@ -51,9 +51,13 @@ class Processing(Case):
 
     def partitions(self, topic):
         def listed():
+            # librdkafka may choose a node that has just died, and then retries the request only there.
+            has_dead_node = any(node.process.poll() is not None for node in self.cluster.nodes)
             try:
-                return self.admin.list_topics(timeout=PATIENCE)
+                return self.admin.list_topics(timeout=10 if has_dead_node else PATIENCE)
             except KafkaException as error:
+                if has_dead_node and error.args[0].name() == "_TIMED_OUT":
+                    return None
                 # A node that is cut off gives no metadata, as the manual says.
                 if not self.cluster.cut or error.args[0].name() != "_TRANSPORT":
                     raise
