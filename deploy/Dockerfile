@@ -1,4 +1,4 @@
-# In the root of the repository: docker build -f deploy/Dockerfile -t stonelogd:0.1.9 .
+# In the root of the repository: docker build -f deploy/Dockerfile -t stonelogd:0.1.10 .
 FROM rust:1.100-slim-bookworm AS build
 WORKDIR /source
 COPY . .

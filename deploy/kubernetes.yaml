@@ -81,7 +81,7 @@ spec:
       containers:
         - name: stonelogd
           # Push the image to your own registry, and name it here.
-          image: registry.example/stonelogd:0.1.9
+          image: registry.example/stonelogd:0.1.10
           args: [--config, /etc/stonelogd/stonelogd.toml]
           env:
             - { name: POD, valueFrom: { fieldRef: { fieldPath: metadata.name } } }

@@ -38,10 +38,10 @@ extern "C" {
 #endif
 
 /* The version of this header. The number is MAJOR * 1000000 + MINOR * 1000 + PATCH. */
-#define STONELOG_VERSION "0.1.9"
+#define STONELOG_VERSION "0.1.10"
 #define STONELOG_VERSION_MAJOR 0
 #define STONELOG_VERSION_MINOR 1
-#define STONELOG_VERSION_PATCH 9
+#define STONELOG_VERSION_PATCH 10
 #define STONELOG_VERSION_NUMBER                                                                    \
     (STONELOG_VERSION_MAJOR * 1000000L + STONELOG_VERSION_MINOR * 1000L + STONELOG_VERSION_PATCH)
 
