@@ -94,6 +94,20 @@ fn bad_input_names_its_option_and_stores_nothing() {
 }
 
 #[test]
+fn only_a_shared_queue_stores_its_options() {
+    for (is_shared, attempts) in [(false, 5), (true, 1)] {
+        let options = QueueOptions::new().disk(Arc::new(SimDisk::new(1))).shared(is_shared);
+        options.clone().max_attempts(1).open(DIRECTORY).unwrap().close().unwrap();
+        let queue = options.open(DIRECTORY).unwrap();
+        queue.push("a").unwrap();
+        while let Some(job) = queue.take(Duration::ZERO).unwrap() {
+            job.fail("down").unwrap();
+        }
+        assert_eq!(queue.job(0).unwrap().unwrap().attempts, attempts, "shared: {is_shared}");
+    }
+}
+
+#[test]
 fn a_refused_opening_creates_nothing() {
     for is_shared in [false, true] {
         let home = tempfile::tempdir().unwrap();

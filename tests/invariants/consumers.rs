@@ -28,6 +28,7 @@ fn a_stale_commit_fails() {
     let log = open(&killed(&disk));
     assert_eq!(log.consumer("billing").unwrap().position().unwrap().unwrap().offset(), 6);
     assert!(log.consumer("").is_err() && log.consumer(&"x".repeat(201)).is_err());
+    log.consumer(&"x".repeat(200)).unwrap().commit(None, log.position(1)).unwrap();
 }
 
 #[test]

@@ -15,7 +15,7 @@
 use std::fs;
 use std::path::Path;
 
-use crate::support::{Bench, Picture, Ran, backups, payload, picture, run};
+use crate::support::{Bench, Picture, Ran, backups, command, payload, picture, run};
 use stonelog::Log;
 
 /// Checks that the log in `directory` has no damage, and that it contains exactly the records
@@ -131,6 +131,58 @@ fn a_restore_with_wrong_arguments_changes_nothing() {
 }
 
 #[test]
+fn keep_decides_when_a_replaced_backup_expires() {
+    for (keep, first_restore_code) in [("30d", 0), ("0s", 8)] {
+        let bench = Bench::closed(10);
+        let [backup, restored] = ["backup", "restored"].map(|name| bench.directory.with_file_name(name));
+        let [to, new] = [&backup, &restored].map(|path| path.to_str().unwrap());
+        let log = bench.open();
+        for offset in 10..13 {
+            log.append(payload(offset)).unwrap();
+            ok(&bench.run("backup", &[to, "--keep", keep]));
+        }
+        let ran = run(&["restore", to, new, "--backup", "1"]);
+        assert_eq!(ran.code, first_restore_code, "{keep}: {ran:?}");
+    }
+}
+
+#[test]
+#[cfg(unix)]
+fn only_link_shares_files_with_the_log() {
+    use std::os::unix::fs::MetadataExt;
+
+    let bench = Bench::closed(300);
+    for (name, options, links) in [("copied", &[][..], 1), ("linked", &["--link"], 2)] {
+        let backup = bench.directory.with_file_name(name);
+        ok(&bench.run("backup", &[&[backup.to_str().unwrap()], options].concat()));
+        assert_eq!(fs::metadata(&bench.stores()[0]).unwrap().nlink(), links, "{name}");
+        holds(&backup, 300);
+    }
+}
+
+#[test]
+fn unclear_requests_and_missing_backups_are_refused() {
+    let home = tempfile::tempdir().unwrap();
+    for (line, code) in [
+        ("prune backup", 16),
+        ("restore backup new --time now --offset 3", 16),
+        ("backup log backup --hold much", 16),
+        ("verify backup", 8),
+    ] {
+        let output = command(&Vec::from_iter(line.split(' '))).current_dir(&home).output().unwrap();
+        assert_eq!(output.status.code(), Some(code), "{line}: {output:?}");
+    }
+}
+
+/// The README promises them to whoever installs the tool without naming features.
+#[test]
+fn the_clouds_are_default_features() {
+    let manifest = include_str!("../../Cargo.toml");
+    let default = manifest.lines().find(|line| line.starts_with("default = ")).unwrap();
+    assert!(["\"s3\"", "\"gcs\"", "\"azure\""].iter().all(|cloud| default.contains(cloud)), "{default}");
+}
+
+#[test]
 fn backups_of_the_released_format_still_work() {
     backups::released_backups_still_work(|home| home.join("directory").display().to_string());
 }
@@ -145,7 +197,7 @@ fn the_history_is_listed_verified_restored_and_pruned() {
 fn shipping_survives_kills() {
     let home = tempfile::tempdir().unwrap();
     let backup = home.path().join("backup");
-    let end = backups::ship_with_kills(backup.to_str().unwrap(), &crate::support::command);
+    let end = backups::ship_with_kills(backup.to_str().unwrap(), &command);
     // The last kill can come between the catalog and the MANIFEST. The directory then opens as the
     // backup before, which lacks at most the last 60 records.
     let shown = Log::open_read_only(&backup).unwrap().offsets().end;

@@ -496,7 +496,8 @@ fn exit_codes_match_fsck() {
     let help = run(&["--help"]);
     assert_eq!(help.code, 0);
     assert!(help.stdout.contains("16  usage error"), "{help:?}");
-    assert_eq!(run(&["--version"]).code, 0);
+    let version = run(&["--version"]);
+    assert!(version.code == 0 && version.stdout.contains("file format "), "{version:?}");
     let help = run(&["check", "--help"]);
     assert!(help.code == 0 && help.stdout.contains("W-TAIL-TORN"), "{help:?}");
     for verb in ["check", "stat", "dump"] {

@@ -138,6 +138,7 @@ fn oversized_keys_and_values_are_rejected() {
     too_large(log.put_meta("one more", vec![0; 64 << 10]));
     log.remove_meta("0").unwrap();
     log.put_meta("one more", vec![0; 64 << 10]).unwrap();
+    log.put_meta(&"k".repeat(255), "x").unwrap();
 }
 
 /// The log must accept named values on a full disk. Without named values, a consumer could not
