@@ -14,7 +14,7 @@ use crate::exit::Failure;
 use crate::progress::Progress;
 
 /// The argument that names a log.
-#[derive(Debug, Clone, clap::Args)]
+#[derive(Debug, clap::Args)]
 pub(crate) struct Directory {
     /// The directory of the log. It contains the file MANIFEST.
     #[arg(value_name = "DIR")]
@@ -23,7 +23,7 @@ pub(crate) struct Directory {
 }
 
 /// The `--search` option.
-#[derive(Debug, Clone, Default, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 pub(crate) struct Search {
     /// An extra place to search for missing records: a directory tree, a file, a disk image, or the
     /// URL of backups. A backup also brings back named values if the MANIFEST is lost. The

@@ -80,9 +80,6 @@ struct Cli {
     /// print.
     #[arg(long, short, global = true)]
     quiet: bool,
-    /// Deprecated. Hides the progress bar, which only a terminal shows.
-    #[arg(long, global = true, hide = true)]
-    no_progress: bool,
     #[command(subcommand)]
     verb: Verb,
 }
@@ -120,8 +117,6 @@ enum Verb {
     Demo(demo::Arguments),
     Completions(completions::Arguments),
     Man(man::Arguments),
-    #[command(hide = true, about = "Deprecated. Use `repair --from-stores`", long_about = None)]
-    Rebuild(repair::RepairArguments),
 }
 
 /// Parses the command line. In `repair --apply DIR`, clap takes DIR for the optional plan file. So if
@@ -194,7 +189,7 @@ fn run_as(version: &'static str, arguments: Vec<OsString>, streams: Streams) -> 
     let only_lists =
         matches!(cli.verb, Verb::Dump(_)) || matches!(&cli.verb, Verb::Queue(it) if it.only_lists());
     let streams = if only_lists { streams } else { streams.ignoring_closed_pipe() };
-    let mut output = Output::new(streams, choice, cli.quiet).without_progress(cli.no_progress);
+    let mut output = Output::new(streams, choice, cli.quiet);
     let outcome = match &cli.verb {
         Verb::Check(arguments) => check::run(arguments, &mut output),
         Verb::Stat(arguments) => stat::run(arguments, &mut output),
@@ -218,7 +213,6 @@ fn run_as(version: &'static str, arguments: Vec<OsString>, streams: Streams) -> 
         Verb::Demo(arguments) => demo::run(arguments, &mut output),
         Verb::Completions(arguments) => completions::run(arguments, Cli::command(), &mut output),
         Verb::Man(arguments) => man::run(arguments, Cli::command(), &mut output),
-        Verb::Rebuild(arguments) => repair::rebuild(arguments, &mut output),
     };
     let outcome = outcome.and_then(|exit| output.flush().map(|()| exit).map_err(Failure::from));
     match outcome {

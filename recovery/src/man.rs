@@ -59,7 +59,7 @@ fn pages(mut tool: Command) -> Vec<(String, Command)> {
 
 fn add_pages(name: &str, command: &Command, pages: &mut Vec<(String, Command)>) {
     pages.push((name.to_string(), command.clone().version(env!("CARGO_PKG_VERSION"))));
-    for verb in command.get_subcommands().filter(|verb| verb.get_name() != "help" && !verb.is_hide_set()) {
+    for verb in command.get_subcommands().filter(|verb| verb.get_name() != "help") {
         add_pages(&format!("{name}-{}", verb.get_name()), verb, pages);
     }
 }

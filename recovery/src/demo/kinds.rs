@@ -19,11 +19,11 @@ const MORE_RECORDS: u64 = 140;
 const MANY_RECORDS: u64 = 12_000;
 
 macro_rules! kinds {
-    ($($variant:ident $name:literal $about:literal [$($code:literal),*] $(formerly $old:literal)?,)*) => {
+    ($($variant:ident $name:literal $about:literal [$($code:literal),*],)*) => {
         /// The kind of a practice log.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
         pub(super) enum Kind {
-            $(#[doc = $about] #[value(name = $name $(, alias = $old)?)] $variant,)*
+            $(#[doc = $about] #[value(name = $name)] $variant,)*
         }
 
         impl Kind {
@@ -79,7 +79,7 @@ kinds! {
     ManifestMissing "manifest-missing" "the MANIFEST is missing" ["E-MANIFEST-MISSING"],
     ManifestDamaged "manifest-damaged" "one bit of the MANIFEST is wrong" ["E-MANIFEST"],
     ManifestOutdated "manifest-outdated" "the MANIFEST was replaced by an old copy that lacks the latest entries"
-        ["E-MANIFEST-EDIT", "W-TAIL-STRAY", "W-UNNAMED"] formerly "manifest-edit-lost",
+        ["E-MANIFEST-EDIT", "W-TAIL-STRAY", "W-UNNAMED"],
     StrayFile "stray-file" "no damage, but one file does not belong to the log" ["N-STRANGE"],
     MovedStore "moved-store" "a store was moved into a subdirectory" ["E-SEG-MISSING", "W-UNNAMED"],
     MovedAway "moved-away" "the MANIFEST is missing, and all stores were renamed and moved"

@@ -131,7 +131,6 @@ pub(crate) struct Output {
     complaints: AutoStream<Box<dyn Write + Send>>,
     terminal: bool,
     quiet: bool,
-    progress: bool,
 }
 
 impl Output {
@@ -148,19 +147,12 @@ impl Output {
             complaints: AutoStream::new(streams.stderr, streams.choices.1),
             terminal: streams.terminal,
             quiet,
-            progress: !quiet,
         }
-    }
-
-    /// Hides the progress bar if `hidden` is true.
-    pub(crate) fn without_progress(mut self, hidden: bool) -> Output {
-        self.progress &= !hidden;
-        self
     }
 
     /// Whether to show a progress bar on a terminal.
     pub(crate) fn wants_progress(&self) -> bool {
-        self.progress
+        !self.quiet
     }
 
     /// Whether to print only results and errors.

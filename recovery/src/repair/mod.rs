@@ -64,7 +64,7 @@ The repair saves the original files in DIR/repair/. If a repair was interrupted,
 The exit code is 0 if the log needs no repair. It is 1 after a complete repair, and 4 if damage remains.";
 
 /// The options of a plan.
-#[derive(Debug, Clone, clap::Args)]
+#[derive(Debug, clap::Args)]
 pub(crate) struct Choices {
     #[command(flatten)]
     directory: Directory,
@@ -120,12 +120,6 @@ pub(crate) fn plan(arguments: &PlanArguments, output: &mut Output) -> Result<Exi
 
 pub(crate) fn repair(arguments: &RepairArguments, output: &mut Output) -> Result<Exit, Failure> {
     Task::new("repair", &arguments.choices)?.run(&arguments.apply, output)
-}
-
-/// The deprecated name of `repair --from-stores`.
-pub(crate) fn rebuild(arguments: &RepairArguments, output: &mut Output) -> Result<Exit, Failure> {
-    let choices = Choices { from_stores: true, ..arguments.choices.clone() };
-    Task::new("rebuild", &choices)?.run(&arguments.apply, output)
 }
 
 struct Task<'a> {

@@ -56,15 +56,15 @@ pub(crate) struct Arguments {
     carve: bool,
     /// Also copies records that were replaced, marked as lost, or removed by a truncation. If two
     /// records have the same offset, only the newer record is copied.
-    #[arg(long, alias = "beyond-seals")]
+    #[arg(long)]
     include_removed: bool,
     /// Also copies records from batches that were only partly written.
-    #[arg(long, alias = "partial-batches")]
+    #[arg(long)]
     include_unfinished: bool,
     /// Guesses the first offset of a segment. The guess is based on a neighbouring segment. A guess
     /// is needed when both the segment's header and the MANIFEST are lost. The guess is wrong if
     /// records are missing between the two segments.
-    #[arg(long, alias = "infer-bases")]
+    #[arg(long)]
     guess_offsets: bool,
     /// If SRC contains several logs, this option selects the log to copy. The default is the log
     /// with the most records.
