@@ -5,6 +5,7 @@ from pathlib import Path
 SECRET_KEY = "only for tests"
 INSTALLED_APPS = ["django.contrib.auth", "django.contrib.contenttypes", "stonelog.django"]
 DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "db.sqlite3"}}
+DATABASES["default"]["OPTIONS"] = {"transaction_mode": "IMMEDIATE"}
 TASKS = {
     "default": {
         "BACKEND": "stonelog.django.StonelogBackend",
@@ -26,5 +27,9 @@ TASKS = {
             "DURABILITY": 3600,
             "EXPIRE_AFTER": None,
         },
+    },
+    "outbox": {
+        "BACKEND": "stonelog.django.StonelogBackend",
+        "OPTIONS": {"DIRECTORY": Path("outbox").absolute(), "OUTBOX": "default", "EXPIRE_AFTER": None},
     },
 }
