@@ -141,10 +141,6 @@ impl Role for Appending {
         "a log"
     }
 
-    fn words(&self) -> &'static [&'static str] {
-        &["record", "batch"]
-    }
-
     fn greeting(&self, _version: u32) -> Vec<u8> {
         Vec::new()
     }

@@ -4,6 +4,7 @@
 //! [`Error::NoSpace`] always means a full disk or quota. `Error` implements `Clone`, so that a
 //! failed sync can return the same error to every waiting thread.
 
+mod kinds;
 mod message;
 
 use std::io;
@@ -13,7 +14,9 @@ use std::sync::Arc;
 
 use crate::disk;
 use crate::disk::refusal::is_full;
+use crate::format::names::shell;
 use crate::position::{InvalidPosition, Misfit, Position};
+pub use kinds::{IoFailure, Oversized, QueueLimit};
 
 /// The result of a call that can fail with a Stonelog [`Error`].
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -30,8 +33,11 @@ pub enum Error {
     ///
     /// Before it returns that error, the log retries a rename for about a second. If the file of a
     /// removed segment is busy, the log deletes it later.
+    #[non_exhaustive]
     Io {
-        /// The failed operation, such as "reading".
+        /// What has failed.
+        failure: IoFailure,
+        /// The failed operation in words, such as "reading". Any release may reword it.
         action: &'static str,
         /// The file or directory.
         path: PathBuf,
@@ -43,11 +49,15 @@ pub enum Error {
 
     /// The disk is full, or the quota is exhausted. The log stays open, and keeps all records that
     /// it has accepted. Free some space, and then retry the call.
+    #[non_exhaustive]
     NoSpace {
         /// The file that needed more space, or the directory of a queue, or of a log that cannot open.
         path: PathBuf,
         /// The number of bytes that the file needed.
         needed: u64,
+        /// Whether `path` is a store or the manifest of a log, so that
+        /// [`truncate_front`](crate::Log::truncate_front) can free the space.
+        is_log_file: bool,
     },
 
     /// The directory contains no log. [`Log::open`](crate::Log::open) creates one.
@@ -80,11 +90,15 @@ pub enum Error {
     },
 
     /// There is no readable record at this offset. By default, a record is readable once it is synced.
+    #[non_exhaustive]
     OutOfRange {
         /// The requested offset.
         offset: u64,
         /// The offsets that can be read.
         offsets: Range<u64>,
+        /// Whether the record can exist although it is not readable yet. It then becomes readable after
+        /// a sync. A read-only log cannot tell what its writer has appended, so it always assumes that.
+        may_be_unsynced: bool,
     },
 
     /// A saved position cannot be used with this log.
@@ -110,8 +124,8 @@ pub enum Error {
 
     /// A record, a batch, or a named value is larger than its limit.
     TooLarge {
-        /// What is too large, such as "record" or "batch".
-        what: &'static str,
+        /// What is too large.
+        what: Oversized,
         /// The size in bytes.
         bytes: u64,
         /// The limit in bytes.
@@ -232,7 +246,7 @@ pub enum Error {
     BackupRefused {
         /// The directory.
         directory: PathBuf,
-        /// The reason, and what to do next.
+        /// What was refused, the reason, and what to do next.
         why: String,
     },
 
@@ -260,11 +274,12 @@ pub enum Error {
     },
 
     /// A [`Queue`](crate::Queue) has reached a limit. The call changed nothing.
+    #[non_exhaustive]
     QueueFull {
         /// The queue's directory.
         directory: PathBuf,
-        /// The limit, and what to do next.
-        why: &'static str,
+        /// The limit.
+        limit: QueueLimit,
     },
 
     /// The directory has a log that cannot be opened as a [`Queue`](crate::Queue). Its records are unchanged.
@@ -321,6 +336,28 @@ pub struct Damage {
     pub what: String,
     /// The evidence that the log had acknowledged the damaged data. `None` if there is no evidence.
     pub proof: Option<String>,
+    /// Whether `what` also says what to do, so that the message needs no general advice.
+    pub(crate) has_advice: bool,
+}
+
+impl Damage {
+    /// Damage to `file`, at no known place and without a proof.
+    pub(crate) fn of(directory: &Path, file: &Path, what: impl Into<String>) -> Damage {
+        Damage {
+            directory: directory.to_path_buf(),
+            file: file.to_path_buf(),
+            position: None,
+            offsets: None,
+            what: what.into(),
+            proof: None,
+            has_advice: false,
+        }
+    }
+
+    /// Adds sentences that say what follows from the damage, or what to do about it.
+    pub(crate) fn advise(self, advice: &str) -> Damage {
+        Damage { what: format!("{}. {advice}", self.what), has_advice: true, ..self }
+    }
 }
 
 impl std::error::Error for Damage {}
@@ -336,13 +373,6 @@ impl std::error::Error for Error {
     }
 }
 
-/// The value of `action` in an [`Error::Io`] for a failed sync.
-const SYNCING: &str = "syncing";
-/// The same for a queue with an interval, whose failure can have taken back calls.
-const SYNCING_QUEUE: &str = "syncing the queue in";
-/// The same for a thread that the system has refused.
-const STARTING_THREAD: &str = "starting a thread for";
-
 impl Error {
     /// Returns the error for an impossible state. Debug builds panic instead, so that no test can
     /// ignore the bug.
@@ -356,40 +386,65 @@ impl Error {
     /// Wraps an `io::Error`. For an operation that needs space on the disk, use
     /// [`Error::io_or_no_space`].
     pub(crate) fn io(action: &'static str, path: &Path, position: Option<u64>, source: io::Error) -> Error {
-        // The systems have several codes for a busy file. A program should need to know only one.
-        let needs_kind = disk::is_busy(&source) && source.kind() != io::ErrorKind::ResourceBusy;
-        let source = if needs_kind { io::Error::new(io::ErrorKind::ResourceBusy, source) } else { source };
-        Error::Io { action, path: path.to_path_buf(), position, source: Arc::new(source) }
+        Error::failed(IoFailure::Other, action, path, position, source)
     }
 
-    /// The system has refused a thread. Its `EAGAIN` does not mean that a file is busy.
-    pub(crate) fn no_thread(path: &Path, source: io::Error) -> Error {
-        Error::Io {
-            action: STARTING_THREAD,
-            path: path.to_path_buf(),
-            position: None,
-            source: Arc::new(source),
+    pub(crate) fn failed(
+        failure: IoFailure,
+        action: &'static str,
+        path: &Path,
+        position: Option<u64>,
+        mut source: io::Error,
+    ) -> Error {
+        // The systems have several codes for a busy file. A program should need to know only one. But the
+        // `EAGAIN` of a refused thread does not mean that a file is busy.
+        let is_busy = failure != IoFailure::Thread && disk::is_busy(&source);
+        if is_busy && source.kind() != io::ErrorKind::ResourceBusy {
+            source = io::Error::new(io::ErrorKind::ResourceBusy, source);
         }
+        Error::Io { failure, action, path: path.to_path_buf(), position, source: Arc::new(source) }
+    }
+
+    pub(crate) fn failed_read(path: &Path, position: Option<u64>, source: io::Error) -> Error {
+        Error::failed(IoFailure::Read, "reading", path, position, source)
+    }
+
+    pub(crate) fn no_thread(path: &Path, source: io::Error) -> Error {
+        Error::failed(IoFailure::Thread, "starting a thread for", path, None, source)
+    }
+
+    /// An offset that no sync can make readable.
+    pub(crate) fn out_of_range(offset: u64, offsets: Range<u64>) -> Error {
+        Error::OutOfRange { offset, offsets, may_be_unsynced: false }
+    }
+
+    /// A backup into `directory` is refused.
+    pub(crate) fn save_refused(directory: &Path, why: &str) -> Error {
+        let why = format!("cannot back up to {}: {why}", shell(directory));
+        Error::BackupRefused { directory: directory.to_path_buf(), why }
+    }
+
+    pub(crate) fn no_space(path: &Path, needed: u64) -> Error {
+        Error::NoSpace { path: path.to_path_buf(), needed, is_log_file: false }
     }
 
     /// Returns [`Error::NoSpace`] if the disk or the quota is full, and [`Error::Io`] otherwise.
     pub(crate) fn io_or_no_space(action: &'static str, path: &Path, needed: u64, source: io::Error) -> Error {
-        if is_full(&source) {
-            Error::NoSpace { path: path.to_path_buf(), needed }
-        } else {
-            Error::io(action, path, None, source)
+        if is_full(&source) { Error::no_space(path, needed) } else { Error::io(action, path, None, source) }
+    }
+
+    /// Makes [`Error::NoSpace`] say that its file is a store or the manifest of a log.
+    pub(crate) fn of_log_file(mut self) -> Error {
+        if let Error::NoSpace { is_log_file, .. } = &mut self {
+            *is_log_file = true;
         }
+        self
     }
 
-    /// Makes [`Error::NoSpace`] name the `directory` of a queue, so that its advice fits.
-    pub(crate) fn of_queue(self, directory: &Path) -> Error {
-        self.of_directory(directory)
-    }
-
-    /// Makes [`Error::NoSpace`] name `directory`, so that its advice needs no open log.
+    /// Makes [`Error::NoSpace`] name `directory`, so that its advice fits a queue, or a log that is not open.
     pub(crate) fn of_directory(self, directory: &Path) -> Error {
         match self {
-            Error::NoSpace { needed, .. } => Error::NoSpace { path: directory.to_path_buf(), needed },
+            Error::NoSpace { needed, .. } => Error::no_space(directory, needed),
             other => other,
         }
     }
@@ -397,13 +452,13 @@ impl Error {
     /// Creates the error for a failed sync. After a failed sync, the content of the disk is
     /// unknown.
     pub(crate) fn failed_sync(path: &Path, source: io::Error) -> Error {
-        Error::io(SYNCING, path, None, source)
+        Error::failed(IoFailure::Sync, "syncing", path, None, source)
     }
 
     /// Whether this error is a failed sync. Exception: returns `false` if the sync failed because
     /// the disk or quota is full.
     pub(crate) fn is_failed_sync(&self) -> bool {
-        matches!(self, Error::Io { action, source, .. } if *action == SYNCING && !is_full(source))
+        matches!(self, Error::Io { failure: IoFailure::Sync, source, .. } if !is_full(source))
     }
 
     /// Whether the system refused the call. See [`disk::is_refusal`].
@@ -433,7 +488,7 @@ impl Error {
     /// The error is then [`Error::Io`] for a shared queue, which goes on, and [`Error::Poisoned`] for any other.
     pub fn may_have_lost_calls(&self) -> bool {
         match self {
-            Error::Io { action, .. } => *action == SYNCING_QUEUE,
+            Error::Io { failure, .. } => *failure == IoFailure::LostCalls,
             Error::Poisoned { cause } => cause.may_have_lost_calls(),
             _ => false,
         }
@@ -444,7 +499,7 @@ impl Error {
         let text = format!(
             "the pushes, attempts and acknowledgements since the last sync may be lost. The cause: {why}"
         );
-        Error::io(SYNCING_QUEUE, directory, None, io::Error::other(text))
+        Error::failed(IoFailure::LostCalls, "syncing the queue in", directory, None, io::Error::other(text))
     }
 
     fn kind(&self) -> io::ErrorKind {
@@ -467,6 +522,11 @@ impl Error {
             _ => io::ErrorKind::Other,
         }
     }
+}
+
+/// The [`Error::Io`] of a file that another package has failed to read.
+pub fn read_error(path: &Path, source: io::Error) -> Error {
+    Error::failed_read(path, None, source)
 }
 
 impl From<InvalidPosition> for Error {
@@ -527,7 +587,7 @@ mod tests {
 
     #[test]
     fn an_error_converts_into_an_io_error() {
-        let cause = Error::io("reading", Path::new("log"), Some(3), io::ErrorKind::PermissionDenied.into());
+        let cause = Error::failed_read(Path::new("log"), Some(3), io::ErrorKind::PermissionDenied.into());
         let error = io::Error::from(cause);
         assert_eq!(error.kind(), io::ErrorKind::PermissionDenied);
         assert!(error.get_ref().is_some_and(|inner| inner.is::<Error>()));

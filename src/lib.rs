@@ -96,15 +96,24 @@
 //! - [`Journal`] lets many logs share their syncs.
 //! - [`Backups`] saves, ships, verifies and restores copies of a log.
 //! - [`Error`] says what happened and what to do next.
-//! - [`repair`] finds and repairs damage. The command line tool `log-repair` uses this module.
-//!   With [`Options::auto_repair`], opening a log repairs it.
+//! - With [`Options::auto_repair`], opening a log repairs it. The command line tool `log-repair` finds
+//!   and repairs damage under an operator's control.
 //!
 //! # Features
+//!
+//! Three features are on by default. A program that needs only the log builds faster without them.
+//!
+//! - `queue`: [`Queue`] and [`Appender`]. It turns on `repair`.
+//! - `backup`: [`Backups`].
+//! - `repair`: [`Options::auto_repair`], and [`Journal`], which repairs itself. Recovery after a crash
+//!   needs no feature.
+//!
+//! The others are off by default.
 //!
 //! - `metrics`: reports counters and latencies through the `metrics` crate. The log updates them
 //!   after each write and commit, and when its segments or named values change. It reads the
 //!   positions of outside consumers when retention runs, and in [`Log::consumers`].
-//! - `object-store`: `ObjectBackups`, for backups in object storage such as S3.
+//! - `object-store`: `Backups::in_object_store`, for backups in object storage such as S3.
 //! - `sim`: `disk::sim::CrashTest` crashes your own program at each step, and checks its restart. It
 //!   runs on `disk::SimDisk`, a simulated disk that can fail or crash at any call.
 //! - `internals`: the inner modules, which `log-repair` uses. The API of these modules may change
@@ -127,18 +136,17 @@
 // the code that nobody uses.
 #![cfg_attr(not(feature = "internals"), allow(dead_code, unreachable_pub, unused_imports))]
 
+#[cfg(feature = "queue")]
 mod appender;
+#[cfg(feature = "backup")]
 mod backup;
 mod change;
-#[doc(hidden)]
-mod compat;
 pub mod disk;
 mod engine;
 mod error;
 mod format;
 mod log;
-#[doc(hidden)]
-pub mod manifest;
+mod manifest;
 #[cfg(feature = "object-store")]
 mod objects;
 mod options;
@@ -147,15 +155,17 @@ mod position;
 #[path = "../tests/support/property.rs"]
 #[allow(unreachable_pub, reason = "shared with the tests outside of the library")]
 mod property;
+#[cfg(feature = "queue")]
 mod queue;
-#[doc(hidden)]
-pub mod recovery;
-pub mod repair;
+mod recovery;
+#[cfg(feature = "repair")]
+mod repair;
 #[cfg(test)]
 #[path = "../tests/support/search.rs"]
 #[allow(unreachable_pub, clippy::disallowed_types, clippy::disallowed_methods, reason = "test code")]
 mod search;
 mod segment;
+#[cfg(feature = "queue")]
 mod sharing;
 mod support;
 
@@ -170,11 +180,22 @@ pub use support::mutant;
 /// release.
 #[cfg(feature = "internals")]
 pub mod internals {
-    pub use crate::disk::host_inner::Fate;
+    pub use crate::backup::view::BackupsInternals;
+    pub use crate::disk::handles::{Closing, Pool};
+    pub use crate::disk::host::Fate;
     pub use crate::disk::refusal::is_busy;
     #[cfg(feature = "sim")]
     pub use crate::disk::sim::{crash_test::recorded, fingerprint::fingerprint, loss::each_loss};
+    #[cfg(feature = "sim")]
+    pub use crate::disk::sim::{
+        internals::SimInternals,
+        moment::Moment,
+        trace::{Outcome, TraceEntry},
+    };
+    pub use crate::error::read_error;
     pub use crate::format::{frame, names, scan};
+    pub use crate::log::internals::{LogInternals, OptionsInternals};
+    pub use crate::log::journal::JournalInternals;
     pub use crate::queue::{
         ForeignRecords, Forwarded, Gap, Lateness, MissingJobs, OutsideJobs, QueueInternals, QueueReport,
         QueueSettings, missing_jobs, open_for_forwarder, open_for_operator, push_within, pushed_millis,
@@ -186,8 +207,22 @@ pub mod internals {
     pub use crate::repair::words::{count, records, uuid};
     pub use crate::segment::store;
     pub use crate::sharing::Visit;
-    pub use crate::support::hex::from_hex;
     pub use crate::support::inbox::Inbox;
+
+    /// What processes need from their machine to share a log.
+    pub mod host {
+        pub use crate::disk::host::*;
+    }
+
+    /// Wrappers that pass calls on to another disk or file.
+    pub mod wrap {
+        pub use crate::disk::wrap::*;
+    }
+
+    /// Plans, applies and undoes the repair of a damaged log.
+    pub mod repair {
+        pub use crate::repair::*;
+    }
 
     /// The manifest lists the log's segments. The manifest file contains a sequence of edits.
     pub mod manifest {
@@ -206,32 +241,36 @@ pub mod internals {
     }
 }
 
+#[cfg(feature = "queue")]
 pub use appender::Appender;
+#[cfg(feature = "backup")]
 pub use backup::{Backup, BackupInfo, Backups, RestorePoint, Verified};
 pub use change::Change;
-#[doc(hidden)]
-pub use compat::*;
-pub use error::{Damage, Error, Result};
+pub use error::{Damage, Error, IoFailure, Oversized, QueueLimit, Result};
+#[cfg(feature = "repair")]
+pub use log::journal::Journal;
 pub use log::{
-    Consumer, Follower, Journal, Log, Reader, Record, RecordRef, Records, Scrub, SegmentInfo, Snapshot,
-    SnapshotInfo, SnapshotWriter, Stats, Submit, Ticket,
+    Consumer, Follower, Log, Reader, Record, RecordRef, Records, Scrub, SegmentInfo, Snapshot, SnapshotInfo,
+    SnapshotWriter, Stats, Submit, Ticket,
 };
 pub use manifest::ConsumerInfo;
 #[cfg(feature = "object-store")]
 pub use object_store;
-#[cfg(feature = "object-store")]
-pub use objects::ObjectBackups;
+#[cfg(feature = "repair")]
+pub use options::AutoRepair;
 pub use options::retention::{Held, Retention};
 pub use options::{
-    AutoRepair, DamagePolicy, Durability, MAX_BATCH_BYTES, MAX_OFFSET, MAX_SEGMENT_BYTES, MIN_SEGMENT_BYTES,
-    Options, ReadMode,
+    DamagePolicy, Durability, MAX_BATCH_BYTES, MAX_OFFSET, MAX_SEGMENT_BYTES, MIN_SEGMENT_BYTES, Options,
+    ReadMode,
 };
 pub use position::{InvalidPosition, Misfit, Position};
+#[cfg(feature = "queue")]
 pub use queue::{
     FailedJob, Job, JobInfo, JobState, PushOptions, Pushed, Queue, QueueOptions, QueueStats, WhenFull,
 };
 pub use recovery::verdict::Verdict;
 pub use recovery::{CutTail, Recovery};
+#[cfg(feature = "repair")]
 pub use repair::automatic::Repaired;
 
 #[cfg(doctest)]

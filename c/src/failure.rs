@@ -81,7 +81,7 @@ pub fn code_of(error: &stonelog::Error) -> c_int {
         Error::Damaged(_) | Error::RepairRefused { .. } => ERR_DAMAGED,
         Error::RepairUnfinished { .. } | Error::BackupUnfinished { .. } => ERR_UNFINISHED,
         Error::Lost { .. } => ERR_LOST,
-        Error::OutOfRange { offset, offsets } if *offset < offsets.start => ERR_REMOVED,
+        Error::OutOfRange { offset, offsets, .. } if *offset < offsets.start => ERR_REMOVED,
         Error::OutOfRange { .. } => ERR_BEYOND_END,
         Error::Truncated { .. } => ERR_TRUNCATED,
         Error::Replaced { .. } => ERR_REPLACED,
@@ -101,7 +101,7 @@ fn next_offset(error: &stonelog::Error) -> Option<u64> {
     match error {
         Error::Truncated { end, .. } => Some(*end),
         Error::PositionMismatch { why: Misfit::CutBack { next, .. }, .. } => Some(*next),
-        Error::OutOfRange { offset, offsets } if *offset < offsets.start => Some(offsets.start),
+        Error::OutOfRange { offset, offsets, .. } if *offset < offsets.start => Some(offsets.start),
         _ => None,
     }
 }

@@ -6,6 +6,7 @@
 use std::io;
 use std::path::Path;
 
+use stonelog::internals::OptionsInternals;
 use stonelog::{AutoRepair, DamagePolicy, Durability, Error, Log, Options, Retention};
 
 use crate::errors;

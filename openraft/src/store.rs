@@ -13,6 +13,7 @@ use std::{fmt, io};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use stonelog::internals::LogInternals;
 use stonelog::{Change, Log, Options, Ticket};
 
 use crate::encoding::{Encoding, MessagePack};

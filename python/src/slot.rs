@@ -6,7 +6,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use pyo3::prelude::*;
-use stonelog::disk::host::Origin;
+use stonelog::internals::host::Origin;
 
 use crate::calls::blocking;
 use crate::errors::Failure;

@@ -43,7 +43,6 @@ mod objects {
 mod objects {
     use std::sync::Arc;
 
-    use stonelog::ObjectBackups;
     use stonelog::internals::names;
     use stonelog_arguments::storage;
 
@@ -56,6 +55,6 @@ mod objects {
             storage::connect(&address.to_string_lossy(), &[("timeout", "1h")]).map_err(|why| {
                 Failure::Said(format!("{} cannot be used as object storage: {why}", names::shell(address)))
             })?;
-        Ok(ObjectBackups::new(Arc::from(store), prefix).into())
+        Ok(Backups::in_object_store(Arc::from(store), prefix))
     }
 }

@@ -6,8 +6,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use stonelog::disk::{Disk, OsDisk};
+use stonelog::internals::BackupsInternals;
 use stonelog::internals::names;
-use stonelog::repair::Places;
+use stonelog::internals::repair::Places;
 
 use crate::address;
 use crate::exit::Failure;

@@ -78,7 +78,7 @@ impl From<stonelog::Error> for Failure {
             }
             // Replace the library's message, which suggests `truncate_front`. An operator cannot
             // call that method from the command line.
-            stonelog::Error::NoSpace { path, needed } => Failure::Said(format!(
+            stonelog::Error::NoSpace { path, needed, .. } => Failure::Said(format!(
                 "no space left: {} needs {needed} more bytes. Free some space, or enlarge the disk. Then run the \
                  command again",
                 stonelog::internals::names::shell(&path)

@@ -11,7 +11,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
-use stonelog::disk::{Disk, DiskFile, Entered, LockAttempt, OpenMode, OsDisk, wrap};
+use stonelog::disk::{Disk, DiskFile, Entered, LockAttempt, OpenMode, OsDisk};
+use stonelog::internals::wrap;
 
 use crate::read_only::{OnRead, ReadOnlyDisk};
 

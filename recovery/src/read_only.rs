@@ -13,9 +13,10 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use stonelog::disk::{self, DirectoryEntry, Disk, DiskFile, Entered, Map, OpenMode, wrap};
+use stonelog::disk::{self, DirectoryEntry, Disk, DiskFile, Entered, Map, OpenMode};
 use stonelog::internals::recovery::{StoreFindings, through_journal};
 use stonelog::internals::scan::Source;
+use stonelog::internals::wrap;
 use stonelog::internals::{is_busy, manifest, names, store, uuid_of_stores};
 
 use crate::system;
@@ -81,9 +82,8 @@ impl ReadOnlyDisk {
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         let id = names::id_of_store(name).or(names::id_of_index(name)).or(names::id_of_snapshot(name));
         if is_busy(error) && (id.is_some() || name == manifest::FILE_NAME) {
-            let source = Arc::new(io::Error::new(io::ErrorKind::ResourceBusy, error.to_string()));
-            let path = path.to_path_buf();
-            self.busy.get_or_init(|| stonelog::Error::Io { action: "opening", path, position: None, source });
+            let source = io::Error::new(io::ErrorKind::ResourceBusy, error.to_string());
+            self.busy.get_or_init(|| stonelog::internals::read_error(path, source));
         }
     }
 

@@ -178,9 +178,7 @@ impl Source for Bytes {
                 let kind = error.kind();
                 let failure = match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
                     Some(failure) => failure.clone(),
-                    None if disk::is_refusal(&error) => {
-                        Error::io("reading", &self.path, Some(position), error)
-                    }
+                    None if disk::is_refusal(&error) => Error::failed_read(&self.path, Some(position), error),
                     None => return Err(error),
                 };
                 let _ = self.failure.set(failure);

@@ -225,7 +225,7 @@ impl Walk<'_> {
         match around {
             _ if !tops.is_empty() => Ok(Target { tops, end, gap: None }),
             Some((below, gap)) => Ok(Target { tops: vec![below], end: gap.offsets.start, gap: Some(gap) }),
-            None => Err(Error::OutOfRange { offset: end, offsets }),
+            None => Err(Error::out_of_range(end, offsets)),
         }
     }
 
@@ -366,7 +366,7 @@ pub(super) fn choose(vault: &dyn Vault, newest: Newest, point: RestorePoint) -> 
         (Some(_), Some(End::Offset(end))) if (offsets.start..=offsets.end).contains(&end) => {
             Target::at(start.clone(), end)
         }
-        (Some(_), Some(End::Offset(offset))) => return Err(Error::OutOfRange { offset, offsets }),
+        (Some(_), Some(End::Offset(offset))) => return Err(Error::out_of_range(offset, offsets)),
         (Some(_), Some(End::Nanos(nanos))) => walk.with_time_in(start.clone(), nanos)?,
     };
     let millis = if let Some(End::Nanos(nanos)) = point.end { nanos / NANOS_EACH_MILLI } else { u64::MAX };

@@ -35,7 +35,7 @@ pub(super) struct Joined {
 pub(super) fn join(sources: &[&Catalog], moment: &Catalog, end: u64) -> Option<Joined> {
     let top = sources.first()?;
     let mut capture = Capture::of_backup(top.state.clone());
-    capture.cut_by(end, |_, _, sealed| Ok(sealed.length)).ok()?;
+    capture.cut(end).ok()?;
     let (mut state, mut stores) = (capture.state, Vec::<Wanted>::new());
     state.segments.clear();
     let front = if mutant::on(Mutant::RestoreFrontApart) { state.front } else { moment.state.front };

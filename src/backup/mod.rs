@@ -26,7 +26,8 @@ mod source;
 mod trail;
 pub(crate) mod vault;
 mod verify;
-mod view;
+#[cfg(feature = "internals")]
+pub(crate) mod view;
 
 use std::fmt;
 use std::ops::ControlFlow;
@@ -38,15 +39,13 @@ use crate::error::{Error, Result};
 use crate::log::Log;
 use crate::manifest::{ConsumerInfo, State};
 use crate::options::Options;
-use crate::repair::Places;
 use crate::support::metrics::{self, Timer};
 pub use choose::RestorePoint;
-pub(crate) use gather::OnProgress;
 pub use report::{Backup, BackupInfo, Verified};
 use save::{Run, Saved};
 use source::Origin;
 use trail::Trail;
-use vault::{Access, Location};
+use vault::Location;
 
 /// How long a directory keeps a backup after the next one has replaced it.
 const DIRECTORY_KEEPS: Duration = Duration::from_secs(7 * 24 * 60 * 60);
@@ -77,7 +76,7 @@ type Content = (State, Vec<ConsumerInfo>);
 /// # }
 /// ```
 ///
-/// For object storage, convert an `ObjectBackups` with `Backups::from`. Each method blocks its
+/// For object storage, use `Backups::in_object_store`. Each method blocks its
 /// thread. In async code, call it with `spawn_blocking`.
 #[derive(Clone)]
 pub struct Backups {
@@ -100,12 +99,19 @@ impl Backups {
     /// The backups in a directory. The directory itself is an ordinary log: the newest backup.
     pub fn new(directory: impl AsRef<Path>) -> Backups {
         let path = directory::DirectoryPath(directory.as_ref().to_path_buf());
-        Backups::at(Arc::new(path), None).keep(DIRECTORY_KEEPS)
+        Backups::at(Arc::new(path)).keep(DIRECTORY_KEEPS)
     }
 
-    pub(crate) fn at(location: Arc<dyn Location>, options: Option<Options>) -> Backups {
-        let (keep, on_progress) = (Duration::MAX, Arc::new(|_, _| {}));
-        Backups { location, options, is_forced: false, links: false, keep, held_bytes: None, on_progress }
+    pub(crate) fn at(location: Arc<dyn Location>) -> Backups {
+        Backups {
+            location,
+            options: None,
+            is_forced: false,
+            links: false,
+            keep: Duration::MAX,
+            held_bytes: None,
+            on_progress: Arc::new(|_, _| {}),
+        }
     }
 
     /// Sets the disk and the file mode for backups and restored logs. Other options are ignored.
@@ -182,18 +188,10 @@ impl Backups {
     /// [`Error::NoSpace`], [`Error::Locked`], [`Error::Busy`], [`Error::Poisoned`],
     /// [`Error::Closed`] and [`Error::Io`].
     pub fn save(&self, log: &Log) -> Result<Backup> {
-        self.save_until(log, None, &mut |done, total| (self.on_progress)(done, total))
-    }
-
-    pub(crate) fn save_until(
-        &self,
-        log: &Log,
-        end: Option<u64>,
-        on_progress: &mut OnProgress<'_>,
-    ) -> Result<Backup> {
         let (core, options) = (log.core()?, self.options_for(log));
+        let mut on_progress = |done, total| (self.on_progress)(done, total);
         let saved =
-            Origin::look(core, end).and_then(|origin| self.run(&options, None).save(origin, on_progress));
+            Origin::look(core).and_then(|origin| self.run(&options, None).save(origin, &mut on_progress));
         core.run_background();
         self.conclude(log, &options, saved)
     }
@@ -203,7 +201,7 @@ impl Backups {
     /// # Errors
     /// See [`Backups::save`].
     pub fn admit(&self, log: &Log) -> Result<()> {
-        self.run(&self.options_for(log), None).admit(&Origin::look(log.core()?, None)?).map(drop)
+        self.run(&self.options_for(log), None).admit(&Origin::look(log.core()?)?).map(drop)
     }
 
     /// Saves the log continuously: one round starts in each period `every`. A round sends only the
@@ -244,7 +242,7 @@ impl Backups {
         loop {
             let timer = Timer::running();
             let mut state = None;
-            let origin = core.reads.refresh_following().and_then(|()| Origin::look(core, None));
+            let origin = core.reads.refresh_following().and_then(|()| Origin::look(core));
             let saved = origin.and_then(|origin| {
                 state = Some((origin.capture.state.clone(), origin.outside.clone()));
                 idle_rounds = (idle_rounds + 1) % MOST_IDLE_ROUNDS;
@@ -307,18 +305,13 @@ impl Backups {
     /// the nearest points that work. Other errors are [`Error::Damaged`], [`Error::NoSpace`] and
     /// [`Error::Io`].
     pub fn restore(&self, directory: impl AsRef<Path>, point: RestorePoint) -> Result<Backup> {
-        self.restore_with(directory.as_ref(), point, &mut |done, total| (self.on_progress)(done, total))
-    }
-
-    pub(crate) fn restore_with(
-        &self,
-        directory: &Path,
-        point: RestorePoint,
-        on_progress: &mut OnProgress<'_>,
-    ) -> Result<Backup> {
-        let (location, options) = (self.location.as_ref(), &self.own_options());
-        let backup = restore::Restore { location, options, is_forced: self.is_forced, directory }
-            .run(point, on_progress)?;
+        let restore = restore::Restore {
+            location: self.location.as_ref(),
+            options: &self.own_options(),
+            is_forced: self.is_forced,
+            directory: directory.as_ref(),
+        };
+        let backup = restore.run(point, &mut |done, total| (self.on_progress)(done, total))?;
         if !backup.skipped.is_empty() {
             tracing::warn!(skipped = ?backup.skipped, "newer backups are damaged, so an older one was restored");
         }
@@ -340,7 +333,7 @@ impl Backups {
     /// an error: see [`Verified::damage`].
     pub fn verify(&self, source: Option<&Log>) -> Result<Verified> {
         let options = source.map_or_else(|| self.own_options(), |log| self.options_for(log));
-        let origin = source.map(|log| Origin::look(log.core()?, None)).transpose()?;
+        let origin = source.map(|log| Origin::look(log.core()?)).transpose()?;
         let mut on_progress = |done, total| (self.on_progress)(done, total);
         verify::verify(self.location.as_ref(), &options, origin.as_ref(), &mut on_progress)
     }
@@ -353,18 +346,6 @@ impl Backups {
     /// errors are [`Error::NoLog`], [`Error::Locked`], [`Error::Busy`] and [`Error::Io`].
     pub fn prune(&self, numbers: &[u64]) -> Result<u64> {
         history::prune(self.location.as_ref(), &self.own_options(), numbers)
-    }
-
-    /// Lets a repair search these backups for records, named values and consumers.
-    ///
-    /// # Errors
-    /// [`Error::NoLog`] if there is no backup, and [`Error::Io`].
-    pub fn add_to(&self, places: &mut Places) -> Result<()> {
-        let (vault, _) = vault::open(self.location.as_ref(), &self.own_options(), Access::Read)?;
-        let view = view::View::of(vault)?;
-        let (path, failure) = (view.path(), view.failure.clone());
-        places.add_watched(Arc::new(view), path, failure);
-        Ok(())
     }
 
     fn own_options(&self) -> Options {
@@ -389,8 +370,8 @@ impl Backups {
     /// Reports the result of a run, and prunes the expired backups after a faultless one.
     fn conclude(&self, log: &Log, options: &Options, saved: Result<Option<Saved>>) -> Result<Backup> {
         let place = &log.core()?.shared.place;
-        let why = "another process made a backup or pruned at the same time. Try again".to_string();
-        let raced = || Error::BackupRefused { directory: self.location.path(), why };
+        let why = "another process made a backup or pruned at the same time. Try again";
+        let raced = || Error::save_refused(&self.location.path(), why);
         let failed = |_: &Error| metrics::backup_failed(&place.directory);
         let Saved { mut report, damage, stays } =
             saved.and_then(|saved| saved.ok_or_else(raced)).inspect_err(failed)?;
@@ -423,55 +404,4 @@ fn is_final(error: &Error) -> bool {
             | Error::Replaced { .. }
             | Error::Forked { .. }
     )
-}
-
-impl Log {
-    /// Copies the log to another directory, or adds the new records to an earlier backup there.
-    /// This is [`Backups::save`] with the default settings. To restore the newest backup, you can
-    /// open the directory like any other log.
-    ///
-    /// ```
-    /// # fn main() -> stonelog::Result<()> {
-    /// # let directory = tempfile::tempdir().unwrap();
-    /// # let directory = directory.path();
-    /// use stonelog::Log;
-    ///
-    /// let log = Log::open(directory.join("orders"))?;
-    /// log.append(b"paid 42")?;
-    /// log.backup_to(directory.join("backup"))?;
-    /// log.append(b"paid 43")?;
-    ///
-    /// let restored = Log::open(directory.join("backup"))?;
-    /// assert_eq!(restored.offsets(), 0..1);
-    /// # restored.close()?;
-    /// # log.close()
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    /// See [`Backups::save`].
-    pub fn backup_to(&self, directory: impl AsRef<Path>) -> Result<Backup> {
-        Backups::new(directory).save(self)
-    }
-
-    /// Like [`Log::backup_to`], with two more parameters.
-    ///
-    /// If `end` is set, the backup contains only the records before this offset. It always gets the
-    /// current named values. To restore an earlier point, use [`Backups::restore`] instead.
-    ///
-    /// `on_progress(done, total)` reports the progress in bytes. If the log is truncated during the
-    /// backup, `done` can restart at 0.
-    ///
-    /// # Errors
-    /// Returns [`Error::OutOfRange`] if `end` is outside the log. Returns
-    /// [`Error::BackupRefused`] for an earlier `end` of a queue that has deleted records, because
-    /// the copy would lack jobs. For other errors, see [`Backups::save`].
-    pub fn backup_with(
-        &self,
-        directory: impl AsRef<Path>,
-        end: Option<u64>,
-        mut on_progress: impl FnMut(u64, u64),
-    ) -> Result<Backup> {
-        Backups::new(directory).save_until(self, end, &mut on_progress)
-    }
 }

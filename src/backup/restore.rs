@@ -107,13 +107,13 @@ impl Restore<'_> {
 fn reported(backup: Backup, state: &State, folder: &Folder) -> Result<Backup> {
     tracing::info!(directory = %folder.directory.display(), ?backup, "restored");
     let Some(offsets) = state.damaged.iter().next() else { return Ok(backup) };
-    let what = format!(
-        "the backup has no intact copy. All intact records were restored. Missing in all: {}. Before you open the \
-         log, run: log-repair plan {}",
+    let advice = format!(
+        "All intact records were restored. Missing in all: {}. Before you open the log, run: log-repair plan {}",
         state.damaged.count(),
         names::shell(&folder.directory)
     );
-    Err(damage(&folder.path(crate::manifest::FILE_NAME), Some(offsets), what).into())
+    let manifest = folder.path(crate::manifest::FILE_NAME);
+    Err(damage(&manifest, Some(offsets), "the backup has no intact copy").advise(&advice).into())
 }
 
 /// Checks, creates, locks and marks the directory.
@@ -233,9 +233,10 @@ impl Copier<'_> {
         if self.is_forced {
             return Ok(());
         }
-        let what = "the store is missing, or differs from what the backup wrote. The restore is unfinished. If the \
-                    log still exists, heal the backup from it (log-repair verify). Otherwise, force the restore \
-                    (--force) to get all intact records";
-        Err(damage(&stored.path, self.unexpected(copy, end).iter().next(), what.to_string()).into())
+        let what = "the store is missing, or differs from what the backup wrote";
+        let advice = "The restore is unfinished. If the log still exists, heal the backup from it (log-repair \
+                      verify). Otherwise, force the restore (--force) to get all intact records";
+        let offsets = self.unexpected(copy, end).iter().next();
+        Err(damage(&stored.path, offsets, what).advise(advice).into())
     }
 }

@@ -78,7 +78,7 @@ impl Run<'_> {
                 "{why}. Nothing was changed. Choose a new directory or prefix. To go on here and keep the old \
                  backup in the history, force the run (--force)"
             );
-            return Err(Error::BackupRefused { directory: vault.path().into(), why });
+            return Err(Error::save_refused(vault.path(), &why));
         }
         Ok((vault, newest, common))
     }
@@ -214,7 +214,7 @@ fn pinned(newest: &Newest, is_pinning: bool, numbers: &[u64]) -> BTreeSet<u64> {
 }
 
 /// Adds to damage in the log what the backup now has.
-fn explained(mut damage: Damage, vault: &dyn Vault, catalog: &Catalog) -> Damage {
+fn explained(damage: Damage, vault: &dyn Vault, catalog: &Catalog) -> Damage {
     let (offsets, to, log) = (catalog.offsets(), names::shell(vault.path()), names::shell(&damage.directory));
     let holds = format!("The backup in {to} was made, and has offsets {}..{}", offsets.start, offsets.end);
     let rest = match catalog.state.damaged.count() {
@@ -228,6 +228,5 @@ fn explained(mut damage: Damage, vault: &dyn Vault, catalog: &Catalog) -> Damage
             format!("It lacks the damaged records: {count} in all. To see them, run: log-repair check {log}")
         }
     };
-    damage.what = format!("{}. {holds}. {rest}", damage.what);
-    damage
+    damage.advise(&format!("{holds}. {rest}"))
 }

@@ -10,12 +10,11 @@ use std::sync::Arc;
 
 use super::bytes::{self, Bytes};
 use super::join::with_lowered;
-use super::kind::{Kind, Kinds};
 use super::part::{Part, part_of};
 use super::vault::{MOST_ATTEMPTS, Trouble};
 use crate::disk::{DiskFile, OsDisk};
 use crate::engine::{Capture, Core};
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::format::names;
 use crate::manifest::outside::Outside;
 use crate::manifest::{ConsumerInfo, snapshots};
@@ -25,8 +24,6 @@ use crate::support::mutant::{self, Mutant};
 /// See the module's documentation.
 pub(super) struct Origin<'a> {
     core: &'a Core,
-    /// Leave out the records from this offset on.
-    end: Option<u64>,
     pub(super) capture: Capture,
     /// The consumers in other processes.
     pub(super) outside: Vec<ConsumerInfo>,
@@ -50,26 +47,8 @@ impl Drop for Held {
     }
 }
 
-/// Leaves out the records from `end` on, unless a queue needs them in place of those that it has deleted.
-fn cut(capture: &mut Capture, place: &Place, end: u64) -> Result<()> {
-    let offsets = capture.offsets();
-    let open = |part: &Part| Bytes::at(place.disk.as_ref(), place.path(&names::file(part.id)), part.length);
-    if offsets.start > 0
-        && offsets.contains(&end)
-        && Kinds::default().of(&capture.state, &open)? == Kind::Queue
-    {
-        let why = format!(
-            "cannot back up the queue {} only to offset {end}: it has deleted records, so jobs could be missing. \
-             Nothing was written. Back up all records, or restore that offset from earlier backups",
-            names::shell(&place.directory)
-        );
-        return Err(Error::BackupRefused { directory: place.directory.clone(), why });
-    }
-    capture.cut(place, end)
-}
-
 impl<'a> Origin<'a> {
-    pub(super) fn look(core: &'a Core, end: Option<u64>) -> Result<Origin<'a>> {
+    pub(super) fn look(core: &'a Core) -> Result<Origin<'a>> {
         let place = &core.shared.place;
         let (mut capture, mut outside) = (core.capture()?, Vec::new());
         for _ in 0..MOST_ATTEMPTS {
@@ -86,7 +65,6 @@ impl<'a> Origin<'a> {
                 break;
             }
         }
-        end.map_or(Ok(()), |end| cut(&mut capture, place, end))?;
         outside.retain(|_| !mutant::on(Mutant::BackupOutsideForgotten));
         for consumer in &mut outside {
             *consumer = with_lowered(consumer, &capture.state);
@@ -95,13 +73,12 @@ impl<'a> Origin<'a> {
         let most = OsDisk::allowed_open_files() / if core.reads.is_live() { 2 } else { 4 };
         let most = if mutant::on(Mutant::BackupUnopened) { 0 } else { most };
         let ahead = RefCell::new(Ahead { files: BTreeMap::new(), most, next: 0 });
-        Ok(Origin { core, end, capture, outside, ahead })
+        Ok(Origin { core, capture, outside, ahead })
     }
 
     /// Takes a new capture. The files that it still lists stay open.
     pub(super) fn again(self) -> Result<Origin<'a>> {
-        let (mut new, Ahead { mut files, most, .. }) =
-            (Origin::look(self.core, self.end)?, self.ahead.into_inner());
+        let (mut new, Ahead { mut files, most, .. }) = (Origin::look(self.core)?, self.ahead.into_inner());
         files.retain(|id, _| snapshots::has_file(&new.capture.state, *id));
         new.ahead = RefCell::new(Ahead { files, most, next: 0 });
         Ok(new)
@@ -188,7 +165,7 @@ impl<'a> Origin<'a> {
 
     /// Finds out why the record at `offset` cannot be read. Returns `Ok` if the cause is damage.
     pub(super) fn explain(&self, part: &Part, offset: u64) -> Result<(), Trouble> {
-        let (then, now) = (&self.capture.state, Origin::look(self.core, self.end)?.capture.state);
+        let (then, now) = (&self.capture.state, Origin::look(self.core)?.capture.state);
         let end = self.capture.offsets().end;
         if now.history.holds_to(then.history.current().id).is_none_or(|valid_end| valid_end < end) {
             return Err(Trouble::Changed);

@@ -249,7 +249,7 @@ pub(crate) fn next_number(vault: &dyn Vault) -> u64 {
 }
 
 /// Describes damage in the file `path`. `what` has several sentences, or is completed later.
-pub(crate) fn damage(path: &Path, offsets: Option<std::ops::Range<u64>>, what: String) -> Damage {
-    let directory = path.parent().unwrap_or(path).to_path_buf();
-    Damage { directory, file: path.to_path_buf(), position: None, offsets, what, proof: None }
+pub(crate) fn damage(path: &Path, offsets: Option<std::ops::Range<u64>>, what: impl Into<String>) -> Damage {
+    let directory = path.parent().unwrap_or(path);
+    Damage { offsets, ..Damage::of(directory, path, what) }
 }

@@ -258,12 +258,13 @@ impl<'a> Verifier<'a> {
 }
 
 fn without_snapshot(path: &std::path::Path, number: u64, catalog: &Catalog) -> Damage {
-    let what = format!(
-        "backup {number} begins at offset {}, and has no snapshot of the earlier records. A program cannot load \
-         its state from it. Let the program save a snapshot, make a new backup, and prune this one",
-        catalog.state.front
-    );
-    Damage { directory: path.to_path_buf(), ..damage(path, None, what) }
+    let front = catalog.state.front;
+    let what =
+        format!("backup {number} begins at offset {front}, and has no snapshot of the earlier records");
+    Damage::of(path, path, what).advise(
+        "A program cannot load its state from it. Let the program save a snapshot, make a new backup, and prune \
+         this one",
+    )
 }
 
 fn described(number: u64, copy: &Copy, offsets: Option<std::ops::Range<u64>>, is_marked: bool) -> Damage {
@@ -273,5 +274,6 @@ fn described(number: u64, copy: &Copy, offsets: Option<std::ops::Range<u64>>, is
         (_, Some(_)) => "the store has no intact frame there",
         (_, None) => "the store differs from what the backup wrote",
     };
-    damage(&copy.bytes.path, offsets, format!("{what}. Backup {number} is the newest backup that needs it"))
+    damage(&copy.bytes.path, offsets, what)
+        .advise(&format!("Backup {number} is the newest backup that needs it"))
 }

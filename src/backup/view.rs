@@ -8,29 +8,50 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
+use super::Backups;
 use super::bytes::Bytes;
-use super::vault::{Found, Vault};
+use super::vault::{self, Access, Found, Vault};
 use crate::disk::{Background, DirectoryEntry, Disk, DiskFile, LockAttempt, Map, OpenMode};
 use crate::error::{Error, Result};
 use crate::format::names;
 use crate::format::scan::Source;
 use crate::manifest::catalog::{self, Piece, length_of};
+use crate::repair::Places;
 
 enum Content {
     Store(u64, Vec<Piece>),
     Catalog(Vec<u8>),
 }
 
+/// One more method of [`Backups`].
+pub trait BackupsInternals {
+    /// Lets a repair search these backups for records, named values and consumers.
+    ///
+    /// # Errors
+    /// [`Error::NoLog`] if there is no backup, and [`Error::Io`].
+    fn add_to(&self, places: &mut Places) -> Result<()>;
+}
+
+impl BackupsInternals for Backups {
+    fn add_to(&self, places: &mut Places) -> Result<()> {
+        let (vault, _) = vault::open(self.location.as_ref(), &self.own_options(), Access::Read)?;
+        let view = View::of(vault)?;
+        let (path, failure) = (view.path(), view.failure.clone());
+        places.add_watched(Arc::new(view), path, failure);
+        Ok(())
+    }
+}
+
 /// See the module's documentation.
-pub(super) struct View {
+struct View {
     vault: Box<dyn Vault>,
     files: BTreeMap<PathBuf, Content>,
-    pub(super) failure: Arc<OnceLock<Error>>,
+    failure: Arc<OnceLock<Error>>,
 }
 
 impl View {
     /// Shows each store and snapshot once, in its longest form, and the newest catalog of each epoch.
-    pub(super) fn of(vault: Box<dyn Vault>) -> Result<View> {
+    fn of(vault: Box<dyn Vault>) -> Result<View> {
         let (mut files, mut epochs) = (BTreeMap::new(), BTreeSet::new());
         let mut shown: BTreeMap<u64, Vec<Vec<Piece>>> = BTreeMap::new();
         let history = vault.path().join(names::HISTORY);
@@ -60,7 +81,7 @@ impl View {
         Ok(View { vault, files, failure: Arc::default() })
     }
 
-    pub(super) fn path(&self) -> PathBuf {
+    fn path(&self) -> PathBuf {
         self.vault.path().to_path_buf()
     }
 }

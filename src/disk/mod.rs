@@ -5,10 +5,8 @@
 
 mod file;
 mod fork;
-mod handles;
-#[doc(hidden)]
-#[path = "host.rs"]
-pub(crate) mod host_inner;
+pub(crate) mod handles;
+pub(crate) mod host;
 mod map;
 pub(crate) mod map_limit;
 mod os;
@@ -17,9 +15,7 @@ mod raw;
 pub(crate) mod refusal;
 #[cfg(feature = "sim")]
 pub mod sim;
-#[doc(hidden)]
-#[path = "wrap.rs"]
-pub(crate) mod wrap_inner;
+pub(crate) mod wrap;
 mod writable_map;
 
 use std::fmt;
@@ -30,7 +26,6 @@ use std::sync::Arc;
 
 pub use file::File;
 pub(crate) use fork::Origin;
-pub use handles::{Closing, Pool};
 pub use map::Map;
 pub(crate) use map::MapSlice;
 pub use os::OsDisk;
@@ -43,23 +38,6 @@ pub use sim::SimDisk;
 pub(crate) use writable_map::WritableMap;
 
 use crate::support::mutant::{self, Mutant};
-
-// Released programs can use these two hidden modules, so their lists never change. Export a new name
-// from `internals` in lib.rs. Inside the crate, each module has all names of its file.
-
-#[doc(hidden)]
-pub mod host {
-    #[allow(unused_imports, reason = "the list can have all names")]
-    pub(crate) use crate::disk::host_inner::*;
-    pub use crate::disk::host_inner::{Census, Host, Interest, Origin, Socket};
-}
-
-#[doc(hidden)]
-pub mod wrap {
-    #[allow(unused_imports, reason = "the list can have all names")]
-    pub(crate) use crate::disk::wrap_inner::*;
-    pub use crate::disk::wrap_inner::{Call, DiskHooks, FileHooks};
-}
 
 /// The size of a sector in bytes. A device writes each sector atomically.
 pub const SECTOR_BYTES: u64 = 512;

@@ -48,13 +48,14 @@ mod fault;
 pub(crate) mod fingerprint;
 mod growth;
 mod handle;
+pub(crate) mod internals;
 pub(crate) mod loss;
 mod medium;
 mod misdirected;
-mod moment;
+pub(crate) mod moment;
 mod names;
 mod random;
-mod trace;
+pub(crate) mod trace;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -66,8 +67,7 @@ pub use capabilities::{Capabilities, UnwrittenBytes};
 pub use crash_test::{CrashFailure, CrashReport, CrashTest, Promises};
 pub use fault::{Fault, FaultError};
 pub use loss::Loss;
-pub use moment::Moment;
-pub use trace::{Operation, Outcome, TraceEntry};
+pub use trace::Operation;
 
 use super::Background;
 #[cfg(doc)]
@@ -76,8 +76,10 @@ use change::Entry;
 use crash_test::{CallLimit, Watch, stop_endless_run};
 use fault::{Fate, Faults, crash_error};
 use medium::Medium;
+use moment::Moment;
 use names::components;
 use random::{Chance, hash};
+use trace::{Outcome, TraceEntry};
 
 /// The id of the first process.
 const FIRST_PROCESS: u32 = 1000;
@@ -185,19 +187,13 @@ impl SimDisk {
         self.state().background = background;
     }
 
-    /// Sets how many milliseconds the clock advances each time it is read. The default is 10. A
-    /// `tick` of zero stops the clock, so two test runs can produce identical disks.
-    pub fn set_tick_millis(&self, tick: u64) {
-        self.state().tick_millis = tick;
-    }
-
     /// Sets the clock, in milliseconds since the Unix epoch. You can also move the clock backwards.
     pub fn set_now_millis(&self, millis: u64) {
         self.state().millis = millis;
     }
 
     /// Returns an independent copy of the disk, including its pending changes, seeds, counters,
-    /// faults, and planned crash. Open handles, locks, and recorded `Moment` values are not copied.
+    /// faults, and planned crash. Open handles and locks are not copied.
     /// The call is cheap, because the disks use copy-on-write.
     #[must_use]
     pub fn fork(&self) -> Self {
@@ -261,28 +257,6 @@ impl SimDisk {
         self.state().mutations
     }
 
-    /// A hash of the disk's visible content: names, lengths, and bytes. The hash does not show how
-    /// much space is used, or which changes are still pending. Right after a power loss, nothing is
-    /// pending, so two disks with the same hash are equivalent. But with [`UnwrittenBytes::Stale`],
-    /// the two disks can differ after the next power loss.
-    #[must_use]
-    pub fn digest(&self) -> u64 {
-        self.state().medium.digest(false)
-    }
-
-    /// Like `digest`, but hashes only the durable content, without the pending changes.
-    #[must_use]
-    pub fn durable_digest(&self) -> u64 {
-        self.state().medium.digest(true)
-    }
-
-    /// A hash of the pending changes, in their order. If two disks have the same `digest`,
-    /// `durable_digest`, and `pending_digest`, a power loss has the same effect on both.
-    #[must_use]
-    pub fn pending_digest(&self) -> u64 {
-        self.state().medium.pending_digest()
-    }
-
     // ---- faults ------------------------------------------------------------------------------
 
     /// Adds a fault. A simulated crash does not remove the fault.
@@ -312,21 +286,6 @@ impl SimDisk {
     #[must_use]
     pub fn used_bytes(&self) -> u64 {
         self.state().medium.used_pages().saturating_mul(content::PAGE)
-    }
-
-    // ---- trace -------------------------------------------------------------------------------
-
-    /// If `on` is `true`, the disk starts to record every step. Otherwise, it stops recording and
-    /// deletes the recorded steps.
-    pub fn record_trace(&self, on: bool) {
-        let mut state = self.state();
-        state.trace = on.then(|| state.trace.take().unwrap_or_default());
-    }
-
-    /// The recorded steps so far.
-    #[must_use]
-    pub fn trace(&self) -> Vec<TraceEntry> {
-        self.state().trace.clone().unwrap_or_default()
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

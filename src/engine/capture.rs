@@ -7,7 +7,6 @@
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::ops::Range;
-use std::sync::Arc;
 
 use crate::disk;
 use crate::engine::read::Reads;
@@ -16,7 +15,7 @@ use crate::engine::shared::Shared;
 use crate::engine::upkeep::Upkeep;
 use crate::error::{Error, Result};
 use crate::manifest::{self, Close, Seal, State, snapshots};
-use crate::segment::{Place, SealedEnd, Segment};
+use crate::segment::Place;
 use crate::support::mutant::{self, Mutant};
 
 /// An attempt fails if the writer creates and deletes a store in the time that reading the MANIFEST
@@ -176,22 +175,12 @@ impl Capture {
         self.state.front..self.state.closed.map_or(self.state.front, |close| close.next_offset)
     }
 
-    /// Removes the record at `end` and all later records from the capture. `place` is the
-    /// directory that contains the stores.
-    pub(crate) fn cut(&mut self, place: &Place, end: u64) -> Result<()> {
-        self.cut_by(end, |id, base, sealed| position_of(place, id, base, sealed, end))
-    }
-
-    /// Like [`Capture::cut`]. `length_of(id, base, sealed)` gives the new length of the last
-    /// store.
-    pub(crate) fn cut_by(
-        &mut self,
-        end: u64,
-        length_of: impl Fn(u64, u64, SealedEnd) -> Result<u64>,
-    ) -> Result<()> {
+    /// Removes the record at `end` and all later records from the capture. The last store keeps its
+    /// length, which a restore corrects when it has read that store.
+    pub(crate) fn cut(&mut self, end: u64) -> Result<()> {
         let offsets = self.offsets();
         if end < offsets.start || end > offsets.end {
-            return Err(Error::OutOfRange { offset: end, offsets });
+            return Err(Error::out_of_range(end, offsets));
         }
         let state = &mut self.state;
         let bases: Vec<(u64, u64)> =
@@ -203,8 +192,6 @@ impl Capture {
             }
             let Some(segment) = state.segments.get_mut(&id) else { continue };
             if let Some(seal) = segment.seal.as_mut().filter(|seal| seal.next_offset > end) {
-                let whole = SealedEnd { next_offset: seal.next_offset, length: seal.length };
-                seal.length = length_of(id, base, whole)?;
                 seal.next_offset = end;
             }
         }
@@ -215,12 +202,4 @@ impl Capture {
         state.closed = Some(Close { length: 0, next_offset: end });
         Ok(())
     }
-}
-
-/// Returns the byte position of the record at `offset` in its store. Does not write an index file,
-/// because another process may be writing to the log.
-fn position_of(place: &Place, id: u64, base: u64, sealed: SealedEnd, offset: u64) -> Result<u64> {
-    let (disk, directory) = (place.disk.clone(), place.directory.clone());
-    let place = Place { disk, directory, uuid: place.uuid, writable: false, use_maps: false };
-    Segment::sealed(Arc::new(place), id, base, sealed, None).position_after(offset)
 }

@@ -6,9 +6,9 @@ use std::fmt;
 use std::io;
 use std::path::Path;
 
-use super::{Damage, Error, STARTING_THREAD};
+use super::{Damage, Error, IoFailure, Oversized, QueueLimit};
 use crate::format::frame::MAX_PAYLOAD_BYTES;
-use crate::format::names::{REPAIR, id_of_store, shell};
+use crate::format::names::shell;
 
 const SHARING_ADVICE: &str = if cfg!(any(target_os = "linux", target_os = "macos")) {
     "Several processes can write if all use the queue's option shared, or a log's Appender"
@@ -27,8 +27,9 @@ impl fmt::Display for Cause<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             // Its own message says that nothing is lost, and to try again.
-            Error::NoSpace { path, needed } => {
-                write!(f, "no space left: {} needs {needed} more bytes. {}", shell(path), space_advice(path))
+            Error::NoSpace { path, needed, is_log_file } => {
+                let advice = space_advice(path, *is_log_file);
+                write!(f, "no space left: {} needs {needed} more bytes. {advice}", shell(path))
             }
             other => other.fmt(f),
         }
@@ -39,13 +40,14 @@ impl fmt::Display for Error {
     #[allow(clippy::too_many_lines, reason = "one arm for each error")]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Error::Io { action, path, position, source } => {
+            Error::Io { failure, action, path, position, source } => {
                 write!(f, "{action} {} failed{}: {source}", shell(path), At(*position))?;
-                if has_own_advice(source) {
+                // These two quote the whole message of another error, with its advice.
+                if matches!(failure, IoFailure::Owner | IoFailure::LostCalls) {
                     return Ok(());
                 }
                 f.write_str(". ")?;
-                if *action == STARTING_THREAD && source.kind() == io::ErrorKind::WouldBlock {
+                if *failure == IoFailure::Thread && source.kind() == io::ErrorKind::WouldBlock {
                     return f.write_str(THREAD_ADVICE);
                 }
                 // The error cannot carry the owner: a `source` with a text would lose its errno.
@@ -55,11 +57,11 @@ impl fmt::Display for Error {
                 }
                 f.write_str(advice(source))
             }
-            Error::NoSpace { path, needed } => write!(
+            Error::NoSpace { path, needed, is_log_file } => write!(
                 f,
                 "no space left: {} needs {needed} more bytes. No accepted record is lost. {}. Then try again",
                 shell(path),
-                space_advice(path)
+                space_advice(path, *is_log_file)
             ),
             Error::NoLog { directory } => write!(
                 f,
@@ -86,13 +88,17 @@ impl fmt::Display for Error {
                  start from the first record and save a snapshot",
                 offsets.start
             ),
-            // The released fields cannot tell a record that is not synced from one that does not exist.
-            Error::OutOfRange { offset, offsets } if *offset >= offsets.end => write!(
+            Error::OutOfRange { offset, offsets, may_be_unsynced: true } => write!(
                 f,
                 "offset {offset} is beyond the readable offsets, {offsets:?}. If its record was appended, it is \
                  not synced yet: call Log::sync, and then Log::refresh on a read-only log"
             ),
-            Error::OutOfRange { offset, offsets } => write!(
+            Error::OutOfRange { offset, offsets, .. } if *offset >= offsets.end => write!(
+                f,
+                "there is no record at offset {offset} yet: the log contains offsets {offsets:?}. Choose a lower \
+                 offset"
+            ),
+            Error::OutOfRange { offset, offsets, .. } => write!(
                 f,
                 "there is no record at offset {offset}: the log contains offsets {0}..{1}. To go on without the \
                  earlier records, continue at offset {0}",
@@ -109,9 +115,8 @@ impl fmt::Display for Error {
             ),
             Error::TooLarge { what, bytes, limit } => write!(
                 f,
-                "the {} has {bytes} bytes, but the limit is {limit}. {}",
-                in_todays_terms(what),
-                size_advice(what, *limit)
+                "the {what} has {bytes} bytes, but the limit is {limit}. {}",
+                size_advice(*what, *limit)
             ),
             Error::UnexpectedOffset { expected, next } => write!(
                 f,
@@ -164,8 +169,7 @@ impl fmt::Display for Error {
                 shell(directory),
                 shell(directory)
             ),
-            Error::RepairRefused { why } => write!(f, "{why}"),
-            Error::BackupRefused { directory, why } => write!(f, "{}", refusal(directory, why)),
+            Error::RepairRefused { why } | Error::BackupRefused { why, .. } => f.write_str(why),
             Error::BackupUnfinished { directory } => write!(
                 f,
                 "the backup in {} is unfinished. To finish it, make the backup again. If a restore wrote it, restore again. \
@@ -180,8 +184,8 @@ impl fmt::Display for Error {
                  again",
                 shell(directory)
             ),
-            Error::QueueFull { directory, why } => {
-                write!(f, "the queue in {} is full: {why}", shell(directory))
+            Error::QueueFull { directory, limit } => {
+                write!(f, "the queue in {} is full: {}", shell(directory), limit_advice(*limit))
             }
             Error::NotAQueue { directory, why } => {
                 write!(f, "cannot open {} as a queue: {why}", shell(directory))
@@ -222,8 +226,7 @@ impl fmt::Display for Damage {
         if let Some(proof) = &self.proof {
             write!(f, " ({proof})")?;
         }
-        // A description of several sentences gives its own advice.
-        if self.what.contains(". ") {
+        if self.has_advice {
             return Ok(());
         }
         write!(
@@ -231,16 +234,6 @@ impl fmt::Display for Damage {
             ". Nothing was changed. To see all damage, run: log-repair check {}",
             shell(&self.directory)
         )
-    }
-}
-
-/// The message of [`Error::BackupRefused`]. The reason of a restore or a prune names its own
-/// action.
-fn refusal(directory: &Path, why: &str) -> String {
-    if why.starts_with("cannot ") {
-        why.to_string()
-    } else {
-        format!("cannot back up to {}: {why}", shell(directory))
     }
 }
 
@@ -267,48 +260,74 @@ impl fmt::Display for Holder {
     }
 }
 
-/// Programs may compare `what`, so it keeps the words of the first release.
-fn in_todays_terms(what: &str) -> &str {
-    match what {
-        "metadata key" => "key of the named value",
-        "metadata value" => "named value",
-        "metadata" => "set of named values",
-        _ => what,
+impl fmt::Display for Oversized {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Oversized::Record => "record",
+            Oversized::Batch => "batch",
+            Oversized::Job => "job",
+            Oversized::BatchOfJobs => "batch of jobs",
+            Oversized::Key => "key of the named value",
+            Oversized::Value => "named value",
+            Oversized::AllValues => "set of named values",
+            Oversized::ConsumerName => "name of a consumer",
+            Oversized::Manifest => "manifest",
+            Oversized::Catalog => "catalog",
+            Oversized::RepairJournal => "repair journal",
+        })
     }
 }
 
-/// Returns the advice for [`Error::NoSpace`]. An open log names one of its files. A queue names its
-/// directory, and so does a log that cannot open. A salvage or a backup names a file of its target.
-fn space_advice(path: &Path) -> &'static str {
+/// Returns the advice for [`Error::NoSpace`].
+fn space_advice(path: &Path, is_log_file: bool) -> &'static str {
     #[cfg(unix)]
     if crate::disk::lacks_inodes(path) {
         return "The filesystem has no inodes left, so delete some files there";
     }
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    let is_of_repair = path.ancestors().nth(3).is_some_and(|folder| folder.ends_with(REPAIR));
-    if (id_of_store(&name).is_some() || name.starts_with("MANIFEST")) && !is_of_repair {
+    if is_log_file {
         return "Free some space on the disk. If a log is open there, truncate_front can do that";
     }
     "Free some space on the disk, or raise max_bytes if a queue has reached it"
 }
 
 /// Returns the advice for [`Error::TooLarge`]. Only the limit for records has an option.
-fn size_advice(what: &str, limit: u64) -> &'static str {
+fn size_advice(what: Oversized, limit: u64) -> &'static str {
     match what {
-        "record" if limit < u64::from(MAX_PAYLOAD_BYTES) => {
+        Oversized::Record if limit < u64::from(MAX_PAYLOAD_BYTES) => {
             "Split the record, or raise Options::max_record_bytes"
         }
-        "record" => "Split the record",
-        "job" => {
+        Oversized::Record => "Split the record",
+        Oversized::Job => {
             "A job can have a 16th of the queue's max_bytes, and at most 16 MiB. Split it, or raise the size"
         }
-        "batch of jobs" => "Push the jobs in several batches, or raise the queue's max_bytes",
-        "batch" => "Append the records in several batches",
-        "metadata key" | "name of a consumer" => "Choose a shorter name",
-        "metadata value" => "Append large data as a record, and store the record's offset as the value",
-        "metadata" => "Remove named values or consumers that you no longer need",
-        "manifest" => "Remove old records with truncate_front, and raise Options::segment_bytes",
-        _ => "Split the data",
+        Oversized::BatchOfJobs => "Push the jobs in several batches, or raise the queue's max_bytes",
+        Oversized::Batch => "Append the records in several batches",
+        Oversized::Key | Oversized::ConsumerName => "Choose a shorter name",
+        Oversized::Value => "Append large data as a record, and store the record's offset as the value",
+        Oversized::AllValues => "Remove named values or consumers that you no longer need",
+        Oversized::Manifest => "Remove old records with truncate_front, and raise Options::segment_bytes",
+        Oversized::Catalog | Oversized::RepairJournal => "Split the data",
+    }
+}
+
+/// Returns the reason and the advice for [`Error::QueueFull`].
+fn limit_advice(limit: QueueLimit) -> &'static str {
+    match limit {
+        QueueLimit::Bytes => {
+            "it has reached max_bytes, so nothing was pushed. Finish jobs, discard failed ones, or raise the size"
+        }
+        QueueLimit::TrackedJobs => {
+            "it has reached max_tracked_jobs, so this job with a priority or a key was \
+             not pushed. Finish jobs, discard failed ones, or raise max_tracked_jobs"
+        }
+        QueueLimit::DelayedJobs => {
+            "95 % of max_tracked_jobs are in use, by default 95,000, so it takes no \
+             delayed push. Raise max_tracked_jobs, or cancel delayed or failed jobs"
+        }
+        QueueLimit::FailedJobs => {
+            "failed jobs fill max_tracked_jobs, which by default allows 100,000 \
+             failed jobs. Retry or discard them, and then take again"
+        }
     }
 }
 
@@ -321,13 +340,6 @@ fn owner_advice(other: &crate::disk::OtherOwner) -> String {
          {user} should own them, run as root: chown -R {user} {}",
         shell(&other.directory)
     )
-}
-
-/// Whether `error` is the whole message of another error, such as that of a shared queue's owner.
-fn has_own_advice(error: &io::Error) -> bool {
-    let text = error.to_string();
-    let after_cause = text.split_once("(os error ").map(|(_, rest)| rest);
-    error.kind() == io::ErrorKind::Other && after_cause.is_some_and(|rest| rest.contains("). "))
 }
 
 /// Returns advice that tells the user how to fix an OS error.

@@ -137,19 +137,11 @@ impl Log {
         }
     }
 
-    /// Submits one record, but only if the log can accept it immediately.
+    /// Submits several records, but only if the log can accept all of them immediately.
     ///
     /// # Errors
     /// Returns [`Error::WouldBlock`] if the call would have to wait. For other errors, see
     /// [`Log::append`].
-    pub fn try_submit(&self, record: impl AsRef<[u8]>) -> Result<Ticket> {
-        self.try_submit_batch([record])
-    }
-
-    /// Submits several records, but only if the log can accept all of them immediately.
-    ///
-    /// # Errors
-    /// See [`Log::try_submit`].
     pub fn try_submit_batch<I, R>(&self, records: I) -> Result<Ticket>
     where
         I: IntoIterator<Item = R>,
@@ -168,34 +160,6 @@ impl Log {
         if let Ok(core) = self.core() {
             core.shrink_to_fit();
         }
-    }
-
-    /// Lowers [`Options::segment_bytes`](crate::Options::segment_bytes) until the next call, or until
-    /// the log is closed. `u64::MAX` removes the limit. If the active segment is too large for it, the
-    /// next record starts a new one. The log frees only whole segments, so smaller ones free space sooner.
-    pub fn limit_segments(&self, bytes: u64) {
-        if let Ok(core) = self.core() {
-            core.limit_segments(bytes);
-        }
-    }
-
-    /// Makes all records durable, and seals the active segment. The next record starts a new file.
-    /// Does nothing more if that segment has no record.
-    ///
-    /// # Errors
-    /// See [`Log::put_meta`].
-    pub fn seal(&self) -> Result<()> {
-        let sealed = self.core()?.seal();
-        self.core()?.run_background();
-        sealed
-    }
-
-    /// For `stonelog-cluster`, and not promised: the first offset of the newest durable records that
-    /// have at most `bytes` together.
-    #[doc(hidden)]
-    pub fn newest_within(&self, bytes: u64) -> Result<u64> {
-        let end = self.durable_end();
-        Ok(self.core()?.shared.view_to_keep().newest_within(bytes, end))
     }
 
     /// Computes the checksums of the records. Calls `as_ref` only once per record, because a second

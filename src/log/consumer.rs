@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use crate::change::Change;
 use crate::engine::{CoreRef, Group, Work};
-use crate::error::{Error, Result};
+use crate::error::{Error, Oversized, Result};
 use crate::log::consumer_file::ConsumerFile;
 use crate::log::ticket::Ticket;
 use crate::manifest::consumers::{MAX_NAME_BYTES, hold_key, owner_of, position_key};
@@ -71,7 +71,7 @@ impl Consumer {
             let (bytes, limit) = (name.len() as u64, MAX_NAME_BYTES as u64);
             return Err(match bytes {
                 0 => Error::InvalidOption { option: "consumer", why: "its name is empty".to_string() },
-                _ => Error::TooLarge { what: "name of a consumer", bytes, limit },
+                _ => Error::TooLarge { what: Oversized::ConsumerName, bytes, limit },
             });
         }
         Ok(Consumer { core, name: name.to_string(), file: None })

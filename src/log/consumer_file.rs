@@ -91,7 +91,7 @@ impl ConsumerFile {
         self.core.reads.refresh()?;
         let offsets = self.core.shared.offsets();
         match position.filter(|position| position.offset < offsets.start) {
-            Some(gone) => Err(Error::OutOfRange { offset: gone.offset, offsets }),
+            Some(gone) => Err(Error::out_of_range(gone.offset, offsets)),
             None => Ok(()),
         }
     }

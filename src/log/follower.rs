@@ -146,7 +146,7 @@ impl Follower {
             core.reads.refresh()?;
             let offsets = core.shared.offsets();
             if offset > offsets.end {
-                return Err(Error::OutOfRange { offset, offsets });
+                return Err(Error::out_of_range(offset, offsets));
             }
             // The caller knew more than this log did. So an earlier truncation does not affect it.
             if knows_more {

@@ -4,13 +4,18 @@
 //! as durable only after the engine has synced the record.
 
 mod append;
+#[cfg(feature = "repair")]
+mod auto_repair;
 mod consumer;
 mod consumer_file;
-mod contents;
 mod damage;
 mod follower;
+#[cfg(feature = "queue")]
 mod for_queue;
-mod journal;
+pub(crate) mod internals;
+#[cfg(feature = "repair")]
+pub(crate) mod journal;
+mod journal_setting;
 mod open;
 mod prefetch;
 mod reader;
@@ -23,9 +28,9 @@ mod times;
 
 pub use consumer::Consumer;
 pub use follower::Follower;
+#[cfg(feature = "queue")]
 pub(crate) use for_queue::{Alarm, BackupHold};
-pub use journal::Journal;
-use journal::OpenJournal;
+use journal_setting::OpenJournal;
 pub use reader::{Reader, Record, RecordRef, Records};
 pub use scrub::Scrub;
 pub use snapshot::{Snapshot, SnapshotInfo, SnapshotWriter};
@@ -239,14 +244,6 @@ impl Log {
         Ok(Record::new(offset, payload))
     }
 
-    /// For `stonelog-cluster`, and not promised: copies the first records of `offsets` into `buffer`, verifies
-    /// them, and returns their places. Only the first may end beyond `limit`. It stops at the end of a
-    /// segment, and before any trouble, which only [`Log::read`] reports.
-    #[doc(hidden)]
-    pub fn read_bulk(&self, offsets: Range<u64>, buffer: &mut [u8], limit: usize) -> Vec<Range<usize>> {
-        self.core().map(|core| core.reads.read_bulk(offsets, buffer, limit)).unwrap_or_default()
-    }
-
     /// Iterates over the records in a range of offsets. If the range has no start, the iteration
     /// begins at the first record. If the start is before the first record, the iterator returns
     /// [`Error::OutOfRange`]. For a range of times, see [`Log::records_between`].
@@ -329,7 +326,7 @@ impl Log {
         if offsets.contains(&position.offset) || position.offset == offsets.end {
             return Ok(reader);
         }
-        Err(Error::OutOfRange { offset: position.offset, offsets })
+        Err(Error::out_of_range(position.offset, offsets))
     }
 
     /// Returns the consumer with this name. A new consumer is not saved on disk until you commit
@@ -371,6 +368,30 @@ impl Log {
         // is missing from the view.
         let end = self.handle.core.shared.visible_end();
         self.handle.core.shared.view().readable_from(offset, end)
+    }
+
+    /// Returns the offsets that repairs have given up, in order. Reading one gives [`Error::Lost`]. This
+    /// call does no I/O.
+    ///
+    /// ```
+    /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let directory = tempfile::tempdir()?;
+    /// use stonelog::{AutoRepair, Options};
+    ///
+    /// let log = Options::new().segment_bytes(4096).open(directory.path())?;
+    /// log.append_batch([[0; 1400]; 2])?;
+    /// log.append([0; 1400])?; // begins a second segment
+    /// assert!(log.lost_offsets().is_empty());
+    /// drop(log);
+    ///
+    /// std::fs::remove_file(directory.path().join("0000000000000001.store"))?;
+    /// let log = Options::new().auto_repair(AutoRepair::AcceptLoss).open(directory.path())?;
+    /// assert_eq!(log.lost_offsets(), [0..2]);
+    /// # Ok(log.close()?)
+    /// # }
+    /// ```
+    pub fn lost_offsets(&self) -> Vec<Range<u64>> {
+        self.handle.core.shared.view().lost.iter().collect()
     }
 
     /// Like [`Log::readable_from`], but for reading backwards. Returns the offset after the last

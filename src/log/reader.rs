@@ -219,7 +219,7 @@ impl Reader {
                 return self.advance(end);
             }
             if offset < view.front {
-                return Err(Error::OutOfRange { offset, offsets: view.front..self.limit });
+                return Err(Error::out_of_range(offset, view.front..self.limit));
             }
             let found = view.check_served(&self.core.shared.place, offset).and_then(|()| {
                 let segment = view
@@ -281,10 +281,7 @@ impl Reader {
         {
             let (offset, front) = (self.next, self.core.shared.view().front);
             if offset < front {
-                return Err(Error::OutOfRange {
-                    offset,
-                    offsets: front..self.core.shared.visible_end().max(front),
-                });
+                return Err(Error::out_of_range(offset, front..self.core.shared.visible_end().max(front)));
             }
             // A later `truncate_front` may have moved `front` past `end`. So report the higher of
             // the two offsets.

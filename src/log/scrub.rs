@@ -4,7 +4,7 @@
 //! scrub never reports damage in records that were truncated or marked as lost. After finding
 //! damage, a scrub still checks the rest of the segment.
 
-mod mend;
+pub(super) mod mend;
 
 use std::collections::VecDeque;
 use std::io;
@@ -168,12 +168,9 @@ fn with_ends(view: &View, durable_end: u64) -> impl Iterator<Item = (&Segment, u
 /// is in `wanted`.
 fn look(core: &Core, segment: &Segment, wanted: Range<u64>, rate: u64) -> Result<Vec<Damage>> {
     let damage = |store: &Store, position, offsets, what: String| Damage {
-        directory: core.shared.place.directory.clone(),
-        file: store.path().to_path_buf(),
         position: Some(position),
         offsets,
-        what,
-        proof: None,
+        ..Damage::of(&core.shared.place.directory, store.path(), what)
     };
     let store = match segment.store() {
         // The segment's file is missing.
@@ -183,7 +180,7 @@ fn look(core: &Core, segment: &Segment, wanted: Range<u64>, rate: u64) -> Result
     let paced = Paced { store, rate: if core.shared.background == Background::Threads { rate } else { 0 } };
     let mut found = Vec::new();
     let mut head = [0; SECTOR];
-    let refused = |error| Error::io("reading", store.path(), None, error);
+    let refused = |error| Error::failed_read(store.path(), None, error);
     let read = unless_refused(&paced, |source| source.read(0, &mut head)).map_err(refused)?;
     let read = read.ok().and_then(|()| Head::parse(&head));
     if !read.is_some_and(|head| head.uuid == core.shared.place.uuid && head.id == segment.id) {

@@ -54,7 +54,7 @@ impl Log {
             self.sync()?;
         }
         if !(self.offsets().start..=self.durable_end()).contains(&offset) {
-            return Err(Error::OutOfRange { offset, offsets: self.offsets() });
+            return Err(Error::out_of_range(offset, self.offsets()));
         }
         let writer = Writer::create(&core.shared.place.disk, &core.shared.place.directory, epoch, offset)?;
         Ok(SnapshotWriter { writer: Ok(writer), log: self.clone(), installs: false })

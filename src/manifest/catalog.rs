@@ -11,11 +11,12 @@ use std::path::Path;
 
 use super::consumers::MAX_NAME_BYTES;
 use super::{ConsumerInfo, Reading, State, file};
-use crate::error::{Damage, Error, Result};
+use crate::error::{Damage, Error, Oversized, Result};
 use crate::format::names;
 use crate::position::Position;
-use crate::support::hex::from_hex;
 
+/// What follows from any damage to a catalog.
+pub(crate) const UNRESTORABLE: &str = "This backup cannot be restored";
 /// The newest format version. This build reads all versions.
 const VERSION: u32 = 3;
 /// The version of a catalog without `since` and `consumer` lines. Older releases can read it.
@@ -104,9 +105,9 @@ impl Catalog {
             let _ = writeln!(text, "since {}", self.since);
         }
         for ConsumerInfo { name, position, holds, .. } in &self.outside {
-            let position = position.map_or("-".to_string(), |position| hexadecimal(&position.to_bytes()));
+            let position = position.map_or("-".to_string(), |position| hex::encode(&position.to_bytes()));
             let _ =
-                writeln!(text, "consumer {} {position} {}", hexadecimal(name.as_bytes()), u8::from(*holds));
+                writeln!(text, "consumer {} {position} {}", hex::encode(name.as_bytes()), u8::from(*holds));
         }
         for number in &self.pinned {
             let _ = writeln!(text, "pinned {number}");
@@ -122,16 +123,15 @@ impl Catalog {
         bytes.extend(manifest.exact_bytes(&self.state.uuid, self.generation));
         match bytes.len() as u64 {
             0..=MOST_BYTES => Ok(bytes),
-            bytes => Err(Error::TooLarge { what: "catalog", bytes, limit: MOST_BYTES }),
+            bytes => Err(Error::TooLarge { what: Oversized::Catalog, bytes, limit: MOST_BYTES }),
         }
     }
 
     /// Returns `None` for a claim.
     pub(crate) fn decode(path: &Path, bytes: &[u8]) -> Result<Option<Catalog>> {
         let damaged = |what: &str| {
-            let directory = path.parent().unwrap_or(path).to_path_buf();
-            let (file, what) = (path.to_path_buf(), format!("{what}. This backup cannot be restored"));
-            Error::from(Damage { directory, file, position: None, offsets: None, what, proof: None })
+            let directory = path.parent().unwrap_or(path);
+            Error::from(Damage::of(directory, path, what).advise(UNRESTORABLE))
         };
         // Check the text first, so that a damaged digit does not look like a newer version.
         let (text, manifest) = split(bytes).ok_or_else(|| damaged("its list of stores is damaged"))?;
@@ -190,16 +190,12 @@ impl Catalog {
     }
 }
 
-fn hexadecimal(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 /// Parses the words of a `consumer` line.
 fn consumer(name: &str, position: &str, holds: bool) -> Option<ConsumerInfo> {
-    let name = from_hex(name).filter(|name| (1..=MAX_NAME_BYTES).contains(&name.len()))?;
+    let name = hex::decode(name).ok().filter(|name| (1..=MAX_NAME_BYTES).contains(&name.len()))?;
     let position = match position {
         "-" => None,
-        text => Some(Position::from_bytes(&from_hex(text)?).ok()?),
+        text => Some(Position::from_bytes(&hex::decode(text).ok()?).ok()?),
     };
     Some(ConsumerInfo {
         name: String::from_utf8(name).ok()?,

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 
-use crate::error::Error;
+use crate::error::{Error, Oversized};
 use crate::format::names::{LARGEST_END, MAX_ID};
 use crate::manifest::history::Epoch;
 
@@ -320,8 +320,8 @@ fn put(bytes: &mut Vec<u8>, numbers: &[u64]) {
 
 /// Returns an error if a named value is too large.
 pub(crate) fn check_meta_size(key: &str, value: Option<&[u8]>) -> Result<(), Error> {
-    within("metadata key", key.len(), MAX_META_KEY_BYTES)?;
-    within("metadata value", value.map_or(0, <[u8]>::len), MAX_META_VALUE_BYTES)
+    within(Oversized::Key, key.len(), MAX_META_KEY_BYTES)?;
+    within(Oversized::Value, value.map_or(0, <[u8]>::len), MAX_META_VALUE_BYTES)
 }
 
 /// Returns an error if `value` would raise the total size of all named values above the limit.
@@ -331,10 +331,14 @@ pub(crate) fn check_meta_total(
     value: Option<&[u8]>,
 ) -> Result<(), Error> {
     let kept = meta.iter().filter(|(other, _)| *other != key).map(|(key, value)| key.len() + value.len());
-    within("metadata", kept.sum::<usize>() + key.len() + value.map_or(0, <[u8]>::len), MAX_META_BYTES)
+    within(
+        Oversized::AllValues,
+        kept.sum::<usize>() + key.len() + value.map_or(0, <[u8]>::len),
+        MAX_META_BYTES,
+    )
 }
 
-fn within(what: &'static str, bytes: usize, limit: usize) -> Result<(), Error> {
+fn within(what: Oversized, bytes: usize, limit: usize) -> Result<(), Error> {
     if bytes <= limit {
         return Ok(());
     }

@@ -20,7 +20,7 @@ use super::reading::{FILE_NAME, MAX_FILE_BYTES, NEXT_NAME, damage, ending_in};
 use super::state::State;
 use crate::disk::quota::BLOCK_BYTES;
 use crate::disk::{self, Disk, DiskFile, Hold, OpenMode, SECTOR_BYTES};
-use crate::error::{Error, Result};
+use crate::error::{Error, Oversized, Result};
 use crate::format::frame::{self, Header, Kind, Lag, Seed};
 use crate::format::queue::{VALUE_KEY, VALUE_MAGIC, VERSION_5_KEY};
 use crate::format::redo::Link;
@@ -117,7 +117,7 @@ pub(crate) fn encode(directory: &Path, state: &State, generation: u64) -> Result
     let batch = encode_batch(&edits, 0, Seed::of_manifest(&state.uuid, generation));
     let position = SECTOR_BYTES + batch.len() as u64;
     if position > MAX_FILE_BYTES {
-        return Err(Error::TooLarge { what: "manifest", bytes: position, limit: MAX_FILE_BYTES });
+        return Err(Error::TooLarge { what: Oversized::Manifest, bytes: position, limit: MAX_FILE_BYTES });
     }
     // Reserve at least twice the encoded size. New edits go into the free space, so the MANIFEST
     // rarely needs a rewrite.
@@ -212,7 +212,7 @@ impl ManifestFile {
             let create = if is_first { create_first } else { create_next };
             let file = create(disk.as_ref(), &next, reserved)?;
             disk::write_all_at(file.as_ref(), &bytes, 0)
-                .map_err(|error| Error::io_or_no_space("writing", &next, reserved, error))?;
+                .map_err(|error| Error::io_or_no_space("writing", &next, reserved, error).of_log_file())?;
             if !mutant::on(Mutant::ManifestUnsynced) {
                 disk::sync_file(disk.as_ref(), file.as_ref())
                     .map_err(|error| Error::failed_sync(&next, error))?;
@@ -297,7 +297,7 @@ impl ManifestFile {
     /// Returns the reason why no space is reserved for the next manifest.
     pub(crate) fn shortage(&self) -> Error {
         let needed = self.least_ballast();
-        let full = || Error::NoSpace { path: self.directory.join(NEXT_NAME), needed };
+        let full = || Error::no_space(&self.directory.join(NEXT_NAME), needed).of_log_file();
         self.shortage.clone().unwrap_or_else(full)
     }
 
@@ -457,7 +457,9 @@ impl ManifestFile {
             if length < self.ballast { file.set_length(length) } else { file.reserve(length) }
         });
         let needed = length.saturating_sub(self.ballast);
-        resized.map_err(|error| Error::io_or_no_space("reserving space in", &next, needed, error))?;
+        resized.map_err(|error| {
+            Error::io_or_no_space("reserving space in", &next, needed, error).of_log_file()
+        })?;
         self.ballast = length;
         Ok(())
     }
@@ -544,7 +546,8 @@ impl ManifestFile {
                 tracing::debug!(%error, file = %next.display(),
                     "no space could be reserved for the next manifest yet");
                 self.ballast = 0;
-                self.shortage = Some(Error::io_or_no_space("reserving space in", &next, least, error));
+                self.shortage =
+                    Some(Error::io_or_no_space("reserving space in", &next, least, error).of_log_file());
             }
         }
     }
@@ -569,9 +572,9 @@ pub(crate) fn lend_reserve(disk: &dyn Disk, directory: &Path, manifest_bytes: u6
 fn create_next(disk: &dyn Disk, next: &Path, length: u64) -> Result<Arc<dyn DiskFile>> {
     disk::remove_if_present(disk, next).map_err(|error| Error::io("creating", next, None, error))?;
     let file = disk::retry_interrupted(|| disk.open(next, OpenMode::CreateNew))
-        .map_err(|error| Error::io_or_no_space("creating", next, length, error))?;
+        .map_err(|error| Error::io_or_no_space("creating", next, length, error).of_log_file())?;
     disk::retry_interrupted(|| file.reserve(length))
-        .map_err(|error| Error::io_or_no_space("reserving space in", next, length, error))?;
+        .map_err(|error| Error::io_or_no_space("reserving space in", next, length, error).of_log_file())?;
     Ok(file)
 }
 
@@ -586,9 +589,10 @@ fn create_first(disk: &dyn Disk, next: &Path, length: u64) -> Result<Arc<dyn Dis
         std::io::ErrorKind::AlreadyExists => disk::remove_if_present(disk, next).and_then(|()| create()),
         _ => Err(error),
     });
-    let file = created.map_err(|error| Error::io_or_no_space("creating", next, length, error))?;
+    let file =
+        created.map_err(|error| Error::io_or_no_space("creating", next, length, error).of_log_file())?;
     disk::retry_interrupted(|| file.set_length(length))
-        .map_err(|error| Error::io_or_no_space("reserving space in", next, length, error))?;
+        .map_err(|error| Error::io_or_no_space("reserving space in", next, length, error).of_log_file())?;
     disk::sync_file(disk, file.as_ref()).map_err(|error| Error::failed_sync(next, error))?;
     Ok(file)
 }

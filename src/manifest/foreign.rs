@@ -99,7 +99,7 @@ fn first_sector(disk: &dyn Disk, path: &Path) -> Result<Vec<u8>> {
         Ok(count) => sector.truncate(count),
         // A listed file can vanish while another process creates the log. Then the lock decides.
         Err(error) if error.kind() == ErrorKind::NotFound => sector.clear(),
-        Err(error) => return Err(Error::io("reading", path, None, error)),
+        Err(error) => return Err(Error::failed_read(path, None, error)),
     }
     Ok(sector)
 }

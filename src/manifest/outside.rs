@@ -203,13 +203,12 @@ impl<'a> Outside<'a> {
         let file = disk::retry_interrupted(|| self.disk.open(path, OpenMode::Read));
         match file.and_then(|file| disk::read_up_to(file.as_ref(), &mut bytes, 0)) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-            read => read.map_err(|error| Error::io("reading", path, None, error))?,
+            read => read.map_err(|error| Error::failed_read(path, None, error))?,
         };
         let newest = bytes.chunks(SLOT_BYTES).filter_map(Slot::decode).max_by_key(|slot| slot.number);
         newest.map(Some).ok_or_else(|| {
-            let what = "the consumer's position is lost. Remove the consumer, and start it again".to_string();
-            let (directory, file) = (self.directory.to_path_buf(), path.to_path_buf());
-            Damage { directory, file, position: None, offsets: None, what, proof: None }.into()
+            let damage = Damage::of(self.directory, path, "the consumer's position is lost");
+            damage.advise("Remove the consumer, and start it again").into()
         })
     }
 
@@ -282,7 +281,7 @@ impl<'a> Outside<'a> {
     }
 
     fn sync(&self, directory: &Path) -> Result<()> {
-        disk::sync_dir(self.disk, directory).map_err(|error| Error::io("syncing", directory, None, error))
+        disk::sync_dir(self.disk, directory).map_err(|error| Error::failed_sync(directory, error))
     }
 
     /// Removes a consumer. `name` can also be the name of a file that cannot be read.

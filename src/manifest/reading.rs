@@ -119,7 +119,7 @@ fn read_up_to(file: &dyn DiskFile, path: &Path, directory: &Path, end: u64) -> R
     };
     let mut bytes = match load(file, length) {
         Ok(bytes) => bytes,
-        Err(error) if disk::is_refusal(&error) => return Err(Error::io("reading", path, None, error)),
+        Err(error) if disk::is_refusal(&error) => return Err(Error::failed_read(path, None, error)),
         Err(error) => return damaged(format!("it cannot be read: {error}")),
     };
     if let Some(ignored) = usize::try_from(end).ok().and_then(|end| bytes.get_mut(end..)) {
@@ -146,7 +146,7 @@ pub(crate) fn ending_if_unchanged(
     let path = directory.join(FILE_NAME);
     let file = disk::retry_interrupted(|| disk.open(&path, OpenMode::Read));
     let ending = file.and_then(|file| ending_in(file.as_ref(), (uuid, generation), length));
-    ending.map_err(|error| Error::io("reading", &path, None, error))
+    ending.map_err(|error| Error::failed_read(&path, None, error))
 }
 
 /// Like [`ending_if_unchanged`], for an open MANIFEST.
@@ -201,7 +201,7 @@ pub(crate) fn remains_of(disk: &dyn Disk, directory: &Path, name: &str) -> Resul
     for (piece, at) in bytes.chunks_mut(SECTOR).zip((0u64..).step_by(SECTOR)) {
         // Unreadable bytes stay zero in the buffer, and zeros never decode as an edit.
         if let Some(error) = disk::read_up_to(file.as_ref(), piece, at).err().filter(disk::is_refusal) {
-            return Err(Error::io("reading", &path, Some(at), error));
+            return Err(Error::failed_read(&path, Some(at), error));
         }
     }
     let Some(head) = Head::parse(&bytes).filter(|head| head.is_unlinked() || head.version == LINKED_VERSION)
@@ -248,14 +248,7 @@ fn load(file: &dyn DiskFile, length: usize) -> std::io::Result<Vec<u8>> {
 }
 
 pub(super) fn damage(directory: &Path, position: Option<u64>, what: String, proof: Option<String>) -> Damage {
-    Damage {
-        directory: directory.to_path_buf(),
-        file: directory.join(FILE_NAME),
-        position,
-        offsets: None,
-        what,
-        proof,
-    }
+    Damage { position, proof, ..Damage::of(directory, &directory.join(FILE_NAME), what) }
 }
 
 /// Checks the bytes of a MANIFEST.

@@ -98,7 +98,7 @@ impl Stored for File {
         match self.file.as_ref().map_or(Ok(0), |(file, _)| disk::read_up_to(file.as_ref(), buffer, position))
         {
             Err(error) if disk::is_refusal(&error) => {
-                return Err(Error::io("reading", &self.path, None, error));
+                return Err(Error::failed_read(&self.path, None, error));
             }
             got => buffer.truncate(got.unwrap_or(0)),
         }
@@ -107,10 +107,9 @@ impl Stored for File {
 }
 
 fn damaged(stored: &dyn Stored, entry: &Entry, position: u64, what: &str) -> Error {
-    let (file, what) =
-        (stored.path().to_path_buf(), format!("the snapshot at offset {} {what}", entry.offset));
-    let directory = file.parent().unwrap_or(&file).to_path_buf();
-    Damage { directory, file, position: Some(position), offsets: None, what, proof: None }.into()
+    let file = stored.path();
+    let what = format!("the snapshot at offset {} {what}", entry.offset);
+    Damage { position: Some(position), ..Damage::of(file.parent().unwrap_or(file), file, what) }.into()
 }
 
 /// Returns what the head of a file says, if the file is a snapshot of the log `uuid`.

@@ -10,6 +10,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use super::storage::PART_BYTES;
 use super::storage::{BACKUPS, STORES, Storage};
 use crate::backup::Backup;
 use crate::backup::bytes::{Bytes, joined};
@@ -36,7 +37,6 @@ const FIRST_DOWNLOAD_BYTES: u64 = 64 << 10;
 pub(super) struct Bucket {
     storage: Arc<dyn Storage>,
     path: PathBuf,
-    part_bytes: u64,
     numbers: Vec<u64>,
     catalogs: BTreeMap<String, u64>,
     /// The pieces that existed when the run began. A passing round does not list them.
@@ -79,7 +79,7 @@ fn staying(pieces: &[Piece], round: &Round, is_growing: bool) -> usize {
 }
 
 impl Bucket {
-    pub(super) fn open(storage: Arc<dyn Storage>, part_bytes: u64, access: Access) -> Result<Bucket> {
+    pub(super) fn open(storage: Arc<dyn Storage>, access: Access) -> Result<Bucket> {
         let before = if let Access::Save { from, .. } = access { from.checked_sub(1) } else { None };
         let mut catalogs = storage.list(BACKUPS, before.map(catalog::name).as_deref())?;
         if before.is_some() && catalogs.is_empty() {
@@ -87,7 +87,7 @@ impl Bucket {
         }
         let numbers = catalogs.keys().filter_map(|name| catalog::number_in(name)).collect();
         let (path, round) = (storage.path(), Round::default());
-        Ok(Bucket { storage, path, part_bytes, numbers, catalogs, objects: None, round })
+        Ok(Bucket { storage, path, numbers, catalogs, objects: None, round })
     }
 
     fn upload(
@@ -196,8 +196,9 @@ impl Vault for Bucket {
             Found::Backup(it)
                 if it.state.segments.keys().any(|id| length_of(it.pieces(*id)) > MOST_STORE_BYTES) =>
             {
-                let what = "it lists a store that is too large. This backup cannot be restored".to_string();
-                Ok(Found::Damaged(Box::new(damage(&path, None, what))))
+                let found =
+                    damage(&path, None, "it lists a store that is too large").advise(catalog::UNRESTORABLE);
+                Ok(Found::Damaged(Box::new(found)))
             }
             found => Ok(found),
         }
@@ -212,7 +213,7 @@ impl Vault for Bucket {
         let download = Arc::new(Mutex::new(Download::default()));
         for piece in pieces {
             let (storage, download) = (self.storage.clone(), download.clone());
-            let (name, length, most) = (object_name(id, piece), piece.length, self.part_bytes);
+            let (name, length, most) = (object_name(id, piece), piece.length, PART_BYTES);
             let read = move |buffer: &mut [u8], position| {
                 let mut download = download.lock().unwrap_or_else(PoisonError::into_inner);
                 download.read(storage.as_ref(), (&name, length), most, buffer, position)

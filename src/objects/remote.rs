@@ -12,6 +12,7 @@ use std::time::Duration;
 use object_store::path::Path;
 use object_store::{MultipartUpload, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode};
 
+use super::storage::PART_BYTES;
 use super::storage::{BACKUPS, STORES, Storage};
 use crate::backup::bytes::Bytes;
 use crate::backup::vault::Trouble;
@@ -33,7 +34,6 @@ const MOST_DELETIONS: usize = 32;
 pub(super) struct Remote {
     store: Arc<dyn ObjectStore>,
     prefix: Path,
-    part_bytes: u64,
     runtime: tokio::runtime::Handle,
     /// The thread ends when this task is aborted.
     life: tokio::task::AbortHandle,
@@ -52,7 +52,7 @@ fn failed(action: &'static str, path: &Path, error: object_store::Error) -> Erro
 }
 
 impl Remote {
-    pub(super) fn start(store: Arc<dyn ObjectStore>, prefix: Path, part_bytes: u64) -> Result<Remote> {
+    pub(super) fn start(store: Arc<dyn ObjectStore>, prefix: Path) -> Result<Remote> {
         let failed = |error| Error::no_thread(FilePath::new("requests"), error);
         let started = Arc::new(Inbox::default());
         let inbox = started.clone();
@@ -68,7 +68,7 @@ impl Remote {
         scoped::Builder::new().name("stonelog-objects".to_string()).spawn(run).map_err(failed)?;
         let outcome = started.take_all(PATIENCE).pop();
         let (runtime, life) = outcome.unwrap_or(Err(std::io::ErrorKind::TimedOut.into())).map_err(failed)?;
-        Ok(Remote { store, prefix, part_bytes, runtime, life })
+        Ok(Remote { store, prefix, runtime, life })
     }
 
     /// Runs a request that carries about `bytes` bytes.
@@ -107,12 +107,12 @@ impl Remote {
         let (mut hasher, mut position) = (crc32fast::Hasher::new(), 0);
         while position < bytes.length() {
             let mut part = Vec::new();
-            if !bytes.load(position, self.part_bytes, &mut part)? {
+            if !bytes.load(position, PART_BYTES, &mut part)? {
                 return Ok(None);
             }
             hasher.update(&part);
             position += part.len() as u64;
-            self.wait(self.part_bytes, upload.put_part(part.into()))
+            self.wait(PART_BYTES, upload.put_part(part.into()))
                 .map_err(|error| failed("uploading", path, error))?;
             on_bytes(position);
         }
@@ -149,7 +149,7 @@ impl Storage for Remote {
     fn get(&self, folder: &str, name: &str, range: Range<u64>, is_whole: bool) -> Result<Option<Vec<u8>>> {
         let (store, path) = (self.store.clone(), self.object(folder, name));
         let object = path.clone();
-        let got = self.wait((range.end - range.start).min(self.part_bytes), async move {
+        let got = self.wait((range.end - range.start).min(PART_BYTES), async move {
             let download = async {
                 // Some servers answer a range with the status 200, which the client rejects. So ask
                 // for a range only if it is needed.
@@ -183,9 +183,9 @@ impl Storage for Remote {
     ) -> Result<(), Trouble> {
         let (store, path) = (self.store.clone(), self.object(STORES, name));
         let (object, uploading) = (path.clone(), |error| failed("uploading", &path, error));
-        if bytes.length() <= self.part_bytes {
+        if bytes.length() <= PART_BYTES {
             let mut all = Vec::new();
-            if !bytes.load(0, self.part_bytes, &mut all)? || crc32fast::hash(&all) != checksum {
+            if !bytes.load(0, PART_BYTES, &mut all)? || crc32fast::hash(&all) != checksum {
                 return Err(Trouble::Changed);
             }
             let put = self.wait(bytes.length(), async move { store.put(&object, all.into()).await });
@@ -195,7 +195,7 @@ impl Storage for Remote {
             self.wait(0, async move { store.put_multipart(&object).await }).map_err(uploading)?;
         let sent = self.send_parts(upload.as_mut(), &path, bytes, on_bytes);
         let is_whole = matches!(sent, Ok(Some(sent)) if sent == checksum);
-        let ended = self.wait(self.part_bytes, async move {
+        let ended = self.wait(PART_BYTES, async move {
             let completed = if is_whole { upload.complete().await.map(drop) } else { Ok(()) };
             if !is_whole || completed.is_err() {
                 // If the abort fails, the parts stay until a lifecycle rule of the bucket removes

@@ -11,6 +11,9 @@ use crate::backup::bytes::Bytes;
 use crate::backup::vault::Trouble;
 use crate::error::Result;
 
+/// A larger object is uploaded and downloaded in parts of this size, which is the smallest that S3 accepts.
+pub(super) const PART_BYTES: u64 = 5 << 20;
+
 /// The folder of the catalogs.
 pub(super) const BACKUPS: &str = "backups";
 /// The folder of the pieces.

@@ -15,11 +15,11 @@ use super::open::{open, stored_lineage};
 use super::options::QueueOptions;
 use super::push_options::Pushed;
 use super::remote::Shared;
-use super::request::{AT_MAX_BYTES, Change, Command, IDS_IN_A_CHANGE, Push, Reply, Request, Take, full};
+use super::request::{Change, Command, IDS_IN_A_CHANGE, Push, Reply, Request, Take, full};
 use super::settings::Settings;
 use super::stored::list::{JobInfo, Query};
 use super::stored::stats::QueueStats;
-use crate::error::{Error, Result};
+use crate::error::{Error, QueueLimit, Result};
 use crate::format::names::shell;
 use crate::sharing::Mode;
 
@@ -88,7 +88,7 @@ impl Handle {
         patience: Duration,
         mode: Mode,
     ) -> Result<Pushed> {
-        self.try_push(push, patience, mode).await?.ok_or_else(|| full(self.directory(), AT_MAX_BYTES))
+        self.try_push(push, patience, mode).await?.ok_or_else(|| full(self.directory(), QueueLimit::Bytes))
     }
 
     pub(super) async fn push_batch(&self, push: Push<Cow<'_, [u8]>>, mode: Mode) -> Result<Range<u64>> {

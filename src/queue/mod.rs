@@ -138,7 +138,7 @@ impl QueueOptions {
     /// - The errors of [`Options::open`](crate::Options::open).
     pub fn open(self, directory: impl AsRef<Path>) -> Result<Queue> {
         let directory = directory.as_ref();
-        let handle = Handle::open(self, directory).map_err(|error| error.of_queue(directory))?;
+        let handle = Handle::open(self, directory).map_err(|error| error.of_directory(directory))?;
         Ok(Queue { handle: Arc::new(handle) })
     }
 }

@@ -18,6 +18,7 @@ use crate::disk::{self, Disk};
 use crate::error::{Error, Result};
 use crate::format::queue::{VALUE_KEY, VALUE_MAGIC};
 use crate::log::Log;
+use crate::log::internals::LogInternals;
 use crate::manifest::{self, Reading};
 use crate::options::{AutoRepair, DamagePolicy};
 

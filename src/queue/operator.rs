@@ -95,7 +95,7 @@ fn page(
         let Page { jobs, damaged, .. } = list::page(&view.log, &view.state, query)?;
         MissingJobs::add_damaged(&mut view.missing, &view.log, &mut view.state, &damaged)?;
         match view.log.offsets() {
-            offsets if offsets.start > front => Err(Error::OutOfRange { offset: front, offsets }),
+            offsets if offsets.start > front => Err(Error::out_of_range(front, offsets)),
             _ => Ok(jobs),
         }
     };

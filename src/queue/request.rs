@@ -14,23 +14,14 @@ use super::stored::read::StoredJob;
 use super::stored::record;
 use super::stored::stats::QueueStats;
 use super::stored::status::Holder;
-use crate::error::Error;
+use crate::error::{Error, QueueLimit};
 
 /// The records of one [`Change`] are atomic, so they must fit into one step of the smallest reserve.
 pub(super) const IDS_IN_A_CHANGE: usize = 64;
 const LONGEST_REASON: usize = 1000;
 
-pub(super) const AT_MAX_BYTES: &str =
-    "it has reached max_bytes, so nothing was pushed. Finish jobs, discard failed ones, or raise the size";
-pub(super) const AT_MAX_TRACKED: &str = "it has reached max_tracked_jobs, so this job with a priority or a key was \
-                                         not pushed. Finish jobs, discard failed ones, or raise max_tracked_jobs";
-pub(super) const TOO_MANY_FAILED: &str = "failed jobs fill max_tracked_jobs, which by default allows 100,000 \
-                                          failed jobs. Retry or discard them, and then take again";
-pub(super) const TOO_MANY_DELAYED: &str = "95 % of max_tracked_jobs are in use, by default 95,000, so it takes no \
-                                           delayed push. Raise max_tracked_jobs, or cancel delayed or failed jobs";
-
-pub(super) fn full(directory: &Path, why: &'static str) -> Error {
-    Error::QueueFull { directory: directory.to_path_buf(), why }
+pub(super) fn full(directory: &Path, limit: QueueLimit) -> Error {
+    Error::QueueFull { directory: directory.to_path_buf(), limit }
 }
 
 /// `Job` is a slice or a copy of the caller's bytes.

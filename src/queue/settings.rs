@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::stored::record;
-use crate::error::{Error, Result};
+use crate::error::{Error, Oversized, Result};
 use crate::format::fields::{Decoder, Encoder};
 
 const MIB: u64 = 1 << 20;
@@ -210,12 +210,16 @@ impl Settings {
     pub(super) fn check_sizes(&self, jobs: &[&[u8]]) -> Result<()> {
         let largest = jobs.iter().map(|job| job.len() as u64).max().unwrap_or(0);
         if largest > self.most_job_bytes() {
-            return Err(Error::TooLarge { what: "job", bytes: largest, limit: self.most_job_bytes() });
+            return Err(Error::TooLarge {
+                what: Oversized::Job,
+                bytes: largest,
+                limit: self.most_job_bytes(),
+            });
         }
         let bytes = jobs.iter().map(|job| record::stored_bytes(job.len())).sum();
         let limit = (self.max_bytes() / 16).min(256 * MIB);
         if jobs.len() > 1 && bytes > limit {
-            return Err(Error::TooLarge { what: "batch of jobs", bytes, limit });
+            return Err(Error::TooLarge { what: Oversized::BatchOfJobs, bytes, limit });
         }
         Ok(())
     }

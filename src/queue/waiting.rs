@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::request::{AT_MAX_TRACKED, Command, Lack, Reply, Request, full};
+use super::request::{Command, Lack, Reply, Request, full};
 use super::writer::{Applied, Origin, Tried, Writer};
-use crate::error::Result;
+use crate::error::{QueueLimit, Result};
 use crate::sharing::Needs;
 use crate::support::mutant::{self, Mutant};
 
@@ -31,7 +31,7 @@ impl Line {
     fn refusal(self, writer: &Writer) -> Result<Applied> {
         match self {
             Line::Job | Line::Room(Lack::Bytes) => Ok(Applied::new(Reply::Nothing, Needs::Nothing)),
-            Line::Room(Lack::Tracking) => Err(full(writer.log().directory(), AT_MAX_TRACKED)),
+            Line::Room(Lack::Tracking) => Err(full(writer.log().directory(), QueueLimit::TrackedJobs)),
         }
     }
 }

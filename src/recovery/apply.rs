@@ -271,12 +271,8 @@ fn copy_frames(
     while ordinal < piece.ordinals.end {
         let changed = || -> Error {
             Damage {
-                directory: directory.to_path_buf(),
-                file: path.to_path_buf(),
                 position: Some(position),
-                offsets: None,
-                what: "the file changed during the recovery".to_string(),
-                proof: None,
+                ..Damage::of(directory, path, "the file changed during the recovery")
             }
             .into()
         };
@@ -336,7 +332,7 @@ impl PieceBytes<'_> {
             if let Err(error) = disk::read_exact_at(self.file.as_ref(), &mut self.buffer, position) {
                 let is_bad = !disk::is_refusal(&error)
                     && !read_sectors(self.file.as_ref(), &mut self.buffer, position);
-                let error = Error::io("reading", self.path, Some(position), error);
+                let error = Error::failed_read(self.path, Some(position), error);
                 if !is_bad {
                     return Err(error);
                 }

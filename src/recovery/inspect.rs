@@ -369,7 +369,7 @@ impl Inspector<'_> {
         })?;
         let bytes = scanned(&outcome, &extent);
         let index_defect = index.map_or(Ok(None), IndexCheck::defect).map_err(|error| {
-            Error::io("reading", &self.directory.join(names::index(segment.id)), None, error)
+            Error::failed_read(&self.directory.join(names::index(segment.id)), None, error)
         })?;
         Ok(Some(Scanned { outcome, bytes, index_defect }))
     }
@@ -564,7 +564,7 @@ pub(crate) fn position_after(
 }
 
 fn refused(directory: &Path, id: u64, error: std::io::Error) -> Error {
-    Error::io("reading", &directory.join(names::store(id)), None, error)
+    Error::failed_read(&directory.join(names::store(id)), None, error)
 }
 
 fn open(disk: &dyn Disk, directory: &Path, id: u64) -> std::io::Result<(Arc<dyn DiskFile>, u64)> {

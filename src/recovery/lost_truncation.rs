@@ -33,7 +33,7 @@ pub(crate) fn is_end_in_doubt(
             continue;
         }
         let index = indexed(disk, directory, previous.id)
-            .map_err(|error| Error::io("reading", &directory.join(names::index(previous.id)), None, error))?;
+            .map_err(|error| Error::failed_read(&directory.join(names::index(previous.id)), None, error))?;
         if shows_a_cut(previous, index) {
             return Ok(true);
         }

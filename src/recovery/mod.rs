@@ -21,31 +21,8 @@ mod plan;
 pub(crate) mod redo;
 mod report;
 mod reserved;
-#[doc(hidden)]
-#[path = "unfinished.rs"]
-pub(crate) mod unfinished_inner;
-#[path = "verdict.rs"]
-pub(crate) mod verdict_inner;
-
-// Released programs can use the public names below, so these lists never change. Export a new name
-// from `internals` in lib.rs. Inside the crate, each module below has all names of its file.
-
-#[doc(hidden)]
-pub mod unfinished {
-    #[allow(unused_imports, reason = "the list can have all names")]
-    pub(crate) use crate::recovery::unfinished_inner::*;
-    pub use crate::recovery::unfinished_inner::{Pending, Phase, numbers, pending, phase, place_of};
-}
-
-/// Distinguishes an unfinished write from damage.
-pub mod verdict {
-    #[allow(unused_imports, reason = "the list can have all names")]
-    pub(crate) use crate::recovery::verdict_inner::*;
-    pub use crate::recovery::verdict_inner::{
-        Assessment, COPY_THEN_RENAME, DamageFound, DamageKind, Gap, Placed, Proof, Reach, Rest, StoreFile,
-        Verdict, assess, gaps, judge,
-    };
-}
+pub mod unfinished;
+pub mod verdict;
 
 pub use beside_writer::{Inspected, inspect_beside_writer};
 pub use findings::{Findings, Listing, SegmentFindings, StoreFindings, UnnamedStore};

@@ -156,14 +156,11 @@ pub(crate) fn check_end(findings: &Findings, end: u64) -> Result<()> {
     if end <= LARGEST_END {
         return Ok(());
     }
-    Err(Damage {
-        directory: findings.directory.clone(),
-        file: findings.directory.clone(),
-        position: None,
-        offsets: None,
-        what: format!("the next offset would be {end}, which is too high for any log"),
-        proof: None,
-    }
+    Err(Damage::of(
+        &findings.directory,
+        &findings.directory,
+        format!("the next offset would be {end}, which is too high for any log"),
+    )
     .into())
 }
 
@@ -183,6 +180,7 @@ fn begin(findings: &Findings) -> Result<Planned> {
         },
         proof: (!findings.listing.is_unfinished_import())
             .then(|| format!("the file {file} proves that the log had a MANIFEST")),
+        has_advice: false,
     }
     .into())
 }
@@ -212,12 +210,12 @@ pub(crate) fn lost_edit(findings: &Findings, state: &State) -> Option<Damage> {
     });
     let proof = unlisted.or(moved)?;
     Some(Damage {
-        directory: findings.directory.clone(),
-        file: findings.directory.join(manifest::FILE_NAME),
-        position: None,
-        offsets: None,
-        what: "the MANIFEST is outdated: its latest entries are missing".to_string(),
         proof: Some(proof),
+        ..Damage::of(
+            &findings.directory,
+            &findings.directory.join(manifest::FILE_NAME),
+            "the MANIFEST is outdated: its latest entries are missing",
+        )
     })
 }
 
@@ -251,18 +249,20 @@ pub(crate) fn standing_damage(findings: &Findings, state: &State, assessment: &A
             what: first
                 .map_or_else(|| "acknowledged records are missing".to_string(), |found| found.what.clone()),
             proof,
+            has_advice: of_journal.is_some(),
         });
     }
     let range = state.damaged.iter().next()?;
     let holder =
         findings.segments.iter().rev().find(|segment| segment.base.is_some_and(|base| base <= range.start));
     Some(Damage {
-        directory: findings.directory.clone(),
-        file: holder.map_or_else(|| findings.directory.clone(), |segment| findings.store_path(segment.id)),
-        position: None,
         offsets: Some(range),
-        what: "these records were found damaged earlier, and have not been repaired".to_string(),
         proof: Some("the MANIFEST lists these records as damaged".to_string()),
+        ..Damage::of(
+            &findings.directory,
+            &holder.map_or_else(|| findings.directory.clone(), |segment| findings.store_path(segment.id)),
+            "these records were found damaged earlier, and have not been repaired",
+        )
     })
 }
 

@@ -101,7 +101,7 @@ pub enum Action {
     /// Build a new MANIFEST from the stores, or from a MANIFEST that was renamed or moved.
     RebuildManifest {
         /// The defect of the old MANIFEST.
-        why: String,
+        why: Unusable,
         /// The path of the MANIFEST that was found, relative to the log's directory.
         found_in: Option<String>,
     },
@@ -222,5 +222,32 @@ impl fmt::Display for Action {
                 )
             }
         }
+    }
+}
+
+/// Why a repair does not use the log's own MANIFEST.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Unusable {
+    /// There is none.
+    Missing,
+    /// It was renamed or moved.
+    Elsewhere,
+    /// It lacks its latest entries.
+    Outdated,
+    /// The caller has asked for [`Basis::Stores`](super::Basis::Stores).
+    Ignored,
+    /// It has the damage that the text describes.
+    Damaged(String),
+}
+
+impl fmt::Display for Unusable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Unusable::Missing => "it is missing",
+            Unusable::Elsewhere => "it is in another place",
+            Unusable::Outdated => "it is outdated: its latest entries are missing",
+            Unusable::Ignored => "it is ignored, as requested",
+            Unusable::Damaged(what) => what,
+        })
     }
 }

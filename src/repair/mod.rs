@@ -27,25 +27,19 @@ mod stated_end;
 mod survey;
 pub(crate) mod words;
 
-pub use action::{Action, Loss, LossRefused};
+pub use action::{Action, Loss, LossRefused, Unusable};
 pub use apply::session::{Done, Session, Undone, undoable};
 pub use cause::{Cause, Recovered};
 pub use files::places::{FileAt, Places};
+pub use files::reserved_names::refuse_occupied;
 pub use mend::Mend;
 pub use plan::{Plan, plan};
 pub use rebuild::store::{Back, How};
+pub use search::frames::packed_files;
+pub use search::misplaced::{Stray, strays};
 pub use search::skipped::{Obstacle, Skipped};
 pub use search::unused_records::Fork;
-pub use survey::{Basis, Rebuilt, Survey, survey, survey_with};
+pub use search::uuid::{Traces, traces};
+pub use survey::{Basis, Rebuilt, Survey, survey, survey_seen, survey_with};
 
 pub use crate::recovery::unfinished::{Pending, pending};
-
-// Only `log-repair` needs these items.
-#[cfg(feature = "internals")]
-pub use {
-    files::reserved_names::refuse_occupied,
-    search::frames::packed_files,
-    search::misplaced::{Stray, strays},
-    search::uuid::{Traces, traces},
-    survey::survey_seen,
-};

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::Path;
 
+use super::action::Unusable;
 use super::files::corrected_view::{Arrangement, View};
 use super::files::journal_place::JournalPlace;
 use super::files::places::{FileAt, Places, Reach, store_at};
@@ -54,7 +55,7 @@ pub enum Basis {
 #[non_exhaustive]
 pub struct Rebuilt {
     /// What is wrong with the log's own MANIFEST.
-    pub why: String,
+    pub why: Unusable,
     /// The path of the substitute MANIFEST, if the survey found one. The path is relative to the
     /// log's directory.
     pub found_in: Option<String>,
@@ -65,7 +66,7 @@ pub struct Rebuilt {
 impl Rebuilt {
     fn found_in(path: &str) -> Rebuilt {
         Rebuilt {
-            why: "it is in another place".to_string(),
+            why: Unusable::Elsewhere,
             found_in: Some(path.to_string()),
             unknown: vec![format!(
                 "{path} may be an old MANIFEST. In that case, truncated records may appear again, and the latest \
@@ -430,14 +431,12 @@ fn survey_as_named(
     let findings = inspect_again(disk, directory, listing, known.reading.clone(), Depth::Everything, before)?;
     let gone = match &findings.manifest {
         Reading::Absent if findings.listing.stores.is_empty() && known.uuid.is_none() => None,
-        Reading::Absent => Some(("it is missing".to_string(), 0)),
-        Reading::Damaged(damage) => Some((damage.what.clone(), 0)),
+        Reading::Absent => Some((Unusable::Missing, 0)),
+        Reading::Damaged(damage) => Some((Unusable::Damaged(damage.what.clone()), 0)),
         Reading::Whole { state, generation, .. } => {
             match (known.is_outdated || lost_edit(&findings, state).is_some(), basis) {
-                (true, _) => {
-                    Some(("it is outdated: its latest entries are missing".to_string(), *generation))
-                }
-                (false, Basis::Stores) => Some(("it is ignored, as requested".to_string(), *generation)),
+                (true, _) => Some((Unusable::Outdated, *generation)),
+                (false, Basis::Stores) => Some((Unusable::Ignored, *generation)),
                 (false, Basis::Manifest) => None,
             }
         }
@@ -458,7 +457,7 @@ fn rebuild(
     findings: Findings,
     remains: manifest::Remains,
     uuid: Option<[u8; 16]>,
-    why: String,
+    why: Unusable,
     generation: u64,
 ) -> Result<Box<Survey>> {
     let directory = findings.directory.clone();

@@ -6,7 +6,7 @@
 //! these records as unsynced.
 
 use crate::disk::Disk;
-use crate::error::{Error, Result};
+use crate::error::{Error, Oversized, Result};
 use crate::format::frame::{
     self, HEADER_LENGTH, Header, Kind, Lag, MAX_PAYLOAD_BYTES, PayloadChecksum, TIME_BYTES,
 };
@@ -59,8 +59,11 @@ impl SegmentWriter {
         checksum: PayloadChecksum,
         nanos: Option<u64>,
     ) -> Result<()> {
-        let too_many =
-            |_| Error::TooLarge { what: "batch", bytes: self.next - self.base, limit: u64::from(u32::MAX) };
+        let too_many = |_| Error::TooLarge {
+            what: Oversized::Batch,
+            bytes: self.next - self.base,
+            limit: u64::from(u32::MAX),
+        };
         let length = u32::try_from(record.len()).map_err(too_many)?;
         let first_nanos = self.first_nanos.take();
         let nanos = nanos.or(first_nanos).filter(|_| length <= MAX_PAYLOAD_BYTES - TIME_BYTES);

@@ -193,7 +193,7 @@ pub(crate) fn scan_index(store: &Store, base: u64, count: u32, length: u64) -> R
         ordinal_end: Some(count),
     };
     let (index, outcome) = unless_refused(store, |source| index_frames(source, &extent))
-        .map_err(|error| Error::io("reading", store.path(), None, error))?;
+        .map_err(|error| Error::failed_read(store.path(), None, error))?;
     Ok(Scanned { index, unreadable: outcome.unreadable.first().map(|range| range.start) })
 }
 

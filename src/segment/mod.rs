@@ -266,12 +266,9 @@ impl Segment {
 
     fn damage(&self, position: Option<u64>, offset: Option<u64>, what: &str) -> Error {
         Damage {
-            directory: self.place.directory.clone(),
-            file: self.place.path(&names::store(self.id)),
             position,
             offsets: offset.map(|offset| offset..offset.saturating_add(1)),
-            what: what.to_string(),
-            proof: None,
+            ..Damage::of(&self.place.directory, &self.place.path(&names::store(self.id)), what)
         }
         .into()
     }
@@ -294,7 +291,7 @@ impl Segment {
                     position => position,
                 };
                 position.map_err(|error| {
-                    Error::io("reading", &self.place.path(&names::index(self.id)), None, error)
+                    Error::failed_read(&self.place.path(&names::index(self.id)), None, error)
                 })
             }
         }
@@ -328,7 +325,7 @@ impl Segment {
         match store.read(position, ordinal, verify, self.place.use_maps) {
             Ok((payload, header)) => Ok((payload, header.positions(position))),
             Err(ReadFailure::Io(error)) if disk::is_refusal(&error) => {
-                Err(Error::io("reading", store.path(), Some(position), error))
+                Err(Error::failed_read(store.path(), Some(position), error))
             }
             Err(failure) => self.read_again(store, offset, ordinal, Some((position, failure)), verify),
         }
@@ -390,7 +387,7 @@ impl Segment {
                 Err(self.damage(Some(position), Some(offset), Defect::LengthBeyondEnd.describe()))
             }
             Some((position, ReadFailure::Io(error))) => {
-                Err(Error::io("reading", store.path(), Some(position), error))
+                Err(Error::failed_read(store.path(), Some(position), error))
             }
         }
     }
@@ -541,7 +538,7 @@ struct Searched {
 fn unreadable_at(store: &Store, position: u64) -> Error {
     let again = Source::read(store, position, &mut [0]).err();
     let error = again.unwrap_or_else(|| std::io::Error::other("a scan could not read these bytes"));
-    Error::io("reading", store.path(), Some(position), error)
+    Error::failed_read(store.path(), Some(position), error)
 }
 
 /// Returns `end - base`, capped at the number of records that fit into a store of `length` bytes.

@@ -169,7 +169,7 @@ impl Growing {
         let source = Written(self.store.source_now()?);
         let extent = self.extent(&source);
         let outcome = unless_refused(&source, |source| scan::scan(source, &extent, |_| {}))
-            .map_err(|error| Error::io("reading", self.store.path(), None, error))?;
+            .map_err(|error| Error::failed_read(self.store.path(), None, error))?;
         let proven = outcome.watermark.and_then(|mark| u32::try_from(mark.relative).ok());
         for run in outcome.runs.iter().take_while(|run| Some(run.ordinals.start) <= proven) {
             // The search may have seen a frame while it was being written. That write ended before

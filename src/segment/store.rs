@@ -142,11 +142,12 @@ impl Store {
         let reserved = reserve.saturating_add(FIRST_FRAME);
         let made = (|| {
             let file = disk::retry_interrupted(|| disk.open(&path, OpenMode::CreateNew))
-                .map_err(|error| Error::io_or_no_space("creating", &path, reserved, error))?;
-            disk::retry_interrupted(|| file.reserve(reserved))
-                .map_err(|error| Error::io_or_no_space("reserving space in", &path, reserved, error))?;
+                .map_err(|error| Error::io_or_no_space("creating", &path, reserved, error).of_log_file())?;
+            disk::retry_interrupted(|| file.reserve(reserved)).map_err(|error| {
+                Error::io_or_no_space("reserving space in", &path, reserved, error).of_log_file()
+            })?;
             disk::write_all_at(file.as_ref(), &head.encode(), 0)
-                .map_err(|error| Error::io_or_no_space("writing", &path, reserved, error))?;
+                .map_err(|error| Error::io_or_no_space("writing", &path, reserved, error).of_log_file())?;
             Ok(file)
         })();
         match made {
@@ -271,7 +272,10 @@ impl Store {
                 self.reserved.store(reached, Ordering::Relaxed);
                 Ok(())
             }
-            Err(error) => Err(Error::io_or_no_space("reserving space in", &self.path, end - reserved, error)),
+            Err(error) => {
+                Err(Error::io_or_no_space("reserving space in", &self.path, end - reserved, error)
+                    .of_log_file())
+            }
         }
     }
 
@@ -282,8 +286,9 @@ impl Store {
     }
 
     pub(crate) fn write(&self, bytes: &[u8], position: u64) -> Result<()> {
-        disk::write_all_at(self.file.as_ref(), bytes, position)
-            .map_err(|error| Error::io_or_no_space("writing", &self.path, bytes.len() as u64, error))
+        disk::write_all_at(self.file.as_ref(), bytes, position).map_err(|error| {
+            Error::io_or_no_space("writing", &self.path, bytes.len() as u64, error).of_log_file()
+        })
     }
 
     /// Returns a writable map, and the hold that must last until the copies are synced. `None` means that
@@ -401,7 +406,7 @@ impl Store {
     /// Returns how many bytes were read.
     pub(crate) fn read_now(&self, buffer: &mut [u8], position: u64) -> Result<usize> {
         disk::read_up_to(self.file.as_ref(), buffer, position)
-            .map_err(|error| Error::io("reading", &self.path, Some(position), error))
+            .map_err(|error| Error::failed_read(&self.path, Some(position), error))
     }
 
     /// Returns a memory map that contains all bytes below `end`. Returns `None` if mapping is

@@ -105,7 +105,7 @@ impl Segment {
             Some(Ok(Some(nanos))) => Ok(InFrame::Time(nanos)),
             Some(Ok(None)) => Ok(InFrame::None),
             Some(Err(ReadFailure::Io(error))) if disk::is_refusal(&error) => {
-                Err(Error::io("reading", store.path(), None, error))
+                Err(Error::failed_read(store.path(), None, error))
             }
             _ => Ok(InFrame::Damaged),
         }

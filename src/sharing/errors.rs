@@ -6,16 +6,56 @@
 use std::io;
 use std::path::Path;
 
-use crate::error::Error;
+use crate::error::{Error, IoFailure, Oversized, QueueLimit};
 use crate::format::fields::{Decoder, Encoder};
+
+// The protocol names each case by a text, which the other process compares. So never reword these.
+const OVERSIZED: [(Oversized, &str); 4] = [
+    (Oversized::Record, "record"),
+    (Oversized::Batch, "batch"),
+    (Oversized::Job, "job"),
+    (Oversized::BatchOfJobs, "batch of jobs"),
+];
+const LIMITS: [(QueueLimit, &str); 4] = [
+    (
+        QueueLimit::Bytes,
+        "it has reached max_bytes, so nothing was pushed. Finish jobs, discard failed ones, or raise the size",
+    ),
+    (
+        QueueLimit::TrackedJobs,
+        "it has reached max_tracked_jobs, so this job with a priority or a key was \
+         not pushed. Finish jobs, discard failed ones, or raise max_tracked_jobs",
+    ),
+    (
+        QueueLimit::DelayedJobs,
+        "95 % of max_tracked_jobs are in use, by default 95,000, so it takes no \
+         delayed push. Raise max_tracked_jobs, or cancel delayed or failed jobs",
+    ),
+    (
+        QueueLimit::FailedJobs,
+        "failed jobs fill max_tracked_jobs, which by default allows 100,000 \
+         failed jobs. Retry or discard them, and then take again",
+    ),
+];
+const OPTIONS: [&str; 3] = ["shared", "max_bytes", "max_tracked_jobs"];
+
+fn text_of<T: PartialEq>(table: &[(T, &'static str)], case: &T) -> &'static str {
+    table.iter().find(|(listed, _)| listed == case).map_or("", |(_, text)| text)
+}
+
+fn case_of<T: Copy>(table: &[(T, &str)], text: &str) -> Option<T> {
+    table.iter().find(|(_, listed)| *listed == text).map(|(case, _)| *case)
+}
 
 pub(super) fn encode(error: &Error) -> Vec<u8> {
     let mut out = Encoder::default();
     out.text(&error.to_string());
     match error {
         Error::NoSpace { needed, .. } => out.u8(1).u64(*needed),
-        Error::QueueFull { why, .. } => out.u8(2).text(why),
-        Error::TooLarge { what, bytes, limit } => out.u8(3).text(what).u64(*bytes).u64(*limit),
+        Error::QueueFull { limit, .. } => out.u8(2).text(text_of(&LIMITS, limit)),
+        Error::TooLarge { what, bytes, limit } => {
+            out.u8(3).text(text_of(&OVERSIZED, what)).u64(*bytes).u64(*limit)
+        }
         Error::InvalidOption { option, why } => out.u8(4).text(option).text(why),
         Error::UnexpectedOffset { expected, next } => out.u8(5).u64(*expected).u64(*next),
         _ => out.u8(0),
@@ -23,30 +63,26 @@ pub(super) fn encode(error: &Error) -> Vec<u8> {
     out.finish()
 }
 
-/// The variants have static texts, so those must be among `words`.
-pub(super) fn decode(bytes: &[u8], directory: &Path, words: &[&'static str]) -> Error {
+pub(super) fn decode(bytes: &[u8], directory: &Path) -> Error {
     let mut fields = Decoder(bytes);
     let Some(message) = fields.text() else { return unreadable_answer(directory) };
-    decode_variant(&mut fields, directory, words).unwrap_or_else(|| of_owner(directory, message))
+    decode_variant(&mut fields, directory).unwrap_or_else(|| of_owner(directory, message))
 }
 
-fn decode_variant(it: &mut Decoder<'_>, directory: &Path, words: &[&'static str]) -> Option<Error> {
-    let word = |text: &str| words.iter().copied().chain(["shared"]).find(|word| *word == text);
+fn decode_variant(it: &mut Decoder<'_>, directory: &Path) -> Option<Error> {
+    let option_of = |text: &str| OPTIONS.into_iter().find(|option| *option == text);
     Some(match it.u8()? {
-        1 => Error::NoSpace { path: directory.to_path_buf(), needed: it.u64()? },
-        2 => {
-            let why = word(it.text()?).unwrap_or("finish jobs, or discard failed ones");
-            Error::QueueFull { directory: directory.to_path_buf(), why }
-        }
-        3 => Error::TooLarge { what: word(it.text()?)?, bytes: it.u64()?, limit: it.u64()? },
-        4 => Error::InvalidOption { option: word(it.text()?)?, why: it.text()?.to_string() },
+        1 => Error::no_space(directory, it.u64()?),
+        2 => Error::QueueFull { directory: directory.to_path_buf(), limit: case_of(&LIMITS, it.text()?)? },
+        3 => Error::TooLarge { what: case_of(&OVERSIZED, it.text()?)?, bytes: it.u64()?, limit: it.u64()? },
+        4 => Error::InvalidOption { option: option_of(it.text()?)?, why: it.text()?.to_string() },
         5 => Error::UnexpectedOffset { expected: it.u64()?, next: it.u64()? },
         _ => return None,
     })
 }
 
 pub(super) fn unreadable_answer(directory: &Path) -> Error {
-    of_owner(directory, "its answer cannot be read")
+    of_owner(directory, "its answer cannot be read. Restart that process, and please report this bug")
 }
 
 pub(super) fn unknown_call() -> Error {
@@ -69,7 +105,8 @@ pub(super) fn unanswered(directory: &Path, pid: Option<u32>, why: &str) -> Error
 }
 
 fn of_owner(directory: &Path, message: &str) -> Error {
-    Error::io("a call to the process that serves", directory, None, io::Error::other(message))
+    let source = io::Error::other(message);
+    Error::failed(IoFailure::Owner, "a call to the process that serves", directory, None, source)
 }
 
 /// An error of the host.
@@ -87,6 +124,42 @@ pub(super) fn of_host(directory: &Path, error: io::Error) -> Error {
 pub(super) fn cause_of(failure: &Error, directory: &Path) -> Error {
     match failure {
         Error::Poisoned { cause } => cause_of(cause, directory),
-        other => other.clone().of_queue(directory),
+        other => other.clone().of_directory(directory),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Encodes an error as 0.1.9 does, with a message that says nothing.
+    fn received(kind: u8, text: &str) -> Error {
+        let mut out = Encoder::default();
+        out.text("reworded").u8(kind).text(text).u64(9).u64(8);
+        decode(&out.finish(), Path::new("queue"))
+    }
+
+    #[test]
+    fn the_texts_of_the_last_release_keep_their_meaning() {
+        let failed = "failed jobs fill max_tracked_jobs, which by default allows 100,000 failed jobs. Retry or \
+                      discard them, and then take again";
+        assert!(matches!(received(2, failed), Error::QueueFull { limit: QueueLimit::FailedJobs, .. }));
+        let jobs = received(3, "batch of jobs");
+        assert!(matches!(jobs, Error::TooLarge { what: Oversized::BatchOfJobs, bytes: 9, limit: 8 }));
+        assert!(matches!(received(3, "unknown"), Error::Io { failure: IoFailure::Owner, .. }));
+
+        let texts = LIMITS.map(|(_, text)| text).into_iter().chain(OVERSIZED.map(|(_, text)| text));
+        let checksum = crc32fast::hash(Vec::from_iter(texts).join("\n").as_bytes());
+        assert_eq!(checksum, 0xdb25d6ea, "a text of the protocol has changed");
+    }
+
+    #[test]
+    fn each_case_arrives_as_it_was_sent() {
+        let directory = Path::new("queue");
+        let full = LIMITS.map(|(limit, _)| Error::QueueFull { directory: directory.into(), limit });
+        let large = OVERSIZED.map(|(what, _)| Error::TooLarge { what, bytes: 9, limit: 8 });
+        for error in full.iter().chain(&large) {
+            assert_eq!(format!("{:?}", decode(&encode(error), directory)), format!("{error:?}"));
+        }
     }
 }

@@ -375,7 +375,7 @@ impl Node {
                 }
             }
             Frame::Failure(number, error) => {
-                lock(&self.calls).answer(number, Err(errors::decode(error, directory, self.role.words())));
+                lock(&self.calls).answer(number, Err(errors::decode(error, directory)));
             }
             GIVE_WAY if self.wish == Wish::Serve || mutant::on(Mutant::SharingNobodyGivesWay) => {}
             GIVE_WAY => self.search.give_way(self.host.steady_millis()),

@@ -136,7 +136,7 @@ impl Search {
         let directory = host.directory();
         let has_lasted = host.steady_millis().saturating_sub(self.stage_since) >= patience_millis / 2;
         let is_full = matches!(host.disk().free_space(directory), Ok(Some(..ROOM_FOR_FILES)));
-        let no_space = Error::NoSpace { path: directory.to_path_buf(), needed: ROOM_FOR_FILES };
+        let no_space = Error::no_space(directory, ROOM_FOR_FILES);
         let advice = match (self.stage, &self.failure) {
             (Stage::Welcome, _) if has_lasted => "If it is frozen, let it go on, or end it",
             (Stage::Connected, _) if has_lasted => {

@@ -20,9 +20,6 @@ pub(crate) trait Role: Send + Sync + 'static {
     /// What is shared, such as "a queue". Owner and client must agree.
     fn name(&self) -> &'static str;
 
-    /// The fixed texts that the owner's errors can have.
-    fn words(&self) -> &'static [&'static str];
-
     /// What this client is called, if there must be no second of its kind.
     fn sole_name(&self) -> Option<&'static str> {
         None

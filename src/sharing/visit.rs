@@ -47,7 +47,7 @@ pub(crate) fn visit<T>(
                     connection.queue(&call.encode());
                 }
                 Frame::Answer(_, answer) => return decode(answer).map(Visit::Answer).ok_or_else(unreadable),
-                Frame::Failure(_, error) => return Err(errors::decode(error, directory, role.words())),
+                Frame::Failure(_, error) => return Err(errors::decode(error, directory)),
                 Frame::Refusal(_) => return Ok(Visit::Refused),
                 _ => {}
             }

@@ -1,8 +1,7 @@
-//! What every layer may use: locks and threads, metrics, sorting, hex, and the switches for deliberate bugs.
+//! What every layer may use: locks and threads, metrics, sorting, and the switches for deliberate bugs.
 //!
 //! Invariant: this folder imports nothing from the rest of the crate.
 
-pub(crate) mod hex;
 #[cfg_attr(
     not(feature = "internals"),
     allow(dead_code, unreachable_pub, reason = "the package for Python uses it, but not every other build")

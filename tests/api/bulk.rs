@@ -1,6 +1,7 @@
 //! `Log::read_bulk` gives what `Log::read` gives, or less.
 
 use stonelog::Log;
+use stonelog::internals::LogInternals;
 
 fn bulk(log: &Log, from: u64, room: usize, limit: usize) -> Vec<Vec<u8>> {
     let mut buffer = vec![0xee; room];

@@ -8,6 +8,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use stonelog::disk::Disk;
 use stonelog::disk::sim::{Loss, SimDisk};
+use stonelog::internals::SimInternals;
 use stonelog::internals::{QueueInternals, queue_report, try_push_with};
 use stonelog::{Error, Job, JobState, PushOptions, Queue, QueueOptions, WhenFull};
 use testkit::DIRECTORY;
@@ -251,7 +252,7 @@ fn a_push_that_waits_at_the_limit_holds_up_no_plain_one() {
         let waiting = begin(queue.push_batch_with_async(["b", "c"], &urgent));
         // It would fit, but must not overtake.
         let refused = try_push_with(queue, vec![b"d"], &urgent).unwrap_err();
-        assert!(matches!(refused, Error::QueueFull { why, .. } if why.contains("max_tracked_jobs")));
+        assert!(matches!(refused, Error::QueueFull { limit: stonelog::QueueLimit::TrackedJobs, .. }));
         assert_eq!(invalid_option(queue.push_batch_with(["never fits"; 101], &urgent)), "max_tracked_jobs");
         assert_eq!(queue.push("plain").unwrap(), 99);
         take(queue).ack().unwrap();

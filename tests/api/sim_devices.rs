@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use stonelog::disk::sim::{Capabilities, Fault, Loss, SimDisk, UnwrittenBytes};
 use stonelog::disk::{Disk, DiskFile, OpenMode, write_all_at};
+use stonelog::internals::SimInternals;
 
 const SECTOR: usize = 512;
 

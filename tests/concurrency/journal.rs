@@ -1,6 +1,7 @@
 //! Two logs share a journal. Their commits, its rounds and its checkpoints run in every order.
 
 use stonelog::disk::sim::{Fault, SimDisk};
+use stonelog::internals::JournalInternals;
 use stonelog::{Journal, Log};
 
 use crate::cases::tried;

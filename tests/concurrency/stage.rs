@@ -11,7 +11,8 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use stonelog::disk::sim::{Loss, SimDisk};
-use stonelog::disk::{Background, Disk, DiskFile, wrap};
+use stonelog::disk::{Background, Disk, DiskFile};
+use stonelog::internals::wrap;
 use stonelog::{Durability, Log, Options, ReadMode};
 
 use crate::scheduler::{ON_PURPOSE, held};

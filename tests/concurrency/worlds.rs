@@ -18,6 +18,7 @@ use std::time::Duration;
 use shuttle::thread;
 use stonelog::disk::Background;
 use stonelog::disk::sim::{Capabilities, Fault, Loss, SimDisk};
+use stonelog::internals::SimInternals;
 use stonelog::{Durability, Error, Log, Ticket};
 
 use crate::dice::Dice;

@@ -2,6 +2,7 @@
 
 use stonelog::disk::Background;
 use stonelog::disk::sim::SimDisk;
+use stonelog::internals::LogInternals;
 use stonelog::{Log, ReadMode};
 
 use crate::cases::tried;

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use stonelog::disk::Disk;
 use stonelog::disk::sim::SimDisk;
+use stonelog::internals::SimInternals;
 use stonelog::{Error, JobState, PushOptions, Queue, QueueOptions, WhenFull};
 use testkit::common::{self, DIRECTORY, files, killed, path};
 

@@ -49,7 +49,7 @@ fn reading_an_unsynced_record_says_what_to_call() {
     let log = testkit::common::manual(&stonelog::disk::SimDisk::new(1)).open("/log").unwrap();
     let error = log.read(log.append("one").unwrap()).unwrap_err();
     assert!(error.to_string().contains("not synced yet: call Log::sync"), "{error}");
-    assert!(matches!(error, stonelog::Error::OutOfRange { offset: 0, offsets } if offsets == (0..0)));
+    assert!(matches!(error, stonelog::Error::OutOfRange { offset: 0, offsets, .. } if offsets == (0..0)));
 }
 
 #[test]

@@ -14,6 +14,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use proptest::prelude::*;
 use stonelog::disk::Disk;
 use stonelog::disk::sim::{Loss, SimDisk};
+use stonelog::internals::SimInternals;
 use stonelog::{Backup, BackupInfo, Backups, Change, Error, Log, RestorePoint};
 use testkit::common::{after, killed, manual, options};
 

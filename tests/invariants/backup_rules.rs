@@ -7,7 +7,8 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use stonelog::disk::Disk;
 use stonelog::disk::sim::SimDisk;
-use stonelog::repair::{self, Basis, Places, Session};
+use stonelog::internals::BackupsInternals;
+use stonelog::internals::repair::{self, Basis, Places, Session};
 use stonelog::{Backup, Backups, Error, Log, RestorePoint};
 
 use crate::shelf::Shelf;
@@ -68,7 +69,7 @@ fn a_restore_needs_an_empty_directory() {
     let (disk, _, backups, log) = begin();
     append(&log, 72);
     backups.save(&log).unwrap();
-    log.backup_to("/another").unwrap();
+    Backups::new("/another").save(&log).unwrap();
     log.close().unwrap();
     backups.restore("/earlier", RestorePoint::newest()).unwrap();
     disk.write_file("/documents/letter", b"dear").unwrap();
@@ -78,9 +79,6 @@ fn a_restore_needs_an_empty_directory() {
         assert!(why.starts_with(&format!("cannot restore to {directory}: ")), "{why}");
         assert_eq!(disk.mutations(), steps, "{directory}");
     }
-    // The library's older way to restore.
-    let backup = options(&disk).open_read_only("/another").unwrap();
-    refusal(backup.backup_with("/another", Some(10), |_, _| {}));
     check(&options(&disk).open_read_only("/another").unwrap(), 0..72);
 }
 

@@ -12,6 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use stonelog::disk::sim::{Capabilities, Loss, SimDisk};
+use stonelog::internals::SimInternals;
 use stonelog::internals::manifest::Reading;
 use stonelog::internals::recovery::verdict::Verdict;
 use stonelog::internals::recovery::{Depth, inspect};
@@ -83,17 +84,17 @@ fn a_backup_is_a_valid_log_and_later_backups_are_incremental() {
         append(&log, 100);
         log.put_meta("vote", b"me").unwrap();
         append_batch(&log, 5).unwrap();
-        let first = log.backup_to(BACKUP).unwrap();
+        let first = Backups::new(BACKUP).save(&log).unwrap();
         assert_eq!(first.offsets, 0..105, "also what was not synced");
         assert_eq!(clean(&disk, "the first"), 0..105);
 
         append(&log, 45);
         log.truncate_front(40).unwrap();
-        let second = log.backup_to(BACKUP).unwrap();
+        let second = Backups::new(BACKUP).save(&log).unwrap();
         assert_eq!(clean(&disk, "the second"), 40..150);
         assert!(second.kept_files > 0 && second.copied_bytes < first.copied_bytes + first.linked_bytes);
         let steps = disk.mutations();
-        let third = log.backup_to(BACKUP).unwrap();
+        let third = Backups::new(BACKUP).save(&log).unwrap();
         assert_eq!((third.copied_files, third.linked_files), (0, 0), "nothing is new");
         assert!(disk.mutations() - steps < 8, "{}", disk.mutations() - steps);
 
@@ -127,10 +128,10 @@ fn damage_in_the_log_does_not_reach_a_backup_on_the_same_disk() {
         if had_links {
             linking().save(&log).unwrap();
             disk.set_capacity(Some(disk.used_bytes() + (1 << 20)));
-            assert_eq!(log.backup_to(BACKUP).unwrap().copied_files, 0);
+            assert_eq!(Backups::new(BACKUP).save(&log).unwrap().copied_files, 0);
             disk.set_capacity(None);
         }
-        assert_eq!(log.backup_to(BACKUP).unwrap().linked_files, 0);
+        assert_eq!(Backups::new(BACKUP).save(&log).unwrap().linked_files, 0);
         Backups::new(BACKUP).options(options(&disk)).restore("/restored", RestorePoint::newest()).unwrap();
         stores(&disk).iter().for_each(|store| disk.zero(path(store), 1024..2048).unwrap());
         assert_eq!(clean(&disk, "the backup"), 0..200);
@@ -145,13 +146,13 @@ fn a_shared_store_is_not_extended_in_place() {
     let disk = SimDisk::new(1);
     let log = open(&disk);
     append(&log, 5);
-    log.backup_to(BACKUP).unwrap();
+    Backups::new(BACKUP).save(&log).unwrap();
     let beside = options(&disk).open_read_only(BACKUP).unwrap();
     assert_eq!(Backups::new("/second").hard_links(true).save(&beside).unwrap().linked_files, 1);
     let shared = format!("/second/{}", stores(&disk)[0]);
     let before = disk.read_file(&shared);
     append(&log, 5);
-    log.backup_to(BACKUP).unwrap();
+    Backups::new(BACKUP).save(&log).unwrap();
     assert_eq!((clean(&disk, "extended"), disk.read_file(&shared)), (0..10, before));
 }
 
@@ -202,7 +203,7 @@ fn a_crash_leaves_the_earlier_backup_or_the_new_one() {
         crash_at_every_step(&start, None, std::slice::from_ref(&(0..70)));
 
         let log = open(&start);
-        log.backup_to(BACKUP).unwrap();
+        Backups::new(BACKUP).save(&log).unwrap();
         append(&log, 45);
         log.truncate_front(33).unwrap();
         log.close().unwrap();
@@ -252,7 +253,7 @@ fn crash_at_every_step(start: &SimDisk, earlier: Option<Range<u64>>, allowed: &[
             let log = open(&world);
             let wanted = allowed.last().unwrap();
             check(&log, wanted.clone());
-            log.backup_to(BACKUP).unwrap_or_else(|error| panic!("{what}, again: {error}"));
+            Backups::new(BACKUP).save(&log).unwrap_or_else(|error| panic!("{what}, again: {error}"));
             assert_eq!(&clean(&world, &what), wanted);
             let verified = Backups::new(BACKUP).options(options(&world)).verify(None).unwrap();
             assert!(
@@ -347,7 +348,8 @@ fn a_backup_is_intact_at_every_step_of_a_concurrent_writer() {
                     Err(Error::Busy { .. }) => continue,
                     Err(error) => panic!("{what}: {error}"),
                 };
-                let made = beside.backup_to(BACKUP).unwrap_or_else(|error| panic!("{what}: {error}"));
+                let made =
+                    Backups::new(BACKUP).save(&beside).unwrap_or_else(|error| panic!("{what}: {error}"));
                 assert!(made.offsets.end >= acknowledged.end, "{what}: {made:?}, not {acknowledged:?}");
                 drop(beside);
                 backups += 1;
@@ -399,16 +401,19 @@ fn a_link_needs_a_durable_seal() {
 }
 
 #[test]
-fn a_backup_can_end_at_a_given_offset() {
+fn a_restore_can_end_at_a_given_offset() {
     for disk in [SimDisk::new(1), without_links(1)] {
         let log = open(&disk);
         append(&log, 100);
         log.truncate_back(80).unwrap();
         append(&log, 40);
         log.truncate_front(20).unwrap();
+        let backups = Backups::new(BACKUP).options(options(&disk));
+        backups.save(&log).unwrap();
+        let until = |end| RestorePoint::newest().offset(end).records_only();
         for end in [20, 21, 37, 79, 80, 81, 119, 120] {
             let directory = format!("/until/{end}");
-            let made = log.backup_with(&directory, Some(end), |_, _| {}).unwrap();
+            let made = backups.restore(&directory, until(end)).unwrap();
             assert_eq!((made.offsets, clean_in(&disk, &directory, "cut")), (20..end, 20..end));
             let restored = options(&disk).open(&directory).unwrap();
             append(&restored, 7);
@@ -420,7 +425,7 @@ fn a_backup_can_end_at_a_given_offset() {
             assert!(restored.resume(log.position(end + 1)).is_err());
         }
         for end in [19, 121] {
-            let outcome = log.backup_with("/refused", Some(end), |_, _| {});
+            let outcome = backups.restore("/refused", until(end));
             assert!(matches!(outcome, Err(Error::OutOfRange { .. })), "{outcome:?}");
         }
         assert!(disk.file_names("/refused").is_empty());
@@ -434,7 +439,7 @@ fn a_restored_log_has_an_epoch_of_its_own() {
     let log = open(&disk);
     append(&log, 30);
     let before = log.position(20);
-    log.backup_to(BACKUP).unwrap();
+    Backups::new(BACKUP).save(&log).unwrap();
     append(&log, 5);
     let after_it = log.position(33);
     let restored = options(&disk).open(BACKUP).unwrap();
@@ -448,20 +453,20 @@ fn a_restored_log_has_an_epoch_of_its_own() {
 #[test]
 fn only_an_earlier_backup_of_the_same_log_is_replaced() {
     let refused = |log: &Log, directory: &str| {
-        let outcome = log.backup_to(directory);
+        let outcome = Backups::new(directory).save(&log);
         assert!(matches!(outcome, Err(Error::BackupRefused { .. })), "{outcome:?}");
     };
     let disk = SimDisk::new(1);
     let log = open(&disk);
     append(&log, 30);
-    log.backup_to(BACKUP).unwrap();
+    Backups::new(BACKUP).save(&log).unwrap();
     let other = options(&disk).open("/other").unwrap();
     refused(&other, BACKUP);
     disk.write_file("/documents/letter", b"dear").unwrap();
     refused(&log, "/documents");
     assert_eq!(disk.file_names("/documents"), ["letter"]);
-    assert!(matches!(log.backup_to("/log"), Err(Error::Locked { .. })));
-    assert!(matches!(log.backup_to("/other"), Err(Error::Locked { .. })));
+    assert!(matches!(Backups::new("/log").save(&log), Err(Error::Locked { .. })));
+    assert!(matches!(Backups::new("/other").save(&log), Err(Error::Locked { .. })));
     other.close().unwrap();
     refused(&log, "/other");
 
@@ -470,9 +475,9 @@ fn only_an_earlier_backup_of_the_same_log_is_replaced() {
     append(&restored, 1);
     restored.close().unwrap();
     refused(&log, BACKUP);
-    restored.backup_to("/second").unwrap_err();
+    Backups::new("/second").save(&restored).unwrap_err();
     let restored = options(&disk).open(BACKUP).unwrap();
-    restored.backup_to("/second").unwrap();
+    Backups::new("/second").save(&restored).unwrap();
     refused(&log, "/second");
 }
 
@@ -482,12 +487,12 @@ fn a_log_recognises_its_backup_after_many_truncations() {
     let log = open(&disk);
     append(&log, 30);
     log.truncate_back(29).unwrap();
-    log.backup_to(BACKUP).unwrap();
+    Backups::new(BACKUP).save(&log).unwrap();
     for _ in 0..300 {
         append(&log, 2);
         log.truncate_back(30).unwrap();
     }
-    log.backup_to(BACKUP).unwrap();
+    Backups::new(BACKUP).save(&log).unwrap();
     assert_eq!(clean(&disk, "the second"), 0..30);
 }
 
@@ -505,15 +510,15 @@ fn an_unfinished_backup_of_another_log_is_not_replaced() {
         drop(log);
         options(&world).open_read_only("/log").unwrap()
     };
-    assert!(matches!(log.backup_to(BACKUP), Err(Error::NoSpace { .. })));
+    assert!(matches!(Backups::new(BACKUP).save(&log), Err(Error::NoSpace { .. })));
     assert_eq!(backed_up(&world, BACKUP, "unfinished"), None);
     world.set_capacity(None);
     let other = {
         drop(other);
         options(&world).open_read_only("/other").unwrap()
     };
-    assert!(matches!(other.backup_to(BACKUP), Err(Error::BackupRefused { .. })));
-    log.backup_to(BACKUP).unwrap();
+    assert!(matches!(Backups::new(BACKUP).save(&other), Err(Error::BackupRefused { .. })));
+    Backups::new(BACKUP).save(&log).unwrap();
     assert_eq!(clean(&world, "finished"), 0..90);
 }
 
@@ -522,7 +527,7 @@ fn a_full_disk_is_reported_and_the_earlier_backup_is_kept() {
     let disk = without_links(1);
     let log = open(&disk);
     append(&log, 60);
-    log.backup_to(BACKUP).unwrap();
+    Backups::new(BACKUP).save(&log).unwrap();
     append(&log, 200);
     let used = disk.used_bytes();
     let mut refusals = 0;
@@ -530,7 +535,7 @@ fn a_full_disk_is_reported_and_the_earlier_backup_is_kept() {
         let world = disk.fork();
         let log = options(&world).open_read_only("/log").unwrap();
         world.set_capacity(Some(used + room * 8192));
-        match log.backup_to(BACKUP) {
+        match Backups::new(BACKUP).save(&log) {
             Ok(_) => break,
             Err(Error::NoSpace { path, .. }) => assert!(path.starts_with(BACKUP), "{path:?}"),
             Err(error) => panic!("{error}"),
@@ -538,7 +543,7 @@ fn a_full_disk_is_reported_and_the_earlier_backup_is_kept() {
         refusals += 1;
         assert_eq!(backed_up(&world, BACKUP, "full"), Some(0..60));
         world.set_capacity(None);
-        log.backup_to(BACKUP).unwrap();
+        Backups::new(BACKUP).save(&log).unwrap();
         assert_eq!(clean(&world, "with space"), 0..260);
     }
     assert!(refusals > 3, "{refusals}");
@@ -565,7 +570,7 @@ fn backup_works_during_concurrent_appends_and_truncations() {
             });
             for round in 0..12 {
                 let acknowledged = log.durable_end();
-                let made = log.backup_to(BACKUP).unwrap();
+                let made = Backups::new(BACKUP).save(&log).unwrap();
                 assert!(made.offsets.end >= acknowledged);
                 assert_eq!(clean(&disk, &format!("round {round}")), made.offsets);
             }

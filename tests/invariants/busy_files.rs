@@ -4,8 +4,10 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use stonelog::disk::Disk;
 use stonelog::disk::sim::{Loss, SimDisk};
-use stonelog::disk::{Closing, Disk, Pool};
+use stonelog::internals::LogInternals;
+use stonelog::internals::{Closing, Pool};
 use stonelog::{Backups, DamagePolicy, Follower, Log, Options, RestorePoint, Result};
 
 use testkit::BACKUP;
@@ -228,7 +230,7 @@ fn a_lone_writer_needs_no_rename_over_an_open_file() {
         save(&log, round * 50, true).unwrap();
         log.truncate_back(round * 100 - 5).unwrap();
         append(&log, 5);
-        log.backup_to(BACKUP).unwrap();
+        Backups::new(BACKUP).save(&log).unwrap();
         check(&log, round * 50..round * 100);
         disk.process_crash();
     }

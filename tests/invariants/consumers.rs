@@ -3,7 +3,7 @@
 //! needs.
 
 use stonelog::disk::sim::SimDisk;
-use stonelog::{Error, Misfit};
+use stonelog::{Backups, Error, Misfit};
 
 use testkit::common::{DIRECTORY, append, killed, manual, open, options};
 
@@ -122,7 +122,7 @@ fn a_position_that_is_unsynced_overtaken_or_older_than_a_restore_is_accepted() {
     let disk = SimDisk::new(1);
     let log = manual(&disk).open(DIRECTORY).unwrap();
     append(&log, 3);
-    log.backup_to("/backup").unwrap();
+    Backups::new("/backup").save(&log).unwrap();
     append(&log, 7);
     let tenth = log.position(10);
     log.consumer("unsynced").unwrap().commit(None, tenth).unwrap();

@@ -8,6 +8,8 @@ use std::sync::Arc;
 use stonelog::disk::Disk;
 use stonelog::disk::sim::{Loss, SimDisk};
 use stonelog::internals::Importer;
+use stonelog::internals::OptionsInternals;
+use stonelog::internals::SimInternals;
 use stonelog::{Backups, Error, Log, Options, QueueOptions, RestorePoint};
 
 use testkit::common::{crash_everywhere, damage};
@@ -36,7 +38,7 @@ fn the_files_of_another_program_stay_as_they_are() {
         let before = contents(directory.path());
         let message = Log::open(directory.path()).unwrap_err().to_string();
         assert!(message.contains(files[0].0) && message.contains("Nothing was changed"), "{message}");
-        source.backup_to(directory.path()).unwrap_err();
+        Backups::new(directory.path()).save(&source).unwrap_err();
         Options::new().mend(directory.path(), &[(0, "")]).unwrap_err();
         assert_eq!(contents(directory.path()), before);
     }
@@ -93,13 +95,13 @@ fn a_new_lock_gets_its_process_id_only_after_a_durable_manifest_or_marker() {
     let prepared = SimDisk::new(0);
     let source = on(Arc::new(prepared.clone())).open("/source").unwrap();
     source.append("one").unwrap();
-    source.backup_to("/backup").unwrap();
+    Backups::new("/backup").save(&source).unwrap();
     drop(source);
     let creations: [Work<'_>; 5] = [
         &|disk| drop(on(disk).open("/new")),
         &|disk| drop(QueueOptions::new().disk(disk).open("/new")),
         &|disk| drop(Importer::begin(&on(disk), "/new", 0)),
-        &|disk| drop(on(disk).open("/source").unwrap().backup_to("/new")),
+        &|disk| drop(Backups::new("/new").save(&on(disk).open("/source").unwrap())),
         &|disk| drop(Backups::new("/backup").options(on(disk)).restore("/new", RestorePoint::newest())),
     ];
     for create in creations {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use stonelog::disk::sim::SimDisk;
+use stonelog::internals::LogInternals;
 use stonelog::{Backups, Log, Options, RestorePoint, Retention};
 
 use testkit::common::{

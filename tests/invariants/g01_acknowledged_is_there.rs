@@ -9,6 +9,7 @@
 
 use stonelog::Durability;
 use stonelog::disk::sim::{Capabilities, Loss, SimDisk, UnwrittenBytes};
+use stonelog::internals::SimInternals;
 
 use testkit::common::{
     DIRECTORY, SEGMENT, after, append_batch, check_records, content, manual, open, options, poll_to_end,

@@ -10,6 +10,7 @@
 
 use stonelog::Error;
 use stonelog::disk::sim::{Fault, Loss, SimDisk};
+use stonelog::internals::SimInternals;
 
 use testkit::common::{DIRECTORY, after, killed, manual, open};
 use testkit::losses;

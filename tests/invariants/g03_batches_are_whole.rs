@@ -73,7 +73,7 @@ fn a_refused_batch_leaves_nothing() {
     append(&log, 2);
     let refused = log.append_batch([vec![1; 10], vec![2; 201], vec![3; 10]]);
     assert!(
-        matches!(refused, Err(Error::TooLarge { what: "record", bytes: 201, limit: 200 })),
+        matches!(refused, Err(Error::TooLarge { what: stonelog::Oversized::Record, bytes: 201, limit: 200 })),
         "{refused:?}"
     );
     let refused = log.append_at(3, [b"a", b"b"]);

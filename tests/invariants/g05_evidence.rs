@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use stonelog::Options;
 use stonelog::disk::sim::{Loss, SimDisk};
 use stonelog::disk::{Disk, OpenMode, OsDisk, read_exact_at, write_all_at};
+use stonelog::internals::SimInternals;
 use stonelog::internals::frame::{self, Kind, Lag, PayloadChecksum, Seed};
 use stonelog::internals::scan::{Extent, Source, scan};
 use stonelog::internals::store::{FIRST_FRAME, Head};

@@ -17,6 +17,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use stonelog::disk::sim::{Capabilities, Fault, Loss, Operation, SimDisk};
+use stonelog::internals::SimInternals;
 use stonelog::internals::names;
 use stonelog::{DamagePolicy, Error, Log};
 

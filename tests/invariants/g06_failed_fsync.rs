@@ -11,7 +11,9 @@
 //! - a poisoned log writes a Close edit.
 
 use stonelog::disk::Background;
-use stonelog::disk::sim::{Fault, FaultError, Loss, Operation, Outcome, SimDisk};
+use stonelog::disk::sim::{Fault, FaultError, Loss, Operation, SimDisk};
+use stonelog::internals::Outcome;
+use stonelog::internals::SimInternals;
 use stonelog::{Durability, Error, Log};
 
 use testkit::common::{

@@ -15,8 +15,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use stonelog::disk::sim::{Fault, SimDisk};
-use stonelog::disk::{Disk, DiskFile, wrap};
-use stonelog::{Error, Log};
+use stonelog::disk::{Disk, DiskFile};
+use stonelog::internals::LogInternals;
+use stonelog::internals::wrap;
+use stonelog::{Backups, Error, Log};
 
 use testkit::common::{self, DIRECTORY, options};
 
@@ -166,7 +168,7 @@ fn failed_backups(disturb: impl Fn(&Log, &SimDisk) + Clone + Send + 'static) -> 
         let reader = options(&disk).disk(shared).open_read_only(DIRECTORY).unwrap();
         let (disturb, log, inner) = (disturb.clone(), writer.clone(), disk.clone());
         *deed.lock().unwrap() = Some((call, Box::new(move || disturb(&log, &inner))));
-        match reader.backup_to(testkit::BACKUP) {
+        match Backups::new(testkit::BACKUP).save(&reader) {
             Ok(backup) => assert_eq!(backup.offsets, 0..40, "at call {call}"),
             Err(_) => failures += 1,
         }

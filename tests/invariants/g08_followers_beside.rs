@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stonelog::disk::sim::SimDisk;
+use stonelog::internals::LogInternals;
 use stonelog::{Durability, Error, Follower, Log, Options, ReadMode};
 
 use testkit::common::{DIRECTORY, options};
@@ -117,7 +118,7 @@ impl Pair {
                     self.told[0] += 1;
                     self.follower = self.beside.follow(end.max(self.log.offsets().start));
                 }
-                Err(Error::OutOfRange { offset, offsets }) => {
+                Err(Error::OutOfRange { offset, offsets, .. }) => {
                     assert!(offset == next && next < offsets.start, "{next} {offsets:?}");
                     assert_eq!(offsets.start, self.log.offsets().start);
                     self.told[1] += 1;

@@ -11,6 +11,7 @@
 //! - the log does not handle an interrupted or short write correctly.
 
 use stonelog::disk::sim::{Fault, Loss, Operation, SimDisk};
+use stonelog::internals::SimInternals;
 use stonelog::{Durability, Error, Log, Options};
 
 use testkit::common::{

@@ -1,7 +1,7 @@
 //! Tests `Log::install_snapshot`, which replaces the whole log by a snapshot in one step.
 
 use stonelog::disk::sim::SimDisk;
-use stonelog::{Error, MAX_OFFSET};
+use stonelog::{Backups, Error, MAX_OFFSET};
 
 use testkit::common::{
     DIRECTORY, append, crash_everywhere, files, install, killed, load, open, options, save,
@@ -20,11 +20,11 @@ fn the_log_its_readers_and_its_backups_go_on_at_the_snapshot() {
         append(&log, 3);
         save(&log, 3, false).unwrap();
         log.put_meta("vote", "7").unwrap();
-        log.backup_to("/backup").unwrap();
+        Backups::new("/backup").save(&log).unwrap();
         let beside = options(&disk).open_read_only(DIRECTORY).unwrap();
         install(&log, offset).unwrap();
         append(&log, 2);
-        log.backup_to("/backup").unwrap();
+        Backups::new("/backup").save(&log).unwrap();
         for log in [beside, open(&killed(&disk)), options(&disk).open("/backup").unwrap(), log] {
             assert_eq!(load(&log).unwrap(), (Some(offset), offset..offset + 2));
             assert_eq!((log.snapshots().unwrap().len(), log.meta("vote").unwrap()), (1, Some(b"7".to_vec())));

@@ -6,7 +6,10 @@ use std::sync::Arc;
 
 use stonelog::disk::sim::{Loss, Operation, SimDisk};
 use stonelog::disk::{Background, Disk};
-use stonelog::{AutoRepair, DamagePolicy, Durability, Error, Options};
+use stonelog::internals::JournalInternals;
+use stonelog::internals::LogInternals;
+use stonelog::internals::SimInternals;
+use stonelog::{AutoRepair, Backups, DamagePolicy, Durability, Error, Options};
 use testkit::common::{after, check, check_records, content, killed, options};
 use testkit::members::{LOGS, Members, after_power_cut, check_all, check_has, is_linked, journal_bytes};
 use testkit::{JOURNAL, losses, search};
@@ -166,7 +169,7 @@ fn logs_that_are_ready_together_need_few_syncs() {
     }
     disk.record_trace(true);
     (0..20).for_each(|_| round());
-    let is_own_sync = |step: &&stonelog::disk::sim::TraceEntry| {
+    let is_own_sync = |step: &&stonelog::internals::TraceEntry| {
         step.operation == Operation::Sync && step.path.starts_with("/logs")
     };
     // A checkpoint may come in between, and the last links may still be under way.
@@ -246,7 +249,7 @@ fn readers_and_backups_see_through_the_journal_and_change_nothing() {
     check(&log, 0..records - 1);
     assert_eq!(disk.digest(), digest);
 
-    log.backup_to("/backup").unwrap();
+    Backups::new("/backup").save(&log).unwrap();
     empty_directory(&disk, JOURNAL);
     check(&options(&disk).open("/backup").unwrap(), 0..records);
 }

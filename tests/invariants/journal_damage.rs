@@ -8,9 +8,13 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use stonelog::disk::Disk;
 use stonelog::disk::sim::{Loss, SimDisk};
-use stonelog::disk::{Disk, wrap};
-use stonelog::{AutoRepair, DamagePolicy, Error, Log, Options};
+use stonelog::internals::JournalInternals;
+use stonelog::internals::LogInternals;
+use stonelog::internals::SimInternals;
+use stonelog::internals::wrap;
+use stonelog::{AutoRepair, Backups, DamagePolicy, Error, Log, Options};
 use testkit::common::{after, options};
 use testkit::{JOURNAL, search, size};
 
@@ -416,7 +420,7 @@ fn no_backup_of_a_log_that_lacks_records_succeeds() {
     for damaged in [without_manifest_and_newest_store(&disk), zeroed] {
         let log =
             SMALL.options(&damaged).on_damage(DamagePolicy::Serve).open_read_only(directory(1)).unwrap();
-        let saved = log.backup_to("/backup");
+        let saved = Backups::new("/backup").save(&log);
         assert!(matches!(saved, Err(Error::Damaged(_))), "{saved:?}");
     }
 }

@@ -4,7 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use stonelog::disk::sim::{Fault, Loss, SimDisk};
-use stonelog::repair::{Basis, Session, plan};
+use stonelog::internals::SimInternals;
+use stonelog::internals::repair::{Basis, Session, plan};
 use stonelog::{AutoRepair, Error};
 use testkit::common::{after, check, check_records, options};
 use testkit::members::{LOGS, Members, after_power_cut, check_all, check_has, is_linked};
@@ -155,7 +156,7 @@ fn check_repair_names_the_loss(disk: &SimDisk, records: u64, what: &str) {
     log.append("the program goes on").unwrap();
 }
 
-fn repair(disk: &SimDisk) -> stonelog::repair::Plan {
+fn repair(disk: &SimDisk) -> stonelog::internals::repair::Plan {
     let session = Session::lock(Arc::new(disk.clone()), Path::new(LOGS[0])).unwrap();
     let digest = disk.digest();
     let plan = plan(&session.survey(Basis::Manifest).unwrap(), None).unwrap();

@@ -3,6 +3,7 @@
 //! These tests fail if such a record has wrong bytes, or if the reader fetches its bytes twice.
 
 use stonelog::disk::sim::{Operation, SimDisk};
+use stonelog::internals::SimInternals;
 use stonelog::{Durability, Log};
 
 use testkit::common::{DIRECTORY, options};

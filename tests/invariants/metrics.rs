@@ -10,7 +10,8 @@ use metrics::{
     SharedString, Unit,
 };
 use stonelog::disk::sim::{Fault, FaultError, Operation, SimDisk};
-use stonelog::{Log, QueueOptions, Retention, WhenFull};
+use stonelog::internals::SimInternals;
+use stonelog::{Backups, Log, QueueOptions, Retention, WhenFull};
 
 use testkit::common::{DIRECTORY, append, killed, manual, options};
 use testkit::op::Dice;
@@ -142,8 +143,8 @@ fn each_metric_has_the_expected_value() {
     assert!(board.get("stonelog_scrubbed_bytes_total") > 1024.0);
     metrics::with_local_recorder(&board, || {
         disk.set_now_millis(2_000_000_000_000);
-        log.backup_to("/backup").unwrap();
-        log.backup_to(DIRECTORY).unwrap_err();
+        Backups::new("/backup").save(&log).unwrap();
+        Backups::new(DIRECTORY).save(&log).unwrap_err();
     });
     assert_eq!(board.get("stonelog_backup_timestamp_seconds").round(), 2e9);
     assert_eq!(board.get("stonelog_backup_next_offset"), log.offsets().end as f64);
@@ -159,7 +160,7 @@ fn metric_names_match_the_documentation() {
     let board = Board::default();
     metrics::with_local_recorder(&board, || {
         let log = busy(&SimDisk::new(1));
-        assert!(log.backup_to("/backup").is_ok() && log.backup_to(DIRECTORY).is_err());
+        assert!(Backups::new("/backup").save(&log).is_ok() && Backups::new(DIRECTORY).save(&log).is_err());
         QueueOptions::new().disk(Arc::new(SimDisk::new(1))).open(DIRECTORY).unwrap();
     });
     let reported = board.0.lock().unwrap().clone();

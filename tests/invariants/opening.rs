@@ -12,6 +12,7 @@
 use std::path::Path;
 
 use stonelog::disk::sim::{Loss, Operation, SimDisk};
+use stonelog::internals::SimInternals;
 use stonelog::internals::names;
 use stonelog::internals::recovery::{Depth, inspect};
 use stonelog::{DamagePolicy, Error, Options, ReadMode};

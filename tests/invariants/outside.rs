@@ -1,6 +1,7 @@
 //! A consumer in another process keeps its position, and holds records against retention.
 
 use stonelog::disk::sim::{Loss, SimDisk};
+use stonelog::internals::SimInternals;
 use stonelog::{Consumer, Error, Log, Retention};
 use testkit::common::{after, append, open, options};
 use testkit::losses;

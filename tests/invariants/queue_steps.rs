@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stonelog::disk::sim::{Operation, SimDisk};
+use stonelog::internals::SimInternals;
 use stonelog::{PushOptions, Queue, QueueOptions, WhenFull};
 use testkit::DIRECTORY;
 

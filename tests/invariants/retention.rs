@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use stonelog::disk::sim::{Loss, SimDisk};
+use stonelog::internals::SimInternals;
 use stonelog::{DamagePolicy, Error, Log, Options, Retention};
 
 use testkit::common::{DIRECTORY, SEGMENT, after, append, check, killed, options, stores};

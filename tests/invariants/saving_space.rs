@@ -4,6 +4,8 @@
 //! record or a recovery needs.
 
 use stonelog::disk::sim::{Loss, SimDisk};
+use stonelog::internals::LogInternals;
+use stonelog::internals::SimInternals;
 use stonelog::{Error, Log, Options};
 
 use testkit::common::{DIRECTORY, after, killed, options};

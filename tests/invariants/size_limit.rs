@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use stonelog::disk::sim::SimDisk;
-use stonelog::disk::{Background, Disk, DiskFile, wrap};
+use stonelog::disk::{Background, Disk, DiskFile};
+use stonelog::internals::wrap;
 use stonelog::{Durability, Log, Options, Retention};
 
 use testkit::common::DIRECTORY;

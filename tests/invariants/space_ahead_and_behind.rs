@@ -12,6 +12,7 @@
 
 use stonelog::disk::Background;
 use stonelog::disk::sim::{Capabilities, Fault, Loss, Operation, SimDisk, UnwrittenBytes};
+use stonelog::internals::SimInternals;
 use stonelog::{Durability, Log, Options};
 
 use testkit::common::{DIRECTORY, after, killed, no_space, options, path, poisoned, stores};

@@ -5,6 +5,7 @@
 use std::time::{Duration, SystemTime};
 
 use stonelog::disk::sim::SimDisk;
+use stonelog::internals::SimInternals;
 use stonelog::{Error, Log};
 
 use testkit::DIRECTORY;

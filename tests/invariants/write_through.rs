@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use stonelog::disk::Background;
 use stonelog::disk::sim::{Fault, Loss, Operation, SimDisk};
+use stonelog::internals::JournalInternals;
 use stonelog::{
     AutoRepair, Backups, Change, Durability, Error, Log, Options, QueueOptions, ReadMode, RestorePoint,
 };
@@ -305,7 +306,7 @@ fn a_backup_has_the_records_that_are_only_written() {
     let disk = SimDisk::new(1);
     let log = through(&disk).open(DIRECTORY).unwrap();
     append(&log, 20);
-    log.backup_to(BACKUP).unwrap();
+    Backups::new(BACKUP).save(&log).unwrap();
     append(&log, 5);
     let backups = Backups::new("/backups").options(through(&disk));
     backups.save(&log).unwrap();
@@ -326,7 +327,7 @@ fn a_backup_by_another_process_has_each_append_that_has_returned() {
     append(&log, 20);
     log.sync().unwrap();
     append(&log, 5);
-    options(&disk).open_read_only(DIRECTORY).unwrap().backup_to(BACKUP).unwrap();
+    Backups::new(BACKUP).save(&options(&disk).open_read_only(DIRECTORY).unwrap()).unwrap();
     check(&options(&after(&disk, Loss::LoseAll)).open_read_only(BACKUP).unwrap(), 0..25);
 }
 

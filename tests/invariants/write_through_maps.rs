@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use stonelog::disk::sim::{Capabilities, Operation, SimDisk};
-use stonelog::disk::{Background, Closing, Disk, OpenMode, Pool};
+use stonelog::disk::{Background, Disk, OpenMode};
+use stonelog::internals::SimInternals;
+use stonelog::internals::{Closing, Pool};
 use stonelog::{Durability, Log, Options, ReadMode, Verdict};
 
 use testkit::JOURNAL;
@@ -180,7 +182,7 @@ fn copies_keep_the_bound_on_unsynced_data() {
     /// Its random numbers never let background work run.
     #[derive(Debug)]
     struct Lazy(SimDisk);
-    impl stonelog::disk::wrap::DiskHooks for Lazy {
+    impl stonelog::internals::wrap::DiskHooks for Lazy {
         fn inner(&self) -> &dyn Disk {
             &self.0
         }

@@ -6,7 +6,7 @@
 /// The layers, from the top down. A folder may import only from lower rows, so the folders of one
 /// row do not know each other.
 pub(super) const LAYERS: &[&[&str]] = &[
-    &["objects", "compat", "appender"],
+    &["objects", "appender"],
     &["backup", "queue"],
     &["sharing"],
     &["log"],
@@ -98,7 +98,8 @@ pub(super) const RESERVED: &[(&str, &[&str])] = &[
     // A crash test can end an endless loop only with its process.
     ("std::process", &["disk/os/", "disk/sim/crash_test/endless.rs"]),
     ("std::net", &["disk/os/"]),
-    ("RandomState", &["disk/os/"]),
+    ("RandomState", &[]),
+    ("getrandom", &["disk/os/"]),
     // `mutant.rs` reads an environment variable, but only in test builds.
     ("std::env", &["disk/os/", "support/mutant.rs"]),
     // The last three convert the times that a caller passes or gets. They do not read the clock.

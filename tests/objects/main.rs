@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use futures_core::Stream;
 use stonelog::disk::sim::SimDisk;
+use stonelog::internals::BackupsInternals;
 use stonelog::internals::recovery::verdict::Verdict;
 use stonelog::internals::recovery::{Depth, inspect};
 use stonelog::object_store::memory::InMemory;
@@ -21,7 +22,7 @@ use stonelog::object_store::{
     self, CopyOptions, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta, ObjectStore,
     ObjectStoreExt, PutMultipartOptions, PutOptions, PutPayload, PutResult, UploadPart,
 };
-use stonelog::{Backups, Error, Log, ObjectBackups, RestorePoint};
+use stonelog::{Backups, Error, Log, RestorePoint};
 use testkit::common;
 
 use testkit::common::{append, check, open, options};
@@ -203,10 +204,10 @@ impl MultipartUpload for FaultyUpload {
 }
 
 /// Connects to the object storage. Restored logs are written to `disk`.
-fn backups(store: &Arc<InMemory>, disk: &SimDisk) -> (ObjectBackups, Arc<Faults>) {
+fn backups(store: &Arc<InMemory>, disk: &SimDisk) -> (Backups, Arc<Faults>) {
     let faults = Arc::new(Faults::default());
     let store = Faulty { inner: store.clone(), faults: faults.clone() };
-    let backups = ObjectBackups::new(Arc::new(store), "backups/orders").part_bytes(1500);
+    let backups = Backups::in_object_store(Arc::new(store), "backups/orders");
     (backups.options(options(disk)), faults)
 }
 
@@ -225,7 +226,7 @@ fn restored(disk: &SimDisk, directory: &str) -> Range<u64> {
 /// Returns the offsets in the newest backup.
 fn newest(store: &Arc<InMemory>) -> Option<Range<u64>> {
     let disk = SimDisk::new(9);
-    match backups(store, &disk).0.restore("/newest", None) {
+    match backups(store, &disk).0.restore("/newest", RestorePoint::newest()) {
         Err(Error::NoLog { .. }) => None,
         outcome => {
             outcome.unwrap();
@@ -250,18 +251,18 @@ fn only_new_files_are_uploaded() {
     let third = backups.save(&log).unwrap();
     assert!(third.copied_files <= 2 && third.kept_files >= 2, "{third:?}");
 
-    assert_eq!(backups.restore("/new", None).unwrap().offsets, 30..100);
+    assert_eq!(backups.restore("/new", RestorePoint::newest()).unwrap().offsets, 30..100);
     assert_eq!(restored(&disk, "/new"), 30..100);
     assert_eq!(options(&disk).open("/new").unwrap().meta("vote").unwrap().as_deref(), Some(&b"me"[..]));
-    assert!(matches!(backups.restore("/new", None), Err(Error::BackupRefused { .. })));
+    assert!(matches!(backups.restore("/new", RestorePoint::newest()), Err(Error::BackupRefused { .. })));
     // A truncation has removed some records at the front of the log. An older backup still contains
     // these records.
     for (end, offsets) in [(100, 30..100), (31, 0..31), (30, 0..30), (29, 0..29), (0, 0..0)] {
         let directory = format!("/until/{end}");
-        assert_eq!(backups.restore(&directory, Some(end)).unwrap().offsets, offsets);
+        assert_eq!(backups.restore(&directory, RestorePoint::newest().offset(end)).unwrap().offsets, offsets);
         assert_eq!(restored(&disk, &directory), offsets);
     }
-    let outcome = backups.restore("/far", Some(101));
+    let outcome = backups.restore("/far", RestorePoint::newest().offset(101));
     assert!(matches!(outcome, Err(Error::OutOfRange { offset: 101, .. })), "{outcome:?}");
 }
 
@@ -314,7 +315,7 @@ fn any_request_of_a_restore_may_fail() {
     for request in 1.. {
         let directory = format!("/restored/{request}");
         faults.set(request, false);
-        let outcome = backups.restore(&directory, None);
+        let outcome = backups.restore(&directory, RestorePoint::newest());
         if !faults.has_failed() {
             assert_eq!(outcome.unwrap().offsets, 0..60);
             break;
@@ -323,7 +324,7 @@ fn any_request_of_a_restore_may_fail() {
         let opened = options(&disk).open_read_only(&directory);
         assert!(matches!(opened, Err(Error::NoLog { .. } | Error::BackupUnfinished { .. })), "{opened:?}");
         faults.set(0, false);
-        let again = backups.restore(&directory, None).unwrap();
+        let again = backups.restore(&directory, RestorePoint::newest()).unwrap();
         assert_eq!(again.kept_files + again.copied_files, all);
         kept += again.kept_files;
         assert_eq!(restored(&disk, &directory), 0..60);
@@ -339,22 +340,22 @@ fn conflicting_backup_writers_are_detected() {
     let (backups, _) = backups(&store, &disk);
     backups.save(&log).unwrap();
     append(&log, 10);
-    let mut others = 0;
-    let outcome = backups.save_with(&log, |done, total| {
+    let (other, other_log, is_first) = (backups.clone(), log.clone(), AtomicBool::new(true));
+    let overtaken = backups.clone().on_progress(move |done, total| {
         // Another process makes a backup before this backup is finished.
-        if done == total && others == 0 {
-            others += 1;
-            append(&log, 10);
-            backups.save(&log).unwrap();
+        if done == total && is_first.swap(false, Ordering::Relaxed) {
+            append(&other_log, 10);
+            other.save(&other_log).unwrap();
         }
     });
+    let outcome = overtaken.save(&log);
     assert!(matches!(outcome, Err(Error::BackupRefused { .. })), "{outcome:?}");
     assert_eq!(newest(&store), Some(0..60));
 
     // A restored log gets new records, and is backed up to the same location as the original log.
     // After that, this location belongs to the restored log. So a backup of the original log is
     // refused.
-    backups.restore("/copy", Some(45)).unwrap();
+    backups.restore("/copy", RestorePoint::newest().offset(45)).unwrap();
     let copy = options(&disk).open("/copy").unwrap();
     append(&copy, 25);
     backups.save(&copy).unwrap();
@@ -389,7 +390,7 @@ fn every_flipped_byte_is_noticed() {
             flipped[position] ^= 4;
             wait(async { world.put(&object, flipped.into()).await.unwrap() });
             let disk = SimDisk::new(1);
-            match backups(&world, &disk).0.restore("/flipped", None) {
+            match backups(&world, &disk).0.restore("/flipped", RestorePoint::newest()) {
                 Err(Error::Damaged(_)) => {}
                 // Changes in the padding of a MANIFEST have no effect.
                 Ok(_) if object.as_ref().contains("/backups/") => {
@@ -405,7 +406,7 @@ fn wait<T>(future: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(future)
 }
 
-/// `backups` asks for parts of 1,500 bytes, which S3 would refuse.
+/// S3 would refuse smaller parts.
 #[test]
 fn a_large_store_is_uploaded_in_parts_of_at_least_5_mib() {
     let (disk, store) = (SimDisk::new(1), Arc::new(InMemory::new()));
@@ -418,10 +419,10 @@ fn a_large_store_is_uploaded_in_parts_of_at_least_5_mib() {
         assert!(matches!(backups.save(&log), Err(Error::Io { action: "uploading", .. })), "{request}");
     }
     faults.set(0, false);
-    let mut steps = Vec::new();
-    backups.save_with(&log, |done, _| steps.push(done >> 20)).unwrap();
-    assert_eq!(steps, [0, 5, 10, 11, 11]);
-    backups.restore("/new", None).unwrap();
+    let (sender, steps) = std::sync::mpsc::channel();
+    backups.clone().on_progress(move |done, _| sender.send(done >> 20).unwrap()).save(&log).unwrap();
+    assert_eq!(Vec::from_iter(steps), [0, 5, 10, 11, 11]);
+    backups.restore("/new", RestorePoint::newest()).unwrap();
     assert_eq!(*options(&disk).open("/new").unwrap().read(10).unwrap(), vec![10; 1 << 20]);
 }
 
@@ -448,13 +449,17 @@ fn a_forged_length_in_a_catalog_is_damage() {
 #[test]
 fn a_prune_during_a_save_leaves_no_broken_backup() {
     let (disk, store) = (SimDisk::new(1), Arc::new(InMemory::new()));
-    let (log, objects) = (open(&disk), backups(&store, &disk).0);
-    let backups = Backups::from(objects.clone());
+    let (log, backups) = (open(&disk), backups(&store, &disk).0);
     append(&log, 40);
     backups.save(&log).unwrap();
     append(&log, 100);
-    let outcome =
-        objects.save_with(&log, |done, total| _ = (done == total).then(|| backups.prune(&[]).unwrap()));
+    let other = backups.clone();
+    let prune_at_end = move |done, total| {
+        if done == total {
+            other.prune(&[]).unwrap();
+        }
+    };
+    let outcome = backups.clone().on_progress(prune_at_end).save(&log);
     assert!(matches!(outcome, Err(Error::BackupRefused { .. })), "{outcome:?}");
     backups.save(&log).unwrap();
     assert_eq!((backups.verify(None).unwrap().damage, newest(&store)), (vec![], Some(0..140)));
@@ -464,7 +469,7 @@ fn a_prune_during_a_save_leaves_no_broken_backup() {
 #[test]
 fn a_restore_starts_again_if_its_backup_is_replaced() {
     let (disk, store) = (SimDisk::new(1), Arc::new(InMemory::new()));
-    let (log, backups) = (open(&disk), Backups::from(backups(&store, &disk).0));
+    let (log, backups) = (open(&disk), backups(&store, &disk).0);
     let (go, wait) = std::sync::mpsc::sync_channel(0);
     let (wait, is_first) = (std::sync::Mutex::new(wait), AtomicBool::new(true));
     let paused = backups.clone().on_progress(move |_, _| {
@@ -496,11 +501,15 @@ fn a_repair_does_not_take_an_outage_for_lost_records() {
     objects.save(&log).unwrap();
     drop(log);
     disk.remove_file(common::path(&common::stores(&disk)[0])).unwrap();
-    let mut places = stonelog::repair::Places::default();
-    Backups::from(objects).add_to(&mut places).unwrap();
+    let mut places = stonelog::internals::repair::Places::default();
+    objects.add_to(&mut places).unwrap();
     faults.set(1, false);
-    let survey =
-        stonelog::repair::survey_with(&disk, "/log".as_ref(), stonelog::repair::Basis::Manifest, &places);
+    let survey = stonelog::internals::repair::survey_with(
+        &disk,
+        "/log".as_ref(),
+        stonelog::internals::repair::Basis::Manifest,
+        &places,
+    );
     assert!(matches!(survey, Err(Error::Io { action: "downloading", .. })), "{survey:?}");
 }
 
@@ -513,13 +522,13 @@ fn a_local_directory_works_as_object_storage() {
     let root = home.path().join("a root (50%)");
     std::fs::create_dir(&root).unwrap();
     let store = Arc::new(object_store::local::LocalFileSystem::new_with_prefix(&root).unwrap());
-    let backups = ObjectBackups::new(store.clone(), "my backups");
+    let backups = Backups::in_object_store(store.clone(), "my backups");
     backups.save(&log).unwrap();
     backups.save(&log).unwrap();
     // A wrapper hides the kind of the store, so this restore reads through `LocalFileSystem`.
     let wrapped = object_store::prefix::PrefixStore::new(store, "my backups");
-    for (backups, name) in [(backups, "one"), (ObjectBackups::new(Arc::new(wrapped), ""), "two")] {
-        backups.restore(home.path().join(name), None).unwrap();
+    for (backups, name) in [(backups, "one"), (Backups::in_object_store(Arc::new(wrapped), ""), "two")] {
+        backups.restore(home.path().join(name), RestorePoint::newest()).unwrap();
         assert_eq!(Log::open(home.path().join(name)).unwrap().records(..).map(Result::unwrap).count(), 50);
     }
     #[cfg(unix)]

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use stonelog::Backups;
 use stonelog::disk::sim::SimDisk;
 use stonelog::object_store::memory::InMemory;
 use stonelog::object_store::path::Path;
 use stonelog::object_store::{ObjectStore, ObjectStoreExt};
-use stonelog::{Backups, ObjectBackups};
 
 use crate::{Faults, Faulty, wait};
 use testkit::common::options;
@@ -20,7 +20,7 @@ impl Shelf {
 
     pub fn backups(&self, disk: &SimDisk) -> Backups {
         let store = Faulty { inner: self.0.clone(), faults: self.1.clone() };
-        ObjectBackups::new(Arc::new(store), "log").options(options(disk)).into()
+        Backups::in_object_store(Arc::new(store), "log").options(options(disk))
     }
 
     fn names(&self, folder: &str) -> Vec<String> {

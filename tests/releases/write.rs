@@ -5,7 +5,7 @@
 use std::ops::Range;
 use std::path::Path;
 
-use stonelog::{Log, Options};
+use stonelog::{Backups, Log, Options};
 
 /// 48 of the first records fill a store to its last byte.
 fn record(offset: u64) -> String {
@@ -84,7 +84,7 @@ fn backups(home: &Path) {
         let mut snapshot = log.save_snapshot(offsets.end - 10).unwrap();
         std::io::Write::write_all(&mut snapshot, format!("state {}", offsets.end - 10).as_bytes()).unwrap();
         snapshot.commit().unwrap();
-        log.backup_to(home.join("backups/directory")).unwrap();
+        Backups::new(home.join("backups/directory")).save(&log).unwrap();
         objects.save(&log).unwrap();
     }
     log.outside_consumer("audit").unwrap().commit(None, log.position(70)).unwrap();

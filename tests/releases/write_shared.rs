@@ -6,6 +6,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use stonelog::internals::JournalInternals;
 use stonelog::{Journal, Options, QueueOptions, WhenFull};
 
 const HOUR: Duration = Duration::from_secs(3600);

@@ -146,7 +146,7 @@ fn reports_add_up_until_the_program_acknowledges_them() {
 fn old_files_stay_within_a_bound_and_a_persons_repair_stays() {
     let disk = intact();
     lose_a_store(&disk);
-    repair(&disk, stonelog::repair::Basis::Manifest, None).unwrap();
+    repair(&disk, stonelog::internals::repair::Basis::Manifest, None).unwrap();
     let of_a_person: Vec<String> =
         files(&disk).into_keys().filter(|name| name.starts_with("repair/")).collect();
     for _ in 0..12 {

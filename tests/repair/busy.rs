@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use stonelog::disk::sim::SimDisk;
+use stonelog::internals::repair::{Basis, Session, plan};
 use stonelog::internals::salvage::{Salvage, Wishes};
-use stonelog::repair::{Basis, Session, plan};
 use stonelog::{AutoRepair, DamagePolicy, Result};
 use testkit::common::{DIRECTORY, append, load, open, options, path, save, stores};
 use testkit::sharing::Scanned;

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use stonelog::disk::sim::{Loss, SimDisk};
-use stonelog::repair::{Basis, Pending, Plan, pending};
+use stonelog::internals::repair::{Basis, Pending, Plan, pending};
 use stonelog::{Error, Options};
 
 use crate::golden::load;

@@ -9,7 +9,7 @@ use std::path::Path;
 use stonelog::disk::sim::SimDisk;
 use stonelog::internals::manifest::{self, Reading};
 use stonelog::internals::names;
-use stonelog::repair::{Basis, Plan};
+use stonelog::internals::repair::{Basis, Plan};
 use testkit::common::{DIRECTORY, append, content, open, path, take_apart};
 
 use crate::mended::{check, repair};

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use stonelog::Options;
 use stonelog::disk::sim::SimDisk;
 use stonelog::internals::names;
-use stonelog::repair::Basis;
+use stonelog::internals::repair::Basis;
+use stonelog::{Backups, Options};
 
 use crate::mended::{check, contents, repair, undo};
 use testkit::common::{path, take_apart};
@@ -222,7 +222,7 @@ fn a_restored_backup_gets_the_rest_of_its_last_segment() {
     for end in [22, RECORDS] {
         let disk = log(0..20);
         let log = Options::new().disk(Arc::new(disk.clone())).segment_bytes(32 << 10).open("/log").unwrap();
-        log.backup_to("/backup").unwrap();
+        Backups::new("/backup").save(&log).unwrap();
         log.close().unwrap();
         append(&disk, (20..end).map(large));
         let archive = Vec::from_iter(disk.file_names("/log").iter().flat_map(|name| take(&disk, name)));

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stonelog::disk::sim::{Loss, SimDisk};
+use stonelog::internals::LogInternals;
 use stonelog::{AutoRepair, DamagePolicy, Durability, Error, Log, Options, Queue, QueueOptions};
 use testkit::common::{DIRECTORY, after, files, killed, options, path, stores, take_apart};
 use testkit::dice::Dice;

@@ -3,7 +3,7 @@
 //! more space than the log has reserved.
 
 use stonelog::Error;
-use stonelog::repair::{Basis, plan};
+use stonelog::internals::repair::{Basis, plan};
 
 use crate::golden::load;
 use crate::mended::{check, contents, repair, session, undo};

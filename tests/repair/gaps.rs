@@ -1,7 +1,7 @@
 //! After a repair has given up records, programs get past the gap in one step, in both directions.
 
 use stonelog::disk::sim::SimDisk;
-use stonelog::repair::Basis;
+use stonelog::internals::repair::Basis;
 use stonelog::{Error, Log, Result, Retention};
 use testkit::common::{DIRECTORY, append, open, options, path, take_apart};
 

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use stonelog::DamagePolicy;
 use stonelog::disk::sim::SimDisk;
 use stonelog::internals::recovery::replay_journal;
-use stonelog::repair::Basis;
+use stonelog::internals::repair::Basis;
 
 use crate::mended::{check, contents, repair, served, undo};
 use testkit::common::{DIRECTORY, path};

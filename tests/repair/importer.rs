@@ -200,9 +200,12 @@ fn an_interrupted_import_leaves_no_partial_log() {
                     assert!(damage.what.contains("the MANIFEST is missing"), "{told}: {damage}");
                     let serve = options(&on(&sim)).on_damage(DamagePolicy::Serve).open(DIRECTORY);
                     assert!(serve.is_err(), "{told}");
-                    let session = stonelog::repair::Session::lock(on(&sim), Path::new(DIRECTORY));
-                    let survey =
-                        stonelog::repair::survey(&sim, Path::new(DIRECTORY), stonelog::repair::Basis::Stores);
+                    let session = stonelog::internals::repair::Session::lock(on(&sim), Path::new(DIRECTORY));
+                    let survey = stonelog::internals::repair::survey(
+                        &sim,
+                        Path::new(DIRECTORY),
+                        stonelog::internals::repair::Basis::Stores,
+                    );
                     for refusal in [session.err(), survey.err()] {
                         assert!(refusal.is_some_and(|it| it.to_string().contains("an import")), "{told}");
                     }

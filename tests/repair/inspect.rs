@@ -8,9 +8,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::thread::ThreadId;
 
-use stonelog::disk::{Background, Disk, DiskFile, LockAttempt, OpenMode, OsDisk, wrap};
+use stonelog::disk::{Background, Disk, DiskFile, LockAttempt, OpenMode, OsDisk};
 use stonelog::internals::names;
 use stonelog::internals::recovery::{Depth, Findings, inspect};
+use stonelog::internals::wrap;
 use stonelog::{Durability, Options};
 
 /// Uses the disk of the operating system. A test can choose how background work runs. A test can

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use stonelog::disk::sim::SimDisk;
-use stonelog::repair::{Basis, Session, plan, survey};
+use stonelog::internals::repair::{Basis, Session, plan, survey};
 use stonelog::{DamagePolicy, Error};
 
 use crate::golden::load;

@@ -7,11 +7,12 @@ use std::ops::Range;
 use std::path::Path;
 
 use stonelog::disk::sim::SimDisk;
+use stonelog::internals::LogInternals;
 use stonelog::internals::manifest::{self, Reading};
 use stonelog::internals::recovery::verdict::Verdict;
 use stonelog::internals::recovery::{Depth, inspect};
+use stonelog::internals::repair::Basis;
 use stonelog::internals::salvage::{Salvage, Wishes};
-use stonelog::repair::Basis;
 use stonelog::{AutoRepair, DamagePolicy, Error, Log};
 use testkit::common::{DIRECTORY, append, content, killed, open, options, path, take_apart};
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use stonelog::disk::sim::SimDisk;
 use stonelog::internals::recovery::verdict::Verdict;
 use stonelog::internals::recovery::{Depth, inspect};
-use stonelog::repair::{Basis, Plan, Session, plan};
+use stonelog::internals::repair::{Basis, Plan, Session, plan};
 use stonelog::{DamagePolicy, Error, Options, ReadMode};
 
 use testkit::common::{DIRECTORY, files};
@@ -70,7 +70,7 @@ pub fn check(disk: &SimDisk, plan: &Plan, name: &str) -> Records {
         assert_eq!(segment.index_defect, None, "{name}: segment {:x}", segment.id);
     }
     let session = session(disk);
-    let again = stonelog::repair::plan(&session.survey(Basis::Manifest).unwrap(), None).unwrap();
+    let again = stonelog::internals::repair::plan(&session.survey(Basis::Manifest).unwrap(), None).unwrap();
     assert!(again.is_nothing(), "{name}: a second repair would do {:?}", again.actions);
     drop(session);
     let (offsets, records, lost) =

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use stonelog::disk::sim::SimDisk;
 use stonelog::internals::Importer;
-use stonelog::repair::{Basis, Session, plan};
+use stonelog::internals::repair::{Basis, Session, plan};
 use stonelog::{Error, MAX_OFFSET, Repaired};
 use testkit::common::{DIRECTORY, append, damage, open, options, path, stores};
 

@@ -2,7 +2,7 @@
 
 use stonelog::disk::sim::SimDisk;
 use stonelog::internals::names;
-use stonelog::repair::{Action, Basis, plan};
+use stonelog::internals::repair::{Action, Basis, plan};
 
 use crate::golden::load;
 use crate::mended::{check, contents, repair, session, undo};

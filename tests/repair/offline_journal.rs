@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use stonelog::disk::sim::SimDisk;
 use stonelog::disk::{Disk, Entered};
+use stonelog::internals::OptionsInternals;
 use stonelog::internals::recovery::{Depth, JournalCache, abandon_journal, inspect, uncopied_journal_file};
-use stonelog::repair::{Basis, Plan, Session, plan};
+use stonelog::internals::repair::{Basis, Plan, Session, plan};
 use testkit::JOURNAL;
 use testkit::common::content;
 use testkit::members::{LOGS, after_power_cut, check_all, is_linked};

@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use stonelog::disk::sim::SimDisk;
+use stonelog::internals::repair::Basis;
 use stonelog::internals::salvage::{Salvage, Wishes};
-use stonelog::repair::Basis;
-use stonelog::{AutoRepair, Log};
+use stonelog::{AutoRepair, Backups, Log};
 use testkit::common::{DIRECTORY, append, damage, killed, load, open, options, path, save, stores};
 
 use crate::mended::{contents, repair, undo};
@@ -37,7 +37,7 @@ fn damaged_logs() -> Vec<SimDisk> {
 fn assert_goes_on_at_50(log: &Log) {
     assert_eq!(load(log).unwrap(), (Some(50), 50..50));
     append(log, 3);
-    log.backup_to("/backup").unwrap();
+    Backups::new("/backup").save(&log).unwrap();
     assert_eq!(load(log).unwrap(), (Some(50), 50..53));
 }
 

@@ -4,7 +4,7 @@
 
 use stonelog::disk::sim::{Loss, SimDisk};
 use stonelog::internals::carve::carve;
-use stonelog::repair::Basis;
+use stonelog::internals::repair::Basis;
 use testkit::common::{after, append, content, options, path, take_apart};
 
 use crate::mended::{check, repair};

@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 
 use stonelog::disk::sim::{Loss, SimDisk};
 use stonelog::internals::frame::HEADER_BYTES;
-use stonelog::repair::{Basis, How};
+use stonelog::internals::repair::{Basis, How};
 
 use crate::mended::{check, contents, repair, undo};
 use testkit::common::{

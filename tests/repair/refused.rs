@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use stonelog::disk::sim::{Fault, FaultError, Operation, SimDisk};
+use stonelog::internals::SimInternals;
+use stonelog::internals::repair::{Basis, plan};
 use stonelog::internals::salvage::{Salvage, Wishes};
-use stonelog::repair::{Basis, plan};
-use stonelog::{DamagePolicy, Error, Result};
+use stonelog::{Backups, DamagePolicy, Error, Result};
 use testkit::common::{DIRECTORY, append, open, options, path, save, stores};
 use testkit::search;
 
@@ -59,7 +60,7 @@ fn log() -> SimDisk {
     let log = open(&disk);
     append(&log, 70);
     save(&log, 20, false).unwrap();
-    log.backup_to("/backup").unwrap();
+    Backups::new("/backup").save(&log).unwrap();
     log.close().unwrap();
     disk
 }

@@ -3,7 +3,7 @@
 use stonelog::Error;
 use stonelog::disk::sim::SimDisk;
 use stonelog::internals::names;
-use stonelog::repair::{Basis, plan};
+use stonelog::internals::repair::{Basis, plan};
 
 use crate::golden::load;
 use crate::mended::{check, contents, repair, session, undo};
@@ -211,7 +211,7 @@ fn a_repair_with_missing_new_files_can_only_be_undone() {
         world.crash_at_mutation(step);
         let done = repair(&world, Basis::Manifest, None).is_ok();
         world.process_crash();
-        if stonelog::repair::pending(&world, std::path::Path::new("/log")).unwrap().is_some() {
+        if stonelog::internals::repair::pending(&world, std::path::Path::new("/log")).unwrap().is_some() {
             for name in world.file_names("/log/repair/1/new") {
                 world.remove_file(format!("/log/repair/1/new/{name}")).unwrap();
             }

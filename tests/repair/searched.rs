@@ -8,7 +8,7 @@ use stonelog::Error;
 use stonelog::disk::Disk;
 use stonelog::disk::sim::{Fault, FaultError, Loss, Operation, SimDisk};
 use stonelog::internals::names;
-use stonelog::repair::{Basis, Cause, How, Places, Plan, Session, pending, plan};
+use stonelog::internals::repair::{Basis, Cause, How, Places, Plan, Session, pending, plan};
 
 use crate::golden::load;
 use crate::mended::{check, contents, repair, session, undo};

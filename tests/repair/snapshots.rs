@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use stonelog::disk::sim::{Loss, SimDisk};
-use stonelog::repair::{Basis, Places, Plan, Session, plan};
+use stonelog::internals::repair::{Basis, Places, Plan, Session, plan};
 use stonelog::{Backups, Error};
 use testkit::common::{DIRECTORY, after, append, files, load, open, options, path, save};
 

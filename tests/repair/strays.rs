@@ -7,7 +7,7 @@ use std::sync::Arc;
 use stonelog::disk::Disk;
 use stonelog::disk::sim::SimDisk;
 use stonelog::internals::names;
-use stonelog::repair::{Basis, Places, Session, plan};
+use stonelog::internals::repair::{Basis, Places, Session, plan};
 
 use crate::golden::load;
 use crate::mended::{check, contents, repair, session, undo};

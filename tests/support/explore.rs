@@ -9,7 +9,8 @@ use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, DefaultHasher, Hash, Hasher};
 
-use stonelog::disk::sim::{Loss, Moment, SimDisk};
+use stonelog::disk::sim::{Loss, SimDisk};
+use stonelog::internals::Moment;
 use stonelog::internals::fingerprint;
 
 use super::model::{Found, Model};

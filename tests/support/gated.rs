@@ -10,7 +10,8 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
 
 use stonelog::disk::sim::SimDisk;
-use stonelog::disk::{Background, Disk, DiskFile, wrap, write_all_at};
+use stonelog::disk::{Background, Disk, DiskFile, write_all_at};
+use stonelog::internals::wrap;
 use stonelog::{Durability, Log, Options};
 
 /// Pauses the next fsync of this file, either before or after the data is synced. One channel

@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use stonelog::disk::sim::SimDisk;
-use stonelog::disk::{Background, Disk, DiskFile, Map, OpenMode, wrap};
+use stonelog::disk::{Background, Disk, DiskFile, Map, OpenMode};
+use stonelog::internals::wrap;
 
 #[derive(Debug, Clone)]
 pub struct Neighbour(pub SimDisk);

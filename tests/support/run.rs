@@ -10,10 +10,15 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use stonelog::disk::sim::{Capabilities, Fault, FaultError, Loss, Moment, Operation, SimDisk};
-use stonelog::disk::{Closing, Disk, Pool};
+use stonelog::disk::Disk;
+use stonelog::disk::sim::{Capabilities, Fault, FaultError, Loss, Operation, SimDisk};
+use stonelog::internals::JournalInternals;
+use stonelog::internals::Moment;
+use stonelog::internals::SimInternals;
+use stonelog::internals::{Closing, Pool};
 use stonelog::{
-    Change, DamagePolicy, Durability, Error, Follower, Journal, Log, Options, ReadMode, Retention, Ticket,
+    Backups, Change, DamagePolicy, Durability, Error, Follower, Journal, Log, Options, ReadMode, Retention,
+    Ticket,
 };
 
 use self::process::OfProcess;
@@ -383,7 +388,7 @@ impl Running<'_> {
             Op::SmallDisk(pages) => self.small_disk(pages, model, observer)?,
             Op::Backup => {
                 model.backups_under_way.push(model.copied());
-                let made = self.log.backup_to(BACKUP);
+                let made = Backups::new(BACKUP).save(&self.log);
                 self.tell(model, observer)?;
                 made?;
                 model.backup = model.backups_under_way.pop();

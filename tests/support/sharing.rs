@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex, Weak};
 
 use stonelog::Error;
 use stonelog::disk::sim::SimDisk;
-use stonelog::disk::{Disk, DiskFile, LockAttempt, OpenMode, wrap};
+use stonelog::disk::{Disk, DiskFile, LockAttempt, OpenMode};
+use stonelog::internals::wrap;
 
 /// Another program, such as a virus scanner, can hold one file and share it with nobody.
 #[derive(Debug, Clone)]

@@ -7,7 +7,9 @@ use std::fmt;
 use std::str::FromStr;
 
 use stonelog::Durability;
-use stonelog::disk::sim::{Capabilities, Loss, Moment, SimDisk, UnwrittenBytes};
+use stonelog::disk::sim::{Capabilities, Loss, SimDisk, UnwrittenBytes};
+use stonelog::internals::Moment;
+use stonelog::internals::SimInternals;
 use stonelog::internals::each_loss;
 
 use super::BACKUP;

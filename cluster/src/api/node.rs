@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use stonelog::disk::{Disk, DiskLock, LockAttempt, retry_interrupted};
+use stonelog::internals::JournalInternals;
 use stonelog::internals::recovery::verdict::COPY_THEN_RENAME;
 use tokio::time::Instant;
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stonelog::disk::{Background, Disk, retry_interrupted};
+use stonelog::internals::JournalInternals;
 use stonelog::internals::names::JOURNAL;
 use stonelog::internals::recovery::uncopied_journal_file;
 use stonelog::{Journal, Options};

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use stonelog::Journal;
 use stonelog::disk::{Disk, OpenMode, retry_interrupted, sync_dir, sync_file};
+use stonelog::internals::JournalInternals;
 use tokio::time::Instant;
 
 use crate::support::io::Io;

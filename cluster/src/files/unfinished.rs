@@ -7,13 +7,15 @@ use std::path::Path;
 use std::sync::Arc;
 
 use stonelog::disk::{Disk, retry_interrupted};
-use stonelog::repair::{Pending, pending};
+use stonelog::internals::repair::{Pending, pending};
 
 use crate::files::sidecar::Sidecar;
 use crate::support::io::commands;
 
 // A node's repair lays out `repair/` as the repair of a single log does.
-pub(crate) use stonelog::recovery::unfinished::{Phase, numbers as repairs, phase, place_of as place};
+pub(crate) use stonelog::internals::recovery::unfinished::{
+    Phase, numbers as repairs, phase, place_of as place,
+};
 
 /// The phase of the repair that is unfinished, if there is one.
 pub(crate) fn repair(disk: &dyn Disk, directory: &Path) -> io::Result<Option<Phase>> {

@@ -69,7 +69,7 @@ pub(crate) fn is_damage(error: &io::Error) -> bool {
     match error.get_ref() {
         Some(inner) if inner.is::<Broken>() => true,
         inner => match inner.and_then(|inner| inner.downcast_ref()) {
-            Some(Io { action: "reading", source, .. }) => !is_refusal(source),
+            Some(Io { failure: stonelog::IoFailure::Read, source, .. }) => !is_refusal(source),
             error => matches!(error, Some(Damaged(_) | Lost { .. })),
         },
     }
@@ -122,13 +122,8 @@ mod tests {
     #[test]
     fn a_refused_read_is_no_damage() {
         let failed_read = |code| {
-            let source = io::Error::from_raw_os_error(code).into();
-            io::Error::other(stonelog::Error::Io {
-                action: "reading",
-                path: "log".into(),
-                position: None,
-                source,
-            })
+            let source = io::Error::from_raw_os_error(code);
+            io::Error::other(stonelog::internals::read_error("log".as_ref(), source))
         };
         // EIO, ENOMEM, EACCES, ENFILE and EMFILE.
         assert_eq!(

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use stonelog::disk::sim::{Loss, SimDisk};
+use stonelog::internals::OptionsInternals;
 use stonelog::{DamagePolicy, Error, Options};
 
 const COUNT: u64 = 100;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
+use stonelog::internals::SimInternals;
 use stonelog::disk::Background;
 use stonelog::disk::sim::{Fault, Loss, SimDisk};
 use stonelog::{AutoRepair, DamagePolicy, Durability, Options, Retention};

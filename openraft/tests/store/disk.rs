@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use stonelog::Options;
 use stonelog::disk::sim::SimDisk;
-use stonelog::disk::wrap::{Call, DiskHooks, FileHooks};
+use stonelog::internals::wrap::{Call, DiskHooks, FileHooks};
 use stonelog::disk::{Disk, DiskFile};
 
 #[derive(Debug, Default)]

@@ -9,7 +9,7 @@ use openraft::storage::{RaftLogReader, RaftLogStorage};
 use stonelog::ReadMode;
 use stonelog::disk::Background;
 use stonelog::disk::sim::{Loss, SimDisk};
-use stonelog::disk::wrap::Call;
+use stonelog::internals::wrap::Call;
 
 use crate::disk::Controlled;
 use crate::search;

@@ -54,7 +54,7 @@ fn failed(verb: &str, place: &Path, error: stonelog::Error) -> Failure {
             "cannot {verb}: there is no log and no backup in {}. Check the path, and the order of the arguments",
             stonelog::internals::names::shell(place)
         )),
-        stonelog::Error::OutOfRange { offset, offsets } => Failure::Said(format!(
+        stonelog::Error::OutOfRange { offset, offsets, .. } => Failure::Said(format!(
             "cannot {verb} to offset {offset}: the backup has offsets {}..{}. To see all offsets that work, run: \
              log-repair history {}",
             offsets.start,

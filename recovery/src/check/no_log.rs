@@ -7,7 +7,7 @@ use stonelog::disk::Disk;
 use stonelog::internals::manifest::Reading;
 use stonelog::internals::names;
 use stonelog::internals::recovery::Findings;
-use stonelog::repair::{self as library, Places};
+use stonelog::internals::repair::{self as library, Places};
 
 use crate::arguments::Search;
 use crate::exit::Failure;

@@ -10,8 +10,8 @@ use std::path::Path;
 use stonelog::internals::manifest::{self, Reading};
 use stonelog::internals::names;
 use stonelog::internals::recovery::{Depth, Findings, inspect};
+use stonelog::internals::repair::{self as library, Places};
 use stonelog::internals::scan::Outcome;
-use stonelog::repair::{self as library, Places};
 
 use super::changes::{has_skipped_records, is_edited, is_work_of_a_writer, state_of};
 use super::no_log::{elsewhere, is_no_log};

@@ -95,7 +95,7 @@ impl Builder {
         };
         let entries = said(OsDisk.list(&self.directory))?;
         let stores = entries.iter().filter_map(|entry| names::id_of_store(&entry.name)).filter(with_frames);
-        Ok(stores.count() + stonelog::repair::strays(&OsDisk, &self.directory).len())
+        Ok(stores.count() + stonelog::internals::repair::strays(&OsDisk, &self.directory).len())
     }
 
     // ---- writing ----

@@ -10,7 +10,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use stonelog::disk::{Background, Disk, DiskFile, Map, OsDisk, wrap};
+use stonelog::disk::{Background, Disk, DiskFile, Map, OsDisk};
+use stonelog::internals::wrap;
 
 /// The creation time of every practice log: 9:00 on 1 January 2026.
 const BEGUN_MILLIS: u64 = 1_767_258_000_000;

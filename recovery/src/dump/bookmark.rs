@@ -35,7 +35,7 @@ impl Bookmark {
         let Some(saved) = self.saved else { return Ok(0) };
         let (start, what) = match log.resume(saved) {
             Ok(reader) => return Ok(reader.offset()),
-            Err(Error::OutOfRange { offset, offsets }) if offset < offsets.start => (
+            Err(Error::OutOfRange { offset, offsets, .. }) if offset < offsets.start => (
                 offsets.start,
                 format!("records {offset}..{} were deleted before they were printed", offsets.start),
             ),

@@ -11,8 +11,8 @@ use stonelog::internals::manifest::{self, Reading, Seal, State};
 use stonelog::internals::names;
 use stonelog::internals::recovery::verdict::{Assessment, DamageFound, DamageKind, Proof};
 use stonelog::internals::recovery::{Findings, SegmentFindings, StoreFindings};
+use stonelog::internals::repair::Stray;
 use stonelog::internals::store::{BASE_POSITION, FIRST_FRAME};
-use stonelog::repair::Stray;
 
 use super::code::{Certainty, Code};
 use super::finding::{Finding, unreadable};

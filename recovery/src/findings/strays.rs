@@ -8,7 +8,7 @@ use stonelog::disk::Disk;
 use stonelog::internals::manifest::Reading;
 use stonelog::internals::names;
 use stonelog::internals::recovery::Findings;
-use stonelog::repair::{self as library, FileAt, Fork, Stray, Survey};
+use stonelog::internals::repair::{self as library, FileAt, Fork, Stray, Survey};
 
 use super::code::Code;
 use super::finding::Finding;

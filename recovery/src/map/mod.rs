@@ -111,7 +111,7 @@ pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
 
 /// The steps of a repair. If no repair is possible, the list is empty and the findings say why.
 fn planned(report: &Report, disk: &ReadOnlyDisk, directory: &Path) -> Vec<PlannedAction> {
-    use stonelog::repair::{self, Action, Basis};
+    use stonelog::internals::repair::{self, Action, Basis};
     let actions = match &report.outlook {
         Some(outlook) => outlook.plan.actions.clone(),
         None => {

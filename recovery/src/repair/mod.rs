@@ -1,6 +1,6 @@
 //! `plan` shows a repair, `repair` applies it, and `undo` reverts it.
 //!
-//! The library module `stonelog::repair` plans the repair and moves the files. The commands here
+//! The library module `stonelog::internals::repair` plans the repair and moves the files. The commands here
 //! read the log and print the plan. With `--apply`, they lock the log, read it, apply the plan, and
 //! check the result.
 //!
@@ -22,8 +22,8 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use stonelog::disk::Disk;
+use stonelog::internals::repair::{self, Basis, Done, Pending, Plan, Session, Survey};
 use stonelog::internals::{manifest, names};
-use stonelog::repair::{self, Basis, Done, Pending, Plan, Session, Survey};
 
 use crate::arguments::{Directory, Search};
 use crate::exit::{Exit, Failure};

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use stonelog::disk::Disk;
 use stonelog::internals::recovery::SegmentFindings;
-use stonelog::repair::{self, Basis, Places, Plan};
+use stonelog::internals::repair::{self, Basis, Places, Plan};
 
 use super::{unsearched, words};
 use crate::findings::{Code, Finding, other_logs, see_the_plan};

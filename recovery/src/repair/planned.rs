@@ -5,8 +5,8 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use stonelog::internals::repair::{Action, Basis, Done, FileAt, How, Plan, Recovered, Survey};
 use stonelog::internals::{manifest, names};
-use stonelog::repair::{Action, Basis, Done, FileAt, How, Plan, Recovered, Survey};
 
 use super::unsearched::{self, Unsearched};
 use super::words;

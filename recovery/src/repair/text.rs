@@ -9,7 +9,7 @@ use std::path::Path;
 
 use anstyle::Style;
 use stonelog::internals::names;
-use stonelog::repair::{Basis, Done, Plan};
+use stonelog::internals::repair::{Basis, Done, Plan};
 
 use super::planned::Planned;
 use super::{unsearched, words};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde::Serialize;
 use stonelog::disk::{Disk, OsDisk};
 use stonelog::internals::names;
-use stonelog::repair::{self, Pending, Session, Undone};
+use stonelog::internals::repair::{self, Pending, Session, Undone};
 
 use super::input::check_directory;
 use super::text::MOST_SHOWN;

@@ -9,7 +9,7 @@ use std::path::Path;
 use serde::Serialize;
 use stonelog::disk::{Disk, OsDisk};
 use stonelog::internals::names;
-use stonelog::repair::{Obstacle, Plan, Skipped, Survey};
+use stonelog::internals::repair::{Obstacle, Plan, Skipped, Survey};
 
 use crate::output::Output;
 
@@ -47,7 +47,7 @@ pub(super) fn describe_all<'a>(
 /// Lists the compressed files in `directory`. Call this function if no log was found there, because
 /// the log may be inside a compressed file.
 pub(crate) fn packed(disk: &dyn Disk, directory: &Path) -> Vec<Unsearched> {
-    let files = stonelog::repair::packed_files(disk, directory);
+    let files = stonelog::internals::repair::packed_files(disk, directory);
     describe_all(directory, files.iter())
 }
 

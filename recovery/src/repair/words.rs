@@ -2,7 +2,7 @@
 
 use stonelog::internals::names;
 use stonelog::internals::recovery::verdict::COPY_THEN_RENAME;
-use stonelog::repair::{Basis, Cause, How, Plan, Rebuilt, Recovered, Survey};
+use stonelog::internals::repair::{Basis, Cause, How, Plan, Rebuilt, Recovered, Survey, Unusable};
 
 use crate::output;
 
@@ -45,11 +45,17 @@ pub(super) fn happened(plan: &Plan, survey: &Survey, basis: Basis) -> String {
 
 /// Describes the damage to the MANIFEST, as a part of a sentence.
 fn manifest(rebuilt: &Rebuilt) -> String {
-    match (&rebuilt.found_in, rebuilt.why.strip_prefix("it ")) {
-        (Some(path), _) => format!("a MANIFEST was found in {}", output::escaped(path.as_bytes())),
-        (None, Some(why)) => format!("the MANIFEST {why}"),
-        (None, None) => format!("the MANIFEST cannot be used ({})", rebuilt.why),
+    if let Some(path) = &rebuilt.found_in {
+        return format!("a MANIFEST was found in {}", output::escaped(path.as_bytes()));
     }
+    let state = match &rebuilt.why {
+        Unusable::Missing => "is missing",
+        Unusable::Elsewhere => "is in another place",
+        Unusable::Outdated => "is outdated: its latest entries are missing",
+        Unusable::Ignored => "is ignored, as requested",
+        Unusable::Damaged(what) => &format!("cannot be used ({what})"),
+    };
+    format!("the MANIFEST {state}")
 }
 
 /// Describes each cause of damage. Stores with the same kind of damage share one description.

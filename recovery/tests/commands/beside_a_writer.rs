@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use stonelog::internals::LogInternals;
 use stonelog::{Durability, Log, Options};
 
 use crate::support::{Bench, payload};

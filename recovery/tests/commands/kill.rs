@@ -13,7 +13,7 @@ use crate::support::trace::{Blow, End, Followed, Unable, follow, tell};
 use nix::sys::signal::Signal;
 use stonelog::DamagePolicy;
 use stonelog::disk::OsDisk;
-use stonelog::repair::{Pending, pending};
+use stonelog::internals::repair::{Pending, pending};
 
 /// The repairs of these practice logs contain every kind of repair step.
 const KINDS: &[&str] = &["head-gone", "zeroed-block", "killed", "power-cut", "manifest-missing"];

@@ -168,7 +168,7 @@ fn every_log_can_be_truncated_searched_by_time_and_given_a_snapshot() {
         let log = open(&home.path().join("closed"));
         let before = log.position(60);
         assert_eq!(log.offset_at(UNIX_EPOCH).unwrap(), 0, "{release}");
-        log.backup_to(home.path().join("backup")).unwrap();
+        Backups::new(home.path().join("backup")).save(&log).unwrap();
         log.truncate_back(70).unwrap();
         log.truncate_front(10).unwrap();
         log.append_at(70, (70..75).map(record)).unwrap();
@@ -177,7 +177,7 @@ fn every_log_can_be_truncated_searched_by_time_and_given_a_snapshot() {
         snapshot.commit().unwrap();
         assert_eq!(log.resume(before).unwrap().offset(), 60);
         assert!(log.written_at(70).unwrap().is_some_and(|time| time <= SystemTime::now()));
-        log.backup_to(home.path().join("backup")).unwrap();
+        Backups::new(home.path().join("backup")).save(&log).unwrap();
         log.close().unwrap();
         Content::whole(10..75).is_healthy(home.path(), "closed");
         Content::whole(10..75).is_healthy(home.path(), "backup");

@@ -13,6 +13,7 @@ use std::time::Duration;
 use clap::Parser;
 use futures_util::FutureExt;
 use stonelog::disk::sim::{Loss, SimDisk};
+use stonelog::internals::SimInternals;
 use stonelog_cluster::sim::{Network, Stream, Tasks, connected};
 use stonelog_cluster::{Node, kafka};
 use tokio::sync::Notify;

@@ -105,8 +105,8 @@ impl Directory {
         let Some(file) = bytes::open(self.folder.disk.as_ref(), &path)? else { return Ok(Found::Gone) };
         let mut bytes = Vec::new();
         if !Bytes::of_file(path.clone(), Some(file), MOST_BYTES)?.load(0, MOST_BYTES, &mut bytes)? {
-            let what = "the disk cannot read the file. This backup cannot be restored".to_string();
-            return Ok(Found::Damaged(Box::new(damage(&path, None, what))));
+            let found = damage(&path, None, "the disk cannot read the file").advise(catalog::UNRESTORABLE);
+            return Ok(Found::Damaged(Box::new(found)));
         }
         Found::decode(&path, &bytes)
     }
@@ -169,8 +169,8 @@ impl Vault for Directory {
             Top::Absent if !self.listing.is_unfinished_backup() => "the file is missing",
             Top::Absent | Top::Whole(_) => return None,
         };
-        let what = format!("{what}. The backups can be restored, but the directory does not open as a log");
-        Some(damage(&self.folder.path(manifest::FILE_NAME), None, what))
+        let advice = "The backups can be restored, but the directory does not open as a log";
+        Some(damage(&self.folder.path(manifest::FILE_NAME), None, what).advise(advice))
     }
 
     fn settle(&mut self, newest: Option<&(u64, Catalog)>) -> Result<()> {

@@ -64,7 +64,8 @@ impl Directory {
             directory = Directory::read(directory.folder)?;
             if let Some(why) = directory.unknown_store()?.filter(|_| !matches!(directory.top, Top::Whole(_)))
             {
-                return Err(directory.refused(&format!("cannot change {}: {why}", names::shell(path))));
+                let why = format!("cannot change {}: {why}", names::shell(path));
+                return Err(Error::BackupRefused { directory: directory.folder.directory, why });
             }
         }
         directory.adopt(options).map(|()| directory)
@@ -107,10 +108,6 @@ impl Directory {
         })
     }
 
-    fn refused(&self, why: &str) -> Error {
-        Error::BackupRefused { directory: self.folder.directory.clone(), why: why.to_string() }
-    }
-
     /// Returns an error unless the directory is empty, or belongs to backups.
     fn admit(&self, uuid: &[u8; 16]) -> Result<()> {
         let why = match &self.top {
@@ -129,7 +126,9 @@ impl Directory {
                     .map(|file| format!("it is not empty: it contains {file}")),
             },
         };
-        why.map_or(Ok(()), |why| Err(self.refused(&format!("{why}. Choose a new directory"))))
+        why.map_or(Ok(()), |why| {
+            Err(Error::save_refused(&self.folder.directory, &format!("{why}. Choose a new directory")))
+        })
     }
 
     /// Without a MANIFEST, only the stores can show that a program has written to the backup.

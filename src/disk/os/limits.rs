@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::OsDisk;
 use crate::disk::fork::PerProcess;
-use crate::disk::{Pool, map_limit};
+use crate::disk::handles::Pool;
+use crate::disk::map_limit;
 
 /// The upper bound for the result of `default_limit`.
 const MOST_OPEN_FILES: usize = 256;

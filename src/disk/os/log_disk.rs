@@ -28,8 +28,9 @@ use super::lock::{self, LogDirectory};
 use super::permissions::{Permissions, create_directory, let_owner_in, mode_of};
 use super::{OsDisk, deletion, flush, limits};
 use crate::disk::fork::Unshared;
+use crate::disk::handles::Closing;
 use crate::disk::host::Fate;
-use crate::disk::{Background, Closing, DirectoryEntry, Disk, DiskFile, Entered, LockAttempt, OpenMode};
+use crate::disk::{Background, DirectoryEntry, Disk, DiskFile, Entered, LockAttempt, OpenMode};
 use crate::support::sort;
 
 /// The flags for opening a directory. Read access is needed to sync or list the directory.

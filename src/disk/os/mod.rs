@@ -50,11 +50,9 @@ mod windows_lock;
 #[cfg(unix)]
 use std::fs::File;
 use std::fs::{self, OpenOptions};
-use std::hash::{BuildHasher, Hasher, RandomState};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use self::file::OsFile;
@@ -259,23 +257,18 @@ impl Disk for OsDisk {
         crate::support::sync::deadline::steady_millis()
     }
 
-    #[cfg(any(target_os = "linux", target_os = "macos"))]
+    #[cfg(all(feature = "queue", any(target_os = "linux", target_os = "macos")))]
     fn sharing_host(&self, directory: &Path) -> io::Result<Option<Arc<dyn super::host::Host>>> {
         let disk = Arc::new(OsDisk { serves_clients: true, ..*self });
         Ok(Some(Arc::new(sharing::OsHost::new(disk, self.permissions, directory)?)))
     }
 
     fn random(&self) -> u64 {
-        // `RandomState` gets a random seed from the system only once per thread. Hash a counter, so
-        // that each call returns a different number. A forked child inherits the seed and the
-        // counter, so hash the process id and the time too.
-        static COUNTER: AtomicU64 = AtomicU64::new(0);
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let mut hasher = RandomState::new().build_hasher();
-        hasher.write_u64(COUNTER.fetch_add(1, Ordering::Relaxed));
-        hasher.write_u32(self.process_id());
-        hasher.write_u128(now.as_nanos());
-        hasher.finish()
+        #[allow(
+            clippy::expect_used,
+            reason = "without this source, the standard library's hash maps panic too"
+        )]
+        getrandom::u64().expect("the system gives no random numbers. Allow getrandom in the sandbox")
     }
 
     fn process_id(&self) -> u32 {

@@ -81,14 +81,13 @@ struct Grown {
 }
 
 impl Growth {
-    #[allow(deprecated, reason = "the old names keep working")]
     pub(super) fn new(capabilities: Capabilities, loss: Loss, salt: u64, tears_keep_length: bool) -> Self {
         let unwritten = match (capabilities.unwritten_bytes, loss) {
-            (UnwrittenBytes::Stale, Loss::KeepAll | Loss::Everything) => UnwrittenBytes::Zeros,
+            (UnwrittenBytes::Stale, Loss::KeepAll) => UnwrittenBytes::Zeros,
             (unwritten, _) => unwritten,
         };
         let choice = match loss {
-            Loss::LoseAll | Loss::KeepAll | Loss::Nothing | Loss::Everything => 0,
+            Loss::LoseAll | Loss::KeepAll => 0,
             Loss::Prefix(index) | Loss::DropOne(index) | Loss::TearOne(index) => index as u64,
             Loss::Seeded(seed) => seed,
         };

@@ -20,12 +20,6 @@ use super::random::{Chance, scramble};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Loss {
-    /// The same as [`LoseAll`](Self::LoseAll).
-    #[deprecated(since = "0.1.8", note = "this loses all unsynced changes: write `Loss::LoseAll`")]
-    Nothing,
-    /// The same as [`KeepAll`](Self::KeepAll).
-    #[deprecated(since = "0.1.8", note = "this loses no change: write `Loss::KeepAll`")]
-    Everything,
     /// Keeps the first n changes.
     Prefix(usize),
     /// Loses the change at index n, and any directory change that depends on it. All other changes
@@ -87,7 +81,6 @@ impl Unsynced<'_> {
     }
 }
 
-#[allow(deprecated, reason = "the old names keep working")]
 pub(super) fn decide(loss: Loss, unsynced: &Unsynced<'_>) -> Vec<Keep> {
     let Unsynced { pending, salt, .. } = unsynced;
     let whole = |keep: bool| if keep { Keep::Whole } else { Keep::No };
@@ -97,8 +90,8 @@ pub(super) fn decide(loss: Loss, unsynced: &Unsynced<'_>) -> Vec<Keep> {
         kept.into_iter().map(whole).collect::<Vec<_>>()
     };
     match loss {
-        Loss::LoseAll | Loss::Nothing => vec![Keep::No; pending.len()],
-        Loss::KeepAll | Loss::Everything => vec![Keep::Whole; pending.len()],
+        Loss::LoseAll => vec![Keep::No; pending.len()],
+        Loss::KeepAll => vec![Keep::Whole; pending.len()],
         Loss::Prefix(count) => (0..pending.len()).map(|index| whole(index < count)).collect(),
         Loss::DropOne(one) => all_but(one),
         Loss::TearOne(one) => {

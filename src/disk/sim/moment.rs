@@ -5,7 +5,7 @@
 
 use super::{SimDisk, State};
 
-/// A copy of the disk at one point of a test. See [`SimDisk::record_moments`].
+/// A copy of the disk at one point of a test. See [`record_moments`](super::internals::SimInternals::record_moments).
 #[derive(Debug, Clone)]
 pub struct Moment {
     /// The copy of the disk. The copy has no open handles.
@@ -15,20 +15,6 @@ pub struct Moment {
     pub mutation: u64,
     /// Whether the disk was copied in the middle of a write.
     pub mid_write: bool,
-}
-
-impl SimDisk {
-    /// With `true`, the disk saves a copy of itself before every change, and in the middle of every
-    /// write. With `false`, the disk stops copying, and deletes the copies.
-    pub fn record_moments(&self, on: bool) {
-        self.state().moments = on.then(Vec::new);
-    }
-
-    /// Returns the copies that were made since the last call.
-    #[must_use]
-    pub fn take_moments(&self) -> Vec<Moment> {
-        self.state().moments.as_mut().map(std::mem::take).unwrap_or_default()
-    }
 }
 
 impl State {

@@ -70,6 +70,14 @@ impl Reads {
         }
     }
 
+    /// The error for an offset outside of the readable `offsets`.
+    #[cold]
+    fn unreadable(&self, offset: u64, offsets: Range<u64>) -> Error {
+        let may_exist = self.is_live() || offset < self.shared.ends.next();
+        let may_be_unsynced = may_exist && offset >= offsets.end;
+        Error::OutOfRange { offset, offsets, may_be_unsynced }
+    }
+
     /// Whether another process can write to the log.
     pub(crate) fn is_live(&self) -> bool {
         self.live.is_some()
@@ -109,7 +117,7 @@ impl Reads {
     #[inline]
     fn read_from(&self, view: &View, offset: u64, end: u64) -> Result<Payload> {
         if offset < view.front || offset >= end {
-            return Err(Error::OutOfRange { offset, offsets: view.front..end.max(view.front) });
+            return Err(self.unreadable(offset, view.front..end.max(view.front)));
         }
         view.check_served(&self.shared.place, offset)?;
         if offset >= self.shared.ends.written() {
@@ -149,7 +157,7 @@ impl Reads {
             offsets.end = offsets.end.min(kept.unwrap_or(u64::MAX));
             offsets.start = offsets.start.max(state.front);
         }
-        if offsets.contains(&offset) { error } else { Error::OutOfRange { offset, offsets } }
+        if offsets.contains(&offset) { error } else { Error::out_of_range(offset, offsets) }
     }
 
     /// Flushes buffered records to the file. With `readers_see_appended`, a reader can ask for a

@@ -5,7 +5,7 @@
 
 use crate::engine::read::Reads;
 use crate::engine::shared::view::View;
-use crate::error::{Error, Result};
+use crate::error::Result;
 
 impl Reads {
     /// Returns the time when the record at `offset` was written, or `None` if the time is unknown.
@@ -13,7 +13,7 @@ impl Reads {
         self.while_viewing(|view| {
             let end = self.shared.visible_end();
             if offset < view.front || offset >= end {
-                return Err(Error::OutOfRange { offset, offsets: view.front..end.max(view.front) });
+                return Err(self.unreadable(offset, view.front..end.max(view.front)));
             }
             if offset >= self.shared.ends.written() {
                 return Ok(None);

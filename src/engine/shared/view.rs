@@ -105,12 +105,8 @@ impl View {
     #[cold]
     pub(crate) fn held_by_none(&self, place: &Place, offset: u64) -> Error {
         Damage {
-            directory: place.directory.clone(),
-            file: place.directory.clone(),
-            position: None,
             offsets: Some(offset..offset.saturating_add(1)),
-            what: "no store contains this record".to_string(),
-            proof: None,
+            ..Damage::of(&place.directory, &place.directory, "no store contains this record")
         }
         .into()
     }
@@ -166,12 +162,8 @@ impl View {
                 .segment_of(offset)
                 .map_or_else(|| place.directory.clone(), |segment| place.path(&names::store(segment.id)));
             return Err(Damage {
-                directory: place.directory.clone(),
-                file,
-                position: None,
                 offsets: Some(offset..offset.saturating_add(1)),
-                what: "this record was found damaged when the log was opened".to_string(),
-                proof: None,
+                ..Damage::of(&place.directory, &file, "this record was found damaged when the log was opened")
             }
             .into());
         }

@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use crate::disk::Hold;
 use crate::engine::wait::group::Group;
-use crate::error::{Error, Result};
+use crate::error::{Error, Oversized, Result};
 use crate::format::frame::{self, PayloadChecksum};
 use crate::format::names::LARGEST_END;
 use crate::manifest::Epoch;
@@ -597,7 +597,7 @@ pub(crate) fn batch_bytes<'a>(
             }
             _ => {
                 return Err(Error::TooLarge {
-                    what: "record",
+                    what: Oversized::Record,
                     bytes: payload.len() as u64,
                     limit: u64::from(max_record_bytes),
                 });
@@ -605,7 +605,7 @@ pub(crate) fn batch_bytes<'a>(
         }
     }
     if total > MAX_BATCH_BYTES {
-        return Err(Error::TooLarge { what: "batch", bytes: total, limit: MAX_BATCH_BYTES });
+        return Err(Error::TooLarge { what: Oversized::Batch, bytes: total, limit: MAX_BATCH_BYTES });
     }
     Ok(total)
 }

@@ -166,10 +166,7 @@ impl Upkeep {
             return Err(Error::PositionMismatch { position, why });
         }
         if entry.offset < lowest {
-            return Err(Error::OutOfRange {
-                offset: entry.offset,
-                offsets: lowest..self.shared.durable_end(),
-            });
+            return Err(Error::out_of_range(entry.offset, lowest..self.shared.durable_end()));
         }
         Ok(())
     }

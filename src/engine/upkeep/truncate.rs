@@ -47,8 +47,8 @@ impl Upkeep {
     pub(crate) fn check_truncation(&self, truncation: Truncation) -> Result<()> {
         let offsets = self.shared.view().front..self.shared.ends.next();
         match truncation {
-            Truncation::Back(end) if end < offsets.start => Err(Error::OutOfRange { offset: end, offsets }),
-            Truncation::Front(offset) if offset > offsets.end => Err(Error::OutOfRange { offset, offsets }),
+            Truncation::Back(end) if end < offsets.start => Err(Error::out_of_range(end, offsets)),
+            Truncation::Front(offset) if offset > offsets.end => Err(Error::out_of_range(offset, offsets)),
             Truncation::Reset(offset) if offset > MAX_OFFSET => Err(Error::InvalidOption {
                 option: "reset_to",
                 why: format!("{offset} is beyond the largest offset, {MAX_OFFSET}"),
@@ -75,7 +75,7 @@ impl Upkeep {
             if offset > self.shared.durable_end() {
                 // A write failed and its records were removed, so `offset` is now after the end of
                 // the log.
-                return Err(Error::OutOfRange { offset, offsets: self.shared.offsets() });
+                return Err(Error::out_of_range(offset, self.shared.offsets()));
             }
         }
         self.drop_front(manifest, offset, edits)?;

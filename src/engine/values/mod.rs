@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use crate::change::Change;
 use crate::engine::wait::group::Group;
-use crate::error::{Error, Result};
+use crate::error::{Error, Oversized, Result};
 use crate::manifest::consumers::{PREFIXES, consumers};
 use crate::manifest::edit::{MAX_META_BYTES, MAX_META_KEY_BYTES, check_meta_size};
 use crate::manifest::{ConsumerInfo, Edit};
@@ -147,7 +147,7 @@ impl Values {
         });
         if total > MAX_META_BYTES && total > queue.total {
             let (bytes, limit) = (total as u64, MAX_META_BYTES as u64);
-            return Err(Error::TooLarge { what: "metadata", bytes, limit });
+            return Err(Error::TooLarge { what: Oversized::AllValues, bytes, limit });
         }
         queue.total = total;
         let waiting = &mut queue.waiting;

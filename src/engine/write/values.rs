@@ -37,7 +37,7 @@ impl Writer {
             return Err(Error::PositionMismatch { position, why: Misfit::OtherLog });
         }
         if position.epoch == end.epoch && position.offset > end.offset {
-            return Err(Error::OutOfRange { offset: position.offset, offsets: self.shared.offsets() });
+            return Err(Error::out_of_range(position.offset, self.shared.offsets()));
         }
         Ok(())
     }

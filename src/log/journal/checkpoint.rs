@@ -12,6 +12,7 @@ use crate::disk::{self, Disk};
 use crate::error::{Error, Result};
 use crate::format::redo::{Link, summary};
 use crate::log::Log;
+use crate::log::internals::LogInternals;
 use crate::manifest::link::{self, Linked};
 use crate::recovery;
 use crate::recovery::redo::{self, Directory, Need, Wanted, parts_file};

@@ -51,12 +51,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use super::journal_setting::{JournalSetting, OpenJournal};
 use crate::disk::{Disk, Origin};
 use crate::engine::{Handles, Membership, Rounds, SharedJournal};
 use crate::error::{Error, Result};
 use crate::format::redo::{self, Link};
-use crate::options::{HasJournal, Options};
-use crate::recovery::redo::{JournalCache, JournalFiles, Part, PartSource};
+use crate::options::Options;
+use crate::recovery::redo::{JournalFiles, Part, PartSource};
 use crate::segment::Place;
 use crate::support::sync::lock;
 use running::CHECKPOINT_AFTER;
@@ -125,7 +126,7 @@ struct Handle {
     upkeep: Arc<JournalUpkeep>,
     origin: Origin,
     handles: Arc<Handles>,
-    /// See [`Journal::share_always`].
+    /// See [`JournalInternals::share_always`].
     is_eager: AtomicBool,
 }
 
@@ -150,69 +151,11 @@ impl fmt::Debug for Journal {
     }
 }
 
-/// What the options of a log say about a journal. With each of them, a crashed log finds its part.
-///
-/// These are trait objects, so a program without a journal does not link one, nor the repair that it needs.
-#[derive(Debug, Clone, Default)]
-pub(crate) enum JournalSetting {
-    #[default]
-    None,
-    Shared(Arc<dyn OpenJournal>),
-    Cached(Arc<dyn PartSource>),
-}
-
-/// What the opening of a log needs from its journal.
-pub(crate) trait OpenJournal: PartSource {
-    /// Fails in a forked child.
-    fn check_process(&self) -> Result<()>;
-
-    /// Forgets a member whose log was recovered. The next checkpoint frees its part.
-    fn release(&self, member: u64);
-
-    /// What the log at `place` needs to share its commits.
-    fn admit(&self, place: &Place) -> Result<Membership>;
-
-    fn rounds(&self) -> Option<Arc<Rounds>>;
-}
-
-impl HasJournal for Options {
-    type Setting = JournalSetting;
-}
-
-impl JournalSetting {
-    /// The journal with which the log shares its syncs.
-    ///
-    /// # Errors
-    /// [`Error::Forked`].
-    pub(super) fn shared(&self) -> Result<Option<&dyn OpenJournal>> {
-        let JournalSetting::Shared(journal) = self else { return Ok(None) };
-        journal.check_process()?;
-        Ok(Some(journal.as_ref()))
-    }
-}
-
-impl PartSource for JournalSetting {
-    fn part(&self, disk: &dyn Disk, directory: &Path, member: u64) -> Result<Option<Arc<Part>>> {
-        match self {
-            JournalSetting::None => JournalFiles.part(disk, directory, member),
-            JournalSetting::Cached(cache) => cache.part(disk, directory, member),
-            JournalSetting::Shared(journal) => journal.part(disk, directory, member),
-        }
-    }
-}
-
 impl Options {
     /// Lets the log share its syncs with the other logs of `journal`. Both must be on the same
     /// [`Options::disk`]. You can add or drop this option each time that you open the log.
     pub fn journal(mut self, journal: &Journal) -> Options {
         self.journal = JournalSetting::Shared(Arc::new(journal.clone()));
-        self
-    }
-
-    /// For `stonelog-cluster`, and not promised: takes the log's part of its journal from `cache`.
-    #[doc(hidden)]
-    pub fn journal_cache(mut self, cache: &JournalCache) -> Options {
-        self.journal = JournalSetting::Cached(Arc::new(cache.clone()));
         self
     }
 
@@ -253,38 +196,6 @@ impl Journal {
         self.upkeep()?.close()
     }
 
-    /// For `stonelog-cluster`, and not promised: while this is `false`, no log links itself to the journal.
-    #[doc(hidden)]
-    pub fn allow(&self, is_allowed: bool) {
-        if let Ok(upkeep) = self.upkeep() {
-            lock(&upkeep.running.state).is_allowed = is_allowed;
-        }
-    }
-
-    /// For `stonelog-cluster`, and not promised: syncs the files of all its logs, and frees the space of
-    /// their records. Blocks.
-    #[doc(hidden)]
-    pub fn shrink(&self) -> Result<()> {
-        let upkeep = self.upkeep()?;
-        upkeep.checkpoint()?;
-        upkeep.running.log().core()?.remove_files();
-        Ok(())
-    }
-
-    /// For `stonelog-cluster`, and not promised: lets an idle journal notice that its files are gone. Blocks.
-    #[doc(hidden)]
-    pub fn watch(&self) {
-        if let Ok(upkeep) = self.upkeep() {
-            upkeep.watch();
-        }
-    }
-
-    /// For tests, and not promised: the logs that are opened from now on use the journal even when alone.
-    #[doc(hidden)]
-    pub fn share_always(&self) {
-        self.handle.is_eager.store(true, Ordering::Relaxed);
-    }
-
     fn upkeep(&self) -> Result<&Arc<JournalUpkeep>> {
         let upkeep = &self.handle.upkeep;
         if self.handle.origin.is_here() {
@@ -292,6 +203,46 @@ impl Journal {
         } else {
             Err(Error::Forked { directory: upkeep.directory.clone() })
         }
+    }
+}
+
+/// More methods of [`Journal`], for the cluster and the tests.
+pub trait JournalInternals {
+    /// While this is `false`, no log links itself to the journal.
+    fn allow(&self, is_allowed: bool);
+
+    /// Syncs the files of all its logs, and frees the space of their records. Blocks.
+    fn shrink(&self) -> Result<()>;
+
+    /// Lets an idle journal notice that its files are gone. Blocks.
+    fn watch(&self);
+
+    /// The logs that are opened from now on use the journal even when alone.
+    fn share_always(&self);
+}
+
+impl JournalInternals for Journal {
+    fn allow(&self, is_allowed: bool) {
+        if let Ok(upkeep) = self.upkeep() {
+            lock(&upkeep.running.state).is_allowed = is_allowed;
+        }
+    }
+
+    fn shrink(&self) -> Result<()> {
+        let upkeep = self.upkeep()?;
+        upkeep.checkpoint()?;
+        upkeep.running.log().core()?.remove_files();
+        Ok(())
+    }
+
+    fn watch(&self) {
+        if let Ok(upkeep) = self.upkeep() {
+            upkeep.watch();
+        }
+    }
+
+    fn share_always(&self) {
+        self.handle.is_eager.store(true, Ordering::Relaxed);
     }
 }
 

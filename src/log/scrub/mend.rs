@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::disk::{self, OpenMode};
-use crate::error::{Error, Result};
+use crate::error::{Error, IoFailure, Oversized, Result};
 use crate::format::frame::{self, Kind, MAX_PAYLOAD_BYTES, PayloadChecksum, TIMED_EVERY};
 use crate::format::names;
 use crate::manifest::file::ManifestFile;
@@ -23,40 +23,24 @@ use crate::segment::{self, Place, SealedEnd, Segment};
 /// The copies of records, by offset.
 type Copies<'a> = BTreeMap<u64, &'a [u8]>;
 
-impl Options {
-    /// Puts damaged or lost records back into a log. `records` contains offsets, each with a good
-    /// copy of its record, for example from a replica. The log must have been closed cleanly.
-    ///
-    /// Each segment that contains one of these offsets is written again, into a new file. A record
-    /// that can still be read keeps its own bytes. A damaged record without a copy stays damaged.
-    /// Returns the number of records that were put back. After a crash, open and close the log, and
-    /// then repeat the call.
-    ///
-    /// The log cannot check that a copy is the record that was appended at its offset.
-    ///
-    /// # Errors
-    /// Returns [`Error::Locked`] if the log is open, and [`Error::OutOfRange`] if an offset is not
-    /// in the log. Returns [`Error::RepairRefused`] if the log was not closed cleanly, or if no
-    /// segment begins at or below an offset.
-    pub fn mend<R: AsRef<[u8]>>(self, directory: impl AsRef<Path>, records: &[(u64, R)]) -> Result<u64> {
-        let entered = manifest::log_directory::enter(&self.disk_to_use(), directory.as_ref())?;
-        let (disk, directory) = (entered.disk, entered.directory);
-        let _lock = manifest::log_directory::lock(disk.as_ref(), &directory)?;
-        let (state, generation) = match manifest::read(disk.as_ref(), &directory)? {
-            Reading::Whole { state, generation, .. } => (state, generation),
-            Reading::Damaged(damage) => return Err(damage.into()),
-            Reading::Absent => return Err(Error::NoLog { directory }),
-        };
-        let copies: Copies<'_> = records.iter().map(|(offset, bytes)| (*offset, bytes.as_ref())).collect();
-        let segments = plan(&state, &copies, &directory)?;
-        let place = Arc::new(Place { disk, directory, uuid: state.uuid, writable: false, use_maps: false });
-        let mut mending = Mending { place, state, generation };
-        let mut count = 0;
-        for (id, offsets) in segments {
-            count += mending.rebuild(id, offsets, &copies)?;
-        }
-        Ok(count)
+/// See [`OptionsInternals::mend`](crate::log::internals::OptionsInternals::mend).
+pub(crate) fn mend(options: &Options, directory: &Path, copies: &Copies<'_>) -> Result<u64> {
+    let entered = manifest::log_directory::enter(&options.disk_to_use(), directory)?;
+    let (disk, directory) = (entered.disk, entered.directory);
+    let _lock = manifest::log_directory::lock(disk.as_ref(), &directory)?;
+    let (state, generation) = match manifest::read(disk.as_ref(), &directory)? {
+        Reading::Whole { state, generation, .. } => (state, generation),
+        Reading::Damaged(damage) => return Err(damage.into()),
+        Reading::Absent => return Err(Error::NoLog { directory }),
+    };
+    let segments = plan(&state, copies, &directory)?;
+    let place = Arc::new(Place { disk, directory, uuid: state.uuid, writable: false, use_maps: false });
+    let mut mending = Mending { place, state, generation };
+    let mut count = 0;
+    for (id, offsets) in segments {
+        count += mending.rebuild(id, offsets, copies)?;
     }
+    Ok(count)
 }
 
 /// Returns the ids and offsets of the segments to rebuild. Records that belong to no segment join
@@ -81,11 +65,11 @@ fn plan(state: &State, copies: &Copies<'_>, directory: &Path) -> Result<Vec<(u64
     for (offset, bytes) in copies {
         let offsets = state.front..close.next_offset;
         if !offsets.contains(offset) {
-            return Err(Error::OutOfRange { offset: *offset, offsets });
+            return Err(Error::out_of_range(*offset, offsets));
         }
         let (bytes, limit) = (bytes.len() as u64, u64::from(MAX_PAYLOAD_BYTES));
         if bytes > limit {
-            return Err(Error::TooLarge { what: "record", bytes, limit });
+            return Err(Error::TooLarge { what: Oversized::Record, bytes, limit });
         }
         if bases.first().is_none_or(|(_, base)| offset < base) {
             return Err(refused(format!("no segment can take record {offset}. Use log-repair salvage")));
@@ -177,7 +161,7 @@ impl Mending {
         for (offset, ordinal) in offsets.clone().zip(0..u32::MAX) {
             let own = match source.read(offset, true) {
                 Ok(own) => Some(own),
-                Err(Error::Damaged(_) | Error::Io { action: "reading", .. }) => None,
+                Err(Error::Damaged(_) | Error::Io { failure: IoFailure::Read, .. }) => None,
                 Err(error) => return Err(error),
             };
             let copy = copies.get(&offset).copied();

@@ -136,7 +136,7 @@ impl Unshared {
         if outcome.is_err() && self.local.log.engine().is_ok() && engine.check_writable().is_err() {
             self.local.post(Message::Look);
         }
-        outcome.map_err(|error| self.explain(error.of_queue(self.directory())))
+        outcome.map_err(|error| self.explain(error.of_directory(self.directory())))
     }
 
     /// With an interval, a failure of the log can also cost the calls that have returned.

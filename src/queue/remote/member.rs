@@ -16,10 +16,7 @@ use crate::disk::{Disk, OsDisk};
 use crate::error::Result;
 use crate::format::fields::Decoder;
 use crate::queue::options::{QueueOptions, User};
-use crate::queue::request::{
-    AT_MAX_TRACKED, Held, Identity, Request, Restated, Stamp, Standing, Supervision, TOO_MANY_DELAYED,
-    TOO_MANY_FAILED, Taken,
-};
+use crate::queue::request::{Held, Identity, Request, Restated, Stamp, Standing, Supervision, Taken};
 use crate::queue::settings::Given;
 use crate::sharing::{Garbage, Role, Service};
 use crate::support::mutant::{self, Mutant};
@@ -121,18 +118,6 @@ impl Role for Member {
         "a queue"
     }
 
-    fn words(&self) -> &'static [&'static str] {
-        &[
-            AT_MAX_TRACKED,
-            TOO_MANY_FAILED,
-            TOO_MANY_DELAYED,
-            "job",
-            "batch of jobs",
-            "max_bytes",
-            "max_tracked_jobs",
-        ]
-    }
-
     fn sole_name(&self) -> Option<&'static str> {
         (self.options.user == User::Forwarder).then_some("forwarder")
     }
@@ -191,7 +176,7 @@ impl Role for Member {
         let given = if is_takeover { Given::default() } else { options.given() };
         let known = *lock(&self.known);
         let serving = Serving::open(options, directory, given, known, releases)
-            .map_err(|error| error.of_queue(directory))?;
+            .map_err(|error| error.of_directory(directory))?;
         Ok(Box::new(serving))
     }
 

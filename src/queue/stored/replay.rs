@@ -60,7 +60,7 @@ pub(crate) fn replay_without(log: &Log, damaged: &OffsetRanges) -> Result<Replay
     let offset = log.offsets().start;
     engine.show_written_records()?;
     if engine.lacks_a_store() {
-        return Err(Error::OutOfRange { offset, offsets: log.offsets() });
+        return Err(Error::out_of_range(offset, log.offsets()));
     }
     replay_visible(log, damaged)
 }

@@ -5,8 +5,8 @@
 
 use super::ledger::Ledger;
 use super::lookup;
-use crate::error::{Error, Result};
-use crate::queue::request::{Push, TOO_MANY_DELAYED, full};
+use crate::error::{Error, QueueLimit, Result};
+use crate::queue::request::{Push, full};
 use crate::queue::settings::MOST_TRACKED;
 use crate::queue::stored::record::{Event, Outcome};
 use crate::queue::stored::state::State;
@@ -41,7 +41,7 @@ pub(super) fn check_tracking(ledger: &Ledger, push: &Push<&[u8]>) -> Result<()> 
         ledger.settings().most_tracked_for_delays()
     };
     if !push.options.delay.is_zero() && ledger.state().tracked_jobs() + jobs > for_delays {
-        return Err(full(ledger.log.directory(), TOO_MANY_DELAYED));
+        return Err(full(ledger.log.directory(), QueueLimit::DelayedJobs));
     }
     if push.options.has_priority_or_key() && jobs > limit {
         let why = format!(

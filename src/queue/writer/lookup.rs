@@ -9,6 +9,7 @@ use super::checkpoints;
 use super::ledger::{Ledger, unless_no_space};
 use super::warnings::{Topic, report};
 use crate::error::Result;
+use crate::log::internals::LogInternals;
 use crate::manifest::OffsetRanges;
 use crate::queue::stored::read::{self, RunReader, StoredJob};
 use crate::queue::stored::record::{Event, Outcome, Tracked};

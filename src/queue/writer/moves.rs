@@ -10,6 +10,7 @@ use super::ledger::Ledger;
 use super::plan::{self, Load};
 use crate::error::Result;
 use crate::log::SegmentInfo;
+use crate::log::internals::LogInternals;
 use crate::queue::stored::read::{RunReader, TrackedReader};
 use crate::support::mutant::{self, Mutant};
 

@@ -13,6 +13,7 @@ use crate::disk::refusal::is_full;
 use crate::error::{Error, Result};
 use crate::format::names;
 use crate::format::queue::{SMALLEST_SEGMENT, USUAL_SEGMENT, segment_sizes_on};
+use crate::log::internals::LogInternals;
 use crate::log::{Log, SegmentInfo};
 use crate::queue::leftovers;
 use crate::support::mutant::{self, Mutant};
@@ -343,6 +344,6 @@ impl Reserve {
         let missing = self.plan(contents).enough().saturating_sub(self.bytes);
         let ballast = self.log.engine().and_then(|engine| engine.missing_ballast()).unwrap_or(0);
         let needed = missing.saturating_add(ballast).saturating_add(self.quota.excess_bytes());
-        Error::NoSpace { path: self.log.directory().to_path_buf(), needed }
+        Error::no_space(self.log.directory(), needed)
     }
 }

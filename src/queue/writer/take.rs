@@ -11,8 +11,8 @@ use super::order::{self, Next, Order};
 use super::upkeep::Upkeep;
 use super::warnings::{Topic, report};
 use super::{clients, limit, lookup};
-use crate::error::Result;
-use crate::queue::request::{Bytes, TOO_MANY_FAILED, Take, Taken, full};
+use crate::error::{QueueLimit, Result};
+use crate::queue::request::{Bytes, Take, Taken, full};
 use crate::queue::stored::read::{StoredJob, TrackedReader};
 use crate::queue::stored::ready::Retry;
 use crate::queue::stored::record::{Event, Outcome, Run, Tracked};
@@ -128,7 +128,7 @@ impl Taking<'_> {
         let is_blocked = state.backlog.jobs() > 0 && state.ready().is_empty();
         if is_blocked && state.failed_jobs() >= settings.most_tracked() {
             let oldest = state.oldest_failed().filter(|_| settings.drops_oldest());
-            let oldest = oldest.ok_or_else(|| full(self.ledger.log.directory(), TOO_MANY_FAILED))?;
+            let oldest = oldest.ok_or_else(|| full(self.ledger.log.directory(), QueueLimit::FailedJobs))?;
             self.upkeep.keep_reserve(self.ledger);
             lookup::end_tracked(self.ledger, oldest.id, Outcome::Dropped)?;
             lookup::warn_of_drops(self.ledger);

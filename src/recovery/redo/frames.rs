@@ -44,7 +44,7 @@ pub(super) fn read_file(disk: &dyn Disk, path: &Path, extent: Extent, sink: Sink
             read_corrected(source, &frames, &extent, sink);
         }
     });
-    read.map_err(|error| Error::io("reading", path, None, error))
+    read.map_err(|error| Error::failed_read(path, None, error))
 }
 
 fn end_of(frame: &Frame) -> u64 {

@@ -46,7 +46,8 @@ pub(crate) fn read_text(disk: &dyn Disk, path: &Path) -> Result<Vec<u8>> {
     let file = disk::retry_interrupted(|| disk.open(path, OpenMode::Read)).map_err(failed("opening"))?;
     let length = disk::retry_interrupted(|| file.length()).map_err(failed("measuring"))?;
     let mut bytes = vec![0; usize::try_from(length.min(journal::MAX_BYTES)).unwrap_or(0)];
-    disk::read_exact_at(file.as_ref(), &mut bytes, 0).map_err(failed("reading"))?;
+    disk::read_exact_at(file.as_ref(), &mut bytes, 0)
+        .map_err(|error| Error::failed_read(path, None, error))?;
     Ok(bytes)
 }
 
@@ -122,7 +123,7 @@ fn is_as_left(disk: &dyn Disk, directory: &Path, file: &PutIn) -> Result<Option<
     if let Some(checksum) = file.checksum.filter(|_| same && length <= manifest::MAX_FILE_BYTES) {
         let mut bytes = vec![0; usize::try_from(length).unwrap_or(0)];
         disk::read_exact_at(open.as_ref(), &mut bytes, 0)
-            .map_err(|error| Error::io("reading", &path, None, error))?;
+            .map_err(|error| Error::failed_read(&path, None, error))?;
         same = crc32fast::hash(&bytes) == checksum;
     }
     Ok(Some(same))

@@ -9,7 +9,6 @@ use std::collections::BTreeSet;
 
 use crate::format::names;
 use crate::manifest;
-use crate::support::hex::from_hex;
 
 /// The maximum size of a journal. Longer journals are rejected, because Stonelog reads the whole
 /// journal into memory.
@@ -44,7 +43,7 @@ impl OldLock {
     fn encode(&self) -> String {
         match self {
             OldLock::Missing => "-".to_string(),
-            OldLock::Bytes(bytes) => bytes.iter().map(|byte| format!("{byte:02x}")).collect(),
+            OldLock::Bytes(bytes) => hex::encode(bytes),
         }
     }
 
@@ -55,7 +54,7 @@ impl OldLock {
         if text.len() > 2 * MOST_LOCK_BYTES {
             return None;
         }
-        from_hex(text).map(OldLock::Bytes)
+        hex::decode(text).ok().map(OldLock::Bytes)
     }
 }
 

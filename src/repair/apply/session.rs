@@ -15,7 +15,7 @@ use super::history::{
 use super::journal::{self, Journal, MOST_LOCK_BYTES, OldLock};
 use super::stage::{Room, stage, sync_dir, sync_kept_stores, write_file};
 use crate::disk::{self, Disk, DiskLock, Entered, LockAttempt, OpenMode};
-use crate::error::{Error, Result};
+use crate::error::{Error, Oversized, Result};
 use crate::format::names;
 use crate::manifest;
 use crate::recovery;
@@ -364,7 +364,7 @@ impl Session {
         let text = journal.encode();
         if text.len() as u64 > journal::MAX_BYTES {
             return Err(Error::TooLarge {
-                what: "repair journal",
+                what: Oversized::RepairJournal,
                 bytes: text.len() as u64,
                 limit: journal::MAX_BYTES,
             });

@@ -147,7 +147,7 @@ fn rewrite(disk: &dyn Disk, directory: &Path, target: &Path, state: &State, mend
         let take = usize::try_from(length - position).unwrap_or(PIECE_BYTES).min(PIECE_BYTES);
         let bytes = piece.get_mut(..take).unwrap_or_default();
         read_what_can_be_read(source.as_ref(), bytes, position, mend)
-            .map_err(|error| Error::io("reading", &from, Some(position), error))?;
+            .map_err(|error| Error::failed_read(&from, Some(position), error))?;
         write(file.as_ref(), &to, bytes, position)?;
         position += take as u64;
     }
@@ -166,7 +166,7 @@ pub(crate) fn first_sectors(state: &State, mend: &Mend) -> Vec<u8> {
 /// Copies a snapshot. Reads the result, because the source may have changed since the survey.
 fn write_snapshot(reach: Reach<'_>, target: &Path, uuid: &[u8; 16], copy: &SnapshotCopy) -> Result<PutIn> {
     let (name, length) = (names::file(copy.entry.id), snapshot_file::file_length(&copy.entry));
-    let failed = |error| Error::io("reading", copy.file.path(), None, error);
+    let failed = |error| Error::failed_read(copy.file.path(), None, error);
     let (source, path) = (reach.open(&copy.file).map_err(failed)?, target.join(&name));
     let (file, mut piece) = (create(reach.disk, &path, length)?, vec![0; PIECE_BYTES]);
     for position in (0..length).step_by(PIECE_BYTES) {

@@ -111,7 +111,7 @@ fn write_in_place(disk: &dyn Disk, directory: &Path, plan: &Plan, overwrite: &Ov
     }
     for (position, mut piece) in overwrite.positions.iter().flat_map(pieces) {
         if let Err(error) = disk::read_exact_at(corrected.as_ref(), &mut piece, position) {
-            let failed = |error| Error::io("reading", &path, Some(position), error);
+            let failed = |error| Error::failed_read(&path, Some(position), error);
             // Zeros may replace only the bytes that the survey could not read either.
             if disk::is_refusal(&error) || position > 0 || overwrite.mend.unreadable.is_empty() {
                 return Err(failed(error));

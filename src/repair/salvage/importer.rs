@@ -16,7 +16,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::disk::{self, Disk, DiskLock, Entered, OpenMode};
-use crate::error::{Error, Result};
+use crate::error::{Error, Oversized, Result};
 use crate::format::frame::{
     HEADER_BYTES, Kind, MAX_PAYLOAD_BYTES, PayloadChecksum, TIMED_EVERY, frame_bytes,
 };
@@ -232,7 +232,7 @@ impl Importer {
         let length = u32::try_from(payload.len()).unwrap_or(u32::MAX);
         if length > MAX_PAYLOAD_BYTES {
             return Err(Error::TooLarge {
-                what: "record",
+                what: Oversized::Record,
                 bytes: payload.len() as u64,
                 limit: u64::from(MAX_PAYLOAD_BYTES),
             });

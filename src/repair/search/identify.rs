@@ -230,14 +230,7 @@ impl Looker<'_> {
     }
 
     fn damage(&self, what: &str) -> Damage {
-        Damage {
-            directory: self.directory.to_path_buf(),
-            file: self.directory.join(manifest::FILE_NAME),
-            position: None,
-            offsets: None,
-            what: what.to_string(),
-            proof: None,
-        }
+        Damage::of(self.directory, &self.directory.join(manifest::FILE_NAME), what)
     }
 }
 
@@ -277,17 +270,10 @@ fn head_of_text_copy(disk: &dyn Disk, directory: &Path, id: u64) -> Option<Head>
 }
 
 pub(crate) fn no_identity(directory: &Path) -> Error {
-    Damage {
-        directory: directory.to_path_buf(),
-        file: directory.join(manifest::FILE_NAME),
-        position: None,
-        offsets: None,
-        what: format!(
-            "the uuid of the log is unknown. To copy the records into a new log, run: log-repair salvage {} --carve \
-             --out DEST",
-            names::shell(directory)
-        ),
-        proof: None,
-    }
-    .into()
+    let advice = format!(
+        "To copy the records into a new log, run: log-repair salvage {} --carve --out DEST",
+        names::shell(directory)
+    );
+    let manifest = directory.join(manifest::FILE_NAME);
+    Damage::of(directory, &manifest, "the uuid of the log is unknown").advise(&advice).into()
 }

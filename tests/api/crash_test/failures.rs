@@ -9,6 +9,7 @@ use proptest::prelude::*;
 use proptest::test_runner::{Config, TestError, TestRunner};
 use stonelog::disk::sim::{CrashTest, Promises, SimDisk};
 use stonelog::disk::{Disk, File};
+use stonelog::internals::SimInternals;
 use stonelog::{Appender, Durability, Log, QueueOptions};
 
 use super::samples::{Checked, Version, create, files, logs, read, root};

@@ -8,6 +8,7 @@ use std::time::Duration;
 use stonelog::Durability;
 use stonelog::disk::sim::{Capabilities, CrashTest, Fault, FaultError, Loss, Operation, Promises, SimDisk};
 use stonelog::disk::{Disk, File};
+use stonelog::internals::SimInternals;
 use stonelog::internals::fingerprint;
 use testkit::dice::Dice;
 use testkit::search;
@@ -430,15 +431,4 @@ fn a_failed_sync_makes_another_state_although_nothing_is_pending() {
     let before = fingerprint(&synced);
     synced.power_loss(Loss::LoseAll);
     assert_eq!(fingerprint(&synced), before);
-}
-
-#[test]
-#[allow(deprecated, reason = "the old names keep working")]
-fn the_old_names_of_losses_do_what_they_did() {
-    for (loss, left) in [(Loss::Nothing, 0), (Loss::LoseAll, 0), (Loss::Everything, 4), (Loss::KeepAll, 4)] {
-        let disk = SimDisk::new(1);
-        create(&disk, "file").unwrap().write_all(b"paid").unwrap();
-        disk.power_loss(loss);
-        assert_eq!(disk.read_file("file").unwrap().len(), left, "{loss:?}");
-    }
 }

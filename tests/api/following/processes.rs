@@ -78,7 +78,7 @@ impl Seen {
                 self.told += 1;
                 self.follower = beside.follow(end);
             }
-            Err(Error::OutOfRange { offset, offsets }) => {
+            Err(Error::OutOfRange { offset, offsets, .. }) => {
                 assert!(offset == next && next < offsets.start, "{next} {offsets:?}");
                 self.told += 1;
                 self.follower = beside.follow(offsets.start);

@@ -367,7 +367,10 @@ fn step(world: &World, log: &mut Log, model: &mut Model, tickets: &mut Vec<Ticke
         Op::TooLarge => {
             let refused = log.append(vec![0; 8193]);
             assert!(
-                matches!(refused, Err(Error::TooLarge { what: "record", bytes: 8193, limit: 8192 })),
+                matches!(
+                    refused,
+                    Err(Error::TooLarge { what: stonelog::Oversized::Record, bytes: 8193, limit: 8192 })
+                ),
                 "{refused:?}"
             );
         }
@@ -553,7 +556,7 @@ fn follow(log: &Log, model: &mut Model) {
                 assert!(offset == next && (model.front..=model.end()).contains(&end), "{offset} {end}");
                 follower = log.follow(end);
             }
-            Err(Error::OutOfRange { offset, offsets }) => {
+            Err(Error::OutOfRange { offset, offsets, .. }) => {
                 assert!(offset == next && next < model.front && offsets.start == model.front, "{offsets:?}");
                 follower = log.follow(model.front);
             }

@@ -1,6 +1,7 @@
 //! Tests what a power cut can remove. The tests cover bytes, lengths, names, renames, and sectors.
 
 use super::*;
+use stonelog::internals::SimInternals;
 
 #[test]
 fn unsynced_bytes_are_lost_and_synced_ones_stay() {

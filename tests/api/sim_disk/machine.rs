@@ -2,6 +2,7 @@
 //! digests.
 
 use super::*;
+use stonelog::internals::SimInternals;
 
 #[test]
 fn all_calls_fail_after_a_crash_until_restart() {

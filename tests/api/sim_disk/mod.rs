@@ -9,8 +9,10 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::Arc;
 
-use stonelog::disk::sim::{Capabilities, Fault, FaultError, Loss, Operation, Outcome, SimDisk};
+use stonelog::disk::sim::{Capabilities, Fault, FaultError, Loss, Operation, SimDisk};
 use stonelog::disk::{Background, Disk, DiskFile, LockAttempt, OpenMode, write_all_at};
+use stonelog::internals::Outcome;
+use stonelog::internals::SimInternals;
 
 pub(crate) type Outcomes = BTreeSet<Option<Vec<u8>>>;
 

@@ -6,7 +6,8 @@ use std::path::Path;
 use std::sync::{Arc, Condvar, Mutex};
 
 use stonelog::disk::sim::SimDisk;
-use stonelog::disk::{Background, Disk, DiskFile, wrap};
+use stonelog::disk::{Background, Disk, DiskFile};
+use stonelog::internals::wrap;
 
 thread_local! {
     /// How many files and directories this thread has synced.

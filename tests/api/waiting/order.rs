@@ -5,7 +5,7 @@
 
 use std::sync::mpsc::channel;
 
-use stonelog::{Change, Error, Log, Ticket};
+use stonelog::{Backups, Change, Error, Log, Ticket};
 
 use super::frozen::Frozen;
 use super::{DIRECTORY, open, options};
@@ -44,7 +44,7 @@ fn a_call_that_waits_comes_after_a_started_truncation() {
         ("sync", |log| log.sync().map(|()| log).ok()),
         ("close", |log| log.close().map(|()| log).ok()),
         ("backup", |log| {
-            assert_eq!(log.backup_to("/backup").unwrap().offsets, 0..5);
+            assert_eq!(Backups::new("/backup").save(&log).unwrap().offsets, 0..5);
             Some(log)
         }),
         ("drop", |_| None),
@@ -65,7 +65,7 @@ fn calls_that_do_not_wait_keep_their_order() {
     let truncation = start_late(&disk, &log, Change::truncate_back(5).put("vote", "1"));
     let (first, withdrawn, second) = (log.submit("a"), log.submit("withdrawn"), log.submit("b"));
     drop(withdrawn);
-    assert!(matches!(log.try_submit("c"), Err(Error::WouldBlock)));
+    assert!(matches!(log.try_submit_batch(["c"]), Err(Error::WouldBlock)));
     let vote = log.start(Change::values().only_if("vote", Some(b"1")).put("vote", "2")).unwrap();
     let consumer = log.consumer("billing").unwrap();
     let commits = [1, 2].map(|offset| consumer.start_commit(None, log.position(offset)).unwrap());
@@ -102,7 +102,7 @@ fn a_submit_that_waits_for_room_keeps_its_place() {
 fn only_a_truncation_of_durable_records_lets_appends_pass() {
     let (disk, log) = ten_records();
     let old = start_late(&disk, &log, Change::truncate_front(4));
-    assert_eq!(log.try_submit("passes").unwrap().offsets(), 10..11);
+    assert_eq!(log.try_submit_batch(["passes"]).unwrap().offsets(), 10..11);
     let beyond_the_end = log.start(Change::truncate_front(12)).unwrap();
     let submit = log.submit("stays");
     disk.thaw();
@@ -120,7 +120,7 @@ fn truncations_and_backups_see_values_that_are_not_durable_yet() {
     log.change(Change::values().put("consumer/billing", log.position(5).to_bytes()).lazy()).unwrap();
     log.truncate_front(5).unwrap();
     log.change(Change::values().put("lazy", "x").lazy()).unwrap();
-    log.backup_to("/backup").unwrap();
+    Backups::new("/backup").save(&log).unwrap();
     assert_eq!(options(&disk).open_read_only("/backup").unwrap().meta("lazy").unwrap().unwrap(), b"x");
 }
 

@@ -80,7 +80,7 @@ fn a_full_buffer_returns_would_block() {
     others_go_on(Durability::Manual, |log| async move {
         let record = vec![1; 1 << 20];
         let refused = loop {
-            match log.try_submit(&record) {
+            match log.try_submit_batch([&record]) {
                 Ok(ticket) => drop(ticket),
                 Err(error) => break error,
             }

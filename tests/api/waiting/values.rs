@@ -3,6 +3,7 @@
 
 use stonelog::disk::Background;
 use stonelog::disk::sim::{Loss, Operation, SimDisk};
+use stonelog::internals::SimInternals;
 use stonelog::{Change, Durability, Error, Ticket};
 
 use super::frozen::Frozen;

@@ -13,8 +13,9 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use reader::{Directory, Found, read_log, read_manifest};
+use stonelog::disk::Disk;
 use stonelog::disk::sim::{Loss, SimDisk};
-use stonelog::disk::{Disk, wrap};
+use stonelog::internals::wrap;
 use stonelog::{Durability, Error, Log, Options, ReadMode};
 use testkit::dice::Dice;
 use testkit::search;

@@ -293,7 +293,7 @@ pub fn damaged_at_the_end() -> SimDisk {
 
 /// Repairs the log. The manifest of the repaired log says which records are lost.
 pub fn repaired(disk: SimDisk) -> SimDisk {
-    use stonelog::repair::{Basis, Session, plan};
+    use stonelog::internals::repair::{Basis, Session, plan};
     let session = Session::lock(std::sync::Arc::new(disk.clone()), std::path::Path::new(DIRECTORY)).unwrap();
     let plan = plan(&session.survey(Basis::Manifest).unwrap(), None).unwrap();
     session.apply(&plan, &plan.to_accept()).unwrap();

@@ -7,6 +7,8 @@
 
 use stonelog::Log;
 use stonelog::disk::sim::{Loss, SimDisk};
+use stonelog::internals::JournalInternals;
+use stonelog::internals::SimInternals;
 use stonelog::internals::manifest::Edit;
 use stonelog::internals::names;
 use stonelog::internals::recovery::StoreFindings;

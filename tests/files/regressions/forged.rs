@@ -1,6 +1,6 @@
 //! Tests forged files with valid checksums. An earlier version accepted each of these files.
 
-use stonelog::repair::{self, Basis, Session};
+use stonelog::internals::repair::{self, Basis, Session};
 
 use super::*;
 use testkit::fuzz;

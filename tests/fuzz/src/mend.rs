@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use stonelog::disk::sim::SimDisk;
 use stonelog::internals::names;
-use stonelog::repair::{Basis, Pending, Session, pending, plan, survey, undoable};
+use stonelog::internals::repair::{Basis, Pending, Session, pending, plan, survey, undoable};
 use stonelog::{Error, Log};
 
 use super::bytes::Bytes;
@@ -151,7 +151,7 @@ fn repair(disk: &SimDisk, basis: Basis, end: Option<u64>) {
         return;
     }
     let again = session.survey(Basis::Manifest).expect("a repaired log can be surveyed");
-    let again = stonelog::repair::plan(&again, None).expect("a repaired log can be planned for");
+    let again = stonelog::internals::repair::plan(&again, None).expect("a repaired log can be planned for");
     assert!(again.is_nothing(), "a second repair would do {:?}", again.actions);
     drop(session);
     let log = options(&disk.fork()).open(DIRECTORY).expect("what was repaired opens");

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use stonelog::disk::Disk;
 use stonelog::disk::sim::{Loss, Operation, SimDisk};
+use stonelog::internals::LogInternals;
+use stonelog::internals::SimInternals;
 use stonelog::internals::queue_stats;
 use stonelog::{Error, WhenFull};
 use testkit::DIRECTORY;
@@ -101,10 +103,13 @@ fn what_can_never_fit_is_refused_at_once() {
     let queue = small(&disk, WhenFull::DropOldest).open(DIRECTORY).unwrap();
     queue.push(content(0, 65_536)).unwrap();
     let job = queue.push(vec![0; 65_537]).unwrap_err();
-    assert!(matches!(job, Error::TooLarge { what: "job", bytes: 65_537, limit: 65_536 }), "{job}");
+    assert!(
+        matches!(job, Error::TooLarge { what: stonelog::Oversized::Job, bytes: 65_537, limit: 65_536 }),
+        "{job}"
+    );
     assert!(job.to_string().contains("max_bytes"), "{job}");
     let batch = queue.push_batch([[0; 40_000]; 2]).unwrap_err();
-    assert!(matches!(batch, Error::TooLarge { what: "batch of jobs", .. }), "{batch}");
+    assert!(matches!(batch, Error::TooLarge { what: stonelog::Oversized::BatchOfJobs, .. }), "{batch}");
     assert_eq!(drain(&queue), [0]);
 
     let tiny = options(&disk).max_bytes(MIB - 1, WhenFull::Refuse).open("/other");

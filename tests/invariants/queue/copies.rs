@@ -40,7 +40,7 @@ impl Way {
                 options.auto_repair(AutoRepair::AcceptLoss).open(DIRECTORY).unwrap().close().unwrap();
                 return moved(&disk, DIRECTORY, &[""]);
             }
-            Way::Backup => drop(log().backup_to(COPY).unwrap()),
+            Way::Backup => drop(Backups::new(COPY).save(&log()).unwrap()),
             Way::Restore => {
                 let backups = Backups::new("/backups").options(options.clone());
                 backups.save(&log()).unwrap();

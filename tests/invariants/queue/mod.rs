@@ -33,6 +33,7 @@ use std::time::Duration;
 
 use stonelog::disk::Disk;
 use stonelog::disk::sim::SimDisk;
+use stonelog::internals::SimInternals;
 use stonelog::{Job, PushOptions, Queue, QueueOptions, WhenFull};
 use testkit::DIRECTORY;
 

@@ -10,8 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stonelog::disk::sim::SimDisk;
+use stonelog::internals::BackupsInternals;
+use stonelog::internals::repair::{Basis, Places, Session, plan};
 use stonelog::internals::{Gap, OutsideJobs, QueueInternals, QueueReport, queue_report};
-use stonelog::repair::{Basis, Places, Session, plan};
 use stonelog::{Backups, JobState, PushOptions, Queue, QueueStats, WhenFull};
 use testkit::common::{self, killed, path, take_apart};
 use testkit::dice::Dice;

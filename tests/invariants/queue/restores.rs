@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use stonelog::disk::Disk;
 use stonelog::disk::sim::SimDisk;
+use stonelog::internals::SimInternals;
 use stonelog::{Backups, Error, Log, PushOptions, Queue, QueueOptions, RestorePoint, WhenFull};
 use testkit::DIRECTORY;
 use testkit::common::options;
@@ -166,18 +167,6 @@ fn shipping_keeps_the_first_backup_after_a_gap() {
     for time in &times[..4] {
         assert_eq!(bench.restore(RestorePoint::newest().time(*time)).unwrap(), REMINDERS);
     }
-}
-
-#[test]
-fn a_backup_with_an_earlier_end_is_refused_after_a_deletion() {
-    let bench = Bench::new();
-    bench.work(32);
-    let save = |directory| bench.log().backup_with(directory, Some(bench.log().offsets().end - 1), |_, _| {});
-    save("/early").unwrap();
-    assert_eq!(drain_reminders(&open(&bench.disk, "/early")), REMINDERS);
-    bench.work(512);
-    assert!(matches!(save("/late"), Err(Error::BackupRefused { .. })));
-    assert!(!bench.disk.exists("/late".as_ref()).unwrap());
 }
 
 /// In some rounds, the last checkpoint is in a finished segment. There is no room for another one.

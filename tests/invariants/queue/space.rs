@@ -6,8 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stonelog::disk::sim::{Loss, SimDisk};
-use stonelog::disk::{Background, Disk, wrap};
+use stonelog::disk::{Background, Disk};
 use stonelog::internals::OutsideJobs;
+use stonelog::internals::SimInternals;
+use stonelog::internals::wrap;
 use stonelog::{Error, PushOptions, Queue, QueueOptions, WhenFull};
 use testkit::common::{after, files, killed, path, stores};
 use testkit::dice::Dice;

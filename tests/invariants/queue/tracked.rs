@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use stonelog::disk::sim::{Loss, Operation, SimDisk};
+use stonelog::internals::SimInternals;
 use stonelog::{JobInfo, JobState, Queue, WhenFull};
 use testkit::common::{self, after, killed, path, stores, take_apart};
 use testkit::dice::Dice;

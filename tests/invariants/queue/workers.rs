@@ -4,6 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use stonelog::disk::sim::{Loss, Operation, SimDisk};
 use stonelog::disk::{Background, Disk};
+use stonelog::internals::SimInternals;
 use stonelog::{Error, Job, JobState, Queue, QueueOptions, WhenFull};
 use testkit::DIRECTORY;
 use testkit::common::{self, after, killed};

@@ -7,8 +7,10 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use stonelog::disk::sim::{Loss, Moment, Operation, SimDisk};
+use stonelog::disk::sim::{Loss, Operation, SimDisk};
 use stonelog::disk::{Background, Disk};
+use stonelog::internals::Moment;
+use stonelog::internals::SimInternals;
 use stonelog::{Durability, Error, Job, Queue, WhenFull};
 use testkit::common::{after, killed};
 use testkit::dice::Dice;

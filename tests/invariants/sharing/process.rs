@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use stonelog::disk::host::{Census, Host, Interest, Socket};
 use stonelog::disk::sim::{Loss, SimDisk};
-use stonelog::disk::wrap::{Call, DiskHooks, FileHooks};
 use stonelog::disk::{Disk, DiskFile, LockAttempt, OpenMode};
 use stonelog::internals::Fate;
+use stonelog::internals::host::{Census, Host, Interest, Socket};
+use stonelog::internals::wrap::{Call, DiskHooks, FileHooks};
 use stonelog::{Queue, QueueOptions};
 use testkit::DIRECTORY;
 use testkit::common::after;

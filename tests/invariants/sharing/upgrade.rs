@@ -3,6 +3,7 @@
 //! `python/tests/test_mixed_releases.py` shows the same with that release's own processes.
 
 use stonelog::disk::sim::{Loss, SimDisk};
+use stonelog::internals::SimInternals;
 use stonelog::{Queue, QueueOptions, WhenFull};
 use testkit::common::{self, after, killed};
 

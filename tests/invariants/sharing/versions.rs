@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use stonelog::Options;
-use stonelog::disk::host::Socket;
+use stonelog::internals::host::Socket;
 use testkit::DIRECTORY;
 
 use super::machine::Machine;

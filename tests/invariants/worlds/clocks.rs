@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use stonelog::disk::sim::{Loss, SimDisk};
+use stonelog::internals::SimInternals;
 use stonelog::{Log, Retention};
 use testkit::common::{DIRECTORY, after, append, check, killed, options};
 use testkit::dice::Dice;

@@ -6,6 +6,7 @@ use proptest::prelude::*;
 use proptest::sample::Index;
 use stonelog::Durability;
 use stonelog::disk::sim::{Capabilities, Loss, SimDisk, UnwrittenBytes};
+use stonelog::internals::SimInternals;
 
 use testkit::model::Model;
 use testkit::op::{FaultKind, Op};

@@ -2,6 +2,7 @@
 //! module also checks that each world is deterministic.
 
 use stonelog::disk::sim::SimDisk;
+use stonelog::internals::SimInternals;
 
 use testkit::model::Model;
 use testkit::op::Dice;

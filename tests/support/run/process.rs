@@ -7,7 +7,8 @@ use std::io;
 use std::path::Path;
 
 use stonelog::disk::sim::SimDisk;
-use stonelog::disk::{Disk, LockAttempt, wrap};
+use stonelog::disk::{Disk, LockAttempt};
+use stonelog::internals::wrap;
 
 #[derive(Debug)]
 pub(super) struct OfProcess {

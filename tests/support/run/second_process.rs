@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use stonelog::disk::sim::SimDisk;
-use stonelog::disk::{DirectoryEntry, Disk, DiskFile, Map, OpenMode, wrap};
+use stonelog::disk::{DirectoryEntry, Disk, DiskFile, Map, OpenMode};
+use stonelog::internals::wrap;
 use stonelog::{Error, Follower, Log, Options};
 
 use crate::DIRECTORY;

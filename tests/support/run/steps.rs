@@ -3,6 +3,7 @@
 use std::io::Write;
 
 use stonelog::Durability;
+use stonelog::internals::LogInternals;
 
 use super::{Observer, Running, Trouble, Writes, same, share};
 use crate::model::Model;

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use stonelog::internals::JournalInternals;
 use stonelog::{Options, Queue};
 use testkit::alone::alone;
 use testkit::mounted::open_files_in;

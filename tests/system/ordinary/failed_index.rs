@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use stonelog::disk::sim::{Fault, Operation, SimDisk};
+use stonelog::internals::SimInternals;
 use stonelog::{Error, Log, Options};
 
 /// Appends enough records to make the log write an index. Stops if an append fails.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use stonelog::disk::sim::{Operation, SimDisk};
+use stonelog::internals::SimInternals;
 use stonelog::{Durability, Log, Options};
 
 use super::file_handles::limit_handles;

@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::Path;
 
+use stonelog::internals::JournalInternals;
 use stonelog::{Error, Journal, Log, Options};
 
 fn linked_log(data: &Path) -> (Journal, Log) {

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use stonelog::disk::OsDisk;
-use stonelog::repair::{Basis, Session, plan};
+use stonelog::internals::repair::{Basis, Session, plan};
 use stonelog::{Log, Options, Result};
 
 /// The user id of the log's owner.

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use stonelog::disk::{Disk, SimDisk};
+use stonelog::internals::SimInternals;
 use stonelog::{Durability, Error, Job, Log, Queue, QueueOptions, WhenFull};
 use testkit::alone::alone;
 use testkit::dice::Dice;

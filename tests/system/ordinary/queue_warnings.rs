@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use stonelog::disk::{Disk, SimDisk};
+use stonelog::internals::SimInternals;
 use stonelog::{QueueOptions, WhenFull};
 use testkit::{DIRECTORY, common};
 

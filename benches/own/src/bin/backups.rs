@@ -27,7 +27,7 @@ fn main() {
 /// Does one piece of work, and prints the peak memory in KiB.
 fn child(work: &str, log: &str, to: &str) {
     match work {
-        "backup" => _ = Log::open_read_only(log).unwrap().backup_to(to).unwrap(),
+        "backup" => _ = Backups::new(to).save(&Log::open_read_only(log).unwrap()).unwrap(),
         "verify" => assert_eq!(Backups::new(to).verify(None).unwrap().damage, []),
         _ => _ = Backups::new(to).restore(format!("{to}/restored"), RestorePoint::newest()).unwrap(),
     }

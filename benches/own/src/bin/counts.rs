@@ -13,8 +13,8 @@ use std::hint::black_box;
 use std::path::Path;
 use std::sync::Arc;
 
-use stonelog::disk::wrap::DiskHooks;
 use stonelog::disk::{Disk, OsDisk};
+use stonelog::internals::wrap::DiskHooks;
 use stonelog::{Log, Options, ReadMode, bench};
 use stonelog_benches::{Frames, Random, encode, fill, home, options, payload};
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::LogIdOptionExt;
+use stonelog::internals::OptionsInternals;
 use tokio::time::{Instant, sleep};
 
 use crate::config::Config;

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use openraft::EntryPayload;
 use stonelog::disk::{Disk, DiskLock, LockAttempt, retry_interrupted, sync_dir};
+use stonelog::internals::OptionsInternals;
 use stonelog::internals::recovery::JournalCache;
 use stonelog::{Log, Misfit};
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use stonelog::disk::Disk;
 use stonelog::internals::recovery::JournalCache;
-use stonelog::repair::Places;
+use stonelog::internals::repair::Places;
 use stonelog::{Log, RestorePoint};
 
 use super::partial;

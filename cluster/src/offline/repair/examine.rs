@@ -10,8 +10,9 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use openraft::LogIdOptionExt;
 use stonelog::Log;
+use stonelog::internals::OptionsInternals;
 use stonelog::internals::recovery::JournalCache;
-use stonelog::repair::Places;
+use stonelog::internals::repair::Places;
 
 use super::frames::{Cure, cure};
 use super::replay::{Gap, Place, Replay};

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use stonelog::disk::{Disk, OpenMode, read_up_to};
 use stonelog::internals::names;
 use stonelog::internals::recovery::JournalCache;
-use stonelog::repair::{Action, Basis, Cause, Places, Plan, Session, Survey, plan};
+use stonelog::internals::repair::{Action, Basis, Cause, Places, Plan, Session, Survey, plan};
 
 use crate::support::io::shell;
 

@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 use stonelog::disk::{Disk, retry_interrupted};
 use stonelog::internals::recovery::JournalCache;
-use stonelog::repair::Places;
+use stonelog::internals::repair::Places;
 
 use crate::config::Config;
 use crate::files::identity::Identity;

@@ -5,6 +5,7 @@
 use std::io;
 
 use openraft::EntryPayload;
+use stonelog::internals::OptionsInternals;
 use stonelog::{Change, Log};
 
 use super::examine::Examined;

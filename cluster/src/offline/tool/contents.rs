@@ -8,6 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use stonelog::disk::Disk;
+use stonelog::internals::OptionsInternals;
 use stonelog::internals::recovery::JournalCache;
 use stonelog::{DamagePolicy, Options};
 

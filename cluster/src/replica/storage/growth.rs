@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use openraft::EntryPayload;
 use stonelog::Log;
+use stonelog::internals::LogInternals;
 use tokio::sync::Notify;
 
 use crate::format::entry::Entry;

@@ -15,6 +15,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use bytes::Bytes;
 use openraft::LogIdOptionExt;
 use openraft::entry::RaftEntry;
+use stonelog::internals::LogInternals;
 use stonelog::{Change, Log, SegmentInfo, Ticket};
 
 use crate::files::witness::Witness;

@@ -5,7 +5,8 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::thread::ThreadId;
 
-use stonelog::disk::{Disk, DiskFile, OsDisk, wrap};
+use stonelog::disk::{Disk, DiskFile, OsDisk};
+use stonelog::internals::wrap;
 use tokio::sync::mpsc;
 
 use crate::tests::cluster::{Cluster, PATIENCE, all_vote, start, stop_all, until};

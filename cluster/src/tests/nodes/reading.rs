@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use stonelog::disk::SimDisk;
-use stonelog::disk::sim::{Operation, Outcome};
+use stonelog::disk::sim::Operation;
+use stonelog::internals::Outcome;
+use stonelog::internals::SimInternals;
 
 use crate::api::reads::stored::Stored;
 use crate::api::reads::wanted::Wanted;

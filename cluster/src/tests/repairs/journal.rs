@@ -1,6 +1,7 @@
 //! The tools on a node whose last records are only in its journal, after a power cut.
 
 use stonelog::disk::sim::{Loss, Operation};
+use stonelog::internals::SimInternals;
 
 use super::*;
 

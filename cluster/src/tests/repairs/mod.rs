@@ -32,6 +32,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use stonelog::disk::{Disk, SimDisk};
+use stonelog::internals::JournalInternals;
 
 use super::cluster::{PATIENCE, until};
 use crate::files::tree::files_in;

@@ -3,6 +3,7 @@
 use super::*;
 use crate::api::reads::stored::Stored;
 use crate::api::reads::wanted::Wanted;
+use stonelog::internals::SimInternals;
 
 /// Some day in 2027.
 const NOW: u64 = 1_800_000_000_000;

@@ -6,8 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use stonelog::disk::sim::SimDisk;
-use stonelog::disk::{Disk, DiskFile, LockAttempt, OpenMode, wrap};
+use stonelog::disk::{Disk, DiskFile, LockAttempt, OpenMode};
 use stonelog::internals::store::FIRST_FRAME;
+use stonelog::internals::wrap;
 use testkit::dice::Dice;
 
 /// The number of the step that has opened a file.

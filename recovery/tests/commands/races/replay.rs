@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use stonelog::disk::sim::SimDisk;
-use stonelog::disk::{Disk, DiskFile, Entered, LockAttempt, read_up_to, wrap, write_all_at};
+use stonelog::disk::{Disk, DiskFile, Entered, LockAttempt, read_up_to, write_all_at};
+use stonelog::internals::wrap;
 use testkit::DIRECTORY;
 use testkit::dice::Dice;
 

@@ -5,6 +5,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use stonelog::internals::JournalInternals;
+use stonelog::internals::LogInternals;
 use stonelog::{Durability, Journal, Log, Options, Queue, QueueOptions, ReadMode, Retention, WhenFull};
 use testkit::dice::Dice;
 use testkit::{DIRECTORY, JOURNAL, search};

@@ -157,7 +157,6 @@ impl fmt::Display for Trouble {
 }
 
 impl fmt::Display for Crash {
-    #[allow(deprecated, reason = "the match names each loss")]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.point)?;
         if let Some(cut) = self.cut {
@@ -165,8 +164,8 @@ impl fmt::Display for Crash {
         }
         match self.ending {
             Ending::Kill => f.write_str(":kill"),
-            Ending::PowerCut(Loss::LoseAll | Loss::Nothing) => f.write_str(":lose-all"),
-            Ending::PowerCut(Loss::KeepAll | Loss::Everything) => f.write_str(":keep-all"),
+            Ending::PowerCut(Loss::LoseAll) => f.write_str(":lose-all"),
+            Ending::PowerCut(Loss::KeepAll) => f.write_str(":keep-all"),
             Ending::PowerCut(Loss::Prefix(count)) => write!(f, ":prefix:{count}"),
             Ending::PowerCut(Loss::DropOne(index)) => write!(f, ":drop:{index}"),
             Ending::PowerCut(Loss::TearOne(index)) => write!(f, ":tear:{index}"),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stonelog::disk::sim::{CrashTest, SimDisk};
+use stonelog::internals::JournalInternals;
 use stonelog::{Durability, Log, Queue, QueueOptions};
 
 use super::Version::{Buggy, Correct};

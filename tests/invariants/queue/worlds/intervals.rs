@@ -9,6 +9,7 @@ use std::time::Duration;
 use stonelog::Durability;
 use stonelog::disk::sim::{Loss, SimDisk};
 use stonelog::disk::{Background, Disk};
+use stonelog::internals::SimInternals;
 use testkit::common::{after, killed};
 use testkit::{losses, search};
 
