@@ -11,9 +11,9 @@ use std::net::UdpSocket;
 use std::path::Path;
 
 /// Oldest first.
-pub(crate) const RELEASES: [&str; 9] = [
+pub(crate) const RELEASES: [&str; 10] = [
     "16b4fb43", "fb34738d", "f9fe43e2", "5e246bc1", "e2ee60d3", "754884cf", "993eb8ce", "117555e3",
-    "b294d5b6",
+    "b294d5b6", "da43deb0",
 ];
 
 /// The releases from `first` on.
