@@ -23,7 +23,7 @@ use stonelog::{ConsumerInfo, DamagePolicy, Options};
 use crate::arguments::Directory;
 use crate::exit::{Exit, Failure};
 use crate::lock;
-use crate::output::{self, BAD, Columns, GOOD, ODD, Output, SCHEMA_VERSION, STRONG, Span, styled};
+use crate::output::{self, Alignment, BAD, GOOD, ODD, Output, SCHEMA_VERSION, STRONG, Span};
 use crate::queue::counts::Queue;
 use crate::read_only::{ReadOnlyDisk, StoreSource};
 use crate::repair;
@@ -398,11 +398,9 @@ fn show_segments(segments: &[Segment], output: &mut Output) -> io::Result<()> {
     if segments.is_empty() {
         return Ok(());
     }
-    let mut columns = Columns::default();
-    columns.row(["SEGMENT", "STATE", "OFFSETS", "RECORDS", "USED", "FILE", "LAST WRITTEN"].map(String::from));
     let dash = || "-".to_string();
-    for segment in segments {
-        columns.row([
+    let rows = segments.iter().map(|segment| {
+        [
             format!("{:x}", segment.id),
             segment.state.to_string(),
             segment.offsets.map_or_else(dash, |offsets| format!("{}..{}", offsets.start, offsets.end)),
@@ -410,13 +408,14 @@ fn show_segments(segments: &[Segment], output: &mut Output) -> io::Result<()> {
             output::bytes(segment.frame_bytes),
             segment.file_bytes.map_or_else(dash, output::bytes),
             segment.last_millis.map_or_else(dash, output::time),
-        ]);
-    }
+        ]
+    });
     output.line("")?;
-    for (number, line) in columns.lines().into_iter().enumerate() {
-        if number == 0 { output.line(styled(STRONG, line))? } else { output.line(line)? }
-    }
-    Ok(())
+    output.table(
+        Alignment::Right,
+        ["SEGMENT", "STATE", "OFFSETS", "RECORDS", "USED", "FILE", "LAST WRITTEN"],
+        rows,
+    )
 }
 
 #[derive(Serialize)]

@@ -15,7 +15,7 @@ use stonelog::internals::names;
 use super::report::span;
 use super::{Place, failed};
 use crate::exit::{Exit, Failure};
-use crate::output::{self, GOOD, Output, SCHEMA_VERSION, Span};
+use crate::output::{self, Alignment, GOOD, Output, SCHEMA_VERSION, Span};
 use crate::{address, time};
 
 const HISTORY_EXAMPLES: &str = "\
@@ -122,21 +122,20 @@ pub(crate) fn prune(arguments: &PruneArguments, output: &mut Output) -> Result<E
 }
 
 fn table(backups: &[BackupInfo], output: &mut Output) -> io::Result<()> {
-    let held = |it: &BackupInfo| format!("{}..{}", it.offsets.start, it.offsets.end);
-    let width = backups.iter().map(|backup| held(backup).len()).fold("offsets".len(), usize::max);
-    if !backups.is_empty() {
-        output.line(format_args!("{:>8}  {:24}  {:width$}  restores to", "number", "made", "offsets"))?;
+    if backups.is_empty() {
+        return Ok(());
     }
-    backups.iter().try_for_each(|backup| {
-        let BackupInfo { number, made_millis, .. } = backup;
-        let made = if *made_millis == 0 { "unknown".to_string() } else { output::time(*made_millis) };
-        let holds = match backup.damage {
-            Some(_) => "unknown: the catalog is damaged".to_string(),
-            None => format!("{:width$}  {}", held(backup), restorable(backup)),
-        };
-        let pinned = if backup.is_pinned { "  pinned" } else { "" };
-        output.line(format_args!("{number:>8}  {made:24}  {holds}{pinned}"))
-    })
+    output.table(Alignment::Left, ["number", "made", "offsets", "restores to", ""], backups.iter().map(row))
+}
+
+fn row(backup: &BackupInfo) -> [String; 5] {
+    let made = if backup.made_millis == 0 { "unknown".to_string() } else { output::time(backup.made_millis) };
+    let (offsets, restores_to) = match backup.damage {
+        Some(_) => ("unknown".to_string(), "unknown: the catalog is damaged".to_string()),
+        None => (format!("{:?}", backup.offsets), restorable(backup)),
+    };
+    let pinned = if backup.is_pinned { "pinned" } else { "" };
+    [backup.number.to_string(), made, offsets, restores_to, pinned.to_string()]
 }
 
 /// The values of `restore --offset` that work with this backup.

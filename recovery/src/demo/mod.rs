@@ -16,7 +16,7 @@ use stonelog::internals::names;
 use self::builder::{Builder, Change};
 use self::kinds::Kind;
 use crate::exit::{Exit, Failure};
-use crate::output::{self, BAD, Columns, FAINT, Output, SCHEMA_VERSION, STRONG, styled};
+use crate::output::{self, Alignment, BAD, FAINT, Output, SCHEMA_VERSION, STRONG, styled};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -101,12 +101,8 @@ fn list(arguments: &Arguments, output: &mut Output) -> Result<Exit, Failure> {
         output.document(&json)?;
         return Ok(Exit::Clean);
     }
-    let mut columns = Columns::default();
-    columns.row(["KIND", "DAMAGE"].map(String::from));
-    Kind::all().for_each(|kind| columns.row([kind.name().to_string(), kind.about().to_string()]));
-    for (number, line) in columns.lines().into_iter().enumerate() {
-        if number == 0 { output.line(styled(STRONG, line))? } else { output.line(line)? }
-    }
+    let rows = Kind::all().map(|kind| [kind.name(), kind.about()].map(String::from));
+    output.table(Alignment::Left, ["KIND", "DAMAGE"], rows)?;
     output.line("")?;
     output.line("To make a practice log, run: log-repair demo DIR KIND")?;
     Ok(Exit::Clean)

@@ -366,7 +366,7 @@ impl Printer<'_> {
             }
             (Format::Json, _) => {
                 let text = std::str::from_utf8(bytes).ok();
-                let hex = text.is_none().then(|| output::hex(bytes));
+                let hex = text.is_none().then(|| hex::encode(bytes));
                 self.output.json_line(&JsonRecord {
                     v: SCHEMA_VERSION,
                     offset,

@@ -97,7 +97,7 @@ fn of_head(
     fields.word("first", plain);
     fields.word("stride", plain);
     fields.word("body crc", |crc| plain(format!("0x{crc:08x}")));
-    fields.take(8, "unused", |bytes| plain(output::hex(bytes)));
+    fields.take(8, "unused", |bytes| plain(hex::encode(bytes)));
     fields.word("crc", |crc| plain(format!("0x{crc:08x}")));
     told.fields = fields.list;
     told.holds(part(bytes, 0, 8) == b"STONEIDX", "the file begins with STONEIDX");

@@ -481,7 +481,7 @@ struct JsonPiece {
 }
 
 fn json<'a>(context: &Context, place: &'a str, told: &'a Explained, exit: Exit) -> Json<'a> {
-    let piece = |piece: &Piece| JsonPiece { start: piece.start, hex: output::hex(&piece.bytes) };
+    let piece = |piece: &Piece| JsonPiece { start: piece.start, hex: hex::encode(&piece.bytes) };
     Json {
         schema_version: SCHEMA_VERSION,
         verb: "explain",

@@ -3,15 +3,14 @@
 //! Invariant: the input is hostile. Memory is bounded by the largest record that a log accepts, and
 //! every error names the line or the record.
 
-use std::io::{self, BufRead, Read};
+use std::io::{self, BufRead, BufReader, Read};
 use std::ops::Range;
 
 use serde::Deserialize;
 use stonelog::internals::frame::MAX_PAYLOAD_BYTES;
-use stonelog::internals::from_hex;
 
 use crate::output::SCHEMA_VERSION;
-use crate::saved_text;
+use crate::saved_text::SavedText;
 
 const MOST_RECORD_BYTES: u64 = MAX_PAYLOAD_BYTES as u64;
 /// JSON needs up to six bytes for one byte of text.
@@ -49,9 +48,10 @@ pub(super) struct Items<'a> {
 }
 
 impl<'a> Items<'a> {
-    pub(super) fn new(input: Box<dyn BufRead + 'a>, format: Format) -> io::Result<Items<'a>> {
-        let input = if format == Format::Json { saved_text::utf8(input)? } else { input };
-        Ok(Items { format, input, done: 0, begun: 1 })
+    pub(super) fn new(input: Box<dyn BufRead + 'a>, format: Format) -> Items<'a> {
+        let input =
+            if format == Format::Json { Box::new(BufReader::new(SavedText::new(input))) } else { input };
+        Items { format, input, done: 0, begun: 1 }
     }
 
     /// Where the last item or error is, such as "line 7".
@@ -176,7 +176,7 @@ impl Object {
         let bytes = match (self.text, self.hex, self.state.as_deref(), self.offset.zip(self.end)) {
             (Some(text), None, None, None) => text.into_bytes(),
             (None, Some(hex), None, None) => {
-                from_hex(&hex).ok_or("`hex` must have two hex digits for each byte")?
+                hex::decode(hex).map_err(|_| "`hex` must have two hex digits for each byte")?
             }
             (None, None, Some("damaged" | "lost"), Some((start, end))) if start < end => {
                 return Ok(Item::Unreadable(start..end));

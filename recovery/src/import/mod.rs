@@ -55,12 +55,11 @@ pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
         Some("-") => "standard input".to_string(),
         _ => names::shell(&arguments.file).to_string(),
     };
-    let items =
-        open(&arguments.file).and_then(|input| Items::new(input, arguments.format)).map_err(|error| {
-            Failure::Said(format!(
-                "{name} cannot be read: {error}. The file comes first, and then a new directory"
-            ))
-        })?;
+    let items = open(&arguments.file).map(|input| Items::new(input, arguments.format)).map_err(|error| {
+        Failure::Said(format!(
+            "{name} cannot be read: {error}. The file comes first, and then a new directory"
+        ))
+    })?;
     let existed = OsDisk.exists(&arguments.directory).unwrap_or(true);
     let mut import = Import { arguments, name, items, doubts: Doubts::default(), next: 0 };
     let first = import.next_item()?;

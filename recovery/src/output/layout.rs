@@ -2,7 +2,12 @@
 //!
 //! A wrapped command must still work when the user pastes it into a shell.
 
-use std::fmt::Write as _;
+use std::borrow::Cow;
+use std::io::{self, Write};
+
+use tabwriter::{Alignment, TabWriter};
+use textwrap::core::Word;
+use textwrap::{WordSeparator, WordSplitter};
 
 /// Every message begins with the name of the tool.
 pub(super) const NAME: &str = "log-repair";
@@ -14,54 +19,36 @@ pub(super) const LABEL_COLUMNS: usize = 14;
 /// message.
 pub(super) const RUN: &str = "run: ";
 
-/// Splits `text` into lines of at most `width` characters. A word that is longer than `width` is
-/// not split. An option and its value stay on the same line.
-pub(super) fn wrapped(text: &str, width: usize) -> Vec<String> {
-    let mut words: Vec<String> = Vec::new();
-    for word in text.split(' ') {
-        match words.last_mut() {
-            Some(option) if option.starts_with("--") && !option.contains(' ') => {
-                option.push(' ');
-                option.push_str(word);
-            }
-            Some(number) if matches!(word.trim_end_matches([',', '.', ')']), "B" | "KiB" | "MiB" | "GiB") => {
-                *number += &format!(" {word}");
-            }
-            _ => words.push(word.to_string()),
-        }
-    }
-    let mut lines: Vec<String> = Vec::new();
-    for word in words {
-        match lines.last_mut() {
-            Some(line) if line.chars().count() + 1 + word.chars().count() <= width => {
-                line.push(' ');
-                line.push_str(&word);
-            }
-            _ => lines.push(word),
-        }
-    }
-    lines
+/// A path or an option must stay in one piece, so lines end only at spaces.
+fn at_spaces(width: usize) -> textwrap::Options<'static> {
+    textwrap::Options::new(width).break_words(false).word_splitter(WordSplitter::NoHyphenation)
+}
+
+/// Splits `text` into lines of at most `width` columns. A longer word is not split.
+pub(super) fn wrapped(text: &str, width: usize) -> Vec<Cow<'_, str>> {
+    textwrap::wrap(text, at_spaces(width).word_separator(WordSeparator::Custom(phrases)))
+}
+
+/// The parts of `line` that stay together: an option with its value, a size with its unit, or a word.
+fn phrases(line: &str) -> Box<dyn Iterator<Item = Word<'_>> + '_> {
+    let is_unit =
+        |word: &str| matches!(word.trim_end_matches([',', '.', ')', ' ']), "B" | "KiB" | "MiB" | "GiB");
+    let mut words = line.split_inclusive(' ').peekable();
+    let mut rest = line;
+    Box::new(std::iter::from_fn(move || {
+        let first = words.next()?;
+        let value = words.next_if(|_| first.starts_with("--"));
+        let unit = words.next_if(|word| is_unit(word));
+        let length = first.len() + value.map_or(0, str::len) + unit.map_or(0, str::len);
+        let phrase;
+        (phrase, rest) = rest.split_at(length);
+        Some(Word::from(phrase))
+    }))
 }
 
 /// Wraps a long line of an error message. The line may contain colour codes.
 pub(super) fn broken(line: &str) -> String {
-    let (mut text, mut column, mut in_code) = (String::new(), 0, false);
-    for word in line.split_inclusive(' ') {
-        let mut width = 0;
-        for character in word.chars() {
-            in_code |= character == '\u{1b}';
-            width += usize::from(!in_code);
-            in_code &= character != 'm';
-        }
-        if column > 0 && column + width > TEXT_COLUMNS {
-            text.truncate(text.trim_end().len());
-            text.push_str("\n    ");
-            column = 4;
-        }
-        text.push_str(word);
-        column += width;
-    }
-    text
+    textwrap::fill(line, at_spaces(TEXT_COLUMNS).subsequent_indent("    "))
 }
 
 /// Wraps a long command so that it still works when pasted into a shell. Each new line starts with
@@ -97,56 +84,24 @@ pub(super) fn command_lines(command: &str) -> Vec<String> {
 
 /// Splits a message into lines. A suggested command gets its own line, so that users can copy it.
 pub(super) fn message_lines(message: &str) -> Vec<String> {
+    let lines = |text: String| Vec::from_iter(wrapped(&text, TEXT_COLUMNS).into_iter().map(Cow::into_owned));
     match message.rsplit_once(RUN) {
         Some((text, command)) => {
-            let mut lines = wrapped(&format!("{NAME}: {text}{}", RUN.trim_end()), TEXT_COLUMNS);
-            lines.extend(command_lines(command));
-            lines
+            [lines(format!("{NAME}: {text}{}", RUN.trim_end())), command_lines(command)].concat()
         }
-        None => wrapped(&format!("{NAME}: {message}"), TEXT_COLUMNS),
+        None => lines(format!("{NAME}: {message}")),
     }
 }
 
-/// A table. Each column is as wide as its widest cell.
-#[derive(Debug, Default)]
-pub(crate) struct Columns {
-    rows: Vec<Vec<String>>,
-}
-
-impl Columns {
-    pub(crate) fn row<const N: usize>(&mut self, cells: [String; N]) {
-        self.rows.push(cells.to_vec());
+/// Makes each column as wide as its widest cell. No cell may contain a tab or a line end.
+pub(super) fn aligned<const N: usize>(rows: &[[String; N]], alignment: Alignment) -> io::Result<String> {
+    let mut table = TabWriter::new(Vec::new()).alignment(alignment);
+    for row in rows {
+        // Only a cell that ends with a tab is aligned.
+        writeln!(table, "{}\t", row.join("\t"))?;
     }
-
-    /// The lines of the table. The first row is the heading. Columns of numbers are aligned right.
-    pub(crate) fn lines(&self) -> Vec<String> {
-        let count = self.rows.iter().map(Vec::len).max().unwrap_or(0);
-        let widest = |column: usize| {
-            self.rows
-                .iter()
-                .filter_map(|row| row.get(column))
-                .map(|cell| cell.chars().count())
-                .max()
-                .unwrap_or(0)
-        };
-        let widths: Vec<usize> = (0..count).map(widest).collect();
-        let right = |column: usize| {
-            let mut cells = self.rows.iter().skip(1).filter_map(|row| row.get(column)).peekable();
-            cells.peek().is_some()
-                && cells.all(|cell| cell.starts_with(|c: char| c.is_ascii_digit()) || cell == "-")
-        };
-        let to_right: Vec<bool> = (0..count).map(right).collect();
-        let line = |row: &Vec<String>| {
-            let mut line = String::new();
-            for ((cell, width), right) in row.iter().zip(&widths).zip(&to_right) {
-                let padding = " ".repeat(width.saturating_sub(cell.chars().count()));
-                let (before, after) = if *right { (padding.as_str(), "") } else { ("", padding.as_str()) };
-                let _ = write!(line, "{before}{cell}{after}  ");
-            }
-            line.trim_end().to_string()
-        };
-        self.rows.iter().map(line).collect()
-    }
+    let bytes = table.into_inner().map_err(io::Error::other)?;
+    String::from_utf8(bytes).map_err(io::Error::other)
 }
 
 #[cfg(test)]
@@ -157,6 +112,10 @@ mod tests {
     fn text_fits_and_commands_can_be_copied() {
         assert_eq!(wrapped("one two three", 7), ["one two", "three"]);
         assert_eq!(wrapped("add --accept-loss 5..6", 18), ["add", "--accept-loss 5..6"]);
+        assert_eq!(
+            wrapped("it needs 1.5 MiB, or a-long-name", 13),
+            ["it needs", "1.5 MiB, or", "a-long-name"]
+        );
         let losses: String = (10..20).map(|n| format!(" --accept-loss {n}00..{n}50")).collect();
         let lines = command_lines(&format!("log-repair repair orders --apply{losses}"));
         assert!(lines.len() > 1 && lines.iter().all(|line| line.len() <= TEXT_COLUMNS), "{lines:#?}");

@@ -13,13 +13,15 @@ use std::sync::{Arc, Mutex, PoisonError};
 use anstream::{AutoStream, ColorChoice};
 use anstyle::{AnsiColor, Style};
 use serde::Serialize;
+pub(crate) use tabwriter::Alignment;
 
-pub(crate) use layout::Columns;
-use layout::{LABEL_COLUMNS, NAME, RUN, TEXT_COLUMNS, broken, command_lines, message_lines, wrapped};
+use layout::{
+    LABEL_COLUMNS, NAME, RUN, TEXT_COLUMNS, aligned, broken, command_lines, message_lines, wrapped,
+};
 use values::json;
 pub(crate) use values::{
-    Span, bytes, capital, count, durable, escaped, escaped_path, for_terminal, hex, hexdump, records, time,
-    uuid, visible,
+    Span, bytes, capital, count, durable, escaped, escaped_path, for_terminal, hexdump, records, time, uuid,
+    visible,
 };
 
 /// The schema version of all JSON output. The version increases when a field changes its meaning.
@@ -205,6 +207,20 @@ impl Output {
     /// Prints a paragraph.
     pub(crate) fn paragraph(&mut self, style: Style, text: &str) -> io::Result<()> {
         wrapped(text, self.text_columns()).into_iter().try_for_each(|line| self.line(styled(style, line)))
+    }
+
+    /// Prints `rows` in columns, below `heading`.
+    pub(crate) fn table<const N: usize>(
+        &mut self,
+        alignment: Alignment,
+        heading: [&str; N],
+        rows: impl IntoIterator<Item = [String; N]>,
+    ) -> io::Result<()> {
+        let rows = Vec::from_iter([heading.map(String::from)].into_iter().chain(rows));
+        for (number, line) in aligned(&rows, alignment)?.lines().map(str::trim_end).enumerate() {
+            if number == 0 { self.line(styled(STRONG, line))? } else { self.line(line)? }
+        }
+        Ok(())
     }
 
     /// Prints a command that an operator can copy. Wraps a long command, and ends each continued

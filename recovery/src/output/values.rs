@@ -34,7 +34,8 @@ pub(crate) fn durable(end: u64, proof: &str) -> String {
     }
 }
 
-/// Formats a size, for example "512 B" or "1.5 MiB".
+/// Formats a size, for example "512 B" or "1.5 MiB". It rounds down, as the manual shows, whereas
+/// `bytesize` and `indicatif` round to the nearest.
 pub(crate) fn bytes(number: u64) -> String {
     const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
     if number < 1024 {
@@ -128,15 +129,6 @@ pub(crate) fn for_terminal(bytes: &[u8]) -> Cow<'_, str> {
         Ok(text) if !text.chars().any(|it| it != '\t' && harms_terminal(it)) => Cow::Borrowed(text),
         _ => Cow::Owned(escaped(bytes)),
     }
-}
-
-/// Formats bytes as hexadecimal digits.
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len() * 2);
-    for byte in bytes {
-        let _ = write!(text, "{byte:02x}");
-    }
-    text
 }
 
 /// Formats bytes in the same way as `hexdump -C`.

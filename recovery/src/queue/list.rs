@@ -135,10 +135,10 @@ impl JsonJob<'_> {
             reason: job.reason.as_deref(),
             length: job.bytes.len(),
             text,
-            hex: text.is_none().then(|| output::hex(&job.bytes)),
+            hex: text.is_none().then(|| hex::encode(&job.bytes)),
             priority: job.priority,
             key,
-            key_hex: job.key.as_deref().filter(|_| key.is_none()).map(output::hex),
+            key_hex: job.key.as_deref().filter(|_| key.is_none()).map(hex::encode),
             process_id: job.process_id,
             taken_at: job.taken_at.map(time),
         }

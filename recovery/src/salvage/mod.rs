@@ -84,8 +84,7 @@ impl FromStr for Uuid {
 
     fn from_str(text: &str) -> Result<Uuid, &'static str> {
         let digits: String = text.chars().filter(|letter| *letter != '-').collect();
-        let number = u128::from_str_radix(&digits, 16).map_err(|_| "not 32 hexadecimal digits")?;
-        if digits.len() == 32 { Ok(Uuid(number.to_be_bytes())) } else { Err("not 32 hexadecimal digits") }
+        hex::FromHex::from_hex(digits).map(Uuid).map_err(|_| "not 32 hexadecimal digits")
     }
 }
 

@@ -121,6 +121,9 @@ fn import_reads_standard_input() {
 #[test]
 fn bad_input_names_its_line_and_leaves_nothing() {
     let json = |third: &str| format!("{{\"offset\": 7,\n\"text\": \"a\"}}\n\n{third}\n").into_bytes();
+    let units = "\u{feff}{\"text\": \"a\"}\n{\"text\": \"?\"}".encode_utf16();
+    let units = units.map(|unit| if unit == u16::from(b'?') { 0xd800 } else { unit });
+    let with_lone_surrogate = units.flat_map(u16::to_le_bytes).collect();
     for (format, input, expected) in [
         ("json", json(r#"{"offset": 7, "text": "b"}"#), "line 4: offset 7 comes after offset 7"),
         (
@@ -135,6 +138,8 @@ fn bad_input_names_its_line_and_leaves_nothing() {
         ("json", json(r#"{"text": "b", "time": "noon"}"#), "line 4: `time`"),
         ("json", json(r#"{"v": 2, "text": "b"}"#), "line 4: `v` is 2"),
         ("json", json(r#"{"order": 17}"#), "use --format lines"),
+        ("json", b"{\"text\": \"a\"}\n{\"text\": \"caf\xe9\"}".to_vec(), "line 2: the text is neither valid"),
+        ("json", with_lone_surrogate, "line 2: the text is neither valid"),
         ("json", b"[{}]".to_vec(), "line 1: this is a JSON array"),
         ("raw", b"\x01\0\0\0a\x05\0\0\0ab".to_vec(), "record 2: the input ends after 2 of its 5 bytes"),
         ("raw", b"\x01\0\0\0a\x05".to_vec(), "record 2: the input ends inside"),

@@ -8,6 +8,8 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
+use hex::FromHex;
+
 /// A system call.
 #[derive(Debug)]
 pub(super) struct Call<'a> {
@@ -157,13 +159,12 @@ pub(super) fn annotation(descriptor: &str) -> Option<PathBuf> {
 }
 
 fn decode(text: &str, bytes: &mut Vec<u8>) {
-    let digit = |byte: &u8| char::from(*byte).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
     let mut rest = text.as_bytes();
     while let [first, others @ ..] = rest {
         if let [b'\\', b'x', high, low, others @ ..] = rest
-            && let Some((high, low)) = digit(high).zip(digit(low))
+            && let Ok([byte]) = <[u8; 1]>::from_hex([*high, *low])
         {
-            bytes.push(high << 4 | low);
+            bytes.push(byte);
             rest = others;
         } else {
             bytes.push(*first);

@@ -96,16 +96,12 @@ impl Run {
             let item: Value = serde_json::from_str(line).unwrap();
             let bytes = match (item["text"].as_str(), item["hex"].as_str()) {
                 (Some(text), _) => text.as_bytes().into(),
-                (None, hex) => from_hex(hex.unwrap()),
+                (None, hex) => hex::decode(hex.unwrap()).unwrap().into(),
             };
             (item[key].as_u64().unwrap(), bytes)
         };
         self.stdout.lines().map(item).collect()
     }
-}
-
-fn from_hex(hex: &str) -> Arc<[u8]> {
-    (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect()
 }
 
 /// Runs a command that must succeed. After a disturbance it may ask for a retry, during which the writer rests.
