@@ -15,9 +15,7 @@ use crate::format::names;
 use crate::log::Log;
 use crate::options::Options;
 use crate::queue::is_queue;
-use crate::sharing::{
-    Answers, Call, Client, Garbage, Incoming, Mode, Needs, Releases, Repeat, Role, Service, now,
-};
+use crate::sharing::{Answers, Call, Client, Garbage, Incoming, Mode, Needs, Repeat, Role, Service, now};
 
 /// Appends to a log, together with other processes on this machine. Each append is durable when it returns.
 ///
@@ -141,17 +139,11 @@ impl Role for Appending {
         "a log"
     }
 
-    fn greeting(&self, _version: u32) -> Vec<u8> {
+    fn greeting(&self) -> Vec<u8> {
         Vec::new()
     }
 
-    fn serve(
-        &self,
-        disk: Arc<dyn Disk>,
-        directory: &Path,
-        is_takeover: bool,
-        _: Releases,
-    ) -> Result<Box<dyn Service>> {
+    fn serve(&self, disk: Arc<dyn Disk>, directory: &Path, is_takeover: bool) -> Result<Box<dyn Service>> {
         let log = self.options.of_owner(disk, is_takeover).open(directory)?;
         // Damage can make the log read-only.
         log.core()?.check_writable()?;

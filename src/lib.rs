@@ -199,8 +199,7 @@ pub mod internals {
     pub use crate::queue::{
         ForeignRecords, Forwarded, Gap, Lateness, MissingJobs, OutsideJobs, QueueInternals, QueueReport,
         QueueSettings, missing_jobs, open_for_forwarder, open_for_operator, push_within, pushed_millis,
-        put_back, queue_report, queue_stats, running_jobs_of_owner, stats_of_owner, try_push, try_push_with,
-        with_size,
+        put_back, queue_report, queue_stats, running_jobs_of_owner, stats_of_owner, try_push_with,
     };
     pub use crate::repair::salvage::{Imported, Importer};
     pub use crate::repair::search::{carve, identify::uuid_of_stores};
@@ -265,9 +264,7 @@ pub use options::{
 };
 pub use position::{InvalidPosition, Misfit, Position};
 #[cfg(feature = "queue")]
-pub use queue::{
-    FailedJob, Job, JobInfo, JobState, PushOptions, Pushed, Queue, QueueOptions, QueueStats, WhenFull,
-};
+pub use queue::{Job, JobInfo, JobState, PushOptions, Pushed, Queue, QueueOptions, QueueStats, WhenFull};
 pub use recovery::verdict::Verdict;
 pub use recovery::{CutTail, Recovery};
 #[cfg(feature = "repair")]

@@ -40,11 +40,6 @@ pub trait Host: Send + Sync + Debug {
     /// Looks at the lock files of all clients.
     fn census(&self) -> io::Result<Census>;
 
-    /// Whether `client` has a lock file without the mark that all releases after 0.1.6 give it.
-    fn has_unmarked_file(&self, _client: u32) -> bool {
-        false
-    }
-
     /// Makes this client the owner until the listener is dropped. Returns `None` if there is one already. On a
     /// full disk, nobody may be able to reach the listener.
     fn elect(&self) -> io::Result<Option<Arc<dyn Socket>>>;

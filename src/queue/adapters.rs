@@ -2,7 +2,6 @@
 //!
 //! Invariant: the queue decides, so no adapter keeps a second state of its jobs.
 
-use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -57,8 +56,8 @@ pub trait QueueInternals {
     /// then be frozen without stopping the others.
     fn step_back(&self, steps_back: bool) -> Result<()>;
 
-    /// From now on, each owner of a shared queue hands over to this process, unless it has asked too, or is of an
-    /// earlier release. A worker asks, because another owner may be a shell that someone suspends. It does not wait.
+    /// From now on, each owner of a shared queue hands over to this process, unless it has asked too. A worker
+    /// asks, because another owner may be a shell that someone suspends. It does not wait.
     fn ask_to_serve(&self) -> Result<()>;
 
     /// Fails if a shared queue is deleted or replaced, so that only a new opening helps. It does not wait.
@@ -156,13 +155,4 @@ pub async fn push_within(
 /// See [`Queue::push_with`].
 pub fn try_push_with(queue: &Queue, jobs: Vec<&[u8]>, options: &PushOptions) -> Result<Option<Pushed>> {
     now(queue.handle.try_push(Push::new(jobs, options), Duration::ZERO, Mode::Blocking))
-}
-
-/// Like [`try_push_with`], with only a delay.
-///
-/// # Errors
-/// See [`Queue::push_delayed`].
-pub fn try_push(queue: &Queue, jobs: Vec<&[u8]>, delay: Duration) -> Result<Option<Range<u64>>> {
-    let count = jobs.len() as u64;
-    Ok(try_push_with(queue, jobs, &PushOptions::new().delay(delay))?.map(|first| first.id..first.id + count))
 }

@@ -224,14 +224,7 @@ impl Job {
         if self.handle.is_stopped() {
             return self.end(Request::Ack(vec![held]), mode).await.map(|()| None);
         }
-        let mut answer = match self.handle.call(Request::AckAndTake(held).into(), Duration::ZERO, mode).await
-        {
-            // The owner is of release 0.1.6.
-            Err(Error::InvalidOption { option: "shared", .. }) => {
-                return self.end(Request::Ack(vec![held]), mode).await.map(|()| None);
-            }
-            answer => answer?,
-        };
+        let mut answer = self.handle.call(Request::AckAndTake(held).into(), Duration::ZERO, mode).await?;
         self.claim.on_drop = None;
         self.handle.check_done(answer.reply)?;
         Ok(answer.claims.pop().map(|claim| Job::new(claim, self.handle.clone())))

@@ -27,16 +27,16 @@ mod stored;
 mod waiting;
 mod writer;
 
-pub use adapters::{Lateness, QueueInternals, push_within, put_back, try_push, try_push_with};
+pub use adapters::{Lateness, QueueInternals, push_within, put_back, try_push_with};
 pub use job::{Job, pushed_millis};
 pub use operator::{Forwarded, OutsideJobs, open_for_forwarder, open_for_operator};
-pub use options::{QueueOptions, with_size};
+pub use options::QueueOptions;
 pub use push_options::{PushOptions, Pushed};
 pub use remote::visit::{running_jobs_of_owner, stats_of_owner};
 pub use report::{QueueReport, QueueSettings, missing_jobs, queue_report};
 pub use settings::WhenFull;
 pub use stored::foreign::ForeignRecords;
-pub use stored::list::{FailedJob, JobInfo, JobState};
+pub use stored::list::{JobInfo, JobState};
 pub use stored::missing::{Gap, MissingJobs};
 pub(crate) use stored::recognise::is_queue;
 pub use stored::stats::{QueueStats, queue_stats};
@@ -178,22 +178,12 @@ impl Queue {
         self.push_batch_with(jobs, &PushOptions::new())
     }
 
-    /// Like [`Queue::push`], but no worker gets the job until the [delay](PushOptions::delay) has
-    /// passed.
-    ///
-    /// # Errors
-    /// See [`Queue::push_with`].
-    pub fn push_delayed(&self, job: impl AsRef<[u8]>, delay: Duration) -> Result<u64> {
-        Ok(self.push_with(job, &PushOptions::new().delay(delay))?.id)
-    }
-
     /// Like [`Queue::push`], with a delay, a priority or a deduplication key. If another job
     /// already has the key, the call stores nothing, and that job is as durable as a new one would
     /// be.
     ///
     /// # Errors
-    /// - [`Error::InvalidOption`] if the key or the delay is invalid, or if another process of the
-    ///   queue runs a release that does not support the options.
+    /// - [`Error::InvalidOption`] if the key or the delay is invalid.
     /// - [`Error::QueueFull`] if the queue is at
     ///   [`max_tracked_jobs`](QueueOptions::max_tracked_jobs).
     /// - The errors of [`Queue::push`].
@@ -222,7 +212,7 @@ impl Queue {
     /// # Errors
     /// See [`Queue::push`].
     pub async fn push_async(&self, job: impl AsRef<[u8]>) -> Result<u64> {
-        self.push_delayed_async(job, Duration::ZERO).await
+        Ok(self.push_with_async(job, &PushOptions::new()).await?.id)
     }
 
     /// Like [`Queue::push_batch`], without blocking the thread.
@@ -234,14 +224,6 @@ impl Queue {
         jobs: impl IntoIterator<Item = impl AsRef<[u8]>>,
     ) -> Result<Range<u64>> {
         self.push_batch_with_async(jobs, &PushOptions::new()).await
-    }
-
-    /// Like [`Queue::push_delayed`], without blocking the thread.
-    ///
-    /// # Errors
-    /// See [`Queue::push_delayed`].
-    pub async fn push_delayed_async(&self, job: impl AsRef<[u8]>, delay: Duration) -> Result<u64> {
-        Ok(self.push_with_async(job, &PushOptions::new().delay(delay)).await?.id)
     }
 
     /// Like [`Queue::push_with`], without blocking the thread.
@@ -434,9 +416,7 @@ impl Queue {
     /// is durable when this call returns.
     ///
     /// # Errors
-    /// [`Error::InvalidOption`] if the owner of a shared queue runs a release that lacks this call.
-    /// The call can also return the errors of [`Job::ack`], after which some of the jobs may have
-    /// changed.
+    /// See [`Job::ack`]. After an error, some of the jobs may have changed.
     pub fn run_now(&self, ids: impl IntoIterator<Item = u64>) -> Result<u64> {
         now(self.handle.change(ids.into_iter(), Change::RunNow, Mode::Blocking))
     }
@@ -490,10 +470,10 @@ impl Queue {
     /// after their [last attempt](QueueOptions::max_attempts), or by [`Job::set_aside`]. They count
     /// towards `max_bytes` until you retry or discard them. The iterator ends after its first
     /// error.
-    pub fn failed(&self) -> impl Iterator<Item = Result<FailedJob>> + Send + use<> {
+    pub fn failed(&self) -> impl Iterator<Item = Result<JobInfo>> + Send + use<> {
         // One at a time, so that the list has no job that the caller has just discarded.
         let query = Query { state: Some(JobState::Failed), from_id: 0, most_jobs: 1 };
-        pages::iterator(self.handle.clone(), query).map(|job| job.map(FailedJob::of))
+        pages::iterator(self.handle.clone(), query)
     }
 
     /// Puts failed jobs back into the queue, each with its full number of attempts. Returns how

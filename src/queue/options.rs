@@ -68,10 +68,10 @@ impl QueueOptions {
         }
     }
 
-    /// Limits the size of the queue's directory, and sets what a push does when the queue is full.
-    /// The limit must be at least 1 MiB, and covers everything except the subdirectory `repair/`.
-    /// By default there is no limit, and `when_full` is `WhenFull::Wait(Duration::MAX)`. To remove
-    /// the limit that a shared queue has stored, pass `u64::MAX`.
+    /// Limits the size of the queue's directory, and sets [`when_full`](Self::when_full) unless that
+    /// argument is `None`. The limit must be at least 1 MiB, and covers everything except the
+    /// subdirectory `repair/`. By default there is no limit. To remove the limit that a shared queue
+    /// has stored, pass `u64::MAX`.
     ///
     /// Jobs can fill about half of a 1 MiB queue, and four fifths of a large one, because the queue
     /// keeps the rest for acknowledgements and for crash recovery. A single job or batch can be at
@@ -107,8 +107,15 @@ impl QueueOptions {
     ///     }
     /// }
     /// ```
-    pub fn max_bytes(mut self, bytes: u64, when_full: WhenFull) -> QueueOptions {
+    pub fn max_bytes(mut self, bytes: u64, when_full: impl Into<Option<WhenFull>>) -> QueueOptions {
         self.settings.max_bytes = Some(bytes);
+        self.settings.when_full = when_full.into().or(self.settings.when_full);
+        self
+    }
+
+    /// Sets what a push does when the queue is at [`max_bytes`](Self::max_bytes) or at
+    /// [`max_tracked_jobs`](Self::max_tracked_jobs). The default is `WhenFull::Wait(Duration::MAX)`.
+    pub fn when_full(mut self, when_full: WhenFull) -> QueueOptions {
         self.settings.when_full = Some(when_full);
         self
     }
@@ -260,10 +267,10 @@ impl QueueOptions {
     /// another process takes over, and no call fails. A forked child can keep using the queue, but
     /// not the jobs that its parent has taken.
     ///
-    /// A shared queue stores `max_bytes`, `max_attempts`, `backoff`, `time_limit` and
+    /// A shared queue stores `max_bytes`, `when_full`, `max_attempts`, `backoff`, `time_limit` and
     /// `max_tracked_jobs`. If you omit one of these options, it keeps its stored value. If you set
     /// it, it changes for all processes. Only the timeout of [`WhenFull::Wait`] belongs to each
-    /// process, and a process that omits `max_bytes` waits without a timeout.
+    /// process, and a process that omits `when_full` waits without a timeout.
     ///
     /// If the owner is frozen, for example by SIGSTOP, calls return [`Error::Unanswered`] after 10
     /// seconds, or after [`lock_timeout`](Self::lock_timeout) if that is longer. A call that was
@@ -334,11 +341,4 @@ impl QueueOptions {
             .read_mode(ReadMode::Buffered)
             .on_damage(DamagePolicy::Serve)
     }
-}
-
-/// Like [`QueueOptions::max_bytes`], but either part can be omitted. A full queue then waits.
-pub fn with_size(mut options: QueueOptions, bytes: Option<u64>, when_full: Option<WhenFull>) -> QueueOptions {
-    options.settings.max_bytes = bytes;
-    options.settings.when_full = when_full;
-    options
 }

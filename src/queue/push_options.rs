@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use super::settings::{LONGEST_DELAY, LONGEST_PUSH_DELAY};
+use super::settings::LONGEST_PUSH_DELAY;
 use crate::error::{Error, Result};
 
 const LONGEST_KEY: usize = 255;
@@ -64,11 +64,6 @@ impl PushOptions {
 
     pub(super) fn has_priority_or_key(&self) -> bool {
         self.priority != 0 || self.key.is_some()
-    }
-
-    /// Whether release 0.1.6 could not store such a job.
-    pub(super) fn needs_new_release(&self) -> bool {
-        self.has_priority_or_key() || self.delay > LONGEST_DELAY
     }
 
     pub(super) fn check(&self, jobs: usize) -> Result<()> {

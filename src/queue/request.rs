@@ -116,8 +116,8 @@ pub(super) struct Restated {
     pub(super) attempts: u32,
     /// Since the job was taken or extended.
     pub(super) age_millis: u64,
-    /// Since 1970. A client of release 0.1.6 does not tell it.
-    pub(super) taken_millis: Option<u64>,
+    /// Since 1970.
+    pub(super) taken_millis: u64,
     pub(super) standing: Standing,
 }
 

@@ -24,7 +24,7 @@ const USUAL_ATTEMPTS: u32 = 5;
 const OUTAGE: Duration = Duration::from_secs(DAY_SECONDS);
 
 /// What a push does when the queue is full. See
-/// [`QueueOptions::max_bytes`](crate::QueueOptions::max_bytes).
+/// [`QueueOptions::when_full`](crate::QueueOptions::when_full).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum WhenFull {
@@ -84,7 +84,7 @@ pub(super) struct Given {
 }
 
 impl Given {
-    /// The default limit is left out, so that release 0.1.6 can read the result.
+    /// The default limit is left out, so that an opening which names it has nothing new to store.
     pub(super) fn over(self, stored: Settings) -> Settings {
         let mut settings = self.after(Given { settings: stored, resets_attempts: false }).settings;
         settings.max_tracked_jobs = settings.max_tracked_jobs.filter(|jobs| *jobs != MOST_TRACKED);
@@ -98,20 +98,6 @@ impl Given {
         }
         let resets_attempts = self.resets_attempts || earlier.resets_attempts;
         Given { settings: self.settings.over(earlier.settings), resets_attempts }
-    }
-
-    /// Whether an owner of release 0.1.6 could not follow it.
-    pub(super) fn needs_new_release(self) -> bool {
-        self.resets_attempts || self.settings.max_tracked_jobs.is_some()
-    }
-
-    /// Leaves out the defaults that `stored` has anyway.
-    pub(super) fn without_idle_resets(mut self, stored: Settings) -> Given {
-        self.resets_attempts &= stored.max_attempts.is_some();
-        if stored.max_tracked_jobs.is_none() && self.settings.most_tracked() == MOST_TRACKED {
-            self.settings.max_tracked_jobs = None;
-        }
-        self
     }
 }
 
@@ -236,7 +222,6 @@ impl Settings {
         out.optional(self.backoff.map(|backoff| millis(backoff.first)));
         out.optional(self.backoff.map(|backoff| millis(backoff.longest)));
         out.optional(self.time_limit.map(millis));
-        // Release 0.1.6 refuses any further field.
         if let Some(jobs) = self.max_tracked_jobs {
             out.u64(jobs);
         }

@@ -4,13 +4,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::connection::Connection;
-use super::errors;
-use super::frames::{FIRST_VERSION, Frame, SLOTS, Slots};
+use super::frames::{Frame, SLOTS, Slots};
 use super::reading::{Reading, Watch};
 use crate::disk::host::{Interest, Socket};
 use crate::error::{Error, Result};
@@ -56,14 +54,12 @@ pub(crate) struct Call {
     pub(crate) body: Vec<u8>,
     pub(crate) repeat: Repeat,
     pub(crate) wait: Wait,
-    /// The first version of the protocol that has this call. It fails if the owner is older.
-    pub(crate) since_version: u32,
 }
 
 impl Call {
-    /// A call that does not wait, and that all owners know.
+    /// A call that does not wait.
     pub(crate) fn new(body: Vec<u8>, repeat: Repeat) -> Call {
-        Call { body, repeat, wait: Wait::default(), since_version: FIRST_VERSION }
+        Call { body, repeat, wait: Wait::default() }
     }
 }
 
@@ -89,8 +85,8 @@ struct Pending {
 pub(super) struct Calls {
     pub(super) connection: Option<Connection>,
     pub(super) reading: Reading,
-    /// The agreed version of the protocol. `None` before the `Welcome`.
-    version: Option<u32>,
+    /// Whether the owner has sent its `Welcome` over this connection.
+    is_welcome: bool,
     next_number: u64,
     pending: BTreeMap<u64, Pending>,
     /// The call in each slot.
@@ -98,8 +94,6 @@ pub(super) struct Calls {
     /// The slots whose calls have ended since the last `InUse`.
     freed: Slots,
     report_at: Option<u64>,
-    /// The calls that the owner is too old for.
-    too_new: Vec<u64>,
     without_slot: BTreeMap<Lane, VecDeque<u64>>,
     /// The calls that wait at the owner.
     waiting: BTreeSet<u64>,
@@ -125,7 +119,7 @@ impl Calls {
     }
 
     pub(super) fn needed_watch(&self) -> Watch {
-        self.reading.needed_watch(!self.is_empty() || self.version.is_none())
+        self.reading.needed_watch(!self.is_empty() || !self.is_welcome)
     }
 
     /// Begins a wait of the background thread. `was_ready` says that the connection has ended the last one.
@@ -217,9 +211,8 @@ impl Calls {
             return;
         };
         let lacks_slot = matches!(pending.call.repeat, Repeat::InSlot(_)) && pending.slot.is_none();
-        let Some(version) = self.version.filter(|_| !lacks_slot && pending.sent_to.is_none()) else { return };
-        if version < pending.call.since_version {
-            return self.too_new.push(number);
+        if !self.is_welcome || lacks_slot || pending.sent_to.is_some() {
+            return;
         }
         let frame = Frame::Call {
             number,
@@ -240,8 +233,8 @@ impl Calls {
         self.pending.iter().filter(|(_, pending)| test(pending)).map(|(number, _)| *number).collect()
     }
 
-    pub(super) fn welcome(&mut self, version: u32) {
-        self.version = Some(version);
+    pub(super) fn welcome(&mut self) {
+        self.is_welcome = true;
         // A new owner finds receipts in the log that its predecessor had forgotten.
         self.report_slots();
         self.numbers_where(|_| true).into_iter().for_each(|number| self.send(number));
@@ -251,7 +244,9 @@ impl Calls {
     fn report_slots(&mut self) {
         self.freed = Slots::default();
         self.report_at = None;
-        if let (Some(connection), Some(2..)) = (&mut self.connection, self.version) {
+        if self.is_welcome
+            && let Some(connection) = &mut self.connection
+        {
             let in_use = self.slots.keys().copied().fold(Slots::default(), Slots::with);
             connection.queue(&Frame::InUse(in_use).encode());
         }
@@ -265,21 +260,6 @@ impl Calls {
         let has_burst_ended = self.slots.is_empty() && self.freed.count() > 4;
         if has_burst_ended || report_at <= clock_millis {
             self.report_slots();
-        }
-    }
-
-    /// Ends the calls that the owner is too old for.
-    pub(super) fn fail_too_new(&mut self, directory: &Path) {
-        while let Some(number) = self.too_new.pop() {
-            let error = match self.pending.get(&number) {
-                Some(Pending { is_repeat: true, .. }) => errors::unanswered(
-                    directory,
-                    None,
-                    "has ended, and its successor is too old for this call",
-                ),
-                _ => errors::unknown_call(),
-            };
-            self.finish(number, Err(error));
         }
     }
 
@@ -345,9 +325,8 @@ impl Calls {
 
     pub(super) fn disconnect(&mut self, had_goodbye: bool) {
         let written = self.connection.take().map_or(0, |connection| connection.written);
-        self.version = None;
+        self.is_welcome = false;
         self.reading.note_disconnection();
-        self.too_new.clear();
         self.waiting.clear();
         for pending in self.pending.values_mut() {
             let has_left = pending.sent_to.take().is_some_and(|end| end <= written);
@@ -391,35 +370,5 @@ impl Calls {
         debug_assert!(self.connection.is_none(), "a late answer would find no call");
         self.without_slot.clear();
         self.numbers_where(|_| true).into_iter().for_each(|number| self.finish(number, Err(error.clone())));
-    }
-}
-
-#[cfg(all(test, not(shuttle)))]
-mod tests {
-    use super::*;
-
-    fn connect(calls: &mut Calls, version: u32) {
-        let [connection, _] = Connection::pair();
-        calls.connection = Some(connection);
-        calls.welcome(version);
-        calls.flush();
-    }
-
-    #[test]
-    fn an_old_owner_never_gets_a_new_call() {
-        let mut calls = Calls::default();
-        let new_call = || Call { since_version: 2, ..Call::new(vec![99], Repeat::InSlot(Lane::Prompt)) };
-        calls.start(new_call(), Box::new(drop), 0);
-        calls.start(new_call(), Box::new(drop), 0);
-        connect(&mut calls, 2);
-        calls.disconnect(false);
-        connect(&mut calls, 1);
-        calls.fail_too_new(Path::new("log"));
-        assert_eq!(calls.connection.unwrap().queued, 0);
-        // Only the first has reached the earlier owner.
-        assert!(matches!(
-            calls.finished[..],
-            [(_, Err(Error::Unanswered { .. })), (_, Err(Error::InvalidOption { .. }))]
-        ));
     }
 }

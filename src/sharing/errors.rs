@@ -91,15 +91,6 @@ pub(super) fn unknown_call() -> Error {
     Error::InvalidOption { option: "shared", why: why.to_string() }
 }
 
-pub(super) fn old_client(directory: &Path) -> Error {
-    let why = format!(
-        "this call needs a newer format, which a process with an older release of Stonelog could not read. \
-         Upgrade or stop each such process that shares {}",
-        crate::format::names::shell(directory)
-    );
-    Error::InvalidOption { option: "shared", why }
-}
-
 pub(super) fn unanswered(directory: &Path, pid: Option<u32>, why: &str) -> Error {
     Error::Unanswered { directory: directory.to_path_buf(), pid, why: why.to_string() }
 }

@@ -4,20 +4,14 @@
 
 use crate::format::fields::{Decoder, Encoder};
 
-pub(crate) const FIRST_VERSION: u32 = 1;
-/// The highest version of the protocol that this release speaks. It also speaks all lower ones.
+/// The version of the protocol that this release speaks.
 pub(super) const VERSION: u32 = 2;
-/// How an owner of version 1 refuses a higher one. Later owners agree on a version instead.
-pub(super) const ONLY_FIRST_VERSION: &str = "the process that serves it speaks protocol 1,";
-/// How an owner refuses version 1, once the format has risen.
-pub(super) const NO_FIRST_VERSION: &str =
-    "it has a newer format than this release can read. Upgrade Stonelog in this program";
-/// Says that a client has greeted with version 1, and knows a higher one. No call has this number, so an owner
-/// of version 1 ignores it.
-pub(super) const KNOWS_MORE: Frame<'_> = Frame::EndWait(u64::MAX);
-/// A client asks the owner to hand over. No call has this number, so an earlier release ignores it.
+/// How an owner refuses a lower version. Release 0.1.9 knows these words, and then greets with version 2.
+pub(super) const TOO_OLD: Frame<'_> =
+    Frame::Refusal("it has a newer format than this release can read. Upgrade Stonelog in this program");
+/// A client asks the owner to hand over. No call has this number.
 pub(super) const WANTS_TO_SERVE: Frame<'_> = Frame::EndWait(u64::MAX - 1);
-/// The owner hands over on request, so only a client that wants to serve should try. It is ignored in the same way.
+/// The owner hands over on request, so only a client that wants to serve should try.
 pub(super) const GIVE_WAY: Frame<'_> = Frame::Nothing(u64::MAX - 1);
 const MAGIC: [u8; 8] = *b"STONESHR";
 /// Enough to name 100,000 running jobs.
@@ -52,7 +46,7 @@ pub(super) enum Frame<'a> {
     Hello { version: u32, role: &'a str, client: u32, greeting: &'a [u8] },
     Call { number: u64, slot: u8, is_repeat: bool, may_wait: bool, body: &'a [u8] },
     EndWait(u64),
-    // Since version 2. The client needs no receipt of any other slot.
+    // The client needs no receipt of any other slot.
     InUse(Slots),
     // From the owner.
     Welcome { version: u32 },
@@ -63,9 +57,8 @@ pub(super) enum Frame<'a> {
     Waiting(u64),
     Warning(&'a str),
     Goodbye,
-    // Since version 2.
     Settings(&'a [u8]),
-    // Since version 2. Why the owner's log has failed. The unanswered calls may have run.
+    // Why the owner's log has failed. The unanswered calls may have run.
     Stopping(&'a str),
 }
 
@@ -81,7 +74,6 @@ impl<'a> Frame<'a> {
                 out.u8(2).u64(number).u8(slot).flag(is_repeat).flag(may_wait).bytes(body)
             }
             Frame::EndWait(number) => out.u8(3).u64(number),
-            Frame::Welcome { version: FIRST_VERSION } => out.u8(4),
             Frame::Refusal(why) => out.u8(5).text(why),
             Frame::Answer(number, body) => out.u8(6).u64(number).bytes(body),
             Frame::Failure(number, error) => out.u8(7).u64(number).bytes(error),
@@ -118,7 +110,6 @@ impl<'a> Frame<'a> {
                 body: it.bytes()?,
             },
             3 => Frame::EndWait(it.u64()?),
-            4 => Frame::Welcome { version: FIRST_VERSION },
             5 => Frame::Refusal(it.text()?),
             6 => Frame::Answer(it.u64()?, it.bytes()?),
             7 => Frame::Failure(it.u64()?, it.bytes()?),
@@ -126,7 +117,7 @@ impl<'a> Frame<'a> {
             9 => Frame::Waiting(it.u64()?),
             10 => Frame::Warning(it.text()?),
             11 => Frame::Goodbye,
-            12 => Frame::Welcome { version: it.u32().filter(|version| (2..=VERSION).contains(version))? },
+            12 => Frame::Welcome { version: it.u32().filter(|version| *version == VERSION)? },
             13 => Frame::InUse(Slots(it.u32()?)),
             14 => Frame::Settings(it.bytes()?),
             15 => Frame::Stopping(it.text()?),

@@ -6,7 +6,7 @@
 //! 2. It connects to the socket. If nobody listens, it tries the owner's lock. The winner listens first, and
 //!    then opens the log, so the others sleep during the recovery.
 //! 3. It says `Hello`. A new owner answers `Welcome` when all living clients are back, or after a short time.
-//!    Both then speak the highest version that they share.
+//!    It refuses a client whose protocol is too old, and tells a newer one which version to speak.
 //! 4. The owner works in *rounds*: it runs all calls that have arrived, and answers those that need no sync.
 //!    When the busy clients are all back, it syncs once, and answers the others.
 //! 5. When a connection ends, the client goes back to step 2. It sends its unanswered calls again, as far as
@@ -17,8 +17,8 @@
 //!
 //! `link` has the calls of the program, and `node` the steps of the background thread. `calls` is the client's
 //! state, and `owner` the owner's. None of the last three waits, so the simulation runs them as they are.
-//! `search` decides when a client tries again, and `health` when an owner hands over. `releases` tells whether
-//! the format may rise. `sync_delay` decides when a sync starts, and `reading` which thread reads the answers.
+//! `search` decides when a client tries again, and `health` when an owner hands over. `sync_delay` decides when
+//! a sync starts, and `reading` which thread reads the answers.
 //!
 //! Invariant: nobody takes the log from a living owner. If that is frozen, calls end with an error.
 
@@ -35,7 +35,6 @@ mod node;
 mod owner;
 mod presence;
 mod reading;
-mod releases;
 mod search;
 mod service;
 mod sync_delay;
@@ -46,7 +45,6 @@ pub(crate) use frames::Slots;
 pub(crate) use inherited::Client;
 pub(crate) use link::{Link, Mode, now};
 pub(crate) use presence::{TIME_BETWEEN_LOOKS, check_fate};
-pub(crate) use releases::Releases;
 pub(crate) use service::{Answers, CallId, Garbage, Incoming, Needs, Role, Service};
 pub use visit::Visit;
 pub(crate) use visit::visit;

@@ -9,14 +9,10 @@ use std::time::Duration;
 use super::calls::{Calls, Repeat};
 use super::connection::Connection;
 use super::errors;
-use super::frames::{
-    FIRST_VERSION, Frame, GIVE_WAY, KNOWS_MORE, MOST_FRAME_BYTES, NO_FIRST_VERSION, ONLY_FIRST_VERSION,
-    VERSION, WANTS_TO_SERVE,
-};
+use super::frames::{Frame, GIVE_WAY, MOST_FRAME_BYTES, VERSION, WANTS_TO_SERVE};
 use super::lock_file::LockFile;
 use super::owner::Owner;
 use super::presence::{Presence, check_fate};
-use super::releases::Releases;
 use super::search::{Search, Stage};
 use super::service::{Garbage, Role};
 use crate::disk::host::{Fate, Host, Interest, Socket};
@@ -45,8 +41,6 @@ pub(super) struct Node {
     role: Arc<dyn Role>,
     calls: Arc<Mutex<Calls>>,
     lock_file: LockFile,
-    /// The version of the next `Hello`.
-    version: u32,
     lock_timeout_millis: u64,
     /// Whether the program's opening has succeeded.
     pub(super) is_open: bool,
@@ -77,7 +71,6 @@ impl Node {
             role,
             calls,
             lock_file: LockFile::of(client),
-            version: VERSION,
             lock_timeout_millis: lock_timeout.as_millis().try_into().unwrap_or(u64::MAX),
             is_open: false,
             owner: None,
@@ -217,7 +210,7 @@ impl Node {
     }
 
     fn exchange(&mut self, ready: &[u64]) {
-        // Clients of earlier releases do not look, and a new log in this directory needs the owner's lock.
+        // An idle client does not look, and a new log in this directory needs the owner's lock.
         let serves_others = self.is_owner() && (!ready.is_empty() || !lock(&self.calls).expects_answer());
         if serves_others && self.is_gone(Presence::look) {
             return;
@@ -320,25 +313,24 @@ impl Node {
     }
 
     fn serve(&mut self, listener: Arc<dyn Socket>) -> Result<()> {
-        let releases = Releases::new(self.host.clone());
-        releases.note_hello(self.lock_file.client, VERSION);
-        let service =
-            self.role.serve(self.host.disk(), self.host.directory(), self.is_open, releases.clone())?;
+        let service = self.role.serve(self.host.disk(), self.host.directory(), self.is_open)?;
         let [of_client, of_owner] = Connection::pair();
-        let mut owner =
-            Owner::new(self.host.clone(), self.role.name(), listener, service, releases, of_owner);
+        let mut owner = Owner::new(self.host.clone(), self.role.name(), listener, service, of_owner);
         owner.has_relapsed =
             self.handed_over_at.is_some_and(|time| self.host.steady_millis() < time + RELAPSE_MILLIS);
         self.owner = Some(owner);
-        self.version = VERSION;
         self.greet(of_client);
         Ok(())
     }
 
     fn greet(&mut self, mut connection: Connection) {
-        let version = std::mem::replace(&mut self.version, VERSION);
-        let greeting = &self.role.greeting(version);
-        let hello = Frame::Hello { version, role: self.role.name(), client: self.lock_file.client, greeting };
+        let greeting = &self.role.greeting();
+        let hello = Frame::Hello {
+            version: VERSION,
+            role: self.role.name(),
+            client: self.lock_file.client,
+            greeting,
+        };
         connection.queue(&hello.encode());
         connection.flush();
         lock(&self.calls).connection = Some(connection);
@@ -388,18 +380,7 @@ impl Node {
                 return Ok(());
             }
             Frame::Goodbye => self.disconnect(true),
-            Frame::Welcome { version } => self.welcome(version),
-            Frame::Refusal(why) if why.starts_with(ONLY_FIRST_VERSION) => {
-                self.version = FIRST_VERSION;
-                self.search.try_at_once();
-                self.disconnect(true);
-                return Ok(());
-            }
-            // It has expected an old owner.
-            Frame::Refusal(NO_FIRST_VERSION) => {
-                self.disconnect(true);
-                return Ok(());
-            }
+            Frame::Welcome { .. } => self.welcome(),
             Frame::Refusal(why) => {
                 let why = format!("cannot share {}: {why}", crate::format::names::shell(directory));
                 self.give_up(&Error::InvalidOption { option: "shared", why });
@@ -421,7 +402,7 @@ impl Node {
         Ok(())
     }
 
-    fn welcome(&mut self, version: u32) {
+    fn welcome(&mut self) {
         // The owner may have created the log since this client has connected.
         if self.is_gone(Presence::look_inside) {
             return;
@@ -439,10 +420,7 @@ impl Node {
             let error = self.unanswered("has changed, and this process had lost its file in sharing/");
             calls.fail_repeats(|repeat| repeat != Repeat::Freely, &error);
         }
-        if let (Some(connection), FIRST_VERSION) = (&mut calls.connection, version) {
-            connection.queue(&KNOWS_MORE.encode());
-        }
-        calls.welcome(version);
+        calls.welcome();
     }
 
     /// The log of the owner has failed, in this process or in another.
@@ -471,7 +449,6 @@ impl Node {
         let clock_millis = self.host.steady_millis();
         let mut calls = lock(&self.calls);
         calls.end_due_waits(clock_millis);
-        calls.fail_too_new(self.host.directory());
         calls.report_slots_if_due(clock_millis);
         calls.flush();
         let expects_answer = calls.expects_answer();

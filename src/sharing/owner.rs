@@ -10,13 +10,9 @@ use std::time::Duration;
 
 use super::connection::Connection;
 use super::errors;
-use super::frames::{
-    FIRST_VERSION, Frame, GIVE_WAY, KNOWS_MORE, MOST_FRAME_BYTES, MOST_HELLO_BYTES, NO_FIRST_VERSION,
-    VERSION, WANTS_TO_SERVE,
-};
+use super::frames::{Frame, GIVE_WAY, MOST_FRAME_BYTES, MOST_HELLO_BYTES, TOO_OLD, VERSION, WANTS_TO_SERVE};
 use super::health::{Health, Others};
 use super::lock_file::LockFile;
-use super::releases::Releases;
 use super::service::{Answers, CallId, Garbage, Incoming, Needs, Outgoing, Service};
 use super::sync_delay::SyncDelay;
 use crate::disk::host::{Census, Host, Interest, Socket};
@@ -40,8 +36,6 @@ struct Peer {
     connection: Connection,
     /// `None` before its `Hello`.
     client: Option<u32>,
-    /// The highest version of the protocol that both speak.
-    version: u32,
     is_welcome: bool,
     wants_to_serve: bool,
     told_settings: Vec<u8>,
@@ -49,14 +43,7 @@ struct Peer {
 
 impl Peer {
     fn new(connection: Connection) -> Peer {
-        Peer {
-            connection,
-            client: None,
-            version: FIRST_VERSION,
-            is_welcome: false,
-            wants_to_serve: false,
-            told_settings: Vec::new(),
-        }
+        Peer { connection, client: None, is_welcome: false, wants_to_serve: false, told_settings: Vec::new() }
     }
 
     fn end_with(mut self, frame: Frame<'_>) {
@@ -77,7 +64,6 @@ pub(super) struct Owner {
     peers: BTreeMap<u64, Peer>,
     host: Arc<dyn Host>,
     role: &'static str,
-    releases: Releases,
     /// The answers that wait for the next sync.
     unsynced: Vec<Outgoing>,
     delay: SyncDelay,
@@ -104,7 +90,6 @@ impl Owner {
         role: &'static str,
         listener: Arc<dyn Socket>,
         service: Box<dyn Service>,
-        releases: Releases,
         own_client: Connection,
     ) -> Owner {
         let mut peers = BTreeMap::new();
@@ -117,7 +102,6 @@ impl Owner {
             peers,
             host,
             role,
-            releases,
             unsynced: Vec::new(),
             delay: SyncDelay::default(),
             last_connection: OWN_CLIENT,
@@ -255,7 +239,7 @@ impl Owner {
 
     /// Call it before [`Owner::close`].
     pub(super) fn tell_to_give_way(&mut self) {
-        for peer in self.peers.values_mut().filter(|peer| peer.version > FIRST_VERSION) {
+        for peer in self.peers.values_mut() {
             peer.connection.queue(&GIVE_WAY.encode());
         }
     }
@@ -314,8 +298,6 @@ impl Owner {
                 let id = CallId { connection, number };
                 self.service.call(&Incoming { id, client, slot, is_repeat, may_wait, body }, answers)?;
             }
-            // It meant to greet an older owner. Now it connects again, with its own version.
-            KNOWS_MORE => self.dismiss(connection, Frame::Goodbye),
             WANTS_TO_SERVE => self.peers.get_mut(&connection).ok_or(Garbage)?.wants_to_serve = true,
             Frame::InUse(_) if mutant::on(Mutant::SharingReceiptsKept) => {}
             Frame::InUse(slots) => self.service.keep_only_slots(client, slots),
@@ -326,8 +308,7 @@ impl Owner {
     }
 
     fn greet(&mut self, id: u64, frame: &[u8]) -> Result<(), Garbage> {
-        let Some(Frame::Hello { version: version @ FIRST_VERSION.., role, client: client @ 1.., greeting }) =
-            Frame::decode(frame)
+        let Some(Frame::Hello { version, role, client: client @ 1.., greeting }) = Frame::decode(frame)
         else {
             return Err(Garbage);
         };
@@ -345,29 +326,19 @@ impl Owner {
             peer.connection.flush();
             return Err(Garbage);
         }
-        if version == FIRST_VERSION && self.service.refuses_old_clients() {
-            self.dismiss(id, Frame::Refusal(NO_FIRST_VERSION));
+        if version < VERSION {
+            peer.connection.queue(&TOO_OLD.encode());
+            peer.connection.flush();
+            self.disconnect(id);
             return Ok(());
         }
-        self.releases.note_hello(client, version);
         peer.client = Some(client);
-        peer.version = version.min(VERSION);
         self.census_at = 0;
         self.service.greet(client, greeting)
     }
 
-    fn dismiss(&mut self, id: u64, last: Frame<'_>) {
-        if let Some(peer) = self.peers.get_mut(&id) {
-            peer.connection.queue(&last.encode());
-            peer.connection.flush();
-        }
-        self.disconnect(id);
-    }
-
     fn disconnect(&mut self, id: u64) {
-        if let Some(client) = self.peers.remove(&id).and_then(|peer| peer.client) {
-            self.releases.note_disconnection(client);
-        }
+        self.peers.remove(&id);
         self.delay.forget(id);
         self.service.disconnect(id);
         // The lock of a dying process can outlast its connection by a moment.
@@ -399,7 +370,7 @@ impl Owner {
         }
         for peer in self.peers.values_mut().filter(|peer| peer.client.is_some() && !peer.is_welcome) {
             peer.is_welcome = true;
-            peer.connection.queue(&Frame::Welcome { version: peer.version }.encode());
+            peer.connection.queue(&Frame::Welcome { version: VERSION }.encode());
         }
     }
 
@@ -458,7 +429,7 @@ impl Owner {
     }
 
     fn tell_settings(&mut self) {
-        for peer in self.peers.values_mut().filter(|peer| peer.is_welcome && peer.version > FIRST_VERSION) {
+        for peer in self.peers.values_mut().filter(|peer| peer.is_welcome) {
             let Some(client) = peer.client else { continue };
             let settings = self.service.settings(client);
             if peer.told_settings != settings && peer.is_heard() {
@@ -491,8 +462,7 @@ impl Owner {
         let Owner { service, listener, peers, .. } = self;
         drop(service);
         drop(listener);
-        let newer = peers.into_values().filter(|peer| peer.version > FIRST_VERSION);
-        newer.for_each(|peer| peer.end_with(Frame::Stopping(why)));
+        peers.into_values().for_each(|peer| peer.end_with(Frame::Stopping(why)));
     }
 
     /// A `Goodbye` would hide a failure from the clients that already have their answers.

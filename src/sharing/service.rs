@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use super::errors;
 use super::frames::{Frame, Slots};
-use super::releases::Releases;
 use crate::disk::{Disk, is_passing};
 use crate::error::{Error, Result};
 use crate::log::Log;
@@ -30,10 +29,10 @@ pub(crate) trait Role: Send + Sync + 'static {
         false
     }
 
-    /// What each owner must know of this client. A higher `version` can add fields at the end.
-    fn greeting(&self, version: u32) -> Vec<u8>;
+    /// What each owner must know of this client. A later version can add fields at the end.
+    fn greeting(&self) -> Vec<u8>;
 
-    /// Gets [`Service::settings`], from an owner of version 2 or later.
+    /// Gets [`Service::settings`] from the owner.
     fn learn_settings(&self, _settings: &[u8]) -> Result<(), Garbage> {
         Ok(())
     }
@@ -42,13 +41,7 @@ pub(crate) trait Role: Send + Sync + 'static {
     fn note_failure(&self, _why: &str) {}
 
     /// `is_takeover` is `false` while the program's opening has not returned.
-    fn serve(
-        &self,
-        disk: Arc<dyn Disk>,
-        directory: &Path,
-        is_takeover: bool,
-        releases: Releases,
-    ) -> Result<Box<dyn Service>>;
+    fn serve(&self, disk: Arc<dyn Disk>, directory: &Path, is_takeover: bool) -> Result<Box<dyn Service>>;
 
     /// The role of a forked child. It must take no lock of `self`.
     fn for_child(&self) -> Self
@@ -66,11 +59,6 @@ pub(crate) trait Service: Send {
 
     fn greet(&mut self, _client: u32, _greeting: &[u8]) -> Result<(), Garbage> {
         Ok(())
-    }
-
-    /// Whether the format has risen. See [`Releases`].
-    fn refuses_old_clients(&self) -> bool {
-        false
     }
 
     /// Answers this call now, if it waits.

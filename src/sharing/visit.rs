@@ -19,7 +19,7 @@ const TAKEOVER_PAUSE: Duration = Duration::from_millis(100);
 pub enum Visit<T> {
     /// No process listens.
     NoOwner,
-    /// The owner lives, but its release lacks the call.
+    /// The owner lives, but speaks an older protocol, or shares something else.
     Refused,
     /// The owner's answer.
     Answer(T),
@@ -76,8 +76,7 @@ fn greet(host: &dyn Host, role: &dyn Role) -> Result<Option<Connection>> {
     let Some(mut connection) = socket.map(Connection::new) else { return Ok(None) };
     // The lowest numbers have a meaning.
     let client = (host.disk().random() >> 32) as u32 | 1 << 31;
-    let hello =
-        Frame::Hello { version: VERSION, role: role.name(), client, greeting: &role.greeting(VERSION) };
+    let hello = Frame::Hello { version: VERSION, role: role.name(), client, greeting: &role.greeting() };
     connection.queue(&hello.encode());
     Ok(Some(connection))
 }

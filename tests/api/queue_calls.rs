@@ -55,6 +55,21 @@ fn invalid_option<T: std::fmt::Debug>(outcome: stonelog::Result<T>) -> &'static 
 }
 
 #[test]
+fn a_shared_queue_changes_its_size_and_its_rule_for_a_full_queue_separately() {
+    let disk = Arc::new(SimDisk::new(1));
+    let stored_after = |options: QueueOptions| {
+        let queue = options.shared(true).disk(disk.clone()).open(DIRECTORY).unwrap();
+        let settings = queue.settings().unwrap();
+        (settings.max_bytes, settings.when_full)
+    };
+    let new = QueueOptions::new;
+    let both = new().when_full(WhenFull::Refuse).max_bytes(1 << 20, None);
+    assert_eq!(stored_after(both), (Some(1 << 20), WhenFull::Refuse));
+    assert_eq!(stored_after(new().when_full(WhenFull::DropOldest)), (Some(1 << 20), WhenFull::DropOldest));
+    assert_eq!(stored_after(new().max_bytes(2 << 20, None)), (Some(2 << 20), WhenFull::DropOldest));
+}
+
+#[test]
 fn each_form_of_a_push_takes_its_options() {
     both_kinds(QueueOptions::new(), |queue, _| {
         let priority = |priority| PushOptions::new().priority(priority);
@@ -88,7 +103,10 @@ fn bad_input_names_its_option_and_stores_nothing() {
             );
         }
         for delay in [TEN_YEARS + Duration::from_nanos(1), Duration::MAX] {
-            assert_eq!(invalid_option(block_on(queue.push_delayed_async("a", delay))), "delay");
+            assert_eq!(
+                invalid_option(block_on(queue.push_with_async("a", &PushOptions::new().delay(delay)))),
+                "delay"
+            );
         }
         assert_eq!(queue.push("a").unwrap(), 0);
     });
@@ -154,8 +172,8 @@ fn run_now_durably_ends_only_delays() {
         take(queue).fail("down").unwrap();
         take(queue).set_aside("never").unwrap();
         let _running = take(queue);
-        queue.push_delayed("due", HOUR).unwrap();
-        queue.push_delayed("delayed", 2 * HOUR).unwrap();
+        queue.push_with("due", &PushOptions::new().delay(HOUR)).unwrap();
+        queue.push_with("delayed", &PushOptions::new().delay(2 * HOUR)).unwrap();
         let before = queue.job(0).unwrap().unwrap();
         pass(disk, HOUR);
         assert_eq!(queue.run_now([0, 0, 1, 2, 3, 4, 5, 6, u64::MAX]).unwrap(), 2);
@@ -174,7 +192,7 @@ fn the_wait_of_a_job_begins_when_it_is_due() {
             pass(disk, hours * HOUR);
             queue.stats().unwrap().oldest_due
         };
-        queue.push_delayed("reminder", 5 * HOUR).unwrap();
+        queue.push_with("reminder", &PushOptions::new().delay(5 * HOUR)).unwrap();
         assert_eq!(after_hours(4), None);
         assert_eq!(after_hours(2), Some(HOUR));
         let _running = take(queue);

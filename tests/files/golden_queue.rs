@@ -101,7 +101,7 @@ fn make_shared() -> SimDisk {
     let queue = shared(&disk).open(DIRECTORY).unwrap();
     take(&queue).fail("after the listing").unwrap();
     let _borrowed = queue.borrow_batch(1, 100, Duration::ZERO).unwrap();
-    queue.push_delayed("delayed", HOUR).unwrap();
+    queue.push_with("delayed", &PushOptions::new().delay(HOUR)).unwrap();
     killed(&disk)
 }
 

@@ -51,7 +51,7 @@ fn write_queue(directory: &Path, is_shared: bool) -> [Option<Queue>; 2] {
     take().set_aside("no such address").unwrap();
     take().fail("the shop is down").unwrap();
     std::mem::forget(take());
-    queue.push_delayed("reminder", 48 * HOUR).unwrap();
+    queue.push_with("reminder", &PushOptions::new().delay(48 * HOUR)).unwrap();
     queue.cancel([queue.push("cancelled").unwrap()]).unwrap();
     queue.push_with("urgent", &PushOptions::new().priority(9).key("once")).unwrap();
     queue.push("unsynced").unwrap();

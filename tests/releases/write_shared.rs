@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use stonelog::internals::JournalInternals;
-use stonelog::{Journal, Options, QueueOptions, WhenFull};
+use stonelog::{PushOptions, Journal, Options, QueueOptions, WhenFull};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -26,7 +26,7 @@ fn write_queue(directory: &Path) {
     take().retry_after(24 * HOUR).unwrap();
     std::mem::forget(take());
     std::mem::forget(owner.borrow_batch(1, 100, Duration::ZERO).unwrap());
-    client.push_delayed("reminder", 48 * HOUR).unwrap();
+    client.push_with("reminder", &PushOptions::new().delay(48 * HOUR)).unwrap();
     client.cancel([client.push("cancelled").unwrap()]).unwrap();
     client.push("waiting").unwrap();
 

@@ -36,7 +36,7 @@ fn stat(bench: &Bench) -> Value {
 fn only_due_jobs_need_a_worker() {
     let bench = Bench::empty();
     let service = shared(&bench);
-    service.push_delayed("reminder", HOUR).unwrap();
+    service.push_with("reminder", &PushOptions::new().delay(HOUR)).unwrap();
     assert_eq!(queue(&bench, "health --max-wait 0s", 0), "Healthy: 0 jobs due, 0 running.");
     service.push_batch(["first", "second"]).unwrap();
     until("the clock has moved", || service.stats().unwrap().oldest_due > Some(Duration::ZERO));

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde_json::Value;
-use stonelog::{Job, Queue, QueueOptions, WhenFull};
+use stonelog::{Job, PushOptions, Queue, QueueOptions, WhenFull};
 
 use crate::schema::assert_follows;
 use crate::support::{Bench, run};
@@ -37,7 +37,7 @@ fn listing_works_beside_any_program_and_keeps_jobs_as_text() {
     program.push_batch([&b"\x1b[2J\xff"[..], b"runs", &[b'x'; 500]]).unwrap();
     take(&program).set_aside("two\nlines\x07").unwrap();
     let _running = take(&program);
-    program.push_delayed("later", Duration::from_secs(3600)).unwrap();
+    program.push_with("later", &PushOptions::new().delay(Duration::from_secs(3600))).unwrap();
 
     for words in ["list", "show 0"] {
         let text = queue(&bench, words, 0);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde_json::Value;
-use stonelog::{Queue, QueueOptions, WhenFull};
+use stonelog::{PushOptions, Queue, QueueOptions, WhenFull};
 
 use crate::jobs::{queue, take};
 use crate::schema::assert_follows;
@@ -85,7 +85,7 @@ fn reminders() -> (Bench, String) {
     let bench = Bench::empty();
     let program = small(&bench);
     for id in 0..60 {
-        program.push_delayed(format!("reminder {id};{:2000}", ""), 20 * DAY).unwrap();
+        program.push_with(format!("reminder {id};{:2000}", ""), &PushOptions::new().delay(20 * DAY)).unwrap();
     }
     program.close().unwrap();
     let backups = bench.directory.with_file_name("backups").to_str().unwrap().to_string();

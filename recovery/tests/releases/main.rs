@@ -6,5 +6,6 @@ mod intervals;
 mod journal;
 mod labels;
 mod queues;
+mod raise;
 mod shared;
 mod stored;

@@ -17,33 +17,26 @@ const INTERVAL: u8 = b'I';
 pub(super) struct Greeting {
     pub(super) is_operator: bool,
     pub(super) jobs: Vec<Restated>,
-    /// Since version 2.
-    pub(super) details: Option<Details>,
-}
-
-pub(super) struct Details {
     pub(super) known: KnownSettings,
     pub(super) identity: Identity,
     pub(super) supervision: Supervision,
-    /// An owner of release 0.1.7 ignores it, and so syncs each call.
     pub(super) interval: Option<Duration>,
 }
 
 impl Greeting {
     pub(super) fn encode(&self) -> Vec<u8> {
-        // An earlier release knows a job only by its id, so it must not see one whose id may be another's by now.
+        // An owner that stops reading before the interval knows a job only by its id. So it must not see one
+        // whose id may be another's by now.
         let is_hidden =
             |job: &&Restated| job.standing == Standing::Doubtful && !mutant::on(Mutant::QueueDoubtfulShown);
         let shown: Vec<&Restated> = self.jobs.iter().filter(|job| !is_hidden(job)).collect();
         let mut out = Encoder::default();
         out.flag(self.is_operator).list(&shown, |out, job| put_restated(out, job));
-        let Some(Details { known, identity, supervision, interval }) = self.details else {
-            return out.finish();
-        };
+        let Greeting { known, identity, supervision, interval, .. } = *self;
         out.raw(&known.encode()).u32(identity.process_id).u64(identity.random);
         out.optional(supervision.token).flag(supervision.is_supervisor);
         for job in &shown {
-            out.optional(job.taken_millis);
+            out.optional(Some(job.taken_millis));
         }
         let Some(interval) = interval else { return out.finish() };
         out.u8(INTERVAL).u64(millis(interval));
@@ -51,31 +44,26 @@ impl Greeting {
             out.flag(job.standing == Standing::Durable);
         }
         let hidden: Vec<&Restated> = self.jobs.iter().filter(is_hidden).collect();
-        out.list(&hidden, |out, job| put_restated(out, job).optional(job.taken_millis)).finish()
+        out.list(&hidden, |out, job| put_restated(out, job).optional(Some(job.taken_millis))).finish()
     }
 
     pub(super) fn decode(bytes: &[u8], client: u32) -> Option<Greeting> {
         let it = &mut Decoder(bytes);
         let is_operator = it.flag()?;
         let mut jobs = it.list(|it| restated(it, client))?;
-        if it.0.is_empty() {
-            return Some(Greeting { is_operator, jobs, details: None });
-        }
-        let mut details = Details {
-            known: KnownSettings::decode(it)?,
-            identity: Identity { process_id: it.u32()?, random: it.u64()? },
-            supervision: Supervision { token: it.optional()?, is_supervisor: it.flag()? },
-            interval: None,
-        };
+        let known = KnownSettings::decode(it)?;
+        let identity = Identity { process_id: it.u32()?, random: it.u64()? };
+        let supervision = Supervision { token: it.optional()?, is_supervisor: it.flag()? };
         for job in &mut jobs {
-            job.taken_millis = it.optional()?;
+            job.taken_millis = it.optional()??;
         }
+        let mut interval = None;
         if it.u8() == Some(INTERVAL) {
-            details.interval = Some(Duration::from_millis(it.u64()?));
+            interval = Some(Duration::from_millis(it.u64()?));
             read_standings(it, &mut jobs, client)?;
         }
         // The rest belongs to later versions.
-        Some(Greeting { is_operator, jobs, details: Some(details) })
+        Some(Greeting { is_operator, jobs, known, identity, supervision, interval })
     }
 }
 
@@ -83,12 +71,13 @@ fn put_restated<'a>(out: &'a mut Encoder, job: &Restated) -> &'a mut Encoder {
     put_held(out, &job.held).u32(job.attempts).u64(job.age_millis)
 }
 
+/// The time of the take and the standing come later in the greeting.
 fn restated(it: &mut Decoder<'_>, client: u32) -> Option<Restated> {
     Some(Restated {
         held: held(it, client)?,
         attempts: it.u32()?,
         age_millis: it.u64()?,
-        taken_millis: None,
+        taken_millis: 0,
         standing: Standing::Durable,
     })
 }
@@ -100,7 +89,7 @@ fn read_standings(it: &mut Decoder<'_>, jobs: &mut Vec<Restated>, client: u32) -
     }
     jobs.extend(it.list(|it| {
         let job = restated(it, client)?;
-        Some(Restated { taken_millis: it.optional()?, standing: Standing::Doubtful, ..job })
+        Some(Restated { taken_millis: it.optional()??, standing: Standing::Doubtful, ..job })
     })?);
     Some(())
 }

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::greeting::{Details, Greeting};
+use super::greeting::Greeting;
 use super::known_settings::KnownSettings;
 use super::service::Serving;
 use super::unsynced::{Term, Unsynced};
@@ -126,23 +126,25 @@ impl Role for Member {
         self.options.interval().is_some()
     }
 
-    fn greeting(&self, version: u32) -> Vec<u8> {
+    fn greeting(&self) -> Vec<u8> {
         let clock_millis = self.clock_millis();
         let restated = |(held, attempt): (&Held, &Attempt)| Restated {
             held: *held,
             attempts: attempt.number,
             age_millis: clock_millis.saturating_sub(attempt.since_millis),
-            taken_millis: Some(attempt.taken_millis),
+            taken_millis: attempt.taken_millis,
             standing: attempt.standing,
         };
         let jobs = lock(&self.held).iter().map(restated).collect();
-        let details = (version >= 2).then(|| Details {
+        let greeting = Greeting {
+            is_operator: self.options.user == User::Operator,
+            jobs,
             known: *lock(&self.known),
             identity: identity(self.options.log.disk.as_ref()),
             supervision: *lock(&self.supervision),
             interval: self.options.interval(),
-        });
-        Greeting { is_operator: self.options.user == User::Operator, jobs, details }.encode()
+        };
+        greeting.encode()
     }
 
     fn learn_settings(&self, settings: &[u8]) -> Result<(), Garbage> {
@@ -164,19 +166,13 @@ impl Role for Member {
         tracing::error!(why, "a shared queue may have lost the calls of this process since its last sync");
     }
 
-    fn serve(
-        &self,
-        disk: Arc<dyn Disk>,
-        directory: &Path,
-        is_takeover: bool,
-        releases: crate::sharing::Releases,
-    ) -> Result<Box<dyn Service>> {
+    fn serve(&self, disk: Arc<dyn Disk>, directory: &Path, is_takeover: bool) -> Result<Box<dyn Service>> {
         let options =
             QueueOptions { log: self.options.log.of_owner(disk, is_takeover), ..self.options.clone() };
         let given = if is_takeover { Given::default() } else { options.given() };
         let known = *lock(&self.known);
-        let serving = Serving::open(options, directory, given, known, releases)
-            .map_err(|error| error.of_directory(directory))?;
+        let serving =
+            Serving::open(options, directory, given, known).map_err(|error| error.of_directory(directory))?;
         Ok(Box::new(serving))
     }
 

@@ -1,7 +1,7 @@
 //! The calls to the owner of a shared queue, and its answers, as bytes. All functions are pure.
 //!
 //! Invariant: no message names a client. The owner takes that from the connection, so nobody ends the attempt
-//! of another. A call keeps its bytes for ever. A new one gets a new kind, and raises the protocol's version.
+//! of another. A call keeps its bytes for ever. A new one gets a new kind, which an older owner refuses.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -17,8 +17,6 @@ use crate::queue::stored::list::{JobInfo, JobState, Query, millis_of, time_of};
 use crate::queue::stored::stats::QueueStats;
 use crate::queue::stored::status::Holder;
 
-/// Version 1 of the protocol has the kinds of calls up to this one.
-const LAST_OF_FIRST_VERSION: u8 = 17;
 /// Higher kinds of calls belong to later releases.
 pub(super) const LAST_KIND: u8 = 27;
 
@@ -29,25 +27,15 @@ pub(super) enum Message<'a> {
     Command(Command<'a>),
 }
 
-/// The first version of the protocol that has this encoded call.
-pub(super) fn since_version(call: &[u8]) -> u32 {
-    if call.first().is_some_and(|kind| *kind > LAST_OF_FIRST_VERSION) { 2 } else { 1 }
-}
-
 impl<'a> Message<'a> {
     pub(super) fn encode(&self) -> Vec<u8> {
         let out = &mut Encoder(Vec::with_capacity(256));
         match self {
-            Message::Configure(given) if given.needs_new_release() => {
+            Message::Configure(given) => {
                 out.u8(18).bytes(&given.settings.encode()).flag(given.resets_attempts)
             }
-            Message::Configure(given) => out.u8(1).bytes(&given.settings.encode()),
             Message::Command(Command::Push(Push { jobs, options })) => {
-                if options.needs_new_release() {
-                    put_priority_and_key(out.u8(19), options.priority, options.key.as_deref());
-                } else {
-                    out.u8(2);
-                }
+                put_priority_and_key(out.u8(19), options.priority, options.key.as_deref());
                 out.u64(millis(options.delay)).list(jobs, |out, job| out.bytes(job))
             }
             Message::Command(Command::Request(request)) => put_request(out, request),
@@ -58,6 +46,7 @@ impl<'a> Message<'a> {
     pub(super) fn decode(bytes: &'a [u8], client: u32) -> Option<Message<'a>> {
         let it = &mut Decoder(bytes);
         let message = match it.u8()? {
+            // Release 0.1.9 sends the short kinds 1 and 2 where they suffice.
             kind @ (1 | 18) => Message::Configure(Given {
                 settings: Settings::decode(it.bytes()?)?,
                 resets_attempts: kind == 18 && it.flag()?,
@@ -248,7 +237,7 @@ fn put_stats<'a>(out: &'a mut Encoder, stats: &QueueStats) -> &'a mut Encoder {
 }
 
 fn stats(it: &mut Decoder<'_>) -> Option<QueueStats> {
-    let mut stats = QueueStats {
+    Some(QueueStats {
         waiting: it.u64()?,
         delayed: it.u64()?,
         running: it.u64()?,
@@ -257,19 +246,12 @@ fn stats(it: &mut Decoder<'_>) -> Option<QueueStats> {
         lost: it.u64()?,
         uncounted_losses: it.u64()?,
         oldest: it.optional()?.map(Duration::from_millis),
-        ..QueueStats::default()
-    };
-    if it.0.is_empty() {
-        // Version 1 ends here. An alarm must rather ring too early than never.
-        stats.oldest_due = stats.oldest.filter(|_| stats.waiting > stats.delayed);
-    } else {
-        stats.oldest_due = it.optional()?.map(Duration::from_millis);
-        stats.taking_processes = it.optional()?;
-    }
-    Some(stats)
+        oldest_due: it.optional()?.map(Duration::from_millis),
+        taking_processes: it.optional()?,
+    })
 }
 
-/// The fields that version 1 lacks follow the list, if any job has one.
+/// The priorities, keys and workers follow the list, if any job has one.
 fn put_page<'a>(out: &'a mut Encoder, jobs: &[JobInfo]) -> &'a mut Encoder {
     out.list(jobs, put_info);
     if jobs.iter().any(|job| job.priority != 0 || job.key.is_some() || job.state == JobState::Running) {

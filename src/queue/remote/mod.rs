@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::claim::{Answer, Lender};
-use super::open::{check_directory, stored_settings};
+use super::open::check_directory;
 use super::options::QueueOptions;
 use super::request::{Command, Held, Request, Return};
 use super::settings::Settings;
@@ -26,7 +26,7 @@ use crate::format::fields::Decoder;
 use crate::sharing::{Call, Client, Lane, Link, Mode, Repeat, Wait, now};
 use crate::support::sync::lock;
 use member::Member;
-use messages::{Message, decode_reply, decode_stamp, decoder_for, since_version};
+use messages::{Message, decode_reply, decode_stamp, decoder_for};
 
 pub(super) struct Shared {
     client: Client<Member>,
@@ -35,14 +35,7 @@ pub(super) struct Shared {
 impl Shared {
     pub(super) fn open(options: QueueOptions, directory: &Path) -> Result<Shared> {
         check_directory(&options, directory)?;
-        let mut given = options.given();
-        // An owner of version 1 lacks that call, so ask only if there may be something to change.
-        if given.needs_new_release()
-            && let Ok(Some(stored)) = stored_settings(&options.log.disk, directory)
-        {
-            given = given.without_idle_resets(stored);
-        }
-        let configure = prompt(&Message::Configure(given));
+        let configure = prompt(&Message::Configure(options.given()));
         let client = Client::new(options.log.clone(), directory, Member::new(options))?;
         now(client.link()?.ask(configure, Mode::Blocking, decode_reply))?;
         Ok(Shared { client })
@@ -147,8 +140,7 @@ fn prompt(message: &Message<'_>) -> Call {
         Message::Command(Command::Request(Request::Change(_))) => Repeat::InSlot(Lane::Prompt),
         _ => Repeat::Freely,
     };
-    let body = message.encode();
-    Call { since_version: since_version(&body), ..Call::new(body, repeat) }
+    Call::new(message.encode(), repeat)
 }
 
 impl Lender for Link<Member> {

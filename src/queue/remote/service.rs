@@ -21,8 +21,7 @@ use crate::queue::settings::{Given, Settings};
 use crate::queue::stored::record::Caller;
 use crate::queue::waiting::{Entry, Waiting};
 use crate::queue::writer::{Applied, Origin, Writer};
-use crate::sharing::{Answers, CallId, Garbage, Incoming, Needs, Releases, Service, Slots};
-use crate::support::mutant::{self, Mutant};
+use crate::sharing::{Answers, CallId, Garbage, Incoming, Needs, Service, Slots};
 
 pub(super) struct Serving {
     /// An error if the queue could not be opened again. The owner then steps down.
@@ -38,7 +37,6 @@ pub(super) struct Serving {
     /// The same for those with an interval.
     told_with_term: Vec<u8>,
     restoration: Restoration,
-    releases: Releases,
 }
 
 fn warn_of_restoration(directory: &Path) {
@@ -74,13 +72,11 @@ impl Serving {
         directory: &Path,
         given: Given,
         known: KnownSettings,
-        releases: Releases,
     ) -> Result<Serving> {
         let stored = stored_settings(&options.log.disk, directory)?;
         let settings = given.over(stored.unwrap_or(known.settings));
         let given_limit = given.settings.max_tracked_jobs;
-        let mut opened = open(&QueueOptions { settings, ..options.clone() }, directory, given_limit)?;
-        opened.writer.serve_clients(releases.clone());
+        let opened = open(&QueueOptions { settings, ..options.clone() }, directory, given_limit)?;
 
         // A repair can have changed them.
         let stored = stored_settings(&options.log.disk, directory)?;
@@ -108,7 +104,6 @@ impl Serving {
             told: Vec::new(),
             told_with_term: Vec::new(),
             restoration: Restoration::new(revision.max(known.revision), given),
-            releases,
         };
         serving.configure(settings)?;
         serving.log()?.sync()?;
@@ -169,10 +164,8 @@ impl Serving {
     fn reopen(&mut self, settings: Settings, least_revision: u64) -> Result<()> {
         self.writer = Err(Error::Closed);
         let opened = open(&QueueOptions { settings, ..self.options.clone() }, &self.directory, None);
-        self.writer = opened.and_then(|Opened { mut writer, .. }| {
-            writer.serve_clients(self.releases.clone());
-            writer.share(settings, least_revision).map(|()| writer)
-        });
+        self.writer = opened
+            .and_then(|Opened { mut writer, .. }| writer.share(settings, least_revision).map(|()| writer));
         self.writer().map(drop)
     }
 }
@@ -184,18 +177,15 @@ impl Service for Serving {
 
     fn greet(&mut self, client: u32, greeting: &[u8]) -> Result<(), Garbage> {
         let greeting = Greeting::decode(greeting, client).ok_or(Garbage)?;
-        if let Some(Err(error)) = greeting.details.as_ref().map(|details| self.hear(client, details.known)) {
+        if let Err(error) = self.hear(client, greeting.known) {
             tracing::warn!(%error, directory = %self.directory.display(),
                 "the queue cannot get back its lost options. Open it once with all of them");
         }
         let Ok(writer) = &mut self.writer else { return Ok(()) };
-        let interval = greeting.details.as_ref().and_then(|details| details.interval);
-        self.origins
-            .insert(client, Origin { is_operator: greeting.is_operator, interval, ..Origin::default() });
-        if let Some(details) = greeting.details {
-            writer.processes().introduce(client, details.identity, details.supervision);
-        }
-        writer.restate(client, greeting.is_operator, &greeting.jobs);
+        let Greeting { is_operator, interval, .. } = greeting;
+        self.origins.insert(client, Origin { is_operator, interval, ..Origin::default() });
+        writer.processes().introduce(client, greeting.identity, greeting.supervision);
+        writer.restate(client, is_operator, &greeting.jobs);
         Ok(())
     }
 
@@ -225,10 +215,6 @@ impl Service for Serving {
             answers.waiting(call.id);
         }
         Ok(())
-    }
-
-    fn refuses_old_clients(&self) -> bool {
-        self.writer.as_deref().is_ok_and(Writer::has_version_5) && !mutant::on(Mutant::QueueOldClientWelcome)
     }
 
     fn end_wait(&mut self, call: CallId, answers: &mut Answers) {

@@ -43,8 +43,8 @@ impl JobState {
     }
 }
 
-/// The description of a job that [`Queue::jobs`](crate::Queue::jobs) and
-/// [`Queue::job`](crate::Queue::job) return.
+/// The description of a job that [`Queue::jobs`](crate::Queue::jobs),
+/// [`Queue::job`](crate::Queue::job) and [`Queue::failed`](crate::Queue::failed) return.
 #[derive(Debug, Clone, Eq)]
 #[non_exhaustive]
 pub struct JobInfo {
@@ -70,10 +70,10 @@ pub struct JobInfo {
     /// See [`PushOptions::key`](crate::PushOptions::key).
     pub key: Option<Vec<u8>>,
     /// The id of the process that is running the job, as seen inside that process's own container.
-    /// It is `None` if that process has been frozen since a new owner took over the queue, or if
-    /// that process or the owner runs a release that does not report it. `==` ignores this field.
+    /// It is `None` if that process has been frozen since a new owner took over the queue. `==`
+    /// ignores this field.
     pub process_id: Option<u32>,
-    /// When that process took the job. It can be `None` for the same reasons as `process_id`. `==`
+    /// When that process took the job. It can be `None` for the same reason as `process_id`. `==`
     /// ignores this field.
     pub taken_at: Option<SystemTime>,
 }
@@ -86,35 +86,6 @@ impl PartialEq for JobInfo {
             && self.bytes == other.bytes
             && self.reason == other.reason
             && self.key == other.key
-    }
-}
-
-/// A job that was set aside (a dead letter). See [`Queue::failed`](crate::Queue::failed).
-#[derive(Debug, Clone, Eq)]
-#[non_exhaustive]
-pub struct FailedJob {
-    /// See [`Job::id`](crate::Job::id).
-    pub id: u64,
-    /// How many times the job was handed out.
-    pub attempts: u32,
-    /// The bytes that were pushed.
-    pub bytes: Vec<u8>,
-    /// See [`JobInfo::failed_at`]. `==` ignores this field.
-    pub failed_at: Option<SystemTime>,
-    /// See [`JobInfo::reason`]. `==` ignores this field.
-    pub reason: Option<String>,
-}
-
-impl FailedJob {
-    pub(crate) fn of(job: JobInfo) -> FailedJob {
-        let JobInfo { id, attempts, bytes, failed_at, reason, .. } = job;
-        FailedJob { id, attempts, bytes, failed_at, reason }
-    }
-}
-
-impl PartialEq for FailedJob {
-    fn eq(&self, other: &FailedJob) -> bool {
-        self.id == other.id && self.attempts == other.attempts && self.bytes == other.bytes
     }
 }
 

@@ -107,7 +107,7 @@ pub(crate) struct Receipt {
     pub(crate) result: u64,
 }
 
-/// Where the jobs of a queue are.
+/// Where the jobs of a queue are, as a checkpoint below version 5 can say it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Listing {
     pub(crate) runs: Vec<Run>,
@@ -141,7 +141,8 @@ pub(crate) enum Event<'a> {
         is_last: bool,
         items: &'a [u8],
     },
-    /// With a listing, it replaces all earlier records but those of the jobs and their reasons.
+    /// With a listing, it replaces all earlier records but those of the jobs and their reasons. Such a checkpoint
+    /// is only read, never written.
     Checkpoint {
         totals: Totals,
         receipts: Vec<Receipt>,
@@ -185,10 +186,6 @@ impl Header {
     fn of_receipt(receipt: &Receipt) -> Header {
         let Caller { client, slot, number } = receipt.caller;
         Header { kind: RECEIPT, variant: slot, small: client, words: [number, receipt.result, 0] }
-    }
-
-    fn of_tracked(job: &Tracked) -> Header {
-        Header::with_status(STATUS, job.status, job.id, job.offset)
     }
 
     fn encode_into(&self, bytes: &mut Vec<u8>) {
@@ -272,7 +269,9 @@ impl<'a> Event<'a> {
                 label.encode_into(bytes);
                 bytes.extend_from_slice(payload);
             }
-            Event::Status(job) => Header::of_tracked(job).encode_into(bytes),
+            Event::Status(job) => {
+                Header::with_status(STATUS, job.status, job.id, job.offset).encode_into(bytes)
+            }
             Event::End { ids, outcome, job_bytes } => {
                 let variant = match outcome {
                     Outcome::Finished => 0,
@@ -293,7 +292,8 @@ impl<'a> Event<'a> {
                 bytes.extend_from_slice(items);
             }
             Event::Checkpoint { totals, receipts, listing } => {
-                encode_checkpoint(totals, receipts, listing.as_ref(), bytes);
+                assert!(listing.is_none(), "a listing is written in parts");
+                encode_checkpoint(totals, receipts, bytes);
             }
         }
     }
@@ -341,10 +341,9 @@ impl<'a> Event<'a> {
     }
 }
 
-fn encode_checkpoint(totals: &Totals, receipts: &[Receipt], listing: Option<&Listing>, bytes: &mut Vec<u8>) {
-    let variant = u8::from(listing.is_some());
+fn encode_checkpoint(totals: &Totals, receipts: &[Receipt], bytes: &mut Vec<u8>) {
     let words = [totals.next_id, totals.job_bytes, totals.max_bytes];
-    Header { kind: CHECKPOINT, variant, small: totals.largest_bytes, words }.encode_into(bytes);
+    Header { kind: CHECKPOINT, variant: 0, small: totals.largest_bytes, words }.encode_into(bytes);
     let words = [totals.finished, totals.dropped, totals.lost];
     let variant = totals.segment_exponent;
     Header { kind: COUNTS, variant, small: totals.uncounted_losses, words }.encode_into(bytes);
@@ -355,18 +354,6 @@ fn encode_checkpoint(totals: &Totals, receipts: &[Receipt], listing: Option<&Lis
     }
     for receipt in receipts {
         Header::of_receipt(receipt).encode_into(bytes);
-    }
-    let Some(listing) = listing else { return };
-    for run in &listing.runs {
-        let words = [run.ids.start, run.ids.end, run.offset];
-        Header { kind: RUN, variant: u8::from(run.are_copies), small: 0, words }.encode_into(bytes);
-    }
-    for job in &listing.tracked {
-        Header::of_tracked(job).encode_into(bytes);
-    }
-    for reason in &listing.reasons {
-        let words = [reason.id, reason.offset, reason.bytes.into()];
-        Header { kind: REASON, variant: 0, small: reason.attempts, words }.encode_into(bytes);
     }
 }
 
@@ -427,7 +414,6 @@ mod tests {
         let stage = Stage::Running(Holder { client: 7, take: 8, is_borrowed: true });
         let borrowed = Status { stage, failure: None, ..crashed };
         let receipt = Receipt { caller: Caller { client: 7, slot: 2, number: 99 }, result: 4 };
-        let reasons = vec![ReasonAt { id: 2, attempts: 3, offset: 12, bytes: 56 }];
         let header = JobHeader { id: 7, pushed_millis: 9, status: delayed, is_copy: true };
         let tracked = Tracked { id: 2, offset: 11, status: Status { stage: Stage::Failed, ..late } };
         let totals = Totals {
@@ -442,7 +428,6 @@ mod tests {
             segment_exponent: 16,
             ..Totals::default()
         };
-        let runs = vec![Run { ids: 4..9, offset: 30, are_copies: true }];
         let long = Status { stage: Stage::Delayed(Delay::of_push(5_250, 1 << 38)), ..Status::NEW };
         let newer = Totals { most_tracked: Some(200), listing_offset: Some(0), ..totals };
         vec![
@@ -461,11 +446,6 @@ mod tests {
             Event::Reason { id: 2, attempts: 3, text: "no route" },
             Event::Receipt(receipt),
             Event::Checkpoint { totals, receipts: vec![receipt], listing: None },
-            Event::Checkpoint {
-                totals,
-                receipts: vec![],
-                listing: Some(Listing { runs, tracked: vec![tracked], reasons }),
-            },
         ]
     }
 

@@ -421,18 +421,7 @@ impl State {
         self.running().map(|job| job.offset).chain(others.into_iter().flatten()).min()
     }
 
-    pub(crate) fn needs_version_4(&self) -> bool {
-        self.reasons.bytes() > 0
-            || self.receipts.all().len() > 0
-            || self.table.unordered().any(|entry| entry.job.status.needs_version_4())
-    }
-
-    pub(crate) fn needs_version_5(&self) -> bool {
-        let is_newer = |entry: &Entry| entry.label != Digest::default() || entry.job.status.needs_version_5();
-        self.table.unordered().any(is_newer)
-    }
-
-    /// What a listing in parts says of the jobs from `id` on.
+    /// What a listing says of the jobs from `id` on.
     pub(crate) fn items_from(&self, id: u64) -> impl Iterator<Item = Item> {
         let rest_of = move |run: &Run| {
             let skipped = id.saturating_sub(run.ids.start);
@@ -443,16 +432,7 @@ impl State {
         merge(jobs, self.backlog.runs_from(id).map(rest_of), |item| item.ids().start)
     }
 
-    /// The listing of a queue below version 5.
-    pub(crate) fn listing(&self) -> Listing {
-        Listing {
-            runs: self.backlog.runs().cloned().collect(),
-            tracked: self.tracked_from(0).collect(),
-            reasons: self.reasons.all().copied().collect(),
-        }
-    }
-
-    /// The size of [`State::listing`] in a checkpoint. A listing in parts is smaller.
+    /// About the most that a listing takes.
     pub(crate) fn listing_bytes(&self) -> u64 {
         let others = self.backlog.runs().len() + self.reasons.len();
         (others as u64 + self.tracked_jobs()) * record::HEADER_BYTES as u64

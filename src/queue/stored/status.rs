@@ -1,7 +1,6 @@
 //! What a queue knows of one job beside its bytes, and how that fits into a header. All functions are pure.
 //!
-//! Invariant: without a backoff, a time limit, sharing, a key or a long delay, a status has a variant from 0
-//! to 3. Release 0.1.5 reads those rightly.
+//! Invariant: each bit of a variant keeps its meaning, because the queues of all releases must open.
 
 use crate::support::mutant::{self, Mutant};
 
@@ -173,14 +172,6 @@ impl Status {
     /// Whether the job may have killed its process.
     pub(crate) fn is_suspect(&self) -> bool {
         self.crashes > 0
-    }
-
-    pub(crate) fn needs_version_4(&self) -> bool {
-        self.encode().0 > STAGE_BITS
-    }
-
-    pub(super) fn needs_version_5(&self) -> bool {
-        self.version_5_bits() != 0
     }
 
     fn version_5_bits(&self) -> u8 {

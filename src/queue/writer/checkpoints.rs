@@ -1,6 +1,6 @@
 //! Stores the counts of a queue, and lists where its jobs are, so that an opening replays little.
 //!
-//! From version 5, a long listing comes in parts, between other calls. Each part has a range of ids as they are
+//! A long listing comes in parts, between other calls. Each part has a range of ids as they are
 //! at that time. Invariant: a checkpoint names a listing only together with its last part, or after that.
 
 use std::ops::Range;
@@ -12,14 +12,12 @@ use crate::error::Result;
 use crate::format::queue::{segment_bytes, segment_exponent};
 use crate::log::Ticket;
 use crate::queue::stored::part;
-use crate::queue::stored::record::{self, Event, Listing, Totals};
+use crate::queue::stored::record::{self, Event, Totals};
 use crate::queue::stored::replay::Replayed;
 use crate::support::mutant::{self, Mutant};
 
 /// A long listing is due when other records have taken this many times its size.
-const LISTING_SHARE: u64 = 8;
-/// The same for a listing in parts. It is more compact, and ten times as many jobs must open as fast.
-const PARTS_SHARE: u64 = 3;
+const LISTING_SHARE: u64 = 3;
 
 /// A long listing that the next calls write.
 #[derive(Debug, Clone)]
@@ -55,40 +53,15 @@ impl Checkpoints {
         if ledger.damage().has_missing() && !mutant::on(Mutant::QueueMissingUnlisted) {
             return self.write_counts(ledger);
         }
-        if !ledger.has_version_5() {
-            return self.write_in_one_record(ledger);
-        }
         let listing_bytes = ledger.state().listing_bytes();
         if listing_bytes <= ledger.plan().part_bytes() {
             return self.write_in_one_part(ledger);
         }
-        let is_due = ledger.tally.is_listing_due(listing_bytes.saturating_mul(PARTS_SHARE));
+        let is_due = ledger.tally.is_listing_due(listing_bytes.saturating_mul(LISTING_SHARE));
         if is_due && listing_bytes <= ledger.reserve.free_bytes() / 2 {
             self.parts.get_or_insert(Parts::Due);
         }
         self.write_counts(ledger)
-    }
-
-    fn write_in_one_record(&mut self, ledger: &mut Ledger) -> Result<()> {
-        let listing_bytes = ledger.state().listing_bytes();
-        let listed = |ledger: &Ledger| {
-            [checkpoint_with(ledger, ledger.state().totals, Some(ledger.state().listing()))]
-        };
-        let is_due = ledger.tally.is_listing_due(listing_bytes.saturating_mul(LISTING_SHARE));
-        let with_listing = if listing_bytes <= ledger.plan().part_bytes() {
-            Some(ledger.append_essential(&listed(ledger))?)
-        } else if is_due
-            && listing_bytes <= ledger.settings().most_job_bytes()
-            && ledger.has_room_for(listing_bytes)?
-        {
-            ledger.append_if_room(&listed(ledger), listing_bytes)?
-        } else {
-            None
-        };
-        let Some(ticket) = with_listing else { return self.write_counts(ledger) };
-        ledger.tally.note_listing();
-        self.note_listing(ledger, ticket.offsets().start, &ticket);
-        Ok(())
     }
 
     fn write_in_one_part(&mut self, ledger: &mut Ledger) -> Result<()> {
@@ -141,7 +114,7 @@ impl Checkpoints {
 
     /// Stores only the counts.
     pub(super) fn write_counts(&mut self, ledger: &mut Ledger) -> Result<()> {
-        let ticket = ledger.append_essential(&[checkpoint_with(ledger, ledger.state().totals, None)])?;
+        let ticket = ledger.append_essential(&[checkpoint_with(ledger, ledger.state().totals)])?;
         self.note_written(ledger, &ticket);
         Ok(())
     }
@@ -208,14 +181,10 @@ pub(super) fn list_before_loss(ledger: &mut Ledger) -> Result<()> {
     if ledger.damage().has_missing() || bytes > ledger.plan().part_bytes() {
         return Ok(());
     }
-    let written = if ledger.has_version_5() {
-        with_one_part(ledger, |ledger, events| ledger.append_if_room(events, bytes))?.1
-    } else {
-        let listed = checkpoint_with(ledger, ledger.state().totals, Some(ledger.state().listing()));
-        ledger.append_if_room(&[listed], bytes)?
-    };
-    if let Some(ticket) = written {
-        ledger.state_mut().totals.listing_offset = Some(ticket.offsets().start);
+    let (first_offset, written) =
+        with_one_part(ledger, |ledger, events| ledger.append_if_room(events, bytes))?;
+    if written.is_some() {
+        ledger.state_mut().totals.listing_offset = Some(first_offset);
     }
     Ok(())
 }
@@ -236,10 +205,10 @@ fn new_listing(ledger: &Ledger) -> Progress {
 }
 
 fn checkpoint_naming(ledger: &Ledger, listing_offset: u64) -> Event<'static> {
-    checkpoint_with(ledger, Totals { listing_offset: Some(listing_offset), ..ledger.state().totals }, None)
+    checkpoint_with(ledger, Totals { listing_offset: Some(listing_offset), ..ledger.state().totals })
 }
 
-fn checkpoint_with(ledger: &Ledger, totals: Totals, listing: Option<Listing>) -> Event<'static> {
+fn checkpoint_with(ledger: &Ledger, totals: Totals) -> Event<'static> {
     let mut receipts: Vec<_> = ledger.state().receipts.all().collect();
     if mutant::on(Mutant::QueueReceiptsUnlisted) {
         receipts.clear();
@@ -249,5 +218,5 @@ fn checkpoint_with(ledger: &Ledger, totals: Totals, listing: Option<Listing>) ->
         let usual_bytes = segment_bytes(totals.max_bytes, totals.job_bytes);
         totals.segment_exponent = segment_exponent(ledger.reserve.segment_bytes(), usual_bytes);
     }
-    Event::Checkpoint { totals, receipts, listing }
+    Event::Checkpoint { totals, receipts, listing: None }
 }

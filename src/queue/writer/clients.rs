@@ -73,9 +73,7 @@ pub(super) fn restate(
         }
     }
     for job in restated {
-        if let Some(taken_millis) = job.taken_millis {
-            attempts.processes.note_take(job.held.holder, taken_millis);
-        }
+        attempts.processes.note_take(job.held.holder, job.taken_millis);
         supervision::watch(ledger, attempts, client, [job.held], job.age_millis);
         if let Err(error) = confirm(ledger, upkeep, attempts, job) {
             ledger.warnings.failed_upkeep("storing that a worker still has its job", &error);

@@ -211,10 +211,6 @@ impl Ledger {
         self.settings.most_tracked().saturating_sub(self.state.tracked_jobs())
     }
 
-    pub(super) fn has_version_5(&self) -> bool {
-        self.state.totals.most_tracked.is_some()
-    }
-
     pub(super) fn contents(&self) -> Contents {
         let totals = &self.state.totals;
         let load = Load {
@@ -223,11 +219,11 @@ impl Ledger {
             largest_bytes: totals.largest_bytes.into(),
         };
         // The header and the frame of a part, and the item that names it.
-        let headers = if self.has_version_5() { 3 } else { 0 };
+        const HEADERS: usize = 3;
         let least_bytes = self.reserve.least_segment_bytes();
         Contents {
             load,
-            receipt_bytes: ((self.state.receipts.all().len() + headers) * HEADER_BYTES) as u64,
+            receipt_bytes: ((self.state.receipts.all().len() + HEADERS) * HEADER_BYTES) as u64,
             wanted_segment_bytes: segment_bytes_above(
                 least_bytes,
                 self.settings.max_bytes(),

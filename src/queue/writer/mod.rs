@@ -53,7 +53,7 @@ use super::stored::state::Location;
 use super::stored::stats::{PushTime, QueueStats};
 use crate::error::Result;
 use crate::log::Log;
-use crate::sharing::{Releases, Slots};
+use crate::sharing::Slots;
 use crate::support::metrics::{self, QueueMetrics};
 use crate::support::mutant::{self, Mutant};
 use attempts::Attempts;
@@ -75,8 +75,6 @@ pub(super) struct Writer {
     order: Order,
     syncs: Syncs,
     ids: ReservedIds,
-    /// `None` without sharing.
-    releases: Option<Releases>,
     oldest: PushTime,
     metrics: QueueMetrics,
 }
@@ -179,10 +177,6 @@ impl Writer {
 
     pub(super) fn lend_reserve(&mut self, create: &mut dyn FnMut() -> io::Result<()>) -> io::Result<()> {
         self.ledger.lend_reserve(create)
-    }
-
-    pub(super) fn has_version_5(&self) -> bool {
-        self.ledger.has_version_5()
     }
 
     pub(super) fn take_warnings(&mut self) -> Vec<String> {

@@ -20,7 +20,6 @@ use crate::queue::options::{QueueOptions, User};
 use crate::queue::settings::Settings;
 use crate::queue::stored::replay::Replayed;
 use crate::queue::stored::stats::PushTime;
-use crate::sharing::Releases;
 use crate::support::metrics::QueueMetrics;
 
 impl Writer {
@@ -42,7 +41,6 @@ impl Writer {
             order: Order::default(),
             syncs: Syncs::new(log.durable_end(), upkeep_interval),
             ids: ReservedIds::default(),
-            releases: None,
             oldest: PushTime::default(),
             metrics: QueueMetrics::of(log.directory()),
             ledger: Ledger::new(log, settings, quota, replayed),
@@ -57,12 +55,12 @@ impl Writer {
         is_repaired: bool,
     ) -> Result<()> {
         self.ids.skip_earlier(&mut self.ledger)?;
-        version::recognise_version_5(&mut self.ledger)?;
+        self.upkeep.lay_reserve(&mut self.ledger)?;
+        version::raise(&mut self.ledger)?;
         self.upkeep.adopt_size(&mut self.ledger)?;
-        version::raise_version_if_needed(&mut self.ledger)?;
         if !options.is_shared {
             let limit = self.settings().most_tracked();
-            version::store_limit(&mut self.ledger, None, limit)?;
+            version::store_limit(&mut self.ledger, limit);
             self.keep_only_clients(&BTreeSet::new());
         }
         let noted = if is_uncertain {
@@ -83,10 +81,6 @@ impl Writer {
         Ok(())
     }
 
-    pub(in crate::queue) fn serve_clients(&mut self, releases: Releases) {
-        self.releases = Some(releases);
-    }
-
     pub(in crate::queue) fn check_limit(&self, given: Option<u64>) -> Result<()> {
         limit::check_limit(self.ledger.state(), given)
     }
@@ -99,7 +93,7 @@ impl Writer {
     /// Stores the settings of a shared queue, and follows them. Another size needs a new opening.
     pub(in crate::queue) fn share(&mut self, settings: Settings, least_revision: u64) -> Result<()> {
         debug_assert_eq!(settings.max_bytes(), self.ledger.settings().max_bytes());
-        version::store_limit(&mut self.ledger, self.releases.as_ref(), settings.most_tracked())?;
+        version::store_limit(&mut self.ledger, settings.most_tracked());
         version::store_settings(&mut self.ledger, settings, least_revision)?;
         self.ledger.set_settings(settings);
         self.attempts.start_missing_timers(&self.ledger);

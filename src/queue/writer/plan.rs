@@ -106,7 +106,7 @@ pub(super) struct Plan {
     pub(super) layout: Layout,
     /// All jobs of the queue, with their reasons.
     pub(super) load: Load,
-    /// What the receipts of a shared queue, and the headers of version 5, add to each checkpoint.
+    /// What the receipts of a shared queue, and the headers of a listing, add to each checkpoint.
     pub(super) receipt_bytes: u64,
 }
 

@@ -21,7 +21,7 @@ pub(in crate::queue) struct Processes {
 
 #[derive(Debug, Default)]
 struct Process {
-    /// A client of release 0.1.6 tells none.
+    /// `None` until the client has greeted this owner.
     identity: Option<Identity>,
     /// When it last asked for a job, by the steady clock.
     asked_millis: Option<u64>,

@@ -11,7 +11,7 @@ use super::origin::Origin;
 use super::plan::{Front, Full, Load, Oldest, Remedy};
 use super::upkeep::Upkeep;
 use super::warnings::{Topic, report};
-use super::{keys, limit, lookup, moves, version};
+use super::{keys, limit, lookup, moves};
 use crate::error::{Error, Result};
 use crate::log::Ticket;
 use crate::queue::push_options::Pushed;
@@ -22,7 +22,6 @@ use crate::queue::stored::read::RunReader;
 use crate::queue::stored::record::{self, Event, JobHeader, Outcome, Receipt, Run};
 use crate::queue::stored::state::Location;
 use crate::queue::stored::status::{Delay, Stage, Status};
-use crate::sharing::Releases;
 use crate::support::mutant::{self, Mutant};
 
 /// Jobs that the log has accepted.
@@ -73,7 +72,6 @@ pub(super) struct Pushing<'a> {
     pub(super) ledger: &'a mut Ledger,
     pub(super) upkeep: &'a mut Upkeep,
     pub(super) attempts: &'a mut Attempts,
-    pub(super) releases: Option<&'a Releases>,
 }
 
 impl Pushing<'_> {
@@ -92,9 +90,6 @@ impl Pushing<'_> {
         if !limit::can_track(self.ledger, push, may_drop) {
             self.warn_if_pushes_stall();
             return Ok(Err(Lack::Tracking));
-        }
-        if push.options.needs_new_release() {
-            version::raise_to_version_5(self.ledger, self.releases)?;
         }
         let mut effort: Option<Effort> = None;
         loop {

@@ -4,7 +4,6 @@
 
 use super::ledger::Ledger;
 use super::plan::Load;
-use super::version;
 use super::warnings::report;
 use crate::error::Result;
 use crate::queue::stored::record::{self, Event};
@@ -18,7 +17,6 @@ pub(super) fn store(ledger: &mut Ledger, id: u64, text: &str) -> Result<()> {
     let bytes = record::stored_bytes(text.len());
     let has_room = ledger.state().reasons.bytes() + bytes <= ledger.settings().max_bytes() / REASONS_SHARE;
     if has_room && ledger.admit(Load { bytes, ..Load::default() })? {
-        version::raise_version(ledger)?;
         ledger.append(&[Event::Reason { id, attempts: job.status.attempts, text }]).map(drop)?;
     }
     Ok(())

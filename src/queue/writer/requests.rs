@@ -46,8 +46,8 @@ pub(in crate::queue) enum Tried {
 
 impl Writer {
     fn pushing(&mut self) -> Pushing<'_> {
-        let Writer { ledger, upkeep, attempts, releases, .. } = self;
-        Pushing { ledger, upkeep, attempts, releases: releases.as_ref() }
+        let Writer { ledger, upkeep, attempts, .. } = self;
+        Pushing { ledger, upkeep, attempts }
     }
 
     fn taking(&mut self) -> Taking<'_> {

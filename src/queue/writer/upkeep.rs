@@ -120,13 +120,18 @@ impl Upkeep {
         }
     }
 
+    /// Lays the reserve of a queue that was just opened. Until [`Upkeep::adopt_size`], its earlier size counts too.
+    pub(super) fn lay_reserve(&mut self, ledger: &mut Ledger) -> Result<()> {
+        let max_bytes = ledger.settings().max_bytes().max(ledger.state().totals.max_bytes);
+        ledger.reserve.measure_disk(ledger.contents())?;
+        ledger.reserve.lay(ledger.contents(), max_bytes)
+    }
+
     /// Makes the files fit the size that the queue was opened with. Fails if that size is new, and the jobs
     /// need more.
     pub(super) fn adopt_size(&mut self, ledger: &mut Ledger) -> Result<()> {
         let max_bytes = ledger.settings().max_bytes();
         let earlier = ledger.state().totals.max_bytes;
-        ledger.reserve.measure_disk(ledger.contents())?;
-        ledger.reserve.lay(ledger.contents(), earlier.max(max_bytes))?;
         if earlier > max_bytes {
             self.shrink_to(ledger, quota::for_files(max_bytes))?;
             ledger.reserve.lower_size(max_bytes)?;

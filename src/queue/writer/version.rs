@@ -1,74 +1,36 @@
-//! The named values that give a queue's MANIFEST version 4 or 5. A shared queue has its settings there too.
+//! What a queue stores of itself beside its jobs: its version, its limit, and the settings of a shared queue.
 //!
-//! Invariant: each is durable before the first record that release 0.1.5 or 0.1.6 cannot read. That release
-//! then refuses the queue, and changes nothing.
+//! Invariant: an opening raises the version before it writes any record, if the disk has room for that. A release
+//! before 0.1.7 then refuses the queue, and changes nothing.
 
 use super::ledger::Ledger;
 use crate::change::Change;
 use crate::error::Result;
 use crate::format::queue::{REVISION_KEY, VALUE_KEY, VALUE_MAGIC, VERSION_5_KEY};
 use crate::queue::settings::{MOST_TRACKED, Settings};
-use crate::sharing::Releases;
 use crate::support::mutant::{self, Mutant};
 
-pub(super) fn raise_version(ledger: &mut Ledger) -> Result<()> {
-    store_version(ledger, VALUE_KEY)
-}
-
-fn store_version(ledger: &mut Ledger, key: &str) -> Result<()> {
-    if mutant::on(Mutant::QueueVersionKept) || ledger.log.meta(key)?.is_some() {
+/// Gives the queue version 5. A repair or an import can have left out the value, so each opening looks for it.
+pub(super) fn raise(ledger: &mut Ledger) -> Result<()> {
+    // The checkpoints of lower versions have no limit, because it was always the default.
+    ledger.state_mut().totals.most_tracked.get_or_insert(MOST_TRACKED);
+    if mutant::on(Mutant::QueueVersionKept) || ledger.log.meta(VERSION_5_KEY)?.is_some() {
         return Ok(());
     }
-    ledger.log.put_meta(key, VALUE_MAGIC)?;
+    match ledger.log.put_meta(VERSION_5_KEY, VALUE_MAGIC) {
+        // The queue must drain on a full disk. Until the next opening, an old release refuses it by its records.
+        Err(error) if error.is_no_space() => {}
+        stored => stored?,
+    }
     ledger.reserve.refill(ledger.contents())
 }
 
-/// The last checkpoint can be from before the raise. Another one of its kind would leave out the labels.
-pub(super) fn recognise_version_5(ledger: &mut Ledger) -> Result<()> {
-    if !ledger.has_version_5()
-        && (ledger.log.meta(VERSION_5_KEY)?.is_some() || ledger.state().needs_version_5())
-    {
-        note_limit(ledger, ledger.settings().most_tracked());
+/// Makes the checkpoints show this limit of tracked jobs.
+pub(super) fn store_limit(ledger: &mut Ledger, limit: u64) {
+    if ledger.state().totals.most_tracked != Some(limit) {
+        ledger.state_mut().totals.most_tracked = Some(limit);
+        ledger.tally.demand_checkpoint();
     }
-    Ok(())
-}
-
-/// Fails while a client lives that could not take over afterwards.
-pub(super) fn raise_to_version_5(ledger: &mut Ledger, releases: Option<&Releases>) -> Result<()> {
-    if ledger.has_version_5() {
-        return Ok(());
-    }
-    if let Some(releases) = releases.filter(|_| !mutant::on(Mutant::QueueRaisedBesideOld)) {
-        releases.check_all_new()?;
-    }
-    store_version(ledger, VERSION_5_KEY)?;
-    note_limit(ledger, ledger.settings().most_tracked());
-    Ok(())
-}
-
-/// Makes the checkpoints show this limit of tracked jobs. Below version 5, it is always the default.
-pub(super) fn store_limit(ledger: &mut Ledger, releases: Option<&Releases>, limit: u64) -> Result<()> {
-    if limit != ledger.state().totals.most_tracked.unwrap_or(MOST_TRACKED) {
-        raise_to_version_5(ledger, releases)?;
-        note_limit(ledger, limit);
-    }
-    Ok(())
-}
-
-fn note_limit(ledger: &mut Ledger, limit: u64) {
-    ledger.state_mut().totals.most_tracked = Some(limit);
-    ledger.tally.demand_checkpoint();
-}
-
-/// A repair or an import can have left out the value, so the records count too.
-pub(super) fn raise_version_if_needed(ledger: &mut Ledger) -> Result<()> {
-    if ledger.has_version_5() {
-        return store_version(ledger, VERSION_5_KEY);
-    }
-    let is_needed = ledger.settings().backoff().is_some()
-        || ledger.settings().time_limit_millis().is_some()
-        || ledger.state().needs_version_4();
-    if is_needed { raise_version(ledger) } else { Ok(()) }
 }
 
 /// It rises with each change of the stored settings, and is 0 if there are none.

@@ -45,6 +45,10 @@ pub fn keyed(key: impl AsRef<[u8]>) -> PushOptions {
     PushOptions::new().key(key.as_ref())
 }
 
+pub fn delayed(delay: Duration) -> PushOptions {
+    PushOptions::new().delay(delay)
+}
+
 pub fn with_priority(priority: i8) -> PushOptions {
     PushOptions::new().priority(priority)
 }
@@ -56,7 +60,7 @@ pub fn push_key(queue: &Queue, key: impl AsRef<[u8]>) -> (u64, bool) {
     (pushed.id, pushed.is_new)
 }
 
-pub fn manifest_version(disk: &SimDisk) -> u8 {
+fn manifest_version(disk: &SimDisk) -> u8 {
     disk.read_file("/log/MANIFEST").unwrap()[8]
 }
 

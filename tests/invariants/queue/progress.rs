@@ -20,7 +20,7 @@ use testkit::{DIRECTORY, losses, search};
 
 use super::copies::WAYS;
 use super::model::Given;
-use super::{DAY, MIB, content, disk, failed_ids, model, options};
+use super::{DAY, MIB, content, delayed, disk, failed_ids, model, options};
 use crate::size_limit::Measured;
 
 const MOMENT: Duration = Duration::from_millis(1);
@@ -218,7 +218,9 @@ impl Run {
         let pushed = if self.has_options && !self.varies(4) {
             self.push_with_options(ids.clone(), length)
         } else if count == 1 && self.varies(3) {
-            self.queue.push_delayed(content(ids.start, length), MOMENT).map(|id| id..id + 1)
+            self.queue
+                .push_with(content(ids.start, length), &delayed(MOMENT))
+                .map(|pushed| pushed.id..pushed.id + 1)
         } else {
             self.queue.push_batch(ids.clone().map(|id| content(id, length)))
         };

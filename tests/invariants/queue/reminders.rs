@@ -11,7 +11,7 @@ use testkit::common::{after, killed};
 use super::processes::Processes;
 use super::tracked::move_all;
 use super::workers::traced;
-use super::{DAY, HOUR, content, disk, drain, open, pass, small, take, with_priority};
+use super::{DAY, HOUR, content, delayed, disk, drain, open, pass, small, take, with_priority};
 
 const START_MILLIS: u64 = 1_800_000_000_123;
 const MILLISECOND: Duration = Duration::from_millis(1);
@@ -23,7 +23,7 @@ fn a_long_delay_keeps_its_due_time_whatever_the_clock_does() {
             let disk = disk(1);
             disk.set_now_millis(START_MILLIS);
             let queue = small(&disk, WhenFull::Refuse).open(DIRECTORY).unwrap();
-            queue.push_delayed(content(0, 9), delay).unwrap();
+            queue.push_with(content(0, 9), &delayed(delay)).unwrap();
             disk.set_now_millis(wrong_millis);
             assert!(drain(&queue).is_empty(), "{delay:?} ends at {wrong_millis}");
             move_all(&disk, &queue);
@@ -58,7 +58,7 @@ fn a_clock_that_was_ahead_for_a_moment_ends_no_delay() {
             queue.push(content(0, 9)).unwrap();
             take(&queue).retry_after(delay).unwrap();
         } else {
-            queue.push_delayed(content(0, 9), delay).unwrap();
+            queue.push_with(content(0, 9), &delayed(delay)).unwrap();
         }
         let right_millis = disk.now_millis();
         pass(&disk, 3650 * DAY);
@@ -76,7 +76,7 @@ fn a_clock_that_was_ahead_for_a_moment_ends_no_delay() {
 fn a_reminder_that_has_run_early_does_not_get_its_delay_back() {
     let disk = disk(1);
     let queue = small(&disk, WhenFull::Refuse).open(DIRECTORY).unwrap();
-    queue.push_delayed(content(0, 9), 90 * DAY).unwrap();
+    queue.push_with(content(0, 9), &delayed(90 * DAY)).unwrap();
     assert_eq!(queue.run_now([0, 0]).unwrap(), 1);
     assert_eq!(drain(&open(&after(&disk, Loss::LoseAll))), [0]);
     take(&queue).retry_after(HOUR).unwrap();
@@ -90,7 +90,7 @@ fn the_wait_of_a_reminder_counts_from_its_due_time() {
     for delay in [DAY, 90 * DAY] {
         let disk = disk(1);
         let queue = small(&disk, WhenFull::Refuse).open(DIRECTORY).unwrap();
-        queue.push_delayed("reminder", delay).unwrap();
+        queue.push_with("reminder", &delayed(delay)).unwrap();
         pass(&disk, delay - HOUR);
         assert_eq!(queue.stats().unwrap().oldest_due, None);
         pass(&disk, 2 * HOUR);
@@ -107,7 +107,7 @@ fn a_reminder_that_comes_back_has_not_waited_since_its_push() {
     let queue = small(&disk, WhenFull::Refuse).open(DIRECTORY).unwrap();
     let waits =
         || [&queue, &open(&killed(&disk))].map(|it| it.stats().unwrap().oldest_due.unwrap().as_secs());
-    let id = queue.push_delayed("reminder", 90 * DAY).unwrap();
+    let id = queue.push_with("reminder", &delayed(90 * DAY)).unwrap().id;
     pass(&disk, 90 * DAY + HOUR);
     let borrowed = queue.borrow_batch(1, usize::MAX, Duration::ZERO).unwrap();
     move_all(&disk, &queue);

@@ -18,7 +18,7 @@ use testkit::common::{self, killed, path, take_apart};
 use testkit::dice::Dice;
 use testkit::{DIRECTORY, search};
 
-use super::{DAY, content, disk, drain, failed_ids, keyed, options, pass, small, take};
+use super::{DAY, content, delayed, disk, drain, failed_ids, keyed, options, pass, small, take};
 
 type Ids = BTreeSet<u64>;
 
@@ -382,7 +382,7 @@ fn a_queue_whose_log_begins_too_late_counts_its_loss() {
     let intact = disk(1);
     let queue = open(&intact);
     for id in 0..60 {
-        queue.push_delayed(content(id, 2000), DAY * (id % 2) as u32).unwrap();
+        queue.push_with(content(id, 2000), &delayed(DAY * (id % 2) as u32)).unwrap();
     }
     queue.close().unwrap();
     let log = common::options(&intact).open_read_only(DIRECTORY).unwrap();

@@ -7,7 +7,7 @@ use stonelog::{Job, Queue, QueueOptions};
 use testkit::waits::spawn_blocked;
 
 use super::processes::{Process, Processes};
-use super::{HOUR, disk, drain, failed_ids, take};
+use super::{HOUR, delayed, disk, drain, failed_ids, take};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -57,7 +57,7 @@ fn a_retry_keeps_its_place_across_a_restart_and_only_a_backoff_moves_it() {
             take(&process.queue).retry_after(HOUR * 3 / 2).unwrap();
             for _ in 0..2 {
                 processes.pass(HOUR);
-                process.queue.push_delayed("", SECOND).unwrap();
+                process.queue.push_with("", &delayed(SECOND)).unwrap();
                 process.queue.push("").unwrap();
             }
             processes.pass(SECOND);

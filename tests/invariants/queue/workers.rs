@@ -11,7 +11,9 @@ use testkit::common::{self, after, killed};
 use testkit::waits::spawn_blocked;
 
 use super::copies::WAYS;
-use super::{HOUR, content, disk, drain, failed_ids, manifest_version, open, options, pass, small, take};
+use super::{
+    HOUR, content, delayed, disk, drain, failed_ids, manifest_version, open, options, pass, small, take,
+};
 
 const SECOND: Duration = Duration::from_secs(1);
 const NOW: Duration = Duration::ZERO;
@@ -145,7 +147,7 @@ fn a_delayed_push_survives_a_power_cut_and_a_step_of_the_clock() {
         let disk = disk(1);
         disk.set_now_millis(1_700_000_000_000);
         let queue = open(&disk);
-        queue.push_delayed(content(0, 10), HOUR).unwrap();
+        queue.push_with(content(0, 10), &delayed(HOUR)).unwrap();
         let cut = after(&disk, Loss::LoseAll);
         for (disk, queue) in [(&disk, queue), (&cut, open(&cut))] {
             disk.set_now_millis(disk.now_millis() - step.as_millis() as u64);
@@ -162,8 +164,8 @@ fn a_delayed_push_survives_a_power_cut_and_a_step_of_the_clock() {
 #[test]
 fn delayed_pushes_leave_room_for_ready_jobs() {
     let queue = open(&disk(1));
-    stonelog::internals::try_push(&queue, vec![b""; 95_000], HOUR).unwrap();
-    let refused = queue.push_delayed("one more", HOUR).unwrap_err();
+    stonelog::internals::try_push_with(&queue, vec![b""; 95_000], &delayed(HOUR)).unwrap();
+    let refused = queue.push_with("one more", &delayed(HOUR)).unwrap_err();
     assert!(matches!(refused, Error::QueueFull { .. }) && refused.to_string().contains("95,000"));
     queue.push("").unwrap();
     assert_eq!(drain(&queue), [95_000]);
@@ -217,34 +219,23 @@ fn a_reason_is_bounded_and_outlives_its_segment_and_each_copy() {
         let queue = open(&disk);
         let failed = queue.failed().next().unwrap().unwrap();
         assert_eq!((failed.attempts, failed.failed_at, failed.reason), expected);
-        assert_eq!(manifest_version(&disk), 4);
+        assert_eq!(manifest_version(&disk), 5);
         queue.retry_failed([0]).unwrap();
         assert_eq!(reasons(&queue), [""; 0]);
     }
 }
 
 #[test]
-fn the_version_rises_before_the_first_record_that_needs_it() {
-    let is_readable_by_0_1_5 = |disk: &SimDisk| {
-        let log = common::open(disk);
-        log.records(..).map(Result::unwrap).all(|record| record[2] <= 5 && record[3] <= 3)
-    };
+fn the_version_rises_before_the_first_record() {
     let disk = disk(1);
-    let queue = open(&disk);
-    push(&queue, 9);
-    queue.push_delayed("later", HOUR).unwrap();
-    queue.ack_batch(queue.borrow_batch(2, 100, NOW).unwrap()).unwrap();
-    (0..5).for_each(|_| drop(take(&queue)));
-    queue.cancel([7]).unwrap();
-    assert!(manifest_version(&disk) == 1 && is_readable_by_0_1_5(&killed(&disk)));
-
     disk.record_moments(true);
-    take(&queue).set_aside("a reason").unwrap();
-    for moment in disk.take_moments() {
-        let version = manifest_version(&after(&moment.disk, Loss::LoseAll));
-        assert!(version == 4 || is_readable_by_0_1_5(&killed(&moment.disk)));
+    push(&open(&disk), 1);
+    let has_records = |disk: &SimDisk| !common::open(&killed(disk)).offsets().is_empty();
+    let moments = Vec::from_iter(disk.take_moments().into_iter().filter(|moment| has_records(&moment.disk)));
+    assert!(!moments.is_empty());
+    for moment in moments {
+        assert_eq!(manifest_version(&after(&moment.disk, Loss::LoseAll)), 5);
     }
-    assert!(!is_readable_by_0_1_5(&killed(&disk)));
 }
 
 #[test]
@@ -288,7 +279,7 @@ fn bad_input_names_its_cause_and_loses_nothing() {
     for (outcome, cause) in [
         (queue.take_batch(0, 100, NOW).map(drop), "max_jobs: it is 0"),
         (queue.borrow_batch(1, 0, NOW).map(drop), "max_bytes: it is 0"),
-        (queue.push_delayed("x", 3653 * 24 * HOUR + SECOND).map(drop), "ten years"),
+        (queue.push_with("x", &delayed(3653 * 24 * HOUR + SECOND)).map(drop), "ten years"),
         (queue.cancel([0, 2]).map(drop), "never had a job 2"),
         (other().open("/other").unwrap().ack_batch([take(&queue)]), "another Queue"),
         (other().backoff(HOUR, SECOND).open("/other").map(drop), "backoff"),

@@ -17,7 +17,7 @@ use testkit::dice::Dice;
 use testkit::{DIRECTORY, losses, search};
 
 use super::model::{self, Given, Model, Stage};
-use super::{DAY, MIB, content, disk, small};
+use super::{DAY, MIB, content, delayed, disk, small};
 use crate::size_limit::Measured;
 
 const LONGEST_DELAY_MILLIS: u64 = 5000;
@@ -189,7 +189,10 @@ impl World {
             }
             _ if self.plan.has_options => self.queue.push_batch_with(jobs, &given.options()),
             Duration::ZERO => self.queue.push_batch(jobs),
-            delay => self.queue.push_delayed(content(ids.start, length), delay).map(|id| id..id + 1),
+            delay => self
+                .queue
+                .push_with(content(ids.start, length), &delayed(delay))
+                .map(|pushed| pushed.id..pushed.id + 1),
         };
         let dropped = self.queue.stats().unwrap().dropped;
         self.seen.drops += dropped - self.model.dropped;

@@ -7,7 +7,7 @@ use stonelog::{Error, Queue, QueueOptions, WhenFull};
 use testkit::common::after;
 
 use super::machine::{Machine, begin};
-use crate::queue::{MIB, take};
+use crate::queue::{MIB, delayed, take};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -22,7 +22,7 @@ fn a_late_worker_never_gets_a_retried_job_back() {
         let machine = Machine::new(case);
         let options = QueueOptions::new().time_limit(SECOND).max_bytes(MIB, WhenFull::Refuse);
         let [owner, hung, other] = open(&machine, options.max_attempts(1 + u32::from(is_second)));
-        owner.push_delayed("job", SECOND * u32::from(is_delayed)).unwrap();
+        owner.push_with("job", &delayed(SECOND * u32::from(is_delayed))).unwrap();
         machine.pass(1000);
         if is_second {
             take(&other).fail("the first attempt").unwrap();
@@ -73,7 +73,7 @@ fn a_failed_sync_takes_no_job_from_its_worker() {
     for seed in 0..16 {
         let machine = Machine::new(seed);
         let [owner, worker] = open(&machine, QueueOptions::new());
-        owner.push_delayed("job", SECOND * u32::from(seed % 4 == 1)).unwrap();
+        owner.push_with("job", &delayed(SECOND * u32::from(seed % 4 == 1))).unwrap();
         match seed % 4 {
             2 => take(&owner).fail("the first attempt").unwrap(),
             3 => take(&owner).set_aside("for now").unwrap(),

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use stonelog::disk::sim::SimDisk;
 use stonelog::internals::Fate;
-use stonelog::{Error, Options, Queue, QueueOptions, WhenFull};
+use stonelog::{Error, Options, PushOptions, Queue, QueueOptions, WhenFull};
 use testkit::DIRECTORY;
 
 use super::machine::{Machine, Mishap, begin, poll};
-use crate::queue::{MIB, take};
+use crate::queue::{MIB, delayed, take};
 
 const FOREVER: Duration = Duration::MAX;
 const LIMIT_MILLIS: u64 = 10_000;
@@ -54,7 +54,10 @@ fn each_waiting_take_fails_even_if_the_owner_is_frozen() {
 fn a_push_that_waits_for_room_fails() {
     let (machine, [owner, client, _other]) =
         three(QueueOptions::new().max_bytes(MIB, WhenFull::Wait(FOREVER)));
-    while stonelog::internals::try_push(&owner, vec![&[7; 50_000]], Duration::ZERO).unwrap().is_some() {}
+    while stonelog::internals::try_push_with(&owner, vec![&[7; 50_000]], &PushOptions::new())
+        .unwrap()
+        .is_some()
+    {}
     let mut waiting = begin(client.push_async([7; 50_000]));
     machine.pass(60_000);
     assert!(poll(waiting.as_mut()).is_pending());
@@ -75,7 +78,7 @@ fn take_over_with(fate: Fate, step: u64) -> bool {
     let is_gone = || machine.state().fate == Some(fate);
     for _ in 0..3 {
         let was_gone = is_gone();
-        let pushed = pusher.push_delayed("later", Duration::from_secs(3600));
+        let pushed = pusher.push_with("later", &delayed(Duration::from_secs(3600)));
         assert!(if pushed.is_ok() { !was_gone } else { is_gone() && names_the_cause(&pushed) }, "{pushed:?}");
     }
     if !std::mem::take(&mut machine.state().mishaps).is_empty() {

@@ -9,13 +9,14 @@ use stonelog::{Error, Options, Queue, QueueOptions, WhenFull};
 use testkit::{DIRECTORY, search};
 
 use super::machine::Machine;
+use crate::queue::delayed;
 
 fn any_call(machine: &Machine, queue: &Queue) -> stonelog::Result<()> {
     let moment = Duration::from_millis(5);
     let id = machine.roll(30);
     match machine.roll(18) {
         0 | 1 => queue.push_batch(["a", "bc", ""]).map(drop),
-        2 => queue.push_delayed("later", moment).map(drop),
+        2 => queue.push_with("later", &delayed(moment)).map(drop),
         3 => queue.ack_batch(queue.borrow_batch(2, 100, moment)?),
         4 => queue.take(moment)?.map_or(Ok(()), |job| job.extend().and(job.fail("ä reason"))),
         5 => queue.take(moment)?.map_or(Ok(()), |job| job.set_aside("never")),

@@ -16,11 +16,12 @@ pub mod machine;
 mod mishaps;
 mod pace;
 mod process;
+#[cfg(unix)]
+mod protocol_2;
 mod settings;
 mod sickness;
 mod stories;
 mod supervision;
-mod upgrade;
 mod versions;
 mod volunteers;
 mod workers;

@@ -6,7 +6,7 @@ use stonelog::{Queue, QueueOptions};
 
 use super::machine::{Machine, begin, poll};
 use super::stories::three;
-use crate::queue::take;
+use crate::queue::{delayed, take};
 
 /// Lets all processes do what needs no time.
 fn settle(machine: &Machine) {
@@ -67,7 +67,7 @@ fn no_sync_waits_for_a_worker_without_a_job() {
     let start = machine.clock();
     let _all = worker.take_batch(100, usize::MAX, Duration::ZERO).unwrap();
     let _waiting = begin(worker.take_async(Duration::MAX));
-    pusher.push_delayed("later", Duration::from_secs(60)).unwrap();
+    pusher.push_with("later", &delayed(Duration::from_secs(60))).unwrap();
     assert_eq!(machine.clock(), start);
 }
 
@@ -120,7 +120,7 @@ fn the_background_thread_takes_over_from_a_reading_caller_at_once() {
     assert!(machine.finish(client.take_async(Duration::ZERO)).unwrap().is_none());
     assert_eq!(machine.clock(), start);
 
-    client.push_delayed("later", Duration::from_millis(250)).unwrap();
+    client.push_with("later", &delayed(Duration::from_millis(250))).unwrap();
     let start = call_in_a_row();
     client.take(Duration::MAX).unwrap().unwrap().ack().unwrap();
     assert!(machine.clock() - start <= 251);

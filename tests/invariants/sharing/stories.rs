@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stonelog::disk::sim::{Loss, SimDisk};
-use stonelog::{Error, Queue, QueueOptions, WhenFull};
+use stonelog::{Error, PushOptions, Queue, QueueOptions, WhenFull};
 use testkit::DIRECTORY;
 use testkit::common::after;
 
 use super::machine::{Machine, begin, poll};
-use crate::queue::{MIB, take};
+use crate::queue::{MIB, delayed, take};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -161,7 +161,7 @@ fn an_idle_queue_wakes_nobody() {
     machine.kill(0);
     machine.pass(2000);
     assert!(!machine.turn_before(u64::MAX));
-    other.push_delayed("later", 30 * SECOND).unwrap();
+    other.push_with("later", &delayed(30 * SECOND)).unwrap();
     assert_eq!(machine.finish(waiting).unwrap().unwrap().id(), 1);
 }
 
@@ -194,7 +194,10 @@ fn waiting_pushes_keep_their_order_and_hold_up_no_other_call() {
     machine.pass(60_000);
     assert!(poll(pushes[0].as_mut()).is_pending());
     assert!(matches!(owner.push("overtakes"), Err(Error::QueueFull { .. })));
-    assert_eq!(stonelog::internals::try_push(&pusher, vec![b"has no slot"], Duration::ZERO).unwrap(), None);
+    assert_eq!(
+        stonelog::internals::try_push_with(&pusher, vec![b"has no slot"], &PushOptions::new()).unwrap(),
+        None
+    );
     machine.kill(0);
     while pusher.clear().unwrap() > 0 {
         machine.pass(1);

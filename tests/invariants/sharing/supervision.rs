@@ -7,7 +7,7 @@ use stonelog::{Error, JobState, Queue, QueueOptions};
 
 use super::machine::{Machine, Mishap, begin, poll};
 use super::stories::three;
-use crate::queue::{push_key, take};
+use crate::queue::{delayed, push_key, take};
 
 const TOKEN: u64 = 7;
 const LIMIT: Duration = Duration::from_secs(60);
@@ -80,7 +80,7 @@ fn waiting_for_a_job_and_giving_it_back_cost_no_attempt() {
     with_each_death(&QueueOptions::new().max_attempts(1), |machine, [one, other, pusher]| {
         let waits = [one, other].map(|queue| begin(queue.wait_for_job(Duration::MAX)));
         let start = machine.clock();
-        pusher.push_delayed("job", LIMIT).unwrap();
+        pusher.push_with("job", &delayed(LIMIT)).unwrap();
         // The first may go to another queue, so the second must hear of the job too.
         for wait in waits {
             assert!(machine.finish(wait).unwrap() && machine.clock() >= start + 60_000);

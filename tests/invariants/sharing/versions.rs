@@ -1,4 +1,4 @@
-//! A client of a later release meets this owner. tests/released has those of earlier releases.
+//! A client of a later or an earlier version of the protocol meets this owner.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -13,10 +13,10 @@ fn sized(bytes: &[u8]) -> Vec<u8> {
     [&(bytes.len() as u32).to_le_bytes(), bytes].concat()
 }
 
-pub struct Client<'a>(&'a Machine, Arc<dyn Socket>);
+struct Client<'a>(&'a Machine, Arc<dyn Socket>);
 
 impl Client<'_> {
-    pub fn connect(machine: &Machine) -> Client<'_> {
+    fn connect(machine: &Machine) -> Client<'_> {
         let host = machine.spawn().sharing_host(Path::new(DIRECTORY)).unwrap().unwrap();
         Client(machine, host.connect().unwrap().unwrap())
     }
@@ -34,7 +34,7 @@ impl Client<'_> {
         std::iter::from_fn(frame).collect()
     }
 
-    pub fn greet(&self, version: u8, role: &str, greeting: &[u8]) -> Vec<Vec<u8>> {
+    fn greet(&self, version: u8, role: &str, greeting: &[u8]) -> Vec<Vec<u8>> {
         self.exchange(&[
             b"\x01STONESHR",
             &[version, 0, 0, 0],
@@ -70,11 +70,23 @@ fn a_later_client_gets_this_version_and_an_answer_to_an_unknown_call() {
     check_later_client(&machine, "a log", &[0; 13]);
 }
 
+fn check_refusal(machine: &Machine, role: &str, greeting: &[u8]) {
+    // A client of release 0.1.9 that has expected an old owner greets again after exactly these words.
+    let why = b"it has a newer format than this release can read. Upgrade Stonelog in this program";
+    let client = Client::connect(machine);
+    assert_eq!(client.greet(1, role, greeting), [[&[5], &sized(why)[..]].concat()]);
+    assert_eq!(client.1.read(&mut [0]).unwrap(), 0, "the connection has ended");
+}
+
 #[test]
-fn a_client_that_has_expected_an_old_owner_is_asked_to_greet_again() {
+fn a_client_of_protocol_1_is_told_to_upgrade() {
     let machine = Machine::new(1);
-    let _owner = machine.open();
-    let client = Client::connect(&machine);
-    assert_eq!(client.greet(1, "a queue", &[0; 5]), [[4]]);
-    assert_eq!(client.exchange(&[&[3], &[0xFF; 8]]), [[11]]);
+    let owner = machine.open();
+    check_refusal(&machine, "a queue", &[0; 5]);
+    assert_eq!(owner.push("job").unwrap(), 0);
+
+    let machine = Machine::new(1);
+    let owner = Options::new().disk(machine.spawn()).open_appender(DIRECTORY).unwrap();
+    check_refusal(&machine, "a log", &[]);
+    assert_eq!(owner.append("record").unwrap(), 0);
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use stonelog::disk::{Disk, SimDisk};
 use stonelog::internals::SimInternals;
-use stonelog::{QueueOptions, WhenFull};
+use stonelog::{PushOptions, QueueOptions, WhenFull};
 use testkit::{DIRECTORY, common};
 
 use super::warnings::count;
@@ -67,7 +67,7 @@ fn opening_a_queue_warns_of_the_jobs_that_it_lacks() {
         };
         let queue = open(&intact);
         for _ in 0..60 {
-            queue.push_delayed([0; 2000], Duration::from_secs(3600)).unwrap();
+            queue.push_with([0; 2000], &PushOptions::new().delay(Duration::from_secs(3600))).unwrap();
         }
         queue.close().unwrap();
         open(&intact).close().unwrap();

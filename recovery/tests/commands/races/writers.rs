@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use stonelog::internals::JournalInternals;
 use stonelog::internals::LogInternals;
-use stonelog::{Durability, Journal, Log, Options, Queue, QueueOptions, ReadMode, Retention, WhenFull};
+use stonelog::{
+    Durability, Journal, Log, Options, PushOptions, Queue, QueueOptions, ReadMode, Retention, WhenFull,
+};
 use testkit::dice::Dice;
 use testkit::{DIRECTORY, JOURNAL, search};
 
@@ -263,7 +265,7 @@ impl QueueWriter {
     fn push(&mut self) -> &'static str {
         let job = self.script.payload(24_000);
         let delay = Duration::from_secs(if self.script.dice.roll(8) == 0 { 86_400 } else { 0 });
-        let id = self.queue().push_delayed(&job, delay).unwrap();
+        let id = self.queue().push_with(&job, &PushOptions::new().delay(delay)).unwrap().id;
         self.jobs.items.insert(id, job);
         self.jobs.written_end = id + 1;
         "push"

@@ -22,7 +22,8 @@ const CLIENT_PREFIX: &str = "client-";
 const SPARE_FILES: u32 = 32;
 pub(super) const PLAIN: OFlags = OFlags::NOFOLLOW.union(OFlags::NONBLOCK).union(OFlags::CLOEXEC);
 pub(super) const FOR_EVERYONE: u32 = 0o666;
-/// The mode of a lock file. Release 0.1.6 leaves out the last bit, and no usual `chmod` sets only that one.
+/// The mode of a lock file. Without the last bit, an owner of release 0.1.9 would take this client for one
+/// of protocol 1, and refuse priorities, keys and long delays.
 const MARKED: u32 = 0o667;
 
 #[derive(Debug)]
@@ -220,13 +221,6 @@ impl Inode {
 
     pub(super) fn at(directory: BorrowedFd<'_>, name: &str) -> io::Result<Inode> {
         Ok(Inode::of(&rustix::fs::statat(directory, name, AtFlags::SYMLINK_NOFOLLOW)?))
-    }
-}
-
-pub(super) fn has_unmarked_file(log: BorrowedFd<'_>, client: u32) -> bool {
-    match rustix::fs::statat(log, format!("{NAME}/{}", client_name(client)), AtFlags::SYMLINK_NOFOLLOW) {
-        Ok(status) => Mode::from_raw_mode(status.st_mode) != mode_of(MARKED),
-        Err(error) => error != Errno::NOENT,
     }
 }
 

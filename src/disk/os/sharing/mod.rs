@@ -182,10 +182,6 @@ impl Host for OsHost {
         self.with_spares(|| self.folder()?.map_or_else(|| Ok(Census::default()), |folder| folder.census()))
     }
 
-    fn has_unmarked_file(&self, client: u32) -> bool {
-        folder::has_unmarked_file(self.log.as_fd(), client)
-    }
-
     fn elect(&self) -> io::Result<Option<Arc<dyn Socket>>> {
         self.check_path()?;
         // Without the folder, the log's own lock decides.

@@ -87,7 +87,10 @@ fn each_waiting_call_fails_with_the_cause() {
         }
         let full = QueueOptions::new().max_bytes(1 << 20, WhenFull::Wait(Duration::MAX));
         let full = full.open(place.join("full")).unwrap();
-        while stonelog::internals::try_push(&full, vec![&[7; 50_000]], Duration::ZERO).unwrap().is_some() {}
+        while stonelog::internals::try_push_with(&full, vec![&[7; 50_000]], &PushOptions::new())
+            .unwrap()
+            .is_some()
+        {}
 
         std::thread::scope(|scope| {
             let push = begin(full.push_async([7; 50_000]));

@@ -1,16 +1,17 @@
-//! Guards version 2 of the sharing protocol, which the processes of 117555e3 speak. Never edit this file.
+//! Pins the bytes of version 2 of the sharing protocol, which release 0.1.9 speaks too.
 //!
-//! It plays such a process byte by byte, as a client and as the owner. It shares no code with the library.
+//! It plays a process of that release byte by byte, as a client and as the owner. It shares no code with the library.
 //! Like that release, it ignores what a later one adds at the end of a greeting or a reply.
 
 use std::fs::{self, File};
 use std::io::{Read, Write};
+use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use fs2::FileExt;
-use stonelog::{Appender, PushOptions, Queue, QueueOptions};
+use stonelog::{Appender, Error, PushOptions, Queue, QueueOptions};
 
 /// Only a hang takes this long.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -18,6 +19,7 @@ const YEAR_MILLIS: u64 = 365 * 24 * 3_600_000;
 const HELLO: &[u8] = b"\x01STONESHR";
 const CALL: u8 = 2;
 const END_WAIT: u8 = 3;
+const REFUSAL: u8 = 5;
 const ANSWER: u8 = 6;
 const FAILURE: u8 = 7;
 const NOTHING: u8 = 8;
@@ -32,6 +34,7 @@ const DONE: [u8; 1] = [1];
 const OMITTED: [u8; 9] = [0; 9];
 const KEY_WAS_FOUND: u64 = 1 << 63;
 const PROCESS_ID: u32 = 4242;
+const LOCK_FILE_MODE: u32 = 0o667;
 
 macro_rules! join {
     ($($part:expr),*) => { [$(&$part[..]),*].concat() };
@@ -70,6 +73,11 @@ fn push(job: &[u8], priority: i8, key: &[u8], delay_millis: u64) -> Vec<u8> {
     join!([19, priority as u8], sized(key), long(delay_millis), short(1), sized(job))
 }
 
+/// The short kind of a push.
+fn push_plain(job: &[u8], delay_millis: u64) -> Vec<u8> {
+    join!([2], long(delay_millis), short(1), sized(job))
+}
+
 fn take_one() -> Vec<u8> {
     join!([3], long(1), long(1000), [0])
 }
@@ -103,7 +111,7 @@ fn locked(file: File) -> File {
 fn register(home: &Path, client: u32) -> File {
     // An owner removes the file of a client unless it is locked.
     let file = locked(File::create(home.join("new")).unwrap());
-    file.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(0o667)).unwrap();
+    file.set_permissions(PermissionsExt::from_mode(LOCK_FILE_MODE)).unwrap();
     fs::rename(home.join("new"), home.join(format!("sharing/client-{client:08x}"))).unwrap();
     file
 }
@@ -172,6 +180,11 @@ impl Peer {
         check_start(&self.call(body), reply);
     }
 
+    #[track_caller]
+    fn take(&mut self, id: u64, attempts: u32, job: &[u8]) -> Vec<u8> {
+        held_in(&self.call(&take_one()), id, attempts, job)
+    }
+
     /// Welcomes a client without jobs, which must know these settings.
     fn welcoming(listener: &UnixListener, known: &[u8]) -> Peer {
         let mut accepted = listener.incoming().take(10).map(|socket| Peer::new(socket.unwrap()));
@@ -202,7 +215,42 @@ impl Peer {
 }
 
 #[test]
-fn a_client_of_117555e3_makes_each_new_call() {
+fn a_client_makes_each_call_up_to_kind_17() {
+    let home = tempfile::tempdir().unwrap();
+    let _owner = open(home.path());
+    let _alive = register(home.path(), 7);
+    let mut client = Peer::greeting(home.path(), b"a queue", 7, &first_greeting());
+    let number = |number| join!([3], long(number));
+    client.expect(&join!([1], sized(&join!(OMITTED, OMITTED, given(2), OMITTED.repeat(3)))), &DONE);
+    client.expect(&push_plain(b"a", 0), &long(0));
+    let unseen = client.take(0, 1, b"a");
+    client.expect(&join!([9], unseen), &DONE);
+    client.expect(&join!([5], unseen), &DONE);
+    for attempt in 1..=2 {
+        let failing = client.take(0, attempt, b"a");
+        client.expect(&join!([6], failing, sized(b"down")), &DONE);
+    }
+    let list = client.call(&join!([15, 3], long(0), short(9)));
+    let times = join!(list[23..31], OMITTED, [1], list[41..49]);
+    check_start(&list, &join!([4], short(1), long(0), [3], short(2), sized(b"a"), times, sized(b"down")));
+    client.expect(&join!([10], short(1), long(0)), &number(1));
+    let hopeless = client.take(0, 1, b"a");
+    client.expect(&join!([8], hopeless, sized(b"nonsense")), &DONE);
+    client.expect(&join!([11], short(1), long(0)), &number(1));
+
+    client.expect(&push_plain(b"b", YEAR_MILLIS), &long(1));
+    client.expect(&push_plain(b"c", 0), &long(2));
+    let postponed = client.take(2, 1, b"c");
+    client.expect(&join!([7], postponed, long(3_600_000)), &DONE);
+    client.expect(&[16], &join!([5], long(2), long(2), [0; 40], [1]));
+    client.expect(&join!([12], short(1), long(1)), &number(1));
+    client.expect(&[17], &number(3));
+    client.expect(&join!([13], long(3)), &number(1));
+    client.expect(&[14], &DONE);
+}
+
+#[test]
+fn a_client_makes_each_call_from_kind_18() {
     let home = tempfile::tempdir().unwrap();
     let queue = open(home.path());
     let _alive = register(home.path(), 7);
@@ -244,7 +292,7 @@ fn a_client_of_117555e3_makes_each_new_call() {
 }
 
 #[test]
-fn a_supervisor_of_117555e3_seizes_a_late_job() {
+fn a_supervisor_seizes_a_late_job() {
     let home = tempfile::tempdir().unwrap();
     let options = QueueOptions::new().shared(true).max_attempts(1).time_limit(Duration::from_millis(50));
     let queue = options.open(&home).unwrap();
@@ -270,7 +318,7 @@ fn a_supervisor_of_117555e3_seizes_a_late_job() {
 }
 
 #[test]
-fn a_client_of_117555e3_keeps_its_job_and_repeats_its_push_across_a_takeover() {
+fn a_client_keeps_its_job_and_repeats_its_push_across_a_takeover() {
     let home = tempfile::tempdir().unwrap();
     let first = open(home.path());
     let _alive = register(home.path(), 7);
@@ -293,18 +341,62 @@ fn a_client_of_117555e3_keeps_its_job_and_repeats_its_push_across_a_takeover() {
 }
 
 #[test]
-fn a_client_of_117555e3_appends() {
+fn a_client_appends() {
     let home = tempfile::tempdir().unwrap();
     let _owner = Appender::open(&home).unwrap();
     let _alive = register(home.path(), 7);
     let mut client = Peer::greeting(home.path(), b"a log", 7, &[]);
     client.expect(&join!(OMITTED, short(2), sized(b"a"), sized(b"b")), &join!(long(0), long(2)));
+    let failure = client.begin(&join!(given(1), short(1), sized(b"c")), false, false);
+    let error = join!(sized(&failure[17..failure.len() - 17]), [5], long(1), long(2));
+    assert_eq!(failure, join!([FAILURE], long(2), sized(&error)));
 }
 
-fn use_each_new_call(queue: &Queue) {
+/// An owner of release 0.1.9 would take a client with any other mode for one of protocol 1.
+#[test]
+fn a_lock_file_has_the_mode_of_protocol_2() {
+    let home = tempfile::tempdir().unwrap();
+    let _queue = open(home.path());
+    let files = fs::read_dir(home.path().join("sharing")).unwrap().map(Result::unwrap);
+    let of_clients = files.filter(|file| file.file_name().to_string_lossy().starts_with("client-"));
+    let modes = of_clients.map(|file| file.metadata().unwrap().permissions().mode() & 0o777);
+    assert_eq!(Vec::from_iter(modes), [LOCK_FILE_MODE]);
+}
+
+/// Creates a queue, and returns the lock and the socket of its owner.
+fn become_owner(home: &Path) -> (File, UnixListener) {
+    open(home).close().unwrap();
+    let lock = locked(File::open(home.join("sharing")).unwrap());
+    let listener = UnixListener::bind(home.join("new")).unwrap();
+    fs::rename(home.join("new"), home.join("sharing/socket")).unwrap();
+    (lock, listener)
+}
+
+#[test]
+fn the_refusal_of_an_owner_of_protocol_1_reaches_the_program() {
+    // The words of release 0.1.6.
+    const WHY: &str = "the process that serves it speaks protocol 1, and this one 2. Use the same release of \
+                       Stonelog in both";
+    let home = tempfile::tempdir().unwrap();
+    let (_owns, listener) = become_owner(home.path());
+    let directory = home.path().to_path_buf();
+    let program = std::thread::spawn(move || QueueOptions::new().shared(true).open(directory));
+    let mut owner = Peer::new(listener.accept().unwrap().0);
+    check_start(&owner.next().unwrap(), &join!(HELLO, short(2)));
+    owner.send(&join!([REFUSAL], sized(WHY.as_bytes())));
+    let error = program.join().unwrap().unwrap_err();
+    assert!(matches!(error, Error::InvalidOption { option: "shared", .. }), "{error:?}");
+    assert!(error.to_string().contains(WHY), "{error}");
+}
+
+fn make_calls(queue: &Queue) {
     let options = PushOptions::new().priority(-3).key("key").delay(Duration::from_millis(YEAR_MILLIS));
     let pushed = queue.push_with("a", &options).unwrap();
     assert_eq!((pushed.id, pushed.is_new), (41, false));
+    assert!(matches!(queue.push("b"), Err(Error::NoSpace { needed: 4096, .. })));
+    let job = queue.take_batch(1, 1000, Duration::ZERO).unwrap().remove(0);
+    assert_eq!((job.id(), job.attempts(), &*job), (40, 2, &b"c"[..]));
+    assert!(matches!(job.ack(), Err(Error::JobExpired { id: 40, .. })));
     let job = queue.job(41).unwrap().unwrap();
     assert_eq!((job.priority, job.key, job.process_id), (-3, Some(b"key".to_vec()), Some(PROCESS_ID)));
     let stats = queue.stats().unwrap();
@@ -313,17 +405,13 @@ fn use_each_new_call(queue: &Queue) {
 }
 
 #[test]
-fn an_owner_of_117555e3_is_understood() {
+fn an_owner_of_protocol_2_is_understood() {
     let home = tempfile::tempdir().unwrap();
-    open(home.path()).close().unwrap();
-    let _owns = locked(File::open(home.path().join("sharing")).unwrap());
-    let listener = UnixListener::bind(home.path().join("new")).unwrap();
-    fs::rename(home.path().join("new"), home.path().join("sharing/socket")).unwrap();
-
+    let (_owns, listener) = become_owner(home.path());
     let directory = home.path().to_path_buf();
     let options =
         QueueOptions::new().shared(true).lock_timeout(PATIENCE).max_attempts(2).max_tracked_jobs(500);
-    let program = std::thread::spawn(move || use_each_new_call(&options.open(directory).unwrap()));
+    let program = std::thread::spawn(move || make_calls(&options.open(directory).unwrap()));
     let mut owner = Peer::welcoming(&listener, &join!(long(0), settings(2, 500)));
     let known = join!(long(9), settings(3, 600));
     owner.send(&join!([SETTINGS], sized(&known)));
@@ -336,6 +424,11 @@ fn an_owner_of_117555e3_is_understood() {
     drop(owner);
     let mut owner = Peer::welcoming(&listener, &known);
     owner.answer(&reminder, &long(41 | KEY_WAS_FOUND));
+    let number = owner.receive(&push(b"b", 0, b"", 0));
+    owner.send(&join!([FAILURE], number, sized(&join!(sized(b"the disk is full"), [1], long(4096)))));
+    let held = join!(long(40), short(9), [0], short(56));
+    owner.answer(&take_one(), &join!(short(1), held, short(2), long(1), sized(b"c")));
+    owner.answer(&join!([4], short(1), held), &join!([2], long(40)));
 
     let job = join!(long(41), [2], short(1), sized(b"a"), long(1), OMITTED, OMITTED, sized(b""));
     let label = join!([-3_i8 as u8], sized(b"key"), given(PROCESS_ID.into()), given(2));
