@@ -62,7 +62,7 @@ pub fn without_active_segment(node: &Node) -> Vec<String> {
     groups.iter().map(|group| split(&group.name).0.to_string()).collect()
 }
 
-/// The reports of all nodes that answer, by their ids. A node with an older protocol is never asked.
+/// The reports of all nodes that answer, by their ids.
 pub async fn survey(node: &Node) -> BTreeMap<u64, NodeReport> {
     ask_all(&node.host).await
 }

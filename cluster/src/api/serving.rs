@@ -12,8 +12,7 @@ use crate::api::log::ReplicatedLog;
 use crate::api::reads::remote::{ATTEMPT, is_about_records};
 use crate::api::reports::survey::report;
 use crate::format::messages::inquiry::{Inquiry, Query, Wire};
-use crate::format::messages::pulse::TELLS_TIME;
-use crate::format::messages::wire::{Answer, Hello, Reply, Request, STOPPING};
+use crate::format::messages::wire::{Answer, Hello, Reply, Request};
 use crate::host::core::Host;
 use crate::net::server::Service;
 use crate::support::error::Result;
@@ -27,18 +26,13 @@ pub(crate) struct Reads(pub(crate) Weak<Host>);
 impl Service for Reads {
     fn answer(&self, peer: &Arc<Hello>, request: Request) -> BoxFuture<'static, Reply> {
         let Some(host) = self.0.upgrade() else {
-            return Box::pin(async { Reply::Failed(STOPPING.to_string()) });
+            return Box::pin(async { Reply::Failed("this node is stopping".to_string()) });
         };
         let (log, seen, query) = match request {
             Request::Survey if peer.cluster.is_some() => {
-                let reads_notes = peer.protocol >= TELLS_TIME;
                 return Box::pin(async move {
                     host.shared.peers.links.connected().await;
-                    let mut report = report(&host).await;
-                    if !reads_notes {
-                        report.note.clear();
-                    }
-                    Reply::Found(report.encoded())
+                    Reply::Found(report(&host).await.encoded())
                 });
             }
             Request::Inquire { log, inquiry: Inquiry::Read { seen, query } } if peer.cluster.is_some() => {

@@ -4,7 +4,6 @@
 //! only while its leader's node answers pings, and has not stopped that log since it asked.
 
 use std::collections::BTreeSet;
-use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -140,7 +139,6 @@ impl Parking {
                     self.hear(raft, &pulse, begun.elapsed());
                     self.balancer.hear_leads(raft, &mut leads).await;
                 }
-                Err(error) if error.kind() == ErrorKind::Unsupported => self.hear_old_version(raft),
                 _ => {
                     // One miss proves nothing, because this node may have been paused.
                     if misses > 0 && since.elapsed() >= election * 3 / 2 {
@@ -182,14 +180,6 @@ impl Parking {
             Some(mark) if mark.run != pulse.mark.run => self.wake_followers_of(raft),
             _ if before.is_down => self.welcome(raft),
             _ => {}
-        }
-    }
-
-    fn hear_old_version(&self, raft: u64) {
-        let before = self.peers.pulses.heard(raft);
-        self.peers.pulses.hear(raft, Heard::default());
-        if before.is_down || before.mark.is_some() {
-            self.welcome(raft);
         }
     }
 

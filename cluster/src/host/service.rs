@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use crate::format::messages::health::{Question, Report, Told};
 use crate::format::messages::inquiry::{Inquiry, Wire};
-use crate::format::messages::pulse::{Pulse, TELLS_TIME};
 use crate::format::messages::wire::{Hello, Reply, Request};
 use crate::format::state::CATALOGUE;
 use crate::heal::answers::answer;
@@ -51,9 +50,8 @@ impl Requests {
         let failed = |error: io::Error| Reply::Failed(error.to_string());
         match request {
             Request::Ping { since } => {
-                let pulse = peers.pulses.answer(peers.identity.run(), since, space.is_full());
-                let millis = (peer.protocol >= TELLS_TIME).then(|| space.disk().now_millis());
-                Reply::Pulse(Pulse { millis, ..pulse })
+                let millis = space.disk().now_millis();
+                Reply::Pulse(peers.pulses.answer(peers.identity.run(), since, space.is_full(), millis))
             }
             Request::InSync { logs } => Reply::InSync(self.in_sync.in_sync_here(&logs)),
             Request::Inquire { inquiry: Inquiry::Leads, .. } => {

@@ -27,12 +27,12 @@ fn agreed(own: u64, mut all: Vec<u64>) -> u64 {
 }
 
 impl Clocks {
-    /// An older peer tells no time.
-    pub(crate) fn hear(&self, raft: u64, millis: Option<u64>) {
-        match millis {
-            Some(millis) => lock(&self.0).insert(raft, (millis, Instant::now())),
-            None => lock(&self.0).remove(&raft),
-        };
+    pub(crate) fn hear(&self, raft: u64, millis: u64) {
+        lock(&self.0).insert(raft, (millis, Instant::now()));
+    }
+
+    pub(crate) fn forget(&self, raft: u64) {
+        lock(&self.0).remove(&raft);
     }
 
     /// Returns this node's time `own`, unless it disagrees with the others.

@@ -1,5 +1,5 @@
 //! Reads and writes network frames. A frame contains the length of one message (32 bits), a request
-//! id (64 bits), and the message. An answer repeats the id of its request. From protocol 3 on, a
+//! id (64 bits), and the message. An answer repeats the id of its request. After the greetings, a
 //! CRC-32 of the id and the message follows, and the length counts it.
 //!
 //! Invariant: beyond 2 MiB, the read buffer grows only as bytes arrive. So a peer cannot exhaust
@@ -10,39 +10,27 @@ use std::io::{self, IoSlice};
 use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-use crate::format::messages::wire::CHECKED;
-use crate::format::parts::values::LARGE_STATES_LEVEL;
 use crate::support::io::damaged;
 
-/// The maximum size of a message in bytes. The limit is high enough for the largest possible Raft
-/// entry.
-const MAX_BYTES: usize = 64 << 20;
-/// The same between members that know large states, because a snapshot is one message.
-const MAX_LARGE_BYTES: usize = 1 << 30;
+/// The maximum size of a message in bytes. It is so high because a snapshot is one message.
+pub(crate) const MAX_BYTES: usize = 1 << 30;
+/// Beyond this size, a read buffer at most doubles in one step.
+const LARGE_STEP: usize = 64 << 20;
 /// The maximum size of a `Hello` in bytes. `Hello` is the first message that a peer sends.
 pub(crate) const MAX_HELLO_BYTES: usize = 4 << 10;
 /// The request id of a frame that answers no request. Its message is the id of the request that the
-/// server is receiving. A client of protocol 1 takes it for a sign of life.
+/// server is receiving.
 pub(crate) const PROGRESS: u64 = 0;
-
-/// The maximum size of a message from a peer with this format level.
-pub(crate) fn limit_for(level: u32) -> usize {
-    if level >= LARGE_STATES_LEVEL { MAX_LARGE_BYTES } else { MAX_BYTES }
-}
 
 /// Whether the frames of a connection have a checksum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Framing {
+    /// Only up to the greetings, which every protocol version must be able to read.
     Plain,
     Checked,
 }
 
 impl Framing {
-    /// The framing after the greetings of two nodes with these protocol versions.
-    pub(crate) fn between(one: u32, other: u32) -> Framing {
-        if one.min(other) >= CHECKED { Framing::Checked } else { Framing::Plain }
-    }
-
     fn trailer_bytes(self) -> usize {
         if self == Framing::Checked { 4 } else { 0 }
     }
@@ -99,7 +87,7 @@ where
     while message.len() < length {
         if message.len() == message.capacity() {
             // Few large steps, because each of them copies the message.
-            let step = (message.len() * 31).min(message.len().max(MAX_BYTES));
+            let step = (message.len() * 31).min(message.len().max(LARGE_STEP));
             message.reserve((length - message.len()).min(step));
         }
         match rest.read_buf(&mut message).await? {
@@ -137,7 +125,7 @@ where
     let bytes: usize = parts.iter().map(|part| part.as_ref().len()).sum();
     let length = u32::try_from(bytes + framing.trailer_bytes())
         .ok()
-        .filter(|_| bytes <= MAX_LARGE_BYTES)
+        .filter(|_| bytes <= MAX_BYTES)
         .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "a message is too long"))?;
     let sum = (framing == Framing::Checked).then(|| checksum(number, parts));
     let (length, number) = (length.to_le_bytes(), number.to_le_bytes());
@@ -158,6 +146,7 @@ where
 #[allow(clippy::unwrap_used, reason = "tests")]
 mod tests {
     use super::*;
+    use crate::format::messages::refusal::Refusal;
     use crate::format::messages::wire::Hello;
 
     fn with_each_bit_flipped(bytes: &[u8]) -> impl Iterator<Item = Vec<u8>> {
@@ -178,7 +167,7 @@ mod tests {
         for flipped in with_each_bit_flipped(&bytes).take(bytes.len() * 4) {
             assert!(read(&flipped).await.is_err(), "{flipped:?}");
         }
-        let hello = Hello::refusing(7, "why");
+        let hello = Hello::refusing(7, Refusal::removed(3));
         assert_eq!(Hello::decode(hello.encode().into()).unwrap(), hello);
         for flipped in with_each_bit_flipped(&hello.encode()) {
             assert!(Hello::decode(flipped.into()).is_err());

@@ -1,7 +1,8 @@
 //! Keeps strangers out of a cluster that has secrets, but no certificates.
 //!
 //! A new node must prove a secret. Members remember each other's keys, so their secrets may differ
-//! and change. Older versions have no key. So the gate is open until every member has shown one.
+//! and change. A node that has never had secrets has no key. So the gate is open until every member
+//! has shown one.
 //! Invariant: a closed gate stays closed, also after a restart, as long as the node has secrets.
 
 use std::collections::BTreeMap;
@@ -17,7 +18,7 @@ use tokio::io::AsyncReadExt;
 use crate::files::identity::Identity;
 use crate::files::sidecar::Sidecar;
 use crate::format::codec::{Malformed, Put, Reader, length};
-use crate::format::messages::wire::{CHECKED, Hello};
+use crate::format::messages::wire::Hello;
 use crate::net::keys::{Credential, Key, Keys, Seed, is_tls, new_seed};
 use crate::net::socket::Socket;
 use crate::net::transport::Transport;
@@ -62,7 +63,7 @@ impl Book {
         if shown.knows_secret || self.is_closed {
             return shown.knows_secret || (is_known && shown.key.is_some());
         }
-        // An open gate lets a new node join only during an upgrade, not while a cluster is founded.
+        // An open gate lets a new node join only while a member lacks a key, not while a cluster is founded.
         let is_joining = end == End::Listener && peer.cluster.is_none() && own.cluster.is_some();
         !is_joining || is_known || own.peers.keys().any(|raft| !self.has_key(*raft))
     }
@@ -183,8 +184,8 @@ impl Gate {
     /// Remembers the key of a node that was let in.
     pub(crate) fn remember(&self, peer: &Hello, shown: &Credential) {
         let mut book = lock(&self.book);
-        // A member may go back to an older version. Else, a missing key was only a failed handshake.
-        if shown.key.is_some() || peer.protocol < CHECKED || !book.has_key(peer.raft) {
+        // If a member has shown a key before, a missing key was only a failed handshake.
+        if shown.key.is_some() || !book.has_key(peer.raft) {
             book.keys.insert(peer.raft, shown.key);
         }
     }
@@ -235,12 +236,16 @@ impl Gate {
 mod tests {
     use super::*;
     use crate::files::identity::Acquaintance;
+    use crate::format::messages::refusal::Refusal;
 
     /// Whether the node with this raft id gets in at node 1, whose peer is node 2.
     fn allows(book: &Book, raft: u64, is_member: bool, key: Option<Key>, knows_secret: bool) -> bool {
         let peers = BTreeMap::from([(2, Acquaintance::default())]);
         let own = Identity { cluster: Some(7), member: 1, raft: 1, starts: 1, founding: 0, peers };
-        let peer = Hello { cluster: own.cluster.filter(|_| is_member), ..Hello::refusing(raft, "") };
+        let peer = Hello {
+            cluster: own.cluster.filter(|_| is_member),
+            ..Hello::refusing(raft, Refusal::no_credential())
+        };
         book.allows(&own, &peer, &Credential { key, knows_secret }, End::Listener)
     }
 

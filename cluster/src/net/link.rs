@@ -16,7 +16,7 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use crate::format::messages::wire::{Hello, Reply, Request};
-use crate::net::frame::{self, Framing, MAX_HELLO_BYTES, PROGRESS};
+use crate::net::frame::{self, Framing, MAX_BYTES, MAX_HELLO_BYTES, PROGRESS};
 use crate::net::socket::Socket;
 use crate::support::io::damaged;
 
@@ -106,29 +106,23 @@ fn closed() -> io::Error {
 }
 
 impl Link {
-    /// Exchanges `Hello` messages with the other node. The caller must check `peer.refusal`.
+    /// Exchanges `Hello` messages with the other node. The caller must judge `peer`.
     pub(crate) async fn greet(mut socket: Socket, hello: &Hello) -> io::Result<Link> {
         frame::write(&mut socket, 0, &hello.encode()).await?;
         socket.flush().await?;
         let (_, answer) = frame::read(&mut socket, MAX_HELLO_BYTES).await?.ok_or_else(closed)?;
         let peer = Hello::decode(answer).map_err(damaged)?;
-        let framing = Framing::between(hello.protocol, peer.protocol);
         let (reading, writing) = split(socket);
         let (frames, queue) = mpsc::channel(QUEUE);
         let waiting: Waiting = Arc::new(Mutex::new(Some(Requests::default())));
-        let writer =
-            crate::support::runtime::spawn(write(writing, framing, queue, waiting.clone())).abort_handle();
-        let reader = crate::support::runtime::spawn(read(reading, framing, peer.clone(), waiting.clone()))
-            .abort_handle();
+        let writer = crate::support::runtime::spawn(write(writing, queue, waiting.clone())).abort_handle();
+        let reader =
+            crate::support::runtime::spawn(read(reading, peer.member, waiting.clone())).abort_handle();
         Ok(Link { peer, frames, waiting, next: AtomicU64::new(1), tasks: [writer, reader] })
     }
 
     /// Adds a request to the send queue. The queue is FIFO.
     pub(crate) async fn begin(&self, request: &Request) -> io::Result<Pending> {
-        if request.protocol() > self.peer.protocol {
-            let why = format!("node {} runs an older version of Stonelog. Upgrade it", self.peer.member);
-            return Err(io::Error::new(io::ErrorKind::Unsupported, why));
-        }
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         let (sender, answer) = oneshot::channel();
         match lock(&self.waiting).as_mut() {
@@ -167,16 +161,11 @@ fn lock(waiting: &Waiting) -> std::sync::MutexGuard<'_, Option<Requests>> {
     waiting.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-async fn write(
-    socket: WriteHalf<Socket>,
-    framing: Framing,
-    mut queue: mpsc::Receiver<(u64, Vec<Bytes>)>,
-    waiting: Waiting,
-) {
+async fn write(socket: WriteHalf<Socket>, mut queue: mpsc::Receiver<(u64, Vec<Bytes>)>, waiting: Waiting) {
     let mut socket = BufWriter::with_capacity(64 << 10, socket);
     while let Some((number, message)) = queue.recv().await {
         let written = async {
-            frame::write_framed(&mut socket, framing, number, &message).await?;
+            frame::write_framed(&mut socket, Framing::Checked, number, &message).await?;
             if queue.is_empty() { socket.flush().await } else { Ok(()) }
         };
         if written.await.is_err() {
@@ -186,7 +175,7 @@ async fn write(
     lock(&waiting).take();
 }
 
-async fn read(socket: ReadHalf<Socket>, framing: Framing, peer: Hello, waiting: Waiting) {
+async fn read(socket: ReadHalf<Socket>, member: u64, waiting: Waiting) {
     let mut socket = BufReader::with_capacity(64 << 10, socket);
     // The requests from the id `first` on wait behind bytes that are moving.
     let moved = |first: u64| {
@@ -202,10 +191,9 @@ async fn read(socket: ReadHalf<Socket>, framing: Framing, peer: Hello, waiting: 
             moved(0)
         }
     };
-    let report = |error: &io::Error| report_damage(peer.member, error);
-    let limit = frame::limit_for(peer.level);
+    let report = |error: &io::Error| report_damage(member, error);
     while let Ok(Some((number, message))) =
-        frame::read_watched(&mut socket, framing, limit, arrived).await.inspect_err(report)
+        frame::read_watched(&mut socket, Framing::Checked, MAX_BYTES, arrived).await.inspect_err(report)
     {
         if let (PROGRESS, Some(receiving)) = (number, message.first_chunk()) {
             moved(u64::from_le_bytes(*receiving));

@@ -1,7 +1,6 @@
 //! The health of the other nodes, from pings and replies, and this node's answers to their pings.
 //!
-//! Invariant: a peer that has never answered a ping, or whose version has none, is not *up*. No log
-//! is parked with such a peer.
+//! Invariant: a peer that has never answered a ping is not *up*. No log is parked with such a peer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -154,7 +153,7 @@ impl Pulses {
     }
 
     /// Answers a peer that has seen this node at `since`.
-    pub(crate) fn answer(&self, run: u64, since: Mark, is_full: bool) -> Pulse {
+    pub(crate) fn answer(&self, run: u64, since: Mark, is_full: bool, millis: u64) -> Pulse {
         let (state, seen) = (self.state(), if since.run == run { since.changes } else { 0 });
         let changed = match seen == state.changes {
             true => Vec::new(),
@@ -162,12 +161,6 @@ impl Pulses {
                 state.changed.iter().filter(|(_, last)| **last > seen).map(|(log, _)| log.clone()).collect()
             }
         };
-        Pulse {
-            mark: Mark { run, changes: state.changes },
-            changed,
-            leading: state.leading,
-            is_full,
-            millis: None,
-        }
+        Pulse { mark: Mark { run, changes: state.changes }, changed, leading: state.leading, is_full, millis }
     }
 }

@@ -15,8 +15,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::format::messages::wire::{Hello, NO_CREDENTIAL, PROTOCOL, Reply, Request, UNKNOWN_REQUEST};
-use crate::net::frame::{self, Framing, MAX_HELLO_BYTES, PROGRESS};
+use crate::format::messages::refusal::Refusal;
+use crate::format::messages::wire::{Hello, Reply, Request, UNKNOWN_REQUEST};
+use crate::net::frame::{self, Framing, MAX_BYTES, MAX_HELLO_BYTES, PROGRESS};
 use crate::net::gate::End;
 use crate::net::keys::Credential;
 use crate::net::link::report_damage;
@@ -111,7 +112,6 @@ pub(crate) async fn serve(mut listener: Box<dyn Listener>, peers: Arc<Peers>, se
 struct Caller {
     hello: Arc<Hello>,
     shown: Credential,
-    framing: Framing,
 }
 
 async fn greet(socket: Socket, peers: &Peers) -> io::Result<(Socket, Caller)> {
@@ -129,8 +129,7 @@ async fn greet(socket: Socket, peers: &Peers) -> io::Result<(Socket, Caller)> {
     if let Some(refusal) = answer.refusal {
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, refusal));
     }
-    let framing = Framing::between(PROTOCOL, peer.protocol);
-    Ok((socket, Caller { hello: Arc::new(peer), shown, framing }))
+    Ok((socket, Caller { hello: Arc::new(peer), shown }))
 }
 
 async fn converse(
@@ -139,16 +138,16 @@ async fn converse(
     peers: &Peers,
     service: Arc<dyn Service>,
 ) -> io::Result<()> {
-    let (peer, framing) = (caller.hello, caller.framing);
+    let peer = caller.hello;
     let (reading, writing) = split(socket);
     let mut reading = BufReader::with_capacity(64 << 10, reading);
     let (replies, queue) = mpsc::unbounded_channel();
     let room = Arc::new(Semaphore::new(OPEN_KIB as usize));
     // All tasks end when this function returns.
     let mut tasks = JoinSet::new();
-    crate::support::runtime::spawn_in(&mut tasks, write(writing, framing, queue));
+    crate::support::runtime::spawn_in(&mut tasks, write(writing, queue));
     // A non-member may send only a short join request.
-    let limit = if peer.cluster.is_some() { frame::limit_for(peer.level) } else { MAX_HELLO_BYTES };
+    let limit = if peer.cluster.is_some() { MAX_BYTES } else { MAX_HELLO_BYTES };
     let (mut reported, mut received) = (Instant::now(), 0);
     let mut arrived = |number: u64, bytes: usize| {
         received += bytes;
@@ -161,11 +160,11 @@ async fn converse(
     };
     let report = |error: &io::Error| report_damage(peer.member, error);
     while let Some((number, message)) =
-        frame::read_watched(&mut reading, framing, limit, &mut arrived).await.inspect_err(report)?
+        frame::read_watched(&mut reading, Framing::Checked, limit, &mut arrived).await.inspect_err(report)?
     {
         // The gate may have closed since the greeting.
         if !peers.admission.allows(&peer, &caller.shown, End::Listener) {
-            return Err(io::Error::new(io::ErrorKind::PermissionDenied, NO_CREDENTIAL));
+            return Err(io::Error::new(io::ErrorKind::PermissionDenied, Refusal::no_credential()));
         }
         peers.admission.check_cluster(&peer).map_err(io::Error::other)?;
         peers.admission.check_level(&peer).map_err(io::Error::other)?;
@@ -202,11 +201,11 @@ type Answered = (u64, Vec<u8>, OwnedSemaphorePermit);
 /// Writes the replies. A request counts toward the connection's memory limit until its reply is
 /// written. So if a peer stops reading replies, the connection reaches its limit. This node then
 /// stops reading the peer's requests.
-async fn write(socket: WriteHalf<Socket>, framing: Framing, mut queue: mpsc::UnboundedReceiver<Answered>) {
+async fn write(socket: WriteHalf<Socket>, mut queue: mpsc::UnboundedReceiver<Answered>) {
     let mut socket = BufWriter::with_capacity(64 << 10, socket);
     while let Some((number, reply, _permit)) = queue.recv().await {
         let written = async {
-            frame::write_framed(&mut socket, framing, number, &[reply]).await?;
+            frame::write_framed(&mut socket, Framing::Checked, number, &[reply]).await?;
             if queue.is_empty() { socket.flush().await } else { Ok(()) }
         };
         if written.await.is_err() {

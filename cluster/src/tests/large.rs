@@ -67,9 +67,8 @@ pub(super) fn large_state() -> State {
 
 #[test]
 fn a_stored_state_of_version_10_stays_readable() {
-    let bytes =
-        (0..VERSION_10.len()).step_by(2).map(|at| u8::from_str_radix(&VERSION_10[at..at + 2], 16).unwrap());
-    assert_eq!(State::decode(bytes.collect()).unwrap(), large_state());
+    let bytes = hex::decode(VERSION_10).unwrap();
+    assert_eq!(State::decode(bytes.into()).unwrap(), large_state());
 }
 
 #[test]

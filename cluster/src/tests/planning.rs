@@ -172,8 +172,7 @@ fn stored_operations_and_states_of_level_7_stay_readable() {
         state.catalogue.perform(operation.clone());
     }
     state.ages = ages;
-    let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-    assert_eq!((&*hex(&bytes), &*hex(&state.encode())), (OPERATIONS, STATE));
+    assert_eq!((&*hex::encode(&bytes), &*hex::encode(state.encode())), (OPERATIONS, STATE));
     let mut reader = Reader::new(bytes.into());
     assert!(operations.iter().all(|operation| Operation::decode(&mut reader).as_ref() == Ok(operation)));
     assert_eq!(State::decode(state.encode().into()).unwrap(), state);

@@ -101,7 +101,7 @@ pub struct Status {
     /// Whether a majority of the voters answers this node. If not, [`LogStatus::leader`] is stale.
     pub has_majority: bool,
     /// The ids of the members that keep this node's port open to strangers, because they have not
-    /// shown a key yet. They run an older version, or lack [`Config::peer_secrets`].
+    /// shown a key yet. They are down, or lack [`Config::peer_secrets`].
     ///
     /// [`Config::peer_secrets`]: crate::Config::peer_secrets
     pub without_key: Vec<u64>,

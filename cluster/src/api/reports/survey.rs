@@ -39,7 +39,7 @@ pub struct NodeReport {
     pub down: Vec<u64>,
     /// Its copies. The catalogue comes last.
     pub copies: Vec<CopyReport>,
-    /// What the program that runs the node has to add. It is empty if the node or the asking one is older.
+    /// What the program that runs the node has to add.
     pub note: String,
 }
 

@@ -194,9 +194,7 @@ fn the_rules_limit_sizes_and_timestamps() {
 /// Bytes that a release has written. Never change them.
 #[test]
 fn stored_entries_and_states_of_level_5_stay_readable() {
-    let bytes = |hex: &str| -> Bytes {
-        (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect()
-    };
+    let bytes = |text: &str| Bytes::from(hex::decode(text).unwrap());
     let entry = bytes(concat!(
         "0101010000000000000002000000000000000000000000000000020000000200000012060000000000000011",
         "0200000001090000000000000001070000000000000000000000030000005000000065000000000000000000",

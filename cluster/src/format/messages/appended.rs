@@ -1,7 +1,7 @@
 //! A follower's answer to entries or to a heartbeat.
 //!
-//! It names no entry, because the leader remembers what it has sent. Invariant: the encoding is that of
-//! protocol 1, whatever openraft adds to its own answer.
+//! It names no entry, because the leader remembers what it has sent. Invariant: the encoding stays the
+//! same, whatever openraft adds to its own answer.
 
 use openraft::raft::{AppendError, AppendResult};
 

@@ -1,6 +1,6 @@
 //! What nodes tell each other so that a damaged node can heal, and the encoding of these messages.
 //!
-//! Invariant: these messages go only to a peer whose protocol is at least [`HEALING`].
+//! Invariant: a change of the encoding needs a new protocol version.
 
 use std::collections::BTreeSet;
 
@@ -9,9 +9,6 @@ use bytes::Bytes;
 use crate::format::codec::{Malformed, Put, Reader, length};
 use crate::format::entry::{Entry, HEADER_BYTES};
 use crate::format::ids::{LogId, Vote, decode_vote, encode_vote, log_id, put_log_id};
-
-/// The first protocol version that has the messages of this module.
-pub(crate) const HEALING: u32 = 2;
 
 /// A moment in the life of a data directory. A node saves a generation before it announces it. So
 /// a directory that does not know an announced generation is an older copy.

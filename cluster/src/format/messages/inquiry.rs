@@ -1,6 +1,6 @@
 //! What a node asks another one because logs are placed, and the encoding of the answers.
 //!
-//! Invariant: these messages go only to a peer whose protocol is at least [`PLACING`].
+//! Invariant: a change of the encoding needs a new protocol version.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -14,10 +14,6 @@ use crate::format::parts::transactions::{Aborted, Outcomes};
 use crate::support::compaction::Compaction;
 use crate::support::retention::Retention;
 
-/// The first protocol version that has the messages of this module.
-pub(crate) const PLACING: u32 = 5;
-pub(crate) const ARCHIVING: u32 = 7;
-
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Inquiry {
     /// Asks for the term of each placed log that the node leads.
@@ -26,7 +22,7 @@ pub(crate) enum Inquiry {
     Usage,
     /// Reads from a copy that has reached `seen`.
     Read { seen: Reached, query: Query },
-    /// The kind and the bytes of a message of `archive`. It needs the protocol [`ARCHIVING`].
+    /// The kind and the bytes of a message of `archive`.
     Archive(u8, Bytes),
 }
 

@@ -4,4 +4,5 @@ pub(crate) mod appended;
 pub(crate) mod health;
 pub(crate) mod inquiry;
 pub(crate) mod pulse;
+pub(crate) mod refusal;
 pub(crate) mod wire;

@@ -1,11 +1,8 @@
 //! What two nodes tell each other in place of the heartbeats of their parked logs.
 //!
-//! Invariant: these messages go only to a peer whose protocol is at least `HEALING`.
+//! Invariant: a change of the encoding needs a new protocol version.
 
 use crate::format::codec::{Malformed, Put, Reader, length};
-
-/// The first protocol version in which a pulse has the time, and the report of a node has a note.
-pub(crate) const TELLS_TIME: u32 = 8;
 
 /// A moment in the run of a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -35,8 +32,8 @@ pub(crate) struct Pulse {
     /// The number of logs that the node leads. `None` if it should not get more.
     pub(crate) leading: Option<u64>,
     pub(crate) is_full: bool,
-    /// The node's wall clock, in milliseconds since the Unix epoch. See [`TELLS_TIME`].
-    pub(crate) millis: Option<u64>,
+    /// The node's wall clock, in milliseconds since the Unix epoch.
+    pub(crate) millis: u64,
 }
 
 impl Pulse {
@@ -46,9 +43,7 @@ impl Pulse {
         self.changed.iter().for_each(|log| bytes.put_bytes(log.as_bytes()));
         bytes.put_option(self.leading);
         bytes.put_u8(u8::from(self.is_full));
-        if let Some(millis) = self.millis {
-            bytes.put_u64(millis);
-        }
+        bytes.put_u64(self.millis);
     }
 
     pub(crate) fn decode(reader: &mut Reader) -> Result<Pulse, Malformed> {
@@ -57,7 +52,7 @@ impl Pulse {
             changed: (0..reader.count(4)?).map(|_| reader.string()).collect::<Result<_, Malformed>>()?,
             leading: reader.option()?,
             is_full: reader.flag()?,
-            millis: if reader.is_empty() { None } else { Some(reader.u64()?) },
+            millis: reader.u64()?,
         })
     }
 }

@@ -11,9 +11,10 @@ use crate::format::codec::{Malformed, Put, Reader, length};
 use crate::format::entry::Entry;
 use crate::format::ids::{LogId, Vote, decode_vote, encode_vote, log_id, put_log_id};
 use crate::format::messages::appended::Appended;
-use crate::format::messages::health::{HEALING, Question, Remembered, Told};
-use crate::format::messages::inquiry::{ARCHIVING, Inquiry, PLACING, Wire};
+use crate::format::messages::health::{Question, Remembered, Told};
+use crate::format::messages::inquiry::{Inquiry, Wire};
 use crate::format::messages::pulse::{Mark, Pulse};
+use crate::format::messages::refusal::Refusal;
 use crate::format::operation::{LEVEL, Operation};
 use crate::format::parts::senders::Misfit;
 use crate::format::parts::transactions::Enlisted;
@@ -23,16 +24,9 @@ use crate::format::types::Types;
 
 /// The first bytes of every connection.
 const MAGIC: u64 = u64::from_le_bytes(*b"STONECLU");
-/// The newest protocol version that this build supports. If two nodes support different versions,
-/// they use the lower version.
+/// The protocol version of this build, and of each release since 0.1.5. A node refuses a peer with a lower
+/// one. A peer with a higher one must speak this version, or refuse the node.
 pub(crate) const PROTOCOL: u32 = 8;
-/// The first protocol version in which each message has a checksum.
-pub(crate) const CHECKED: u32 = 3;
-/// The first protocol version in which a leader tells who is in sync.
-const TELLS_IN_SYNC: u32 = 4;
-/// The highest format level of a program with the protocol version 0, 1, and so on. From the next version
-/// on, the greeting has the level.
-const IMPLIED_LEVELS: [u32; 6] = [0, 1, 4, 5, 6, 7];
 
 /// The first message on a connection. It identifies the sender.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,7 +46,7 @@ pub(crate) struct Hello {
     /// The address that other nodes use to connect to the sender.
     pub(crate) address: String,
     /// The reason why the connection is rejected.
-    pub(crate) refusal: Option<String>,
+    pub(crate) refusal: Option<Refusal>,
     /// Lets the receiver find out whether it runs on an old copy of its data directory.
     pub(crate) remembered: Option<Remembered>,
     /// The highest format level that the sender can read.
@@ -61,7 +55,7 @@ pub(crate) struct Hello {
 
 impl Hello {
     /// The answer for a stranger. It says nothing about the cluster.
-    pub(crate) fn refusing(raft: u64, why: &str) -> Hello {
+    pub(crate) fn refusing(raft: u64, why: Refusal) -> Hello {
         Hello {
             protocol: PROTOCOL,
             cluster: None,
@@ -70,7 +64,7 @@ impl Hello {
             starts: 0,
             run: 0,
             address: String::new(),
-            refusal: Some(why.to_string()),
+            refusal: Some(why),
             remembered: None,
             level: LEVEL,
         }
@@ -87,20 +81,17 @@ impl Hello {
         bytes.put_u64(self.starts);
         bytes.put_u64(self.run);
         bytes.put_bytes(self.address.as_bytes());
-        bytes.put_bytes(self.refusal.as_deref().unwrap_or_default().as_bytes());
+        bytes.put_bytes(self.refusal.as_ref().map(Refusal::to_string).unwrap_or_default().as_bytes());
         bytes.put_u8(u8::from(self.remembered.is_some()));
         if let Some(remembered) = &self.remembered {
             remembered.encode(&mut bytes);
         }
-        if self.protocol as usize >= IMPLIED_LEVELS.len() {
-            bytes.put_u32(self.level);
-        }
-        if self.protocol >= CHECKED {
-            bytes.put_u32(crc32fast::hash(&bytes));
-        }
+        bytes.put_u32(self.level);
+        bytes.put_u32(crc32fast::hash(&bytes));
         bytes
     }
 
+    /// Of an older protocol, this reads only the fields that all versions have. They name the node to refuse.
     pub(crate) fn decode(bytes: Bytes) -> Result<Hello, Malformed> {
         let mut reader = Reader::new(bytes.clone());
         if reader.u64()? != MAGIC {
@@ -109,7 +100,7 @@ impl Hello {
         let protocol = reader.u32()?;
         let joined = reader.flag()?;
         let cluster = reader.u128()?;
-        let hello = Hello {
+        let mut hello = Hello {
             protocol,
             cluster: joined.then_some(cluster),
             member: reader.u64()?,
@@ -117,33 +108,27 @@ impl Hello {
             starts: reader.u64()?,
             run: reader.u64()?,
             address: reader.string()?,
-            refusal: Some(reader.string()?).filter(|refusal| !refusal.is_empty()),
-            // A `Hello` of protocol 1 ends here.
-            remembered: match !reader.is_empty() && reader.flag()? {
-                true => Some(Remembered::decode(&mut reader)?),
-                false => None,
-            },
-            level: IMPLIED_LEVELS.get(protocol as usize).copied().map_or_else(|| reader.u32(), Ok)?,
+            refusal: Refusal::parse(reader.string()?),
+            remembered: None,
+            level: 0,
         };
-        // A later protocol version may add fields, but the checksum stays last. Older versions end
-        // here, so more bytes show that the version itself is damaged.
+        // No release has had protocol 0, so that number is damage, which the checksum shows.
+        if (1..PROTOCOL).contains(&protocol) {
+            return Ok(hello);
+        }
+        if reader.flag()? {
+            hello.remembered = Some(Remembered::decode(&mut reader)?);
+        }
+        hello.level = reader.u32()?;
+        // A later protocol version may add fields, but the checksum stays last.
         let is_whole = |(rest, sum): (&[u8], &[u8; 4])| crc32fast::hash(rest).to_le_bytes() == *sum;
-        if (protocol >= CHECKED || !reader.is_empty()) && !bytes.split_last_chunk().is_some_and(is_whole) {
+        if !bytes.split_last_chunk().is_some_and(is_whole) {
             return Err(Malformed("greeting: checksum mismatch"));
         }
         Ok(hello)
     }
 }
 
-/// While a node shuts down, it rejects new connections with this message.
-pub(crate) const STOPPING: &str = "this node is stopping";
-/// The rejection message for a node that was removed from the cluster.
-pub(crate) const REMOVED: &str = "was removed from this cluster";
-/// The rejection message for a node whose data directory went back in time.
-pub(crate) const OLD_COPY: &str = "runs on an old copy of its disk";
-/// The rejection message for a node that has neither a secret nor a known key.
-pub(crate) const NO_CREDENTIAL: &str = "the cluster admits only nodes with a credential. The node needs a \
-    secret in common with the members. For stonelogd, that is a copy of their --users file";
 /// The error for a request that a later protocol version has added.
 pub(crate) const UNKNOWN_REQUEST: Malformed = Malformed("request: its kind is unknown");
 
@@ -186,8 +171,7 @@ pub(crate) struct Proposed {
     pub(crate) operation: Operation,
     pub(crate) records: Payloads,
     /// The records are appended only if the log's next offset equals this value. In the catalogue, a log
-    /// is created only in this epoch of its name, and deleted only after this many claims. A leader before
-    /// protocol 6 ignores that.
+    /// is created only in this epoch of its name, and deleted only after this many claims.
     pub(crate) expected: Option<u64>,
     /// What to do if the leader's queue is full: wait (`true`), or answer `Busy` (`false`).
     pub(crate) wait: bool,
@@ -294,17 +278,6 @@ impl Request {
             | Request::Inquire { log, .. }
             | Request::ReadIndex { log } => log,
             Request::Ping { .. } | Request::InSync { .. } | Request::Survey => "",
-        }
-    }
-
-    /// The first protocol version that has this request. An older peer would close the connection.
-    pub(crate) fn protocol(&self) -> u32 {
-        match self {
-            Request::Inquire { inquiry: Inquiry::Archive(..), .. } => ARCHIVING,
-            Request::Inquire { .. } | Request::Survey => PLACING,
-            Request::InSync { .. } => TELLS_IN_SYNC,
-            Request::Ask { .. } | Request::Ping { .. } | Request::Park { .. } => HEALING,
-            _ => 1,
         }
     }
 

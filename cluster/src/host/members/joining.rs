@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::config::Config;
-use crate::format::messages::wire::{Answer, Proposed, Reply, Request, STOPPING};
+use crate::format::messages::wire::{Answer, Proposed, Reply, Request};
 use crate::format::operation::Operation;
 use crate::format::state::{CATALOGUE, Outcome};
 use crate::host::logs::{Logs, Serving};
@@ -92,8 +92,7 @@ impl Joining {
 
     /// Tells the peers how many times this node has started. They remember this counter, so that
     /// they can detect an outdated copy of this node's directory. If a node starts with an outdated
-    /// copy, its counter is too low. Then it fences itself, and a peer of an older version rejects
-    /// it.
+    /// copy, its counter is too low. Then it fences itself.
     async fn announce(&self) -> Result<()> {
         let mut addresses = self.peers.addresses.all();
         addresses.extend(self.config.peers.iter().cloned());
@@ -108,7 +107,6 @@ impl Joining {
         for (address, greeted) in greetings {
             if let Ok(Err(error)) = greeted
                 && error.kind() == io::ErrorKind::PermissionDenied
-                && !error.to_string().contains(STOPPING)
             {
                 return Err(Error::Refused(format!("{address} refuses this node: {error}")));
             }

@@ -9,7 +9,6 @@
 //! answers. It cannot be undone, and the log commits nothing without that majority.
 
 use std::collections::BTreeSet;
-use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,7 +20,8 @@ use openraft::{ChangeMembers, EmptyNode, LogIdOptionExt, RaftMetrics, ServerStat
 use tokio::time::Instant;
 
 use crate::config::Config;
-use crate::format::messages::wire::{REMOVED, Reply, Request};
+use crate::format::messages::refusal::Refusal;
+use crate::format::messages::wire::{Reply, Request};
 use crate::format::operation::Operation;
 use crate::format::state::{CATALOGUE, Catalogue};
 use crate::format::types::Types;
@@ -227,8 +227,6 @@ impl Voters {
             let request = Request::Ping { since: peers.pulses.heard(raft).mark.unwrap_or_default() };
             match peers.links.call(raft, Lane::Control, &request, patience).await {
                 Ok(Reply::Pulse(_)) => return,
-                // An old version has accepted the connection, but knows no pings.
-                Err(error) if error.kind() == ErrorKind::Unsupported => return,
                 _ => tokio::time::sleep(PAUSE).await,
             }
         }
@@ -239,7 +237,7 @@ impl Voters {
         let addresses = self.peers.addresses.all();
         let greetings = addresses.iter().map(|address| self.peers.links.dial(address));
         let mut errors = futures_util::future::join_all(greetings).await.into_iter().filter_map(Result::err);
-        errors.any(|error| error.kind() == ErrorKind::PermissionDenied && error.to_string().contains(REMOVED))
+        errors.any(|error| matches!(Refusal::behind(&error), Some(Refusal::Removed(_))))
     }
 
     /// Blocks connections from removed members. A member is blocked only after it has left every

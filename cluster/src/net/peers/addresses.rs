@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::files::identity::Acquaintance;
-use crate::format::messages::wire::{Hello, OLD_COPY};
+use crate::format::messages::refusal::Refusal;
+use crate::format::messages::wire::Hello;
 use crate::format::state::Catalogue;
 use crate::net::peers::identity::OwnIdentity;
 use crate::net::transport::is_wildcard;
@@ -58,22 +59,19 @@ impl Addresses {
     }
 
     /// Remembers a peer that has greeted this node, unless its start count has gone back.
-    pub(super) fn note(&self, peer: &Hello) -> Result<(), String> {
+    pub(super) fn note(&self, peer: &Hello) -> Result<(), Refusal> {
         let own = self.identity.read().member;
         self.identity.change_peers(|peers| {
             let known = peers.get(&peer.raft);
             if known.is_none() && peers.len() >= MOST_PEERS {
-                return Err(format!("more than {MOST_PEERS} nodes have connected to node {own}"));
+                return Err(Refusal::Other(format!(
+                    "more than {MOST_PEERS} nodes have connected to node {own}"
+                )));
             }
             if let Some(known) = known
                 && (peer.starts < known.starts || (peer.starts == known.starts && peer.run != known.run))
             {
-                return Err(format!(
-                    "node {} {OLD_COPY} (its start count is {}, but the other nodes have already seen \
-                     start count {}). Empty its data directory. Then start the node once with \
-                     Config::replace_member",
-                    peer.member, peer.starts, known.starts
-                ));
+                return Err(Refusal::old_copy(peer.member, peer.starts, known.starts));
             }
             let current = Acquaintance {
                 member: peer.member,

@@ -1,14 +1,15 @@
 //! Decides which nodes may connect, at both ends of a greeting.
 //!
-//! Invariant: the gate decides first. A stranger's `Hello` could else fence this node, or stop it.
+//! Invariant: a `Hello` has no effect before its protocol and the gate have let it pass. A stranger's could
+//! else fence this node, or stop it.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 
-use crate::format::messages::health::HEALING;
-use crate::format::messages::wire::{Hello, NO_CREDENTIAL, OLD_COPY, REMOVED};
+use crate::format::messages::refusal::Refusal;
+use crate::format::messages::wire::{Hello, PROTOCOL};
 use crate::format::state::Catalogue;
 use crate::net::gate::{End, Gate};
 use crate::net::keys::Credential;
@@ -46,15 +47,17 @@ impl Admission {
 
     /// Answers the `Hello` of a node that has dialled. If this node rejects it, the answer says why.
     pub(crate) fn greet(&self, peer: &Hello, shown: &Credential) -> Hello {
-        let answer = if self.allows(peer, shown, End::Listener) {
+        let answer = if peer.protocol < PROTOCOL {
+            Hello::refusing(self.identity.read().raft, Refusal::old_protocol(peer.member))
+        } else if self.allows(peer, shown, End::Listener) {
             self.identity.compare(peer);
             // `admit` changes what this node remembers.
             let hello = self.identity.hello_to(peer.raft);
             Hello { refusal: self.admit(peer).err(), ..hello }
         } else if self.is_gone(peer.raft) {
-            Hello::refusing(self.identity.read().raft, &format!("node {} {REMOVED}", peer.member))
+            Hello::refusing(self.identity.read().raft, Refusal::removed(peer.member))
         } else {
-            Hello::refusing(self.identity.read().raft, NO_CREDENTIAL)
+            Hello::refusing(self.identity.read().raft, Refusal::no_credential())
         };
         match &answer.refusal {
             Some(why) => self.report_rejection(peer, why),
@@ -66,54 +69,51 @@ impl Admission {
 
     /// Judges the answer of the node that this node has dialled at `address`.
     pub(super) fn judge_answer(&self, address: &str, peer: &mut Hello, shown: &Credential) -> io::Result<()> {
+        if peer.protocol < PROTOCOL {
+            return Err(self.reject(peer, &Refusal::old_protocol(peer.member)));
+        }
         if !self.allows(peer, shown, End::Dialler) {
-            self.report_rejection(peer, NO_CREDENTIAL);
-            return Err(damaged(NO_CREDENTIAL));
+            return Err(self.reject(peer, &Refusal::no_credential()));
         }
         self.identity.compare(peer);
         if let Some(why) = peer.refusal.take() {
             // A stranger that got a member's address has no say about this node.
             let is_stranger =
                 peer.cluster.zip(self.identity.hello().cluster).is_some_and(|(one, own)| one != own);
-            let kind = match () {
-                () if is_stranger && !why.contains(REMOVED) => io::ErrorKind::InvalidData,
-                () if peer.protocol >= HEALING && why.contains(OLD_COPY) => io::ErrorKind::WouldBlock,
-                () => io::ErrorKind::PermissionDenied,
+            let kind = match why {
+                Refusal::Removed(_) => io::ErrorKind::PermissionDenied,
+                _ if is_stranger => io::ErrorKind::InvalidData,
+                Refusal::OldCopy(_) => io::ErrorKind::WouldBlock,
+                Refusal::Other(_) => io::ErrorKind::PermissionDenied,
             };
             return Err(io::Error::new(kind, why));
         }
         if is_wildcard(&peer.address) && !is_wildcard(address) {
             peer.address = address.to_string();
         }
-        if let Err(why) = self.admit(peer) {
-            self.report_rejection(peer, &why);
-            return Err(damaged(why));
-        }
+        self.admit(peer).map_err(|why| self.reject(peer, &why))?;
         self.remember(peer, shown);
         Ok(())
     }
 
     /// Checks whether `peer` is allowed to connect. Remembers the peer's address, and how many
     /// times the peer has started.
-    fn admit(&self, peer: &Hello) -> Result<(), String> {
-        if peer.protocol == 0 {
-            return Err(format!("node {} speaks protocol 0, which does not exist", peer.member));
-        }
+    fn admit(&self, peer: &Hello) -> Result<(), Refusal> {
         if self.is_gone(peer.raft) {
-            return Err(format!("node {} {REMOVED}. Start it with an empty data directory", peer.member));
+            return Err(Refusal::removed(peer.member));
         }
         let identity = self.identity.hello();
         if peer.raft == identity.raft {
             return match peer.run == identity.run {
                 true => Ok(()),
-                false => Err(format!(
+                false => Err(Refusal::Other(format!(
                     "node {} is already running with another copy of the same data directory",
                     peer.member
-                )),
+                ))),
             };
         }
-        self.check_cluster(peer)?;
-        self.check_level(peer)?;
+        self.check_cluster(peer).map_err(Refusal::Other)?;
+        self.check_level(peer).map_err(Refusal::Other)?;
         if peer.cluster.is_none() {
             return Ok(());
         }
@@ -148,8 +148,16 @@ impl Admission {
         ))
     }
 
-    fn report_rejection(&self, peer: &Hello, why: &str) {
-        if self.notices.is_news(&peer.address, why) {
+    /// The error for a node that this node has dialled, and rejects. It has only the text, because
+    /// [`Refusal::behind`] must find only refusals of this node.
+    fn reject(&self, peer: &Hello, why: &Refusal) -> io::Error {
+        self.report_rejection(peer, why);
+        damaged(why.to_string())
+    }
+
+    fn report_rejection(&self, peer: &Hello, why: &Refusal) {
+        let why = why.to_string();
+        if self.notices.is_news(&peer.address, &why) {
             tracing::warn!(
                 name: "stonelog.cluster.node_rejected",
                 member = peer.member, address = peer.address, why,

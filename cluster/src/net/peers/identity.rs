@@ -13,7 +13,8 @@ use crate::files::identity::{Acquaintance, Identity};
 use crate::files::ledger::{Ledger, older_copy};
 use crate::files::sidecar::Sidecar;
 use crate::format::messages::health::{Generation, Remembered};
-use crate::format::messages::wire::{Hello, OLD_COPY, PROTOCOL};
+use crate::format::messages::refusal::Refusal;
+use crate::format::messages::wire::{Hello, PROTOCOL};
 use crate::format::operation::LEVEL;
 use crate::net::notices::Notices;
 use crate::support::io::Io;
@@ -122,7 +123,7 @@ impl OwnIdentity {
             }
             // Each refused start raises the start count, so a later start gets in. It must be
             // fenced.
-            None if peer.refusal.as_ref().is_some_and(|why| why.contains(OLD_COPY)) => {
+            None if matches!(peer.refusal, Some(Refusal::OldCopy(_))) => {
                 self.ledger.fence_all(older_copy(peer.member));
             }
             None => {}

@@ -85,6 +85,6 @@ impl Peers {
     /// Forgets what a node has said in its answers to pings.
     pub(crate) fn forget_answers(&self, raft: u64) {
         self.pulses.forget_peer(raft);
-        self.clocks.hear(raft, None);
+        self.clocks.forget(raft);
     }
 }

@@ -25,7 +25,7 @@ use openraft::raft::{
 use crate::format::entry::Entry;
 use crate::format::ids::{LogId, Vote};
 use crate::format::messages::appended::Appended;
-use crate::format::messages::health::{HEALING, Question};
+use crate::format::messages::health::Question;
 use crate::format::messages::wire::{Reply, Request};
 use crate::format::types::Types;
 use crate::net::link::Link;
@@ -149,17 +149,9 @@ impl Connection {
                 }
             }
             (Appended::Conflict, Some(entry)) if sent.is_acknowledged => {
-                // An older version cannot fence itself. It is still better off with the entries.
-                if self.peers.links.link(self.target, Lane::Control).await.map_err(rpc_error)?.peer.protocol
-                    >= HEALING
-                {
-                    let told = self.peers.links.ask(
-                        self.target,
-                        &self.log,
-                        Question::Lost { vote: sent.vote, entry },
-                    );
-                    told.await.map_err(|why| rpc_error(io::Error::other(why)))?;
-                }
+                let lost = Question::Lost { vote: sent.vote, entry };
+                let told = self.peers.links.ask(self.target, &self.log, lost).await;
+                told.map_err(|why| rpc_error(io::Error::other(why)))?;
                 acknowledged().remove(&self.target);
             }
             _ => {}

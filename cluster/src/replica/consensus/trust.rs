@@ -29,8 +29,8 @@ impl Timing {
         self.election * 3 / 2 + self.slack
     }
 
-    /// The pause between the heartbeats of a log, on a node that leads `awake` such logs. Followers of
-    /// older versions campaign after 2.5 election timeouts.
+    /// The pause between the heartbeats of a log, on a node that leads `awake` such logs. It stays below
+    /// [`Timing::silence`].
     pub(crate) fn heartbeat(self, awake: u32) -> Duration {
         let shared = (self.election / 5 / FEW_LOGS).saturating_mul(awake.max(FEW_LOGS));
         shared.min(self.election * 5 / 4).max(self.slack / 2)

@@ -5,14 +5,10 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use stonelog::disk::{Disk, OsDisk};
-use tokio::io::AsyncWriteExt;
 
 use super::directory::{copy, log_repair, log_repair_in, store};
 use crate::files::ledger::is_incomplete;
 use crate::files::sidecar::Sidecar;
-use crate::format::messages::wire::{Hello, Reply, Request};
-use crate::format::state::Catalogue;
-use crate::net::frame;
 use crate::net::socket::Socket;
 use crate::net::transport::{Listener, Tcp, Transport, reachable_address};
 use crate::tests::cluster::{Cluster, all_vote, contents, stop_all, until};
@@ -195,41 +191,6 @@ async fn the_last_copy_in_a_log_without_a_manifest_serves_after_a_repair() {
         until_healed(node).await;
         assert_eq!(*node.log("orders").await.unwrap().read_latest(5).await.unwrap().bytes, [5; 100]);
     }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_unknown_request_leaves_the_connection_open() {
-    let cluster = Cluster::new(1);
-    let node = cluster.start(1).await;
-    let mut socket = tokio::net::TcpStream::connect(node.address()).await.unwrap();
-    // A removed member may speak an old protocol.
-    node.host.shared.peers.learn(&Catalogue { gone: [1].into(), ..Catalogue::default() });
-    let hello = Hello { raft: 1, run: 1, protocol: 2, ..node.host.shared.peers.identity.hello() };
-    let known = Request::ReadIndex { log: "_catalogue".to_string() }.encode();
-    let unknown = [&[200], &known[1..]].concat();
-    let mut answers = Vec::new();
-    for (number, message) in (0..).zip([hello.encode(), unknown, known]) {
-        frame::write(&mut socket, number, &message).await.unwrap();
-        socket.flush().await.unwrap();
-        answers.push(frame::read(&mut socket, 1 << 10).await.unwrap().unwrap().1);
-    }
-    assert!(matches!(Reply::decode(answers[1].clone()), Ok(Reply::Failed(why)) if why.contains("unknown")));
-    assert!(matches!(Reply::decode(answers[2].clone()), Ok(Reply::ReadIndex(_))));
-}
-
-#[tokio::test]
-async fn a_peer_of_protocol_1_gets_no_question() {
-    let cluster = Cluster::new(1);
-    let hello = Hello { protocol: 1, ..cluster.start(1).await.host.shared.peers.identity.hello() };
-    let (ours, mut theirs) = tokio::io::duplex(1 << 10);
-    // Protocol 1 lacks the last field.
-    frame::write(&mut theirs, 0, hello.encode().split_last().unwrap().1).await.unwrap();
-    let link = crate::net::link::Link::greet(Box::new(ours), &hello).await.unwrap();
-    let question = Request::Ask {
-        log: "orders".to_string(),
-        question: crate::format::messages::health::Question::Report,
-    };
-    assert!(link.begin(&question).await.unwrap_err().to_string().contains("older version"));
 }
 
 /// Connects only to the test's own nodes. The golden files name the ports that they once had.

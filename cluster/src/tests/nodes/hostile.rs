@@ -72,13 +72,11 @@ const NEWER_STATE: &str = "\
 
 #[test]
 fn stored_entries_and_states_of_level_3_stay_readable() {
-    let bytes = |hex: &str| -> Bytes {
-        (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect()
-    };
+    let bytes = |text: &str| Bytes::from(hex::decode(text).unwrap());
     let mut state = State::default();
     state.next_offset = 2;
     state.apply(&newer_entry()).unwrap();
-    assert_eq!(hex(&state.encode()), NEWER_STATE);
+    assert_eq!(hex::encode(state.encode()), NEWER_STATE);
     assert_eq!(State::decode(bytes(NEWER_STATE)).unwrap(), state);
     let stored = Entry::decode(9, bytes(NEWER_ENTRY)).unwrap();
     let [record] = &crate::api::reads::record::records(&stored).unwrap()[..] else { panic!() };
@@ -87,16 +85,12 @@ fn stored_entries_and_states_of_level_3_stay_readable() {
     assert_eq!(record.headers().collect::<Vec<_>>(), [(&b"a"[..], None), (b"a", Some(&b"b"[..]))]);
 }
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 /// Members with other versions of Stonelog must be able to read these bytes. If this test fails,
 /// you have changed the encoding. Give the new encoding its own version number or tag, and raise
 /// `operation::LEVEL`.
 #[test]
 fn the_encoding_of_entries_does_not_change() {
-    assert_eq!(hex(&entry().encode()), ENTRY);
+    assert_eq!(hex::encode(entry().encode()), ENTRY);
     let decoded = Entry::decode(9, entry().encode().into()).unwrap();
     assert_eq!(decoded.encode(), entry().encode());
 }

@@ -6,6 +6,7 @@ pub(super) mod directory;
 mod healing;
 mod hostile;
 mod promises;
+mod protocols;
 mod reading;
 mod refusals;
 mod space;

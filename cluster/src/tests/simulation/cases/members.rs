@@ -4,7 +4,7 @@ use tokio::time::{Instant, sleep};
 
 use super::broken_rules::needs;
 use super::many_logs::node;
-use crate::format::messages::wire::{Hello, PROTOCOL};
+use crate::format::messages::wire::Hello;
 use crate::format::operation::{LEVEL, Operation};
 use crate::format::state::{CATALOGUE, Outcome};
 use crate::support::rules::Rule;
@@ -130,19 +130,18 @@ fn an_older_program_is_told_to_upgrade_once_all_members_are_upgraded() {
     seeded(1, async {
         let scene = Scene::new(1).await;
         let [peers, third] = [1, 3].map(|id| node(&scene.world, id).host.shared.peers.clone());
-        let refusal = |protocol, level| {
-            let sent = Hello { protocol, level, ..third.identity.hello() }.encode();
+        let refusal = |level| {
+            let sent = Hello { level, ..third.identity.hello() }.encode();
             peers.admission.greet(&Hello::decode(sent.into()).unwrap(), &Default::default()).refusal
         };
         let mut catalogue = node(&scene.world, 1).host.logs.catalogue();
-        // The protocols and levels of the releases, and of this program.
-        for (protocol, level) in [(1, 1), (2, 3), (5, 7), (PROTOCOL, LEVEL)] {
-            catalogue.members.values_mut().for_each(|member| member.level = level.max(7) + 1);
+        for level in [LEVEL - 1, LEVEL] {
+            catalogue.members.values_mut().for_each(|member| member.level = level + 1);
             peers.learn(&catalogue);
-            assert!(refusal(protocol, level).unwrap().contains("Upgrade that node"));
+            assert!(refusal(level).unwrap().to_string().contains("Upgrade that node"));
             catalogue.members.entry(2).and_modify(|member| member.level = level);
             peers.learn(&catalogue);
-            assert_eq!(refusal(protocol, level), None, "a node can go back while another one is old");
+            assert_eq!(refusal(level), None, "a node can go back while another one is old");
         }
         stop(scene);
     });
