@@ -26,6 +26,7 @@ use crate::support::lock;
 pub use crate::api::reads::committed::{Fate, Stable};
 pub use crate::api::reports::survey::{CopyReport, NodeReport};
 pub use crate::api::transactions::{ProducerState, has_level, has_transactions, open_transactions};
+pub use crate::files::fence::AbsentJournal;
 pub use crate::format::kafka::MOST_UNPACKED;
 pub use crate::format::kafka::check::{Invalid, Rules};
 pub use crate::format::kafka::client::{

@@ -13,8 +13,9 @@ use crate::api::log::ReplicatedLog;
 use crate::api::reports::status::Status;
 use crate::api::serving::Reads;
 use crate::config::Config;
+use crate::files::fence::Fence;
 use crate::files::identity::Identity;
-use crate::files::ledger::{Fence, Ledger};
+use crate::files::ledger::Ledger;
 use crate::files::space::Space;
 use crate::files::{journal, witnesses};
 use crate::host::core::Host;
@@ -316,7 +317,7 @@ fn prepare(config: &Config, run: u64) -> io::Result<Prepared> {
     // The second copy of the identity shows that a ledger existed, so save the ledger first.
     let ledger = Ledger::open(disk, &config.directory, run, has_run)?;
     if config.strict && !ledger.logs().is_empty() {
-        ledger.fence_all(Fence { why: "Config::fence_at_start is set".to_string(), blind: false });
+        ledger.fence_all(Fence::new("Config::fence_at_start is set".to_string()));
     }
     // Another program may have filled the disk.
     let space = Space::new(disk.clone(), &config.directory, config.reserve_bytes);

@@ -13,6 +13,7 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use stonelog::disk::Disk;
 
+use crate::files::fence::Fence;
 use crate::files::sidecar::Sidecar;
 use crate::files::unfinished;
 use crate::format::codec::{Malformed, Put, Reader, length};
@@ -26,40 +27,6 @@ use crate::support::runtime::watch;
 const VERSION: u8 = 1;
 /// The number of runs whose last generation the ledger keeps.
 const RUNS: usize = 256;
-
-/// The reason of a fence begins with this if the log lacks its journal. The ledger stores it, so it never changes.
-pub(crate) const OF_JOURNAL: &str = "the journal ";
-/// One of these follows the journal's path if it has been away. `stonelogd status` knows their words too.
-pub(crate) const JOURNAL_IS_MISSING: &str = " is missing. If it was moved, put it back";
-pub(crate) const JOURNAL_IS_BACK: &str = " is back, but its copy may be unfinished";
-
-/// Why a node takes no part in a log.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Fence {
-    pub(crate) why: String,
-    /// Whether the witness went back together with the log, so that it says nothing about the loss.
-    pub(crate) blind: bool,
-}
-
-impl Fence {
-    pub(crate) fn is_of_journal(&self) -> bool {
-        self.why.starts_with(OF_JOURNAL)
-    }
-
-    fn has_missed_journal(&self) -> bool {
-        [JOURNAL_IS_MISSING, JOURNAL_IS_BACK].iter().any(|words| self.why.contains(words))
-    }
-
-    /// Keeps this reason, unless only the other one casts doubt on the witness.
-    fn merged_with(mut self, other: Option<Fence>) -> Fence {
-        let Some(other) = other else { return self };
-        self.blind |= other.blind;
-        if other.is_of_journal() && !self.is_of_journal() && !self.blind {
-            self.why = other.why;
-        }
-        self
-    }
-}
 
 /// How far a node can trust its copy of one log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -129,7 +96,7 @@ impl Book {
         let put_fence = |bytes: &mut Vec<u8>, fence: &Option<Fence>| {
             bytes.put_u8(u8::from(fence.is_some()));
             if let Some(fence) = fence {
-                bytes.put_bytes(fence.why.as_bytes());
+                bytes.put_bytes(fence.why().as_bytes());
                 bytes.put_u8(u8::from(fence.blind));
             }
         };
@@ -153,7 +120,7 @@ impl Book {
 
     pub(crate) fn decode(bytes: Bytes) -> Result<Book, Malformed> {
         let fence = |reader: &mut Reader| match reader.flag()? {
-            true => Ok(Some(Fence { why: reader.string()?, blind: reader.flag()? })),
+            true => Ok(Some(Fence::new(reader.string()?).blind_if(reader.flag()?))),
             false => Ok(None),
         };
         let (mut reader, mut book) = (Reader::new(bytes), Book::default());
@@ -231,7 +198,7 @@ impl Ledger {
         let lost = |what: &str| {
             let mut book = Book::default();
             let why = format!("the file {} is {what}", directory.join("ledger").display());
-            book.fence_all(Fence { why, blind: false });
+            book.fence_all(Fence::new(why));
             book
         };
         let mut book = match file.load() {
@@ -457,10 +424,8 @@ impl Ledger {
 
 /// The fence of a node that learns from `member` that its directory went back in time.
 pub(crate) fn older_copy(member: u64) -> Fence {
-    Fence {
-        why: format!("the data directory is an old copy: node {member} has seen a newer one"),
-        blind: true,
-    }
+    Fence::new(format!("the data directory is an old copy: node {member} has seen a newer one"))
+        .blind_if(true)
 }
 
 #[cfg(test)]
@@ -469,7 +434,7 @@ mod tests {
 
     #[test]
     fn no_other_fence_hides_a_lost_journal() {
-        let fence = |why: &str| Fence { why: why.to_string(), blind: false };
+        let fence = |why: &str| Fence::new(why.to_string());
         let of_journal = fence("the journal /data/journal is missing");
         let mut book = Book::default();
         book.fence("a", fence("an earlier cause"));

@@ -113,10 +113,7 @@ impl Catalogue {
     fn create(&mut self, name: &str, wish: Option<Wish>) -> Outcome {
         let (key, joined) = (self.key(name), self.members.len());
         if !self.logs.contains_key(&key) && joined < self.size as usize {
-            return Outcome::Refused(format!(
-                "only {joined} of the {} initial members have joined: start the others",
-                self.size
-            ));
+            return Outcome::founding(joined, self.size);
         }
         let mut members = self.members.values().map(|member| member.raft).collect();
         if let Some(wish) = wish.filter(|_| !self.logs.contains_key(&key)) {

@@ -16,7 +16,12 @@ pub(crate) enum Outcome {
     Moved(Option<u64>),
     /// The operation cannot be done.
     Refused(String),
+    /// A refusal that soon ends: no log can be created until all initial members have joined.
+    Founding(String),
 }
+
+/// `Founding` travels as a refusal with these words. The previous release sends and reads them.
+const FOUNDING: &str = "initial members";
 
 const WRITTEN: u8 = 1;
 const REGISTERED: u8 = 2;
@@ -25,6 +30,10 @@ const MOVED: u8 = 4;
 const REFUSED: u8 = 5;
 
 impl Outcome {
+    pub(crate) fn founding(joined: usize, size: u32) -> Outcome {
+        Outcome::Founding(format!("only {joined} of the {size} {FOUNDING} have joined: start the others"))
+    }
+
     pub(crate) fn encode(&self, bytes: &mut Vec<u8>) {
         match self {
             Outcome::Written(first) => {
@@ -40,7 +49,7 @@ impl Outcome {
                 bytes.put_u8(MOVED);
                 bytes.put_option(*position);
             }
-            Outcome::Refused(why) => {
+            Outcome::Refused(why) | Outcome::Founding(why) => {
                 bytes.put_u8(REFUSED);
                 bytes.put_bytes(why.as_bytes());
             }
@@ -53,8 +62,26 @@ impl Outcome {
             REGISTERED => Outcome::Registered(reader.u64()?),
             DONE => Outcome::Done,
             MOVED => Outcome::Moved(reader.option()?),
-            REFUSED => Outcome::Refused(reader.string()?),
+            REFUSED => match reader.string()? {
+                why if why.contains(FOUNDING) => Outcome::Founding(why),
+                why => Outcome::Refused(why),
+            },
             _ => return Err(Malformed("answer: its kind is unknown")),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unfinished_founding_travels_as_in_the_previous_release() {
+        let mut released = vec![5];
+        released.put_bytes(b"only 2 of the 3 initial members have joined: start the others");
+        let mut sent = Vec::new();
+        Outcome::founding(2, 3).encode(&mut sent);
+        assert_eq!(sent, released);
+        assert_eq!(Outcome::decode(&mut Reader::new(released.into())), Ok(Outcome::founding(2, 3)));
     }
 }

@@ -11,7 +11,8 @@ use std::sync::Arc;
 use openraft::LogIdOptionExt;
 use openraft::entry::RaftEntry;
 
-use crate::files::ledger::{Fence, Standing};
+use crate::files::fence::Fence;
+use crate::files::ledger::Standing;
 use crate::format::entry::Entry;
 use crate::format::ids::{LogId, Vote};
 use crate::format::messages::health::{Question, Told};
@@ -73,7 +74,7 @@ pub(crate) async fn answer(
                     found.name
                 );
                 // The witness did not notice, so the other logs may have gone back too.
-                shared.peers.ledger.fence_all(Fence { why, blind: true });
+                shared.peers.ledger.fence_all(Fence::new(why).blind_if(true));
             }
             shared.peers.identity.save_ledger().await?;
             Ok(Told::Noted)

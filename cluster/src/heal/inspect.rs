@@ -13,8 +13,8 @@ use stonelog::internals::recovery::WITHOUT_JOURNAL;
 use stonelog::{DamagePolicy, Options, ReadMode};
 
 use crate::config::Config;
+use crate::files::fence::OF_JOURNAL;
 use crate::files::journal::{self, Absence};
-use crate::files::ledger::OF_JOURNAL;
 use crate::files::logs::{check_own_directory, log_directory};
 use crate::files::sidecar::Sidecar;
 use crate::files::witness::{Seen, Witness};

@@ -11,8 +11,8 @@ use stonelog::internals::manifest::{self, Reading, State};
 use stonelog::internals::names;
 
 use crate::config::Config;
+use crate::files::fence::{JOURNAL_IS_BACK, JOURNAL_IS_MISSING, OF_JOURNAL};
 use crate::files::journal::{self, Absence};
-use crate::files::ledger::{JOURNAL_IS_BACK, JOURNAL_IS_MISSING, OF_JOURNAL};
 use crate::support::io::shell;
 
 /// What a log has lacked since this node first opened it.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use openraft::LogIdOptionExt;
 use openraft::entry::RaftEntry;
 
-use crate::files::ledger::Fence;
+use crate::files::fence::Fence;
 use crate::format::ids::{LogId, Vote, higher};
 use crate::format::messages::health::Report;
 use crate::heal::inspect::{Found, KnownVoters};

@@ -108,9 +108,7 @@ impl LogNames {
                 Outcome::Registered(deletions) => return Ok(names::key(name, deletions)),
                 Outcome::Moved(_) => return Err(Error::NoSuchLog { log: name.to_string() }),
                 // This node can be a member a moment before the last initial member has joined.
-                Outcome::Refused(why)
-                    if why.contains("initial members") && Instant::now() + 2 * PAUSE < deadline =>
-                {
+                Outcome::Founding(_) if Instant::now() + 2 * PAUSE < deadline => {
                     tokio::time::sleep(PAUSE).await;
                 }
                 outcome => return Err(unexpected(&outcome)),

@@ -16,7 +16,7 @@ use futures_util::{FutureExt, StreamExt};
 use stonelog::disk::retry_interrupted;
 use tokio::time::{Instant, sleep};
 
-use crate::files::ledger::Fence;
+use crate::files::fence::Fence;
 use crate::files::witness::Seen;
 use crate::format::entry::Entry;
 use crate::format::ids::{LogId, Vote};
@@ -269,7 +269,7 @@ impl Run<'_> {
         let is_new = !peers.ledger.lists(self.name);
         if let Some(why) = found.loss.clone().or_else(|| self.would_lead_alone(found).filter(|_| is_new)) {
             let blind = found.witness.seen() == Seen::default() && found.loss.is_some();
-            peers.ledger.fence(self.name, Fence { why, blind });
+            peers.ledger.fence(self.name, Fence::new(why).blind_if(blind));
         } else if is_new {
             self.begin(found, floor).await.map_err(failure)?;
         }
@@ -345,7 +345,7 @@ impl Run<'_> {
         let fence = peers.ledger.standing(self.name).fence;
         // The fence keeps its first reason. But the journal may have been moved or put back since.
         let of_journal = found.loss.clone().filter(|_| found.lacks_journal);
-        let why = of_journal.or(fence.map(|fence| fence.why)).unwrap_or_default();
+        let why = of_journal.or(fence.map(|fence| fence.why().to_string())).unwrap_or_default();
         let fenced = |more: &str| Serving::Waiting(format!("the log is fenced, because {why}. {more}"));
         tracing::error!(name: "stonelog.cluster.fenced",
             log = self.name, why, "the log is fenced on this node");

@@ -324,7 +324,7 @@ fn patience(proposed: &Proposed) -> Duration {
 /// Converts a refusal or an unexpected outcome to an error.
 pub(crate) fn unexpected(outcome: &Outcome) -> Error {
     match outcome {
-        Outcome::Refused(why) => Error::Refused(why.clone()),
+        Outcome::Refused(why) | Outcome::Founding(why) => Error::Refused(why.clone()),
         _ => Error::Refused("the leader answered a different operation".to_string()),
     }
 }

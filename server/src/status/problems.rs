@@ -9,7 +9,7 @@ use std::path::Path;
 
 use serde::Serialize;
 use stonelog::internals::names::shell;
-use stonelog_cluster::kafka::NodeReport;
+use stonelog_cluster::kafka::{AbsentJournal, NodeReport};
 
 use super::partitions::{Partition, State};
 use super::snapshot::{Member, Snapshot};
@@ -278,20 +278,16 @@ fn of_transactions<'a>(now: &'a Snapshot, viewer: &Viewer<'_>, server: &str) -> 
     problems.collect()
 }
 
-/// A node says these only in the text of its failure, which all releases can pass on.
-const JOURNAL_IS_MISSING: &str = "is missing. If it was moved, put it back";
-const JOURNAL_IS_BACK: &str = "is back, but its copy may be unfinished";
-
 /// The harmless step comes before any repair.
 fn put_journal_back<'a>(problem: Problem<'a>, member: &Member) -> Problem<'a> {
     let Some(report) = &member.report else { return problem };
     let failures = problem.places.iter().filter_map(|place| place.state.on(member.id)?.failure.as_deref());
-    let says = |words| failures.clone().any(|failure| failure.contains(words));
+    let states: Vec<_> = failures.filter_map(AbsentJournal::named_in).collect();
     let [journal, beside] =
         ["journal", "journal.copy"].map(|name| shell(&Path::new(&report.directory).join(name)));
-    let first = if says(JOURNAL_IS_BACK) {
+    let first = if states.contains(&AbsentJournal::Back) {
         format!("First make sure that the copy at {journal} is complete. If it has stopped, move it away.")
-    } else if says(JOURNAL_IS_MISSING) {
+    } else if states.contains(&AbsentJournal::Missing) {
         format!("First put the journal back at {journal}.")
     } else {
         return problem;

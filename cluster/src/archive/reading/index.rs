@@ -24,9 +24,6 @@ pub(in crate::archive) const REQUESTS: usize = 32;
 pub(super) const CACHE_BYTES: usize = 24 << 20;
 /// A listing can miss the journals that are written meanwhile. So a hole of this size is not believed.
 const SHORT_HOLE: u64 = 4;
-pub(in crate::archive) const MISSING: &str = "is missing";
-pub(in crate::archive) const DAMAGED: &str = "is damaged";
-pub(in crate::archive) const TOO_SHORT: &str = "is too short";
 
 /// An object that cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,17 +36,33 @@ pub struct Damage {
     pub logs: BTreeSet<String>,
 }
 
+/// Why an object cannot be used. The text follows the object's path.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(in crate::archive) enum Flaw {
+    #[error("is missing")]
+    Missing,
+    /// So many later journals are missing too.
+    #[error("and {0} more are missing")]
+    MissingWith(u64),
+    #[error("is damaged")]
+    Damaged,
+    #[error("is too short")]
+    TooShort,
+    #[error("cannot be applied ({0})")]
+    Inapplicable(String),
+}
+
 /// What is wrong with one object.
 #[derive(Debug, Clone)]
 pub(in crate::archive) struct Fault {
-    pub(in crate::archive) why: String,
+    pub(in crate::archive) why: Flaw,
     /// The lost pieces of a bundle, by the keys of their logs.
     pub(in crate::archive) pieces: BTreeMap<String, Vec<Piece>>,
 }
 
 impl Fault {
     fn is_absence(&self) -> bool {
-        self.why.ends_with("missing")
+        matches!(self.why, Flaw::Missing | Flaw::MissingWith(_))
     }
 }
 
@@ -90,14 +103,11 @@ pub struct Archive {
 }
 
 /// The inner error says what is wrong with the object.
-pub(in crate::archive) fn decode<T: Wire>(
-    path: &str,
-    bytes: Option<&Bytes>,
-) -> io::Result<Result<T, &'static str>> {
+pub(in crate::archive) fn decode<T: Wire>(path: &str, bytes: Option<&Bytes>) -> io::Result<Result<T, Flaw>> {
     match bytes.map(|bytes| unseal(path, bytes)) {
         Some(Err(NEWER)) => Err(damaged(format!("{path}: {NEWER}"))),
-        Some(value) => Ok(value.map_err(|_| DAMAGED)),
-        None => Ok(Err(MISSING)),
+        Some(value) => Ok(value.map_err(|_| Flaw::Damaged)),
+        None => Ok(Err(Flaw::Missing)),
     }
 }
 
@@ -151,8 +161,7 @@ impl Archive {
         let mut next = first;
         for (number, _) in &listed {
             if number - next > SHORT_HOLE {
-                let why = format!("and {} more are missing", number - next - 1);
-                self.note(Folder::Journal.name(next), &why, None);
+                self.note(Folder::Journal.name(next), Flaw::MissingWith(number - next - 1), None);
                 next = *number;
             }
             journals.extend(next..=*number);
@@ -228,7 +237,7 @@ impl Archive {
     pub fn damage(&self) -> Vec<Damage> {
         let describe = |(name, fault): (&Name, &Fault)| Damage {
             object: self.objects.path(*name),
-            why: fault.why.clone(),
+            why: fault.why.to_string(),
             logs: fault.pieces.keys().cloned().collect(),
         };
         lock(&self.faults).iter().map(describe).collect()
@@ -239,10 +248,9 @@ impl Archive {
         (self.read.load(Ordering::Relaxed), self.sizes.as_ref().map(Sizes::total))
     }
 
-    pub(super) fn note(&self, name: Name, why: &str, piece: Option<&Piece>) {
+    pub(super) fn note(&self, name: Name, why: Flaw, piece: Option<&Piece>) {
         let mut faults = lock(&self.faults);
-        let fault =
-            faults.entry(name).or_insert_with(|| Fault { why: why.to_string(), pieces: BTreeMap::new() });
+        let fault = faults.entry(name).or_insert_with(|| Fault { why, pieces: BTreeMap::new() });
         let Some(piece) = piece else { return };
         let of_log = fault.pieces.entry(piece.key.clone()).or_default();
         if !of_log.contains(piece) {
@@ -253,8 +261,8 @@ impl Archive {
     /// Whether a piece that ends at the byte `end` of its bundle can be used, as far as that is known.
     pub(super) fn is_usable(&self, name: Name, piece: &Piece, end: u64) -> bool {
         match self.sizes.as_ref().map(|sizes| sizes.of(name)) {
-            Some(None) => self.note(name, MISSING, Some(piece)),
-            Some(Some(size)) if size < end => self.note(name, TOO_SHORT, Some(piece)),
+            Some(None) => self.note(name, Flaw::Missing, Some(piece)),
+            Some(Some(size)) if size < end => self.note(name, Flaw::TooShort, Some(piece)),
             _ => {}
         }
         let faults = lock(&self.faults);

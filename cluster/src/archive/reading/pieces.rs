@@ -13,7 +13,7 @@ use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::index::{Archive, DAMAGED, MISSING, REQUESTS};
+use super::index::{Archive, Flaw, REQUESTS};
 use crate::archive::bucket::{MOST_BYTES, Name};
 use crate::archive::journal::{Bundle, Piece};
 use crate::support::runtime::spawn;
@@ -66,7 +66,8 @@ impl Archive {
     }
 
     fn check(&self, wanted: Wanted, content: Option<Bytes>, _memory: OwnedSemaphorePermit) -> Download {
-        let (start, why) = (wanted.range().start, if content.is_some() { DAMAGED } else { MISSING });
+        let (start, why) =
+            (wanted.range().start, if content.is_some() { Flaw::Damaged } else { Flaw::Missing });
         let (Wanted(name, places), content) = (wanted, content.unwrap_or_default());
         self.read.fetch_add(content.len() as u64, Ordering::Relaxed);
         let mut download = Download { name, pieces: Vec::new(), is_whole: true, _memory };
@@ -76,7 +77,7 @@ impl Archive {
             match content.get(first..end).filter(|bytes| crc32fast::hash(bytes) == piece.checksum) {
                 Some(bytes) => download.pieces.push((piece, content.slice_ref(bytes))),
                 None => {
-                    self.note(name, why, Some(&piece));
+                    self.note(name, why.clone(), Some(&piece));
                     download.is_whole = false;
                 }
             }

@@ -11,7 +11,7 @@ use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
 
 use super::coverage::RestorePlan;
-use super::index::Archive;
+use super::index::{Archive, Flaw};
 use super::pieces::{Download, Wanted};
 use super::point::Point;
 use crate::archive::bucket::Name;
@@ -56,7 +56,7 @@ impl Archive {
 
     fn checked<T>(&self, name: Name, piece: &Piece, result: Result<T, String>) -> io::Result<T> {
         result.map_err(|why| {
-            self.note(name, &format!("cannot be applied ({why})"), Some(piece));
+            self.note(name, Flaw::Inapplicable(why), Some(piece));
             self.refusal(name)
         })
     }

@@ -15,7 +15,7 @@ use futures_util::TryStreamExt;
 use super::losses::{Cost, Handled, Loss, most_losses};
 use crate::archive::bucket::{Folder, Name, Objects, Sizes};
 use crate::archive::journal::{Journal, seal};
-use crate::archive::reading::index::{Archive, MISSING, TOO_SHORT, decode};
+use crate::archive::reading::index::{Archive, Flaw, decode};
 use crate::support::lock;
 use crate::support::rules::{Rule, broken};
 use crate::support::seed::small_in_tests;
@@ -201,8 +201,8 @@ impl Pass<'_> {
             return Ok(());
         }
         self.losses.push(match contents.is_empty() {
-            true => Loss { name, why: MISSING.to_string(), cost: Cost::Pieces(Vec::new()) },
-            false => Loss::of_index(&self.archive, name, MISSING),
+            true => Loss { name, why: Flaw::Missing, cost: Cost::Pieces(Vec::new()) },
+            false => Loss::of_index(&self.archive, name, Flaw::Missing),
         });
         Ok(())
     }
@@ -210,14 +210,14 @@ impl Pass<'_> {
     async fn confirm_bundle(&mut self, index: Name, name: Name, bytes: u64) -> io::Result<()> {
         let objects = &self.archive.objects;
         let why = match objects.bucket.get(objects.path(name), bytes.saturating_sub(1)..bytes).await? {
-            None => MISSING,
-            Some(last_byte) if last_byte.is_empty() => TOO_SHORT,
+            None => Flaw::Missing,
+            Some(last_byte) if last_byte.is_empty() => Flaw::TooShort,
             Some(_) => return Ok(()),
         };
         // If the index is lost too, the archive notes that, and it costs more.
         let Some(journal) = self.archive.load::<Journal>(index).await? else { return Ok(()) };
         let pieces = journal.bundles.into_iter().filter(|it| it.name == name).flat_map(|it| it.pieces);
-        self.losses.push(Loss { name, why: why.to_string(), cost: Cost::Pieces(pieces.collect()) });
+        self.losses.push(Loss { name, why, cost: Cost::Pieces(pieces.collect()) });
         Ok(())
     }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use crate::archive::bucket::{Folder, Name};
 use crate::archive::journal::{Head, Piece, encoded};
-use crate::archive::reading::index::{Archive, Fault};
+use crate::archive::reading::index::{Archive, Fault, Flaw};
 use crate::format::codec::{Malformed, Reader};
 use crate::format::messages::inquiry::Wire;
 use crate::support::rules::{Rule, broken};
@@ -28,24 +28,24 @@ pub(in crate::archive) enum Cost {
 #[derive(Debug, Clone)]
 pub(in crate::archive) struct Loss {
     pub(in crate::archive) name: Name,
-    pub(in crate::archive) why: String,
+    pub(in crate::archive) why: Flaw,
     pub(in crate::archive) cost: Cost,
 }
 
 impl Loss {
     /// Of a journal, a page or a checkpoint.
-    pub(super) fn of_index(archive: &Archive, name: Name, why: &str) -> Loss {
+    pub(super) fn of_index(archive: &Archive, name: Name, why: Flaw) -> Loss {
         let end = match name.folder {
             Folder::Journal => archive.journal_after(name.number),
             _ => archive.checkpoint.journal,
         };
-        Loss { name, why: why.to_string(), cost: Cost::StreamsBelow(end) }
+        Loss { name, why, cost: Cost::StreamsBelow(end) }
     }
 
     /// All that the archive has met so far.
     pub(super) fn all_of(archive: &Archive) -> Vec<Loss> {
         let loss = |(name, Fault { why, pieces }): (Name, Fault)| match pieces.is_empty() {
-            true => Loss::of_index(archive, name, &why),
+            true => Loss::of_index(archive, name, why),
             false => Loss { name, why, cost: Cost::Pieces(pieces.into_values().flatten().collect()) },
         };
         archive.faults().into_iter().map(loss).collect()

@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::losses::{Cost, Loss};
 use crate::archive::bucket::{Folder, Name, Objects};
 use crate::archive::journal::{Bundle, Journal, Piece};
-use crate::archive::reading::index::{Archive, DAMAGED, decode};
+use crate::archive::reading::index::{Archive, Flaw, decode};
 use crate::support::rules::{Rule, broken};
 use crate::support::runtime::random;
 
@@ -66,19 +66,19 @@ impl Scrub {
         }
         let Some(name) = self.indexes.last().copied() else { return Ok(None) };
         let mut read = self.read_index(name).await?;
-        if read == Err(DAMAGED) {
+        if read == Err(Flaw::Damaged) {
             read = self.read_index(name).await?;
         }
         self.indexes.pop();
         match read {
             Ok(journal) => self.bundles = journal.bundles,
-            Err(DAMAGED) => return Ok(Some(Loss::of_index(&self.archive, name, DAMAGED))),
+            Err(Flaw::Damaged) => return Ok(Some(Loss::of_index(&self.archive, name, Flaw::Damaged))),
             Err(_) => {}
         }
         Ok(None)
     }
 
-    async fn read_index(&self, name: Name) -> io::Result<Result<Journal, &'static str>> {
+    async fn read_index(&self, name: Name) -> io::Result<Result<Journal, Flaw>> {
         decode(&self.archive.objects.path(name), self.archive.objects.get(name).await?.as_ref())
     }
 
@@ -89,7 +89,7 @@ impl Scrub {
             pieces = self.damaged_pieces(bundle).await?;
         }
         let is_lost = !pieces.is_empty();
-        Ok(is_lost.then(|| Loss { name: bundle.name, why: DAMAGED.to_string(), cost: Cost::Pieces(pieces) }))
+        Ok(is_lost.then(|| Loss { name: bundle.name, why: Flaw::Damaged, cost: Cost::Pieces(pieces) }))
     }
 
     async fn damaged_pieces(&self, bundle: &Bundle) -> io::Result<Vec<Piece>> {

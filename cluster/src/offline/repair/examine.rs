@@ -86,8 +86,10 @@ pub(super) fn examine(
     let files = Files::new(&config.disk, &states, key);
     let seen = Witness::open(&config.disk, &states, key)?.seen();
     let mut finding = Finding { key: key.to_string(), ..Finding::default() };
-    let checkpoint = load_own(&files.checkpoint, "checkpoint", &mut finding)?;
+    let checkpoint = load_own(&files.checkpoint, "checkpoint", &mut finding)?.unwrap_or_default();
     let snapshot = load_own(&files.snapshot, "snapshot", &mut finding)?;
+    let is_snapshot_damaged = snapshot.is_none();
+    let snapshot = snapshot.unwrap_or_default();
 
     // The frames come first, because the log does not open with damaged ones.
     let proven_end = seen.last.next_index().max(checkpoint.end());
@@ -99,8 +101,7 @@ pub(super) fn examine(
     let log = options(&config).journal_cache(journal).open(&path)?;
 
     let purged = saved_base(&log)?;
-    let is_snapshot_named = finding.damage.iter().any(|sentence| sentence.contains("snapshot"));
-    if snapshot.end() < purged.map(|(id, _)| id).next_index() && !is_snapshot_named {
+    if snapshot.end() < purged.map(|(id, _)| id).next_index() && !is_snapshot_damaged {
         finding.damage.push("Its snapshot is missing or too old.".to_string());
     }
     if seen.vote > saved_vote(&log)? && finding.damage.is_empty() {
@@ -137,14 +138,14 @@ pub(super) fn examine(
     })
 }
 
-/// A damaged file gives the empty state.
-fn load_own(file: &Sidecar, kind: &str, finding: &mut Finding) -> io::Result<State> {
+/// Returns `None` for a damaged file, and notes that in `finding`.
+fn load_own(file: &Sidecar, kind: &str, finding: &mut Finding) -> io::Result<Option<State>> {
     match load(file) {
         Err(error) if is_damage(&error) => {
             finding.damage.push(format!("Its {kind} is damaged."));
-            Ok(State::default())
+            Ok(None)
         }
-        loaded => loaded,
+        loaded => loaded.map(Some),
     }
 }
 

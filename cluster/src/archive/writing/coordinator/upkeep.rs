@@ -223,7 +223,7 @@ impl Coordinator<'_> {
             position.notes.alarm = Some(StoredAlarm {
                 millis: self.now_millis(),
                 object: self.around.objects.path(first.name),
-                why: first.why.clone(),
+                why: first.why.to_string(),
                 logs: victims.into_iter().take(EXAMPLES).collect(),
                 others: losses.len() as u64 - 1,
                 is_open: true,
