@@ -1,6 +1,6 @@
 """Reads the interface from the header and from the Rust source, as one line of C for each item.
 
-As a program, it prints the lines of the header. A release keeps them in released/.
+As a program, it prints the lines of the header. Those of the latest release are in released/.
 """
 
 import re

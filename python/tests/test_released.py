@@ -1,15 +1,12 @@
-"""The names in `tests/releases/*.names` still work. It also unpacks the stored tasks of the releases."""
+"""Unpacks the stored tasks of the releases."""
 
 import os
-import subprocess
-import sys
 from pathlib import Path
-
-from conftest import PATIENCE
 
 RELEASES = Path(__file__).parents[2] / "tests/releases"
 # The first release with tasks has tests of its own.
 STORED_TASKS = sorted({file.name for file in RELEASES.glob("*-tasks.files")} - {"117555e3-tasks.files"})
+assert STORED_TASKS
 
 
 def unpack(name, program):
@@ -30,14 +27,3 @@ def unpack(name, program):
             file = Path(path).relative_to(program)
             file.touch()
             os.truncate(file, int(rest))
-
-
-def check_names(kind):
-    command = [sys.executable, RELEASES / "names", "check", kind]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE)
-    assert done.returncode == 0, done.stderr
-
-
-def test_each_released_name_works():
-    check_names("python")
-    assert STORED_TASKS

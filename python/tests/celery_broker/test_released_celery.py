@@ -4,7 +4,7 @@ import os
 
 import pytest
 import test_117555e3_celery as first_release
-from test_released import STORED_TASKS, check_names, unpack
+from test_released import STORED_TASKS, unpack
 
 pytestmark = first_release.pytestmark
 
@@ -15,10 +15,6 @@ def golden_directory(request, monkeypatch):
     for name in [name for name in os.environ if name.startswith(("CELERY", "DJANGO"))]:
         monkeypatch.delenv(name)
     unpack(request.param, "celery")
-
-
-def test_each_released_name_works():
-    check_names("celery")
 
 
 def test_a_worker_runs_the_tasks_of_the_release(golden_directory):

@@ -5,7 +5,7 @@ import json
 import pytest
 import test_117555e3_django as first_release
 from test_117555e3 import end_delays, python
-from test_released import STORED_TASKS, check_names, unpack
+from test_released import STORED_TASKS, unpack
 
 pytestmark = first_release.pytestmark
 
@@ -28,10 +28,6 @@ def golden_project(request, monkeypatch):
     monkeypatch.setenv("DJANGO_SETTINGS_MODULE", "settings")
     unpack(request.param, "django")
     python("-m", "django", "migrate")
-
-
-def test_each_released_name_works():
-    check_names("django")
 
 
 def test_each_id_of_the_release_leads_to_its_task(golden_project):

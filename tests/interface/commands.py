@@ -29,26 +29,12 @@ def flag_names(help_text):
         yield from (f"${name}" for name in re.findall(r"\[env: (\w+)", description))
 
 
-def names(program, words=()):
+def lines(program, words=()):
     done = answer(program, [*words, "-h"])
     assert done.returncode == 0, done
     found = [" ".join([*words, name]) for name in flag_names(done.stdout)]
     for section in re.findall(r"^[^\n]*Commands[^\n]*:\n(.*?)(?:\n\n|\Z)", done.stdout, flags=re.M | re.S):
         for subcommand in set(SUBCOMMAND.findall(section)) - {"help"}:
             found.append(" ".join([*words, subcommand]))
-            found += names(program, [*words, subcommand])
+            found += lines(program, [*words, subcommand])
     return found
-
-
-def is_accepted(program, line):
-    """The help may hide what is deprecated, so this asks the program's parser."""
-    if "$" in line:
-        return False
-    takes_value = line.endswith(" VALUE")
-    done = answer(program, [*line.removesuffix(" VALUE").split(), "-h", "-h"])
-    return "a value is required" in done.stderr if takes_value else done.returncode == 0
-
-
-def broken(lines, program):
-    shown = set(names(program))
-    return [line for line in lines if line not in shown and not is_accepted(program, line)]

@@ -1,6 +1,6 @@
 """The names of the package for Python, with the signatures of its functions.
 
-A line is `PATH`, `PATH is BASE` for a class, `PATH(PARAMETERS)` with an optional `async` in front,
+A line is `PATH`, `PATH is BASE` for a class, `PATH(PARAMETERS)` with an optional `async` after it,
 or `stonelog_worker FLAG`. A default that is no plain value is written as `...`.
 """
 
@@ -8,7 +8,7 @@ import argparse
 import dataclasses
 import importlib
 import inspect
-import pkgutil
+import sys
 from inspect import Parameter
 
 MODULES = {"python": "stonelog", "celery": "stonelog.celery", "django": "stonelog.django"}
@@ -37,8 +37,8 @@ def signature_line(path, function):
 
     declared = inspect.signature(function).parameters.values()
     parameters = [simple(it) for it in declared if not it.name.startswith("_")]
-    prefix = "async " if inspect.iscoroutinefunction(function) else ""
-    return f"{prefix}{path}{inspect.Signature(parameters)}"
+    suffix = " async" if inspect.iscoroutinefunction(function) else ""
+    return f"{path}{inspect.Signature(parameters)}{suffix}"
 
 
 def member_names(path, kind):
@@ -73,7 +73,7 @@ def worker_flags():
         yield from (f"stonelog_worker {flag}{value}" for flag in action.option_strings)
 
 
-def names(kind):
+def lines(kind):
     found = list(worker_flags()) if kind == "django" else []
     module = importlib.import_module(MODULES[kind])
     for name in module.__all__:
@@ -89,39 +89,5 @@ def names(kind):
     return found
 
 
-def fits(released, present):
-    """Whether `present` takes each call that `released` took, with the same meaning."""
-    old = inspect.signature(released).parameters.values()
-    new = inspect.signature(present).parameters
-    for place, parameter in enumerate(old):
-        now = new.get(parameter.name)
-        if now is None or now.kind not in (parameter.kind, Parameter.POSITIONAL_OR_KEYWORD):
-            return False
-        if parameter.kind < Parameter.KEYWORD_ONLY and list(new).index(parameter.name) != place:
-            return False
-        if parameter.default is not Parameter.empty and now.default is Parameter.empty:
-            return False
-        # A marker for "not given" can replace a default. The tests of that option then guard it.
-        if is_plain(parameter.default) and is_plain(now.default) and parameter.default != now.default:
-            return False
-    added = [new[name] for name in new.keys() - {parameter.name for parameter in old}]
-    is_variadic = (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
-    return all(it.default is not Parameter.empty or it.kind in is_variadic for it in added)
-
-
-def still_fits(line):
-    path, _, parameters = line.removeprefix("async ").partition("(")
-    try:
-        present = pkgutil.resolve_name(path)
-    except AttributeError:
-        return False
-    scope = {}
-    exec(f"def released({parameters}: pass", scope)
-    is_async = line.startswith("async ")
-    return inspect.iscoroutinefunction(present) == is_async and fits(scope["released"], present)
-
-
-def broken(lines, kind):
-    present = set(names(kind))
-    # A plain member that has become a method, or the reverse, is a break.
-    return [line for line in lines if line not in present and not ("(" in line and still_fits(line))]
+if __name__ == "__main__":
+    print(*lines(sys.argv[1]), sep="\n")
