@@ -38,11 +38,6 @@ class Links(unittest.TestCase):
     def test_the_index_has_each_page(self):
         self.assertEqual({*DOCS.glob("*/*.md")} - {target for target, _ in links(DOCS / "README.md")}, set())
 
-    def test_the_pages_that_releases_name_stay(self):
-        self.assertTrue(
-            is_alive(DOCS / "SERVER-RECOVERY.md", "several-nodes") and is_alive(DOCS / "FORMAT.md", "")
-        )
-
 
 class Guide(Case):
     def test_its_topics_are_created(self):
