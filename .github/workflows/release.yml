@@ -18,12 +18,12 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - name: The tag names the version
         if: github.ref_type == 'tag'
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
-      - uses: mamba-org/setup-micromamba@v2
-      - uses: actions/setup-python@v5
+      - uses: mamba-org/setup-micromamba@v3
+      - uses: actions/setup-python@v7
       - run: rustup update stable --no-self-update
       - run: |
           sudo apt-get update
@@ -31,7 +31,7 @@ jobs:
       - name: Allow the user namespace of .ci/qemu
         run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/release
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: linux
           path: dist
@@ -53,8 +53,8 @@ jobs:
     steps:
       # The packages link to the licences.
       - run: git config --global core.symlinks true && git config --global core.autocrlf false
-      - uses: actions/checkout@v4
-      - uses: actions/setup-python@v5
+      - uses: actions/checkout@v7
+      - uses: actions/setup-python@v7
         with:
           python-version: "3.15"
       - run: rustup update stable --no-self-update
@@ -94,7 +94,7 @@ jobs:
           echo "paid 42" | ./stonelogd produce orders
           ./stonelogd consume orders | grep -Fx "paid 42"
           kill $!
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.name }}
           path: dist
@@ -113,10 +113,10 @@ jobs:
       contents: write
       id-token: write
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           path: dist
           merge-multiple: true

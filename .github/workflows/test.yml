@@ -20,16 +20,16 @@ jobs:
     env:
       CARGO_INCREMENTAL: 0
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: rustup update stable --no-self-update
       - uses: Swatinem/rust-cache@v2
         with:
           workspaces: |
             .
             openraft
-      - uses: mamba-org/setup-micromamba@v2
-      - uses: actions/setup-python@v5
-      - uses: actions/setup-node@v4
+      - uses: mamba-org/setup-micromamba@v3
+      - uses: actions/setup-python@v7
+      - uses: actions/setup-node@v7
         with:
           node-version: 26
       - name: Formatting
@@ -49,10 +49,12 @@ jobs:
           source .ci/setup
           from_conda actionlint actionlint
           actionlint .github/workflows/*.yml
-      - name: The released names
+      - run: sha256sum --check --quiet .ci/released.sha256
+      - run: python3 tests/interface check rust
+      - name: The C header has each released declaration
         run: |
-          sha256sum --check --quiet .ci/released.sha256
-          python3 tests/releases/names check rust c
+          python3 c/tests/declarations.py > declarations.txt
+          if grep -vxFf declarations.txt c/tests/released/*.txt; then exit 1; fi
 
   # Each run has new seeds. Its output has the command that repeats each failure.
   search:
@@ -60,7 +62,7 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 240
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: rustup update stable --no-self-update
       - uses: Swatinem/rust-cache@v2
         with:
@@ -68,10 +70,10 @@ jobs:
           workspaces: |
             .
             openraft
-      - uses: actions/setup-python@v5
+      - uses: actions/setup-python@v7
       - run: .ci/search 120
       - if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: search
           path: |
@@ -90,7 +92,7 @@ jobs:
       CARGO_INCREMENTAL: 0
       STONELOG_SLOW: 1
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: rustup update stable --no-self-update
       - uses: Swatinem/rust-cache@v2
         with:
@@ -118,8 +120,8 @@ jobs:
     runs-on: ${{ matrix.os }}
     timeout-minutes: 45
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-python@v5
+      - uses: actions/checkout@v7
+      - uses: actions/setup-python@v7
         with:
           python-version: "3.15"
       # On Linux, the action builds in a container with an old C library.
@@ -133,7 +135,7 @@ jobs:
       - run: >-
           pytest python/tests --ignore python/tests/test_rust.py
           --ignore python/tests/celery_broker --ignore python/tests/django_backend
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: wheel-${{ matrix.os }}
           path: dist
