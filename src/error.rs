@@ -586,6 +586,17 @@ mod tests {
     }
 
     #[test]
+    fn the_advice_does_not_depend_on_the_words_of_the_cause() {
+        let damage = Damage::of(Path::new("log"), Path::new("log/store"), "it ends in \"v. 2\"");
+        assert!(damage.to_string().ends_with("run: log-repair check log"), "{damage}");
+        assert!(damage.advise("Remove it").to_string().ends_with("\"v. 2\". Remove it"));
+
+        let source = io::Error::other("a quoted (os error 5). More");
+        let error = Error::io("syncing", Path::new("log"), None, source);
+        assert!(error.to_string().ends_with("Then try again") && !error.is_failed_sync(), "{error}");
+    }
+
+    #[test]
     fn an_error_converts_into_an_io_error() {
         let cause = Error::failed_read(Path::new("log"), Some(3), io::ErrorKind::PermissionDenied.into());
         let error = io::Error::from(cause);

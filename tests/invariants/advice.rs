@@ -53,6 +53,50 @@ fn reading_an_unsynced_record_says_what_to_call() {
 }
 
 #[test]
+fn only_a_record_that_can_exist_may_be_unsynced() {
+    let disk = stonelog::disk::SimDisk::new(1);
+    let writer = testkit::common::manual(&disk).open("/log").unwrap();
+    writer.append_batch(["removed", "synced"]).unwrap();
+    writer.truncate_front(1).unwrap();
+    writer.sync().unwrap();
+    writer.append("unsynced").unwrap();
+    let reader = testkit::common::options(&disk).open_read_only("/log").unwrap();
+    for (log, offset, expected) in [
+        (&writer, 0, false),
+        (&writer, 2, true),
+        (&writer, 3, false),
+        (&reader, 0, false),
+        (&reader, 3, true),
+    ] {
+        for error in [log.read(offset).unwrap_err(), log.written_at(offset).unwrap_err()] {
+            let stonelog::Error::OutOfRange { may_be_unsynced, .. } = error else { panic!("{error}") };
+            assert_eq!(may_be_unsynced, expected, "{error}");
+            assert_eq!(error.to_string().contains("Log::sync"), expected, "{error}");
+        }
+    }
+}
+
+#[test]
+fn an_io_error_says_whether_a_read_or_a_sync_has_failed() {
+    use stonelog::disk::sim::Fault;
+    use stonelog::{Error, IoFailure};
+
+    let disk = stonelog::disk::SimDisk::new(1);
+    let log = testkit::common::options(&disk).read_mode(stonelog::ReadMode::Buffered).open("/log").unwrap();
+    log.append("one").unwrap();
+    disk.set_unreadable(testkit::common::path(&testkit::common::stores(&disk)[0]), 1024..1536).unwrap();
+    let read = log.read(0).unwrap_err();
+    assert!(matches!(read, Error::Io { failure: IoFailure::Read, .. }), "{read:?}");
+
+    let disk = stonelog::disk::SimDisk::new(1);
+    let log = testkit::common::open(&disk);
+    disk.inject(Fault::sync_error(1));
+    log.append("fails").unwrap_err();
+    let Err(Error::Poisoned { cause }) = log.append("poisoned") else { panic!("the log is not poisoned") };
+    assert!(matches!(*cause, Error::Io { failure: IoFailure::Sync, .. }), "{cause:?}");
+}
+
+#[test]
 fn the_source_of_an_error_is_the_error_of_the_system() {
     let disk = stonelog::disk::SimDisk::new(1);
     let log = testkit::common::open(&disk);

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use stonelog::disk::sim::SimDisk;
 use stonelog::disk::{Disk, Entered};
-use stonelog::internals::OptionsInternals;
 use stonelog::internals::recovery::{Depth, JournalCache, abandon_journal, inspect, uncopied_journal_file};
 use stonelog::internals::repair::{Basis, Plan, Session, plan};
 use testkit::JOURNAL;

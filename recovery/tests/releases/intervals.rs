@@ -63,7 +63,7 @@ fn a_log_with_write_through_has_each_unsynced_record() {
 
 #[test]
 fn a_queue_with_an_interval_has_each_unsynced_call() {
-    for home in each_release("queues") {
+    for (release, home) in since("b294d5b6").iter().zip(each_release("queues")) {
         // A simulated disk has no other processes.
         fs::remove_dir_all(home.path().join("killed-shared/sharing")).unwrap();
         for name in QUEUES {
@@ -85,7 +85,11 @@ fn a_queue_with_an_interval_has_each_unsynced_call() {
             assert_eq!(others, ["urgent 1", "synced 1", "unsynced 1", "pausing 2"], "{name}");
             disk.set_now_millis(disk.now_millis() + 48 * 3_600_000);
             assert_eq!(finish_due_jobs(&queue), ["reminder 1"], "{name}");
-            assert_eq!(queue.push("next").unwrap(), 9, "{name}");
+            // A client may have learnt of ids that the kill has lost, so the reserved ones are skipped.
+            let has_reserved_ids = since("da43deb0").contains(release) && name != "closed";
+            let possible = if has_reserved_ids { 65_536..2 * 65_536 } else { 9..10 };
+            let next = queue.push("next").unwrap();
+            assert!(possible.contains(&next), "{release} {name}: {next}");
             queue.close().unwrap();
         }
     }

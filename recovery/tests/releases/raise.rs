@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use stonelog::disk::sim::Loss;
 use stonelog::disk::{Disk, SimDisk};
+use stonelog::internals::SimInternals;
 use stonelog::internals::{OutsideJobs, open_for_operator, queue_report};
 use stonelog::{JobState, Queue, QueueOptions, WhenFull};
 use testkit::common::{after, killed};

@@ -40,7 +40,6 @@ use std::rc::Rc;
 
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
-use stonelog::internals::SimInternals;
 use stonelog_cluster::sim::{break_rule, try_seeded};
 use tokio::task::LocalSet;
 use tracing_subscriber::filter::Targets;

@@ -146,6 +146,7 @@ fn copy_file(disk: &dyn Disk, from: &Path, to: &Path) -> io::Result<()> {
 mod tests {
     use stonelog::Options;
     use stonelog::disk::sim::{Loss, SimDisk};
+    use stonelog::internals::JournalInternals;
 
     use super::*;
 

@@ -32,7 +32,6 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use stonelog::internals::SimInternals;
 use tokio::time::{sleep, timeout};
 
 use self::faults::Fault;
