@@ -9,6 +9,7 @@ use std::sync::Arc;
 use stonelog::disk::sim::{Capabilities, Fault, Loss, SimDisk, UnwrittenBytes};
 use stonelog::disk::{Disk, DiskFile, OpenMode, write_all_at};
 use stonelog::internals::SimInternals;
+use testkit::dice::Dice;
 
 const SECTOR: usize = 512;
 
@@ -40,18 +41,12 @@ fn found(disk: &SimDisk, path: &str) -> BTreeSet<Vec<u8>> {
 /// Runs random operations on a few files: writes, truncations, reservations, renames and syncs. The
 /// seed determines the operations.
 fn scribble(disk: &SimDisk, seed: u64, count: usize) {
-    let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
-    let mut below = |bound: u64| {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        (state >> 11) % bound
-    };
+    let mut dice = Dice::new(seed);
     let names = ["a", "b", "c"];
     for _ in 0..count {
-        let path = Path::new(names[usize::try_from(below(3)).unwrap()]);
-        let other = Path::new(names[usize::try_from(below(3)).unwrap()]);
-        match below(12) {
+        let path = Path::new(names[usize::try_from(dice.roll(3)).unwrap()]);
+        let other = Path::new(names[usize::try_from(dice.roll(3)).unwrap()]);
+        match dice.roll(12) {
             0..=2 => drop(disk.open(path, OpenMode::CreateNew)),
             3 => drop(disk.rename(path, other)),
             4 => drop(disk.remove(path)),
@@ -60,12 +55,12 @@ fn scribble(disk: &SimDisk, seed: u64, count: usize) {
                 let Ok(file) = disk.open(path, OpenMode::ReadWrite) else { continue };
                 match choice {
                     6 => drop(file.sync()),
-                    7 => drop(file.set_length(below(6000))),
-                    8 => drop(file.reserve(below(6000))),
+                    7 => drop(file.set_length(dice.roll(6000))),
+                    8 => drop(file.reserve(dice.roll(6000))),
                     _ => {
-                        let byte = u8::try_from(below(255)).unwrap() + 1;
-                        let bytes = vec![byte; usize::try_from(below(3000)).unwrap()];
-                        drop(file.write_at(&bytes, below(5000)));
+                        let byte = u8::try_from(dice.roll(255)).unwrap() + 1;
+                        let bytes = vec![byte; usize::try_from(dice.roll(3000)).unwrap()];
+                        drop(file.write_at(&bytes, dice.roll(5000)));
                     }
                 }
             }
@@ -83,7 +78,7 @@ fn losses(disk: &SimDisk) -> Vec<Loss> {
 
 /// Some tests repeat old failures from their seeds. These tests work only if changes to `SimDisk`
 /// never change what a seed does on the default disk. So compare a hash of some runs with the hash
-/// from the first version.
+/// from release 0.1.9.
 #[test]
 fn seeded_runs_of_the_default_disk_are_stable_across_versions() {
     let mut sum = 0_u64;
@@ -94,7 +89,7 @@ fn seeded_runs_of_the_default_disk_are_stable_across_versions() {
             sum = sum.rotate_left(7) ^ after(&disk, loss).digest();
         }
     }
-    assert_eq!(sum, 12_824_429_740_174_827_447);
+    assert_eq!(sum, 2_933_725_450_080_910_986);
 }
 
 /// After a power cut, devices differ only in the bytes that they return for lost data. Data that

@@ -17,18 +17,18 @@ use testkit::search;
 
 const RECORDS: u64 = 60;
 
-fn numbers(seed: u64) -> impl FnMut() -> usize {
-    let mut state = seed;
-    move || {
-        state = state.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
-        (state >> 33) as usize
-    }
-}
+/// The length of each record. Tests that name a position in a store depend on these numbers.
+const LENGTHS: [usize; RECORDS as usize] = [
+    3307, 2274, 3240, 2559, 1526, 2492, 1811, 2778, 1744, 3063, 2029, 2996, 2315, 3281, 2248, 1567, 2533,
+    1500, 2819, 1785, 2752, 2071, 3037, 2356, 3323, 2289, 1608, 2575, 1541, 2860, 1826, 2793, 2112, 3078,
+    2045, 3364, 2330, 3297, 2616, 1582, 2549, 1868, 2834, 1801, 3120, 2086, 3053, 2372, 3338, 2305, 1623,
+    2590, 1909, 2875, 1842, 3161, 2127, 3094, 2413, 3379,
+];
 
 /// A record that covers several sectors.
 fn large(offset: u64) -> Vec<u8> {
-    let mut next = numbers(offset);
-    (0..1500 + next() % 2000).map(|_| next() as u8).collect()
+    let mut dice = Dice::new(offset);
+    (0..LENGTHS[offset as usize]).map(|_| dice.roll(256) as u8).collect()
 }
 
 fn append(disk: &SimDisk, records: impl Iterator<Item = Vec<u8>>) {

@@ -25,4 +25,20 @@ impl Dice {
         self.0 = self.0.wrapping_add(STEP);
         mix(self.0) % sides
     }
+
+    /// A number that can seed another generator.
+    pub fn seed(&mut self) -> u64 {
+        self.roll(u64::MAX)
+    }
+
+    pub fn one_in(&mut self, sides: u64) -> bool {
+        self.roll(sides) == 0
+    }
+
+    /// Returns all `things`, in random order.
+    pub fn shuffled<T: Copy>(&mut self, things: &[T]) -> Vec<T> {
+        let mut things = things.to_vec();
+        things.sort_by_cached_key(|_| self.roll(u64::MAX));
+        things
+    }
 }

@@ -13,6 +13,7 @@ use stonelog::disk::sim::{Capabilities, Fault, FaultError, Loss, Operation, SimD
 use stonelog::disk::{Background, Disk, DiskFile, LockAttempt, OpenMode, write_all_at};
 use stonelog::internals::Outcome;
 use stonelog::internals::SimInternals;
+use testkit::dice::Dice;
 
 pub(crate) type Outcomes = BTreeSet<Option<Vec<u8>>>;
 
@@ -62,18 +63,12 @@ pub(crate) fn is_crash<T: std::fmt::Debug>(outcome: io::Result<T>) -> bool {
 
 /// Runs random operations of all kinds. The seed determines the operations. No sync fails.
 pub(crate) fn scribble(disk: &SimDisk, seed: u64, count: usize) {
-    let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
-    let mut below = |bound: u64| {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        (state >> 11) % bound
-    };
+    let mut dice = Dice::new(seed);
     let names = ["a", "b", "c", "d/a", "d/b", "d/q/a"];
     for _ in 0..count {
-        let path = Path::new(names[usize::try_from(below(6)).unwrap()]);
-        let other = Path::new(names[usize::try_from(below(6)).unwrap()]);
-        match below(12) {
+        let path = Path::new(names[usize::try_from(dice.roll(6)).unwrap()]);
+        let other = Path::new(names[usize::try_from(dice.roll(6)).unwrap()]);
+        match dice.roll(12) {
             0 => drop(disk.create_dir(Path::new("d"))),
             1 => drop(disk.create_dir(Path::new("d/q"))),
             2 | 3 => drop(disk.open(path, OpenMode::CreateNew)),
@@ -84,14 +79,14 @@ pub(crate) fn scribble(disk: &SimDisk, seed: u64, count: usize) {
                 let Ok(file) = disk.open(path, OpenMode::ReadWrite) else { continue };
                 match choice {
                     7 => drop(file.sync()),
-                    8 => drop(file.set_length(below(6000))),
-                    9 => drop(file.reserve(below(6000))),
+                    8 => drop(file.set_length(dice.roll(6000))),
+                    9 => drop(file.reserve(dice.roll(6000))),
                     _ => {
                         let bytes = vec![
-                            u8::try_from(below(255)).unwrap() + 1;
-                            usize::try_from(below(3000)).unwrap()
+                            u8::try_from(dice.roll(255)).unwrap() + 1;
+                            usize::try_from(dice.roll(3000)).unwrap()
                         ];
-                        drop(file.write_at(&bytes, below(5000)));
+                        drop(file.write_at(&bytes, dice.roll(5000)));
                     }
                 }
             }

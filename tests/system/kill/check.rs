@@ -10,9 +10,9 @@ use stonelog::disk::OsDisk;
 use stonelog::internals::frame::{self, Header, Kind, Lag, PayloadChecksum, Seed};
 use stonelog::internals::manifest::Reading;
 use stonelog::internals::recovery::{self, Depth};
+use testkit::dice::Dice;
 
 use super::child;
-use super::dice::Dice;
 use super::model::{Model, walk};
 use super::record::Name;
 use super::scratch::Scratch;

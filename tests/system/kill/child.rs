@@ -17,8 +17,8 @@ use std::time::Duration;
 use stonelog::disk::OsDisk;
 use stonelog::internals::manifest::{self, Reading};
 use stonelog::{DamagePolicy, Durability, Error, Log, Options, ReadMode};
+use testkit::dice::Dice;
 
-use super::dice::{Dice, variable};
 use super::phase::Phase;
 use super::record::Name;
 use super::said::{Said, Step};
@@ -136,11 +136,11 @@ pub fn main() {
     let Some(directory) = std::env::var_os(DIRECTORY) else { return };
     let directory = PathBuf::from(directory);
     let first: u32 = variable(LIFE).unwrap();
-    let mut dice = Dice(variable(SEED).unwrap());
+    let mut dice = Dice::new(variable(SEED).unwrap());
     let told: String = variable(WORK).unwrap();
     let work = WORKS.iter().find(|(_, name)| *name == told).unwrap().0;
     for life in first..first + LIVES {
-        let durability = match dice.below(6) {
+        let durability = match dice.roll(6) {
             0 => Durability::Interval(Duration::from_millis(1)),
             1 => Durability::Manual,
             _ => Durability::Always,
@@ -161,7 +161,7 @@ pub fn main() {
         if work == Work::Hold {
             return wait_for_the_end();
         }
-        let operations = if work == Work::Cycles { 3 + dice.below(20) } else { u64::MAX };
+        let operations = if work == Work::Cycles { 3 + dice.roll(20) } else { u64::MAX };
         if work == Work::Cycles {
             change_alone(&log, &mut dice);
         }
@@ -169,7 +169,7 @@ pub fn main() {
         let met_full_disk = AtomicBool::new(work == Work::Cycles);
         std::thread::scope(|scope| {
             for thread in 0..THREADS {
-                let dice = Dice(dice.next());
+                let dice = Dice::new(dice.seed());
                 let log = &log;
                 let (acknowledged, met_full_disk) = (&acknowledged, &met_full_disk);
                 let mut worker = Worker {
@@ -201,13 +201,13 @@ fn wait_for_the_end() {
 fn change_alone(log: &Log, dice: &mut Dice) {
     let offsets = log.offsets();
     if dice.one_in(2) {
-        let end = offsets.end - dice.below(offsets.end - offsets.start + 1).min(dice.below(200));
+        let end = offsets.end - dice.roll(offsets.end - offsets.start + 1).min(dice.roll(200));
         say(Said::Back { end, step: Step::Tried });
         within(MAIN, Phase::TruncateBack, || log.truncate_back(end)).or_fail("truncating the back");
         say(Said::Back { end, step: Step::Done });
     }
     if dice.one_in(3) {
-        let offset = log.offsets().end + 1 + dice.below(1_000);
+        let offset = log.offsets().end + 1 + dice.roll(1_000);
         say(Said::Front { offset, step: Step::Tried });
         within(MAIN, Phase::SkipForward, || log.reset_to(offset)).or_fail("resetting past the end");
         say(Said::Front { offset, step: Step::Done });
@@ -235,7 +235,7 @@ struct Worker<'a> {
 impl Worker<'_> {
     fn work(&mut self, count: u64) {
         let changes = self.work != Work::Fill && self.met_full_disk.load(Ordering::Relaxed);
-        match self.dice.below(100) {
+        match self.dice.roll(100) {
             0..46 => self.append(),
             46..64 => self.append_batch(),
             64..78 => self.submit(),
@@ -286,7 +286,7 @@ impl Worker<'_> {
     fn append(&mut self) {
         // With `Durability::Always`, each append waits until the record is durable. In the other
         // modes, append several records before each sync.
-        let count = if self.durability == Durability::Always { 1 } else { 1 + self.dice.below(40) as u32 };
+        let count = if self.durability == Durability::Always { 1 } else { 1 + self.dice.roll(40) as u32 };
         let names = self.names(count, false);
         let appended: Vec<u64> = within(self.thread, Phase::Append, || {
             let append = |name: &Name| self.unless_full(self.log.append(name.bytes()), "appending");
@@ -299,7 +299,7 @@ impl Worker<'_> {
     fn append_batch(&mut self) {
         // Sometimes append a large batch. The write of a large batch takes longer, so a kill is
         // more likely to interrupt this write.
-        let count = if self.dice.one_in(8) { 60 } else { 2 + self.dice.below(8) as u32 };
+        let count = if self.dice.one_in(8) { 60 } else { 2 + self.dice.roll(8) as u32 };
         self.batch_of(count, Phase::Batch);
     }
 
@@ -311,7 +311,7 @@ impl Worker<'_> {
     }
 
     fn submit(&mut self) {
-        let count = 1 + self.dice.below(20) as u32;
+        let count = 1 + self.dice.roll(20) as u32;
         let names = self.names(count, false);
         let offsets: Vec<u64> = within(self.thread, Phase::Submit, || {
             let submit = |name: &Name| self.unless_full(self.log.submit(name.bytes()).wait(), "submitting");
@@ -344,7 +344,7 @@ impl Worker<'_> {
 
     fn truncate_front(&mut self) {
         let acknowledged = self.acknowledged.load(Ordering::Relaxed);
-        let back = if self.dice.one_in(6) { 0 } else { self.dice.below(400) };
+        let back = if self.dice.one_in(6) { 0 } else { self.dice.roll(400) };
         let offset = acknowledged.saturating_sub(back);
         say(Said::Front { offset, step: Step::Tried });
         let truncated = within(self.thread, Phase::TruncateFront, || self.log.truncate_front(offset));
@@ -360,4 +360,9 @@ impl Worker<'_> {
         let done = self.unless_full(put, "keeping metadata").is_some();
         said(if done { Step::Done } else { Step::Refused });
     }
+}
+
+/// Reads an environment variable. Returns `None` if the variable is missing or invalid.
+pub fn variable<T: std::str::FromStr>(name: &str) -> Option<T> {
+    std::env::var(name).ok()?.parse().ok()
 }

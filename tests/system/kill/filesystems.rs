@@ -7,13 +7,13 @@ use std::process::Command;
 
 use stonelog::{Durability, Error, Log, Options};
 
-use super::dice::Dice;
 use super::machine::{Place, place, run_in};
 use super::power::Switch;
 use super::rounds::{seed, tell};
 use super::scratch::Scratch;
 use super::small_disk::Filler;
 use super::write_through::{Work, Writer, check_and_clear, kill_writers};
+use testkit::dice::Dice;
 use testkit::mounted::{Filesystem, below_overlay, image, succeeds};
 
 const REPLAY: &str = "filesystems";
@@ -65,7 +65,7 @@ fn overlayfs() {
 fn inside() {
     let Some(place) = place() else { return };
     let seed = seed();
-    let mut dice = Dice(seed);
+    let mut dice = Dice::new(seed);
     let rounds = testkit::size(3, 50);
     let scratch = || Scratch::on(&place.directory, Some(place.keep.clone()), seed, REPLAY);
     let copies = copies(&scratch().log());

@@ -18,7 +18,6 @@ use stonelog::{Durability, Error, Log};
 
 use super::check::{Openings, go_on, open_and_check};
 use super::child::{self, Lives, Work};
-use super::dice::Dice;
 use super::machine::{place, run_in};
 use super::model::Model;
 use super::parent::Running;
@@ -27,6 +26,7 @@ use super::rounds::{seed, tell};
 use super::said::Said;
 use super::scratch::Scratch;
 use super::small_disk::{Filler, os_disk_names_a_full_disk};
+use testkit::dice::Dice;
 use testkit::mounted::Filesystem;
 
 const ROUNDS: u32 = 8;
@@ -164,7 +164,7 @@ struct Tally {
 /// A child fills the disk, and the test kills the child. The log must open on the full disk. The
 /// log must also open when there is space again.
 fn killed_while_full(place: &Path, keep: Option<PathBuf>, seed: u64, kind: &str) {
-    let mut dice = Dice(seed);
+    let mut dice = Dice::new(seed);
     let (mut tally, mut openings) = (Tally::default(), Openings::default());
     for round in 0..ROUNDS {
         let scratch = Scratch::on(place, keep.clone(), seed, REPLAY);
@@ -175,7 +175,7 @@ fn killed_while_full(place: &Path, keep: Option<PathBuf>, seed: u64, kind: &str)
         for _ in 0..2 {
             let work = if dice.one_in(2) { Work::Fill } else { Work::FillWithChanges };
             let failed = |what: String| -> ! { panic!("round {round}, {work:?}: {what}") };
-            let filler = Filler::leaving(place, (200 + dice.below(600)) << 10);
+            let filler = Filler::leaving(place, (200 + dice.roll(600)) << 10);
             kill_when_full(&scratch, &mut model, lives.take(), work, &mut dice, &mut tally)
                 .unwrap_or_else(|what| failed(what));
             if dice.one_in(2) {
@@ -189,7 +189,7 @@ fn killed_while_full(place: &Path, keep: Option<PathBuf>, seed: u64, kind: &str)
                 scratch.copy_evidence();
             }
             let may_refuse = work == Work::FillWithChanges;
-            match child::options(&mut Dice(seed)).open(scratch.log()) {
+            match child::options(&mut Dice::new(seed)).open(scratch.log()) {
                 Ok(log) => {
                     model.check(&log).unwrap_or_else(|what| failed(what));
                     tally.opened_full += 1;
@@ -218,8 +218,8 @@ fn kill_when_full(
     dice: &mut Dice,
     tally: &mut Tally,
 ) -> Result<(), String> {
-    let mut running = Running::start(child::command(&scratch.log(), life, dice.next(), work));
-    let mut after = dice.below(300);
+    let mut running = Running::start(child::command(&scratch.log(), life, dice.seed(), work));
+    let mut after = dice.roll(300);
     let mut full = false;
     loop {
         let Some((_, said)) = running.next()? else { return Err("the child ended by itself".to_string()) };

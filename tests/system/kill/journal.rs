@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use stonelog::{Log, Options};
 use testkit::common::{check_records, content};
+use testkit::dice::Dice;
 use testkit::mounted::{Filesystem, open_files_in};
 
-use super::dice::Dice;
 use super::machine::{Place, place, run_in};
 use super::power::{Switch, remount};
 use super::rounds::{seed, tell};
@@ -31,11 +31,11 @@ fn inside() {
     if let Err(why) = Switch::ready(&place.directory).and_then(|mut switch| switch.stop(2)) {
         return testkit::skip("mounts", why);
     }
-    let mut dice = Dice(seed());
+    let mut dice = Dice::new(seed());
     let acknowledged: Vec<AtomicU64> = (0..LOGS).map(|_| AtomicU64::new(0)).collect();
     let mut replays = 0;
     for _ in 0..5 + 1 {
-        remount(&place, ["data=ordered", "data=writeback"][dice.below(2) as usize]).unwrap();
+        remount(&place, ["data=ordered", "data=writeback"][dice.roll(2) as usize]).unwrap();
         replays += (0..LOGS).filter(|log| place.directory.join(format!("{log}/JOURNAL")).exists()).count();
         let logs = open_and_check(&place, &acknowledged);
         append_until_stopped(&place, &logs, &acknowledged, &mut dice);
@@ -69,7 +69,7 @@ fn append_until_stopped(place: &Place, logs: &[Log], acknowledged: &[AtomicU64],
     let mut switch = Switch::ready(&place.directory).unwrap();
     let is_stopping = AtomicBool::new(false);
     let last_end = || acknowledged[LOGS - 1].load(Ordering::SeqCst);
-    let enough = logs[LOGS - 1].offsets().end + 20 + dice.below(150);
+    let enough = logs[LOGS - 1].offsets().end + 20 + dice.roll(150);
     let work = |logs: &[Log], acknowledged: &[AtomicU64]| -> stonelog::Result<()> {
         loop {
             let submit = |log: &Log| log.submit(content(log.offsets().end)).wait();
@@ -91,7 +91,7 @@ fn append_until_stopped(place: &Place, logs: &[Log], acknowledged: &[AtomicU64],
         }
         let has_failed_early = threads.iter().any(|thread| thread.is_finished());
         is_stopping.store(true, Ordering::SeqCst);
-        switch.stop(1 + dice.below(2) as u32).unwrap();
+        switch.stop(1 + dice.roll(2) as u32).unwrap();
         let errors: Vec<_> = threads.into_iter().map(|thread| thread.join().unwrap()).collect();
         assert!(!has_failed_early, "{errors:?}");
     });

@@ -39,7 +39,6 @@
 
 mod check;
 mod child;
-mod dice;
 #[cfg(target_os = "linux")]
 mod filesystems;
 mod full_disk;

@@ -10,7 +10,8 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
-use super::dice::Dice;
+use testkit::dice::Dice;
+
 use super::phase::Phase;
 use super::said::Said;
 
@@ -130,7 +131,7 @@ pub struct Aim {
 
 impl Aim {
     pub fn at(phase: Phase, dice: &mut Dice) -> Aim {
-        Aim { phase, passes: dice.below(phase.occurrences()), depth: dice.below(256) as u32 }
+        Aim { phase, passes: dice.roll(phase.occurrences()), depth: dice.roll(256) as u32 }
     }
 }
 

@@ -19,7 +19,6 @@ use std::time::{Duration, Instant};
 
 use super::check::{Openings, go_on, open_and_check};
 use super::child::{self, Lives, Work};
-use super::dice::Dice;
 use super::machine::{Place, place, run_in};
 use super::model::Model;
 use super::parent::{Aim, Habits, Running, strike};
@@ -27,6 +26,7 @@ use super::phase::Phase;
 use super::rounds::{Histogram, seed, tell};
 use super::said::Said;
 use super::scratch::Scratch;
+use testkit::dice::Dice;
 use testkit::mounted::{Filesystem, image, succeeds};
 
 const ROUNDS: u32 = 13;
@@ -108,7 +108,7 @@ fn inside() {
 }
 
 fn run_rounds(place: &Place, seed: u64, rounds: u32) {
-    let mut dice = Dice(seed);
+    let mut dice = Dice::new(seed);
     let (mut habits, mut histogram, mut openings) =
         (Habits::default(), Histogram::default(), Openings::default());
     remount(place, "data=ordered").unwrap();
@@ -130,7 +130,7 @@ fn run_rounds(place: &Place, seed: u64, rounds: u32) {
         // To test the phase `Recover`, the log must need a recovery. So kill children during
         // appends until the log needs a recovery.
         while phase == Phase::Recover && child::phase_of_opening(&scratch.log()) != phase {
-            let command = child::command(&scratch.log(), lives.take(), dice.next(), Work::Cycles);
+            let command = child::command(&scratch.log(), lives.take(), dice.seed(), Work::Cycles);
             let aim = Aim::at(Phase::Append, &mut dice);
             strike(&mut Running::start(command), &aim, &mut habits, Running::kill, |_, said| {
                 model.hear(said)
@@ -138,19 +138,19 @@ fn run_rounds(place: &Place, seed: u64, rounds: u32) {
             .unwrap_or_else(|what| failed(what));
         }
         let mut running =
-            Running::start(child::command(&scratch.log(), lives.take(), dice.next(), Work::Cycles));
+            Running::start(child::command(&scratch.log(), lives.take(), dice.seed(), Work::Cycles));
         let mut switch = Switch::ready(&place.directory).unwrap();
-        let flags = 1 + dice.below(2) as u32;
+        let flags = 1 + dice.roll(2) as u32;
         let stopping = Cell::new(None);
         let stopped = |running: &mut Running| {
             stopping.set(Some(Instant::now()));
             switch.stop(flags)?;
             // Wait a moment, so that the child can get an error and end.
-            std::thread::sleep(Duration::from_millis(dice.below(5)));
+            std::thread::sleep(Duration::from_millis(dice.roll(5)));
             let _ = running.kill();
             Ok(())
         };
-        let aim = Aim::at(phase, &mut Dice(u64::from(round) ^ seed));
+        let aim = Aim::at(phase, &mut Dice::new(u64::from(round) ^ seed));
         let is_late = |when| stopping.get().is_some_and(|moment| when >= moment);
         let mut dead = false;
         let under_way = strike(&mut running, &aim, &mut habits, stopped, |when, said| match said {
@@ -169,7 +169,7 @@ fn run_rounds(place: &Place, seed: u64, rounds: u32) {
         });
         histogram.add(&under_way.unwrap_or_else(|what| failed(what)));
         drop((running, switch));
-        remount(place, ["data=ordered", "data=writeback", "data=journal"][dice.below(3) as usize])
+        remount(place, ["data=ordered", "data=writeback", "data=journal"][dice.roll(3) as usize])
             .unwrap_or_else(|what| failed(what));
         scratch.copy_evidence();
         let log = open_and_check(&mut model, &scratch, &mut dice, &mut openings)

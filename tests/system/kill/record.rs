@@ -6,7 +6,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use super::dice::Dice;
+use testkit::dice::Dice;
 
 /// The name of a record. All bytes of the record are computed from this name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,9 +30,9 @@ impl Name {
     pub fn bytes(&self) -> Vec<u8> {
         let mut bytes = format!("{self}|").into_bytes();
         let mut dice =
-            Dice(u64::from(self.life) << 40 ^ u64::from(self.thread) << 32 ^ u64::from(self.number));
-        let length = if dice.one_in(60) { dice.below(6_000) } else { dice.below(500) };
-        bytes.extend((0..length).map(|_| dice.next() as u8));
+            Dice::new(u64::from(self.life) << 40 ^ u64::from(self.thread) << 32 ^ u64::from(self.number));
+        let length = if dice.one_in(60) { dice.roll(6_000) } else { dice.roll(500) };
+        bytes.extend((0..length).map(|_| dice.roll(256) as u8));
         bytes
     }
 

@@ -10,13 +10,14 @@ use std::io::Write;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use super::check::{Openings, go_on, leave_half_a_batch, open_and_check};
+use super::child::variable;
 use super::child::{self, Lives, Work};
-use super::dice::{Dice, variable};
 use super::machine::{Place, place, run_in};
 use super::model::Model;
 use super::parent::{Aim, Habits, Running, strike};
 use super::phase::Phase;
 use super::scratch::Scratch;
+use testkit::dice::Dice;
 use testkit::mounted::Filesystem;
 use testkit::search;
 
@@ -97,7 +98,7 @@ impl Rounds {
     fn new(seed: u64, place: Option<Place>) -> Rounds {
         Rounds {
             seed,
-            dice: Dice(seed),
+            dice: Dice::new(seed),
             scratch: scratch(seed, place.as_ref()),
             place,
             model: Model::default(),
@@ -118,7 +119,7 @@ impl Rounds {
     fn run_and_kill(&mut self, phase: Phase) -> Result<(), String> {
         self.tally.rounds += 1;
         let aim = Aim::at(phase, &mut self.dice);
-        let command = child::command(&self.scratch.log(), self.lives.take(), self.dice.next(), Work::Cycles);
+        let command = child::command(&self.scratch.log(), self.lives.take(), self.dice.seed(), Work::Cycles);
         let (model, tally) = (&mut self.model, &mut self.tally);
         let under_way =
             strike(&mut Running::start(command), &aim, &mut self.habits, Running::kill, |_, said| {

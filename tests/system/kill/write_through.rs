@@ -11,8 +11,9 @@ use std::process::{Child, ChildStdout, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use stonelog::{Durability, Log, Options, ReadMode};
+use testkit::dice::Dice;
 
-use super::dice::{Dice, variable};
+use super::child::variable;
 use super::rounds::{seed, tell};
 use super::scratch::Scratch;
 
@@ -48,7 +49,7 @@ impl Records {
         let longest = if number.is_multiple_of(16) { 40_000 } else { 600 };
         self.0[..2].copy_from_slice(&[thread, later]);
         self.0[2..LABEL_BYTES].copy_from_slice(&number.to_le_bytes());
-        &self.0[..LABEL_BYTES + Dice(number).below(longest) as usize]
+        &self.0[..LABEL_BYTES + Dice::new(number).roll(longest) as usize]
     }
 }
 
@@ -56,9 +57,9 @@ impl Records {
 #[ignore = "the child process of the other tests; does nothing by itself"]
 fn child() {
     let Some(directory) = variable::<PathBuf>(DIRECTORY) else { return };
-    let mut dice = Dice(variable(SEED).unwrap());
+    let mut dice = Dice::new(variable(SEED).unwrap());
     let work = WORKS[variable::<usize>(WORK).unwrap()];
-    let durability = match dice.below(3) {
+    let durability = match dice.roll(3) {
         0 if work == Work::UntilKilled => Durability::Interval(Duration::from_millis(2)),
         _ => Durability::Manual,
     };
@@ -70,8 +71,8 @@ fn child() {
     // Not even the unwinding of a panic closes it.
     let log: &Log = Box::leak(Box::new(options.open(directory).unwrap()));
     if work == Work::UntilKilled {
-        for thread in 1..=dice.below(MOST_THREADS as u64) {
-            let dice = Dice(dice.next());
+        for thread in 1..=dice.roll(MOST_THREADS as u64) {
+            let dice = Dice::new(dice.seed());
             std::thread::spawn(move || append_bursts(log, thread as u8, u32::MAX, dice));
         }
     }
@@ -84,8 +85,8 @@ fn append_bursts(log: &Log, thread: u8, bursts: u32, mut dice: Dice) {
     let mut records = Records::new();
     let mut number = 0;
     for _ in 0..bursts {
-        for _ in 0..dice.below(60) {
-            match dice.below(20) {
+        for _ in 0..dice.roll(60) {
+            match dice.roll(20) {
                 0 => drop(log.submit(records.make(thread, 0, number)).wait().unwrap()),
                 1 => {
                     let first = records.make(thread, 1, number).to_vec();
@@ -123,7 +124,7 @@ impl Writer {
     pub(super) fn start(directory: &Path, work: Work, dice: &mut Dice) -> Writer {
         let mut command = Command::new(std::env::current_exe().unwrap());
         command.args(["kill::write_through::child", "--exact", "--ignored", "--test-threads=1"]);
-        command.env(DIRECTORY, directory).env(SEED, dice.next().to_string());
+        command.env(DIRECTORY, directory).env(SEED, dice.seed().to_string());
         command.env(WORK, WORKS.iter().position(|each| *each == work).unwrap().to_string());
         let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
         let says = BufReader::new(child.stdout.take().unwrap());
@@ -148,8 +149,8 @@ impl Writer {
 
     /// Lets the child work for a random time.
     pub(super) fn let_work(&mut self, dice: &mut Dice) {
-        (0..=dice.below(30)).for_each(|_| self.hear().expect("the child ended by itself"));
-        std::thread::sleep(Duration::from_micros(dice.below(1000)));
+        (0..=dice.roll(30)).for_each(|_| self.hear().expect("the child ended by itself"));
+        std::thread::sleep(Duration::from_micros(dice.roll(1000)));
     }
 
     pub(super) fn kill(&mut self) -> ExitStatus {
@@ -213,7 +214,7 @@ pub(super) fn kill_writers(scratch: &Scratch, rounds: u32, dice: &mut Dice) -> S
 fn a_killed_writer_loses_no_append() {
     let seed = seed();
     let rounds = testkit::size(10, 1000);
-    let summary = kill_writers(&Scratch::new(seed, "write_through"), rounds, &mut Dice(seed));
+    let summary = kill_writers(&Scratch::new(seed, "write_through"), rounds, &mut Dice::new(seed));
     tell(&format!("write-through, seed {seed}: {summary}"));
 }
 
@@ -221,7 +222,7 @@ fn a_killed_writer_loses_no_append() {
 fn a_panic_or_an_exit_loses_no_append() {
     let scratch = Scratch::new(0, "write_through");
     for (work, code) in [(Work::Panic, 101), (Work::Exit, 7)] {
-        let mut writer = Writer::start(&scratch.log(), work, &mut Dice(1));
+        let mut writer = Writer::start(&scratch.log(), work, &mut Dice::new(1));
         assert_eq!(writer.wait().code(), Some(code));
         assert!(writer.ends.appended > writer.ends.durable, "{:?}", writer.ends);
         check_and_clear(&scratch.log(), writer.ends.appended);
@@ -231,7 +232,7 @@ fn a_panic_or_an_exit_loses_no_append() {
 #[test]
 fn without_the_option_an_exit_loses_appends() {
     let scratch = Scratch::new(0, "write_through");
-    let mut writer = Writer::start(&scratch.log(), Work::ExitBuffered, &mut Dice(1));
+    let mut writer = Writer::start(&scratch.log(), Work::ExitBuffered, &mut Dice::new(1));
     assert_eq!(writer.wait().code(), Some(7));
     assert!(Log::open(scratch.log()).unwrap().offsets().end < writer.ends.appended);
 }
