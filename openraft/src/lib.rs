@@ -18,6 +18,7 @@ mod errors;
 mod format;
 mod open;
 mod read;
+mod shared;
 mod store;
 mod tail;
 #[cfg(feature = "v0_10")]

@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use stonelog::{Error, Follower, Record};
 
 use crate::encoding::Encoding;
-use crate::store::{LogStore, Shared};
+use crate::shared::Shared;
 use crate::tail::Plan;
 
 /// A read for replication ends with the entry that reaches this size.
@@ -63,61 +63,56 @@ pub(crate) fn bounds(range: &impl RangeBounds<u64>) -> Range<u64> {
     start..end
 }
 
-impl<C, E: Encoding> LogStore<C, E> {
-    /// Returns the entries that exist in `wanted`, up to the first that reaches `most_bytes`.
-    pub(crate) async fn read<T: DeserializeOwned>(
-        &mut self,
-        wanted: Range<u64>,
-        most_bytes: usize,
-    ) -> io::Result<Vec<T>> {
-        loop {
-            let plan = self.shared.tail().plan(&wanted);
-            self.shared.tail().evict(self.shared.log.durable_end());
-            let mut read = Collected { entries: Vec::new(), next: plan.on_disk.start, room: most_bytes };
-            let outcome = self.read_from_disk(&plan, &mut read).await;
-            if !plan.on_disk.is_empty() && self.shared.tail().removals() != plan.removals {
-                continue;
+/// Returns the entries that exist in `wanted`, up to the first that reaches `most_bytes`.
+/// `kept` is the cursor that the caller keeps between its reads.
+pub(crate) async fn entries<T: DeserializeOwned, E: Encoding>(
+    shared: &Shared<E>,
+    kept: &mut Option<Cursor>,
+    wanted: Range<u64>,
+    most_bytes: usize,
+) -> io::Result<Vec<T>> {
+    loop {
+        let plan = shared.tail().plan(&wanted);
+        shared.tail().evict(shared.log.durable_end());
+        let mut read = Collected { entries: Vec::new(), next: plan.on_disk.start, room: most_bytes };
+        let outcome = read_from_disk(shared, kept, &plan, &mut read).await;
+        if !plan.on_disk.is_empty() && shared.tail().removals() != plan.removals {
+            continue;
+        }
+        outcome?;
+        read.extend(shared, &plan.in_memory)?;
+        return Ok(read.entries);
+    }
+}
+
+async fn read_from_disk<T: DeserializeOwned, E: Encoding>(
+    shared: &Shared<E>,
+    kept: &mut Option<Cursor>,
+    plan: &Plan,
+    read: &mut Collected<T>,
+) -> io::Result<()> {
+    let last = kept.take().filter(|cursor| cursor.removals == plan.removals);
+    let wanted = plan.on_disk.clone();
+    if wanted.is_empty() {
+        return Ok(());
+    }
+    let mut cursor = match last {
+        Some(cursor) if cursor.follower.offset() == wanted.start => Cursor::at(cursor.follower, plan),
+        Some(mut cursor) if cursor.start == wanted.end => match cursor.take_earlier(&wanted) {
+            Some(records) => {
+                *kept = Some(cursor);
+                return read.extend(shared, &records);
             }
-            outcome?;
-            read.extend(&self.shared, &plan.in_memory)?;
-            return Ok(read.entries);
-        }
+            None => Cursor::with_earlier(shared, plan, cursor.fetched).await,
+        },
+        _ => Cursor::at(shared.log.follow(wanted.start), plan),
+    };
+    while read.next < wanted.end && read.room > 0 {
+        let record = cursor.fetch(shared, plan).await.map_err(|error| shared.failed(error))?;
+        read.push(shared, &record)?;
     }
-
-    pub(crate) async fn last_entry<T: DeserializeOwned>(&mut self) -> io::Result<Option<T>> {
-        let end = self.shared.check()?.end;
-        Ok(self.read(end.saturating_sub(1)..end, usize::MAX).await?.pop())
-    }
-
-    async fn read_from_disk<T: DeserializeOwned>(
-        &mut self,
-        plan: &Plan,
-        read: &mut Collected<T>,
-    ) -> io::Result<()> {
-        let last = self.cursor.take().filter(|cursor| cursor.removals == plan.removals);
-        let wanted = plan.on_disk.clone();
-        if wanted.is_empty() {
-            return Ok(());
-        }
-        let shared = &*self.shared;
-        let mut cursor = match last {
-            Some(cursor) if cursor.follower.offset() == wanted.start => Cursor::at(cursor.follower, plan),
-            Some(mut cursor) if cursor.start == wanted.end => match cursor.take_earlier(&wanted) {
-                Some(records) => {
-                    self.cursor = Some(cursor);
-                    return read.extend(shared, &records);
-                }
-                None => Cursor::with_earlier(shared, plan, cursor.fetched).await,
-            },
-            _ => Cursor::at(shared.log.follow(wanted.start), plan),
-        };
-        while read.next < wanted.end && read.room > 0 {
-            let record = cursor.fetch(shared, plan).await.map_err(|error| shared.failed(error))?;
-            read.push(shared, &record)?;
-        }
-        self.cursor = Some(cursor);
-        Ok(())
-    }
+    *kept = Some(cursor);
+    Ok(())
 }
 
 /// What the last read from the disk has left for a read directly after it, or directly before it.
