@@ -2,6 +2,7 @@
 //! README.md. This file reads the command line.
 
 mod audit;
+mod child;
 mod device;
 mod level;
 mod limits;
@@ -103,7 +104,7 @@ struct TableArguments {
 fn main() -> ExitCode {
     match run() {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) if error.is::<subject::Unsupported>() => ExitCode::from(run::EXIT_UNSUPPORTED as u8),
+        Err(error) if error.is::<subject::Unsupported>() => ExitCode::from(child::EXIT_UNSUPPORTED as u8),
         Err(error) => {
             eprintln!("{error:#}");
             ExitCode::FAILURE

@@ -10,8 +10,9 @@ use svg::Document;
 use svg::node::element::{Definitions, Group, Line, Path as Shape, Pattern, Rectangle, Text, Title};
 
 use crate::audit::Way;
+use crate::child::Failure;
 use crate::level::Level;
-use crate::report::{Better, Failure, Report, Statistic};
+use crate::report::{Better, Report, Statistic};
 use crate::table::{self, Beside, GROUPS, Row, Unit};
 
 const SUBJECT: &str = "stonelog";

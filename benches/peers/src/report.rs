@@ -4,7 +4,8 @@
 use anyhow::{Result, ensure};
 use serde::{Deserialize, Serialize};
 
-use crate::audit::{Audit, Way};
+use crate::audit::{About, Way};
+use crate::child::Failure;
 use crate::level::Level;
 use crate::machine::Machine;
 use crate::task::Metrics;
@@ -20,21 +21,6 @@ pub struct Report {
     pub cells: Vec<Cell>,
 }
 
-/// One measured library.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct About {
-    pub name: String,
-    pub verifies_reads: bool,
-    /// One for each level at which the library has run.
-    pub audits: Vec<Audit>,
-}
-
-impl About {
-    pub fn way(&self, level: Level) -> Option<Way> {
-        self.audits.iter().find(|audit| audit.declared == level).map(Audit::way)
-    }
-}
-
 /// The results of one measured library in one workload.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Cell {
@@ -47,27 +33,6 @@ pub struct Cell {
     pub rounds: Vec<Metrics>,
     /// Why a round failed. `None` if no round failed.
     pub failure: Option<Failure>,
-}
-
-/// The reason why a cell has no result. If one round fails, the whole cell has no result.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq)]
-pub enum Failure {
-    /// The peer does not support the operation.
-    Unsupported,
-    /// The peer exceeded the time limit.
-    TimedOut { seconds: f64 },
-    /// The peer failed, or its log did not contain the appended records.
-    Failed(String),
-}
-
-impl std::fmt::Display for Failure {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Failure::Unsupported => f.write_str("not supported"),
-            Failure::TimedOut { seconds } => write!(f, "gave up after {seconds:.0} s"),
-            Failure::Failed(why) => f.write_str(why),
-        }
-    }
 }
 
 /// Whether higher or lower numbers are better.

@@ -6,30 +6,23 @@
 //! gets a new directory. If a measurement fails, only one cell of the table has no result.
 
 use std::collections::BTreeMap;
-use std::io::{Read, Seek};
-use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use indicatif::{ProgressBar, ProgressStyle};
-use rustix::process::Signal;
-use wait_timeout::ChildExt;
 
 use crate::audit;
+use crate::child::{Failure, start};
 use crate::level::Level;
 use crate::machine::Machine;
 use crate::payload::Expected;
-use crate::report::{Cell, Failure, Report};
+use crate::report::{Cell, Report};
 use crate::subject::Kind;
 use crate::subjects;
 use crate::task::Outcome;
 use crate::workload::{Preparation, Workload};
 use crate::workloads;
-
-/// The exit code for an operation that the peer does not support.
-pub const EXIT_UNSUPPORTED: i32 = 3;
 
 /// The settings of a run.
 pub struct Settings {
@@ -278,45 +271,6 @@ impl Runner<'_> {
 
 fn failed(error: anyhow::Error) -> Failure {
     Failure::Failed(format!("{error:#}"))
-}
-
-/// Starts this program again with these arguments, and waits for its result.
-pub fn start(arguments: &[&str], directory: &Path, patience: Duration) -> Result<Result<Outcome, Failure>> {
-    let mut complaints = tempfile::tempfile()?;
-    let mut child = Command::new(std::env::current_exe()?)
-        .args(arguments)
-        .arg("--directory")
-        .arg(directory)
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(complaints.try_clone()?)
-        .spawn()
-        .context("starting a measurement")?;
-    let Some(status) = child.wait_timeout(patience)? else {
-        child.kill()?;
-        child.wait()?;
-        return Ok(Err(Failure::TimedOut { seconds: patience.as_secs_f64() }));
-    };
-    if status.code() == Some(EXIT_UNSUPPORTED) {
-        return Ok(Err(Failure::Unsupported));
-    }
-    let mut said = String::new();
-    child.stdout.take().context("a child without an output")?.read_to_string(&mut said)?;
-    // Look for a result even if the process was killed. A process that kills itself prints its
-    // result first.
-    let outcome = said.lines().last().and_then(|line| serde_json::from_str(line).ok());
-    match outcome {
-        Some(outcome) if status.success() || status.signal() == Some(Signal::KILL.as_raw()) => {
-            Ok(Ok(outcome))
-        }
-        _ => {
-            let mut why = String::new();
-            complaints.rewind()?;
-            complaints.read_to_string(&mut why)?;
-            let why = why.trim();
-            Ok(Err(Failure::Failed(if why.is_empty() { status.to_string() } else { why.to_string() })))
-        }
-    }
 }
 
 fn remove(turn: &mut Turn) -> Result<()> {

@@ -2,9 +2,10 @@
 
 use comfy_table::{Table, presets::ASCII_MARKDOWN};
 
-use crate::audit::Audit;
+use crate::audit::{About, Audit};
+use crate::child::Failure;
 use crate::level::Level;
-use crate::report::{About, Better, Failure, Report, Statistic};
+use crate::report::{Better, Report, Statistic};
 
 /// The format of a number.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -1,9 +1,9 @@
 //! The performance targets of Stonelog. Each row shows a measured number, the required ratio, the
 //! actual ratio, and whether the target is met. The ratios compare the medians.
 
-use crate::audit::Way;
+use crate::audit::{About, Way};
 use crate::level::Level;
-use crate::report::{About, Better, Report};
+use crate::report::{Better, Report};
 use crate::table::{Unit, markdown};
 use crate::task::{KIB, MIB};
 
@@ -317,8 +317,9 @@ mod tests {
     use crate::audit::Audit;
     use crate::audit::kill::Loss;
     use crate::audit::trace::Trace;
+    use crate::child::Failure;
     use crate::machine::Machine;
-    use crate::report::{Cell, Failure};
+    use crate::report::Cell;
 
     fn about(name: &str, writes: u64) -> About {
         let trace = Trace { appends: 64, calls: [("write".to_string(), writes)].into(), ..Trace::default() };

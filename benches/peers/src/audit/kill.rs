@@ -9,9 +9,9 @@ use anyhow::{Context, Result, anyhow};
 use rustix::process::{Signal, getpid, kill_process};
 use serde::{Deserialize, Serialize};
 
+use crate::child::start;
 use crate::level::Level;
 use crate::payload::{Expected, Payloads};
-use crate::run::start;
 use crate::task::{Outcome, Task};
 
 /// The appends before one kill.

@@ -13,10 +13,24 @@ use anyhow::{Context, Result, ensure};
 use serde::{Deserialize, Serialize};
 
 use crate::level::Level;
-use crate::report::About;
 use crate::subject::Kind;
 use kill::Loss;
 use trace::Trace;
+
+/// One measured library.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct About {
+    pub name: String,
+    pub verifies_reads: bool,
+    /// One for each level at which the library has run.
+    pub audits: Vec<Audit>,
+}
+
+impl About {
+    pub fn way(&self, level: Level) -> Option<Way> {
+        self.audits.iter().find(|audit| audit.declared == level).map(Audit::way)
+    }
+}
 
 /// What one setting of a library really does.
 #[derive(Clone, Debug, Serialize, Deserialize)]
