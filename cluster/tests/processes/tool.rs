@@ -1,14 +1,70 @@
-//! `stonelog-cluster repair`, as an operator runs it.
+//! The commands of `stonelog-cluster`, as an operator runs them.
 
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
-use stonelog_cluster::{Config, Error, Node};
+use stonelog_cluster::{Config, Error, Messages, Node};
 
 fn repair(directory: &Path, flags: &[&str]) -> (i32, String) {
     let mut tool = Command::new(env!("CARGO_BIN_EXE_stonelog-cluster"));
     let output = tool.arg("repair").arg(directory).args(flags).output().unwrap();
     (output.status.code().unwrap(), String::from_utf8(output.stdout).unwrap())
+}
+
+/// Each line has its exit code, and a part of its standard output. Later lines use the files of earlier ones.
+const COMMANDS: &[(&str, i32, &str)] = &[
+    ("help", 0, "start-alone"),
+    ("--help", 0, "start-alone"),
+    ("-h", 0, "start-alone"),
+    ("repair --help", 0, "16  usage error"),
+    ("no-such-command", 2, ""),
+    ("dump node", 2, ""),
+    ("dump node no-such-log", 1, ""),
+    ("dump node orders", 0, "0 committed paid\n1 committed sent\ttime=7\tkey=k\theader=h=v\n"),
+    ("positions node", 0, "next offset 2"),
+    ("backup node copy", 0, ""),
+    ("backup node copy --share --force", 0, ""),
+    ("history copy", 0, "1: made "),
+    ("restore copy newest --json", 0, "\"report\""),
+    ("restore copy first 1", 0, ""),
+    ("dump first orders", 0, "paid"),
+    ("restore copy other 99", 1, ""),
+    ("restore copy other one", 2, ""),
+    ("restore copy", 2, ""),
+    ("restore copy 1 --to merged --dry-run", 0, "can be restored"),
+    ("restore copy --to merged", 0, ""),
+    ("positions merged", 0, "next offset 2"),
+    ("restore nowhere --to other --lost a,b --json", 1, "\"exit_code\": 1"),
+    ("start-alone first", 0, "orders"),
+    ("start-alone newest --json", 0, "\"missing_from\""),
+    ("start-alone nowhere --lost a,b", 1, ""),
+    ("repair node --search copy", 0, "Nothing is damaged"),
+    ("repair node --drop-old-values --json", 0, "\"schema_version\""),
+    ("repair node --apply --accept-loss", 0, ""),
+    ("repair node --undo", 8, ""),
+    ("repair nowhere --next-offset orders=5 --start-alone --lost a,b", 8, ""),
+    ("repair", 16, ""),
+];
+
+#[tokio::test]
+async fn each_command_has_its_output_and_its_exit_code() {
+    let home = tempfile::tempdir().unwrap();
+    let config = Config::new(home.path().join("node")).timeout(Duration::from_secs(120));
+    let node = Node::start(config).await.unwrap();
+    let orders = node.log("orders").await.unwrap();
+    orders.append("paid").await.unwrap();
+    let mut messages = Messages::default();
+    messages.push(Some(7), Some(b"k"), Some(b"sent"), &[(b"h", Some(b"v"))]);
+    orders.send(messages).await.unwrap();
+    node.shutdown().await.unwrap();
+
+    for (line, code, part) in COMMANDS {
+        let mut tool = Command::new(env!("CARGO_BIN_EXE_stonelog-cluster"));
+        let output = tool.args(line.split(' ')).current_dir(&home).output().unwrap();
+        assert_eq!(output.status.code(), Some(*code), "{line}: {output:?}");
+        assert!(String::from_utf8_lossy(&output.stdout).contains(part), "{line}: {output:?}");
+    }
 }
 
 #[tokio::test]
@@ -26,6 +82,7 @@ async fn repair_and_undo(has_journal: bool) {
         log.append(record(offset)).await.unwrap();
     }
     node.shutdown().await.unwrap();
+    assert_eq!(directory.join("journal").exists(), has_journal);
     assert_eq!(repair(directory, &[]).0, 0);
 
     let store = directory.join("logs/orders/0000000000000001.store");

@@ -1,16 +1,7 @@
-//! The API, the commands and the stored data of every release still work.
-
-#[macro_use]
-#[path = "../released.rs"]
-mod fb34738d;
+//! The stored clusters of every release still work, and each format level has a version of its own.
 
 #[path = "../../../tests/releases/data.rs"]
 mod data;
-mod e2ee60d3;
-mod f9fe43e2;
+mod dead_member;
 mod levels;
-#[path = "5e246bc1.rs"]
-mod release_5e246bc1;
-#[path = "754884cf.rs"]
-mod release_754884cf;
 mod stored;
