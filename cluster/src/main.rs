@@ -2,171 +2,219 @@
 //! that has lost the majority of its nodes.
 
 use std::io::{self, BufWriter, Write};
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
+use clap::error::ErrorKind;
+use clap::{Args, Parser};
 use stonelog::disk::{Disk, OsDisk};
 use stonelog_cluster::offline::tool::{self, Done, Mode, Output, Plain, RestoreOptions};
 use stonelog_cluster::offline::{self, RepairOptions};
 
-const HELP: &str = "\
-stonelog-cluster dump DIR LOG       prints the offset, state and bytes of each record of a log
-stonelog-cluster positions DIR      shows where each log of a stopped node ends
-stonelog-cluster backup DIR TO      copies a data directory, even while the node runs. If you run
-                                    this again, it copies only new data. Its options come after TO:
-    --share                         goes on although some logs are only on other nodes
-    --force                         goes on although the node is behind its backup
-stonelog-cluster history TO         lists the backups of a node
-stonelog-cluster restore TO DIR [N] copies the newest backup, or backup N, to a new directory
-stonelog-cluster restore TO [N] TO [N]... --to DIR
-                                    merges the backups of several nodes. The options of both forms:
-    --dry-run                       only checks that the backups have every log
-    --lost LOG,...                  gives up these logs, if no backup has a whole copy
-stonelog-cluster start-alone DIR    makes a stopped node the only member of a new cluster. Use this
-                                    only if a majority of the nodes is lost for ever
-    --lost LOG,...                  gives up these logs, if the node has no whole copy
-stonelog-cluster repair DIR         checks all logs of a stopped node, and shows a plan. Options:
-    --apply                         repairs the directory
-    --accept-loss                   gives up what cannot be found
-    --drop-old-values               gives up compacted records that only an earlier pass has
-    --search BACKUP                 also looks there. You can repeat this
-    --next-offset LOG=N             names the next offset of a log whose end is lost
-    --start-alone                   also begins a new cluster. A log with other copies needs this
-    --lost LOG,...                  with --start-alone, as in start-alone
-    --undo                          takes the last repair back
-stonelog-cluster --version          shows the version, the commit and the format level
+static VERSION: LazyLock<String> = LazyLock::new(|| {
+    let commit = stonelog_commit::commit!().map(|id| format!("commit {id}, ")).unwrap_or_default();
+    let level = stonelog_cluster::kafka::HIGHEST_LEVEL;
+    format!("{} ({commit}format level {level})", env!("CARGO_PKG_VERSION"))
+});
 
-DIR is the data directory of a node. LOG is a log's name. With --json, restore, start-alone and
-repair print their report as JSON.
-";
+/// Tools for the data directory of a node in a Stonelog cluster
+#[derive(Parser)]
+#[command(name = "stonelog-cluster", version = VERSION.as_str(), max_term_width = 100)]
+enum Command {
+    /// Prints the offset, state and bytes of each record of a log
+    Dump {
+        #[command(flatten)]
+        data: Data,
+        /// The name of the log
+        log: String,
+    },
+    /// Shows where each log of a stopped node ends
+    Positions(Data),
+    /// Copies a data directory, even while the node runs. A later run copies only what is new
+    Backup {
+        #[command(flatten)]
+        data: Data,
+        /// The directory for the backups of this node
+        backup: PathBuf,
+        /// Goes on although some logs are only on other nodes
+        #[arg(long)]
+        share: bool,
+        /// Goes on although the node is behind its backup
+        #[arg(long)]
+        force: bool,
+    },
+    /// Lists the backups of a node
+    History {
+        /// The directory with the backups
+        backup: PathBuf,
+    },
+    /// Copies a backup to a new directory, or merges the backups of several nodes there
+    Restore(Restore),
+    /// Makes a stopped node the only member of a new cluster. Use this only if a majority of the nodes is
+    /// lost for ever
+    StartAlone {
+        #[command(flatten)]
+        data: Data,
+        #[command(flatten)]
+        recovery: Recovery,
+    },
+    /// Checks all logs of a stopped node, and shows a plan for their repair
+    Repair(Repair),
+}
+
+#[derive(Args)]
+struct Data {
+    /// The data directory of a node
+    #[arg(value_name = "DIR")]
+    directory: PathBuf,
+}
+
+#[derive(Args)]
+struct Recovery {
+    /// Gives up these logs if there is no whole copy. Separate their names with commas
+    #[arg(long, value_name = "LOG", value_delimiter = ',')]
+    lost: Vec<String>,
+    /// Prints the report as JSON
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Args)]
+#[command(override_usage = "stonelog-cluster restore [OPTIONS] BACKUP DIR [NUMBER]
+       stonelog-cluster restore [OPTIONS] BACKUP [NUMBER] BACKUP [NUMBER]... --to DIR")]
+struct Restore {
+    /// The directories with the backups, one for each node. A NUMBER that `history` shows chooses another
+    /// backup than the newest
+    #[arg(required = true, value_name = "BACKUP")]
+    words: Vec<PathBuf>,
+    /// The new data directory
+    #[arg(long, value_name = "DIR")]
+    to: Option<PathBuf>,
+    /// Only checks that the backups have every log
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    recovery: Recovery,
+}
+
+impl Restore {
+    fn options(self) -> Result<RestoreOptions, clap::Error> {
+        let is_number = |word: &Path| word.to_str().is_some_and(|text| text.parse::<u64>().is_ok());
+        let (from, to) = match (&self.words[..], &self.to) {
+            (from, Some(to)) => (from.to_vec(), to),
+            ([from, to], None) => (vec![from.clone()], to),
+            ([from, to, number], None) if is_number(number) => (vec![from.clone(), number.clone()], to),
+            _ => {
+                let why = "give BACKUP DIR [NUMBER], or name the new data directory with --to\n";
+                return Err(clap::Error::raw(ErrorKind::WrongNumberOfValues, why));
+            }
+        };
+        let from = tool::sources(from);
+        Ok(RestoreOptions { from, to: to.clone(), lost: self.recovery.lost, is_dry_run: self.dry_run })
+    }
+}
+
+#[derive(Args)]
+#[command(after_help = tool::EXIT_CODES)]
+struct Repair {
+    #[command(flatten)]
+    data: Data,
+    /// Repairs the directory
+    #[arg(long)]
+    apply: bool,
+    /// Gives up what cannot be found
+    #[arg(long)]
+    accept_loss: bool,
+    /// Gives up compacted records that only an earlier pass has
+    #[arg(long)]
+    drop_old_values: bool,
+    /// Also looks in this backup. You can repeat this
+    #[arg(long, value_name = "BACKUP")]
+    search: Vec<PathBuf>,
+    /// Names the next offset of a log whose end is lost
+    #[arg(long, value_name = "LOG=N", value_parser = tool::next_offset)]
+    next_offset: Vec<(String, u64)>,
+    /// Also begins a new cluster. A log with other copies needs this, and so does --lost
+    #[arg(long)]
+    start_alone: bool,
+    /// Takes the last repair back
+    #[arg(long)]
+    undo: bool,
+    #[command(flatten)]
+    recovery: Recovery,
+}
+
+impl Repair {
+    fn options(self) -> RepairOptions {
+        let mut options = RepairOptions::new(self.data.directory);
+        options.apply = self.apply;
+        options.accept_loss = self.accept_loss;
+        options.drop_old_values = self.drop_old_values;
+        options.search = self.search;
+        options.next_offset = self.next_offset;
+        options.start_alone = self.start_alone;
+        options.undo = self.undo;
+        options.lost = self.recovery.lost;
+        options
+    }
+}
 
 fn main() -> ExitCode {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let mut words: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    let is_recovery = matches!(words.first(), Some(&("restore" | "start-alone" | "repair")));
-    let mut output = Output::new(is_recovery && words.contains(&"--json"));
-    if is_recovery {
-        words.retain(|word| *word != "--json");
+    match Command::try_parse() {
+        Ok(command) => run(command),
+        // `repair` has the exit codes of `log-repair`, in which clap's 2 would mean something else.
+        Err(error) if error.use_stderr() && std::env::args_os().nth(1).is_some_and(|it| it == "repair") => {
+            let _ = error.print();
+            tool::USAGE.into()
+        }
+        Err(error) => error.exit(),
     }
+}
+
+fn run(command: Command) -> ExitCode {
     let disk: Arc<dyn Disk> = Arc::new(OsDisk);
-    let done = match words.as_slice() {
-        ["dump", directory, log] => dump(disk, directory, log),
-        ["positions", directory] => tool::positions(&disk, directory.as_ref()),
-        ["backup", directory, to, flags @ ..]
-            if flags.iter().all(|it| ["--force", "--share"].contains(it)) =>
-        {
-            let mode = Mode { is_forced: flags.contains(&"--force"), is_share: flags.contains(&"--share") };
-            tool::backup(&disk, directory.as_ref(), to.as_ref(), mode, &Plain)
+    let done = match command {
+        Command::Dump { data, log } => dump(disk, &data.directory, &log),
+        Command::Positions(data) => tool::positions(&disk, &data.directory),
+        Command::Backup { data, backup, share, force } => {
+            let mode = Mode { is_forced: force, is_share: share };
+            tool::backup(&disk, &data.directory, &backup, mode, &Plain)
         }
-        ["history", backups] => tool::history(&disk, backups.as_ref()),
-        ["restore", words @ ..] => match restore_options(words) {
-            Some(options) => tool::restore(&disk, &options, &Plain, &mut output),
-            None => return usage(),
-        },
-        ["start-alone", words @ ..] => match split_lost(words) {
-            (rest, lost) if rest.len() == 1 => {
-                tool::start_alone(&disk, rest.concat().as_ref(), &lost, &Plain, &mut output)
-            }
-            _ => return usage(),
-        },
-        ["help" | "--help" | "-h"] | ["repair", "--help" | "-h"] => {
-            writeln!(io::stdout(), "{HELP}\n{}", tool::EXIT_CODES).map_err(Into::into)
+        Command::History { backup } => tool::history(&disk, &backup),
+        Command::Restore(restore) => {
+            let is_json = restore.recovery.json;
+            let options = restore.options().unwrap_or_else(|error| error.exit());
+            recover("restore", is_json, |output| tool::restore(&disk, &options, &Plain, output))
         }
-        ["--version" | "-V"] => version(),
-        ["repair", words @ ..] => return repair(&disk, words, output).into(),
-        _ => return usage(),
+        Command::StartAlone { data, recovery } => recover("start-alone", recovery.json, |output| {
+            tool::start_alone(&disk, &data.directory, &recovery.lost, &Plain, output)
+        }),
+        Command::Repair(repair) => {
+            let output = Output::new(repair.recovery.json);
+            return tool::repair_command(&disk, &repair.options(), &Plain, output).into();
+        }
     };
-    let error = done.err().map(|error| error.to_string());
-    output.finish(words.first().unwrap_or(&""), error.is_some().into(), error.as_deref());
-    match error {
-        None => ExitCode::SUCCESS,
-        Some(error) => {
+    match done {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
             let _ = writeln!(io::stderr(), "stonelog-cluster: {error}");
             ExitCode::FAILURE
         }
     }
 }
 
-fn version() -> Done {
-    let commit = stonelog_commit::commit!().map(|id| format!("commit {id}, ")).unwrap_or_default();
-    let (number, level) = (env!("CARGO_PKG_VERSION"), stonelog_cluster::kafka::HIGHEST_LEVEL);
-    Ok(writeln!(io::stdout(), "stonelog-cluster {number} ({commit}format level {level})")?)
+/// Runs a command that has a report. The JSON is printed after a failure too.
+fn recover(verb: &str, is_json: bool, command: impl FnOnce(&mut Output) -> Done) -> Done {
+    let mut output = Output::new(is_json);
+    let done = command(&mut output);
+    let error = done.as_ref().err().map(ToString::to_string);
+    output.finish(verb, done.is_err().into(), error.as_deref());
+    done
 }
 
-fn usage() -> ExitCode {
-    let _ = write!(io::stderr(), "{HELP}");
-    ExitCode::from(2)
-}
-
-/// Returns the other words, and the logs that `--lost` names.
-fn split_lost<'a>(mut words: &[&'a str]) -> (Vec<&'a str>, Vec<String>) {
-    let (mut others, mut lost) = (Vec::new(), Vec::new());
-    loop {
-        words = match words {
-            ["--lost", names, rest @ ..] => {
-                lost.extend(names.split(',').map(str::to_string));
-                rest
-            }
-            [word, rest @ ..] => {
-                others.push(*word);
-                rest
-            }
-            [] => return (others, lost),
-        }
-    }
-}
-
-/// Returns `None` if the words are no arguments of `restore`.
-fn restore_options(words: &[&str]) -> Option<RestoreOptions> {
-    let (mut words, lost) = split_lost(words);
-    let is_dry_run = words.contains(&"--dry-run");
-    words.retain(|word| *word != "--dry-run");
-    let (from, to) = match words.as_slice() {
-        [from @ .., "--to", to] if !from.is_empty() => (from.to_vec(), to),
-        [from, to] => (vec![*from], to),
-        [from, to, number] if number.parse::<u64>().is_ok() => (vec![*from, *number], to),
-        _ => return None,
-    };
-    if from.iter().chain([to]).any(|word| word.starts_with("--")) {
-        return None;
-    }
-    let from = tool::sources(from.into_iter().map(Into::into));
-    Some(RestoreOptions { from, to: to.into(), lost, is_dry_run })
-}
-
-/// Returns `None` if the words are no options of `repair`.
-fn repair_options(words: &[&str]) -> Option<RepairOptions> {
-    let (mut options, mut directories) = (RepairOptions::default(), Vec::new());
-    let (words, lost) = split_lost(words);
-    let mut words = words.into_iter();
-    while let Some(word) = words.next() {
-        match word {
-            "--search" => options.search.push(words.next()?.into()),
-            "--next-offset" => options.next_offset.push(tool::next_offset(words.next()?).ok()?),
-            "--apply" => options.apply = true,
-            "--accept-loss" => options.accept_loss = true,
-            "--drop-old-values" => options.drop_old_values = true,
-            "--start-alone" => options.start_alone = true,
-            "--undo" => options.undo = true,
-            _ if word.starts_with('-') => return None,
-            _ => directories.push(word),
-        }
-    }
-    let [directory] = directories[..] else { return None };
-    (options.directory, options.lost) = (directory.into(), lost);
-    Some(options)
-}
-
-fn repair(disk: &Arc<dyn Disk>, words: &[&str], output: Output) -> u8 {
-    let Some(options) = repair_options(words) else {
-        let _ = writeln!(io::stderr(), "{HELP}\n{}", tool::EXIT_CODES);
-        return tool::USAGE;
-    };
-    tool::repair_command(disk, &options, &Plain, output)
-}
-
-fn dump(disk: Arc<dyn Disk>, directory: &str, log: &str) -> Done {
-    tool::check_local(directory.as_ref())?;
+fn dump(disk: Arc<dyn Disk>, directory: &Path, log: &str) -> Done {
+    tool::check_local(directory)?;
     let mut output = BufWriter::new(io::stdout().lock());
     for dumped in offline::dump(disk, directory, log)? {
         let dumped = dumped?;

@@ -241,8 +241,7 @@ impl ReplicatedLog {
 
     /// The id of the node that the balancer wants as the leader. For a log on every node, the balancer
     /// only evens out the counts, so that is the current leader. This call is cheap.
-    #[doc(hidden)]
-    pub fn preferred_leader(&self) -> Option<u64> {
+    pub(crate) fn preferred_leader(&self) -> Option<u64> {
         let shared = &self.host().shared;
         match shared.map.get(self.key()) {
             Some(placement) => shared.peers.addresses.member(*placement.wish.nodes.first()?),

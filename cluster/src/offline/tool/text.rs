@@ -5,6 +5,8 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use textwrap::{WordSeparator, WordSplitter, WrapAlgorithm};
+
 use super::options::RepairOptions;
 use super::terms::Terms;
 use crate::format::names;
@@ -18,18 +20,19 @@ const COLUMNS: usize = 100;
 /// A list shows this many items, and then counts the rest.
 const MOST_SHOWN: usize = 50;
 
-/// Breaks `text` into lines that begin with `indent`.
+/// Breaks `text` into lines that begin with `indent`. A path or a flag stays whole, so that it can be copied.
 pub fn wrap(indent: &str, text: &str) -> String {
-    let mut lines: Vec<String> = Vec::new();
-    for word in text.split(' ') {
-        let escape = |it: char| if it.is_control() { it.escape_debug().collect() } else { it.to_string() };
-        let word: String = word.chars().map(escape).collect();
-        match lines.last_mut() {
-            Some(line) if line.len() + word.len() < COLUMNS => *line += &format!(" {word}"),
-            _ => lines.push(format!("{indent}{word}")),
-        }
-    }
-    lines.join("\n") + "\n"
+    let escape = |it: char| if it.is_control() { it.escape_debug().collect() } else { it.to_string() };
+    let text: String = text.chars().map(escape).collect();
+    let options = textwrap::Options::new(COLUMNS)
+        .initial_indent(indent)
+        .subsequent_indent(indent)
+        .break_words(false)
+        .word_splitter(WordSplitter::NoHyphenation)
+        // These two defaults change if another crate of the program turns on a feature of textwrap.
+        .word_separator(WordSeparator::AsciiSpace)
+        .wrap_algorithm(WrapAlgorithm::FirstFit);
+    textwrap::fill(&text, options) + "\n"
 }
 
 /// The command line for these options.
@@ -264,4 +267,16 @@ fn missing_end(name: &str, log: &LogReport, terms: &dyn Terms) -> String {
 
 pub(super) fn conclusion(report: &RecoveryReport, terms: &dyn Terms) -> String {
     terms.conclusion(report).iter().map(|sentence| wrap("", sentence)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wrapping_keeps_flags_and_paths_whole_and_escapes_controls() {
+        let (start, path) = ("x".repeat(88), "/a-b".repeat(30));
+        let wrapped = wrap("  ", &format!("{start} --accept-loss {path} a\x1b\nb"));
+        assert_eq!(wrapped, format!("  {start}\n  --accept-loss\n  {path}\n  a\\u{{1b}}\\nb\n"));
+    }
 }

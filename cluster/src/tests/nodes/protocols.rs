@@ -1,9 +1,7 @@
 //! Tests how a node treats peers of other releases, which the tests imitate on loopback.
 
 use std::io::ErrorKind;
-use std::time::Duration;
 
-use bytes::Bytes;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -13,7 +11,7 @@ use crate::format::messages::pulse::{Mark, Pulse};
 use crate::format::messages::refusal::Refusal;
 use crate::format::messages::wire::{Hello, PROTOCOL, Reply, Request};
 use crate::net::frame::{self, Framing, MAX_HELLO_BYTES};
-use crate::tests::cluster::{Cluster, PATIENCE, start};
+use crate::tests::cluster::{Cluster, start};
 
 /// Protocol 8, as the previous release speaks it.
 const GREETING: &str = "\
