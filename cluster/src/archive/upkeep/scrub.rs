@@ -89,7 +89,7 @@ impl Scrub {
             pieces = self.damaged_pieces(bundle).await?;
         }
         let is_lost = !pieces.is_empty();
-        Ok(is_lost.then(|| Loss { name: bundle.name, why: Flaw::Damaged, cost: Cost::Pieces(pieces) }))
+        Ok(is_lost.then_some(Loss { name: bundle.name, why: Flaw::Damaged, cost: Cost::Pieces(pieces) }))
     }
 
     async fn damaged_pieces(&self, bundle: &Bundle) -> io::Result<Vec<Piece>> {
