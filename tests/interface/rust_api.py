@@ -22,7 +22,8 @@ def rustdoc(crate, root, target):
     # usual directory, it would make cargo build everything again.
     variables = {**os.environ, "CARGO_TARGET_DIR": str(target), "RUSTC_BOOTSTRAP": ",".join(CRATES)}
     command = ["cargo", "rustdoc", "--quiet", "--locked", "--lib", *CRATES[crate]]
-    flags = ["-Zunstable-options", "--output-format=json", "--cap-lints=allow"]
+    # rustdoc would also leave out a public type whose definition is in a hidden module.
+    flags = ["-Zunstable-options", "--output-format=json", "--document-hidden-items", "--cap-lints=allow"]
     subprocess.run([*command, "--", *flags], cwd=root, env=variables, check=True)
     return json.loads((target / f"doc/{crate}.json").read_text())
 

@@ -13,15 +13,26 @@ def only(tagged):
     return (tagged, None) if isinstance(tagged, str) else next(iter(tagged.items()))
 
 
+def is_hidden(item):
+    return {"other": "#[doc(hidden)]"} in item["attrs"]
+
+
+def shown_items(document, numbers):
+    items = [document["index"][str(number)] for number in numbers if number is not None]
+    return [item for item in items if not is_hidden(item)]
+
+
 def walk(document, module=None, prefix=None):
     """Yields each public path with its item. An item of another crate is None."""
     index = document["index"]
     module = module or index[str(document["root"])]
     prefix = prefix or module["name"]
-    for item in (index[str(number)] for number in module["inner"]["module"]["items"]):
+    for item in shown_items(document, module["inner"]["module"]["items"]):
         name = item["name"]
         if export := item["inner"].get("use"):
             name, item = export["name"], index.get(str(export["id"]))
+            if item and is_hidden(item):
+                continue
             if export["is_glob"]:
                 yield from walk(document, item, prefix) if item else ()
                 continue
@@ -54,7 +65,7 @@ class Syntax:
 
     def definition(self, path):
         summary = self.document["paths"].get(str(path["id"]))
-        # rustdoc has no summary of some items of the crate itself, such as hidden ones.
+        # rustdoc has no summary of some private items of the crate itself.
         return tuple(summary["path"]) if summary else ("stonelog", path["path"].rpartition("::")[2])
 
     def is_private(self, path):
@@ -167,7 +178,7 @@ class Crate:
         self.syntax = Syntax(document, paths)
 
     def items(self, numbers):
-        return [self.document["index"][str(number)] for number in numbers if number is not None]
+        return shown_items(self.document, numbers)
 
     def lines(self):
         for path, item in walk(self.document):
@@ -203,9 +214,8 @@ class Crate:
         _, value = only(kind)
         is_named = isinstance(value, dict)
         numbers = value["fields"] if is_named else value or []
-        has_others = value["has_stripped_fields"] if is_named else None in numbers
         types = {it["name"]: self.syntax.type(it["inner"]["struct_field"]) for it in self.items(numbers)}
-        return types, has_others
+        return types, len(types) < len(numbers) or (is_named and value["has_stripped_fields"])
 
     def struct(self, path, head, value):
         fields, has_others = self.fields(value["kind"])
@@ -213,8 +223,9 @@ class Crate:
         yield from (f"{path}.{name} {kind}" for name, kind in fields.items())
 
     def enum(self, path, head, value):
-        yield head + " with hidden variants" * value["has_stripped_variants"]
-        for variant in self.items(value["variants"]):
+        variants = self.items(value["variants"])
+        yield head + " with hidden variants" * (len(variants) < len(value["variants"]))
+        for variant in variants:
             fields, has_others = self.fields(variant["inner"]["variant"]["kind"])
             parts = [f"{name}: {kind}" for name, kind in fields.items()] + [".."] * has_others
             yield f"{path}::{variant['name']} variant{listed(parts, ' { ', ' }')}{openness(variant)}"
@@ -224,9 +235,15 @@ class Crate:
         bounds = self.syntax.bounds(value["bounds"])
         yield f"{path} trait{parameters}{bounds and ': '}{bounds}{clause}"
         for item in self.items(value["items"]):
-            method = item["inner"]["function"]
-            duty = "provided" if method["has_body"] else "required"
-            yield f"{path}::{item['name']} {duty} {self.syntax.function(method)}"
+            kind, member = only(item["inner"])
+            if kind == "function":
+                duty = "provided" if member["has_body"] else "required"
+                yield f"{path}::{item['name']} {duty} {self.syntax.function(member)}"
+            elif kind == "assoc_type":
+                bounds = self.syntax.bounds(member["bounds"])
+                yield f"{path}::{item['name']} type{bounds and ': '}{bounds}"
+            else:
+                yield from self.item(f"{path}::{item['name']}", item)
 
     def implementations(self, path, items):
         traits = {}
