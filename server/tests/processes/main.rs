@@ -6,6 +6,7 @@ mod forwarding;
 mod groups;
 mod journal;
 mod limits;
+mod manual;
 mod members;
 mod monitoring;
 mod operator;
