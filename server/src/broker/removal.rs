@@ -7,10 +7,12 @@ use stonelog_cluster::{Error, MemberStatus};
 
 use crate::broker::Broker;
 
-/// Parts of the answers. The command `remove` looks for them, also that of older releases.
+/// The command `remove` reads these two parts of an answer, also in 0.1.9, so their words must stay.
 pub const STILL_LEAVING: &str = "is leaving, but some logs still need it";
-pub const NO_SUCH_MEMBER: &str = "there is no such member";
 const TO_MOVE: &str = "Logs that must still move: ";
+
+/// The command `remove` of 0.1.9 looks for these words.
+pub const NO_SUCH_MEMBER: &str = "there is no such member";
 
 pub fn removed(id: u64) -> String {
     format!("Node {id} is no longer a member. Stop it now.\n")

@@ -1,6 +1,6 @@
 //! The arguments of the program, and its subcommands.
 //!
-//! Invariant: released flags, subcommands and exit codes keep their meaning.
+//! Invariant: the flags, subcommands and exit codes that the manual shows keep their meaning.
 
 mod archive;
 mod kafka;

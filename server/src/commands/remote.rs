@@ -15,21 +15,42 @@ use stonelog_cluster::archive::When;
 
 use super::archive::Moment;
 use crate::archive::topic::RUNNING;
-use crate::broker::removal::{NO_SUCH_MEMBER, STILL_LEAVING, progress, removed};
+use crate::broker::removal::{STILL_LEAVING, progress, removed};
 use crate::net::frames::Socket;
-use crate::security::rights::LACKS;
 use crate::security::tls;
 use crate::support::system::{self, TcpStream};
 use crate::topics::topic::check_name;
 
-/// How every release begins its answer for an unknown path.
-const NO_SUCH_ROUTE: &str = "try /health";
 const MOST_BYTES: usize = 64 << 20;
 /// After the moves, `remove` asks this often while the other logs change their members. The node answers
 /// every ten seconds.
 const REMOVAL_ATTEMPTS: usize = 30;
 
 pub(super) type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+/// A call that did not get the answer 200.
+struct CallError {
+    /// `None` if the node has not answered.
+    status: Option<StatusCode>,
+    message: String,
+}
+
+impl CallError {
+    fn is(&self, status: StatusCode) -> bool {
+        self.status == Some(status)
+    }
+
+    /// 0.1.9 gives each failure of a removal the same status, so only the words tell this one apart.
+    fn is_still_leaving(&self) -> bool {
+        self.is(StatusCode::SERVICE_UNAVAILABLE) && self.message.contains(STILL_LEAVING)
+    }
+}
+
+impl From<CallError> for String {
+    fn from(error: CallError) -> String {
+        error.message
+    }
+}
 
 pub(super) struct Login {
     pub user: String,
@@ -110,35 +131,26 @@ pub(super) fn print_json(value: &serde_json::Value) -> Result<(), String> {
     print(&String::from_iter(format!("{value:#}\n").chars().map(escape)))
 }
 
-/// Whether a node's text lists a log in trouble. The oldest releases ignore `strict` in `/health`.
-fn names_trouble(status: &str) -> bool {
-    let mut lines = status.lines().map(|line| line.split(' ').collect::<Vec<_>>());
-    lines.any(|words| {
-        matches!(
-            words[..],
-            ["", "", _, "has", "no", "leader"] | ["", "", _, "is", _, _, "entries", "to", "heal"]
-        )
-    })
-}
-
 impl Remote {
     /// The exit code means the same with and without `--json`.
     pub async fn status(&self) -> Result<(), String> {
         if !self.json {
             return self.examine(print).await;
         }
-        let server = self.target.contact().await;
-        let (verdict, answer) =
-            tokio::join!(self.examine(|_| Ok(())), self.target.call(server, "GET /status?json", 10));
-        // An older release ignores the query.
-        let old = |_| format!("{server} does not answer in JSON. Upgrade it");
-        let (mut fields, verdict) = match answer.and_then(|text| serde_json::from_str(&text).map_err(old)) {
+        let (verdict, fields) = tokio::join!(self.examine(|_| Ok(())), self.fields());
+        let (mut fields, verdict) = match fields {
             Ok(fields) => (fields, verdict),
             Err(why) => (serde_json::Map::new(), Err(why)),
         };
         fields.insert("error".to_string(), verdict.clone().err().into());
         print_json(&fields.into())?;
         verdict
+    }
+
+    async fn fields(&self) -> Result<serde_json::Map<String, serde_json::Value>, String> {
+        let server = self.target.contact().await;
+        let text = self.target.call(server, "GET /status?json", 10).await?;
+        serde_json::from_str(&text).map_err(|error| format!("{server} does not answer in JSON: {error}"))
     }
 
     /// Shows each node. Fails if one of them does not answer.
@@ -149,45 +161,44 @@ impl Remote {
         let members = match target.call(server, "GET /members", 5).await {
             Ok(members) => members,
             // A node that is too damaged to list the members can still say what helps.
-            Err(why) => {
+            Err(error) => {
                 if let Ok(status) = target.call(server, &page, 5).await {
                     print(&format!("node at {server}\n{status}"))?;
                 }
-                return Err(why);
+                return Err(error.message);
             }
         };
-        // An older release lacks this page. Then each node gives its own advice.
-        let problems = match target.call(server, &format!("GET /problems{query}"), 5).await {
-            Err(why) if !why.contains(NO_SUCH_ROUTE) => Some(Err(why)),
-            answer => answer.ok().map(Ok),
-        };
-        let page = match problems {
-            Some(Ok(_)) => format!("GET /status?own{}", query.replace('?', "&")),
-            _ => page,
+        let problems = target.call(server, &format!("GET /problems{query}"), 5).await;
+        let page = match &problems {
+            Ok(_) => format!("GET /status?own{}", query.replace('?', "&")),
+            Err(error) if error.is(StatusCode::NOT_FOUND) => {
+                return Err(format!("{server} runs a release that is too old for this command. Upgrade it"));
+            }
+            // Then each node gives its own advice.
+            Err(_) => page,
         };
         let (mut silent, mut unhealthy) = (0, 0);
         for member in members.lines() {
             let [id, address, peer] = member.split(' ').collect::<Vec<_>>()[..] else { continue };
             let status = match address {
                 "-" => Err("it is joining, and has no address for clients yet".to_string()),
-                address => target.call(address, &page, 5).await,
+                address => match target.call(address, &page, 5).await {
+                    Err(error) if error.is(StatusCode::FORBIDDEN) => return Err(error.message),
+                    answer => answer.map_err(String::from),
+                },
             };
-            if status.as_ref().is_err_and(|why| why.contains(LACKS)) {
-                return status.map(drop);
-            }
             silent += usize::from(status.is_err());
-            if let (true, Ok(status)) = (self.strict, &status) {
-                let fails = target.call(address, "GET /health?strict", 5).await.is_err();
-                unhealthy += usize::from(fails || names_trouble(status));
+            if self.strict && status.is_ok() {
+                let health = target.call(address, "GET /health?strict", 5).await;
+                unhealthy += usize::from(health.is_err());
             }
             let status = status.unwrap_or_else(|why| format!("  no answer: {why}\n"));
             print(&format!("node {id}: clients {address}, peers {peer}\n{status}"))?;
         }
-        // An older release lacks this page, and has every log on every node.
+        // A node that is not ready knows no placement, and its status has already said why.
         if let Ok(placement) = target.call(server, &format!("GET /placement{query}"), 5).await {
             print(&placement)?;
         }
-        let problems = problems.unwrap_or(Ok(String::new()));
         print(problems.as_deref().unwrap_or_default())?;
         match (silent, unhealthy, members.lines().count()) {
             (0, 0, _) if self.strict => {
@@ -212,8 +223,10 @@ impl Target {
         let (mut query, mut attempts, mut is_told) = ("", 1, false);
         loop {
             let why = match self.ask(&format!("DELETE /members/{id}{query}"), 30).await {
-                Err(why) if why.contains(NO_SUCH_MEMBER) && !query.is_empty() => return print(&removed(id)),
-                Err(why) if why.contains(STILL_LEAVING) && attempts < REMOVAL_ATTEMPTS => why,
+                Err(error) if error.is(StatusCode::NOT_FOUND) && !query.is_empty() => {
+                    return print(&removed(id));
+                }
+                Err(error) if error.is_still_leaving() && attempts < REMOVAL_ATTEMPTS => error.message,
                 answer => return print(&answer?),
             };
             query = "?repeated";
@@ -229,7 +242,6 @@ impl Target {
         }
     }
 
-    /// An older release takes this path for an unknown member. It would ignore a query, and remove the node.
     pub async fn cancel_removal(&self, id: u64) -> Result<(), String> {
         print(&self.ask(&format!("DELETE /members/{id}/removal"), 30).await?)
     }
@@ -245,8 +257,7 @@ impl Target {
         match moment.when()? {
             When::Newest => {}
             When::Time(millis) => request += &format!("time={millis}&"),
-            // An older release knows no number. It refuses this time, instead of taking its newest moment.
-            When::Number(number) => request += &format!("moment={number}&time=0&"),
+            When::Number(number) => request += &format!("moment={number}&"),
         }
         if moment.accept_loss {
             request += "accept-loss&";
@@ -261,14 +272,10 @@ impl Target {
                     print(&progress)?;
                 }
                 Ok(answer) => return print(&answer),
-                Err(why) if why.contains(NO_SUCH_ROUTE) => {
-                    return Err(format!("{} cannot restore topics. Upgrade it", self.server));
-                }
-                Err(why) if !has_begun => return Err(why.replace("\\n", "\n")),
-                Err(why) => {
-                    return Err(
-                        why.replace("\\n", "\n") + "\nThe same command goes on where this one has ended"
-                    );
+                Err(error) => {
+                    let advice =
+                        if has_begun { "\nThe same command goes on where this one has ended" } else { "" };
+                    return Err(error.message.replace("\\n", "\n") + advice);
                 }
             }
             query = "repeated";
@@ -280,12 +287,8 @@ impl Target {
             return Err(format!("{wrong:?} is not the name of a log. Nothing was deleted"));
         }
         for log in logs {
-            match self.ask(&format!("DELETE /logs/{log}"), 30).await {
-                Err(why) if why.contains(NO_SUCH_ROUTE) => {
-                    return Err(format!("{} cannot delete logs. Upgrade it", self.server));
-                }
-                answer => print(&answer.map_err(|why| format!("{log}: {why}"))?)?,
-            }
+            let answer = self.ask(&format!("DELETE /logs/{log}"), 30).await;
+            print(&answer.map_err(|error| format!("{log}: {}", error.message))?)?;
         }
         Ok(())
     }
@@ -311,22 +314,25 @@ impl Target {
         self.chosen.get_or_init(choose).await
     }
 
-    async fn ask(&self, request: &str, seconds: u64) -> Result<String, String> {
+    async fn ask(&self, request: &str, seconds: u64) -> Result<String, CallError> {
         self.call(self.contact().await, request, seconds).await
     }
 
-    async fn call(&self, address: &str, request: &str, seconds: u64) -> Result<String, String> {
+    async fn call(&self, address: &str, request: &str, seconds: u64) -> Result<String, CallError> {
         let answer =
             tokio::time::timeout(Duration::from_secs(seconds), self.exchange(address, request)).await;
         let answer = answer.unwrap_or(Err(format!("no answer within {seconds} s").into()));
-        match answer.map_err(|error| format!("{address}: {error}"))? {
-            Some((StatusCode::OK, body)) => Ok(body),
-            Some((StatusCode::UNAUTHORIZED, _)) if self.user.is_none() => {
-                Err(format!("{address} needs a login. Set --user, and the variable STONELOGD_PASSWORD"))
+        let status = answer.as_ref().ok().and_then(Option::as_ref).map(|(status, _)| *status);
+        let message = match answer {
+            Ok(Some((StatusCode::OK, body))) => return Ok(body),
+            Ok(Some((StatusCode::UNAUTHORIZED, _))) if self.user.is_none() => {
+                format!("{address} needs a login. Set --user, and the variable STONELOGD_PASSWORD")
             }
-            Some((_, body)) => Err(format!("{address}: {}", body.trim().escape_debug())),
-            None => Err(format!("{address} does not answer like stonelogd. If it uses TLS, set --ca")),
-        }
+            Ok(Some((_, body))) => format!("{address}: {}", body.trim().escape_debug()),
+            Ok(None) => format!("{address} does not answer like stonelogd. If it uses TLS, set --ca"),
+            Err(error) => format!("{address}: {error}"),
+        };
+        Err(CallError { status, message })
     }
 
     /// Also returns the user and the password, if the caller must log in.

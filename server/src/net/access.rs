@@ -55,7 +55,7 @@ impl Asked {
     }
 
     /// Any site can point its name at this machine, and then counts as the same origin. With TLS or users,
-    /// that site gets no further. Programs may use any name, as they could in earlier releases.
+    /// that site gets no further. Programs may use any name, because no site can direct them.
     fn may_be_rebound(&self, port: &Port) -> bool {
         (port.tls.is_none() && port.users.is_none())
             && (self.is_from_browser || self.call.is_for_page())

@@ -1,17 +1,15 @@
 //! Serves HTTP on the port for clients, with hyper. No Kafka request begins with four capital letters.
 //!
-//! Invariant: a connection stays open only for a caller who has logged in, and who expects that.
+//! Invariant: a connection stays open only for a caller who has logged in.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
-use std::sync::OnceLock;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
 use http_body_util::Full;
 use hyper::body::Incoming;
-use hyper::header::{ACCEPT_ENCODING, CONNECTION, HeaderMap, HeaderValue};
-use hyper::http::Extensions;
+use hyper::header::HeaderValue;
 use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
 use hyper::{Request, StatusCode};
@@ -79,10 +77,10 @@ pub async fn serve(
         let answering = async move {
             let (head, _) = request.into_parts();
             let answer = access::answer(port, &head, from, access).await;
-            let stays_open = answer.is_ok() && expects_keep_alive(&head.headers);
+            let stays_open = answer.is_ok();
             let (Ok(answer) | Err(answer)) = answer;
             is_sending.send_replace(true);
-            Ok::<_, Infallible>(with_headers(answer, stays_open).await)
+            Ok::<_, Infallible>(with_headers(answer, stays_open))
         };
         answering.boxed()
     });
@@ -106,40 +104,16 @@ async fn too_slow(mut is_sending: watch::Receiver<bool>) {
     while timeout(SLOW_CLIENT, is_sending.changed()).await.is_ok() || !*is_sending.borrow() {}
 }
 
-/// Released commands, and scripts with raw sockets, read until the connection ends without asking for that.
-/// They send neither of these headers. Browsers send both, and Prometheus the first.
-fn expects_keep_alive(headers: &HeaderMap) -> bool {
-    headers.contains_key(ACCEPT_ENCODING)
-        || headers.get(CONNECTION).is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"keep-alive"))
-}
-
-async fn with_headers(answer: Response, stays_open: bool) -> hyper::Response<Full<Bytes>> {
+fn with_headers(answer: Response, stays_open: bool) -> hyper::Response<Full<Bytes>> {
     let mut response = hyper::Response::new(Full::new(answer.body));
     let mut headers = Vec::from_iter([("content-type", answer.content_type)].into_iter().chain(HEADERS));
     headers.extend((!stays_open).then_some(("connection", "close")));
     if answer.status == StatusCode::UNAUTHORIZED {
         headers.push(("www-authenticate", "Basic realm=\"stonelogd\""));
-        *response.extensions_mut() = released_spelling().await;
     }
     for (name, value) in headers {
         response.headers_mut().insert(name, HeaderValue::from_static(value));
     }
     *response.status_mut() = answer.status;
     response
-}
-
-/// Scripts may look for `WWW-Authenticate`, but hyper would write `Www-Authenticate`. It takes another
-/// spelling only from the extensions of a request that it has parsed.
-async fn released_spelling() -> Extensions {
-    static SPELLING: OnceLock<Extensions> = OnceLock::new();
-    if SPELLING.get().is_none() {
-        let example = std::io::Cursor::new(*b"GET / HTTP/1.0\r\nWWW-Authenticate: -\r\n\r\n");
-        let remember = service_fn(|request: Request<Incoming>| {
-            let _ = SPELLING.set(request.extensions().clone());
-            std::future::ready(Ok::<_, Infallible>(hyper::Response::<Full<Bytes>>::default()))
-        });
-        let socket = TokioIo::new(tokio::io::join(example, tokio::io::sink()));
-        let _ = builder().preserve_header_case(true).serve_connection(socket, remember).await;
-    }
-    SPELLING.get().cloned().unwrap_or_default()
 }

@@ -10,9 +10,6 @@ pub use super::acl::{Operation, Resource};
 use super::log_limit::LogLimit;
 use crate::protocol::codes::{self, Answer, Refusal};
 
-/// A part of each refusal. The command `status` looks for it.
-pub const LACKS: &str = "lacks the permission";
-
 #[derive(Clone)]
 pub struct Rights {
     pub client: Arc<Client>,
@@ -84,7 +81,8 @@ impl Rights {
             tracing::warn!(user, %host, ?operation, resource, skipped, "a request is not allowed");
         }
         metrics::counter!("stonelogd_failed_authorizations_total").increment(1);
-        let why = format!("{user} {LACKS} {operation:?} on this {kind}. See `stonelogd acl grant`");
+        let why =
+            format!("{user} lacks the permission {operation:?} on this {kind}. See `stonelogd acl grant`");
         Refusal::new(code, why)
     }
 }

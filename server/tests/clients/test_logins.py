@@ -48,7 +48,7 @@ def listed(path):
 def status_of(node, target, *headers):
     host, port = node.address.split(":")
     with socket.create_connection((host, int(port)), PATIENCE) as connection:
-        connection.sendall("\r\n".join([f"GET {target} HTTP/1.1", *headers, "", ""]).encode())
+        connection.sendall("\r\n".join([f"GET {target} HTTP/1.1", "Connection: close", *headers, "", ""]).encode())
         return int(connection.makefile("rb").read().split()[1])
 
 

@@ -164,7 +164,7 @@ class Http(Case):
                 connection.shutdown(socket.SHUT_WR)
             return connection.recv(1 << 16).decode()
 
-    def test_a_connection_stays_open_only_if_its_client_expects_that(self):
+    def test_a_connection_stays_open_except_after_health_or_at_its_clients_wish(self):
         self.cluster.start(1)
         connection = http.client.HTTPConnection(self.cluster.servers, timeout=PATIENCE)
         for request in "GET /metrics", "HEAD /members", "GET /nothing", "GET /", "GET /health":
@@ -173,7 +173,8 @@ class Http(Case):
                 self.assertEqual(bool(answer.read()), "GET" in request)
                 self.assertEqual(answer.will_close, "health" in request)
                 self.assertGreater(int(answer.headers["Content-Length"]), 0)
-        head = self.send("GET /members HTTP/1.1\r\n\r\n", ends=True)
+        self.assertNotIn("Connection: close", self.send("GET /members HTTP/1.1\r\n\r\n"))
+        head = self.send("GET /members HTTP/1.1\r\nConnection: close\r\n\r\n", ends=True)
         for line in "Connection: close", "Cache-Control: no-store", "X-Content-Type-Options: nosniff":
             self.assertIn(f"\r\n{line}\r\n", head)
 

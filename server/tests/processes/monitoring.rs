@@ -171,28 +171,34 @@ fn status_lists_the_logs_without_a_topic_and_a_command_deletes_only_those() {
     assert!(["orders-0", "gone-1", "journal"].iter().all(|log| server.path("data/logs").join(log).exists()));
 }
 
-/// The node here answers as f9fe43e2 does, whose `/health` ignores `strict`.
-#[test]
-fn strict_status_fails_for_a_damaged_log_of_an_older_release() {
+/// Runs `status` against a node that gives each page the answer of `answer`. Returns the error.
+fn error_of_status(answer: fn(&str) -> (u16, &'static str)) -> String {
     use std::io::{BufRead, BufReader, Write};
-    for (trouble, is_good) in
-        [("", true), ("  a-0 is damaged, 0 entries to heal\n", false), ("  a-0 has no leader\n", false)]
-    {
-        let old = Server::new(1, &[]);
-        let (listener, address) = (std::net::TcpListener::bind(&old.address).unwrap(), old.address.clone());
-        std::thread::spawn(move || {
-            for mut socket in listener.incoming().flatten() {
-                let lines = BufReader::new(&socket).lines().map(Result::unwrap);
-                let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
-                let (code, body) = match head[0].split([' ', '?']).nth(1).unwrap() {
-                    "/members" => (200, format!("1 {address} {address}\n")),
-                    "/status" => (200, format!("  2 logs, 0 repairs since the start\n{trouble}")),
-                    "/health" => (200, "ok\n".to_string()),
-                    _ => (404, "try /health, /metrics, /members or /status\n".to_string()),
-                };
-                write!(socket, "HTTP/1.1 {code} -\r\n\r\n{body}").unwrap();
-            }
-        });
-        assert_eq!([status(&old, &[]).0, status(&old, &["--strict"]).0], [true, is_good], "{trouble}");
-    }
+    let node = Server::new(1, &[]);
+    let (listener, address) = (std::net::TcpListener::bind(&node.address).unwrap(), node.address.clone());
+    std::thread::spawn(move || {
+        let members = format!("1 {address} {address}\n");
+        for mut socket in listener.incoming().flatten() {
+            let lines = BufReader::new(&socket).lines().map(Result::unwrap);
+            let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+            let (code, body) = match head[0].split([' ', '?']).nth(1).unwrap() {
+                "/members" => (200, &*members),
+                path => answer(path),
+            };
+            write!(socket, "HTTP/1.1 {code} -\r\n\r\n{body}").unwrap();
+        }
+    });
+    let output = node.command(&["status"]);
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    String::from_utf8(output.stderr).unwrap()
+}
+
+#[test]
+fn status_tells_refusals_apart_by_their_code_and_not_by_their_words() {
+    let forbidden = error_of_status(|_| (403, "other words"));
+    assert!(forbidden.contains("other words"), "{forbidden}");
+    let unavailable = error_of_status(|_| (503, "lacks the permission"));
+    assert!(unavailable.contains("1 of 1 nodes did not answer"), "{unavailable}");
+    let old = error_of_status(|path| if path == "/problems" { (404, "") } else { (200, "") });
+    assert!(old.contains("too old for this command. Upgrade it"), "{old}");
 }

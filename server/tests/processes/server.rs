@@ -22,7 +22,6 @@ pub struct Server {
     /// The address for peers.
     pub peer: String,
     pub home: TempDir,
-    pub program: PathBuf,
     /// The flags after the id and the two addresses.
     pub flags: Vec<String>,
     id: usize,
@@ -33,9 +32,9 @@ impl Server {
     /// A server that is not started yet.
     pub fn new(id: usize, flags: &[&str]) -> Server {
         let [address, peer] = addresses(2).try_into().unwrap();
-        let (home, program) = (tempfile::tempdir().unwrap(), stonelogd().get_program().into());
+        let home = tempfile::tempdir().unwrap();
         let flags = flags.iter().map(|flag| flag.to_string()).collect();
-        Server { address, peer, home, program, flags, id, process: None }
+        Server { address, peer, home, flags, id, process: None }
     }
 
     /// The servers of a cluster that is not started yet.
@@ -58,7 +57,7 @@ impl Server {
     }
 
     pub fn start(&mut self) {
-        let mut command = Command::new(&self.program);
+        let mut command = Command::new(env!("CARGO_BIN_EXE_stonelogd"));
         command.args(["--id", &self.id.to_string(), "--listen", &self.address, "--peer-listen", &self.peer]);
         // Other programs may have filled most of the disk.
         command.env("STONELOGD_DISK_WARNING_PERCENT", "100");
@@ -116,7 +115,9 @@ impl Server {
     pub fn http(&self, request: &str, headers: &str) -> Option<String> {
         let (mut socket, mut answer) = (TcpStream::connect(&self.address).ok()?, String::new());
         socket.set_read_timeout(Some(PATIENCE)).ok()?;
-        socket.write_all(format!("{request} HTTP/1.1\r\n{headers}\r\n").as_bytes()).ok()?;
+        socket
+            .write_all(format!("{request} HTTP/1.1\r\nConnection: close\r\n{headers}\r\n").as_bytes())
+            .ok()?;
         socket.read_to_string(&mut answer).ok().map(|_| answer)
     }
 

@@ -75,14 +75,13 @@ fn only_a_node_with_a_copy_of_the_users_joins() {
     }
 }
 
-/// Restarts each node with users and with this build. Then expects the ports to stay closed.
-fn close_node_by_node(mut servers: Vec<Server>) {
+#[test]
+fn the_ports_close_when_all_members_have_users_although_their_files_differ() {
+    let mut servers = Server::cluster(3, &[]);
+    servers.iter().for_each(|server| set_password(server, "sesame"));
     for index in 0..servers.len() {
         servers[index].terminate();
-        servers[index].program = stonelogd().get_program().into();
-        if !servers[index].flags.iter().any(|flag| flag == "--users") {
-            servers[index].flags.extend(USERS.map(String::from));
-        }
+        servers[index].flags.extend(USERS.map(String::from));
         servers[index].start();
         servers[index].answers("/health?strict", 200);
         if index == 0 {
@@ -92,7 +91,7 @@ fn close_node_by_node(mut servers: Vec<Server>) {
     servers.iter().for_each(|server| drop(server.says(CLOSED)));
     produce(&servers, "sesame", 0);
 
-    // A node that restarts alone hears from nobody that the upgrade is over.
+    // A node that restarts alone hears from nobody that all members have users.
     servers.iter_mut().for_each(Server::kill);
     servers.iter().for_each(|server| set_password(server, "new"));
     servers[0].start();
@@ -101,26 +100,6 @@ fn close_node_by_node(mut servers: Vec<Server>) {
     servers[1..].iter_mut().for_each(Server::start);
     servers.iter().for_each(|server| server.answers("/health?strict", 200));
     produce(&servers, "new", 1);
-}
-
-#[test]
-fn the_ports_close_when_all_members_have_users_although_their_files_differ() {
-    let servers = Server::cluster(3, &[]);
-    servers.iter().for_each(|server| set_password(server, "sesame"));
-    close_node_by_node(servers);
-}
-
-#[test]
-#[ignore = "needs the program of an older release in STONELOGD_RELEASED"]
-fn a_released_cluster_with_users_upgrades_node_by_node() {
-    let mut servers = Server::planned(3, &USERS);
-    for server in &mut servers {
-        set_password(server, "sesame");
-        server.program = std::env::var_os("STONELOGD_RELEASED").unwrap().into();
-        server.start();
-    }
-    servers.iter().for_each(Server::wait);
-    close_node_by_node(servers);
 }
 
 #[test]
