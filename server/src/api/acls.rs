@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use super::Caller;
 use crate::protocol::codes::{self, Answer, Refusal, code_of, message_of};
 use crate::protocol::messages::*;
-use crate::security::acl::{self, Filter, Network, Rule, Rules};
+use crate::security::acl::{self, Filter, Rule, Rules};
 use crate::security::rights::Operation;
 use crate::support::limits::RULES_BYTES;
 
@@ -60,7 +60,7 @@ fn rule_of(it: AclCreation) -> Answer<Rule> {
         (name.is_empty(), "the name of the resource is empty"),
         (!principal.contains(':'), "write the principal as User:NAME"),
         (
-            host != "*" && Network::parse(&host).is_none(),
+            host != "*" && acl::parse_network(&host).is_none(),
             "the host must be *, an IP address, or a CIDR range",
         ),
     ];

@@ -2,8 +2,6 @@
 //!
 //! Invariant: text is passed on exactly as it is stored, and never parsed. So no number loses a digit.
 
-use std::fmt::Write;
-
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::{Value, json};
@@ -39,9 +37,8 @@ fn field(bytes: Option<&[u8]>, most: usize) -> Value {
     if let Some(text) = text(bytes, most) {
         return json!({ "bytes": bytes.len(), "shown": text.len(), "text": text });
     }
-    let (shown, mut hex) = (start(bytes, most.min(KEY_BYTES)), String::new());
-    shown.iter().for_each(|byte| _ = write!(hex, "{byte:02x}"));
-    json!({ "bytes": bytes.len(), "shown": shown.len(), "hex": hex })
+    let shown = start(bytes, most.min(KEY_BYTES));
+    json!({ "bytes": bytes.len(), "shown": shown.len(), "hex": hex::encode(shown) })
 }
 
 pub fn size(record: &Record) -> usize {

@@ -6,7 +6,6 @@
 use std::borrow::Cow;
 
 use memchr::memmem::Finder;
-use stonelog::internals::from_hex;
 
 /// Unicode has a picture for each control character of ASCII, from here on.
 const PICTURES: u32 = 0x2400;
@@ -60,7 +59,7 @@ fn spelled_bytes(text: &str) -> Option<Vec<u8>> {
     let pairs: Vec<&str> = text.split_ascii_whitespace().collect();
     let is_shown_form = pairs.len() > 1 && pairs.iter().all(|pair| pair.len() == 2);
     let digits = text.strip_prefix("0x").or(is_shown_form.then_some(text))?.replace(' ', "");
-    from_hex(digits).filter(|bytes| !bytes.is_empty())
+    hex::decode(digits).ok().filter(|bytes| !bytes.is_empty())
 }
 
 /// Removes the blanks beside JSON's punctuation, and spells out its `\u` and `\/` escapes. It treats strings like all
@@ -88,7 +87,7 @@ fn plain_json(json: &[u8]) -> Vec<u8> {
 fn unescaped(json: &[u8]) -> (Cow<'_, [u8]>, usize) {
     let unit = |at: usize| {
         let digits = json.get(at..at + 6)?.strip_prefix(b"\\u")?;
-        from_hex(digits)?.try_into().ok().map(u16::from_be_bytes)
+        hex::decode(digits).ok()?.try_into().ok().map(u16::from_be_bytes)
     };
     if let Some(first) = unit(0)
         && let Some(Ok(letter)) = char::decode_utf16([first].into_iter().chain(unit(6))).next()

@@ -5,6 +5,8 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use ipnet::IpNet;
+
 use crate::protocol::codec::{Decoded, Malformed, Reader, Writer};
 
 /// The codes of Kafka's protocol. In a filter, `ANY` stands for each value of its field.
@@ -156,35 +158,18 @@ impl Rule {
     }
 
     fn applies_at(&self, host: IpAddr) -> bool {
-        self.host == WILDCARD || Network::parse(&self.host).is_some_and(|network| network.contains(host))
+        self.host == WILDCARD || parse_network(&self.host).is_some_and(|network| network.contains(&host))
     }
 }
 
-/// An address, or a range such as `10.0.0.0/8`.
-pub struct Network {
-    address: IpAddr,
-    /// The number of bits at the end that may differ.
-    free: u32,
-}
-
-impl Network {
-    pub fn parse(text: &str) -> Option<Network> {
-        let Some((address, fixed)) = text.split_once('/') else {
-            return Some(Network { address: text.parse::<IpAddr>().ok()?.to_canonical(), free: 0 });
-        };
-        let address: IpAddr = address.parse().ok().filter(|it: &IpAddr| it.to_canonical() == *it)?;
-        let bits: u32 = if address.is_ipv4() { 32 } else { 128 };
-        Some(Network { address, free: bits.checked_sub(fixed.parse().ok()?)? })
-    }
-
-    fn contains(&self, host: IpAddr) -> bool {
-        let different = match (self.address, host) {
-            (IpAddr::V4(own), IpAddr::V4(host)) => u128::from(own.to_bits() ^ host.to_bits()),
-            (IpAddr::V6(own), IpAddr::V6(host)) => own.to_bits() ^ host.to_bits(),
-            _ => return false,
-        };
-        different.checked_shr(self.free).unwrap_or(0) == 0
-    }
+/// Reads an address, or a range such as `10.0.0.0/8`. Rules are stored as text, and `IpNet`'s own parser
+/// accepts other spellings than that of `std`, so it would change what some stored rules mean.
+pub fn parse_network(text: &str) -> Option<IpNet> {
+    let Some((address, prefix)) = text.split_once('/') else {
+        return Some(text.parse::<IpAddr>().ok()?.to_canonical().into());
+    };
+    let address = address.parse().ok().filter(|it: &IpAddr| it.to_canonical() == *it)?;
+    IpNet::new(address, prefix.parse().ok()?).ok()
 }
 
 /// A text that is `None` stands for each text.
@@ -345,6 +330,22 @@ mod tests {
         let applies =
             |host: &str| Rule { host: host.into(), ..rule(ALLOW, "a", ALL, "a") }.applies_at(anna().host);
         assert_eq!(hosts.map(applies), [true, true, true, false, false, false, false, false]);
+    }
+
+    #[test]
+    fn each_stored_spelling_of_a_host_keeps_its_meaning() {
+        let applies = |host: &str, client: &str| {
+            Rule { host: host.into(), ..rule(DENY, "a", ALL, "a") }.applies_at(client.parse().unwrap())
+        };
+        for host in ["10.9.9.9/8", "10.0.0.0/+8", "10.0.0.0/0008", "10.1.2.3/32", "::ffff:10.1.2.3"] {
+            assert!(applies(host, "10.1.2.3") && !applies(host, "11.1.2.3"), "{host}");
+        }
+        for host in ["fd00::1", "fd00::1/128", "FD00::9/8"] {
+            assert!(applies(host, "fd00::1") && !applies(host, "fe00::1"), "{host}");
+        }
+        for host in ["010.0.0.0/8", "10.0.0.0/", "10.0.0.0/264", "::/129", "::ffff:10.0.0.0/104"] {
+            assert_eq!(parse_network(host), None, "{host}");
+        }
     }
 
     #[test]

@@ -46,7 +46,7 @@ fn attribute(AttributeTypeAndValue { oid, value }: &AttributeTypeAndValue) -> Op
     if let Some((keyword, text)) = keyword.zip(text) {
         return Some(format!("{keyword}={}", escaped(&text)));
     }
-    let hex: String = value.to_der().ok()?.iter().map(|byte| format!("{byte:02x}")).collect();
+    let hex = hex::encode(value.to_der().ok()?);
     Some(format!("{}=#{hex}", keyword.unwrap_or(&oid)))
 }
 

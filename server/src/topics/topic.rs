@@ -167,8 +167,8 @@ pub fn log_prefix(topic: &str) -> String {
         return format!("{topic}-");
     }
     let digest = ring::digest::digest(&ring::digest::SHA256, topic.as_bytes());
-    let hash: String = digest.as_ref().iter().take(16).map(|byte| format!("{byte:02x}")).collect();
-    format!("{HASHED}{topic:.50}.{hash}-")
+    let hash = hex::encode(digest);
+    format!("{HASHED}{topic:.50}.{hash:.32}-")
 }
 
 /// The partition that `log` would be of the topic with this prefix.

@@ -2,10 +2,11 @@
 //!
 //! Invariant: names and records come from other users. They reach a terminal only through [`shown`].
 
-use std::fmt::Write;
-use std::io::IsTerminal;
+use std::fmt::Write as _;
+use std::io::{IsTerminal, Write};
 
 use serde_json::{Map, Value};
+use tabwriter::TabWriter;
 
 use crate::commands::archive::readable;
 use crate::commands::remote::{Target, print, print_json, print_plan};
@@ -159,22 +160,16 @@ fn cell(value: &Value) -> String {
 
 /// Shows these fields of JSON objects. So the table and `--json` have the same names and values.
 pub fn table(columns: &[&str], rows: &[Value]) -> String {
-    let mut lines = vec![Vec::from_iter(columns.iter().map(|name| name.to_uppercase()))];
+    let mut lines = vec![columns.join("\t").to_uppercase()];
     for row in rows {
-        lines.push(columns.iter().map(|name| cell(row.get(name).unwrap_or(&Value::Null))).collect());
+        let cells = columns.iter().map(|name| cell(row.get(name).unwrap_or(&Value::Null)));
+        lines.push(Vec::from_iter(cells).join("\t"));
     }
-    let mut widths = vec![0; columns.len()];
-    for line in &lines {
-        for (width, text) in widths.iter_mut().zip(line) {
-            // One long name must not widen all other lines.
-            *width = text.chars().count().min(50).max(*width);
-        }
-    }
-    let padded = |line: &Vec<String>| {
-        let cells = line.iter().zip(&widths).map(|(text, width)| format!("{text:width$}  "));
-        format!("{}\n", String::from_iter(cells).trim_end())
-    };
-    lines.iter().map(padded).collect()
+    let mut writer = TabWriter::new(Vec::new());
+    // Writing to a vector cannot fail.
+    let _ = writer.write_all(lines.join("\n").as_bytes());
+    let aligned = writer.into_inner().unwrap_or_default();
+    String::from_utf8_lossy(&aligned).lines().map(|line| format!("{}\n", line.trim_end())).collect()
 }
 
 #[cfg(test)]
@@ -191,7 +186,7 @@ mod tests {
 
     #[test]
     fn a_table_aligns_its_cells() {
-        let rows = [json!({ "name": "a\nb", "nodes": [1, 2] }), json!({ "name": "orders" })];
-        assert_eq!(table(&["name", "nodes"], &rows), "NAME    NODES\na\\nb    1,2\norders  -\n");
+        let rows = [json!({ "name": "a\tb", "nodes": [1, 2] }), json!({ "name": "orders" })];
+        assert_eq!(table(&["name", "nodes"], &rows), "NAME    NODES\na\\tb    1,2\norders  -\n");
     }
 }

@@ -20,7 +20,6 @@ use object_store::client::{
 };
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::{ClientOptions, HeaderValue, ObjectStore, ObjectStoreScheme, Result};
-use stonelog::internals::from_hex;
 use stonelog_arguments::storage::Configuration;
 
 use crate::support::system::spawn_blocking;
@@ -98,7 +97,8 @@ impl Signer {
                 // The scope ends with `/REGION/s3/aws4_request`.
                 let Some((scope, _)) = old.split_once("/s3/aws4_request") else { return Ok(()) };
                 let region = scope.rsplit('/').next().unwrap_or_default();
-                let sha256 = header(request, "x-amz-content-sha256").and_then(from_hex);
+                let sha256 =
+                    header(request, "x-amz-content-sha256").and_then(|digits| hex::decode(digits).ok());
                 let keys = keys.get_credential().await?;
                 request.headers_mut().remove(AUTHORIZATION);
                 let authorizer = AwsAuthorizer::new(&keys, "s3", region).with_sign_payload(sha256.is_some());
