@@ -10,7 +10,7 @@ use futures_core::Stream;
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 use stonelog::internals::put_back;
-use stonelog::{Error, FailedJob, Job, JobInfo, JobState};
+use stonelog::{Error, Job, JobInfo, JobState};
 
 use crate::calls::blocking;
 use crate::errors::Failure;
@@ -217,18 +217,13 @@ pub fn row(job: JobInfo) -> Row {
 }
 
 const IS_IN_USE: &str = "another thread is reading these jobs";
-type Items<T> = Arc<Slot<Box<dyn Iterator<Item = stonelog::Result<T>> + Send>>>;
+type Items = Box<dyn Iterator<Item = stonelog::Result<JobInfo>> + Send>;
 type AsyncItems = Pin<Box<dyn Stream<Item = stonelog::Result<JobInfo>> + Send>>;
-
-fn next_of<T: Send + 'static>(py: Python<'_>, items: &Items<T>) -> PyResult<Option<T>> {
-    let mut items = items.lend()?;
-    waiting(py, move || items.value().next().transpose())
-}
 
 /// Python uses only one of its two forms.
 #[pyclass(frozen, module = "stonelog._native")]
 pub struct Listing {
-    iterator: Items<JobInfo>,
+    iterator: Arc<Slot<Items>>,
     stream: Arc<Slot<AsyncItems>>,
 }
 
@@ -239,39 +234,23 @@ impl Listing {
             stream: Slot::new(Box::pin(queue.jobs_async(state)), IS_IN_USE),
         }
     }
+
+    pub fn of_failed(queue: &stonelog::Queue) -> Listing {
+        let iterator: Items = Box::new(queue.failed());
+        Listing { iterator: Slot::new(iterator, IS_IN_USE), ..Listing::of(queue, Some(JobState::Failed)) }
+    }
 }
 
 #[pymethods]
 impl Listing {
     fn next(&self, py: Python<'_>) -> PyResult<Option<Row>> {
-        Ok(next_of(py, &self.iterator)?.map(row))
+        let mut jobs = self.iterator.lend()?;
+        Ok(waiting(py, move || jobs.value().next().transpose())?.map(row))
     }
 
     fn start_next(&self) -> PyResult<Pending> {
         let mut jobs = self.stream.lend()?;
         let next = poll_fn(move |context| jobs.value().as_mut().poll_next(context));
         Ok(Pending::new(async { Ok(next.await.transpose()?.map(row)) }))
-    }
-}
-
-/// The fields of `FailedJob`, in their order.
-type FailedRow = (u64, u32, Vec<u8>, Option<Micros>, Option<String>);
-
-#[pyclass(frozen, module = "stonelog._native")]
-pub struct FailedJobs {
-    jobs: Items<FailedJob>,
-}
-
-impl FailedJobs {
-    pub fn of(queue: &stonelog::Queue) -> FailedJobs {
-        FailedJobs { jobs: Slot::new(Box::new(queue.failed()), IS_IN_USE) }
-    }
-}
-
-#[pymethods]
-impl FailedJobs {
-    fn next(&self, py: Python<'_>) -> PyResult<Option<FailedRow>> {
-        let job = next_of(py, &self.jobs)?;
-        Ok(job.map(|job| (job.id, job.attempts, job.bytes, job.failed_at.map(micros), job.reason)))
     }
 }

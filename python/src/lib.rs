@@ -41,7 +41,7 @@ mod _native {
         adapters::Internals,
         appender::Appender,
         backups::Backups,
-        jobs::{FailedJobs, Listing, Taken},
+        jobs::{Listing, Taken},
         log::Log,
         pending::{Pending, Wakes},
         queue::Queue,

@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
-use stonelog::internals::{push_within, try_push_with, with_size};
+use stonelog::internals::{push_within, try_push_with};
 use stonelog::{Durability, Error, Job, PushOptions, Pushed, QueueOptions, QueueStats, WhenFull};
 
 use crate::calls::{Deadline, SLICE, blocking};
 use crate::errors::Failure;
 use crate::greenlets;
-use crate::jobs::{FailedJobs, Listing, Row, Taken, row, state_named};
+use crate::jobs::{Listing, Row, Taken, row, state_named};
 use crate::log::{auto_repair, set};
 use crate::pending::Pending;
 use crate::sleeping::sleep_on;
@@ -60,7 +60,9 @@ impl Settings {
             WhenFull::DropOldest if !has_limit => WhenFull::Refuse,
             other => other,
         });
-        let mut options = with_size(QueueOptions::new().shared(self.shared), self.max_bytes, when_full);
+        let mut options = QueueOptions::new().shared(self.shared);
+        options = set(options, self.max_bytes, |options, bytes| options.max_bytes(bytes, None));
+        options = set(options, when_full, QueueOptions::when_full);
         options = set(options, self.max_attempts, QueueOptions::max_attempts);
         options = set(options, self.max_tracked_jobs, QueueOptions::max_tracked_jobs)
             .auto_repair(auto_repair(self.repairs, self.accepts_loss))
@@ -319,8 +321,8 @@ impl Queue {
         Ok(Listing::of(&self.queue.get()?, state.as_deref().map(state_named).transpose()?))
     }
 
-    fn failed(&self) -> PyResult<FailedJobs> {
-        Ok(FailedJobs::of(&self.queue.get()?))
+    fn failed(&self) -> PyResult<Listing> {
+        Ok(Listing::of_failed(&self.queue.get()?))
     }
 
     fn retry_failed(&self, py: Python<'_>, ids: Vec<u64>) -> PyResult<u64> {

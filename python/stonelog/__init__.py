@@ -27,7 +27,7 @@ from ._errors import (
     UsageError,
 )
 from ._following import Consumer, Follower
-from ._jobs import Batch, FailedJob, Job, JobInfo, Pushed
+from ._jobs import Batch, Job, JobInfo, Pushed
 from ._log import Log, Repaired
 from ._queue import Queue, QueueStats
 from ._snapshots import Snapshot
@@ -47,7 +47,6 @@ __all__ = [
     "DamagedError",
     "DiskError",
     "Error",
-    "FailedJob",
     "Follower",
     "ForkedError",
     "InternalError",

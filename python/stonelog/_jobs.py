@@ -24,7 +24,7 @@ Reason = str | BaseException
 
 @dataclass(frozen=True)
 class JobInfo:
-    """The description of a job that `Queue.jobs` and `Queue.job` return."""
+    """The description of a job that `Queue.jobs`, `Queue.job` and `Queue.failed` return."""
 
     id: int
     state: Literal["waiting", "delayed", "running", "failed"]
@@ -45,8 +45,8 @@ class JobInfo:
     taken_at: datetime | None = field(default=None, compare=False)
     """When that process took the job.
 
-    This field and `process_id` are `None` if that process, or the owner of a shared queue, runs a
-    release that does not report them.
+    This field and `process_id` are `None` if that process has been frozen since a new owner took
+    over the queue.
     """
 
 
@@ -58,17 +58,6 @@ class Pushed(int):
     """`False` if the push has stored nothing, because the job with this id already had the key."""
 
 
-@dataclass(frozen=True)
-class FailedJob:
-    """A job that was set aside (a dead letter). `JobInfo` describes its fields."""
-
-    id: int
-    attempts: int
-    data: bytes
-    failed_at: datetime | None = field(default=None, compare=False)
-    reason: str | None = field(default=None, compare=False)
-
-
 def _time(micros: int | None) -> datetime | None:
     return None if micros is None else check.time_of(micros)
 
@@ -77,11 +66,6 @@ def job_info(row: _native._Row) -> JobInfo:
     for name in ("pushed_at", "due_at", "failed_at", "taken_at"):
         row[name] = _time(row[name])
     return JobInfo(**row)
-
-
-def failed_job(row: _native._FailedRow) -> FailedJob:
-    failed, reason = row[3:]
-    return FailedJob(*row[:3], _time(failed), reason)
 
 
 def _members(error: BaseException) -> Sequence[BaseException]:

@@ -21,13 +21,10 @@ from . import _exiting, _jobs, _native
 from ._arguments import Buffer, Directory, Duration
 from ._errors import ClosedError
 from ._internals import QueueInternals
-from ._jobs import Batch, FailedJob, Job, JobInfo, Pushed
+from ._jobs import Batch, Job, JobInfo, Pushed
 from ._log import _repair_settings
 from ._loops import Loop
 from ._tasks import finish
-
-# Pickles of earlier releases look for FailedJob here.
-__all__ = ["FailedJob", "Queue", "QueueStats"]
 
 _ONE_JOB = (1, sys.maxsize, False)
 # CPython has only one such object. So `is` finds the defaults, and leaves all else to the checks.
@@ -255,16 +252,11 @@ class Queue(QueueInternals):
             raise TypeError(
                 "only a Queue with shared=True can be passed to another process"
             )
-        state = self._shared_path, self._lock_timeout
-        if self._auto_repair != "accept_loss":
-            return (*state, self._creates, self._interval or "always", self._auto_repair)
-        if self._interval is not None:
-            # Release 0.1.7 takes it for a second `create`, which is true, and syncs each call.
-            return (*state, self._creates, self._interval)
-        # Release 0.1.6 writes and reads only these two.
-        return state if self._creates else (*state, False)
+        durability = self._interval or "always"
+        return self._shared_path, self._lock_timeout, self._creates, durability, self._auto_repair
 
     def __setstate__(self, state: tuple[Any, ...]) -> None:
+        # A process of release 0.1.9 leaves out the defaults at the end.
         path, lock_timeout, *rest = state
         given = dict(zip(("create", "durability", "auto_repair"), rest))
         Queue.__init__(self, path, shared=True, lock_timeout=lock_timeout, **given)
@@ -659,9 +651,9 @@ class Queue(QueueInternals):
         """Like `clear`."""
         return await finish(self._queue.start_clear())
 
-    def failed(self) -> Iterator[FailedJob]:
+    def failed(self) -> Iterator[JobInfo]:
         """Lists the failed jobs, which were set aside (dead letters), oldest first."""
-        return (_jobs.failed_job(row) for row in iter(self._queue.failed().next, None))
+        return (_jobs.job_info(row) for row in iter(self._queue.failed().next, None))
 
     def retry_failed(self, ids: Iterable[int]) -> int:
         """Puts these failed jobs back into the queue, each with its full number of attempts.

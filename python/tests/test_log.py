@@ -267,6 +267,13 @@ def test_bad_input_gets_advice_and_changes_nothing(log, call, kind, advice):
     assert not Path("other").exists()
 
 
+def test_each_error_is_a_stonelog_error_and_some_are_standard_ones_too():
+    errors = [getattr(stonelog, name) for name in stonelog.__all__ if name.endswith("Error")]
+    assert len(errors) > 10 and all(issubclass(error, stonelog.Error) for error in errors)
+    assert issubclass(stonelog.OffsetError, IndexError)
+    assert issubclass(stonelog.UsageError, ValueError)
+
+
 def test_a_missing_log_is_an_os_error_that_can_be_pickled():
     with pytest.raises(OSError) as caught:
         Log("missing", create=False)

@@ -92,40 +92,48 @@ def test_appenders_take_over_from_each_other(start, releases):
     assert client("shared.append(b'c')") == 2
 
 
-def test_a_new_call_asks_for_an_upgrade_only_while_the_release_serves(start):
-    reset = "stonelog.Queue('queue', shared=True, max_attempts=None).close()"
-    old, new = start("old"), start("new")
-    assert new(reset) is None, "there is nothing to reset yet"
-    assert old("stonelog.Queue('queue', shared=True, max_attempts=1).close()") is None
-    assert "Upgrade" in new(reset)
-
-    old.kill()
-    assert new("shared.push(b'a')") == 0
-    old = start("old")
-    assert new(reset) is None
-    assert old("shared.take().fail('once'), shared.take(0).attempts") == (None, 2)
+@in_both_roles
+def test_each_can_use_priorities_keys_and_long_delays(start, releases):
+    owner, client = map(start, releases)
+    assert client("shared.push(b'plain'), shared.push(b'urgent', priority=1)") == (0, 1)
+    assert client("int(shared.push(b'reminder', key='report', delay=31 * 86400))") == 2
+    assert owner("shared.push(b'again', key='report').is_new") is False
+    assert client("stonelog.Queue('queue', shared=True, max_tracked_jobs=200_000).close()") is None
+    owner.kill()
+    assert client("[job.data for job in shared.take_batch(9)]") == [b"urgent", b"plain"]
 
 
-with_each_raise = pytest.mark.parametrize(
-    "raising",
-    [
-        "shared.push(b'new', priority=1) and None",
-        "shared.push(b'new', key='report') and None",
-        "shared.push(b'new', delay=31 * 86400) and None",
-        "stonelog.Queue('queue', shared=True, max_tracked_jobs=200_000).close()",
-    ],
-    ids=["priority", "key", "delay", "limit"],
-)
+def test_a_queue_of_the_release_rises_when_our_process_takes_over(start):
+    def version():
+        return Path("queue/MANIFEST").read_bytes()[8]
+
+    owner, ours = start("old"), start("new")
+    assert (ours("shared.push(b'a')"), version()) == (0, 4)
+    owner.kill()
+    assert (ours("shared.push(b'b')"), version()) == (1, 5)
+    successor = start("old")
+    ours.kill()
+    assert successor("[job.data for job in shared.take_batch(9)]") == [b"a", b"b"]
 
 
-def stored_files():
-    files = (file for file in Path("queue").iterdir() if file.is_file() and file.name != "LOCK")
-    return {file.name: file.read_bytes() for file in files}
+def test_a_frozen_process_of_ours_does_not_keep_the_release_from_a_priority(start):
+    first_owner, ours, old = start("old"), start("new"), start("old")
+    ours.process.send_signal(signal.SIGSTOP)
+    os.waitpid(ours.process.pid, os.WUNTRACED)
+    first_owner.kill()
+    assert old("shared.push(b'urgent', priority=1)") == 0
+
+
+@in_both_roles
+def test_each_opens_the_pickle_of_the_other(start, releases):
+    sender, receiver = start(releases[0]), start(releases[1], "None")
+    pickled = sender("__import__('pickle').dumps(shared)")
+    assert receiver(f"__import__('pickle').loads({pickled!r}).push(b'a')") == 0
 
 
 @pytest.mark.parametrize("is_shared", [False, True])
 @pytest.mark.parametrize("closes", [False, True])
-def test_the_release_reads_a_queue_that_uses_nothing_new(start, is_shared, closes):
+def test_the_release_reads_our_queue(start, is_shared, closes):
     opening = f"stonelog.Queue('queue', shared={is_shared}, max_bytes=1 << 20)"
     new = start("new", opening)
     assert new("len([shared.push(b'r', delay=30 * 86400, priority=0) for _ in range(200)])") == 200
@@ -144,47 +152,8 @@ def test_the_release_reads_a_queue_that_uses_nothing_new(start, is_shared, close
     assert old("[(it.delayed, it.lost) for it in [shared.stats()]]") == [(199, 0)]
 
 
-@with_each_raise
-def test_the_release_refuses_a_raised_queue_and_changes_nothing(start, raising):
-    new, old = start("new"), start("old", "None")
-    assert new(f"shared.push(b'plain'), {raising}") == (0, None)
-    assert "upgrade" in old("stonelog.Queue('queue', shared=True)").lower()
-    new.kill()
-    before = stored_files()
-    for opening in ["Queue('queue', shared=True)", "Queue('queue')", "Log('queue')"]:
-        assert "version" in old(f"stonelog.{opening}")
-    assert stored_files() == before
-
-
-@with_each_raise
 @in_both_roles
-def test_the_format_stays_while_the_release_lives(start, releases, raising):
-    programs = {release: start(release) for release in releases}
-    old, new = programs["old"], programs["new"]
-    assert "Upgrade" in new(raising)
-    new.kill()
-    assert old("shared.push(b'plain')") == 0
-    new = start("new")
-    old.kill()
-    assert new(raising) is None
-
-
-@with_each_raise
-def test_a_frozen_process_of_the_release_counts_for_the_next_owner(start, raising):
-    owner, old, new = start("new"), start("old"), start("new")
-    old.process.send_signal(signal.SIGSTOP)
-    os.waitpid(old.process.pid, os.WUNTRACED)
-    owner.kill()
-    assert "Upgrade" in new(raising)
-    new.kill()
-    first = start("new", "None")
-    assert "Upgrade" in first("stonelog.Queue('queue', shared=True, max_tracked_jobs=200_000)")
-    old.process.send_signal(signal.SIGCONT)
-    assert old("shared.push(b'plain')") == 0
-
-
-@in_both_roles
-def test_no_push_succeeds_in_a_replaced_queue_if_either_side_is_new(start, releases):
+def test_no_push_succeeds_in_a_replaced_queue(start, releases):
     _owner, client = map(start, releases)
     assert client("shared.push(b'a')") == 0
     os.rename("queue", "moved")
@@ -215,14 +184,14 @@ def test_an_interval_works_beside_the_release_and_through_each_takeover(start, r
 
 
 @in_both_roles
-def test_the_release_syncs_each_call_whoever_serves(start, releases, watched):
+def test_only_a_process_with_an_interval_is_spared_its_syncs(start, releases, watched):
     def syncs_of(release):
         before = syncs()
         assert programs[release]("len([shared.push(b'job') for _ in range(100)])") == 100
         return syncs() - before
 
     programs = {release: start(release, opening_of(release)) for release in releases}
-    assert syncs_of("new") in (range(10) if releases[0] == "new" else range(100, 200))
+    assert syncs_of("new") < 10
     assert syncs_of("old") >= 100
 
 
@@ -282,19 +251,11 @@ def test_chaos_with_each_second_process_of_the_release(monkeypatch, durabilities
 
 
 @in_both_roles
-def test_a_worker_asks_for_the_queue_and_an_earlier_release_ignores_that(start, releases):
-    def owner_process():
-        return Path("queue/LOCK").read_text().strip()
-
-    owner = start(releases[0])
-    other = start(releases[1])
+def test_the_owner_hands_over_to_a_worker_that_asks(start, releases):
+    owner, other, worker = map(start, [*releases, releases[1]])
     owner("shared.push(b'held')")
     other.assign("job", "shared.take()")
-    worker = start("new")
     assert worker("shared._internals.ask_to_serve()") is None
-    if releases[0] == "new":
-        # The earlier release does not give way, so it may be faster than the worker.
-        until(lambda: owner_process() in (str(worker.process.pid), str(other.process.pid)))
+    until(lambda: Path("queue/LOCK").read_text().strip() == str(worker.process.pid))
     assert [each("shared.push(b'more')") for each in (worker, owner, other, worker)] == [1, 2, 3, 4]
     assert other("job.ack(), len(shared)") == (None, 4)
-    assert (owner_process() == str(owner.process.pid)) == (releases[0] == "old")

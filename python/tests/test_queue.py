@@ -5,7 +5,7 @@ from datetime import timedelta
 import pytest
 
 import stonelog
-from stonelog import FailedJob, Log, Queue
+from stonelog import Log, Queue
 
 LARGE = bytes(50_000)
 
@@ -60,7 +60,8 @@ def test_failed_jobs_are_listed_retried_and_discarded():
         queue.push_batch([b"a", b"b"])
         queue.take().retry_after(0)
         queue.take().retry_after(0)
-        assert list(queue.failed()) == [FailedJob(0, 1, b"a"), FailedJob(1, 1, b"b")]
+        failed = [(job.id, job.state, job.attempts, job.data) for job in queue.failed()]
+        assert failed == [(0, "failed", 1, b"a"), (1, "failed", 1, b"b")]
         assert (queue.retry_failed([1, 7]), queue.discard_failed([0])) == (1, 1)
         assert (queue.stats().failed, queue.take().data) == (0, b"b")
 

@@ -35,7 +35,7 @@ def test_an_exception_is_the_reason_and_the_job_pauses(opened):
         assert job.reason == "OSError: no route to \\udcff"
         assert before <= job.failed_at <= job.due_at - timedelta(minutes=45)
         [failed] = queue.failed()
-        assert (failed, failed.reason) == (stonelog.FailedJob(1, 1, b"b"), "KeyError: 'user'")
+        assert (failed.id, failed.data, failed.reason) == (1, b"b", "KeyError: 'user'")
 
 
 @pytest.mark.parametrize("is_batch", [False, True])
@@ -78,6 +78,24 @@ def test_none_brings_the_five_attempts_back(opened):
         while job := queue.take(0):
             job.fail("again")
         assert [job.attempts for job in queue.failed()] == [5]
+
+
+def test_none_removes_a_stored_backoff_and_time_limit(opened):
+    opened(backoff=(3600, 3600), time_limit=0.001).close()
+    with opened(backoff=None, time_limit=None) as queue:
+        queue.push(b"job")
+        job = queue.take(0)
+        assert queue.take(0.05) is None
+        job.fail("once")
+        assert queue.take(0).attempts == 2
+
+
+def test_an_unshared_queue_stores_no_option():
+    stonelog.Queue("queue", max_attempts=1, max_bytes=1 << 20).close()
+    with stonelog.Queue("queue") as queue:
+        queue.push(bytes(1 << 20))
+        queue.take().fail("once")
+        assert queue.take(0).attempts == 2
 
 
 def test_none_lets_a_full_queue_wait_again(opened):
