@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use stonelog::disk::sim::Loss;
+use stonelog::disk::sim::{Fault, FaultError, Loss, Operation};
 use stonelog::disk::{Disk, SimDisk};
 use stonelog::internals::SimInternals;
 use stonelog::internals::{OutsideJobs, open_for_operator, queue_report};
@@ -48,7 +48,10 @@ impl Stored {
     }
 
     fn drain_on(&self, disk: &SimDisk) {
-        let queue = self.open_on(disk);
+        self.drain(&self.open_on(disk), disk);
+    }
+
+    fn drain(&self, queue: &Queue, disk: &SimDisk) {
         disk.set_now_millis(disk.now_millis() + WEEK_MILLIS);
         let mut finished = Jobs::new();
         while let Some(job) = queue.take(Duration::ZERO).unwrap() {
@@ -113,6 +116,31 @@ fn an_old_queue_drains_on_a_full_disk_after_any_crash_of_its_raise() {
                 assert_eq!(version(&disk), 5, "at change {}", moment.mutation);
             }
         }
+    });
+}
+
+/// Another program can take the space of the new MANIFEST while the opening writes it.
+#[test]
+fn an_old_queue_drains_without_its_raise_and_is_raised_later() {
+    with_each_queue(&["closed"], |stored| {
+        let open_unraised = |first: u64| {
+            let disk = stored.disk.fork();
+            for nth in first..first + 2 {
+                disk.inject(Fault::Error {
+                    operation: Operation::Write,
+                    nth,
+                    error: FaultError::StorageFull,
+                });
+            }
+            let queue = stored.options.clone().disk(Arc::new(disk.clone())).open(DIRECTORY).ok()?;
+            disk.clear_faults();
+            (version(&disk) < 5).then_some((disk, queue))
+        };
+        let (disk, queue) = (1..30).find_map(open_unraised).expect("an opening goes on without the raise");
+        stored.drain(&queue, &disk);
+        drop(queue);
+        stored.open_on(&disk).close().unwrap();
+        assert_eq!(version(&disk), 5);
     });
 }
 

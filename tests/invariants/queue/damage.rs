@@ -81,7 +81,7 @@ fn a_damaged_record_costs_at_most_its_own_job() {
                 assert!(is_counted || stats.uncounted_losses == 1 || kind == 4 && stats.lost == 1, "{told}");
             }
         }
-        assert_eq!(kinds, BTreeSet::from([1, 2, 3, 4, 5]));
+        assert_eq!(kinds, BTreeSet::from([1, 2, 3, 4, 5, 12]));
     }
 }
 
@@ -178,7 +178,8 @@ fn a_job_that_is_damaged_after_the_last_checkpoint_is_counted() {
     (0..4).for_each(|id| assert_eq!(queue.push(content(id, 100)).unwrap(), id));
     let disk = killed(&disk);
     let store = take_apart(&disk).stores.remove(0);
-    disk.flip_bit(path(&store.name), store.frames[2].position + 70, 0).unwrap();
+    // The opening has written a listing and its checkpoint, so this is the second job.
+    disk.flip_bit(path(&store.name), store.frames[3].position + 70, 0).unwrap();
     let (found, stats) = finish(&disk);
     assert_eq!(Vec::from_iter(found), [0, 2, 3]);
     assert_eq!([stats.lost, stats.uncounted_losses], [1, 0]);
