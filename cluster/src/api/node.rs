@@ -68,11 +68,11 @@ impl Node {
         config.retention.check()?;
         let io = Io::of(&*config.disk);
         let transport = config.transport();
-        let listener = transport.listen(&config.listen).await.map_err(Error::io("listening"))?;
+        let listener = transport.listen(&config.listen).await.map_err(Error::io(Error::LISTENING))?;
         let address = match &config.advertise {
             Some(address) => address.clone(),
             None => {
-                let bound = listener.address().map_err(Error::io("listening"))?;
+                let bound = listener.address().map_err(Error::io(Error::LISTENING))?;
                 reachable_address(bound, &config.peers).await.ok_or_else(|| {
                     Error::Config(format!(
                         "this node listens on {bound}, which no other machine can dial, and it has no \
@@ -84,7 +84,7 @@ impl Node {
         let run = config.disk.random();
         let prepared = {
             let config = config.clone();
-            io.run(move || prepare(&config, run)).await.map_err(Error::io("opening the data directory"))?
+            io.run(move || prepare(&config, run)).await.map_err(Error::io(Error::OPENING_DIRECTORY))?
         };
         let Prepared { lock, identity, ledger, space, gate } = prepared;
         let file = Identity::file(config.disk.clone(), &config.directory);

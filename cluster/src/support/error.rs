@@ -255,6 +255,11 @@ impl std::error::Error for Error {
 }
 
 impl Error {
+    /// The `action` of an [`Error::Io`] if a node cannot listen at its address.
+    pub const LISTENING: &'static str = "listening";
+    /// The `action` of an [`Error::Io`] if a node cannot use its directory.
+    pub const OPENING_DIRECTORY: &'static str = "opening the data directory";
+
     pub(crate) fn io(action: &'static str) -> impl Fn(io::Error) -> Error {
         move |source| Error::Io { action, source: Arc::new(source) }
     }

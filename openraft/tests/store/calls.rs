@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
-use stonelog::internals::SimInternals;
 use stonelog::disk::Background;
 use stonelog::disk::sim::{Fault, Loss, SimDisk};
+use stonelog::internals::SimInternals;
 use stonelog::{AutoRepair, DamagePolicy, Durability, Options, Retention};
 
 use crate::support::*;

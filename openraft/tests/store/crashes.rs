@@ -9,9 +9,9 @@ use std::io;
 use fastrand::Rng;
 use openraft::LogIdOptionExt;
 use openraft::storage::RaftLogStorage;
-use stonelog::internals::JournalInternals;
 use stonelog::Options;
 use stonelog::disk::sim::{CrashFailure, CrashReport, CrashTest, Fault, Loss, Operation, SimDisk};
+use stonelog::internals::JournalInternals;
 
 use crate::disk::Controlled;
 use crate::search;

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use stonelog::Options;
 use stonelog::disk::sim::SimDisk;
-use stonelog::internals::wrap::{Call, DiskHooks, FileHooks};
 use stonelog::disk::{Disk, DiskFile};
+use stonelog::internals::wrap::{Call, DiskHooks, FileHooks};
 
 #[derive(Debug, Default)]
 pub struct Controls {

@@ -18,8 +18,8 @@ use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
-use stonelog::internals::SimInternals;
 use stonelog::disk::sim::{Loss, SimDisk};
+use stonelog::internals::SimInternals;
 use stonelog_openraft::{Encoding, LogStore, MessagePack};
 
 use crate::support::*;

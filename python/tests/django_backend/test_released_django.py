@@ -1,6 +1,8 @@
 """The back end's jobs and results of each release work. `tests/releases/make-tasks` wrote the data."""
 
+import contextlib
 import json
+import sqlite3
 
 import pytest
 from test_released import STORED_TASKS, end_delays, only_linux, python, unpack
@@ -11,6 +13,7 @@ pytestmark = only_linux
 
 # The first release with tasks had no `ON_COMMIT`.
 WITH_TRANSACTIONS = [name for name in STORED_TASKS if name != "117555e3-tasks.files"]
+WITH_OUTBOX = [name for name in WITH_TRANSACTIONS if name != "b294d5b6-tasks.files"]
 PRINT_RESULTS = """
 import django, json, pathlib
 django.setup()
@@ -108,3 +111,21 @@ def test_each_id_from_a_transaction_leads_to_its_task_before_and_after_its_run(g
     python("-m", "django", "stonelog_worker", "--backend=committing", "--until-idle")
     after = {**ended, "running": "survived", "waiting": {"sum": 7}, "reminder": {"sum": 11}}
     assert json.loads(python("-c", PRINT_COMMITTED)) == after
+
+
+@pytest.mark.parametrize("golden_project", WITH_OUTBOX, indirect=True)
+def test_a_worker_runs_the_tasks_that_a_crash_has_left_in_the_outbox(golden_project):
+    def count_rows():
+        with contextlib.closing(sqlite3.connect("db.sqlite3")) as database:
+            return database.execute("SELECT COUNT(*) FROM stonelog_outbox").fetchone()[0]
+
+    worker = "-m", "django", "stonelog_worker", "--backend=outbox", "--until-idle"
+    assert count_rows() >= 2
+    python(*worker)
+    assert count_rows() == 0
+    end_delays("outbox/default")
+    python(*worker)
+
+    print_results = PRINT_COMMITTED.replace("committed.json", "outbox.json").replace("committing", "outbox")
+    results = json.loads(python("-c", print_results))
+    assert results == {"pushed": {"sum": 3}, "stored": {"sum": "ä\0"}, "reminder": {"sum": 11}}

@@ -204,7 +204,7 @@ fn explain_start(error: &Error, data: &Path) -> String {
     #[cfg(not(unix))]
     let _ = data;
     #[cfg(unix)]
-    if let Error::Io { action: "opening the data directory", source } = error
+    if let Error::Io { action: Error::OPENING_DIRECTORY, source } = error
         && source.kind() == std::io::ErrorKind::PermissionDenied
     {
         let user = rustix::process::geteuid().as_raw();
@@ -219,7 +219,7 @@ fn explain_start(error: &Error, data: &Path) -> String {
 
 fn explain(error: &Error) -> String {
     match error {
-        Error::Io { action: "listening", source } => {
+        Error::Io { action: Error::LISTENING, source } => {
             format!("cannot listen for peers: {source}. Change --peer-listen")
         }
         error => in_flags(&error.to_string()),

@@ -157,7 +157,7 @@ impl Reads {
             offsets.end = offsets.end.min(kept.unwrap_or(u64::MAX));
             offsets.start = offsets.start.max(state.front);
         }
-        if offsets.contains(&offset) { error } else { Error::out_of_range(offset, offsets) }
+        if offsets.contains(&offset) { error } else { self.unreadable(offset, offsets) }
     }
 
     /// Flushes buffered records to the file. With `readers_see_appended`, a reader can ask for a
