@@ -206,12 +206,11 @@ def test_after_a_failed_sync_a_late_acknowledgement_ends_no_job_of_the_release(s
     assert "may be lost" in worker("shared.sync()")
 
     owner.kill()
-    # Unless our owner has opened the queue again first, the release gives out the same id.
-    has_same_id = successor("shared.push(b'news')") == 0
+    # The release skips the ids that our owner has reserved.
+    assert successor("shared.push(b'news')") > 0
     successor.kill()
     owner = start("old")
-    said = worker("job.ack()")
-    assert not has_same_id or said.startswith("JobExpiredError")
+    worker("job.ack()")
     assert owner("shared.take(0).data") == b"news"
 
 

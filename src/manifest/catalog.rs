@@ -105,7 +105,7 @@ impl Catalog {
             let _ = writeln!(text, "since {}", self.since);
         }
         for ConsumerInfo { name, position, holds, .. } in &self.outside {
-            let position = position.map_or("-".to_string(), |position| hex::encode(&position.to_bytes()));
+            let position = position.map_or("-".to_string(), |position| hex::encode(position.to_bytes()));
             let _ =
                 writeln!(text, "consumer {} {position} {}", hex::encode(name.as_bytes()), u8::from(*holds));
         }

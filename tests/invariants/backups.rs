@@ -453,7 +453,7 @@ fn a_restored_log_has_an_epoch_of_its_own() {
 #[test]
 fn only_an_earlier_backup_of_the_same_log_is_replaced() {
     let refused = |log: &Log, directory: &str| {
-        let outcome = Backups::new(directory).save(&log);
+        let outcome = Backups::new(directory).save(log);
         assert!(matches!(outcome, Err(Error::BackupRefused { .. })), "{outcome:?}");
     };
     let disk = SimDisk::new(1);

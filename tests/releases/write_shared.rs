@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use stonelog::internals::JournalInternals;
-use stonelog::{PushOptions, Journal, Options, QueueOptions, WhenFull};
+use stonelog::{Journal, Options, PushOptions, QueueOptions, WhenFull};
 
 const HOUR: Duration = Duration::from_secs(3600);
 

@@ -37,7 +37,7 @@ fn damaged_logs() -> Vec<SimDisk> {
 fn assert_goes_on_at_50(log: &Log) {
     assert_eq!(load(log).unwrap(), (Some(50), 50..50));
     append(log, 3);
-    Backups::new("/backup").save(&log).unwrap();
+    Backups::new("/backup").save(log).unwrap();
     assert_eq!(load(log).unwrap(), (Some(50), 50..53));
 }
 
