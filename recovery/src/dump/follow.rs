@@ -3,12 +3,13 @@
 //! The library's `Follower` waits for new records. The log may delete a record before the command
 //! can print it. In that case, the command skips the record and tells the user.
 
+use std::io::ErrorKind;
 use std::time::Duration;
 
 use stonelog::internals::is_busy;
-use stonelog::{Error, Follower, Log};
+use stonelog::{Error, Follower, Log, Position};
 
-use super::bookmark::Bookmark;
+use super::bookmark::{Bookmark, PIPE_PAUSE, closed_pipe};
 use super::selection::Selection;
 use super::times::Times;
 use super::{Printer, truncation};
@@ -25,6 +26,24 @@ const BUSY_PAUSE: Duration = Duration::from_millis(100);
 const SAVE_EVERY: u64 = 10_000;
 
 impl Printer<'_> {
+    /// Like [`Printer::follow`], but saves the position of a consumer, even after a failure.
+    pub(super) fn consume(
+        &mut self,
+        log: &Log,
+        selection: &Selection,
+        bookmark: &mut Bookmark,
+    ) -> Result<(), Failure> {
+        let followed = self.follow(log, selection, Some(bookmark));
+        let finished = bookmark.finish();
+        match followed {
+            // For a plain dump, a closed pipe is no error.
+            Err(Failure::Output(error)) if error.kind() == ErrorKind::BrokenPipe => {
+                finished.and(Err(closed_pipe()))
+            }
+            followed => followed.and(finished),
+        }
+    }
+
     /// Prints the selected records. Waits for records that do not exist yet.
     pub(super) fn follow(
         &mut self,
@@ -34,20 +53,19 @@ impl Printer<'_> {
     ) -> Result<(), Failure> {
         let Selection { offsets: ref at, since, until, limit } = *selection;
         let mut follower = log.follow(at.start.max(log.offsets().start));
-        let (mut shown, mut printed) = (0, follower.position());
-        let mut save = |printer: &mut Self, position| {
-            printer.flush()?;
-            bookmark.as_mut().map_or(Ok(()), |bookmark| bookmark.save(position))
-        };
+        let mut shown = 0;
+        self.mark(bookmark.as_deref_mut(), follower.position())?;
         while shown < limit && follower.offset() < at.end {
             let offset = follower.offset();
             let next = match follower.try_next() {
                 Ok(None) => {
-                    save(self, printed)?;
+                    self.flush()?;
+                    bookmark.as_deref_mut().map(Bookmark::save).transpose()?;
+                    let is_saved = bookmark.as_deref().is_none_or(Bookmark::is_saved);
                     let left =
                         until.map_or(Ok(LONGEST_WAIT), |until| until.duration_since(time::now() - GRACE));
                     let Ok(left) = left else { break };
-                    follower.wait(left.min(LONGEST_WAIT))
+                    follower.wait(left.min(if is_saved { LONGEST_WAIT } else { PIPE_PAUSE }))
                 }
                 next => next,
             };
@@ -63,15 +81,24 @@ impl Printer<'_> {
                         self.record(log, offset, &record)?;
                         shown += 1;
                     }
-                    printed = follower.position();
+                    self.mark(bookmark.as_deref_mut(), follower.position())?;
                     if shown > 0 && shown % SAVE_EVERY == 0 {
-                        save(self, printed)?;
+                        self.flush()?;
+                        bookmark.as_deref_mut().map(Bookmark::save).transpose()?;
                     }
                 }
                 Err(error) => follower = self.after(error, log, follower, offset, at.end)?,
             }
         }
-        save(self, printed)
+        Ok(())
+    }
+
+    /// Tells the bookmark, if there is one, where the records before `next` end in the output.
+    fn mark(&mut self, bookmark: Option<&mut Bookmark>, next: Position) -> Result<(), Failure> {
+        let Some(bookmark) = bookmark else { return Ok(()) };
+        self.flush()?;
+        bookmark.note(self.output.written_bytes(), next);
+        Ok(())
     }
 
     /// Handles a read error at `offset`. Returns a follower that continues with the next readable

@@ -113,7 +113,8 @@ fn records(arguments: &Arguments, output: &mut Output) -> Result<Exit, Failure> 
     let directory = &arguments.directory.path;
     let log = open(directory)?;
     let mut selection = selection::select(&log, arguments, output)?;
-    let mut bookmark = arguments.consumer.as_ref().map(|name| Bookmark::open(directory, name)).transpose()?;
+    let open_bookmark = |name: &String| Bookmark::open(directory, name, output.destination());
+    let mut bookmark = arguments.consumer.as_ref().map(open_bookmark).transpose()?;
     if let Some(bookmark) = &bookmark {
         selection.offsets.start = bookmark.start(&log, output)?;
     }
@@ -122,8 +123,10 @@ fn records(arguments: &Arguments, output: &mut Output) -> Result<Exit, Failure> 
     let raw = if is_raw { Some(output.raw()?) } else { None };
     let (format, times) = (arguments.format, Times::default());
     let mut printer = Printer { output, raw, format, times, trouble: None, unreadable: 0 };
-    if arguments.follow {
-        printer.follow(&log, &selection, bookmark.as_mut())?;
+    if let Some(bookmark) = &mut bookmark {
+        printer.consume(&log, &selection, bookmark)?;
+    } else if arguments.follow {
+        printer.follow(&log, &selection, None)?;
     } else {
         printer.all(&log, &mut selection.offsets, selection.limit)?;
         remark_on_what_is_in_flight(&log, arguments, printer.output);

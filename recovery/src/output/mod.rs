@@ -3,11 +3,13 @@
 //! Only this module writes to stdout and stderr. For safety, the module escapes special characters
 //! when it prints log data as text.
 
+mod destination;
 mod layout;
 mod values;
 
 use std::fmt;
 use std::io::{self, IsTerminal, Write};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use anstream::{AutoStream, ColorChoice};
@@ -15,6 +17,7 @@ use anstyle::{AnsiColor, Style};
 use serde::Serialize;
 pub(crate) use tabwriter::Alignment;
 
+pub(crate) use destination::Destination;
 use layout::{
     LABEL_COLUMNS, NAME, RUN, TEXT_COLUMNS, aligned, broken, command_lines, message_lines, wrapped,
 };
@@ -46,6 +49,7 @@ pub struct Streams {
     choices: (ColorChoice, ColorChoice),
     /// Whether stdout is a terminal.
     terminal: bool,
+    destination: Destination,
 }
 
 impl Streams {
@@ -59,6 +63,7 @@ impl Streams {
         Streams {
             choices: (AutoStream::choice(&io::stdout()), AutoStream::choice(&io::stderr())),
             terminal: io::stdout().is_terminal(),
+            destination: Destination::of_stdout(),
             stdout: Box::new(io::stdout()),
             stderr: Box::new(io::stderr()),
         }
@@ -69,6 +74,7 @@ impl Streams {
         Streams {
             choices: (ColorChoice::Never, ColorChoice::Never),
             terminal: false,
+            destination: Destination::Other,
             stdout: Box::new(stdout),
             stderr: Box::new(stderr),
         }
@@ -114,15 +120,20 @@ impl fmt::Debug for Streams {
 /// A shared handle to stdout. Text goes through `AutoStream`, which may remove colour codes. Raw
 /// bytes go directly to this handle.
 #[derive(Clone)]
-struct Sink(Arc<Mutex<Box<dyn Write + Send>>>);
+struct Sink {
+    stdout: Arc<Mutex<Box<dyn Write + Send>>>,
+    written_bytes: Arc<AtomicU64>,
+}
 
 impl Write for Sink {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).write(bytes)
+        let length = self.stdout.lock().unwrap_or_else(PoisonError::into_inner).write(bytes)?;
+        self.written_bytes.fetch_add(length as u64, Ordering::Relaxed);
+        Ok(length)
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).flush()
+        self.stdout.lock().unwrap_or_else(PoisonError::into_inner).flush()
     }
 }
 
@@ -132,6 +143,7 @@ pub(crate) struct Output {
     writer: io::BufWriter<AutoStream<Box<dyn Write + Send>>>,
     complaints: AutoStream<Box<dyn Write + Send>>,
     terminal: bool,
+    destination: Destination,
     quiet: bool,
 }
 
@@ -139,7 +151,7 @@ impl Output {
     /// `choice` overrides the default colour setting. If `quiet` is true, only results and errors
     /// are printed.
     pub(crate) fn new(streams: Streams, choice: Option<ColorChoice>, quiet: bool) -> Output {
-        let sink = Sink(Arc::new(Mutex::new(streams.stdout)));
+        let sink = Sink { stdout: Arc::new(Mutex::new(streams.stdout)), written_bytes: Arc::default() };
         let stdout: Box<dyn Write + Send> = Box::new(sink.clone());
         let stdout = AutoStream::new(stdout, choice.unwrap_or(streams.choices.0));
         Output {
@@ -148,6 +160,7 @@ impl Output {
             // `--color` affects only stdout, not stderr.
             complaints: AutoStream::new(streams.stderr, streams.choices.1),
             terminal: streams.terminal,
+            destination: streams.destination,
             quiet,
         }
     }
@@ -165,6 +178,15 @@ impl Output {
     /// Whether stdout is a terminal.
     pub(crate) fn is_terminal(&self) -> bool {
         self.terminal
+    }
+
+    pub(crate) fn destination(&self) -> Destination {
+        self.destination
+    }
+
+    /// The number of bytes that stdout has received. It is exact only after a successful flush.
+    pub(crate) fn written_bytes(&self) -> u64 {
+        self.sink.written_bytes.load(Ordering::Relaxed)
     }
 
     /// The width of the terminal, if stdout is a terminal.

@@ -33,3 +33,47 @@ fn a_consumer_goes_on_where_it_stopped_and_holds_the_rest() {
     log.close().unwrap();
     assert_eq!(codes(&bench.check_json().1), [""; 0]);
 }
+
+/// Reads exactly `length` bytes of a consumer's output, and then closes the pipe.
+#[cfg(target_os = "linux")]
+fn read_and_close(bench: &Bench, more: &[&str], length: usize) -> std::process::Output {
+    use std::io::Read;
+    use std::process::Stdio;
+
+    let arguments = ["dump", bench.directory.to_str().unwrap(), "--follow", "--consumer", "ship"];
+    let mut dump = crate::support::command(&[&arguments, more].concat());
+    let mut child = dump.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    child.stdout.take().unwrap().read_exact(&mut vec![0; length]).unwrap();
+    child.wait_with_output().unwrap()
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_consumer_commits_only_whole_records_that_have_left_the_pipe() {
+    // The longer log does not fit into the pipe.
+    for (records, limit) in [(1000, "1000"), (1000, "2000"), (20_000, "20000")] {
+        let bench = Bench::empty();
+        stonelog::Log::open(&bench.directory).unwrap().append_batch(vec!["123456789"; records]).unwrap();
+        for (format, length, next) in [("lines", 0, 0), ("lines", 9, 1), ("lines", 30, 5), ("raw", 38, 8)] {
+            let ended = read_and_close(&bench, &["--format", format, "--limit", limit], length);
+            assert_eq!(ended.status.code(), Some(8), "{ended:?}");
+            assert!(String::from_utf8_lossy(&ended.stderr).contains("closed the pipe"), "{ended:?}");
+            assert_eq!(ship(&bench, "1"), [next], "{records} records, {length} bytes");
+        }
+    }
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_consumer_succeeds_if_its_reader_closes_after_the_last_record() {
+    let bench = Bench::closed(5);
+    let ended = read_and_close(&bench, &["--format", "lines", "--limit", "1"], payload(0).len() + 1);
+    assert_eq!(ended.status.code(), Some(0), "{ended:?}");
+
+    let file = bench.directory.with_file_name("output");
+    let arguments =
+        ["dump", bench.directory.to_str().unwrap(), "--follow", "--consumer", "ship", "--to", "3"];
+    let status = crate::support::command(&arguments).stdout(std::fs::File::create(&file).unwrap()).status();
+    assert!(status.unwrap().success());
+    assert_eq!((std::fs::read_to_string(file).unwrap().lines().count(), ship(&bench, "1")), (2, vec![3]));
+}
