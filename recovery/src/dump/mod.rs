@@ -35,7 +35,8 @@ use times::Times;
 /// Prints records.
 ///
 /// This command prints only records that are known to be durable. For each unreadable record, it
-/// prints the offset and the reason. The exit code is 4 if any record is unreadable.
+/// prints the offset and the reason. The exit code is 4 if any of them is damaged. As in `check`,
+/// an offset that a repair or an import has marked as lost is no damage.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]

@@ -268,6 +268,22 @@ fn frames_are_shown_with_and_without_a_manifest() {
 }
 
 #[test]
+fn dump_and_check_agree_on_damaged_and_on_lost_records() {
+    let bench = Bench::closed(30);
+    bench.damage_record(17);
+    let assert_exit = |code, report| {
+        assert_eq!(bench.check().code, code);
+        for more in [&[][..], &["--follow", "--to", "30"]] {
+            let ran = bench.run("dump", more);
+            assert!(ran.code == code && ran.stderr.contains(report), "{ran:?}");
+        }
+    };
+    assert_exit(4, "record 17: damaged");
+    assert_eq!(bench.run("repair", &["--apply", "--accept-loss", "17..18"]).code, 1);
+    assert_exit(0, "record 17: lost");
+}
+
+#[test]
 fn dump_works_while_a_writer_is_active() {
     let bench = Bench::empty();
     let log = bench.open();
