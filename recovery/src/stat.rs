@@ -79,7 +79,7 @@ pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
         },
         in_use_by: in_use.map(|holder| InUseBy { pid: holder.pid }),
         offsets: Span { start: state.front, end: next },
-        records: next.saturating_sub(state.front),
+        records: state.lost.count_others_in(&(state.front..next)),
         proven_end,
         valid_end: if state.closed.is_some() { next } else { assessment.valid_end.max(later_end) },
         proof: assessment.proof.describe(assessment.proven_end),
@@ -163,12 +163,14 @@ fn describe(segment: &SegmentFindings, state: &State, assessment: &Assessment) -
         _ => "active",
     };
     let copied = segment.store.head().map_or(born.is_some(), |head| head.origin == Origin::Copy);
+    let offsets = base.zip(end).filter(|_| !unused).map(|(start, end)| start..end.max(start));
     Segment {
         id: segment.id,
         file: names::store(segment.id),
         state: condition,
         origin: if copied { "copy" } else { "roll" },
-        offsets: base.zip(end).filter(|_| !unused).map(|(start, end)| Span { start, end: end.max(start) }),
+        offsets: offsets.as_ref().map(Span::from),
+        records: offsets.map(|offsets| state.lost.count_others_in(&offsets)),
         frame_bytes: frames_end.map_or(0, |end| end.saturating_sub(FIRST_FRAME)),
         file_bytes: segment.store.length(),
         created_millis: segment.store.head().map(|head| head.created_millis),
@@ -179,8 +181,7 @@ fn describe(segment: &SegmentFindings, state: &State, assessment: &Assessment) -
 
 fn sizes(disk: &ReadOnlyDisk, findings: &Findings, segments: &[Segment]) -> Bytes {
     let frames: u64 = segments.iter().map(|segment| segment.frame_bytes).fold(0, u64::saturating_add);
-    let records = segments.iter().filter_map(|segment| segment.offsets);
-    let records: u64 = records.map(|offsets| offsets.end - offsets.start).fold(0, u64::saturating_add);
+    let records: u64 = segments.iter().filter_map(|segment| segment.records).fold(0, u64::saturating_add);
     let headers = records.saturating_mul(HEADER_BYTES);
     let stores = findings.listing.stores.values().copied().fold(0, u64::saturating_add);
     let indexes = findings.listing.indexes.values().copied().fold(0, u64::saturating_add);
@@ -272,7 +273,7 @@ fn consumers(state: &State, outside: Vec<ConsumerInfo>, end: u64, segments: &[Se
             .iter()
             .filter(|segment| consumer.holds && segment.offsets.is_some_and(|offsets| offsets.end > next));
         let held_bytes = held.map(|segment| segment.frame_bytes).fold(0, u64::saturating_add);
-        let lag = end.saturating_sub(next);
+        let lag = state.lost.count_others_in(&(next..end));
         Consumer {
             name: consumer.name,
             offset,
@@ -404,7 +405,7 @@ fn show_segments(segments: &[Segment], output: &mut Output) -> io::Result<()> {
             format!("{:x}", segment.id),
             segment.state.to_string(),
             segment.offsets.map_or_else(dash, |offsets| format!("{}..{}", offsets.start, offsets.end)),
-            segment.offsets.map_or_else(dash, |offsets| (offsets.end - offsets.start).to_string()),
+            segment.records.map_or_else(dash, |records| records.to_string()),
             output::bytes(segment.frame_bytes),
             segment.file_bytes.map_or_else(dash, output::bytes),
             segment.last_millis.map_or_else(dash, output::time),
@@ -525,6 +526,8 @@ struct Segment {
     state: &'static str,
     origin: &'static str,
     offsets: Option<Span>,
+    #[serde(skip)]
+    records: Option<u64>,
     frame_bytes: u64,
     file_bytes: Option<u64>,
     created_millis: Option<u64>,

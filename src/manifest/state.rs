@@ -92,6 +92,11 @@ impl OffsetRanges {
             .fold(0, u64::saturating_add)
     }
 
+    /// Counts the offsets in `range` that are not in this set.
+    pub fn count_others_in(&self, range: &Range<u64>) -> u64 {
+        if range.is_empty() { 0 } else { range.end - range.start - self.count_in(range) }
+    }
+
     /// The number of offsets in the set.
     pub fn count(&self) -> u64 {
         self.0.iter().map(|(start, end)| end - start).fold(0, u64::saturating_add)

@@ -44,6 +44,8 @@ pub(super) struct Done<'a> {
     pub(super) from: &'a Path,
     pub(super) to: &'a Path,
     pub(super) made: Backup,
+    /// The number of records in the copy, which is lower than that of its offsets if some are lost.
+    pub(super) records: u64,
     pub(super) consumers: Vec<Consumer>,
     /// Whether to warn about a missing snapshot. Shipping does that only once.
     pub(super) tells_snapshot: bool,
@@ -101,7 +103,7 @@ impl Done<'_> {
 
     fn show(&self, output: &mut Output) -> io::Result<()> {
         let (made, offsets) = (&self.made, &self.made.offsets);
-        let (count, to) = (offsets.end.saturating_sub(offsets.start), names::shell(self.to));
+        let (count, to) = (self.records, names::shell(self.to));
         let what = if self.verb == "backup" { "The backup in" } else { "The log in" };
         let contains = match count {
             0 => format!("no records. The next record gets offset {}", offsets.end),

@@ -91,7 +91,8 @@ pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
     all.extend(Outside::of(&OsDisk, to).all()?);
     let has_values = !all.is_empty() || state.meta.iter().any(|(key, value)| !snapshots::is_list(key, value));
     let consumers = all.into_iter().map(|it| consumer(&state, it)).collect();
-    let done = Done { verb: "restore", from, to, made, consumers, tells_snapshot: true };
+    let records = state.lost.count_others_in(&made.offsets);
+    let done = Done { verb: "restore", from, to, made, records, consumers, tells_snapshot: true };
     done.report(arguments.json, output)?;
     let Some(values) = &done.made.values_from else { return Ok(exit) };
     let (number, made) = (values.number, output::time(values.made_millis));

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bytesize::{ParseOptions, UnitSystem};
+use stonelog::internals::manifest::OffsetRanges;
 use stonelog::internals::names;
 use stonelog::{Backup, Backups, Log, Verdict};
 
@@ -97,13 +98,17 @@ pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
     }
     let made = backups.save(&log)?;
     progress.end();
-    done(arguments, made).report(arguments.json, output)?;
+    done(arguments, &log, made).report(arguments.json, output)?;
     damage.map_or(Ok(Exit::Clean), |damage| Err(Failure::Damaged(damage)))
 }
 
-fn done(arguments: &Arguments, made: Backup) -> Done<'_> {
+fn done<'a>(arguments: &'a Arguments, log: &Log, made: Backup) -> Done<'a> {
     let (from, to) = (&arguments.directory.path, &arguments.to);
-    Done { verb: "backup", from, to, made, consumers: Vec::new(), tells_snapshot: true }
+    let mut lost = OffsetRanges::default();
+    log.lost_offsets().into_iter().for_each(|offsets| lost.insert(offsets));
+    made.preserved.iter().for_each(|offsets| lost.remove(offsets.clone()));
+    let records = lost.count_others_in(&made.offsets);
+    Done { verb: "backup", from, to, made, records, consumers: Vec::new(), tells_snapshot: true }
 }
 
 fn follow(
@@ -132,7 +137,7 @@ fn follow(
         }
         let before = newest.replace(made.number);
         let tells_snapshot = !std::mem::replace(&mut lacked_snapshot, made.lacks_snapshot);
-        let done = Done { tells_snapshot, ..done(arguments, made) };
+        let done = Done { tells_snapshot, ..done(arguments, log, made) };
         match before {
             Some(before) if before == done.made.number => {}
             _ if arguments.json => {

@@ -109,6 +109,30 @@ fn skipped_and_unreadable_offsets_are_lost_unless_renumbered() {
 }
 
 #[test]
+fn no_command_counts_a_lost_offset_as_a_record() {
+    let input = "{\"offset\":0,\"text\":\"a\"}\n{\"offset\":10,\"text\":\"b\"}\n";
+    let (bench, imported) = import(input.as_bytes(), &["json"]);
+    let log = bench.open();
+    log.consumer("billing").unwrap().commit(None, log.position(0)).unwrap();
+    log.close().unwrap();
+    let places = ["backup", "restored", "salvaged"].map(|name| bench.directory.with_file_name(name));
+    let [backup, restored, salvaged] = places.each_ref().map(|path| path.to_str().unwrap());
+    for (ran, expected) in [
+        (imported, "Imported 2 records"),
+        (bench.run("stat", &[]), "0..11 (2 records)"),
+        (bench.run("stat", &[]), "2 records to read"),
+        (bench.run("stat", &["--json"]), "\"records\": 2,"),
+        (bench.check(), " 2 intact records"),
+        (bench.run("backup", &[backup]), "contains 2 records"),
+        (run(&["restore", backup, restored]), "contains 2 records"),
+        (bench.run("salvage", &["--out", salvaged]), " 2 records"),
+    ] {
+        let words = ran.stdout.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(words.contains(expected) && !words.contains("11 records"), "{expected}: {ran:?}");
+    }
+}
+
+#[test]
 fn import_reads_standard_input() {
     let bench = Bench::empty();
     let mut import = command(&["import", "-", bench.directory.to_str().unwrap(), "--format", "lines"]);
