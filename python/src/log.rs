@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
-use stonelog::{AutoRepair, Change, Durability, Options, ReadMode, Retention};
+use stonelog::internals::LogInternals;
+use stonelog::{AutoRepair, Change, Durability, Error, Options, ReadMode, Retention};
 
 use crate::calls::{Deadline, blocking};
 use crate::greenlets;
@@ -120,14 +121,38 @@ impl Log {
     }
 
     fn change(&self, py: Python<'_>, mut change: Change, values: Values) -> PyResult<()> {
-        for (key, value) in values {
-            change = match value {
-                Some(value) => change.put(key, value.to_vec()),
-                None => change.remove(key),
-            };
-        }
-        self.log.call(py, |log| log.change(change))
+        self.log.call(py, move |log| {
+            for (key, value) in &values {
+                change = match value {
+                    Some(value) if log.is_own_value(key, value)? => return Err(reserved(key)),
+                    Some(value) => change.put(key.as_str(), value.to_vec()),
+                    None => change.remove(key.as_str()),
+                };
+            }
+            log.change(change)
+        })
     }
+}
+
+/// Such a value would not be listed, and could act as a consumer that holds records for ever.
+fn reserved(key: &str) -> Error {
+    let why = format!(
+        "the log would take this value of {key:?} for one of its own, such as a consumer. Choose another key"
+    );
+    Error::InvalidOption { option: "values", why }
+}
+
+/// The keys of the named values that are not the log's own.
+fn keys_of_program(log: &stonelog::Log) -> stonelog::Result<Vec<String>> {
+    let mut keys = Vec::new();
+    for key in log.meta_keys("")? {
+        if let Some(value) = log.meta(&key)?
+            && !log.is_own_value(&key, &value)?
+        {
+            keys.push(key);
+        }
+    }
+    Ok(keys)
 }
 
 #[pymethods]
@@ -296,7 +321,7 @@ impl Log {
     }
 
     fn keys(&self, py: Python<'_>) -> PyResult<Vec<String>> {
-        self.log.call(py, |log| log.meta_keys(""))
+        self.log.call(py, keys_of_program)
     }
 
     fn save_snapshot(&self, py: Python<'_>, offset: u64) -> PyResult<SnapshotWriter> {

@@ -1,6 +1,6 @@
 """The named values of a log, as a mapping.
 
-Invariant: it never lists the log's own keys. So `clear()` removes no consumer and no snapshot.
+Invariant: it never lists the log's own values. So `clear()` removes no consumer and no snapshot.
 """
 
 from __future__ import annotations
@@ -9,8 +9,6 @@ from collections.abc import Iterator, Mapping, MutableMapping
 
 from . import _native
 from ._arguments import Buffer, as_bytes
-
-_OWN_KEYS = ("consumer/", "hold/", "retention/clock", "snapshots/list")
 
 
 def as_changes(values: Mapping[str, Buffer | None] | None) -> list[tuple[str, bytes | None]]:
@@ -37,7 +35,7 @@ class Values(MutableMapping[str, bytes]):
         self._log.put_values([(key, None)])
 
     def __iter__(self) -> Iterator[str]:
-        return (key for key in self._log.keys() if not key.startswith(_OWN_KEYS))
+        return iter(self._log.keys())
 
     def __len__(self) -> int:
         return sum(1 for _ in self)

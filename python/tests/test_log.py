@@ -94,6 +94,34 @@ def test_values_are_a_mapping_without_the_keys_of_the_log(log):
     assert (len(log.values), log.consumers()) == (0, ["billing"])
 
 
+@pytest.mark.parametrize(
+    "key",
+    ["hold/seat 4", "consumer/7", "retention/clock", "retention/clock-behind", "snapshots/list"],
+)
+def test_a_value_is_listed_although_the_log_uses_such_keys(log, key):
+    log.consumer("billing").hold()
+    log.values[key] = b"Ada"
+    assert dict(log.values) == {key: b"Ada"}
+    log.values.clear()
+    assert (key in log.values, log.consumers()) == (False, ["billing"])
+
+
+@pytest.mark.parametrize(
+    ("key", "value"),
+    [
+        ("hold/seat 4", b""),
+        ("consumer/7", bytes(32)),
+        ("retention/clock", b"STONECLK" + bytes(8)),
+        ("retention/clock-behind", b"STONEBHD" + bytes(16)),
+        ("snapshots/list", b"STONESNL"),
+    ],
+)
+def test_a_value_that_the_log_would_take_for_its_own_is_refused(log, key, value):
+    with pytest.raises(ValueError, match="Choose another key"):
+        log.put_values({"other": b"1", key: value})
+    assert (key in log.values, dict(log.values), log.consumers()) == (False, {}, [])
+
+
 def test_retention_spares_what_a_consumer_holds():
     with Log("log", max_records=1, max_age=timedelta(days=7)) as log:
         consumer = log.consumer("billing")

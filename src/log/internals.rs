@@ -39,6 +39,9 @@ pub trait LogInternals {
     /// # Errors
     /// See [`Log::put_meta`].
     fn seal(&self) -> Result<()>;
+
+    /// Whether the log takes this named value for a consumer, its snapshots or the age of records.
+    fn is_own_value(&self, key: &str, value: &[u8]) -> Result<bool>;
 }
 
 impl LogInternals for Log {
@@ -65,6 +68,10 @@ impl LogInternals for Log {
         let sealed = self.core()?.seal();
         self.core()?.run_background();
         sealed
+    }
+
+    fn is_own_value(&self, key: &str, value: &[u8]) -> Result<bool> {
+        Ok(self.core()?.is_own_value(key, value))
     }
 }
 

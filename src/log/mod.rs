@@ -556,7 +556,8 @@ impl Log {
     /// Returns the keys that begin with `prefix`, in sorted order. A key appears only after its
     /// named value is durable. This call does no I/O.
     ///
-    /// The log's own keys, for consumers, retention and snapshots, are included. To skip them:
+    /// The log's own keys, for consumers, retention and snapshots, are included. This example skips
+    /// them, and also any of your keys that begin in the same way:
     ///
     /// ```
     /// # let directory = tempfile::tempdir().unwrap();

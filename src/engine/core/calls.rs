@@ -189,15 +189,18 @@ impl Core {
         self.writer.check_commit(position, end)
     }
 
+    /// Whether the log gives a meaning to this named value. The key alone does not decide that.
+    pub(crate) fn is_own_value(&self, key: &str, value: &[u8]) -> bool {
+        owner_of(key, value).is_some()
+            || snapshots::is_list(key, value)
+            || self.writer.is_clock_value(key, value)
+    }
+
     /// Warns if a change of the program removes or replaces one of the log's own named values.
     pub(crate) fn warn_of_own_values(&self, change: &Change) {
         // All keys of the log have a slash, so most changes need no lookup.
         for (key, new) in change.values.iter().filter(|(key, _)| key.contains('/')) {
-            let is_own = |value: &[u8]| {
-                owner_of(key, value).is_some()
-                    || snapshots::is_list(key, value)
-                    || self.writer.is_clock_value(key, value)
-            };
+            let is_own = |value: &[u8]| self.is_own_value(key, value);
             if self.values.latest(key).as_deref().is_some_and(is_own) && !new.as_deref().is_some_and(is_own) {
                 tracing::warn!(directory = %self.shared.place.directory.display(), key,
                     "the program removes a named value in which the log keeps a consumer, its snapshots or the \
