@@ -197,10 +197,10 @@ impl<'a> Task<'a> {
         let planned = self.planned(&disk, &survey?)?;
         disk.refuse_busy()?;
         progress.end();
-        let exit = Exit::of(planned.has_damage || !planned.unsearched.is_empty());
+        let exit = Exit::of(planned.has_damage || planned.lacks_jobs() || !planned.unsearched.is_empty());
         if self.choices.json {
             output.document(&planned.document(in_use, None, exit))?;
-        } else if planned.has_damage || !planned.plan.beyond.is_empty() || !output.is_quiet() {
+        } else if exit == Exit::Damage || !planned.plan.beyond.is_empty() || !output.is_quiet() {
             text::plan(&planned, in_use, self.extent(), output)?;
         }
         Ok(exit)
@@ -211,12 +211,17 @@ impl<'a> Task<'a> {
         // the highest `--accept-loss` range becomes the end of the log.
         let stated_end = self.accepted.iter().map(|range| range.end).max();
         let plan = repair::plan(survey, stated_end)?;
-        if plan.is_nothing()
+        let mut planned = self.planned_as(plan, disk, survey)?;
+        if planned.plan.recovered_snapshots().len() == 0
             && let Some(why) = lost_snapshot(disk, survey)?
         {
-            return Err(Failure::Left(why));
+            // The plan for a crashed log has steps too, but the next opening takes them by itself.
+            if !planned.has_damage {
+                return Err(Failure::Left(why));
+            }
+            planned.plan.unknown.push(why);
         }
-        self.planned_as(plan, disk, survey)
+        Ok(planned)
     }
 
     fn planned_as(&self, plan: Plan, disk: &dyn Disk, survey: &Survey) -> Result<Planned, Failure> {
@@ -254,10 +259,10 @@ impl<'a> Task<'a> {
         }
         let refused = planned.plan.accepts(&self.accepted).err();
         if planned.plan.is_nothing() || refused.is_some() {
-            let exit = Exit::of(refused.is_some());
+            let exit = Exit::of(refused.is_some() || planned.lacks_jobs());
             if self.choices.json {
                 output.document(&planned.document(None, None, exit))?;
-            } else if refused.is_some() || !output.is_quiet() {
+            } else if exit == Exit::Damage || !output.is_quiet() {
                 text::plan(&planned, None, self.extent(), output)?;
             }
             return refused.map_or(Ok(exit), |refused| Err(Failure::Left(refused.to_string())));

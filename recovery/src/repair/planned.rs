@@ -88,6 +88,11 @@ impl Planned {
         self.plan.unknown.extend(self.given_up.as_ref().map(GivenUp::sentence));
     }
 
+    /// Whether `check` reports jobs that a queue lacks, although its log is whole.
+    pub(super) fn lacks_jobs(&self) -> bool {
+        self.given_up.as_ref().is_some_and(|given_up| given_up.is_new)
+    }
+
     /// Returns an error if the log has changed since the plan was written to a file.
     pub(crate) fn check_fresh(&self, file: &PlanFile) -> Result<(), String> {
         if file.schema_version != SCHEMA_VERSION {

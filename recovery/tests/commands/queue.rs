@@ -226,7 +226,9 @@ fn each_command_names_the_jobs_before_the_start_of_the_log() {
     log.close().unwrap();
     let lost = loss_in_all_commands(&bench, 0);
     assert!(bench.check().stdout.starts_with("Damaged: the queue lacks jobs"));
-    assert!(bench.run("plan", &[]).stdout.contains(&format!("{lost} jobs stay lost")));
+    for ran in [bench.run("plan", &[]), bench.run("repair", &["--apply"])] {
+        assert!(ran.code == 4 && ran.stdout.contains(&format!("{lost} jobs stay lost")), "{ran:?}");
+    }
     assert_eq!(small(&bench).stats().unwrap().lost, lost);
     assert_eq!(bench.check().code, 0);
 }

@@ -65,6 +65,34 @@ fn check_and_stat_show_snapshots_and_their_damage() {
 }
 
 #[test]
+fn check_and_plan_agree_on_the_lost_snapshot_of_a_killed_log() {
+    let disk = stonelog::disk::sim::SimDisk::new(1);
+    let log = testkit::common::open(&disk);
+    (0..60).for_each(|offset| _ = log.append(crate::support::payload(offset)).unwrap());
+    save(&log, 20, true).unwrap();
+    let bench = Bench::empty();
+    fs::create_dir(&bench.directory).unwrap();
+    for (name, bytes) in testkit::common::files(&disk) {
+        fs::write(bench.path(&name), bytes).unwrap();
+    }
+    fs::remove_file(file_of(&bench, 20)).unwrap();
+    assert_eq!(bench.check().code, 4);
+    for (verb, more) in [("plan", &[][..]), ("repair", &[]), ("repair", &["--apply"])] {
+        let ran = bench.run(verb, more);
+        assert!(ran.code == 4 && ran.stderr.contains("no repair can rebuild it"), "{ran:?}");
+    }
+
+    // Other damage is still repaired, but its plan mentions the snapshot.
+    bench.damage_record(30);
+    let ran = bench.run("repair", &["--apply", "--accept-loss", "30..31"]);
+    let words = ran.stdout.split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(
+        ran.code == 4 && words.contains("no repair can rebuild it") && words.contains("Repaired"),
+        "{ran:?}"
+    );
+}
+
+#[test]
 fn repair_and_salvage_keep_snapshots_without_a_manifest() {
     let bench = saved(true);
     fs::remove_file(bench.path("MANIFEST")).unwrap();
