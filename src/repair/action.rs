@@ -19,18 +19,22 @@ pub struct Loss {
     /// `Some(offset)` if the repair cannot tell where the log ended. An unknown number of records
     /// may be lost, starting at `offset`.
     pub open_from: Option<u64>,
+    /// Offsets before the start of the repaired log. Either a truncation has removed their records, or
+    /// their stores are lost. Only the lost MANIFEST could tell.
+    pub before_start: Option<Range<u64>>,
 }
 
 impl Loss {
     /// Whether no record is lost.
     pub fn is_nothing(&self) -> bool {
-        self.offsets.is_empty() && self.open_from.is_none()
+        self.offsets.is_empty() && self.open_from.is_none() && self.before_start.is_none()
     }
 
     /// Returns the offset ranges that the caller must accept as lost. `end` is the next offset of
     /// the repaired log.
     pub fn ranges(&self, end: u64) -> Vec<Range<u64>> {
         let mut all = self.offsets.clone();
+        all.insert(self.before_start.clone().unwrap_or_default());
         if let Some(from) = self.open_from {
             all.insert(from..end);
         }

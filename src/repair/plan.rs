@@ -122,6 +122,13 @@ impl Plan {
         self.loss.ranges(self.offsets.end)
     }
 
+    /// Returns the offsets that this repair marks as lost. Unlike [`Plan::to_accept`], they all lie
+    /// within the repaired log.
+    pub fn to_mark(&self) -> impl Iterator<Item = Range<u64>> {
+        let within = |range: Range<u64>| range.start.max(self.offsets.start)..range.end;
+        self.to_accept().into_iter().map(within).filter(|range| !range.is_empty())
+    }
+
     /// Checks that `named` contains exactly the records that will be lost.
     ///
     /// If the log's end was unknown, `named` may also include all offsets from the [`Loss::open_from`]
@@ -552,7 +559,7 @@ impl Planner<'_> {
         if let Some(from) = open_from {
             offsets.remove(from..u64::MAX);
         }
-        Loss { offsets, open_from }
+        Loss { offsets, open_from, before_start: self.survey.before_start.clone() }
     }
 
     /// Returns the sealed segments that need a new index.

@@ -121,6 +121,8 @@ pub struct Survey {
     pub(super) notes: Vec<String>,
     /// The log's first offset, if a MANIFEST contains it.
     stated_start: Option<u64>,
+    /// See [`Loss::before_start`](super::Loss::before_start).
+    pub(super) before_start: Option<Range<u64>>,
     /// The offsets of all found records, including records of removed segments.
     pub(super) seen: Vec<(Range<u64>, FileAt)>,
     /// The intact copies of damaged snapshots.
@@ -259,6 +261,7 @@ impl Survey {
         };
         let end = assessment.as_ref().map_or(0, |it| it.proven_end.max(it.valid_end));
         if let Some(saved) = (!is_complete).then(|| values::newest_backup(reach, state, end)).flatten() {
+            self.before_start = self.before_start.take().and_then(|offsets| saved.unremoved(state, offsets));
             values::restore(state, segments, saved, &mut rebuilt.unknown);
         }
         rebuilt.unknown.extend(values::consumer_notes(&before, state));
@@ -461,14 +464,9 @@ fn rebuild(
     generation: u64,
 ) -> Result<Box<Survey>> {
     let directory = findings.directory.clone();
-    let known_end = match &findings.manifest {
-        Reading::Whole { state, .. } => {
-            let declared =
-                [&state.lost, &state.damaged].into_iter().filter_map(|ranges| ranges.iter().last());
-            let ends = declared.map(|range| range.end).chain(state.closed.map(|close| close.next_offset));
-            ends.chain([state.front, state.sealed_end()]).max()
-        }
-        Reading::Absent | Reading::Damaged(_) => None,
+    let (old_front, known_end) = match &findings.manifest {
+        Reading::Whole { state, .. } => (Some(state.front), highest_offset(state)),
+        Reading::Absent | Reading::Damaged(_) => (None, None),
     };
     let mut hints = Hints::of(remains.edits);
     hints.uuid = hints.uuid.or(remains.uuid);
@@ -511,16 +509,25 @@ fn rebuild(
     if seen.segments.iter().all(is_unused) {
         unknown.extend(snapshots::begin_at_newest(disk, &directory, &listing, &mut state)?);
     }
+    let before_start = rebuild::unproven_removal(&hints, &settled, old_front, state.front);
     let findings = inspect_as(disk, &directory, listing, reading(state), Depth::Everything)?;
     let findings = with_bases(disk, findings)?;
     let mut survey = mended(disk, findings, Some(Rebuilt { why, found_in: None, unknown }))?;
     let reach = survey.findings.assessment.as_ref().map_or(0, |found| found.proven_end.max(found.valid_end));
     survey.stated_start = hints.stated_start();
+    survey.before_start = before_start;
     survey.unplaced = settled.unplaced.clone();
     // The old MANIFEST may list more records than the stores contain. In that case, the end of the
     // log is unknown.
     survey.open_end |= settled.unplaced_behind() || known_end.is_some_and(|end| end > reach);
     Ok(survey)
+}
+
+/// The highest end offset that `state` mentions.
+fn highest_offset(state: &State) -> Option<u64> {
+    let declared = [&state.lost, &state.damaged].into_iter().filter_map(|ranges| ranges.iter().last());
+    let ends = declared.map(|range| range.end).chain(state.closed.map(|close| close.next_offset));
+    ends.chain([state.front, state.sealed_end()]).max()
 }
 
 /// Whether a segment is a spare one, which has never had a record.
@@ -606,6 +613,7 @@ fn mended(disk: &dyn Disk, mut findings: Findings, rebuilt: Option<Rebuilt>) -> 
         unplaced: Vec::new(),
         notes: Vec::new(),
         stated_start: None,
+        before_start: None,
         seen: Vec::new(),
         snapshots: Vec::new(),
     });

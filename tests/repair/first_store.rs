@@ -56,6 +56,7 @@ fn its_records_are_listed_as_lost_or_the_plan_says_what_it_assumes() {
             let plan = repair(&disk, Basis::Manifest, Some(END)).unwrap();
             let records = check(&disk, &plan, &story);
             assert!(records.keys().copied().eq(second_base..END), "{story}: {plan:?}");
+            assert_eq!(plan.to_accept().first(), Some(&(0..second_base)), "{story}: {plan:?}");
             // Two entries mention the store, so one of them survives the damage of a single byte.
             if length > 1 && assumes_truncation(&plan) {
                 assert_eq!(plan.offsets.start, second_base, "{story}");

@@ -358,8 +358,7 @@ fn judge(world: &World, disk: SimDisk, blows: &[Blow]) -> &'static str {
         // more records than expected.
         assert!(plan.offsets.end >= world.end, "{name}");
     } else {
-        // Without a MANIFEST, missing records at the start look like truncated records.
-        let mut hit: BTreeSet<u64> = hit.range(plan.offsets.start..).copied().collect();
+        let mut hit = hit;
         // Another record can happen to have the destroyed bytes. The result was compared above.
         for recovered in plan.recovered.iter().filter(|it| matches!(it.how, How::Reassembled { .. })) {
             hit.retain(|offset| !recovered.offsets.contains(offset));

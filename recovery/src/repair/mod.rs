@@ -310,8 +310,7 @@ impl<'a> Task<'a> {
             Some(_) => output.line("")?,
             None => output.paragraph(GOOD, "The interrupted repair was finished.")?,
         }
-        let lost =
-            planned.map_or(0, |it| it.plan.to_accept().iter().map(|range| range.end - range.start).sum());
+        let lost = planned.map_or(0, |it| it.plan.to_mark().map(|range| range.end - range.start).sum());
         text::result(self.directory(), lost, &left, done, self.most_shown(), output)?;
         Ok(exit)
     }

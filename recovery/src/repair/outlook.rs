@@ -76,6 +76,10 @@ impl Outlook {
             _ if self.plan.has_unplaced => {
                 "A repair needs your help, because some records have unknown offsets.".to_string()
             }
+            (_, 0) if self.plan.loss.before_start.is_some() => {
+                "A repair needs your help, because the oldest records were either truncated or lost."
+                    .to_string()
+            }
             (0, 0) => "The log can be repaired. No record will be lost.".to_string(),
             (_, 0) => {
                 format!("A repair can recover {}. No record will be lost.", output::count(back, "record"))

@@ -138,6 +138,9 @@ impl Planned {
                 "Repair plan: the end of the log is unknown, so records may be lost".to_string()
             }
             () if lost > 0 => format!("Repair plan: {} will be lost", output::count(lost, "record")),
+            () if self.plan.loss.before_start.is_some() => {
+                "Repair plan: the start of the log is unknown, so records may be lost".to_string()
+            }
             () if self.plan.has_unplaced => {
                 "Repair plan: records with unknown offsets will be left out".to_string()
             }

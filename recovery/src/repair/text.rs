@@ -69,6 +69,11 @@ pub(super) fn summary(planned: &Planned, extent: Extent, output: &mut Output) ->
     output.line(styled(style, planned.headline()))?;
     output.line("")?;
 
+    if let Some(offsets) = &plan.loss.before_start {
+        let doubt =
+            "unless your program or its retention has removed this data. Only the MANIFEST could tell";
+        output.field(BAD, "lost", &format!("{}, {doubt}", output::records(offsets)))?;
+    }
     let lost = plan
         .loss
         .offsets

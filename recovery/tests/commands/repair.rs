@@ -556,3 +556,23 @@ fn a_closed_pipe_neither_cancels_a_repair_nor_hides_damage() {
         assert_eq!(status.code(), Some(code), "{arguments:?}");
     }
 }
+
+#[test]
+fn without_a_manifest_the_plan_asks_about_the_records_before_the_oldest_store() {
+    let bench = crate::support::Bench::closed(300);
+    let oldest = bench.stores().remove(0);
+    let start = (0..300).find(|offset| bench.find(*offset).0 != oldest).unwrap();
+    for entry in fs::read_dir(&bench.directory).unwrap() {
+        let path = entry.unwrap().path();
+        if path == oldest || path.ends_with("MANIFEST") || path.extension().is_some_and(|it| it == "index") {
+            fs::remove_file(path).unwrap();
+        }
+    }
+    let accept = format!("0..{start}");
+    assert!(!bench.check().stdout.contains("No record will be lost"));
+    let refused = bench.run("repair", &["--apply"]);
+    assert!(refused.code == 4 && refused.stdout.contains(&format!("--accept-loss {accept}")), "{refused:?}");
+    assert!(!bench.path("MANIFEST").exists());
+    let ran = bench.run("repair", &["--apply", "--accept-loss", &accept]);
+    assert_eq!((ran.code, bench.open().offsets()), (1, start..300), "{ran:?}");
+}

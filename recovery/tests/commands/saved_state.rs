@@ -124,7 +124,8 @@ fn a_snapshot_of_the_whole_log_survives_the_loss_of_the_manifest() {
     save(&log, 60, true).unwrap();
     log.close().unwrap();
     fs::remove_file(bench.path("MANIFEST")).unwrap();
-    assert_eq!(repaired(&bench).1.unwrap(), (Some(60), 60..60));
+    assert_eq!(bench.run("repair", &["--apply", "--accept-loss", "0..52"]).code, 1);
+    assert_eq!(loaded(&bench.directory).unwrap(), (Some(60), 60..60));
 }
 
 #[test]

@@ -197,7 +197,7 @@ fn report_of(plan: &Plan, survey: &Survey) -> Repaired {
     // Without its MANIFEST, or with records left out, nothing shows where the log ended.
     let may_lack_more = survey.rebuilt.is_some() || plan.has_unplaced || !plan.beyond.is_empty();
     Repaired {
-        lost: plan.to_accept().into_iter().filter(|offsets| !offsets.is_empty()).collect(),
+        lost: plan.to_mark().collect(),
         uncertain_from: plan.loss.open_from.or(may_lack_more.then_some(plan.offsets.end)),
         lost_values: survey.rebuilt.is_some(),
         notes: plan.unknown.clone(),

@@ -9,6 +9,7 @@
 //! edits from the stores. The exceptions are `put_meta` values and some truncations.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use crate::manifest::{Born, Edit, Epoch, OffsetRanges, Seal, SegmentState, State};
 use crate::recovery::{SegmentFindings, StoreFindings};
@@ -332,6 +333,19 @@ fn assumed_start(hints: &Hints, settled: &Settled) -> Option<u64> {
     }
     let first = settled.places.first()?.base;
     (first > hints.stated_start().unwrap_or(0)).then_some(first)
+}
+
+/// Returns the offsets below `front` for which nothing proves that the program has removed them, or
+/// that the log never had them. `old_front` comes from a MANIFEST that is whole, but is not used.
+pub(crate) fn unproven_removal(
+    hints: &Hints,
+    settled: &Settled,
+    old_front: Option<u64>,
+    front: u64,
+) -> Option<Range<u64>> {
+    let has_first_segment = settled.places.first().is_some_and(|place| place.id == 1);
+    let proven_front = hints.stated_start().max(old_front).unwrap_or(0);
+    (!has_first_segment && proven_front < front).then_some(proven_front..front)
 }
 
 /// Computes the state from the stores and from the intact edits. For each segment that must be

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
+use std::ops::Range;
 
 use super::manifest::VALUES_LOST;
 use crate::disk;
@@ -21,6 +22,16 @@ pub(crate) struct Saved {
     made_millis: u64,
     end: u64,
     state: State,
+}
+
+impl Saved {
+    /// Returns those of `offsets` that `log` had not yet removed when this backup was made. A backup of
+    /// another epoch proves nothing, because `reset_to` can lower the first offset.
+    pub(crate) fn unremoved(&self, log: &State, offsets: Range<u64>) -> Option<Range<u64>> {
+        let is_current = self.state.history.current().id == log.history.current().id;
+        let start = if is_current { offsets.start.max(self.state.front) } else { offsets.start };
+        (start < offsets.end).then_some(start..offsets.end)
+    }
 }
 
 /// Finds the newest backup of `log` that ends at or before `end`. Prefers one of the log's epoch.
