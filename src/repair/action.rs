@@ -83,7 +83,8 @@ impl fmt::Display for LossRefused {
             );
         }
         let add = if self.wanted.len() > MOST {
-            "--accept-loss-from FILE (FILE lists one range per line, or is a JSON plan)".to_string()
+            let open = self.open_from.map(|from| format!("--accept-loss {from}..B ")).unwrap_or_default();
+            format!("{open}--accept-loss-from FILE (FILE lists one range per line, or is a JSON plan)")
         } else {
             words(&self.wanted, "--accept-loss ")
         };
@@ -95,7 +96,9 @@ impl fmt::Display for LossRefused {
         write!(f, ". Nothing was changed. To repair the log and accept the loss, use: {add}")?;
         // Print the placeholder B instead of guessing the end offset. Operators may copy a printed
         // number without checking it.
-        self.open_from.map_or(Ok(()), |_| write!(f, ". Replace B with the last record's offset plus 1"))
+        self.open_from.map_or(Ok(()), |_| {
+            write!(f, ". The end of the log is unknown, so replace B with the last record's offset plus 1")
+        })
     }
 }
 

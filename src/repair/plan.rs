@@ -66,6 +66,7 @@ pub struct Plan {
     pub(super) report: Option<String>,
     /// The `open_from` of the plan without an end, if the caller has stated one.
     asked_from: Option<u64>,
+    has_stated_end: bool,
 }
 
 impl Plan {
@@ -98,7 +99,13 @@ impl Plan {
             snapshots: Vec::new(),
             report: None,
             asked_from: None,
+            has_stated_end: false,
         }
+    }
+
+    /// If the log's end is unknown, and the caller has not stated it, returns the lowest possible end.
+    pub fn asks_from(&self) -> Option<u64> {
+        self.loss.open_from.filter(|_| !self.has_stated_end)
     }
 
     /// Whether no repair is needed.
@@ -160,8 +167,7 @@ impl Plan {
                 return Ok(());
             }
         }
-        let open_from = self.loss.open_from.filter(|_| named.is_empty());
-        Err(LossRefused { wanted, named: named.to_vec(), open_from })
+        Err(LossRefused { wanted, named: named.to_vec(), open_from: self.asks_from() })
     }
 }
 
@@ -181,21 +187,29 @@ pub fn plan(survey: &Survey, end: Option<u64>) -> Result<Plan> {
     if end.is_some() {
         let without_end = plan_with(survey, None, Thrift::Comfortable);
         plan.asked_from = without_end.ok().and_then(|it| it.loss.open_from);
+        plan.has_stated_end = true;
     }
     Ok(plan)
 }
 
 /// Like [`plan`]. A sparing plan copies no record: it seals the records of a crash where they are.
 pub(super) fn plan_with(survey: &Survey, end: Option<u64>, thrift: Thrift) -> Result<Plan> {
-    let plan = plan_for(survey, end, survey.open_end, thrift)?;
     let verdict = survey.findings.assessment.as_ref().map(|assessment| assessment.verdict);
-    if verdict == Some(Verdict::Damage) && !plan.beyond.is_empty() && plan.loss.open_from.is_none() {
-        // In a damaged log, do not assume that the gap is only an unfinished write. The intact
-        // records after the gap may have been acknowledged. Let the caller decide whether to keep
-        // them.
-        return plan_for(survey, end, true, thrift);
-    }
-    Ok(plan)
+    // In a damaged log, do not assume that a gap is only an unfinished write. The intact records after
+    // the gap may have been acknowledged. Let the caller decide whether to keep them.
+    let ends_at_gap = |plan: &Plan| {
+        verdict == Some(Verdict::Damage) && !plan.beyond.is_empty() && plan.loss.open_from.is_none()
+    };
+    let planned = plan_for(survey, end, survey.open_end, thrift);
+    let is_open = match &planned {
+        Ok(plan) => ends_at_gap(plan),
+        // A caller who was asked for the end may choose one for which the files have no room.
+        Err(Error::RepairRefused { .. }) if end.is_some() => {
+            ends_at_gap(&plan_for(survey, None, survey.open_end, thrift)?)
+        }
+        Err(_) => false,
+    };
+    if is_open { plan_for(survey, end, true, thrift) } else { planned }
 }
 
 fn plan_for(survey: &Survey, end: Option<u64>, open_end: bool, thrift: Thrift) -> Result<Plan> {
@@ -327,6 +341,7 @@ impl Planner<'_> {
             snapshots: self.survey.snapshots.clone(),
             report: None,
             asked_from: None,
+            has_stated_end: false,
         };
         plan.unknown.extend(substitutes(
             &self.findings.directory,

@@ -4,10 +4,15 @@
 use super::survey::Survey;
 use crate::error::{Error, Result};
 use crate::format::frame::HEADER_BYTES;
+use crate::format::names::LARGEST_END;
 use crate::format::scan::Run;
 use crate::manifest::{Close, Reading};
+use crate::options::MAX_OFFSET;
 use crate::recovery::Findings;
 use crate::recovery::verdict::{self, Assessment};
+
+/// A log that began at [`MAX_OFFSET`] can end above it, but a MANIFEST stores no end above [`LARGEST_END`].
+const HIGHEST_STATED_END: u64 = MAX_OFFSET.midpoint(LARGEST_END);
 
 /// Returns how many records fit into the unsealed segments.
 pub(super) fn room_for_records(survey: &Survey) -> u64 {
@@ -40,6 +45,12 @@ pub(super) fn check_stated_end(
             "the log cannot end at offset {end}. Its records end at offset {reach}, and its files have space for \
              at most {} more records. Choose a lower offset",
             limit - reach
+        ));
+    }
+    if end > HIGHEST_STATED_END.max(reach) {
+        return refused(format!(
+            "the log cannot end at offset {end}, because too few offsets would be left for new records. Choose \
+             an offset up to {MAX_OFFSET}"
         ));
     }
     let runs = || {

@@ -239,3 +239,27 @@ fn an_accepted_loss_must_cover_the_whole_gap() {
     assert!(short.contains(&format!("Choose offset {hole}")), "{short}");
     assert!(plan(&survey, Some(hole)).is_ok());
 }
+
+/// The plan advises a high end if the operator is not sure, so it must take one.
+#[test]
+fn a_plan_that_asks_for_the_end_takes_a_very_high_one() {
+    let mut asked = 0;
+    for name in crate::golden::names() {
+        let survey = crate::mended::lock(&load(&name)).and_then(|session| session.survey(Basis::Manifest));
+        let Ok(survey) = survey else { continue };
+        let Ok(blind) = plan(&survey, None) else { continue };
+        let Some(from) = blind.asks_from() else { continue };
+        asked += 1;
+        for end in [1_000_000, stonelog::MAX_OFFSET] {
+            let disk = load(&name);
+            let told = plan(&survey, Some(end)).unwrap_or_else(|error| panic!("{name}: {error}"));
+            let named: Vec<_> = blind.to_accept().into_iter().chain([from..end]).collect();
+            session(&disk).apply(&told, &named).unwrap_or_else(|error| panic!("{name}: {error}"));
+            assert_eq!(open(&disk).append("next").unwrap(), end, "{name}");
+            assert_eq!(open(&disk).offsets().end, end + 1, "{name}");
+        }
+        let refused = plan(&survey, Some(u64::MAX)).unwrap_err().to_string();
+        assert!(refused.contains("too few offsets would be left"), "{name}: {refused}");
+    }
+    assert!(asked > 2, "{asked}");
+}

@@ -206,11 +206,17 @@ impl<'a> Task<'a> {
         Ok(exit)
     }
 
+    /// If the end of the log is unknown, the end of the highest accepted range sets it. But a range
+    /// that lies among the known records says nothing about the end.
+    fn stated_end(&self, survey: &Survey) -> Option<u64> {
+        let highest = self.accepted.iter().max_by_key(|range| (range.end, range.start))?;
+        let asked_from = repair::plan(survey, None).ok().and_then(|plan| plan.asks_from());
+        let is_known_loss = asked_from.is_some_and(|from| highest.start < from && highest.end <= from);
+        (!is_known_loss).then_some(highest.end)
+    }
+
     fn planned(&self, disk: &dyn Disk, survey: &Survey) -> Result<Planned, Failure> {
-        // If the end of the log is unknown, the operator sets it with `--accept-loss`. The end of
-        // the highest `--accept-loss` range becomes the end of the log.
-        let stated_end = self.accepted.iter().map(|range| range.end).max();
-        let plan = repair::plan(survey, stated_end)?;
+        let plan = repair::plan(survey, self.stated_end(survey))?;
         let mut planned = self.planned_as(plan, disk, survey)?;
         if planned.plan.recovered_snapshots().len() == 0
             && let Some(why) = lost_snapshot(disk, survey)?

@@ -164,7 +164,7 @@ impl Planned {
     /// `--accept-loss`.
     fn to_accept(&self) -> Vec<Range<u64>> {
         let mut ranges = self.plan.to_accept();
-        if self.plan.loss.open_from.is_some() && self.accepted.is_empty() {
+        if self.plan.asks_from().is_some() {
             ranges.pop();
         }
         ranges

@@ -121,7 +121,7 @@ pub(super) fn summary(planned: &Planned, extent: Extent, output: &mut Output) ->
 
 /// Describes the loss of an unknown number of records, starting at offset `from`.
 fn open_loss(planned: &Planned, from: u64) -> String {
-    if !planned.accepted.is_empty() {
+    if planned.plan.asks_from().is_none() {
         let end = planned.plan.offsets.end;
         return format!(
             "any records with offset {from} or higher. You chose offset {end} as the end of the log"
@@ -141,7 +141,7 @@ fn command(planned: &Planned, output: &mut Output) -> io::Result<()> {
     let directory = names::shell(&planned.directory);
     let basis = if planned.basis == Basis::Stores { " --from-stores" } else { "" };
     let options = format!("{basis}{}", planned.searched);
-    let open_from = planned.plan.loss.open_from.filter(|_| planned.accepted.is_empty());
+    let open_from = planned.plan.asks_from();
     let accept = |range: &Range<u64>| match open_from {
         Some(from) if from == range.start => format!(" --accept-loss {from}..B"),
         _ => format!(" --accept-loss {}..{}", range.start, range.end),

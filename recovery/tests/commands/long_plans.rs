@@ -138,3 +138,27 @@ fn a_loss_file_can_specify_the_end_of_the_log() {
     let ran = bench.run("repair", &["--apply", "--accept-loss-from", named]);
     assert_eq!(ran.code, 1, "{ran:?}");
 }
+
+/// Saves the plan, and returns its file and the offset from which it asks for the log's end.
+fn plan_with_unknown_end(bench: &Bench) -> (String, u64) {
+    let json = bench.run("plan", &["--json"]).stdout;
+    let from = serde_json::from_str::<Value>(&json).unwrap()["lost_from"].as_u64().expect(&json);
+    (beside(bench, "plan.json", &json).to_str().unwrap().to_string(), from)
+}
+
+#[test]
+fn a_known_loss_is_not_taken_for_the_end_of_the_log() {
+    let bench = Bench::killed(300);
+    bench.damage_record(17);
+    fs::remove_file(bench.find(299).0).unwrap();
+    let (plan, from) = plan_with_unknown_end(&bench);
+    for verb in [&["plan"][..], &["repair", "--apply"]] {
+        let ran = bench.run(verb[0], &[&verb[1..], &["--accept-loss-from", &plan]].concat());
+        assert!(ran.code == 4 && ran.stdout.contains(&format!("--accept-loss {from}..B")), "{ran:?}");
+        let said = ran.stderr.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert_eq!(said.contains("The end of the log is unknown"), verb[0] == "repair", "{ran:?}");
+    }
+    let ran = bench
+        .run("repair", &["--apply", "--accept-loss-from", &plan, "--accept-loss", &format!("{from}..300")]);
+    assert_eq!((ran.code, bench.open().offsets()), (1, 0..300), "{ran:?}");
+}
