@@ -5,6 +5,7 @@
 //! anything is written. [`points`](super::points) has the rules.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::rc::Rc;
 
 use super::join::{Joined, join};
@@ -13,7 +14,7 @@ use super::part::{Part, parts};
 use super::points::{self, Chain, Link, Outline, Point};
 use super::report::{Backup, BackupInfo};
 use super::vault::{Found, Newest, Vault};
-use crate::error::{Error, Result};
+use crate::error::{Damage, Error, Result};
 use crate::format::names;
 use crate::log::nanos_of;
 use crate::manifest::catalog::Catalog;
@@ -120,7 +121,7 @@ struct Target {
 
 /// Records that the log deleted before a run copied them.
 struct Gap {
-    offsets: std::ops::Range<u64>,
+    offsets: Range<u64>,
     /// The backup after the gap.
     next: u64,
 }
@@ -169,7 +170,8 @@ pub(super) fn info(number: u64, catalog: &Catalog) -> BackupInfo {
 struct Walk<'a> {
     vault: &'a dyn Vault,
     uuid: [u8; 16],
-    damaged: Vec<u64>,
+    /// The damaged catalogs that the walk has passed, and that may have had a better answer.
+    damaged: BTreeMap<u64, Damage>,
     /// The times of the backups that were read.
     seen: BTreeMap<u64, u64>,
     kinds: Kinds,
@@ -195,7 +197,7 @@ impl Walk<'_> {
                     self.seen.insert(*number, catalog.made_millis);
                     return Ok(Some((*number, catalog.into())));
                 }
-                Found::Damaged(_) if !self.damaged.contains(number) => self.damaged.push(*number),
+                Found::Damaged(damage) => _ = self.damaged.insert(*number, *damage),
                 _ => {}
             }
         }
@@ -234,6 +236,8 @@ impl Walk<'_> {
         let (millis, newest_number) = (nanos / NANOS_EACH_MILLI, newest.0);
         let (mut later, mut earlier) = (None, Some(newest));
         while let Some(backup) = earlier.take_if(|(_, it)| it.made_millis > millis) {
+            // This backup is later than the point already, so newer ones do not matter.
+            self.damaged.retain(|number, _| *number < backup.0);
             earlier = self.before(backup.0)?;
             later = Some(backup);
         }
@@ -348,17 +352,55 @@ fn is_newer(catalog: &Catalog, end: u64, millis: u64) -> bool {
     catalog.offsets().end > end || catalog.made_millis > millis
 }
 
-pub(super) fn choose(vault: &dyn Vault, newest: Newest, point: RestorePoint) -> Result<Choice> {
-    let damaged: Vec<u64> = newest.skipped.iter().map(|(number, _)| *number).collect();
-    let (number, catalog) = match (point.number, newest.backup, newest.skipped.into_iter().next()) {
+/// Passes over a damaged backup only if `point` has a number, or if the restore is forced.
+pub(super) fn choose(
+    vault: &dyn Vault,
+    newest: Newest,
+    point: RestorePoint,
+    is_forced: bool,
+) -> Result<Choice> {
+    let (number, catalog) = match (point.number, newest.backup, newest.skipped.first()) {
         (Some(number), ..) => (number, numbered(vault, number)?),
         (None, Some(backup), _) => backup,
-        (None, None, Some((_, damage))) => return Err(damage.into()),
+        (None, None, Some((_, damage))) => return Err(damage.clone().into()),
         (None, None, None) => return Err(Error::NoLog { directory: vault.path().into() }),
     };
+    let damaged = newest.skipped.into_iter().collect();
     let seen = [(number, catalog.made_millis)].into();
     let mut walk = Walk { vault, uuid: catalog.state.uuid, damaged, seen, kinds: Kinds::default() };
-    let (offsets, start) = (catalog.offsets(), (number, Rc::new(catalog)));
+    let offsets = catalog.offsets();
+    let choice = choose_from(&mut walk, (number, Rc::new(catalog)), point);
+    if point.number.is_some() || is_forced {
+        return choice;
+    }
+    let (skipped, older, offsets) = match &choice {
+        Ok(Choice { report, .. }) => (report.skipped.first().copied(), report.number, report.offsets.clone()),
+        // A newer backup may have had the point.
+        Err(Error::OutOfRange { .. } | Error::BackupRefused { .. }) => {
+            (walk.damaged.keys().next_back().copied().filter(|damaged| *damaged > number), number, offsets)
+        }
+        Err(_) => return choice,
+    };
+    match skipped.and_then(|number| walk.damaged.remove(&number)) {
+        Some(damage) => Err(with_alternative(damage, older, &offsets, point)),
+        None => choice,
+    }
+}
+
+/// Adds to the damage in a catalog what the intact backup `number` can restore instead.
+fn with_alternative(damage: Damage, number: u64, offsets: &Range<u64>, point: RestorePoint) -> Error {
+    let Range { start, end } = offsets;
+    let until = point.end.map_or(String::new(), |_| format!(" --offset {end}"));
+    let advice = format!(
+        "Nothing was written. Backup {number} has the offsets {start}..{end}. To restore it \
+         instead, ask for it by its number (--backup {number}{until})"
+    );
+    damage.advise(&advice).into()
+}
+
+/// `start` is the newest backup that may give records.
+fn choose_from(walk: &mut Walk<'_>, start: Numbered, point: RestorePoint) -> Result<Choice> {
+    let (number, offsets) = (start.0, start.1.offsets());
     let target = match (point.number, point.end) {
         (_, None) => Target::at(start.clone(), offsets.end),
         (None, Some(End::Offset(end))) => walk.with_offset(start.clone(), end)?,
@@ -397,7 +439,13 @@ pub(super) fn choose(vault: &dyn Vault, newest: Newest, point: RestorePoint) -> 
         values_from: Some(BackupInfo { replaced_millis, ..info(moment.0, &moment.1) }),
         has_newer_values: is_newer(&moment.1, end, millis),
         may_lack_jobs: walk.may_lack_jobs(&moment.1, end)?,
-        skipped: walk.damaged.into_iter().filter(|it| point.number.is_none() && *it > moment.0).collect(),
+        skipped: walk
+            .damaged
+            .keys()
+            .rev()
+            .copied()
+            .filter(|it| point.number.is_none() && *it > moment.0)
+            .collect(),
         ..Backup::default()
     };
     let needs = sources.iter().chain([&moment]).map(|(number, it)| (*number, it.state.front)).collect();

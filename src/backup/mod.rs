@@ -132,7 +132,8 @@ impl Backups {
     }
 
     /// Lets a save go on although the log is behind the newest backup, or differs from it. That
-    /// backup is then pinned. Also lets a restore go on after damage, to get all intact records.
+    /// backup is then pinned. Also lets a restore go on after damage, to get all intact records. It
+    /// then takes an older backup if it must: see [`Backup::skipped`].
     #[must_use]
     pub fn force(self, is_forced: bool) -> Backups {
         Backups { is_forced, ..self }
@@ -302,8 +303,9 @@ impl Backups {
     /// [`Error::NoLog`] if there is no backup. [`Error::OutOfRange`] if the offset is below or
     /// above all backups. [`Error::BackupRefused`] if the directory is not empty, if the number
     /// matches no backup, or if the backups lack the program's state at `point`. That error names
-    /// the nearest points that work. Other errors are [`Error::Damaged`], [`Error::NoSpace`] and
-    /// [`Error::Io`].
+    /// the nearest points that work. [`Error::Damaged`] if a backup that `point` may need is
+    /// damaged. If an older one can take its place, the error names it, and
+    /// [`RestorePoint::backup`] restores it. Other errors are [`Error::NoSpace`] and [`Error::Io`].
     pub fn restore(&self, directory: impl AsRef<Path>, point: RestorePoint) -> Result<Backup> {
         let restore = restore::Restore {
             location: self.location.as_ref(),

@@ -42,7 +42,8 @@ pub struct Backup {
     /// After a restore of the [records only](crate::RestorePoint::records_only): whether the log is a
     /// queue, and begins later than it did at that point. It then lacks the jobs in between.
     pub may_lack_jobs: bool,
-    /// Newer backups that the call ignored, because their catalogs are damaged.
+    /// Newer backups that the call ignored, because their catalogs are damaged. A restore does that
+    /// only if it is [forced](crate::Backups::force).
     pub skipped: Vec<u64>,
 }
 

@@ -42,7 +42,7 @@ impl Restore<'_> {
         let mut attempts = 0;
         loop {
             let (vault, newest) = vault::open(self.location, self.options, Access::Read)?;
-            let choice = choose::choose(vault.as_ref(), newest, point)?;
+            let choice = choose::choose(vault.as_ref(), newest, point, self.is_forced)?;
             let folder = target(&self.options.disk_to_use(), self.directory, choice.joined.state.uuid)?;
             attempts += 1;
             match self.copy(vault.as_ref(), &folder, &choice, on_progress) {

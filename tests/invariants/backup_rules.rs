@@ -270,7 +270,8 @@ fn one_damaged_catalog_blocks_nothing() {
         }
         let name = &shelf.catalogs(&disk)[damaged];
         shelf.write(&disk, name, Some(b"stonelog backup, version 9\n".to_vec()));
-        let (made, restored) = restore(&disk, &backups, RestorePoint::newest());
+        // Only the newest catalog matters to this restore.
+        let (made, restored) = restore(&disk, &backups.clone().force(damaged == 2), RestorePoint::newest());
         assert!(made.offsets == (180..300) || made.offsets == (90..200) && made.skipped == [3], "{made:?}");
         check(&restored, made.offsets);
         append(&log, 5);
@@ -280,6 +281,39 @@ fn one_damaged_catalog_blocks_nothing() {
         backups.prune(&[damaged as u64 + 1]).unwrap();
         assert_eq!(backups.verify(None).unwrap().damage, []);
     }
+}
+
+#[test]
+fn an_older_backup_is_restored_only_on_request() {
+    let (disk, shelf, backups, log) = begin();
+    append(&log, 10);
+    let before = UNIX_EPOCH + Duration::from_millis(disk.now_millis());
+    disk.set_now_millis(disk.now_millis() + 1000);
+    backups.save(&log).unwrap();
+    append(&log, 10);
+    backups.save(&log).unwrap();
+    let after = UNIX_EPOCH + Duration::from_millis(disk.now_millis());
+    shelf.write(&disk, &shelf.catalogs(&disk)[1], Some(b"noise".to_vec()));
+    // In a directory, the MANIFEST describes the newest backup too.
+    let _ = disk.remove_file("/backups/log/MANIFEST");
+
+    let newest = RestorePoint::newest();
+    for (point, request) in [
+        (newest, "(--backup 1)"),
+        (newest.records_only(), "(--backup 1)"),
+        (newest.offset(5), "(--backup 1 --offset 5)"),
+        (newest.offset(15), "(--backup 1 --offset 10)"),
+        (newest.time(after), "(--backup 1 --offset 10)"),
+    ] {
+        let found = damage(backups.restore("/never", point));
+        assert!(found.what.contains(request), "{point:?}: {found}");
+        assert!(!disk.exists("/never".as_ref()).unwrap());
+    }
+    holds(&disk, &backups, RestorePoint::backup(1), 0..10);
+    holds(&disk, &backups, RestorePoint::backup(1).offset(5), 0..5);
+    holds(&disk, &backups, newest.time(before), 0..10);
+    let forced = restore(&disk, &backups.force(true), newest).0;
+    assert_eq!((forced.offsets, forced.skipped), (0..10, vec![2]));
 }
 
 #[test]

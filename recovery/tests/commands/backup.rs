@@ -131,6 +131,24 @@ fn a_restore_with_wrong_arguments_changes_nothing() {
 }
 
 #[test]
+fn a_damaged_newest_backup_is_not_replaced_by_an_older_one() {
+    let bench = Bench::closed(10);
+    let [backup, restored] = ["backup", "restored"].map(|name| bench.directory.with_file_name(name));
+    let [to, new] = [&backup, &restored].map(|path| path.to_str().unwrap());
+    ok(&bench.run("backup", &[to]));
+    bench.open().append(payload(10)).unwrap();
+    ok(&bench.run("backup", &[to]));
+    fs::write(backup.join("history/0000000000000002"), "noise").unwrap();
+    fs::remove_file(backup.join("MANIFEST")).unwrap();
+
+    let refused = run(&["restore", to, new]);
+    assert!(refused.code == 4 && refused.stderr.contains("offsets 0..10"), "{refused:?}");
+    assert!(!restored.exists());
+    ok(&run(&["restore", to, new, "--backup", "1"]));
+    holds(&restored, 10);
+}
+
+#[test]
 fn keep_decides_when_a_replaced_backup_expires() {
     for (keep, first_restore_code) in [("30d", 0), ("0s", 8)] {
         let bench = Bench::closed(10);
