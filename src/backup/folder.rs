@@ -22,6 +22,7 @@ use crate::support::mutant::{self, Mutant};
 
 /// The marker of a restore has this text after the uuid.
 const RESTORE: &[u8] = b"restore";
+const MOST_NOTE_BYTES: u64 = 64 << 10;
 
 /// What the marker says about the interrupted work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -143,6 +144,21 @@ impl Folder {
             Ok((file, checksum))
         };
         write().inspect_err(|_| drop(self.remove(path)))
+    }
+
+    /// Reads a small text file. Returns `None` if it is missing, or is no text.
+    pub(super) fn read_note(&self, path: &Path) -> Result<Option<String>> {
+        let file = Bytes::at(self.disk.as_ref(), path.to_path_buf(), MOST_NOTE_BYTES)?;
+        let mut bytes = Vec::new();
+        let is_read = file.load(0, MOST_NOTE_BYTES, &mut bytes)?;
+        Ok(String::from_utf8(bytes).ok().filter(|text| is_read && !text.is_empty()))
+    }
+
+    /// Replaces a small text file. It is not synced, because no backup depends on it.
+    pub(super) fn write_note(&self, path: &Path, text: &str) -> Result<()> {
+        let mut bytes = Bytes::default();
+        bytes.push_literal(text.as_bytes().to_vec());
+        self.write_new(path, &bytes, &mut |_| {}).map(drop)
     }
 
     pub(super) fn sync_file(&self, file: &dyn DiskFile, path: &Path) -> Result<()> {

@@ -1,10 +1,10 @@
 //! Backups of a log, with their history. [`Backups`] is the public handle.
 //!
 //! A [`vault`] keeps the backups: a [`directory`], or object storage. The other modules work with
-//! both. A run is [`save`], which calls [`admit`] and [`gather`]. A restore is [`choose`], which
-//! calls [`points`] and [`join`], and then [`restore`]. Invariants: every record of a finished
-//! backup can be restored until a prune removes that backup. All of a copy but its end is from one
-//! moment.
+//! both. A run is [`save`], which calls [`admit`] and [`gather`], and then [`share`]. A restore is
+//! [`choose`], which calls [`points`] and [`join`], and then [`restore`]. Invariants: every record
+//! of a finished backup can be restored until a prune removes that backup. All of a copy but its
+//! end is from one moment.
 
 mod admit;
 pub(crate) mod bytes;
@@ -21,6 +21,7 @@ mod points;
 mod report;
 mod restore;
 mod save;
+mod share;
 mod snapshots;
 mod source;
 mod trail;
@@ -51,6 +52,8 @@ use vault::Location;
 const DIRECTORY_KEEPS: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 /// While the log does not change, shipping still checks the backup after this many rounds.
 const MOST_IDLE_ROUNDS: u32 = 60;
+/// Shipping verifies one share of the backups in each period of this length.
+const VERIFY_EVERY_MILLIS: u64 = 60 * 60 * 1000;
 
 /// What shipping compares to find out whether the log has changed.
 type Content = (State, Vec<ConsumerInfo>);
@@ -176,6 +179,10 @@ impl Backups {
     /// processes can append and truncate meanwhile. The call copies only new bytes, and checks
     /// every record in them. If it is interrupted, all earlier backups stay usable.
     ///
+    /// In a directory, the call then verifies a share of the earlier bytes, and heals them from the
+    /// log. The share is at least 16 MiB. Calls that are at most a day apart cover all backups in
+    /// about a week.
+    ///
     /// It refuses a log that lacks or has changed records of the newest backup, unless the log's
     /// own truncation explains that. If the two share no offset, it cannot tell, and goes on. It
     /// drops a backup early only if other backups have all its records and restore points. Its
@@ -184,17 +191,17 @@ impl Backups {
     /// # Errors
     /// [`Error::BackupRefused`] if the place contains anything but backups of this log, if the log
     /// is behind the newest backup or differs from it, or if another process saved at the same
-    /// time. [`Error::Damaged`] if the log is damaged. The backup was then still made, with every
-    /// record that is intact in the log or in the previous backup. Other errors are
-    /// [`Error::NoSpace`], [`Error::Locked`], [`Error::Busy`], [`Error::Poisoned`],
-    /// [`Error::Closed`] and [`Error::Io`].
+    /// time. [`Error::Damaged`] if the log is damaged, or if a backup has damage that the log
+    /// cannot heal. The new backup was then still made, with every record that is intact in the log
+    /// or in the previous backup. Other errors are [`Error::NoSpace`], [`Error::Locked`],
+    /// [`Error::Busy`], [`Error::Poisoned`], [`Error::Closed`] and [`Error::Io`].
     pub fn save(&self, log: &Log) -> Result<Backup> {
         let (core, options) = (log.core()?, self.options_for(log));
         let mut on_progress = |done, total| (self.on_progress)(done, total);
-        let saved =
-            Origin::look(core).and_then(|origin| self.run(&options, None).save(origin, &mut on_progress));
+        let mut run = self.run(&options, None);
+        let saved = Origin::look(core).and_then(|origin| run.save(origin, &mut on_progress));
         core.run_background();
-        self.conclude(log, &options, saved)
+        self.conclude(log, &mut run, saved)
     }
 
     /// Returns the error with which [`Backups::save`] would refuse the log. Saves nothing.
@@ -207,7 +214,8 @@ impl Backups {
 
     /// Saves the log continuously: one round starts in each period `every`. A round sends only the
     /// new bytes. The history keeps one backup for each hour, and every backup that has records
-    /// which no other one has.
+    /// which no other one has. One round in each hour verifies a share of the backups, as
+    /// [`Backups::save`] does.
     ///
     /// `on_round` gets the result of each round, and decides whether to go on. After an error, such
     /// as an outage of the target, the next round tries again.
@@ -249,15 +257,18 @@ impl Backups {
                 idle_rounds = (idle_rounds + 1) % MOST_IDLE_ROUNDS;
                 match shipped.take().filter(|(shipped, _)| idle_rounds > 0 && Some(shipped) == state.as_ref())
                 {
-                    Some((_, report)) => {
-                        Ok(Some(Saved { report: report.unchanged(), damage: None, stays: false }))
-                    }
+                    Some((_, report)) => Ok(Some(Saved {
+                        report: report.unchanged(),
+                        damage: None,
+                        stays: false,
+                        contents: None,
+                    })),
                     None => run.save(origin, &mut |done, total| (self.on_progress)(done, total)),
                 }
             });
             core.run_background();
             let is_raced = matches!(saved, Ok(None));
-            let mut round = self.conclude(log, &options, saved);
+            let mut round = self.conclude(log, &mut run, saved);
             if let Ok(report) = &mut round {
                 // Most rounds do not measure the history of object storage.
                 history_bytes =
@@ -366,16 +377,16 @@ impl Backups {
         let hold = self.held_bytes.map(|bytes| hold::Hold::new(&self.location.address(), bytes));
         let location = self.location.as_ref();
         let kinds = kind::Kinds::default();
-        Run { location, options, is_forced, links, trail, hold, kinds, first_new: 0 }
+        Run { location, options, is_forced, links, trail, hold, kinds, first_new: 0, verified_millis: None }
     }
 
-    /// Reports the result of a run, and prunes the expired backups after a faultless one.
-    fn conclude(&self, log: &Log, options: &Options, saved: Result<Option<Saved>>) -> Result<Backup> {
+    /// Reports the result of a run, and prunes and verifies the backups after a faultless one.
+    fn conclude(&self, log: &Log, run: &mut Run<'_>, saved: Result<Option<Saved>>) -> Result<Backup> {
         let place = &log.core()?.shared.place;
         let why = "another process made a backup or pruned at the same time. Try again";
         let raced = || Error::save_refused(&self.location.path(), why);
         let failed = |_: &Error| metrics::backup_failed(&place.directory);
-        let Saved { mut report, damage, stays } =
+        let Saved { mut report, damage, stays, contents } =
             saved.and_then(|saved| saved.ok_or_else(raced)).inspect_err(failed)?;
         let now = place.disk.now_millis();
         damage.map_or(Ok(()), |damage| Err(damage.into())).inspect_err(failed)?;
@@ -386,10 +397,21 @@ impl Backups {
         let oldest = u64::try_from(self.keep.as_millis()).ok().and_then(|keep| now.checked_sub(keep));
         if let Some(oldest) = oldest.filter(|_| stays) {
             tracing::info!(to = %self.location.path().display(), ?report, "backed up");
-            match history::expire(self.location.as_ref(), options, oldest) {
+            match history::expire(run.location, run.options, oldest) {
                 Ok(freed) => report.history_bytes = report.history_bytes.saturating_sub(freed),
                 Err(error) => tracing::warn!(%error, "expired backups could not be pruned yet"),
             }
+        }
+        // This follows the prune. Otherwise a damaged old backup would fail each run, and never
+        // expire.
+        let is_due = run.verified_millis.is_none_or(|last| now.abs_diff(last) >= VERIFY_EVERY_MILLIS);
+        if let Some(contents) = contents.filter(|_| is_due) {
+            run.verified_millis = Some(now);
+            let healed = share::verify_next(run.location, run.options, log.core()?, contents, now);
+            report.healed = healed.inspect_err(failed)?;
+        }
+        for damage in &report.healed {
+            tracing::warn!(%damage, "a backup was damaged, and has been healed from the log");
         }
         Ok(report)
     }

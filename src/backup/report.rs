@@ -45,6 +45,8 @@ pub struct Backup {
     /// Newer backups that the call ignored, because their catalogs are damaged. A restore does that
     /// only if it is [forced](crate::Backups::force).
     pub skipped: Vec<u64>,
+    /// After a save: damage in earlier backups that the call has healed from the log.
+    pub healed: Vec<Damage>,
 }
 
 /// One backup in a history. See [`Backups::list`](crate::Backups::list).

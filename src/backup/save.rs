@@ -12,12 +12,13 @@ use super::kind::{Kind, Kinds};
 use super::part::{overlap, within, without};
 use super::points::first_with_state;
 use super::report::Backup;
+use super::share::Contents;
 use super::source::Origin;
 use super::trail::Trail;
 use super::vault::{self, Access, Location, MOST_ATTEMPTS, Newest, Round, Trouble, Vault};
 use crate::error::{Damage, Error, Result};
 use crate::format::names;
-use crate::manifest::catalog::Catalog;
+use crate::manifest::catalog::{Catalog, length_of};
 use crate::manifest::{State, snapshots};
 use crate::options::Options;
 use crate::support::mutant::{self, Mutant};
@@ -35,6 +36,8 @@ pub(super) struct Run<'a> {
     /// The newest backup probably has the stores with lower ids, so the run does not open them
     /// ahead.
     pub(super) first_new: u64,
+    /// When a round last verified a share of the backups.
+    pub(super) verified_millis: Option<u64>,
 }
 
 /// A committed backup.
@@ -44,6 +47,8 @@ pub(super) struct Saved {
     pub(super) damage: Option<Damage>,
     /// Whether no later round will discard the backup.
     pub(super) stays: bool,
+    /// Set if the run should verify a share of the backups.
+    pub(super) contents: Option<Contents>,
 }
 
 impl Run<'_> {
@@ -144,7 +149,17 @@ impl Run<'_> {
         });
         self.hold_after(origin, Some(&catalog))?;
         let damage = damage.map(|damage| explained(damage, vault.as_ref(), &catalog));
-        Ok(Saved { report, damage, stays: !is_passing })
+        // Object storage has its own checksums, and charges for reads.
+        let contents = (!vault.is_remote() && !vault.numbers().is_empty()).then(|| Contents {
+            bytes: catalog
+                .stores
+                .values()
+                .map(|it| length_of(it))
+                .fold(report.history_bytes, u64::saturating_add),
+            backups: vault.numbers().len() as u64,
+            new_number: number,
+        });
+        Ok(Saved { report, damage, stays: !is_passing, contents })
     }
 
     /// The kind matters only to shipping and to a hold, so any other run reads nothing for it.

@@ -1,4 +1,4 @@
-//! Reads every backup of a vault, and heals damaged stores from the log.
+//! Reads every backup of a vault, or a share of them, and heals damaged stores from the log.
 //!
 //! Invariant: healing writes only the bytes that a piece had before. The piece's checksum proves
 //! that. A piece without a checksum needs a log that a run would accept.
@@ -17,10 +17,50 @@ use super::vault::{self, Access, Found, Location, Round, Trouble, Vault, damage}
 use crate::error::{Damage, Error, Result};
 use crate::format::scan::Source;
 use crate::manifest::OffsetRanges;
-use crate::manifest::catalog::{Catalog, Piece};
+use crate::manifest::catalog::{Catalog, Piece, length_of};
 use crate::manifest::snapshot_file;
 use crate::manifest::snapshots::{self, Entry};
 use crate::options::Options;
+
+/// Opening and decoding a catalog costs about as much as reading this many bytes.
+pub(super) const CATALOG_BYTES: u64 = 32 << 10;
+
+/// What a verification reads.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Scope {
+    All,
+    /// Looks only for changed bytes. What a backup has always lacked, its own run has reported.
+    Share(Share),
+}
+
+/// Consecutive files of a backup directory.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Share {
+    pub(super) start: Bookmark,
+    /// The share ends with the file that exceeds this size.
+    pub(super) bytes: u64,
+    /// The pieces with this number need no check.
+    pub(super) new_number: u64,
+}
+
+/// A file of a backup. A pass visits them in descending order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Bookmark {
+    /// The number in [`Bookmark::START`] means the newest backup, whichever that is by then.
+    pub(super) number: u64,
+    pub(super) id: u64,
+}
+
+impl Bookmark {
+    pub(super) const START: Bookmark = Bookmark { number: u64::MAX, id: u64::MAX };
+}
+
+/// The result of a verification.
+pub(super) struct Findings {
+    pub(super) report: Verified,
+    /// Where the next share begins, unless this one has reached the end.
+    pub(super) next: Option<Bookmark>,
+}
 
 /// The result of reading one store.
 struct Checked {
@@ -33,10 +73,13 @@ struct Checked {
 struct Verifier<'a> {
     vault: Box<dyn Vault>,
     origin: Option<&'a Origin<'a>>,
+    scope: Scope,
     /// The stores that were read, by segment id. Older backups mostly name the same bytes.
     checked: BTreeMap<u64, Vec<Checked>>,
     /// The snapshots that were read.
     snapshots: BTreeSet<(u64, Piece)>,
+    /// How much of its share the verifier has used.
+    spent_bytes: u64,
     report: Verified,
 }
 
@@ -52,15 +95,37 @@ pub(super) fn verify(
     if newest.backup.is_none() && newest.skipped.is_empty() {
         return Err(Error::NoLog { directory: vault.path().into() });
     }
-    let found = Verifier::new(vault, None).run(on_progress)?;
-    let Some(origin) = origin.filter(|_| !found.damage.is_empty()) else { return Ok(found) };
+    let found = find(vault, Scope::All, on_progress)?.report;
+    match origin.filter(|_| !found.damage.is_empty()) {
+        Some(origin) => Ok(heal(location, options, origin, Scope::All, on_progress)?.report),
+        None => Ok(found),
+    }
+}
+
+/// Only reads.
+pub(super) fn find(
+    vault: Box<dyn Vault>,
+    scope: Scope,
+    on_progress: &mut OnProgress<'_>,
+) -> Result<Findings> {
+    Verifier::new(vault, None, scope).run(on_progress)
+}
+
+/// Locks the vault, and heals what it finds.
+pub(super) fn heal(
+    location: &dyn Location,
+    options: &Options,
+    origin: &Origin<'_>,
+    scope: Scope,
+    on_progress: &mut OnProgress<'_>,
+) -> Result<Findings> {
     let (mut vault, newest) = vault::open(location, options, Access::Change)?;
     let healed = vault.damage().filter(|_| newest.backup.is_some());
     vault.settle(newest.backup.as_ref())?;
-    let mut verifier = Verifier::new(vault, Some(origin));
+    let mut verifier = Verifier::new(vault, Some(origin), scope);
     verifier.report.healed.extend(healed);
-    let report = verifier.run(on_progress)?;
-    if let Some((_, mut catalog)) = newest.backup.filter(|_| !report.healed.is_empty()) {
+    let findings = verifier.run(on_progress)?;
+    if let Some((_, mut catalog)) = newest.backup.filter(|_| !findings.report.healed.is_empty()) {
         verifier.vault.begin(&catalog.state, Round::default())?;
         if let Err(Trouble::Failed(error)) =
             verifier.vault.commit(&mut catalog, false, &mut Backup::default())
@@ -68,32 +133,45 @@ pub(super) fn verify(
             return Err(error);
         }
     }
-    Ok(report)
+    Ok(findings)
 }
 
 impl<'a> Verifier<'a> {
-    fn new(vault: Box<dyn Vault>, origin: Option<&'a Origin<'a>>) -> Verifier<'a> {
+    fn new(vault: Box<dyn Vault>, origin: Option<&'a Origin<'a>>, scope: Scope) -> Verifier<'a> {
         Verifier {
             vault,
             origin,
+            scope,
             checked: BTreeMap::new(),
             snapshots: BTreeSet::new(),
+            spent_bytes: 0,
             report: Verified::default(),
         }
     }
 
-    fn run(&mut self, on_progress: &mut OnProgress<'_>) -> Result<Verified> {
+    fn run(&mut self, on_progress: &mut OnProgress<'_>) -> Result<Findings> {
         self.report.damage.extend(self.vault.damage());
+        let next = match self.scope {
+            Scope::All => self.all(on_progress).map(|()| None),
+            Scope::Share(share) => self.share(share),
+        }?;
+        Ok(Findings { report: std::mem::take(&mut self.report), next })
+    }
+
+    /// Returns the catalog of a backup, or notes its damage.
+    fn catalog(&mut self, number: u64) -> Result<Option<Box<Catalog>>> {
+        match self.vault.catalog(number)? {
+            Found::Backup(catalog) => return Ok(Some(catalog)),
+            Found::Damaged(damage) => self.report.damage.push(*damage),
+            Found::Claim | Found::Gone => {}
+        }
+        Ok(None)
+    }
+
+    fn all(&mut self, on_progress: &mut OnProgress<'_>) -> Result<()> {
         let mut total = 0u64;
         for number in self.vault.numbers().to_vec().into_iter().rev() {
-            let catalog = match self.vault.catalog(number)? {
-                Found::Backup(catalog) => catalog,
-                Found::Damaged(damage) => {
-                    self.report.damage.push(*damage);
-                    continue;
-                }
-                Found::Claim | Found::Gone => continue,
-            };
+            let Some(catalog) = self.catalog(number)? else { continue };
             let unread =
                 parts(&catalog.state).filter(|part| self.find(part, catalog.pieces(part.id)).is_none());
             total = unread.map(|part| part.length).fold(total, u64::saturating_add);
@@ -113,7 +191,55 @@ impl<'a> Verifier<'a> {
             }
             self.report.backups += 1;
         }
-        Ok(std::mem::take(&mut self.report))
+        Ok(())
+    }
+
+    /// Checks each file with the newest backup that names it. Returns where the next share begins,
+    /// or `None` if the pass is complete.
+    fn share(&mut self, share: Share) -> Result<Option<Bookmark>> {
+        let mut numbers = self.vault.numbers().to_vec();
+        let newest = numbers.last().copied();
+        let done = numbers.split_off(numbers.partition_point(|number| *number <= share.start.number));
+        let mut newer = done.first().map(|number| self.catalog(*number)).transpose()?.flatten();
+        for number in numbers.into_iter().rev() {
+            let place = if Some(number) == newest { Bookmark::START.number } else { number };
+            self.spent_bytes += CATALOG_BYTES;
+            let Some(catalog) = self.catalog(number)? else { continue };
+            for (id, pieces) in catalog.stores.iter().rev() {
+                let here = Bookmark { number: place, id: *id };
+                if self.spent_bytes >= share.bytes && here < share.start {
+                    return Ok(Some(here));
+                }
+                let file = first_number(pieces);
+                let is_in_newer = newer.as_ref().is_some_and(|newer| first_number(newer.pieces(*id)) == file);
+                if here <= share.start && !is_in_newer && file != Some(share.new_number) {
+                    self.file(number, &catalog, *id)?;
+                }
+            }
+            newer = Some(catalog);
+        }
+        Ok(None)
+    }
+
+    /// Checks the store or the snapshot `id` of backup `number`.
+    fn file(&mut self, number: u64, catalog: &Catalog, id: u64) -> Result<()> {
+        let pieces = catalog.pieces(id);
+        self.spent_bytes = self.spent_bytes.saturating_add(length_of(pieces));
+        let known = self.report.damage.len();
+        if let Some(part) = part_of(&catalog.state, id) {
+            self.store(number, catalog, &part)?;
+        }
+        if let Some(entry) = snapshots::listed(&catalog.state).iter().find(|entry| entry.id == id) {
+            pieces.iter().try_for_each(|piece| self.snapshot(number, catalog, entry, *piece))?;
+        }
+        let stored_by = first_number(pieces).unwrap_or(number);
+        let oldest = self.vault.numbers().iter().find(|other| **other >= stored_by);
+        if let Some(damage) = self.report.damage.get_mut(known)
+            && let Some(oldest) = oldest.filter(|oldest| **oldest < number)
+        {
+            damage.what += &format!(", and backup {oldest} is the oldest");
+        }
+        Ok(())
     }
 
     /// Checks one snapshot of backup `number`, and heals it if the log still has it.
@@ -181,7 +307,7 @@ impl<'a> Verifier<'a> {
             if !is_marked && self.heal(catalog, &copy)? {
                 self.report.healed.push(damage);
                 copy = self.read(part, pieces)?.0;
-            } else {
+            } else if !is_marked || matches!(self.scope, Scope::All) {
                 self.report.damage.push(damage);
                 is_reported = true;
             }
@@ -198,11 +324,7 @@ impl<'a> Verifier<'a> {
             return Ok(false);
         };
         let ours = origin.bytes(&Part { length: u64::MAX, ..*part })?;
-        let length = if checksum_of(pieces).is_some() {
-            crate::manifest::catalog::length_of(pieces)
-        } else {
-            part.length
-        };
+        let length = if checksum_of(pieces).is_some() { length_of(pieces) } else { part.length };
         let candidates = [patch(damaged, &ours, length), ours];
         let mut next = 0u64;
         for piece in pieces {
@@ -255,6 +377,11 @@ impl<'a> Verifier<'a> {
         let is_complete = copy.is_usable() && without(copy.missing(), &catalog.state.lost).is_empty();
         Ok(is_listed && common.agreed_end >= part.end && is_complete)
     }
+}
+
+/// In a directory, this number and the id identify a file.
+fn first_number(pieces: &[Piece]) -> Option<u64> {
+    pieces.first().map(|piece| piece.number)
 }
 
 fn without_snapshot(path: &std::path::Path, number: u64, catalog: &Catalog) -> Damage {

@@ -275,7 +275,10 @@ fn one_damaged_catalog_blocks_nothing() {
         assert!(made.offsets == (180..300) || made.offsets == (90..200) && made.skipped == [3], "{made:?}");
         check(&restored, made.offsets);
         append(&log, 5);
-        backups.save(&log).unwrap();
+        match Shelf::IS_VERIFIED_BY_RUNS {
+            true => assert!(damage(backups.save(&log)).file.ends_with(name)),
+            false => _ = backups.save(&log).unwrap(),
+        }
         holds(&disk, &backups, RestorePoint::newest(), 180..305);
         assert_eq!(backups.verify(None).unwrap().damage.len(), 1);
         backups.prune(&[damaged as u64 + 1]).unwrap();

@@ -156,6 +156,7 @@ impl World {
                 self.has_links |= links;
                 let outcome = self.backups().force(*is_forced).hard_links(*links).save(log);
                 if let Some(number) = self.judge(outcome, is_interrupted) {
+                    self.check_after_save(number, is_interrupted);
                     self.note(number, held);
                 }
             }
@@ -177,12 +178,21 @@ impl World {
         }
     }
 
+    /// A run verifies a small directory completely, so its success means that the backup is intact.
+    fn check_after_save(&self, number: u64, is_interrupted: bool) {
+        if Shelf::IS_VERIFIED_BY_RUNS && !is_interrupted {
+            let damage = self.shelf.backups(&killed(&self.disk)).verify(None).unwrap().damage;
+            let is_from_the_log = |what: &str| what.contains("the log had this damage");
+            assert!(damage.iter().all(|it| is_from_the_log(&it.what)), "backup {number}: {damage:?}");
+        }
+    }
+
     fn note(&mut self, number: u64, held: Records) {
         let held = self.without_known_damage(number, held);
         self.saved.insert(number, held);
     }
 
-    /// A run does not read again what the backup already has. Only `verify` finds damage there.
+    /// A run does not always read again what the backup already has, so it can miss damage there.
     fn without_known_damage(&self, number: u64, mut held: Records) -> Records {
         if self.has_damage {
             let restored = if self.disk.has_crashed() {

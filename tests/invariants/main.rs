@@ -22,7 +22,7 @@
 //! | `installing`, `foreign_files` | snapshots, opening |
 //! | `order`, `times`, `retention`, `scrub`, `snapshots`, `outside`, `opening` | the promises with these names |
 //! | `repair`, and the tests of `log-repair` | repairs |
-//! | `backups`, `backup_rules`, `backup_stories`, `objects` | backups |
+//! | `backups`, `backup_rules`, `backup_shares`, `backup_stories`, `objects` | backups |
 //! | `backup_moments`, `backup_program` | the program's state after a restore |
 //! | `races`, in the tests of `log-repair` | G8 and backups, beside a writer |
 
@@ -30,6 +30,7 @@ mod advice;
 mod backup_moments;
 mod backup_program;
 mod backup_rules;
+mod backup_shares;
 mod backup_snapshots;
 mod backup_stories;
 mod backups;

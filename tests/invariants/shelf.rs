@@ -11,6 +11,8 @@ const PATH: &str = "/backups/log";
 pub struct Shelf;
 
 impl Shelf {
+    pub const IS_VERIFIED_BY_RUNS: bool = true;
+
     pub fn new() -> Shelf {
         Shelf
     }

@@ -14,6 +14,8 @@ use testkit::common::options;
 pub struct Shelf(Arc<InMemory>, Arc<Faults>);
 
 impl Shelf {
+    pub const IS_VERIFIED_BY_RUNS: bool = false;
+
     pub fn new() -> Shelf {
         Shelf(Arc::default(), Arc::default())
     }

@@ -95,6 +95,11 @@ impl Done<'_> {
                 offsets.start
             ));
         }
+        for damage in &self.made.healed {
+            let file = names::shell(&damage.file);
+            output
+                .complain(&format!("{file} was damaged, and has been healed from the log. Check that disk"));
+        }
         for number in skipped {
             output
                 .complain(&format!("the catalog of backup {number} is damaged, so that backup was skipped"));

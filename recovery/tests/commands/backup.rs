@@ -149,6 +149,20 @@ fn a_damaged_newest_backup_is_not_replaced_by_an_older_one() {
 }
 
 #[test]
+fn the_next_run_heals_a_flipped_bit_and_says_so() {
+    let bench = Bench::closed(300);
+    let [backup, restored] = ["backup", "restored"].map(|name| bench.directory.with_file_name(name));
+    let [to, new] = [&backup, &restored].map(|path| path.to_str().unwrap());
+    ok(&bench.run("backup", &[to]));
+    crate::support::flip(&backup.join(bench.stores()[0].file_name().unwrap()), 1500);
+    let again = bench.run("backup", &[to]);
+    assert!(again.code == 0 && again.stderr.contains("healed"), "{again:?}");
+    holds(&backup, 300);
+    ok(&run(&["restore", to, new]));
+    holds(&restored, 300);
+}
+
+#[test]
 fn keep_decides_when_a_replaced_backup_expires() {
     for (keep, first_restore_code) in [("30d", 0), ("0s", 8)] {
         let bench = Bench::closed(10);
