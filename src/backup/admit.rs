@@ -25,6 +25,8 @@ const SAMPLE_BYTES: u64 = 64 << 10;
 pub(super) struct Common {
     /// Why the log must not follow the backup, unless the run is forced.
     pub(super) refusal: Option<String>,
+    /// Whether that reason is that the log ends before the backup.
+    pub(super) is_behind: bool,
     /// The backup's records below this offset still belong to the log.
     pub(super) agreed_end: u64,
     /// The last segment whose bytes are equal on both sides. Its timestamps prove that the earlier
@@ -82,24 +84,28 @@ fn by_manifests(log: &State, end: u64, old: &Catalog) -> Common {
         return refused("it contains backups of another log");
     }
     if !log.history.may_know(epoch) {
-        return refused("it contains backups of another copy of this log, and the two histories differ");
+        return refused(
+            "it contains backups of another copy of this log, and the two histories differ. That also happens \
+             if the log was restored to a point before a truncation or before an earlier restore",
+        );
     }
     // If the log has forgotten the epoch, nothing can be proved.
     let Some(valid_end) = log.history.holds_to(epoch) else { return Common::default() };
     let durable_end = old.offsets().end.min(old.state.copied.unwrap_or(u64::MAX));
     let agreed_end = durable_end.min(valid_end);
     if end < agreed_end && !mutant::on(Mutant::BackupOfOlderCopy) {
-        return refused(&format!(
+        let common = refused(&format!(
             "the log ends at offset {end}, but the backup has records up to {durable_end}, and the log has not \
              truncated them. The log is probably an older copy, or the arguments are swapped"
         ));
+        return Common { is_behind: true, ..common };
     }
     let later = log.history.later().iter().rev().take_while(|later| later.id != epoch);
     let mut cuts = later.filter(|later| later.start < durable_end).peekable();
     // Releases that did not mark restored epochs are noticed only by their lower ids.
     let is_unusual =
         cuts.peek().is_some() && log.last_id < old.state.last_id || cuts.any(|it| it.is_restored());
-    Common { refusal: None, agreed_end, identical: None, is_unusual }
+    Common { refusal: None, is_behind: false, agreed_end, identical: None, is_unusual }
 }
 
 /// Compares `stored` with every segment of the log that has records in `offsets`. `last_read` saves

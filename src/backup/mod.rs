@@ -184,9 +184,9 @@ impl Backups {
     /// about a week.
     ///
     /// It refuses a log that lacks or has changed records of the newest backup, unless the log's
-    /// own truncation explains that. If the two share no offset, it cannot tell, and goes on. It
-    /// drops a backup early only if other backups have all its records and restore points. Its
-    /// memory grows with the records in one segment.
+    /// own truncation or a restore explains that. If the two share no offset, it cannot tell, and
+    /// goes on. It drops a backup early only if other backups have all its records and restore
+    /// points. Its memory grows with the records in one segment.
     ///
     /// # Errors
     /// [`Error::BackupRefused`] if the place contains anything but backups of this log, if the log

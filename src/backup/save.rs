@@ -78,7 +78,10 @@ impl Run<'_> {
         let (vault, newest) = vault::open(self.location, self.options, access)?;
         let Some((number, old)) = &newest.backup else { return Ok((vault, newest, Common::default())) };
         let common = admit::compare(origin, vault.as_ref(), old, *number == trail.newest)?;
-        if let Some(why) = common.refusal.as_ref().filter(|_| !self.is_forced) {
+        // A restored log shows its restore in an epoch only from its first opening on. Until then,
+        // the run goes on like a forced one.
+        let goes_on = self.is_forced || common.is_behind && origin.is_unopened_restore()?;
+        if let Some(why) = common.refusal.as_ref().filter(|_| !goes_on) {
             let why = format!(
                 "{why}. Nothing was changed. Choose a new directory or prefix. To go on here and keep the old \
                  backup in the history, force the run (--force)"

@@ -12,12 +12,12 @@ use super::bytes::{self, Bytes};
 use super::join::with_lowered;
 use super::part::{Part, part_of};
 use super::vault::{MOST_ATTEMPTS, Trouble};
-use crate::disk::{DiskFile, OsDisk};
+use crate::disk::{self, DiskFile, OsDisk};
 use crate::engine::{Capture, Core};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::format::names;
 use crate::manifest::outside::Outside;
-use crate::manifest::{ConsumerInfo, snapshots};
+use crate::manifest::{self, ConsumerInfo, Reading, snapshots};
 use crate::segment::Place;
 use crate::support::mutant::{self, Mutant};
 
@@ -141,6 +141,18 @@ impl<'a> Origin<'a> {
     /// Whether the log lists this store or snapshot now.
     pub(super) fn still_has(&self, id: u64) -> Result<bool> {
         Ok(snapshots::has_file(&self.core.capture()?.state, id))
+    }
+
+    /// Whether a restore has made the log, and no program has opened it for writing since.
+    pub(super) fn is_unopened_restore(&self) -> Result<bool> {
+        let place = self.place();
+        let reading = manifest::read(place.disk.as_ref(), &place.directory)?;
+        let is_copy = matches!(reading, Reading::Whole { state, .. } if state.copied.is_some());
+        // A backup directory is an unopened copy too.
+        let history = place.path(names::HISTORY);
+        let is_backup = disk::retry_interrupted(|| place.disk.exists(&history))
+            .map_err(|error| Error::io("looking for", &history, None, error))?;
+        Ok(is_copy && !is_backup)
     }
 
     pub(super) fn place(&self) -> &'a Place {

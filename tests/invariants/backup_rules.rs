@@ -176,6 +176,31 @@ fn a_restored_log_pins_the_backup_that_has_more() {
 }
 
 #[test]
+fn a_restored_log_is_backed_up_before_its_first_opening() {
+    let (disk, _, backups, log) = begin();
+    append(&log, 50);
+    Backups::new("/stale").save(&log).unwrap();
+    append(&log, 150);
+    backups.save(&log).unwrap();
+    let stale = options(&disk).open_read_only("/stale").unwrap();
+    assert!(refusal(backups.save(&stale)).contains("older copy"), "another backup is no restored log");
+
+    backups.restore("/restored", RestorePoint::newest().offset(50)).unwrap();
+    let unopened = options(&disk).open_read_only("/restored").unwrap();
+    assert_eq!(backups.save(&unopened).unwrap().offsets, 0..50);
+    assert_eq!(backups.save(&unopened).unwrap().number, 2);
+    let restored = options(&disk).open("/restored").unwrap();
+    append(&restored, 10);
+    backups.save(&restored).unwrap();
+
+    let pinned: Vec<bool> = backups.list().unwrap().iter().map(|backup| backup.is_pinned).collect();
+    assert_eq!(pinned, [true, false, false]);
+    for (number, end) in [(1, 200), (2, 50), (3, 60)] {
+        holds(&disk, &backups, RestorePoint::backup(number), 0..end);
+    }
+}
+
+#[test]
 fn a_prune_keeps_what_the_other_backups_need() {
     let (disk, _, backups, log) = begin();
     for round in 0..4 {

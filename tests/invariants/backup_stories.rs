@@ -298,6 +298,12 @@ impl World {
         self.disk = after(&self.disk, Loss::KeepAll);
     }
 
+    /// Saves a restored log before a writer opens it.
+    fn save_unopened(&mut self) {
+        let Ok(reader) = serving(options(&self.disk)).open_read_only("/log") else { return };
+        self.work(&reader, &SAVE, records(&reader), false);
+    }
+
     fn accident(&mut self, step: &Step) {
         let disk = &self.disk.clone();
         match step {
@@ -319,6 +325,9 @@ impl World {
                     Err(error) => assert!(self.has_damage, "{error}"),
                 }
                 self.may_differ = true;
+                if end % 2 == 0 {
+                    self.save_unopened();
+                }
             }
             Step::DamageTheLog(file, at) => {
                 self.check();
