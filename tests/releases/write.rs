@@ -5,7 +5,7 @@
 use std::ops::Range;
 use std::path::Path;
 
-use stonelog::{Backups, Log, Options};
+use stonelog::{Backups, Log, Options, RestorePoint};
 
 /// 48 of the first records fill a store to its last byte.
 fn record(offset: u64) -> String {
@@ -72,7 +72,7 @@ fn run(home: &Path) {
 fn backups(home: &Path) {
     std::fs::create_dir_all(home.join("backups/objects")).unwrap();
     let store = stonelog::object_store::local::LocalFileSystem::new_with_prefix(home.join("backups"));
-    let objects = stonelog::ObjectBackups::new(std::sync::Arc::new(store.unwrap()), "objects");
+    let objects = Backups::in_object_store(std::sync::Arc::new(store.unwrap()), "objects");
     let log = begin(&home.join("logs/consumed"), 0..0);
     let mut saved = None;
     for offsets in [0..60, 60..120] {
@@ -90,7 +90,7 @@ fn backups(home: &Path) {
     log.outside_consumer("audit").unwrap().commit(None, log.position(70)).unwrap();
     log.close().unwrap();
 
-    objects.restore(home.join("logs/restored"), None).unwrap();
+    objects.restore(home.join("logs/restored"), RestorePoint::newest()).unwrap();
     let log = options().open(home.join("logs/restored")).unwrap();
     append(&log, 120..130);
     log.close().unwrap();
