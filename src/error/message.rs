@@ -279,6 +279,7 @@ impl fmt::Display for Oversized {
 }
 
 /// Returns the advice for [`Error::NoSpace`].
+#[cfg_attr(not(unix), expect(unused_variables, reason = "only Unix can run out of inodes"))]
 fn space_advice(path: &Path, is_log_file: bool) -> &'static str {
     #[cfg(unix)]
     if crate::disk::lacks_inodes(path) {

@@ -57,8 +57,6 @@ impl Log {
     /// log.append_at(end, ["refunded 42"])?;
     /// assert!(matches!(log.append_at(end, ["refunded 42"]), Err(Error::UnexpectedOffset { .. })));
     ///
-    /// log.seal()?; // the next record starts a new segment
-    ///
     /// // Once your log exists, a wrong path or a missing disk should be an error, not a new log.
     /// let opened = Options::new().create_if_missing(false).open(directory.path().join("typo"));
     /// assert!(matches!(opened, Err(Error::NoLog { .. })));

@@ -115,7 +115,7 @@ impl Disk for OsDisk {
             return Err(io::ErrorKind::NotADirectory.into());
         }
         // A file that the log writes stays open. Otherwise, another program could take it for itself.
-        let disk = super::Closing::for_reading(Arc::new(*self), limits::open_files());
+        let disk = super::handles::Closing::for_reading(Arc::new(*self), limits::open_files());
         Ok(Some(Entered { disk: Arc::new(disk), directory: std::path::absolute(directory)? }))
     }
 

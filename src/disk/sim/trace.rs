@@ -101,7 +101,7 @@ pub enum Outcome {
     Crashed,
 }
 
-/// One call. See [`SimDisk::trace`](super::SimDisk::trace).
+/// One call. See [`trace`](super::internals::SimInternals::trace).
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TraceEntry {
