@@ -332,7 +332,8 @@ impl Segment {
     }
 
     /// The slow path of `read`, used when the index does not point to a valid frame. Rebuilds the
-    /// index once, and retries. Returns an error if the record is still missing.
+    /// index once, unless the disk has failed, and retries. Returns an error if the record is still
+    /// missing.
     #[cold]
     fn read_again(
         &self,
@@ -345,12 +346,15 @@ impl Segment {
         if let SegmentIndex::File { rebuilt, .. } = &self.index
             && rebuilt.get().is_none()
         {
-            tracing::warn!(
-                segment = self.id,
-                offset,
-                "the index or the record is damaged, so the log builds a new index"
-            );
-            self.rebuild_index(rebuilt)?;
+            // A scan gives up the whole page of a bad sector, so a new index would lack intact records.
+            if !is_disk_failure(failed.as_ref()) {
+                tracing::warn!(
+                    segment = self.id,
+                    offset,
+                    "the index or the record is damaged, so the log builds a new index"
+                );
+                self.rebuild_index(rebuilt)?;
+            }
             // The rebuilt index may lack the record. In that case, report the error from the first
             // read.
             if let Some(position) = self.position(ordinal)? {
@@ -362,10 +366,8 @@ impl Segment {
                 }
             }
         }
-        let disk_failed = matches!(&failed, Some((_, ReadFailure::Io(error)))
-            if error.kind() != std::io::ErrorKind::UnexpectedEof);
         let mut unreadable = None;
-        if !disk_failed && self.may_be_elsewhere() {
+        if !is_disk_failure(failed.as_ref()) && self.may_be_elsewhere() {
             let found = self.search(store, ordinal)?;
             unreadable = found.unreadable;
             let known = failed.as_ref().map(|(position, _)| *position);
@@ -532,6 +534,11 @@ struct Searched {
     position: Option<u64>,
     /// The first position that the disk cannot read, if the record was not found.
     unreadable: Option<u64>,
+}
+
+/// Whether the disk could not read a frame. The end of the file is no such failure.
+fn is_disk_failure(failed: Option<&(u64, ReadFailure)>) -> bool {
+    matches!(failed, Some((_, ReadFailure::Io(error))) if error.kind() != std::io::ErrorKind::UnexpectedEof)
 }
 
 /// Returns the I/O error for the unreadable bytes at `position`.

@@ -97,6 +97,27 @@ fn an_io_error_says_whether_a_read_or_a_sync_has_failed() {
 }
 
 #[test]
+fn a_bad_sector_gives_an_error_only_for_its_own_records() {
+    let disk = stonelog::disk::SimDisk::new(1);
+    let options = testkit::common::options(&disk).read_mode(stonelog::ReadMode::Buffered);
+    let log = options.clone().open("/log").unwrap();
+    testkit::common::append(&log, 100);
+    log.close().unwrap();
+    let store = testkit::common::take_apart(&disk).stores.remove(0);
+    disk.set_unreadable(testkit::common::path(&store.name), 2048..2560).unwrap();
+
+    let log = options.open("/log").unwrap();
+    let count = store.frames.len() as u64;
+    let failures = || Vec::from_iter((0..count).filter(|offset| log.read(*offset).is_err()));
+    let first = failures();
+    assert!(
+        first.first().is_some_and(|offset| *offset > 0) && first.last() < Some(&(count - 1)),
+        "{first:?}"
+    );
+    assert_eq!(failures(), first, "a failed read has made other records unreadable");
+}
+
+#[test]
 fn the_source_of_an_error_is_the_error_of_the_system() {
     let disk = stonelog::disk::SimDisk::new(1);
     let log = testkit::common::open(&disk);

@@ -113,6 +113,15 @@ fn no_job_vanishes_beside_the_last_checkpoint() {
     }
 }
 
+/// The disk cannot read a sector in the page of a checkpoint, or of other intact records.
+#[test]
+fn each_opening_finds_the_same_jobs_beside_a_bad_sector() {
+    let damage = random_damage();
+    for seed in [21_248_128_172_505, 88_418_389_244_769] {
+        damage(seed, Dice::new(seed));
+    }
+}
+
 /// Returns a function that damages one file in a copy of a queue, and judges the result.
 fn random_damage() -> impl Fn(u64, Dice) {
     let intact = disk(1);
