@@ -138,7 +138,7 @@ def test_messages_advise_what_python_has(caplog):
             call()
         return str(raised.value)
 
-    with Queue("queue", max_attempts=1) as queue, Log("log", max_record_bytes=10) as log:
+    with Queue("queue", max_attempts=1) as queue, Log("log", max_record_bytes=10, durability=3600) as log:
         queue.push(b"job")
         queue.take().retry_after(0)
         advice = {
@@ -147,7 +147,7 @@ def test_messages_advise_what_python_has(caplog):
             "lock_timeout": message(lambda: Queue("queue")),
             "create=True": message(lambda: Log("missing", create=False)),
             "raise max_record_bytes": message(lambda: log.append(bytes(11))),
-            "Log.sync": message(lambda: log.read(5)),
+            "Log.sync": message(lambda: log.read(log.append(b"unsynced"))),
         }
     for expected, text in advice.items():
         assert expected in text
