@@ -96,7 +96,7 @@ impl<C, E: Encoding> LogStore<C, E> {
     /// Saves the committed id, and unlocks the directory. Call it on a clone, after `Raft::shutdown`.
     ///
     /// # Errors
-    /// Those of [`Log::close`].
+    /// Those of [`Log::close`](stonelog::Log::close).
     pub async fn close(&self) -> io::Result<()> {
         Ok(self.shared.log.start_close()?.await?)
     }
