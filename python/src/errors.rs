@@ -24,10 +24,9 @@ const FORKED: &str = "the parent process opened this log or queue, or took this 
                       Appender, or a Log with read_only=True";
 
 /// The advice of the library, and what a user of Python can type instead. The first match counts.
-const TERMS: [(&str, &str); 7] = [
+const TERMS: [(&str, &str); 6] = [
     ("the queue's option shared", "a queue with shared=True"),
     ("call Log::open or Queue::open", "open it for writing, with create=True"),
-    ("Log::meta_keys shows how to skip these keys", "Leave this key as it is"),
     ("Durability::Always", r#"durability="always""#),
     ("AutoRepair::AcceptLoss", r#"auto_repair="accept_loss""#),
     (" Options::", " "),

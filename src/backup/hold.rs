@@ -3,24 +3,33 @@
 //! The hold is an outside consumer with a limit. Invariant: the log's writer enforces that limit,
 //! so the hold of a process that has died cannot fill the disk.
 
+use super::vault::Location;
 use crate::disk;
 use crate::error::{Error, Result};
 use crate::manifest::catalog::Catalog;
 use crate::manifest::outside::Outside;
 use crate::manifest::{self, ConsumerInfo};
+use crate::options::Options;
 use crate::position::Position;
 use crate::segment::Place;
 
-/// The hold of one target.
+/// The hold of one place of backups.
 pub(super) struct Hold {
     name: String,
+    /// Releases up to 0.1.9 stored the hold under this name, which depends on how the path was typed.
+    typed_name: String,
     most_bytes: u64,
 }
 
+fn name_for(address: &str) -> String {
+    format!("backup-{:08x}", crc32fast::hash(address.as_bytes()))
+}
+
 impl Hold {
-    /// `target` names the place of the backups. Each place has a hold of its own.
-    pub(super) fn new(target: &str, most_bytes: u64) -> Hold {
-        Hold { name: format!("backup-{:08x}", crc32fast::hash(target.as_bytes())), most_bytes }
+    /// Each place has one hold, whichever path leads to it. The place must exist.
+    pub(super) fn of(location: &dyn Location, options: &Options, most_bytes: u64) -> Result<Hold> {
+        let name = name_for(&location.canonical_address(options)?);
+        Ok(Hold { name, typed_name: name_for(&location.address()), most_bytes })
     }
 
     /// Whether the log has this hold, and has deleted nothing that it asks for. `front` is the log's
@@ -43,6 +52,11 @@ impl Hold {
         let path = log.path(manifest::FILE_NAME);
         let like = disk::retry_interrupted(|| log.disk.like(&path))
             .map_err(|error| Error::io("opening", &path, None, error))?;
-        Outside::of(like.as_ref().unwrap_or(&log.disk).as_ref(), &log.directory).set(&hold)
+        let outside = Outside::of(like.as_ref().unwrap_or(&log.disk).as_ref(), &log.directory);
+        outside.set(&hold)?;
+        if self.typed_name != self.name {
+            outside.remove(&self.typed_name)?;
+        }
+        Ok(())
     }
 }

@@ -156,7 +156,8 @@ impl Backups {
     ///
     /// The hold is an [outside consumer](Log::outside_consumer) whose name begins with `backup-`.
     /// So a save needs write access to the log's directory, and `truncate_front` ignores the hold.
-    /// The hold stays between saves, until you remove that consumer.
+    /// The hold stays between saves, until you remove that consumer. A directory has one hold, whichever
+    /// path leads to it.
     ///
     /// The log's writer enforces the size, even if the process that saves has died. The limits of
     /// [`Retention`](crate::Retention) for held records also apply.
@@ -193,7 +194,8 @@ impl Backups {
     /// is behind the newest backup or differs from it, or if another process saved at the same
     /// time. [`Error::Damaged`] if the log is damaged, or if a backup has damage that the log
     /// cannot heal. The new backup was then still made, with every record that is intact in the log
-    /// or in the previous backup. Other errors are [`Error::NoSpace`], [`Error::Locked`],
+    /// or in the previous backup. The same goes for an error about the file of an outside consumer,
+    /// which the backup then lacks. Other errors are [`Error::NoSpace`], [`Error::Locked`],
     /// [`Error::Busy`], [`Error::Poisoned`], [`Error::Closed`] and [`Error::Io`].
     pub fn save(&self, log: &Log) -> Result<Backup> {
         let (core, options) = (log.core()?, self.options_for(log));
@@ -260,6 +262,7 @@ impl Backups {
                     Some((_, report)) => Ok(Some(Saved {
                         report: report.unchanged(),
                         damage: None,
+                        outside_failure: origin.outside_failure,
                         stays: false,
                         contents: None,
                     })),
@@ -373,11 +376,18 @@ impl Backups {
     }
 
     fn run<'a>(&'a self, options: &'a Options, trail: Option<Trail>) -> Run<'a> {
-        let Backups { is_forced, links, .. } = *self;
-        let hold = self.held_bytes.map(|bytes| hold::Hold::new(&self.location.address(), bytes));
-        let location = self.location.as_ref();
-        let kinds = kind::Kinds::default();
-        Run { location, options, is_forced, links, trail, hold, kinds, first_new: 0, verified_millis: None }
+        Run {
+            location: self.location.as_ref(),
+            options,
+            is_forced: self.is_forced,
+            links: self.links,
+            trail,
+            held_bytes: self.held_bytes,
+            hold: None,
+            kinds: kind::Kinds::default(),
+            first_new: 0,
+            verified_millis: None,
+        }
     }
 
     /// Reports the result of a run, and prunes and verifies the backups after a faultless one.
@@ -386,7 +396,7 @@ impl Backups {
         let why = "another process made a backup or pruned at the same time. Try again";
         let raced = || Error::save_refused(&self.location.path(), why);
         let failed = |_: &Error| metrics::backup_failed(&place.directory);
-        let Saved { mut report, damage, stays, contents } =
+        let Saved { mut report, damage, outside_failure, stays, contents } =
             saved.and_then(|saved| saved.ok_or_else(raced)).inspect_err(failed)?;
         let now = place.disk.now_millis();
         damage.map_or(Ok(()), |damage| Err(damage.into())).inspect_err(failed)?;
@@ -413,7 +423,7 @@ impl Backups {
         for damage in &report.healed {
             tracing::warn!(%damage, "a backup was damaged, and has been healed from the log");
         }
-        Ok(report)
+        outside_failure.map_or(Ok(report), Err).inspect_err(failed)
     }
 }
 

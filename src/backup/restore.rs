@@ -160,10 +160,10 @@ impl Copier<'_> {
                 tracing::warn!(%damage, "the restored log lacks a snapshot");
                 snapshots::retain(&mut self.state, |other| other != entry);
             }
-            Some(mut damage) => {
-                damage.what += ". The restore is unfinished. If the log still exists, heal the backup from it \
-                                (log-repair verify). To restore without this snapshot, force the restore (--force)";
-                return Err(damage.into());
+            Some(damage) => {
+                let advice = "The restore is unfinished. If the log still exists, heal the backup from it \
+                              (log-repair verify). To restore without this snapshot, force the restore (--force)";
+                return Err(damage.advise(advice).into());
             }
         }
         Ok(())

@@ -31,6 +31,8 @@ pub(super) struct Run<'a> {
     pub(super) links: bool,
     /// Set while shipping.
     pub(super) trail: Option<Trail>,
+    pub(super) held_bytes: Option<u64>,
+    /// Set once the vault is open, if there are `held_bytes`.
     pub(super) hold: Option<Hold>,
     pub(super) kinds: Kinds,
     /// The newest backup probably has the stores with lower ids, so the run does not open them
@@ -45,6 +47,8 @@ pub(super) struct Saved {
     pub(super) report: Backup,
     /// Damage in the log.
     pub(super) damage: Option<Damage>,
+    /// Why the backup lacks an outside consumer.
+    pub(super) outside_failure: Option<Error>,
     /// Whether no later round will discard the backup.
     pub(super) stays: bool,
     /// Set if the run should verify a share of the backups.
@@ -100,6 +104,7 @@ impl Run<'_> {
         // Read the clock after the capture: the backup has nothing that is newer than its time.
         let made_millis = origin.place().disk.now_millis();
         let (mut vault, newest, common) = self.admit(origin)?;
+        self.hold = self.held_bytes.map(|bytes| Hold::of(self.location, self.options, bytes)).transpose()?;
         let (old, old_catalog) = (newest.backup.as_ref(), newest.backup.as_ref().map(|(_, catalog)| catalog));
         self.first_new = common.identical.unwrap_or(0);
         origin.open_from(self.first_new);
@@ -162,7 +167,8 @@ impl Run<'_> {
             backups: vault.numbers().len() as u64,
             new_number: number,
         });
-        Ok(Saved { report, damage, stays: !is_passing, contents })
+        let outside_failure = origin.outside_failure.clone();
+        Ok(Saved { report, damage, outside_failure, stays: !is_passing, contents })
     }
 
     /// The kind matters only to shipping and to a hold, so any other run reads nothing for it.

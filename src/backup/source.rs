@@ -16,7 +16,7 @@ use crate::disk::{self, DiskFile, OsDisk};
 use crate::engine::{Capture, Core};
 use crate::error::{Error, Result};
 use crate::format::names;
-use crate::manifest::outside::Outside;
+use crate::manifest::outside::{Outside, ToBackUp};
 use crate::manifest::{self, ConsumerInfo, Reading, snapshots};
 use crate::segment::Place;
 use crate::support::mutant::{self, Mutant};
@@ -27,6 +27,8 @@ pub(super) struct Origin<'a> {
     pub(super) capture: Capture,
     /// The consumers in other processes.
     pub(super) outside: Vec<ConsumerInfo>,
+    /// Why `outside` lacks a consumer.
+    pub(super) outside_failure: Option<Error>,
     ahead: RefCell<Ahead>,
 }
 
@@ -50,12 +52,13 @@ impl Drop for Held {
 impl<'a> Origin<'a> {
     pub(super) fn look(core: &'a Core) -> Result<Origin<'a>> {
         let place = &core.shared.place;
-        let (mut capture, mut outside) = (core.capture()?, Vec::new());
+        let mut capture = core.capture()?;
+        let mut found = ToBackUp::default();
         for _ in 0..MOST_ATTEMPTS {
             // A position from before the capture could lie below its front.
-            outside = Outside::of(place.disk.as_ref(), &place.directory).to_back_up()?;
+            found = Outside::of(place.disk.as_ref(), &place.directory).to_back_up()?;
             let history = capture.state.history.clone();
-            let mut positions = outside.iter().filter_map(|consumer| consumer.position);
+            let mut positions = found.consumers.iter().filter_map(|consumer| consumer.position);
             if positions.all(|position| history.holds_to(position.epoch).is_some()) {
                 break;
             }
@@ -65,6 +68,7 @@ impl<'a> Origin<'a> {
                 break;
             }
         }
+        let ToBackUp { consumers: mut outside, failure: outside_failure } = found;
         outside.retain(|_| !mutant::on(Mutant::BackupOutsideForgotten));
         for consumer in &mut outside {
             *consumer = with_lowered(consumer, &capture.state);
@@ -73,7 +77,7 @@ impl<'a> Origin<'a> {
         let most = OsDisk::allowed_open_files() / if core.reads.is_live() { 2 } else { 4 };
         let most = if mutant::on(Mutant::BackupUnopened) { 0 } else { most };
         let ahead = RefCell::new(Ahead { files: BTreeMap::new(), most, next: 0 });
-        Ok(Origin { core, capture, outside, ahead })
+        Ok(Origin { core, capture, outside, outside_failure, ahead })
     }
 
     /// Takes a new capture. The files that it still lists stay open.

@@ -30,6 +30,11 @@ pub(crate) trait Location: Send + Sync {
         self.path().display().to_string()
     }
 
+    /// Like `address`, but the same for each path that leads to this place. The place must exist.
+    fn canonical_address(&self, _options: &Options) -> Result<String> {
+        Ok(self.address())
+    }
+
     /// `options` gives the disk and the file mode.
     fn open(&self, options: &Options, access: Access) -> Result<Box<dyn Vault>>;
 }

@@ -21,7 +21,7 @@ mod writable_map;
 use std::fmt;
 use std::io;
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
 pub use file::File;
@@ -41,6 +41,10 @@ use crate::support::mutant::{self, Mutant};
 
 /// The size of a sector in bytes. A device writes each sector atomically.
 pub const SECTOR_BYTES: u64 = 512;
+
+/// The length of a lock file while its holder deletes records on a full disk. A process id is shorter, and the
+/// next holder's id ends this state.
+pub(crate) const MARKED_LOCK_BYTES: u64 = 11;
 
 /// How a file is opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -251,6 +255,13 @@ pub trait Disk: Send + Sync + fmt::Debug {
     fn used_space(&self, directory: &Path) -> io::Result<Option<u64>> {
         let _ = directory;
         Ok(None)
+    }
+
+    /// The one path of an existing file or directory, whichever path leads to it. Any release may change this
+    /// method.
+    #[doc(hidden)]
+    fn canonical_path(&self, path: &Path) -> io::Result<PathBuf> {
+        Ok(path.components().filter(|part| *part != Component::CurDir).collect())
     }
 
     /// Opens or creates a file.

@@ -513,7 +513,8 @@ impl State {
     fn write_process_id(&mut self, file: u64) -> io::Result<()> {
         // The process id is only for messages, and would make equal crash states differ.
         if self.medium.is_in_crash_test {
-            return Ok(());
+            let is_marked = self.medium.length(file)? == super::MARKED_LOCK_BYTES;
+            return if is_marked { self.medium.set_length(file, 0) } else { Ok(()) };
         }
         self.medium.set_length(file, 0)?;
         // Ignore a full disk here: the lock works even without the process id in the file.

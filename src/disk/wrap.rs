@@ -7,7 +7,7 @@
 
 use std::fmt;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::host::{Fate, Host};
@@ -92,6 +92,7 @@ hooks! {
 
     identity(&self, directory: &Path) -> io::Result<Option<Identity>> = self.inner().identity(directory);
     free_space(&self, directory: &Path) -> io::Result<Option<u64>> = self.inner().free_space(directory);
+    canonical_path(&self, path: &Path) -> io::Result<PathBuf> = self.inner().canonical_path(path);
     is_replaced(&self) -> bool = self.inner().is_replaced();
     log_fate(&self) -> Option<Fate> = self.inner().log_fate();
     close_deleted(&self) = self.inner().close_deleted();

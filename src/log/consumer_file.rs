@@ -79,13 +79,11 @@ impl ConsumerFile {
 
     /// Returns an error unless the stored hold protects the records from `position` on.
     fn confirm(&self, position: Option<Position>) -> Result<()> {
-        let marker = self.folder()?.marker();
+        let folder = self.folder()?;
         // On a simulated disk without threads, the writer cannot go on while this call waits.
         let mut waits = 0..if self.disk.background() == Background::Inline { 0 } else { MOST_WAITS };
-        while disk::retry_interrupted(|| self.disk.exists(&marker))
-            .map_err(|error| Error::io("looking for", &marker, None, error))?
-        {
-            waits.next().ok_or_else(|| Error::Busy { path: marker.clone() })?;
+        while let Some(path) = folder.marker()? {
+            waits.next().ok_or(Error::Busy { path })?;
             thread::sleep(WAIT);
         }
         self.core.reads.refresh()?;

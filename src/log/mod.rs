@@ -496,20 +496,8 @@ impl Log {
 
     /// Removes a named value. The change is durable when this call returns.
     ///
-    /// The log keeps its consumers and its list of snapshots as named values too. This call removes
-    /// them with a warning. To remove only your own values:
-    ///
-    /// ```
-    /// # let directory = tempfile::tempdir().unwrap();
-    /// # let log = stonelog::Log::open(directory.path())?;
-    /// let own = ["consumer/", "hold/", "retention/clock", "snapshots/list"];
-    /// for key in log.meta_keys("")? {
-    ///     if !own.iter().any(|prefix| key.starts_with(prefix)) {
-    ///         log.remove_meta(&key)?;
-    ///     }
-    /// }
-    /// # Ok::<(), stonelog::Error>(())
-    /// ```
+    /// The log keeps [values of its own](Log::meta_keys). A call that would remove one of them, or replace
+    /// it with yours, fails with [`Error::InvalidOption`].
     ///
     /// # Errors
     /// See [`Log::put_meta`].
@@ -523,7 +511,7 @@ impl Log {
     /// [`Error::UnexpectedValue`]. For other errors, see [`Log::put_meta`],
     /// [`Log::truncate_front`], and [`Log::truncate_back`].
     pub fn change(&self, change: Change) -> Result<()> {
-        self.core()?.warn_of_own_values(&change);
+        self.core()?.spare_own_values(&change)?;
         let changed = self.core()?.change(&change);
         self.core()?.run_background();
         changed
@@ -539,7 +527,7 @@ impl Log {
     /// [`Error::Poisoned`], [`Error::Closed`], or [`Error::ReadOnly`]. If the change fails later,
     /// or has to wait for an earlier call, the ticket returns the error.
     pub fn start(&self, change: Change) -> Result<Ticket<()>> {
-        self.core()?.warn_of_own_values(&change);
+        self.core()?.spare_own_values(&change)?;
         let (group, work) = self.core()?.start(change, |error| error)?;
         Ok(Ticket::new(self.handle.core.clone(), group, work, ()))
     }

@@ -87,6 +87,8 @@ pub(crate) fn durable_directory(disk: &dyn Disk, directory: &Path) -> Result<()>
             Err(error) if disk::is_busy(&error) => {}
             // The root directory of macOS is on a read-only volume, which has nothing to sync.
             Err(error) if error.kind() == std::io::ErrorKind::ReadOnlyFilesystem => {}
+            // The parent's sync has worked, so this is another filesystem, and nothing is new in it.
+            Err(error) if error.kind() == std::io::ErrorKind::Unsupported => {}
             synced => synced.map_err(|error| Error::failed_sync(ancestor, error))?,
         }
     }

@@ -5,14 +5,16 @@
 //!
 //! Invariant: a new hold protects a record, or reports that it is gone. The writer creates a marker,
 //! reads the holds, deletes, and removes the marker. A consumer stores its hold, waits until there
-//! is no marker, and then looks at the log's first offset.
+//! is no marker, and then looks at the log's first offset. If the disk has no room for the marker's
+//! file, the writer gives LOCK a special length instead, which needs no space.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use super::consumers::{ConsumerInfo, MAX_NAME_BYTES};
 use super::file::remove_if_present;
-use crate::disk::{self, Disk, DiskFile, OpenMode};
+use crate::disk::refusal::is_full;
+use crate::disk::{self, Disk, DiskFile, MARKED_LOCK_BYTES, OpenMode};
 use crate::error::{Damage, Error, Result};
 use crate::format::names;
 use crate::position::Position;
@@ -89,6 +91,24 @@ fn is_lasting(error: &Error) -> bool {
     }
 }
 
+/// The outside consumers that a backup can copy.
+#[derive(Default)]
+pub(crate) struct ToBackUp {
+    pub(crate) consumers: Vec<ConsumerInfo>,
+    /// Why one of them is missing. The records matter more, so the backup reports that only after its commit.
+    pub(crate) failure: Option<Error>,
+}
+
+impl ToBackUp {
+    fn skip(&mut self, error: Error) -> Result<()> {
+        if !is_lasting(&error) {
+            return Err(error);
+        }
+        self.failure.get_or_insert(error);
+        Ok(())
+    }
+}
+
 /// The folder `consumers/` of one log.
 pub struct Outside<'a> {
     disk: &'a dyn Disk,
@@ -136,25 +156,20 @@ impl<'a> Outside<'a> {
     }
 
     /// Returns the consumers that belong into a backup. The holds of backups do not.
-    pub(crate) fn to_back_up(&self) -> Result<Vec<ConsumerInfo>> {
-        let skipped = |error: Error| {
-            // The records matter more, and a consumer without a position skips nothing.
-            is_lasting(&error).then(|| tracing::warn!(%error, "a consumer is not backed up")).ok_or(error)
-        };
-        let mut all = Vec::new();
-        for name in self
-            .files()
-            .or_else(|error| skipped(error).map(|()| Vec::new()))?
-            .iter()
-            .filter(|name| is_file_name(name))
-        {
+    pub(crate) fn to_back_up(&self) -> Result<ToBackUp> {
+        let mut found = ToBackUp::default();
+        let files = self.files().or_else(|error| found.skip(error).map(|()| Vec::new()))?;
+        for name in files.iter().filter(|name| is_file_name(name)) {
             match self.read(&self.folder.join(name)) {
-                Ok(slot) => all.extend(slot.map(|slot| slot.consumer).filter(|it| it.most_bytes.is_none())),
-                Err(error) => skipped(error)?,
+                Ok(Some(Slot { consumer, .. })) if consumer.most_bytes.is_none() => {
+                    found.consumers.push(consumer)
+                }
+                Ok(_) => {}
+                Err(error) => found.skip(error)?,
             }
         }
-        sort::by(&mut all, |one, other| one.name.cmp(&other.name));
-        Ok(all)
+        sort::by(&mut found.consumers, |one, other| one.name.cmp(&other.name));
+        Ok(found)
     }
 
     /// Returns the holds of backups, each with its size.
@@ -295,28 +310,54 @@ impl<'a> Outside<'a> {
         self.sync(&self.folder)
     }
 
-    /// The file that exists while the writer decides what to delete.
-    pub(crate) fn marker(&self) -> PathBuf {
-        self.directory.join(names::DELETING)
+    /// Returns the file that shows a deletion under way, if there is one.
+    pub(crate) fn marker(&self) -> Result<Option<PathBuf>> {
+        let marker = self.directory.join(names::DELETING);
+        let exists = disk::retry_interrupted(|| self.disk.exists(&marker));
+        if exists.map_err(|error| Error::io("looking for", &marker, None, error))? {
+            return Ok(Some(marker));
+        }
+        let lock = self.directory.join(names::LOCK);
+        match disk::retry_interrupted(|| self.disk.open(&lock, OpenMode::Read)?.length()) {
+            Ok(length) => Ok((length == MARKED_LOCK_BYTES).then_some(lock)),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(Error::io("measuring", &lock, None, error)),
+        }
     }
 
-    /// Calls `delete` with the consumers, while the marker exists.
+    /// Calls `delete` with the consumers, while a marker exists.
     pub(crate) fn while_deleting<T>(&self, delete: impl FnOnce(Vec<ConsumerInfo>) -> Result<T>) -> Result<T> {
-        let marker = self.marker();
-        if !mutant::on(Mutant::DeletionUnannounced) {
-            match disk::retry_interrupted(|| self.disk.open(&marker, OpenMode::CreateNew)) {
-                Err(error) if error.kind() != ErrorKind::AlreadyExists => {
-                    // A full disk needs the deletion most.
-                    Some(Error::io_or_no_space("creating", &marker, 1, error))
-                        .filter(|it| !it.is_no_space())
-                        .map_or(Ok(()), Err)?;
-                }
-                _ => {}
+        if mutant::on(Mutant::DeletionUnannounced) {
+            return self.all().and_then(delete);
+        }
+        let marker = self.directory.join(names::DELETING);
+        match disk::retry_interrupted(|| self.disk.open(&marker, OpenMode::CreateNew).map(drop)) {
+            // A full disk needs the deletion most.
+            Err(error) if is_full(&error) => return self.while_lock_is_marked(delete),
+            Err(error) if error.kind() != ErrorKind::AlreadyExists => {
+                return Err(Error::io("creating", &marker, None, error));
             }
+            _ => {}
         }
         let deleted = self.all().and_then(delete);
         // If this fails, the next deletion or opening removes the marker.
         let _ = remove_if_present(self.disk, &marker);
+        deleted
+    }
+
+    fn while_lock_is_marked<T>(&self, delete: impl FnOnce(Vec<ConsumerInfo>) -> Result<T>) -> Result<T> {
+        let path = self.directory.join(names::LOCK);
+        let failed = |error| Error::io_or_no_space("extending", &path, 1, error);
+        let lock = disk::retry_interrupted(|| self.disk.open(&path, OpenMode::ReadWrite)).map_err(failed)?;
+        // Another name of the file may belong to a copy of the log, or to somebody else.
+        if lock.is_linked().map_err(failed)? {
+            return Err(Error::no_space(&self.directory.join(names::DELETING), 1));
+        }
+        let id_bytes = disk::retry_interrupted(|| lock.length()).map_err(failed)?.min(MARKED_LOCK_BYTES - 1);
+        disk::retry_interrupted(|| lock.set_length(MARKED_LOCK_BYTES)).map_err(failed)?;
+        let deleted = self.all().and_then(delete);
+        // If this fails, the next opening writes its own id.
+        let _ = disk::retry_interrupted(|| lock.set_length(id_bytes));
         deleted
     }
 }

@@ -1,8 +1,8 @@
 //! A consumer in another process keeps its position, and holds records against retention.
 
-use stonelog::disk::sim::{Loss, SimDisk};
+use stonelog::disk::sim::{Fault, Loss, Operation, SimDisk};
 use stonelog::internals::SimInternals;
-use stonelog::{Consumer, Error, Log, Retention};
+use stonelog::{Backups, Change, Consumer, Error, Log, RestorePoint, Retention};
 use testkit::common::{after, append, open, options};
 use testkit::losses;
 
@@ -101,18 +101,31 @@ fn a_commit_and_a_hold_survive_any_crash() {
 /// goes on without reading the holds again. So `hold` must not succeed before the deletion shows.
 #[test]
 fn a_new_hold_protects_a_record_or_reports_that_it_is_gone() {
+    hold_at_each_step_of_a_deletion(None);
+}
+
+#[test]
+fn a_new_hold_is_not_missed_if_the_disk_has_no_room_for_an_empty_file() {
+    hold_at_each_step_of_a_deletion(Some(Fault::storage_full(Operation::Create, 1)));
+}
+
+fn hold_at_each_step_of_a_deletion(fault: Option<Fault>) {
     let disk = SimDisk::new(1);
     let log = writer(&disk, Retention::new());
     append(&log, 12);
     outside(&disk).1.commit(None, log.position(1)).unwrap();
     assert_eq!(log.offsets(), 0..12);
+    let lock = disk.read_file("/log/LOCK");
+    let first_steps = 1 + usize::from(fault.is_some());
+    fault.into_iter().for_each(|fault| disk.inject(fault));
     disk.record_moments(true);
     log.retain().unwrap();
+    assert_eq!((log.offsets(), disk.read_file("/log/LOCK")), (2..12, lock));
     let (mut busy, mut gone) = (0, 0);
-    // Before its first change, the writer has not read the holds yet.
+    // Before its first successful change, the writer has not read the holds yet.
     for (step, moment) in disk.take_moments().into_iter().filter(|moment| !moment.mid_write).enumerate() {
         match outside(&moment.disk).1.hold(true) {
-            Ok(()) => assert_eq!(step, 0),
+            Ok(()) => assert!(step < first_steps, "{step}"),
             Err(Error::Busy { .. }) => busy += 1,
             Err(error) => gone += usize::from(matches!(error, Error::OutOfRange { offset: 1, .. })),
         }
@@ -136,4 +149,49 @@ fn an_unreadable_consumer_holds_everything_until_it_is_removed() {
     assert!(matches!(log.outside_consumer("a").unwrap().position(), Err(Error::Damaged(_))));
     log.outside_consumer(&log.consumers().unwrap()[0].name).unwrap().remove().unwrap();
     assert_eq!(front_after_retention(&log), 90);
+}
+
+#[test]
+fn a_backup_that_lacks_a_consumer_has_the_records_and_fails() {
+    let disk = SimDisk::new(1);
+    let log = open(&disk);
+    append(&log, 30);
+    for name in ["a", "intact"] {
+        log.outside_consumer(name).unwrap().commit(None, log.position(7)).unwrap();
+    }
+    disk.write_file("/log/consumers/af63dc4c8601ec8c", b"noise").unwrap();
+    let backups = Backups::new("/backup").options(options(&disk));
+    let error = backups.save(&log).unwrap_err();
+    assert!(matches!(&error, Error::Damaged(it) if it.file.ends_with("af63dc4c8601ec8c")), "{error}");
+
+    assert_eq!(backups.restore("/restored", RestorePoint::newest()).unwrap().offsets, 0..30);
+    let consumers = options(&disk).open("/restored").unwrap().consumers().unwrap();
+    assert_eq!(Vec::from_iter(consumers.iter().map(|it| it.name.as_str())), ["intact"]);
+    log.outside_consumer("a").unwrap().remove().unwrap();
+    backups.save(&log).unwrap();
+}
+
+#[test]
+fn a_program_cannot_remove_the_values_of_the_log() {
+    let log = open(&SimDisk::new(1));
+    testkit::common::save(&log, 0, false).unwrap();
+    let billing = log.consumer("billing").unwrap();
+    billing.commit(None, log.position(0)).unwrap();
+    billing.hold(true).unwrap();
+    let own = log.meta_keys("").unwrap();
+    assert_eq!(own.len(), 3);
+    log.put_meta("hold/order-17", "a value of the program").unwrap();
+
+    let is_refused = |error| matches!(error, Error::InvalidOption { option: "values", .. });
+    for key in &own {
+        assert!(is_refused(log.remove_meta(key).unwrap_err()), "{key}");
+        assert!(
+            is_refused(log.start(Change::values().put("other", "x").put(key, "mine")).unwrap_err()),
+            "{key}"
+        );
+    }
+    log.remove_meta("hold/order-17").unwrap();
+    assert_eq!(log.meta_keys("").unwrap(), own);
+    billing.remove().unwrap();
+    assert_eq!(log.meta_keys("").unwrap(), ["snapshots/list"]);
 }

@@ -1,6 +1,8 @@
 //! What the backup commands say about the program's state: snapshots, gaps, consumers and holds.
 
 use std::io::Write;
+#[cfg(unix)]
+use std::path::Path;
 
 use serde_json::{Value, json};
 use stonelog::Log;
@@ -164,4 +166,33 @@ fn a_queue_is_restored_with_all_its_reminders_or_refused() {
     restored.run_now(0..100).unwrap();
     let jobs = restored.take_batch(200, usize::MAX, Duration::ZERO).unwrap();
     assert_eq!(jobs.iter().filter(|job| job[..] == *b"remind").count(), 100);
+}
+
+#[test]
+#[cfg(unix)]
+fn a_backup_directory_has_one_hold_under_any_path() {
+    let home = tempfile::tempdir().unwrap();
+    let log = Log::open(home.path().join("log")).unwrap();
+    grow(&log, 5);
+    // Release 0.1.9 has named its hold after the path as it was typed.
+    log.outside_consumer(&format!("backup-{:08x}", crc32fast::hash(b"backup"))).unwrap().hold(true).unwrap();
+    std::os::unix::fs::symlink("backup", home.path().join("link")).unwrap();
+    let back_up = |place: &Path, to: &str| {
+        let log = home.path().join("log").display().to_string();
+        let mut backup = crate::support::command(&["backup", &log, to, "--hold", "1MiB"]);
+        let output = backup.current_dir(place).output().unwrap();
+        assert!(output.status.success(), "{to}: {output:?}");
+    };
+    let absolute = home.path().join("backup").display().to_string();
+    for to in ["backup", "./backup", "backup/", "log/../backup", "link", &absolute] {
+        grow(&log, log.offsets().end + 1);
+        back_up(home.path(), to);
+        let holds = log.consumers().unwrap();
+        let positions = Vec::from_iter(holds.iter().map(|hold| hold.position.map(|it| it.offset())));
+        assert_eq!(positions, [Some(log.offsets().end)], "{to}");
+    }
+
+    let elsewhere = tempfile::tempdir().unwrap();
+    back_up(elsewhere.path(), "backup");
+    assert_eq!(log.consumers().unwrap().len(), 2, "the same relative path names another directory");
 }

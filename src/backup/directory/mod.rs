@@ -18,8 +18,9 @@ use super::folder::Folder;
 use super::part::Part;
 use super::report::Backup;
 use super::vault::{Access, Addition, Found, Location, Needed, Round, Trouble, Vault, damage};
+use crate::disk;
 use crate::disk::DiskFile;
-use crate::error::{Damage, Result};
+use crate::error::{Damage, Error, Result};
 use crate::format::names;
 use crate::manifest::catalog::{self, Catalog, MOST_BYTES, Piece};
 use crate::manifest::{self, ConsumerInfo, State};
@@ -33,6 +34,11 @@ pub(super) struct DirectoryPath(pub(super) PathBuf);
 impl Location for DirectoryPath {
     fn path(&self) -> PathBuf {
         self.0.clone()
+    }
+
+    fn canonical_address(&self, options: &Options) -> Result<String> {
+        let path = disk::retry_interrupted(|| options.disk.canonical_path(&self.0));
+        Ok(path.map_err(|error| Error::io("resolving", &self.0, None, error))?.display().to_string())
     }
 
     fn open(&self, options: &Options, access: Access) -> Result<Box<dyn Vault>> {

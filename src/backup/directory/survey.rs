@@ -183,7 +183,7 @@ impl Directory {
         };
         // A live log is its own source, so its files have the consumers.
         let outside = match self.is_live() {
-            true => Outside::of(self.folder.disk.as_ref(), &self.folder.directory).to_back_up()?,
+            true => Outside::of(self.folder.disk.as_ref(), &self.folder.directory).to_back_up()?.consumers,
             false => self.outside.clone(),
         };
         let number = self.numbers.last().map_or(1, |last| last.saturating_add(1));

@@ -1,7 +1,7 @@
 //! Makes files and directories durable. Each operating system needs a different call.
 //!
-//! Invariant: a weaker call replaces a stronger one only if the filesystem does not know the
-//! stronger call. It never follows an I/O error, because a second sync can hide lost data.
+//! Invariant: one call replaces another only if the filesystem does not know the first
+//! call. It never follows an I/O error, because a second sync can hide lost data.
 #![expect(clippy::disallowed_types, reason = "this module wraps the OS file API")]
 
 use std::fs::File;
@@ -23,17 +23,27 @@ pub(super) fn file(file: &File) -> io::Result<()> {
     return file.sync_all();
 }
 
-/// Syncs a directory. Returns `false` if the filesystem cannot sync directories.
+/// Syncs a directory. Some filesystems, such as the shared folders of VirtualBox, lack that call.
 #[cfg(unix)]
-pub(super) fn directory(directory: impl AsFd) -> io::Result<bool> {
+pub(super) fn directory(directory: impl AsFd) -> io::Result<()> {
     match full(&directory) {
-        Ok(()) => Ok(true),
-        Err(error) if is_unknown_call(error) => Ok(false),
+        Err(error) if is_unknown_call(error) => filesystem(directory),
         // `EBADF` can mean either an invalid handle or an unsupported directory sync. If `fstat`
         // succeeds, the handle is valid.
-        Err(Errno::BADF) if rustix::fs::fstat(&directory).is_ok() => Ok(false),
-        Err(error) => Err(error.into()),
+        Err(Errno::BADF) if rustix::fs::fstat(&directory).is_ok() => filesystem(directory),
+        synced => Ok(synced?),
     }
+}
+
+/// Syncs everything on the filesystem of `directory`, which is slow, but includes that directory.
+#[cfg(target_os = "linux")]
+fn filesystem(directory: impl AsFd) -> io::Result<()> {
+    Ok(rustix::fs::syncfs(directory)?)
+}
+
+#[cfg(all(unix, not(target_os = "linux")))]
+fn filesystem(_directory: impl AsFd) -> io::Result<()> {
+    Err(Errno::NOSYS.into())
 }
 
 /// Syncs data and metadata, and flushes the cache of the drive.

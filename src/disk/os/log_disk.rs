@@ -16,7 +16,6 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use rustix::fs::{AtFlags, CWD, Dir, FileType, Gid, Mode, OFlags, Uid};
@@ -50,8 +49,6 @@ pub(super) struct Directory {
     stranger: Option<u32>,
     creation: Creation,
     serves_clients: bool,
-    /// Whether the log has warned that this filesystem cannot sync directories.
-    warned: AtomicBool,
     confirmation: Confirmation,
 }
 
@@ -115,7 +112,6 @@ impl Directory {
             stranger: Some(owner).filter(|owner| *owner != rustix::process::geteuid().as_raw()),
             creation: Creation { permissions: outer.permissions, owner: None },
             serves_clients: outer.serves_clients,
-            warned: AtomicBool::new(false),
             confirmation: Confirmation::default(),
         };
         Ok(Entered { disk: Arc::new(Closing::new(Arc::new(disk), open_files)), directory })
@@ -225,7 +221,6 @@ impl Disk for Directory {
             stranger: self.stranger,
             creation: Creation { permissions, owner },
             serves_clients: self.serves_clients,
-            warned: AtomicBool::new(self.warned.load(Ordering::Relaxed)),
             confirmation: Confirmation::default(),
         })))
     }
@@ -273,14 +268,7 @@ impl Disk for Directory {
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        let synced = flush::directory(self.directory(path)?)?;
-        if !synced && !self.warned.swap(true, Ordering::Relaxed) {
-            tracing::warn!(
-                directory = %self.path.display(),
-                "this filesystem cannot sync directories, so a power cut can remove new files"
-            );
-        }
-        Ok(())
+        flush::directory(self.directory(path)?)
     }
 
     fn confirm_sync(&self) -> io::Result<()> {

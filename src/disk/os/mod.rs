@@ -51,7 +51,7 @@ mod windows_lock;
 use std::fs::File;
 use std::fs::{self, OpenOptions};
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -153,12 +153,15 @@ impl Disk for OsDisk {
         Ok(entries)
     }
 
+    fn canonical_path(&self, path: &Path) -> io::Result<PathBuf> {
+        fs::canonicalize(path)
+    }
+
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         #[cfg(unix)]
-        let synced = flush::directory(&File::open(path)?)?;
+        flush::directory(&File::open(path)?)?;
         #[cfg(windows)]
-        let synced = windows::sync(path)?;
-        if !synced {
+        if !windows::sync(path)? {
             tracing::debug!(path = %path.display(), "this directory cannot be synced");
         }
         Ok(())

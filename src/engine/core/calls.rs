@@ -196,17 +196,21 @@ impl Core {
             || self.writer.is_clock_value(key, value)
     }
 
-    /// Warns if a change of the program removes or replaces one of the log's own named values.
-    pub(crate) fn warn_of_own_values(&self, change: &Change) {
+    /// Refuses a change of the program that would remove one of the log's own named values, or replace it
+    /// with something else.
+    pub(crate) fn spare_own_values(&self, change: &Change) -> Result<()> {
         // All keys of the log have a slash, so most changes need no lookup.
         for (key, new) in change.values.iter().filter(|(key, _)| key.contains('/')) {
             let is_own = |value: &[u8]| self.is_own_value(key, value);
             if self.values.latest(key).as_deref().is_some_and(is_own) && !new.as_deref().is_some_and(is_own) {
-                tracing::warn!(directory = %self.shared.place.directory.display(), key,
-                    "the program removes a named value in which the log keeps a consumer, its snapshots or the \
-                     age of records. Log::meta_keys shows how to skip these keys");
+                let why = format!(
+                    "the log keeps a consumer, its snapshots or the age of records in the named value {key:?}, so \
+                     nothing was changed. Leave this key as it is. A consumer has its own method to remove it"
+                );
+                return Err(Error::InvalidOption { option: "values", why });
             }
         }
+        Ok(())
     }
 
     /// See [`Log::shrink_to_fit`](crate::Log::shrink_to_fit).

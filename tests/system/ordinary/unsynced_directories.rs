@@ -1,22 +1,18 @@
-//! Some filesystems cannot sync a directory. The log still works on such a filesystem, and reports
-//! one warning.
+//! Some filesystems cannot sync a directory. The log then syncs the whole filesystem, or fails.
 
 #![allow(unsafe_code, reason = "a system call filter stands in for such a filesystem")]
 #![cfg(target_os = "linux")]
 
-use stonelog::Options;
+use stonelog::{Error, IoFailure, Options};
 
-/// After this call, `fsync` fails with EINVAL in this thread, and in all threads that this thread
-/// starts later. The log syncs files with `fdatasync`. So only syncs of directories fail.
-fn refuse_fsync() {
+/// Makes `call` fail with EINVAL in this thread, and in all threads that this thread starts later. The
+/// log syncs files with `fdatasync`, so refusing `fsync` affects only directories.
+fn refuse(call: libc::c_long) {
     let statement = |code: u32, k: u32| libc::sock_filter { code: code as u16, jt: 0, jf: 0, k };
     let mut filter = [
         // Load the number of the system call.
         statement(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0),
-        libc::sock_filter {
-            jf: 1,
-            ..statement(libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, libc::SYS_fsync as u32)
-        },
+        libc::sock_filter { jf: 1, ..statement(libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, call as u32) },
         statement(libc::BPF_RET | libc::BPF_K, libc::SECCOMP_RET_ERRNO | libc::EINVAL as u32),
         statement(libc::BPF_RET | libc::BPF_K, libc::SECCOMP_RET_ALLOW),
     ];
@@ -30,10 +26,9 @@ fn refuse_fsync() {
 }
 
 #[test]
-fn the_log_opens_and_warns_once() {
+fn the_log_works_if_the_whole_filesystem_can_be_synced() {
     testkit::alone::alone(|place| {
-        let warnings = super::warnings::count("cannot sync directories");
-        refuse_fsync();
+        refuse(libc::SYS_fsync);
         let log = Options::new().segment_bytes(4096).open(place.join("log")).unwrap();
         for _ in 0..60 {
             log.append(vec![7; 300]).unwrap();
@@ -41,7 +36,16 @@ fn the_log_opens_and_warns_once() {
         log.truncate_front(30).unwrap();
         log.close().unwrap();
         drop(log);
-        assert_eq!(warnings(), 1);
         assert_eq!(Options::new().open(place.join("log")).unwrap().offsets(), 30..60);
+    });
+}
+
+#[test]
+fn the_log_does_not_open_if_nothing_makes_its_names_durable() {
+    testkit::alone::alone(|place| {
+        refuse(libc::SYS_fsync);
+        refuse(libc::SYS_syncfs);
+        let error = Options::new().open(place.join("log")).unwrap_err();
+        assert!(matches!(error, Error::Io { failure: IoFailure::Sync, .. }), "{error}");
     });
 }

@@ -65,23 +65,6 @@ fn repeated_failures_of_upkeep_warn_once() {
 }
 
 #[test]
-fn removing_a_value_of_the_log_warns() {
-    testkit::alone::alone(|_| {
-        let warnings = count("the program removes a named value");
-        let log = testkit::common::open(&SimDisk::new(1));
-        testkit::common::save(&log, 0, false).unwrap();
-        for name in ["billing", "gone"] {
-            log.consumer(name).unwrap().commit(None, log.position(0)).unwrap();
-            log.consumer(name).unwrap().hold(true).unwrap();
-        }
-        log.consumer("gone").unwrap().remove().unwrap();
-        log.put_meta("hold/order-17", "a value of the program").unwrap();
-        log.meta_keys("").unwrap().iter().for_each(|key| log.remove_meta(key).unwrap());
-        assert_eq!((warnings(), log.meta_keys("").unwrap().len()), (3, 0));
-    });
-}
-
-#[test]
 fn a_reset_names_the_consumers_that_lose_held_records() {
     testkit::alone::alone(|_| {
         let warnings = count("billing");
