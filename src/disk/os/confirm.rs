@@ -12,7 +12,7 @@
 //! with a disk error.
 //!
 //! Invariant: only `EIO` and `EROFS` count as a disk failure, because other errors can occur on a
-//! healthy disk. After any other error, the log emits a warning and stops checking its syncs.
+//! healthy disk. If both ways fail otherwise, the log emits a warning and stops checking its syncs.
 
 use std::fs::File;
 use std::io;
@@ -67,11 +67,11 @@ fn change_nothing(lock: &File) -> Result<(), Errno> {
     #[cfg(target_os = "linux")]
     match rustix::fs::fremovexattr(lock, c"user.stonelog.none") {
         Ok(()) | Err(Errno::NODATA) => return Ok(()),
-        Err(Errno::OPNOTSUPP) => {}
-        Err(error) => return Err(error),
+        Err(error @ (Errno::IO | Errno::ROFS | Errno::INTR)) => return Err(error),
+        Err(_) => {}
     }
-    // The filesystem has no extended attributes, so update the file's timestamps instead. Update
-    // them twice, because ext4 reports an aborted journal only on the second update.
+    // The filesystem or a sandbox allows no extended attributes, so update the file's timestamps
+    // instead. Update them twice, because ext4 reports an aborted journal only on the second update.
     touch(lock)?;
     touch(lock)
 }

@@ -1,4 +1,5 @@
-//! Some filesystems cannot sync a directory. The log then syncs the whole filesystem, or fails.
+//! Some filesystems cannot sync a directory. The log then syncs the whole filesystem, or fails. A
+//! sandbox can also forbid the call with which the log checks a sync.
 
 #![allow(unsafe_code, reason = "a system call filter stands in for such a filesystem")]
 #![cfg(target_os = "linux")]
@@ -47,5 +48,15 @@ fn the_log_does_not_open_if_nothing_makes_its_names_durable() {
         refuse(libc::SYS_syncfs);
         let error = Options::new().open(place.join("log")).unwrap_err();
         assert!(matches!(error, Error::Io { failure: IoFailure::Sync, .. }), "{error}");
+    });
+}
+
+#[test]
+fn syncs_are_still_checked_if_a_sandbox_forbids_extended_attributes() {
+    testkit::alone::alone(|place| {
+        let warnings = super::warnings::count("may not notice a sync");
+        refuse(libc::SYS_fremovexattr);
+        Options::new().open(place.join("log")).unwrap().append("paid 42").unwrap();
+        assert_eq!(warnings(), 0);
     });
 }
