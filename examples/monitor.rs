@@ -28,7 +28,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
     log.sync()?;
 
-    // A service calls this regularly, so that records also expire while nothing is appended.
+    // The log applies its limits by itself from time to time. This call does it now.
     log.retain()?;
     println!("# the log contains records {:?}", log.offsets());
     println!("# the last hour begins at record {}", log.offset_at(SystemTime::now() - HOUR)?);

@@ -151,7 +151,7 @@ typedef struct stonelog_options stonelog_options;
 /* A switch: read without memory maps, so that a failing disk gives an error, and no SIGBUS; 0 */
 #define STONELOG_OPT_BUFFERED_READS 107
 /* Retention deletes the oldest records beyond these limits. By default, there are none. Records
- * that a consumer holds stay, up to the last two limits. */
+ * that a consumer or the newest snapshot holds stay, up to the last two limits. */
 #define STONELOG_OPT_RETAIN_BYTES 108
 #define STONELOG_OPT_RETAIN_MS 109
 #define STONELOG_OPT_RETAIN_RECORDS 110
@@ -256,8 +256,8 @@ int stonelog_log_truncate_front(stonelog_log *log, uint64_t first, stonelog_erro
 /* Durably removes the records from `end` on. New records get their offsets again. */
 int stonelog_log_truncate_back(stonelog_log *log, uint64_t end, stonelog_error **error);
 
-/* Applies the retention now. Otherwise, the log does that when it opens, and when a file or the
- * disk is full. So on a quiet log, call this regularly. */
+/* Applies the retention now. Otherwise, the log does that when it opens, when a file or the disk
+ * is full, and once in a tenth of STONELOG_OPT_RETAIN_MS, but at most once a second. */
 int stonelog_log_retain(stonelog_log *log, stonelog_error **error);
 
 /* ---- What the recovery has found ------------------------------------------------------------- */

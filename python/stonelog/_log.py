@@ -92,8 +92,8 @@ class Log:
             `append` has returned. A power cut still loses what is not synced. "always" needs none.
         lock_timeout: How long to wait while another process writes. `None` waits for ever.
         max_bytes, max_records, max_age: Beyond these limits, the oldest records are deleted.
-        max_held_bytes, max_held_age: Beyond these, even the hold of a consumer gives way.
-        keep_after_snapshot: Whether the limits spare the records after the older snapshot.
+        max_held_bytes, max_held_age: Beyond these, the holds of consumers and snapshots give way.
+        keep_after_snapshot: Whether all limits spare the records after the older snapshot.
         segment_bytes: The size of the log's files. The default is 64 MiB.
         max_record_bytes: The default is 16 MiB.
         file_mode: The mode of new files. The default is 0o600.
@@ -320,7 +320,7 @@ class Log:
         self._log.truncate_back(check.as_offset("offset", offset), as_changes(values))
 
     def retain(self) -> range:
-        """Applies the limits now, and returns the deleted offsets. An idle log needs this call."""
+        """Applies the limits now, and returns the deleted offsets. `max_age` needs no call."""
         return range(*self._log.retain())
 
     def save_snapshot(

@@ -90,7 +90,7 @@ pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
         bytes: sizes(&disk, &findings, &segments),
         written: Written::of(&segments),
         last_recovery: last_recovery(&disk, &findings, state),
-        snapshots: snapshots::listed(state).iter().map(Snapshot::of).collect(),
+        snapshots: Snapshot::list(state, next, &segments),
         meta: state
             .meta
             .iter()
@@ -265,14 +265,17 @@ struct Note {
     moved_millis: u64,
 }
 
+/// The size of the segments that have records from `offset` on.
+fn bytes_from(offset: u64, segments: &[Segment]) -> u64 {
+    let later = segments.iter().filter(|segment| segment.offsets.is_some_and(|offsets| offsets.end > offset));
+    later.map(|segment| segment.frame_bytes).fold(0, u64::saturating_add)
+}
+
 fn consumers(state: &State, outside: Vec<ConsumerInfo>, end: u64, segments: &[Segment]) -> Vec<Consumer> {
     let of = |consumer: ConsumerInfo| {
         let offset = consumer.position.map(|position| position.offset());
         let next = state.history.unseen_from(&state.uuid, consumer.position, state.front);
-        let held = segments
-            .iter()
-            .filter(|segment| consumer.holds && segment.offsets.is_some_and(|offsets| offsets.end > next));
-        let held_bytes = held.map(|segment| segment.frame_bytes).fold(0, u64::saturating_add);
+        let held_bytes = if consumer.holds { bytes_from(next, segments) } else { 0 };
         let lag = state.lost.count_others_in(&(next..end));
         Consumer {
             name: consumer.name,
@@ -315,12 +318,8 @@ fn show(json: &Json, output: &mut Output) -> io::Result<()> {
     let recovery = recovery.map(|last| format!("{}: {}", output::time(last.millis), last.what));
     output.field(plain, "recovery", &recovery.unwrap_or("no sign of a past recovery".to_string()))?;
     show_damage(json, output)?;
-    for Snapshot { offset, bytes, file } in &json.snapshots {
-        output.field(
-            plain,
-            "snapshot",
-            &format!("at offset {offset}, {} ({file})", output::bytes(*bytes)),
-        )?;
+    for snapshot in &json.snapshots {
+        output.field(plain, "snapshot", &snapshot.describe())?;
     }
     for meta in &json.meta {
         let key = output::escaped(meta.key.as_bytes());
@@ -505,11 +504,37 @@ struct Snapshot {
     offset: u64,
     bytes: u64,
     file: String,
+    cut_off: bool,
+    held_records: u64,
+    held_bytes: u64,
 }
 
 impl Snapshot {
-    fn of(entry: &snapshots::Entry) -> Snapshot {
-        Snapshot { offset: entry.offset, bytes: entry.length, file: names::file(entry.id) }
+    fn list(state: &State, end: u64, segments: &[Segment]) -> Vec<Snapshot> {
+        let listed = snapshots::listed(state);
+        let of = |entry: &snapshots::Entry| {
+            let cut_off = entry.offset < state.front;
+            let held_from = if cut_off || listed.last() != Some(entry) { end } else { entry.offset };
+            Snapshot {
+                offset: entry.offset,
+                bytes: entry.length,
+                file: names::file(entry.id),
+                cut_off,
+                held_records: state.lost.count_others_in(&(held_from..end)),
+                held_bytes: if held_from < end { bytes_from(held_from, segments) } else { 0 },
+            }
+        };
+        listed.iter().map(of).collect()
+    }
+
+    fn describe(&self) -> String {
+        let line = format!("at offset {}, {} ({})", self.offset, output::bytes(self.bytes), self.file);
+        let (records, bytes) = (output::count(self.held_records, "record"), output::bytes(self.held_bytes));
+        match self.held_records {
+            _ if self.cut_off => format!("{line}. It cannot be loaded, because records after it are gone"),
+            0 => line,
+            _ => format!("{line}. It holds {records} against retention ({bytes})"),
+        }
     }
 }
 

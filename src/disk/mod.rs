@@ -287,6 +287,13 @@ pub trait Disk: Send + Sync + fmt::Debug {
         self.now_millis().saturating_mul(1_000_000)
     }
 
+    /// The milliseconds of a clock that nobody can set, since any moment. It goes on while the machine
+    /// is suspended, like Linux's `CLOCK_BOOTTIME`. The log compares it with [`now_nanos`](Self::now_nanos)
+    /// to tell a jump of that clock from time that passes. With the default, all advances count as time.
+    fn boot_millis(&self) -> u64 {
+        self.now_millis()
+    }
+
     /// The milliseconds of a clock that never jumps, since any moment. Any release may change this method.
     #[doc(hidden)]
     fn steady_millis(&self) -> u64 {

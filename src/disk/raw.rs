@@ -116,6 +116,26 @@ pub(super) fn soft_limit(resource: Resource) -> Option<u64> {
     u64::try_from(limit.rlim_cur).ok().filter(|_| is_known && limit.rlim_cur != libc::RLIM_INFINITY)
 }
 
+/// The milliseconds of the clock that nobody can set, and that goes on during a suspend. The same call of
+/// `rustix` crashes under valgrind, when it looks for the vDSO.
+#[cfg(unix)]
+pub(super) fn boot_millis() -> u64 {
+    let clock = cfg_select! {
+        any(target_os = "linux", target_os = "android", target_os = "openbsd") => libc::CLOCK_BOOTTIME,
+        // On macOS, this clock counts a suspend, although `Instant` does not.
+        _ => libc::CLOCK_MONOTONIC,
+    };
+    // SAFETY: zeros are a valid `timespec`, and the call writes only to it. It can fail only for an
+    // unknown clock.
+    let time = unsafe {
+        let mut time: libc::timespec = std::mem::zeroed();
+        libc::clock_gettime(clock, &raw mut time);
+        time
+    };
+    let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
+    seconds.saturating_mul(1000).saturating_add(u64::try_from(time.tv_nsec / 1_000_000).unwrap_or(0))
+}
+
 /// Asks the CPU to load `range` of `map` into its cache. Does nothing on other CPUs than x86-64.
 #[inline(always)]
 pub(super) fn prefetch(map: &MmapRaw, range: Range<usize>) {

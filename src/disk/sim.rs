@@ -116,6 +116,8 @@ struct State {
     chance: Chance,
     random: Chance,
     millis: u64,
+    /// The boot clock. It advances with `millis`, except in a jump.
+    boot_millis: u64,
     tick_millis: u64,
     background: Background,
     boots: u32,
@@ -156,6 +158,7 @@ impl SimDisk {
             chance,
             random,
             millis: FIRST_MILLIS,
+            boot_millis: 0,
             tick_millis: TICK_MILLIS,
             background: Background::Inline,
             boots: 0,
@@ -187,8 +190,18 @@ impl SimDisk {
         self.state().background = background;
     }
 
-    /// Sets the clock, in milliseconds since the Unix epoch. You can also move the clock backwards.
+    /// Sets the clock, in milliseconds since the Unix epoch. If that is a later time, the time in
+    /// between passes, as in a suspend. You can also move the clock backwards.
     pub fn set_now_millis(&self, millis: u64) {
+        let mut state = self.state();
+        let passed = millis.saturating_sub(state.millis);
+        state.boot_millis = state.boot_millis.saturating_add(passed);
+        state.millis = millis;
+    }
+
+    /// Like [`set_now_millis`](Self::set_now_millis), but no time passes, as when an operator or NTP
+    /// sets the clock. So [`Disk::boot_millis`] stays as it is.
+    pub fn jump_to_millis(&self, millis: u64) {
         self.state().millis = millis;
     }
 

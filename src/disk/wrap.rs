@@ -98,6 +98,7 @@ hooks! {
     close_deleted(&self) = self.inner().close_deleted();
     now_millis(&self) -> u64 = self.inner().now_millis();
     now_nanos(&self) -> u64 = self.inner().now_nanos();
+    boot_millis(&self) -> u64 = self.inner().boot_millis();
     steady_millis(&self) -> u64 = self.inner().steady_millis();
     random(&self) -> u64 = self.inner().random();
     process_id(&self) -> u32 = self.inner().process_id();

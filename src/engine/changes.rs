@@ -207,6 +207,8 @@ impl Changes {
         }
         let writing = self.write_values();
         let mut manifest = self.upkeep.manifest()?;
+        // The clock may have jumped since the last write.
+        self.writer.review_clock();
         self.writer.queue_ages();
         // Reject new appends from now on, even if closing fails.
         self.writer.tail().close();

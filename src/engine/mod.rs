@@ -55,6 +55,5 @@ pub(crate) use tail::{Hashed, batch_bytes};
 pub(crate) use upkeep::Replaces;
 pub(crate) use wait::followers::{Fetch, Place};
 pub(crate) use wait::group::{Group, Waiter, Work};
-pub(crate) use write::Counters;
 pub(crate) use write::accept::Accepted;
 pub(crate) use write::member::{Backlog, Handles, Membership, SharedJournal};

@@ -427,8 +427,8 @@ impl Log {
 
     /// Deletes old records according to [`Options::retention`], and returns their offsets. If the
     /// call deletes all records, it also deletes the active segment. Retention also runs
-    /// in the background, after the log opens or seals a segment. The result omits the records that
-    /// such a run has deleted. See [`Retention`](crate::Retention).
+    /// by itself: when the log opens or seals a segment, and on the timer of `max_age`. The result omits
+    /// the records that such a run has deleted. See [`Retention`](crate::Retention).
     ///
     /// # Errors
     /// See [`Log::truncate_front`].
@@ -593,9 +593,7 @@ impl Log {
 
     /// Returns statistics about the log. The counters start at 0 when the log is opened.
     pub fn stats(&self) -> Stats {
-        let Ok(core) = self.core() else { return Stats::default() };
-        let (counters, (records, payload_bytes), held) = core.counts();
-        Stats::of(counters, records, payload_bytes, held)
+        self.core().map(|core| Stats::of(core)).unwrap_or_default()
     }
 
     /// Returns a report about the recovery that ran when the log was opened.

@@ -60,6 +60,11 @@ impl Options {
         if self.retention.usual.age.or(self.retention.held.age).is_some() {
             log.core()?.check_clock()?;
         }
+        // In the background, this could come after the program's first read or backup, or after its end.
+        if self.retention.usual.age.is_some() {
+            log.core()?.apply_max_age();
+            log.core()?.check_poison()?;
+        }
         // A file with damage or with an unfinished write stays where the report says that it is.
         if recovery.verdict == Verdict::Clean && recovery.cut.is_empty() && recovery.damaged.is_empty() {
             log.core()?.reclaim()?;

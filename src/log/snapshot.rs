@@ -39,7 +39,8 @@ impl Log {
     /// ```
     ///
     /// The log keeps the last two snapshots. `truncate_back` withdraws those above the new end, and
-    /// `reset_to` withdraws all.
+    /// `reset_to` withdraws all. The newest one holds the records after it against
+    /// [retention](crate::Retention), but not against `truncate_front`.
     ///
     /// # Errors
     /// Returns [`Error::OutOfRange`] unless `offset` lies in the log or at its end. Also returns the

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use crate::engine::{Counters, View};
+use crate::engine::{Core, View};
 use crate::options::retention::Held;
 
 /// One segment. See [`Log::segments`](crate::Log::segments).
@@ -59,10 +59,14 @@ pub struct Stats {
     /// The records that each consumer protects from `truncate_front`. See
     /// [`Consumer::hold`](crate::Consumer::hold).
     pub held: Vec<Held>,
+    /// How many records have expired according to [`Retention`](crate::Retention), but stay because
+    /// they follow the newest snapshot.
+    pub expired_after_snapshot: u64,
 }
 
 impl Stats {
-    pub(crate) fn of(counters: &Counters, records: u64, payload_bytes: u64, held: Vec<Held>) -> Stats {
+    pub(crate) fn of(core: &Core) -> Stats {
+        let (counters, (records, payload_bytes), held) = core.counts();
         Stats {
             records,
             payload_bytes,
@@ -71,6 +75,7 @@ impl Stats {
             fsyncs: counters.fsyncs.load(Ordering::Relaxed),
             commits: counters.commits.load(Ordering::Relaxed),
             held,
+            expired_after_snapshot: core.expired_after_snapshot(),
         }
     }
 }

@@ -12,6 +12,10 @@ const SHARES: u64 = 24;
 /// A size limit makes no segment smaller than this, because each new segment costs several syncs.
 const SMALLEST_SHARE: u64 = 256 << 10;
 
+pub(crate) fn nanos_of(age: Duration) -> u64 {
+    u64::try_from(age.as_nanos()).unwrap_or(u64::MAX)
+}
+
 /// The most bytes that a log accepts between the starts of two commits, if a store may have `share`
 /// bytes. A recovery copies the records of two commits into one store, which also needs room for the
 /// next batch.
@@ -22,9 +26,12 @@ pub(crate) fn most_uncommitted(share: u64) -> u64 {
 /// Limits how many records a log keeps, and for how long. When the log exceeds a limit, it deletes
 /// its oldest records. Without a limit, the log keeps all records.
 ///
-/// The log applies the limits when it opens, when it seals a segment, and when the disk is full. To
-/// apply them at another time, call [`Log::retain`](crate::Log::retain). A mostly idle log rarely
-/// seals a segment, so call `retain` regularly, for example once an hour.
+/// The log applies the limits when it opens, when it seals a segment, and when the disk is full. With
+/// [`max_age`](Retention::max_age), a timer applies them too. To apply them at another time, call
+/// [`Log::retain`](crate::Log::retain).
+///
+/// The newest [snapshot](crate::Log::save_snapshot) holds the records after it, as a consumer can,
+/// because a program needs them to load its state. While they exceed a limit, the log warns.
 ///
 /// ```
 /// # fn main() -> stonelog::Result<()> {
@@ -54,7 +61,7 @@ pub(crate) fn most_uncommitted(share: u64) -> u64 {
 pub struct Retention {
     /// Records that exceed these limits are deleted.
     pub(crate) usual: Limits,
-    /// Records that exceed these limits are deleted even if a consumer holds them.
+    /// Records that exceed these limits are deleted even if a consumer or a snapshot holds them.
     pub(crate) held: Limits,
     pub(crate) keeps_after_snapshot: bool,
     /// The most space for one store of a queue, which deletes its records by itself.
@@ -106,13 +113,19 @@ impl Retention {
     /// Sets the maximum age of a record. [`Log::offset_at`](crate::Log::offset_at) explains the
     /// precision of timestamps.
     ///
-    /// While the clock is far ahead, all older records look expired. After you correct it, the
-    /// records with timestamps in the future stay up to `max_age` longer than others.
+    /// An open log deletes expired records by itself, once in each *period*: a tenth of `age`, but at
+    /// least a second. It then also syncs all records, and seals a segment that is a period old. So the
+    /// bytes of a record leave the disk at most three periods after it has expired.
+    ///
+    /// If the clock jumps ahead by a tenth of `age` or more while the log is open, the earlier records
+    /// keep their real age, also after a restart. A jump while the log is closed counts as time that
+    /// has passed. After you set a clock back, the records with timestamps in the future stay up to
+    /// twice `max_age` longer than others.
     ///
     /// A clock can also be too early. The log notices if it is behind the last record, or if it passes
     /// from before the year 2000 to after. The age of the records that it wrote meanwhile then counts
     /// from the first write, opening or [`retain`](crate::Log::retain) with the right clock. Their
-    /// timestamps do not change. Any other jump forwards counts as time that has passed.
+    /// timestamps do not change.
     #[must_use]
     pub fn max_age(mut self, age: Duration) -> Retention {
         self.usual.age = Some(age);
@@ -126,10 +139,10 @@ impl Retention {
         self
     }
 
-    /// Sets a size limit that overrides [`Consumer::hold`](crate::Consumer::hold). Normally, the
-    /// limits `max_bytes`, `max_age` and `max_records` do not apply to held records. Once the log
-    /// is larger than `bytes`, these limits apply to held records too. Set this limit or
-    /// [`max_held_age`](Retention::max_held_age), so that a stopped consumer cannot fill the disk.
+    /// Sets a size limit that overrides the holds of [consumers](crate::Consumer::hold) and of the
+    /// newest snapshot. Normally, the limits `max_bytes`, `max_age` and `max_records` do not apply to
+    /// held records. Once the log is larger than `bytes`, these limits apply to held records too. Set
+    /// this limit or [`max_held_age`](Retention::max_held_age), so that a hold cannot fill the disk.
     /// Without one of those three limits, both have no effect, and opening the log warns.
     #[must_use]
     pub fn max_held_bytes(mut self, bytes: u64) -> Retention {
@@ -137,7 +150,7 @@ impl Retention {
         self
     }
 
-    /// Sets an age limit that overrides a consumer's hold. Normally, the limits `max_bytes`,
+    /// Sets an age limit that overrides all holds. Normally, the limits `max_bytes`,
     /// `max_age` and `max_records` do not apply to held records. Once a held record is older than
     /// `age`, these limits apply to it too.
     ///
@@ -164,12 +177,17 @@ impl Retention {
     }
 
     /// Keeps the records after the older of the log's two [snapshots](crate::Log::save_snapshot),
-    /// whatever the limits say. So a load can fall back on it if the newer one is damaged. Without a
+    /// whatever any limit says. So a load can fall back on it if the newer one is damaged. Without a
     /// snapshot, the log then deletes nothing.
     #[must_use]
     pub fn keep_after_snapshot(mut self) -> Retention {
         self.keeps_after_snapshot = true;
         self
+    }
+
+    /// How often the log applies `max_age`. Each time can cost several syncs.
+    pub(crate) fn age_period(&self) -> Option<Duration> {
+        self.usual.age.map(|age| (age / 10).max(Duration::from_secs(1)))
     }
 
     /// The most space that one store may take, so that the directory keeps the bound of `max_bytes`.

@@ -13,6 +13,9 @@ use crate::support::sort;
 pub(crate) const JOURNAL: &str = "journal";
 pub(crate) const UNDOING: &str = "undoing";
 pub(crate) const UNDO: &str = "undo";
+pub(crate) const OLD: &str = "old";
+pub(crate) const REPORT: &str = "report";
+pub(crate) const REPORTED: &str = "reported";
 /// The highest allowed N in the directory name `repair/N`. Stonelog ignores directories with a
 /// higher N.
 const MOST_REPAIRS: u64 = 1 << 32;
@@ -50,6 +53,12 @@ pub fn phase(disk: &dyn Disk, directory: &Path, number: u64) -> Result<Option<Ph
         }
     }
     Ok(None)
+}
+
+/// Only an automatic repair has a report.
+pub(crate) fn is_automatic(disk: &dyn Disk, directory: &Path, number: u64) -> Result<bool> {
+    let place = place_of(directory, number);
+    Ok(exists(disk, &place.join(REPORT))? || exists(disk, &place.join(REPORTED))?)
 }
 
 /// A repair or an undo that was interrupted.

@@ -38,6 +38,7 @@ mod backwards;
 mod busy_files;
 mod consumers;
 mod damaged;
+mod expiry;
 mod foreign_files;
 mod freeing;
 

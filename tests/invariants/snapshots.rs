@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 
-use stonelog::disk::sim::SimDisk;
+use stonelog::disk::sim::{Loss, SimDisk};
 use stonelog::{Error, Log, Retention};
 use testkit::common::{
     after, append, check_records, damage, files, killed, load, manual, open, options, path, save, state,
@@ -188,6 +188,30 @@ fn a_snapshot_of_replaced_records_is_refused() {
 }
 
 #[test]
+fn the_newest_snapshot_holds_its_records_against_retention_only() {
+    let disk = SimDisk::new(1);
+    let open = |disk| options(disk).retention(Retention::new().max_records(2)).open("/log").unwrap();
+    let log = open(&disk);
+    append(&log, 1);
+    save(&log, 1, false).unwrap();
+    append(&log, 4);
+    let restarted = testkit::common::killed(&disk);
+    for log in [&log, &open(&restarted)] {
+        log.retain().unwrap();
+        assert_eq!((load(log).unwrap(), log.offsets()), ((Some(1), 1..5), 1..5));
+        assert_eq!(log.stats().expired_after_snapshot, 2);
+    }
+    save(&log, 4, false).unwrap();
+    log.retain().unwrap();
+    assert_eq!((log.offsets(), log.stats().expired_after_snapshot), (3..5, 0));
+    // A snapshot that is cut off holds nothing.
+    log.truncate_front(5).unwrap();
+    append(&log, 4);
+    log.retain().unwrap();
+    assert!(matches!(load(&log), Err(Error::NoSnapshot { offsets }) if offsets == (7..9)));
+}
+
+#[test]
 fn retention_can_stop_at_the_newest_snapshot() {
     let retained = |retention: Retention| {
         let log: Log = options(&SimDisk::new(1)).retention(retention.max_records(5)).open("/log").unwrap();
@@ -195,12 +219,46 @@ fn retention_can_stop_at_the_newest_snapshot() {
         save(&log, 2, false).unwrap();
         append(&log, 60);
         log.retain().unwrap();
-        log
+        load(&log)
     };
-    assert_eq!(load(&retained(Retention::new().keep_after_snapshot())).unwrap(), (Some(2), 2..63));
-    assert!(
-        matches!(load(&retained(Retention::new())), Err(Error::NoSnapshot { offsets }) if offsets == (58..63))
-    );
+    let held_age = |millis| Retention::new().max_held_age(std::time::Duration::from_millis(millis));
+    for tight in [Retention::new().max_held_bytes(1000), held_age(1)] {
+        assert!(matches!(retained(tight), Err(Error::NoSnapshot { .. })));
+        assert_eq!(retained(tight.keep_after_snapshot()).unwrap(), (Some(2), 2..63));
+    }
+    for roomy in [Retention::new().max_held_bytes(1 << 20), held_age(1 << 30)] {
+        assert_eq!(retained(roomy).unwrap(), (Some(2), 2..63));
+    }
+}
+
+#[test]
+fn a_state_can_be_loaded_after_any_retention_and_crash() {
+    testkit::search::seeds(0..30, |seed| {
+        let (mut disk, mut dice) = (SimDisk::new(seed), testkit::dice::Dice::new(seed));
+        let limits = [
+            Retention::new().max_records(3),
+            Retention::new().max_bytes(2000),
+            Retention::new().max_age(std::time::Duration::from_millis(300)),
+        ];
+        let open = |disk: &SimDisk| options(disk).retention(limits[seed as usize % 3]).open("/log").unwrap();
+        let (mut log, mut newest) = (open(&disk), 0);
+        save(&log, newest, false).unwrap();
+        for _ in 0..40 {
+            match dice.roll(6) {
+                0..=2 => append(&log, 1 + dice.roll(30)),
+                3 => _ = log.retain().unwrap(),
+                4 => {
+                    newest += dice.roll(log.offsets().end - newest + 1);
+                    save(&log, newest, dice.roll(4) == 0).unwrap();
+                }
+                _ => {
+                    disk = testkit::common::after(&disk, Loss::LoseAll);
+                    log = open(&disk);
+                }
+            }
+            assert_eq!(load(&log).unwrap(), (Some(newest), newest..log.offsets().end));
+        }
+    });
 }
 
 #[test]

@@ -121,6 +121,7 @@ pub(super) const RESERVED: &[(&str, &[&str])] = &[
 pub(super) const PURE: &[&str] = &[
     "format/",
     "carve.rs",
+    "clock_jumps.rs",
     "manifest/edit.rs",
     "manifest/state.rs",
     "queue/stored/backlog.rs",

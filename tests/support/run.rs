@@ -324,7 +324,9 @@ impl Running<'_> {
             }
             Op::Retain => {
                 self.step(Op::Sync, model, observer)?;
-                let offsets = self.log.offsets();
+                // The newest snapshot holds the records after it.
+                let held_from = self.log.snapshots()?.pop().map(|newest| newest.offset);
+                let offsets = self.log.offsets().start..held_from.unwrap_or(self.log.offsets().end);
                 model.front_under_way = Some(offsets.end);
                 // Move the clock forward, so that all records expire.
                 self.expiries += 1;

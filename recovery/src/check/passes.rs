@@ -65,7 +65,8 @@ pub(crate) fn look(directory: &Path, search: &Search, progress: bool) -> Result<
         before = damage.cloned().collect();
     };
     let bytes_read = disk.bytes_read();
-    let is_damaged = report.list.iter().any(|finding| finding.is_damage() && finding.code != Code::Snapshot);
+    let is_of_records = |finding: &Finding| !matches!(finding.code, Code::Snapshot | Code::SnapshotCutOff);
+    let is_damaged = report.list.iter().any(|finding| finding.is_damage() && is_of_records(finding));
     // Even an undamaged log can lack its newest records, because it may be an outdated copy. Other
     // files may contain those records.
     let has_other_files = !report.findings.listing.strange.is_empty() || !places.is_empty();

@@ -36,6 +36,9 @@ impl Report {
             ("damaged", 0) if self.has(Code::Snapshot) => {
                 "Damaged: the snapshot cannot be read, but every record can".to_string()
             }
+            ("damaged", 0) if self.has(Code::SnapshotCutOff) => {
+                "Damaged: the snapshot is cut off from its records, so no state can be loaded".to_string()
+            }
             ("damaged", 0) if self.has(Code::QueueJobs) => {
                 "Damaged: the queue lacks jobs, but every record can be read".to_string()
             }
@@ -82,7 +85,9 @@ impl Report {
             show_finding(output, finding, &found, next)?;
         }
         output.line("")?;
-        let is_of_log = |finding: &Finding| !matches!(finding.code, Code::Snapshot | Code::QueueJobs);
+        let is_of_log = |finding: &Finding| {
+            !matches!(finding.code, Code::Snapshot | Code::SnapshotCutOff | Code::QueueJobs)
+        };
         if self.list.iter().any(|finding| finding.is_damage() && is_of_log(finding)) {
             output.paragraph(Style::new(), &self.next_opening())?;
             output.line("")?;

@@ -137,6 +137,9 @@ codes! {
     Snapshot "E-SNAPSHOT" "a snapshot is damaged, and the records before it are gone"
         "Log::load_snapshot returns an error"
         Certain "a crash cannot damage a snapshot that the MANIFEST lists",
+    SnapshotCutOff "E-SNAPSHOT-CUT" "the records that follow the newest snapshot are gone"
+        "Log::load_snapshot returns an error"
+        Certain "the MANIFEST lists the snapshot, and says that the log begins after it",
     SnapshotSpare "W-SNAPSHOT" "a snapshot is damaged, but the program can do without it"
         "Log::load_snapshot uses the other snapshot, or the records"
         Certain "a crash cannot damage a snapshot that the MANIFEST lists",

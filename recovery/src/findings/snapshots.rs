@@ -1,9 +1,9 @@
-//! Reads the snapshots of a log, and reports the damaged ones.
+//! Reads the snapshots of a log, and reports those that are damaged or cut off from their records.
 //!
 //! Invariant: a damaged snapshot is an error only if a program could not rebuild its state.
 
 use stonelog::disk::Disk;
-use stonelog::internals::manifest::{Reading, snapshot_file, snapshots};
+use stonelog::internals::manifest::{Reading, State, snapshot_file, snapshots};
 use stonelog::internals::names;
 use stonelog::internals::recovery::Findings;
 
@@ -12,6 +12,9 @@ use super::finding::Finding;
 
 pub(crate) fn damaged_snapshots(disk: &dyn Disk, findings: &Findings) -> stonelog::Result<Vec<Finding>> {
     let Reading::Whole { state, .. } = &findings.manifest else { return Ok(Vec::new()) };
+    if let Some(finding) = cut_off(state) {
+        return Ok(vec![finding]);
+    }
     let (mut damaged, mut has_fallback) = (Vec::new(), state.front <= state.first_offset);
     for entry in snapshots::listed(state).into_iter().filter(|entry| entry.offset >= state.front) {
         match snapshot_file::check(disk, &findings.directory, &state.uuid, &entry)? {
@@ -35,4 +38,16 @@ pub(crate) fn damaged_snapshots(disk: &dyn Disk, findings: &Findings) -> stonelo
             .at(damage.position.unwrap_or(0), None)
     };
     Ok(damaged.into_iter().map(finding).collect())
+}
+
+/// Only the newest snapshot counts, because a truncation usually passes the older one.
+fn cut_off(state: &State) -> Option<Finding> {
+    let newest = snapshots::listed(state).pop().filter(|newest| newest.offset < state.front)?;
+    let what = format!(
+        "the newest snapshot is at offset {}, but retention or a truncation has removed the records {}..{} \
+         that follow it",
+        newest.offset, newest.offset, state.front
+    );
+    let next = "let the program save a new snapshot while it still has its state, or restore a backup";
+    Some(Finding::new(Code::SnapshotCutOff, what, next).in_file(names::file(newest.id)))
 }

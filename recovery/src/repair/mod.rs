@@ -322,10 +322,13 @@ impl<'a> Task<'a> {
     }
 }
 
-/// Describes a damaged snapshot that the program cannot do without. Only a copy can mend it.
+/// Describes an unusable snapshot that the program cannot do without. Only a backup can help.
 fn lost_snapshot(disk: &dyn Disk, survey: &Survey) -> Result<Option<String>, Failure> {
     let newest = findings::damaged_snapshots(disk, &survey.findings)?.pop();
     Ok(newest.filter(Finding::is_damage).map(|finding| {
+        if finding.code == findings::Code::SnapshotCutOff {
+            return format!("{}. No repair can undo that, so {}", finding.what, finding.next);
+        }
         let file = finding.file.unwrap_or_default();
         format!("the snapshot {file} is damaged, and no repair can rebuild it. The search found no intact copy. To take one from a backup, add --search BACKUP")
     }))

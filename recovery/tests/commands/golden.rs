@@ -94,6 +94,7 @@ fn every_code_has_a_golden_log() {
     // The module `saved_state` tests the codes for snapshots, and `queue` those for queues.
     let not_in_files = BTreeSet::from([
         "E-SNAPSHOT",
+        "E-SNAPSHOT-CUT",
         "W-SNAPSHOT",
         "E-QUEUE-JOBS",
         "W-QUEUE-FOREIGN",

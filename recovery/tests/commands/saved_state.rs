@@ -65,6 +65,28 @@ fn check_and_stat_show_snapshots_and_their_damage() {
 }
 
 #[test]
+fn check_plan_and_stat_show_a_snapshot_that_is_cut_off() {
+    let bench = saved(false);
+    let change = |change: &dyn Fn(&stonelog::Log)| {
+        let log = bench.open();
+        change(&log);
+        log.close().unwrap();
+        let stat: serde_json::Value = serde_json::from_str(&bench.run("stat", &["--json"]).stdout).unwrap();
+        let of = |it: &serde_json::Value| (it["cut_off"] == true, it["held_records"].as_u64().unwrap());
+        (bench.check().code, Vec::from_iter(stat["snapshots"].as_array().unwrap().iter().map(of)))
+    };
+    assert_eq!(change(&|log| log.truncate_front(40).unwrap()), (0, vec![(true, 0), (false, 20)]));
+    assert_eq!(change(&|log| log.truncate_front(41).unwrap()), (4, vec![(true, 0), (true, 0)]));
+    assert!(matches!(loaded(&bench.directory), Err(Error::NoSnapshot { .. })));
+    assert_eq!(codes(&bench.check_json().1), ["E-SNAPSHOT-CUT"]);
+    for (verb, more) in [("plan", &[][..]), ("repair", &["--apply"])] {
+        let ran = bench.run(verb, more);
+        assert!(ran.code == 4 && ran.stderr.contains("40..41"), "{ran:?}");
+    }
+    assert_eq!(change(&|log| save(log, 60, false).unwrap()), (0, vec![(false, 0)]));
+}
+
+#[test]
 fn check_and_plan_agree_on_the_lost_snapshot_of_a_killed_log() {
     let disk = stonelog::disk::sim::SimDisk::new(1);
     let log = testkit::common::open(&disk);

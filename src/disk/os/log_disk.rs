@@ -364,6 +364,10 @@ impl Disk for Directory {
         OsDisk.now_nanos()
     }
 
+    fn boot_millis(&self) -> u64 {
+        OsDisk.boot_millis()
+    }
+
     fn random(&self) -> u64 {
         OsDisk.random()
     }

@@ -256,6 +256,14 @@ impl Disk for OsDisk {
         u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
     }
 
+    fn boot_millis(&self) -> u64 {
+        cfg_select! {
+            unix => super::raw::boot_millis(),
+            // The performance counter of Windows counts a suspend.
+            _ => self.steady_millis(),
+        }
+    }
+
     fn steady_millis(&self) -> u64 {
         crate::support::sync::deadline::steady_millis()
     }

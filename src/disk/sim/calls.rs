@@ -135,7 +135,12 @@ impl Disk for SimDisk {
     fn now_millis(&self) -> u64 {
         let mut state = self.state();
         state.millis = state.millis.saturating_add(state.tick_millis);
+        state.boot_millis = state.boot_millis.saturating_add(state.tick_millis);
         state.millis
+    }
+
+    fn boot_millis(&self) -> u64 {
+        self.state().boot_millis
     }
 
     fn random(&self) -> u64 {

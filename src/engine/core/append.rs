@@ -55,12 +55,19 @@ impl Core {
         let always = self.shared.options.durability == Durability::Always;
         let (offsets, group) = self.accept(batch, bytes, expected, |group| always.then(|| group.clone()))?;
         if let Some(group) = group {
-            self.writer.wait(&group)?;
+            self.await_commit(&group)?;
         }
         if self.shared.background == Background::Inline {
             self.run_background();
         }
         Ok(offsets)
+    }
+
+    #[inline(never)]
+    fn await_commit(&self, group: &Arc<Group>) -> Result<()> {
+        self.writer.wait(group)?;
+        self.save_clock_news();
+        Ok(())
     }
 
     #[inline(never)]

@@ -1,9 +1,10 @@
 //! The background work of one log.
 //!
-//! Each log has five background tasks, which run on the shared [`threads`]. The `commit` task
+//! Each log has six background tasks, which run on the shared [`threads`]. The `commit` task
 //! commits records, and the `values` task writes named values. The `keep` task prepares, seals, and
 //! removes segments. The `write` task writes buffered records to the store. The `turns` task runs
-//! queued calls. With a simulated disk, the program's own threads run these tasks at random times.
+//! queued calls, and the `expire` task applies `max_age`. With a simulated disk, the program's own
+//! threads run these tasks at random times.
 //!
 //! Invariant: a task may run at any time, even after the log was closed. In a closed log, a task
 //! has nothing to do.
@@ -49,6 +50,7 @@ fn tasks_on(pool: &Arc<Pool>, this: &Weak<Core>, rounds: Option<Arc<Rounds>>) ->
         commit: task(|core| core.writer.commit_if_needed()),
         values: task(|core| core.changes.store_waiting_values()),
         keep: task(keep),
+        expire: task(expire),
         write: task(write),
         users: users.clone(),
         jobs: OnceLock::default(),
@@ -96,6 +98,12 @@ fn keep(core: &Core) {
         core.shared.upkeep_failed("sealing and preparing segments", &error);
     }
     core.delete_expired();
+}
+
+fn expire(core: &Core) {
+    // Retention sees only durable records.
+    core.writer.commit_if_needed();
+    core.apply_max_age();
 }
 
 fn write(core: &Core) {
@@ -175,6 +183,9 @@ impl Core {
         if self.shared.tasks.keep.is_demanded() && comes(2) {
             self.shared.tasks.keep.take();
             keep(self);
+        }
+        if self.shared.take_due_age_timer() {
+            expire(self);
         }
         if let Some(member) = self.writer.member() {
             member.journal().run_background();

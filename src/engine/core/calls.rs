@@ -79,7 +79,9 @@ impl Core {
             (group, _) => self.writer.wait(&group),
         };
         // This call reports the failure, so the next call need not report it again.
-        synced.inspect_err(|_| drop(self.values.take_unheard()))
+        synced.inspect_err(|_| drop(self.values.take_unheard()))?;
+        self.save_clock_news();
+        Ok(())
     }
 
     /// See [`Log::flush`](crate::Log::flush).
@@ -259,6 +261,11 @@ impl Core {
         self.writer.tail().set_segment_bytes(bytes);
     }
 
+    /// Returns an error if the log is poisoned.
+    pub(crate) fn check_poison(&self) -> Result<()> {
+        self.shared.check_poison()
+    }
+
     /// Returns an error if the log is read-only, closed or poisoned.
     pub(crate) fn check_writable(&self) -> Result<()> {
         self.writer.tail().check_gate()?;
@@ -274,7 +281,27 @@ impl Core {
 
     /// See [`Log::retain`](crate::Log::retain).
     pub(crate) fn retain(&self) -> Result<Range<u64>> {
-        self.upkeep.retain(Space::Available, || self.changes.demand_values())
+        let removed = self.upkeep.retain(Space::Available, || self.changes.demand_values());
+        self.save_clock_news();
+        removed
+    }
+
+    /// Deletes what has expired, with its files. Starts the timer again if more can expire. A failure is
+    /// only logged, because the timer tries again.
+    pub(crate) fn apply_max_age(&self) {
+        if self.check_writable().is_err() {
+            return;
+        }
+        if let Err(error) = self.retain() {
+            self.shared.upkeep_failed("deleting expired records", &error);
+        }
+        if let Err(error) = self.upkeep.expire_leftovers() {
+            self.shared.upkeep_failed("deleting expired files in quarantine/ and repair/", &error);
+        }
+        self.upkeep.remove_files();
+        if self.upkeep.needs_age_timer() {
+            self.shared.start_age_timer();
+        }
     }
 
     /// If the clock is behind, makes that durable before the first append. A failure is only logged, unless it
@@ -290,12 +317,21 @@ impl Core {
         self.shared.check_poison()
     }
 
-    /// Starts to store what a write has found out about the clock.
+    /// Stores what the log has found out about the clock. A restart without it could delete young records.
+    #[inline]
     pub(super) fn save_clock_news(&self) {
-        // A log that takes no changes has nowhere to store it.
-        let queue = || self.upkeep.changing().is_ok_and(|_manifest| self.writer.queue_ages());
-        if self.writer.take_clock_news() && queue() {
-            self.changes.demand_values();
+        self.writer.clock_news().store_with(|| self.save_ages());
+    }
+
+    /// After a failure, the next retention tries again.
+    #[cold]
+    fn save_ages(&self) {
+        // A log that takes no changes has nowhere to store them.
+        let Ok(manifest) = self.upkeep.changing() else { return };
+        self.writer.queue_ages();
+        drop(manifest);
+        if let Some(Err(error)) = self.values.last_group().map(|group| self.changes.wait_for_values(&group)) {
+            self.shared.upkeep_failed("saving the age of records", &error);
         }
     }
 
@@ -325,6 +361,11 @@ impl Core {
     /// Returns an error if no more records will become durable.
     pub(crate) fn check_over(&self) -> Result<()> {
         self.writer.check_over()
+    }
+
+    /// See [`Stats::expired_after_snapshot`](crate::Stats::expired_after_snapshot).
+    pub(crate) fn expired_after_snapshot(&self) -> u64 {
+        self.upkeep.expired_after_snapshot()
     }
 
     /// Returns the counters, the numbers of appended records and payload bytes, and the holds.

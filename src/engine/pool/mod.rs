@@ -24,6 +24,8 @@ pub(crate) struct Tasks {
     pub(crate) values: Arc<Task>,
     /// Seals segments, prepares new ones, and removes files.
     pub(crate) keep: Arc<Task>,
+    /// Applies `max_age`, when its timer fires.
+    pub(crate) expire: Arc<Task>,
     /// Writes encoded records, without a sync.
     pub(crate) write: Arc<Task>,
     /// Runs the queued calls, unless a waiting caller runs them.

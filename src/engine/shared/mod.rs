@@ -4,6 +4,7 @@
 //! Invariant: nothing here takes one of the log's five ordered locks. So a component may call any
 //! method while it holds such a lock, unless the method says otherwise.
 
+mod age_timer;
 mod ends;
 pub(super) mod view;
 
@@ -24,6 +25,7 @@ use crate::support::mutant::{self, Mutant};
 use crate::support::sync::deadline::Deadline;
 use crate::support::sync::{ArcSwap, Loaded, Mutex, OnceLock, lock};
 
+use age_timer::InlineTimer;
 use ends::Ends;
 use view::{Truncations, View};
 
@@ -40,8 +42,9 @@ pub(crate) struct Shared {
     pub(crate) followers: Followers,
     pub(super) holders: Holders,
     pub(crate) tasks: Tasks,
+    inline_timer: InlineTimer,
     pub(crate) metrics: Metrics,
-    /// For each kind of failed upkeep, the end of the pause between two warnings.
+    /// For each kind of repeated warning, the end of the pause between two warnings.
     warned: Mutex<BTreeMap<&'static str, Deadline>>,
     poison: OnceLock<Arc<Error>>,
 }
@@ -68,6 +71,7 @@ impl Shared {
             followers: Followers::default(),
             holders: Holders::default(),
             tasks,
+            inline_timer: InlineTimer::default(),
             warned: Mutex::default(),
             poison: OnceLock::new(),
         }
@@ -157,7 +161,6 @@ impl Shared {
     /// Reports that work failed for which no caller waits. The log tries such work again and again,
     /// so it repeats a warning only after a pause. The metric counts every failure.
     pub(crate) fn upkeep_failed(&self, what: &'static str, error: &Error) {
-        const PAUSE: Duration = Duration::from_secs(60);
         // A closed log needs no upkeep, and a poisoned log has already reported the cause.
         if matches!(error, Error::Closed | Error::Poisoned { .. }) {
             return;
@@ -167,11 +170,19 @@ impl Shared {
             return;
         }
         self.metrics.upkeep_failed(1);
-        let mut warned = lock(&self.warned);
-        if warned.get(what).is_none_or(|pause| pause.left().is_zero()) {
-            warned.insert(what, Deadline::after(PAUSE));
-            drop(warned);
+        if self.may_warn_of(what) {
             tracing::warn!(directory = %self.place.directory.display(), %error, "{what} failed");
         }
+    }
+
+    /// Returns `true` at most once a minute for each `what`.
+    pub(super) fn may_warn_of(&self, what: &'static str) -> bool {
+        const PAUSE: Duration = Duration::from_secs(60);
+        let mut warned = lock(&self.warned);
+        let is_due = warned.get(what).is_none_or(|pause| pause.left().is_zero());
+        if is_due {
+            warned.insert(what, Deadline::after(PAUSE));
+        }
+        is_due
     }
 }

@@ -8,6 +8,7 @@
 
 mod age;
 mod holds;
+mod leftovers;
 mod lifecycle;
 mod link;
 mod reclaim;
@@ -31,6 +32,7 @@ use crate::manifest::{ConsumerInfo, Edit};
 use crate::support::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use crate::support::sync::{Mutex, lock};
 
+use leftovers::Leftovers;
 use removal::Removal;
 pub(super) use retain::Space;
 pub(crate) use snapshots::Replaces;
@@ -55,6 +57,7 @@ pub(crate) struct Upkeep {
     expired_end: AtomicU64,
     /// The consumers in other processes, as they were last read.
     outside: Mutex<Vec<ConsumerInfo>>,
+    leftovers: Mutex<Leftovers>,
 }
 
 impl Upkeep {
@@ -76,6 +79,7 @@ impl Upkeep {
             may_expire: AtomicBool::new(shared.options.retention.usual.any()),
             expired_end: AtomicU64::new(0),
             outside: Mutex::default(),
+            leftovers: Mutex::new(Leftovers::Unknown),
         }
     }
 

@@ -54,7 +54,9 @@ impl Upkeep {
         let Some((removed, kept, is_sealed)) = self.removed_bytes(&self.shared.view_to_keep()) else {
             return Ok(());
         };
-        if is_worth_copying(removed, kept) && self.move_kept(manifest, removed)? || is_sealed {
+        let may_copy = is_worth_copying(removed, kept)
+            && self.may_share_store(&self.shared.view_to_keep(), 0, self.shared.durable_end());
+        if may_copy && self.move_kept(manifest, removed)? || is_sealed {
             return Ok(());
         }
         // The segment stops growing, so a later truncation passes its end.

@@ -1,7 +1,7 @@
 //! Deletes records that exceed the limits of the log's [`Retention`](crate::Retention).
 //!
 //! Invariants: the log deletes all expired records in one atomic truncation, so a crash cannot
-//! cause a partial deletion. A consumer can keep expired records with `Consumer::hold`. But if the
+//! cause a partial deletion. Consumers and the newest snapshot can hold expired records. But if the
 //! held records exceed the limits in `Retention::held`, the log deletes them too. If one limit
 //! cannot be checked, the other limits still apply.
 
@@ -58,13 +58,16 @@ impl Upkeep {
         space: Space,
         errors: &mut Vec<Error>,
     ) -> Result<Range<u64>> {
-        self.may_expire.store(false, Ordering::Release);
         let front = self.shared.view().front;
         let retention = &self.shared.options.retention;
         if !retention.usual.any() {
             return self.outside().all().map(|outside| self.note_outside(outside)).and(Ok(front..front));
         }
         let clock = self.writer.review_clock();
+        if space == Space::Available {
+            self.seal_by_age(manifest, &clock)?;
+        }
+        self.may_expire.store(false, Ordering::Release);
         let mut expired = self.first_to_keep(&retention.usual, space, &clock, errors);
         if retention.keeps_after_snapshot && !mutant::on(Mutant::RetainPastSnapshot) {
             // The older snapshot is a fallback only with the records after it.
@@ -82,7 +85,7 @@ impl Upkeep {
         if expired > front { self.outside().while_deleting(expire) } else { expire(self.outside().all()?) }
     }
 
-    /// Deletes the records `front..expired`, as far as no consumer holds them.
+    /// Deletes the records `front..expired`, as far as nothing holds them.
     fn expire(
         &self,
         manifest: &mut Guard<'_>,
@@ -94,7 +97,8 @@ impl Upkeep {
         let end = self.held_back(expired, clock, errors).max(front);
         // The log must seal the active segment before deleting it.
         let retired = end == self.shared.durable_end() && self.writer.tail().retire(end);
-        if end > front || retired {
+        let first_end = self.shared.view().segments.first().and_then(|it| it.sealed).map(|it| it.next_offset);
+        if end > front || retired || first_end.is_some_and(|first_end| first_end <= end) {
             self.drop_front(manifest, end, Vec::new())?;
             self.reclaim_after_truncation(manifest)?;
         }
@@ -142,25 +146,42 @@ impl Upkeep {
         first
     }
 
-    /// Returns the first offset to keep. The result is normally `expired`. If `Consumer::hold`
-    /// protects records below `expired`, the result is an earlier offset. `Retention::held` limits
-    /// how many records a consumer can keep.
+    /// Returns the first offset to keep. The result is normally `expired`. If a consumer or the newest
+    /// snapshot holds records below `expired`, the result is an earlier offset. `Retention::held` limits
+    /// how many records they can keep.
     fn held_back(&self, expired: u64, clock: &ClockReading, errors: &mut Vec<Error>) -> u64 {
-        let Some((position, consumer)) = self.holds().into_iter().min() else { return expired };
-        if position >= expired || mutant::on(Mutant::RetainPastHold) {
-            return expired;
-        }
+        let consumer = self.holds().into_iter().min().filter(|_| !mutant::on(Mutant::RetainPastHold));
+        let snapshot = self.snapshot_hold();
+        let holds = consumer.iter().map(|(position, _)| *position).chain(snapshot);
+        let Some(lowest) = holds.min().filter(|lowest| *lowest < expired) else { return expired };
         let limits = &self.shared.options.retention.held;
-        let most = if limits.any() {
+        let most = if limits.any() && !mutant::on(Mutant::HoldForEver) {
             self.first_to_keep(limits, Space::Available, clock, errors).min(expired)
         } else {
             0
         };
-        if most <= position || mutant::on(Mutant::HoldForEver) {
-            return position;
+        let directory = self.shared.place.directory.display();
+        if let Some((position, consumer)) = consumer.filter(|(position, _)| *position < most) {
+            tracing::warn!(%directory, consumer, position, removed_below = most,
+                "the log deletes records that a consumer still needs, because they exceed the limits for held records");
         }
-        tracing::warn!(directory = %self.shared.place.directory.display(), consumer, position, removed_below = most,
-            "the log deletes records that a consumer still needs, because they exceed the limits for held records");
-        most
+        match snapshot {
+            Some(snapshot) if snapshot < most => tracing::warn!(%directory, snapshot, removed_below = most,
+                "the log deletes records that its newest snapshot needs, because they exceed the limits for held \
+                 records. No state can be loaded until the program saves another snapshot"),
+            Some(snapshot) if snapshot < expired && self.shared.may_warn_of("the snapshot's hold") => {
+                tracing::warn!(%directory, snapshot, expired_below = expired,
+                    "the log exceeds its retention limits, because the newest snapshot needs the records after it. \
+                     Save snapshots more often");
+            }
+            _ => {}
+        }
+        lowest.max(most)
+    }
+
+    /// How many records the last retention has found expired after the newest snapshot.
+    pub(crate) fn expired_after_snapshot(&self) -> u64 {
+        let expired = self.expired_end.load(Ordering::Relaxed).min(self.shared.durable_end());
+        self.snapshot_hold().map_or(0, |offset| expired.saturating_sub(offset))
     }
 }

@@ -47,6 +47,18 @@ impl Upkeep {
         snapshots::valid(self.values.get(KEY).as_deref(), &self.shared.view().history)
     }
 
+    /// The offset from which the newest snapshot holds records. `None` if it is cut off from them already.
+    ///
+    /// A commit releases the manifest's lock before its list counts as durable, and it may have failed.
+    /// So both lists count.
+    pub(super) fn snapshot_hold(&self) -> Option<u64> {
+        let view = self.shared.view();
+        let newest = |list: Option<Vec<u8>>| snapshots::valid(list.as_deref(), &view.history).pop();
+        let entries = [self.values.latest(KEY), self.values.get(KEY)].into_iter().filter_map(newest);
+        let lowest = entries.map(|entry| entry.offset).filter(|offset| *offset >= view.front).min();
+        lowest.filter(|_| !mutant::on(Mutant::SnapshotHoldsNothing))
+    }
+
     /// Returns `change`, and makes it withdraw the snapshots that its truncation invalidates.
     pub(crate) fn withdrawing(&self, truncation: Truncation, change: &Change) -> Change {
         let listed = self.values.latest(KEY).as_deref().and_then(snapshots::decode).unwrap_or_default();

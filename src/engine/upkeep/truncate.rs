@@ -295,7 +295,9 @@ impl Upkeep {
         for segment in view.segments.iter().rev().skip_while(|segment| segment.base >= end) {
             let shape = self.shape(segment, end)?;
             bytes += shape.length.saturating_sub(FIRST_FRAME);
-            let is_small = kept.small == kept.segments.len() && bytes <= most;
+            let is_small = kept.small == kept.segments.len()
+                && bytes <= most
+                && self.may_share_store(view, segment.base, end);
             if !is_small && segment.sealed == Some(shape.sealed_end()) {
                 break;
             }

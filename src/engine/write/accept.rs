@@ -78,6 +78,7 @@ impl Writer {
 
     #[inline(never)]
     pub(super) fn make_room(&self, tail: &mut Tail, bytes: u64, records: usize) -> Result<Option<Obstacle>> {
+        self.shared.start_age_timer();
         let room = tail.make_room(bytes, records, |segment| {
             self.shared.change_view(|view| {
                 let mut view = view.clone();

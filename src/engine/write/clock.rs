@@ -5,9 +5,6 @@
 //! timestamp. If the clock jumps backwards, new records reuse the last timestamp until the clock
 //! reaches that time again.
 
-use std::sync::atomic::Ordering;
-use std::time::Duration;
-
 use crate::engine::write::Writer;
 use crate::engine::write::early_records::YEAR_2000_NANOS;
 use crate::engine::write::unsynced::WriteStage;
@@ -16,16 +13,12 @@ use crate::support::mutant::{self, Mutant};
 /// If the clock jumps backwards by more than this value, the log emits one warning.
 const SMALL_STEP_NANOS: u64 = 1_000_000_000;
 
-pub(crate) fn nanos_of(age: Duration) -> u64 {
-    u64::try_from(age.as_nanos()).unwrap_or(u64::MAX)
-}
-
 impl Writer {
     /// Returns the timestamp for the current write, at which the clock shows `now`.
     #[inline]
     pub(super) fn time_of_write(&self, stage: &mut WriteStage, now: u64) -> u64 {
-        let is_usual = |last: u64| last >= YEAR_2000_NANOS && now >= last.max(stage.usual_from);
-        if stage.last_nanos.is_some_and(is_usual) && !stage.is_behind {
+        let is_usual = |last: u64| now >= last.max(stage.usual_from) && now < stage.usual_until;
+        if stage.last_nanos.is_some_and(is_usual) {
             stage.last_nanos = Some(now);
             return now;
         }
@@ -43,21 +36,17 @@ impl Writer {
                  time");
         }
         let was_set = last < YEAR_2000_NANOS && now >= YEAR_2000_NANOS;
-        let is_unusual = now < last.max(stage.usual_from) || was_set || stage.last_nanos.is_none();
+        let is_expected = (last.max(stage.usual_from)..stage.jumped_from).contains(&now);
+        let is_unusual = !is_expected || was_set || stage.last_nanos.is_none();
         if is_unusual && self.observe_clock(stage, now, last) {
             // This thread must not lock the manifest.
-            self.has_clock_news.store(true, Ordering::Release);
             self.shared.tasks.keep.demand();
         }
         stage.is_behind &= now < last;
         let time = if mutant::on(Mutant::TimeGoesBack) { now } else { now.max(last) };
         stage.last_nanos = Some(time);
+        stage.usual_until = if stage.is_behind || time < YEAR_2000_NANOS { 0 } else { stage.jumped_from };
         time
-    }
-
-    /// Whether a write has found early records since the last call.
-    pub(crate) fn take_clock_news(&self) -> bool {
-        self.has_clock_news.swap(false, Ordering::AcqRel)
     }
 
     /// Returns the time when the last record was written, or 0 if the time is unknown.

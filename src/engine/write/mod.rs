@@ -6,7 +6,8 @@
 
 pub(super) mod accept;
 pub(super) mod ages;
-pub(super) mod clock;
+mod clock;
+mod clock_jumps;
 mod clock_marks;
 mod commit;
 mod copy;
@@ -29,7 +30,7 @@ use crate::engine::wait::commit_delay::Arrivals;
 use crate::support::mutant::{self, Mutant};
 use crate::support::sync::{Mutex, MutexGuard, lock};
 
-use ages::Ages;
+use ages::{Ages, ClockNews};
 use member::Member;
 use unsynced::WriteStage;
 use window::Windows;
@@ -57,8 +58,7 @@ pub(crate) struct Writer {
     tail: Mutex<Tail>,
     /// The ages of records whose timestamps are wrong.
     ages: Mutex<Ages>,
-    /// Whether a write has changed `ages` in a way that the log must store soon.
-    has_clock_news: std::sync::atomic::AtomicBool,
+    clock_news: ClockNews,
     /// Whether the log writes through, or a flush has had something to write.
     has_flushed: std::sync::atomic::AtomicBool,
     sync_every_bytes: u64,
@@ -83,7 +83,7 @@ impl Writer {
             write_stage: Mutex::new(WriteStage::new(Windows::of(shared, member.is_some()))),
             tail: Mutex::new(tail),
             ages: Mutex::new(ages),
-            has_clock_news: false.into(),
+            clock_news: ClockNews::default(),
             has_flushed: shared.options.write_through.into(),
             sync_every_bytes: shared.options.sync_every_bytes(),
             counters: Counters::default(),
@@ -98,6 +98,10 @@ impl Writer {
 
     pub(crate) fn counters(&self) -> &Counters {
         &self.counters
+    }
+
+    pub(crate) fn clock_news(&self) -> &ClockNews {
+        &self.clock_news
     }
 
     pub(crate) fn member(&self) -> Option<&Member> {

@@ -51,6 +51,10 @@ pub(crate) struct WriteStage {
     pub(super) last_nanos: Option<u64>,
     /// A write at an earlier time must update the ages of records.
     pub(super) usual_from: u64,
+    /// From this time on, the clock may have jumped, so a write must look at the boot clock.
+    pub(super) jumped_from: u64,
+    /// `jumped_from`, or 0 if each write must check the clock. It spares a usual write two tests.
+    pub(super) usual_until: u64,
     /// Whether the log has already warned that the clock jumped backwards.
     pub(super) is_behind: bool,
     /// `true` while a thread writes records. If that thread panics, the flag stays `true`. The next

@@ -129,6 +129,8 @@ impl Running {
         }
         drop(members);
         self.demand_summary();
+        // A checkpoint may have begun since `reserve`. These bytes must leave the journal even if no more come.
+        self.checkpoint_task.demand_within(CHECKPOINT_AFTER);
         all_count
     }
 

@@ -20,15 +20,13 @@ use crate::disk::{self, Disk, OpenMode};
 use crate::error::{Error, Result};
 use crate::format::names;
 use crate::manifest;
+pub(crate) use crate::recovery::unfinished::{OLD, REPORT, REPORTED};
 use crate::recovery::unfinished::{UNDO, exists, numbers, place_of};
 use crate::support::mutant::{self, Mutant};
 use crate::support::sort;
 
 pub(crate) const NEW: &str = "new";
-pub(crate) const OLD: &str = "old";
 pub(crate) const JOURNAL_NEXT: &str = "journal.next";
-pub(crate) const REPORT: &str = "report";
-pub(crate) const REPORTED: &str = "reported";
 
 /// Returns the id of the last finished repair.
 pub(crate) fn last_done(disk: &dyn Disk, directory: &Path) -> Result<u64> {

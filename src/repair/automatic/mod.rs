@@ -39,7 +39,7 @@ pub(crate) fn repair_with(options: &Options, directory: &Path, before_loss: Befo
     let session = Session::lock(options.disk_to_use(), directory)?;
     let (disk, directory) = session.directory();
     match session.pending()? {
-        Some(Pending::Repair { number }) if reports::is_automatic(disk, directory, number)? => {
+        Some(Pending::Repair { number }) if recovery::unfinished::is_automatic(disk, directory, number)? => {
             session.resume()?;
         }
         // A person has begun this, and must finish it.

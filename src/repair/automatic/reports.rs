@@ -11,7 +11,7 @@ use crate::disk::{self, DirectoryEntry, Disk, OpenMode, SECTOR_BYTES};
 use crate::error::{Error, Result};
 use crate::format::names;
 use crate::manifest::file::remove_if_present;
-use crate::recovery::unfinished::{UNDO, exists, numbers, place_of};
+use crate::recovery::unfinished::{UNDO, exists, is_automatic, numbers, place_of};
 use crate::repair::apply::history::{NEW, OLD, REPORT, REPORTED, read_text};
 use crate::repair::apply::stage::sync_dir;
 use crate::repair::files::zeros::end_of_data;
@@ -20,11 +20,6 @@ use crate::repair::files::zeros::end_of_data;
 const MOST_REPAIRS: usize = 4;
 /// Above this size of all old files, only those of the newest repair stay.
 const MOST_BYTES: u64 = 64 << 20;
-
-pub(super) fn is_automatic(disk: &dyn Disk, directory: &Path, number: u64) -> Result<bool> {
-    let place = place_of(directory, number);
-    Ok(exists(disk, &place.join(REPORT))? || exists(disk, &place.join(REPORTED))?)
-}
 
 /// The finished repairs whose report the program has not acknowledged, oldest first.
 fn unacknowledged_numbers(disk: &dyn Disk, directory: &Path) -> Result<Vec<u64>> {

@@ -10,6 +10,7 @@
 
 mod busy;
 mod dropped;
+mod expiry;
 mod failed_index;
 mod failing_device;
 mod false_sync;

@@ -90,3 +90,18 @@ fn a_limit_for_held_records_alone_warns() {
         }
     });
 }
+
+#[test]
+fn a_snapshot_that_keeps_a_log_above_its_limits_warns() {
+    testkit::alone::alone(|_| {
+        let warnings = count("the newest snapshot needs the records");
+        let log = SimDisk::new(1).options().retention(Retention::new().max_records(2)).open("/log").unwrap();
+        testkit::common::append(&log, 1);
+        testkit::common::save(&log, 1, false).unwrap();
+        for expected in [0, 1, 1] {
+            testkit::common::append(&log, 2);
+            log.retain().unwrap();
+            assert_eq!(warnings(), expected);
+        }
+    });
+}

@@ -28,6 +28,8 @@ pub struct Call {
     pub records: Contents,
     /// `None` for a plain log.
     pub jobs: Option<Contents>,
+    /// Whether a truncation has passed the newest snapshot.
+    pub is_cut_off: bool,
 }
 
 pub struct History {

@@ -104,18 +104,23 @@ impl Run {
     }
 }
 
-/// Runs a command that must succeed. After a disturbance it may ask for a retry, during which the writer rests.
-fn succeed(replay: &Replay, arguments: &[&str]) -> Result<Run, String> {
+/// Runs a command. After a disturbance it may ask for a retry, during which the writer rests.
+fn run_with_retry(replay: &Replay, arguments: &[&str]) -> Run {
     let shows_lock = replay.roll(4) > 0;
     let mut run = Run::of(replay, arguments, shows_lock);
     if run.code == 8 && run.message().contains(ASKS_FOR_RETRY) && !run.steps.is_empty() {
         replay.rest();
         run = Run::of(replay, arguments, shows_lock);
     }
+    run
+}
+
+fn succeed(replay: &Replay, arguments: &[&str]) -> Result<Run, String> {
+    let run = run_with_retry(replay, arguments);
     if run.code == 0 { Ok(run) } else { Err(run.describe()) }
 }
 
-/// The same rule for an error of the library. The writer has taken the steps from `start` on.
+/// The rule of [`run_with_retry`], for an error of the library. The writer has taken the steps from `start` on.
 fn allow_retry(replay: &Replay, start: usize, error: &Error) -> Result<(), String> {
     if matches!(error, Error::Busy { .. }) && replay.now() > start { Ok(()) } else { Err(error.to_string()) }
 }
@@ -181,7 +186,15 @@ fn ship(replay: &Replay) -> Result<(), String> {
 }
 
 fn check(replay: &Replay) -> Result<(), String> {
-    let run = succeed(replay, &["check", DIRECTORY, "--json"])?;
+    let run = run_with_retry(replay, &["check", DIRECTORY, "--json"]);
+    // The only damage is the writer's own: a truncation that has passed its snapshot.
+    let is_reported = run.code == 4
+        && run.document()["summary"]["errors"] == 1
+        && run.document()["findings"][0]["code"] == "E-SNAPSHOT-CUT";
+    let is_true = replay.history.calls_around(&run.steps).iter().any(|call| call.is_cut_off == is_reported);
+    if !is_true || run.code != 0 && !is_reported {
+        return Err(run.describe());
+    }
     let required = replay.history.required(&run.steps, Promise::Records).len() as u64;
     let summary = &run.document()["summary"];
     if summary["records_intact"].as_u64().unwrap() < required || summary["records_unreadable"] != 0 {

@@ -67,9 +67,9 @@ impl Script {
         self.process = Process::start(&self.recording);
     }
 
-    fn note(&mut self, name: String, records: Contents, jobs: Option<Contents>) {
+    fn note(&mut self, name: String, records: Contents, jobs: Option<Contents>, is_cut_off: bool) {
         let steps = self.calls.last().map_or(0, |last| last.steps.end)..self.recording.count();
-        self.calls.push(Call { name, steps, records, jobs });
+        self.calls.push(Call { name, steps, records, jobs, is_cut_off });
     }
 
     fn finish(&mut self, writer: String) -> History {
@@ -134,7 +134,10 @@ impl LogWriter {
         let leaving = gone.map(|(offset, bytes)| (*offset, bytes.clone())).collect();
         self.records.retain(|offset, _| offsets.contains(offset));
         let records = Contents { items: self.records.clone(), acknowledged_end, written_end, leaving };
-        self.script.note(format!("{name} -> {offsets:?}"), records, None);
+        // The list has 8 bytes, and then its entries. `Log::snapshots` leaves out those that are cut off.
+        let has_snapshot = log.meta("snapshots/list").unwrap().is_some_and(|list| list.len() > 8);
+        let is_cut_off = has_snapshot && log.snapshots().unwrap().is_empty();
+        self.script.note(format!("{name} -> {offsets:?}"), records, None, is_cut_off);
     }
 
     fn run(mut self, calls: usize) -> History {
@@ -245,7 +248,7 @@ impl QueueWriter {
         }
         let (items, leaving) = (self.records.clone(), Items::new());
         let records = Contents { items, acknowledged_end: offsets.end, written_end: offsets.end, leaving };
-        self.script.note(format!("{name} -> {offsets:?}"), records, Some(self.jobs.clone()));
+        self.script.note(format!("{name} -> {offsets:?}"), records, Some(self.jobs.clone()), false);
     }
 
     fn run(mut self, calls: usize) -> History {
