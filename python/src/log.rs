@@ -328,6 +328,10 @@ impl Log {
         self.log.call(py, |log| log.save_snapshot(offset)).map(SnapshotWriter::new)
     }
 
+    fn remove_snapshots(&self, py: Python<'_>) -> PyResult<()> {
+        self.log.call(py, stonelog::Log::remove_snapshots)
+    }
+
     fn load_snapshot(&self, py: Python<'_>) -> PyResult<(Option<Snapshot>, Records)> {
         let (snapshot, records) = self.log.call(py, stonelog::Log::load_snapshot)?;
         Ok((snapshot.map(Snapshot::new), Records::new(records, false)))

@@ -333,6 +333,10 @@ class Log:
         """
         return _snapshots.writing(self._log, check.as_offset("offset", offset), truncate)
 
+    def remove_snapshots(self) -> None:
+        """Deletes all snapshots, so that none holds records against retention any more."""
+        self._log.remove_snapshots()
+
     def load_snapshot(self) -> tuple[Snapshot | None, Iterator[tuple[int, bytes]]]:
         """Returns the newest intact snapshot, if there is one, and the records after it."""
         snapshot, records = self._log.load_snapshot()

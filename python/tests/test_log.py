@@ -199,6 +199,15 @@ def test_a_snapshot_is_a_file(log):
     assert (list(records), log.offsets) == ([(1, b"b")], range(1, 2))
 
 
+def test_only_its_own_method_removes_a_snapshot(log):
+    with log.save_snapshot(0) as file:
+        file.write(b"state")
+    with pytest.raises(ValueError, match="Leave this key"):
+        log.put_values({"snapshots/list": None})
+    log.remove_snapshots()
+    assert log.load_snapshot()[0] is None
+
+
 def test_a_snapshot_can_be_text(log):
     with log.save_snapshot(0) as file, io.TextIOWrapper(file, "utf-8") as text:
         json.dump({"a": 1}, text)

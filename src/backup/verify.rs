@@ -250,10 +250,10 @@ impl<'a> Verifier<'a> {
         let found =
             snapshot_file::damage_in(&self.vault.open(entry.id, &[piece])?, &catalog.state.uuid, entry)?;
         // Another process may have deleted the backup meanwhile.
-        let (Some(mut damage), Found::Backup(_)) = (found, self.vault.catalog(number)?) else {
+        let (Some(damage), Found::Backup(_)) = (found, self.vault.catalog(number)?) else {
             return Ok(());
         };
-        damage.what += &format!(". Backup {number} is the newest backup that needs it");
+        let damage = damage.advise(&format!("Backup {number} is the newest backup that needs it"));
         let healed = match self.origin.map(|origin| original(origin, entry)).transpose()? {
             Some(Ok((bytes, checksum))) => self.vault.heal(entry.id, piece, &bytes, checksum),
             _ => Err(Trouble::Changed),

@@ -177,6 +177,18 @@ impl Log {
         Ok(entries.filter(|entry| entry.offset >= view.front).map(info).collect())
     }
 
+    /// Deletes all snapshots, so that none holds records against [retention](crate::Retention) any more.
+    /// Call it if your program has stopped using snapshots. The change is durable when this call returns.
+    ///
+    /// # Errors
+    /// [`Error::UnexpectedValue`] if another thread commits a snapshot at the same time, and the errors of
+    /// [`Log::put_meta`].
+    pub fn remove_snapshots(&self) -> Result<()> {
+        let removed = self.core()?.remove_snapshots();
+        self.core()?.run_background();
+        removed
+    }
+
     fn load_newest(&self, entries: &[Entry]) -> Result<(Option<Snapshot>, Records)> {
         let shared = &self.core()?.shared;
         let (place, offsets) = (&shared.place, self.offsets());
@@ -195,9 +207,10 @@ impl Log {
             _ if offsets.start <= shared.view().history.first().start => {
                 Ok((None, self.records(offsets.start..)))
             }
-            Some(mut damage) => {
-                damage.what += ". The records before it are gone. To take the file from a backup, run: log-repair repair DIR --search BACKUP";
-                Err(damage.into())
+            Some(damage) => {
+                let advice = "The records before it are gone. To take the file from a backup, run: log-repair \
+                              repair DIR --search BACKUP";
+                Err(damage.advise(advice).into())
             }
             None => Err(Error::NoSnapshot { offsets }),
         }

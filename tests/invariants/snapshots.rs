@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::io::{Read, Write};
 
 use stonelog::disk::sim::{Loss, SimDisk};
+use stonelog::internals::SimInternals;
 use stonelog::{Error, Log, Retention};
 use testkit::common::{
     after, append, check_records, damage, files, killed, load, manual, open, options, path, save, state,
@@ -209,6 +210,29 @@ fn the_newest_snapshot_holds_its_records_against_retention_only() {
     append(&log, 4);
     log.retain().unwrap();
     assert!(matches!(load(&log), Err(Error::NoSnapshot { offsets }) if offsets == (7..9)));
+}
+
+#[test]
+fn removed_snapshots_hold_nothing_and_no_crash_leaves_a_list_without_its_files() {
+    let disk = SimDisk::new(1);
+    let open =
+        |disk: &SimDisk| options(disk).retention(Retention::new().max_records(2)).open("/log").unwrap();
+    let log = open(&disk);
+    append(&log, 5);
+    save(&log, 0, false).unwrap();
+    save(&log, 1, false).unwrap();
+    disk.record_moments(true);
+    log.remove_snapshots().unwrap();
+    for moment in disk.take_moments() {
+        for loss in losses(moment.disk.pending(), 3) {
+            let log = testkit::common::open(&testkit::common::after(&moment.disk, loss));
+            assert!([(Some(1), 1..5), (None, 0..5)].contains(&load(&log).unwrap()), "{loss:?}");
+        }
+    }
+    log.retain().unwrap();
+    assert_eq!((log.offsets(), log.snapshots().unwrap().len()), (3..5, 0));
+    log.close().unwrap();
+    assert!(snapshot_files(&disk).is_empty());
 }
 
 #[test]

@@ -48,6 +48,7 @@ fn cut_off(state: &State) -> Option<Finding> {
          that follow it",
         newest.offset, newest.offset, state.front
     );
-    let next = "let the program save a new snapshot while it still has its state, or restore a backup";
+    let next = "let the program save a new snapshot while it still has its state, or restore a backup. A \
+                program that no longer uses snapshots can call remove_snapshots";
     Some(Finding::new(Code::SnapshotCutOff, what, next).in_file(names::file(newest.id)))
 }

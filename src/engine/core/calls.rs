@@ -198,6 +198,17 @@ impl Core {
             || self.writer.is_clock_value(key, value)
     }
 
+    /// See [`Log::remove_snapshots`](crate::Log::remove_snapshots).
+    pub(crate) fn remove_snapshots(self: &Arc<Core>) -> Result<()> {
+        self.await_earlier_calls();
+        let list = self.values.latest(snapshots::KEY).filter(|list| snapshots::is_list(snapshots::KEY, list));
+        let Some(list) = list else { return self.check_writable() };
+        let entries = snapshots::valid(Some(&list), &self.shared.view().history);
+        self.change(&Change::values().only_if(snapshots::KEY, Some(&list)).remove(snapshots::KEY))?;
+        self.upkeep.remove_snapshots(&Vec::from_iter(entries.iter().map(|entry| entry.id)));
+        Ok(())
+    }
+
     /// Refuses a change of the program that would remove one of the log's own named values, or replace it
     /// with something else.
     pub(crate) fn spare_own_values(&self, change: &Change) -> Result<()> {
@@ -207,7 +218,8 @@ impl Core {
             if self.values.latest(key).as_deref().is_some_and(is_own) && !new.as_deref().is_some_and(is_own) {
                 let why = format!(
                     "the log keeps a consumer, its snapshots or the age of records in the named value {key:?}, so \
-                     nothing was changed. Leave this key as it is. A consumer has its own method to remove it"
+                     nothing was changed. Leave this key as it is. Consumers and snapshots have their own \
+                     methods for removal"
                 );
                 return Err(Error::InvalidOption { option: "values", why });
             }
