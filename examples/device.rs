@@ -12,7 +12,7 @@ use std::io::{self, BufRead, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
 
-use stonelog::{Job, Queue, QueueOptions, WhenFull};
+use stonelog::{AutoRepair, Job, Queue, QueueOptions, WhenFull};
 
 const PAUSE: Duration = Duration::from_millis(200);
 
@@ -21,8 +21,10 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let [directory, address] = arguments.as_slice() else {
         return Err("usage: device DIRECTORY HOST:PORT".into());
     };
-    // In a long outage, the oldest readings give way.
-    let queue = QueueOptions::new().max_bytes(1 << 20, WhenFull::DropOldest).open(directory)?;
+    let queue = QueueOptions::new()
+        .max_bytes(1 << 20, WhenFull::DropOldest) // in a long outage, the oldest readings give way
+        .auto_repair(AutoRepair::AcceptLoss) // nobody can repair this device, so it must go on
+        .open(directory)?;
     let for_sensor = queue.clone();
     let sensor = std::thread::spawn(move || store_readings(&for_sensor));
 

@@ -197,9 +197,10 @@ pub mod internals {
     pub use crate::log::internals::{LogInternals, OptionsInternals};
     pub use crate::log::journal::JournalInternals;
     pub use crate::queue::{
-        ForeignRecords, Forwarded, Gap, Lateness, MissingJobs, OutsideJobs, QueueInternals, QueueReport,
-        QueueSettings, missing_jobs, open_for_forwarder, open_for_operator, push_within, pushed_millis,
-        put_back, queue_report, queue_stats, running_jobs_of_owner, stats_of_owner, try_push_with,
+        ForeignRecords, Forwarded, Gap, Lateness, MissingJobs, OpenLosses, OutsideJobs, QueueInternals,
+        QueueReport, QueueSettings, Recovering, dismiss_losses, missing_jobs, open_for_forwarder,
+        open_for_operator, push_within, pushed_millis, put_back, queue_report, queue_stats,
+        running_jobs_of_owner, stats_of_owner, try_push_with,
     };
     pub use crate::repair::salvage::{Imported, Importer};
     pub use crate::repair::search::{carve, identify::uuid_of_stores};

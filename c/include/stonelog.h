@@ -141,7 +141,7 @@ typedef struct stonelog_options stonelog_options;
 #define STONELOG_OPT_DURABILITY 101       /* STONELOG_DURABILITY_ALWAYS */
 #define STONELOG_OPT_SYNC_INTERVAL_MS 102 /* STONELOG_DURABILITY_INTERVAL needs it */
 /* It is not stored either, so each process of a shared queue must set it. */
-#define STONELOG_OPT_AUTO_REPAIR 103 /* STONELOG_REPAIR_NEVER; for a queue, ..._ACCEPT_LOSS */
+#define STONELOG_OPT_AUTO_REPAIR 103 /* STONELOG_REPAIR_NEVER; for a queue, ..._LOSSLESS */
 
 /* For logs. */
 #define STONELOG_OPT_READ_ONLY 100        /* a switch: take no lock, and create nothing; 0 */
@@ -360,7 +360,8 @@ void stonelog_consumer_free(stonelog_consumer *consumer);
 typedef struct stonelog_queue stonelog_queue;
 
 /* Opens or creates a queue in a directory. A damaged queue goes on, and counts the loss. If it
- * is too damaged to open, it repairs itself, as far as STONELOG_OPT_AUTO_REPAIR allows that.
+ * is too damaged to open, or lacks a store, it repairs itself only if that loses nothing, and
+ * otherwise returns STONELOG_ERR_DAMAGED. An unattended device sets STONELOG_OPT_AUTO_REPAIR.
  *
  * If its jobs do not fit a new MAX_BYTES, the result is STONELOG_ERR_INVALID. Then open it without
  * that option, cancel some of the oldest jobs, free it, and try again. device.c does that. */

@@ -7,12 +7,13 @@ use std::ffi::{CStr, CString, c_char, c_int};
 use crate::numbers::*;
 
 /// The advice of the library, and what a user of C can type instead. They apply in this order.
-const PHRASES: [(&str, &str); 13] = [
+const PHRASES: [(&str, &str); 14] = [
     ("call Log::open or Queue::open", "open it for writing, with STONELOG_OPT_CREATE_IF_MISSING"),
     ("which Log::readable_from gives", "which a reader does by itself"),
     ("all use the queue's option shared, or a log's Appender", "all use a queue with STONELOG_OPT_SHARED"),
     ("drop this handle", "free this handle"),
     ("Durability::Always", "STONELOG_DURABILITY_ALWAYS"),
+    ("AutoRepair::AcceptLoss", "STONELOG_REPAIR_ACCEPT_LOSS"),
     (" Options::", " "),
     (" Log::", " stonelog_log_"),
     ("option max_jobs: it is", "the argument `max_jobs` is"),

@@ -177,7 +177,9 @@ static void fill_queue(void) {
 
 static void reopen_queue(void) {
     stonelog_queue *queue = open_queue(OPTIONS(STONELOG_OPT_SHARED, shares_queue,
-                                               STONELOG_OPT_MAX_BYTES, 5 << 20, INTERVAL(1000)));
+                                               STONELOG_OPT_MAX_BYTES, 5 << 20, INTERVAL(1000),
+                                               STONELOG_OPT_AUTO_REPAIR,
+                                               STONELOG_REPAIR_ACCEPT_LOSS));
     push(queue, "after the repair", NULL);
     stonelog_job *job = NULL;
     while (stonelog_queue_take(queue, 0, &job, NULL) == STONELOG_OK)

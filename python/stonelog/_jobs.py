@@ -181,8 +181,8 @@ class Job:
     def retry_after(self, delay: Duration) -> None:
         """Returns the job to the queue, to be retried after `delay`.
 
-        If this was the job's last attempt, it is set aside instead. A delay of more than 30 days is
-        shortened to 30 days, and the queue logs a warning.
+        If this was the job's last attempt, it is set aside instead. A delay of more than ten years
+        raises `UsageError`, and the attempt then fails as usual.
         """
         seconds = check.as_seconds("delay", delay)
         self._taken.retry_after(self._end(), seconds)

@@ -29,8 +29,10 @@ _SECONDS_BETWEEN_SWEEPS = 10
 _FEWEST_OPEN_QUEUES = 4
 _UNSAFE_BYTE = re.compile(rb"\A\.|[^a-z0-9_.-]")
 
-# The path and the interval. An app that wants each call synced must not get another app's opening.
-_Opening = tuple[str, "float | None"]
+# The path, the interval and `auto_repair`. An app that wants each call synced, or accepts no loss,
+# must not get another app's opening.
+_Opening = tuple[str, "float | None", str]
+_UNSTORED_OPTIONS = {"shared", "durability", "auto_repair", "lock_timeout", "file_mode"}
 
 
 class _Use(NamedTuple):
@@ -152,7 +154,7 @@ class NamedQueues:
         return os.path.join(self.directory, folder_of(name))
 
     def _opening_of(self, name: str) -> _Opening:
-        return self.path_of(name), self._interval
+        return self.path_of(name), self._interval, self._options.get("auto_repair", "lossless")
 
     def real_path_of(self, name: str) -> str:
         return os.path.join(real_directory(self.directory), folder_of(name))
@@ -189,7 +191,7 @@ class NamedQueues:
         queue = _open_queue(self._opening_of(name))
         if queue is not None:
             return nullcontext(queue)
-        unstored = self._options.keys() & {"shared", "durability", "lock_timeout", "file_mode"}
+        unstored = self._options.keys() & _UNSTORED_OPTIONS
         options = {key: self._options[key] for key in unstored}
         return Queue(self.real_path_of(name), create=False, **options)
 

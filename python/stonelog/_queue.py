@@ -171,11 +171,11 @@ class Queue(QueueInternals):
             it after that interval. A power cut can then undo the call, and ids have gaps after a
             crash. The option is not stored, so it applies only to this object, its copies, and
             forked children that use it.
-        auto_repair: What happens if the queue is too damaged to open. With "accept_loss", the queue
-            repairs itself, and gives up what its own files cannot restore. With "lossless", it
-            repairs itself only if that loses nothing, and otherwise raises `DamagedError`. With
-            "never", it always raises that error. The option is not stored, so every process of a
-            shared queue must pass it.
+        auto_repair: What happens if the queue is too damaged to open, or lacks a store. With
+            "lossless", it repairs itself only if that loses nothing, and otherwise raises
+            `DamagedError` and changes nothing. With "accept_loss", which suits an unattended
+            device, it gives up what its own files cannot restore. With "never", it always raises
+            that error. The option is not stored, so every process of a shared queue must pass it.
         create: With `False`, a missing queue is not created, and opening it raises `DiskError`.
         lock_timeout: How long to wait if another process has locked the queue. `None` waits for
             ever. If the owner of a shared queue is frozen, calls raise `UnansweredError` after this
@@ -197,7 +197,7 @@ class Queue(QueueInternals):
         | None = _OMITTED,
         max_tracked_jobs: int | _Omitted | None = _OMITTED,
         durability: Literal["always"] | Duration = "always",
-        auto_repair: Literal["never", "lossless", "accept_loss"] = "accept_loss",
+        auto_repair: Literal["never", "lossless", "accept_loss"] = "lossless",
         create: bool = True,
         lock_timeout: Duration | None = 0,
         file_mode: int | None = None,

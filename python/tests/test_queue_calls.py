@@ -185,7 +185,9 @@ def test_a_queue_repairs_itself_only_as_far_as_it_may(shared):
             stonelog.Queue("damaged", shared=shared, auto_repair=auto_repair)
     with pytest.raises(stonelog.UsageError, match="auto_repair"):
         stonelog.Queue("damaged", shared=shared, auto_repair=False)
-    with stonelog.Queue("damaged", shared=shared) as queue:
+    with pytest.raises(stonelog.DamagedError, match='auto_repair="accept_loss"'):
+        stonelog.Queue("damaged", shared=shared)
+    with stonelog.Queue("damaged", shared=shared, auto_repair="accept_loss") as queue:
         assert queue.take(0).data == b"kept"
 
 

@@ -13,15 +13,16 @@ def create_and_zero_the_manifest():
         manifest.write(bytes(4096))
 
 
-@pytest.mark.parametrize("is_repaired_first", [False, True])
-def test_a_warning_tells_of_options_that_no_client_knows(caplog, is_repaired_first):
+@pytest.mark.parametrize("auto_repair", ["lossless", "accept_loss"])
+def test_the_options_survive_the_loss_of_the_manifest(auto_repair):
     create_and_zero_the_manifest()
-    if is_repaired_first:
+    if auto_repair == "lossless":
         repaired = log_repair("repair", "queue", "--apply")
         assert repaired.returncode == 1, repaired
-    with stonelog.Queue("queue", shared=True) as queue:
+    with stonelog.Queue("queue", shared=True, auto_repair=auto_repair) as queue:
         assert queue.take(0).data == b"job"
-    assert "may have lost its options" in caplog.text
+        with pytest.raises(stonelog.Error, match="65536"):
+            queue.push(bytes(100_000))
 
 
 def test_an_intact_queue_warns_of_nothing(caplog):

@@ -58,16 +58,15 @@ def test_the_reason_has_the_real_errors_of_a_task_group(queue, is_batch):
 
 
 @pytest.mark.parametrize("is_async", [False, True])
-def test_a_retry_after_90_days_is_cut_with_a_warning(opened, is_async, caplog):
+def test_a_retry_after_90_days_keeps_its_delay(opened, is_async):
     with opened() as queue:
         queue.push(b"job")
         if is_async:
             asyncio.run(queue.take().retry_after_async(timedelta(days=90)))
         else:
             queue.take().retry_after(timedelta(days=90))
-        assert "30 days" in caplog.text
         [job] = queue.jobs("delayed")
-        assert round((job.due_at - job.pushed_at) / timedelta(days=1)) == 30
+        assert round((job.due_at - job.pushed_at) / timedelta(days=1)) == 90
 
 
 def test_none_brings_the_five_attempts_back(opened):

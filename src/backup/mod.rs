@@ -18,6 +18,8 @@ mod join;
 mod kind;
 pub(crate) mod part;
 mod points;
+#[cfg(feature = "internals")]
+mod records;
 mod report;
 mod restore;
 mod save;

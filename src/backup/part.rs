@@ -81,7 +81,7 @@ impl Part {
         Seed::of_segment(&self.uuid, self.id)
     }
 
-    fn extent(&self, start: u64) -> Extent {
+    pub(super) fn extent(&self, start: u64) -> Extent {
         let count = record_count(self.base, self.end, self.length);
         Extent { seed: self.seed(), start, end: self.length, base: Some(self.base), ordinal_end: Some(count) }
     }

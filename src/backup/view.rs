@@ -8,14 +8,15 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-use super::Backups;
 use super::bytes::Bytes;
 use super::vault::{self, Access, Found, Vault};
+use super::{Backups, records};
 use crate::disk::{Background, DirectoryEntry, Disk, DiskFile, LockAttempt, Map, OpenMode};
 use crate::error::{Error, Result};
 use crate::format::names;
 use crate::format::scan::Source;
 use crate::manifest::catalog::{self, Piece, length_of};
+use crate::manifest::{self, OffsetRanges, Reading};
 use crate::repair::Places;
 
 enum Content {
@@ -23,13 +24,26 @@ enum Content {
     Catalog(Vec<u8>),
 }
 
-/// One more method of [`Backups`].
+/// More methods of [`Backups`].
 pub trait BackupsInternals {
     /// Lets a repair search these backups for records, named values and consumers.
     ///
     /// # Errors
     /// [`Error::NoLog`] if there is no backup, and [`Error::Io`].
     fn add_to(&self, places: &mut Places) -> Result<()>;
+
+    /// Calls `found` with each record in `offsets` that the log in `directory` once had, and that a backup
+    /// has intact. The records come in any order.
+    ///
+    /// # Errors
+    /// [`Error::NoLog`] if there is no backup or no log, [`Error::InvalidOption`] for the backups of another
+    /// log, [`Error::Damaged`] and [`Error::Io`].
+    fn read_records(
+        &self,
+        directory: &Path,
+        offsets: &OffsetRanges,
+        found: &mut dyn FnMut(&[u8]),
+    ) -> Result<()>;
 }
 
 impl BackupsInternals for Backups {
@@ -39,6 +53,25 @@ impl BackupsInternals for Backups {
         let (path, failure) = (view.path(), view.failure.clone());
         places.add_watched(Arc::new(view), path, failure);
         Ok(())
+    }
+
+    fn read_records(
+        &self,
+        directory: &Path,
+        offsets: &OffsetRanges,
+        found: &mut dyn FnMut(&[u8]),
+    ) -> Result<()> {
+        let options = self.own_options();
+        let state = match manifest::read_beside_writer(options.disk.as_ref(), directory)? {
+            Reading::Whole { state, .. } => state,
+            Reading::Damaged(damage) => return Err(damage.into()),
+            Reading::Absent => return Err(Error::NoLog { directory: directory.into() }),
+        };
+        let (vault, newest) = vault::open(self.location.as_ref(), &options, Access::Read)?;
+        if newest.backup.is_none() {
+            return Err(Error::NoLog { directory: vault.path().into() });
+        }
+        records::read(vault.as_ref(), &state, offsets.clone(), found)
     }
 }
 

@@ -21,6 +21,8 @@ pub(crate) const VERSION_5_KEY: &str = "queue/version-5";
 pub(crate) const REVISION_KEY: &str = "queue/revision";
 /// This named value has the end of the ids that workers may have seen before their pushes were durable.
 pub(crate) const RESERVED_IDS_KEY: &str = "queue/reserved-ids";
+/// This named value has the losses that an operator has dismissed, and the jobs that only a backup still has.
+pub(crate) const LOSSES_KEY: &str = "queue/losses";
 
 /// The segments of the smallest queue.
 pub(crate) const SMALLEST_SEGMENT: u64 = 32 << 10;

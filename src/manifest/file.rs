@@ -69,6 +69,11 @@ pub(crate) struct Encoded {
     version: u32,
 }
 
+/// Whether a queue has marked this log as its own.
+pub(crate) fn is_of_queue(state: &State) -> bool {
+    version_of(state) != FORMAT_VERSION
+}
+
 fn version_of(state: &State) -> u32 {
     let has = |key: &str| state.meta.get(key).is_some_and(|value| value.starts_with(&VALUE_MAGIC));
     match (has(VERSION_5_KEY), has(VALUE_KEY)) {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::claim::Claim;
 use super::handle::Handle;
 use super::request::{Held, Reason, Request, Return};
-use super::settings::LONGEST_DELAY;
+use super::settings::{LONGEST_DELAY, LONGEST_PUSH_DELAY};
 use crate::error::{Error, Result};
 use crate::format::names::shell;
 use crate::sharing::{Mode, now};
@@ -151,15 +151,17 @@ impl Job {
     }
 
     /// Returns the job to the queue, to be retried after `delay`. Other jobs run in the meantime.
-    /// If this was the job's last attempt, it is set aside instead. A delay of more than 30 days is
-    /// shortened to 30 days, and the queue logs a warning.
+    /// If this was the job's last attempt, it is set aside instead. The delay can be up to ten
+    /// years.
     ///
     /// The delay follows the system clock, like [the delay of a push](crate::PushOptions::delay).
     /// This call does not wait for a sync, so a power cut within a second, or within the handle's
     /// interval, can undo the delay.
     ///
     /// # Errors
-    /// See [`Job::ack`].
+    /// [`Error::InvalidOption`] if the delay is longer, or if it exceeds 30 days and the owner of a
+    /// shared queue has release 0.1.9. The attempt then [fails](Job::fail) as usual. See also
+    /// [`Job::ack`].
     pub fn retry_after(self, delay: Duration) -> Result<()> {
         now(self.give_back_for(delay, Mode::Blocking))
     }
@@ -167,7 +169,7 @@ impl Job {
     /// Like [`Job::retry_after`], without blocking the thread.
     ///
     /// # Errors
-    /// See [`Job::ack`].
+    /// See [`Job::retry_after`].
     pub async fn retry_after_async(self, delay: Duration) -> Result<()> {
         self.give_back_for(delay, Mode::Async).await
     }
@@ -199,13 +201,20 @@ impl Job {
         Ok(self.claim.taken.held())
     }
 
-    fn give_back_for(self, delay: Duration, mode: Mode) -> impl Future<Output = Result<()>> + Send {
-        if delay > LONGEST_DELAY {
-            tracing::warn!(directory = %self.handle.directory().display(), id = self.id(), ?delay,
-                "the delay of retry_after is cut to 30 days, the longest one. To wait longer, delay the job \
-                 again when it comes");
+    async fn give_back_for(mut self, delay: Duration, mode: Mode) -> Result<()> {
+        if delay > LONGEST_PUSH_DELAY {
+            let why = format!(
+                "{delay:?} is above the longest delay, ten years. This attempt of job {} has failed, and the job \
+                 comes again as after any failure",
+                self.id()
+            );
+            return Err(Error::InvalidOption { option: "delay", why });
         }
-        self.give_back(Return::After(delay), mode)
+        // If an older owner refuses a long delay, the job must still return to it.
+        if delay > LONGEST_DELAY {
+            return self.end(Request::GiveBack(self.held()?, Return::After(delay)), mode).await;
+        }
+        self.give_back(Return::After(delay), mode).await
     }
 
     pub(super) fn give_back(mut self, how: Return, mode: Mode) -> impl Future<Output = Result<()>> + Send {

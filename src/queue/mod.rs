@@ -19,6 +19,7 @@ mod operator;
 mod options;
 mod pages;
 mod push_options;
+mod recovering;
 mod remote;
 mod report;
 mod request;
@@ -32,11 +33,13 @@ pub use job::{Job, pushed_millis};
 pub use operator::{Forwarded, OutsideJobs, open_for_forwarder, open_for_operator};
 pub use options::QueueOptions;
 pub use push_options::{PushOptions, Pushed};
+pub use recovering::{Recovering, dismiss_losses};
 pub use remote::visit::{running_jobs_of_owner, stats_of_owner};
 pub use report::{QueueReport, QueueSettings, missing_jobs, queue_report};
 pub use settings::WhenFull;
 pub use stored::foreign::ForeignRecords;
 pub use stored::list::{JobInfo, JobState};
+pub use stored::losses::OpenLosses;
 pub use stored::missing::{Gap, MissingJobs};
 pub(crate) use stored::recognise::is_queue;
 pub use stored::stats::{QueueStats, queue_stats};
@@ -83,10 +86,10 @@ use stored::list::{PAGE_JOBS, Query};
 /// work on any runtime. A handle is closed when its last clone and its last [`Job`] are dropped. To
 /// use a queue from several processes, see [`QueueOptions::shared`].
 ///
-/// The queue's directory is a log, so `log-repair` can check it and back it up. Never append to it
-/// as a [`Log`](crate::Log): the queue skips such a record with a warning, and later deletes it. On
-/// Unix, if the directory is deleted or replaced, all calls return [`Error::Io`] with the kind
-/// `NotFound` within 10 seconds, and you must open the queue again.
+/// The queue's directory is a log, so `log-repair` can check it and back it up. A
+/// [`Log`](crate::Log) refuses to append to it. On Unix, if the directory is deleted or replaced,
+/// all calls return [`Error::Io`] with the kind `NotFound` within 10 seconds, and you must open the
+/// queue again.
 ///
 /// In the repository, `docs/library/QUEUE.md` is the introduction, and `docs/library/GUARANTEES.md`
 /// lists every promise with its exceptions.
@@ -127,12 +130,14 @@ impl QueueOptions {
     /// A queue with damaged jobs still opens, logs an error, and counts those jobs in
     /// [`Queue::stats`]. A repair with a backup brings them back. To keep that repair possible, the
     /// queue frees space only when it has no room left, or when it could free 256 MiB. Once it has
-    /// deleted the damaged segment, the jobs are lost for good. If the queue is too damaged to open
-    /// at all, it [repairs itself](QueueOptions::auto_repair) by default.
+    /// deleted the damaged segment, `log-repair queue recover` pushes them again from a backup. If
+    /// the queue is too damaged to open at all, it [repairs itself](QueueOptions::auto_repair) only
+    /// if that loses nothing.
     ///
     /// # Errors
     /// - [`Error::Locked`] if the queue is already open, unless both handles are shared.
     /// - [`Error::NotAQueue`] if the directory contains a plain log with records.
+    /// - [`Error::Damaged`] if a store is missing, or if a repair could lose something.
     /// - [`Error::InvalidOption`] if `max_bytes` or `max_tracked_jobs` is too small for the jobs
     ///   that the queue already has.
     /// - The errors of [`Options::open`](crate::Options::open).

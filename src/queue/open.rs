@@ -1,7 +1,9 @@
 //! Opens a queue: checks that the directory is one, opens or repairs its log, and replays it.
 //!
-//! Invariant: a plain log is never repaired, and never gets a record.
+//! Invariants: a plain log is never repaired, and never gets a record. Without `AutoRepair::AcceptLoss`, an opening
+//! that lacks a store changes nothing.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -16,11 +18,12 @@ use super::writer::{Writer, check_limit, too_small};
 use crate::disk::quota::Quota;
 use crate::disk::{self, Disk};
 use crate::error::{Error, Result};
+use crate::format::names::shell;
 use crate::format::queue::{VALUE_KEY, VALUE_MAGIC};
 use crate::log::Log;
 use crate::log::internals::LogInternals;
-use crate::manifest::{self, Reading};
-use crate::options::{AutoRepair, DamagePolicy};
+use crate::manifest::{self, OffsetRanges, Reading, SegmentState};
+use crate::options::{AutoRepair, DamagePolicy, Options};
 
 pub(super) fn check_directory(options: &QueueOptions, directory: &Path) -> Result<()> {
     if recognise::content(&options.log.disk, directory) == Some(Content::PlainLog) {
@@ -70,7 +73,8 @@ pub(super) struct Opened {
 /// `given_limit` is the `max_tracked_jobs` that a program asks for now. A stored one is never refused.
 pub(super) fn open(options: &QueueOptions, directory: &Path, given_limit: Option<u64>) -> Result<Opened> {
     check_directory(options, directory)?;
-    let (log, quota) = open_or_repair(options, directory)?;
+    let (log, quota) =
+        open_or_repair(options, directory).map_err(|error| with_advice(error, options, directory))?;
     start(options, log, quota, given_limit)
 }
 
@@ -132,7 +136,7 @@ fn open_or_repair(options: &QueueOptions, directory: &Path) -> Result<(Log, Arc<
         matches!(opened, Err(Error::Damaged(_) | Error::RepairUnfinished { .. } | Error::ReadOnly { .. }));
     if needs_repair && may_repair {
         // A repair works in `repair/`, which is outside the size.
-        options.of_log().auto_repair(options.auto_repair).open(directory)?.close()?;
+        log_options(options, directory).auto_repair(options.auto_repair).open(directory)?.close()?;
         opened = open_within_size(options, directory);
     }
     match opened {
@@ -144,9 +148,60 @@ fn open_or_repair(options: &QueueOptions, directory: &Path) -> Result<(Log, Arc<
     }
 }
 
+/// Says what to do about damage that keeps a queue from opening.
+fn with_advice(error: Error, options: &QueueOptions, directory: &Path) -> Error {
+    let damage = match error {
+        Error::Damaged(damage) if !damage.has_advice && options.auto_repair != AutoRepair::AcceptLoss => {
+            damage
+        }
+        other => return other,
+    };
+    let consent = match options.user {
+        User::Program => "To go on without the lost jobs instead, open it with AutoRepair::AcceptLoss. ",
+        User::Forwarder => "To go on without the lost jobs instead, pass --auto-repair accept-loss. ",
+        User::Operator => "",
+    };
+    let advice = format!(
+        "Nothing was changed. If a file is only misplaced or unmounted, put it back. Otherwise, repair the queue, \
+         with a backup if you have one. {consent}To see all damage, run: log-repair check {}",
+        shell(directory)
+    );
+    damage.advise(&advice).into()
+}
+
+/// A missing store may only be unmounted. The log would declare its records damaged, and the queue would go on
+/// to free its segment. So that needs consent.
+fn log_options(options: &QueueOptions, directory: &Path) -> Options {
+    let accepts_loss = options.auto_repair == AutoRepair::AcceptLoss;
+    if accepts_loss || has_all_stores(&options.log.disk, directory) == Some(true) {
+        return options.of_log();
+    }
+    options.of_log().on_damage(DamagePolicy::Refuse)
+}
+
+/// A store whose records are known to be damaged or lost is not needed. Returns `None` after an error, which the
+/// opening explains.
+fn has_all_stores(disk: &Arc<dyn Disk>, directory: &Path) -> Option<bool> {
+    let entered = disk::enter(disk, directory).ok()?;
+    let disk = entered.disk.as_ref();
+    let reading = manifest::read_beside_writer(disk, &entered.directory).ok()?;
+    let state = reading.state()?;
+    let present = BTreeSet::from_iter(recognise::store_ids(disk, &entered.directory));
+    let mut absent = state.segments.iter().filter(|(id, _)| !present.contains(id));
+    Some(absent.all(|(_, segment)| is_written_off(state, segment)))
+}
+
+fn is_written_off(state: &manifest::State, segment: &SegmentState) -> bool {
+    let Some(seal) = segment.seal else { return false };
+    let mut needed = OffsetRanges::default();
+    needed.insert(segment.base.unwrap_or(0).max(state.front)..seal.next_offset);
+    state.damaged.iter().chain(state.lost.iter()).for_each(|offsets| needed.remove(offsets));
+    needed.is_empty()
+}
+
 fn open_within_size(options: &QueueOptions, directory: &Path) -> Result<(Log, Arc<Quota>)> {
     let quota = Quota::new(options.settings.max_bytes());
-    let of_log = options.of_log();
+    let of_log = log_options(options, directory);
     let disk = quota.on(of_log.disk.clone());
     let log = match of_log.disk(disk).open(directory) {
         Err(Error::NoSpace { needed, .. }) if quota.refusals() > 0 => {

@@ -18,8 +18,9 @@ use super::stored::replay::{Replayed, replay};
 use super::stored::state::State;
 use crate::disk::Disk;
 use crate::error::{Error, Result};
+use crate::format::names;
 use crate::log::Log;
-use crate::options::{Durability, Options};
+use crate::options::{AutoRepair, Durability, Options};
 
 /// The durable jobs of a queue at one moment.
 struct View {
@@ -153,14 +154,28 @@ pub fn open_for_forwarder(
     disk: Arc<dyn Disk>,
     directory: &Path,
     durability: Durability,
+    auto_repair: AutoRepair,
 ) -> Result<Forwarded> {
-    let (_, identity) = look(&disk, directory, |view| Ok(view.log.position(0).uuid()))?;
-    let Some(settings) = stored_settings(&disk, directory)? else {
+    let is_shared = match look(&disk, directory, |_| Ok(())) {
+        Ok(_) => stored_settings(&disk, directory)?.is_some(),
+        // The opening repairs the queue, or says what to do. Without the settings, this folder must do as a proof.
+        Err(Error::Damaged(_) | Error::RepairUnfinished { .. })
+            if matches!(disk.exists(&directory.join(names::SHARING)), Ok(true)) =>
+        {
+            true
+        }
+        Err(error) => return Err(error),
+    };
+    if !is_shared {
         let why = "it has never been shared. Let its program open it with the option shared".to_string();
         return Err(Error::NotAQueue { directory: directory.to_path_buf(), why });
-    };
-    let mut options = QueueOptions::new().disk(disk).shared(true).durability(durability);
+    }
+    let mut options =
+        QueueOptions::new().disk(disk.clone()).shared(true).durability(durability).auto_repair(auto_repair);
     options.log.creates = false;
     options.user = User::Forwarder;
-    Ok(Forwarded { queue: options.open(directory)?, identity, max_bytes: settings.max_bytes() })
+    let queue = options.open(directory)?;
+    let identity = queue.handle.lineage()?.uuid;
+    let max_bytes = stored_settings(&disk, directory)?.unwrap_or_default().max_bytes();
+    Ok(Forwarded { queue, identity, max_bytes })
 }

@@ -61,7 +61,7 @@ impl QueueOptions {
             settings: Settings::default(),
             resets_attempts: false,
             durability: Durability::Always,
-            auto_repair: AutoRepair::AcceptLoss,
+            auto_repair: AutoRepair::Lossless,
             is_shared: false,
             user: User::Program,
             log: Options::new(),
@@ -242,18 +242,21 @@ impl QueueOptions {
         self
     }
 
-    /// Sets what happens if the queue is too damaged to open, for example because its MANIFEST is
-    /// missing.
+    /// Sets what happens if the queue is too damaged to open, for example because its MANIFEST or
+    /// one of its stores is missing.
     ///
     /// | value | what `open` does with the queue |
     /// |---|---|
-    /// | [`AutoRepair::AcceptLoss`], the default | repairs it, and gives up what its files cannot restore |
-    /// | [`AutoRepair::Lossless`] | repairs it only if that loses nothing, and otherwise fails |
+    /// | [`AutoRepair::Lossless`], the default | repairs it only if that loses nothing, and otherwise fails |
+    /// | [`AutoRepair::AcceptLoss`] | opens it, and gives up what its files cannot restore |
     /// | [`AutoRepair::Never`] | fails |
     ///
     /// The error is [`Error::Damaged`], or [`Error::RepairUnfinished`] if an earlier repair was
-    /// interrupted. In both cases, run `log-repair`, which can also use a backup. A queue in which
-    /// only jobs are damaged opens with any of these values.
+    /// interrupted. In both cases, run `log-repair`, which can also use a backup. A failed opening
+    /// changes nothing, so all jobs run once a missing file is back. A queue in which only jobs are
+    /// damaged opens with any of these values.
+    ///
+    /// Choose `AcceptLoss` for an unattended device, which must keep working at any price.
     ///
     /// The option is not stored. Every process of a shared queue must set it, because any of them
     /// may become the owner, and then opens the files with its own value.

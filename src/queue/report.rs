@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::open::stored_settings;
 use super::settings::{Settings, WhenFull};
+use super::stored::losses::OpenLosses;
 use super::stored::missing::MissingJobs;
 use super::stored::recognise::read_if_queue;
 use super::stored::replay::{replay, replay_without};
@@ -61,6 +62,8 @@ pub struct QueueReport {
     pub is_stalled: bool,
     /// The lost jobs that the queue has not stored as lost yet.
     pub missing: Option<MissingJobs>,
+    /// The losses that wait for an operator.
+    pub losses: OpenLosses,
 }
 
 /// Like [`queue_stats`](super::queue_stats), with the options.
@@ -88,6 +91,7 @@ pub fn queue_report(disk: Arc<dyn Disk>, directory: &Path) -> Result<Option<Queu
             settings: QueueSettings::of(&settings),
             tracked_jobs: state.tracked_jobs(),
             is_stalled: state.tracked_jobs() >= settings.most_tracked() && state.backlog.jobs() > 0,
+            losses: replayed.open_losses(),
             missing: replayed.missing,
         })
     })

@@ -221,6 +221,9 @@ pub(super) enum Request {
     /// Gets the late job of the process with this token, or `Late` if that attempt has ended. Otherwise it gets
     /// the milliseconds until a job can be late, or `Done` without a time limit.
     SeizeLate(u64),
+    DismissLosses,
+    /// Has the record of a job, from a backup. Gets 1 if the queue lacked that job, and otherwise 0.
+    Recover(Vec<u8>),
 }
 
 /// Any call to the writer. Only a push borrows from its caller.

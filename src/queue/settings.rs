@@ -15,7 +15,7 @@ pub(super) const LARGEST_JOB: u32 = 16 << 20;
 pub(super) const MOST_TRACKED: u64 = 100_000;
 const LIMITS_OF_TRACKED: RangeInclusive<u64> = 100..=10_000_000;
 const DAY_SECONDS: u64 = 24 * 60 * 60;
-/// The longest pause after an attempt.
+/// The longest pause of a backoff.
 pub(super) const LONGEST_DELAY: Duration = Duration::from_secs(30 * DAY_SECONDS);
 /// Ten years, with three leap days.
 pub(super) const LONGEST_PUSH_DELAY: Duration = Duration::from_secs(3653 * DAY_SECONDS);

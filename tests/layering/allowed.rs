@@ -134,6 +134,7 @@ pub(super) const PURE: &[&str] = &[
     "queue/stored/record.rs",
     "queue/stored/reasons.rs",
     "queue/stored/receipts.rs",
+    "queue/stored/restarts.rs",
     "queue/stored/state.rs",
     "queue/stored/status.rs",
     "queue/remote/unsynced.rs",

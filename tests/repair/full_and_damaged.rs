@@ -630,7 +630,7 @@ fn a_log_that_cannot_open_gives_advice_that_needs_no_open_log() {
 }
 
 fn open_queue(disk: &SimDisk) -> stonelog::Result<Queue> {
-    QueueOptions::new().disk(Arc::new(disk.clone())).open(DIRECTORY)
+    QueueOptions::new().disk(Arc::new(disk.clone())).auto_repair(AutoRepair::AcceptLoss).open(DIRECTORY)
 }
 
 fn drain(disk: &SimDisk) -> stonelog::Result<BTreeSet<Vec<u8>>> {

@@ -41,13 +41,24 @@ static void print_warning(void *context, int level, const char *message) {
     fprintf(context, "%s: %s\n", level == STONELOG_LEVEL_ERROR ? "error" : "warning", message);
 }
 
+/* Nobody can repair this device, so it must go on even if that costs readings. */
+static stonelog_options *new_options(void) {
+    stonelog_error *error = NULL;
+    stonelog_options *options = NULL;
+    if (stonelog_options_new(&options, &error) < 0)
+        die(stonelog_error_message(error));
+    stonelog_options_set(options, STONELOG_OPT_AUTO_REPAIR, STONELOG_REPAIR_ACCEPT_LOSS, NULL);
+    return options;
+}
+
 /* Cancels a tenth of the readings, the oldest ones. Returns false if there are none. */
 static bool drop_some_readings(const char *directory) {
     stonelog_error *error = NULL;
+    stonelog_options *options = new_options();
     stonelog_queue *unlimited = NULL;
     stonelog_list *oldest = NULL;
     int64_t stats[STONELOG_STAT_WAITING + 1];
-    if (stonelog_queue_open(directory, NULL, &unlimited, &error) < 0 ||
+    if (stonelog_queue_open(directory, options, &unlimited, &error) < 0 ||
         stonelog_queue_stats(unlimited, stats, STONELOG_STAT_WAITING + 1, &error) < 0 ||
         stonelog_list_open(unlimited, STONELOG_JOBS_ALL, &oldest, &error) < 0)
         die(stonelog_error_message(error));
@@ -61,14 +72,13 @@ static bool drop_some_readings(const char *directory) {
     free(ids);
     stonelog_list_free(oldest);
     stonelog_queue_free(unlimited);
+    stonelog_options_free(options);
     return count > 0;
 }
 
 static void open_queue(const char *directory) {
     stonelog_error *error = NULL;
-    stonelog_options *options = NULL;
-    if (stonelog_options_new(&options, &error) < 0)
-        die(stonelog_error_message(error));
+    stonelog_options *options = new_options();
     /* In a long outage, the oldest readings give way. The opening reports a bad option. */
     stonelog_options_set(options, STONELOG_OPT_MAX_BYTES, 1 << 20, NULL);
     stonelog_options_set(options, STONELOG_OPT_WHEN_FULL, STONELOG_FULL_DROP_OLDEST, NULL);

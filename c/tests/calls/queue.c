@@ -69,7 +69,9 @@ QUEUE_TEST(a_queue_repairs_itself_only_as_far_as_it_may) {
         stonelog_options *options = OPTIONS(SHARING, STONELOG_OPT_AUTO_REPAIR, repair);
         FAILS(DAMAGED, "log-repair", stonelog_queue_open("queue", options, &queue, &error));
     }
-    queue = open_queue(OPTIONS(SHARING));
+    FAILS(DAMAGED, "STONELOG_REPAIR_ACCEPT_LOSS",
+          stonelog_queue_open("queue", OPTIONS(SHARING), &queue, &error));
+    queue = open_queue(OPTIONS(SHARING, STONELOG_OPT_AUTO_REPAIR, STONELOG_REPAIR_ACCEPT_LOSS));
     finish(take(queue, "kept", 1));
     stonelog_queue_free(queue);
 }

@@ -5,9 +5,9 @@ through `_stonelog_kombu`. If kombu says "No such transport", import this module
 
 Options:
     `broker_transport_options` accepts these options of `stonelog.Queue`: `durability`,
-    `lock_timeout`, `file_mode` and `max_tracked_jobs`. The last one limits how many tasks in each
-    queue can be delayed, be set aside (dead-lettered) or have a priority. Its default here is two
-    million, and all processes should have the same value.
+    `auto_repair`, `lock_timeout`, `file_mode` and `max_tracked_jobs`. The last one limits how many
+    tasks in each queue can be delayed, be set aside (dead-lettered) or have a priority. Its default
+    here is two million, and all processes should have the same value.
 
     The broker ignores a message's `expiration`, and a queue's `max_length` and `expires`. Celery
     ignores `worker_disable_prefetch` with this broker, so set `worker_prefetch_multiplier = 1`

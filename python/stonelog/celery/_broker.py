@@ -26,7 +26,7 @@ from ._files import Files
 from ._messages import Message
 from ._outbox import Causes
 
-_QUEUE_OPTIONS = ("durability", "file_mode", "lock_timeout", "max_tracked_jobs")
+_QUEUE_OPTIONS = ("auto_repair", "durability", "file_mode", "lock_timeout", "max_tracked_jobs")
 # Attempts count the kills of a task, and never set it aside. Nothing takes it from a living worker.
 _FIXED_OPTIONS = {"max_attempts": (1 << 32) - 1, "backoff": None, "time_limit": None}
 # A queue frees whole segments, which have up to 16 MiB, and up to a 32nd of its backlog.

@@ -55,6 +55,7 @@ class StonelogBackend(BaseTaskBackend):  # type: ignore[misc]
         RESULTS: Whether workers store results. The default is `True`.
         EXPIRE_AFTER: How long results and failed tasks stay. The default is 14 days.
         DURABILITY: With a duration, the queues sync that much later. The default is "always".
+        AUTO_REPAIR: Like `auto_repair` of `stonelog.Queue`. The default is "lossless".
     """
 
     supports_defer = True
@@ -75,12 +76,15 @@ class StonelogBackend(BaseTaskBackend):  # type: ignore[misc]
 
     @cached_property
     def _real_queues(self) -> NamedQueues:
-        options = self._options
-        return NamedQueues(options.directory, durability=options.durability, **_QUEUE_OPTIONS)
+        return self._queues_with(durability=self._options.durability)
 
     @cached_property
     def _real_syncing_queues(self) -> NamedQueues:
-        return NamedQueues(self._options.directory, **_QUEUE_OPTIONS)
+        return self._queues_with()
+
+    def _queues_with(self, **more: object) -> NamedQueues:
+        directory, auto_repair = self._options.directory, self._options.auto_repair
+        return NamedQueues(directory, auto_repair=auto_repair, **more, **_QUEUE_OPTIONS)
 
     def _stand_in(self) -> NamedQueues | None:
         if not _testing.is_testing():

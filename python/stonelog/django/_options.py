@@ -29,6 +29,7 @@ class Options:
     stores_results: bool
     expire_after: float | None
     durability: Literal["always"] | float
+    auto_repair: Literal["never", "lossless", "accept_loss"]
 
     @classmethod
     def of(cls, given: Mapping[str, Any]) -> Options:
@@ -43,6 +44,7 @@ class Options:
             stores_results=given.get("RESULTS", True),
             expire_after=as_optional_seconds("EXPIRE_AFTER", expire_after),
             durability=as_interval(given.get("DURABILITY", "always")) or "always",
+            auto_repair=given.get("AUTO_REPAIR", "lossless"),
         )
 
 
@@ -72,6 +74,7 @@ def _is_database(value: object) -> bool:
 
 
 _EXAMPLE = "such as '/var/lib/shop/tasks'"
+_REPAIRS = ("never", "lossless", "accept_loss")
 _SWITCH = (lambda value: isinstance(value, bool), "True or False")
 _DURATION = (_is_duration, "a timedelta or seconds above 0, or None")
 _RULES: dict[str, tuple[Callable[[Any], bool], str]] = {
@@ -83,6 +86,7 @@ _RULES: dict[str, tuple[Callable[[Any], bool], str]] = {
     "RESULTS": _SWITCH,
     "EXPIRE_AFTER": _DURATION,
     "DURABILITY": (_is_durability, "'always', or a timedelta or seconds above 0"),
+    "AUTO_REPAIR": (lambda value: value in _REPAIRS, "'never', 'lossless' or 'accept_loss'"),
 }
 
 

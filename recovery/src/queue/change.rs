@@ -97,18 +97,18 @@ pub(super) struct Report {
     action: &'static str,
     applied: bool,
     jobs: u64,
-    /// Workers had these, or they had ended.
+    /// Workers had these, or they had ended. For `recover`, they stay lost.
     skipped: u64,
     /// Of a pushed job, or of the one that already had its key.
     id: Option<u64>,
 }
 
 impl Report {
-    fn planned(action: &'static str, jobs: u64) -> Report {
+    pub(super) fn planned(action: &'static str, jobs: u64) -> Report {
         Report { schema_version: SCHEMA_VERSION, action, applied: false, jobs, skipped: 0, id: None }
     }
 
-    fn applied(self, jobs: u64) -> Report {
+    pub(super) fn applied(self, jobs: u64) -> Report {
         Report { applied: true, jobs, skipped: self.jobs.saturating_sub(jobs), ..self }
     }
 
@@ -116,6 +116,13 @@ impl Report {
         let jobs = output::count(self.jobs, "job");
         match self.id {
             _ if json => output.json_line(self)?,
+            _ if !self.applied && self.action == "dismiss" => {
+                let text = format!(
+                    "This would dismiss all losses so far ({jobs} counted). No repair and no backup could bring \
+                     their jobs back afterwards. Nothing was changed. To do it, add --apply."
+                );
+                output.paragraph(Style::new(), &text)?;
+            }
             _ if !self.applied => {
                 let text =
                     format!("This would remove {jobs} for ever. Nothing was changed. To do it, add --apply.");
@@ -128,17 +135,30 @@ impl Report {
             None if self.action == "run-now" => output.paragraph(GOOD, &format!("{jobs} can run now."))?,
             Some(id) => output.paragraph(GOOD, &format!("Pushed job {id}."))?,
             None if self.action == "retry" => output.paragraph(GOOD, &format!("{jobs} can run again."))?,
+            None if self.action == "recover" => output.paragraph(GOOD, &format!("Recovered {jobs}."))?,
+            None if self.action == "dismiss" => {
+                output.paragraph(GOOD, &format!("Dismissed all losses so far ({jobs} counted)."))?
+            }
             None => output.paragraph(GOOD, &format!("Removed {jobs}."))?,
         }
         if self.skipped == 0 {
             return Ok(Exit::Clean);
         }
         let skipped = output::count(self.skipped, "job");
+        if self.action == "recover" {
+            return Err(Failure::Said(format!(
+                "these backups cannot bring back {skipped}. Try other backups, or accept the loss with \
+                 `log-repair queue dismiss`"
+            )));
+        }
         Err(Failure::Said(format!("left out {skipped}: running, or ended meanwhile. List the jobs again")))
     }
 }
 
-fn with_queue<T>(directory: &Path, call: impl FnOnce(&Queue) -> stonelog::Result<T>) -> Result<T, Failure> {
+pub(super) fn with_queue<T>(
+    directory: &Path,
+    call: impl FnOnce(&Queue) -> stonelog::Result<T>,
+) -> Result<T, Failure> {
     let queue = open_for_operator(Arc::new(OsDisk), directory).map_err(failure)?;
     // The change is durable, so a failed close must not make the operator repeat it. Dropping only logs that.
     call(&queue).map_err(failure)

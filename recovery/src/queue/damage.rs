@@ -10,7 +10,7 @@ use stonelog::internals::{Gap, MissingJobs, names, queue_report};
 use crate::output;
 use crate::read_only::ReadOnlyDisk;
 
-/// Whether somebody must act. Whoever has accepted the losses of a repair already knows of them.
+/// Whether a repair or another restore could help. `queue health` reports any other loss until it is dismissed.
 pub(crate) fn needs_action(missing: &MissingJobs) -> bool {
     missing.gap != Gap::GivenUp
 }
@@ -42,12 +42,23 @@ pub(super) fn what_and_advice(missing: &MissingJobs, directory: &Path) -> String
     format!("{}. {}", what(missing), output::capital(&advice(missing, directory)))
 }
 
+/// Like [`what_and_advice`], and also says how to do without the jobs.
+pub(super) fn what_and_choices(missing: &MissingJobs, directory: &Path) -> String {
+    if !missing.await_repair() {
+        return what_and_advice(missing, directory);
+    }
+    let repair = advice(missing, directory);
+    format!("{}. To give them up, use `log-repair queue dismiss`. To get them back, {repair}", what(missing))
+}
+
 /// The jobs that no repair of a queue's log brings back.
 pub(crate) struct GivenUp {
     jobs: u64,
     may_be_more: bool,
     /// Whether the queue's program has not seen the loss yet.
     pub(crate) is_new: bool,
+    /// Whether `queue recover` could bring back some of them.
+    has_freed_jobs: bool,
 }
 
 impl GivenUp {
@@ -59,7 +70,8 @@ impl GivenUp {
         let jobs = report.stats.lost.saturating_sub(awaited.map_or(0, |missing| missing.jobs));
         let may_be_more = report.stats.uncounted_losses > awaited.map_or(0, |it| it.may_be_more.into());
         let is_new = report.missing.as_ref().is_some_and(|missing| missing.gap == Gap::BeforeStart);
-        (jobs > 0 || may_be_more).then_some(GivenUp { jobs, may_be_more, is_new })
+        let has_freed_jobs = !report.losses.freed_ids.is_empty();
+        (jobs > 0 || may_be_more).then_some(GivenUp { jobs, may_be_more, is_new, has_freed_jobs })
     }
 
     /// For example "3 jobs stay lost".
@@ -73,6 +85,13 @@ impl GivenUp {
     }
 
     pub(crate) fn sentence(&self) -> String {
+        if self.has_freed_jobs {
+            return format!(
+                "{} in any repair, because the queue has freed damaged segments. `log-repair queue recover` \
+                 pushes their jobs again from a backup",
+                self.clause()
+            );
+        }
         format!(
             "{}, because the queue has given up on them for good. It does not run such a job, even if a repair \
              brings back its record",

@@ -1,20 +1,16 @@
-//! `queue health` fails if a queue is damaged or not being worked off, or its owner is frozen.
+//! `queue health` fails if a queue is damaged, has lost jobs, is not being worked off, or its owner is frozen.
 //!
 //! Invariant: it changes nothing, and never counts as a worker. So an alarm can run it each minute.
 
-use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Serialize;
 use stonelog::Error;
-use stonelog::disk::OsDisk;
-use stonelog::internals::{QueueReport, queue_report};
+use stonelog::internals::QueueReport;
 
 use super::counts::{STALLED, millis, rounded};
-use super::damage;
-use super::list::{check_is_queue, failure};
-use super::owner;
+use super::list::{failure, read_report};
+use super::{damage, losses, owner};
 use crate::arguments::Directory;
 use crate::exit::{Exit, Failure};
 use crate::lock;
@@ -60,7 +56,7 @@ struct Json<'a> {
 
 pub(super) fn run(arguments: &Arguments, json: bool, output: &mut Output) -> Result<Exit, Failure> {
     let directory = &arguments.directory.path;
-    let mut report = read(directory)?;
+    let mut report = read_report(directory)?;
     let frozen = match owner::update(&mut report, directory, arguments.timeout) {
         Err(Error::Unanswered { pid, .. }) => Some(frozen(pid, "does not answer")),
         Err(error) => return Err(failure(error)),
@@ -89,15 +85,6 @@ pub(super) fn run(arguments: &Arguments, json: bool, output: &mut Output) -> Res
     Ok(if summary.healthy { Exit::Clean } else { Exit::Unhealthy })
 }
 
-fn read(directory: &Path) -> Result<QueueReport, Failure> {
-    if let Some(report) = queue_report(Arc::new(OsDisk), directory).map_err(failure)? {
-        return Ok(report);
-    }
-    // Its error says what the directory has instead.
-    check_is_queue(directory)?;
-    Err(Failure::Said("the queue was only just created. Run the command again".to_string()))
-}
-
 fn frozen(pid: Option<u32>, symptom: &str) -> Problem {
     let process = pid.map_or("a process".to_string(), |pid| format!("process {pid}"));
     let what = format!("{process} owns the queue, and {symptom}. Let it go on, or end it.");
@@ -108,8 +95,12 @@ fn problems_of(report: &QueueReport, arguments: &Arguments) -> Vec<Problem> {
     let stats = &report.stats;
     let mut problems = Vec::new();
     if let Some(missing) = report.missing.as_ref().filter(|missing| damage::needs_action(missing)) {
-        let what = damage::what_and_advice(missing, &arguments.directory.path);
+        let what = damage::what_and_choices(missing, &arguments.directory.path);
         problems.push(Problem { code: "damaged", what });
+    }
+    if !report.losses.is_empty() {
+        let what = losses::what_and_advice(report, &arguments.directory.path);
+        problems.push(Problem { code: "lost", what });
     }
     // Without a worker, a job that looks running is that of a dead one.
     let has_work = stats.waiting > stats.delayed || stats.running > 0;

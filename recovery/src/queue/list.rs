@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use serde::Serialize;
-use stonelog::internals::{OutsideJobs, names};
+use stonelog::internals::{OutsideJobs, QueueReport, names, queue_report};
 use stonelog::{Error, JobInfo, JobState};
 
 use super::damage;
@@ -75,6 +75,15 @@ pub(super) fn failure(error: Error) -> Failure {
 
 pub(super) fn check_is_queue(directory: &Path) -> Result<(), Failure> {
     jobs_in(directory, None).get(u64::MAX).map(drop).map_err(failure)
+}
+
+pub(super) fn read_report(directory: &Path) -> Result<QueueReport, Failure> {
+    if let Some(report) = queue_report(system::disk(), directory).map_err(failure)? {
+        return Ok(report);
+    }
+    // Its error says what the directory has instead.
+    check_is_queue(directory)?;
+    Err(Failure::Said("the queue was only just created. Run the command again".to_string()))
 }
 
 pub(super) fn find(jobs: &mut OutsideJobs, directory: &Path, id: u64) -> Result<JobInfo, Failure> {

@@ -8,6 +8,7 @@ pub(crate) mod counts;
 pub(crate) mod damage;
 mod health;
 mod list;
+mod losses;
 mod owner;
 
 use clap::Subcommand;
@@ -34,7 +35,7 @@ enum Action {
     List(list::ListArguments),
     /// Shows one job in full.
     Show(list::ShowArguments),
-    /// Exits with 2 if the queue is damaged or not being worked off, or its owner is frozen.
+    /// Exits with 2 if the queue is damaged, has lost jobs, is not being worked off, or its owner is frozen.
     Health(health::Arguments),
     /// Ends the delay or the backoff of jobs.
     RunNow(change::RunNow),
@@ -48,6 +49,10 @@ enum Action {
     Clear(change::Clear),
     /// Adds one job. A full queue refuses it, and drops no other.
     Push(change::Push),
+    /// Pushes damaged jobs again from a backup, after the queue has freed their segments.
+    Recover(losses::Recover),
+    /// Gives up all lost and damaged jobs, so that `health` passes until the next loss. Needs --apply.
+    Dismiss(losses::Dismiss),
 }
 
 impl Arguments {
@@ -67,6 +72,8 @@ pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
         Action::Cancel(cancel) => change::cancel(cancel)?,
         Action::Clear(clear) => change::clear(clear)?,
         Action::Push(push) => change::push(push)?,
+        Action::Recover(recover) => losses::recover(recover)?,
+        Action::Dismiss(dismiss) => losses::dismiss(dismiss)?,
     };
     report.print(arguments.json, output)
 }

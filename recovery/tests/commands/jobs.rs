@@ -120,6 +120,8 @@ fn a_wrong_path_gets_no_queue() {
         "push x",
         "health",
         "run-now 0",
+        "recover backups",
+        "dismiss --apply",
     ];
     let mut bench = Bench::empty();
     bench.directory.set_file_name("mistyped");

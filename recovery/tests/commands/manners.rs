@@ -69,8 +69,11 @@ fn the_tool_and_every_command_have_a_manual_page() {
         .iter()
         .map(|verb| format!("log-repair-{verb}.1"))
         .chain(
-            ["list", "show", "health", "run-now", "retry", "discard", "cancel", "clear", "push"]
-                .map(|it| format!("log-repair-queue-{it}.1")),
+            [
+                "list", "show", "health", "run-now", "retry", "discard", "cancel", "clear", "push",
+                "recover", "dismiss",
+            ]
+            .map(|it| format!("log-repair-queue-{it}.1")),
         )
         .chain(["log-repair.1".to_string()])
         .collect();

@@ -1,5 +1,6 @@
 //! The commands on the directory of a queue.
 
+use std::io::{Seek, SeekFrom, Write};
 use std::time::Duration;
 
 use serde_json::Value;
@@ -60,6 +61,8 @@ fn check_reports_a_foreign_record() {
     let bench = Bench::empty();
     Queue::open(&bench.directory).unwrap().push("job").unwrap();
     assert!(!bench.run("check", &[]).stdout.contains("W-"));
+    // Without this value, a log appends as earlier releases did.
+    stonelog::Log::open(&bench.directory).unwrap().remove_meta("queue/version-5").unwrap();
     let offset = stonelog::Log::open(&bench.directory).unwrap().append("by mistake").unwrap();
     // In the second round, the record is before the last checkpoint.
     for _ in 0..2 {
@@ -77,7 +80,8 @@ fn check_reports_a_foreign_record() {
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 fn small(bench: &Bench) -> Queue {
-    QueueOptions::new().max_bytes(1 << 20, WhenFull::Refuse).open(&bench.directory).unwrap()
+    let options = QueueOptions::new().auto_repair(stonelog::AutoRepair::AcceptLoss);
+    options.max_bytes(1 << 20, WhenFull::Refuse).open(&bench.directory).unwrap()
 }
 
 /// A closed queue with 60 reminders in several stores, and the path of its backup.
@@ -176,6 +180,123 @@ fn a_job_runs_after_a_repair_although_a_take_has_found_its_damage() {
 }
 
 #[test]
+fn recover_pushes_the_job_of_a_freed_segment_again_beside_a_running_queue() {
+    let bench = Bench::empty();
+    let [early, backups] =
+        ["early", "backups"].map(|name| bench.directory.with_file_name(name).display().to_string());
+    let open =
+        || QueueOptions::new().shared(true).max_bytes(1 << 20, WhenFull::Refuse).open(&bench.directory);
+    open().unwrap().close().unwrap();
+    assert_eq!(bench.run("backup", &[&early]).code, 0);
+    open().unwrap().push_batch((0..10).map(|id| format!("job {id}"))).unwrap();
+    assert_eq!(bench.run("backup", &[&backups]).code, 0);
+    flip_a_bit_of(&bench, b"job 3");
+    let program = open().unwrap();
+    (0..9).for_each(|_| take(&program).ack().unwrap());
+    assert!(queue(&bench, &format!("recover {backups}"), 8).contains("log-repair repair"));
+    for _ in 0..60 {
+        program.push([0; 30_000]).unwrap();
+        take(&program).ack().unwrap();
+    }
+    assert!(queue(&bench, "health", 2).contains("queue recover"));
+    assert!(queue(&bench, &format!("recover {early}"), 8).contains("cannot bring back 1 job"));
+    assert!(queue(&bench, &format!("recover {early}-mistyped"), 8).contains("there is no backup"));
+    let (_other_queue, other_backups) = reminders();
+    assert!(queue(&bench, &format!("recover {other_backups}"), 8).contains("another log"));
+
+    assert_eq!(queue(&bench, &format!("recover {backups}"), 0), "Recovered 1 job.");
+    let job = take(&program);
+    assert_eq!((job.id(), &*job), (3, &b"job 3"[..]));
+    job.ack().unwrap();
+    let again: Value = serde_json::from_str(&queue(&bench, &format!("recover {backups} --json"), 0)).unwrap();
+    assert_follows("queue-change", &again);
+    assert_eq!(again["jobs"], 0);
+    assert_eq!(queue(&bench, "health", 0), "Healthy: 0 jobs due, 0 running.");
+}
+
+#[test]
+fn recover_finds_a_job_that_was_moved_after_the_backup() {
+    let bench = Bench::empty();
+    let backups = bench.directory.with_file_name("backups").display().to_string();
+    let program = small(&bench);
+    program.push_with("the reminder", &PushOptions::new().delay(DAY)).unwrap();
+    assert_eq!(bench.run("backup", &[&backups]).code, 0);
+    let work_off_much = || {
+        for _ in 0..60 {
+            program.push([0; 30_000]).unwrap();
+            take(&program).ack().unwrap();
+        }
+    };
+    work_off_much();
+    for store in bench.stores() {
+        let bytes = std::fs::read(&store).unwrap();
+        if let Some(place) = bytes.windows(12).rposition(|bytes| bytes == b"the reminder") {
+            let mut file = std::fs::File::options().write(true).open(store).unwrap();
+            file.seek(SeekFrom::Start(place as u64)).unwrap();
+            file.write_all(b"T").unwrap();
+        }
+    }
+    work_off_much();
+    program.close().unwrap();
+    assert_eq!(queue(&bench, &format!("recover {backups}"), 0), "Recovered 1 job.");
+    assert!(queue(&bench, "list --state delayed", 0).contains("the reminder"));
+}
+
+#[test]
+fn health_fails_after_each_loss_until_it_is_dismissed() {
+    let bench = Bench::empty();
+    let open = || {
+        let options = QueueOptions::new().shared(true).auto_repair(stonelog::AutoRepair::AcceptLoss);
+        options.open(&bench.directory).unwrap()
+    };
+    for code in ["lost", "damaged", "lost", "damaged"] {
+        open().push_batch(["job"; 100]).unwrap();
+        bench.stores().iter().for_each(|store| std::fs::remove_file(store).unwrap());
+        if code == "lost" {
+            let manifest = std::fs::read(bench.path("MANIFEST")).unwrap();
+            std::fs::write(bench.path("MANIFEST"), &manifest[..20]).unwrap();
+        }
+        let _program = open();
+        let health: Value = serde_json::from_str(&queue(&bench, "health --json", 2)).unwrap();
+        assert_follows("queue-health", &health);
+        assert_eq!(health["problems"][0]["code"], code, "{health}");
+        assert!(queue(&bench, "dismiss", 0).contains("add --apply"));
+        assert!(queue(&bench, "health", 2).contains("queue dismiss"));
+        assert_follows(
+            "queue-change",
+            &serde_json::from_str(&queue(&bench, "dismiss --apply --json", 0)).unwrap(),
+        );
+        assert!(queue(&bench, "health", 0).starts_with("Healthy"));
+    }
+}
+
+#[test]
+fn dismiss_gives_up_the_jobs_that_wait_for_a_repair() {
+    let (bench, _) = reminders();
+    std::fs::remove_file(&bench.stores()[1]).unwrap();
+    let lost = small(&bench).stats().unwrap().lost;
+    assert!(queue(&bench, "dismiss", 0).contains(&format!("{lost} jobs counted")));
+    assert_eq!(loss_in_all_commands(&bench, 20), lost);
+    queue(&bench, "dismiss --apply", 0);
+    small(&bench).close().unwrap();
+    assert!(queue(&bench, "health", 0).contains(&format!("{lost} lost for good")));
+}
+
+#[test]
+fn no_command_changes_a_queue_that_lacks_a_store() {
+    let (bench, _) = reminders();
+    let store = bench.stores().remove(1);
+    let elsewhere = bench.directory.with_file_name("elsewhere");
+    std::fs::rename(&store, &elsewhere).unwrap();
+    for words in ["push x", "clear --apply", "dismiss --apply"] {
+        assert!(queue(&bench, words, 4).contains("put it back"));
+    }
+    std::fs::rename(&elsewhere, &store).unwrap();
+    assert_eq!(queue(&bench, "health", 0), "Healthy: 0 jobs due, 0 running.");
+    assert_eq!(small(&bench).stats().unwrap().delayed, 60);
+}
+
+#[test]
 fn a_damaged_oldest_job_makes_a_queue_unhealthy_and_hides_no_wait() {
     for priority in [0, 1] {
         let bench = Bench::empty();
@@ -199,12 +320,14 @@ fn the_plan_names_the_jobs_that_stay_lost() {
     assert!(plan.stdout.contains("no record will be lost; 2 jobs stay lost"), "{plan:?}");
     assert!(words(&bench.run("check", &["--search", &backups]).stdout).contains("But 2 jobs stay lost"));
     assert_eq!(bench.run("repair", &["--search", &backups, "--apply"]).code, 1);
+    assert!(queue(&bench, "health", 2).contains("has lost 2 jobs"));
+    queue(&bench, "dismiss --apply", 0);
     assert_eq!(queue(&bench, "health", 0), "Healthy: 0 jobs due, 0 running, 2 lost for good.");
     assert!(queue(&bench, "show 20", 8).contains("is lost"));
 }
 
 #[test]
-fn an_accepted_loss_is_counted_and_needs_no_further_action() {
+fn an_accepted_loss_is_counted_and_fails_the_health_check() {
     let (bench, _) = reminders();
     std::fs::remove_file(&bench.stores()[1]).unwrap();
     let lost = loss_in_all_commands(&bench, 20);
@@ -212,7 +335,7 @@ fn an_accepted_loss_is_counted_and_needs_no_further_action() {
     std::fs::write(&plan, bench.run("plan", &["--json"]).stdout).unwrap();
     assert_eq!(bench.run("repair", &["--apply", "--accept-loss-from", plan.to_str().unwrap()]).code, 1);
     assert_eq!(bench.check().code, 0);
-    assert!(queue(&bench, "health", 0).contains(&format!("{lost} lost for good")));
+    assert!(queue(&bench, "health", 2).contains(&format!("has lost {lost} jobs")));
     assert_eq!(bench.run("undo", &["--apply"]).code, 1);
     assert_eq!(loss_in_all_commands(&bench, 20), lost);
 }

@@ -61,6 +61,17 @@ fn push_and_wait(queue: &Queue, job: &str) {
 }
 
 #[test]
+fn a_queue_without_its_manifest_is_repaired_only_with_consent() {
+    let server = Server::alone(&[]);
+    let directory = server.path("queue");
+    open(&directory).push("job").unwrap();
+    fs::remove_file(directory.join("MANIFEST")).unwrap();
+    let refusal = Forwarder::start(&server, &directory, &["--until-empty"]).ends_with(1);
+    assert!(refusal.contains("--auto-repair"), "{refusal}");
+    assert!(drain(&server, &["--auto-repair=accept-loss"]).contains("forwarded 1 job"));
+}
+
+#[test]
 fn jobs_without_keys_for_a_compacted_topic_get_a_short_warning_with_advice() {
     let server = Server::alone(&[]);
     ok(&server, "topic create t cleanup.policy=compact");

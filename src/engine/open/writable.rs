@@ -14,7 +14,7 @@ use crate::engine::core::Parts;
 use crate::engine::shared::view::View;
 use crate::engine::tail::{Active, Gate, Sizes, Tail};
 use crate::error::{Error, Result};
-use crate::manifest::file::{ManifestFile, lend_reserve};
+use crate::manifest::file::{ManifestFile, is_of_queue, lend_reserve};
 use crate::manifest::log_directory::{self, durable_directory};
 use crate::manifest::{Epoch, Reading, State};
 use crate::options::Options;
@@ -182,7 +182,9 @@ fn recover(
     let mut view = sealed_view(&place, state);
     let next_offset = plan.recovery.next_offset;
     let epoch = state.history.current().id;
-    let mut tail = Tail::new(place.clone(), Sizes::of(options), next_offset, epoch, Gate::Open);
+    let is_stranger = is_of_queue(state) && options.retention.queue_share.is_none();
+    let gate = if is_stranger { Gate::OfQueue } else { Gate::Open };
+    let mut tail = Tail::new(place.clone(), Sizes::of(options), next_offset, epoch, gate);
 
     if let Some((id, length)) = plan.active {
         let base =

@@ -82,6 +82,8 @@ impl Rolled {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Gate {
     Open,
+    /// The log is a queue, and was not opened as one. It accepts all changes but appends.
+    OfQueue,
     Closed,
     ReadOnly(&'static str),
 }
@@ -322,9 +324,21 @@ impl Tail {
 
     /// Returns an error if the log does not accept appends.
     #[inline]
-    pub(crate) fn check_gate(&self) -> Result<()> {
+    pub(crate) fn check_appends(&self) -> Result<()> {
         match self.gate {
             Gate::Open => Ok(()),
+            Gate::OfQueue => Err(Error::ReadOnly {
+                why: "it is a queue, which would skip and delete this record. Open it as a queue, and push a job",
+            }),
+            Gate::Closed | Gate::ReadOnly(_) => self.check_gate(),
+        }
+    }
+
+    /// Returns an error if the log accepts no change.
+    #[inline]
+    pub(crate) fn check_gate(&self) -> Result<()> {
+        match self.gate {
+            Gate::Open | Gate::OfQueue => Ok(()),
             Gate::Closed => Err(Error::Closed),
             Gate::ReadOnly(why) => Err(Error::ReadOnly { why }),
         }

@@ -12,13 +12,13 @@ use crate::queue::push_options::{PushOptions, Pushed};
 use crate::queue::request::{
     Bytes, Change, Command, Held, IDS_IN_A_CHANGE, Push, Reason, Reply, Request, Return, Stamp, Take, Taken,
 };
-use crate::queue::settings::{Given, Settings, millis};
+use crate::queue::settings::{Given, LONGEST_DELAY, LONGEST_PUSH_DELAY, Settings, millis};
 use crate::queue::stored::list::{JobInfo, JobState, Query, millis_of, time_of};
 use crate::queue::stored::stats::QueueStats;
 use crate::queue::stored::status::Holder;
 
 /// Higher kinds of calls belong to later releases.
-pub(super) const LAST_KIND: u8 = 27;
+pub(super) const LAST_KIND: u8 = 30;
 
 #[derive(Debug)]
 pub(super) enum Message<'a> {
@@ -78,7 +78,11 @@ fn put_request<'a>(out: &'a mut Encoder, request: &Request) -> &'a mut Encoder {
         Request::Ack(jobs) => out.u8(4).list(jobs, put_held),
         Request::GiveBack(held, Return::Unseen) => put_held(out.u8(5), held),
         Request::GiveBack(held, Return::Failed(reason)) => put_held(out.u8(6), held).text(reason.as_str()),
-        Request::GiveBack(held, Return::After(delay)) => put_held(out.u8(7), held).u64(millis(*delay)),
+        Request::GiveBack(held, Return::After(delay)) => {
+            // Release 0.1.9 would cut a long delay, so it must refuse that.
+            let kind = if *delay > LONGEST_DELAY { 30 } else { 7 };
+            put_held(out.u8(kind), held).u64(millis(*delay))
+        }
         Request::GiveBack(held, Return::SetAside(reason)) => put_held(out.u8(8), held).text(reason.as_str()),
         Request::Extend(held) => put_held(out.u8(9), held),
         Request::Change(Change::RetryFailed(ids)) => out.u8(10).list(ids, |out, id| out.u64(*id)),
@@ -99,6 +103,8 @@ fn put_request<'a>(out: &'a mut Encoder, request: &Request) -> &'a mut Encoder {
         Request::Supervise(token) => out.u8(25).u64(*token),
         Request::SeizeLate(token) => out.u8(26).u64(*token),
         Request::GiveBack(held, Return::TimeLimit) => put_held(out.u8(27), held),
+        Request::DismissLosses => out.u8(28),
+        Request::Recover(record) => out.u8(29).bytes(record),
     }
 }
 
@@ -114,7 +120,11 @@ fn request(kind: u8, it: &mut Decoder<'_>, client: u32) -> Option<Request> {
         }
         5 => Request::GiveBack(held(it, client)?, Return::Unseen),
         6 => Request::GiveBack(held(it, client)?, Return::Failed(Reason::new(it.text()?))),
-        7 => Request::GiveBack(held(it, client)?, Return::After(Duration::from_millis(it.u64()?))),
+        7 | 30 => {
+            let held = held(it, client)?;
+            // Release 0.1.9 sends a delay of any length.
+            Request::GiveBack(held, Return::After(Duration::from_millis(it.u64()?).min(LONGEST_PUSH_DELAY)))
+        }
         8 => Request::GiveBack(held(it, client)?, Return::SetAside(Reason::new(it.text()?))),
         9 => Request::Extend(held(it, client)?),
         10 => Request::Change(Change::RetryFailed(ids(it)?)),
@@ -134,6 +144,8 @@ fn request(kind: u8, it: &mut Decoder<'_>, client: u32) -> Option<Request> {
         25 => Request::Supervise(it.u64()?),
         26 => Request::SeizeLate(it.u64()?),
         27 => Request::GiveBack(held(it, client)?, Return::TimeLimit),
+        28 => Request::DismissLosses,
+        29 => Request::Recover(it.bytes()?.to_vec()),
         _ => return None,
     })
 }

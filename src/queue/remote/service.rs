@@ -41,7 +41,7 @@ pub(super) struct Serving {
 
 fn warn_of_restoration(directory: &Path) {
     tracing::warn!(directory = %directory.display(),
-        "damage had cost the queue's options. A running process has restored them");
+        "damage had cost the queue's options. It has restored them from a checkpoint or a running process");
 }
 
 /// Bounds the memory that the waiting calls of one client can take.
@@ -81,6 +81,10 @@ impl Serving {
         // A repair can have changed them.
         let stored = stored_settings(&options.log.disk, directory)?;
         let revision = opened.writer.revision()?;
+        let known = match opened.writer.copied_settings() {
+            Some((revision, settings)) if revision > known.revision => KnownSettings { revision, settings },
+            _ => known,
+        };
         let is_restored = known.revision > revision;
         let settings = given.over(stored.filter(|_| !is_restored).unwrap_or(known.settings));
         let has_lost_size = stored.is_none() && opened.had_size && settings.max_bytes.is_none();

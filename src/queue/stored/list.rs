@@ -60,7 +60,8 @@ pub struct JobInfo {
     pub pushed_at: SystemTime,
     /// When the job's delay ends.
     pub due_at: Option<SystemTime>,
-    /// When the job's last attempt failed, in whole seconds. It is `None` while the job is running.
+    /// When the job's last attempt failed, in whole seconds. It is `None` while the job is running,
+    /// and after a [`retry_after`](crate::Job::retry_after) of more than 30 days.
     pub failed_at: Option<SystemTime>,
     /// Why the job's last attempt failed. It is `None` if the worker gave no reason, or if the
     /// queue had no room to store the reason.

@@ -36,14 +36,25 @@ pub struct MissingJobs {
     pub ids: OffsetRanges,
     /// The cause.
     pub gap: Gap,
+    /// The damaged records that have them.
+    pub(super) offsets: OffsetRanges,
+    /// The ids that the queue skips, because its last records are unreadable, and may have been pushes.
+    pub(super) skipped_ids: Range<u64>,
     /// The ids of those that hold a key, by its hash.
     ids_of_keys: BTreeMap<u64, u64>,
 }
 
 impl MissingJobs {
     pub(crate) fn none(gap: Gap) -> MissingJobs {
-        let ids = OffsetRanges::default();
-        MissingJobs { jobs: 0, may_be_more: false, ids, gap, ids_of_keys: BTreeMap::new() }
+        MissingJobs {
+            jobs: 0,
+            may_be_more: false,
+            ids: OffsetRanges::default(),
+            gap,
+            offsets: OffsetRanges::default(),
+            skipped_ids: 0..0,
+            ids_of_keys: BTreeMap::new(),
+        }
     }
 
     /// Whether a repair may bring them back.
@@ -78,6 +89,7 @@ impl MissingJobs {
             Gap::Damaged(earlier) => Gap::Damaged(earlier.min(first.start)),
             Gap::GivenUp | Gap::BeforeStart => Gap::Damaged(first.start),
         };
+        damaged.iter().for_each(|offsets| missing.offsets.insert(offsets));
         missing.take_from(state, &ids);
         missing.jobs = missing.jobs.saturating_add(ids.count());
         state.totals.lost = state.totals.lost.saturating_add(ids.count());

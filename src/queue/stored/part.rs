@@ -132,7 +132,7 @@ mod tests {
             Item::Run(Run { ids: 7..10, offset: 300, are_copies: true }),
             Item::Job(entry(10, Stage::Waiting, b""), None),
             Item::Job(entry(12, Stage::Failed, b"key"), Some(reason)),
-            Item::Job(entry(13, Stage::Delayed(Delay::of_push(5_250, 1 << 38)), b""), None),
+            Item::Job(entry(13, Stage::Delayed(Delay::lasting(5_250, 1 << 38)), b""), None),
             Item::Run(Run { ids: 900..1100, offset: u64::MAX, are_copies: false }),
         ]
     }

@@ -55,7 +55,7 @@ fn first_record_is(disk: &dyn Disk, directory: &Path, id: u64, test: fn(&[u8]) -
     Some(test(first.bytes()))
 }
 
-fn store_ids(disk: &dyn Disk, directory: &Path) -> Vec<u64> {
+pub(crate) fn store_ids(disk: &dyn Disk, directory: &Path) -> Vec<u64> {
     let entries = disk::retry_interrupted(|| disk.list(directory)).unwrap_or_default();
     entries.iter().filter_map(|entry| names::id_of_store(&entry.name)).collect()
 }

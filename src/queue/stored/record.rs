@@ -81,6 +81,18 @@ pub(crate) struct Totals {
     pub(crate) listing_offset: Option<u64>,
 }
 
+/// The settings of a shared queue, as a checkpoint has them. An option that nobody has given is 0.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct SettingsCopy {
+    pub(crate) revision: u64,
+    pub(crate) max_bytes: u64,
+    pub(crate) when_full: u32,
+    pub(crate) max_attempts: u32,
+    /// The first pause in the low half, and the longest in the high half.
+    pub(crate) pauses_millis: u64,
+    pub(crate) time_limit_millis: u64,
+}
+
 /// Where the text is that says why a job has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ReasonAt {
@@ -147,6 +159,7 @@ pub(crate) enum Event<'a> {
         totals: Totals,
         receipts: Vec<Receipt>,
         listing: Option<Listing>,
+        settings: Option<Box<SettingsCopy>>,
     },
 }
 
@@ -291,9 +304,9 @@ impl<'a> Event<'a> {
                 Header { kind: PART, variant: u8::from(*is_last), small: 0, words }.encode_into(bytes);
                 bytes.extend_from_slice(items);
             }
-            Event::Checkpoint { totals, receipts, listing } => {
+            Event::Checkpoint { totals, receipts, listing, settings } => {
                 assert!(listing.is_none(), "a listing is written in parts");
-                encode_checkpoint(totals, receipts, bytes);
+                encode_checkpoint(totals, receipts, settings.as_deref(), bytes);
             }
         }
     }
@@ -341,16 +354,26 @@ impl<'a> Event<'a> {
     }
 }
 
-fn encode_checkpoint(totals: &Totals, receipts: &[Receipt], bytes: &mut Vec<u8>) {
+fn encode_checkpoint(
+    totals: &Totals,
+    receipts: &[Receipt],
+    settings: Option<&SettingsCopy>,
+    bytes: &mut Vec<u8>,
+) {
     let words = [totals.next_id, totals.job_bytes, totals.max_bytes];
     Header { kind: CHECKPOINT, variant: 0, small: totals.largest_bytes, words }.encode_into(bytes);
     let words = [totals.finished, totals.dropped, totals.lost];
     let variant = totals.segment_exponent;
     Header { kind: COUNTS, variant, small: totals.uncounted_losses, words }.encode_into(bytes);
     if let Some(most_tracked) = totals.most_tracked {
+        if let Some(copy) = settings {
+            let words = [copy.pauses_millis, copy.time_limit_millis, copy.revision];
+            Header { kind: TRACKING, variant: 0, small: copy.max_attempts, words }.encode_into(bytes);
+        }
+        let (small, max_bytes) = settings.map_or((0, 0), |copy| (copy.when_full, copy.max_bytes));
         let variant = u8::from(totals.listing_offset.is_some());
-        let words = [most_tracked, totals.listing_offset.unwrap_or(0), 0];
-        Header { kind: TRACKING, variant, small: 0, words }.encode_into(bytes);
+        let words = [most_tracked, totals.listing_offset.unwrap_or(0), max_bytes];
+        Header { kind: TRACKING, variant, small, words }.encode_into(bytes);
     }
     for receipt in receipts {
         Header::of_receipt(receipt).encode_into(bytes);
@@ -374,6 +397,8 @@ fn parse_checkpoint(header: &Header, mut rest: &[u8]) -> Option<Event<'static>> 
     };
     let mut receipts = Vec::new();
     let mut listing = header.flag()?.then(Listing::default);
+    let mut earlier_tracking = None;
+    let mut settings = None;
     while !rest.is_empty() {
         let item = Header::take(&mut rest)?;
         match (item.kind, &mut listing) {
@@ -381,6 +406,8 @@ fn parse_checkpoint(header: &Header, mut rest: &[u8]) -> Option<Event<'static>> 
             (TRACKING, None) => {
                 totals.most_tracked = Some(item.words[0]);
                 totals.listing_offset = item.flag()?.then_some(item.words[1]);
+                settings = earlier_tracking.map(|earlier| Box::new(settings_in(&earlier, &item)));
+                earlier_tracking = Some(item);
             }
             (RUN, Some(listing)) => {
                 listing.runs.push(Run { ids: item.ids()?, offset: item.words[2], are_copies: item.flag()? });
@@ -390,7 +417,20 @@ fn parse_checkpoint(header: &Header, mut rest: &[u8]) -> Option<Event<'static>> 
             _ => return None,
         }
     }
-    Some(Event::Checkpoint { totals, receipts, listing })
+    Some(Event::Checkpoint { totals, receipts, listing, settings })
+}
+
+/// Release 0.1.9 reads only the last item of the kind [`TRACKING`], and only its first two words.
+fn settings_in(earlier: &Header, last: &Header) -> SettingsCopy {
+    let [pauses_millis, time_limit_millis, revision] = earlier.words;
+    SettingsCopy {
+        revision,
+        max_bytes: last.words[2],
+        when_full: last.small,
+        max_attempts: earlier.small,
+        pauses_millis,
+        time_limit_millis,
+    }
 }
 
 #[cfg(test)]
@@ -428,8 +468,16 @@ mod tests {
             segment_exponent: 16,
             ..Totals::default()
         };
-        let long = Status { stage: Stage::Delayed(Delay::of_push(5_250, 1 << 38)), ..Status::NEW };
+        let long = Status { stage: Stage::Delayed(Delay::lasting(5_250, 1 << 38)), ..Status::NEW };
         let newer = Totals { most_tracked: Some(200), listing_offset: Some(0), ..totals };
+        let settings = Some(Box::new(SettingsCopy {
+            revision: 1,
+            max_bytes: 2,
+            when_full: 3,
+            max_attempts: 4,
+            pauses_millis: 5,
+            time_limit_millis: 6,
+        }));
         vec![
             Event::Job { header, label: Label::default(), payload: b"paid" },
             Event::Job { header, label: Label { priority: -128, key: b"order 7" }, payload: b"paid" },
@@ -437,7 +485,8 @@ mod tests {
             Event::Status(Tracked { status: Status { has_lost_key: true, ..borrowed }, ..tracked }),
             Event::Part { ids: 0..0, is_last: true, items: b"" },
             Event::Part { ids: 3..9, is_last: false, items: b"items" },
-            Event::Checkpoint { totals: newer, receipts: vec![receipt], listing: None },
+            Event::Checkpoint { totals: newer, receipts: vec![receipt], listing: None, settings: None },
+            Event::Checkpoint { totals: newer, receipts: vec![receipt], listing: None, settings },
             Event::Status(tracked),
             Event::End { ids: 3..5, outcome: Outcome::Dropped, job_bytes: 96 },
             Event::Status(Tracked { status: crashed, ..tracked }),
@@ -445,7 +494,7 @@ mod tests {
             Event::Status(Tracked { status: borrowed, ..tracked }),
             Event::Reason { id: 2, attempts: 3, text: "no route" },
             Event::Receipt(receipt),
-            Event::Checkpoint { totals, receipts: vec![receipt], listing: None },
+            Event::Checkpoint { totals, receipts: vec![receipt], listing: None, settings: None },
         ]
     }
 
@@ -462,7 +511,8 @@ mod tests {
             [(0, 1 << 20), (1, 32 << 10), (16, 64 << 10), (40, 1 << 20), (255, 1 << 20)]
         {
             let totals = Totals { max_bytes: u64::MAX, segment_exponent, ..Totals::default() };
-            let record = encode(&Event::Checkpoint { totals, receipts: vec![], listing: None });
+            let record =
+                encode(&Event::Checkpoint { totals, receipts: vec![], listing: None, settings: None });
             assert_eq!(segment_bytes_from(&record, None), Some(bytes));
         }
     }

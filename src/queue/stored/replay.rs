@@ -3,7 +3,10 @@
 //! Invariant: each id is accounted for afterwards. A job that the records no longer show counts as lost, and so
 //! does one in a gap of the log. If damage may hide more, `uncounted_losses` says so.
 
+use std::ops::Range;
+
 use super::foreign::ForeignRecords;
+use super::losses::{Counts, Losses, OpenLosses};
 use super::missing::{self, Gap, MissingJobs};
 use super::read::{self, Scan, Scanned};
 use super::record::{Event, Totals};
@@ -29,6 +32,7 @@ pub(crate) struct Replayed {
     pub(crate) is_uncertain: bool,
     /// The losses that are new. The counts of `state` include their jobs.
     pub(crate) missing: Option<MissingJobs>,
+    pub(crate) losses: Losses,
     /// The ids that unreadable records may have pushed, and that no later record has ended.
     hidden_ids: OffsetRanges,
     /// Whether it has once known each job, before it met any unreadable record.
@@ -85,11 +89,15 @@ fn replay_visible(log: &Log, damaged: &OffsetRanges) -> Result<Replayed> {
         None if gaps.lost.is_empty() => Gap::BeforeStart,
         None => Gap::GivenUp,
     };
-    let mut absent = gaps.damaged;
+    let mut absent = gaps.damaged.clone();
     gaps.lost.iter().for_each(|offsets| absent.insert(offsets));
     absent.insert(0..front);
     let ids = missing::ids_within(log, &replayed.state, &absent)?;
-    let missing = replayed.count_losses(gap, &ids);
+    let mut missing = replayed.count_losses(gap, &ids);
+    missing.offsets = gaps.damaged;
+    let counts = Counts::of(&replayed.state.totals);
+    let stored = Counts { jobs: counts.jobs.saturating_sub(missing.jobs), ..counts };
+    replayed.losses = Losses::read(log, &replayed.state, stored)?;
     let is_news = missing.jobs > 0 || replayed.is_uncertain;
     replayed.missing = is_news.then_some(missing);
     Ok(replayed)
@@ -181,6 +189,15 @@ impl Replayed {
         self.is_uncertain && self.missing.as_ref().is_none_or(|missing| !missing.may_be_more)
     }
 
+    /// The losses that an opening would leave to be dismissed.
+    pub(crate) fn open_losses(&self) -> OpenLosses {
+        let mut counts = Counts::of(&self.state.totals);
+        let awaited = self.missing.as_ref().filter(|missing| missing.await_repair());
+        counts.jobs = counts.jobs.saturating_sub(awaited.map_or(0, |missing| missing.jobs));
+        counts.uncounted += u64::from(self.is_uncertain_for_good());
+        self.losses.open(counts)
+    }
+
     fn apply(&mut self, event: &Event<'_>, offset: u64) {
         let before = self.state.totals;
         let had_checkpoint = self.checkpoint.is_some();
@@ -252,7 +269,7 @@ impl Replayed {
         }
         self.state.totals.lost += missing.jobs;
         self.uncount_returned_jobs();
-        self.skip_ids_of_last_records();
+        missing.skipped_ids = self.skip_ids_of_last_records();
         // Each replay comes to the same result, for as long as the queue writes no listing.
         missing.may_be_more = missing.await_repair() && self.unreadable.count() > 1;
         self.is_uncertain |= missing.may_be_more;
@@ -281,11 +298,12 @@ impl Replayed {
 
     /// The last records may have been pushes. Their ids must not be used again, because workers may have seen
     /// them, and because a repair can bring the records back.
-    fn skip_ids_of_last_records(&mut self) {
+    fn skip_ids_of_last_records(&mut self) -> Range<u64> {
         let totals = &mut self.state.totals;
         let skipped = self.unreadable_at_end.min(MAX_OFFSET.saturating_sub(totals.next_id));
         totals.next_id += skipped;
         totals.finished = totals.finished.saturating_add(skipped);
         self.is_uncertain |= self.unreadable_at_end > 0;
+        totals.next_id - skipped..totals.next_id
     }
 }

@@ -11,14 +11,13 @@ use super::part::{self, Item};
 use super::ready::Ready;
 use super::reasons::Reasons;
 use super::receipts::Receipts;
-use super::record::{self, Event, JobHeader, Listing, Outcome, ReasonAt, Run, Totals, Tracked};
+use super::record::{self, Event, JobHeader, Listing, Outcome, ReasonAt, Run, SettingsCopy, Totals, Tracked};
+use super::restarts::Restarts;
 use super::sorted::merge;
-use super::status::{Stage, Status};
+use super::status::{Delay, Stage, Status};
 use super::table::{Entry, Table};
 use crate::support::mutant::{self, Mutant};
 
-/// A clock that is further than this before the start of a delay says nothing about that delay.
-const LARGEST_STEP_MILLIS: u64 = 24 * 60 * 60 * 1000;
 /// One call makes at most this many delayed jobs ready.
 const DELAYS_IN_A_STEP: usize = 20_000;
 
@@ -28,7 +27,9 @@ pub(crate) struct State {
     pub(crate) backlog: Backlog,
     pub(crate) reasons: Reasons,
     pub(crate) receipts: Receipts,
+    pub(crate) settings: Option<Box<SettingsCopy>>,
     table: Table,
+    restarts: Restarts,
     /// The delays up to this time have ended, although one step was not enough to make their jobs ready.
     overdue_millis: Option<u64>,
 }
@@ -75,13 +76,14 @@ impl State {
                 self.reasons.insert(ReasonAt { id, attempts, offset, bytes });
             }
             Event::Receipt(receipt) => self.receipts.keep(receipt),
-            Event::Checkpoint { totals, receipts, listing } => {
+            Event::Checkpoint { totals, receipts, listing, settings } => {
                 match listing {
                     Some(listing) => *self = State::listed(*totals, listing),
                     None => {
                         self.totals = Totals { next_id: totals.next_id.max(self.totals.next_id), ..*totals }
                     }
                 }
+                self.settings.clone_from(settings);
                 self.receipts = Receipts::default();
                 receipts.iter().for_each(|receipt| self.receipts.keep(receipt));
             }
@@ -243,6 +245,7 @@ impl State {
         if has_gone_back {
             self.follow_step_back(clock_millis);
         }
+        self.end_restarted_delays(clock_millis);
         let ids: Vec<u64> = self.table.indexes.delayed.due_ids(clock_millis).take(DELAYS_IN_A_STEP).collect();
         for id in &ids {
             if let Some(&Entry { job, .. }) = self.table.pending.get(*id)
@@ -263,15 +266,37 @@ impl State {
         }
     }
 
+    /// A delay that has begun keeps its end, even if the earlier clock had already passed it.
     fn follow_step_back(&mut self, clock_millis: u64) {
         self.table.indexes.latest_delay_millis = clock_millis;
-        let changed =
-            |entry: &Entry| Some((entry.job, after_step_back(entry.job.status.stage, clock_millis)?));
         let mut from_id = 0;
         loop {
-            let Some((job, stage)) = self.table.pending.iter_from(from_id).find_map(changed) else { return };
+            let Some(&Entry { job, .. }) = self.table.pending.iter_from(from_id).next() else { return };
             from_id = job.id + 1;
-            self.set_stage(job, stage);
+            match job.status.stage {
+                Stage::Due(delay) if delay.is_under_way(clock_millis) => {
+                    self.set_stage(job, Stage::Delayed(delay))
+                }
+                Stage::Delayed(delay) if !delay.starts_after(clock_millis) => {}
+                Stage::Delayed(_) if mutant::on(Mutant::QueueStepEndsDelay) => {
+                    self.set_stage(job, Stage::Waiting)
+                }
+                Stage::Delayed(delay) => self.restarts.begin(job.id, delay, clock_millis),
+                _ => {}
+            }
+        }
+    }
+
+    /// Otherwise, a clock that was an hour ahead would add an hour to each backoff. Once the clock has reached the
+    /// stored start, it may have been corrected, so the stored end counts.
+    fn end_restarted_delays(&mut self, clock_millis: u64) {
+        while let Some((id, delay, end_millis)) = self.restarts.take_ended(clock_millis) {
+            if let Some(&Entry { job, .. }) = self.table.pending.get(id)
+                && job.status.stage == Stage::Delayed(delay)
+                && delay.starts_after(clock_millis)
+            {
+                self.set_stage(job, Stage::Due(Delay::new(end_millis, 0)));
+            }
         }
     }
 
@@ -280,12 +305,12 @@ impl State {
     }
 
     pub(crate) fn next_delay_end(&self) -> Option<u64> {
-        self.table.indexes.delayed.first_end()
+        self.table.indexes.delayed.first_end().into_iter().chain(self.restarts.first_end()).min()
     }
 
     /// Since when the first job can run, of those whose status says that.
     pub(super) fn first_due_millis(&self) -> Option<u64> {
-        let overdue = self.next_delay_end().filter(|end| self.is_overdue(*end));
+        let overdue = self.table.indexes.delayed.first_end().filter(|end| self.is_overdue(*end));
         self.ready().first_due_millis().into_iter().chain(overdue).min()
     }
 
@@ -436,21 +461,6 @@ impl State {
     pub(crate) fn listing_bytes(&self) -> u64 {
         let others = self.backlog.runs().len() + self.reasons.len();
         (others as u64 + self.tracked_jobs()) * record::HEADER_BYTES as u64
-    }
-}
-
-/// A delay that starts in the future begins again now. Otherwise, a clock that was an hour ahead would add an
-/// hour to each backoff. A delay that has begun keeps its end, even if that clock has already passed it.
-fn after_step_back(stage: Stage, clock_millis: u64) -> Option<Stage> {
-    match stage {
-        Stage::Due(delay) if delay.is_under_way(clock_millis) => Some(Stage::Delayed(delay)),
-        Stage::Delayed(delay) => match delay.start_millis()?.saturating_sub(clock_millis) {
-            0 => None,
-            _ if mutant::on(Mutant::QueueStepEndsDelay) => Some(Stage::Waiting),
-            1..=LARGEST_STEP_MILLIS => Some(Stage::Delayed(delay.begun_again(clock_millis))),
-            _ => Some(Stage::Waiting),
-        },
-        _ => None,
     }
 }
 

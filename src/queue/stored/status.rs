@@ -34,16 +34,22 @@ impl Delay {
         }
     }
 
-    /// Only a push can have a long delay, because that leaves no room for the time of a failure.
-    pub(crate) fn of_push(clock_millis: u64, length_millis: u64) -> Delay {
+    /// A delay of any length. A long one leaves no room for the time of a failure.
+    pub(crate) fn lasting(clock_millis: u64, length_millis: u64) -> Delay {
         if length_millis <= LONGEST_DELAY_MILLIS.into() {
             return Delay::new(clock_millis, length_millis.into());
         }
         Delay { is_long: true, ..Delay::new(clock_millis.saturating_add(length_millis), 0) }
     }
 
-    pub(crate) fn begun_again(self, clock_millis: u64) -> Delay {
-        Delay::new(clock_millis, self.millis.into())
+    /// It includes the part of a second by which [`Delay::start_millis`] is too early.
+    pub(super) fn length_millis(self) -> u64 {
+        self.millis.into()
+    }
+
+    /// Whether this clock has gone back to before its start.
+    pub(super) fn starts_after(self, clock_millis: u64) -> bool {
+        self.start_millis().is_some_and(|start| clock_millis < start)
     }
 
     /// Whether it has begun by this clock, and has not ended.
@@ -164,9 +170,10 @@ impl Status {
         self.delay().map_or(failed_millis, Delay::end_millis)
     }
 
-    /// The failure to show, which is never a [`Failure::mark`].
+    /// The failure to show, which is never a [`Failure::mark`]. The record of a long delay lacks its time.
     pub(super) fn last_failure(&self) -> Option<Failure> {
-        self.failure.filter(|_| self.attempts > 0 || self.stage == Stage::Failed)
+        let has_failed = self.attempts > 0 || self.stage == Stage::Failed;
+        self.failure.filter(|_| has_failed && !self.delay().is_some_and(Delay::is_long))
     }
 
     /// Whether the job may have killed its process.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::failure::{Circumstances, Ending, status_after};
 use super::isolation::Isolation;
 use super::ledger::{Ledger, unless_no_space};
+use super::losses;
 use super::processes::Processes;
 use super::reasons;
 use super::timers::Timers;
@@ -96,10 +97,11 @@ impl Attempts {
                         add_end(&mut ends, held.id, u64::from(held.stored_bytes) + label_bytes);
                     }
                     Attempt::Gone if is_repeat || !has_time_limit(ledger, held.holder) => {
-                        // Its record was damaged while it ran. A repair must not bring it back.
+                        // Its record was damaged while it ran. No repair and no backup may bring it back.
                         if ledger.damage().is_missing(held.id) {
                             add_end(&mut ends, held.id, 0);
                         }
+                        losses::forget(ledger, held.id..held.id + 1)?;
                     }
                     Attempt::Gone | Attempt::Replaced => reply = Reply::Late(held.id),
                 }

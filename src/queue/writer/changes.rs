@@ -5,7 +5,7 @@
 use super::attempts::{Attempts, add_end};
 use super::ledger::Ledger;
 use super::upkeep::Upkeep;
-use super::{keys, lookup};
+use super::{keys, lookup, losses};
 use crate::error::Result;
 use crate::queue::request::{Change, IDS_IN_A_CHANGE};
 use crate::queue::stored::read::RunReader;
@@ -79,6 +79,7 @@ fn ends_of(ledger: &mut Ledger, ids: Vec<u64>) -> Result<Events> {
             // Otherwise, a repair would bring it back.
             lookup::give_up(ledger, id..id + 1)?;
         }
+        losses::forget(ledger, id..id + 1)?;
     }
     Ok(ends)
 }
@@ -88,8 +89,11 @@ fn oldest_ends(ledger: &mut Ledger, upkeep: &mut Upkeep, end: u64) -> Result<Eve
     let mut ends = Vec::new();
     while ends.is_empty() {
         match ledger.state().oldest_idle().filter(|oldest| oldest.id() < end) {
-            // No repair may bring back a job that is cleared.
-            None => return upkeep.checkpoints().accept_loss_before(ledger, u64::MAX).map(|()| ends),
+            // No repair and no backup may bring back a job that is cleared.
+            None => {
+                upkeep.checkpoints().accept_loss_before(ledger, u64::MAX)?;
+                return losses::forget(ledger, 0..end).map(|()| ends);
+            }
             Some(Location::Tracked(oldest)) => {
                 let ids = ledger.state().tracked_from(oldest.id).map(|job| job.id).take_while(|id| *id < end);
                 ends =

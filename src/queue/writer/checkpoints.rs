@@ -6,6 +6,7 @@
 use std::ops::Range;
 
 use super::ledger::Ledger;
+use super::losses;
 use super::plan;
 use super::warnings::report;
 use crate::error::Result;
@@ -119,6 +120,14 @@ impl Checkpoints {
         Ok(())
     }
 
+    /// Appends `event` in one batch with the counts that hold after it.
+    pub(super) fn write_with(&mut self, ledger: &mut Ledger, event: Event<'_>, totals: Totals) -> Result<()> {
+        let ticket = ledger.append_essential(&[event, checkpoint_with(ledger, totals)])?;
+        ledger.state_mut().totals = totals;
+        self.note_written(ledger, &ticket);
+        Ok(())
+    }
+
     pub(super) fn write_if_due(&mut self, ledger: &mut Ledger) -> Result<()> {
         let is_due = ledger.tally.is_checkpoint_overdue() || ledger.tally.is_checkpoint_far_back();
         if is_due { self.write(ledger) } else { Ok(()) }
@@ -160,16 +169,20 @@ impl Checkpoints {
         ledger.tally.note_checkpoint();
     }
 
-    /// Gives up the missing jobs for good, if damaged records are before `offset`.
+    /// Gives up the missing jobs if damaged records are before `offset`.
     pub(super) fn accept_loss_before(&mut self, ledger: &mut Ledger, offset: u64) -> Result<()> {
         self.abandon_listing_if_damaged(ledger);
         let Some(missing) = ledger.damage_mut().take_before(offset) else { return Ok(()) };
-        if let Err(error) = self.write(ledger) {
+        // The value comes first, because the checkpoint takes the last trace of these jobs away.
+        ledger.losses.note_freed(&missing);
+        if let Err(error) = losses::store_if_room(ledger).and_then(|()| self.write(ledger)) {
             ledger.damage_mut().put_back(missing);
             return Err(error);
         }
         report!(ledger.warnings, error, jobs = missing.jobs;
-            "the queue gives up its damaged jobs for good. No repair brings them back any more");
+            "the queue gives up its damaged jobs, so no repair brings them back any more. Unless you have cleared \
+             the queue or dismissed the loss, push them again from a backup with \
+             log-repair queue recover");
         Ok(())
     }
 }
@@ -218,5 +231,5 @@ fn checkpoint_with(ledger: &Ledger, totals: Totals) -> Event<'static> {
         let usual_bytes = segment_bytes(totals.max_bytes, totals.job_bytes);
         totals.segment_exponent = segment_exponent(ledger.reserve.segment_bytes(), usual_bytes);
     }
-    Event::Checkpoint { totals, receipts, listing: None }
+    Event::Checkpoint { totals, receipts, listing: None, settings: ledger.state().settings.clone() }
 }

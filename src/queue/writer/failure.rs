@@ -93,6 +93,6 @@ fn after_failure(running: Status, ending: Ending, at: &Circumstances) -> Status 
 fn stage_for(pause: Duration, clock_millis: u64) -> Stage {
     match pause {
         Duration::ZERO => Stage::Waiting,
-        _ => Stage::Delayed(Delay::new(clock_millis, millis(pause).into())),
+        _ => Stage::Delayed(Delay::lasting(clock_millis, millis(pause))),
     }
 }

@@ -20,6 +20,11 @@ pub(super) fn id_of_key(ledger: &mut Ledger, key: &[u8]) -> Result<Option<u64>> 
     Ok(None)
 }
 
+/// Whether a job has `key`, even one that waits for a repair.
+pub(super) fn is_held(ledger: &mut Ledger, key: &[u8]) -> Result<bool> {
+    Ok(id_of_key(ledger, key)?.is_some() || ledger.damage().end_of_key(key).is_some())
+}
+
 /// Returns `None` if the tracked job `id` is damaged.
 fn look_at(ledger: &mut Ledger, id: u64) -> Result<Option<StoredJob>> {
     let Some(tracked) = ledger.state().tracked(id) else { return Ok(None) };
@@ -43,8 +48,7 @@ pub(super) fn with_unique_keys(
         if ledger.state().label(job.id).has_key() && !job.status.has_lost_key {
             let Some(stored) = look_at(ledger, job.id)? else { continue };
             let key = stored.label().key.to_vec();
-            let is_held = keys.contains(&key) || id_of_key(ledger, &key)?.is_some();
-            let is_held = is_held || ledger.damage().end_of_key(&key).is_some();
+            let is_held = keys.contains(&key) || is_held(ledger, &key)?;
             job.status.has_lost_key = is_held && !mutant::on(Mutant::QueueRetryStealsKey);
             keys.push(key);
         }

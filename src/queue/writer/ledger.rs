@@ -18,6 +18,7 @@ use crate::format::queue::{most_segment_bytes, segment_bytes_above};
 use crate::log::{Log, Ticket};
 use crate::manifest::OffsetRanges;
 use crate::queue::settings::Settings;
+use crate::queue::stored::losses::Losses;
 use crate::queue::stored::read::RunReader;
 use crate::queue::stored::record::{self, Event, HEADER_BYTES, Run};
 use crate::queue::stored::replay::Replayed;
@@ -32,6 +33,7 @@ pub(super) struct Ledger {
     pub(super) tally: Tally,
     pub(super) warnings: Warnings,
     pub(super) wakes: Wakes,
+    pub(super) losses: Losses,
     settings: Settings,
     state: State,
     damage: Damage,
@@ -55,6 +57,7 @@ impl Ledger {
             damage: Damage::after(&mut replayed, &mut warnings),
             warnings,
             wakes: Wakes::default(),
+            losses: replayed.losses,
             settings,
             state: replayed.state,
             reader: None,
@@ -220,10 +223,11 @@ impl Ledger {
         };
         // The header and the frame of a part, and the item that names it.
         const HEADERS: usize = 3;
+        let items = HEADERS + self.state.receipts.all().len() + usize::from(self.state.settings.is_some());
         let least_bytes = self.reserve.least_segment_bytes();
         Contents {
             load,
-            receipt_bytes: ((self.state.receipts.all().len() + HEADERS) * HEADER_BYTES) as u64,
+            receipt_bytes: (items * HEADER_BYTES) as u64,
             wanted_segment_bytes: segment_bytes_above(
                 least_bytes,
                 self.settings.max_bytes(),

@@ -7,6 +7,7 @@ use super::checkpoints::Checkpoints;
 use super::copies::{self, Budget, Copied};
 use super::holds::{self, Holds};
 use super::ledger::Ledger;
+use super::losses;
 use super::plan::{self, Load};
 use crate::error::Result;
 use crate::log::SegmentInfo;
@@ -237,7 +238,8 @@ fn delete_before(
     ledger.log.engine()?.remove_files();
     ledger.reserve.measure_segments(ledger.contents());
     ledger.wakes.pushers = true;
-    ledger.reserve.refill(ledger.contents())
+    ledger.reserve.refill(ledger.contents())?;
+    losses::store_if_room(ledger)
 }
 
 /// After a power cut, the records from `front` on must give the whole state.

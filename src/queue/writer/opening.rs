@@ -12,7 +12,7 @@ use super::order::Order;
 use super::processes::Processes;
 use super::syncs::{Syncs, USUAL_INTERVAL};
 use super::upkeep::Upkeep;
-use super::{Writer, limit, version};
+use super::{Writer, limit, losses, settings_copy, version};
 use crate::disk::quota::Quota;
 use crate::error::Result;
 use crate::log::Log;
@@ -57,11 +57,15 @@ impl Writer {
         self.ids.skip_earlier(&mut self.ledger)?;
         self.upkeep.lay_reserve(&mut self.ledger)?;
         version::raise(&mut self.ledger)?;
+        losses::store_if_room(&mut self.ledger)?;
         self.upkeep.adopt_size(&mut self.ledger)?;
         if !options.is_shared {
             let limit = self.settings().most_tracked();
             version::store_limit(&mut self.ledger, limit);
             self.keep_only_clients(&BTreeSet::new());
+        }
+        if !options.is_shared && options.user == User::Program {
+            version::copy_settings(&mut self.ledger, None);
         }
         let noted = if is_uncertain {
             self.upkeep.checkpoints().note_uncounted_loss(&mut self.ledger)
@@ -90,11 +94,19 @@ impl Writer {
         version::revision(&self.ledger)
     }
 
+    /// The settings in the last checkpoint, with their revision.
+    pub(in crate::queue) fn copied_settings(&self) -> Option<(u64, Settings)> {
+        let state = self.ledger.state();
+        settings_copy::read(state.settings.as_ref()?, state.totals.most_tracked)
+    }
+
     /// Stores the settings of a shared queue, and follows them. Another size needs a new opening.
     pub(in crate::queue) fn share(&mut self, settings: Settings, least_revision: u64) -> Result<()> {
         debug_assert_eq!(settings.max_bytes(), self.ledger.settings().max_bytes());
         version::store_limit(&mut self.ledger, settings.most_tracked());
         version::store_settings(&mut self.ledger, settings, least_revision)?;
+        let copy = settings_copy::of(&settings, self.revision()?);
+        version::copy_settings(&mut self.ledger, copy);
         self.ledger.set_settings(settings);
         self.attempts.start_missing_timers(&self.ledger);
         self.ledger.wakes.pushers = true;

@@ -187,7 +187,7 @@ impl Pushing<'_> {
         let pushed_millis = self.ledger.now_millis();
         let stage = match millis(push.options.delay) {
             0 => Stage::Waiting,
-            length => Stage::Delayed(Delay::of_push(pushed_millis, length)),
+            length => Stage::Delayed(Delay::lasting(pushed_millis, length)),
         };
         let status = Status { stage, ..Status::NEW };
         let event = |(id, payload)| {
@@ -206,6 +206,17 @@ impl Pushing<'_> {
             return Ok(Some(Accepted { ids, is_new: true, ticket: None }));
         }
         Ok(Some(Accepted { ids, is_new: true, ticket: Some(ticket) }))
+    }
+
+    /// Makes room for records as a push does, but drops no job. Returns `false` if the queue's size has none.
+    pub(super) fn make_room_for(&mut self, load: Load) -> Result<bool> {
+        let mut effort = Effort::new(self.ledger.log.offsets().end, false);
+        while !self.ledger.admit(load)? {
+            if !self.make_room(&Shortage::Size, &mut effort)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Takes one step. Returns whether the push should try again.

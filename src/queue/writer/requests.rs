@@ -10,7 +10,7 @@ use super::order::Next;
 use super::push::{Accepted, Pushing};
 use super::syncs::{self, USUAL_INTERVAL};
 use super::take::{self, Taking};
-use super::{Origin, Writer, changes, keys, limit, lookup, supervision};
+use super::{Origin, Writer, changes, keys, limit, lookup, losses, recovered, supervision};
 use crate::error::Result;
 use crate::log::Ticket;
 use crate::queue::push_options::Pushed;
@@ -118,6 +118,16 @@ impl Writer {
             // The id of a job that is not durable could still go to another.
             Request::IdOfKey(key) => {
                 (keys::id_of_key(ledger, key)?.map_or(Reply::Done, Reply::Number), origin.needs())
+            }
+            Request::DismissLosses => {
+                upkeep.checkpoints().accept_loss_before(ledger, u64::MAX)?;
+                // An opening takes a loss that no checkpoint has for a new one.
+                upkeep.checkpoints().write_if_changed(ledger)?;
+                losses::dismiss(ledger)?;
+                (Reply::Done, Needs::Sync)
+            }
+            Request::Recover(record) => {
+                (Reply::Number(recovered::recover(&mut self.pushing(), record)?.into()), Needs::Sync)
             }
             Request::Sync => (Reply::Done, Needs::Sync),
             Request::List(query) => (Reply::Jobs(self.list(*query)?), Needs::Nothing),

@@ -8,6 +8,7 @@ use crate::change::Change;
 use crate::error::Result;
 use crate::format::queue::{REVISION_KEY, VALUE_KEY, VALUE_MAGIC, VERSION_5_KEY};
 use crate::queue::settings::{MOST_TRACKED, Settings};
+use crate::queue::stored::record::SettingsCopy;
 use crate::support::mutant::{self, Mutant};
 
 /// Gives the queue version 5. A repair or an import can have left out the value, so each opening looks for it.
@@ -29,6 +30,14 @@ pub(super) fn raise(ledger: &mut Ledger) -> Result<()> {
 pub(super) fn store_limit(ledger: &mut Ledger, limit: u64) {
     if ledger.state().totals.most_tracked != Some(limit) {
         ledger.state_mut().totals.most_tracked = Some(limit);
+        ledger.tally.demand_checkpoint();
+    }
+}
+
+/// Makes the checkpoints show these settings.
+pub(super) fn copy_settings(ledger: &mut Ledger, copy: Option<SettingsCopy>) {
+    if ledger.state().settings.as_deref() != copy.as_ref() {
+        ledger.state_mut().settings = copy.map(Box::new);
         ledger.tally.demand_checkpoint();
     }
 }

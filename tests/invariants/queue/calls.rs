@@ -59,7 +59,7 @@ fn a_job_that_kills_the_process_is_set_aside() {
 }
 
 #[test]
-fn a_delay_survives_a_kill_but_not_a_clock_that_goes_back() {
+fn a_delay_survives_a_kill_and_a_clock_that_goes_back() {
     let disk = disk(1);
     let queue = open(&disk);
     queue.push(content(0, 9)).unwrap();
@@ -72,10 +72,12 @@ fn a_delay_survives_a_kill_but_not_a_clock_that_goes_back() {
         assert_eq!(drain(&open(&later)).len(), usize::from(time == HOUR));
     }
     disk.set_now_millis(disk.now_millis() - 5000 * 3_600_000);
-    assert_eq!(drain(&open(&killed(&disk))), [0]);
-    take(&queue).retry_after(Duration::MAX).unwrap();
-    pass(&disk, 30 * 24 * HOUR);
-    assert_eq!(drain(&queue), [0]);
+    let restarted = killed(&disk);
+    for (disk, queue) in [(&disk, queue), (&restarted, open(&restarted))] {
+        assert!(drain(&queue).is_empty());
+        pass(disk, HOUR + Duration::from_secs(1));
+        assert_eq!(drain(&queue), [0]);
+    }
 }
 
 #[test]
@@ -137,13 +139,49 @@ fn a_plain_log_is_refused_and_stays_unchanged() {
     }
 }
 
+/// The log of a queue, as a release that lets it append would have it.
+fn unmarked_log(disk: &SimDisk) -> stonelog::Log {
+    common::open(disk).remove_meta("queue/version-5").unwrap();
+    common::open(disk)
+}
+
+#[test]
+fn a_log_refuses_to_append_to_a_queue() {
+    let disk = disk(1);
+    let queue = open(&disk);
+    queue.push(content(0, 9)).unwrap();
+    let crashed = killed(&disk);
+    queue.close().unwrap();
+    for (disk, writes_through) in [(disk.fork(), false), (disk, true), (crashed, false)] {
+        let durability = stonelog::Durability::Manual;
+        let log = common::options(&disk)
+            .durability(durability)
+            .write_through(writes_through)
+            .open(DIRECTORY)
+            .unwrap();
+        let offsets = log.offsets();
+        let outcomes = [
+            log.append("by mistake").map(drop),
+            log.append_batch(["by", "mistake"]).map(drop),
+            log.submit("by mistake").wait().map(drop),
+            log.try_submit_batch(["by mistake"]).map(drop),
+        ];
+        for refused in outcomes.map(Result::unwrap_err) {
+            assert!(matches!(refused, Error::ReadOnly { .. }) && refused.to_string().contains("is a queue"));
+        }
+        assert_eq!(log.offsets(), offsets);
+        log.close().unwrap();
+        assert_eq!(drain(&open(&disk)), [0]);
+    }
+}
+
 #[test]
 fn a_queue_skips_a_foreign_record() {
     for begins_segment in [false, true] {
         let disk = disk(1);
         let open = |disk: &SimDisk| small(disk, WhenFull::Refuse).open(DIRECTORY).unwrap();
         open(&disk).push(content(0, 9)).unwrap();
-        let log = common::open(&disk);
+        let log = unmarked_log(&disk);
         if begins_segment {
             log.seal().unwrap();
         }
@@ -165,7 +203,7 @@ fn a_queue_skips_a_foreign_record() {
 fn a_record_of_a_later_release_is_not_skipped() {
     let disk = disk(1);
     open(&disk).push(content(0, 9)).unwrap();
-    let offset = common::open(&disk).append([&[0xF5, b'Q', 99][..], &[0; 29]].concat()).unwrap();
+    let offset = unmarked_log(&disk).append([&[0xF5, b'Q', 99][..], &[0; 29]].concat()).unwrap();
     let refused = options(&disk).open(DIRECTORY).unwrap_err().to_string();
     assert!(refused.contains(&format!("record at offset {offset} needs a newer")), "{refused}");
 }

@@ -64,7 +64,7 @@ impl Way {
 }
 
 /// A new disk with those files of `directory` whose names have one of these endings.
-fn moved(source: &SimDisk, directory: &str, endings: &[&str]) -> SimDisk {
+pub fn moved(source: &SimDisk, directory: &str, endings: &[&str]) -> SimDisk {
     let disk = super::disk(source.random());
     disk.set_now_millis(source.now_millis());
     disk.create_dir(Path::new(DIRECTORY)).unwrap();

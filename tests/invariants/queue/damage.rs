@@ -9,12 +9,12 @@ use testkit::common::{self, killed, path, stores, take_apart};
 use testkit::dice::Dice;
 use testkit::{DIRECTORY, search};
 
-use super::{content, disk, drain, failed_ids, small, take};
+use super::{content, disk, drain, failed_ids, open_accepting_loss, small, take};
 
 const JOBS: u64 = 90;
 
 fn open(disk: &SimDisk) -> Queue {
-    small(disk, WhenFull::Refuse).max_attempts(2).open(DIRECTORY).unwrap()
+    open_accepting_loss(small(disk, WhenFull::Refuse).max_attempts(2))
 }
 
 /// A queue with jobs in each stage, and with moved ones. Returns it with the ids of its jobs.

@@ -8,10 +8,10 @@ use testkit::DIRECTORY;
 use testkit::common::{after, killed, path, stores, take_apart};
 
 use super::copies::{WAYS, Way};
-use super::{content, disk, small, take};
+use super::{content, disk, open_accepting_loss, small, take};
 
 fn open(disk: &SimDisk, is_shared: bool) -> Queue {
-    small(disk, WhenFull::Refuse).shared(is_shared).open(DIRECTORY).unwrap()
+    open_accepting_loss(small(disk, WhenFull::Refuse).shared(is_shared))
 }
 
 /// Both kinds of opening must agree.

@@ -5,7 +5,7 @@ use stonelog::{Durability, Queue};
 use testkit::DIRECTORY;
 use testkit::common::{self, after, killed, path, take_apart};
 
-use super::{HOUR, content, disk, drain, next_id, open, options, take};
+use super::{HOUR, content, disk, drain, next_id, open, open_accepting_loss, options, take};
 
 fn with_interval(disk: &SimDisk) -> Queue {
     options(disk).durability(Durability::Interval(HOUR)).open(DIRECTORY).unwrap()
@@ -97,7 +97,7 @@ fn a_repair_keeps_the_ids_of_an_identity_unique() {
     for name in [common::stores(&disk)[0].as_str(), "MANIFEST"] {
         let disk = after(&disk, Loss::LoseAll);
         disk.remove_file(path(name)).unwrap();
-        let queue = open(&disk);
+        let queue = open_accepting_loss(options(&disk));
         assert!(next_id(&queue) >= seen.end || queue.identity().unwrap() != identity, "without {name}");
     }
 }

@@ -13,6 +13,7 @@ mod ids;
 mod intervals;
 mod keys;
 mod limit;
+mod losses;
 mod model;
 mod priorities;
 mod processes;
@@ -34,7 +35,7 @@ use std::time::Duration;
 use stonelog::disk::Disk;
 use stonelog::disk::sim::SimDisk;
 use stonelog::internals::SimInternals;
-use stonelog::{Job, PushOptions, Queue, QueueOptions, WhenFull};
+use stonelog::{AutoRepair, Job, PushOptions, Queue, QueueOptions, WhenFull};
 use testkit::DIRECTORY;
 
 pub const MIB: u64 = 1 << 20;
@@ -81,6 +82,11 @@ fn options(disk: &SimDisk) -> QueueOptions {
 
 fn open(disk: &SimDisk) -> Queue {
     options(disk).open(DIRECTORY).unwrap()
+}
+
+/// Opens a queue as an unattended device does.
+fn open_accepting_loss(options: QueueOptions) -> Queue {
+    options.auto_repair(AutoRepair::AcceptLoss).open(DIRECTORY).unwrap()
 }
 
 /// The options of the smallest queue, whose segments have 32 KiB.

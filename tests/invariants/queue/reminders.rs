@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use stonelog::disk::Disk;
 use stonelog::disk::sim::{Loss, Operation};
-use stonelog::{QueueOptions, WhenFull};
+use stonelog::{Error, QueueOptions, WhenFull};
 use testkit::DIRECTORY;
 use testkit::common::{after, killed};
 
 use super::processes::Processes;
 use super::tracked::move_all;
 use super::workers::traced;
-use super::{DAY, HOUR, content, delayed, disk, drain, open, pass, small, take, with_priority};
+use super::{DAY, HOUR, content, delayed, disk, drain, open, options, pass, small, take, with_priority};
 
 const START_MILLIS: u64 = 1_800_000_000_123;
 const MILLISECOND: Duration = Duration::from_millis(1);
@@ -26,6 +26,8 @@ fn a_long_delay_keeps_its_due_time_whatever_the_clock_does() {
             queue.push_with(content(0, 9), &delayed(delay)).unwrap();
             disk.set_now_millis(wrong_millis);
             assert!(drain(&queue).is_empty(), "{delay:?} ends at {wrong_millis}");
+            pass(&disk, Duration::from_secs(2));
+            assert!(drain(&queue).is_empty(), "{delay:?} ends soon after {wrong_millis}");
             move_all(&disk, &queue);
             let cut = after(&disk, Loss::LoseAll);
             for (disk, queue) in [(&disk, queue), (&cut, open(&cut))] {
@@ -40,13 +42,61 @@ fn a_long_delay_keeps_its_due_time_whatever_the_clock_does() {
 }
 
 #[test]
-fn a_clock_that_is_far_behind_ends_a_delay_of_30_days() {
+fn a_clock_that_goes_back_ends_no_delay_early() {
+    for behind in [HOUR, 2 * DAY, 15_000 * DAY] {
+        let disk = disk(1);
+        disk.set_now_millis(START_MILLIS);
+        let queue = small(&disk, WhenFull::Refuse).open(DIRECTORY).unwrap();
+        queue.push_with(content(0, 9), &with_priority(1).delay(DAY)).unwrap();
+        disk.set_now_millis(START_MILLIS - behind.as_millis() as u64);
+        assert!(drain(&queue).is_empty(), "{behind:?} behind");
+        move_all(&disk, &queue);
+        // The clock is corrected again.
+        let cut = after(&disk, Loss::LoseAll);
+        for (disk, queue) in [(&disk, queue), (&cut, open(&cut))] {
+            disk.set_now_millis(START_MILLIS);
+            pass(disk, DAY - MILLISECOND);
+            assert!(drain(&queue).is_empty(), "{behind:?} behind");
+            pass(disk, MILLISECOND);
+            assert_eq!(drain(&queue), [0]);
+        }
+    }
+}
+
+#[test]
+fn a_delay_begins_again_if_the_clock_stays_far_behind() {
     let disk = disk(1);
     disk.set_now_millis(START_MILLIS);
-    let queue = open(&disk);
-    queue.push_with(content(0, 9), &with_priority(1).delay(30 * DAY)).unwrap();
+    let queue = small(&disk, WhenFull::Refuse).open(DIRECTORY).unwrap();
+    queue.push_with(content(0, 9), &delayed(30 * DAY)).unwrap();
     disk.set_now_millis(1);
+    assert!(drain(&queue).is_empty());
+    pass(&disk, 30 * DAY - MILLISECOND);
+    move_all(&disk, &queue);
+    assert!(drain(&queue).is_empty());
+    pass(&disk, Duration::from_secs(1));
     assert_eq!(drain(&queue), [0]);
+}
+
+#[test]
+fn a_retry_waits_for_up_to_ten_years_and_a_longer_delay_is_refused() {
+    for is_shared in [false, true] {
+        let disk = disk(1);
+        let queue = options(&disk).shared(is_shared).open(DIRECTORY).unwrap();
+        queue.push(content(0, 9)).unwrap();
+        let refused = take(&queue).retry_after(3654 * DAY).unwrap_err();
+        assert!(matches!(refused, Error::InvalidOption { option: "delay", .. }), "{refused}");
+        queue.take(HOUR).unwrap().unwrap().retry_after(90 * DAY).unwrap();
+        let listed = queue.job(0).unwrap();
+        queue.close().unwrap();
+
+        let queue = open(&disk);
+        assert_eq!(queue.job(0).unwrap(), listed);
+        pass(&disk, 90 * DAY - MILLISECOND);
+        assert!(drain(&queue).is_empty());
+        pass(&disk, MILLISECOND);
+        assert_eq!(take(&queue).attempts(), 3);
+    }
 }
 
 #[test]

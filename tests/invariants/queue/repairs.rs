@@ -18,12 +18,14 @@ use testkit::common::{self, killed, path, take_apart};
 use testkit::dice::Dice;
 use testkit::{DIRECTORY, search};
 
-use super::{DAY, content, delayed, disk, drain, failed_ids, keyed, options, pass, small, take};
+use super::{
+    DAY, content, delayed, disk, drain, failed_ids, keyed, open_accepting_loss, options, pass, small, take,
+};
 
 type Ids = BTreeSet<u64>;
 
 fn open(disk: &SimDisk) -> Queue {
-    small(disk, WhenFull::Refuse).open(DIRECTORY).unwrap()
+    open_accepting_loss(small(disk, WhenFull::Refuse))
 }
 
 fn backups(disk: &SimDisk) -> Backups {
@@ -184,6 +186,9 @@ impl World {
         let is_counted = report.stats.lost >= lacking.len() as u64 || report.stats.uncounted_losses > 0;
         assert!(is_counted, "{lacking:?} have vanished: {:?}", report.stats);
         assert_eq!(counts(&report.stats)[2..], counts(&after_drain)[2..]);
+        let is_told =
+            report.missing.as_ref().is_some_and(|it| it.await_repair()) || !report.losses.is_empty();
+        assert!(is_told || lacking.is_empty(), "{lacking:?} are gone, and the queue looks healthy");
         assert_eq!(listed.missing().map(|it| it.jobs), report.missing.as_ref().map(|it| it.jobs));
         for id in &lacking {
             assert_eq!(listed.get(*id).unwrap(), None);

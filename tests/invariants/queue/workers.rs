@@ -143,7 +143,8 @@ fn borrowed_jobs_keep_their_place_and_their_attempts() {
 
 #[test]
 fn a_delayed_push_survives_a_power_cut_and_a_step_of_the_clock() {
-    for step in [NOW, 2 * SECOND, 3 * HOUR] {
+    // After a short step, the job keeps its due time. After a long one, its delay begins again.
+    for (step, wait) in [(NOW, HOUR), (2 * SECOND, HOUR + 2 * SECOND), (3 * HOUR, HOUR)] {
         let disk = disk(1);
         disk.set_now_millis(1_700_000_000_000);
         let queue = open(&disk);
@@ -153,7 +154,7 @@ fn a_delayed_push_survives_a_power_cut_and_a_step_of_the_clock() {
             disk.set_now_millis(disk.now_millis() - step.as_millis() as u64);
             queue.push(content(1, 10)).unwrap();
             assert_eq!(drain(&queue), [1]);
-            pass(disk, HOUR - SECOND);
+            pass(disk, wait - SECOND);
             assert_eq!(listed(&queue, JobState::Delayed), [0]);
             pass(disk, SECOND);
             assert_eq!(take(&queue).attempts(), 1);

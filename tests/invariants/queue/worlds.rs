@@ -280,7 +280,10 @@ impl World {
             job.set_aside(reason).unwrap();
             return self.model.synced();
         }
-        let delay = self.dice.roll(2) * self.dice.roll(LONGEST_DELAY_MILLIS);
+        let mut delay = self.dice.roll(2) * self.dice.roll(LONGEST_DELAY_MILLIS);
+        if delay % 8 == 7 {
+            delay += 90 * DAY.as_millis() as u64;
+        }
         self.model.give_back(job.id(), self.disk().now_millis() + delay);
         match delay {
             0 if self.varies(2) => job.fail(reason).unwrap(),

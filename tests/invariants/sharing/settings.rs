@@ -2,17 +2,29 @@
 
 use std::time::Duration;
 
-use stonelog::{Error, Queue, QueueOptions, WhenFull};
-use testkit::DIRECTORY;
+use stonelog::disk::Disk;
+use stonelog::internals::QueueInternals;
+use stonelog::{AutoRepair, Error, Queue, QueueOptions, WhenFull};
+use testkit::{DIRECTORY, common};
 
 use super::machine::Machine;
-use super::stories::three;
 use crate::queue::{MIB, take};
 
 const SECTOR: usize = 512;
 
+/// A process with any other option does not replace a damaged MANIFEST.
+fn repairing() -> QueueOptions {
+    QueueOptions::new().auto_repair(AutoRepair::AcceptLoss)
+}
+
 fn sized(mebibytes: u64) -> QueueOptions {
-    QueueOptions::new().max_bytes(mebibytes * MIB, WhenFull::Refuse)
+    repairing().max_bytes(mebibytes * MIB, WhenFull::Refuse)
+}
+
+fn three(options: QueueOptions) -> (Machine, [Queue; 3]) {
+    let machine = Machine::new(1);
+    let queues = [options, repairing(), repairing()].map(|options| machine.try_open(options).unwrap());
+    (machine, queues)
 }
 
 fn change(machine: &Machine, options: QueueOptions) {
@@ -85,7 +97,7 @@ fn a_late_client_restores_what_no_opening_has_given_since() {
     machine.kill(2);
     machine.freeze(1, 5000);
     kill_owner_and_lose_settings(&machine);
-    let newcomer = machine.open();
+    let newcomer = machine.try_open(repairing()).unwrap();
     change(&machine, QueueOptions::new().max_attempts(3));
     machine.pass(6000);
     assert_eq!((mebibytes_of(&newcomer), attempts_of(&newcomer)), (Some(2), 3));
@@ -144,4 +156,39 @@ fn an_opening_brings_back_the_default_attempts_and_a_takeover_does_not() {
     let hours = Duration::from_secs(4 * 3600);
     let alone = machine.try_open(QueueOptions::new().default_max_attempts().backoff(hours, hours)).unwrap();
     assert_eq!(attempts_of(&alone), 9);
+}
+
+#[test]
+fn a_checkpoint_brings_back_all_settings_if_no_process_knows_them() {
+    let hour = Duration::from_secs(3600);
+    let options = sized(2).max_attempts(7).backoff(hour, 720 * hour).time_limit(hour).max_tracked_jobs(500);
+    let machine = Machine::new(1);
+    let queue = machine.try_open(options).unwrap();
+    queue.push("job").unwrap();
+    let settings = queue.settings().unwrap();
+    kill_owner_and_lose_settings(&machine);
+    assert!(matches!(machine.try_open(QueueOptions::new()), Err(Error::Damaged(_))));
+    let repaired = machine.try_open(repairing()).unwrap();
+    assert_eq!(repaired.settings().unwrap(), settings);
+}
+
+#[test]
+fn a_takeover_that_lacks_a_store_waits_for_it() {
+    for is_active in [false, true] {
+        let (machine, [_owner, client, _other]) = super::stories::three(sized(1));
+        (0..100).for_each(|id| assert_eq!(client.push([0; 500]).unwrap(), id));
+        machine.kill(0);
+        let disk = machine.state().disk.clone();
+        let mut stores = common::take_apart(&disk).stores;
+        stores.retain(|store| !store.frames.is_empty());
+        let store = common::path(&if is_active { stores.last() } else { stores.first() }.unwrap().name);
+        disk.rename(store.as_ref(), "/elsewhere".as_ref()).unwrap();
+        let refused = client.stats().unwrap_err().to_string();
+        assert!(refused.contains("put it back"), "{refused}");
+        disk.rename("/elsewhere".as_ref(), store.as_ref()).unwrap();
+        machine.pass(2000);
+        (0..100).for_each(|_| take(&client).ack().unwrap());
+        let stats = client.stats().unwrap();
+        assert_eq!([stats.lost, stats.uncounted_losses], [0, 0]);
+    }
 }

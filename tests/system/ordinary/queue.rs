@@ -335,6 +335,8 @@ fn a_foreign_record_warns_once() {
     alone(|place| {
         let warnings = warnings::count("no queue has written");
         open(place, MIB).push("job").unwrap();
+        // Without this value, a log appends as earlier releases did.
+        Log::open(place.join("queue")).unwrap().remove_meta("queue/version-5").unwrap();
         Log::open(place.join("queue")).unwrap().append("by mistake").unwrap();
         (0..2).for_each(|_| assert_eq!(open(place, MIB).stats().unwrap().waiting, 1));
         assert_eq!(warnings(), 1);

@@ -1,11 +1,10 @@
-//! A queue says when it takes a job from its worker, when it cuts a delay, and when it lacks jobs.
+//! A queue says when it takes a job from its worker, and when it lacks jobs.
 
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use stonelog::disk::{Disk, SimDisk};
-use stonelog::internals::SimInternals;
-use stonelog::{PushOptions, QueueOptions, WhenFull};
+use stonelog::{AutoRepair, PushOptions, QueueOptions, WhenFull};
 use testkit::{DIRECTORY, common};
 
 use super::warnings::count;
@@ -39,30 +38,13 @@ fn a_late_batch_causes_no_flood_of_warnings() {
 }
 
 #[test]
-fn a_delay_of_ninety_days_is_cut_with_a_warning() {
-    const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-    testkit::alone::alone(|_| {
-        let warnings = count("cut to 30 days");
-        let disk = SimDisk::new(1);
-        disk.set_tick_millis(0);
-        let due_at = UNIX_EPOCH + Duration::from_millis(disk.now_millis()) + 30 * DAY;
-        let queue = QueueOptions::new().disk(Arc::new(disk)).open("/queue").unwrap();
-        for (delay, expected) in [(30 * DAY, 0), (90 * DAY, 1), (Duration::MAX, 2)] {
-            queue.push("later").unwrap();
-            queue.take(Duration::ZERO).unwrap().unwrap().retry_after(delay).unwrap();
-            assert_eq!(warnings(), expected);
-        }
-        assert!(queue.jobs(None).all(|job| job.unwrap().due_at == Some(due_at)));
-    });
-}
-
-#[test]
 fn opening_a_queue_warns_of_the_jobs_that_it_lacks() {
     testkit::alone::alone(|_| {
         let warnings = count("these jobs");
         let intact = SimDisk::new(1);
         let open = |disk: &SimDisk| {
-            let options = QueueOptions::new().disk(Arc::new(disk.clone()));
+            let options =
+                QueueOptions::new().disk(Arc::new(disk.clone())).auto_repair(AutoRepair::AcceptLoss);
             options.max_bytes(1 << 20, WhenFull::Refuse).open(DIRECTORY).unwrap()
         };
         let queue = open(&intact);

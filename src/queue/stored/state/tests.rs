@@ -23,7 +23,7 @@ fn job(id: u64, stage: Stage, label: Label<'_>) -> Event<'_> {
 }
 
 fn delayed(id: u64, millis: u64, priority: i8) -> Event<'static> {
-    job(id, Stage::Delayed(Delay::of_push(NOW, millis)), Label { priority, key: b"" })
+    job(id, Stage::Delayed(Delay::lasting(NOW, millis)), Label { priority, key: b"" })
 }
 
 #[test]
@@ -31,7 +31,9 @@ fn a_long_delay_keeps_its_end_whatever_the_clock_does() {
     let mut state = empty();
     state.apply_all(&[delayed(0, 30 * DAY, 0), delayed(1, 30 * DAY + 1, 0)], 0);
     let end = NOW + 30 * DAY + 1;
-    for (clock_millis, delayed) in [(NOW, 2), (0, 1), (end + DAY, 0), (NOW, 1), (end - 1, 1), (end, 0)] {
+    for (clock_millis, delayed) in
+        [(NOW, 2), (0, 2), (31 * DAY, 1), (end + DAY, 0), (NOW, 1), (end - 1, 1), (end, 0)]
+    {
         state.end_delays(clock_millis);
         assert_eq!(state.delayed_jobs(), delayed, "at {clock_millis}");
     }

@@ -158,7 +158,8 @@ fn neither_a_move_nor_a_lost_manifest_is_a_deletion() {
     alone(|place| {
         let once = PushOptions::new().key("once");
         let owner = hold(|| open(&place.join("shared")));
-        let shared = open(&place.join("shared"));
+        let repairing = patient().auto_repair(stonelog::AutoRepair::AcceptLoss);
+        let shared = repairing.open(place.join("shared")).unwrap();
         move_away(&place.join("shared"));
         shared.push_with("job", &once).unwrap();
         fs::rename(place.join("shared.old"), place.join("shared")).unwrap();

@@ -103,7 +103,13 @@ def _open_for_worker(backend: StonelogBackend, name: str) -> Queue:
     options = backend._options
     # An opening stores the options that it names. The first one may be that of a sender.
     path = str(queue._shared_path)
-    Queue(path, shared=True, time_limit=options.time_limit, durability=options.durability).close()
+    Queue(
+        path,
+        shared=True,
+        time_limit=options.time_limit,
+        durability=options.durability,
+        auto_repair=options.auto_repair,
+    ).close()
     # Another owner may be a shell, which stops all calls when someone suspends it.
     queue._internals.ask_to_serve()
     return queue

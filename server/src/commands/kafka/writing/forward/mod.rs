@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use stonelog::internals::{Forwarded, names, open_for_forwarder, pushed_millis, uuid};
-use stonelog::{Durability, Error, Job, Queue};
+use stonelog::{AutoRepair, Durability, Error, Job, Queue};
 use stonelog_cluster::kafka::OwnedRecord;
 use tokio::time::{Instant, sleep};
 
@@ -69,8 +69,29 @@ pub struct Forward {
     /// Syncs the queue and sends only this often, unless jobs pile up. That spares a device's flash
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
     sync_interval_ms: Option<u64>,
+    /// Which repairs this process makes if it finds the queue too damaged to open
+    #[arg(long, value_name = "REPAIRS", value_enum, default_value_t)]
+    auto_repair: Repairs,
     #[command(flatten)]
     target: Target,
+}
+
+#[derive(Clone, Copy, Default, clap::ValueEnum)]
+enum Repairs {
+    Never,
+    #[default]
+    Lossless,
+    AcceptLoss,
+}
+
+impl From<Repairs> for AutoRepair {
+    fn from(repairs: Repairs) -> AutoRepair {
+        match repairs {
+            Repairs::Never => AutoRepair::Never,
+            Repairs::Lossless => AutoRepair::Lossless,
+            Repairs::AcceptLoss => AutoRepair::AcceptLoss,
+        }
+    }
 }
 
 impl Forward {
@@ -83,7 +104,8 @@ impl Forward {
         // The directory can be replaced during the opening. But a copied queue gets its lock file only then.
         let path = QueuePath::new(&self.directory);
         let durability = self.interval().map_or(Durability::Always, Durability::Interval);
-        let opened = open_for_forwarder(disk(), &self.directory, durability).map_err(explain)?;
+        let opened = open_for_forwarder(disk(), &self.directory, durability, self.auto_repair.into())
+            .map_err(explain)?;
         let directory = names::shell(&self.directory);
         let path = path.or_else(|_| QueuePath::new(&self.directory));
         let path = Arc::new(path.map_err(|error| readable(&format!("cannot watch {directory}: {error}")))?);
