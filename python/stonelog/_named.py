@@ -197,10 +197,11 @@ class NamedQueues:
 
     def _exists(self, name: str) -> bool:
         try:
-            os.stat(os.path.join(self.real_path_of(name), "MANIFEST"))
+            files = os.listdir(self.real_path_of(name))
         except (FileNotFoundError, NotADirectoryError):
             return False
-        return True
+        # A queue that has lost its MANIFEST must cause an error, and not look empty.
+        return any(file == "MANIFEST" or file.endswith(".store") for file in files)
 
     def names(self) -> list[str]:
         try:

@@ -54,10 +54,16 @@ pub(crate) fn lock_deferring_id(disk: &dyn Disk, directory: &Path) -> Result<Box
 pub(crate) fn prepare_to_share(disk: &dyn Disk, directory: &Path, creates: bool) -> Result<()> {
     if creates {
         durable_directory(disk, directory)?;
-    } else if !exists(disk, &directory.join(manifest::FILE_NAME))? {
+    } else if !exists(disk, &directory.join(manifest::FILE_NAME))? && !has_store(disk, directory) {
         return Err(Error::NoLog { directory: directory.to_path_buf() });
     }
     foreign::refuse_foreign(disk, directory)
+}
+
+/// A log that has lost its MANIFEST is damaged, and not absent.
+fn has_store(disk: &dyn Disk, directory: &Path) -> bool {
+    let entries = disk::retry_interrupted(|| disk.list(directory)).unwrap_or_default();
+    entries.iter().any(|entry| names::id_of_store(&entry.name).is_some())
 }
 
 /// Creates the log directory and its missing parents, and makes their names durable.

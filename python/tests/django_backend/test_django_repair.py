@@ -4,6 +4,7 @@ import os
 
 import pytest
 from django.core import checks
+from django.tasks import task_backends
 from trial import close_queues, project, tasks
 
 import stonelog
@@ -21,6 +22,7 @@ def test_a_queue_without_its_manifest_is_repaired_only_with_consent(options):
         tasks.echo.enqueue("first")
         close_queues()
         os.remove("queues/default/MANIFEST")
+        assert task_backends["default"]._named.names() == ["default"]
         if not options:
             with pytest.raises(stonelog.DamagedError, match="auto_repair"):
                 tasks.echo.enqueue("second")

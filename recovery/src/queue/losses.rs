@@ -27,7 +27,8 @@ pub(super) struct Recover {
 pub(super) struct Dismiss {
     #[command(flatten)]
     directory: Directory,
-    /// Dismisses the loss, after which no repair and no backup brings the jobs back. Without it, the command only counts them.
+    /// Dismisses the loss, after which no repair and no backup brings the jobs back. Without it, the command
+    /// only counts them.
     #[arg(long)]
     apply: bool,
 }

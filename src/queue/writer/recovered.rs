@@ -13,7 +13,7 @@ use crate::queue::stored::losses::{Counts, Losses, Returning};
 use crate::queue::stored::record::{self, Event, JobHeader, Totals};
 use crate::queue::stored::status::{Stage, Status};
 
-/// Puts the job in `record`, which is from a backup, back into the queue. Returns `false` if the queue does not lack it.
+/// Puts the job in `record`, which is from a backup, back into the queue. Returns whether the queue lacked it.
 pub(super) fn recover(pushing: &mut Pushing<'_>, record: &[u8]) -> Result<bool> {
     let Ok(Event::Job { header, label, payload }) = Event::decode(record) else { return Ok(false) };
     if !pushing.ledger.losses.freed_ids.contains(header.id) {
