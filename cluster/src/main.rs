@@ -129,6 +129,9 @@ struct Repair {
     /// Gives up compacted records that only an earlier pass has
     #[arg(long)]
     drop_old_values: bool,
+    /// Uses the guesses that the plan lists, such as a corrected bit. A guess can be wrong
+    #[arg(long)]
+    accept_guess: bool,
     /// Also looks in this backup. You can repeat this
     #[arg(long, value_name = "BACKUP")]
     search: Vec<PathBuf>,
@@ -151,6 +154,7 @@ impl Repair {
         options.apply = self.apply;
         options.accept_loss = self.accept_loss;
         options.drop_old_values = self.drop_old_values;
+        options.accept_guess = self.accept_guess;
         options.search = self.search;
         options.next_offset = self.next_offset;
         options.start_alone = self.start_alone;

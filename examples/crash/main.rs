@@ -217,8 +217,8 @@ fn flip_and_repair(
     Ok(flip)
 }
 
-/// Repairs the log, and then undoes the repair. The checksum of the record shows which bit is
-/// wrong, so the repair corrects this bit. No record is lost.
+/// Repairs the log, and then undoes the repair. The checksum of the record points at the flipped
+/// bit. Other damage could look the same, so the repair corrects it only if we accept that guess.
 fn repair_and_undo(
     directory: &Path,
     flip: &wound::Flip,
@@ -226,8 +226,12 @@ fn repair_and_undo(
     notes: &Notes,
     screen: &mut Screen,
 ) -> Outcome<()> {
-    let (done, said) = repair::run("repair", directory, &["--apply"])?;
-    screen.step("repair", &format!("$ {}", repair::command_line("repair", directory, &["--apply"])));
+    let (refused, _) = repair::run("repair", directory, &["--apply"])?;
+    screen.check(!refused.corrected(), &format!("without consent, the repair does not guess: {refused}"));
+    let offset = flip.offset.to_string();
+    let consent = ["--apply", "--accept-guess", &offset];
+    let (done, said) = repair::run("repair", directory, &consent)?;
+    screen.step("repair", &format!("$ {}", repair::command_line("repair", directory, &consent)));
     screen.output(&said, done.corrected());
     screen.check(done.corrected(), &format!("the log is repaired: {done}"));
     let log = options().open_read_only(directory)?;

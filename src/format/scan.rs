@@ -15,6 +15,7 @@
 //! scanner switches to prefix checksums (see the `prefix` module).
 
 pub(crate) mod correct;
+pub(crate) mod lone;
 pub(crate) mod prefix;
 pub(crate) mod window;
 
@@ -36,6 +37,9 @@ pub const MOST_PREFIXES: u64 = 1 << 22;
 
 /// The number of bytes that the scanner reads to check a single position.
 pub(crate) const PROBE_BYTES: usize = 64 << 10;
+
+/// A disk misplaces whole sectors of this size.
+const SECTOR_BYTES: u64 = 512;
 
 /// A source of bytes for the scanner, for example a file.
 pub trait Source {
@@ -149,6 +153,9 @@ pub struct Watermark {
 pub struct Outcome {
     /// The runs of intact frames, in order. The first run may start after a gap.
     pub runs: Vec<Run>,
+    /// The ordinals of the runs that are lone frames, in order. No neighbour confirms the ordinal of such
+    /// a frame, so it may be a damaged frame of another segment.
+    pub lone: Vec<u32>,
     /// The highest [`Watermark`] in the intact frames.
     pub watermark: Option<Watermark>,
     /// Where and why the first `Run` ends. `None` if the scan reaches `Extent::ordinal_end` without
@@ -211,13 +218,25 @@ impl Outcome {
     pub fn chain(&self) -> Option<&Run> {
         self.runs.first().filter(|run| run.ordinals.start == 0)
     }
+
+    /// Whether `run`, which is one of [`Outcome::runs`], is a lone frame.
+    pub fn is_lone(&self, run: &Run) -> bool {
+        run.ordinals.len() == 1 && self.lone.binary_search(&run.ordinals.start).is_ok()
+    }
+
+    /// The runs without the lone frames.
+    pub(crate) fn confirmed_runs(&self) -> Vec<Run> {
+        self.runs.iter().filter(|run| !self.is_lone(run)).cloned().collect()
+    }
 }
 
 /// Scans `extent` of `source`. Calls `sink` for every intact frame, in the order of their
 /// positions.
 pub fn scan(source: &(impl Source + ?Sized), extent: &Extent, mut sink: impl FnMut(Frame)) -> Outcome {
     let end = extent.end.min(source.length());
-    Scanner::new(source, Extent { end, ..extent.clone() }, WINDOW_BYTES).run(&mut sink)
+    let mut outcome = Scanner::new(source, Extent { end, ..extent.clone() }, WINDOW_BYTES).run(&mut sink);
+    outcome.lone = lone::in_store(source, &Extent { end, ..extent.clone() }, &outcome);
+    outcome
 }
 
 /// Checks one frame, and returns its header.

@@ -45,6 +45,8 @@ impl Options {
     ///
     /// - After a crash, the next `open` completes the repair. It leaves a person's unfinished
     ///   repair to that person.
+    /// - It never guesses, so a record with a flipped bit is lost to it. An operator can still accept the
+    ///   guess afterwards, with `log-repair repair --accept-guess`. [`Repaired::notes`] names such records.
     /// - It never touches the files of another program, or those of a later format version.
     /// - If the newest store is lost, the log skips more offsets than that store can have had, so
     ///   that it reuses none. Keep [`Options::segment_bytes`] the same for that.

@@ -107,8 +107,9 @@ pub enum DamagePolicy {
 pub enum AutoRepair {
     /// None. This is the default.
     Never,
-    /// Only a repair that loses no record and no named value. It mends a flipped bit, or the damaged
-    /// header of a store. It cannot replace a lost MANIFEST, because that file holds the named values.
+    /// Only a repair that loses no record and no named value. It mends the damaged header of a store, or
+    /// puts a renamed store back. It cannot replace a lost MANIFEST, because that file holds the named
+    /// values. No automatic repair corrects a flipped bit, because that is a guess.
     Lossless,
     /// Any repair. The log keeps every intact record whose offset is known, and gives up the rest.
     AcceptLoss,

@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use super::assessment::{DamageFound, DamageKind, Placed};
 use super::findings::SegmentFindings;
-use crate::format::scan::{Broken, Defect, Run};
+use crate::format::scan::{Broken, Defect, Outcome, Run};
 use crate::manifest::State;
 use crate::segment::store::FIRST_FRAME;
 
@@ -95,7 +95,8 @@ pub(super) fn describe_gaps(
             continue;
         }
         let scan = unsealed.iter().find(|s| s.id == place.id).and_then(|s| s.scan.as_ref());
-        for gap in gaps(place.base, &place.runs, start..end) {
+        let runs = scan.map_or_else(Vec::new, Outcome::confirmed_runs);
+        for gap in gaps(place.base, &runs, start..end) {
             let (kind, what) = describe_gap(scan.and_then(|scan| scan.broken), &gap);
             found.push(DamageFound {
                 kind,

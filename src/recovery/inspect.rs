@@ -362,7 +362,7 @@ impl Inspector<'_> {
             let count = segment.base.map_or(0, |base| record_count(base, seal.next_offset, seal.length));
             IndexCheck::begin(self.disk, self.directory, &self.state.uuid, segment.id, count, seal.length)
         });
-        let outcome = self.scan_store(segment.id, &source, &extent, |frame| {
+        let mut outcome = self.scan_store(segment.id, &source, &extent, |frame| {
             if let Some(index) = index.as_mut().filter(|_| frame.header.kind.is_record()) {
                 index.record(frame.header.ordinal, frame.position);
             }
@@ -371,7 +371,24 @@ impl Inspector<'_> {
         let index_defect = index.map_or(Ok(None), IndexCheck::defect).map_err(|error| {
             Error::failed_read(&self.directory.join(names::index(segment.id)), None, error)
         })?;
+        // An index that has each frame at its position confirms the lone ones.
+        if seal.is_some() && index_defect.is_none() {
+            outcome.lone.clear();
+        }
+        if self.ends_as_closed(segment, &outcome) {
+            outcome.lone.pop();
+        }
         Ok(Some(Scanned { outcome, bytes, index_defect }))
+    }
+
+    /// Whether the store ends with a lone frame that the `Close` edit confirms.
+    fn ends_as_closed(&self, segment: &SegmentFindings, scan: &Outcome) -> bool {
+        let last = scan.runs.last().filter(|run| scan.is_lone(run));
+        let (Some(close), Some(base), Some(last)) = (self.state.closed, segment.base, last) else {
+            return false;
+        };
+        last.positions.end == close.length
+            && base.checked_add(last.ordinals.end.into()) == Some(close.next_offset)
     }
 
     fn wants_scan(&self, segment: &SegmentFindings, trust_the_close: bool) -> bool {

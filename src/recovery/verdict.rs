@@ -125,6 +125,11 @@ fn assess_with(mut walk: Walk<'_>, segments: &[SegmentFindings], unnamed: &[Unna
         _ => (proven_end, proof),
     };
 
+    // Recovery keeps the intact records after damage. A lone one may not be ours, but it may also have been
+    // acknowledged. So it counts as damaged, and its offset is not reused.
+    let is_last_lone = valid_end < proven_end && is_lone_at(proven_end, &placed, &unsealed);
+    let proven_end = proven_end.saturating_add(is_last_lone.into());
+
     let reach = Reach::of(valid_end, proven_end);
     let mut damage = [check_sealed(state, segments), damage_of_unsealed].concat();
     if reach == Reach::Short {
@@ -155,6 +160,13 @@ fn assess_with(mut walk: Walk<'_>, segments: &[SegmentFindings], unnamed: &[Unna
         loss_is_bounded: state.closed.is_some() || loss_is_bounded,
         proven_position: None,
     }
+}
+
+fn is_lone_at(offset: u64, placed: &[Placed], unsealed: &[&SegmentFindings]) -> bool {
+    let Some(place) = placed.iter().rfind(|place| place.base <= offset) else { return false };
+    let scan =
+        unsealed.iter().find(|segment| segment.id == place.id).and_then(|segment| segment.scan.as_ref());
+    scan.is_some_and(|scan| scan.lone.iter().any(|ordinal| u64::from(*ordinal) == offset - place.base))
 }
 
 /// Checks all unsealed segments in order. Finds the first offset of each segment, and the valid end
@@ -471,7 +483,7 @@ fn check_sealed(state: &State, segments: &[SegmentFindings]) -> Vec<DamageFound>
         }
         damage.extend(check_sealed_file(state, segment, &seal, records));
         let (Some(scan), Some(base)) = (&segment.scan, segment.base) else { continue };
-        for gap in gaps(base, &scan.runs, base..seal.next_offset) {
+        for gap in gaps(base, &scan.confirmed_runs(), base..seal.next_offset) {
             if gap.offsets.end <= state.front || state.lost.covers(&gap.offsets) {
                 continue;
             }

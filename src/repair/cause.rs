@@ -53,7 +53,7 @@ pub enum Cause {
         /// The segment where the blocks were found.
         within: u64,
     },
-    /// Some bits were flipped, at most one in each record.
+    /// Some bits seem to be flipped, at most one in each record.
     Flipped {
         /// The number of flipped bits.
         bits: usize,
@@ -112,8 +112,8 @@ impl Recovered {
     /// Whether the ranges `self` and `next` are consecutive and come from the same file.
     pub(super) fn continues_in(&self, next: &Recovered) -> bool {
         let file = |how: &How| match how {
-            How::Found(file, _) | How::Joined(file, _) => Some(file.clone()),
-            How::Moved(_) | How::Hidden | How::Corrected { .. } | How::Reassembled { .. } => None,
+            How::Found(file, _) => Some(file.clone()),
+            _ => None,
         };
         let is_same_file = file(&self.how).is_some() && file(&self.how) == file(&next.how);
         self.id == next.id && self.offsets.end == next.offsets.start && is_same_file

@@ -10,15 +10,17 @@
 //! undo restores the original content of every file. There are two exceptions. The stores of a log
 //! with a shared [`Journal`](crate::Journal) first get the writes that a power cut has undone. And
 //! on a full disk, an automatic repair corrects stores in place. A repair marks records as lost
-//! only if the caller explicitly accepts the loss of those offsets.
+//! only if the caller explicitly accepts the loss of those offsets, and the same holds for a guess.
 
 mod action;
 mod apply;
 pub(crate) mod automatic;
 mod cause;
 mod files;
+mod guesses;
 mod mend;
 mod offsets;
+mod passes;
 mod plan;
 mod rebuild;
 pub(crate) mod salvage;
@@ -33,6 +35,7 @@ pub use cause::{Cause, Recovered};
 pub use files::places::{FileAt, Places};
 pub use files::reserved_names::refuse_occupied;
 pub use mend::Mend;
+pub use passes::{survey, survey_accepting, survey_seen, survey_with};
 pub use plan::{Plan, plan};
 pub use rebuild::store::{Back, How};
 pub use search::frames::packed_files;
@@ -40,6 +43,6 @@ pub use search::misplaced::{Stray, strays};
 pub use search::skipped::{Obstacle, Skipped};
 pub use search::unused_records::Fork;
 pub use search::uuid::{Traces, traces};
-pub use survey::{Basis, Rebuilt, Survey, survey, survey_seen, survey_with};
+pub use survey::{Basis, Rebuilt, Survey};
 
 pub use crate::recovery::unfinished::{Pending, pending};

@@ -46,12 +46,18 @@ pub struct Plan {
     pub offsets: Range<u64>,
     /// The damaged or missing records that the repair restores.
     pub recovered: Vec<Recovered>,
+    /// The guesses that the caller has not accepted. The repair does not use them.
+    pub guesses: Vec<Recovered>,
+    /// The plan for a caller who accepts those guesses too. `None` if there are none.
+    pub with_guesses: Option<Box<Plan>>,
     /// The known causes of the damage.
     pub causes: Vec<Cause>,
     /// Intact records that follow a gap in the log. Nothing proves that they were acknowledged, so
     /// the repaired log ends before the gap. The repair does not delete the files that contain
     /// these records.
     pub beyond: Vec<Range<u64>>,
+    /// The lone frames in the log's stores that the caller has not accepted as guesses, by their offsets.
+    pub lone: Vec<u64>,
     /// Whether any intact records have unknown offsets. The repaired log excludes these records.
     pub has_unplaced: bool,
     pub(super) state: State,
@@ -86,8 +92,11 @@ impl Plan {
             unknown: Vec::new(),
             offsets: next_offset..next_offset,
             recovered: Vec::new(),
+            guesses: Vec::new(),
+            with_guesses: None,
             causes: Vec::new(),
             beyond: Vec::new(),
+            lone: Vec::new(),
             has_unplaced: false,
             state,
             generation: 1,
@@ -183,6 +192,28 @@ impl Plan {
 /// Returns [`Error::RepairRefused`] if there is no log, or if `end` is not a possible end offset
 /// for this log. [`Error::Damaged`] if the files contradict each other.
 pub fn plan(survey: &Survey, end: Option<u64>) -> Result<Plan> {
+    let mut plan = plan_to_end(survey, end)?;
+    offer_guesses(&mut plan, survey, end);
+    Ok(plan)
+}
+
+/// Adds the guesses that `survey` has not used to its plan.
+#[inline(never)] // for the stack
+pub(super) fn offer_guesses(plan: &mut Plan, survey: &Survey, end: Option<u64>) {
+    let Some(survey) = &survey.with_guesses else { return };
+    // A guess can prove more records, so that `end` is no longer possible.
+    let Ok(other) = plan_to_end(survey, end).or_else(|_| plan_to_end(survey, None)) else { return };
+    let used =
+        sort::into_set(plan.recovered.iter().filter(|it| it.how.is_guess()).map(|it| it.offsets.start));
+    let is_unused = |it: &&Recovered| it.how.is_guess() && !used.contains(&it.offsets.start);
+    plan.guesses = other.recovered.iter().filter(is_unused).cloned().collect();
+    if !plan.guesses.is_empty() {
+        plan.causes.clone_from(&other.causes);
+        plan.with_guesses = Some(Box::new(other));
+    }
+}
+
+fn plan_to_end(survey: &Survey, end: Option<u64>) -> Result<Plan> {
     let mut plan = plan_with(survey, end, Thrift::Comfortable)?;
     if end.is_some() {
         let without_end = plan_with(survey, None, Thrift::Comfortable);
@@ -328,9 +359,12 @@ impl Planner<'_> {
             unknown: self.unknown(),
             offsets: core.state.front..core.next_offset,
             beyond: self.beyond(core.next_offset),
+            lone: self.lone(&core),
             has_unplaced: !self.survey.unplaced.is_empty(),
             causes: self.causes(&recovered),
             recovered,
+            guesses: Vec::new(),
+            with_guesses: None,
             state: core.state,
             generation: self.generation,
             copy: core.copy,
@@ -520,6 +554,19 @@ impl Planner<'_> {
         beyond.iter().collect()
     }
 
+    /// Returns the offsets of the lone frames that nobody has accepted.
+    fn lone(&self, core: &Core) -> Vec<u64> {
+        let offset = |(id, ordinal): &(u64, u32)| {
+            let listed = core.state.segments.get(id);
+            let base = listed.and_then(|listed| listed.base).or(self.segment(*id)?.base)?;
+            let offset = base.saturating_add((*ordinal).into());
+            // An offset after the segment's end may belong to the next segment.
+            let end = listed.and_then(|listed| listed.seal).map_or(base, |seal| seal.next_offset);
+            (offset < end || offset >= core.next_offset).then_some(offset)
+        };
+        self.survey.refused.iter().filter_map(offset).collect()
+    }
+
     /// Returns the stores that must be rewritten, because they may contain unsynced records. If the
     /// caller passes an `end` above `proven_end`, the repair keeps records that might never have
     /// been synced. To make these records durable, the repair rewrites their store before it seals
@@ -555,6 +602,10 @@ impl Planner<'_> {
                     lost.remove(start..end);
                 }
             }
+        }
+        let in_log = core.state.front..core.next_offset;
+        for offset in self.lone(core).into_iter().filter(|offset| in_log.contains(offset)) {
+            lost.insert(offset..offset + 1);
         }
         if let Some(copy) = &core.copy {
             lost.remove(copy.base..copy.end);
@@ -669,6 +720,7 @@ impl Planner<'_> {
         );
         let changed = plan.state.lost != self.old.lost
             || !self.old.damaged.is_empty()
+            || !self.survey.regained.is_empty()
             || self.old.closed.is_none()
             || plan.state.segments.len() != self.old.segments.len()
             || plan.loss.open_from.is_some()

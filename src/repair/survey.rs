@@ -12,11 +12,12 @@ use std::path::Path;
 
 use super::action::Unusable;
 use super::files::corrected_view::{Arrangement, View};
-use super::files::journal_place::JournalPlace;
-use super::files::places::{FileAt, Places, Reach, store_at};
+use super::files::places::{FileAt, Reach, store_at};
 use super::files::reserved_names::refuse_unfinished_import;
+use super::guesses;
 use super::mend::{Mend, mend};
 use super::offsets::{self, Rules};
+use super::rebuild::guessing::{Guessing, RecordIds};
 use super::rebuild::manifest::{self as rebuild, Hints};
 use super::rebuild::records::{Restored, Restorer};
 use super::rebuild::store::Back;
@@ -30,7 +31,7 @@ use crate::error::Result;
 use crate::format::names;
 use crate::format::scan::Run;
 use crate::manifest::{self, OffsetRanges, Reading, Seal, State, Tail};
-use crate::recovery::redo::{Fate, JournalFiles, LostStores, Redo};
+use crate::recovery::redo::LostStores;
 use crate::recovery::verdict::Verdict;
 use crate::recovery::{
     Before, find_positions, inspect_again, inspect_as, is_end_in_doubt, list, lost_edit, position_after,
@@ -127,9 +128,22 @@ pub struct Survey {
     pub(super) seen: Vec<(Range<u64>, FileAt)>,
     /// The intact copies of damaged snapshots.
     pub(super) snapshots: Vec<SnapshotCopy>,
+    /// The records that this survey has guessed.
+    pub(super) guessed: RecordIds,
+    /// The lone frames that are still in their stores, but count as missing because nobody has accepted them.
+    pub(super) refused: RecordIds,
+    /// The offsets that an earlier repair has given up, and that the caller now wants to be guessed.
+    pub(super) regained: OffsetRanges,
+    /// The result if the caller accepted every guess. `None` if this is that result.
+    pub(super) with_guesses: Option<Box<Survey>>,
 }
 
 impl Survey {
+    /// The survey for a caller who accepts every guess.
+    pub fn with_all_guesses(&self) -> &Survey {
+        self.with_guesses.as_deref().unwrap_or(self)
+    }
+
     /// Whether files are missing that can have had any number of records after the known ones.
     pub(super) fn lacks_its_end(&self) -> bool {
         self.open_end || self.findings.assessment.as_ref().is_some_and(|it| !it.loss_is_bounded)
@@ -137,7 +151,7 @@ impl Survey {
 
     /// The log may have synced records in these stores after its last write to the journal. Only a Seal or
     /// a later store bounds them.
-    fn knows_end_of(&self, lost: &LostStores) -> bool {
+    pub(super) fn knows_end_of(&self, lost: &LostStores) -> bool {
         self.scanned.iter().any(|segment| match Some(segment.id).cmp(&lost.last_id()) {
             Ordering::Less => false,
             Ordering::Equal => segment.state.seal.is_some(),
@@ -166,9 +180,21 @@ impl Survey {
         self.mends.iter().map(|mend| mend.id).chain(damage.map(|damage| damage.id)).collect()
     }
 
+    /// Corrects the `hit` of the first scan. `self` is the survey of the restored stores.
+    fn confirmed_hits(&self, mut hit: BTreeSet<u64>, arranged: &Arrangement) -> BTreeSet<u64> {
+        // The first scan can report damage by mistake. For example, if store 3 is missing, the scan
+        // can report that store 2 is too short. Keep only the damage that the second scan confirms.
+        let left = self.damaged_segments();
+        hit.retain(|id| left.contains(id));
+        hit.extend(arranged.patched.keys());
+        // The restored records can reveal the first offset of a store that has lost its base sector.
+        hit.extend(self.mends.iter().filter(|mend| mend.base_gone).map(|mend| mend.id));
+        hit
+    }
+
     /// Whether segment `id` now lacks a record that was intact in the earlier survey (`before`).
     /// Restoring a store must never lose an intact record, other than one that is `foreign`.
-    fn has_lost_records(&self, before: &Survey, id: u64, foreign: &BTreeSet<(u64, u32)>) -> bool {
+    fn has_lost_records(&self, before: &Survey, id: u64, foreign: &RecordIds) -> bool {
         let Some((old, new)) = before.segment(id).zip(self.segment(id)) else { return false };
         let count = new.state.seal.zip(new.base).map(|(seal, base)| seal.next_offset.saturating_sub(base));
         let ordinals = |run: &Run| u64::from(run.ordinals.start)..u64::from(run.ordinals.end);
@@ -278,86 +304,21 @@ impl Survey {
     }
 }
 
-/// Reads the log in `directory`, and searches the directory recursively for missing records. This
-/// function changes no files.
-///
-/// # Errors
-/// Returns an error if the directory or the MANIFEST cannot be read, if the system refuses a read,
-/// or if a newer version of Stonelog wrote one of the files. Returns
-/// [`Error::Damaged`](crate::Error::Damaged) if no file contains the log's uuid.
-pub fn survey(disk: &dyn Disk, directory: &Path, basis: Basis) -> Result<Survey> {
-    survey_with(disk, directory, basis, &Places::default())
+/// The caller's arguments. `seen` has results that need no second scan, and `accepted` the offsets to guess.
+#[derive(Clone, Copy)]
+pub(super) struct Request<'a> {
+    pub(super) basis: Basis,
+    pub(super) seen: &'a [SegmentFindings],
+    pub(super) accepted: &'a OffsetRanges,
 }
 
-/// Like [`survey()`], but also searches `places` for missing records.
-///
-/// # Errors
-/// The same errors as [`survey()`].
-pub fn survey_with(disk: &dyn Disk, directory: &Path, basis: Basis, places: &Places) -> Result<Survey> {
-    survey_seen(disk, directory, basis, places, &[])
-}
-
-/// Like [`survey_with()`], but reuses the inspection results in `seen`. These results must be up to
-/// date. This function does not read intact stores again.
-///
-/// # Errors
-/// The same errors as [`survey()`].
-pub fn survey_seen(
-    disk: &dyn Disk,
-    directory: &Path,
-    basis: Basis,
-    places: &Places,
-    seen: &[SegmentFindings],
-) -> Result<Survey> {
-    let redo = Redo::find(disk, disk, directory, &JournalFiles)?;
-    Ok(*survey_inside(&redo, disk, directory, basis, places, seen)?)
-}
-
-/// Like [`survey_seen()`]. `inside` reaches the log's files, and `redo` is what its shared journal has.
-///
-/// The survey is boxed, because each function below would otherwise have copies of it on the stack.
-pub(super) fn survey_inside(
-    redo: &Redo,
-    inside: &dyn Disk,
-    directory: &Path,
-    basis: Basis,
-    places: &Places,
-    seen: &[SegmentFindings],
-) -> Result<Box<Survey>> {
-    let disk = redo.view(inside, directory);
-    let search =
-        |places: &Places| places.unless_refused(&disk, directory, |reach| survey_in(reach, basis, seen));
-    let mut survey = match redo.lost_stores(directory) {
-        None => search(places)?,
-        Some((path, lost)) => {
-            let journal = JournalPlace { path, bytes: lost.bytes().into() };
-            let mut survey = search(&journal.after(places))?;
-            journal.copy_into(&mut survey.arranged, places);
-            survey.open_end |= !survey.knows_end_of(lost);
-            survey.was_damaged = true;
-            survey
-        }
-    };
-    // A rebuilt MANIFEST has no link, so its assessment knows nothing of the journal.
-    let has_lost_link = redo.fate().is_none() && survey.rebuilt.is_some() && survey.findings.listing.journal;
-    if has_lost_link {
-        let note = "the link to the log's shared journal is lost, so any number of its newest records can be missing";
-        survey.notes.push(note.to_string());
-    }
-    if has_lost_link || redo.fate() == Some(Fate::EndUnknown) {
-        survey.lacks_journal = true;
-        survey.open_end = true;
-        survey.was_damaged = true;
-    }
-    survey.notes.extend(redo.cause());
-    Ok(survey)
-}
-
-fn survey_in(reach: Reach<'_>, basis: Basis, seen: &[SegmentFindings]) -> Result<Box<Survey>> {
+pub(super) fn survey_in(reach: Reach<'_>, request: Request<'_>, guessing: &Guessing) -> Result<Box<Survey>> {
+    let Request { basis, seen, accepted } = request;
     let Reach { disk, directory, places } = reach;
     let listing = list(disk, directory)?;
     refuse_unfinished_import(&listing, directory)?;
     let mut known = Known::of(reach, &listing)?;
+    let regained = guesses::regain(&mut known.reading, accepted);
     let mut arranged = Arrangement { misnamed: known.misnamed.clone(), ..Arrangement::default() };
     let view = View::new(disk, directory, places, &arranged);
     let before = Before { segments: seen, changed: view.moved() };
@@ -366,12 +327,13 @@ fn survey_in(reach: Reach<'_>, basis: Basis, seen: &[SegmentFindings]) -> Result
     survey.was_damaged =
         survey.findings.assessment.as_ref().is_some_and(|found| found.verdict == Verdict::Damage);
     let files: BTreeSet<u64> = listing.stores.keys().copied().collect();
-    let (findings, is_rebuilt, stated_start) =
-        (&survey.findings, survey.rebuilt.is_some(), survey.stated_start);
+    let (findings, stated_start) = (&survey.findings, survey.stated_start);
+    let is_rebuilt = survey.rebuilt.is_some();
     let mut restored = survey.state().map_or_else(Restored::default, |state| {
-        Restorer { reach, findings, state, arranged: &arranged, files: &files, is_rebuilt, stated_start }
-            .restore()
+        let (arranged, files) = (&arranged, &files);
+        Restorer { reach, findings, state, arranged, files, is_rebuilt, stated_start, guessing }.restore()
     });
+    let mut guessed = guesses::guessed_in(&restored.back);
     if matches!(known.reading, Reading::Absent)
         && findings.listing.stores.is_empty()
         && restored.patched.is_empty()
@@ -396,15 +358,7 @@ fn survey_in(reach: Reach<'_>, basis: Basis, seen: &[SegmentFindings]) -> Result
         let is_from_copy = |id: &u64| survey.needs_copy(*id, restored.back.get(id));
         let may_be_old = |id: &u64| whole.can_have_grown(*id) && is_from_copy(id);
         whole.open_end |= survey.lacks_its_end() && arranged.patched.keys().any(may_be_old);
-        let mut hit = survey.hit;
-        // The first scan can report damage by mistake. For example, if store 3 is missing, the scan
-        // can report that store 2 is too short. Keep only the damage that the second scan confirms.
-        let left = whole.damaged_segments();
-        hit.retain(|id| left.contains(id));
-        hit.extend(arranged.patched.keys());
-        // The restored records can reveal the first offset of a store that has lost its base sector.
-        hit.extend(whole.mends.iter().filter(|mend| mend.base_gone).map(|mend| mend.id));
-        whole.hit = hit;
+        whole.hit = whole.confirmed_hits(survey.hit, &arranged);
         whole.scanned = survey.scanned;
         whole.was_damaged = survey.was_damaged;
         survey = whole;
@@ -416,6 +370,10 @@ fn survey_in(reach: Reach<'_>, basis: Basis, seen: &[SegmentFindings]) -> Result
     survey.open_end |= known.may_be_old || survey.ends_before(restored.unplaced.keys().next_back());
     survey.note_unplaced(restored.unplaced, &arranged);
     survey.forks = unused_records::forks(directory, &restored.forks);
+    let (foreign, back) = (&restored.foreign, &mut restored.back);
+    survey.refused = guesses::settle_lone_frames(&survey.scanned, foreign, guessing, back);
+    guessed.extend(guesses::guessed_in(back));
+    (survey.guessed, survey.regained) = (guessed, regained);
     survey.arrange(arranged, restored.back, files);
     survey.settle_values(reach, &known.reading, basis)?;
     survey.snapshots = survey.state().map(|state| copies::find(reach, state)).unwrap_or_default();
@@ -616,6 +574,10 @@ fn mended(disk: &dyn Disk, mut findings: Findings, rebuilt: Option<Rebuilt>) -> 
         before_start: None,
         seen: Vec::new(),
         snapshots: Vec::new(),
+        guessed: RecordIds::new(),
+        refused: RecordIds::new(),
+        regained: OffsetRanges::default(),
+        with_guesses: None,
     });
     let Reading::Whole { state, .. } = &survey.findings.manifest else { return Ok(survey) };
     survey.stated_start = Some(state.front);

@@ -170,7 +170,7 @@ pub(crate) fn reopen_active_index(
     loaded.or_else(|defect| {
         tracing::info!(segment = store.id(), %defect,
             "the index cannot be used, so the log builds a new index from the store");
-        Ok(scan_index(store, base, count, length)?.index)
+        Ok(scan_index(store, base, count, length, None)?.index)
     })
 }
 
@@ -183,8 +183,36 @@ pub(crate) struct Scanned {
 }
 
 /// Scans a store to find the positions of its first `count` records. Fails if the system refuses a
-/// read, because the index would then lack intact records.
-pub(crate) fn scan_index(store: &Store, base: u64, count: u32, length: u64) -> Result<Scanned> {
+/// read, because the index would then lack intact records. Leaves out each [lone frame](Outcome::lone),
+/// unless the `old` index has it at the same position.
+pub(super) fn scan_index(
+    store: &Store,
+    base: u64,
+    count: u32,
+    length: u64,
+    old: Option<&FileIndex>,
+) -> Result<Scanned> {
+    let is_confirmed =
+        |ordinal, position| old.is_some_and(|old| old.lookup(ordinal).ok().flatten() == Some(position));
+    let (mut index, outcome) = scan_all_frames(store, base, count, length)?;
+    if !outcome.lone.is_empty() {
+        let confirmed = MemoryIndex::new();
+        for (ordinal, position) in (0..count).zip(index.positions(count)) {
+            let is_lone = outcome.lone.binary_search(&ordinal).is_ok() && !is_confirmed(ordinal, position);
+            let _ = confirmed.push(if is_lone { index::NO_FRAME } else { position }); // It came from an index, so it fits.
+        }
+        index = confirmed;
+    }
+    Ok(Scanned { index, unreadable: outcome.unreadable.first().map(|range| range.start) })
+}
+
+/// Like [`scan_index`], but with the lone frames. That is for a repair, which has decided about them.
+pub(crate) fn scan_all_frames(
+    store: &Store,
+    base: u64,
+    count: u32,
+    length: u64,
+) -> Result<(MemoryIndex, Outcome)> {
     let extent = Extent {
         seed: store.seed(),
         start: FIRST_FRAME,
@@ -192,9 +220,8 @@ pub(crate) fn scan_index(store: &Store, base: u64, count: u32, length: u64) -> R
         base: Some(base),
         ordinal_end: Some(count),
     };
-    let (index, outcome) = unless_refused(store, |source| index_frames(source, &extent))
-        .map_err(|error| Error::failed_read(store.path(), None, error))?;
-    Ok(Scanned { index, unreadable: outcome.unreadable.first().map(|range| range.start) })
+    unless_refused(store, |source| index_frames(source, &extent))
+        .map_err(|error| Error::failed_read(store.path(), None, error))
 }
 
 /// Scans `source`, and indexes the records below `extent.ordinal_end`.

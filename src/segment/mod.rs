@@ -32,9 +32,9 @@ use crate::segment::store::{FIRST_FRAME, Payload, ReadFailure, Store};
 use crate::support::sync::{Mutex, PoisonError};
 
 pub(crate) use index_check::{IndexCheck, Indexed, index_matches, indexed};
-use index_file::{FileIndex, Unusable, open_index, write_index_bytes};
+use index_file::{FileIndex, Unusable, open_index, scan_index, write_index_bytes};
 pub(crate) use index_file::{
-    Scanned, encode_index, has_index, index_frames, reopen_active_index, scan_index, write_index,
+    Scanned, encode_index, has_index, index_frames, reopen_active_index, scan_all_frames, write_index,
 };
 pub(crate) use refusals::unless_refused;
 pub(crate) use walk::Walk;
@@ -417,7 +417,7 @@ impl Segment {
             (Some(index), _) => index.len(),
             (None, sealed) => record_count(self.base, sealed.map_or(0, |sealed| sealed.next_offset), length),
         };
-        let Scanned { index, unreadable } = scan_index(store, self.base, count, length)?;
+        let Scanned { index, unreadable } = scan_index(store, self.base, count, length, None)?;
         let position = index.get(ordinal);
         if unreadable.is_none() {
             // The lock above keeps other threads from filling the cache first.
@@ -510,7 +510,11 @@ impl Segment {
         // that fit in the file.
         let end = self.sealed.map_or(0, |sealed| sealed.next_offset);
         let count = record_count(self.base, end, length.min(store.published()));
-        let scanned = scan_index(store, self.base, count, length)?;
+        let old = match &self.index {
+            SegmentIndex::File { loaded, .. } => loaded.get(),
+            SegmentIndex::Memory(_) => None,
+        };
+        let scanned = scan_index(store, self.base, count, length, old)?;
         let bytes = encode_index(&self.place.uuid, self.id, length, &scanned.index, count);
         // Do not save an incomplete index. The scan may have missed records because of a temporary
         // I/O error, and the next scan may find them.

@@ -171,7 +171,7 @@ impl Growing {
         let outcome = unless_refused(&source, |source| scan::scan(source, &extent, |_| {}))
             .map_err(|error| Error::failed_read(self.store.path(), None, error))?;
         let proven = outcome.watermark.and_then(|mark| u32::try_from(mark.relative).ok());
-        for run in outcome.runs.iter().take_while(|run| Some(run.ordinals.start) <= proven) {
+        for run in outcome.confirmed_runs().iter().take_while(|run| Some(run.ordinals.start) <= proven) {
             // The search may have seen a frame while it was being written. That write ended before
             // the proof was written, so read the frame again.
             self.read_intact()?;

@@ -16,7 +16,7 @@ use stonelog::internals::SimInternals;
 use stonelog::internals::wrap;
 use stonelog::{AutoRepair, Backups, DamagePolicy, Error, Log, Options};
 use testkit::common::{after, options};
-use testkit::{JOURNAL, search, size};
+use testkit::{JOURNAL, misleading, search, size};
 
 const BLOCK: u64 = 4096;
 
@@ -343,8 +343,9 @@ fn a_lost_store_costs_no_record_that_the_journal_has() {
 }
 
 #[test]
-fn a_flipped_bit_costs_nothing() {
-    let disk = SMALL.until_power_cut(false, Loss::LoseAll);
+fn a_flipped_bit_costs_only_its_record() {
+    // The summary after the pause proves the last commit, which would otherwise look torn.
+    let disk = SMALL.until_power_cut(true, Loss::LoseAll);
     search::seeds([0], |seed| flip_bits(&disk, seed));
 }
 
@@ -357,9 +358,33 @@ fn flip_bits(disk: &SimDisk, seed: u64) {
             let damaged = disk.fork();
             damaged.flip_bit(&path, position, ((position + seed) % 8) as u8).unwrap();
             let what = format!("a bit at {position} of {path}");
-            assert_eq!(SMALL.repair_in_each_order(&damaged, &what), Outcome::default(), "{what}");
+            let outcome = SMALL.repair_in_each_order(&damaged, &what);
+            let hit = SMALL.records_at(disk, &path, &(position..position + 1));
+            assert!(outcome.lost.len() <= 1 && outcome.lost.is_subset(&hit), "{what}: {outcome:?}");
+            outcome.check_is_exact(&what);
         }
     }
+}
+
+/// The checksum of the torn commit points at one bit. Flipping that bit would give a wrong record.
+#[test]
+fn a_torn_write_that_looks_like_a_flipped_bit_is_a_torn_write() {
+    let disk = SimDisk::new(1);
+    let large = |disk: &SimDisk| options(disk).segment_bytes(1 << 20);
+    let without_summary =
+        large(&disk).disk(Arc::new(Timers { disk: disk.clone(), remainder: NO_TIMER.into() }));
+    let journal = without_summary.clone().open_journal(JOURNAL).unwrap();
+    journal.share_always();
+    let log = without_summary.journal(&journal).open(directory(0)).unwrap();
+    log.append("first").unwrap();
+    log.append(misleading::record()).unwrap();
+    let torn = after(&disk, Loss::LoseAll);
+    assert_eq!(large(&torn.fork()).open(directory(0)).unwrap().offsets(), 0..2);
+
+    misleading::zero_sector(&torn, JOURNAL);
+    assert_eq!(large(&torn.fork()).open(directory(0)).unwrap().offsets(), 0..1);
+    let journal = large(&torn).open_journal(JOURNAL).unwrap();
+    assert_eq!(large(&torn).journal(&journal).open(directory(0)).unwrap().offsets(), 0..1);
 }
 
 #[test]

@@ -77,6 +77,14 @@ fn used_stores(disk: &SimDisk) -> Vec<(String, u64)> {
     stores(disk).into_iter().filter_map(used).collect()
 }
 
+/// Damages the first record of `store`, and leaves an intact copy of it for the repair to find.
+fn damage_beside_a_copy(disk: &SimDisk, store: &str) {
+    let bytes = disk.read_file(store).unwrap();
+    disk.set_capacity(None);
+    disk.write_file(format!("{store}.part"), &bytes[1024..bytes.len().min(2 * BLOCK as usize)]).unwrap();
+    disk.flip_bit(store, 1100, 2).unwrap();
+}
+
 /// Damages one file, and says how.
 fn damage(disk: &SimDisk, dice: &mut Dice) -> String {
     let mut used = used_stores(disk);
@@ -396,7 +404,7 @@ fn a_correction_in_place_survives_a_power_cut() {
     let log = program.open(&disk, "new");
     let end = fill(&disk, &log, 0);
     let disk = killed(&disk);
-    disk.flip_bit(used_stores(&disk).remove(0).0, 1100, 2).unwrap();
+    damage_beside_a_copy(&disk, &used_stores(&disk)[0].0);
     leave_no_space(&disk);
     let repaired = program.open(&disk, "damaged");
     assert!(repaired.repaired().unwrap().unwrap().is_lossless());
@@ -407,8 +415,8 @@ fn a_correction_in_place_survives_a_power_cut() {
     assert_eq!(read(&log, 0..end, "corrected").intact.len() as u64, end);
 }
 
-/// Makes a closed log without any reserve. A block of its store has landed in a store that the log had
-/// dropped, and whose deletion was undone. Returns the log's offsets, and the path of the dropped store.
+/// Makes a closed log without any reserve. A block of its store is damaged, but its records have
+/// landed in a store that the log had dropped, and whose deletion was undone. Returns the log's offsets, and the path of the dropped store.
 fn misplace_block_in_dropped_store(program: Program, disk: &SimDisk) -> (Range<u64>, String) {
     let log = program.open(disk, "new");
     log.append_batch((0..6).map(record)).unwrap();
@@ -422,7 +430,8 @@ fn misplace_block_in_dropped_store(program: Program, disk: &SimDisk) -> (Range<u
     let kept = used_stores(disk).remove(0).0;
     let mut kept_bytes = disk.read_file(&kept).unwrap();
     let block = BLOCK as usize..2 * BLOCK as usize;
-    dropped_bytes[block.clone()].copy_from_slice(&kept_bytes[block.clone()]);
+    dropped_bytes.truncate(1024);
+    dropped_bytes.extend(&kept_bytes[1024..]);
     kept_bytes[block].fill(0xee);
     // Opening a closed log reads no records, but it notices a store that is too short.
     kept_bytes.pop();
@@ -471,7 +480,7 @@ fn a_second_repair_syncs_the_corrections_of_one_that_was_killed() {
     let log = program.open(&disk, "new");
     let end = fill(&disk, &log, 0);
     let disk = killed(&disk);
-    used_stores(&disk).iter().for_each(|(store, _)| disk.flip_bit(store, 1100, 2).unwrap());
+    used_stores(&disk).iter().for_each(|(store, _)| damage_beside_a_copy(&disk, store));
     disk.remove_file(path("MANIFEST")).unwrap();
     leave_no_space(&disk);
     let mut unsynced = 0;

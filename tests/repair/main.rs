@@ -14,6 +14,7 @@ mod full_and_damaged;
 mod full_disk;
 mod gaps;
 mod golden;
+mod guesses;
 mod importer;
 mod inspect;
 mod life;

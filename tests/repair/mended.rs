@@ -6,9 +6,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use stonelog::disk::sim::SimDisk;
+use stonelog::internals::manifest::OffsetRanges;
 use stonelog::internals::recovery::verdict::Verdict;
 use stonelog::internals::recovery::{Depth, inspect};
-use stonelog::internals::repair::{Basis, Plan, Session, plan};
+use stonelog::internals::repair::{Basis, Plan, Session, Survey, plan};
 use stonelog::{DamagePolicy, Error, Options, ReadMode};
 
 use testkit::common::{DIRECTORY, files};
@@ -30,11 +31,23 @@ pub fn contents(disk: &SimDisk) -> BTreeMap<String, Vec<u8>> {
     files
 }
 
-/// Repairs a log, and accepts all losses of the plan.
+/// Repairs a log, and accepts all losses and all guesses of the plan.
 pub fn repair(disk: &SimDisk, basis: Basis, end: Option<u64>) -> stonelog::Result<Plan> {
     let session = lock(disk)?;
-    let survey = session.survey(basis)?;
-    let plan = plan(&survey, end)?;
+    apply(&session, session.survey(basis)?.with_all_guesses(), end)
+}
+
+/// Repairs a log, and accepts all losses of the plan, but only the guesses for `offsets`.
+pub fn repair_guessing(disk: &SimDisk, offsets: &[u64], end: Option<u64>) -> stonelog::Result<Plan> {
+    let mut accepted = OffsetRanges::default();
+    offsets.iter().for_each(|offset| accepted.insert(*offset..offset + 1));
+    let mut session = lock(disk)?;
+    session.accept_guesses(accepted);
+    apply(&session, &session.survey(Basis::Manifest)?, end)
+}
+
+fn apply(session: &Session, survey: &Survey, end: Option<u64>) -> stonelog::Result<Plan> {
+    let plan = plan(survey, end)?;
     if !plan.is_nothing() {
         session.apply(&plan, &plan.to_accept())?;
     }

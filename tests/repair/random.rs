@@ -8,7 +8,7 @@ use stonelog::disk::sim::{Loss, SimDisk};
 use stonelog::internals::frame::HEADER_BYTES;
 use stonelog::internals::repair::{Basis, How};
 
-use crate::mended::{check, contents, repair, undo};
+use crate::mended::{check, contents, repair, repair_guessing, undo};
 use testkit::common::{
     AtRest, FrameAt, after, append, append_batch, content, manual, open, options, path, take_apart,
 };
@@ -313,6 +313,23 @@ fn exchange_and_flip(seed: u64, most_flips: u64) {
     judge(world, disk, &[Blow::Swap, Blow::Flip]);
 }
 
+/// Without consent, a repair uses no guess, and returns no wrong record. Returns the offsets that it keeps or
+/// offers to guess, or `None` if it is refused.
+fn judge_without_consent(world: &World, disk: &SimDisk, name: &str) -> Option<BTreeSet<u64>> {
+    let disk = disk.fork();
+    let plan = repair_guessing(&disk, &[], Some(world.end)).ok()?;
+    assert!(!plan.recovered.iter().any(|it| it.how.is_guess()), "{name}: {:?}", plan.recovered);
+    let records = check(&disk, &plan, name);
+    for (offset, bytes) in &records {
+        assert_eq!(*bytes, content(*offset), "{name}: record {offset} is wrong, without any consent");
+    }
+    let is_offered = |offset: &u64| {
+        plan.with_guesses.as_ref().is_some_and(|it| !it.to_accept().iter().any(|lost| lost.contains(offset)))
+    };
+    let offered = (0..world.end).filter(is_offered);
+    (!plan.has_unplaced).then(|| records.into_keys().chain(offered).collect())
+}
+
 /// Repairs `disk`, and compares the result with what the damage has left.
 fn judge(world: &World, disk: SimDisk, blows: &[Blow]) -> &'static str {
     let manifest = blows.iter().any(|blow| matches!(blow, Blow::ManifestFlip | Blow::ManifestGone));
@@ -322,7 +339,9 @@ fn judge(world: &World, disk: SimDisk, blows: &[Blow]) -> &'static str {
     let name = format!("{} {blows:?}", world.name);
     let before = contents(&disk);
 
-    // The operator knows the end of the log.
+    let kept_or_offered = judge_without_consent(world, &disk, &name);
+
+    // The operator knows the end of the log, and accepts all guesses.
     let plan = match repair(&disk, Basis::Manifest, Some(world.end)) {
         Ok(plan) => plan,
         Err(error) => {
@@ -342,6 +361,10 @@ fn judge(world: &World, disk: SimDisk, blows: &[Blow]) -> &'static str {
     let records = check(&disk, &plan, &name);
     for (offset, bytes) in &records {
         assert_eq!(*bytes, content(*offset), "{name}: record {offset} is not what was written");
+    }
+    if let Some(kept_or_offered) = kept_or_offered {
+        let hidden: Vec<_> = records.keys().filter(|offset| !kept_or_offered.contains(offset)).collect();
+        assert!(hidden.is_empty(), "{name}: without consent, the plan does not offer {hidden:?}");
     }
     let unplaced = plan.unknown.iter().any(|line| line.contains("their offsets are unknown"));
     let lost: BTreeSet<u64> =
@@ -411,7 +434,7 @@ fn a_flipped_bit_in_the_header_of_a_misplaced_frame_is_corrected() {
     search::seeds((0..60).chain([163, 2148]), |seed| exchange_and_flip(seed, 1));
 }
 
-/// Two flips can leave an ordinal without an intact neighbour, which G9 excludes. These cases are decidable.
+/// Two flips can leave an ordinal without an intact neighbour, so that a guess is wrong. These cases are decidable.
 #[test]
 fn a_frame_with_a_flipped_ordinal_displaces_no_record() {
     // The frame is valid for the other store, whose real record is split or intact.

@@ -11,6 +11,7 @@ pub mod explore;
 pub mod fuzz;
 pub mod gated;
 pub mod members;
+pub mod misleading;
 pub mod model;
 pub mod mounted;
 pub mod mutants;

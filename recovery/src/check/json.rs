@@ -86,6 +86,7 @@ pub(crate) struct OutlookDocument<'a> {
     cause: &'a str,
     headline: String,
     recovered: Vec<RecoveredDocument>,
+    guesses: Vec<RecoveredDocument>,
     lost: Vec<Span>,
     end_is_known: bool,
 }
@@ -101,6 +102,7 @@ impl OutlookDocument<'_> {
             cause: &outlook.cause,
             headline: outlook.sentence(),
             recovered: outlook.plan.recovered.iter().take(most).map(RecoveredDocument::of).collect(),
+            guesses: outlook.plan.guesses.iter().take(most).map(RecoveredDocument::of).collect(),
             lost: outlook.plan.loss.offsets.iter().take(most).map(|range| Span::from(&range)).collect(),
             end_is_known: outlook.plan.loss.open_from.is_none(),
         }

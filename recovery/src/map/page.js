@@ -559,14 +559,14 @@
     $("found-section").hidden = false;
     $("cause").textContent = data.repair.cause;
     $("found-headline").textContent = data.repair.headline;
-    for (const f of recovered) {
+    for (const f of [...recovered, ...data.repair.guesses]) {
       const item = element("li");
       const card = element("button", "finding found");
       card.type = "button";
       const row = bySegment.get(f.segment);
       const top = element("div", "top");
-      top.append(element("span", "code", records(f.offsets)), element("span", "sev", f.how));
-      card.append(top, element("p", "what", f.what.slice(f.what.indexOf(": ") + 2)), element("p", "place", f.file || (row ? row.file : "")));
+      top.append(element("span", "code", records(f.offsets)), element("span", "sev", recovered.includes(f) ? f.how : "guess"));
+      card.append(top, element("p", "what", f.what), element("p", "place", f.file || (row ? row.file : "")));
       card.addEventListener("click", () => {
         if (!row) return;
         const part = row.spans.find((s) => s.offsets && s.offsets.start < f.offsets.end && f.offsets.start < s.offsets.end && isWrong(s));

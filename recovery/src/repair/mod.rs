@@ -4,8 +4,8 @@
 //! read the log and print the plan. With `--apply`, they lock the log, read it, apply the plan, and
 //! check the result.
 //!
-//! Without `--apply`, these commands change nothing. A repair drops a record only if the operator
-//! explicitly lists its offset. This rule forces the operator to read the plan. There is no
+//! Without `--apply`, these commands change nothing. A repair drops or guesses a record only if the
+//! operator explicitly lists its offset. This rule forces the operator to read the plan. There is no
 //! `--force` flag, because people would type it out of habit.
 
 mod digest;
@@ -22,6 +22,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use stonelog::disk::Disk;
+use stonelog::internals::manifest::OffsetRanges;
 use stonelog::internals::repair::{self, Basis, Done, Pending, Plan, Session, Survey};
 use stonelog::internals::{manifest, names};
 
@@ -36,7 +37,7 @@ use input::{check_directory, read_whole};
 pub(crate) use outlook::Outlook;
 pub(crate) use planned::{ActionDocument, RecoveredDocument};
 use planned::{Outcome, Planned};
-use ranges::OffsetRange;
+use ranges::{OffsetRange, Offsets};
 use text::{Extent, MOST_SHOWN};
 pub(crate) use undo::{Arguments as UndoArguments, run as undo};
 pub(crate) use unsearched::packed;
@@ -56,6 +57,8 @@ Examples:
   log-repair repair DIR --search /backup    also search /backup for missing records
   log-repair repair DIR --apply --accept-loss 120..125
                                             accept the loss of exactly these records
+  log-repair repair DIR --apply --accept-guess 17
+                                            accept the plan's guess for this record
   log-repair repair DIR --apply plan.json --accept-loss-from plan.json
                                             apply plan.json, and accept the listed losses
   log-repair undo DIR --apply               undo the repair
@@ -77,6 +80,11 @@ pub(crate) struct Choices {
     #[arg(long, value_name = "FILE")]
     #[arg(value_parser = crate::address::local())]
     accept_loss_from: Option<PathBuf>,
+    /// Accepts the plan's guess for the record at OFFSET, such as a corrected bit. A guess can be
+    /// wrong, so read its odds first. A range A..B accepts all guesses in it. You can repeat this
+    /// option.
+    #[arg(long, value_name = "OFFSET")]
+    accept_guess: Vec<Offsets>,
     /// Ignores the MANIFEST and builds a new one from the stores. Use this option if the MANIFEST
     /// was restored from an old backup. A damaged MANIFEST is rebuilt even without this option.
     #[arg(long)]
@@ -153,6 +161,14 @@ impl<'a> Task<'a> {
         if self.choices.from_stores { Basis::Stores } else { Basis::Manifest }
     }
 
+    fn accepted_guesses(&self) -> OffsetRanges {
+        let mut accepted = OffsetRanges::default();
+        for offsets in &self.choices.accept_guess {
+            accepted.insert(offsets.0.clone());
+        }
+        accepted
+    }
+
     /// The maximum number of list items to print.
     fn most_shown(&self) -> usize {
         if self.choices.all { usize::MAX } else { MOST_SHOWN }
@@ -177,7 +193,13 @@ impl<'a> Task<'a> {
         refuse_unfinished(&disk, self.directory())?;
         let places = self.choices.search.places(&progress)?;
         repair::refuse_occupied(&disk, self.directory())?;
-        let survey = repair::survey_with(&disk, self.directory(), self.basis(), &places);
+        let survey = repair::survey_accepting(
+            &disk,
+            self.directory(),
+            self.basis(),
+            &places,
+            &self.accepted_guesses(),
+        );
         let is_unknown = match &survey {
             Ok(survey) => survey.state().is_none(),
             Err(error) => matches!(error, stonelog::Error::Damaged(_)),
@@ -236,6 +258,7 @@ impl<'a> Task<'a> {
         let mut planned =
             Planned::new(self.verb, self.directory(), self.basis(), plan, survey, digest, accepted);
         planned.searched = self.choices.search.options();
+        planned.note_accepted_guesses(&self.accepted_guesses());
         planned.note_given_up_jobs();
         Ok(planned)
     }
@@ -247,7 +270,7 @@ impl<'a> Task<'a> {
         let disk = progress.disk();
         check_directory(disk.as_ref(), self.directory())?;
         let places = self.choices.search.places(&progress)?;
-        let session = Session::lock_with(disk.clone(), self.directory(), places)?;
+        let mut session = Session::lock_with(disk.clone(), self.directory(), places)?;
         match session.pending()? {
             Some(Pending::Repair { .. }) => {
                 let done = session.resume()?;
@@ -257,7 +280,10 @@ impl<'a> Task<'a> {
             None => {}
         }
         let reading = progress.read_only_disk(self.directory());
+        session.accept_guesses(self.accepted_guesses());
         let planned = self.planned(&reading, &session.survey(self.basis())?)?;
+        // The check after the repair must see the log as everybody else does.
+        session.accept_guesses(OffsetRanges::default());
         reading.refuse_busy()?;
         progress.end();
         if let Some(path) = wanted {
@@ -271,7 +297,7 @@ impl<'a> Task<'a> {
             } else if exit == Exit::Damage || !output.is_quiet() {
                 text::plan(&planned, None, self.extent(), output)?;
             }
-            return refused.map_or(Ok(exit), |refused| Err(Failure::Left(refused.to_string())));
+            return refused.map_or(Ok(exit), |refused| Err(Failure::Left(planned.refusal(&refused))));
         }
         if !self.choices.json && !output.is_quiet() {
             text::summary(&planned, self.extent(), output)?;

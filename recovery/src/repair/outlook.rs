@@ -59,6 +59,17 @@ impl Outlook {
     }
 
     fn for_records(&self) -> String {
+        match self.plan.guesses.len() as u64 {
+            0 => self.without_guesses(),
+            guesses => format!(
+                "{} A repair can guess {}, if you accept that.",
+                self.without_guesses(),
+                output::count(guesses, "record")
+            ),
+        }
+    }
+
+    fn without_guesses(&self) -> String {
         let count = |range: &Range<u64>| range.end - range.start;
         let back: u64 = self.plan.recovered.iter().map(|recovered| count(&recovered.offsets)).sum();
         let lost = self.plan.loss.offsets.count();
@@ -103,7 +114,17 @@ impl Outlook {
                 .about(Some(offsets))
         };
         let found = self.plan.recovered.iter().filter(|it| words::is_elsewhere(it));
-        let mut all: Vec<Finding> = found.map(|it| finding(it.offsets.clone()).in_store(it.id)).collect();
+        // A record that was split where the moved bytes begin is affected too, although it can only be guessed.
+        let with_split_record = |offsets: &Range<u64>| {
+            let split = self
+                .plan
+                .guesses
+                .iter()
+                .find(|it| words::is_elsewhere(it) && it.offsets.end == offsets.start);
+            split.map_or(offsets.start, |it| it.offsets.start)..offsets.end
+        };
+        let mut all: Vec<Finding> =
+            found.map(|it| finding(with_split_record(&it.offsets)).in_store(it.id)).collect();
         if all.is_empty() {
             all.extend(end.map(|end| end..self.plan.offsets.end).filter(|it| !it.is_empty()).map(finding));
         }
@@ -123,10 +144,11 @@ impl Outlook {
         findings.collect()
     }
 
-    /// Describes how a repair would restore the records in `offsets`.
+    /// Describes how a repair would restore or guess the records in `offsets`.
     pub(crate) fn found(&self, offsets: &Range<u64>) -> Vec<String> {
         let touches = |range: &Range<u64>| range.start < offsets.end && offsets.start < range.end;
-        let found = self.plan.recovered.iter().filter(|recovered| touches(&recovered.offsets));
+        let found = self.plan.recovered.iter().chain(&self.plan.guesses);
+        let found = found.filter(|recovered| touches(&recovered.offsets));
         found.map(words::comes_back).collect()
     }
 }

@@ -5,7 +5,8 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use stonelog::internals::repair::{Action, Basis, Done, FileAt, How, Plan, Recovered, Survey};
+use stonelog::internals::manifest::OffsetRanges;
+use stonelog::internals::repair::{Action, Basis, Done, FileAt, How, LossRefused, Plan, Recovered, Survey};
 use stonelog::internals::{manifest, names};
 
 use super::unsearched::{self, Unsearched};
@@ -28,6 +29,8 @@ pub(crate) struct Planned {
     digest: String,
     /// The losses that the operator accepts.
     pub(super) accepted: Vec<Range<u64>>,
+    /// The guesses that the operator accepts.
+    pub(super) accepted_guesses: OffsetRanges,
     /// Whether the log has damage that needs a repair.
     pub(crate) has_damage: bool,
     /// What happened to the log, in one sentence.
@@ -75,9 +78,34 @@ impl Planned {
             plan,
             digest,
             accepted,
+            accepted_guesses: OffsetRanges::default(),
             has_damage,
             cause,
             given_up: None,
+        }
+    }
+
+    /// Warns of offsets for which the operator accepts a guess that the plan does not have.
+    pub(super) fn note_accepted_guesses(&mut self, accepted: &OffsetRanges) {
+        let recovered = &self.plan.recovered;
+        let is_used = |range: &Range<u64>| {
+            recovered.iter().any(|it| it.offsets.start < range.end && range.start < it.offsets.end)
+        };
+        let unused = accepted.iter().filter(|range| !is_used(range));
+        let warnings =
+            unused.map(|range| format!("the plan needs or has no guess for {}", output::records(&range)));
+        self.plan.unknown.extend(warnings);
+        self.accepted_guesses = accepted.clone();
+    }
+
+    /// Says why the repair has not run, and what would let it run.
+    pub(super) fn refusal(&self, refused: &LossRefused) -> String {
+        match self.plan.guesses.len() {
+            0 => refused.to_string(),
+            count => format!(
+                "{refused}. To accept the guess for {} instead, use the options that the plan shows",
+                output::count(count as u64, "record")
+            ),
         }
     }
 
@@ -107,7 +135,7 @@ impl Planned {
         let now: Vec<String> = self.plan.actions.iter().map(ToString::to_string).collect();
         if file.actions.iter().map(|action| &action.what).ne(&now) {
             return Err(
-                "the repair steps have changed, for example because of different --accept-loss options"
+                "the repair steps have changed, for example because of different --accept-loss or --accept-guess options"
                     .to_string(),
             );
         }
@@ -136,6 +164,12 @@ impl Planned {
             }
             () if self.plan.loss.open_from.is_some() => {
                 "Repair plan: the end of the log is unknown, so records may be lost".to_string()
+            }
+            () if lost > 0 && !self.plan.guesses.is_empty() => {
+                format!(
+                    "Repair plan: {} will be lost, unless you accept a guess",
+                    output::count(lost, "record")
+                )
             }
             () if lost > 0 => format!("Repair plan: {} will be lost", output::count(lost, "record")),
             () if self.plan.loss.before_start.is_some() => {
@@ -190,6 +224,7 @@ impl Planned {
             lost: self.plan.loss.offsets.iter().map(|range| Span::from(&range)).collect(),
             lost_from: self.plan.loss.open_from,
             recovered: self.plan.recovered.iter().map(RecoveredDocument::of).collect(),
+            guesses: self.plan.guesses.iter().map(RecoveredDocument::of).collect(),
             to_accept: self.to_accept().iter().map(Span::from).collect(),
             left_out: self.plan.beyond.iter().map(Span::from).collect(),
             not_searched: &self.unsearched,
@@ -237,6 +272,7 @@ pub(crate) struct Document<'a> {
     lost: Vec<Span>,
     lost_from: Option<u64>,
     recovered: Vec<RecoveredDocument>,
+    guesses: Vec<RecoveredDocument>,
     to_accept: Vec<Span>,
     left_out: Vec<Span>,
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
@@ -257,8 +293,7 @@ pub(crate) struct RecoveredDocument {
     /// The position of the records in `file`. If the repair corrects a flipped bit, this field is
     /// the position of the corrected byte in the store.
     position: Option<u64>,
-    /// The risk that a corrected or reassembled record is wrong: 1000 means 1 in 1000. For example,
-    /// other kinds of damage can look like one flipped bit.
+    /// The risk that a guess is wrong: 1000 means 1 in 1000.
     odds: Option<u64>,
     what: String,
 }
@@ -266,14 +301,17 @@ pub(crate) struct RecoveredDocument {
 impl RecoveredDocument {
     pub(crate) fn of(recovered: &Recovered) -> RecoveredDocument {
         let shown = |file: &FileAt| Some(file.path().display().to_string());
-        let (how, file, position, odds) = match &recovered.how {
-            How::Moved(path) => ("moved", Some(path.clone()), None, None),
-            How::Found(file, position) => ("found", shown(file), Some(*position), None),
-            How::Hidden => ("hidden", None, None, None),
-            How::Joined(file, position) => ("joined", shown(file), Some(*position), None),
-            How::Reassembled { file, odds } => ("joined", shown(file), None, Some(*odds)),
-            How::Corrected { position, odds } => ("corrected", None, Some(*position), Some(*odds)),
+        let (how, file, position) = match &recovered.how {
+            How::Moved(path) => ("moved", Some(path.clone()), None),
+            How::Found(file, position) => ("found", shown(file), Some(*position)),
+            How::Hidden => ("hidden", None, None),
+            How::Joined { file, position, .. } => ("joined", shown(file), Some(*position)),
+            How::Reassembled { file, .. } => ("joined", shown(file), None),
+            How::Lone(Some((file, position))) => ("lone", shown(file), Some(*position)),
+            How::Lone(None) => ("lone", None, None),
+            How::Corrected { position, .. } => ("corrected", None, Some(*position)),
         };
+        let odds = recovered.how.odds();
         let (offsets, what) = (Span::from(&recovered.offsets), words::comes_back(recovered));
         RecoveredDocument { offsets, segment: recovered.id, how, file, position, odds, what }
     }

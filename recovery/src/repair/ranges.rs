@@ -36,6 +36,26 @@ impl FromStr for OffsetRange {
     }
 }
 
+/// One offset, or a range `A..B` that is not empty.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Offsets(pub(crate) Range<u64>);
+
+impl FromStr for Offsets {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Offsets, String> {
+        let range = match text.trim().parse::<u64>() {
+            Ok(offset) => offset..offset.saturating_add(1),
+            Err(_) if text.contains("..") => text.parse::<OffsetRange>()?.0,
+            Err(_) => return Err("write an offset or a range, for example 17 or 17..20".to_string()),
+        };
+        if range.is_empty() {
+            return Err(format!("{text} names no record, because a range excludes its end"));
+        }
+        Ok(Offsets(range))
+    }
+}
+
 /// Reads the ranges from the file at `path`. If the file is a JSON plan, the ranges come from its
 /// `to_accept` field. A plain text file must have one range on each line. Empty lines and lines
 /// that begin with # are ignored.
@@ -100,6 +120,15 @@ mod tests {
         let backwards = br#"{"to_accept": [{"start": 10, "end": 5}]}"#.as_slice();
         for bad in [backwards, b"{}", b"{", b"[5]", b"\xff"] {
             assert!(parse(bad).is_err(), "{bad:?}");
+        }
+    }
+
+    #[test]
+    fn a_guess_is_named_by_an_offset_or_by_a_range() {
+        assert_eq!("17".parse(), Ok(Offsets(17..18)));
+        assert_eq!("17..20".parse(), Ok(Offsets(17..20)));
+        for text in ["", "all", "17..17", "20..17", "-1"] {
+            assert!(text.parse::<Offsets>().is_err(), "{text}");
         }
     }
 

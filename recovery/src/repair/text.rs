@@ -1,6 +1,6 @@
 //! Prints repair plans, and the results of repairs, as text for an operator.
 //!
-//! A plan's sections always appear in this order: cause, lost records, kept records, questions for
+//! A plan's sections always appear in this order: cause, lost records, guesses, kept records, questions for
 //! the operator, and the command to run.
 
 use std::io;
@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::path::Path;
 
 use anstyle::Style;
+use stonelog::internals::manifest::OffsetRanges;
 use stonelog::internals::names;
 use stonelog::internals::repair::{Basis, Done, Plan};
 
@@ -50,7 +51,7 @@ pub(super) fn plan(
             &format!("{who} has the log open, so this plan may be outdated (advisory: in use). Stop the program before the repair."),
         )?;
     }
-    if planned.plan.is_nothing() { Ok(()) } else { command(planned, output) }
+    if planned.plan.is_nothing() { Ok(()) } else { commands(planned, output) }
 }
 
 /// Prints what happened, what will be lost, what will be recovered, and what a person must decide.
@@ -83,6 +84,7 @@ pub(super) fn summary(planned: &Planned, extent: Extent, output: &mut Output) ->
     if let Some(from) = plan.loss.open_from {
         output.field(BAD, "lost", &open_loss(planned, from))?;
     }
+    fields(output, ODD, "guess", plan.guesses.iter().map(words::comes_back), most)?;
     fields(output, GOOD, "repair", plan.recovered.iter().map(words::comes_back), most)?;
     for (offset, file) in plan.recovered_snapshots() {
         let from = output::escaped_path(file.path());
@@ -136,25 +138,60 @@ fn open_loss(planned: &Planned, from: u64) -> String {
 const LOOK_FIRST: &str = "look for a copy of the lost records in backups, in replicas, in lost+found, and on unmounted disks. To search one of these places, add --search PLACE to this command. \
                           Accept the loss only if you find no copy";
 
-/// Prints the command that applies the plan.
-fn command(planned: &Planned, output: &mut Output) -> io::Result<()> {
+/// Prints the commands that apply the plan, with its guesses and without them.
+fn commands(planned: &Planned, output: &mut Output) -> io::Result<()> {
     let directory = names::shell(&planned.directory);
     let basis = if planned.basis == Basis::Stores { " --from-stores" } else { "" };
-    let options = format!("{basis}{}", planned.searched);
-    let open_from = planned.plan.asks_from();
+    let options = |guesses: &OffsetRanges| format!("{basis}{}{}", planned.searched, guess_options(guesses));
+    let as_planned = options(&planned.accepted_guesses);
+    output.line("")?;
+    if unsearched::advise(&planned.unsearched, &format!("log-repair plan {directory}{as_planned}"), output)? {
+        return Ok(());
+    }
+    let Some(with_guesses) = &planned.plan.with_guesses else {
+        let purpose = if planned.has_damage { "To repair the log" } else { "To apply this plan now" };
+        return command(purpose, &planned.plan, &directory, &as_planned, output);
+    };
+    let mut all = planned.accepted_guesses.clone();
+    for guess in &planned.plan.guesses {
+        all.insert(guess.offsets.clone());
+    }
+    let guesses = if planned.plan.guesses.len() == 1 { "the guess" } else { "the guesses" };
+    command(&format!("To repair the log with {guesses}"), with_guesses, &directory, &options(&all), output)?;
+    command(&format!("To repair it without {guesses}"), &planned.plan, &directory, &as_planned, output)
+}
+
+/// One range stands for a list that would be too long, because it accepts only the guesses within it.
+fn guess_options(guesses: &OffsetRanges) -> String {
+    let option = |range: Range<u64>| match range.end - range.start {
+        1 => format!(" --accept-guess {}", range.start),
+        _ => format!(" --accept-guess {}..{}", range.start, range.end),
+    };
+    let ranges: Vec<Range<u64>> = guesses.iter().collect();
+    match ranges.as_slice() {
+        [first, .., last] if ranges.len() > MOST_NAMED => option(first.start..last.end),
+        _ => ranges.into_iter().map(option).collect(),
+    }
+}
+
+/// Prints the command that applies `plan`. `options` are those that lead to this plan.
+fn command(
+    purpose: &str,
+    plan: &Plan,
+    directory: &str,
+    options: &str,
+    output: &mut Output,
+) -> io::Result<()> {
+    let open_from = plan.asks_from();
     let accept = |range: &Range<u64>| match open_from {
         Some(from) if from == range.start => format!(" --accept-loss {from}..B"),
         _ => format!(" --accept-loss {}..{}", range.start, range.end),
     };
-    let to_accept = planned.plan.to_accept();
-    output.line("")?;
-    if unsearched::advise(&planned.unsearched, &format!("log-repair plan {directory}{options}"), output)? {
-        return Ok(());
-    }
+    let to_accept = plan.to_accept();
     if to_accept.len() > MOST_NAMED {
         let open = to_accept.last().filter(|range| open_from == Some(range.start)).map(accept);
         let open = open.unwrap_or_default();
-        output.line("To repair the log, write the plan to a file:")?;
+        output.line(format!("{purpose}, write the plan to a file:"))?;
         output.command(&format!("log-repair plan {directory}{options}{open} --json > plan.json"))?;
         output.line(
             "In plan.json, \"to_accept\" lists the records that will be lost. Review the list, then run:",
@@ -165,11 +202,7 @@ fn command(planned: &Planned, output: &mut Output) -> io::Result<()> {
     }
     let accepted: String = to_accept.iter().map(accept).collect();
     let repair = format!("log-repair repair {directory}{options} --apply{accepted}");
-    output.line(if planned.has_damage {
-        "To repair the log, run:"
-    } else {
-        "To apply this plan now, run:"
-    })?;
+    output.line(format!("{purpose}, run:"))?;
     output.command(&repair)?;
     if let Some(from) = open_from.filter(|from| *from > 0) {
         output
@@ -177,13 +210,15 @@ fn command(planned: &Planned, output: &mut Output) -> io::Result<()> {
     }
     // The plan may drop intact records that follow a gap. In that case, offer the operator an
     // alternative command that keeps those records.
-    match planned.plan.beyond.first().filter(|_| planned.plan.loss.open_from.is_none()) {
+    match plan.beyond.first().filter(|_| plan.loss.open_from.is_none()) {
         Some(kept) => {
             output.line(format!(
                 "To keep {} and mark the missing records as lost, run:",
                 output::records(kept)
             ))?;
-            output.command(&format!("{repair} --accept-loss {}..{}", planned.plan.offsets.end, kept.start))
+            let is_guess = plan.lone.contains(&kept.start);
+            let consent = if is_guess { format!(" --accept-guess {}", kept.start) } else { String::new() };
+            output.command(&format!("{repair} --accept-loss {}..{}{consent}", plan.offsets.end, kept.start))
         }
         None => Ok(()),
     }

@@ -101,10 +101,10 @@ fn clause(cause: &Cause) -> String {
             format!("a block that belongs to {} was found in {}", store(of), store(within))
         }
         Cause::Flipped { bits: 1, ids } => {
-            format!("one bit in {} is wrong", ids.iter().map(store).next().unwrap_or_default())
+            format!("one bit in {} seems to be wrong", ids.iter().map(store).next().unwrap_or_default())
         }
         Cause::Flipped { bits, ids } => {
-            format!("{bits} bits are wrong in {}", output::count(ids.len() as u64, "store file"))
+            format!("{bits} bits seem to be wrong in {}", output::count(ids.len() as u64, "store file"))
         }
         Cause::Misnamed { id, path } => {
             format!("{} was found in {}", store(id), output::escaped(path.as_bytes()))
@@ -124,7 +124,7 @@ pub(super) fn warnings(plan: &Plan) -> Vec<String> {
     for cause in &plan.causes {
         match cause {
             Cause::Flipped { bits, .. } if *bits >= MANY_FLIPS => warnings.push(
-                "several bits are wrong, so the memory or the disk controller is faulty. Test this machine \
+                "several bits seem to be wrong, so the memory or the disk controller may be faulty. Test this machine \
                  before you use it again. This machine may also have corrupted backups and other copied files"
                     .to_string(),
             ),
@@ -149,27 +149,38 @@ pub(crate) fn comes_back(recovered: &Recovered) -> String {
             format!("{records} can be restored from {} (byte {position})", output::escaped_path(file.path()))
         }
         How::Hidden => format!("{records}: found at the correct position, after damaged data"),
-        How::Joined(file, position) => {
+        How::Joined { file, position, odds } => format!(
+            "{records}: its missing part seems to be in {}, at byte {position}. {}",
+            output::escaped_path(file.path()),
+            risk(*odds)
+        ),
+        How::Reassembled { file, odds } => format!(
+            "{records} can be reassembled from fragments, starting in {}. {}",
+            output::escaped_path(file.path()),
+            risk(*odds)
+        ),
+        How::Lone(found) => {
+            let place = found.as_ref().map_or("its store".to_string(), |(file, position)| {
+                format!("{} (byte {position})", output::escaped_path(file.path()))
+            });
             format!(
-                "{records}: the missing part was found in {}, at byte {position}",
-                output::escaped_path(file.path())
+                "{records} seems to be in {place}, but no neighbour confirms its offset. It could be a damaged record of another segment, and the chance of that is unknown"
             )
         }
-        How::Reassembled { file, odds } => format!(
-            "{records}: reassembled from fragments, starting in {}. The chance of a mistake is 1 in {}",
-            output::escaped_path(file.path()),
-            rounded(*odds)
-        ),
         How::Corrected { position, odds } => format!(
-            "{records} has one wrong bit, at byte {position} of the store. The repair corrects this bit. The risk of a wrong correction is 1 in {}",
-            rounded(*odds)
+            "{records} matches its checksum if one bit is flipped, at byte {position} of the store. {}",
+            risk(*odds)
         ),
     }
 }
 
+fn risk(odds: u64) -> String {
+    format!("The chance that this guess is wrong is 1 in {}", rounded(odds))
+}
+
 /// Whether any recovered bytes were found outside their original file or position.
 pub(super) fn is_elsewhere(recovered: &Recovered) -> bool {
-    matches!(recovered.how, How::Found(..) | How::Joined(..) | How::Moved(_) | How::Reassembled { .. })
+    !matches!(recovered.how, How::Hidden | How::Lone(None) | How::Corrected { .. })
 }
 
 /// Shortens a large number, for example to "4.7 million". Rounds down, so that the printed risk is

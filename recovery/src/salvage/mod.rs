@@ -63,7 +63,8 @@ pub(crate) struct Arguments {
     include_unfinished: bool,
     /// Guesses the first offset of a segment. The guess is based on a neighbouring segment. A guess
     /// is needed when both the segment's header and the MANIFEST are lost. The guess is wrong if
-    /// records are missing between the two segments.
+    /// records are missing between the two segments. Also believes the offset of a record whose
+    /// neighbours are both destroyed.
     #[arg(long)]
     guess_offsets: bool,
     /// If SRC contains several logs, this option selects the log to copy. The default is the log

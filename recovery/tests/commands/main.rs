@@ -10,6 +10,7 @@ mod demo;
 mod explain;
 mod follow;
 mod golden;
+mod guesses;
 #[cfg(target_os = "linux")]
 mod health;
 mod hostile;

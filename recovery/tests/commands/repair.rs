@@ -17,7 +17,7 @@ use stonelog::{DamagePolicy, Error, Options};
 /// The kind of practice log, the offsets after the repair, and the lost ranges.
 type Cost = (&'static str, Range<u64>, &'static [(u64, u64)]);
 
-/// The expected losses for each kind of practice log.
+/// The expected losses for each kind of practice log, if the operator accepts all guesses.
 const COSTS: &[Cost] = &[
     ("clean", 0..72, &[]),
     ("truncated", 35..72, &[]),
@@ -82,9 +82,10 @@ fn plan_of(practice: &Practice) -> Value {
     let (checked, check) = practice.json("check", &[]);
     let errors = practice.codes.iter().any(|code| code.starts_with("E-"));
     assert_eq!(checked, if errors { 4 } else { 0 }, "{kind}: {check:#}");
-    let (planned, plan) = practice.json("plan", &[]);
+    let consent = practice.consent(&[]);
+    let (planned, plan) = practice.json("plan", &words(&consent));
     assert_eq!(planned, checked, "{kind}: what check calls damage, plan mends: {plan:#}");
-    let text = practice.run("plan", &[]);
+    let text = practice.run("plan", &words(&consent));
     assert_eq!((text.code, text.stderr.as_str()), (planned, ""), "{kind}");
     match plan["lost_from"].as_u64() {
         None => assert_eq!(offsets(&plan["to_accept"]), lost, "{kind}: {plan:#}"),
@@ -200,8 +201,7 @@ fn every_kind_of_damage_can_be_repaired_and_the_repair_undone() {
 /// that apply the plan.
 fn planned(kind: &str) -> (Practice, Vec<String>) {
     let practice = Practice::new(kind);
-    let (_, plan) = practice.json("plan", &[]);
-    let accepted = practice.acceptance(&plan);
+    let accepted = practice.acceptance(&[]);
     let (_, plan) = practice.json("plan", &words(&accepted));
     let file = practice.beside("plan.json");
     fs::write(&file, plan.to_string()).unwrap();
@@ -380,8 +380,7 @@ fn a_manifest_rebuild_can_be_undone() {
     for kind in ["clean", "killed", "flipped-byte", "manifest-damaged"] {
         let practice = Practice::new(kind);
         let before = contents(&practice.directory);
-        let (_, plan) = practice.json("plan", &["--from-stores"]);
-        let accepted = practice.acceptance(&plan);
+        let accepted = practice.acceptance(&["--from-stores"]);
         let arguments = [vec!["--from-stores".to_string(), "--apply".to_string()], accepted].concat();
         let ran = practice.run("repair", &words(&arguments));
         assert_eq!(ran.code, 1, "{kind}: {ran:?}");
@@ -459,7 +458,8 @@ fn shifted_records_at_the_end_of_a_crashed_log_are_not_a_torn_write() {
     fs::write(store, bytes).unwrap();
     let (code, check) = bench.check_json();
     assert_eq!((code, crate::support::codes(&check)[0].as_str()), (4, "E-TAIL-MOVED"));
-    assert_eq!(bench.run("repair", &["--apply"]).code, 1);
+    assert_eq!(bench.run("repair", &["--apply"]).code, 4);
+    assert_eq!(bench.run("repair", &["--apply", "--accept-guess", "4"]).code, 1);
     assert_eq!(bench.open().records(..).map(Result::unwrap).count(), 10);
 }
 

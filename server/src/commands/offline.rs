@@ -58,6 +58,9 @@ pub struct Repair {
     /// Gives up compacted records that only an earlier pass has. They can have older values
     #[arg(long)]
     drop_old_values: bool,
+    /// Uses the guesses that the plan lists, such as a corrected bit. A guess can be wrong
+    #[arg(long)]
+    accept_guess: bool,
     /// The next offset of a partition whose end is lost, for example orders-0=1000
     #[arg(long, value_name = "LOG=N", value_parser = tool::next_offset)]
     next_offset: Vec<(String, u64)>,
@@ -147,6 +150,7 @@ impl Repair {
         options.apply = self.apply;
         options.accept_loss = self.accept_loss;
         options.drop_old_values = self.drop_old_values;
+        options.accept_guess = self.accept_guess;
         options.start_alone = self.start_alone;
         options.undo = self.undo;
         options.lost = self.lost.lost;

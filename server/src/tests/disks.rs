@@ -275,8 +275,6 @@ fn damage_journal(disk: &SimDisk, damage: JournalDamage) -> Option<Numbers> {
             let (file, position) = block(number)?;
             let bytes = BLOCK_BYTES.min(used(disk, &file) as u64 - position);
             disk.flip_bit(file, position + random() % bytes, below(8) as u8).unwrap();
-            // Each reader must mend that, so it excuses no loss.
-            return Some(Numbers::new());
         }
     }
     Some(logs.iter().zip(before).flat_map(|(log, before)| lost_since(disk, log, before)).collect())

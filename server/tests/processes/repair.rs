@@ -236,7 +236,7 @@ async fn a_topic_survives_the_loss_of_any_change_of_it(flags: &[&str]) {
     assert_eq!((served(&server, "orders").await, committed(&server)), (vec![(0, 1000)], 5));
 }
 
-async fn a_flipped_bit_is_an_error_for_consumers_and_costs_nothing(flags: &[&str]) {
+async fn a_flipped_bit_is_an_error_for_consumers_and_is_corrected_with_consent(flags: &[&str]) {
     let mut server = filled(flags).await;
     server.terminate();
     damage(&server, "orders-0", &value(450), |bytes| bytes[0] ^= 1);
@@ -248,10 +248,12 @@ async fn a_flipped_bit_is_an_error_for_consumers_and_costs_nothing(flags: &[&str
     );
     let command = advice(&server);
     server.terminate();
-    assert!(
-        repair(&server, command)
-            .contains("Recovered: 100 records, at the offsets 400..500. Nothing is lost.")
-    );
+    let plan = run(&server, command, 4);
+    assert!(plan.contains("Lost: 100 records, at the offsets 400..500."), "{plan}");
+    assert!(plan.contains(&format!("{command} --accept-guess ")), "{plan}");
+    let plan = repair(&server, &format!("{command} --accept-guess"));
+    assert!(plan.contains("Recovered: 100 records, at the offsets 400..500."), "{plan}");
+    assert!(plan.contains("Nothing is lost."), "{plan}");
     restart(&mut server);
     assert_eq!(served(&server, "orders").await, [(0, 1000)]);
 }
@@ -344,7 +346,7 @@ with_and_without_journal! {
     six_bad_bytes_after_a_kill_cost_one_batch,
     six_bad_bytes_in_the_registry_cost_one_commit,
     a_topic_survives_the_loss_of_any_change_of_it,
-    a_flipped_bit_is_an_error_for_consumers_and_costs_nothing,
+    a_flipped_bit_is_an_error_for_consumers_and_is_corrected_with_consent,
     start_alone_without_a_manifest_changes_nothing,
     a_consumer_passes_a_gap_at_the_end_and_no_offset_is_used_twice,
     a_restored_group_never_skips_new_records,

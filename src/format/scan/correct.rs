@@ -1,6 +1,7 @@
 //! Finds the one flipped bit in a damaged frame.
 //!
-//! Invariant: a corrected frame is accepted only if its checksum matches.
+//! Invariant: the result is a guess, because other damage can look like one flipped bit. So only a repair
+//! may use it, with the operator's consent.
 
 use std::ops::Range;
 
@@ -9,9 +10,9 @@ use crate::format::frame::flip::{self, Flip};
 use crate::format::frame::{
     self, HEADER_BYTES, HEADER_LENGTH, Header, MAX_PAYLOAD_BYTES, PayloadChecksum, Seed,
 };
-use crate::format::scan::{self, PROBE_BYTES, Source};
+use crate::format::scan::{self, PROBE_BYTES, SECTOR_BYTES, Source};
 
-/// The repair corrects a flipped bit only if the risk of a mistake is at most 1 in `LEAST_ODDS`.
+/// The repair offers to correct a flipped bit only if the risk of a mistake is at most 1 in `LEAST_ODDS`.
 /// Mistakes are possible because damage to several bits can look like one flipped bit. The risk
 /// grows with the frame length.
 pub(crate) const LEAST_ODDS: u64 = 10_000;
@@ -70,13 +71,16 @@ pub(crate) fn corrected(
         fits.then_some(Corrected { flip, bytes, lag: header.lag.records(), odds })
     };
     let length = u64::from(length_of(&bytes));
-    // A flipped bit in the ordinal needs an extra check. The checksum covers both the ordinal and
-    // the segment id. Suppose another segment's id differs from this segment's id in one bit. The
-    // wrong id can then look like a flipped bit in the ordinal.
+    // An intact frame of another segment looks like one with a flipped bit in its ordinal, if the two ids
+    // differ in that bit. So the frame must share a sector with an intact record of this store.
     let is_confirmed = |header: &Header| {
         let after = at.saturating_add(header.frame_bytes());
         let next = || scan::frame_at(source, seed, after, source.length()).ok().map(|next| next.ordinal);
-        evidence.confirms(after, || next().is_some_and(|next| Some(next) == ordinal.checked_add(1)))
+        let shares_last_sector = || {
+            !after.is_multiple_of(SECTOR_BYTES)
+                && next().is_some_and(|next| Some(next) == ordinal.checked_add(1))
+        };
+        matches!(evidence, Evidence::PreviousRecord) || shares_last_sector()
     };
     if let Some(payload) = payload(&mut window, at, length)
         && let Some(flip) = frame::flip::flipped_bit(&bytes, payload, seed)

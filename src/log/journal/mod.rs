@@ -104,8 +104,8 @@ use upkeep::JournalUpkeep;
 ///
 /// # Damage
 ///
-/// - A bad block costs only its records, and a flipped bit costs nothing. Opening the journal or
-///   its logs before the repair does not change that.
+/// - A bad block or a flipped bit costs only the records that it hits. Opening the journal or its
+///   logs before the repair does not change that.
 /// - A *summary* says where each log has ended so far. If one follows the bad block, only the logs
 ///   that have lost a record are damaged. Later damage leaves the end of all logs unknown. So does
 ///   a missing file of its newest stores, even an empty one.

@@ -160,7 +160,8 @@ impl Mending {
         let (mut first_nanos, mut last_nanos, mut restored) = (None, 0, Vec::new());
         for (offset, ordinal) in offsets.clone().zip(0..u32::MAX) {
             let own = match source.read(offset, true) {
-                Ok(own) => Some(own),
+                // A repair leaves a frame that it does not trust in the store, and marks its offset as lost.
+                Ok(own) => (!self.state.lost.contains(offset)).then_some(own),
                 Err(Error::Damaged(_) | Error::Io { failure: IoFailure::Read, .. }) => None,
                 Err(error) => return Err(error),
             };

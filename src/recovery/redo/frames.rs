@@ -1,6 +1,7 @@
-//! Reads the records in one file of a journal, and corrects a flipped bit as a repair would.
+//! Reads the records in one file of a journal.
 //!
-//! Invariant: the bytes that it passes on are the ones whose checksum it has verified.
+//! Invariant: the bytes that it passes on are the ones whose checksum it has verified. It corrects no
+//! bit, because a torn write can look like a flipped one.
 
 use std::path::Path;
 
@@ -8,14 +9,11 @@ use crate::disk::{self, Disk, OpenMode};
 use crate::error::{Error, Result};
 use crate::format::frame::{self, HEADER_LENGTH, PayloadChecksum, Seed};
 use crate::format::redo::Record;
-use crate::format::scan::{self, Extent, Frame, Source, correct};
+use crate::format::scan::{self, Extent, Frame, Source};
 use crate::segment::store::FileSource;
 use crate::segment::unless_refused;
-use crate::support::mutant::{self, Mutant};
 
 const WINDOW_BYTES: u64 = 64 << 10;
-/// An attempt can hash the rest of the file, so a file with many gaps gets only this many.
-const MOST_CORRECTIONS: usize = 32;
 
 /// Takes a record, and its ordinal in the file.
 pub(super) type Sink<'a> = &'a mut dyn FnMut(Record<'_>, u32);
@@ -38,11 +36,8 @@ pub(super) fn read_file(disk: &dyn Disk, path: &Path, extent: Extent, sink: Sink
     let source = FileSource { file: file.as_ref(), length: extent.end };
     let read = unless_refused(&source, |source| {
         let mut frames = Vec::new();
-        let outcome = scan::scan(source, &extent, |frame| frames.push(frame));
+        scan::scan(source, &extent, |frame| frames.push(frame));
         read_intact(source, &frames, extent.seed, sink);
-        if outcome.tail.is_some() {
-            read_corrected(source, &frames, &extent, sink);
-        }
     });
     read.map_err(|error| Error::failed_read(path, None, error))
 }
@@ -66,48 +61,6 @@ fn read_intact(source: &impl Source, frames: &[Frame], seed: Seed, sink: Sink<'_
             }
         }
     }
-}
-
-/// Tries the frames that should be between the intact `frames`, and after them.
-fn read_corrected(source: &impl Source, frames: &[Frame], extent: &Extent, sink: Sink<'_>) {
-    if mutant::on(Mutant::JournalFlipUncorrected) {
-        return;
-    }
-    let mut intact = frames.iter().filter(|frame| frame.header.kind.is_record()).peekable();
-    let after = |frame: &Frame| (end_of(frame), frame.header.ordinal.saturating_add(1));
-    let mut expected = (extent.start, 0);
-    for _ in 0..MOST_CORRECTIONS {
-        while let Some(frame) = intact.next_if(|frame| frame.position <= expected.0) {
-            expected = after(frame);
-        }
-        let (position, ordinal) = expected;
-        if let Some(bytes) = corrected_frame(source, position, extent.seed, ordinal)
-            && let Some(record) = record_in(&bytes, extent.seed)
-        {
-            sink(record, ordinal);
-            expected = (position + bytes.len() as u64, ordinal.saturating_add(1));
-        } else if let Some(frame) = intact.next() {
-            expected = after(frame);
-        } else {
-            return;
-        }
-    }
-}
-
-fn corrected_frame(source: &impl Source, position: u64, seed: Seed, ordinal: u32) -> Option<Vec<u8>> {
-    // Only the last frame has no successor that confirms its length and its ordinal. Zeros follow it.
-    let attempt = |end| correct::corrected(source, position, seed, ordinal, correct::Evidence::of_end(end));
-    let corrected = attempt(None).or_else(|| attempt(end_of_data(source, position)))?;
-    let mut bytes = read(source, position, corrected.bytes)?;
-    *bytes.get_mut(usize::try_from(corrected.flip.byte).ok()?)? ^= corrected.flip.mask;
-    Some(bytes)
-}
-
-/// Where a frame at `position` ends if it is the last one. No frame that can be corrected fills a window.
-fn end_of_data(source: &impl Source, position: u64) -> Option<u64> {
-    let window = read(source, position, WINDOW_BYTES.min(source.length().checked_sub(position)?))?;
-    let last = window.iter().rposition(|byte| *byte != 0)?;
-    Some(position + (last as u64 + 1).next_multiple_of(frame::ALIGNMENT))
 }
 
 fn read(source: &impl Source, position: u64, length: u64) -> Option<Vec<u8>> {

@@ -1,18 +1,11 @@
-//! Finds the offsets of a journal's stores, and its end. It copes with a lost MANIFEST, and with a
-//! flipped bit in the first sectors of a store.
+//! Finds the offsets of a journal's stores, and its end. It copes with a lost MANIFEST.
 //!
 //! Invariant: the end counts as proven only if no missing or unreadable byte can hide later records.
 
-use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::Arc;
 
-use super::part::Writes;
-use super::view::{Hidden, Patch, View};
-use crate::disk::{self, Disk, OpenMode};
+use crate::disk::Disk;
 use crate::error::Result;
-use crate::format::frame::Seed;
-use crate::format::names;
 use crate::manifest::{Reading, SegmentState, State, Tail};
 use crate::recovery::assessment::Verdict;
 use crate::recovery::beside_writer::{Inspected, inspect_beside_writer};
@@ -20,7 +13,7 @@ use crate::recovery::findings::{Findings, SegmentFindings};
 use crate::recovery::inspect::{Depth, inspect_as, sectors};
 use crate::recovery::plan::lost_edit;
 use crate::recovery::{unfinished, verdict};
-use crate::segment::store::{BASE_POSITION, FIRST_FRAME, Head, Origin, SECTOR, parse_base};
+use crate::segment::store::{FIRST_FRAME, Origin};
 use crate::support::mutant::{self, Mutant};
 
 /// The files of a journal's log.
@@ -36,7 +29,6 @@ pub(super) struct Layout {
 /// # Errors
 /// Fails if the system refuses a read.
 pub(super) fn find(disk: &dyn Disk, directory: &Path) -> Result<Layout> {
-    let disk = &View::new(disk, directory, Hidden::None, corrected_sectors(disk, directory)?);
     let Inspected { mut findings, is_disturbed } = inspect_beside_writer(disk, directory)?;
     let has_manifest = findings.manifest.state().is_some_and(|state| lost_edit(&findings, state).is_none());
     if has_manifest {
@@ -112,52 +104,4 @@ fn inspect_stores(disk: &dyn Disk, findings: Findings) -> Result<Findings> {
     }
     let manifest = Reading::Whole { state, generation: 0, tail: Tail::Clean, length: 0, edits: 0 };
     inspect_as(disk, directory, listing.clone(), manifest, Depth::Opening)
-}
-
-fn corrected_sectors(disk: &dyn Disk, directory: &Path) -> Result<BTreeMap<u64, Patch>> {
-    let mut patches = BTreeMap::new();
-    for id in crate::recovery::inspect::list(disk, directory)?.stores.into_keys() {
-        let mut bytes = [0; 2 * SECTOR];
-        let file = disk::retry_interrupted(|| disk.open(&directory.join(names::store(id)), OpenMode::Read));
-        // The inspection meets the same error, and judges it.
-        if file.and_then(|file| disk::read_exact_at(file.as_ref(), &mut bytes, 0)).is_err() {
-            continue;
-        }
-        let (head, base) = bytes.split_at_mut(SECTOR);
-        let mut writes = Writes::new();
-        if correct_bit(head, |sector| Head::parse(sector).is_some()) {
-            writes.insert(0, head.to_vec());
-        }
-        if let Some(head) = Head::parse(head)
-            && correct_bit(base, |sector| parse_base(sector, Seed::of_segment(&head.uuid, id)).is_some())
-        {
-            writes.insert(BASE_POSITION, base.to_vec());
-        }
-        if !writes.is_empty() {
-            patches.insert(id, Patch { identity: None, writes: Arc::new(writes) });
-        }
-    }
-    Ok(patches)
-}
-
-/// Returns whether `sector` was invalid, and is valid after the flip of one bit.
-fn correct_bit(sector: &mut [u8], is_valid: impl Fn(&[u8]) -> bool) -> bool {
-    /// The rest of both sectors is unused.
-    const CHECKED_BYTES: usize = 64;
-    if is_valid(sector) || sector.iter().all(|byte| *byte == 0) {
-        return false;
-    }
-    let flip = |sector: &mut [u8], bit: usize| {
-        if let Some(byte) = sector.get_mut(bit / 8) {
-            *byte ^= 1 << (bit % 8);
-        }
-    };
-    for bit in 0..CHECKED_BYTES * 8 {
-        flip(sector, bit);
-        if is_valid(sector) {
-            return true;
-        }
-        flip(sector, bit);
-    }
-    false
 }

@@ -17,7 +17,7 @@ use super::stage::{Room, stage, sync_dir, sync_kept_stores, write_file};
 use crate::disk::{self, Disk, DiskLock, Entered, LockAttempt, OpenMode};
 use crate::error::{Error, Oversized, Result};
 use crate::format::names;
-use crate::manifest;
+use crate::manifest::{self, OffsetRanges};
 use crate::recovery;
 use crate::recovery::redo::{JournalCache, JournalFiles, PartSource, Redo};
 use crate::recovery::unfinished::{
@@ -25,10 +25,11 @@ use crate::recovery::unfinished::{
 };
 use crate::repair::files::places::Places;
 use crate::repair::files::reserved_names::{refuse_occupied, refuse_unfinished_import};
+use crate::repair::passes::survey_inside;
 use crate::repair::plan::Plan;
 use crate::repair::search::misplaced::strays;
 use crate::repair::search::uuid::traces;
-use crate::repair::survey::{Basis, Survey, survey_inside};
+use crate::repair::survey::{Basis, Request, Survey};
 use crate::support::mutant::{self, Mutant};
 use crate::support::sort;
 
@@ -129,6 +130,8 @@ pub struct Session {
     journal_cache: Option<JournalCache>,
     directory: PathBuf,
     places: Places,
+    /// The offsets for which a survey may use a guess.
+    accepted_guesses: OffsetRanges,
     /// The content of LOCK before this session.
     old_lock: Option<OldLock>,
     _lock: Box<dyn DiskLock>,
@@ -180,9 +183,16 @@ impl Session {
         let attempt = disk::retry_interrupted(|| disk.lock(&path))
             .map_err(|error| Error::io_or_no_space("locking", &path, 1, error))?;
         match attempt {
-            LockAttempt::Acquired(lock) => {
-                Ok(Session { disk, outside, journal_cache: None, directory, places, old_lock, _lock: lock })
-            }
+            LockAttempt::Acquired(lock) => Ok(Session {
+                disk,
+                outside,
+                journal_cache: None,
+                directory,
+                places,
+                accepted_guesses: OffsetRanges::default(),
+                old_lock,
+                _lock: lock,
+            }),
             LockAttempt::Held { pid } => Err(Error::Locked { path, pid }),
         }
     }
@@ -192,6 +202,12 @@ impl Session {
     #[must_use]
     pub fn journal_cache(self, cache: &JournalCache) -> Session {
         Session { journal_cache: Some(cache.clone()), ..self }
+    }
+
+    /// Lets [`Session::survey`] use the guesses for these offsets, as
+    /// [`survey_accepting()`](crate::repair::survey_accepting()) does.
+    pub fn accept_guesses(&mut self, offsets: OffsetRanges) {
+        self.accepted_guesses = offsets;
     }
 
     fn redo(&self) -> Result<Redo> {
@@ -226,7 +242,8 @@ impl Session {
 
     pub(crate) fn boxed_survey(&self, basis: Basis) -> Result<Box<Survey>> {
         refuse_unfinished(self.disk.as_ref(), &self.directory)?;
-        survey_inside(&self.redo()?, self.disk.as_ref(), &self.directory, basis, &self.places, &[])
+        let request = Request { basis, seen: &[], accepted: &self.accepted_guesses };
+        survey_inside(&self.redo()?, self.disk.as_ref(), &self.directory, &self.places, request)
     }
 
     /// Applies `plan`. The plan must be based on the result of `self.survey`.

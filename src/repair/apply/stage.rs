@@ -23,7 +23,7 @@ use crate::repair::plan::Plan;
 use crate::repair::search::snapshots::SnapshotCopy;
 use crate::segment::index::MemoryIndex;
 use crate::segment::store::{Base, FIRST_FRAME, Store, encode_base};
-use crate::segment::{encode_index, record_count, scan_index};
+use crate::segment::{encode_index, record_count, scan_all_frames};
 use crate::support::mutant::{self, Mutant};
 use crate::support::sort;
 
@@ -215,7 +215,7 @@ fn index(disk: &dyn Disk, from: &Path, target: &Path, state: &State, id: u64) ->
     let before = state.segments.range(..id).next_back().and_then(|(_, before)| before.seal);
     let base = segment.base.or(before.map(|seal| seal.next_offset)).unwrap_or(state.front);
     let count = record_count(base, seal.next_offset, seal.length);
-    let index = scan_index(&store, base, count, seal.length)?.index;
+    let (index, _) = scan_all_frames(&store, base, count, seal.length)?;
     write_index(disk, target, &state.uuid, id, seal.length, &index, count).map(Some)
 }
 

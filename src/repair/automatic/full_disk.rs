@@ -91,7 +91,6 @@ fn pieces(range: Range<u64>) -> impl Iterator<Item = (u64, Vec<u8>)> {
     })
 }
 
-/// Reads each byte only once: the view would flip a corrected bit back.
 fn write_in_place(disk: &dyn Disk, directory: &Path, plan: &Plan, overwrite: &Overwrite) -> Result<()> {
     let path = directory.join(names::store(overwrite.mend.id));
     let places = Places::default();

@@ -2,7 +2,7 @@
 //! person.
 //!
 //! Invariants: the report is a part of the repair's own files, so no crash separates the two. With
-//! `AutoRepair::Lossless`, a repair that could lose anything changes no file.
+//! `AutoRepair::Lossless`, a repair that could lose anything changes no file. No repair here accepts a guess.
 
 mod full_disk;
 mod repaired;
@@ -14,7 +14,7 @@ use std::path::Path;
 pub use repaired::Repaired;
 
 use super::apply::session::Session;
-use super::plan::{Plan, plan_with};
+use super::plan::{Plan, offer_guesses, plan_with};
 use super::survey::{Basis, Survey};
 use crate::disk::{self, Disk};
 use crate::error::{Error, Result};
@@ -26,6 +26,8 @@ use crate::support::mutant::{self, Mutant};
 
 /// A log has at most this many segments of which the MANIFEST does not know the end.
 const MOST_UNSEALED: u64 = 8;
+/// A report names at most this many records that an operator can still guess.
+const MOST_GUESS_NOTES: usize = 16;
 
 type BeforeLoss<'a> = &'a dyn Fn(&dyn Disk, &Path) -> Result<()>;
 
@@ -179,6 +181,7 @@ fn plan_after(options: &Options, survey: Box<Survey>, thrift: Thrift) -> Result<
     {
         planned.state.first_offset = first;
     }
+    offer_guesses(&mut planned, &survey, None);
     let repaired = report_of(&planned, &survey);
     Ok(Some(Box::new(Planned { plan: planned, repaired, survey: Some(survey) })))
 }
@@ -196,11 +199,18 @@ fn unused_offset(options: &Options, state: &State, known_end: u64) -> u64 {
 fn report_of(plan: &Plan, survey: &Survey) -> Repaired {
     // Without its MANIFEST, or with records left out, nothing shows where the log ended.
     let may_lack_more = survey.rebuilt.is_some() || plan.has_unplaced || !plan.beyond.is_empty();
+    let lost: Vec<_> = plan.to_mark().collect();
+    let guessable = plan.guesses.iter().map(|guess| guess.offsets.start);
+    let guessable = guessable.filter(|offset| lost.iter().any(|range| range.contains(offset)));
+    let advice = guessable.take(MOST_GUESS_NOTES).map(|offset| {
+        format!("a guess may bring record {offset} back. To see it, run log-repair plan with --accept-guess {offset}")
+    });
+    let notes = plan.unknown.iter().cloned().chain(advice).collect();
     Repaired {
-        lost: plan.to_mark().collect(),
+        lost,
         uncertain_from: plan.loss.open_from.or(may_lack_more.then_some(plan.offsets.end)),
         lost_values: survey.rebuilt.is_some(),
-        notes: plan.unknown.clone(),
+        notes,
     }
 }
 

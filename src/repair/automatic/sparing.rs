@@ -116,7 +116,7 @@ fn positions_to_write(survey: &Survey, mend: &Mend) -> OffsetRanges {
         positions.insert(0..if is_unreadable { block } else { FIRST_FRAME });
     }
     let patches = survey.arranged.patched.get(&mend.id).into_iter().flat_map(|patched| &patched.patches);
-    let changes = patches.filter(|patch| patch.from != From::Own || patch.flip != 0);
+    let changes = patches.filter(|patch| patch.from != From::Own);
     changes.for_each(|patch| positions.insert(patch.at.clone()));
     positions
 }

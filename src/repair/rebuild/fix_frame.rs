@@ -1,6 +1,6 @@
 //! Restores a damaged frame by joining the two halves of a split frame.
 //!
-//! A restored frame is accepted only if its checksum matches.
+//! The result is a guess, because each split point has a small chance to match the checksum by accident.
 
 use crate::format::frame::{self, HEADER_BYTES, HEADER_LENGTH, PayloadChecksum, Seed};
 use crate::format::scan::correct::{LEAST_ODDS, length_of};
@@ -65,6 +65,11 @@ impl Half<'_> {
 /// field. The field is in the frame's first 8 bytes, and these bytes never cross a block boundary.
 pub(crate) fn frame_bytes(half: &Half<'_>) -> Option<u64> {
     half.header().map(|bytes| frame::frame_bytes(length_of(&bytes)))
+}
+
+/// An upper bound for the split points that [`cut`] tries in a frame of `bytes`.
+pub(crate) fn most_cuts(bytes: u64, is_aligned: bool) -> u64 {
+    if is_aligned { bytes / BLOCK_BYTES + 1 } else { bytes }
 }
 
 /// Finds the point at which a frame was split in two. For each possible split point, joins the

@@ -1,12 +1,12 @@
 //! Restores missing records. A record counts as lost only after all attempts have failed.
 //!
-//! The first attempt uses only the file of the damaged store. If records are still missing after
-//! that, the second attempt searches all files. The third attempt reassembles frames from
-//! fragments.
+//! The search of all files comes first, so that an intact copy always beats a guess. If records are still
+//! missing after the stores were assembled, the last attempt reassembles frames from fragments.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use super::guessing::{Guessing, RecordIds};
 use super::join_fragments::Reassembler;
 use super::store::{Assembled, Back, assemble};
 use crate::format::frame::Seed;
@@ -30,7 +30,7 @@ pub(crate) struct Restored {
     pub(crate) patched: BTreeMap<u64, Patched>,
     pub(crate) back: BTreeMap<u64, Vec<Back>>,
     /// The frames that only seemed to be intact records, each with its segment's id and its ordinal.
-    pub(crate) foreign: BTreeSet<(u64, u32)>,
+    pub(crate) foreign: RecordIds,
     /// Messages for the operator about records that the search found but could not use.
     pub(crate) notes: BTreeSet<String>,
     /// Segments whose records were found, but whose first offset is unknown.
@@ -64,6 +64,7 @@ pub(crate) struct Restorer<'a> {
     pub(crate) is_rebuilt: bool,
     /// The log's first offset, if a MANIFEST contains it. A rebuilt `state` can begin later.
     pub(crate) stated_start: Option<u64>,
+    pub(crate) guessing: &'a Guessing,
 }
 
 impl Restorer<'_> {
@@ -75,7 +76,6 @@ impl Restorer<'_> {
         if self.is_rebuilt {
             left.iter_mut().for_each(Lacking::forget_guessed_length);
         }
-        left.retain(|store| !self.assemble(store, &Pieces::default(), &mut restored) || store.is_open);
         let has_other_stores =
             !self.findings.unnamed.is_empty() || !self.findings.listing.quarantined.is_empty();
         if left.is_empty() && !self.is_rebuilt && !has_other_files && !has_other_stores {
@@ -106,7 +106,7 @@ impl Restorer<'_> {
             }
             !self.assemble(store, pieces, &mut restored)
         });
-        if !left.is_empty() {
+        if !left.is_empty() && !self.guessing.allows_nothing() {
             self.reassemble(&left, &mut found, &mut restored);
         }
         restored.notes.extend(self.notes(&found));
@@ -140,13 +140,16 @@ impl Restorer<'_> {
         // Other files can be forks, and a lone frame can itself be the foreign one.
         let is_trusted = |block: &&Block| block.ordinals.len() > 1 && scanned.contains_key(&block.file);
         let blocks = found.pieces.get(&store.id).into_iter().flat_map(|pieces| &pieces.blocks);
-        let mut elsewhere = OffsetRanges::default();
-        for block in blocks.filter(is_trusted) {
-            elsewhere.insert(block.ordinals.start.into()..block.ordinals.end.into());
-        }
+        let elsewhere = ordinals_of(blocks.clone().filter(is_trusted));
+        // A frame that no neighbour confirms gives way to any copy that has such a neighbour.
+        let confirmed = ordinals_of(blocks.filter(|block| !block.is_lone));
+        let lone = store.lone.clone();
         store.reject_lone_frames(|run| {
-            let ordinals = run.ordinals.start.into()..run.ordinals.end.into();
-            elsewhere.covers(&ordinals) || found.foreign.contains(&(own.clone(), run.positions.start))
+            let ordinal = run.ordinals.start.into();
+            let is_beaten = lone.binary_search(&run.ordinals.start).is_ok() && confirmed.contains(ordinal);
+            is_beaten
+                || elsewhere.contains(ordinal)
+                || found.foreign.contains(&(own.clone(), run.positions.start))
         });
         restored.foreign.extend(store.foreign.iter().map(|run| (store.id, run.ordinals.start)));
     }
@@ -190,7 +193,9 @@ impl Restorer<'_> {
     /// Restores as much of `store` as possible. Returns whether the store is complete.
     fn assemble(&self, store: &Lacking, pieces: &Pieces, restored: &mut Restored) -> bool {
         let own = self.own(store.id);
-        let Some(assembled) = assemble(self.reach, own.as_ref(), store, pieces, &BTreeMap::new()) else {
+        let Some(assembled) =
+            assemble(self.reach, own.as_ref(), store, pieces, &BTreeMap::new(), self.guessing)
+        else {
             return false;
         };
         let is_whole = assembled.is_whole;
@@ -294,7 +299,7 @@ impl Restorer<'_> {
                 if ordinal >= store.count.unwrap_or(last.saturating_add(4)) {
                     break;
                 }
-                if !present.covers(&(ordinal.into()..u64::from(ordinal) + 1)) {
+                if !present.contains(ordinal.into()) && self.guessing.allows(store.id, ordinal) {
                     frames.extend(
                         reassembler.frame(store.seed, ordinal, near.as_ref()).map(|frame| (ordinal, frame)),
                     );
@@ -302,7 +307,7 @@ impl Restorer<'_> {
             }
             if !frames.is_empty()
                 && let Some(assembled) =
-                    assemble(self.reach, self.own(store.id).as_ref(), store, pieces, &frames)
+                    assemble(self.reach, self.own(store.id).as_ref(), store, pieces, &frames, self.guessing)
             {
                 restored.add(store.id, assembled);
             }
@@ -336,6 +341,14 @@ impl Restorer<'_> {
         }
         notes
     }
+}
+
+fn ordinals_of<'a>(blocks: impl Iterator<Item = &'a Block>) -> OffsetRanges {
+    let mut ordinals = OffsetRanges::default();
+    for block in blocks {
+        ordinals.insert(block.ordinals.start.into()..block.ordinals.end.into());
+    }
+    ordinals
 }
 
 /// Returns the file that contains the store of segment `id`.

@@ -185,7 +185,7 @@ fn take(store: &StoreFile, file: usize, id: u64, found: &mut Found) {
     }
     if let Some(head) = store.head.filter(|head| Some(head.uuid) != found.uuid) {
         let seed = Seed::of_segment(&head.uuid, head.id);
-        let pieces = Piece::all(file, seed, store.scan(seed).runs);
+        let pieces = Piece::all(file, seed, &store.scan(seed));
         let records = pieces.iter().map(Piece::records).sum();
         found.loose.extend(pieces.into_iter().map(|piece| Loose { piece, of: Some((head.uuid, head.id)) }));
         taken |= records > 0;
@@ -210,7 +210,9 @@ fn take_as(
     head: Option<Head>,
     found: &mut Found,
 ) -> bool {
-    let Outcome { runs, watermark, tail, unreadable, .. } = store.scan(seed);
+    let scan = store.scan(seed);
+    let pieces = Piece::all(file, seed, &scan);
+    let Outcome { runs, watermark, tail, unreadable, .. } = scan;
     if runs.len() >= MOST_RUNS {
         let name = found.name(file).to_string();
         found.unknown.push(format!(
@@ -218,7 +220,6 @@ fn take_as(
              file's remaining records"
         ));
     }
-    let pieces = Piece::all(file, seed, runs);
     let holds = !pieces.is_empty();
     if holds || base.is_some() || head.is_some() {
         let segment = found.segments.entry(id).or_default();
@@ -270,7 +271,7 @@ fn quarantine(disk: &dyn Disk, directory: &Path, found: &mut Found) {
         let Ok(store) = StoreFile::open(disk, &file) else { continue };
         let Some(uuid) = store.head.map(|head| head.uuid).or(found.uuid) else { continue };
         let seed = Seed::of_segment(&uuid, id);
-        let pieces = Piece::all(0, seed, store.scan(seed).runs);
+        let pieces = Piece::all(0, seed, &store.scan(seed));
         let offsets = store.findings(&uuid, id).base().zip(pieces.first().zip(pieces.last())).map(
             |(base, (first, last))| {
                 base.saturating_add(first.run.ordinals.start.into())

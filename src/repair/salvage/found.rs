@@ -74,16 +74,19 @@ pub struct Piece {
     pub seed: Seed,
     /// The ordinals and positions of the frames.
     pub run: Run,
+    /// Whether this is one frame whose ordinal no neighbour confirms. It may be of another segment.
+    pub(super) is_lone: bool,
 }
 
 impl Piece {
     /// One piece for each run that contains a record.
-    pub(super) fn all(file: usize, seed: Seed, runs: Vec<Run>) -> Vec<Piece> {
-        runs.into_iter().filter(|run| !run.ordinals.is_empty()).map(|run| Piece { file, seed, run }).collect()
+    pub(super) fn all(file: usize, seed: Seed, scan: &Outcome) -> Vec<Piece> {
+        let runs = scan.runs.iter().filter(|run| !run.ordinals.is_empty());
+        runs.map(|run| Piece { file, seed, run: run.clone(), is_lone: scan.is_lone(run) }).collect()
     }
 
     pub(super) fn carved(file: usize, carved: &CarvedRun) -> Piece {
-        Piece { file, seed: carved.seed, run: carved.run.clone() }
+        Piece { file, seed: carved.seed, run: carved.run.clone(), is_lone: carved.is_lone }
     }
 
     pub(super) fn records(&self) -> u64 {

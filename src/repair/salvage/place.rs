@@ -19,6 +19,7 @@ use crate::format::names;
 use crate::manifest::OffsetRanges;
 use crate::repair::files::watched::{Needed, Refusal};
 use crate::repair::offsets::Inferred;
+use crate::repair::words;
 use crate::segment::store::Origin;
 use crate::support::sort;
 
@@ -33,7 +34,7 @@ pub struct Wishes {
     pub include_removed: bool,
     /// Also copy unfinished batches.
     pub include_unfinished: bool,
-    /// Guess unknown offsets with the help of a neighbouring segment.
+    /// Guess unknown offsets with the help of a neighbouring segment, and believe those of lone frames.
     pub guess_offsets: bool,
 }
 
@@ -149,6 +150,7 @@ fn place(found: &Found, wishes: Wishes) -> Placement {
         proven_end: layout.proven_end,
         ..Placement::default()
     };
+    let mut lone = 0;
     for (id, segment) in &found.segments {
         let Some(base) = layout.bases.get(id).copied() else {
             let of = found.uuid.filter(|_| found.ids_are_known).map(|uuid| (uuid, *id));
@@ -178,7 +180,13 @@ fn place(found: &Found, wishes: Wishes) -> Placement {
             for lost in placement.declared_lost.iter() {
                 leave(DECLARED_LOST, offsets.start.max(lost.start)..offsets.end.min(lost.end));
             }
-            if !offsets.is_empty() {
+            if offsets.is_empty() || piece.is_lone && placement.declared_lost.covers(&offsets) {
+                continue;
+            }
+            if piece.is_lone && !wishes.guess_offsets {
+                placement.unplaced.push(Loose { piece: piece.clone(), of: None });
+                lone += 1;
+            } else {
                 placement.placed.push(Placed { segment: *id, piece: piece.clone(), base, offsets });
             }
         }
@@ -193,7 +201,12 @@ fn place(found: &Found, wishes: Wishes) -> Placement {
     // Segment 1 shows where the log originally began.
     let begun = layout.bases.get(&1).copied().filter(|_| found.ids_are_known);
     placement.first_offset = state.map_or(begun.unwrap_or(0), |state| state.first_offset).min(start);
-    Placement { inferred: layout.inferred, unknown: layout.unknown, ..placement }
+    let mut unknown = layout.unknown;
+    unknown.extend((lone > 0).then(|| {
+        let records = words::count(lone, "record");
+        format!("no neighbour confirms the offset of {records} in the unplaced log. To guess it, add --guess-offsets")
+    }));
+    Placement { inferred: layout.inferred, unknown, ..placement }
 }
 
 /// Returns the offset where the salvage stops copying this segment, and the reason for stopping.

@@ -12,7 +12,8 @@ use crate::error::{Error, Result};
 use crate::manifest::snapshot_file::File;
 use crate::manifest::snapshots::{self, Entry};
 use crate::recovery;
-use crate::repair::survey::{Basis, survey};
+use crate::repair::passes::survey;
+use crate::repair::survey::Basis;
 
 /// The snapshots that belong to the records of a source.
 #[derive(Debug, Default)]

@@ -23,7 +23,7 @@ use super::neighbours::{Expected, Neighbours};
 use crate::format::frame::{self, HEADER_BYTES, Header, Kind, PayloadChecksum, Seed};
 use crate::format::scan::prefix::Prefixes;
 use crate::format::scan::window::{Ahead, Window};
-use crate::format::scan::{MOST_PREFIXES, PROBE_BYTES, Run, Source, WINDOW_BYTES, leading_zero_words};
+use crate::format::scan::{MOST_PREFIXES, PROBE_BYTES, Run, Source, WINDOW_BYTES, leading_zero_words, lone};
 use crate::segment::store::{self, FIRST_FRAME, Head};
 
 /// The search stops after this many results of one kind. The kinds are frame sequences, heads, base
@@ -83,6 +83,8 @@ pub struct CarvedRun {
     /// The frames prove that all records below this watermark were durable. The watermark is
     /// relative to the segment's first offset.
     pub watermark: Option<i64>,
+    /// Whether this is one frame whose ordinal no neighbour confirms. It may be of another segment.
+    pub is_lone: bool,
 }
 
 /// The results of a search.
@@ -212,7 +214,20 @@ fn search(
     };
     carver.run();
     carver.found.unreadable = std::mem::take(&mut carver.window.unreadable);
+    note_lone_frames(source, range.start, &mut carver.found);
     carver.found
+}
+
+/// `start` is the position at which the search began.
+fn note_lone_frames(source: &(impl Source + ?Sized), start: u64, carved: &mut Carved) {
+    let Carved { runs, bases, .. } = carved;
+    let mut surroundings = lone::Surroundings::new(source, start);
+    for CarvedRun { seed, run, is_lone, .. } in runs {
+        let base = bases.binary_search_by_key(&run.positions.start, |base| base.position + SECTOR as u64);
+        let base = base.ok().and_then(|number| bases.get(number));
+        let begins_store = run.ordinals.start == 0 && base.is_some_and(|base| base.seed == *seed);
+        *is_lone = surroundings.is_lone(run) && !begins_store;
+    }
 }
 
 /// Describes the next expected frame of a segment: its seed, its ordinal, and its earliest
@@ -480,7 +495,7 @@ impl<S: Source + ?Sized> Carver<'_, S> {
                 (run.whole_ordinal, run.whole_position) = (run.ordinals.end, after);
             }
         }
-        CarvedRun { seed, run, watermark }
+        CarvedRun { seed, run, watermark, is_lone: false }
     }
 
     /// Returns the header at `position` if the frame is valid, has the given `ordinal`, and does

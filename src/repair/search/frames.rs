@@ -48,6 +48,8 @@ pub(crate) struct Block {
     pub(crate) end: u64,
     /// The epoch from the base sector that precedes these frames in the file.
     epoch: Option<u64>,
+    /// See [`CarvedRun::is_lone`](super::carve::CarvedRun::is_lone).
+    pub(crate) is_lone: bool,
 }
 
 impl Block {
@@ -59,6 +61,7 @@ impl Block {
             ordinals: run.ordinals.clone(),
             end,
             epoch,
+            is_lone: false,
         }
     }
 }
@@ -275,7 +278,7 @@ impl Seeker<'_> {
             let Some(id) = self.id(found.seed) else { continue };
             let block = Block::of(&file, &found.run, epochs.get(&id).copied());
             if !neighbours.claim(found.seed, &found.run) {
-                all.pieces.entry(id).or_default().blocks.push(block);
+                all.pieces.entry(id).or_default().blocks.push(Block { is_lone: found.is_lone, ..block });
             } else if self.ids.contains_key(&found.seed.value()) {
                 all.pieces.entry(id).or_default().doubted.push(block);
             }

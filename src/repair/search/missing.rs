@@ -29,6 +29,8 @@ pub(crate) struct Lacking {
     pub(crate) epoch: Option<u64>,
     /// The intact frames in the store's file.
     pub(crate) runs: Vec<Run>,
+    /// The ordinals of the lone frames among them: see [`Outcome::lone`](crate::format::scan::Outcome::lone).
+    pub(crate) lone: Vec<u32>,
     /// Frames that are valid for this store, but belong to another one. The repair must erase them.
     pub(crate) foreign: Vec<Run>,
     /// The expected number of records in the store, if known.
@@ -85,6 +87,7 @@ impl Lacking {
             base: None,
             epoch: None,
             runs: Vec::new(),
+            lone: Vec::new(),
             foreign: Vec::new(),
             count: None,
             length: None,
@@ -138,6 +141,7 @@ fn look(
         base: store.base,
         epoch: segment.store.epoch(),
         runs: store.runs.to_vec(),
+        lone: segment.scan.as_ref().map_or_else(Vec::new, |scan| scan.lone.clone()),
         foreign: Vec::new(),
         count: end.and_then(|end| store.ordinal(end)),
         length,

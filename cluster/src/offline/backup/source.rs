@@ -22,7 +22,7 @@ use crate::format::parts::kept::{Kept, Piece};
 use crate::format::state::{CATALOGUE, State};
 use crate::offline::kept::{piece_in, refilled, replay_intact};
 use crate::offline::overlay::Overlay;
-use crate::offline::repair::frames::cure;
+use crate::offline::repair::frames::{Guesses, cure};
 use crate::offline::share::open_entries;
 use crate::replica::storage::store::{intact, read, saved_base};
 use crate::support::io::damaged;
@@ -150,7 +150,7 @@ impl<'a> Source<'a> {
     /// A copy that does not open can still be the best one. This shows what a repair would get from it.
     fn open_cured(&self, key: &str, path: &Path) -> io::Result<Log> {
         let overlay = self.overlay(key)?;
-        cure(&overlay, path, Places::default(), 0, &JournalCache::default())?;
+        cure(&overlay, path, Places::default(), 0, &JournalCache::default(), Guesses::Refused)?;
         Ok(open_entries(&overlay, path)?)
     }
 

@@ -14,7 +14,7 @@ use stonelog::internals::OptionsInternals;
 use stonelog::internals::recovery::JournalCache;
 use stonelog::internals::repair::Places;
 
-use super::frames::{Cure, cure};
+use super::frames::{Cure, Guesses, cure};
 use super::replay::{Gap, Place, Replay};
 use super::report::Finding;
 use crate::config::Config;
@@ -81,6 +81,7 @@ pub(super) fn examine(
     search: &[PathBuf],
     places: Places,
     journal: &JournalCache,
+    guesses: Guesses,
 ) -> io::Result<Examined> {
     let states = config.directory.join("state");
     let files = Files::new(&config.disk, &states, key);
@@ -94,7 +95,9 @@ pub(super) fn examine(
     // The frames come first, because the log does not open with damaged ones.
     let proven_end = seen.last.next_index().max(checkpoint.end());
     let path = directory(&config, key);
-    let cure = cure(&config.disk, &path, places, proven_end, journal)?;
+    let cure = cure(&config.disk, &path, places, proven_end, journal, guesses)?;
+    finding.guesses.clone_from(&cure.guesses);
+    finding.uses_guesses = guesses == Guesses::Accepted;
     finding.damage.extend(cure.damage.iter().cloned());
     finding.lacks_journal = cure.lacks_journal;
     let is_end_unknown = cure.is_end_unknown && seen.last.is_none();

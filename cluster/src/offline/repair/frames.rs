@@ -1,7 +1,8 @@
 //! The first half of a log's repair: what `log-repair` does, without knowledge of entries. It
-//! corrects flipped bits, searches for missing frames, and rebuilds a MANIFEST.
+//! searches for missing frames, and rebuilds a MANIFEST.
 //!
-//! Invariant: this works on an overlay. So it may give up frames before the operator has agreed.
+//! Invariant: this works on an overlay. So it may give up frames before the operator has agreed. But
+//! it uses a guess, such as a corrected bit, only if the operator has accepted guesses.
 
 use std::io;
 use std::ops::Range;
@@ -11,7 +12,7 @@ use std::sync::Arc;
 use stonelog::disk::{Disk, OpenMode, read_up_to};
 use stonelog::internals::names;
 use stonelog::internals::recovery::JournalCache;
-use stonelog::internals::repair::{Action, Basis, Cause, Places, Plan, Session, Survey, plan};
+use stonelog::internals::repair::{Action, Basis, Cause, Places, Plan, Recovered, Session, Survey, plan};
 
 use crate::support::io::shell;
 
@@ -22,12 +23,30 @@ pub(crate) struct Cure {
     pub(super) damage: Vec<String>,
     /// The indexes of the entries that are intact again.
     pub(super) recovered: Vec<Range<u64>>,
+    /// The entries that can only be guessed, each in a sentence for the operator.
+    pub(super) guesses: Vec<String>,
     /// Whether the files do not show where the log ended.
     pub(super) is_end_unknown: bool,
     /// Whether the node's journal may have had more entries, and has lost them.
     pub(super) lacks_journal: bool,
     /// Whether the log has used the journal, and has lost its end. The witness may then be behind too.
     pub(super) may_exceed_witness: bool,
+}
+
+/// Whether the operator lets a repair use its guesses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Guesses {
+    Refused,
+    Accepted,
+}
+
+impl Guesses {
+    fn choose(self, survey: &Survey) -> &Survey {
+        match self {
+            Guesses::Refused => survey,
+            Guesses::Accepted => survey.with_all_guesses(),
+        }
+    }
 }
 
 /// Makes the log in `directory` fit to be opened. Other files prove that it had the entries below
@@ -38,6 +57,7 @@ pub(crate) fn cure(
     places: Places,
     known_end: u64,
     journal: &JournalCache,
+    guesses: Guesses,
 ) -> io::Result<Cure> {
     if !disk.exists(directory)? {
         disk.create_dir(directory)?;
@@ -48,7 +68,7 @@ pub(crate) fn cure(
     let surveyed = Session::lock_with(disk.clone(), directory, places).and_then(|session| {
         let session = session.journal_cache(journal);
         let survey = session.survey(Basis::Manifest)?;
-        let plan = choose(&survey, known_end)?;
+        let plan = choose(guesses.choose(&survey), known_end)?;
         Ok((plan, survey, session))
     });
     let (plan, survey, session) = match surveyed {
@@ -68,7 +88,8 @@ pub(crate) fn cure(
         }
         surveyed => surveyed?,
     };
-    let damage = describe(&survey, &plan);
+    let survey = guesses.choose(&survey);
+    let damage = describe(survey, &plan);
     if !damage.is_empty() && !plan.is_nothing() {
         session.apply(&plan, &plan.to_accept())?;
     }
@@ -77,7 +98,17 @@ pub(crate) fn cure(
     let is_end_unknown = plan.loss.open_from.is_some() || survey.rebuilt.is_some();
     let has_lost_last_store = survey.findings.listing.journal && survey.open_end && survey.rebuilt.is_none();
     let may_exceed_witness = survey.lacks_journal || has_lost_last_store;
-    Ok(Cure { damage, recovered, is_end_unknown, lacks_journal: survey.lacks_journal, may_exceed_witness })
+    let used = plan.recovered.iter().filter(|recovered| recovered.how.is_guess());
+    // What looks like a guess in a log without damage is a torn write.
+    let guesses = used.chain(&plan.guesses).filter(|_| !damage.is_empty()).map(describe_guess).collect();
+    Ok(Cure {
+        damage,
+        recovered,
+        guesses,
+        is_end_unknown,
+        lacks_journal: survey.lacks_journal,
+        may_exceed_witness,
+    })
 }
 
 /// Renames a `LOCK` that has no process id in it. It may be a misnamed store, so the search must see it.
@@ -136,6 +167,11 @@ fn describe(survey: &Survey, plan: &Plan) -> Vec<String> {
         damage.push("Some intact entries have no known place. They stay in the old files.".to_string());
     }
     damage
+}
+
+fn describe_guess(guess: &Recovered) -> String {
+    let chance = guess.how.odds().map_or("unknown".to_string(), |odds| format!("1 in {odds}"));
+    format!("entry {}: the chance of a wrong guess is {chance}", guess.offsets.start)
 }
 
 fn missing_stores(plan: &Plan) -> Option<String> {

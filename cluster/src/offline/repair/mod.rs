@@ -40,6 +40,7 @@ use crate::support::io::damaged;
 use catalogue::{agree_with_files, identity_from, is_sole_copy, may_have_peers};
 use examine::{Examined, Hints, examine};
 use exchange::Exchange;
+use frames::Guesses;
 use report::Diagnosis;
 use rewrite::rewrite;
 
@@ -52,6 +53,7 @@ pub(super) struct Repair<'a> {
     pub(super) next_offsets: &'a BTreeMap<String, u64>,
     /// Whether a lost piece of compaction stays lost, if only an earlier pass could stand in for it.
     pub(super) drops_old_values: bool,
+    pub(super) guesses: Guesses,
     /// Whether the log with this name can have records.
     pub(super) has_records: &'a dyn Fn(&str) -> bool,
     /// Whether the node must not start until `start_alone` has run.
@@ -136,7 +138,7 @@ impl Repair<'_> {
             }
         }
         let config = Config::new(self.directory).disk(overlay.clone());
-        let examined = examine(config, key, self.search, self.places(key), &self.journal);
+        let examined = examine(config, key, self.search, self.places(key), &self.journal, self.guesses);
         // A refused read can look like damage, so its error comes first.
         overlay.check_reads()?;
         examined

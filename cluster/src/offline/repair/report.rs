@@ -33,6 +33,10 @@ pub(crate) struct Finding {
     pub(crate) damage: Vec<String>,
     /// The offsets of the damaged records that are intact again.
     pub(crate) recovered: Vec<Range<u64>>,
+    /// The entries that can only be guessed, with the odds of each.
+    pub(crate) guesses: Vec<String>,
+    /// Whether the operator has accepted them. Otherwise they count as lost.
+    pub(crate) uses_guesses: bool,
     /// Whether the node's journal may have had more entries. The power cut that took them has also set the
     /// witness back.
     pub(crate) lacks_journal: bool,

@@ -19,6 +19,8 @@ pub struct RepairOptions {
     pub apply: bool,
     /// Lets the repair give up what it cannot find.
     pub accept_loss: bool,
+    /// Lets the repair use the guesses that its plan lists, such as a corrected bit. A guess can be wrong.
+    pub accept_guess: bool,
     /// Gives up a lost piece of compaction, even if an earlier pass has its offsets. That pass can have
     /// older values, even of deleted keys.
     pub drop_old_values: bool,

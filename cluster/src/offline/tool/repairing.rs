@@ -24,6 +24,7 @@ use crate::offline::owner::Owner;
 use crate::offline::progress::Progress;
 use crate::offline::repair::Repair;
 use crate::offline::repair::exchange::Exchange;
+use crate::offline::repair::frames::Guesses;
 use crate::offline::repair::report::Diagnosis;
 use crate::support::error::Error;
 use crate::support::io::shell;
@@ -248,6 +249,7 @@ impl<'a> Command<'a> {
             search: &options.search,
             next_offsets: &options.next_offset.iter().cloned().collect(),
             drops_old_values: options.drop_old_values,
+            guesses: if options.accept_guess { Guesses::Accepted } else { Guesses::Refused },
             has_records: &|log| terms.has_records(log),
             leaves_cluster: options.start_alone,
             lost: &options.lost,
@@ -325,6 +327,16 @@ impl<'a> Command<'a> {
         }
         if diagnosis.loses() && self.options.search.is_empty() {
             self.say("If you have a backup, add --search BACKUP. It may have what is lost.");
+        }
+        if !self.options.accept_guess && diagnosis.findings.iter().any(|finding| !finding.guesses.is_empty())
+        {
+            let guessing = RepairOptions {
+                accept_guess: true,
+                accept_loss: false,
+                apply: false,
+                ..self.options.clone()
+            };
+            self.advise("To see the plan that uses the guesses, run:", &guessing);
         }
         let next = RepairOptions {
             apply: true,

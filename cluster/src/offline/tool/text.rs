@@ -43,6 +43,7 @@ pub(super) fn command(options: &RepairOptions, terms: &dyn Terms) -> String {
     line.extend(options.lost.iter().map(|log| format!(" --lost {log}")));
     let flags = [
         (options.drop_old_values, " --drop-old-values"),
+        (options.accept_guess, " --accept-guess"),
         (options.undo, " --undo"),
         (options.start_alone, " --start-alone"),
         (options.apply, " --apply"),
@@ -106,6 +107,9 @@ fn finding(finding: &Finding, terms: &dyn Terms) -> String {
     if !finding.recovered.is_empty() {
         text += &wrap("  ", &format!("Recovered: {}.", records(&finding.recovered)));
     }
+    let heading =
+        if finding.uses_guesses { "Guessed:" } else { "With --accept-guess, these can be guessed:" };
+    text += &list(heading, &finding.guesses);
     for sentences in lost_records(finding) {
         text += &wrap("  ", &sentences);
     }

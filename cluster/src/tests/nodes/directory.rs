@@ -92,8 +92,6 @@ async fn a_node_with_a_damaged_log_says_so_and_serves_no_wrong_record() {
     let path = store(directory);
     let mut bytes = std::fs::read(&path).unwrap();
     let place = bytes.windows(100).position(|window| window == [7; 100]).unwrap();
-    // The test needs damage that a repair cannot correct. One flipped bit is correctable, so
-    // overwrite several bytes.
     bytes[place + 40..place + 60].fill(0xff);
     std::fs::write(&path, bytes).unwrap();
     assert_eq!(log_repair(&["check"], directory).0, 4);

@@ -116,7 +116,14 @@ async fn the_checksum_and_a_backup_bring_back_what_they_can() {
     ["snapshot", "checkpoint"]
         .iter()
         .for_each(|kind| sim.remove_file(format!("/node/state/orders.{kind}")).unwrap());
-    assert!(repair(&sim, &plan()).lost["orders"].iter().eq([&(150..160)]));
+    let without_consent = repair(&sim, &plan());
+    assert_eq!(without_consent.lost["orders"], [100..110, 150..160]);
+    assert!(
+        without_consent.to_string().contains("the chance of a wrong guess is 1 in "),
+        "{without_consent}"
+    );
+    let with_consent = repair(&sim, &RepairOptions { accept_guess: true, ..plan() });
+    assert!(with_consent.lost["orders"].iter().eq([&(150..160)]));
     let report = repair(&sim, &RepairOptions { apply: true, search: vec!["/backup".into()], ..plan() });
     assert!(report.is_changed && report.to_string().contains("offsets 100..110, 150..160"), "{report}");
     let node = Node::start(config(&sim)).await.unwrap();

@@ -102,7 +102,12 @@ pub fn payload(offset: u64) -> &'static [u8] {
         // repair corrects both bits.
         let made = run_here(&["demo".as_ref(), whole.as_os_str(), "large".as_ref()]);
         assert_eq!(made.code, 0, "{made:?}");
-        let repaired = run_here(&["repair".as_ref(), whole.as_os_str(), "--apply".as_ref()]);
+        let repaired = run_here(&[
+            "repair".as_ref(),
+            whole.as_os_str(),
+            "--apply".as_ref(),
+            "--accept-guess=0..12000".as_ref(),
+        ]);
         assert_eq!(repaired.code, 1, "{repaired:?}");
         let dump = run_here(&["dump".as_ref(), whole.as_os_str()]);
         let record = |line: &str| {
@@ -166,10 +171,22 @@ impl Practice {
         (ran.code, value)
     }
 
-    /// The options that accept all losses of a plan. If the plan does not know the end of the log,
-    /// the last accepted range ends at `self.records`.
-    pub fn acceptance(&self, plan: &Value) -> Vec<String> {
-        let mut words = Vec::new();
+    /// The options that accept all guesses of the plan with `options`.
+    pub fn consent(&self, options: &[&str]) -> Vec<String> {
+        let (_, plan) = self.json("plan", options);
+        let guesses = plan["guesses"].as_array().unwrap().iter();
+        guesses
+            .flat_map(|guess| ["--accept-guess".to_string(), guess["offsets"]["start"].to_string()])
+            .collect()
+    }
+
+    /// The options that accept all guesses and all losses of the plan with `options`. If the plan does not
+    /// know the end of the log, the last accepted range ends at `self.records`.
+    pub fn acceptance(&self, options: &[&str]) -> Vec<String> {
+        let mut words = self.consent(options);
+        let with_consent: Vec<&str> =
+            options.iter().copied().chain(words.iter().map(String::as_str)).collect();
+        let (_, plan) = self.json("plan", &with_consent);
         for range in plan["to_accept"].as_array().unwrap() {
             let (start, end) = (range["start"].as_u64().unwrap(), range["end"].as_u64().unwrap());
             words.extend(["--accept-loss".to_string(), format!("{start}..{end}")]);
@@ -180,10 +197,9 @@ impl Practice {
         words
     }
 
-    /// All arguments for a repair that accepts all losses.
+    /// All arguments for a repair that accepts all guesses and all losses.
     pub fn repair_arguments(&self) -> Vec<String> {
-        let (_, plan) = self.json("plan", &[]);
-        [vec!["--apply".to_string()], self.acceptance(&plan)].concat()
+        [vec!["--apply".to_string()], self.acceptance(&[])].concat()
     }
 
     /// Returns the readable records and the lost offsets.

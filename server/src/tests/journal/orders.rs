@@ -144,10 +144,6 @@ fn judge(damage: Damage, outcome: &Outcome, all: &Records, best: &Records) -> Ve
     if matches!(damage, Damage::Journal(_)) && repair.names_topics {
         wrong.push("the topics and their configs are in doubt".to_string());
     }
-    let has_gaps = repair.partitions.values().any(|named| !named.offsets.is_empty());
-    if matches!(damage, Damage::Journal(JournalDamage::FlippedBit(_))) && has_gaps {
-        wrong.push("one bit costs offsets".to_string());
-    }
     wrong.into_iter().map(|what| format!("{order:?}: {what}")).collect()
 }
 

@@ -119,12 +119,14 @@ fn a_block_in_the_middle_stops_only_the_partitions_that_have_lost_a_record() {
 }
 
 #[test]
-fn a_flipped_bit_costs_a_repair_nothing() {
+fn a_flipped_bit_costs_only_its_record() {
     let mut server = POWER_CUT.server();
     let (store, position) = POWER_CUT.place_of(value(7, POWER_CUT.end - 6).as_bytes());
     change(&server, store, |bytes| bytes[position] ^= 4);
-    run(&server, "stonelogd repair --apply --accept-loss", 0);
-    assert_loses_only(&mut server, POWER_CUT.end, &Records::new());
+    let lost = planned_loss(&server, 4);
+    assert!(lost.contains(&(7, POWER_CUT.end - 6)) && lost.iter().all(|record| record.0 == 7), "{lost:?}");
+    run(&server, "stonelogd repair --apply --accept-loss", 1);
+    assert_loses_only(&mut server, POWER_CUT.end, &lost);
 }
 
 #[test]

@@ -2,12 +2,10 @@
 //!
 //! The repair restores the frames in order, because the end of one frame gives the position of the
 //! next. It looks for each frame at its expected position, and in the results of the `search`
-//! module. If it finds no intact frame, it tries to correct one flipped bit. If that fails, it
-//! looks for two separate halves of the frame, and joins them. The record stays missing only if all
-//! these attempts fail.
+//! module. Only if it finds no intact frame, and may guess that record, does it try the guesses of
+//! `one_frame`.
 //!
-//! Every frame in the result has a valid checksum. The checksum also proves that the frame belongs
-//! to this segment and this log.
+//! Invariant: every frame in the result has a valid checksum, and each guess is noted as one.
 
 mod one_frame;
 
@@ -16,6 +14,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
+use super::guessing::Guessing;
 use super::join_fragments::Reassembled;
 use crate::disk::DiskFile;
 use crate::format::frame::{ALIGNMENT, HEADER_BYTES};
@@ -44,9 +43,18 @@ pub enum How {
     /// The records are intact, and still at their original position. The first scan missed them
     /// because of out-of-order frames earlier in the file.
     Hidden,
-    /// A frame was rebuilt from two halves. One half was misplaced. The fields say where that half
-    /// was found: `(file, position)`.
-    Joined(FileAt, u64),
+    /// A frame was rebuilt from two halves, one of which was misplaced.
+    Joined {
+        /// The file with the misplaced half.
+        file: FileAt,
+        /// The position of that half.
+        position: u64,
+        /// The chance of a wrong result is 1 in `odds`.
+        odds: u64,
+    },
+    /// The frame is intact, but nothing confirms that it belongs to this segment. The field says where the
+    /// search found it: `(file, position)`. It is `None` for a frame in the store itself.
+    Lone(Option<(FileAt, u64)>),
     /// A frame was reassembled from fragments.
     Reassembled {
         /// The file that contains the start of the frame.
@@ -65,6 +73,26 @@ pub enum How {
     },
 }
 
+impl How {
+    /// Whether the record can be wrong although its checksum matches. A repair needs consent to use it.
+    pub fn is_guess(&self) -> bool {
+        match self {
+            How::Moved(_) | How::Found(..) | How::Hidden => false,
+            How::Joined { .. } | How::Lone(_) | How::Reassembled { .. } | How::Corrected { .. } => true,
+        }
+    }
+
+    /// The chance that a guess is wrong is 1 in this number. For a lone frame, that chance is unknown.
+    pub fn odds(&self) -> Option<u64> {
+        match self {
+            How::Joined { odds, .. } | How::Reassembled { odds, .. } | How::Corrected { odds, .. } => {
+                Some(*odds)
+            }
+            How::Moved(_) | How::Found(..) | How::Hidden | How::Lone(_) => None,
+        }
+    }
+}
+
 /// A range of restored records.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -79,11 +107,12 @@ impl Back {
     /// Only a file directly in the log's directory counts as the store itself, or as a piece of it.
     pub(crate) fn may_be_from_copy(&self) -> bool {
         match &self.how {
-            How::Found(file, _) | How::Joined(file, _) | How::Reassembled { file, .. } => {
-                file.within().is_none_or(|path| path.components().count() > 1)
-            }
+            How::Found(file, _)
+            | How::Joined { file, .. }
+            | How::Lone(Some((file, _)))
+            | How::Reassembled { file, .. } => file.within().is_none_or(|path| path.components().count() > 1),
             How::Moved(path) => path.contains('/'),
-            How::Hidden | How::Corrected { .. } => false,
+            How::Hidden | How::Lone(None) | How::Corrected { .. } => false,
         }
     }
 }
@@ -150,14 +179,16 @@ pub(crate) fn assemble(
     lacking: &Lacking,
     pieces: &Pieces,
     frames: &BTreeMap<u32, Reassembled>,
+    guessing: &Guessing,
 ) -> Option<Assembled> {
-    let mut assembler = Assembler::new(reach, own, lacking, pieces, frames)?;
+    let new = || Assembler::new(reach, own, lacking, pieces, frames, guessing);
+    let mut assembler = new()?;
     assembler.run();
     // The store must not exceed its expected length, because scans stop there. But a misplaced disk
     // block can make the assembler overestimate a gap. If the store is too long, assemble it again
     // with the shortest possible gaps.
     if lacking.length.is_some_and(|length| assembler.position > length) {
-        assembler = Assembler { is_shifted: true, ..Assembler::new(reach, own, lacking, pieces, frames)? };
+        assembler = Assembler { is_shifted: true, ..new()? };
         assembler.run();
     }
     assembler.finish(pieces)
@@ -177,6 +208,7 @@ enum Before {
 struct Assembler<'a> {
     /// The reassembled frames, keyed by ordinal.
     frames: &'a BTreeMap<u32, Reassembled>,
+    guessing: &'a Guessing,
     lacking: &'a Lacking,
     /// The open files. If `has_own` is true, `files[0]` is the store's own file.
     files: Vec<Opened>,
@@ -185,7 +217,7 @@ struct Assembler<'a> {
     is_shifted: bool,
     /// The parts, sorted by their first ordinals.
     parts: Vec<Part>,
-    /// The frames of [`Pieces::doubted`], by their ordinals.
+    /// The frames of [`Pieces::doubted`], and the lone ones that the search has found, by their ordinals.
     doubted: BTreeMap<u32, Vec<Part>>,
     /// The parts that contain record `ordinal`, as indexes into `parts`.
     active: Vec<usize>,
@@ -209,6 +241,7 @@ impl<'a> Assembler<'a> {
         lacking: &'a Lacking,
         pieces: &Pieces,
         frames: &'a BTreeMap<u32, Reassembled>,
+        guessing: &'a Guessing,
     ) -> Option<Assembler<'a>> {
         let open = |at: &FileAt| {
             let file = reach.open(at).ok()?;
@@ -240,9 +273,10 @@ impl<'a> Assembler<'a> {
             };
             Some(Part { file, block: block.clone(), is_known: false })
         };
-        parts.extend(pieces.blocks.iter().filter_map(&mut part_of));
+        parts.extend(pieces.blocks.iter().filter(|block| !block.is_lone).filter_map(&mut part_of));
         let mut doubted: BTreeMap<u32, Vec<Part>> = BTreeMap::new();
-        for part in pieces.doubted.iter().filter_map(part_of) {
+        let lone = pieces.blocks.iter().filter(|block| block.is_lone);
+        for part in lone.chain(&pieces.doubted).filter_map(part_of) {
             doubted.entry(part.block.ordinals.start).or_default().push(part);
         }
         parts.retain(|part| !part.block.ordinals.is_empty());
@@ -255,6 +289,7 @@ impl<'a> Assembler<'a> {
         Some(Assembler {
             is_shifted,
             frames,
+            guessing,
             lacking,
             files,
             has_own,
@@ -276,12 +311,8 @@ impl<'a> Assembler<'a> {
     fn run(&mut self) {
         while self.lacking.count.is_none_or(|count| self.ordinal < count) {
             self.activate();
-            // A lone frame may be of another segment, with a damaged ordinal: see `search::neighbours`.
-            if self.has_only_a_misplaced_frame() && self.join() {
-                continue;
-            }
             let is_restored =
-                self.take() || self.correct() || self.join() || self.take_doubted() || self.insert();
+                self.replace_misplaced_frame() || self.take() || self.take_doubted() || self.guess();
             if !is_restored && !self.skip() {
                 break;
             }
@@ -391,9 +422,16 @@ impl<'a> Assembler<'a> {
     fn skip(&mut self) -> bool {
         let intact = self.parts.get(self.seen).map(|next| next.block.ordinals.start);
         let reassembled = self.frames.range(self.ordinal..).next().map(|(ordinal, _)| *ordinal);
-        let Some(first) = intact.into_iter().chain(reassembled).min() else { return false };
-        let candidates =
-            || self.parts.iter().skip(self.seen).take_while(|part| part.block.ordinals.start == first);
+        let doubted = self.doubted.range(self.ordinal.saturating_add(1)..).map(|(ordinal, _)| *ordinal);
+        let lone = doubted
+            .take_while(|it| intact.is_none_or(|intact| *it < intact))
+            .find(|it| self.lone_guess(*it).is_some());
+        let Some(first) = intact.into_iter().chain(reassembled).chain(lone).min() else { return false };
+        let candidates = || {
+            let parts =
+                self.parts.iter().skip(self.seen).take_while(|part| part.block.ordinals.start == first);
+            parts.chain(self.lone_guess(first))
+        };
         let lost = u64::from(first - self.ordinal);
         let least = self.position.saturating_add(lost * HEADER_BYTES);
         let in_place =
@@ -414,7 +452,12 @@ impl<'a> Assembler<'a> {
         // and then miss the frames after the gap.
         let own_parts = self.parts.iter().filter(|part| self.has_own && part.file == 0);
         let foreign = self.lacking.foreign.iter().map(|run| &run.positions);
-        let mut frames = own_parts.map(|part| &part.block.positions).chain(foreign);
+        let doubted = self
+            .doubted
+            .values()
+            .flatten()
+            .filter(|part| self.has_own && part.file == 0 && part.block.is_lone);
+        let mut frames = own_parts.chain(doubted).map(|part| &part.block.positions).chain(foreign);
         if self.is_shifted || frames.any(|at| at.start < position && self.position < at.end) {
             self.patches.push(Patch { at: self.position..position, from: From::Zeros, flip: 0 });
         }

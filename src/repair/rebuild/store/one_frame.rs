@@ -2,6 +2,7 @@
 //!
 //! Invariant: a valid checksum alone does not prove that a frame is of this store, because a damaged
 //! ordinal makes a frame valid for another one. So its position or a neighbour must confirm the frame.
+//! Everything else here is a guess, and runs only for a record that may be guessed.
 
 use super::{Assembler, Back, Before, How, OWN, Part, Stream};
 use crate::format::scan::correct::{self, Evidence};
@@ -9,8 +10,15 @@ use crate::repair::files::corrected_view::{From, Patch};
 use crate::repair::rebuild::fix_frame::{self, Half};
 use crate::repair::rebuild::join_fragments::Reassembled;
 use crate::repair::search::fragments::SECTOR;
+use crate::repair::search::frames::Block;
 
 impl Assembler<'_> {
+    /// Adds a guess for the current record, if that is allowed.
+    pub(super) fn guess(&mut self) -> bool {
+        self.guessing.allows(self.lacking.id, self.ordinal)
+            && (self.correct() || self.join() || self.insert() || self.take_lone())
+    }
+
     /// Where the frame at the current position may be: in the store's own file, after the previous record,
     /// or at its usual position in the file that has the next intact record.
     fn likely_streams(&self) -> Vec<Stream> {
@@ -38,7 +46,7 @@ impl Assembler<'_> {
     }
 
     /// Corrects one flipped bit of the frame at the current position.
-    pub(super) fn correct(&mut self) -> bool {
+    fn correct(&mut self) -> bool {
         for stream in self.likely_streams() {
             let (Some(file), Some(at)) = (self.files.get(stream.file), stream.at(self.position)) else {
                 continue;
@@ -72,9 +80,10 @@ impl Assembler<'_> {
     }
 
     /// Joins a frame whose two halves were found separately.
-    pub(super) fn join(&mut self) -> bool {
+    fn join(&mut self) -> bool {
         let own = self.has_own.then_some(OWN);
         let before = Some(self.stream).filter(|stream| Some(*stream) != own && !self.files.is_empty());
+        let mut trials = 0;
         for first in before.into_iter().chain(own) {
             let Some(half) = self.half(first) else { continue };
             let Some(length) = fix_frame::frame_bytes(&half) else { continue };
@@ -89,16 +98,18 @@ impl Assembler<'_> {
             for second in seconds.into_iter().filter(|second| *second != first) {
                 let Some(other) = self.half(second) else { continue };
                 let is_aligned = (first.shift.wrapping_sub(second.shift)) % 512 == 0;
+                trials += fix_frame::most_cuts(length, is_aligned);
                 let cut =
                     fix_frame::cut(&half, &other, self.position, is_aligned, self.lacking.seed, self.ordinal);
                 let Some(cut) = cut else { continue };
+                let found = if self.is_own(second) { (first, self.position) } else { (second, cut) };
+                let Some((file, position)) = self.files.get(found.0.file).zip(found.0.at(found.1)) else {
+                    continue;
+                };
+                let how = How::Joined { file: file.at.clone(), position, odds: (1 << 32) / trials };
+                self.back.push(Back { ordinals: self.ordinal..self.ordinal + 1, how });
                 self.patch(self.position..cut, first, 0);
                 self.patch(cut..end, second, 0);
-                let found = if self.is_own(second) { (first, self.position) } else { (second, cut) };
-                if let Some((file, at)) = self.files.get(found.0.file).zip(found.0.at(found.1)) {
-                    let how = How::Joined(file.at.clone(), at);
-                    self.back.push(Back { ordinals: self.ordinal..self.ordinal + 1, how });
-                }
                 self.advance(end, self.ordinal + 1, second);
                 return true;
             }
@@ -112,7 +123,7 @@ impl Assembler<'_> {
     }
 
     /// If `frames` has a reassembled frame for the next record, adds that frame.
-    pub(super) fn insert(&mut self) -> bool {
+    fn insert(&mut self) -> bool {
         let Some(Reassembled { bytes, file, odds }) = self.frames.get(&self.ordinal).cloned() else {
             return false;
         };
@@ -124,13 +135,16 @@ impl Assembler<'_> {
         true
     }
 
-    /// Whether the only copy of the current record is a lone frame at a position where it does not belong.
-    pub(super) fn has_only_a_misplaced_frame(&self) -> bool {
+    /// If the only copy of the current record is a lone frame at a wrong position of the store's own file, that
+    /// frame is a guess too. Two halves at the right position are then the better guess.
+    pub(super) fn replace_misplaced_frame(&mut self) -> bool {
         let [number] = self.active[..] else { return false };
-        self.parts.get(number).is_some_and(|Part { file, block, .. }| {
-            let stream = Stream::of(*file, self.position, block.positions.start);
-            block.ordinals.len() == 1 && stream.shift != 0 && stream != self.stream
-        })
+        let is_misplaced = self.parts.get(number).is_some_and(|Part { block, is_known, .. }| {
+            *is_known
+                && self.lacking.lone.binary_search(&block.ordinals.start).is_ok()
+                && block.positions.start != self.position
+        });
+        is_misplaced && self.guessing.allows(self.lacking.id, self.ordinal) && self.join()
     }
 
     fn doubted_frames(&self, ordinal: u32) -> &[Part] {
@@ -147,10 +161,33 @@ impl Assembler<'_> {
         };
         let Some(part) = self.doubted_frames(self.ordinal).iter().find(is_confirmed) else { return false };
         let (stream, block) = (stream_of(part), part.block.clone());
+        let how = if self.is_own(stream) {
+            How::Hidden
+        } else {
+            How::Found(block.file.clone(), block.positions.start)
+        };
+        self.take_frame(&block, stream, how);
+        true
+    }
+
+    /// The lone frame for record `ordinal`, if that record may be guessed. No neighbour contradicts that frame.
+    pub(super) fn lone_guess(&self, ordinal: u32) -> Option<&Part> {
+        let lone = self.doubted_frames(ordinal).iter().find(|part| part.block.is_lone);
+        lone.filter(|_| self.guessing.allows(self.lacking.id, ordinal))
+    }
+
+    fn take_lone(&mut self) -> bool {
+        let Some(part) = self.lone_guess(self.ordinal) else { return false };
+        let block = part.block.clone();
+        let stream = Stream::of(part.file, self.position, block.positions.start);
+        self.take_frame(&block, stream, How::Lone(Some((block.file.clone(), block.positions.start))));
+        true
+    }
+
+    fn take_frame(&mut self, block: &Block, stream: Stream, how: How) {
         let next = self.position.saturating_add(block.end - block.positions.start);
         self.patch(self.position..next, stream, 0);
-        self.note(block.ordinals.clone(), How::Found(block.file, block.positions.start));
+        self.note(block.ordinals.clone(), how);
         self.advance(next, block.ordinals.end, stream);
-        true
     }
 }

@@ -122,25 +122,30 @@ impl PowerCut {
         path.extension().is_some_and(|it| it == "store") && used(&self.sim.read_file(path).unwrap()) < BLOCK
     }
 
-    /// The records that `damage` may cost. `None` if it hits more than frames.
-    pub(super) fn at_stake(&self, damage: &Damage) -> Option<Records> {
+    /// The records whose frames in the file may touch `positions`.
+    fn records_near(&self, path: &Path, positions: std::ops::Range<usize>) -> Records {
         /// The headers of a record, of its entry and of two frames take fewer bytes.
         const AROUND: usize = 200;
+        let bytes = self.sim.read_file(path).unwrap();
+        let reach = VALUE_BYTES + AROUND;
+        let near = &bytes[positions.start - reach..bytes.len().min(positions.end + reach)];
+        let is_near = |(name, offset): &(&str, u64)| positions_in(near, &value(name, *offset)).count() > 0;
+        records().filter(is_near).collect()
+    }
+
+    /// The records that `damage` may cost. `None` if it hits more than frames.
+    pub(super) fn at_stake(&self, damage: &Damage) -> Option<Records> {
         match damage {
-            Damage::FlipBit(..) => Some(Records::new()),
             Damage::Remove(paths) if paths.is_empty() => Some(Records::new()),
             Damage::Remove(paths) if !paths[0].starts_with(JOURNAL) => {
                 Some((0..FIRST_UNSYNCED).map(|offset| ("a", offset)).collect())
             }
             Damage::ZeroBlock(path, _) if self.is_spare(path) => Some(Records::new()),
+            Damage::FlipBit(path, _) if self.is_spare(path) => Some(Records::new()),
             Damage::ZeroBlock(path, start) if *start >= 2 * BLOCK => {
-                let bytes = self.sim.read_file(path).unwrap();
-                let reach = VALUE_BYTES + AROUND;
-                let near = &bytes[start - reach..bytes.len().min(start + BLOCK + reach)];
-                let is_near =
-                    |(name, offset): &(&str, u64)| positions_in(near, &value(name, *offset)).count() > 0;
-                Some(records().filter(is_near).collect())
+                Some(self.records_near(path, *start..start + BLOCK))
             }
+            Damage::FlipBit(path, at) if *at >= 2 * BLOCK => Some(self.records_near(path, *at..at + 1)),
             _ => None,
         }
     }
