@@ -95,7 +95,7 @@ def check_the_readme():
 def check_a_repair(program, log):
     run(program, "demo", log, "flipped-byte")
     run(program, "check", log, status=4)
-    run(program, "repair", log, "--apply", status=1)
+    run(program, "repair", log, "--apply", "--accept-guess", "17", status=1)
     run(program, "check", log)
 
 

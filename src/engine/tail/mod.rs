@@ -82,7 +82,8 @@ impl Rolled {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Gate {
     Open,
-    /// The log is a queue, and was not opened as one. It accepts all changes but appends.
+    /// The log is a queue, and was not opened as one. It accepts no change of its end, because
+    /// the queue could not notice the loss.
     OfQueue,
     Closed,
     ReadOnly(&'static str),
@@ -322,13 +323,13 @@ impl Tail {
         self.spares.len() >= needed && self.rolled.len() < MOST_ROLLED && self.has_ballast
     }
 
-    /// Returns an error if the log does not accept appends.
+    /// Returns an error if the log accepts neither appends nor a truncation of its newest records.
     #[inline]
-    pub(crate) fn check_appends(&self) -> Result<()> {
+    pub(crate) fn check_end_may_move(&self) -> Result<()> {
         match self.gate {
             Gate::Open => Ok(()),
             Gate::OfQueue => Err(Error::ReadOnly {
-                why: "it is a queue, which would skip and delete this record. Open it as a queue, and push a job",
+                why: "it is a queue, which would lose records through this call. Open it as a queue, and push or cancel jobs",
             }),
             Gate::Closed | Gate::ReadOnly(_) => self.check_gate(),
         }

@@ -54,7 +54,8 @@ impl Upkeep {
                 why: format!("{offset} is beyond the largest offset, {MAX_OFFSET}"),
             }),
             Truncation::Front(offset) if !mutant::on(Mutant::HoldIgnored) => self.check_holds(offset),
-            _ => Ok(()),
+            Truncation::Front(_) => Ok(()),
+            Truncation::Back(_) | Truncation::Reset(_) => self.writer.tail().check_end_may_move(),
         }
     }
 

@@ -53,7 +53,7 @@ impl Writer {
     ) -> Result<Accepted<G>> {
         let mut tail = lock(&self.tail);
         self.shared.check_poison()?;
-        tail.check_appends()?;
+        tail.check_end_may_move()?;
         if tail.is_paused() {
             return Ok(Accepted::NotBefore(Obstacle::Paused));
         }

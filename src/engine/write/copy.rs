@@ -87,7 +87,7 @@ impl Writer {
         let length = u32::try_from(record.len()).ok()?;
         let mut tail = lock(&self.tail);
         let is_welcome = self.shared.check_poison().is_ok()
-            && tail.check_appends().is_ok()
+            && tail.check_end_may_move().is_ok()
             && !tail.is_paused()
             && expected.is_none_or(|expected| expected == tail.next_offset());
         if !is_welcome || !(tail.has_clearance(bytes) || self.renew_clearance(&mut tail, bytes)) {

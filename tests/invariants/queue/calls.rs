@@ -146,7 +146,7 @@ fn unmarked_log(disk: &SimDisk) -> stonelog::Log {
 }
 
 #[test]
-fn a_log_refuses_to_append_to_a_queue() {
+fn a_log_refuses_to_move_the_end_of_a_queue() {
     let disk = disk(1);
     let queue = open(&disk);
     queue.push(content(0, 9)).unwrap();
@@ -165,6 +165,8 @@ fn a_log_refuses_to_append_to_a_queue() {
             log.append_batch(["by", "mistake"]).map(drop),
             log.submit("by mistake").wait().map(drop),
             log.try_submit_batch(["by mistake"]).map(drop),
+            log.truncate_back(offsets.start),
+            log.reset_to(offsets.end + 5),
         ];
         for refused in outcomes.map(Result::unwrap_err) {
             assert!(matches!(refused, Error::ReadOnly { .. }) && refused.to_string().contains("is a queue"));
