@@ -196,6 +196,8 @@ pub mod internals {
     pub use crate::format::{frame, names, scan};
     pub use crate::log::internals::{LogInternals, OptionsInternals};
     pub use crate::log::journal::JournalInternals;
+    #[cfg(feature = "object-store")]
+    pub use crate::objects::in_object_store_on;
     pub use crate::queue::{
         ForeignRecords, Forwarded, Gap, Lateness, MissingJobs, OpenLosses, OutsideJobs, QueueInternals,
         QueueReport, QueueSettings, Recovering, dismiss_losses, missing_jobs, open_for_forwarder,

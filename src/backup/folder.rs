@@ -18,7 +18,6 @@ use crate::manifest::log_directory::{durable_directory, enter, lock, lock_deferr
 use crate::recovery::{self, Listing};
 use crate::segment::index::MemoryIndex;
 use crate::segment::{self, Place, SealedEnd};
-use crate::support::mutant::{self, Mutant};
 
 /// The marker of a restore has this text after the uuid.
 const RESTORE: &[u8] = b"restore";
@@ -118,7 +117,7 @@ impl Folder {
         disk::write_all_at(file.as_ref(), &content, 0).map_err(failed)?;
         disk::retry_interrupted(|| file.set_length(content.len() as u64)).map_err(failed)?;
         self.sync_file(file.as_ref(), &path)?;
-        self.sync(&self.directory)?;
+        self.sync_dir(&self.directory)?;
         self.write_deferred_id();
         Ok(())
     }
@@ -161,15 +160,13 @@ impl Folder {
         self.write_new(path, &bytes, &mut |_| {}).map(drop)
     }
 
+    #[track_caller]
     pub(super) fn sync_file(&self, file: &dyn DiskFile, path: &Path) -> Result<()> {
         disk::sync_file(self.disk.as_ref(), file).map_err(|error| Error::failed_sync(path, error))
     }
 
-    pub(super) fn sync_store(&self, file: &dyn DiskFile, path: &Path) -> Result<()> {
-        if mutant::on(Mutant::BackupUnsynced) { Ok(()) } else { self.sync_file(file, path) }
-    }
-
-    pub(super) fn sync(&self, directory: &Path) -> Result<()> {
+    #[track_caller]
+    pub(super) fn sync_dir(&self, directory: &Path) -> Result<()> {
         disk::sync_dir(self.disk.as_ref(), directory).map_err(|error| Error::failed_sync(directory, error))
     }
 
@@ -219,7 +216,7 @@ impl Folder {
             stores.iter().map(|id| names::file(*id)).chain(indexes).chain(temporary).collect();
         names.iter().try_for_each(|name| self.remove(&self.path(name)))?;
         // Without this sync, the removed files could reappear after a power cut.
-        if names.is_empty() { Ok(()) } else { self.sync(&self.directory) }
+        if names.is_empty() { Ok(()) } else { self.sync_dir(&self.directory) }
     }
 }
 

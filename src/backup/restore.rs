@@ -94,7 +94,7 @@ impl Restore<'_> {
         // them, they would look like damage.
         let unlisted = |id: &&u64| !snapshots::has_file(&state, **id);
         folder.list()?.stores.keys().filter(unlisted).try_for_each(|id| folder.remove(&folder.store(*id)))?;
-        folder.sync(&folder.directory)?;
+        folder.sync_dir(&folder.directory)?;
         folder.write_manifest(&state, 1)?;
         if let Err(error) = folder.list().and_then(|listing| folder.tidy(&listing, &state, &[])) {
             tracing::warn!(%error, "temporary files of the restore could not be deleted");
@@ -208,7 +208,7 @@ impl Copier<'_> {
         let length = if end < part.end { copy.position_after(end) } else { copy.part.length };
         disk::retry_interrupted(|| file.set_length(length))
             .map_err(|error| Error::io("writing", &temporary, None, error))?;
-        folder.sync_store(file.as_ref(), &temporary)?;
+        folder.sync_file(file.as_ref(), &temporary)?;
         folder.rename(&temporary, &folder.store(part.id))?;
         folder.write_index(&Part { end, length, ..*part }, &copy.index)?;
         if let Some(seal) = self.state.segments.get_mut(&part.id).and_then(|segment| segment.seal.as_mut()) {

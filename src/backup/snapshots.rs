@@ -60,7 +60,7 @@ pub(super) fn restore(
         folder.remove(&temporary)?;
         return Ok(Some(Damage { directory: vault.path().into(), file: stored.path, ..damage }));
     }
-    folder.sync_store(file.as_ref(), &temporary)?;
+    folder.sync_file(file.as_ref(), &temporary)?;
     folder.rename(&temporary, &folder.store(entry.id))?;
     Ok(None)
 }

@@ -511,7 +511,11 @@ pub fn enter(disk: &Arc<dyn Disk>, directory: &Path) -> io::Result<Entered> {
 ///
 /// # Errors
 /// Retries after `EINTR`, and returns all other disk errors.
+#[track_caller]
 pub fn sync_file(disk: &dyn Disk, file: &dyn DiskFile) -> io::Result<()> {
+    if mutant::skips_sync() {
+        return Ok(());
+    }
     retry_interrupted(|| file.sync())?;
     confirm(disk)
 }
@@ -538,9 +542,17 @@ pub(crate) fn check_named(disk: &dyn Disk, file: &dyn DiskFile, path: &Path) -> 
 /// Syncs a directory, and checks whether the sync really wrote the directory's entries. See
 /// [`sync_file`].
 ///
+/// A move between two directories is durable once its target is synced, because a rename is atomic.
+/// The log syncs the source too, as a precaution: a filesystem without a journal writes the two
+/// directories separately, and could keep both names.
+///
 /// # Errors
 /// Retries after `EINTR`, and returns all other disk errors.
+#[track_caller]
 pub fn sync_dir(disk: &dyn Disk, path: &Path) -> io::Result<()> {
+    if mutant::skips_sync() {
+        return Ok(());
+    }
     retry_interrupted(|| disk.sync_dir(path))?;
     confirm(disk)
 }

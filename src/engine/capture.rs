@@ -16,7 +16,6 @@ use crate::engine::upkeep::Upkeep;
 use crate::error::{Error, Result};
 use crate::manifest::{self, Close, Seal, State, snapshots};
 use crate::segment::Place;
-use crate::support::mutant::{self, Mutant};
 
 /// An attempt fails if the writer creates and deletes a store in the time that reading the MANIFEST
 /// takes. That needs a disk without the cost of syncs, and ends when the writer begins a new, short
@@ -89,9 +88,7 @@ pub(super) fn beside_writer(shared: &Shared, reads: &Reads) -> Result<Capture> {
         else {
             continue;
         };
-        if !mutant::on(Mutant::BackupSealUnsynced) {
-            settle_manifest(&shared.place)?;
-        }
+        settle_manifest(&shared.place)?;
         let durable_end = files.durable_end();
         let (tails, written_end) = tails_of(files, durable_end);
         return Ok(Capture::new(files.state.clone(), tails, written_end.max(durable_end), durable_end));

@@ -218,10 +218,8 @@ impl ManifestFile {
             let file = create(disk.as_ref(), &next, reserved)?;
             disk::write_all_at(file.as_ref(), &bytes, 0)
                 .map_err(|error| Error::io_or_no_space("writing", &next, reserved, error).of_log_file())?;
-            if !mutant::on(Mutant::ManifestUnsynced) {
-                disk::sync_file(disk.as_ref(), file.as_ref())
-                    .map_err(|error| Error::failed_sync(&next, error))?;
-            }
+            disk::sync_file(disk.as_ref(), file.as_ref())
+                .map_err(|error| Error::failed_sync(&next, error))?;
             Ok((file, reserved))
         };
         // If the write fails for lack of disk space, retry with the smallest possible file.
@@ -237,10 +235,8 @@ impl ManifestFile {
         };
         let path = directory.join(FILE_NAME);
         put_in_place(disk.as_ref(), file.as_ref(), &next, &path)?;
-        if !mutant::on(Mutant::ManifestNameUnsynced) && !mutant::on(Mutant::ManifestUnsynced) {
-            disk::sync_dir(disk.as_ref(), directory)
-                .map_err(|error| Failure::Unknown(Error::failed_sync(directory, error)))?;
-        }
+        disk::sync_dir(disk.as_ref(), directory)
+            .map_err(|error| Failure::Unknown(Error::failed_sync(directory, error)))?;
         let ordinal = edits;
         let directory = directory.to_path_buf();
         let mut manifest = ManifestFile {
@@ -411,10 +407,8 @@ impl ManifestFile {
         disk::write_all_at(file.as_ref(), bytes, self.position).map_err(|error| {
             Failure::Unknown(Error::io("writing", &self.path, Some(self.position), error))
         })?;
-        if !mutant::on(Mutant::EditUnsynced) {
-            disk::sync_file(self.disk.as_ref(), file.as_ref())
-                .map_err(|error| Failure::Unknown(Error::failed_sync(&self.path, error)))?;
-        }
+        disk::sync_file(self.disk.as_ref(), file.as_ref())
+            .map_err(|error| Failure::Unknown(Error::failed_sync(&self.path, error)))?;
         disk::check_named(self.disk.as_ref(), file.as_ref(), &self.path)
             .map_err(|error| Failure::Unknown(Error::io("committing to", &self.path, None, error)))?;
         self.position += bytes.len() as u64;

@@ -10,7 +10,6 @@ use crate::disk::{self, DirectoryEntry, Disk, DiskLock, Entered, Identity, LockA
 use crate::error::{Error, Result};
 use crate::format::names;
 use crate::manifest::{self, foreign};
-use crate::support::mutant::{self, Mutant};
 
 /// Opens a log directory. New files get the same owner and permissions as the MANIFEST. If there is
 /// no MANIFEST, they get the owner and permissions of a store file. This rule matters when a tool
@@ -78,7 +77,7 @@ pub(crate) fn durable_directory(disk: &dyn Disk, directory: &Path) -> Result<()>
     create(disk, directory)?;
     let mut above = directory.ancestors().skip(1).map(named);
     // The name of the directory is stored in its parent, so sync the parent.
-    let Some(parent) = above.next().filter(|_| !mutant::on(Mutant::ParentUnsynced)) else { return Ok(()) };
+    let Some(parent) = above.next() else { return Ok(()) };
     disk::sync_dir(disk, parent).map_err(|error| Error::failed_sync(parent, error))?;
     let identity = disk::retry_interrupted(|| disk.identity(parent)).ok().flatten();
     if identity.is_some_and(|identity| REACHED.knows(identity)) {

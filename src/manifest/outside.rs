@@ -266,9 +266,9 @@ impl<'a> Outside<'a> {
             None => self.create(&path, &slot)?,
         }
         // A process may have died between creating the file and syncing its name.
-        if before.position.is_none() && !mutant::on(Mutant::OutsideUnsynced) {
-            self.sync(&self.folder)?;
-            self.sync(self.directory)?;
+        if before.position.is_none() {
+            self.sync_dir(&self.folder)?;
+            self.sync_dir(self.directory)?;
         }
         Ok(before)
     }
@@ -295,7 +295,8 @@ impl<'a> Outside<'a> {
             .map_err(|error| Error::io_or_no_space("writing", path, bytes.len() as u64, error))
     }
 
-    fn sync(&self, directory: &Path) -> Result<()> {
+    #[track_caller]
+    fn sync_dir(&self, directory: &Path) -> Result<()> {
         disk::sync_dir(self.disk, directory).map_err(|error| Error::failed_sync(directory, error))
     }
 
@@ -307,7 +308,7 @@ impl<'a> Outside<'a> {
             return Ok(());
         }
         remove_if_present(self.disk, &self.folder.join(name))?;
-        self.sync(&self.folder)
+        self.sync_dir(&self.folder)
     }
 
     /// Returns the file that shows a deletion under way, if there is one.

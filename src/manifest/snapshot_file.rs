@@ -246,10 +246,8 @@ impl Writer {
             self.write_block()?;
         }
         self.write_at(&encode_head(uuid, &self.entry), 0)?;
-        if !mutant::on(Mutant::SnapshotUnsynced) {
-            disk::sync_file(self.disk.as_ref(), self.file.as_ref())
-                .map_err(|error| Error::io_or_no_space("syncing", &self.path, self.entry.length, error))?;
-        }
+        disk::sync_file(self.disk.as_ref(), self.file.as_ref())
+            .map_err(|error| Error::io_or_no_space("syncing", &self.path, self.entry.length, error))?;
         Ok(self.entry)
     }
 }

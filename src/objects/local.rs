@@ -69,7 +69,8 @@ impl Local {
         Ok((temporary.clone(), checksum.inspect_err(|_| drop(remove_if_present(disk, &temporary)))?))
     }
 
-    fn sync(&self, folder: &str) -> Result<()> {
+    #[track_caller]
+    fn sync_dir(&self, folder: &str) -> Result<()> {
         let folder = self.directory.join(folder);
         disk::sync_dir(self.disk.as_ref(), &folder).map_err(|error| Error::failed_sync(&folder, error))
     }
@@ -113,7 +114,7 @@ impl Storage for Local {
         }
         disk::retry_interrupted(|| self.disk.rename(&temporary, &path))
             .map_err(|error| Error::io("renaming to", &path, None, error))?;
-        Ok(self.sync(STORES)?)
+        Ok(self.sync_dir(STORES)?)
     }
 
     fn create(&self, name: &str, content: Vec<u8>) -> Result<bool> {
@@ -124,7 +125,7 @@ impl Storage for Local {
         let linked = disk::retry_interrupted(|| self.disk.link(&temporary, &path));
         remove_if_present(self.disk.as_ref(), &temporary)?;
         match linked {
-            Ok(()) => self.sync(BACKUPS).map(|()| true),
+            Ok(()) => self.sync_dir(BACKUPS).map(|()| true),
             Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(false),
             Err(error) => Err(Error::io_or_no_space("linking", &path, 1, error)),
         }
@@ -133,6 +134,6 @@ impl Storage for Local {
     fn delete(&self, folder: &str, names: &[String]) -> Result<()> {
         let remove = |name| remove_if_present(self.disk.as_ref(), &self.directory.join(folder).join(name));
         names.iter().try_for_each(remove)?;
-        if names.is_empty() { Ok(()) } else { self.sync(folder) }
+        if names.is_empty() { Ok(()) } else { self.sync_dir(folder) }
     }
 }

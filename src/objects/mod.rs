@@ -17,7 +17,7 @@ use object_store::path::Path;
 
 use crate::backup::Backups;
 use crate::backup::vault::{Access, Location, Vault};
-use crate::disk::OsDisk;
+use crate::disk::{Disk, OsDisk};
 use crate::error::Result;
 use crate::options::Options;
 use storage::Storage;
@@ -52,14 +52,20 @@ impl Backups {
     /// # }
     /// ```
     pub fn in_object_store(store: Arc<dyn ObjectStore>, prefix: impl Into<Path>) -> Backups {
-        Backups::at(Arc::new(Prefix { store, prefix: prefix.into(), remote: OnceLock::new() }))
+        in_object_store_on(Arc::new(OsDisk), store, prefix.into())
     }
+}
+
+/// Like [`Backups::in_object_store`], but a `LocalFileSystem` has its files on `local_disk`.
+pub fn in_object_store_on(local_disk: Arc<dyn Disk>, store: Arc<dyn ObjectStore>, prefix: Path) -> Backups {
+    Backups::at(Arc::new(Prefix { store, prefix, local_disk, remote: OnceLock::new() }))
 }
 
 /// The location of backups in object storage.
 struct Prefix {
     store: Arc<dyn ObjectStore>,
     prefix: Path,
+    local_disk: Arc<dyn Disk>,
     /// The thread for requests. It stays, so that shipping keeps its connections.
     remote: OnceLock<Arc<dyn Storage>>,
 }
@@ -68,7 +74,7 @@ impl Prefix {
     fn storage(&self, options: &Options) -> Result<Arc<dyn Storage>> {
         let Prefix { store, prefix, .. } = self;
         if let Some(directory) = local::directory_of(store.as_ref(), prefix) {
-            let disk = options.clone().disk(Arc::new(OsDisk)).disk_to_use();
+            let disk = options.clone().disk(self.local_disk.clone()).disk_to_use();
             return Ok(Arc::new(local::Local { disk, directory }));
         }
         if let Some(remote) = self.remote.get() {

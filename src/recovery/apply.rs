@@ -229,9 +229,7 @@ fn fill_copy(
         copy_piece(&mut writer, disk, directory, &state.uuid, piece)?;
     }
     writer.flush()?;
-    if !mutant::on(Mutant::CopyUnsynced) {
-        writer.sync(disk)?;
-    }
+    writer.sync_file(disk)?;
     disk::sync_dir(disk, target).map_err(|error| Error::failed_sync(target, error))?;
     let (store, index) = writer.publish();
     Ok(Copied { store, index })
@@ -394,9 +392,9 @@ fn quarantine(disk: &dyn Disk, directory: &Path, moved: &Moved) -> Result<()> {
         }
         _ => {}
     }
-    for synced in [aside.as_path(), directory] {
-        disk::sync_dir(disk, synced).map_err(|error| Error::failed_sync(synced, error))?;
-    }
+    disk::sync_dir(disk, &aside).map_err(|error| Error::failed_sync(&aside, error))?;
+    // No crash needs this sync: see `disk::sync_dir` on the source of a move.
+    disk::sync_dir(disk, directory).map_err(|error| Error::failed_sync(directory, error))?;
     tracing::warn!(file = %from.display(), why = %moved.why, "moved to quarantine");
     Ok(())
 }

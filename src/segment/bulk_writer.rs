@@ -133,8 +133,9 @@ impl SegmentWriter {
     }
 
     /// Syncs the store. The caller must sync the directory.
-    pub(crate) fn sync(&self, disk: &dyn Disk) -> Result<()> {
-        self.store.sync(disk)
+    #[track_caller]
+    pub(crate) fn sync_file(&self, disk: &dyn Disk) -> Result<()> {
+        self.store.sync_file(disk)
     }
 
     /// Returns the finished store and its index. Readers can then use the records.

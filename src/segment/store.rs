@@ -124,9 +124,7 @@ impl Store {
     /// bytes to preallocate for frames.
     pub(crate) fn create(disk: &dyn Disk, directory: &Path, head: Head, reserve: u64) -> Result<Store> {
         let store = Store::create_unsynced(disk, directory, head, reserve)?;
-        if !mutant::on(Mutant::StoreHeadUnsynced) {
-            store.sync(disk).inspect_err(|_| drop(disk.remove(&store.path)))?;
-        }
+        store.sync_file(disk).inspect_err(|_| drop(disk.remove(&store.path)))?;
         Ok(store)
     }
 
@@ -346,7 +344,8 @@ impl Store {
     }
 
     /// Syncs the store. After an error, it is unknown which bytes reached the disk.
-    pub(crate) fn sync(&self, disk: &dyn Disk) -> Result<()> {
+    #[track_caller]
+    pub(crate) fn sync_file(&self, disk: &dyn Disk) -> Result<()> {
         disk::sync_file(disk, self.file.as_ref()).map_err(|error| Error::failed_sync(&self.path, error))
     }
 
@@ -364,7 +363,7 @@ impl Store {
             let piece = zeros.get(..length - start).unwrap_or(&zeros);
             self.write(piece, position + start as u64)?;
         }
-        if mutant::on(Mutant::CutUnsynced) { Ok(()) } else { self.sync(disk) }
+        self.sync_file(disk)
     }
 
     /// Frees the preallocated space after `position`.

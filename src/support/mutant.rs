@@ -7,6 +7,10 @@
 //! the compiler removes every mutant.
 //!
 //! One binary contains all mutants, so you can switch mutants without recompiling.
+//!
+//! Each call that syncs a file or a directory is a mutant too, and needs no entry here. Its name is
+//! its place in the source, such as `src/manifest/file.rs:221`. A helper that only passes a sync on
+//! has `#[track_caller]`, so that each of its callers is a place of its own.
 
 macro_rules! mutants {
     ($($variant:ident $name:literal $what:literal,)*) => {
@@ -40,7 +44,6 @@ mutants! {
     FsyncErrorSplit "fsync-error-split" "the fsync runs without the leader's lock, so two callers can get different results",
     PoisonForgotten "poison-forgotten" "a failed fsync returns an error, but does not poison the log",
     ReservedEarly "reserved-early" "the log writes records to disk space while it is still reserving this space",
-    CutUnsynced "cut-unsynced" "after a failed write, the log overwrites the written bytes with zeros, but does not fsync the zeros",
     AppendUnwritten "append-unwritten" "with write_through, an append returns before its write",
     SubmitUnwritten "submit-unwritten" "with write_through, a submitted record waits for a later call",
     FlushUnwritten "flush-unwritten" "a flush returns before its write",
@@ -51,18 +54,11 @@ mutants! {
     CopyClaimsDurable "copy-claims-durable" "a copied frame says that the records before it are durable",
     WindowOutlivesCommit "window-outlives-commit" "after a commit, records are copied into a store that does not count as changed",
     UndurableVisible "undurable-visible" "readers see records that are not durable",
-    StoreNameUnsynced "store-name-unsynced" "the manifest names a new store before the file name of the store is fsynced",
-    StoreHeadUnsynced "store-head-unsynced" "the manifest names a new store before the first sector of the store is fsynced",
-    ParentUnsynced "parent-unsynced" "the log does not fsync the name of its directory",
-    EditUnsynced "edit-unsynced" "the log acknowledges a change of the manifest without an fsync",
-    ManifestNameUnsynced "manifest-name-unsynced" "the log deletes old files before the name of the new MANIFEST is fsynced",
-    ManifestUnsynced "manifest-unsynced" "the log accepts appends before the new MANIFEST is durable",
     ValueBeforeRecords "value-before-records" "a named value becomes durable before earlier records are durable",
     ValueShownEarly "value-shown-early" "programs can read a named value before it is durable",
     ValuesApart "values-apart" "a truncation and its named values are not stored in one step",
     LazyForgotten "lazy-forgotten" "closing a log does not store lazy values",
     MarkWithoutRoom "mark-without-room" "a full store has no space for the mark after its last record",
-    KeptUnsynced "kept-unsynced" "truncate_back does not fsync the records that it keeps",
     EpochKept "epoch-kept" "truncate_back begins no new epoch",
     FilesBeforeEdit "files-before-edit" "a truncation deletes files before the manifest is changed",
     FrontWithoutEdit "front-without-edit" "truncate_front does not change the manifest",
@@ -94,7 +90,6 @@ mutants! {
     IdsReused "ids-reused" "a new MANIFEST does not contain the highest segment id, so the log uses ids again",
     CloseWhenPoisoned "close-when-poisoned" "a poisoned log is marked as closed",
     CloseBeforeCommit "close-before-commit" "a log is marked as closed before all records are durable",
-    CopyUnsynced "copy-unsynced" "the manifest names a copied store before the copy is fsynced",
     CopyProofForgotten "copy-proof-forgotten" "after an interrupted recovery, the next recovery ignores the evidence in the unfinished copy",
     CutDiscarded "cut-discarded" "recovery deletes a store that was not copied, and does not move it to quarantine",
     TornTailRemoved "torn-tail-removed" "when recovery frees reserved space, it also deletes the bytes of an unfinished write",
@@ -109,15 +104,12 @@ mutants! {
     ReadUnverified "read-unverified" "reads do not verify checksums",
     ScanUnverified "scan-unverified" "a reader verifies only the first record of each segment",
     NoSpareKept "no-spare-kept" "the log accepts records although there is too little space for a recovery",
-    SnapshotUnsynced "snapshot-unsynced" "the manifest lists a snapshot before its bytes are fsynced",
-    SnapshotNameUnsynced "snapshot-name-unsynced" "the manifest lists a snapshot before its file name is fsynced",
     SnapshotRemovedEarly "snapshot-removed-early" "the log deletes an old snapshot before the new one is listed",
     SnapshotUnverified "snapshot-unverified" "reads of a snapshot do not verify checksums",
     SnapshotKept "snapshot-kept" "a truncation does not withdraw the snapshots above the new end",
     SnapshotStale "snapshot-stale" "a snapshot is committed although records below it were replaced",
     SnapshotNoProof "snapshot-no-proof" "recovery lets new records reuse offsets below a snapshot",
     RetainPastSnapshot "retain-past-snapshot" "retention deletes records that the newest snapshot lacks",
-    MoveUnsynced "move-unsynced" "the manifest names the copy of the remaining records before its file name is fsynced",
     NewestExpired "newest-expired" "a size limit deletes a large segment together with its newest records",
     CommitUnchecked "commit-unchecked" "a consumer can commit a position that the log never had",
     ForeignOverwritten "foreign-overwritten" "opening overwrites the files of another program",
@@ -126,12 +118,8 @@ mutants! {
     BackwardsAcrossCut "backwards-across-cut" "reading backwards mixes the records from before and after a truncation",
     LeaderUnwoken "wake-after-truncation" "a truncation does not wake a sync that waits for it",
     PanicUnnoticed "panic-unnoticed" "a commit does not notice that the previous write has panicked",
-    OutsideUnsynced "outside-unsynced" "the file name of an outside consumer is not fsynced",
     DeletionUnannounced "deletion-unannounced" "retention deletes records that a new outside hold was promised",
-    BackupUnsynced "backup-unsynced" "a backup does not fsync the files that it copies",
-    BackupNamesUnsynced "backup-names-unsynced" "the MANIFEST of a backup names files before their file names are fsynced",
     BackupUnannounced "backup-unannounced" "a backup adds new files before the backup directory is prepared for them",
-    BackupSealUnsynced "backup-seal-unsynced" "a backup links to a store before the Seal of the store is fsynced",
     BackupTailLinked "backup-tail-linked" "a backup links to the store that the log is still writing",
     BackupEpochKept "backup-epoch-kept" "if a backup is opened for writing, no new epoch begins",
     BackupOfOlderCopy "backup-of-older-copy" "a backup accepts a log that ends before the previous backup",
@@ -161,9 +149,6 @@ mutants! {
     ObjectPrunedUnclaimed "object-pruned-unclaimed" "a prune deletes objects while a run that needs them can still commit",
     ObjectReplaced "object-replaced" "a backup in object storage overwrites a backup that another process has just made",
     ObjectUnchecked "object-unchecked" "a restore does not compare the checksums of downloaded objects",
-    RepairStageUnsynced "repair-stage-unsynced" "the repair writes its journal before the new files are fsynced",
-    RepairJournalUnsynced "repair-journal-unsynced" "the repair moves files before the name of the journal is fsynced",
-    RepairMovesUnsynced "repair-moves-unsynced" "the repair moves new files into the log before the removal of the old files is durable",
     RepairSealUnsynced "repair-seal-unsynced" "the repair does not rewrite a store that may contain unsynced records",
     RepairMovedOver "repair-moved-over" "the repair overwrites an old file that has the same name as a new file",
     RepairBaseGuessed "repair-base-guessed" "if the first offset of a store is unknown, the repair calculates it from the previous store",
@@ -184,16 +169,12 @@ mutants! {
     SnapshotProvesNoLog "snapshot-proves-no-log" "a new log begins beside the snapshot of an earlier one",
     RepairUnreported "repair-unreported" "an automatic repair stores no report",
     RepairNeedsRoom "repair-needs-room" "an automatic repair gives up on a full disk",
-    RepairInPlaceUnsynced "repair-in-place-unsynced" "a repair on a full disk does not fsync the stores that it corrects",
     ImportUnmarked "repair-import-unmarked" "an import writes stores without the marker that makes a repair refuse them",
     JournalUnsynced "journal-unsynced" "a shared commit is acknowledged before the journal is fsynced",
     SharedUnlinked "shared-unlinked" "a log shares a commit before its MANIFEST names the journal",
-    SealedBeforeSync "sealed-before-sync" "a segment is sealed although only the journal has its records on disk",
-    UnlinkedBeforeSync "unlinked-before-sync" "a log is closed although only the journal has its records on disk",
     JournalCutUnsynced "journal-cut-unsynced" "the journal removes records before their stores are fsynced",
     BacklogFailureForgotten "backlog-failure-forgotten" "after a failed fsync of a store, the journal trusts the next one",
     PartNotCarried "part-not-carried" "the journal removes the records of a log that was not opened since a crash",
-    ReplayUnsynced "replay-unsynced" "a recovery does not fsync what it has replayed from the journal",
     JournalLossIgnored "journal-loss-ignored" "a log looks whole although its journal is missing or damaged",
     RepairUnreplayed "replay-left-out-by-repair" "a repair seals stores that lack the writes in the journal",
     JournalBaseNotInferred "journal-base-not-inferred" "a store of the journal without a base sector counts as a gap",
@@ -202,7 +183,6 @@ mutants! {
     JournalDoubtForgotten "journal-doubt-forgotten" "the journal repairs itself before its parts are set aside",
     SummaryEndIgnored "summary-end-ignored" "a log looks whole although it ends before the end in a summary",
     UnknownTakenForGone "unknown-taken-for-gone" "the journal takes a log whose Join is damaged for a deleted one",
-    PartsUnsynced "parts-unsynced" "the journal removes records before the file PARTS is fsynced",
     LinkOutlivesEpoch "link-outlives-epoch" "a log keeps its number in the journal after a truncation",
     FailedReadRevokes "failed-read-revokes" "a journal takes one failed read for proof that it was moved away",
     QueuePushUnsynced "queue-push-unsynced" "a push returns before its job is fsynced",
@@ -296,20 +276,33 @@ mutants! {
     SharingAnswersUnwatched "sharing-answers-unwatched" "no thread reads the answers after a caller has read its own",
 }
 
+#[cfg(feature = "_mutants")]
+static NAME: std::sync::LazyLock<Option<String>> =
+    std::sync::LazyLock::new(|| std::env::var("STONELOG_MUTANT").ok());
+
 /// Whether this mutant is on.
 #[cfg(feature = "_mutants")]
 pub fn on(mutant: Mutant) -> bool {
-    use std::sync::OnceLock;
-    static ON: OnceLock<Option<Mutant>> = OnceLock::new();
-    let chosen = ON.get_or_init(|| {
-        let name = std::env::var("STONELOG_MUTANT").ok()?;
-        Mutant::ALL.iter().copied().find(|mutant| mutant.name() == name)
-    });
-    *chosen == Some(mutant)
+    NAME.as_deref() == Some(mutant.name())
+}
+
+/// Whether the mutant that is on leaves out the sync at the caller's place.
+#[cfg(feature = "_mutants")]
+#[track_caller]
+pub(crate) fn skips_sync() -> bool {
+    let caller = std::panic::Location::caller();
+    let Some((file, line)) = NAME.as_deref().and_then(|name| name.split_once(':')) else { return false };
+    line.parse() == Ok(caller.line()) && std::path::Path::new(caller.file()).ends_with(file)
 }
 
 /// Always returns `false`, because this build contains no mutants.
 #[cfg(not(feature = "_mutants"))]
 pub(crate) const fn on(_: Mutant) -> bool {
+    false
+}
+
+/// Always returns `false`, because this build contains no mutants.
+#[cfg(not(feature = "_mutants"))]
+pub(crate) const fn skips_sync() -> bool {
     false
 }

@@ -22,11 +22,12 @@
 //! | `installing`, `foreign_files` | snapshots, opening |
 //! | `order`, `times`, `retention`, `scrub`, `snapshots`, `outside`, `opening` | the promises with these names |
 //! | `repair`, and the tests of `log-repair` | repairs |
-//! | `backups`, `backup_rules`, `backup_shares`, `backup_stories`, `objects` | backups |
+//! | `backups`, `backup_cuts`, `backup_rules`, `backup_shares`, `backup_stories`, `objects` | backups |
 //! | `backup_moments`, `backup_program` | the program's state after a restore |
 //! | `races`, in the tests of `log-repair` | G8 and backups, beside a writer |
 
 mod advice;
+mod backup_cuts;
 mod backup_moments;
 mod backup_program;
 mod backup_rules;
@@ -71,6 +72,7 @@ mod opening;
 mod outside;
 mod queue;
 mod queue_steps;
+mod rare_syncs;
 mod refusals;
 mod retention;
 mod saving_space;

@@ -8,3 +8,9 @@ use testkit::mutants::{self, Suite};
 fn every_mutant_is_caught() {
     mutants::every_mutant_is_caught(Suite::Invariants);
 }
+
+#[test]
+fn each_sync_has_a_test_or_a_reason() {
+    let proofs = testkit::syncs::proofs();
+    assert!(proofs.len() > 80, "the search of the sources found only {} syncs", proofs.len());
+}

@@ -540,6 +540,32 @@ fn a_local_directory_works_as_object_storage() {
     }
 }
 
+#[cfg(unix)]
+#[test]
+fn objects_in_a_local_directory_survive_each_power_cut() {
+    use stonelog::internals::in_object_store_on;
+    use testkit::cuts::{Cut, assert_settled, power_cuts};
+
+    let on = |disk: &SimDisk| {
+        let store = Arc::new(object_store::local::LocalFileSystem::new());
+        in_object_store_on(Arc::new(disk.clone()), store, "objects".into()).options(options(disk))
+    };
+    let disk = SimDisk::new(1);
+    let log = open(&disk);
+    append(&log, 30);
+    for Cut { disk, is_done, story } in power_cuts(&disk, || _ = on(&disk).save(&log).unwrap()) {
+        match on(&disk).restore("/restored", RestorePoint::newest()) {
+            Ok(_) => check(&options(&disk).open("/restored").unwrap(), 0..30),
+            Err(Error::NoLog { .. }) if !is_done => {}
+            Err(error) => panic!("{story}: {error}"),
+        }
+    }
+    log.truncate_front(29).unwrap();
+    on(&disk).save(&log).unwrap();
+    assert!(on(&disk).prune(&[1]).unwrap() > 0);
+    assert_settled(&disk, "/objects");
+}
+
 #[test]
 #[ignore = "starts a process for each mutant; .ci/deep runs it"]
 fn every_mutant_is_caught() {

@@ -8,6 +8,7 @@ use testkit::common::{
     DIRECTORY, after, append, check, check_records, content, damage, files, open, options, path, stores,
     take_apart,
 };
+use testkit::cuts::{assert_settled, power_cuts, tree};
 
 use crate::golden;
 use crate::mended::{contents, repair, served};
@@ -139,7 +140,7 @@ fn reports_add_up_until_the_program_acknowledges_them() {
     assert!(reader.repaired().unwrap().is_some());
     assert!(matches!(reader.acknowledge_repair(), Err(Error::ReadOnly { .. })));
     log.acknowledge_repair().unwrap();
-    assert_eq!(open(&after(&disk, Loss::KeepAll)).repaired().unwrap(), None);
+    assert_eq!(open(&after(&disk, Loss::LoseAll)).repaired().unwrap(), None);
 }
 
 #[test]
@@ -159,6 +160,24 @@ fn old_files_stay_within_a_bound_and_a_persons_repair_stays() {
     let folders: std::collections::BTreeSet<&str> = folders.map(|(folder, _)| folder).collect();
     assert_eq!(folders.len(), 1 + 4, "{folders:?}");
     assert!(open(&disk).repaired().unwrap().unwrap().lost_values);
+}
+
+/// A finished repair without a report is a person's, and the log would never delete it.
+#[test]
+fn a_cut_while_the_oldest_repair_is_deleted_leaves_it_recognisable() {
+    let disk = intact();
+    let repair_again = || {
+        zero_manifest(&disk);
+        open_with(&disk, AutoRepair::AcceptLoss).unwrap().close().unwrap();
+    };
+    (0..4).for_each(|_| repair_again());
+    for cut in power_cuts(&disk, repair_again) {
+        let names = cut.disk.file_names(path("repair/1"));
+        let has = |name: &str| names.iter().any(|it| it.starts_with(name));
+        assert!(!has("undo") || has("report"), "{}: {names:?}", cut.story);
+    }
+    assert!(tree(&disk, &path("repair/1")).is_empty());
+    assert_settled(&disk, &path("repair/1/old"));
 }
 
 #[test]

@@ -12,7 +12,8 @@ use stonelog::{Error, Options};
 
 use crate::golden::load;
 use crate::mended::{check, contents, lock, repair, session, undo};
-use testkit::common::files;
+use testkit::common::{files, path, stores};
+use testkit::cuts::{Cut, assert_settled, kills, power_cuts};
 use testkit::dice::Dice;
 use testkit::search;
 
@@ -182,6 +183,44 @@ fn an_undo_killed_at_any_step_can_be_resumed() {
     }
     let _ = writeln!(std::io::stderr(), "undos killed: {counts:?}");
     assert!(counts["anew"] > 50 && counts["went on"] > 500 && counts["done"] > 50, "{counts:?}");
+}
+
+/// A log that was repaired twice, and its files after the first repair.
+fn repaired_twice() -> (SimDisk, Contents) {
+    let disk = load("head-zeroed-sealed");
+    repair(&disk, Basis::Manifest, None).unwrap();
+    disk.zero(path(&stores(&disk)[0]), 0..512).unwrap();
+    let before = contents(&disk);
+    repair(&disk, Basis::Manifest, None).unwrap();
+    (disk, before)
+}
+
+/// After a kill, the next run must not rely on the unsynced start of the undo.
+#[test]
+fn an_undo_survives_a_kill_and_then_a_power_cut() {
+    let (disk, before) = repaired_twice();
+    let repaired = contents(&disk);
+    let mut half = kills(&disk, || drop(session(&disk).undo().unwrap()));
+    half.retain(|disk| begun(disk).is_some());
+    assert!(!half.is_empty());
+    for disk in half {
+        for Cut { disk, is_done, story } in power_cuts(&disk, || drop(session(&disk).undo().unwrap())) {
+            if begun(&disk).is_some() {
+                assert!(!is_done, "{story}: the undo is unfinished again");
+                undo(&disk, &before, &story);
+            }
+            let found = contents(&disk);
+            assert!(found == before || (found == repaired && !is_done), "{story}");
+        }
+    }
+}
+
+#[test]
+fn the_files_of_an_undone_repair_stay_deleted() {
+    let disk = load("head-zeroed-sealed");
+    repair(&disk, Basis::Manifest, None).unwrap();
+    session(&disk).undo().unwrap();
+    assert_settled(&disk, "/log");
 }
 
 /// Tests promise G11. An undo needs the files that the repair saved in `old/`. If one of these

@@ -12,6 +12,7 @@ use stonelog::disk::sim::{Loss, SimDisk};
 use stonelog::internals::LogInternals;
 use stonelog::{AutoRepair, DamagePolicy, Durability, Error, Log, Options, Queue, QueueOptions};
 use testkit::common::{DIRECTORY, after, files, killed, options, path, stores, take_apart};
+use testkit::cuts::kills;
 use testkit::dice::Dice;
 use testkit::search;
 
@@ -462,6 +463,53 @@ fn a_correction_in_place_is_durable_before_its_source_is_deleted() {
         assert_eq!(seen.intact, offsets.clone().collect(), "{story}");
     }
     assert!(without_source > 0, "the repair has not deleted the dropped store");
+}
+
+const MANUAL: Program =
+    Program { segment_bytes: 1 << 20, durability: Durability::Manual, policy: DamagePolicy::Refuse };
+
+/// Repairs the log on a full disk. Checks that the repair frees `file`, wholly or in part, and that this is
+/// durable before any other file is created.
+#[track_caller]
+fn check_freeing(disk: &SimDisk, file: &str) {
+    let disk = after(disk, Loss::KeepAll);
+    leave_no_space(&disk);
+    let length = |disk: &SimDisk| disk.read_file(file).map_or(0, |bytes| bytes.len());
+    let before = length(&disk);
+    let states = kills(&disk, || drop(MANUAL.open(&disk, "full")));
+    let freed = states.iter().position(|state| length(state) < before).expect("the file is not freed");
+    let names = files(&states[freed]);
+    let has_new_file = |state: &&SimDisk| files(state).keys().any(|name| !names.contains_key(name));
+    let reused = states[freed..].iter().find(has_new_file).expect("the repair creates no file");
+    assert!(length(&after(reused, Loss::LoseAll)) < before, "a power cut takes back the space of {file}");
+}
+
+#[test]
+fn a_store_that_a_repair_frees_for_itself_stays_deleted() {
+    let disk = SimDisk::new(1);
+    let (_, dropped) = misplace_block_in_dropped_store(MANUAL, &disk);
+    check_freeing(&disk, &dropped);
+}
+
+#[test]
+fn a_reserve_that_a_repair_frees_for_itself_stays_free() {
+    let disk = SimDisk::new(1);
+    let log = MANUAL.open(&disk, "new");
+    log.append_batch((0..6).map(record)).and_then(|_| log.close()).unwrap();
+    disk.zero(used_stores(&disk).remove(0).0, 0..512).unwrap();
+    check_freeing(&disk, &path("MANIFEST.next"));
+}
+
+#[test]
+fn zeros_that_a_repair_frees_for_itself_stay_free() {
+    let disk = SimDisk::new(1);
+    let log = MANUAL.open(&disk, "new");
+    log.append_batch((0..6).map(record)).and_then(|_| log.sync()).unwrap();
+    let disk = after(&disk, Loss::KeepAll);
+    let store = used_stores(&disk).remove(0).0;
+    disk.zero(path("MANIFEST"), 0..512).unwrap();
+    disk.remove_file(path("MANIFEST.next")).unwrap();
+    check_freeing(&disk, &store);
 }
 
 /// The killed repair leaves a log that looks intact, although its correction is only in the page cache.

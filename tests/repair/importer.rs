@@ -231,6 +231,7 @@ fn a_finished_import_is_durable() {
     let sim = SimDisk::new(4);
     let records: Vec<u64> = (0..60).collect();
     build(&on(&sim), Path::new(DIRECTORY), 0, &records, 0).unwrap();
+    testkit::cuts::assert_settled(&sim, DIRECTORY);
     sim.power_loss(Loss::LoseAll);
     is_clean(&sim, Path::new(DIRECTORY));
     agrees(&options(&on(&sim)).open(DIRECTORY).unwrap(), 0, &records, 0);

@@ -80,7 +80,10 @@ fn a_repair_gives_up_no_record_because_a_read_was_refused() {
         disk.clear_faults();
         Ok(contents(disk))
     };
-    search::seeds([22], |seed| refuse_some(seed, &disk, repair, |disk| assert!(contents(disk) == before)));
+    // Few calls matter, and each change of the repair moves them. So these seeds cover all calls.
+    search::seeds(0..STRIDE as u64, |seed| {
+        refuse_some(seed, &disk, repair, |disk| assert!(contents(disk) == before))
+    });
 }
 
 #[test]

@@ -4,6 +4,7 @@
 pub mod alone;
 pub mod common;
 pub mod craft;
+pub mod cuts;
 pub mod dice;
 pub mod exhaustive;
 pub mod explore;
@@ -23,6 +24,7 @@ pub mod search;
 pub mod sharing;
 mod skip;
 pub mod snapshots;
+pub mod syncs;
 pub mod waits;
 pub mod world;
 

@@ -1,7 +1,8 @@
 //! Checks that the tests catch every mutant. A mutant is a deliberate bug in the library.
 //!
-//! `mutants.txt` names one test for each mutant. A mutant is caught only if that test fails one of
-//! its own checks. A hang, a crash, a panic of the library alone, or a missing test proves nothing.
+//! `mutants.txt` names one test for each mutant, and `syncs.txt` one for each sync that is left out.
+//! A mutant is caught only if that test fails one of its own checks. A hang, a crash, a panic of the
+//! library alone, or a missing test proves nothing.
 
 use std::io::Read;
 use std::process::{Child, Command, Stdio};
@@ -9,6 +10,8 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use stonelog::mutant::Mutant;
+
+use crate::syncs;
 
 const TABLE: &str = include_str!("mutants.txt");
 const PATIENCE: Duration = Duration::from_secs(600);
@@ -29,6 +32,10 @@ pub enum Suite {
 }
 
 impl Suite {
+    fn name(self) -> String {
+        format!("{self:?}").to_lowercase()
+    }
+
     fn of(mutant: &str) -> Suite {
         match mutant.split('-').next() {
             Some("repair") => Suite::Repair,
@@ -49,7 +56,11 @@ pub fn every_mutant_is_caught(suite: Suite) {
     let listed: Vec<&str> = rows.iter().map(|(mutant, _)| *mutant).collect();
     let all: Vec<&str> = Mutant::ALL.iter().map(|mutant| mutant.name()).collect();
     assert_eq!(listed, all, "tests/support/mutants.txt lists other mutants than the library has");
-    let left = Mutex::new(rows.into_iter().filter(|(mutant, _)| Suite::of(mutant) == suite));
+    let proofs = syncs::proofs();
+    let of_syncs =
+        proofs.iter().filter(|it| it.suite == suite.name()).map(|it| (it.mutant.as_str(), it.test));
+    let by_hand = rows.into_iter().filter(|(mutant, _)| Suite::of(mutant) == suite);
+    let left = Mutex::new(by_hand.chain(of_syncs));
     let work = || {
         std::iter::from_fn(|| left.lock().unwrap().next())
             .filter_map(|(mutant, test)| {

@@ -124,7 +124,7 @@ impl Directory {
             freed += self.history.remove(name).unwrap_or(0);
         }
         if !names.is_empty() {
-            self.folder.sync(&self.history_path())?;
+            self.folder.sync_dir(&self.history_path())?;
         }
         Ok(freed)
     }

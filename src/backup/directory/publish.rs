@@ -37,17 +37,18 @@ impl Directory {
         let moved: Vec<(u64, u64)> =
             self.current.iter().map(|(id, it)| (*id, it.number)).filter(is_retired).collect();
         let is_shown = matches!(&self.top, Top::Whole(top) if is_same(&newest.state, top));
+        // A run has stopped while it replaced stores. Its own stores belong to no catalog.
+        for &(id, number) in &moved {
+            self.folder.remove(&self.folder.store(id))?;
+            self.folder.rename(&self.retired(id, number), &self.folder.store(id))?;
+            self.history.remove(&retired_name(id, number));
+        }
+        // Even if nothing has moved, a killed run may not have synced the name of its MANIFEST. Until
+        // that is durable, the marker and the old stores must stay.
+        self.folder.sync_dir(&self.folder.directory)?;
         if !is_shown || !moved.is_empty() {
             // The interrupted run may not have synced the catalog's name.
-            self.folder.sync(&self.history_path())?;
-            // It stopped while it replaced stores. Its own stores belong to no catalog.
-            for (id, number) in moved {
-                self.folder.remove(&self.folder.store(id))?;
-                self.folder.rename(&self.retired(id, number), &self.folder.store(id))?;
-                self.history.remove(&retired_name(id, number));
-            }
-            self.folder.sync(&self.folder.directory)?;
-            self.folder.sync(&self.history_path())?;
+            self.folder.sync_dir(&self.history_path())?;
             self.write_manifest(&newest.state)?;
             self.listing = self.folder.list()?;
         }
@@ -72,8 +73,8 @@ impl Directory {
         self.placing.wait()?;
         self.replace_stores(&catalog.state)?;
         self.complete_indexes(&catalog.state, report)?;
-        if (is_new || report.copied_files > 0) && !mutant::on(Mutant::BackupNamesUnsynced) {
-            self.folder.sync(&self.folder.directory)?;
+        if is_new || report.copied_files > 0 {
+            self.folder.sync_dir(&self.folder.directory)?;
         }
         let before = sort::into_map(self.current.iter().map(|(id, piece)| (*id, piece.number)));
         if is_new {
@@ -105,7 +106,7 @@ impl Directory {
         }
         self.folder.mark(Marker { uuid: state.uuid, is_restore: false })?;
         self.folder.remove(&self.folder.path(manifest::FILE_NAME))?;
-        self.folder.sync(&self.folder.directory)?;
+        self.folder.sync_dir(&self.folder.directory)?;
         let replacing = std::mem::take(&mut self.replacing);
         let old: Vec<(u64, u64)> =
             replacing.iter().filter_map(|id| Some((*id, self.current.get(id)?.number))).collect();
@@ -152,7 +153,7 @@ impl Directory {
                 Err(error) if error.kind() != std::io::ErrorKind::AlreadyExists => {
                     return Err(Error::io_or_no_space("creating", &history, 4096, error));
                 }
-                _ => self.folder.sync(&self.folder.directory)?,
+                _ => self.folder.sync_dir(&self.folder.directory)?,
             }
         }
         let (temporary, path) = (history.join(NEXT_CATALOG), history.join(catalog::name(number)));
@@ -162,7 +163,7 @@ impl Directory {
         self.folder.sync_file(file.as_ref(), &temporary)?;
         self.folder.rename(&temporary, &path)?;
         self.history.insert(catalog::name(number), bytes.length());
-        self.folder.sync(&history)
+        self.folder.sync_dir(&history)
     }
 
     fn write_manifest(&mut self, state: &State) -> Result<()> {
@@ -215,8 +216,9 @@ impl Directory {
             self.history.insert(retired_name(*id, *number), length);
         }
         if !stores.is_empty() {
-            self.folder.sync(&self.history_path())?;
-            self.folder.sync(&self.folder.directory)?;
+            self.folder.sync_dir(&self.history_path())?;
+            // No crash needs this sync: see `disk::sync_dir` on the source of a move.
+            self.folder.sync_dir(&self.folder.directory)?;
         }
         Ok(())
     }

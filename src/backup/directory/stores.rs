@@ -77,7 +77,7 @@ impl Directory {
         }
         self.placing.wait()?;
         if is_taken {
-            unsynced.map_or(Ok(()), |file| self.folder.sync_store(file.as_ref(), &temporary))?;
+            unsynced.map_or(Ok(()), |file| self.folder.sync_file(file.as_ref(), &temporary))?;
             self.replacing.push(part.id);
             self.touched.insert(part.id, addition.is_growing);
             return Ok(piece);
@@ -88,7 +88,7 @@ impl Directory {
         }
         let folder = self.folder.unlocked();
         let place = move || {
-            unsynced.as_ref().map_or(Ok(()), |file| folder.sync_store(file.as_ref(), &temporary))?;
+            unsynced.as_ref().map_or(Ok(()), |file| folder.sync_file(file.as_ref(), &temporary))?;
             folder.rename(&temporary, &store)
         };
         if part.length < OVERLAPPED_BYTES || self.folder.disk.background() == Background::Inline {
@@ -171,7 +171,7 @@ impl Directory {
         // An interrupted run may have written more bytes.
         disk::retry_interrupted(|| file.set_length(length))
             .map_err(|error| Error::io("writing", &path, None, error))?;
-        self.folder.sync_store(file.as_ref(), &path)?;
+        self.folder.sync_file(file.as_ref(), &path)?;
         if is_shared {
             self.folder.rename(&temporary, &path)?;
         }
@@ -210,7 +210,7 @@ impl Directory {
         let (copy, Some(_)) = self.folder.write_new(&temporary, &bytes, &mut |_| {})? else {
             return Ok(None);
         };
-        self.folder.sync_store(copy.as_ref(), &temporary)?;
+        self.folder.sync_file(copy.as_ref(), &temporary)?;
         self.folder.rename(&temporary, &path)?;
         Ok(Some(bytes.length()))
     }
@@ -234,10 +234,10 @@ impl Directory {
         let checksum = joined(checksum, rest.checksum()?.ok_or(Trouble::Changed)?, rest.length());
         let temporary = self.folder.temporary(id);
         let file = self.copy(&temporary, &whole, checksum, &mut |_| {})?;
-        self.folder.sync_store(file.as_ref(), &temporary)?;
+        self.folder.sync_file(file.as_ref(), &temporary)?;
         self.folder.rename(&temporary, &path)?;
-        self.folder.sync(&self.history_path())?;
-        self.folder.sync(&self.folder.directory)?;
+        self.folder.sync_dir(&self.history_path())?;
+        self.folder.sync_dir(&self.folder.directory)?;
         if is_at_top {
             self.listing.stores.insert(id, whole.length());
             self.folder.remove(&self.folder.path(&names::index(id)))?;

@@ -165,10 +165,8 @@ impl Upkeep {
         Ok(Arc::new(store.with_map_bytes(self.shared.options.segment_bytes)))
     }
 
+    #[track_caller]
     pub(super) fn sync_directory(&self) -> Result<(), Failure> {
-        if mutant::on(Mutant::StoreNameUnsynced) {
-            return Ok(());
-        }
         let directory = &self.shared.place.directory;
         disk::sync_dir(self.shared.place.disk.as_ref(), directory)
             .map_err(|error| Failure::Unknown(Error::failed_sync(directory, error)))
@@ -289,6 +287,8 @@ impl Upkeep {
         // on.
         self.values.check_batch()?;
         let (next_offset, active, spares) = self.writer.while_written(|stage| {
+            // No crash needs this sync: the gate is closed, so the commit above has left nothing. But
+            // `while_written` acknowledges whatever it finds.
             self.writer.sync_written(stage, |_| true)?;
             let mut tail = self.writer.tail();
             self.shared.ends.set_durable(tail.next_offset());

@@ -34,7 +34,7 @@ impl Upkeep {
     pub(super) fn sync_backlog_before(&self, edits: &[Edit]) -> Result<(), Failure> {
         let Some(member) = self.writer.member() else { return Ok(()) };
         let ends_a_segment = |edit: &Edit| matches!(edit, Edit::Seal { .. } | Edit::Drop { .. });
-        if !edits.iter().any(ends_a_segment) || mutant::on(Mutant::SealedBeforeSync) {
+        if !edits.iter().any(ends_a_segment) {
             return Ok(());
         }
         member.sync_backlog().map_err(Failure::Unknown)
@@ -65,9 +65,7 @@ impl Upkeep {
         let Some(member) = self.writer.member().filter(|_| manifest.is_linked()) else {
             return self.edit(manifest, edits);
         };
-        if !mutant::on(Mutant::UnlinkedBeforeSync) {
-            member.sync_backlog().map_err(|error| self.writer.poison_all(error))?;
-        }
+        member.sync_backlog().map_err(|error| self.writer.poison_all(error))?;
         manifest.unlink(edits).map_err(|failure| self.writer.failed(failure))?;
         member.note_unlinked();
         Ok(())

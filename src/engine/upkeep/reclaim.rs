@@ -12,7 +12,6 @@ use crate::engine::write::unsynced::WriteStage;
 use crate::error::Result;
 use crate::manifest::file::Failure;
 use crate::manifest::{Born, Edit};
-use crate::support::mutant::{self, Mutant};
 
 /// Freeing costs several syncs. So removed records wait until they have this size.
 fn worth_freeing(segment_bytes: u64) -> u64 {
@@ -132,9 +131,7 @@ impl Upkeep {
         else {
             return Ok(Vec::new());
         };
-        if !mutant::on(Mutant::MoveUnsynced) {
-            self.sync_directory()?;
-        }
+        self.sync_directory()?;
         let born = Some(Born { durable_end: end, length: copy.position });
         edits.push(Edit::Create { id: copy.segment.id, base: Some(copy.segment.base), born });
         self.append_edits(manifest, edits)?;

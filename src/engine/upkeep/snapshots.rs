@@ -112,9 +112,7 @@ impl Upkeep {
             self.remove_snapshots(&replaced);
         }
         snapshot_file::place(disk, directory, entry.id)?;
-        if !mutant::on(Mutant::SnapshotNameUnsynced) {
-            self.sync_directory().map_err(|failure| self.writer.failed(failure))?;
-        }
+        self.sync_directory().map_err(|failure| self.writer.failed(failure))?;
         let change = Change::values().only_if(KEY, old.as_deref());
         Ok(Publication {
             change: change.put(KEY, snapshots::encode(&entries)),

@@ -207,7 +207,7 @@ impl Upkeep {
 
         let joined = segments.split_off(segments.len() - small);
         let is_joined = |store: &Store| joined.iter().any(|kept| kept.segment.id == store.id());
-        self.sync_kept(stage, |store| !is_cut(store.id()) && !is_joined(store))?;
+        self.writer.sync_written(stage, |store| !is_cut(store.id()) && !is_joined(store))?;
         // If the edits do not fit into the manifest, the manifest must be rewritten. In that case,
         // do not merge small segments until the next truncation. Doing both in one call needs too
         // many syncs.
@@ -219,7 +219,7 @@ impl Upkeep {
             dropped.extend(joined.iter().map(|kept| kept.segment.id));
             dropped.extend(self.writer.tail().spares().iter().map(|spare| spare.id()));
         } else {
-            self.sync_kept(stage, is_joined)?;
+            self.writer.sync_written(stage, is_joined)?;
             segments.extend(joined);
         }
         segments.retain(|kept| kept.segment.sealed != Some(kept.sealed_end()));
@@ -282,10 +282,6 @@ impl Upkeep {
             view.lost.remove(end..u64::MAX);
             view
         });
-    }
-
-    fn sync_kept(&self, stage: &WriteStage, kept: impl Fn(&Store) -> bool) -> Result<(), Failure> {
-        if mutant::on(Mutant::KeptUnsynced) { Ok(()) } else { self.writer.sync_written(stage, kept) }
     }
 
     /// Finds the segments that `truncate_back(end)` must seal or merge.
@@ -395,9 +391,7 @@ impl Upkeep {
         }
         writer.flush()?;
         let position = writer.length();
-        if !mutant::on(Mutant::KeptUnsynced) {
-            writer.sync(disk)?;
-        }
+        writer.sync_file(disk)?;
         let (store, index) = writer.publish();
         let store = Arc::new(store);
         let segment =

@@ -210,9 +210,14 @@ impl Writer {
         Ok(())
     }
 
+    #[track_caller]
     fn sync_store(&self, store: &Store) -> Result<()> {
         self.counters.fsyncs.fetch_add(1, Ordering::Relaxed);
-        self.without_other_syncs(|| store.sync(self.shared.place.disk.as_ref()))
+        // The caller's location does not reach into the closure.
+        if mutant::skips_sync() {
+            return Ok(());
+        }
+        self.without_other_syncs(|| store.sync_file(self.shared.place.disk.as_ref()))
     }
 
     /// `sync_stage` does not keep a shared journal from syncing the log's stores.
@@ -562,6 +567,7 @@ impl Writer {
     }
 
     /// Syncs the dirty stores that match the predicate `kept`.
+    #[track_caller]
     pub(crate) fn sync_written(
         &self,
         stage: &WriteStage,

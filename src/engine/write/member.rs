@@ -117,7 +117,7 @@ impl Backlog {
 
     /// Syncs the stores. Afterwards, the log needs nothing that the journal had before this call.
     pub(crate) fn sync(&self) -> Result<()> {
-        self.alone(|| self.take().iter().try_for_each(|(store, _)| store.sync(self.disk.as_ref())))
+        self.alone(|| self.take().iter().try_for_each(|(store, _)| store.sync_file(self.disk.as_ref())))
     }
 
     /// Whether no later sync can succeed.
@@ -271,7 +271,12 @@ impl Member {
     }
 
     /// See [`Backlog::sync`].
+    #[track_caller]
     pub(crate) fn sync_backlog(&self) -> Result<()> {
+        // `Backlog::sync` does not see the location of this function's caller.
+        if mutant::skips_sync() {
+            return Ok(());
+        }
         self.backlog.sync()
     }
 

@@ -110,18 +110,17 @@ impl Mending {
 
         self.seal(id, offsets.start, Seal { length: seal.length.max(old.length), ..seal })?;
         let (index, path) = (place.path(&names::index(id)), place.path(&names::store(id)));
-        let synced = || {
-            disk::sync_dir(disk, &place.directory)
-                .map_err(|error| Error::failed_sync(&place.directory, error))
-        };
+        let failed_sync = |error| Error::failed_sync(&place.directory, error);
         disk::remove_if_present(disk, &index).map_err(|error| Error::io("removing", &index, None, error))?;
-        synced()?;
+        // No crash needs this sync, because each read verifies its frame. But beside the new store, an
+        // old index would cost a scan.
+        disk::sync_dir(disk, &place.directory).map_err(failed_sync)?;
         // Some systems cannot rename an open file.
         let (store, index) = writer.publish();
         drop(store);
         disk::retry_interrupted(|| disk.rename(&temporary, &path))
             .map_err(|error| Error::io("replacing", &path, None, error))?;
-        synced()?;
+        disk::sync_dir(disk, &place.directory).map_err(failed_sync)?;
         segment::write_index(&place, id, seal.length, &index, index.len(), true)?;
         for offset in &restored {
             self.state.damaged.remove(*offset..*offset + 1);
@@ -187,7 +186,7 @@ impl Mending {
         }
         writer.flush()?;
         writer.trim()?;
-        writer.sync(place.disk.as_ref())?;
+        writer.sync_file(place.disk.as_ref())?;
         let seal = Seal {
             next_offset: offsets.end,
             length: writer.length(),

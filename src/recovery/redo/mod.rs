@@ -159,9 +159,6 @@ impl Redo {
                 disk::write_all_at(file.as_ref(), bytes, *position)
                     .map_err(|error| Error::io_or_no_space("writing", &path, bytes.len() as u64, error))?;
             }
-            if mutant::on(Mutant::ReplayUnsynced) {
-                continue;
-            }
             disk::sync_file(inside, file.as_ref()).map_err(|error| Error::failed_sync(&path, error))?;
         }
         Ok(())

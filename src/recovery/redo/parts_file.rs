@@ -13,7 +13,6 @@ use crate::error::{Error, Result};
 use crate::format::frame::{self, Header, Kind, Lag, Seed};
 use crate::format::redo::summary::{self, BLOCK_BYTES};
 use crate::format::redo::{Join, Neighbours, Progress};
-use crate::support::mutant::{self, Mutant};
 
 pub(crate) const NAME: &str = "PARTS";
 const NEXT_NAME: &str = "PARTS.next";
@@ -56,9 +55,6 @@ fn write(disk: &dyn Disk, path: &Path, parts: &BTreeMap<u64, Arc<Part>>) -> Resu
     let failed = |error| Error::io_or_no_space("writing", path, bytes, error);
     let file = disk::retry_interrupted(|| disk.open(path, OpenMode::CreateNew)).map_err(failed)?;
     write_frames(file.as_ref(), records).map_err(failed)?;
-    if mutant::on(Mutant::PartsUnsynced) {
-        return Ok(());
-    }
     disk::sync_file(disk, file.as_ref()).map_err(|error| Error::failed_sync(path, error))
 }
 

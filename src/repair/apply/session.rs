@@ -264,9 +264,7 @@ impl Session {
         let number = self.fresh_number()?;
         let (journal, place) = self.stage(number, plan)?;
         rename(self.disk.as_ref(), &place.join(JOURNAL_NEXT), &place.join(JOURNAL))?;
-        if !mutant::on(Mutant::RepairJournalUnsynced) {
-            sync_dir(self.disk.as_ref(), &place)?;
-        }
+        sync_dir(self.disk.as_ref(), &place)?;
         self.finish_or_take_back(number, &journal)
     }
 
@@ -325,7 +323,6 @@ impl Session {
     fn begin_undoing(&self, number: u64, record: &str) -> Result<u64> {
         let place = place_of(&self.directory, number);
         rename(self.disk.as_ref(), &place.join(record), &place.join(UNDOING))?;
-        sync_dir(self.disk.as_ref(), &place)?;
         Ok(number)
     }
 
@@ -390,9 +387,9 @@ impl Session {
             write_file(disk, &place.join(REPORT), report.as_bytes(), report.len() as u64)?;
         }
         write_file(disk, &place.join(JOURNAL_NEXT), text.as_bytes(), text.len() as u64)?;
-        for path in [&place, &above, &self.directory] {
-            sync_dir(disk, path)?;
-        }
+        sync_dir(disk, &place)?;
+        sync_dir(disk, &above)?;
+        sync_dir(disk, &self.directory)?;
         Ok((journal, place))
     }
 
@@ -464,10 +461,9 @@ impl Session {
         }
         // Sync both directories. The moves to `old/` must be durable before the new files are
         // installed.
-        if !mutant::on(Mutant::RepairMovesUnsynced) {
-            sync_dir(disk, &old)?;
-            sync_dir(disk, &self.directory)?;
-        }
+        sync_dir(disk, &old)?;
+        // No crash needs this sync: see `disk::sync_dir` on the source of a move.
+        sync_dir(disk, &self.directory)?;
         for file in &journal.put_in {
             let (made, here) = (new.join(&file.name), self.directory.join(&file.name));
             if exists(disk, &made)? {
@@ -475,6 +471,7 @@ impl Session {
             }
         }
         sync_dir(disk, &self.directory)?;
+        // No crash needs this sync: see `disk::sync_dir` on the source of a move.
         sync_dir(disk, &new)?;
         rename(disk, &place.join(JOURNAL), &place.join(UNDO))?;
         sync_dir(disk, &place)?;
@@ -496,6 +493,7 @@ impl Session {
         for path in [&new, &old] {
             create_dir(disk, path)?;
         }
+        // No file may move before the start of the undo is durable, even if a killed run began it.
         sync_dir(disk, &place)?;
         let out: BTreeSet<&str> = sort::into_set(journal.out.iter().map(String::as_str));
         for file in &journal.put_in {
@@ -508,6 +506,7 @@ impl Session {
             }
         }
         sync_dir(disk, &new)?;
+        // No crash needs this sync: see `disk::sync_dir` on the source of a move.
         sync_dir(disk, &self.directory)?;
         for name in &journal.out {
             let (aside, here) = (old.join(name), self.directory.join(name));
@@ -516,6 +515,7 @@ impl Session {
             }
         }
         sync_dir(disk, &self.directory)?;
+        // No crash needs this sync: see `disk::sync_dir` on the source of a move.
         sync_dir(disk, &old)?;
         self.restore_lock(journal.lock.as_ref());
         manifest::file::remove_if_present(disk, &place.join(UNDOING))?;
@@ -580,8 +580,13 @@ impl Session {
         let place = place_of(&self.directory, number);
         let list = |path: &Path| disk::retry_interrupted(|| disk.list(path)).unwrap_or_default();
         let (new, old) = (place.join(NEW), place.join(OLD));
-        for entry in list(&new) {
+        let staged = list(&new);
+        for entry in &staged {
             manifest::file::remove_if_present(disk, &new.join(&entry.name))?;
+        }
+        if !staged.is_empty() {
+            // Otherwise, a power cut could take back the space that the next steps use.
+            sync_dir(disk, &new)?;
         }
         manifest::file::remove_if_present(disk, &place.join(JOURNAL_NEXT))?;
         manifest::file::remove_if_present(disk, &place.join(REPORT))?;
@@ -593,7 +598,6 @@ impl Session {
         for path in [&new, &old, &place, &self.directory.join(names::REPAIR)] {
             let _ = disk.remove_dir(path);
         }
-        sync_dir(disk, &self.directory)?;
         Ok(clear)
     }
 

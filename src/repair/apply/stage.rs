@@ -75,6 +75,7 @@ pub(crate) fn stage(reach: Reach<'_>, target: &Path, plan: &Plan, room: Room) ->
     Ok(Journal { out: plan.take_out.clone(), put_in, ballast: None, lock: None })
 }
 
+#[track_caller]
 pub(crate) fn sync_dir(disk: &dyn Disk, path: &Path) -> Result<()> {
     disk::sync_dir(disk, path).map_err(|error| Error::failed_sync(path, error))
 }
@@ -111,17 +112,15 @@ fn write(file: &dyn DiskFile, path: &Path, bytes: &[u8], position: u64) -> Resul
         .map_err(|error| Error::io_or_no_space("writing", path, bytes.len() as u64, error))
 }
 
-fn sync(disk: &dyn Disk, file: &dyn DiskFile, path: &Path) -> Result<()> {
-    if mutant::on(Mutant::RepairStageUnsynced) {
-        return Ok(());
-    }
+#[track_caller]
+fn sync_file(disk: &dyn Disk, file: &dyn DiskFile, path: &Path) -> Result<()> {
     disk::sync_file(disk, file).map_err(|error| Error::failed_sync(path, error))
 }
 
 pub(crate) fn write_file(disk: &dyn Disk, path: &Path, bytes: &[u8], length: u64) -> Result<()> {
     let file = create(disk, path, length)?;
     write(file.as_ref(), path, bytes, 0)?;
-    sync(disk, file.as_ref(), path)
+    sync_file(disk, file.as_ref(), path)
 }
 
 /// Rewrites a store. The new file has a correct head, a correct base sector, and the old frames.
@@ -152,7 +151,7 @@ fn rewrite(disk: &dyn Disk, directory: &Path, target: &Path, state: &State, mend
         position += take as u64;
     }
     write(file.as_ref(), &to, &first_sectors(state, mend), 0)?;
-    sync(disk, file.as_ref(), &to)?;
+    sync_file(disk, file.as_ref(), &to)?;
     Ok(length)
 }
 
@@ -174,7 +173,7 @@ fn write_snapshot(reach: Reach<'_>, target: &Path, uuid: &[u8; 16], copy: &Snaps
         disk::read_exact_at(source.as_ref(), &mut piece, position).map_err(failed)?;
         write(file.as_ref(), &path, &piece, position)?;
     }
-    sync(reach.disk, file.as_ref(), &path)?;
+    sync_file(reach.disk, file.as_ref(), &path)?;
     if snapshot_file::check(reach.disk, target, uuid, &copy.entry)?.is_some() {
         let from = names::shell(copy.file.path());
         let why =

@@ -20,7 +20,6 @@ use crate::repair::files::places::Places;
 use crate::repair::files::zeros::end_of_data;
 use crate::repair::plan::Plan;
 use crate::repair::survey::Survey;
-use crate::support::mutant::{self, Mutant};
 
 const PIECE_BYTES: u32 = 1 << 20;
 
@@ -122,9 +121,6 @@ fn write_in_place(disk: &dyn Disk, directory: &Path, plan: &Plan, overwrite: &Ov
         piece.iter_mut().zip(rest.unwrap_or_default()).for_each(|(byte, right)| *byte = *right);
         disk::write_all_at(file.as_ref(), &piece, position)
             .map_err(|error| Error::io_or_no_space("writing", &path, piece.len() as u64, error))?;
-    }
-    if mutant::on(Mutant::RepairInPlaceUnsynced) {
-        return Ok(());
     }
     disk::sync_file(disk, file.as_ref()).map_err(|error| Error::failed_sync(&path, error))
 }

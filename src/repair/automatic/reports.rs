@@ -116,13 +116,13 @@ pub(crate) fn give_way(disk: &dyn Disk, directory: &Path) -> Result<bool> {
 
 /// Returns whether any file was deleted.
 fn delete_old_files(disk: &dyn Disk, place: &Path, goes: impl Fn(&DirectoryEntry) -> bool) -> Result<bool> {
+    // An unfinished repair needs its old files, and so does an undo. A power cut must bring back neither.
+    sync_dir(disk, place)?;
     let old = place.join(OLD);
     let files: Vec<DirectoryEntry> = old_files(disk, place)?.into_iter().filter(goes).collect();
     if files.is_empty() {
         return Ok(false);
     }
-    // After a kill, the end of the repair may not be durable. An unfinished repair needs its old files.
-    sync_dir(disk, place)?;
     for file in &files {
         remove_if_present(disk, &old.join(&file.name))?;
     }
@@ -159,7 +159,6 @@ fn old_files(disk: &dyn Disk, place: &Path) -> Result<Vec<DirectoryEntry>> {
 fn delete(disk: &dyn Disk, place: &Path) -> Result<()> {
     mark_reported(disk, place)?;
     remove_if_present(disk, &place.join(UNDO))?;
-    sync_dir(disk, place)?;
     delete_old_files(disk, place, |_| true)?;
     remove_if_present(disk, &place.join(REPORTED))?;
     for folder in [&place.join(OLD), &place.join(NEW), place] {

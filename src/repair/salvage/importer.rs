@@ -366,7 +366,7 @@ impl Importer {
         writer.flush()?;
         let next_offset = current.base + writer.count();
         writer.trim()?;
-        writer.sync(self.disk.as_ref())?;
+        writer.sync_file(self.disk.as_ref())?;
         let length = writer.length();
         let (_, index) = current.writer.publish();
         segment::write_index(&self.place, current.id, length, &index, index.len(), true)?;
