@@ -265,12 +265,15 @@ def test_damage_is_an_error_and_the_installed_tool_repairs_it():
     assert seen == [(0, b"first"), (2, b"third")]
 
 
-def test_warnings_go_to_logging(log, caplog):
-    log.consumer("billing").hold()
+def test_warnings_go_to_logging(tmp_path, caplog):
+    with stonelog.Log(tmp_path / "orders") as log:
+        log.append(b"first")
+    (tmp_path / "orders" / "MANIFEST").unlink()
     with caplog.at_level(logging.WARNING):
-        del log.values["hold/billing"]
-    assert [(each.name, each.levelname) for each in caplog.records] == [("stonelog", "WARNING")]
-    assert "billing" in caplog.text
+        stonelog.Log(tmp_path / "orders", auto_repair="accept_loss").close()
+    assert {(each.name, each.levelname) for each in caplog.records} == {("stonelog", "WARNING")}
+    assert "repaired" in caplog.text
+    assert "orders" in caplog.text
 
 
 @pytest.mark.parametrize(
