@@ -155,8 +155,8 @@ impl Job {
     /// years.
     ///
     /// The delay follows the system clock, like [the delay of a push](crate::PushOptions::delay).
-    /// This call does not wait for a sync, so a power cut within a second, or within the handle's
-    /// interval, can undo the delay.
+    /// A delay of more than a second is as durable as an acknowledgement when this call returns. A
+    /// shorter one costs no sync.
     ///
     /// # Errors
     /// [`Error::InvalidOption`] if the delay is longer, or if it exceeds 30 days and the owner of a

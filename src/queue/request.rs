@@ -183,6 +183,17 @@ pub(super) enum Return {
     TimeLimit,
 }
 
+impl Return {
+    /// Whether the worker relies on a result that a power cut could take back. A restart outlasts a short delay.
+    pub(super) fn must_be_durable(&self) -> bool {
+        match self {
+            Return::SetAside(_) => true,
+            Return::After(delay) => *delay > Duration::from_secs(1),
+            Return::Unseen | Return::Failed(_) | Return::TimeLimit => false,
+        }
+    }
+}
+
 /// A change to jobs that no worker has. Its result is the number of jobs that it has changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Change {

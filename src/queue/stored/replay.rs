@@ -78,7 +78,8 @@ fn replay_visible(log: &Log, damaged: &OffsetRanges) -> Result<Replayed> {
             format!("no queue has written the record at offset {}. Open it as a Log", foreign.first_offset);
         return Err(Error::NotAQueue { directory: log.directory().to_path_buf(), why });
     }
-    replayed.is_uncertain |= replayed.checkpoint.is_none() && log.offsets().end > 0;
+    // A restore can end between the first record, which is never a job, and the first checkpoint.
+    replayed.is_uncertain |= replayed.checkpoint.is_none() && log.offsets().end > 1;
     replayed.state.finish_replay();
 
     let mut gaps = log.gaps()?;

@@ -79,7 +79,8 @@ fn ends_of(ledger: &mut Ledger, ids: Vec<u64>) -> Result<Events> {
             // Otherwise, a repair would bring it back.
             lookup::give_up(ledger, id..id + 1)?;
         }
-        losses::forget(ledger, id..id + 1)?;
+        // The caller can give any number.
+        losses::forget(ledger, id..id.saturating_add(1))?;
     }
     Ok(ends)
 }

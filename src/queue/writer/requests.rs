@@ -14,7 +14,7 @@ use super::{Origin, Writer, changes, keys, limit, lookup, losses, recovered, sup
 use crate::error::Result;
 use crate::log::Ticket;
 use crate::queue::push_options::Pushed;
-use crate::queue::request::{Command, Held, Lack, Push, Reply, Request, Return, Stamp, Take, Taken};
+use crate::queue::request::{Command, Held, Lack, Push, Reply, Request, Stamp, Take, Taken};
 use crate::queue::stored::list::{self, JobInfo, Query, time_of};
 use crate::queue::stored::stats::{self, QueueStats};
 use crate::queue::stored::status::Holder;
@@ -90,7 +90,7 @@ impl Writer {
             Request::AckAndTake(held) => self.ack_and_take(*held, origin)?,
             Request::GiveBack(held, how) => {
                 note_end_of_work(ledger, attempts, &[*held], origin);
-                let needs = if matches!(how, Return::SetAside(_)) { origin.needs() } else { Needs::Write };
+                let needs = if how.must_be_durable() { origin.needs() } else { Needs::Write };
                 (attempts.give_back(ledger, upkeep, held, how, origin.is_repeat)?, needs)
             }
             Request::Extend(held) => {

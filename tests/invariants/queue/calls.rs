@@ -9,7 +9,7 @@ use stonelog::disk::sim::{Loss, Operation, SimDisk};
 use stonelog::internals::LogInternals;
 use stonelog::internals::SimInternals;
 use stonelog::internals::queue_stats;
-use stonelog::{Error, WhenFull};
+use stonelog::{Backups, Error, RestorePoint, WhenFull};
 use testkit::DIRECTORY;
 use testkit::common::{self, after, files, killed};
 
@@ -26,6 +26,30 @@ fn a_push_and_an_acknowledgement_survive_a_power_cut() {
         assert_eq!(drain(&open(&after(&disk, Loss::LoseAll))), [0u64; 0]);
     }
     assert_eq!(queue.push_batch([""; 0]).unwrap(), 20..20);
+}
+
+#[test]
+fn the_delay_of_a_retry_survives_a_power_cut() {
+    let disk = disk(1);
+    let queue = open(&disk);
+    queue.push("later").unwrap();
+    take(&queue).retry_after(Duration::from_secs(2)).unwrap();
+    assert_eq!(open(&after(&disk, Loss::LoseAll)).stats().unwrap().delayed, 1);
+}
+
+#[test]
+fn a_queue_that_is_restored_to_its_first_record_has_lost_nothing() {
+    let disk = disk(1);
+    open(&disk).close().unwrap();
+    let backups = Backups::new("/backup").options(common::options(&disk));
+    backups.save(&common::options(&disk).open_read_only(DIRECTORY).unwrap()).unwrap();
+    backups.restore("/restored", RestorePoint::newest().offset(1)).unwrap();
+    for id in 0..2 {
+        let queue = options(&disk).open("/restored").unwrap();
+        assert_eq!(queue.stats().unwrap().uncounted_losses, 0);
+        assert_eq!(queue.push("first").unwrap(), id);
+        queue.close().unwrap();
+    }
 }
 
 #[test]

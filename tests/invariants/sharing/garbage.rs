@@ -49,7 +49,8 @@ fn assert_owner_has_stayed(machine: &Machine) {
 #[test]
 fn garbage_harms_only_its_own_client() {
     let mut errors = 0;
-    search::seeds(0..20, |seed| {
+    // With the last seed, garbage cancels the largest id.
+    search::seeds((0..20).chain([95_909_551_328_553]), |seed| {
         let machine = Machine::new(seed);
         let options =
             QueueOptions::new().max_bytes(8 << 20, WhenFull::Refuse).time_limit(Duration::from_secs(5));
