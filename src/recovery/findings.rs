@@ -139,8 +139,8 @@ pub struct SegmentFindings {
     pub id: u64,
     /// The segment's state in the manifest.
     pub state: SegmentState,
-    /// The offset of the segment's first record, if it is known. This offset comes from the
-    /// manifest, from the base sector, or from the end of the previous segment.
+    /// The offset of the segment's first record, if it is known. Use this, and not the offsets in
+    /// `state` and `store`, which are only the evidence for it.
     pub base: Option<u64>,
     /// The store file.
     pub store: StoreFindings,
@@ -158,27 +158,21 @@ impl SegmentFindings {
         self.scan.as_ref().is_some_and(|scan| !scan.runs.is_empty())
     }
 
-    /// Whether the segment may have been empty at the last edit of `state`. A truncation gives such a
-    /// segment a new first offset, so its base in `state` is right only if no edit is lost.
-    fn may_have_moved(&self, state: &State) -> bool {
-        state.closed.is_none() && self.state.seal.is_none() && self.state.born.is_none()
+    /// Whether the segment may have been empty at the MANIFEST's last edit. A truncation gives such a
+    /// segment a new first offset, so its listed base is right only if no edit is lost.
+    fn may_have_moved(&self) -> bool {
+        self.state.seal.is_none() && self.state.born.is_none()
     }
 
     /// Whether the store was begun after a truncation that `state` lacks.
     pub(crate) fn follows_lost_truncation(&self, state: &State) -> bool {
-        self.may_have_moved(state) && self.store.epoch().is_some_and(|epoch| !state.history.may_know(epoch))
+        let has_unknown_epoch = self.store.epoch().is_some_and(|epoch| !state.history.may_know(epoch));
+        state.closed.is_none() && self.may_have_moved() && has_unknown_epoch
     }
 
-    /// Whether the store has lost its base sector, so that its offsets depend on the last edit of `state`.
-    pub(crate) fn needs_last_edit(&self, state: &State) -> bool {
-        self.may_have_moved(state) && self.has_frames() && self.store.base().is_none()
-    }
-
-    /// Forgets a first offset that a lost truncation would have changed.
-    pub(crate) fn doubt_base(&mut self, state: &State) {
-        if self.needs_last_edit(state) {
-            self.base = None;
-        }
+    /// Whether the store has lost its base sector, so that its offsets depend on the MANIFEST's last edit.
+    pub(crate) fn depends_on_last_edit(&self) -> bool {
+        self.may_have_moved() && self.has_frames() && self.store.base().is_none()
     }
 }
 

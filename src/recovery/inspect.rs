@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use super::findings::{Findings, Listing, SegmentFindings, StoreFindings, UnnamedStore};
 use super::lost_truncation::is_end_in_doubt;
+use super::offsets::{self, List};
 use super::{parallel, verdict};
 use crate::disk::{self, Disk, DiskFile, OpenMode};
 use crate::error::{Error, Result};
@@ -97,6 +98,29 @@ pub(crate) fn inspect_again(
     depth: Depth,
     before: &Before<'_>,
 ) -> Result<Findings> {
+    inspect_list(disk, directory, listing, (manifest, List::Manifest), depth, before)
+}
+
+/// Inspects a log without a usable MANIFEST. `state` lists the stores that the caller has found.
+pub(crate) fn inspect_files(
+    disk: &dyn Disk,
+    directory: &Path,
+    listing: Listing,
+    state: State,
+    depth: Depth,
+) -> Result<Findings> {
+    let manifest = Reading::Whole { state, generation: 0, tail: Tail::Clean, length: 0, edits: 0 };
+    inspect_list(disk, directory, listing, (manifest, List::Files), depth, &Before::default())
+}
+
+fn inspect_list(
+    disk: &dyn Disk,
+    directory: &Path,
+    listing: Listing,
+    (manifest, list): (Reading, List),
+    depth: Depth,
+    before: &Before<'_>,
+) -> Result<Findings> {
     let mut findings = Findings {
         directory: directory.to_path_buf(),
         listing,
@@ -111,16 +135,9 @@ pub(crate) fn inspect_again(
         return Ok(findings);
     };
     let inspector = Inspector { disk, directory, state, listing: &findings.listing, depth, before };
-    let mut segments = inspector.named()?;
-    inspector.scan_all(&mut segments)?;
-    let is_in_doubt = is_end_in_doubt(disk, directory, (state, *tail != Tail::Clean), &segments)?;
-    if is_in_doubt {
-        segments.iter_mut().for_each(|segment| segment.doubt_base(state));
-    }
-    inspector.look_for_bases(&mut segments)?;
+    let segments = inspector.segments(list, *tail != Tail::Clean)?;
     let unnamed = inspector.unnamed()?;
-    let assess = if is_in_doubt { verdict::assess } else { verdict::assess_inferring };
-    let mut assessment = assess(state, &segments, &unnamed);
+    let mut assessment = verdict::assess(state, &segments, &unnamed);
     find_positions(disk, directory, &mut assessment)?;
     findings.segments = segments;
     findings.unnamed = unnamed;
@@ -218,9 +235,38 @@ struct Inspector<'a> {
 }
 
 impl Inspector<'_> {
+    /// Scans the listed segments, and finds their first offsets. `is_torn` says that the MANIFEST's last
+    /// edit is unreadable.
+    fn segments(&self, mut list: List, is_torn: bool) -> Result<Vec<SegmentFindings>> {
+        let mut segments = self.named()?;
+        // A scan ends where the next segment begins, so it needs the stored offsets first.
+        offsets::assign(list, &mut segments);
+        self.scan_all(&mut segments)?;
+        self.look_for_bases(&mut segments)?;
+        if list == List::Manifest
+            && is_end_in_doubt(self.disk, self.directory, (self.state, is_torn), &segments)?
+        {
+            list = List::ManifestInDoubt;
+            self.scan_without_offsets(&mut segments)?;
+        }
+        offsets::assign(list, &mut segments);
+        Ok(segments)
+    }
+
+    /// Scans each store again whose listed offset is in doubt. A scan that relies on this offset stops at
+    /// the next segment's, so its count of records would always seem to confirm it.
+    fn scan_without_offsets(&self, segments: &mut [SegmentFindings]) -> Result<()> {
+        for segment in segments.iter_mut().filter(|segment| segment.depends_on_last_edit()) {
+            segment.base = None;
+            if let Some(scanned) = self.scan_one(segment, None)? {
+                segment.scan = Some(scanned.outcome);
+            }
+        }
+        Ok(())
+    }
+
     fn named(&self) -> Result<Vec<SegmentFindings>> {
         let mut segments = Vec::new();
-        let mut predecessor_end = None;
         for (id, state) in &self.state.segments {
             let look = self.depth == Depth::Everything || state.seal.is_none();
             let store = match self.listing.stores.get(id) {
@@ -228,12 +274,10 @@ impl Inspector<'_> {
                 Some(length) if !look => StoreFindings::Listed { length: *length },
                 Some(_) => self.sectors(*id)?,
             };
-            let base = state.base.or_else(|| store.base()).or(predecessor_end);
-            predecessor_end = state.seal.map(|seal| seal.next_offset);
             segments.push(SegmentFindings {
                 id: *id,
                 state: state.clone(),
-                base,
+                base: None,
                 store,
                 scan: None,
                 scanned_bytes: 0,
@@ -328,14 +372,14 @@ impl Inspector<'_> {
         Ok(())
     }
 
-    /// Rereads the base sector of each store that has frames but no known first offset. A
-    /// concurrent writer may have written the sector just after the inspection read it. Without
-    /// this retry, the inspection would wrongly report the sector as damaged.
+    /// Rereads the base sector of each unsealed store that has frames without one. A concurrent
+    /// writer may have written the sector just after the inspection read it. Without this retry, the
+    /// inspection would wrongly report the sector as damaged.
     fn look_for_bases(&self, segments: &mut [SegmentFindings]) -> Result<()> {
-        for segment in segments.iter_mut().filter(|segment| segment.base.is_none() && segment.has_frames()) {
+        for segment in segments.iter_mut().filter(|segment| segment.depends_on_last_edit()) {
             let store = self.sectors(segment.id)?;
             if store.base().is_some() {
-                (segment.base, segment.store) = (store.base(), store);
+                segment.store = store;
             }
         }
         Ok(())

@@ -1,8 +1,7 @@
 //! Decides whether the MANIFEST may have lost a truncation, when a store has lost its base sector.
 //!
-//! Such a store gets its first offset from the MANIFEST, or from the end of the previous store. A
-//! truncation changes that offset, but leaves the removed records in their store. Invariant: while
-//! the files show any sign of a lost edit, the store gets no offset from either source.
+//! Such a store gets its first offset from the MANIFEST, but a truncation changes that offset.
+//! Invariant: while the files show any sign of a lost edit, the listed offset alone does not count.
 
 use std::path::Path;
 
@@ -24,12 +23,15 @@ pub(crate) fn is_end_in_doubt(
     (state, is_torn): (&State, bool),
     segments: &[SegmentFindings],
 ) -> Result<bool> {
+    if state.closed.is_some() {
+        return Ok(false);
+    }
     if is_torn {
-        return Ok(segments.iter().any(|segment| segment.needs_last_edit(state)));
+        return Ok(segments.iter().any(SegmentFindings::depends_on_last_edit));
     }
     // Damage can turn an edit into zeros, as if it had never been written.
     for (previous, segment) in segments.iter().zip(segments.iter().skip(1)) {
-        if !segment.needs_last_edit(state) {
+        if !segment.depends_on_last_edit() {
             continue;
         }
         let index = indexed(disk, directory, previous.id)

@@ -1,9 +1,9 @@
 //! Recovery makes a log usable again after a crash. `log-repair` and read-only logs also use this
 //! module, but skip the step that changes files.
 //!
-//! [`inspect()`] reads the files and returns [`Findings`]. [`verdict`] distinguishes an unfinished
-//! write from damage. [`plan()`] decides what to do, and `apply` changes the files. [`verdict`] and
-//! [`plan()`] are pure functions.
+//! [`inspect()`] reads the files and returns [`Findings`], for which `offsets` decides where each
+//! segment begins. [`verdict`] distinguishes an unfinished write from damage. [`plan()`] decides what
+//! to do, and `apply` changes the files. The three decisions are pure functions.
 //!
 //! A crash during recovery is harmless. Recovery removes or shortens obsolete files only after the
 //! new MANIFEST is durable. Recovery excludes an unfinished write from the log, but does not erase
@@ -16,6 +16,7 @@ mod damage;
 mod findings;
 mod inspect;
 mod lost_truncation;
+pub(crate) mod offsets;
 mod parallel;
 mod plan;
 pub(crate) mod redo;
@@ -37,7 +38,8 @@ pub use reserved::Shortened;
 pub(crate) use apply::copy_piece;
 pub(crate) use damage::{describe_gap, gaps};
 pub(crate) use inspect::{
-    Before, find_positions, inspect_again, inspect_as, is_history, list, position_after, sectors,
+    Before, find_positions, inspect_again, inspect_as, inspect_files, is_history, list, position_after,
+    sectors,
 };
 pub(crate) use lost_truncation::is_end_in_doubt;
 pub(crate) use parallel::each;

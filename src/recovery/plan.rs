@@ -399,8 +399,12 @@ impl Planner<'_> {
     fn copied_whole(&self, place: &Placed) -> bool {
         let intact =
             self.assessment.verdict != Verdict::Damage && place.tail.is_none() && place.runs.len() == 1;
-        let bytes = place.runs.first().map_or(0, |run| run.whole_position - FIRST_FRAME);
-        intact && bytes <= COPY_WHOLE_BYTES && self.thrift == Thrift::Comfortable
+        let Some(run) = place.runs.first() else { return false };
+        // Truncated records may be missing. The copy would stop at that gap, and leave out later records.
+        let end = place.base.saturating_add(run.whole_ordinal.into());
+        let has_all = run.ordinals.start == 0 && end >= self.assessment.proven_end;
+        let bytes = run.whole_position - FIRST_FRAME;
+        intact && has_all && bytes <= COPY_WHOLE_BYTES && self.thrift == Thrift::Comfortable
     }
 
     fn declare_damage(&self, plan: &mut Plan) {

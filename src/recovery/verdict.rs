@@ -85,23 +85,9 @@ pub const fn judge(store: StoreFile, reach: Reach, rest: Rest) -> Verdict {
     }
 }
 
-/// Assesses the segments that are in `state`. No segment gets its first offset from the previous store.
+/// Assesses the segments that are in `state`.
 pub fn assess(state: &State, segments: &[SegmentFindings], unnamed: &[UnnamedStore]) -> Assessment {
-    assess_with(Walk::new(state), segments, unnamed)
-}
-
-/// Like [`assess`], but a segment without a base sector can begin where the previous store ends. That is
-/// right only if the manifest has lost no truncation.
-pub(crate) fn assess_inferring(
-    state: &State,
-    segments: &[SegmentFindings],
-    unnamed: &[UnnamedStore],
-) -> Assessment {
-    assess_with(Walk { may_infer: true, ..Walk::new(state) }, segments, unnamed)
-}
-
-fn assess_with(mut walk: Walk<'_>, segments: &[SegmentFindings], unnamed: &[UnnamedStore]) -> Assessment {
-    let state = walk.state;
+    let mut walk = Walk::new(state);
     let unsealed: Vec<&SegmentFindings> = segments.iter().filter(|s| s.state.seal.is_none()).collect();
     unsealed.iter().for_each(|segment| walk.step(segment));
     let (proven_end, proof) = prove(state, &unsealed, &walk.placed, unnamed);
@@ -169,8 +155,7 @@ fn is_lone_at(offset: u64, placed: &[Placed], unsealed: &[&SegmentFindings]) -> 
     scan.is_some_and(|scan| scan.lone.iter().any(|ordinal| u64::from(*ordinal) == offset - place.base))
 }
 
-/// Checks all unsealed segments in order. Finds the first offset of each segment, and the valid end
-/// of the log.
+/// Checks all unsealed segments in order, and finds the valid end of the log.
 struct Walk<'a> {
     state: &'a State,
     placed: Vec<Placed>,
@@ -180,10 +165,6 @@ struct Walk<'a> {
     /// `true` until the first gap is found. Records that a repair marked as lost do not count as a
     /// gap.
     gapless: bool,
-    /// Whether the previous store has only zeros after its last complete batch.
-    ended: bool,
-    /// Whether a segment can get its first offset from the end of the previous store.
-    may_infer: bool,
     loss_is_bounded: bool,
 }
 
@@ -196,8 +177,6 @@ impl<'a> Walk<'a> {
             damage: Vec::new(),
             valid_end: after_lost(state, state.sealed_end()),
             gapless: true,
-            ended: true,
-            may_infer: false,
             loss_is_bounded: true,
         }
     }
@@ -211,7 +190,7 @@ impl<'a> Walk<'a> {
             (self.gapless, self.loss_is_bounded) = (false, false);
         }
         let Some(scan) = &segment.scan else { return };
-        match segment.base.or_else(|| self.base_after_previous(segment, scan)) {
+        match segment.base {
             Some(base) => self.place(segment.id, base, scan),
             None if scan.tail.is_some() || holds_frames => self.leave_unplaced(segment.id, scan),
             None => {}
@@ -236,32 +215,10 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Infers the first offset of a segment whose base sector is damaged. Uses the end of the
-    /// previous segment.
-    ///
-    /// That offset is correct only if the previous segment has lost no records. So this function
-    /// returns the offset only if three checks pass. First, a watermark in this segment must prove
-    /// that all earlier segments were durable. Second, the previous store must have no gaps. Third,
-    /// that store must contain only zeros after its last complete batch.
-    fn base_after_previous(&self, segment: &SegmentFindings, scan: &Outcome) -> Option<u64> {
-        let id = segment.id;
-        // Such a segment begins at the log's first offset, so it needs no previous store.
-        let begins_the_log = segment.state.base.is_none() && self.state.segments.keys().next() == Some(&id);
-        if !self.may_infer && !begins_the_log {
-            return None;
-        }
-        let was_complete = scan.watermark.is_some_and(|mark| mark.relative >= 0);
-        // Records that were durable only in a lost journal leave the same zeros as unused space.
-        let is_first = self.state.unsealed().next().is_some_and(|(first, _)| first == id);
-        let was_synced = is_first || self.state.journal.is_none();
-        (was_complete && was_synced && self.gapless && self.ended).then_some(self.valid_end)
-    }
-
     /// Notes a store whose records have no known offsets. A crash can cause that, but only until the
     /// store's first sync.
     fn leave_unplaced(&mut self, id: u64, scan: &Outcome) {
         self.unplaced.push(id);
-        self.ended = false;
         if scan.watermark.is_some_and(|mark| mark.relative > 0) {
             let (kind, position, what) = (DamageKind::Base, Some(BASE_POSITION), UNPLACED.to_string());
             self.damage.push(DamageFound { kind, id, position, offsets: None, what });
@@ -296,7 +253,6 @@ impl<'a> Walk<'a> {
             let end = base.saturating_add(u64::from(chain.whole_ordinal));
             self.valid_end = after_lost(self.state, end);
         }
-        self.ended = scan.tail.is_none() && scan.broken.is_none_or(|broken| broken.defect == Defect::Nothing);
         let (runs, tail) = (scan.runs.clone(), scan.tail.clone());
         self.placed.push(Placed { id, base, limit: None, limit_position: None, runs, tail });
     }

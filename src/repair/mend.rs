@@ -75,12 +75,12 @@ impl Mend {
 }
 
 /// Returns a `Mend` if the store has damage that a rewrite can fix.
-pub(super) fn mend(state: &State, segment: &mut SegmentFindings, base: Option<u64>) -> Option<Mend> {
+pub(super) fn mend(state: &State, segment: &mut SegmentFindings) -> Option<Mend> {
     let scan = segment.scan.as_mut()?;
     let StoreFindings::Present { length, head, base: written, epoch } = &mut segment.store else {
         return None;
     };
-    let base = base.or(*written)?;
+    let base = segment.base?;
     let ours = head.is_some_and(|head| head.uuid == state.uuid && head.id == segment.id);
     if *length < FIRST_FRAME || (scan.runs.is_empty() && !ours) {
         return None;

@@ -19,7 +19,6 @@ mod cause;
 mod files;
 mod guesses;
 mod mend;
-mod offsets;
 mod passes;
 mod plan;
 mod rebuild;

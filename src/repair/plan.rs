@@ -419,7 +419,7 @@ impl Planner<'_> {
     /// Whether the log was closed, and its active store matches the Close edit.
     fn keeps_its_end(&self) -> bool {
         let Some(close) = self.old.closed.filter(|_| self.open_from.is_none()) else { return false };
-        let Some((id, state)) = self.old.unsealed().next().filter(|_| close.length > 0) else {
+        let Some((id, _)) = self.old.unsealed().next().filter(|_| close.length > 0) else {
             // According to the `Close` edit, there is no active segment. Confirm this by checking
             // that all unsealed stores are empty.
             let mut unsealed = self.findings.segments.iter().filter(|s| s.state.seal.is_none());
@@ -428,8 +428,7 @@ impl Planner<'_> {
             };
             return close.next_offset >= self.old.sealed_end() && unsealed.all(empty);
         };
-        let base = state.base.or_else(|| self.segment(id).and_then(|segment| segment.base));
-        let base = base.unwrap_or_else(|| self.old.sealed_end());
+        let base = self.segment(id).and_then(|segment| segment.base).unwrap_or_else(|| self.old.sealed_end());
         let wanted = close.next_offset.saturating_sub(base);
         let long_enough = self.segment(id).and_then(|s| s.store.length()).is_some_and(|l| l >= close.length);
         let chain = self.segment(id).and_then(|segment| segment.scan.as_ref()).and_then(|scan| scan.chain());

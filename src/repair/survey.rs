@@ -16,7 +16,6 @@ use super::files::places::{FileAt, Reach, store_at};
 use super::files::reserved_names::refuse_unfinished_import;
 use super::guesses;
 use super::mend::{Mend, mend};
-use super::offsets::{self, Rules};
 use super::rebuild::guessing::{Guessing, RecordIds};
 use super::rebuild::manifest::{self as rebuild, Hints};
 use super::rebuild::records::{Restored, Restorer};
@@ -34,7 +33,7 @@ use crate::manifest::{self, OffsetRanges, Reading, Seal, State, Tail};
 use crate::recovery::redo::LostStores;
 use crate::recovery::verdict::Verdict;
 use crate::recovery::{
-    Before, find_positions, inspect_again, inspect_as, is_end_in_doubt, list, lost_edit, position_after,
+    Before, find_positions, inspect_again, inspect_as, inspect_files, list, lost_edit, position_after,
     sectors, verdict,
 };
 use crate::recovery::{Depth, Findings, SegmentFindings, StoreFindings};
@@ -234,7 +233,7 @@ impl Survey {
         if !self.mends.iter().any(|mend| mend.id == id) {
             let segment = self.segment(id)?;
             let (head, epoch) = (*segment.store.head()?, segment.store.epoch());
-            let base = segment.base.or(segment.store.base())?;
+            let base = segment.base?;
             self.mends.push(Mend::of_whole(id, head, base, epoch));
             sort::by_key(&mut self.mends, |mend| mend.id);
         }
@@ -404,7 +403,7 @@ fn survey_as_named(
     };
     let Some((why, generation)) = gone else {
         let rebuilt = known.found_in.as_ref().map(|path| Rebuilt::found_in(path));
-        return mended(disk, with_bases(disk, findings)?, rebuilt);
+        return mended(disk, findings, rebuilt);
     };
     let entries = known.entries_in.as_ref().filter(|_| basis == Basis::Manifest);
     let remains = entries.map(|name| manifest::remains_of(disk, directory, name)).transpose()?;
@@ -442,11 +441,11 @@ fn rebuild(
     for id in findings.listing.stores.keys() {
         stores.insert(*id, sectors(disk, &directory, *id, (&uuid, *id))?);
     }
+    hints.doubt_lost_truncations(&uuid, stores.iter().filter_map(|(id, store)| Some((*id, store.epoch()?))));
     let guess = rebuild::first_guess(uuid, &hints, &stores);
     let generation = remains.generation.unwrap_or(generation).max(generation);
-    let reading = |state| Reading::Whole { state, generation, tail: Tail::Clean, length: 0, edits: 0 };
     let listing = findings.listing;
-    let seen = inspect_as(disk, &directory, listing.clone(), reading(guess.clone()), Depth::Everything)?;
+    let seen = inspect_files(disk, &directory, listing.clone(), guess.clone(), Depth::Everything)?;
     let settled = rebuild::settle(&hints, &seen.segments);
     let mut seals = BTreeMap::new();
     for place in &settled.places {
@@ -468,8 +467,8 @@ fn rebuild(
         unknown.extend(snapshots::begin_at_newest(disk, &directory, &listing, &mut state)?);
     }
     let before_start = rebuild::unproven_removal(&hints, &settled, old_front, state.front);
-    let findings = inspect_as(disk, &directory, listing, reading(state), Depth::Everything)?;
-    let findings = with_bases(disk, findings)?;
+    let reading = Reading::Whole { state, generation, tail: Tail::Clean, length: 0, edits: 0 };
+    let findings = inspect_as(disk, &directory, listing, reading, Depth::Everything)?;
     let mut survey = mended(disk, findings, Some(Rebuilt { why, found_in: None, unknown }))?;
     let reach = survey.findings.assessment.as_ref().map_or(0, |found| found.proven_end.max(found.valid_end));
     survey.stated_start = hints.stated_start();
@@ -507,48 +506,6 @@ fn sealed_length(disk: &dyn Disk, directory: &Path, segment: &SegmentFindings, r
     Ok(before.map_or(FIRST_FRAME.min(file), |run| run.positions.end))
 }
 
-/// Finds the first offset of each segment whose base sector is damaged. Then scans these segments
-/// again, because a scan is more accurate if the first offset is known.
-fn with_bases(disk: &dyn Disk, mut findings: Findings) -> Result<Findings> {
-    while infer_bases(disk, &mut findings)? {
-        let Findings { directory, listing, manifest, .. } = findings;
-        findings = inspect_as(disk, &directory, listing, manifest, Depth::Everything)?;
-    }
-    Ok(findings)
-}
-
-/// Returns whether it has added a first offset to the state in `findings`.
-fn infer_bases(disk: &dyn Disk, findings: &mut Findings) -> Result<bool> {
-    let Findings { manifest: Reading::Whole { state, tail, .. }, segments, unnamed, directory, .. } =
-        findings
-    else {
-        return Ok(false);
-    };
-    if segments.iter().all(|it| it.base.is_some() || !it.has_frames()) {
-        return Ok(false);
-    }
-    let is_end_in_doubt = is_end_in_doubt(disk, directory, (state, *tail != Tail::Clean), segments)?;
-    // Without its journal, a store that looks whole can lack its end. So one neighbour proves nothing.
-    let is_listed = state.journal.is_none();
-    let (mut inferred, _) =
-        offsets::infer(segments, Rules { is_listed, is_end_in_doubt, assumes_whole: false });
-    // The neighbours may have confirmed a base that `state` has. Another inspection would doubt it again.
-    inferred.retain(|it| state.segments.get(&it.segment).is_some_and(|listed| listed.base.is_none()));
-    let assessment = verdict::assess(state, segments, unnamed);
-    // The first segment has no previous neighbour. The assessment may know where the log begins.
-    let first = segments.first().filter(|segment| segment.base.is_none()).map(|segment| segment.id);
-    let first = assessment.placed.first().filter(|place| Some(place.id) == first && !place.runs.is_empty());
-    if inferred.is_empty() && first.is_none() {
-        findings.assessment = Some(assessment);
-        return Ok(false);
-    }
-    for (id, base) in inferred.iter().map(|it| (it.segment, it.base)).chain(first.map(|it| (it.id, it.base)))
-    {
-        state.segments.entry(id).and_modify(|known| known.base = Some(base));
-    }
-    Ok(true)
-}
-
 /// Lists the stores that can be fixed by rewriting them, for example stores with a damaged head.
 /// Then assesses the log as if these stores were already rewritten.
 #[inline(never)] // for the stack
@@ -581,18 +538,11 @@ fn mended(disk: &dyn Disk, mut findings: Findings, rebuilt: Option<Rebuilt>) -> 
     });
     let Reading::Whole { state, .. } = &survey.findings.manifest else { return Ok(survey) };
     survey.stated_start = Some(state.front);
-    let placed: Vec<(u64, u64)> = findings
-        .assessment
-        .iter()
-        .flat_map(|assessment| assessment.placed.iter().map(|place| (place.id, place.base)))
-        .collect();
-    for segment in &mut findings.segments {
-        let known = segment.base.or_else(|| Some(placed.iter().find(|place| place.0 == segment.id)?.1));
-        survey.mends.extend(mend(state, segment, known));
-    }
+    survey.mends = findings.segments.iter_mut().filter_map(|segment| mend(state, segment)).collect();
+    let last_placed = findings.assessment.as_ref().and_then(|it| it.placed.last()).map(|place| place.id);
     // Unreadable bytes at the end of an unsealed store may have contained records. Only a Close
     // edit or a later segment can show how many records were there.
-    let bounded = |id: u64| state.closed.is_some() || placed.iter().any(|place| place.0 > id);
+    let bounded = |id: u64| state.closed.is_some() || last_placed > Some(id);
     survey.open_end = survey.mends.iter().any(|mend| {
         let segment = findings.segments.iter().find(|segment| segment.id == mend.id);
         let last = segment.and_then(|s| s.scan.as_ref()).and_then(|scan| scan.runs.last());

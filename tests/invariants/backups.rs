@@ -12,10 +12,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use stonelog::disk::sim::{Capabilities, Loss, SimDisk};
-use stonelog::internals::SimInternals;
 use stonelog::internals::manifest::Reading;
 use stonelog::internals::recovery::verdict::Verdict;
 use stonelog::internals::recovery::{Depth, inspect};
+use stonelog::internals::{LogInternals, SimInternals, names};
 use stonelog::{Backups, Error, Log, RestorePoint};
 
 use testkit::common::{
@@ -448,6 +448,28 @@ fn a_restored_log_has_an_epoch_of_its_own() {
     // The log and the restored log have different records at offset 33.
     assert!(matches!(restored.resume(after_it), Err(Error::PositionMismatch { .. })));
     assert!(matches!(log.resume(restored.position(33)), Err(Error::PositionMismatch { .. })));
+}
+
+#[test]
+fn a_new_store_of_the_original_does_not_pass_for_one_of_the_restored_log() {
+    let disk = SimDisk::new(1);
+    let log = open(&disk);
+    append(&log, 1);
+    // Without spare segments, both logs have the same next id.
+    log.seal().and_then(|()| log.close()).unwrap();
+    let backups = Backups::new(BACKUP).options(options(&disk));
+    backups.save(&options(&disk).open_read_only("/log").unwrap()).unwrap();
+    backups.restore("/restored", RestorePoint::newest()).unwrap();
+    let [theirs, ours] = ["/log", "/restored"].map(|directory| {
+        let log = options(&disk).open(directory).unwrap();
+        assert_eq!(log.append(directory).unwrap(), 1);
+        let store = names::store(log.segments()[1].id);
+        log.close().unwrap();
+        format!("{directory}/{store}")
+    });
+    disk.copy_file(theirs, ours).unwrap();
+    let read = options(&disk).open("/restored").and_then(|log| log.read(1).map(|record| record.to_vec()));
+    assert!(matches!(read, Err(Error::Damaged(_))), "{read:?}");
 }
 
 #[test]

@@ -133,9 +133,41 @@ pub(crate) fn never_wrong(log: &Log, end: u64, hit: &[u64], what: &str) {
     assert_eq!(next, end, "{what}: records() ended early");
 }
 
+/// Whether the damage has hit the only place that has the first offset of the newest store.
+fn has_lost_its_offset(subject: &Subject, store: &StoreAt, hit: &Range<u64>) -> bool {
+    let mut used = subject.rest.stores.iter().filter(|other| !other.frames.is_empty());
+    let is_newest = used.next_back().is_some_and(|newest| newest.id == store.id);
+    let follows_unsealed = used.next_back().is_some_and(|previous| previous.seal.is_none());
+    (512..1024).contains(&hit.start) && is_newest && follows_unsealed
+}
+
+/// Such a store is damaged if a frame proves one of its records, and a torn write otherwise.
+fn judge_without_offset(store: &StoreAt, damaged: &SimDisk, what: &str) {
+    let base = store.frames[0].offset.unwrap();
+    let is_proven = store.frames.iter().any(|frame| frame.watermark > Some(base));
+    match options(&damaged.fork()).open(DIRECTORY) {
+        Ok(log) => assert!(!is_proven && log.offsets().end == base, "{what}: {:?}", log.offsets()),
+        Err(Error::Damaged(damage)) => {
+            assert!(is_proven, "{what}: refused a tear: {damage}");
+            assert_eq!(
+                (damage.file, damage.position),
+                (PathBuf::from(path(&store.name)), Some(512)),
+                "{what}"
+            );
+        }
+        Err(error) => panic!("{what}: {error}"),
+    }
+    let log = serve(&damaged.fork()).unwrap_or_else(|error| panic!("{what}: Serve does not open: {error}"));
+    assert!(log.offsets().end <= base, "{what}: {:?}", log.offsets());
+    never_wrong(&log, log.offsets().end, &[], what);
+}
+
 /// Checks promise G5 after the bytes `hit` of one store were damaged.
 pub(crate) fn judge(subject: &Subject, store: &StoreAt, damaged: &SimDisk, hit: &Range<u64>, what: &str) {
     let what = &format!("{}: {what}", subject.label);
+    if has_lost_its_offset(subject, store, hit) {
+        return judge_without_offset(store, damaged, what);
+    }
     let records = hit_records(store, hit);
     let proven = proven(&subject.rest, store, hit);
     let scanned = store.seal.is_none() && !subject.clean();

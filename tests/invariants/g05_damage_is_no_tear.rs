@@ -97,8 +97,7 @@ fn heads_and_bases() {
                 );
             }
             // The base sector contains the first offset of a segment. Damage this sector. No record
-            // is lost, because the first offset is also known from the manifest or from the
-            // previous segment.
+            // is lost if the manifest has that offset too, or if the store fits between two others.
             for position in [BASE_POSITION, BASE_POSITION + 8, BASE_POSITION + 27] {
                 let damaged = subject.disk.fork();
                 damaged.flip_bit(path(&store.name), position, 5).unwrap();

@@ -164,8 +164,9 @@ impl History {
 #[test]
 fn a_lost_or_misdirected_write_gives_no_wrong_data_or_hidden_proven_loss() {
     let (mut refused, mut opened, mut shortened) = (0, 0, 0);
-    // With the last seed, the lost write belongs to a record that is truncated later.
-    search::seeds([0, 1, 82_193_156_003_420], |seed| {
+    // With the last two seeds, the lost write belongs to a record that is truncated later. With the very
+    // last, it also ends its segment.
+    search::seeds([0, 1, 82_193_156_003_420, 253_769_039_169_502], |seed| {
         let sector = if seed % 2 == 0 { 8 } else { 512 };
         let honest = device(seed, sector);
         History::run(seed, &honest, u64::MAX);

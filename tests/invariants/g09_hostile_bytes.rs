@@ -11,8 +11,7 @@ use std::path::Path;
 
 use proptest::prelude::*;
 use stonelog::disk::sim::{Loss, SimDisk};
-use stonelog::internals::manifest::{Reading, Tail};
-use stonelog::internals::recovery::{Depth, SegmentFindings, inspect};
+use stonelog::internals::recovery::{Depth, inspect};
 use stonelog::{DamagePolicy, Error};
 
 use testkit::common::{DIRECTORY, after, append, append_batch, content, files, manual, open, options, path};
@@ -114,19 +113,6 @@ fn strike(disk: &SimDisk, blows: &[(u8, u32, Blow)]) -> String {
     told
 }
 
-/// Whether the damage is the third case that GUARANTEES lists as undetectable. A store has lost its base
-/// sector, the previous one is unsealed and has no index, and the MANIFEST ends cleanly.
-fn may_misplace_a_store(disk: &SimDisk) -> bool {
-    let Ok(findings) = inspect(disk, Path::new(DIRECTORY), Depth::Opening) else { return false };
-    let ends_cleanly = matches!(findings.manifest, Reading::Whole { tail: Tail::Clean, .. });
-    let is_unbounded = |pair: &[SegmentFindings]| {
-        let has_frames = pair[1].scan.as_ref().is_some_and(|scan| !scan.runs.is_empty());
-        let has_end = pair[0].state.seal.is_some() || findings.listing.indexes.contains_key(&pair[0].id);
-        has_frames && pair[1].store.base().is_none() && !has_end
-    };
-    ends_cleanly && findings.segments.windows(2).any(is_unbounded)
-}
-
 /// Opens the log in every mode. Reads, scans and appends records. The log may return only records
 /// that were written before.
 fn look(disk: &SimDisk, check_content: bool, told: &str) {
@@ -202,7 +188,7 @@ proptest! {
         thread_local!(static LOGS: Vec<SimDisk> = logs());
         let disk = LOGS.with(|logs| logs[which].fork());
         let told = strike(&disk, &blows);
-        look(&disk, !may_misplace_a_store(&disk), &told);
+        look(&disk, true, &told);
     }
 
     /// Replaces whole files with random bytes.

@@ -149,6 +149,7 @@ pub(super) const PURE: &[&str] = &[
     "recovery/damage.rs",
     "recovery/verdict.rs",
     "recovery/findings.rs",
+    "recovery/offsets.rs",
     "recovery/report.rs",
     "recovery/fate.rs",
     "recovery/part.rs",
@@ -157,7 +158,7 @@ pub(super) const PURE: &[&str] = &[
     "repair/journal.rs",
     "repair/layout.rs",
     "repair/missing.rs",
-    "repair/offsets.rs",
+    "repair/guess_offsets.rs",
     "repair/plan.rs",
     "repair/manifest.rs",
 ];

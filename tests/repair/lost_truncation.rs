@@ -15,6 +15,7 @@ use stonelog::internals::repair::Basis;
 use stonelog::internals::salvage::{Salvage, Wishes};
 use stonelog::{AutoRepair, DamagePolicy, Error, Log};
 use testkit::common::{DIRECTORY, append, content, killed, open, options, path, take_apart};
+use testkit::cuts::kills;
 
 use crate::mended::{check, repair};
 
@@ -146,6 +147,25 @@ fn a_store_does_not_get_its_offsets_from_the_end_of_the_previous_one() {
     }
 }
 
+/// No truncation is involved here. Zeros at the end of a store look like reserved space.
+#[test]
+fn a_store_does_not_get_its_offsets_from_a_previous_one_that_has_lost_its_end() {
+    let disk = SimDisk::new(1);
+    let log = open(&disk);
+    let mut damaged = 0;
+    for (step, disk) in kills(&disk, || append(&log, 40)).into_iter().enumerate() {
+        let mut unsealed = take_apart(&disk).stores;
+        unsealed.retain(|store| store.seal.is_none() && !store.frames.is_empty());
+        let [previous, newest] = &unsealed[..] else { continue };
+        let last_record = previous.frames.iter().rfind(|frame| frame.offset.is_some()).unwrap();
+        disk.zero(path(&previous.name), last_record.position..previous.length).unwrap();
+        disk.zero(path(&newest.name), 512..1024).unwrap();
+        read_in_each_way(&disk, &format!("kill {step}"));
+        damaged += 1;
+    }
+    assert!(damaged > 0, "each segment was sealed before the next one began");
+}
+
 #[test]
 fn a_first_offset_in_the_manifest_is_in_doubt_if_the_last_edit_is_unreadable() {
     for (story, truncate) in [("cut", cut_a_sealed_segment as fn(&_, &_) -> _), ("reset", reset_an_empty_log)]
@@ -178,6 +198,43 @@ fn the_base_sector_wins_over_a_manifest_that_lacks_its_epoch() {
                 assert!(records.ends_with(&Vec::from_iter(crashed.appended.clone())), "{story}: {records:?}");
             }
         }
+    }
+}
+
+/// The store has at least as many records as fit between its listed offset and the next store.
+#[test]
+fn a_later_store_does_not_confirm_an_offset_that_a_lost_truncation_has_changed() {
+    let disk = SimDisk::new(1);
+    let log = open(&disk);
+    let edits = cut_a_sealed_segment(&log, &disk);
+    let mut damaged = 0;
+    for (step, disk) in kills(&disk, || append(&log, 40)).into_iter().enumerate() {
+        let mut unsealed = take_apart(&disk).stores;
+        unsealed.retain(|store| store.seal.is_none() && !store.frames.is_empty());
+        let [moved, _] = &unsealed[..] else { continue };
+        disk.zero(path(&moved.name), 512..1024).unwrap();
+        disk.overwrite(path("MANIFEST"), edits, [0xa5; 600]).unwrap();
+        read_in_each_way(&disk, &format!("kill {step}"));
+        damaged += 1;
+    }
+    assert!(damaged > 0);
+}
+
+/// The MANIFEST is rebuilt from its intact edits, which give the store its offset from before the truncation.
+#[test]
+fn the_edits_around_a_damaged_truncation_give_no_outdated_offset() {
+    let disk = SimDisk::new(1);
+    let log = open(&disk);
+    let edits = cut_a_sealed_segment(&log, &disk);
+    let end_of_truncation = end_of_edits(&disk);
+    append(&log, 70);
+    log.close().unwrap();
+    let stores = take_apart(&disk).stores;
+    let moved = stores.iter().find(|store| store.frames.first().is_some_and(|it| it.offset == Some(43)));
+    disk.zero(path(&moved.unwrap().name), 512..1024).unwrap();
+    disk.overwrite(path("MANIFEST"), edits, vec![0xa5; (end_of_truncation - edits) as usize]).unwrap();
+    for records in read_in_each_way(&disk, "closed") {
+        assert!(records.starts_with(&Vec::from_iter(0..43)), "{records:?}");
     }
 }
 

@@ -84,7 +84,6 @@ impl Context {
         let Some(segment) = segments.get_mut(place) else { return };
         if matches!(segment.store, StoreFindings::Listed { .. }) {
             segment.store = source.findings(&uuid, id);
-            segment.base = segment.state.base.or(segment.store.base()).or(segment.base);
         }
         if segment.scan.is_none() {
             let end = segment.state.seal.map_or(source.length(), |seal| seal.length.min(source.length()));

@@ -62,7 +62,7 @@ pub(crate) struct Arguments {
     #[arg(long)]
     include_unfinished: bool,
     /// Guesses the first offset of a segment. The guess is based on a neighbouring segment. A guess
-    /// is needed when both the segment's header and the MANIFEST are lost. The guess is wrong if
+    /// is needed when neither the segment's header nor the MANIFEST has it. The guess is wrong if
     /// records are missing between the two segments. Also believes the offset of a record whose
     /// neighbours are both destroyed.
     #[arg(long)]

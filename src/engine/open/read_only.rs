@@ -121,9 +121,9 @@ pub(super) fn as_inspected(
         view.segments.push(Arc::new(segment));
         Ok(())
     };
-    if let (Some(close), Some((id, segment))) = (unscanned, state.unsealed().next()) {
+    if let (Some(close), Some((id, _))) = (unscanned, state.unsealed().next()) {
         let found = findings.segments.iter().find(|found| found.id == id);
-        let known = segment.base.or_else(|| found.and_then(|found| found.base));
+        let known = found.and_then(|found| found.base);
         let there = found.is_some_and(|found| found.store.length().is_some());
         if there && close.length > FIRST_FRAME {
             add(id, known.unwrap_or_else(|| state.sealed_end()), end, close.length)?;

@@ -14,6 +14,7 @@ use crate::engine::core::Parts;
 use crate::engine::shared::view::View;
 use crate::engine::tail::{Active, Gate, Sizes, Tail};
 use crate::error::{Error, Result};
+use crate::format::names;
 use crate::manifest::file::{ManifestFile, is_of_queue, lend_reserve};
 use crate::manifest::log_directory::{self, durable_directory};
 use crate::manifest::{Epoch, Reading, State};
@@ -223,13 +224,26 @@ fn recover(
     Ok((Box::new(parts), plan.recovery))
 }
 
-/// Starts a new epoch if the log is a backup. The epoch marks the offset where the backup may start
-/// to differ from the original log.
+/// A restored log and its original both go on. With the same ids, their new stores would have the same
+/// names and checksums, so one could pass for the other. Ids must stay small, because a salvage
+/// recognises frames without a head by the small id that their checksum yields.
+fn ids_to_skip(restored: Epoch) -> u64 {
+    const LEAST: u64 = 1 << 10;
+    const MOST: u64 = 1 << 15;
+    // The lowest bits of this id are not random.
+    LEAST + (restored.id >> 16) % (MOST - LEAST)
+}
+
+/// Starts a new epoch and skips ids if the log is a backup. The epoch marks the offset where
+/// the backup may start to differ from the original log.
 fn begin_epoch_of_copy(options: &Options, plan: &mut Plan) {
     if let Some(end) = plan.state.copied.take()
         && !mutant::on(Mutant::BackupEpochKept)
     {
         let epoch = Epoch::of_restored(options.disk.random(), end.min(plan.recovery.next_offset));
         plan.state.history.push(epoch);
+        if !mutant::on(Mutant::BackupIdsReused) {
+            plan.state.last_id = plan.state.last_id.saturating_add(ids_to_skip(epoch)).min(names::MAX_ID);
+        }
     }
 }

@@ -6,11 +6,11 @@ use std::path::Path;
 
 use crate::disk::Disk;
 use crate::error::Result;
-use crate::manifest::{Reading, SegmentState, State, Tail};
+use crate::manifest::{SegmentState, State};
 use crate::recovery::assessment::Verdict;
 use crate::recovery::beside_writer::{Inspected, inspect_beside_writer};
 use crate::recovery::findings::{Findings, SegmentFindings};
-use crate::recovery::inspect::{Depth, inspect_as, sectors};
+use crate::recovery::inspect::{Depth, inspect_files, sectors};
 use crate::recovery::plan::lost_edit;
 use crate::recovery::{unfinished, verdict};
 use crate::segment::store::{FIRST_FRAME, Origin};
@@ -102,6 +102,5 @@ fn inspect_stores(disk: &dyn Disk, findings: Findings) -> Result<Findings> {
         state.segments.insert(*id, SegmentState { base: None, born: None, seal: None });
         state.last_id = *id;
     }
-    let manifest = Reading::Whole { state, generation: 0, tail: Tail::Clean, length: 0, edits: 0 };
-    inspect_as(disk, directory, listing.clone(), manifest, Depth::Opening)
+    inspect_files(disk, directory, listing.clone(), state, Depth::Opening)
 }

@@ -19,10 +19,9 @@ use crate::format::frame::Seed;
 use crate::format::names;
 use crate::format::scan::Extent;
 use crate::manifest;
-use crate::recovery::assessment::DamageKind;
+use crate::recovery::assessment::{DamageKind, Verdict};
 use crate::recovery::findings::Findings;
 use crate::segment::store::FIRST_FRAME;
-use crate::support::mutant::{self, Mutant};
 
 /// A busy journal can delete a store before a reader has it. The reader then begins again.
 const MOST_ATTEMPTS: usize = 64;
@@ -143,12 +142,13 @@ fn read_store(
     found: &mut Found<'_>,
 ) -> Result<()> {
     let segment = findings.segments.iter().find(|segment| segment.id == id);
-    let mut placed = findings.assessment.iter().flat_map(|it| &it.placed).find(|placed| placed.id == id);
-    if mutant::on(Mutant::JournalBaseNotInferred) {
-        placed = None;
+    let assessment = findings.assessment.as_ref();
+    // A power cut can keep the first frames of a store, and lose its base sector. They are a torn write.
+    if assessment.is_some_and(|it| it.verdict != Verdict::Damage && it.unplaced.contains(&id)) {
+        return Ok(());
     }
-    // A power cut can keep the first frames of a store, and lose its base sector. Recovery infers it.
-    let base = segment.and_then(|segment| segment.base).or(placed.map(|placed| placed.base));
+    let base = segment.and_then(|segment| segment.base);
+    let placed = assessment.and_then(|it| it.placed.iter().find(|placed| placed.id == id));
     // The offsets of a torn commit belong to the next store.
     let limit = placed.and_then(|placed| placed.limit).unwrap_or(u64::MAX);
     let end = segment.and_then(|segment| segment.state.seal).map_or(u64::MAX, |seal| seal.length);

@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use crate::manifest::{Born, Edit, Epoch, OffsetRanges, Seal, SegmentState, State};
+use crate::manifest::{Born, Edit, Epoch, History, OffsetRanges, Seal, SegmentState, State};
 use crate::recovery::{SegmentFindings, StoreFindings};
 use crate::segment::store::Origin;
 use crate::support::mutant::{self, Mutant};
@@ -35,6 +35,8 @@ pub(crate) struct Hints {
     meta: BTreeMap<String, Vec<u8>>,
     epochs: Vec<Epoch>,
     copied: Option<u64>,
+    /// The segments whose first offset a lost truncation may have changed.
+    doubted: BTreeSet<u64>,
 }
 
 impl Hints {
@@ -99,7 +101,33 @@ impl Hints {
     /// fallback would then give wrong offsets to all records in segment N.
     pub(crate) fn base(&self, id: u64, written: Option<u64>) -> Option<u64> {
         let before = || Some(self.seals.get(&id.checked_sub(1)?)?.next_offset);
-        written.or_else(|| self.bases.get(&id)?.or_else(before))
+        written.or_else(|| self.listed_base(id)?.or_else(before))
+    }
+
+    /// What the Create edit of segment `id` says. `None` if that edit is lost, or may be outdated.
+    fn listed_base(&self, id: u64) -> Option<Option<u64>> {
+        self.bases.get(&id).copied().filter(|_| !self.doubted.contains(&id))
+    }
+
+    /// `epochs` has the epoch in the base sector of each store, by id. If it changes from one store to a
+    /// later one, and no edit has the new epoch, a truncation between them is lost. The edits then give no
+    /// offset for the segments in between.
+    pub(crate) fn doubt_lost_truncations(
+        &mut self,
+        uuid: &[u8; 16],
+        epochs: impl Iterator<Item = (u64, u64)>,
+    ) {
+        let first_epoch = History::begin(uuid, 0).first().id;
+        let mut previous = (0, first_epoch);
+        for (id, epoch) in epochs {
+            let (previous_id, previous_epoch) = std::mem::replace(&mut previous, (id, epoch));
+            let is_known = epoch == first_epoch || self.epochs.iter().any(|known| known.id == epoch);
+            if epoch != previous_epoch && !is_known {
+                let between = self.bases.range(previous_id..id).map(|(id, _)| *id);
+                // A copied store gets its offset together with its records.
+                self.doubted.extend(between.filter(|id| !self.born.contains_key(id)));
+            }
+        }
     }
 
     /// Whether an intact edit says at which offset the log was created.
@@ -130,7 +158,7 @@ pub(crate) fn first_guess(uuid: [u8; 16], hints: &Hints, stores: &BTreeMap<u64, 
     let mut segments = BTreeMap::new();
     let known = stores.keys().chain(hints.bases.keys()).filter(|id| !hints.dropped.contains(id));
     for id in known {
-        let base = stores.get(id).and_then(StoreFindings::base).or(hints.bases.get(id).copied().flatten());
+        let base = stores.get(id).and_then(StoreFindings::base).or(hints.listed_base(*id).flatten());
         let born = hints.born.get(id).copied();
         segments.insert(*id, SegmentState { base, born, seal: None });
     }

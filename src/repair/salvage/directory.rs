@@ -15,6 +15,7 @@ use crate::format::names;
 use crate::format::scan::{self, Extent, MOST_RUNS, Outcome, Source};
 use crate::manifest::{self, Reading, SegmentState, Tail};
 use crate::options::MAX_OFFSET;
+use crate::recovery::offsets::{self, List};
 use crate::recovery::{self, SegmentFindings, StoreFindings};
 use crate::repair::rebuild::manifest::Hints;
 use crate::repair::search::carve;
@@ -131,9 +132,10 @@ fn look_for_lost_truncation(
     let Some(state) = found.manifest.state() else { return Ok(()) };
     let findings = |(id, listed): (&u64, &SegmentState)| {
         let segment = found.segments.get(id)?;
-        Some(segment.findings(*id, listed.clone(), listed.base.or(segment.base())))
+        Some(segment.findings(*id, listed.clone()))
     };
-    let segments: Vec<SegmentFindings> = state.segments.iter().filter_map(findings).collect();
+    let mut segments: Vec<SegmentFindings> = state.segments.iter().filter_map(findings).collect();
+    offsets::assign(List::Manifest, &mut segments);
     if segments.iter().any(|segment| segment.follows_lost_truncation(state)) {
         let why = "it is outdated: its latest entries are missing".to_string();
         found.manifest = Manifest::Unusable { word: "damaged", why };

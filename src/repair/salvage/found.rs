@@ -130,8 +130,8 @@ impl Segment {
     }
 
     /// Returns what an inspection would find if all pieces were in one store. The byte positions
-    /// and lengths in the result have no meaning.
-    pub(super) fn findings(&self, id: u64, state: SegmentState, base: Option<u64>) -> SegmentFindings {
+    /// and lengths in the result have no meaning, and the first offset is not decided yet.
+    pub(super) fn findings(&self, id: u64, state: SegmentState) -> SegmentFindings {
         let mut runs: Vec<Run> = self.pieces.iter().map(|piece| piece.run.clone()).collect();
         sort::by_key(&mut runs, |run| (run.ordinals.start, run.ordinals.end));
         runs.dedup_by(|run, before| run.ordinals.end <= before.ordinals.end);
@@ -140,7 +140,7 @@ impl Segment {
         let scan = Some(Outcome { runs, watermark, tail, ..Outcome::default() });
         let store =
             StoreFindings::Present { length: 0, head: self.head, base: self.base(), epoch: self.epoch };
-        SegmentFindings { id, state, base, store, scan, scanned_bytes: 0, index_defect: None }
+        SegmentFindings { id, state, base: None, store, scan, scanned_bytes: 0, index_defect: None }
     }
 }
 

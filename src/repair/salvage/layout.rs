@@ -3,17 +3,18 @@
 //!
 //! Invariant: this module has no rules of its own for a log that a repair accepts. It converts the
 //! frames into the results of an inspection, and asks the functions that the survey uses:
-//! [`offsets::infer`], and then [`verdict::assess`] with a MANIFEST or [`settle`] without one.
+//! [`offsets::assign`], and then [`verdict::assess`] with a MANIFEST or [`settle`] without one.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use super::found::Found;
+use super::found::{Found, Segment};
+use super::guess_offsets::{self, Inferred};
 use crate::format::frame::HEADER_BYTES;
 use crate::format::names::LARGEST_END;
 use crate::manifest::{Reading, SegmentState, State};
+use crate::recovery::offsets::{self, FirstOffset, List, Source};
 use crate::recovery::{Findings, Listing, SegmentFindings, UnnamedStore, lost_edit, verdict};
-use crate::repair::offsets::{self, Inferred, Rules};
 use crate::repair::rebuild::manifest::{Hints, Settled, settle};
 use crate::segment::store::FIRST_FRAME;
 
@@ -43,26 +44,13 @@ impl Layout {
 
     fn with_manifest(&mut self, found: &Found, stated: &State, assumes_whole: bool) {
         let state = self.credible(stated);
-        let mut end = None;
-        let mut segments = Vec::new();
-        for (id, listed) in &state.segments {
-            let mut segment =
-                self.segment(found, *id, listed.clone(), |written| listed.base.or(written).or(end));
-            if found.is_end_in_doubt {
-                segment.doubt_base(&state);
-            }
-            if segment.base.is_none() {
-                self.bases.remove(id);
-            }
-            segments.push(segment);
-            end = listed.seal.map(|seal| seal.next_offset);
-        }
-        // Without its journal, a store that looks whole can lack its end.
-        let is_listed = state.journal.is_none();
-        self.infer(&mut segments, Rules { is_listed, is_end_in_doubt: found.is_end_in_doubt, assumes_whole });
+        let listed = state.segments.iter().map(|(id, listed)| describe(found, *id, listed.clone()));
+        let mut segments: Vec<SegmentFindings> = listed.collect();
+        self.place(found, List::of_manifest(found.is_end_in_doubt), &mut segments, assumes_whole);
         let mut unnamed = Vec::new();
         for id in found.segments.keys().filter(|id| !state.segments.contains_key(id)) {
-            let segment = self.segment(found, *id, SegmentState::default(), |written| written);
+            let mut segment = describe(found, *id, SegmentState::default());
+            self.place(found, List::Files, std::slice::from_mut(&mut segment), assumes_whole);
             // The log has removed the other segments, so they prove nothing.
             if *id > state.last_id {
                 unnamed.push(as_unnamed(&segment));
@@ -80,53 +68,76 @@ impl Layout {
     }
 
     fn without_manifest(&mut self, found: &Found, assumes_whole: bool) {
-        let segment =
-            |id: &u64| self.segment(found, *id, SegmentState::default(), |it| found.hints.base(*id, it));
-        let mut segments: Vec<SegmentFindings> = found.segments.keys().map(segment).collect();
-        self.infer(&mut segments, Rules { is_listed: false, is_end_in_doubt: true, assumes_whole });
+        let mut hints = found.hints.clone();
+        if let Some(uuid) = &found.uuid {
+            let epochs = found.segments.iter().filter_map(|(id, segment)| Some((*id, segment.epoch?)));
+            hints.doubt_lost_truncations(uuid, epochs);
+        }
+        let hinted = |(id, segment): (&u64, &Segment)| {
+            let state = SegmentState { base: hints.base(*id, segment.base()), ..SegmentState::default() };
+            segment.findings(*id, state)
+        };
+        let mut segments: Vec<SegmentFindings> = found.segments.iter().map(hinted).collect();
+        self.place(found, List::Files, &mut segments, assumes_whole);
         // A damaged MANIFEST gives only first offsets. Its other edits may be outdated, and must
         // not keep a record out of the new log.
         self.settled = settle(&Hints::default(), &segments);
         self.proven_end = Some(self.settled.proven_end).filter(|end| *end <= LARGEST_END).unwrap_or(0);
     }
 
-    /// Describes segment `id` as an inspection does. `base` gets the offset from the store's base
-    /// sector, and returns the segment's first offset.
-    fn segment(
-        &mut self,
-        found: &Found,
-        id: u64,
-        state: SegmentState,
-        base: impl Fn(Option<u64>) -> Option<u64>,
-    ) -> SegmentFindings {
-        let segment = found.segments.get(&id).cloned().unwrap_or_default();
-        if segment.bases.len() > 1 {
+    /// Decides the first offsets of `segments`.
+    fn place(&mut self, found: &Found, list: List, segments: &mut [SegmentFindings], assumes_whole: bool) {
+        let table = offsets::assign(list, segments);
+        for (segment, first) in segments.iter_mut().zip(table) {
+            if let Some(pieces) = found.segments.get(&segment.id) {
+                self.check_base(segment, pieces);
+            }
+            if let (Some(base), Some(FirstOffset { source: Source::Fit { with }, .. })) =
+                (segment.base, first)
+            {
+                self.inferred.push(Inferred { segment: segment.id, base, from: with });
+            }
+        }
+        let guesses = guess_offsets::guess(list, segments, assumes_whole);
+        if assumes_whole {
+            self.accept(guesses, segments);
+        } else if !guesses.is_empty() {
+            self.unknown.push(format!(
+                "the first offset is unknown for {} of the segments. The neighbouring segments look \
+                 complete, but may lack records. To guess the offsets from these neighbours, add --guess-offsets",
+                guesses.len()
+            ));
+        }
+        self.bases.extend(segments.iter().filter_map(|segment| Some((segment.id, segment.base?))));
+    }
+
+    fn accept(&mut self, guesses: Vec<Inferred>, segments: &mut [SegmentFindings]) {
+        for guess in guesses {
+            let number = segments.partition_point(|segment| segment.id < guess.segment);
+            if let Some(segment) = segments.get_mut(number) {
+                segment.base = Some(guess.base);
+            }
+            self.inferred.push(guess);
+        }
+    }
+
+    /// Reports evidence against the segment's first offset, and forgets an impossible one.
+    fn check_base(&mut self, segment: &mut SegmentFindings, pieces: &Segment) {
+        let id = segment.id;
+        if pieces.bases.len() > 1 {
             self.unknown.push(format!("segment {id:x} has several file headers with different offsets"));
         }
-        let mut base = base(segment.base());
-        if let Some((said, written)) = base.zip(segment.base()).filter(|(said, written)| said != written) {
+        if let Some((said, written)) =
+            segment.base.zip(pieces.base()).filter(|(said, written)| said != written)
+        {
             self.unknown.push(format!(
                 "segment {id:x} begins at offset {said} in the MANIFEST, but at {written} in its file \
                  header. The salvage used the offset from the MANIFEST"
             ));
         }
-        if base.take_if(|base| base.saturating_add(segment.end().into()) > LARGEST_END).is_some() {
+        if segment.base.take_if(|base| base.saturating_add(pieces.end().into()) > LARGEST_END).is_some() {
             self.unknown.push(format!(
                 "segment {id:x} contains impossible offsets, so its records are in the unplaced log"
-            ));
-        }
-        self.bases.extend(base.map(|base| (id, base)));
-        segment.findings(id, state, base)
-    }
-
-    fn infer(&mut self, segments: &mut [SegmentFindings], rules: Rules) {
-        let (inferred, more) = offsets::infer(segments, rules);
-        self.bases.extend(inferred.iter().map(|inferred| (inferred.segment, inferred.base)));
-        self.inferred = inferred;
-        if more > 0 {
-            self.unknown.push(format!(
-                "the first offset is unknown for {more} of the segments. The neighbouring segments look \
-                 complete, but may lack records. To guess the offsets from these neighbours, add --guess-offsets"
             ));
         }
     }
@@ -155,6 +166,11 @@ impl Layout {
         }
         state
     }
+}
+
+/// Describes segment `id` as an inspection does, even if nothing of it was found.
+fn describe(found: &Found, id: u64, state: SegmentState) -> SegmentFindings {
+    found.segments.get(&id).cloned().unwrap_or_default().findings(id, state)
 }
 
 fn as_unnamed(segment: &SegmentFindings) -> UnnamedStore {

@@ -9,6 +9,7 @@
 
 mod directory;
 mod found;
+mod guess_offsets;
 mod image;
 mod importer;
 mod layout;
@@ -17,8 +18,8 @@ mod records;
 mod snapshots;
 mod write;
 
-pub use super::offsets::Inferred;
 pub use found::{Found, Loose, Manifest, Piece, Quarantined};
+pub use guess_offsets::Inferred;
 pub use importer::{Imported, Importer};
 pub use place::{Placement, Salvage, Wishes};
 pub use write::{Conflict, Spot, Unplaced, Written};

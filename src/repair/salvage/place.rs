@@ -10,6 +10,7 @@ use std::ops::Range;
 use std::path::Path;
 
 use super::found::{Found, Loose, Piece};
+use super::guess_offsets::Inferred;
 use super::layout::Layout;
 use super::snapshots::Snapshots;
 use super::{directory, image};
@@ -18,7 +19,6 @@ use crate::error::{Error, Result};
 use crate::format::names;
 use crate::manifest::OffsetRanges;
 use crate::repair::files::watched::{Needed, Refusal};
-use crate::repair::offsets::Inferred;
 use crate::repair::words;
 use crate::segment::store::Origin;
 use crate::support::sort;

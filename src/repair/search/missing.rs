@@ -52,11 +52,9 @@ pub(crate) struct Lacking {
 pub(crate) fn lacking(findings: &Findings, state: &State, may_be_outdated: bool) -> Vec<Lacking> {
     let Some(assessment) = &findings.assessment else { return Vec::new() };
     let mut all = Vec::new();
-    let mut before = None;
     for (number, segment) in findings.segments.iter().enumerate() {
         let next = findings.segments.get(number + 1).and_then(|next| next.base);
-        all.extend(look(segment, state, assessment, before, next, may_be_outdated));
-        before = segment.state.seal.map(|seal| seal.next_offset);
+        all.extend(look(segment, state, assessment, next, may_be_outdated));
     }
     all
 }
@@ -108,21 +106,19 @@ pub(crate) fn wanted(lacking: &[Lacking]) -> Wanted {
     wanted
 }
 
-/// Collects the facts about one store, and lets the functions below decide. `before` is the end of the
-/// previous segment, and `next_base` is the start of the next one.
+/// Collects the facts about one store, and lets the functions below decide. `next_base` is the start of the
+/// next segment.
 fn look(
     segment: &SegmentFindings,
     state: &State,
     assessment: &Assessment,
-    before: Option<u64>,
     next_base: Option<u64>,
     may_be_outdated: bool,
 ) -> Option<Lacking> {
-    let placed = assessment.placed.iter().find(|place| place.id == segment.id).map(|place| place.base);
     let head = segment.store.head().filter(|head| head.uuid == state.uuid && head.id == segment.id);
     let (end, length) = stated_end(segment, state).unzip();
     let store = Store {
-        base: segment.base.or(placed).or(before),
+        base: segment.base,
         end,
         next_base,
         runs: segment.scan.as_ref().map_or(&[], |scan| &scan.runs),

@@ -361,10 +361,11 @@ pub(crate) fn read_log(files: &Directory) -> Result<Found, String> {
     let first = manifest.segments.values().next().and_then(|segment| segment.base);
     let (mut valid, mut proven) = (first.unwrap_or(manifest.front), 0);
     let ids: Vec<u64> = manifest.segments.keys().copied().collect();
-    let bases: Vec<Option<u64>> = ids.iter().map(|id| base_of(files, &manifest, *id)).collect();
-    // If the base of a segment is unknown, the reader can use the end of the previous store
-    // instead. This is safe only if the previous store looks complete.
-    let (mut whole_so_far, mut looked_whole) = (true, true);
+    let mut bases: Vec<Option<u64>> = ids.iter().map(|id| base_of(files, &manifest, *id)).collect();
+    for first in 0..ids.len() {
+        fit_bases(files, &manifest, &ids[first..], &mut bases[first..]);
+    }
+    let mut whole_so_far = true;
     let mut unsealed_records = BTreeMap::new();
     for (index, id) in ids.iter().enumerate() {
         let segment = &manifest.segments[id];
@@ -378,11 +379,8 @@ pub(crate) fn read_log(files: &Directory) -> Result<Found, String> {
         let store = store.get(..length).ok_or(format!("{name} is shorter than the manifest says"))?;
         let ordinals = limit.zip(bases[index]).map(|(limit, base)| limit.saturating_sub(base));
         let held = frames(store, 1024, seed, bases[index], ordinals);
-        let is_certain = whole_so_far && looked_whole && !is_end_in_doubt(files, &manifest, *id);
-        let guess = (held.watermark() >= Some(0) && is_certain).then_some(valid);
-        let Some(base) = bases[index].or(guess) else {
+        let Some(base) = bases[index] else {
             check_unplaced(&name, &held)?;
-            looked_whole &= held.chain.is_empty() && held.beyond.is_empty() && held.looks_whole;
             continue;
         };
         if segment.seal.is_none() {
@@ -401,7 +399,6 @@ pub(crate) fn read_log(files: &Directory) -> Result<Found, String> {
                 check_index(files, *id, seed, base, (next, length), &held, &mut found)?;
             }
             None => {
-                looked_whole = held.looks_whole && !index_shows_cut(files, &manifest, *id, base, &held);
                 let records = held.all().filter(|frame| frame.is_record());
                 unsealed_records.extend(records.map(|frame| (base + frame.ordinal, (base, *frame, store))));
                 if base > valid && base <= manifest.front {
@@ -472,13 +469,6 @@ fn is_end_in_doubt(files: &Directory, manifest: &Manifest, id: u64) -> bool {
     count.is_some_and(|count| base + count < next)
 }
 
-/// Whether the index of an unsealed segment hints at a truncation that the manifest has lost.
-fn index_shows_cut(files: &Directory, manifest: &Manifest, id: u64, base: u64, held: &Frames) -> bool {
-    let Some(index) = files.get(&format!("{id:016x}.index")) else { return false };
-    let Some(count) = record_count(index) else { return true };
-    count != held.whole.0 && Some(base + count) != manifest.segments[&id].born
-}
-
 /// Returns the first offset of a segment, from the manifest or from the base sector.
 fn base_of(files: &Directory, manifest: &Manifest, id: u64) -> Option<u64> {
     let segment = &manifest.segments[&id];
@@ -491,6 +481,23 @@ fn base_of(files: &Directory, manifest: &Manifest, id: u64) -> Option<u64> {
         return None;
     }
     segment.base.or_else(|| sector?.u64().ok())
+}
+
+/// Counts records from the first of `ids` to the next known base. Sets the bases on the way if they fit exactly.
+fn fit_bases(files: &Directory, manifest: &Manifest, ids: &[u64], bases: &mut [Option<u64>]) -> Option<()> {
+    let end = 1 + bases[1..].iter().position(Option::is_some)?;
+    let mut fitted = vec![bases[0].or(manifest.segments[&ids[0]].base)?];
+    for id in &ids[..end] {
+        let store = files.get(&format!("{id:016x}.store"))?;
+        let held = frames(store, 1024, segment_seed(manifest, *id), None, None);
+        let ordinals: Vec<u64> = held.all().filter(|frame| frame.is_record()).map(|it| it.ordinal).collect();
+        let count = ordinals.len() as u64;
+        (count > 0 && ordinals.into_iter().eq(0..count)).then_some(())?;
+        fitted.push(fitted.last()? + count);
+    }
+    (fitted.last().copied() == bases[end]).then_some(())?;
+    bases.iter_mut().zip(fitted).for_each(|(base, fit)| *base = Some(fit));
+    Some(())
 }
 
 /// The base sector and the manifest must agree, if both give a base.
