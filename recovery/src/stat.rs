@@ -188,7 +188,8 @@ fn sizes(disk: &ReadOnlyDisk, findings: &Findings, segments: &[Segment]) -> Byte
     // Ignore an error from `list`. The error means that the log was deleted while `stat` was
     // running.
     let entries = disk.list(&findings.directory).unwrap_or_default();
-    let manifest = entries.iter().filter(|e| e.name == manifest::FILE_NAME || e.name == manifest::NEXT_NAME);
+    let of_manifest = [manifest::FILE_NAME, manifest::NEXT_NAME, names::WATERMARK];
+    let manifest = entries.iter().filter(|entry| of_manifest.contains(&entry.name.as_str()));
     let manifest = manifest.map(|entry| entry.length).fold(0, u64::saturating_add);
     let payload_at_most = frames.saturating_sub(headers);
     let sectors = FIRST_FRAME.saturating_mul(findings.listing.stores.len() as u64);

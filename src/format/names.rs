@@ -14,6 +14,8 @@ pub const LARGEST_END: u64 = 3 << 61;
 pub const LOCK: &str = "LOCK";
 /// Names the shared journal of a log that is open, or was not closed. The MANIFEST names it too.
 pub const JOURNAL: &str = "JOURNAL";
+/// Says how many edits and records were durable, apart from the files that have them.
+pub const WATERMARK: &str = "WATERMARK";
 /// Recovery moves files into this directory when they are no longer part of the log.
 pub const QUARANTINE: &str = "quarantine";
 /// When a repair replaces a file, it moves the original into this directory.

@@ -147,7 +147,7 @@ impl Catalog {
         }
         let made_millis = second.strip_prefix("made ").and_then(|millis| millis.parse().ok());
         let made_millis = made_millis.ok_or_else(|| damaged("its second line is invalid"))?;
-        let (state, generation) = match super::interpret(path, manifest)? {
+        let (state, generation) = match super::interpret(path, manifest, None)? {
             Reading::Whole { state, generation, .. } => (state, generation),
             Reading::Damaged(damage) => {
                 return Err(damaged(&format!("its MANIFEST is damaged: {}", damage.what)));

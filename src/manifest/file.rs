@@ -18,6 +18,8 @@ use super::head::{FORMAT_VERSION, Head, LABELLED_QUEUE_VERSION, LINKED_VERSION, 
 use super::link;
 use super::reading::{FILE_NAME, MAX_FILE_BYTES, NEXT_NAME, damage, ending_in};
 use super::state::State;
+use super::watermark::{ManifestId, Watermark};
+use super::watermark_file::WatermarkFile;
 use crate::disk::quota::BLOCK_BYTES;
 use crate::disk::{self, Disk, DiskFile, Hold, OpenMode, SECTOR_BYTES};
 use crate::error::{Error, Oversized, Result};
@@ -67,6 +69,7 @@ pub(crate) struct Encoded {
     pub(crate) reserved: u64,
     edits: u32,
     version: u32,
+    id: ManifestId,
 }
 
 /// Whether a queue has marked this log as its own.
@@ -127,8 +130,9 @@ pub(crate) fn encode(directory: &Path, state: &State, generation: u64) -> Result
     // Reserve at least twice the encoded size. New edits go into the free space, so the MANIFEST
     // rarely needs a rewrite.
     let reserved = (position + position.max(ROOM_BYTES)).min(MAX_FILE_BYTES);
+    let id = ManifestId::of(state.uuid, generation, edits.iter().map(Edit::encode));
     let edits = u32::try_from(edits.len()).unwrap_or(u32::MAX);
-    Ok(Encoded { batch, position, reserved, edits, version: version_of(state) })
+    Ok(Encoded { batch, position, reserved, edits, version: version_of(state), id })
 }
 
 /// The error that a failed manifest update returns. The variant tells whether the file may have
@@ -168,7 +172,9 @@ pub(crate) struct ManifestFile {
     state: State,
     /// The shared journal that the file names.
     link: Option<Link>,
-    generation: u64,
+    id: ManifestId,
+    /// Has no file until a writer calls [`WatermarkFile::create`].
+    watermark: Arc<WatermarkFile>,
     seed: Seed,
     position: u64,
     ordinal: u32,
@@ -181,6 +187,18 @@ pub(crate) struct ManifestFile {
     has_reserve: bool,
 }
 
+/// What a new MANIFEST gets from the one that it replaces.
+#[derive(Default)]
+struct Handover {
+    link: Option<Link>,
+    watermark: Option<Arc<WatermarkFile>>,
+    /// Whether the log has crashed, and the watermark may be all that proves or places its newest records.
+    is_unrecovered: bool,
+    /// The file gets zeros up to this length. The first write to a preallocated block is slow, so they
+    /// make later edits faster.
+    padded: u64,
+}
+
 impl ManifestFile {
     /// Creates a new MANIFEST that contains `state`. Writes and syncs `MANIFEST.next`, renames it
     /// to MANIFEST, and then syncs the directory.
@@ -190,24 +208,36 @@ impl ManifestFile {
         state: State,
         generation: u64,
     ) -> Result<ManifestFile, Failure> {
-        ManifestFile::create_padded(disk, directory, state, None, generation, 0)
+        ManifestFile::create_with(disk, directory, state, generation, Handover::default())
     }
 
-    /// Like [`ManifestFile::create`], but appends zeros until the file's length reaches `padded`.
-    /// The first write to a preallocated block is slow. Writing the zeros now makes later edits
-    /// faster.
-    fn create_padded(
+    /// Like [`ManifestFile::create`], for a state that leaves the segments of a crashed log unsealed. So
+    /// the new MANIFEST keeps the link in `state`, and the old one's `watermark` counts beside it too.
+    pub(crate) fn create_unrecovered(
         disk: Arc<dyn Disk>,
         directory: &Path,
         state: State,
-        link: Option<Link>,
         generation: u64,
-        padded: u64,
+        watermark: Option<Watermark>,
+    ) -> Result<ManifestFile, Failure> {
+        let watermark = watermark.map(|old| WatermarkFile::new(disk.clone(), directory, old));
+        watermark.iter().for_each(|file| file.reopen());
+        let link = state.journal.as_deref().cloned();
+        let handover = Handover { link, watermark, is_unrecovered: true, padded: 0 };
+        ManifestFile::create_with(disk, directory, state, generation, handover)
+    }
+
+    fn create_with(
+        disk: Arc<dyn Disk>,
+        directory: &Path,
+        state: State,
+        generation: u64,
+        Handover { link, watermark, is_unrecovered, padded }: Handover,
     ) -> Result<ManifestFile, Failure> {
         let next = directory.join(NEXT_NAME);
         let seed = Seed::of_manifest(&state.uuid, generation);
         let encoded = encode(directory, &state, generation).map_err(Failure::Refused)?;
-        let Encoded { position, reserved, edits, .. } = encoded;
+        let Encoded { position, reserved, edits, id, .. } = encoded;
         let is_first = generation == 1 && state.last_id == 0;
         let padded = if is_first { reserved } else { padded };
         let least = if is_first { SMALL_FIRST_BYTES.max(position) } else { encoded.least() };
@@ -234,9 +264,16 @@ impl ManifestFile {
             }
         };
         let path = directory.join(FILE_NAME);
+        watermark.iter().for_each(|watermark| watermark.announce(id));
+        if let Some(watermark) = watermark.as_ref().filter(|_| is_unrecovered) {
+            watermark.sync_file().map_err(Failure::before_any_change)?;
+        }
         put_in_place(disk.as_ref(), file.as_ref(), &next, &path)?;
         disk::sync_dir(disk.as_ref(), directory)
             .map_err(|error| Failure::Unknown(Error::failed_sync(directory, error)))?;
+        let first = Watermark { manifest: id, edits, next_checksum: None, records: None };
+        let watermark = watermark.unwrap_or_else(|| WatermarkFile::new(disk.clone(), directory, first));
+        watermark.note_edits(id, edits);
         let ordinal = edits;
         let directory = directory.to_path_buf();
         let mut manifest = ManifestFile {
@@ -246,7 +283,8 @@ impl ManifestFile {
             file: Some(file),
             state,
             link,
-            generation,
+            id,
+            watermark,
             seed,
             position,
             ordinal,
@@ -311,6 +349,10 @@ impl ManifestFile {
 
     pub(crate) fn state(&self) -> &State {
         &self.state
+    }
+
+    pub(crate) fn watermark(&self) -> &Arc<WatermarkFile> {
+        &self.watermark
     }
 
     /// Whether `edits` fit into the file. `others` is the number of additional edits that must fit
@@ -413,6 +455,7 @@ impl ManifestFile {
             .map_err(|error| Failure::Unknown(Error::io("committing to", &self.path, None, error)))?;
         self.position += bytes.len() as u64;
         self.ordinal = self.ordinal.saturating_add(edits);
+        self.watermark.note_edits(self.id, self.ordinal);
         Ok(())
     }
 
@@ -464,14 +507,16 @@ impl ManifestFile {
     }
 
     fn replace(&mut self, state: State, link: Option<Link>, padded: u64) -> Result<(), Failure> {
-        let generation = self.generation.saturating_add(1);
+        let generation = self.id.generation.saturating_add(1);
         // FAT, and NTFS before Windows 10, cannot rename over an open file. All edits are synced, so
         // closing it loses nothing.
         if !mutant::on(Mutant::ManifestKeptOpen) {
             self.file = None;
         }
+        let handover =
+            Handover { link, watermark: Some(self.watermark.clone()), is_unrecovered: false, padded };
         let fresh =
-            ManifestFile::create_padded(self.disk.clone(), &self.directory, state, link, generation, padded);
+            ManifestFile::create_with(self.disk.clone(), &self.directory, state, generation, handover);
         *self = fresh.inspect_err(|_| {
             // `MANIFEST.next` reserves disk space. The failed call may have deleted that file, so
             // create it again.
@@ -506,7 +551,7 @@ impl ManifestFile {
     fn open_again(&self) -> Result<Arc<dyn DiskFile>, Failure> {
         let file = disk::retry_interrupted(|| self.disk.open(&self.path, OpenMode::ReadWrite));
         let file = file.map_err(|error| self.unopened(error))?;
-        let ending = ending_in(file.as_ref(), (self.state.uuid, self.generation), self.position);
+        let ending = ending_in(file.as_ref(), (self.id.uuid, self.id.generation), self.position);
         if ending.map_err(|error| self.unopened(error))?.is_none() {
             let replaced = std::io::Error::new(std::io::ErrorKind::NotFound, "another file has replaced it");
             return Err(Failure::Unknown(Error::io("opening", &self.path, None, replaced)));

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use crate::disk::{self, DirectoryEntry, Disk, DiskLock, Entered, Identity, LockAttempt};
 use crate::error::{Error, Result};
 use crate::format::names;
-use crate::manifest::{self, foreign};
+use crate::manifest::{self, foreign, watermark};
 
 /// Opens a log directory. New files get the same owner and permissions as the MANIFEST. If there is
 /// no MANIFEST, they get the owner and permissions of a store file. This rule matters when a tool
@@ -53,16 +53,17 @@ pub(crate) fn lock_deferring_id(disk: &dyn Disk, directory: &Path) -> Result<Box
 pub(crate) fn prepare_to_share(disk: &dyn Disk, directory: &Path, creates: bool) -> Result<()> {
     if creates {
         durable_directory(disk, directory)?;
-    } else if !exists(disk, &directory.join(manifest::FILE_NAME))? && !has_store(disk, directory) {
+    } else if !exists(disk, &directory.join(manifest::FILE_NAME))? && !had_log(disk, directory) {
         return Err(Error::NoLog { directory: directory.to_path_buf() });
     }
     foreign::refuse_foreign(disk, directory)
 }
 
 /// A log that has lost its MANIFEST is damaged, and not absent.
-fn has_store(disk: &dyn Disk, directory: &Path) -> bool {
+fn had_log(disk: &dyn Disk, directory: &Path) -> bool {
     let entries = disk::retry_interrupted(|| disk.list(directory)).unwrap_or_default();
-    entries.iter().any(|entry| names::id_of_store(&entry.name).is_some())
+    let has_store = entries.iter().any(|entry| names::id_of_store(&entry.name).is_some());
+    has_store || matches!(watermark::read(disk, directory), Ok(Some(_)))
 }
 
 /// Creates the log directory and its missing parents, and makes their names durable.

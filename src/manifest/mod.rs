@@ -20,6 +20,8 @@ mod reading;
 pub mod snapshot_file;
 pub mod snapshots;
 pub mod state;
+pub(crate) mod watermark;
+pub(crate) mod watermark_file;
 
 pub use crate::format::redo::Link;
 pub use consumers::{ConsumerInfo, consumers_in};
@@ -32,3 +34,4 @@ pub(crate) use reading::{
 };
 pub use reading::{FILE_NAME, NEXT_NAME, Reading, Remains, Tail, read, remains};
 pub use state::{OffsetRanges, SegmentState, State};
+pub use watermark::Watermark;

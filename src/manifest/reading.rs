@@ -1,6 +1,7 @@
 //! Reads and checks the MANIFEST file.
 //!
-//! Invariant: an unfinished last edit is no damage, but an unreadable edit before a later one is.
+//! Invariant: an unfinished last edit is no damage. An unreadable edit is, if a later edit or the file
+//! `WATERMARK` proves that it was durable.
 
 use std::ops::Range;
 use std::path::Path;
@@ -9,10 +10,12 @@ use std::sync::Arc;
 use super::edit::Edit;
 use super::head::{FORMAT_VERSION, HEAD_BYTES, Head, LINKED_VERSION, SECTOR};
 use super::state::State;
+use super::watermark::{self, Durable, ManifestId, Watermark};
 use crate::disk::{self, Disk, DiskFile, OpenMode, SECTOR_BYTES};
 use crate::error::{Damage, Error, Result};
-use crate::format::frame::{self, Seed};
-use crate::format::scan::{self, Extent, Frame};
+use crate::format::frame::{self, Kind, Seed};
+use crate::format::names;
+use crate::format::scan::{self, Extent, Frame, Outcome};
 
 /// The file name of the manifest.
 pub const FILE_NAME: &str = "MANIFEST";
@@ -34,6 +37,7 @@ pub enum Tail {
 
 /// The result of reading a MANIFEST.
 #[derive(Debug, Clone)]
+#[allow(clippy::large_enum_variant, reason = "each caller takes a reading apart at once")]
 pub enum Reading {
     /// There is no MANIFEST.
     Absent,
@@ -49,6 +53,8 @@ pub enum Reading {
         length: u64,
         /// The number of edits in the MANIFEST.
         edits: u32,
+        /// The file `WATERMARK`, if it counts beside this MANIFEST.
+        watermark: Option<Watermark>,
     },
     /// The MANIFEST is damaged.
     Damaged(Damage),
@@ -68,9 +74,10 @@ pub fn read(disk: &dyn Disk, directory: &Path) -> Result<Reading> {
 /// # Errors
 /// The same errors as [`read`].
 pub(crate) fn read_from(disk: &dyn Disk, directory: &Path, name: &str) -> Result<Reading> {
+    let watermark = watermark::read(disk, directory)?;
     let path = directory.join(name);
     let Some(file) = open(disk, &path)? else { return Ok(Reading::Absent) };
-    read_up_to(file.as_ref(), &path, directory, u64::MAX)
+    read_up_to(file.as_ref(), &path, directory, u64::MAX, watermark)
 }
 
 /// Like [`read`], but another process may append edits meanwhile.
@@ -81,9 +88,10 @@ pub(crate) fn read_from(disk: &dyn Disk, directory: &Path, name: &str) -> Result
 /// # Errors
 /// The same errors as [`read`].
 pub(crate) fn read_beside_writer(disk: &dyn Disk, directory: &Path) -> Result<Reading> {
+    let watermark = watermark::read(disk, directory)?;
     let path = directory.join(FILE_NAME);
     let Some(file) = open(disk, &path)? else { return Ok(Reading::Absent) };
-    let read = |end| read_up_to(file.as_ref(), &path, directory, end);
+    let read = |end| read_up_to(file.as_ref(), &path, directory, end, watermark);
     let gap_in = |reading: &Reading| match reading {
         Reading::Damaged(Damage { position, proof: Some(_), .. }) => *position,
         _ => None,
@@ -108,7 +116,13 @@ fn open(disk: &dyn Disk, path: &Path) -> Result<Option<Arc<dyn DiskFile>>> {
 }
 
 /// Reads a MANIFEST, and ignores the edits from the position `end` on.
-fn read_up_to(file: &dyn DiskFile, path: &Path, directory: &Path, end: u64) -> Result<Reading> {
+fn read_up_to(
+    file: &dyn DiskFile,
+    path: &Path,
+    directory: &Path,
+    end: u64,
+    watermark: Option<Watermark>,
+) -> Result<Reading> {
     let damaged = |what| Ok(Reading::Damaged(damage(directory, None, what, None)));
     let length = disk::retry_interrupted(|| file.length())
         .map_err(|error| Error::io("measuring", path, None, error))?;
@@ -125,7 +139,7 @@ fn read_up_to(file: &dyn DiskFile, path: &Path, directory: &Path, end: u64) -> R
     if let Some(ignored) = usize::try_from(end).ok().and_then(|end| bytes.get_mut(end..)) {
         ignored.fill(0);
     }
-    interpret(directory, &bytes)
+    interpret(directory, &bytes, watermark)
 }
 
 /// Returns the last bytes of the edits, if the MANIFEST is unchanged since the caller last read it.
@@ -175,8 +189,12 @@ pub struct Remains {
     pub uuid: Option<[u8; 16]>,
     /// The generation, if the start of the file is intact.
     pub generation: Option<u64>,
-    /// All intact edits, in order.
+    /// The intact edits, in order, without the named values of a change that is only partly intact.
     pub edits: Vec<Edit>,
+    /// Whether the file `WATERMARK` proves that the last batch is incomplete or missing.
+    pub(crate) lacks_last_batch: bool,
+    /// The newest durable records according to that file.
+    pub(crate) records: Option<Durable>,
 }
 
 /// Reads all intact edits of the MANIFEST in `directory`.
@@ -193,6 +211,7 @@ pub fn remains(disk: &dyn Disk, directory: &Path) -> Result<Remains> {
 /// # Errors
 /// The same errors as [`remains`].
 pub(crate) fn remains_of(disk: &dyn Disk, directory: &Path, name: &str) -> Result<Remains> {
+    let watermark = watermark::read(disk, directory)?;
     let path = directory.join(name);
     let Some(file) = open(disk, &path)? else { return Ok(Remains::default()) };
     let length = disk::retry_interrupted(|| file.length())
@@ -208,6 +227,40 @@ pub(crate) fn remains_of(disk: &dyn Disk, directory: &Path, name: &str) -> Resul
     else {
         return Ok(Remains::default());
     };
+    let (frames, outcome) = scan_frames(&head, &bytes);
+    let batches = frames.chunk_by(|one, next| first_of_batch(one) == first_of_batch(next));
+    let edits = batches.flat_map(|batch| usable_edits(&bytes, batch)).collect();
+    let watermark = watermark.and_then(|it| it.beside(id_of(&head, &bytes, &frames)));
+    let last_batch = outcome.watermark.and_then(|mark| u32::try_from(mark.relative).ok()).unwrap_or(0);
+    let newest = last_batch..watermark.map_or(0, |it| it.edits);
+    let intact = frames.iter().filter(|frame| newest.contains(&frame.header.ordinal)).count();
+    Ok(Remains {
+        uuid: Some(head.uuid),
+        generation: Some(head.generation),
+        edits,
+        lacks_last_batch: intact < newest.len(),
+        records: watermark.and_then(|it| it.records),
+    })
+}
+
+/// The ordinal at which the frame's batch begins. All earlier edits were durable when it was written.
+fn first_of_batch(frame: &Frame) -> Option<u32> {
+    frame.header.ordinal.checked_sub(frame.header.lag.records()?)
+}
+
+/// Decodes what is left of one batch. Named values change together or not at all. The first batch is no
+/// change, but a list of independent values.
+fn usable_edits(bytes: &[u8], batch: &[Frame]) -> impl Iterator<Item = Edit> {
+    let is_torn_change = batch.last().is_some_and(|last| {
+        let Some(first) = first_of_batch(last).filter(|first| *first > 0) else { return false };
+        last.header.kind != Kind::Record || batch.len() < (first..=last.header.ordinal).count()
+    });
+    let edits = batch.iter().filter_map(|frame| Edit::decode(payload_of(bytes, frame)?).ok());
+    edits.filter(move |edit| !(is_torn_change && matches!(edit, Edit::Meta { .. })))
+}
+
+/// Returns the intact frames of a MANIFEST.
+fn scan_frames(head: &Head, bytes: &[u8]) -> (Vec<Frame>, Outcome) {
     let extent = Extent {
         seed: Seed::of_manifest(&head.uuid, head.generation),
         start: SECTOR_BYTES,
@@ -215,14 +268,20 @@ pub(crate) fn remains_of(disk: &dyn Disk, directory: &Path, name: &str) -> Resul
         base: Some(0),
         ordinal_end: None,
     };
-    let mut edits = Vec::new();
-    scan::scan(bytes.as_slice(), &extent, |frame| {
-        let payload = usize::try_from(frame.position + frame::HEADER_BYTES)
-            .ok()
-            .and_then(|start| bytes.get(start..start.checked_add(frame.header.length as usize)?));
-        edits.extend(payload.and_then(|payload| Edit::decode(payload).ok()));
-    });
-    Ok(Remains { uuid: Some(head.uuid), generation: Some(head.generation), edits })
+    let mut frames = Vec::new();
+    let outcome = scan::scan(bytes, &extent, |frame| frames.push(frame));
+    (frames, outcome)
+}
+
+fn payload_of<'a>(bytes: &'a [u8], frame: &Frame) -> Option<&'a [u8]> {
+    let start = usize::try_from(frame.position + frame::HEADER_BYTES).ok()?;
+    bytes.get(start..start.checked_add(frame.header.length as usize)?)
+}
+
+fn id_of(head: &Head, bytes: &[u8], frames: &[Frame]) -> ManifestId {
+    let mut batches = frames.split_inclusive(|frame| frame.header.kind == Kind::Record);
+    let first = batches.next().unwrap_or_default();
+    ManifestId::of(head.uuid, head.generation, first.iter().filter_map(|frame| payload_of(bytes, frame)))
 }
 
 impl Reading {
@@ -231,6 +290,18 @@ impl Reading {
             Reading::Whole { state, .. } => Some(state),
             Reading::Absent | Reading::Damaged(_) => None,
         }
+    }
+
+    pub(crate) fn watermark(&self) -> Option<Watermark> {
+        match self {
+            Reading::Whole { watermark, .. } => *watermark,
+            Reading::Absent | Reading::Damaged(_) => None,
+        }
+    }
+
+    /// A state that no file has.
+    pub(crate) fn of_state(state: State, generation: u64) -> Reading {
+        Reading::Whole { state, generation, tail: Tail::Clean, length: 0, edits: 0, watermark: None }
     }
 }
 
@@ -251,11 +322,11 @@ pub(super) fn damage(directory: &Path, position: Option<u64>, what: String, proo
     Damage { position, proof, ..Damage::of(directory, &directory.join(FILE_NAME), what) }
 }
 
-/// Checks the bytes of a MANIFEST.
+/// Checks the bytes of a MANIFEST. `watermark` must have been read before them.
 ///
 /// # Errors
 /// Returns [`Error::UnsupportedVersion`] if a newer version of Stonelog wrote the file.
-pub(crate) fn interpret(directory: &Path, bytes: &[u8]) -> Result<Reading> {
+pub(crate) fn interpret(directory: &Path, bytes: &[u8], watermark: Option<Watermark>) -> Result<Reading> {
     let damaged = |position, what: &str, proof| {
         Ok(Reading::Damaged(damage(directory, position, what.to_string(), proof)))
     };
@@ -277,27 +348,13 @@ pub(crate) fn interpret(directory: &Path, bytes: &[u8]) -> Result<Reading> {
         let what = format!("it has only {} bytes, but its header says {}", bytes.len(), head.length);
         return damaged(Some(bytes.len() as u64), &what, None);
     }
-    let extent = Extent {
-        seed: Seed::of_manifest(&head.uuid, head.generation),
-        start: SECTOR_BYTES,
-        end: bytes.len() as u64,
-        base: Some(0),
-        ordinal_end: None,
-    };
-    let mut frames = Vec::new();
-    let outcome = scan::scan(bytes, &extent, |frame| frames.push(frame));
+    let (frames, outcome) = scan_frames(&head, bytes);
     let (whole, length) =
         outcome.chain().map_or((0, SECTOR_BYTES), |run| (run.whole_ordinal, run.whole_position));
-    // If a MANIFEST has no intact edit, it counts as damaged. A crash cannot destroy the first
-    // edits, because they are synced before the file is renamed to MANIFEST.
-    let proven = outcome.watermark.map_or(1, |mark| mark.relative.max(1));
-    if i64::from(whole) < proven {
-        let proof = outcome.watermark.filter(|mark| mark.relative > 0).map(|mark| {
-            format!(
-                "the entry at byte {} says that {} entries were durable, but the number of usable entries is {whole}",
-                mark.position, mark.relative
-            )
-        });
+    let watermark = watermark.and_then(|it| it.beside(id_of(&head, bytes, &frames)));
+    let proof = proof_of_more_edits(whole, &outcome, watermark);
+    // A crash cannot destroy the first edits, because they are synced before the file gets its name.
+    if proof.is_some() || whole == 0 {
         return damaged(Some(length), "an entry was damaged after it became durable", proof);
     }
     let edits = match decode_edits(bytes, frames.iter().take_while(|frame| frame.position < length)) {
@@ -318,7 +375,19 @@ pub(crate) fn interpret(directory: &Path, bytes: &[u8]) -> Result<Reading> {
         }
     };
     let tail = outcome.tail.map_or(Tail::Clean, Tail::Torn);
-    Ok(Reading::Whole { state, generation: head.generation, tail, length, edits: whole })
+    Ok(Reading::Whole { state, generation: head.generation, tail, length, edits: whole, watermark })
+}
+
+/// Describes the evidence that more than the `usable` edits were durable, if there is any.
+fn proof_of_more_edits(usable: u32, frames: &Outcome, watermark: Option<Watermark>) -> Option<String> {
+    let of_frame =
+        frames.watermark.map(|mark| (format!("the entry at byte {}", mark.position), mark.relative));
+    let of_file = watermark.map(|it| (format!("the file {}", names::WATERMARK), it.edits.into()));
+    let (witness, durable) =
+        of_frame.into_iter().chain(of_file).find(|(_, durable)| *durable > usable.into())?;
+    Some(format!(
+        "{witness} says that {durable} entries were durable, but the number of usable entries is {usable}"
+    ))
 }
 
 /// Decodes the edits in these frames. For an invalid edit, the error contains the frame's position
@@ -328,10 +397,7 @@ fn decode_edits<'a>(
     frames: impl Iterator<Item = &'a Frame>,
 ) -> std::result::Result<Vec<Edit>, (u64, String)> {
     let decode = |frame: &Frame| {
-        let payload = usize::try_from(frame.position + frame::HEADER_BYTES)
-            .ok()
-            .and_then(|start| bytes.get(start..start.checked_add(frame.header.length as usize)?));
-        let payload = payload.ok_or("an entry is longer than the rest of the file")?;
+        let payload = payload_of(bytes, frame).ok_or("an entry is longer than the rest of the file")?;
         Edit::decode(payload).map_err(|defect| format!("an entry cannot be read: {defect}"))
     };
     frames.map(|frame| decode(frame).map_err(|why: String| (frame.position, why))).collect()

@@ -14,8 +14,8 @@ use crate::disk::{self, Disk, DiskFile, OpenMode, SECTOR_BYTES};
 use crate::error::{Damage, Error, Result};
 use crate::format::frame::{self, HEADER_BYTES, HEADER_LENGTH, Kind, PayloadChecksum, Seed};
 use crate::format::names;
-use crate::manifest::State;
 use crate::manifest::file::{Failure, ManifestFile, remove_if_present};
+use crate::manifest::{State, Watermark};
 use crate::segment::bulk_writer::SegmentWriter;
 use crate::segment::index::MemoryIndex;
 use crate::segment::store::{self, Base, FIRST_FRAME, Origin, Store};
@@ -145,7 +145,13 @@ fn shorten(disk: &dyn Disk, directory: &Path, shortened: &Shortened) -> Result<(
 ///
 /// # Errors
 /// Returns an error if a file cannot be read or written.
-pub(crate) fn make_room(disk: &Arc<dyn Disk>, directory: &Path, plan: &mut Plan, old: &State) -> Result<()> {
+pub(crate) fn make_room(
+    disk: &Arc<dyn Disk>,
+    directory: &Path,
+    plan: &mut Plan,
+    old: &State,
+    watermark: Option<Watermark>,
+) -> Result<()> {
     cut_to_first_frame(disk.as_ref(), directory, &plan.leftover_copies)?;
     let spares = std::mem::take(&mut plan.unused);
     // A crash may have come after the MANIFEST dropped a store, for example in this function, or before it
@@ -160,7 +166,7 @@ pub(crate) fn make_room(disk: &Arc<dyn Disk>, directory: &Path, plan: &mut Plan,
     let mut state = State { closed: None, ..old.clone() };
     state.segments.retain(|id, _| !spares.contains(id));
     let create = || {
-        ManifestFile::create(disk.clone(), directory, state.clone(), plan.generation)
+        ManifestFile::create_unrecovered(disk.clone(), directory, state.clone(), plan.generation, watermark)
             .map_err(Failure::into_error)
     };
     match create() {

@@ -46,6 +46,8 @@ pub enum Proof {
         /// The frame's position in its store.
         position: u64,
     },
+    /// The proof comes from the file `WATERMARK`.
+    WatermarkFile,
     /// The proof comes from the manifest's lists of damaged and lost records. Only acknowledged
     /// records get into these lists.
     Declared,
@@ -77,6 +79,9 @@ impl Proof {
             Proof::Watermark { id, position } => format!(
                 "the frame at byte {position} of segment {id:x} proves that all records below offset {end} were durable"
             ),
+            Proof::WatermarkFile => {
+                format!("the file WATERMARK says that all records below offset {end} were durable")
+            }
             Proof::Declared => format!(
                 "the MANIFEST lists records up to offset {end} as damaged or lost, so these records had been \
                  acknowledged"

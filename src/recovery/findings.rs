@@ -2,6 +2,7 @@
 //! [`verdict`](super::verdict) and [`plan`](super::plan()) decide what these facts mean.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::PathBuf;
 
 use super::assessment::Assessment;
@@ -21,6 +22,10 @@ pub struct Listing {
     pub manifest: bool,
     /// Whether there is a file `JOURNAL`.
     pub journal: bool,
+    /// Whether there is a file `WATERMARK` that belongs to the log.
+    pub watermark: bool,
+    /// Whether that file is intact, although there is no MANIFEST.
+    pub(crate) is_watermark_orphaned: bool,
     /// The lengths of the stores in bytes, by segment id.
     pub stores: BTreeMap<u64, u64>,
     /// The lengths of the indexes in bytes, by segment id.
@@ -44,7 +49,8 @@ impl Listing {
         let indexes = self.indexes.keys().map(|id| names::index(*id));
         let snapshots = self.snapshots.keys().map(|id| names::file(*id));
         let snapshots = snapshots.filter(|_| !mutant::on(Mutant::SnapshotProvesNoLog));
-        stores.chain(indexes).chain(snapshots).next()
+        let watermark = self.is_watermark_orphaned.then(|| names::WATERMARK.to_string());
+        stores.chain(indexes).chain(snapshots).chain(watermark).next()
     }
 
     /// Whether the first backup into this directory is unfinished. In that case, the directory has
@@ -144,6 +150,8 @@ pub struct SegmentFindings {
     pub base: Option<u64>,
     /// The store file.
     pub store: StoreFindings,
+    /// The segment's durable records according to the file `WATERMARK`, which names one unsealed segment.
+    pub proven: Option<Range<u64>>,
     /// The result of scanning the frames, if the store was scanned.
     pub scan: Option<Outcome>,
     /// The number of scanned bytes.
@@ -172,7 +180,7 @@ impl SegmentFindings {
 
     /// Whether the store has lost its base sector, so that its offsets depend on the MANIFEST's last edit.
     pub(crate) fn depends_on_last_edit(&self) -> bool {
-        self.may_have_moved() && self.has_frames() && self.store.base().is_none()
+        self.may_have_moved() && self.has_frames() && self.store.base().is_none() && self.proven.is_none()
     }
 }
 
@@ -218,6 +226,10 @@ impl Findings {
     /// Returns the path of a segment's store.
     pub fn store_path(&self, id: u64) -> PathBuf {
         self.directory.join(crate::format::names::store(id))
+    }
+
+    pub(crate) fn segment(&self, id: u64) -> Option<&SegmentFindings> {
+        self.segments.get(self.segments.binary_search_by_key(&id, |segment| segment.id).ok()?)
     }
 
     /// Returns the total number of scanned bytes.

@@ -20,7 +20,7 @@ use crate::error::{Error, Result};
 use crate::format::frame::{self, HEADER_BYTES, HEADER_LENGTH, PayloadChecksum, Seed};
 use crate::format::names;
 use crate::format::scan::{self, Extent, Outcome, Run};
-use crate::manifest::{self, Close, Reading, State, Tail};
+use crate::manifest::{self, Close, Reading, State, Tail, Watermark, watermark};
 use crate::segment::store::{self, FIRST_FRAME, FileSource, Head};
 use crate::segment::{IndexCheck, index_matches, record_count, unless_refused};
 
@@ -109,7 +109,7 @@ pub(crate) fn inspect_files(
     state: State,
     depth: Depth,
 ) -> Result<Findings> {
-    let manifest = Reading::Whole { state, generation: 0, tail: Tail::Clean, length: 0, edits: 0 };
+    let manifest = Reading::of_state(state, 0);
     inspect_list(disk, directory, listing, (manifest, List::Files), depth, &Before::default())
 }
 
@@ -134,7 +134,9 @@ fn inspect_list(
             findings.listing.stores.iter().map(|(id, length)| unlooked(*id, *length)).collect();
         return Ok(findings);
     };
-    let inspector = Inspector { disk, directory, state, listing: &findings.listing, depth, before };
+    let watermark = findings.manifest.watermark();
+    let inspector =
+        Inspector { disk, directory, state, watermark, listing: &findings.listing, depth, before };
     let segments = inspector.segments(list, *tail != Tail::Clean)?;
     let unnamed = inspector.unnamed()?;
     let mut assessment = verdict::assess(state, &segments, &unnamed);
@@ -196,10 +198,14 @@ pub(crate) fn list(disk: &dyn Disk, directory: &Path) -> Result<Listing> {
             listing.manifest = true;
         } else if name == names::JOURNAL && manifest::link::is_copy(disk, directory, entry.length) {
             listing.journal = true;
+        } else if name == names::WATERMARK && watermark::is_ours(disk, directory, entry.length) {
+            listing.watermark = true;
         } else if name != names::LOCK {
             listing.strange.push(entry.name);
         }
     }
+    listing.is_watermark_orphaned =
+        listing.watermark && !listing.manifest && watermark::read(disk, directory)?.is_some();
     Ok(listing)
 }
 
@@ -229,6 +235,7 @@ struct Inspector<'a> {
     disk: &'a dyn Disk,
     directory: &'a Path,
     state: &'a State,
+    watermark: Option<Watermark>,
     listing: &'a Listing,
     depth: Depth,
     before: &'a Before<'a>,
@@ -279,6 +286,7 @@ impl Inspector<'_> {
                 state: state.clone(),
                 base: None,
                 store,
+                proven: self.watermark.and_then(|it| it.records_of(*id, state)),
                 scan: None,
                 scanned_bytes: 0,
                 index_defect: None,

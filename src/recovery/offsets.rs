@@ -13,6 +13,7 @@ pub(crate) enum Source {
     /// An edit of the MANIFEST.
     Listed,
     BaseSector,
+    WatermarkFile,
     /// The Seal of the previous segment.
     PreviousSeal,
     /// The records fill the range between two stored offsets exactly. One of them is that of segment `with`.
@@ -84,6 +85,7 @@ fn stored(list: List, segments: &[SegmentFindings], number: usize) -> Option<Fir
     let evidence = [
         (segment.state.base, Source::Listed),
         (segment.store.base(), Source::BaseSector),
+        (segment.proven.as_ref().map(|proven| proven.start), Source::WatermarkFile),
         (sealed_end, Source::PreviousSeal),
     ];
     evidence.into_iter().find_map(|(offset, source)| Some(FirstOffset { offset: offset?, source }))

@@ -17,7 +17,7 @@ use super::findings::{SegmentFindings, StoreFindings, UnnamedStore};
 use crate::format::frame::HEADER_BYTES;
 use crate::format::names;
 use crate::format::scan::{Defect, Outcome};
-use crate::manifest::{Seal, State, snapshots};
+use crate::manifest::{self, Seal, State, snapshots};
 use crate::segment::store::{BASE_POSITION, FIRST_FRAME, Origin};
 use crate::support::mutant::{self, Mutant};
 
@@ -189,7 +189,13 @@ impl<'a> Walk<'a> {
             // The store is missing or unusable, so its record count is unknown.
             (self.gapless, self.loss_is_bounded) = (false, false);
         }
-        let Some(scan) = &segment.scan else { return };
+        let Some(scan) = &segment.scan else {
+            // The records that this store lacks are not those of the previous one.
+            if let (Some(previous), Some(proven)) = (self.placed.last_mut(), &segment.proven) {
+                previous.limit = Some(proven.start);
+            }
+            return;
+        };
         match segment.base {
             Some(base) => self.place(segment.id, base, scan),
             None if scan.tail.is_some() || holds_frames => self.leave_unplaced(segment.id, scan),
@@ -206,11 +212,13 @@ impl<'a> Walk<'a> {
             let (kind, what) = (kind_of_file(&segment.store), describe_file(&segment.store));
             self.damage.push(damage(kind, None, what.to_string()));
         }
-        if let (Some(known), Some(written)) = (segment.state.base, segment.store.base())
+        let of_manifest = segment.state.base.map(|base| (manifest::FILE_NAME, base));
+        let of_watermark = segment.proven.as_ref().map(|proven| (names::WATERMARK, proven.start));
+        if let (Some((file, known)), Some(written)) = (of_manifest.or(of_watermark), segment.store.base())
             && known != written
         {
             let what =
-                format!("the store says that its first offset is {written}, but the MANIFEST says {known}");
+                format!("the store says that its first offset is {written}, but the {file} says {known}");
             self.damage.push(damage(DamageKind::Base, Some(BASE_POSITION), what));
         }
     }
@@ -300,6 +308,9 @@ fn prove(
     }
     if let Some(close) = state.closed {
         raise(close.next_offset, Proof::Close);
+    }
+    for proven in unsealed.iter().filter_map(|segment| segment.proven.as_ref()) {
+        raise(proven.end, Proof::WatermarkFile);
     }
     for store in unnamed.iter().filter(|store| store.id > state.last_id) {
         if let (Some(head), Some(base)) = (store.head, store.base)

@@ -16,6 +16,7 @@ mod action;
 mod apply;
 pub(crate) mod automatic;
 mod cause;
+mod end;
 mod files;
 mod guesses;
 mod mend;

@@ -8,7 +8,8 @@ use super::files::journal_place::JournalPlace;
 use super::files::places::Places;
 use super::guesses;
 use super::rebuild::guessing::Guessing;
-use super::survey::{Basis, Request, Survey, survey_in};
+use super::survey::stages::{Request, survey_in};
+use super::survey::{Basis, Survey};
 use crate::disk::Disk;
 use crate::error::Result;
 use crate::manifest::OffsetRanges;
@@ -110,7 +111,7 @@ fn one_pass(
             let journal = JournalPlace { path, bytes: lost.bytes().into() };
             let mut survey = search(&journal.after(places))?;
             journal.copy_into(&mut survey.arranged, places);
-            survey.open_end |= !survey.knows_end_of(lost);
+            survey.end.last_lost_with_writes = lost.last_id();
             survey.was_damaged = true;
             survey
         }
@@ -122,8 +123,7 @@ fn one_pass(
         survey.notes.push(note.to_string());
     }
     if has_lost_link || redo.fate() == Some(Fate::EndUnknown) {
-        survey.lacks_journal = true;
-        survey.open_end = true;
+        survey.end.lacks_journal = true;
         survey.was_damaged = true;
     }
     survey.notes.extend(redo.cause());

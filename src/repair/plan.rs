@@ -25,7 +25,7 @@ use crate::format::names;
 use crate::format::scan::Run;
 use crate::manifest::{self, Close, OffsetRanges, Reading, Seal, State, Tail};
 use crate::options::DamagePolicy;
-use crate::recovery::verdict::Verdict;
+use crate::recovery::verdict::{Assessment, Proof, Verdict};
 use crate::recovery::{self, Copy, Findings, Listing, Planned, SegmentFindings, StoreFindings, Thrift};
 use crate::segment::store::FIRST_FRAME;
 use crate::support::mutant::{self, Mutant};
@@ -83,6 +83,7 @@ impl Plan {
         let stores_and_snapshots = listing.stores.keys().chain(listing.snapshots.keys());
         let mut take_out: Vec<String> = stores_and_snapshots.map(|id| names::file(*id)).collect();
         take_out.extend(listing.indexes.keys().map(|id| names::index(*id)));
+        take_out.extend(listing.watermark.then(|| names::WATERMARK.to_string()));
         if listing.manifest {
             take_out.push(manifest::FILE_NAME.to_string());
         }
@@ -112,7 +113,8 @@ impl Plan {
         }
     }
 
-    /// If the log's end is unknown, and the caller has not stated it, returns the lowest possible end.
+    /// If the log's end is unknown, and the caller has not stated it, returns the first offset that may be
+    /// lost. The end of [`Plan::offsets`] is then the lowest possible end.
     pub fn asks_from(&self) -> Option<u64> {
         self.loss.open_from.filter(|_| !self.has_stated_end)
     }
@@ -231,19 +233,19 @@ pub(super) fn plan_with(survey: &Survey, end: Option<u64>, thrift: Thrift) -> Re
     let ends_at_gap = |plan: &Plan| {
         verdict == Some(Verdict::Damage) && !plan.beyond.is_empty() && plan.loss.open_from.is_none()
     };
-    let planned = plan_for(survey, end, survey.open_end, thrift);
+    let planned = plan_for(survey, end, survey.lacks_its_end(), thrift);
     let is_open = match &planned {
         Ok(plan) => ends_at_gap(plan),
         // A caller who was asked for the end may choose one for which the files have no room.
         Err(Error::RepairRefused { .. }) if end.is_some() => {
-            ends_at_gap(&plan_for(survey, None, survey.open_end, thrift)?)
+            ends_at_gap(&plan_for(survey, None, survey.lacks_its_end(), thrift)?)
         }
         Err(_) => false,
     };
     if is_open { plan_for(survey, end, true, thrift) } else { planned }
 }
 
-fn plan_for(survey: &Survey, end: Option<u64>, open_end: bool, thrift: Thrift) -> Result<Plan> {
+fn plan_for(survey: &Survey, end: Option<u64>, open: bool, thrift: Thrift) -> Result<Plan> {
     let (Reading::Whole { state, generation, tail, .. }, Some(assessment)) =
         (&survey.findings.manifest, &survey.findings.assessment)
     else {
@@ -255,7 +257,6 @@ fn plan_for(survey: &Survey, end: Option<u64>, open_end: bool, thrift: Thrift) -
             ),
         });
     };
-    let open = open_end || !assessment.loss_is_bounded;
     let reach =
         recovery::reach_beyond(assessment, assessment.proven_end).max(assessment.valid_end).max(state.front);
     // If the caller passes `end`, all records below that offset count as acknowledged.
@@ -264,13 +265,7 @@ fn plan_for(survey: &Survey, end: Option<u64>, open_end: bool, thrift: Thrift) -
         let limit = (!open).then(|| reach.saturating_add(room_for_records(survey)));
         check_stated_end(assessment, end, reach, limit)?;
     }
-    // Find the last intact record. Up to that record, the repair can list every lost record. More
-    // records may be lost after it. To count them, the repair needs the log's end offset.
-    let intact = assessment.placed.iter().flat_map(|place| {
-        place.runs.iter().map(|run| place.base.saturating_add(u64::from(run.ordinals.end)))
-    });
-    let known = intact.max().unwrap_or(reach).min(stated.unwrap_or(reach)).max(reach);
-    let open_from = open.then_some(known);
+    let open_from = open.then(|| start_of_open_loss(state, assessment, reach, stated));
     let seals_in_place = thrift == Thrift::Sparing && state.closed.is_none();
     let findings = match open || stated.is_some() || seals_in_place {
         true => with_end(&survey.findings, assessment, stated.unwrap_or(reach)),
@@ -286,6 +281,18 @@ fn plan_for(survey: &Survey, end: Option<u64>, open_end: bool, thrift: Thrift) -
         thrift,
     };
     planner.plan()
+}
+
+/// Returns the offset after the last record of which the repair can say whether it is lost.
+fn start_of_open_loss(state: &State, assessment: &Assessment, reach: u64, stated: Option<u64>) -> u64 {
+    // That file is only a lower bound. So the records that it alone proves belong to the one range whose end
+    // the caller must state, and `reach` is the least that the caller may say.
+    let is_lower_bound = assessment.proof == Proof::WatermarkFile;
+    let least = if is_lower_bound { state.sealed_end().max(state.front) } else { reach };
+    let intact = assessment.placed.iter().flat_map(|place| {
+        place.runs.iter().map(|run| place.base.saturating_add(u64::from(run.ordinals.end)))
+    });
+    intact.max().unwrap_or(least).min(stated.unwrap_or(reach)).max(least)
 }
 
 /// Returns the damaged or missing records that the repair restores. `runs(id)` must return the
@@ -401,8 +408,7 @@ impl Planner<'_> {
     }
 
     fn segment(&self, id: u64) -> Option<&SegmentFindings> {
-        let segments = &self.findings.segments;
-        segments.get(segments.binary_search_by_key(&id, |segment| segment.id).ok()?)
+        self.findings.segment(id)
     }
 
     fn runs(&self, id: u64) -> &[Run] {
@@ -663,6 +669,7 @@ impl Planner<'_> {
             out.insert(names::JOURNAL.to_string());
         }
         let mut out: Vec<String> = out.into_iter().collect();
+        out.extend(listing.watermark.then(|| names::WATERMARK.to_string()));
         // Move the old MANIFEST last, so that it stays in the log's directory as long as possible.
         if listing.manifest {
             out.push(manifest::FILE_NAME.to_string());
@@ -708,7 +715,7 @@ impl Planner<'_> {
         for name in &plan.take_out {
             let replaced = plan.mends.iter().any(|mend| mend.is_in(name))
                 || names::id_of_index(name).is_some_and(|id| plan.indexes.contains(&id))
-                || name == manifest::FILE_NAME;
+                || [manifest::FILE_NAME, names::WATERMARK].contains(&name.as_str());
             if !replaced {
                 actions.push(Action::TakeOut { name: name.clone(), why: self.why_out(plan, name, dropped) });
             }

@@ -36,8 +36,8 @@ pub(super) fn check_stated_end(
     let refused = |why| Err(Error::RepairRefused { why });
     if end < reach {
         return refused(format!(
-            "the log cannot end at offset {end}, because it contains records up to offset {reach}. Choose {reach} \
-             or a higher offset"
+            "the log cannot end at offset {end}, because it had records up to offset {reach}. Choose {reach} or \
+             a higher offset"
         ));
     }
     if let Some(limit) = limit.filter(|limit| end > *limit) {

@@ -27,6 +27,15 @@ impl Subject {
         Subject { label, disk, rest, end: opened.offsets().end }
     }
 
+    /// No unsynced write is lost, so each record has a proof outside its store.
+    fn killed(label: String, disk: &SimDisk) -> Subject {
+        let subject = Subject::new(label, after(disk, Loss::KeepAll));
+        for store in &subject.rest.stores {
+            assert_eq!(proven(&subject.rest, store, &(0..u64::MAX)), subject.end, "{}", subject.label);
+        }
+        subject
+    }
+
     pub(crate) fn clean(&self) -> bool {
         self.rest.closed.is_some()
     }
@@ -40,7 +49,7 @@ pub(crate) fn subjects() -> Vec<Subject> {
         append(&log, 50);
         append_batch(&log, 4).unwrap();
         append(&log, 9 + seed * 5);
-        subjects.push(Subject::new(format!("{seed}, all kept"), after(&disk, Loss::KeepAll)));
+        subjects.push(Subject::killed(format!("{seed}, all kept"), &disk));
         subjects.push(Subject::new(format!("{seed}, unsynced lost"), after(&disk, Loss::LoseAll)));
         log.close().unwrap();
         let closed = after(&disk, Loss::LoseAll);
@@ -49,7 +58,7 @@ pub(crate) fn subjects() -> Vec<Subject> {
         let again = after(&disk, Loss::KeepAll);
         let log = open(&again);
         append(&log, 6);
-        subjects.push(Subject::new(format!("{seed}, second life"), after(&again, Loss::KeepAll)));
+        subjects.push(Subject::killed(format!("{seed}, second life"), &again));
     }
     for seed in 10..12 {
         let disk = SimDisk::new(seed);
@@ -59,18 +68,19 @@ pub(crate) fn subjects() -> Vec<Subject> {
             append_batch(&log, 2).unwrap();
             log.sync().unwrap();
         }
-        subjects.push(Subject::new(format!("{seed}, groups, all kept"), after(&disk, Loss::KeepAll)));
+        subjects.push(Subject::killed(format!("{seed}, groups, all kept"), &disk));
         subjects.push(Subject::new(format!("{seed}, groups, unsynced lost"), after(&disk, Loss::LoseAll)));
     }
     subjects
 }
 
 /// `hit` is the damaged byte range in `store`. Returns the offset before which all records are
-/// still proven to be durable. The proof can be in the manifest or in other frames.
+/// still proven to be durable. The proof can be in the manifest, in `WATERMARK` or in other frames.
 pub(crate) fn proven(rest: &AtRest, store: &StoreAt, hit: &Range<u64>) -> u64 {
     let mut proven = rest.closed.unwrap_or(0);
     for other in &rest.stores {
         proven = proven.max(other.seal.unwrap_or(0)).max(other.born.unwrap_or(0));
+        proven = proven.max(other.proven.unwrap_or(0));
         if other.seal.is_some() {
             continue;
         }
@@ -138,7 +148,7 @@ fn has_lost_its_offset(subject: &Subject, store: &StoreAt, hit: &Range<u64>) -> 
     let mut used = subject.rest.stores.iter().filter(|other| !other.frames.is_empty());
     let is_newest = used.next_back().is_some_and(|newest| newest.id == store.id);
     let follows_unsealed = used.next_back().is_some_and(|previous| previous.seal.is_none());
-    (512..1024).contains(&hit.start) && is_newest && follows_unsealed
+    (512..1024).contains(&hit.start) && is_newest && follows_unsealed && store.proven.is_none()
 }
 
 /// Such a store is damaged if a frame proves one of its records, and a torn write otherwise.

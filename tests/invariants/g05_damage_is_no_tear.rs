@@ -307,11 +307,15 @@ fn swapped_and_foreign_stores() {
 }
 
 /// Changes each byte of the MANIFEST, one at a time. The log may open only if the changed byte does
-/// not matter. Unused bytes never matter. Sometimes the last edit does not matter either.
+/// not matter. Unused bytes never matter. After a power cut, the last edit may have no proof.
 #[test]
 fn damage_to_each_byte_of_the_manifest_is_detected_or_harmless() {
     let subjects = subjects();
     search::seeds([0], |seed| flip_bits_in_manifests(&subjects, seed));
+}
+
+fn edits_of(disk: &SimDisk) -> usize {
+    stonelog::internals::manifest::remains(disk, DIRECTORY.as_ref()).unwrap().edits.len()
 }
 
 fn flip_bits_in_manifests(subjects: &[Subject], seed: u64) {
@@ -325,8 +329,11 @@ fn flip_bits_in_manifests(subjects: &[Subject], seed: u64) {
             for policy in [DamagePolicy::Refuse, DamagePolicy::Serve] {
                 match options(&disk.fork()).on_damage(policy).open(DIRECTORY) {
                     Ok(log) => {
-                        // The changed byte has destroyed only the last edit. This edit is a Close,
-                        // a Seal or a Create. Losing this edit does not change the log's records.
+                        let has_all_edits = edits_of(&disk) == edits_of(&subject.disk);
+                        let is_after_power_cut =
+                            subject.disk.read_file(path("WATERMARK")).is_none_or(|it| it.is_empty());
+                        assert!(has_all_edits || is_after_power_cut, "{what}: an edit is lost in silence");
+                        // That edit is a Close, a Seal or a Create, so the records stay the same.
                         assert_eq!(log.offsets(), 0..subject.end, "{what}: silently another log");
                         never_wrong(&log, subject.end, &[], &what);
                     }
@@ -406,6 +413,8 @@ fn a_damage_error_contains_all_details() {
     let log = open(&disk);
     append(&log, 8);
     let world = after(&disk, Loss::KeepAll);
+    // The frames must be proof enough.
+    world.remove_file(path("WATERMARK")).unwrap();
     let store = take_apart(&world).stores.remove(0);
     world.flip_bit(path(&store.name), FIRST_FRAME + 17, 2).unwrap();
     let found = damage(options(&world).open(DIRECTORY));

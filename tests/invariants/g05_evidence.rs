@@ -281,6 +281,7 @@ fn a_mark_follows_the_last_record_even_in_a_full_store() {
         for end in 2..=30 {
             log.append([7; 104]).unwrap();
             let left = after(&disk, Loss::KeepAll);
+            left.remove_file(path("WATERMARK")).unwrap();
             let recovered = open(&left);
             assert_eq!(recovered.recovery().proven_end, end, "{}", recovered.recovery());
         }

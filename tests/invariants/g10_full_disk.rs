@@ -394,8 +394,9 @@ fn a_recovery_on_a_full_disk_may_crash_after_it_has_dropped_the_spares() {
     let disk = SimDisk::new(1);
     let log = options(&disk).open(DIRECTORY).unwrap();
     log.append_batch([[7; 1000]; 40]).unwrap();
-    // Without the mark, the recovery must copy the batch.
+    // Without a proof, the recovery must copy the batch.
     let full = testkit::common::killed(&disk);
+    full.zero(format!("{DIRECTORY}/WATERMARK"), 0..76).unwrap();
     let store = testkit::common::take_apart(&full).stores.remove(0);
     let mark = store.frames.last().filter(|frame| frame.offset.is_none()).unwrap();
     full.zero(format!("{DIRECTORY}/{}", store.name), mark.position..mark.padded_end).unwrap();

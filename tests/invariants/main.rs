@@ -6,6 +6,7 @@
 //! | test modules | promises |
 //! |---|---|
 //! | `worlds` | G1 to G8, G10, times, retention, backups |
+//! | `watermark` | G5, for the newest records and edits |
 //! | `kill` | G1 to G4, G7, G10 |
 //! | `concurrency` | G1, G6, G8, the order of calls |
 //! | `model` | G2, G4, G8, the order of calls |
@@ -86,6 +87,7 @@ mod space_ahead_and_behind;
 mod times;
 mod unsynced_bound;
 mod values;
+mod watermark;
 mod worlds;
 mod write_through;
 mod write_through_maps;

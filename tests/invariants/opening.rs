@@ -381,6 +381,7 @@ fn a_snapshot_proves_that_there_was_a_log() {
     open(&disk).close().unwrap();
     assert_eq!(stores(&disk), [] as [String; 0]);
     disk.remove_file(path("MANIFEST")).unwrap();
+    disk.remove_file(path("WATERMARK")).unwrap();
     let before = files(&disk);
     damage(options(&disk).open(testkit::DIRECTORY));
     damage(options(&disk).open_read_only(testkit::DIRECTORY));

@@ -157,7 +157,8 @@ fn the_space_that_a_recovery_frees_on_a_full_disk_stays_free() {
     let log = large(&disk).open(DIRECTORY).unwrap();
     log.append_batch([[7; 1000]; 40]).unwrap();
     let disk = after(&disk, Loss::KeepAll);
-    // Without the mark, the recovery must copy the batch.
+    // Without a proof, the recovery must copy the batch.
+    disk.remove_file(path("WATERMARK")).unwrap();
     let store = take_apart(&disk).stores.remove(0);
     let mark = store.frames.last().filter(|frame| frame.offset.is_none()).unwrap();
     disk.zero(path(&store.name), mark.position..mark.padded_end).unwrap();

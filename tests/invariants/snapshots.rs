@@ -129,6 +129,7 @@ fn a_snapshot_proves_that_its_records_were_durable() {
     append(&log, 6);
     save(&log, 6, false).unwrap();
     let world = killed(&disk);
+    world.remove_file(path("WATERMARK")).unwrap();
     let (store, bytes) = files(&world).into_iter().find(|(name, _)| name.ends_with(".store")).unwrap();
     world.write_file(path(&store), &bytes[..1024]).unwrap();
     assert_eq!(damage(options(&world).open("/log")).offsets, Some(0..6));

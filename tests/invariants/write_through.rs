@@ -195,7 +195,7 @@ fn a_missing_mark_costs_one_sync_at_most() {
     append(&log, 1);
     assert!(!syncs_a_third_time(&disk, || log.sync().unwrap(), || append(&log, 1), PATIENCE));
     let other = options(&disk.inner).open_read_only(DIRECTORY).unwrap();
-    assert_eq!(other.offsets(), 0..11, "it lacks the acknowledged record");
+    assert_eq!(other.offsets(), 0..12, "it lacks a synced record");
 
     let (disk, _) = Gated::open(Background::Threads, Durability::Manual);
     let hourly = QueueOptions::new().durability(Durability::Interval(Duration::from_secs(3600)));

@@ -155,6 +155,7 @@ pub(super) const PURE: &[&str] = &[
     "recovery/part.rs",
     "repair/action.rs",
     "repair/cause.rs",
+    "repair/end.rs",
     "repair/journal.rs",
     "repair/layout.rs",
     "repair/missing.rs",

@@ -175,17 +175,6 @@ fn excuse_cut_record(expected: &mut Seen, after_crash: &Seen) {
     }
 }
 
-/// If a correction in place has mended all proven records before a crash, the rest looks like a torn write.
-/// The recovery reports that instead of the repair, as the same section says.
-fn excuse_torn_end(expected: &mut Seen, after_crash: &SimDisk) {
-    let disk = after_crash.fork();
-    disk.set_capacity(None);
-    let Ok(log) = options(&disk).open(DIRECTORY) else { return };
-    if !log.recovery().cut.is_empty() {
-        expected.reported.retain(|offset| *offset < log.recovery().next_offset);
-    }
-}
-
 /// Commits the consumer, frees the space, and appends. Returns the next offset.
 fn go_on(log: &Log, story: &str) -> u64 {
     let (consumer, end) = (log.consumer(CONSUMER).unwrap(), log.offsets().end);
@@ -261,7 +250,6 @@ fn live(seed: u64, mut dice: Dice) {
                 if how.contains(" cut at ") {
                     excuse_cut_record(&mut expected, &with_room(program, &disk, durable.clone(), &story));
                 }
-                excuse_torn_end(&mut expected, &disk);
             }
         }
         log = program.open(&disk, &story);
@@ -293,6 +281,12 @@ fn a_full_log_starts_although_its_reserve_is_in_the_wrong_files() {
     live(151_334_438_579_723, Dice::new(151_334_438_579_723));
     // The damage removes the spare store instead, so the repair needs the space of the deleted one.
     live(76_106_745_871_936, Dice::new(76_106_745_871_936));
+}
+
+/// Only the file WATERMARK has the first offset of the store with the bad sector.
+#[test]
+fn a_power_cut_after_the_damage_is_listed_leaves_each_store_its_offset() {
+    live(110_898_278_237_277, Dice::new(110_898_278_237_277));
 }
 
 /// In this life, a log without MANIFEST has a store with a gap, which is also cut in the zeros of a record.
@@ -369,6 +363,29 @@ fn a_repair_on_a_full_disk_survives_a_crash_at_any_step() {
         }
         assert!(crashes > 20, "{crashes}");
     });
+}
+
+/// The power cut takes the proof of the last records. So only the damaged head shows that their gap is no tear.
+#[test]
+fn a_crash_during_a_correction_in_place_hides_no_later_gap() {
+    let program =
+        Program { segment_bytes: 1 << 20, durability: Durability::Manual, policy: DamagePolicy::Refuse };
+    let disk = SimDisk::new(1);
+    let log = program.open(&disk, "new");
+    (0..60).for_each(|offset| _ = log.append(record(offset)).unwrap());
+    log.sync().unwrap();
+    let disk = after(&disk, Loss::LoseAll);
+    let store = take_apart(&disk).stores.remove(0);
+    disk.zero(path(&store.name), 0..512).unwrap();
+    disk.flip_bit(path(&store.name), store.frames[57].position + 20, 1).unwrap();
+    leave_no_space(&disk);
+    let expected = with_room(program, &disk, 0..60, "with room");
+    assert_eq!((expected.intact.len(), &expected.reported), (57, &BTreeSet::from([57, 58, 59])));
+
+    for (step, crashed) in (1..).map_while(|step| Some((step, crash_opening(program, &disk, step)?))) {
+        let story = format!("kill at {step}");
+        judge(&read(&program.open(&killed(&crashed), &story), 0..60, &story), &expected, &story);
+    }
 }
 
 /// The repair restores such a record from its checksum, so the store has to grow again.
@@ -510,6 +527,25 @@ fn zeros_that_a_repair_frees_for_itself_stay_free() {
     disk.zero(path("MANIFEST"), 0..512).unwrap();
     disk.remove_file(path("MANIFEST.next")).unwrap();
     check_freeing(&disk, &store);
+}
+
+/// The MANIFEST still lists the spare store, so the next MANIFEST can take only the space of its zeros.
+#[test]
+fn a_spare_store_that_a_recovery_cuts_for_its_manifest_stays_short() {
+    let program = Program { segment_bytes: 32 << 10, ..MANUAL };
+    let disk = SimDisk::new(1);
+    let log = program.open(&disk, "new");
+    (0..20).for_each(|offset| log.append(record(offset)).map(drop).and_then(|()| log.sync()).unwrap());
+    let disk = after(&disk, Loss::KeepAll);
+    let spare = path(&stores(&disk).pop().unwrap());
+    disk.remove_file(path("MANIFEST.next")).unwrap();
+    leave_no_space(&disk);
+    let length = |disk: &SimDisk, file: &str| disk.read_file(file).map_or(0, |bytes| bytes.len());
+    let before = length(&disk, &spare);
+    let states = kills(&disk, || drop(program.open(&disk, "full")));
+    let reused = states.iter().find(|state| length(state, &path("MANIFEST.next")) > 0).unwrap();
+    assert!((1..before).contains(&length(reused, &spare)), "the spare store is not cut");
+    assert_eq!(length(&after(reused, Loss::LoseAll), &spare), length(reused, &spare));
 }
 
 /// The killed repair leaves a log that looks intact, although its correction is only in the page cache.
@@ -718,4 +754,23 @@ fn a_full_and_damaged_queue_drains() {
         let pushed = open_queue(&disk).and_then(|queue| queue.push("the queue goes on"));
         pushed.unwrap_or_else(|error| panic!("{story}: {error}"));
     });
+}
+
+/// The queue's reserve has no room for a copy of each damaged store.
+#[test]
+fn a_full_queue_delivers_the_jobs_that_a_repair_finds_in_other_files() {
+    let full = SimDisk::new(1);
+    full.set_capacity(Some(2 << 20));
+    let queue = open_queue(&full).unwrap();
+    let jobs = (0..).map(|id| format!("{id:>1000}").into_bytes());
+    let pushed: BTreeSet<_> = jobs.take_while(|job| queue.push(job).is_ok()).collect();
+    let disk = killed(&full);
+    for (store, _) in used_stores(&disk).into_iter().take(8) {
+        damage_beside_a_copy(&disk, &store);
+        disk.flip_bit(&store, 4000, 2).unwrap();
+    }
+    // A queue repairs itself only if it cannot open.
+    disk.zero(path("MANIFEST"), 0..512).unwrap();
+    leave_no_space(&disk);
+    assert_eq!(pushed.difference(&drain(&disk).unwrap()).count(), 0, "jobs are lost");
 }

@@ -346,6 +346,7 @@ fn an_unknown_end_after_a_partial_batch_loses_no_earlier_record() {
     let holder = stores.iter().find(|store| store.frames.iter().any(|f| f.offset == Some(20))).unwrap();
     let half = holder.frames.iter().find(|frame| frame.offset == Some(23)).unwrap();
     rest.zero(path(&holder.name), half.position..holder.end_of_frames()).unwrap();
+    rest.remove_file(path("WATERMARK")).unwrap();
     // Remove the prepared store too. Then nothing shows whether this store contained records.
     rest.remove_file(path(&stores.last().unwrap().name)).unwrap();
     assert_ne!(stores.last().unwrap().name, holder.name);

@@ -1,12 +1,12 @@
 //! The MANIFEST loses the edit of a truncation, and the store that follows may lose its base sector.
 //!
-//! Removed records may then come back, but no record may appear at another record's offset. That
-//! holds for opening, for a repair, and for a salvage.
+//! Without the file `WATERMARK`, removed records may then come back. But no record may appear at another
+//! record's offset. That holds for opening, for a repair, and for a salvage.
 
 use std::ops::Range;
 use std::path::Path;
 
-use stonelog::disk::sim::SimDisk;
+use stonelog::disk::sim::{Loss, SimDisk};
 use stonelog::internals::LogInternals;
 use stonelog::internals::manifest::{self, Reading};
 use stonelog::internals::recovery::verdict::Verdict;
@@ -14,7 +14,7 @@ use stonelog::internals::recovery::{Depth, inspect};
 use stonelog::internals::repair::Basis;
 use stonelog::internals::salvage::{Salvage, Wishes};
 use stonelog::{AutoRepair, DamagePolicy, Error, Log};
-use testkit::common::{DIRECTORY, append, content, killed, open, options, path, take_apart};
+use testkit::common::{DIRECTORY, after, append, content, killed, open, options, path, take_apart};
 use testkit::cuts::kills;
 
 use crate::mended::{check, repair};
@@ -45,7 +45,14 @@ impl Crashed {
         Crashed { disk: killed(&disk), edits, appended: start..start + count }
     }
 
+    /// As an earlier release would have left the log.
     fn damaged(&self, edit: EditDamage, has_base: bool) -> SimDisk {
+        let disk = self.damaged_with_watermark(edit, has_base);
+        disk.remove_file(path("WATERMARK")).unwrap();
+        disk
+    }
+
+    fn damaged_with_watermark(&self, edit: EditDamage, has_base: bool) -> SimDisk {
         let disk = self.disk.fork();
         let mut stores = take_apart(&disk).stores.into_iter();
         let newest = stores.rfind(|store| !store.frames.is_empty()).unwrap();
@@ -144,6 +151,31 @@ fn a_store_does_not_get_its_offsets_from_the_end_of_the_previous_one() {
             assert_eq!(records, Vec::from_iter(0..45), "{story}");
         }
         read_in_each_way(&Crashed::after(cut_the_active_segment, 1).damaged(edit, false), &story);
+    }
+}
+
+/// No index shows these truncations. After the power cut, the file still counts their edits.
+#[test]
+fn the_watermark_shows_each_lost_truncation() {
+    for (story, truncate) in [
+        ("active", cut_the_active_segment as fn(&_, &_) -> _),
+        ("sealed", cut_a_sealed_segment),
+        ("reset", reset_an_empty_log),
+    ] {
+        let killed = Crashed::after(truncate, 4);
+        let cut =
+            Crashed { disk: after(&killed.disk, Loss::LoseAll), appended: killed.appended.clone(), ..killed };
+        for (crashed, keeps_records) in [(&killed, true), (&cut, false)] {
+            let disk = crashed.damaged_with_watermark(EditDamage::Zeros, false);
+            for name in disk.file_names(DIRECTORY).iter().filter(|name| name.ends_with(".index")) {
+                disk.remove_file(path(name)).unwrap();
+            }
+            assert!(matches!(options(&disk.fork()).open(DIRECTORY), Err(Error::Damaged(_))), "{story}");
+            for records in read_in_each_way(&disk, story) {
+                let has_newest = records.ends_with(&Vec::from_iter(crashed.appended.clone()));
+                assert!(has_newest || !keeps_records, "{story}: {records:?}");
+            }
+        }
     }
 }
 
@@ -247,6 +279,7 @@ fn a_store_between_known_offsets_is_restored_or_listed_as_lost() {
         append(&log, 100);
         let disk = killed(&disk);
         let first = take_apart(&disk).stores.remove(0);
+        disk.remove_file(path("WATERMARK")).unwrap();
         // The last edit seals the first store.
         disk.flip_bit(path("MANIFEST"), end_of_edits(&disk) - 20, 0).unwrap();
         disk.zero(path(&first.name), 0..1024).unwrap();

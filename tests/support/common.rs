@@ -171,6 +171,8 @@ pub struct StoreAt {
     pub name: String,
     pub seal: Option<u64>,
     pub born: Option<u64>,
+    /// The end that the file `WATERMARK` proves in this store.
+    pub proven: Option<u64>,
     pub length: u64,
     pub frames: Vec<FrameAt>,
 }
@@ -220,6 +222,7 @@ pub fn take_apart(disk: &SimDisk) -> AtRest {
             name,
             seal: segment.state.seal.map(|seal| seal.next_offset),
             born: segment.state.born.map(|born| born.durable_end),
+            proven: segment.proven.as_ref().map(|proven| proven.end),
             length: bytes.len() as u64,
             frames,
         });

@@ -53,12 +53,12 @@ pub fn kills(disk: &SimDisk, work: impl FnOnce()) -> Vec<SimDisk> {
     unsettled.map(|moment| killed(&moment.disk)).collect()
 }
 
-/// The files in and below `directory`, without those that nothing ever syncs: the lock, the reserve for
-/// the next MANIFEST, and the place where the verification of backups goes on.
+/// The files in and below `directory`, without those that need no sync: the lock, the reserve for
+/// the next MANIFEST, the watermark, and the place where the verification of backups goes on.
 pub fn tree(disk: &SimDisk, directory: &str) -> BTreeMap<String, Vec<u8>> {
     let mut files = BTreeMap::new();
     let mut names = disk.file_names(directory);
-    names.retain(|name| !["LOCK", "MANIFEST.next", "verified.txt"].contains(&name.as_str()));
+    names.retain(|name| !["LOCK", "MANIFEST.next", "WATERMARK", "verified.txt"].contains(&name.as_str()));
     for path in names.iter().map(|name| format!("{directory}/{name}")) {
         match disk.read_file(&path) {
             Some(bytes) => _ = files.insert(path, bytes),

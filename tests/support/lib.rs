@@ -17,6 +17,7 @@ pub mod model;
 pub mod mounted;
 pub mod mutants;
 pub mod neighbour;
+pub mod one_fault;
 pub mod op;
 pub mod property;
 pub mod run;

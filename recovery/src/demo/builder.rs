@@ -157,6 +157,11 @@ impl Builder {
         self.disk = self.disk.powered_again();
     }
 
+    /// Undoes all writes to the file `WATERMARK`, as a power cut can.
+    pub(super) fn lose_watermark(&self) -> Result<(), Failure> {
+        self.write(names::WATERMARK, &[])
+    }
+
     // ---- looking ----
 
     /// The ids of all segments that contain records, in order.

@@ -163,6 +163,7 @@ impl Kind {
 /// of the last record.
 fn torn_tail(builder: &mut Builder) -> Result<(), Failure> {
     builder.killed(RECORDS)?;
+    builder.lose_watermark()?;
     let last = builder.find(RECORDS - 1)?;
     let bytes = last.bytes();
     let half = (bytes.start + (bytes.end - bytes.start) / 2).next_multiple_of(8);
@@ -180,6 +181,7 @@ fn power_cut(builder: &mut Builder) -> Result<(), Failure> {
     log.append_batch((RECORDS - 6..RECORDS).map(payload))?;
     builder.append(&log, RECORDS)?;
     builder.crash(log);
+    builder.lose_watermark()?;
     let first = builder.find(RECORDS - 6)?;
     let last = builder.find(RECORDS - 1)?;
     let name = names::store(first.id);

@@ -1,10 +1,10 @@
 //! Computes the digest of a log directory. Each repair plan contains this digest. A plan can be
 //! applied only if the log still has the same digest.
 //!
-//! The digest covers the name, length and content of the MANIFEST, the stores and the indexes. It
-//! ignores LOCK, `quarantine/`, `repair/` and unrelated files. A plan may be applied days after it
-//! was made, and by a different person. That person needs proof that the log is unchanged. So the
-//! digest is a cryptographic hash (BLAKE3).
+//! The digest covers the name, length and content of the MANIFEST, WATERMARK, the stores and the
+//! indexes. It ignores LOCK, `quarantine/`, `repair/` and unrelated files. A plan may be applied days
+//! after it was made, and by a different person. That person needs proof that the log is unchanged. So
+//! the digest is a cryptographic hash (BLAKE3).
 
 use std::io;
 use std::path::Path;
@@ -48,6 +48,7 @@ pub(crate) fn of(disk: &dyn Disk, directory: &Path) -> Result<String, Failure> {
 
 fn counts(name: &str) -> bool {
     name == stonelog::internals::manifest::FILE_NAME
+        || name == names::WATERMARK
         || names::id_of_store(name).is_some()
         || names::id_of_index(name).is_some()
         || name.ends_with(".index.next")

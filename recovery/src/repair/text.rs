@@ -129,8 +129,12 @@ fn open_loss(planned: &Planned, from: u64) -> String {
             "any records with offset {from} or higher. You chose offset {end} as the end of the log"
         );
     }
+    let least = match planned.plan.offsets.end {
+        end if end > from => format!(". The log had reached at least offset {end}"),
+        _ => String::new(),
+    };
     format!(
-        "an unknown number of records, starting at offset {from}. Find the offset of the last record that was appended. You may find this offset in a replica, or in the output of your program. In the command below, replace B with this offset plus 1. If you are not sure, choose a higher number. If B is too high, the log only skips some offsets, which is harmless. If B is too low, new records get the same offsets as lost records"
+        "an unknown number of records, starting at offset {from}{least}. Find the offset of the last record that was appended. You may find this offset in a replica, or in the output of your program. In the command below, replace B with this offset plus 1. If you are not sure, choose a higher number. If B is too high, the log only skips some offsets, which is harmless. If B is too low, new records get the same offsets as lost records"
     )
 }
 
@@ -204,9 +208,11 @@ fn command(
     let repair = format!("log-repair repair {directory}{options} --apply{accepted}");
     output.line(format!("{purpose}, run:"))?;
     output.command(&repair)?;
-    if let Some(from) = open_from.filter(|from| *from > 0) {
-        output
-            .line(format!("If record {} was the last record of the log, replace B with {from}.", from - 1))?;
+    if let Some(least) = open_from.map(|_| plan.offsets.end).filter(|least| *least > 0) {
+        output.line(format!(
+            "If record {} was the last record of the log, replace B with {least}.",
+            least - 1
+        ))?;
     }
     // The plan may drop intact records that follow a gap. In that case, offer the operator an
     // alternative command that keeps those records.

@@ -17,7 +17,7 @@ pub(super) fn happened(plan: &Plan, survey: &Survey, basis: Basis) -> String {
         return "You asked to rebuild the MANIFEST from the stores.".to_string();
     }
     // The lost writes make intact stores look damaged.
-    if survey.lacks_journal && survey.rebuilt.is_none() {
+    if survey.lacks_journal() && survey.rebuilt.is_none() {
         return format!(
             "The log's shared journal is missing or damaged. If it was moved, put it back first. {COPY_THEN_RENAME}."
         );

@@ -50,6 +50,8 @@ fn an_empty_or_partly_created_log_is_not_damaged() {
     for store in bench.stores() {
         fs::remove_file(store).unwrap();
     }
+    assert_eq!(codes(&bench.check_json().1), ["E-MANIFEST-MISSING"]);
+    fs::remove_file(bench.path("WATERMARK")).unwrap();
     let (code, check) = bench.check_json();
     assert_eq!((code, &check["verdict"]), (0, &"empty".into()), "{check:#}");
 }

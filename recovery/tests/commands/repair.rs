@@ -456,6 +456,8 @@ fn shifted_records_at_the_end_of_a_crashed_log_are_not_a_torn_write() {
     let mut bytes = fs::read(&store).unwrap();
     bytes.insert(position as usize + 20, 0xee);
     fs::write(store, bytes).unwrap();
+    assert_eq!(bench.check().code, 4);
+    fs::remove_file(bench.path("WATERMARK")).unwrap();
     let (code, check) = bench.check_json();
     assert_eq!((code, crate::support::codes(&check)[0].as_str()), (4, "E-TAIL-MOVED"));
     assert_eq!(bench.run("repair", &["--apply"]).code, 4);

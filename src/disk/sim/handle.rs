@@ -87,6 +87,12 @@ impl DiskFile for SimFile {
         })
     }
 
+    fn write_hint_at(&self, bytes: &[u8], position: u64) -> io::Result<usize> {
+        let count = self.write_at(bytes, position)?;
+        self.disk.state().medium.merge_overwrite(self.file);
+        Ok(count)
+    }
+
     fn write_at(&self, bytes: &[u8], position: u64) -> io::Result<usize> {
         let length = bytes.len() as u64;
         let call = Call { position, length, bytes, ..Call::on(Operation::Write, &self.path) };

@@ -129,6 +129,21 @@ impl Medium {
         Ok(count)
     }
 
+    /// Makes one change of the file's last two, if both write the same sectors. A file that is overwritten
+    /// with hints is never synced, and each pending change would multiply the states of every later crash.
+    pub(super) fn merge_overwrite(&mut self, file: u64) {
+        let mut changes =
+            self.pending.iter_mut().enumerate().rev().filter(|(_, it)| it.writes_to() == Some(file));
+        let (Some((_, newer)), Some((older_index, older))) = (changes.next(), changes.next()) else { return };
+        if let Change::Write { position, image, before, .. } = newer
+            && let Change::Write { position: old_position, image: old_image, before: oldest, .. } = older
+            && (*position, image.len()) == (*old_position, old_image.len())
+        {
+            *before = *oldest;
+            self.pending.remove(older_index);
+        }
+    }
+
     /// Writes `bytes` to the cache. Returns the number of written bytes, and the pending change.
     /// The change is `None` if `bytes` is empty.
     pub(super) fn write_to_cache(

@@ -72,8 +72,10 @@ impl Core {
         let shared =
             Arc::new(Shared::new(place, options, manifest.is_some(), view, tail.next_offset(), tasks));
         let values = Arc::new(Values::new(&values));
-        let member = membership.map(|membership| Member::new(membership, shared.place.disk.clone()));
-        let writer = Arc::new(Writer::new(&shared, &values, tail, member));
+        let watermark = manifest.as_ref().map(|manifest| manifest.watermark().clone());
+        let disk = &shared.place.disk;
+        let member = membership.map(|membership| Member::new(membership, disk.clone(), watermark.clone()));
+        let writer = Arc::new(Writer::new(&shared, &values, tail, member, watermark));
         let reads = Arc::new(Reads::new(&shared, &values, &writer, is_live));
         let upkeep = Arc::new(Upkeep::new(&shared, &values, &writer, manifest, unlinked));
         let changes = Changes::new(&shared, &values, &writer, &upkeep);

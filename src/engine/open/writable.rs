@@ -74,6 +74,8 @@ pub(crate) fn open(options: &Options, directory: &Path, source: &dyn PartSource)
         }
     };
     held.write_deferred_id();
+    // The new MANIFEST has all that the old file has proved.
+    parts.manifest.iter().for_each(|manifest| manifest.watermark().create());
     tracing::info!(directory = %directory.display(), %recovery, "opened");
     Ok(Opened { parts, recovery, lock: Some(held), needs_refresh: false, replayed })
 }
@@ -168,7 +170,7 @@ fn recover(
             let Planned::Proceed(sparing) = spare else { return Err(error) };
             plan = *sparing;
             begin_epoch_of_copy(options, &mut plan);
-            make_room(&options.disk, directory, &mut plan, old)?;
+            make_room(&options.disk, directory, &mut plan, old, findings.manifest.watermark())?;
             sync_and_apply(options, directory, &mut plan, old)?
         }
         applied => applied?,

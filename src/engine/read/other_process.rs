@@ -10,8 +10,10 @@
 //! writer crashes, that proof may be missing for the last records. Crash recovery copies these
 //! records into a new store, and replaces the MANIFEST.
 
+use std::ops::Range;
 use std::sync::Arc;
 
+use crate::engine::shared::view::View;
 use crate::error::{Error, Result};
 use crate::manifest::{self, Born, Close, Ending, Reading, Seal, State};
 use crate::segment::other_process::{self, Growing};
@@ -29,6 +31,8 @@ pub(crate) struct Files {
     /// Whether a store of `state` was deleted before this process could open it. The named values can
     /// then be newer than the records.
     pub(crate) lacks_a_store: bool,
+    /// Readers have seen the records below this offset, so they are durable.
+    shown_end: u64,
     /// The unsealed segments that have records, in order.
     growing: Vec<Growing>,
     /// The next segment, which has no records yet.
@@ -64,7 +68,29 @@ impl Files {
             state.closed.is_none() && state.segments.get(&id).is_some_and(|segment| segment.seal.is_none())
         };
         growing.retain(|growing| grows(growing.segment.id));
-        Ok(Files { state, generation, length, ending, lacks_a_store: false, growing, spare: None })
+        Ok(Files {
+            state,
+            generation,
+            length,
+            ending,
+            lacks_a_store: false,
+            shown_end: 0,
+            growing,
+            spare: None,
+        })
+    }
+
+    /// Keeps the proof of the records that `view` shows up to `end`. The opening may have had it from
+    /// the file `WATERMARK`, which a refresh does not use.
+    pub(crate) fn keep_proof_of(&mut self, view: &View, end: u64) {
+        if self.state.history != *view.history {
+            return;
+        }
+        self.shown_end = end;
+        let is_unsealed = |range: &Range<u64>| range.start >= self.state.sealed_end() && range.end == end;
+        if let Some(damaged_end) = view.damaged.iter().last().filter(is_unsealed) {
+            self.state.damaged.insert(damaged_end);
+        }
     }
 
     /// Reads new frames from all unsealed segments. Returns `true` if it added a segment to
@@ -176,7 +202,8 @@ impl Files {
         }
         let born = state.unsealed().filter_map(|(_, segment)| Some(segment.born?.durable_end));
         let proven = self.growing.iter().map(|growing| growing.durable_end).chain(born);
-        let proven = proven.fold(state.sealed_end(), u64::max).min(read);
+        let proven = proven.fold(state.sealed_end().max(self.shown_end), u64::max).min(read);
+        let proven = state.damaged.end_of(proven).filter(|end| *end == self.shown_end).unwrap_or(proven);
         // A repair may have marked the last records as lost. Move the durable end past them.
         state.lost.end_of(proven).unwrap_or(proven).max(state.front)
     }

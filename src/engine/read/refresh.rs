@@ -167,7 +167,11 @@ impl Reads {
         // If the last refresh failed, read all files again.
         let mut files = match known.take() {
             Some(files) if is_current => files,
-            before => Files::read(&self.shared.place, before)?,
+            before => {
+                let mut files = Files::read(&self.shared.place, before)?;
+                files.keep_proof_of(&self.shared.view(), self.shared.durable_end());
+                files
+            }
         };
         let last_id = *last_id.get_or_insert(files.state.last_id);
         let has_grown = files.read_records(&self.shared.place, last_id)?;

@@ -15,6 +15,10 @@ use crate::segment::{SealedEnd, Segment};
 use crate::support::mutant::{self, Mutant};
 use crate::support::sync::atomic::Ordering;
 
+/// A log that was opened on a full disk creates its file `WATERMARK` once so many bytes are free. With
+/// fewer, the space is worth more to the work that frees the disk.
+const ROOM_FOR_WATERMARK: u64 = 128 << 10;
+
 impl Upkeep {
     /// Seals full segments, creates spare segments, and reserves disk space. The log does this work
     /// in advance, so that `append` does not have to wait. Writes all manifest edits in one batch.
@@ -31,6 +35,9 @@ impl Upkeep {
         manifest.restock();
         let free_bytes = self.shared.place.disk.free_space(&self.shared.place.directory).ok().flatten();
         free_bytes.into_iter().for_each(|free_bytes| self.fit_to_disk(&mut manifest, free_bytes, needed));
+        if free_bytes.is_none_or(|free_bytes| free_bytes >= ROOM_FOR_WATERMARK) {
+            manifest.watermark().create();
+        }
         self.reserve_ahead();
         let mut edits = Vec::new();
         let sealed = self.plan_seals(needed.is_some(), &mut edits)?;

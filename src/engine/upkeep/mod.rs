@@ -28,7 +28,7 @@ use crate::engine::wait::wakes::ManifestGuard;
 use crate::engine::write::Writer;
 use crate::error::{Error, Result};
 use crate::manifest::file::{Failure, ManifestFile};
-use crate::manifest::{ConsumerInfo, Edit};
+use crate::manifest::{ConsumerInfo, Edit, State};
 use crate::support::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use crate::support::sync::{Mutex, lock};
 
@@ -141,15 +141,24 @@ impl Upkeep {
     /// dropped segments and retries.
     fn append_edits(&self, manifest: &mut ManifestFile, edits: Vec<Edit>) -> Result<(), Failure> {
         self.sync_backlog_before(&edits)?;
+        let begins_epoch = edits.iter().any(|edit| matches!(edit, Edit::Epoch(_)));
+        let bases = if begins_epoch { unsealed_bases(manifest.state()) } else { Vec::new() };
         let before = self.removal.finished();
         match manifest.append(edits.clone()) {
             Err(Failure::Refused(error))
                 if error.is_no_space() && self.removal.free_space(&self.shared.place, before) =>
             {
-                manifest.append(edits)
+                manifest.append(edits)?;
             }
-            outcome => outcome,
+            outcome => outcome?,
         }
+        // If these edits were lost, the old offset of an unused store would count again. So even after a
+        // power cut, something must show that loss.
+        let segments = &manifest.state().segments;
+        if bases.iter().any(|(id, base)| segments.get(id).is_some_and(|now| now.base != Some(*base))) {
+            manifest.watermark().sync_file().map_err(Failure::Unknown)?;
+        }
+        Ok(())
     }
 
     /// Appends edits to the manifest. Poisons the log if the outcome of the write is unknown.
@@ -192,11 +201,17 @@ impl Upkeep {
     /// the background tasks, because that could deadlock. A task can call the application's
     /// `Waker`, which might block until this function returns.
     pub(crate) fn end_work(&self) {
-        drop(self.lock_manifest());
+        let watermark = self.lock_manifest().map(|manifest| manifest.watermark().clone());
         self.writer.await_idle();
         if let Some(member) = self.writer.member() {
             member.end();
         }
+        watermark.iter().for_each(|watermark| watermark.end());
         self.removal.end();
     }
+}
+
+/// The ids and the first offsets of the unsealed segments, as far as `state` has those offsets.
+fn unsealed_bases(state: &State) -> Vec<(u64, u64)> {
+    state.unsealed().filter_map(|(id, segment)| Some((id, segment.base?))).collect()
 }

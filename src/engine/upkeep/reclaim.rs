@@ -115,6 +115,7 @@ impl Upkeep {
     ) -> Result<Vec<u64>, Failure> {
         // `while_written` acknowledges all records, even if there is no copy.
         self.writer.sync_written(stage, |_| true)?;
+        self.writer.prove_written(stage);
         let (view, end) = (self.shared.view_to_keep(), self.shared.ends.next());
         self.shared.ends.set_durable(end);
         let kept = view.segments_below(end).map(|(segment, _)| self.shape(segment, end));

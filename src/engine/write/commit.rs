@@ -27,6 +27,7 @@ use crate::engine::write::unsynced::{Unsynced, WriteStage};
 use crate::error::{Error, Result};
 use crate::format::frame::{self, Header, Kind, Lag, PayloadChecksum};
 use crate::manifest::file::Failure;
+use crate::manifest::watermark::Durable;
 use crate::options::Durability;
 use crate::segment::store::Store;
 use crate::support::metrics::Timer;
@@ -44,6 +45,8 @@ pub(super) struct Written {
     /// How many of `written_groups` wait for this commit.
     groups: usize,
     end: u64,
+    /// The records in the last of those stores.
+    records: Option<Durable>,
     arrivals: commit_delay::Taken,
     syncing: Timer,
 }
@@ -148,10 +151,15 @@ impl Writer {
         // reports the error to all groups in `stage`.
         let groups = stage.written_groups.len();
         let dirty = std::mem::take(&mut stage.dirty);
+        let records = stage.written_records(end);
         // Appends need not wait while the map is removed.
         drop(stage);
         drop(closed.window);
-        Ok(Written { dirty, _holds: closed.holds, copies, groups, end, arrivals, syncing: Timer::start() })
+        if mutant::on(Mutant::WatermarkEarly) {
+            self.prove_synced(records);
+        }
+        let syncing = Timer::start();
+        Ok(Written { dirty, _holds: closed.holds, copies, groups, end, records, arrivals, syncing })
     }
 
     /// Returns the records for the shared journal, or none if this commit syncs its own stores.
@@ -174,9 +182,10 @@ impl Writer {
         is_in_journal: bool,
         wakes: &mut Wakes,
     ) -> Result<()> {
-        let Written { dirty, copies, groups, end, arrivals, syncing, .. } = written;
+        let Written { dirty, copies, groups, end, records, arrivals, syncing, .. } = written;
+        let is_shared = is_in_journal && !copies.is_empty();
         let skipped = match dirty.len() {
-            all if is_in_journal && !copies.is_empty() => all,
+            all if is_shared => all,
             all if mutant::on(Mutant::AckBeforeFsync) => all,
             all if mutant::on(Mutant::EarlierStoreUnsynced) => all.saturating_sub(1),
             _ => 0,
@@ -189,6 +198,11 @@ impl Writer {
             return Err(self.poison(&mut stage, error, wakes));
         }
         if !dirty.is_empty() {
+            if is_shared {
+                self.prove_shared(*records)
+            } else {
+                self.prove_synced(*records)
+            }
             self.arrivals.finish(arrivals);
             self.counters.commits.fetch_add(1, Ordering::Relaxed);
             let before = self.shared.ends.swap_durable(*end);

@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering}
 use crate::disk::{Disk, Hold, OsDisk};
 use crate::error::{Error, Result};
 use crate::format::redo::Link;
+use crate::manifest::watermark_file::WatermarkFile;
 use crate::segment::store::Store;
 use crate::support::mutant::{self, Mutant};
 use crate::support::sync::{Mutex, OnceLock, lock};
@@ -65,6 +66,7 @@ pub(crate) struct Backlog {
     /// A failure to open it again would then count as a failed sync, and poison the log.
     stores: Mutex<Vec<(Arc<Store>, Hold)>>,
     handles: Arc<Handles>,
+    watermark: Option<Arc<WatermarkFile>>,
     /// A thread holds this lock while it syncs any store of the log.
     syncing: Mutex<()>,
     /// Why no sync can be trusted any more. The journal then keeps the log's writes until its recovery.
@@ -117,7 +119,18 @@ impl Backlog {
 
     /// Syncs the stores. Afterwards, the log needs nothing that the journal had before this call.
     pub(crate) fn sync(&self) -> Result<()> {
-        self.alone(|| self.take().iter().try_for_each(|(store, _)| store.sync_file(self.disk.as_ref())))
+        self.alone(|| {
+            self.take().iter().try_for_each(|(store, _)| store.sync_file(self.disk.as_ref()))?;
+            // The journal may now drop the records that prove the log's end.
+            if !mutant::on(Mutant::WatermarkBehindJournal) {
+                self.watermark.iter().for_each(|watermark| watermark.catch_up());
+            }
+            Ok(())
+        })
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        lock(&self.stores).is_empty()
     }
 
     /// Whether no later sync can succeed.
@@ -161,11 +174,16 @@ pub(crate) struct Member {
 }
 
 impl Member {
-    pub(crate) fn new(membership: Membership, disk: Arc<dyn Disk>) -> Member {
+    pub(crate) fn new(
+        membership: Membership,
+        disk: Arc<dyn Disk>,
+        watermark: Option<Arc<WatermarkFile>>,
+    ) -> Member {
         let backlog = Backlog {
             disk,
             stores: Mutex::default(),
             handles: membership.handles.clone(),
+            watermark,
             syncing: Mutex::default(),
             failure: OnceLock::new(),
         };

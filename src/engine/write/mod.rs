@@ -16,6 +16,7 @@ mod flush;
 mod leader;
 pub(super) mod member;
 mod poison;
+mod proof;
 pub(super) mod together;
 pub(super) mod unsynced;
 mod values;
@@ -27,6 +28,7 @@ use crate::engine::shared::Shared;
 use crate::engine::tail::Tail;
 use crate::engine::values::Values;
 use crate::engine::wait::commit_delay::Arrivals;
+use crate::manifest::watermark_file::WatermarkFile;
 use crate::support::mutant::{self, Mutant};
 use crate::support::sync::{Mutex, MutexGuard, lock};
 
@@ -65,6 +67,8 @@ pub(crate) struct Writer {
     counters: Counters,
     /// `None` if the log has no shared journal.
     member: Option<Member>,
+    /// `None` if the log is read-only.
+    watermark: Option<Arc<WatermarkFile>>,
 }
 
 impl Writer {
@@ -73,6 +77,7 @@ impl Writer {
         values: &Arc<Values>,
         tail: Tail,
         member: Option<Member>,
+        watermark: Option<Arc<WatermarkFile>>,
     ) -> Writer {
         let ages = Ages::load(values, &shared.view().history, tail.next_offset());
         Writer {
@@ -88,6 +93,7 @@ impl Writer {
             sync_every_bytes: shared.options.sync_every_bytes(),
             counters: Counters::default(),
             member,
+            watermark,
         }
     }
 

@@ -11,6 +11,7 @@ use crate::engine::wait::group::Group;
 use crate::engine::write::member::{LARGEST_SHARED_BYTES, Member};
 use crate::engine::write::window::{Closed, Window, Windows};
 use crate::format::redo::Write;
+use crate::manifest::watermark::Durable;
 use crate::segment::store::Store;
 
 /// How far the writes are ahead of the disk.
@@ -38,6 +39,8 @@ pub(crate) struct WriteStage {
     pub(super) syncing_bytes: u64,
     /// The store, position, and ordinal of the next frame. The log can write a mark there.
     pub(super) mark_place: Option<(Arc<Store>, u64, u32)>,
+    /// The first offset of that store.
+    mark_base: u64,
     /// Whether neither a mark nor a record shows the last commit. See the module `flush`.
     pub(super) owes_mark: bool,
     /// Whether the next background commit is there to leave such a mark.
@@ -79,6 +82,12 @@ impl WriteStage {
         self.windows.as_mut()?.open.as_mut()
     }
 
+    /// The records in the store of the last write, which has ended at offset `end`.
+    pub(super) fn written_records(&self, end: u64) -> Option<Durable> {
+        let (store, ..) = self.mark_place.as_ref()?;
+        (self.mark_base < end).then(|| Durable { store: store.id(), base: self.mark_base, end })
+    }
+
     /// Call this before `dirty` is emptied.
     pub(super) fn close_window(&mut self) -> Closed {
         self.windows.as_mut().map(|windows| windows.close(self.unsynced_bytes)).unwrap_or_default()
@@ -113,6 +122,7 @@ impl WriteStage {
         }
         self.owes_mark = false;
         self.mark_place = Some((chunk.store.clone(), chunk.end_position(), chunk.next_ordinal()));
+        self.mark_base = chunk.segment.base;
         if self.dirty.last().is_none_or(|last| !Arc::ptr_eq(last, &chunk.store)) {
             self.dirty.push(chunk.store.clone());
         }

@@ -20,6 +20,7 @@ enum Records {
 struct Evidence {
     is_listed: bool,
     has_sector: bool,
+    is_in_watermark: bool,
     is_sealed: bool,
     records: Records,
 }
@@ -27,10 +28,11 @@ struct Evidence {
 fn all_evidence() -> Vec<Evidence> {
     let records = [Records::All, Records::Short, Records::Gap, Records::Unscanned];
     let with_flags = |flags: u8| {
-        let [is_listed, has_sector, is_sealed] = [1, 2, 4].map(|bit| flags & bit != 0);
-        records.map(|records| Evidence { is_listed, has_sector, is_sealed, records })
+        let [is_listed, has_sector, is_sealed, is_in_watermark] = [1, 2, 4, 8].map(|bit| flags & bit != 0);
+        records.map(|records| Evidence { is_listed, has_sector, is_in_watermark, is_sealed, records })
     };
-    (0..8).flat_map(with_flags).collect()
+    // The file counts only for an unsealed segment.
+    (0..12).flat_map(with_flags).collect()
 }
 
 fn scan(ordinals: &[Range<u32>]) -> Option<Outcome> {
@@ -61,16 +63,18 @@ fn segment(id: u64, evidence: Evidence) -> SegmentFindings {
         Records::Unscanned => None,
     };
     let store = StoreFindings::Present { length: 4096, head: None, base: written, epoch: None };
-    SegmentFindings { id, state, base: None, store, scan, scanned_bytes: 0, index_defect: None }
+    let proven = evidence.is_in_watermark.then_some(base..base + 10);
+    SegmentFindings { id, state, base: None, store, proven, scan, scanned_bytes: 0, index_defect: None }
 }
 
 fn stored_source(list: List, all: [Evidence; 3], number: usize) -> Option<Source> {
-    let Evidence { is_listed, has_sector, is_sealed, records } = all[number];
-    let may_have_moved = !has_sector && !is_sealed && records != Records::Unscanned;
+    let Evidence { is_listed, has_sector, is_in_watermark, is_sealed, records } = all[number];
+    let may_have_moved = !has_sector && !is_in_watermark && !is_sealed && records != Records::Unscanned;
     match () {
         () if list == List::ManifestInDoubt && may_have_moved => None,
         () if is_listed => Some(Source::Listed),
         () if has_sector => Some(Source::BaseSector),
+        () if is_in_watermark => Some(Source::WatermarkFile),
         () if number > 0 && all[number - 1].is_sealed => Some(Source::PreviousSeal),
         () => None,
     }
@@ -107,8 +111,13 @@ fn an_offset_is_right_and_has_its_best_source_or_is_unknown() {
     assert!(fits > 100, "{fits}");
 }
 
-const BARE: Evidence =
-    Evidence { is_listed: false, has_sector: false, is_sealed: false, records: Records::All };
+const BARE: Evidence = Evidence {
+    is_listed: false,
+    has_sector: false,
+    is_in_watermark: false,
+    is_sealed: false,
+    records: Records::All,
+};
 const WITH_SECTOR: Evidence = Evidence { has_sector: true, ..BARE };
 
 #[test]

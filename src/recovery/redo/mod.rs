@@ -207,7 +207,8 @@ pub fn replay_journal(disk: &dyn Disk, directory: &Path) -> Result<()> {
 pub fn abandon_journal(outside: &Arc<dyn Disk>, directory: &Path) -> Result<()> {
     let Entered { disk, directory } = log_directory::enter(outside, directory)?;
     let _lock = log_directory::lock(disk.as_ref(), &directory)?;
-    let Reading::Whole { state, generation, .. } = manifest::read(disk.as_ref(), &directory)? else {
+    let Reading::Whole { state, generation, watermark, .. } = manifest::read(disk.as_ref(), &directory)?
+    else {
         return Ok(());
     };
     if state.journal.is_none() {
@@ -219,7 +220,7 @@ pub fn abandon_journal(outside: &Arc<dyn Disk>, directory: &Path) -> Result<()> 
         return Ok(());
     }
     let state = State { journal: None, ..state };
-    ManifestFile::create(disk, &directory, state, generation.saturating_add(1))
+    ManifestFile::create_unrecovered(disk, &directory, state, generation.saturating_add(1), watermark)
         .map_err(Failure::into_error)?;
     Ok(())
 }

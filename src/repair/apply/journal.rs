@@ -1,7 +1,7 @@
 //! The journal of a repair has two lists of files. One list has the old files to move out of the
 //! log directory. The other has the new files to move in. All functions are pure.
 //!
-//! The parser accepts only the file names of stores, indexes, and the MANIFEST. So a forged journal
+//! The parser accepts only the names of the log's own files. So a forged journal
 //! cannot make a repair move unrelated files. The parser also rejects a name that occurs twice in
 //! one list. The journal is text, so that an operator can read it.
 
@@ -157,6 +157,7 @@ pub(crate) fn checked_lines<'a>(bytes: &'a [u8], title: &str) -> Result<std::str
 fn is_ours(name: &str) -> bool {
     name == manifest::FILE_NAME
         || name == names::JOURNAL
+        || name == names::WATERMARK
         || names::id_of_store(name).is_some()
         || names::id_of_index(name).is_some()
         || names::id_of_snapshot(name).is_some()

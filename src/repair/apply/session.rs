@@ -29,7 +29,8 @@ use crate::repair::passes::survey_inside;
 use crate::repair::plan::Plan;
 use crate::repair::search::misplaced::strays;
 use crate::repair::search::uuid::traces;
-use crate::repair::survey::{Basis, Request, Survey};
+use crate::repair::survey::stages::Request;
+use crate::repair::survey::{Basis, Survey};
 use crate::support::mutant::{self, Mutant};
 use crate::support::sort;
 
@@ -221,6 +222,11 @@ impl Session {
     /// The log's directory, and the disk that reaches its files.
     pub(crate) fn directory(&self) -> (&dyn Disk, &Path) {
         (self.disk.as_ref(), &self.directory)
+    }
+
+    /// Like the disk of [`Session::directory`], for a caller that keeps it.
+    pub(crate) fn shared_disk(&self) -> Arc<dyn Disk> {
+        self.disk.clone()
     }
 
     /// Returns the unfinished repair or the unfinished undo, if there is one.

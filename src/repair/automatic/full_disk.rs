@@ -1,7 +1,7 @@
 //! Applies an automatic repair on a full disk. The program can free space, but only with an open log.
 //!
-//! Invariant: until the repair's journal exists, no record is given up, and no evidence of a loss goes.
-//! So the report is complete after a crash at any step.
+//! Invariant: until the repair's journal exists, no record is given up, and no evidence of a loss goes. A
+//! correction in place can remove such evidence, so the MANIFEST lists the missing records first. So the report is complete after a crash at any step.
 
 use std::ops::Range;
 use std::path::Path;
@@ -12,7 +12,8 @@ use crate::disk::quota::BLOCK_BYTES;
 use crate::disk::{self, Disk, OpenMode};
 use crate::error::{Error, Result};
 use crate::format::names;
-use crate::manifest::file::remove_if_present;
+use crate::manifest::file::{Failure, ManifestFile, remove_if_present};
+use crate::manifest::{self, OffsetRanges, Reading};
 use crate::repair::apply::session::Session;
 use crate::repair::apply::stage::{first_sectors, read_what_can_be_read, sync_dir};
 use crate::repair::files::corrected_view::View;
@@ -20,6 +21,7 @@ use crate::repair::files::places::Places;
 use crate::repair::files::zeros::end_of_data;
 use crate::repair::plan::Plan;
 use crate::repair::survey::Survey;
+use crate::support::mutant::{self, Mutant};
 
 const PIECE_BYTES: u32 = 1 << 20;
 
@@ -35,6 +37,14 @@ pub(super) fn apply(session: &Session, survey: &Survey, mut plan: Plan) -> Resul
         plan.take_out.retain(|name| !files.contains(name));
         sync_dir(disk, directory)
     };
+    if !savings.overwrites.is_empty() && !mutant::on(Mutant::RepairDamageUnlisted) {
+        let mut outcome = list_damage(session, &mut plan, &savings.missing);
+        if lacks_space(&outcome) {
+            delete(&mut plan, &savings.derived)?;
+            outcome = list_damage(session, &mut plan, &savings.missing);
+        }
+        outcome?;
+    }
     for overwrite in &savings.overwrites {
         let mut outcome = grow(disk, directory, overwrite);
         if lacks_space(&outcome) {
@@ -59,6 +69,24 @@ pub(super) fn apply(session: &Session, survey: &Survey, mut plan: Plan) -> Resul
         outcome = apply(&plan);
     }
     outcome
+}
+
+/// Writes a MANIFEST that lists the `missing` records as damaged. After a crash, they could otherwise pass
+/// for a torn write, or lie in a sealed store that no opening reads.
+fn list_damage(session: &Session, plan: &mut Plan, missing: &OffsetRanges) -> Result<()> {
+    let (disk, directory) = session.directory();
+    let Reading::Whole { mut state, generation, watermark, .. } = manifest::read(disk, directory)? else {
+        return Ok(());
+    };
+    if missing.iter().all(|offsets| state.damaged.covers(&offsets)) {
+        return Ok(());
+    }
+    missing.iter().for_each(|offsets| state.damaged.insert(offsets));
+    let generation = generation.saturating_add(1);
+    ManifestFile::create_unrecovered(session.shared_disk(), directory, state, generation, watermark)
+        .map_err(Failure::into_error)?;
+    plan.generation = generation.saturating_add(1);
+    Ok(())
 }
 
 /// Reserves the space for the records that a store gets back at its end.

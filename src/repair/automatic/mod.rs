@@ -168,7 +168,8 @@ fn plan_from(
 fn plan_after(options: &Options, survey: Box<Survey>, thrift: Thrift) -> Result<Option<Box<Planned>>> {
     let Some(state) = survey.state() else { return Ok(None) };
     let mut planned = plan_with(&survey, None, thrift)?;
-    if let Some(known_end) = planned.loss.open_from {
+    if planned.loss.open_from.is_some() {
+        let known_end = planned.offsets.end;
         let last_intact = planned.beyond.last().map_or(known_end, |beyond| beyond.end);
         let end =
             if survey.lacks_its_end() { unused_offset(options, state, last_intact) } else { last_intact };

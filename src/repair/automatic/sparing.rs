@@ -32,6 +32,8 @@ pub(super) struct Overwrite {
 /// What a repair does before it writes its new files.
 pub(super) struct Savings {
     pub(super) overwrites: Vec<Overwrite>,
+    /// The records that the repair gives up, and that the old MANIFEST must list until then.
+    pub(super) missing: OffsetRanges,
     /// The ids of stores that may end in reserved space, each with the length that its records need.
     pub(super) needed_lengths: Vec<(u64, u64)>,
     /// The files that the log can do without, or make again.
@@ -65,11 +67,25 @@ pub(super) fn take_savings(plan: &mut Plan, survey: &Survey) -> Savings {
     };
     Savings {
         overwrites: in_place.into_iter().map(overwrite).collect(),
+        missing: missing(plan, survey),
         needed_lengths: needed_lengths(plan, survey),
         derived: derived_files(plan, survey),
         dropped: dropped_stores(survey),
         copies: !plan.mends.is_empty() || !plan.snapshots.is_empty(),
     }
+}
+
+/// If the report calls the end uncertain, one missing record there keeps that doubt alive.
+fn missing(plan: &Plan, survey: &Survey) -> OffsetRanges {
+    // Such a log stays damaged anyway.
+    if survey.rebuilt.is_some() {
+        return OffsetRanges::default();
+    }
+    let mut missing = plan.loss.offsets.clone();
+    if plan.loss.open_from.is_none() && (plan.has_unplaced || !plan.beyond.is_empty()) {
+        missing.insert(plan.offsets.end..plan.offsets.end.saturating_add(1));
+    }
+    missing
 }
 
 /// The stores in which the repair has found misplaced bytes of store `id`.

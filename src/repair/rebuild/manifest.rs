@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use crate::manifest::{Born, Edit, Epoch, History, OffsetRanges, Seal, SegmentState, State};
+use crate::manifest::{Born, Edit, Epoch, History, OffsetRanges, Remains, Seal, SegmentState, State};
 use crate::recovery::{SegmentFindings, StoreFindings};
 use crate::segment::store::Origin;
 use crate::support::mutant::{self, Mutant};
@@ -37,9 +37,23 @@ pub(crate) struct Hints {
     copied: Option<u64>,
     /// The segments whose first offset a lost truncation may have changed.
     doubted: BTreeSet<u64>,
+    /// A segment that had durable records, and its first offset.
+    proven_base: Option<(u64, u64)>,
 }
 
 impl Hints {
+    /// Like [`Hints::of`], with what the file `WATERMARK` adds.
+    pub(crate) fn of_remains(remains: Remains) -> Hints {
+        let mut hints = Hints::of(remains.edits);
+        if remains.lacks_last_batch {
+            // That batch may have been a truncation.
+            let may_have_moved = |id: &&u64| !hints.seals.contains_key(id) && !hints.born.contains_key(id);
+            hints.doubted.extend(hints.bases.keys().filter(may_have_moved));
+        }
+        hints.proven_base = remains.records.map(|records| (records.store, records.base));
+        hints
+    }
+
     /// Builds the hints by applying `edits` in order. Some edits may be missing.
     pub(crate) fn of(edits: impl IntoIterator<Item = Edit>) -> Hints {
         let mut hints = Hints::default();
@@ -104,9 +118,13 @@ impl Hints {
         written.or_else(|| self.listed_base(id)?.or_else(before))
     }
 
-    /// What the Create edit of segment `id` says. `None` if that edit is lost, or may be outdated.
+    /// What the file `WATERMARK`, or else the Create edit, says of segment `id`. `None` if that edit is
+    /// lost, or may be outdated.
     fn listed_base(&self, id: u64) -> Option<Option<u64>> {
-        self.bases.get(&id).copied().filter(|_| !self.doubted.contains(&id))
+        match self.proven_base {
+            Some((store, base)) if store == id => Some(Some(base)),
+            _ => self.bases.get(&id).copied().filter(|_| !self.doubted.contains(&id)),
+        }
     }
 
     /// `epochs` has the epoch in the base sector of each store, by id. If it changes from one store to a
@@ -482,6 +500,7 @@ mod tests {
             base,
             store: StoreFindings::Present { length: 4096, head: Some(head), base, epoch: None },
             scan: Some(scan),
+            proven: None,
             scanned_bytes: 0,
             index_defect: None,
         }

@@ -68,56 +68,72 @@ pub(crate) struct Restorer<'a> {
 }
 
 impl Restorer<'_> {
+    /// Searches once, and then narrows the finds down before it uses any of them.
     #[inline(never)] // for the stack
     pub(crate) fn restore(&self) -> Restored {
         let mut restored = Restored::default();
-        let has_other_files = !self.findings.listing.strange.is_empty() || !self.reach.places.is_empty();
-        let mut left = lacking(self.findings, self.state, has_other_files);
-        if self.is_rebuilt {
-            left.iter_mut().for_each(Lacking::forget_guessed_length);
-        }
-        let has_other_stores =
-            !self.findings.unnamed.is_empty() || !self.findings.listing.quarantined.is_empty();
-        if left.is_empty() && !self.is_rebuilt && !has_other_files && !has_other_stores {
-            return restored;
-        }
+        let Some(mut wanted) = self.wanted() else { return restored };
         let scanned = self.scanned();
-        let mut found = search(self.reach, &left, &scanned, self.state);
-        for store in &mut left {
+        let mut found = search(self.reach, &wanted, &scanned, self.state);
+
+        // A foreign frame would make the true copies of its record look like forks, so it goes first.
+        for store in &mut wanted {
             self.reject_foreign_frames(store, &found, &scanned, &mut restored);
-            let pieces = found.pieces.entry(store.id).or_default();
-            found.forks.extend(self.remove_forks(store, pieces, &mut restored));
-            found.forks.extend(forks::remove_rivals(self.reach, pieces));
+            self.remove_forks_and_rivals(store, &mut found, &mut restored);
         }
-        self.find_forks_of_intact_stores(&left, &mut found);
+        // Any fork also discredits the later segments in its directory, so those need all forks.
+        self.find_forks_of_intact_stores(&wanted, &mut found);
         self.remove_later_forks(&mut found);
-        let unlisted =
-            unlisted::choose(self.findings, self.state, self.is_rebuilt, self.stated_start, &mut found);
-        for store in unlisted.accepted {
-            found.forks.extend(forks::remove_rivals(self.reach, found.pieces.entry(store.id).or_default()));
-            left.push(store);
-        }
-        left.retain_mut(|store| {
-            let pieces = found.pieces.entry(store.id).or_default();
-            if store.is_open && pieces.blocks.iter().any(|block| Some(block.ordinals.end) > store.count) {
-                (store.count, store.length) = (None, None);
-                restored.is_outdated |=
-                    self.state.segments.get(&store.id).is_some_and(|it| it.seal.is_some());
-            }
-            !self.assemble(store, pieces, &mut restored)
-        });
-        if !left.is_empty() && !self.guessing.allows_nothing() {
-            self.reassemble(&left, &mut found, &mut restored);
+        // What is left of the segments that the MANIFEST lacks is now this log's.
+        wanted.extend(self.adopt_unlisted(&mut found, &mut restored));
+
+        // Only the stores that intact copies cannot complete get guesses.
+        wanted.retain_mut(|store| !self.restore_from_copies(store, &mut found, &mut restored));
+        if !wanted.is_empty() && !self.guessing.allows_nothing() {
+            self.reassemble(&wanted, &mut found, &mut restored);
         }
         restored.notes.extend(self.notes(&found));
         restored.seen = self.seen(&found);
-        Restored {
-            unplaced: unlisted.unplaced,
-            skipped: found.skipped,
-            forks: found.forks,
-            other_logs: found.other_logs,
-            ..restored
+        Restored { skipped: found.skipped, forks: found.forks, other_logs: found.other_logs, ..restored }
+    }
+
+    /// Returns the stores that lack records. `None` if no search can find anything.
+    fn wanted(&self) -> Option<Vec<Lacking>> {
+        let Findings { listing, unnamed, .. } = self.findings;
+        let has_other_files = !listing.strange.is_empty() || !self.reach.places.is_empty();
+        let has_other_stores = !unnamed.is_empty() || !listing.quarantined.is_empty();
+        let mut wanted = lacking(self.findings, self.state, has_other_files);
+        if self.is_rebuilt {
+            wanted.iter_mut().for_each(Lacking::forget_guessed_length);
         }
+        (!wanted.is_empty() || self.is_rebuilt || has_other_files || has_other_stores).then_some(wanted)
+    }
+
+    fn remove_forks_and_rivals(&self, store: &mut Lacking, found: &mut Found, restored: &mut Restored) {
+        let pieces = found.pieces.entry(store.id).or_default();
+        found.forks.extend(self.remove_forks(store, pieces, restored));
+        found.forks.extend(forks::remove_rivals(self.reach, pieces));
+    }
+
+    /// Returns the found segments that belong to the log, although its state does not list them.
+    fn adopt_unlisted(&self, found: &mut Found, restored: &mut Restored) -> Vec<Lacking> {
+        let unlisted = unlisted::choose(self.findings, self.state, self.is_rebuilt, self.stated_start, found);
+        for store in &unlisted.accepted {
+            found.forks.extend(forks::remove_rivals(self.reach, found.pieces.entry(store.id).or_default()));
+        }
+        restored.unplaced = unlisted.unplaced;
+        unlisted.accepted
+    }
+
+    /// Returns whether the store is complete.
+    fn restore_from_copies(&self, store: &mut Lacking, found: &mut Found, restored: &mut Restored) -> bool {
+        let pieces = found.pieces.entry(store.id).or_default();
+        let has_grown = pieces.blocks.iter().any(|block| Some(block.ordinals.end) > store.count);
+        if store.is_open && has_grown {
+            (store.count, store.length) = (None, None);
+            restored.is_outdated |= self.state.segments.get(&store.id).is_some_and(|it| it.seal.is_some());
+        }
+        self.assemble(store, pieces, restored)
     }
 
     fn scanned(&self) -> Scanned<'_> {

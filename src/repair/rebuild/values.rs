@@ -66,7 +66,7 @@ fn read(reach: Reach<'_>, file: FileAt) -> Option<Saved> {
     disk::read_exact_at(opened.as_ref(), &mut bytes, 0).ok()?;
     let (made_millis, state) = match is_manifest {
         false => Catalog::decode(file.path(), &bytes).ok()?.map(|it| (it.made_millis, it.state))?,
-        true => match manifest::interpret(file.path(), &bytes).ok()? {
+        true => match manifest::interpret(file.path(), &bytes, None).ok()? {
             Reading::Whole { state, .. } => (0, state),
             Reading::Absent | Reading::Damaged(_) => return None,
         },

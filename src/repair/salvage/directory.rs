@@ -78,6 +78,7 @@ pub(super) fn directory(disk: &dyn Disk, directory: &Path, wanted: Option<[u8; 1
     }
     let mut found = Found::new(manifest);
     let is_torn = matches!(reading, Some(Reading::Whole { tail: Tail::Torn(_), .. }));
+    found.watermark = reading.as_ref().and_then(Reading::watermark);
     let mut known = Known::by_heads(disk, directory, &usable, reading)?;
     found.uuid =
         wanted.or(known.uuid.filter(|_| known.is_confirmed)).or_else(|| uuid_of_stores(heads.clone()));
@@ -101,7 +102,7 @@ pub(super) fn directory(disk: &dyn Disk, directory: &Path, wanted: Option<[u8; 1
     }
     look_for_lost_truncation(disk, directory, is_torn, &mut found)?;
     if let Some(name) = known.entries_in.as_ref().filter(|_| found.manifest.state().is_none()) {
-        found.hints = Hints::of(manifest::remains_of(disk, directory, name).unwrap_or_default().edits);
+        found.hints = Hints::of_remains(manifest::remains_of(disk, directory, name).unwrap_or_default());
     }
     // List only the missing stores whose end is unknown (no Seal or Close entry). For the other
     // missing stores, the report already lists the missing records.
@@ -131,8 +132,7 @@ fn look_for_lost_truncation(
 ) -> Result<()> {
     let Some(state) = found.manifest.state() else { return Ok(()) };
     let findings = |(id, listed): (&u64, &SegmentState)| {
-        let segment = found.segments.get(id)?;
-        Some(segment.findings(*id, listed.clone()))
+        found.segments.contains_key(id).then(|| found.describe(*id, listed.clone()))
     };
     let mut segments: Vec<SegmentFindings> = state.segments.iter().filter_map(findings).collect();
     offsets::assign(List::Manifest, &mut segments);

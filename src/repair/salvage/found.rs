@@ -10,7 +10,7 @@ use std::sync::Arc;
 use crate::disk::{self, Disk, DiskFile, OpenMode};
 use crate::format::frame::{ALIGNMENT, Seed};
 use crate::format::scan::{Outcome, Run, Source, Watermark};
-use crate::manifest::{SegmentState, State};
+use crate::manifest::{self, SegmentState, State};
 use crate::recovery::{SegmentFindings, StoreFindings};
 use crate::repair::rebuild::manifest::Hints;
 use crate::repair::search::carve::{Carved, CarvedRun};
@@ -140,7 +140,16 @@ impl Segment {
         let scan = Some(Outcome { runs, watermark, tail, ..Outcome::default() });
         let store =
             StoreFindings::Present { length: 0, head: self.head, base: self.base(), epoch: self.epoch };
-        SegmentFindings { id, state, base: None, store, scan, scanned_bytes: 0, index_defect: None }
+        SegmentFindings {
+            id,
+            state,
+            base: None,
+            store,
+            proven: None,
+            scan,
+            scanned_bytes: 0,
+            index_defect: None,
+        }
     }
 }
 
@@ -194,6 +203,8 @@ pub struct Found {
     pub manifest: Manifest,
     /// Whether an intact MANIFEST may have lost a truncation, which would change the offsets of a store.
     pub(super) is_end_in_doubt: bool,
+    /// The file `WATERMARK`, if it counts beside an intact MANIFEST.
+    pub(super) watermark: Option<manifest::Watermark>,
     /// The intact edits, if the MANIFEST cannot be used.
     pub(super) hints: Hints,
     pub(super) files: Vec<SourceFile>,
@@ -220,6 +231,7 @@ impl Found {
         Found {
             manifest,
             is_end_in_doubt: false,
+            watermark: None,
             hints: Hints::default(),
             files: Vec::new(),
             uuid: None,
@@ -232,6 +244,12 @@ impl Found {
             unknown: Vec::new(),
             notes: Vec::new(),
         }
+    }
+
+    /// Describes segment `id` as an inspection does, even if nothing of it was found.
+    pub(super) fn describe(&self, id: u64, state: SegmentState) -> SegmentFindings {
+        let proven = self.watermark.and_then(|it| it.records_of(id, &state));
+        SegmentFindings { proven, ..self.segments.get(&id).cloned().unwrap_or_default().findings(id, state) }
     }
 
     /// Adds a file. Returns its number.

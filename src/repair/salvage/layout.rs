@@ -44,12 +44,12 @@ impl Layout {
 
     fn with_manifest(&mut self, found: &Found, stated: &State, assumes_whole: bool) {
         let state = self.credible(stated);
-        let listed = state.segments.iter().map(|(id, listed)| describe(found, *id, listed.clone()));
+        let listed = state.segments.iter().map(|(id, listed)| found.describe(*id, listed.clone()));
         let mut segments: Vec<SegmentFindings> = listed.collect();
         self.place(found, List::of_manifest(found.is_end_in_doubt), &mut segments, assumes_whole);
         let mut unnamed = Vec::new();
         for id in found.segments.keys().filter(|id| !state.segments.contains_key(id)) {
-            let mut segment = describe(found, *id, SegmentState::default());
+            let mut segment = found.describe(*id, SegmentState::default());
             self.place(found, List::Files, std::slice::from_mut(&mut segment), assumes_whole);
             // The log has removed the other segments, so they prove nothing.
             if *id > state.last_id {
@@ -166,11 +166,6 @@ impl Layout {
         }
         state
     }
-}
-
-/// Describes segment `id` as an inspection does, even if nothing of it was found.
-fn describe(found: &Found, id: u64, state: SegmentState) -> SegmentFindings {
-    found.segments.get(&id).cloned().unwrap_or_default().findings(id, state)
 }
 
 fn as_unnamed(segment: &SegmentFindings) -> UnnamedStore {

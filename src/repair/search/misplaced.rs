@@ -101,7 +101,8 @@ pub(crate) fn look(disk: &dyn Disk, directory: &Path) -> Strays {
 
 fn is_at_its_place(name: &str) -> bool {
     names::id_of_store(name).or(names::id_of_snapshot(name)).is_some()
-        || [manifest::FILE_NAME, manifest::NEXT_NAME, names::QUARANTINE, names::REPAIR].contains(&name)
+        || [manifest::FILE_NAME, manifest::NEXT_NAME, names::WATERMARK, names::QUARANTINE, names::REPAIR]
+            .contains(&name)
 }
 
 fn sorted(mut found: Strays) -> Strays {

@@ -87,7 +87,8 @@ fn hex_dump(bytes: &[u8], from: usize) -> String {
 
 /// The dumps in docs/FORMAT.md. Each entry has the state of the log, the name of the file, and the
 /// position of the first byte.
-const DUMPS: [(&str, &str, usize); 4] = [
+const DUMPS: [(&str, &str, usize); 5] = [
+    ("killed", "WATERMARK", 0),
     ("killed", "MANIFEST", 0),
     ("killed", "0000000000000001.store", 0),
     ("closed", "MANIFEST", 0x2a0),
@@ -123,7 +124,14 @@ fn the_dumps_in_format_md_match_the_files_on_disk() {
     let closed = &logs["closed"];
     assert_eq!(
         closed.keys().map(String::as_str).collect::<Vec<_>>(),
-        ["0000000000000001.index", "0000000000000001.store", "LOCK", "MANIFEST", "MANIFEST.next",]
+        [
+            "0000000000000001.index",
+            "0000000000000001.store",
+            "LOCK",
+            "MANIFEST",
+            "MANIFEST.next",
+            "WATERMARK"
+        ]
     );
     assert!(closed["LOCK"].starts_with(b"1000"), "the holder's process id");
     assert!(closed["MANIFEST.next"].iter().all(|byte| *byte == 0), "ballast holds nothing");
@@ -311,7 +319,7 @@ fn the_reference_reader_and_the_log_agree_on_a_bit_flip_after_a_crash() {
         drop(lived);
         let files = files_of(&disk);
         let unsealed = {
-            let manifest = read_manifest(&files["MANIFEST"]).unwrap();
+            let manifest = read_manifest(&files).unwrap();
             let id = manifest.segments.iter().find(|(_, segment)| segment.seal.is_none()).map(|(id, _)| *id);
             id.map(|id| format!("{id:016x}.store"))
         };

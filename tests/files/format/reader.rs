@@ -203,9 +203,34 @@ pub(crate) struct Manifest {
     pub(crate) closed: Option<(u64, u64)>,
     /// Whether other bytes than zeros follow the last edit.
     is_torn: bool,
+    watermark: Watermark,
 }
 
-pub(crate) fn read_manifest(bytes: &[u8]) -> Result<Manifest, String> {
+/// What the file `WATERMARK` proves.
+#[derive(Debug, Default)]
+struct Watermark {
+    edits: u32,
+    store: u64,
+    offsets: Range<u64>,
+}
+
+/// Returns `None` if the file does not count beside the manifest with this uuid, generation and identity.
+fn read_watermark(files: &Directory, uuid: &[u8], generation: u64, identity: u32) -> Option<Watermark> {
+    let mut fields = sector(files.get("WATERMARK")?, b"STONEWMK", 72, b"")?;
+    let (version, edits) = (fields.u32().ok()?, fields.u32().ok()?);
+    (version == 1 && fields.take(16).ok()? == uuid).then_some(())?;
+    let named = (fields.u64().ok()?, fields.u32().ok()?);
+    let announced = (named.0.wrapping_add(1), fields.u32().ok()?);
+    let (store, offsets) = (fields.u64().ok()?, fields.u64().ok()?..fields.u64().ok()?);
+    match (generation, identity) {
+        manifest if manifest == named => Some(Watermark { edits, store, offsets }),
+        manifest if manifest == announced && identity != 0 => Some(Watermark { edits: 0, store, offsets }),
+        _ => None,
+    }
+}
+
+pub(crate) fn read_manifest(files: &Directory) -> Result<Manifest, String> {
+    let bytes = files.get("MANIFEST").ok_or("there is no log")?;
     let mut head = sector(bytes, b"STONEMAN", 48, b"").ok_or("the manifest's head")?;
     if ![1, 4, 5].contains(&head.u32()?) {
         return Err("the manifest's version".into());
@@ -217,11 +242,14 @@ pub(crate) fn read_manifest(bytes: &[u8]) -> Result<Manifest, String> {
         return Err("the manifest is shorter than it was when it got its name".into());
     }
     let frames = frames(bytes, 512, crc(&[&uuid, generation, b"manifest"]), Some(0), None);
-    let proven = frames.watermark().unwrap_or(1).max(1);
+    let first_batch = frames.chain.split_inclusive(Frame::ends_batch).next().unwrap_or_default();
+    let identity = crc(&first_batch.iter().map(|frame| frame.payload(bytes)).collect::<Vec<_>>());
+    let watermark = read_watermark(files, &uuid, Fields(generation).u64()?, identity).unwrap_or_default();
+    let proven = frames.watermark().unwrap_or(1).max(1).max(watermark.edits.into());
     if (frames.whole.0 as i64) < proven {
         return Err("damage in the manifest".into());
     }
-    let mut manifest = Manifest { is_torn: !frames.looks_whole, ..Manifest::default() };
+    let mut manifest = Manifest { is_torn: !frames.looks_whole, watermark, ..Manifest::default() };
     for (number, frame) in frames.chain.iter().filter(|frame| frame.end() <= frames.whole.1).enumerate() {
         fold(&mut manifest, number, frame.payload(bytes))?;
     }
@@ -229,6 +257,12 @@ pub(crate) fn read_manifest(bytes: &[u8]) -> Result<Manifest, String> {
 }
 
 impl Manifest {
+    /// The offsets that the file `WATERMARK` proves in a segment.
+    fn proven_in(&self, id: u64) -> Option<Range<u64>> {
+        let counts = self.watermark.store == id && self.segments[&id].seal.is_none();
+        Some(self.watermark.offsets.clone()).filter(|offsets| counts && !offsets.is_empty())
+    }
+
     /// Removes these offsets from the damaged and lost ranges.
     fn forget(&mut self, offsets: Range<u64>) {
         for ranges in [&mut self.damaged, &mut self.lost] {
@@ -352,7 +386,7 @@ fn nothing_found(manifest: &Manifest) -> Found {
 
 /// Reads a log directory. The section "Reading a log" in docs/FORMAT.md describes the steps.
 pub(crate) fn read_log(files: &Directory) -> Result<Found, String> {
-    let manifest = read_manifest(files.get("MANIFEST").ok_or("there is no log")?)?;
+    let manifest = read_manifest(files)?;
     let mut found = nothing_found(&manifest);
     let mut closed = manifest.closed;
     // `valid` and `proven` describe the segments that were read so far. `valid` is the offset after
@@ -384,6 +418,7 @@ pub(crate) fn read_log(files: &Directory) -> Result<Found, String> {
             continue;
         };
         if segment.seal.is_none() {
+            proven = proven.max(manifest.proven_in(*id).map_or(0, |offsets| offsets.end));
             proven = proven.max(segment.born.unwrap_or(0));
         }
         proven = proven.max(held.watermark().map_or(0, |watermark| base.saturating_add_signed(watermark)));
@@ -477,10 +512,11 @@ fn base_of(files: &Directory, manifest: &Manifest, id: u64) -> Option<u64> {
     let sector = store.and_then(|store| base_sector(store, &seed));
     // A lost edit may have been a truncation, which gives an unused segment another base.
     let is_unused = manifest.closed.is_none() && segment.seal.is_none() && segment.born.is_none();
-    if is_unused && sector.is_none() && is_end_in_doubt(files, manifest, id) {
+    let of_watermark = manifest.proven_in(id).map(|offsets| offsets.start);
+    if is_unused && sector.is_none() && of_watermark.is_none() && is_end_in_doubt(files, manifest, id) {
         return None;
     }
-    segment.base.or_else(|| sector?.u64().ok())
+    segment.base.or_else(|| sector?.u64().ok()).or(of_watermark)
 }
 
 /// Counts records from the first of `ids` to the next known base. Sets the bases on the way if they fit exactly.
@@ -504,7 +540,7 @@ fn fit_bases(files: &Directory, manifest: &Manifest, ids: &[u64], bases: &mut [O
 fn check_base(name: &str, store: &[u8], manifest: &Manifest, id: u64) -> Result<(), String> {
     let seed = segment_seed(manifest, id).to_le_bytes();
     let written = base_sector(store, &seed).and_then(|mut sector| sector.u64().ok());
-    match written.zip(manifest.segments[&id].base) {
+    match written.zip(manifest.segments[&id].base.or(manifest.proven_in(id).map(|offsets| offsets.start))) {
         Some((written, listed)) if written != listed => {
             Err(format!("{name} begins at {written}, not at {listed}"))
         }

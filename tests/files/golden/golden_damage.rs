@@ -48,6 +48,30 @@ pub fn frame_crc_last() -> SimDisk {
     disk
 }
 
+/// After a kill, the last records and their mark are zeros.
+pub fn watermark_proves_records() -> SimDisk {
+    let disk = killed_with_a_value();
+    let store = store_at(&disk, 0);
+    disk.zero(path(&store.name), store.frames[6].position..store.end_of_frames()).unwrap();
+    disk
+}
+
+/// After a kill, the last edit is damaged.
+pub fn watermark_proves_an_edit() -> SimDisk {
+    let disk = killed_with_a_value();
+    let last = disk.read_file(path(MANIFEST)).unwrap().iter().rposition(|byte| *byte != 0).unwrap();
+    disk.flip_bit(path(MANIFEST), last as u64, 0).unwrap();
+    disk
+}
+
+fn killed_with_a_value() -> SimDisk {
+    let disk = SimDisk::new(12);
+    let log = open(&disk);
+    append(&log, 9);
+    log.put_meta("vote", "node 3").unwrap();
+    testkit::common::killed(&disk)
+}
+
 /// A copy of record 5 overwrites record 7.
 pub fn frame_ordinal() -> SimDisk {
     let disk = SimDisk::new(11);

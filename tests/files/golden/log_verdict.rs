@@ -161,7 +161,7 @@ fn inspected(disk: &dyn Disk, directory: &Path, depth: Depth) -> Value {
     let manifest = match &findings.manifest {
         Reading::Absent => json!("absent"),
         Reading::Damaged(damage) => damaged(damage),
-        Reading::Whole { state, generation, tail, length, edits } => json!({
+        Reading::Whole { state, generation, tail, length, edits, .. } => json!({
             "generation": generation,
             "tail": format!("{tail:?}"),
             "length": length,

@@ -54,6 +54,18 @@ fn kind_and_id(record: &[u8]) -> (u8, u64) {
 }
 
 #[test]
+fn the_jobs_of_a_store_that_is_cut_short_after_a_kill_count_as_lost() {
+    let disk = disk(1);
+    let queue = open(&disk);
+    (0..100).for_each(|id| _ = queue.push(content(id, 40)).unwrap());
+    let disk = killed(&disk);
+    disk.truncate(path(&take_apart(&disk).stores[0].name), 2000).unwrap();
+    let (ids, stats) = finish(&disk);
+    assert!(ids.len() < 20, "{ids:?}");
+    assert!(stats.lost == 100 - ids.len() as u64 || stats.uncounted_losses > 0, "{stats:?}");
+}
+
+#[test]
 fn a_damaged_record_costs_at_most_its_own_job() {
     let disk = disk(1);
     let (queue, jobs) = lived_in(&disk);
@@ -136,12 +148,9 @@ fn random_damage() -> impl Fn(u64, Dice) {
         let length = disk.read_file(&file).unwrap().len() as u64;
         let start = dice.roll(length);
         let range = start..length.min(start + 1 + dice.roll(6000));
-        // After a kill, nothing proves records whose last proof is damaged too. GUARANTEES says so.
-        let has_last_proof = seed % 2 == 1 && !file.ends_with("MANIFEST") && is_unsealed(&disk, &file);
         match dice.roll(4) {
             0 => disk.remove_file(&file),
             1 => disk.set_unreadable(&file, range),
-            _ if has_last_proof => return,
             2 => disk.zero(&file, range),
             _ => disk.truncate(&file, start),
         }
@@ -174,10 +183,6 @@ fn an_unreadable_end_after_a_kill_is_counted() {
     assert!(matches!(serving.append("with the offset of job 2"), Err(Error::ReadOnly { .. })));
     let (found, stats) = finish(&disk);
     assert_eq!((Vec::from_iter(found), stats.uncounted_losses), (vec![0, 1], 1));
-}
-
-fn is_unsealed(disk: &SimDisk, file: &str) -> bool {
-    take_apart(disk).stores.iter().any(|store| file.ends_with(&store.name) && store.seal.is_none())
 }
 
 #[test]

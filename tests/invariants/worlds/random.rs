@@ -9,6 +9,7 @@ use stonelog::disk::sim::{Capabilities, Loss, SimDisk, UnwrittenBytes};
 use stonelog::internals::SimInternals;
 
 use testkit::model::Model;
+use testkit::one_fault::check_each_fault;
 use testkit::op::{FaultKind, Op};
 use testkit::property;
 use testkit::run::{Setup, Writes, observe};
@@ -157,6 +158,29 @@ fn live_and_die(setup: Setup, ops: &[Op], blows: &[Blow]) -> Result<(), String> 
         .map_err(|why| told(&world, &why))
 }
 
+/// The operations after which the file `WATERMARK` must be current.
+fn undisturbed_op() -> impl Strategy<Value = Op> {
+    let disturbs = |op: &Op| matches!(op, Op::PowerCut(_) | Op::Fault(..) | Op::Fill(_) | Op::SmallDisk(_));
+    flushing_op().prop_map(move |op| if disturbs(&op) { Op::Sync } else { op })
+}
+
+/// Runs a world, kills it at one moment, and then damages each file in turn.
+fn live_and_rot(setup: Setup, ops: &[Op], when: Index) -> Result<(), String> {
+    let mut world = World { setup, ops: ops.to_vec(), crashes: Vec::new() };
+    let mut moments = Vec::new();
+    observe(&setup, &setup.disk(), ops, &mut Model::default(), 0, &mut |model, new| {
+        // A kill cannot tear the one small write of that file.
+        let whole = new.into_iter().filter(|moment| !moment.mid_write);
+        moments.extend(whole.map(|moment| (moment, model.clone())));
+        Ok(())
+    })
+    .map_err(|why| told(&world, &why))?;
+    let (moment, model) = when.get(&moments);
+    let kill = Crash::at(moment, Fate::Process);
+    world.crashes.push(kill);
+    check_each_fault(&setup, &kill.strike(moment), model).map_err(|why| told(&world, &why))
+}
+
 fn told(world: &World, why: &str) -> String {
     format!("{why}\n  replay: {}", world.command())
 }
@@ -186,6 +210,17 @@ proptest! {
         blows in prop::collection::vec(any::<(Index, Index)>(), 1..4),
     ) {
         if let Err(why) = live_and_die(setup, &ops, &blows) {
+            return Err(TestCaseError::fail(why));
+        }
+    }
+
+    #[test]
+    fn random_worlds_with_damage_after_a_kill(
+        setup in prop_oneof![setup(), flushing_setup(), setup().prop_map(|it| Setup { has_journal: true, ..it })],
+        ops in prop::collection::vec(undisturbed_op(), 0..30),
+        when in any::<Index>(),
+    ) {
+        if let Err(why) = live_and_rot(setup, &ops, when) {
             return Err(TestCaseError::fail(why));
         }
     }

@@ -6,6 +6,7 @@ use stonelog::internals::SimInternals;
 
 use testkit::model::Model;
 use testkit::op::Dice;
+use testkit::op::{FaultKind, Op};
 use testkit::run::{Setup, run};
 use testkit::world::World;
 
@@ -74,8 +75,34 @@ fn previously_failing_worlds_pass() {
     ];
     for text in failed {
         let world: World = text.parse().unwrap();
-        world.replay().unwrap_or_else(|why| panic!("{why}\n  replay: {}", world.command()));
+        let mut replayed = 0;
+        for world in with_later_steps(&world) {
+            match world.replay() {
+                Ok(()) => replayed += 1,
+                Err(why) if why.contains(" came to mutation ") => {}
+                Err(why) => panic!("{why}\n  replay: {}", world.command()),
+            }
+        }
+        assert!(replayed > 0, "no run comes to the crash of {text}");
     }
+}
+
+/// Each write that the engine has gained since a world was found has moved its crash and its write faults.
+/// So this also returns the world with those a few steps later.
+fn with_later_steps(world: &World) -> Vec<World> {
+    let shifted = |steps: u8| {
+        let mut world = world.clone();
+        for op in &mut world.ops {
+            if let Op::Fault(FaultKind::Write | FaultKind::Full, nth) = op {
+                *nth += steps;
+            }
+        }
+        world.crashes.iter_mut().for_each(|crash| crash.mutation += u64::from(steps));
+        world
+    };
+    let mut worlds: Vec<World> = (0..6).map(shifted).collect();
+    worlds.dedup();
+    worlds
 }
 
 #[test]

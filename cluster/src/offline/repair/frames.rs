@@ -96,8 +96,9 @@ pub(crate) fn cure(
     let recovered = plan.recovered.iter().map(|recovered| recovered.offsets.clone()).collect();
     // Without the MANIFEST, a store that is cut off or gone looks like the end of the log.
     let is_end_unknown = plan.loss.open_from.is_some() || survey.rebuilt.is_some();
-    let has_lost_last_store = survey.findings.listing.journal && survey.open_end && survey.rebuilt.is_none();
-    let may_exceed_witness = survey.lacks_journal || has_lost_last_store;
+    let has_lost_last_store =
+        survey.findings.listing.journal && survey.may_lack_records_at_its_end() && survey.rebuilt.is_none();
+    let may_exceed_witness = survey.lacks_journal() || has_lost_last_store;
     let used = plan.recovered.iter().filter(|recovered| recovered.how.is_guess());
     // What looks like a guess in a log without damage is a torn write.
     let guesses = used.chain(&plan.guesses).filter(|_| !damage.is_empty()).map(describe_guess).collect();
@@ -106,7 +107,7 @@ pub(crate) fn cure(
         recovered,
         guesses,
         is_end_unknown,
-        lacks_journal: survey.lacks_journal,
+        lacks_journal: survey.lacks_journal(),
         may_exceed_witness,
     })
 }
@@ -146,7 +147,7 @@ fn describe(survey: &Survey, plan: &Plan) -> Vec<String> {
     if survey.rebuilt.is_some() {
         damage.push("Its MANIFEST is missing or damaged, and is built again.".to_string());
     }
-    if survey.lacks_journal {
+    if survey.lacks_journal() {
         damage.push(
             "The node's journal is missing or damaged, and may have had its newest entries.".to_string(),
         );
@@ -157,7 +158,8 @@ fn describe(survey: &Survey, plan: &Plan) -> Vec<String> {
         Action::RewriteStore { mend } => mend.unsynced && !survey.mends.iter().any(|it| it.id == mend.id),
         action => !matches!(action, Action::Drop { .. } | Action::DeclareLost { .. }),
     };
-    let has_loss = !plan.loss.offsets.is_empty() || (plan.loss.open_from.is_some() && !survey.lacks_journal);
+    let has_loss =
+        !plan.loss.offsets.is_empty() || (plan.loss.open_from.is_some() && !survey.lacks_journal());
     let is_hit = is_declared || has_loss || !plan.actions.iter().all(is_routine);
     if is_hit || (survey.was_damaged && damage.is_empty()) {
         damage.push("A store is damaged or missing.".to_string());

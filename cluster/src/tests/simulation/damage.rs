@@ -96,6 +96,10 @@ fn destroy(disk: &SimDisk, fault: Fault, old: &SimDisk) {
             if let Some(file) = active_store(disk, LOG) {
                 disk.truncate(&file, 1024 + random() % (used(disk, &file) - 1024)).unwrap();
             }
+            // Without this file, only the witness shows the cut.
+            let watermark =
+                files(disk, &format!("data/logs/{LOG}")).into_iter().find(|it| it.ends_with("WATERMARK"));
+            remove(watermark.filter(|_| !chance(3)).into_iter().collect());
         }
         (LostDirectory, _) => {
             remove(files(disk, &directory));
