@@ -16,6 +16,8 @@ pub const LOCK: &str = "LOCK";
 pub const JOURNAL: &str = "JOURNAL";
 /// Says how many edits and records were durable, apart from the files that have them.
 pub const WATERMARK: &str = "WATERMARK";
+/// Keeps a file that had the name [`WATERMARK`], but may have been a program's own.
+pub(crate) const OLD_WATERMARK: &str = "WATERMARK.old";
 /// Recovery moves files into this directory when they are no longer part of the log.
 pub const QUARANTINE: &str = "quarantine";
 /// When a repair replaces a file, it moves the original into this directory.

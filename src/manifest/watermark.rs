@@ -125,6 +125,12 @@ pub(crate) fn is_ours(disk: &dyn Disk, directory: &Path, length: u64) -> bool {
     [0, FILE_BYTES as u64].contains(&length) || start_of_file(disk, directory).is_ok_and(has_magic)
 }
 
+/// Whether a file that [`is_ours`] has bytes which a program may have written, and would miss.
+pub(super) fn is_doubtful(disk: &dyn Disk, directory: &Path) -> Result<bool> {
+    let start = start_of_file(disk, directory)?;
+    Ok(!start.starts_with(&MAGIC) && start.iter().any(|byte| *byte != 0))
+}
+
 /// Empty if the file is missing or unreadable.
 fn start_of_file(disk: &dyn Disk, directory: &Path) -> Result<Vec<u8>> {
     let path = directory.join(names::WATERMARK);

@@ -62,7 +62,8 @@ impl WatermarkFile {
     }
 
     fn replace_old_file(&self) -> io::Result<Arc<dyn DiskFile>> {
-        let (disk, path) = (self.disk.as_ref(), self.path());
+        let disk = self.disk.as_ref();
+        let path = self.path();
         let create = || disk::retry_interrupted(|| disk.open(&path, OpenMode::CreateNew));
         match create() {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
@@ -71,6 +72,14 @@ impl WatermarkFile {
         let length = disk::retry_interrupted(|| disk.open(&path, OpenMode::Read)?.length())?;
         if !watermark::is_ours(disk, &self.directory, length) {
             return Err(io::Error::other("another program's file has this name. Move that file away"));
+        }
+        // Once that name is in use, the log has had this one, and a doubtful file is a torn one.
+        let kept = self.directory.join(names::OLD_WATERMARK);
+        let is_free =
+            || disk.open(&kept, OpenMode::Read).is_err_and(|it| it.kind() == io::ErrorKind::NotFound);
+        if watermark::is_doubtful(disk, &self.directory).map_err(io::Error::other)? && is_free() {
+            disk::retry_interrupted(|| disk.rename(&path, &kept))?;
+            tracing::warn!(file = %kept.display(), "a file with the name WATERMARK was not the log's, and is now here");
         }
         disk::remove_if_present(disk, &path)?;
         create()

@@ -298,6 +298,22 @@ fn a_file_of_the_program_with_that_name_stays() {
 }
 
 #[test]
+fn a_file_of_the_program_that_looks_like_a_torn_one_moves_aside() {
+    for content in [b"ST".to_vec(), vec![b'7'; 76]] {
+        let disk = SimDisk::new(1);
+        disk.create_dir(Path::new(DIRECTORY)).unwrap();
+        for (bytes, end) in [(content.clone(), 3), (vec![0xaa; 76], 6)] {
+            disk.write_file(WATERMARK, bytes).unwrap();
+            let log = open(&disk);
+            append(&log, 3);
+            check(&log, 0..end);
+            assert_eq!(disk.read_file(format!("{WATERMARK}.old")), Some(content.clone()));
+            assert!(disk.read_file(WATERMARK).unwrap().starts_with(b"STONEWMK"));
+        }
+    }
+}
+
+#[test]
 fn a_failed_write_fails_no_call_and_the_next_commit_makes_up_for_it() {
     let disk = SimDisk::new(1);
     let log = options(&disk).segment_bytes(1 << 20).open(DIRECTORY).unwrap();

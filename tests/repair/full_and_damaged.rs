@@ -289,6 +289,12 @@ fn a_power_cut_after_the_damage_is_listed_leaves_each_store_its_offset() {
     live(110_898_278_237_277, Dice::new(110_898_278_237_277));
 }
 
+/// The first repair doubts the log's end, and lists one record there as damaged before it crashes.
+#[test]
+fn the_doubt_about_the_end_survives_a_crash_during_the_repair() {
+    live(204_382_982_654_215, Dice::new(204_382_982_654_215));
+}
+
 /// In this life, a log without MANIFEST has a store with a gap, which is also cut in the zeros of a record.
 #[test]
 fn a_record_returns_to_the_end_of_a_store_without_a_copy_of_that_store() {

@@ -1,7 +1,8 @@
 //! Applies an automatic repair on a full disk. The program can free space, but only with an open log.
 //!
 //! Invariant: until the repair's journal exists, no record is given up, and no evidence of a loss goes. A
-//! correction in place can remove such evidence, so the MANIFEST lists the missing records first. So the report is complete after a crash at any step.
+//! correction in place can remove such evidence, so the MANIFEST lists the missing records first. So the
+//! report is complete after a crash at any step.
 
 use std::ops::Range;
 use std::path::Path;
@@ -32,43 +33,40 @@ pub(super) fn apply(session: &Session, survey: &Survey, mut plan: Plan) -> Resul
     for (id, needed) in savings.needed_lengths {
         cut_zeros(disk, &directory.join(names::store(id)), needed)?;
     }
-    let delete = |plan: &mut Plan, files: &[String]| {
-        files.iter().try_for_each(|name| remove_if_present(disk, &directory.join(name)))?;
-        plan.take_out.retain(|name| !files.contains(name));
-        sync_dir(disk, directory)
+    let with_room = |plan: &mut Plan, step: &dyn Fn(&mut Plan) -> Result<()>| {
+        let outcome = step(plan);
+        if !lacks_space(&outcome) {
+            return outcome;
+        }
+        delete(session, plan, &savings.derived)?;
+        step(plan)
     };
     if !savings.overwrites.is_empty() && !mutant::on(Mutant::RepairDamageUnlisted) {
-        let mut outcome = list_damage(session, &mut plan, &savings.missing);
-        if lacks_space(&outcome) {
-            delete(&mut plan, &savings.derived)?;
-            outcome = list_damage(session, &mut plan, &savings.missing);
-        }
-        outcome?;
+        with_room(&mut plan, &|plan| list_damage(session, plan, &savings.missing))?;
     }
     for overwrite in &savings.overwrites {
-        let mut outcome = grow(disk, directory, overwrite);
-        if lacks_space(&outcome) {
-            delete(&mut plan, &savings.derived)?;
-            outcome = grow(disk, directory, overwrite);
-        }
-        outcome?;
+        with_room(&mut plan, &|_| grow(disk, directory, overwrite))?;
         write_in_place(disk, directory, &plan, overwrite)?;
     }
     let apply = |plan: &Plan| session.apply(plan, &plan.to_accept()).map(drop);
-    let mut outcome = apply(&plan);
-    if lacks_space(&outcome) {
-        delete(&mut plan, &savings.derived)?;
-        outcome = apply(&plan);
-    }
+    let mut outcome = with_room(&mut plan, &|plan| apply(plan));
     // The records that the repair has restored from such stores are durable by now.
     if lacks_space(&outcome) && !savings.copies && !savings.dropped.is_empty() {
-        delete(&mut plan, &savings.dropped)?;
+        delete(session, &mut plan, &savings.dropped)?;
         outcome = apply(&plan);
     }
     if lacks_space(&outcome) && !savings.copies && reports::give_way(disk, directory)? {
         outcome = apply(&plan);
     }
     outcome
+}
+
+/// Deletes `files` durably, so that `plan` need not move them aside.
+fn delete(session: &Session, plan: &mut Plan, files: &[String]) -> Result<()> {
+    let (disk, directory) = session.directory();
+    files.iter().try_for_each(|name| remove_if_present(disk, &directory.join(name)))?;
+    plan.take_out.retain(|name| !files.contains(name));
+    sync_dir(disk, directory)
 }
 
 /// Writes a MANIFEST that lists the `missing` records as damaged. After a crash, they could otherwise pass

@@ -199,7 +199,8 @@ fn unused_offset(options: &Options, state: &State, known_end: u64) -> u64 {
 
 fn report_of(plan: &Plan, survey: &Survey) -> Repaired {
     // Without its MANIFEST, or with records left out, nothing shows where the log ended.
-    let may_lack_more = survey.rebuilt.is_some() || plan.has_unplaced || !plan.beyond.is_empty();
+    let has_left_out = plan.has_unplaced || !plan.beyond.is_empty();
+    let may_lack_more = survey.rebuilt.is_some() || has_left_out || sparing::has_listed_doubt(survey);
     let lost: Vec<_> = plan.to_mark().collect();
     let guessable = plan.guesses.iter().map(|guess| guess.offsets.start);
     let guessable = guessable.filter(|offset| lost.iter().any(|range| range.contains(offset)));

@@ -88,6 +88,14 @@ fn missing(plan: &Plan, survey: &Survey) -> OffsetRanges {
     missing
 }
 
+/// Whether the log may end in such a record, which an interrupted repair has listed.
+pub(super) fn has_listed_doubt(survey: &Survey) -> bool {
+    let (Some(state), Some(assessment)) = (survey.state(), &survey.findings.assessment) else { return false };
+    let end = assessment.proven_end;
+    let is_listed = state.damaged.iter().last().is_some_and(|offsets| offsets.end == end);
+    is_listed && state.closed.is_none_or(|close| close.next_offset < end)
+}
+
 /// The stores in which the repair has found misplaced bytes of store `id`.
 fn sources_of(survey: &Survey, id: u64) -> impl Iterator<Item = u64> {
     let patches = survey.arranged.patched.get(&id).into_iter().flat_map(|patched| &patched.patches);
