@@ -39,8 +39,6 @@
 //!
 //! - They need a local filesystem with a working fsync, and a disk that keeps what it has synced and
 //!   writes each sector of 512 bytes atomically.
-//! - Reads use memory maps by default. If the disk cannot read a page, or another program shortens a
-//!   file, the process can therefore get SIGBUS. Set [`ReadMode::Buffered`] to get an error instead.
 //! - If the last records are damaged and the log also crashes, the damage can look exactly like an
 //!   interrupted write, and is then not reported. The checksum is a CRC-32, so it does not detect
 //!   deliberate forgery either.
@@ -196,6 +194,7 @@ pub mod internals {
     pub use crate::format::{frame, names, scan};
     pub use crate::log::internals::{LogInternals, OptionsInternals};
     pub use crate::log::journal::JournalInternals;
+    pub use crate::log::times::ReaderInternals;
     #[cfg(feature = "object-store")]
     pub use crate::objects::in_object_store_on;
     pub use crate::queue::{

@@ -148,7 +148,7 @@ typedef struct stonelog_options stonelog_options;
 #define STONELOG_OPT_SEGMENT_BYTES 104    /* the size of a file, from 4 KiB to 16 GiB; 64 MiB */
 #define STONELOG_OPT_MAX_RECORD_BYTES 105 /* below 256 MiB; 16 MiB */
 #define STONELOG_OPT_SAVE_SPACE 106       /* a switch: reserve little disk space in advance; 0 */
-/* A switch: read without memory maps, so that a failing disk gives an error, and no SIGBUS; 0 */
+/* A switch: use no memory maps. With 0, reads are faster, but a failing disk raises SIGBUS; 1 */
 #define STONELOG_OPT_BUFFERED_READS 107
 /* Retention deletes the oldest records beyond these limits. By default, there are none. Records
  * that a consumer or the newest snapshot holds stay, up to the last two limits. */

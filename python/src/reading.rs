@@ -19,7 +19,7 @@ use crate::sleeping::sleep_until;
 use crate::slot::Slot;
 use crate::units::{Seconds, duration};
 
-/// Releasing the GIL costs more than reading a record. So a range is read in batches of this size.
+/// Releasing the GIL costs more than reading a record. So a range is read in batches of up to this size.
 const BATCH_RECORDS: usize = 512;
 const BATCH_BYTES: usize = 256 << 10;
 
@@ -40,7 +40,11 @@ fn with_offset(record: Record) -> (u64, Bytes) {
     (record.offset(), Bytes(record))
 }
 
-type Source = Peekable<Box<dyn Iterator<Item = stonelog::Result<Record>> + Send>>;
+struct Source {
+    records: Peekable<Box<dyn Iterator<Item = stonelog::Result<Record>> + Send>>,
+    /// The size of the next batch. It grows from 1, because a program may want only the first record.
+    wanted: usize,
+}
 
 #[pyclass(frozen, module = "stonelog._native")]
 pub struct Records {
@@ -52,20 +56,21 @@ impl Records {
         let source: Box<dyn Iterator<Item = _> + Send> =
             if reverse { Box::new(records.rev()) } else { Box::new(records) };
         let when_lent = "another thread is reading these records. Give each thread its own iterator";
-        Records { source: Slot::new(source.peekable(), when_lent) }
+        Records { source: Slot::new(Source { records: source.peekable(), wanted: 1 }, when_lent) }
     }
 }
 
 /// An error comes alone, after the records before it.
 fn read_batch(source: &mut Source) -> stonelog::Result<Vec<(u64, Bytes)>> {
-    let Some(first) = source.next().transpose()? else { return Ok(Vec::new()) };
+    let Some(first) = source.records.next().transpose()? else { return Ok(Vec::new()) };
     let mut bytes = first.len();
     let mut batch = vec![with_offset(first)];
-    while batch.len() < BATCH_RECORDS && bytes < BATCH_BYTES {
-        let Some(Ok(record)) = source.next_if(Result::is_ok) else { break };
+    while batch.len() < source.wanted && bytes < BATCH_BYTES {
+        let Some(Ok(record)) = source.records.next_if(Result::is_ok) else { break };
         bytes += record.len();
         batch.push(with_offset(record));
     }
+    source.wanted = BATCH_RECORDS.min(source.wanted * 4);
     Ok(batch)
 }
 

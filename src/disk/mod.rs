@@ -3,6 +3,7 @@
 //! The same log code runs on the real disk and on the simulated disk. The simulated disk can fail
 //! at any call. Invariant: only `disk/os/` uses `std::fs`.
 
+pub(crate) mod block_cache;
 mod file;
 mod fork;
 pub(crate) mod handles;

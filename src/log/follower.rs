@@ -51,7 +51,7 @@ const CHECK_AGAIN: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 #[must_use = "a follower reads nothing until it is asked for records"]
 pub struct Follower {
-    reader: Reader,
+    pub(super) reader: Reader,
     /// The follower's key in the list of waiting followers.
     place: Option<Place>,
     /// Whether the follower has checked its start offset.

@@ -24,7 +24,7 @@ mod snapshot;
 mod stats;
 mod submit;
 mod ticket;
-mod times;
+pub(crate) mod times;
 
 pub use consumer::Consumer;
 pub use follower::Follower;

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use crate::engine::{Core, CoreRef};
 use crate::error::{Error, Result};
 use crate::position::Position;
-use crate::segment::Walk;
 use crate::segment::store::Payload;
+use crate::segment::{Rewind, Walk};
 use crate::support::mutant::{self, Mutant};
 
 /// One record: its offset and its bytes. If the log uses memory maps, the bytes are not copied.
@@ -210,9 +210,9 @@ impl Reader {
     /// sequential scan in `walk`.
     #[cold]
     fn advance_by_index(&mut self, offset: u64, end: u64) -> Result<Option<Found>> {
-        self.walk = None;
+        let previous = self.walk.take();
         let verify = self.core.shared.options.verify_reads;
-        let (view, segment, payload, position) = loop {
+        let (view, segment, found) = loop {
             let view = self.core.shared.view_to_keep();
             if offset < view.front && mutant::on(Mutant::StartMoved) {
                 self.next = view.front;
@@ -225,11 +225,10 @@ impl Reader {
                 let segment = view
                     .segment_of(offset)
                     .ok_or_else(|| view.held_by_none(&self.core.shared.place, offset))?;
-                let (payload, positions) = segment.read(offset, verify)?;
-                Ok((segment.clone(), payload, positions.end))
+                Ok((segment.clone(), segment.read(offset, verify)?))
             });
             match found {
-                Ok((segment, payload, position)) => break (view, segment, payload, position),
+                Ok((segment, found)) => break (view, segment, found),
                 Err(error) => {
                     let is_outdated = self.core.reads.is_outdated(&view, &error)?;
                     // Check for a truncation, because it may have caused the error.
@@ -247,14 +246,25 @@ impl Reader {
                 }
             }
         };
+        let mut walk = Walk::new(segment, &found, view.served_end(offset), verify)?;
+        previous.inspect(|previous| walk.continue_time(previous, &found));
+        self.walk = Some(walk);
+        self.current = Some(found.payload);
         self.next += 1;
-        self.current = Some(payload);
-        let served_whole = view.damaged.is_empty() && view.lost.is_empty();
-        let ordinal = u32::try_from(self.next.saturating_sub(segment.base));
-        if let (Ok(ordinal), true) = (ordinal, served_whole) {
-            self.walk = Some(Walk::new(segment, position, ordinal, verify)?);
-        }
         Ok(Some(Found::ByIndex))
+    }
+
+    /// When the record was written that the last call has returned. A scan passes the times, so only
+    /// its first record may need a lookup.
+    pub(crate) fn last_written_at(&mut self) -> Result<Option<u64>> {
+        if let Some(time) = self.walk.as_ref().and_then(|walk| walk.time) {
+            return Ok(Some(time));
+        }
+        let time = self.core.check()?.reads.written_at(self.next.saturating_sub(1))?;
+        if let Some(walk) = &mut self.walk {
+            walk.time = time;
+        }
+        Ok(time)
     }
 
     /// Updates `limit`. The records below `end` may still be in the write buffer. If the reader
@@ -303,11 +313,12 @@ pub struct Records {
     failed: bool,
     /// The sequence number of the last truncation before the first step from the back.
     back_since: Option<u64>,
+    rewind: Rewind,
 }
 
 impl Records {
     pub(crate) fn new(reader: Reader, end: u64) -> Records {
-        Records { reader, end, failed: false, back_since: None }
+        Records { reader, end, failed: false, back_since: None, rewind: Rewind::default() }
     }
 
     fn read_last(&mut self) -> Result<Option<Record>> {
@@ -324,7 +335,7 @@ impl Records {
             return Ok(None);
         };
         (self.back_since, self.end) = (Some(since), offset);
-        let read = core.reads.read(offset);
+        let read = core.reads.read_with(offset, Some(&mut self.rewind));
         // Check after the read, because a new record may have got this offset meanwhile.
         match core.shared.truncations.lowest_since(since) {
             Some(end) if end <= offset && !mutant::on(Mutant::BackwardsAcrossCut) => {
@@ -357,7 +368,7 @@ impl Iterator for Records {
     }
 }
 
-/// Each step is one [`Log::read`](crate::Log::read). The first step from the back fixes the end, so
+/// Like a scan, this loads many records at once. The first step from the back fixes the end, so
 /// later appends do not appear. Each lost record gives an error: to pass a long gap in one step, see
 /// [`Log::readable_before`](crate::Log::readable_before).
 impl DoubleEndedIterator for Records {

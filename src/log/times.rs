@@ -9,7 +9,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::error::Result;
 use crate::log::Log;
-use crate::log::reader::Records;
+use crate::log::follower::Follower;
+use crate::log::reader::{Reader, Records};
 
 impl Log {
     /// Returns the offset of the first record that was written at `time` or later. If all records
@@ -82,9 +83,31 @@ impl Log {
     /// # Errors
     /// [`Error::OutOfRange`](crate::Error::OutOfRange), [`Error::Io`](crate::Error::Io).
     pub fn written_at(&self, offset: u64) -> Result<Option<SystemTime>> {
-        let nanos = self.core()?.reads.written_at(offset)?;
-        Ok(nanos.and_then(|nanos| UNIX_EPOCH.checked_add(Duration::from_nanos(nanos))))
+        Ok(self.core()?.reads.written_at(offset)?.and_then(time_of))
     }
+}
+
+/// More methods of [`Reader`] and [`Follower`], which only Stonelog's own packages need.
+pub trait ReaderInternals {
+    /// Like [`Log::written_at`], for the record that the last call has returned. In a scan, this reads
+    /// nothing.
+    fn written_at(&mut self) -> Result<Option<SystemTime>>;
+}
+
+impl ReaderInternals for Reader {
+    fn written_at(&mut self) -> Result<Option<SystemTime>> {
+        Ok(self.last_written_at()?.and_then(time_of))
+    }
+}
+
+impl ReaderInternals for Follower {
+    fn written_at(&mut self) -> Result<Option<SystemTime>> {
+        self.reader.written_at()
+    }
+}
+
+fn time_of(nanos: u64) -> Option<SystemTime> {
+    UNIX_EPOCH.checked_add(Duration::from_nanos(nanos))
 }
 
 /// Converts a time to nanoseconds since 1970. Returns 0 for a time before 1970.

@@ -62,6 +62,11 @@ impl OffsetRanges {
         self.0.range(..=offset).next_back().map(|(_, end)| *end).filter(|end| *end > offset)
     }
 
+    /// Returns the start of the first range that begins at `offset` or later.
+    pub(crate) fn next_start(&self, offset: u64) -> Option<u64> {
+        self.0.range(offset..).next().map(|(start, _)| *start)
+    }
+
     /// Returns the start of the range that contains `offset`.
     pub(crate) fn start_of(&self, offset: u64) -> Option<u64> {
         self.0.range(..=offset).next_back().filter(|(_, end)| **end > offset).map(|(start, _)| *start)

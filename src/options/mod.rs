@@ -84,8 +84,9 @@ pub enum ReadMode {
     /// With [`Options::write_through`], appends can use a map too.
     Mapped,
     /// Copies the bytes into memory with `pread`. If the disk fails, the read returns an error.
+    /// This is the default.
     ///
-    /// A sequential reader reads 256 KiB ahead.
+    /// A sequential reader reads up to 256 KiB ahead.
     Buffered,
 }
 
@@ -174,7 +175,7 @@ impl Default for Options {
 
 impl Options {
     /// Returns the default options: segments of 64 MiB, records of up to 16 MiB, and
-    /// [`Durability::Always`]. Readers use memory maps, verify checksums, and see only durable
+    /// [`Durability::Always`]. Readers use no memory maps, verify checksums, and see only durable
     /// records. Opening a damaged log fails.
     pub fn new() -> Options {
         Options {
@@ -187,7 +188,7 @@ impl Options {
             max_unsynced_bytes: UNSYNCED_BYTES,
             max_record_bytes: 16 << 20,
             verify_reads: true,
-            read_mode: ReadMode::Mapped,
+            read_mode: ReadMode::Buffered,
             readers_see_appended: false,
             on_damage: DamagePolicy::Refuse,
             auto_repair: AutoRepair::Never,
@@ -271,9 +272,9 @@ impl Options {
     ///   before a later append or [`Log::flush`](crate::Log::flush) returns.
     /// - Readers still see only durable records, unless you set [`Options::readers_see_appended`].
     ///   That works only in the writing process.
-    /// - A busy log copies its records into a memory map where a full disk cannot make that fail: on ext4,
-    ///   tmpfs, and xfs without reflinks. A failing disk then raises SIGBUS. With [`ReadMode::Buffered`],
-    ///   or elsewhere, each append makes a system call.
+    /// - Each append makes a system call. With [`ReadMode::Mapped`], a busy log instead copies its records
+    ///   into a memory map where a full disk cannot make that fail: on ext4, tmpfs, and xfs without
+    ///   reflinks. A failing disk then raises SIGBUS.
     /// - A lazy named value is not written through.
     /// - After a failed write or sync, calls give [`Error::Poisoned`]. The records from
     ///   [`Log::durable_end`](crate::Log::durable_end) on may then be lost.

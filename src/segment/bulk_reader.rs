@@ -4,7 +4,6 @@
 //! does not matter what becomes of the file or the page cache afterwards.
 
 use std::ops::Range;
-use std::sync::atomic::Ordering;
 
 use super::Segment;
 use super::store::{Store, check_header};
@@ -67,7 +66,7 @@ impl Segment {
         let end = self.sealed.map_or(offsets.end, |sealed| sealed.next_offset.min(offsets.end));
         let first = u32::try_from(offsets.start.checked_sub(self.base)?).ok()?;
         let (store, start) = (self.store().ok()?, self.position(first).ok()??);
-        self.was_read.store(true, Ordering::Relaxed);
+        self.note_read();
         let limit = limit.min(buffer.len());
         let (mut loader, mut at) = (Loader { store, start, buffer, filled: 0, limit }, 0);
         let records = (offsets.start..end).zip(first..=u32::MAX).map_while(|(_, ordinal)| {

@@ -55,8 +55,14 @@ const BLOCK_RECORDS: u32 = 64;
 /// Converts a position to a unit (position divided by 8). Returns `None` if the position is
 /// unaligned or too large (2^35 or more).
 #[inline]
-fn unit_of(position: u64) -> Option<u32> {
+pub(super) fn unit_of(position: u64) -> Option<u32> {
     if position.is_multiple_of(UNIT_BYTES) { u32::try_from(position / UNIT_BYTES).ok() } else { None }
+}
+
+/// The inverse of [`unit_of`]. Returns `None` for a record without an intact frame.
+#[inline]
+pub(super) fn position_of(unit: u32) -> Option<u64> {
+    (unit != 0).then_some(u64::from(unit) * UNIT_BYTES)
 }
 
 /// The segment to which an index belongs.
@@ -490,39 +496,9 @@ impl IndexHeader {
         self.position_of(unit)
     }
 
-    /// Like [`IndexHeader::lookup_in`], but reads the entry from the index file.
-    /// `read(buffer, position)` must fill `buffer` from that file, starting at `position`. This
-    /// function calls `read` at most twice.
-    ///
-    /// # Errors
-    /// Returns the errors of `read`.
-    pub(crate) fn lookup_with<E>(
-        &self,
-        ordinal: u32,
-        mut read: impl FnMut(&mut [u8], u64) -> Result<(), E>,
-    ) -> Result<Option<u64>, E> {
-        const BODY: u64 = INDEX_HEADER_BYTES as u64;
-        let mut wide = [0; 4];
-        let unit = match self.location_of(ordinal) {
-            None => return Ok(None),
-            Some(Location::Unit(unit)) => unit,
-            Some(Location::Entry(at)) => {
-                read(&mut wide, BODY + at)?;
-                u64::from(u32::from_le_bytes(wide))
-            }
-            Some(Location::Sum { base, above }) => {
-                let mut narrow = [0; 2];
-                read(&mut wide, BODY + base)?;
-                read(&mut narrow, BODY + above)?;
-                u64::from(u32::from_le_bytes(wide)) + u64::from(u16::from_le_bytes(narrow))
-            }
-        };
-        Ok(self.position_of(unit))
-    }
-
     /// Returns the positions of up to `count` records, beginning with the ordinal `start`. Needs at
     /// most two reads. `start` must be a multiple of 64. If a record has no intact frame, its
-    /// position is [`NO_FRAME`].
+    /// position is [`NO_FRAME`]. `read(buffer, position)` must fill `buffer` from the index file.
     ///
     /// # Errors
     /// Returns the errors of `read`.
@@ -587,10 +563,7 @@ impl IndexHeader {
 
     #[inline]
     fn position_of(&self, unit: u64) -> Option<u64> {
-        if unit == 0 || unit > u64::from(u32::MAX) {
-            return None;
-        }
-        Some(unit * UNIT_BYTES).filter(|position| *position < self.store_length)
+        position_of(u32::try_from(unit).ok()?).filter(|position| *position < self.store_length)
     }
 }
 

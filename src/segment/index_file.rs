@@ -9,6 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::{Place, SealedEnd, record_count, unless_refused};
+use crate::disk::block_cache::Blocks;
 use crate::disk::{self, Disk, DiskFile, Map, OpenMode, map_limit};
 use crate::error::{Error, Result};
 use crate::format::frame::Seed;
@@ -16,6 +17,11 @@ use crate::format::names;
 use crate::format::scan::{self, Extent, Outcome, Source};
 use crate::segment::index::{self, INDEX_HEADER_BYTES, IndexDefect, IndexHeader, IndexIdentity, MemoryIndex};
 use crate::segment::store::{FIRST_FRAME, Store};
+
+/// The cache keeps the positions of so many records together, in 4 KiB.
+const CACHED_RECORDS: u32 = 1024;
+/// A copy of a whole index reads the positions of so many records at once.
+const COPIED_RECORDS: u32 = 16 << 10;
 
 pub(super) struct FileIndex {
     header: IndexHeader,
@@ -26,7 +32,8 @@ pub(super) struct FileIndex {
 
 enum IndexBody {
     Map(Map),
-    File(Arc<dyn DiskFile>),
+    File(Arc<dyn DiskFile>, Arc<Blocks>),
+    /// The whole file, or nothing if the header says it all.
     Memory(Vec<u8>),
 }
 
@@ -43,6 +50,9 @@ impl FileIndex {
         let disk = place.disk.as_ref();
         let (header, file) =
             open_index(disk, &place.directory, &place.uuid, id, count, store_length, checked)?;
+        if header.body_bytes() == 0 {
+            return Ok(FileIndex { header, body: IndexBody::Memory(Vec::new()), partial: false });
+        }
         if place.use_maps
             && let Ok(Some(map)) = map_limit::map(file.as_ref(), header.file_bytes())
         {
@@ -50,7 +60,7 @@ impl FileIndex {
             map.publish(header.file_bytes());
             return Ok(FileIndex { header, body: IndexBody::Map(map), partial: false });
         }
-        Ok(FileIndex { header, body: IndexBody::File(file), partial: false })
+        Ok(FileIndex { header, body: IndexBody::File(file, Blocks::new()), partial: false })
     }
 
     pub(super) fn in_memory(bytes: Vec<u8>, partial: bool) -> Result<FileIndex, String> {
@@ -60,17 +70,61 @@ impl FileIndex {
 
     #[inline]
     pub(super) fn lookup(&self, ordinal: u32) -> std::io::Result<Option<u64>> {
+        let IndexBody::File(_, blocks) = &self.body else {
+            let body = self.bytes().get(INDEX_HEADER_BYTES..).unwrap_or_default();
+            return Ok(self.header.lookup_in(body, ordinal));
+        };
+        if ordinal >= self.header.count() {
+            return Ok(None);
+        }
+        let number = ordinal / CACHED_RECORDS;
+        let look = |units: &[u32]| index::position_of(*units.get((ordinal % CACHED_RECORDS) as usize)?);
+        if let Some(position) = blocks.with(number as usize, look) {
+            return Ok(position);
+        }
+        let units = self.read_block(number)?;
+        let position = look(&units);
+        blocks.insert(number as usize, units);
+        Ok(position)
+    }
+
+    #[cold]
+    fn read_block(&self, number: u32) -> std::io::Result<Box<[u32]>> {
+        let mut positions = Vec::new();
+        self.positions(number * CACHED_RECORDS, CACHED_RECORDS, &mut positions)?;
+        Ok(positions.iter().map(|position| index::unit_of(*position).unwrap_or(0)).collect())
+    }
+
+    /// Copies the entries of the first `count` records, past the cache.
+    pub(super) fn to_memory(&self, count: u32) -> std::io::Result<MemoryIndex> {
+        let memory = MemoryIndex::new();
+        let mut positions = Vec::new();
+        for start in (0..count).step_by(COPIED_RECORDS as usize) {
+            self.positions(start, COPIED_RECORDS.min(count - start), &mut positions)?;
+            for position in &positions {
+                let _ = memory.push(*position); // It came from an index, so it fits.
+            }
+        }
+        Ok(memory)
+    }
+
+    fn positions(&self, start: u32, count: u32, positions: &mut Vec<u64>) -> std::io::Result<()> {
+        self.header.positions_with(start, count, positions, |buffer, position| match &self.body {
+            IndexBody::File(file, _) => disk::read_exact_at(file.as_ref(), buffer, position),
+            IndexBody::Map(_) | IndexBody::Memory(_) => {
+                let rest = usize::try_from(position).ok().and_then(|start| self.bytes().get(start..));
+                std::io::Read::read_exact(&mut rest.unwrap_or_default(), buffer)
+            }
+        })
+    }
+
+    /// The bytes of the file, as far as they are in memory.
+    #[inline]
+    fn bytes(&self) -> &[u8] {
         match &self.body {
-            IndexBody::Map(map) => {
-                let body = map.bytes(INDEX_HEADER_BYTES as u64..self.header.file_bytes());
-                Ok(body.and_then(|body| self.header.lookup_in(body, ordinal)))
-            }
-            IndexBody::File(file) => self.header.lookup_with(ordinal, |buffer, position| {
-                disk::read_exact_at(file.as_ref(), buffer, position)
-            }),
-            IndexBody::Memory(bytes) => {
-                Ok(bytes.get(INDEX_HEADER_BYTES..).and_then(|body| self.header.lookup_in(body, ordinal)))
-            }
+            IndexBody::Map(map) => map.bytes(0..self.header.file_bytes()).unwrap_or_default(),
+            IndexBody::Memory(bytes) => bytes,
+            IndexBody::File(..) => &[],
         }
     }
 }
@@ -137,7 +191,7 @@ pub(super) fn open_index(
         return Ok((header, file));
     }
     let mut check = header.check_body();
-    let mut buffer = vec![0; 64 << 10];
+    let mut buffer = vec![0; usize::try_from(header.body_bytes()).unwrap_or(usize::MAX).min(64 << 10)];
     let mut position = INDEX_HEADER_BYTES as u64;
     while position < length {
         let take = usize::try_from(length - position).unwrap_or(usize::MAX).min(buffer.len());
@@ -159,14 +213,8 @@ pub(crate) fn reopen_active_index(
     count: u32,
     length: u64,
 ) -> Result<MemoryIndex> {
-    let loaded = FileIndex::load(place, store.id(), count, length, false).and_then(|file| {
-        let memory = MemoryIndex::new();
-        for ordinal in 0..count {
-            let position = file.lookup(ordinal)?;
-            let _ = memory.push(position.unwrap_or(index::NO_FRAME)); // It came from an index, so it fits.
-        }
-        Ok(memory)
-    });
+    let file = FileIndex::load(place, store.id(), count, length, false);
+    let loaded = file.and_then(|file| Ok(file.to_memory(count)?));
     loaded.or_else(|defect| {
         tracing::info!(segment = store.id(), %defect,
             "the index cannot be used, so the log builds a new index from the store");

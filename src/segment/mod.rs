@@ -13,22 +13,25 @@ mod index_check;
 mod index_file;
 pub(crate) mod other_process;
 mod refusals;
+mod rewind;
 pub mod store;
 mod walk;
+mod window;
 mod write_times;
 
 use std::fmt;
-use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use crate::disk::{self, Disk, Map, OpenMode};
 use crate::error::{Damage, Error, Result};
+use crate::format::frame::Seed;
 use crate::format::names;
 use crate::format::scan::{Defect, Source};
 use crate::segment::index::MemoryIndex;
-use crate::segment::store::{FIRST_FRAME, Payload, ReadFailure, Store};
+use crate::segment::store::{FIRST_FRAME, Found, ReadFailure, Store};
+use crate::support::mutant::{self, Mutant};
 use crate::support::sync::{Mutex, PoisonError};
 
 pub(crate) use index_check::{IndexCheck, Indexed, index_matches, indexed};
@@ -37,6 +40,7 @@ pub(crate) use index_file::{
     Scanned, encode_index, has_index, index_frames, reopen_active_index, scan_all_frames, write_index,
 };
 pub(crate) use refusals::unless_refused;
+pub(crate) use rewind::Rewind;
 pub(crate) use walk::Walk;
 
 /// The directory of a log, and the options for reading its segments.
@@ -229,16 +233,24 @@ impl Segment {
         }
     }
 
-    /// Returns the memory map of the store, if there is one. Use this function for sequential
-    /// reads.
+    /// Returns the memory map of the store, if there is one.
+    #[inline]
     fn map_for_reading(&self, store: &Store) -> Option<Arc<Map>> {
         if self.place.use_maps { store.map_for_reading() } else { None }
     }
 
-    /// Whether the segment is both unsealed and memory-mapped.
-    pub(crate) fn is_mapped_and_unsealed(&self) -> bool {
-        let mapped = |store: &Arc<Store>| self.map_for_reading(store).is_some();
-        self.sealed.is_none() && self.store.get().is_some_and(mapped)
+    /// The seed for checking the frames of the open store, or `None` if a read need not verify them.
+    #[inline]
+    fn seed_if(&self, verify: bool) -> Option<Seed> {
+        self.store.get().map(|store| store.seed()).filter(|_| verify && !mutant::on(Mutant::ReadUnverified))
+    }
+
+    /// Keeps [`Segment::closed_if_unread`] from closing the files.
+    #[inline]
+    fn note_read(&self) {
+        if !self.was_read.load(Ordering::Relaxed) {
+            self.was_read.store(true, Ordering::Relaxed);
+        }
     }
 
     #[cold]
@@ -279,22 +291,36 @@ impl Segment {
         match &self.index {
             SegmentIndex::Memory(index) => Ok(index.get(ordinal)),
             SegmentIndex::File { loaded, rebuilt } => {
-                let index = match rebuilt.get().or_else(|| loaded.get()) {
-                    Some(index) => index,
-                    None => self.load_index()?,
-                };
-                let position = match index.lookup(ordinal) {
-                    // The file was closed, and then replaced, as by a truncation that has failed later.
-                    Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                        self.rebuild_index(rebuilt)?.lookup(ordinal)
-                    }
-                    position => position,
-                };
-                position.map_err(|error| {
-                    Error::failed_read(&self.place.path(&names::index(self.id)), None, error)
-                })
+                self.ask_index(loaded, rebuilt, |index| index.lookup(ordinal))
             }
         }
+    }
+
+    #[inline]
+    fn ask_index<T>(
+        &self,
+        loaded: &OnceLock<FileIndex>,
+        rebuilt: &OnceLock<FileIndex>,
+        ask: impl Fn(&FileIndex) -> std::io::Result<T>,
+    ) -> Result<T> {
+        let index = match rebuilt.get().or_else(|| loaded.get()) {
+            Some(index) => index,
+            None => self.load_index()?,
+        };
+        let answer = match ask(index) {
+            // The file was closed, and then replaced, as by a truncation that has failed later.
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => ask(self.rebuild_index(rebuilt)?),
+            answer => answer,
+        };
+        answer.map_err(|error| Error::failed_read(&self.place.path(&names::index(self.id)), None, error))
+    }
+
+    /// The most bytes that the frame of record `ordinal` at `position` can have, if the index is right.
+    #[inline]
+    fn frame_bound(&self, ordinal: u32, position: u64) -> Option<u64> {
+        let next = ordinal.checked_add(1)?;
+        let end = if next < self.held() { self.position(next).ok()?? } else { self.bytes() };
+        end.checked_sub(position)
     }
 
     /// The size of the frames before the record at `offset`. `None` if the index cannot tell.
@@ -303,10 +329,9 @@ impl Segment {
         position.checked_sub(FIRST_FRAME).filter(|_| position <= self.bytes())
     }
 
-    /// Reads the record at `offset`, which must belong to this segment. Also returns the byte range
-    /// of the record's frame.
+    /// Reads the record at `offset`, which must belong to this segment.
     #[inline]
-    pub(crate) fn read(&self, offset: u64, verify: bool) -> Result<(Payload, Range<u64>)> {
+    pub(crate) fn read(&self, offset: u64, verify: bool) -> Result<Found> {
         let Ok(ordinal) = u32::try_from(offset.saturating_sub(self.base)) else {
             return Err(self.damage(None, Some(offset), "this segment contains no record with this offset"));
         };
@@ -317,17 +342,30 @@ impl Segment {
             }
             store => store?,
         };
-        if !self.was_read.load(Ordering::Relaxed) {
-            self.was_read.store(true, Ordering::Relaxed);
-        }
+        self.note_read();
         let position = self.position(ordinal)?;
         let Some(position) = position else { return self.read_again(store, offset, ordinal, None, verify) };
-        match store.read(position, ordinal, verify, self.place.use_maps) {
-            Ok((payload, header)) => Ok((payload, header.positions(position))),
+        match self.read_at(store, position, ordinal, verify) {
+            Ok(found) => Ok(found),
             Err(ReadFailure::Io(error)) if disk::is_refusal(&error) => {
                 Err(Error::failed_read(store.path(), Some(position), error))
             }
             Err(failure) => self.read_again(store, offset, ordinal, Some((position, failure)), verify),
+        }
+    }
+
+    #[inline]
+    fn read_at(
+        &self,
+        store: &Store,
+        position: u64,
+        ordinal: u32,
+        verify: bool,
+    ) -> Result<Found, ReadFailure> {
+        let seed = self.seed_if(verify);
+        match self.map_for_reading(store) {
+            Some(map) => store.read_mapped(map, position, ordinal, seed),
+            None => store.read_buffered(position, ordinal, seed, self.frame_bound(ordinal, position)),
         }
     }
 
@@ -342,7 +380,7 @@ impl Segment {
         ordinal: u32,
         mut failed: Option<(u64, ReadFailure)>,
         verify: bool,
-    ) -> Result<(Payload, Range<u64>)> {
+    ) -> Result<Found> {
         if let SegmentIndex::File { rebuilt, .. } = &self.index
             && rebuilt.get().is_none()
         {
@@ -358,10 +396,8 @@ impl Segment {
             // The rebuilt index may lack the record. In that case, report the error from the first
             // read.
             if let Some(position) = self.position(ordinal)? {
-                match store.read(position, ordinal, verify, self.place.use_maps) {
-                    Ok((payload, header)) => {
-                        return Ok((payload, header.positions(position)));
-                    }
+                match self.read_at(store, position, ordinal, verify) {
+                    Ok(found) => return Ok(found),
                     Err(failure) => failed = Some((position, failure)),
                 }
             }
@@ -372,9 +408,9 @@ impl Segment {
             unreadable = found.unreadable;
             let known = failed.as_ref().map(|(position, _)| *position);
             if let Some(position) = found.position.filter(|at| Some(*at) != known)
-                && let Ok((payload, header)) = store.read(position, ordinal, verify, self.place.use_maps)
+                && let Ok(found) = self.read_at(store, position, ordinal, verify)
             {
-                return Ok((payload, header.positions(position)));
+                return Ok(found);
             }
         }
         if let (None, Some(position)) = (&failed, unreadable) {
@@ -431,22 +467,20 @@ impl Segment {
         let before = self.read(offset.saturating_sub(1), true);
         // If record `offset - 1` is damaged, use the start position of record `offset`.
         before
-            .map(|(_, positions)| positions.end)
-            .or_else(|error| self.read(offset, true).map(|(_, positions)| positions.start).map_err(|_| error))
+            .map(|found| found.end())
+            .or_else(|error| self.read(offset, true).map(|found| found.position).map_err(|_| error))
     }
 
     /// Writes an index file for the first `count` records. `length` is the store length in bytes.
     /// If `durable` is set, syncs the file.
     pub(crate) fn write_index(&self, count: u32, length: u64, durable: bool) -> Result<()> {
-        if let Some(index) = self.memory_index() {
-            return write_index(&self.place, self.id, length, index, count, durable);
+        let write = |index: &MemoryIndex| write_index(&self.place, self.id, length, index, count, durable);
+        match &self.index {
+            SegmentIndex::Memory(index) => write(index),
+            SegmentIndex::File { loaded, rebuilt } => {
+                write(&self.ask_index(loaded, rebuilt, |index| index.to_memory(count))?)
+            }
         }
-        let index = MemoryIndex::new();
-        for ordinal in 0..count {
-            let position = self.position(ordinal)?.unwrap_or(index::NO_FRAME);
-            index.push(position).ok_or_else(|| self.place.index_overflow())?;
-        }
-        write_index(&self.place, self.id, length, &index, count, durable)
     }
 
     /// Returns an exclusive upper bound for the offsets in the store.

@@ -8,6 +8,7 @@
 //! Readers may read up to a position called the *published end*. Invariant: the bytes before the
 //! published end are never changed or truncated. This invariant makes memory-mapped reads safe.
 
+mod reading;
 mod sectors;
 mod source;
 
@@ -29,6 +30,7 @@ use crate::support::mutant::{self, Mutant};
 use crate::support::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use crate::support::sync::{Mutex, PoisonError};
 
+pub(crate) use reading::Found;
 pub use sectors::{Base, Head, Origin};
 pub(crate) use sectors::{SECTOR, encode_base, epoch_in, parse_base, parse_base_unseeded};
 pub(crate) use source::FileSource;
@@ -45,7 +47,6 @@ pub(crate) const FIRST_RESERVE: u64 = 64 << 10;
 const LARGEST_RESERVE: u64 = 16 << 20;
 /// Frames of this size or more are read faster if the CPU is told to prefetch them.
 pub(super) const LARGE_FRAME: u64 = 512;
-const FIRST_PREFETCH: usize = 1088;
 /// Zeros are written in pieces of this size. They come from the heap, because a constant would be a part of
 /// each program.
 const ZERO_BYTES: usize = 64 << 10;
@@ -55,8 +56,8 @@ const ZERO_BYTES: usize = 64 << 10;
 pub(crate) enum Payload {
     Mapped(MapSlice),
     Owned(Arc<[u8]>),
-    /// The buffer into which a large record was read. Keeping it saves a copy.
-    Buffer(Arc<Vec<u8>>),
+    /// The buffer into which a frame was read, and the record's length. Keeping it saves a copy.
+    Frame(Arc<[u8]>, u32),
 }
 
 impl Payload {
@@ -65,7 +66,9 @@ impl Payload {
         match self {
             Payload::Mapped(slice) => slice.bytes(),
             Payload::Owned(bytes) => bytes,
-            Payload::Buffer(bytes) => bytes,
+            Payload::Frame(bytes, length) => {
+                bytes.get(HEADER_LENGTH..HEADER_LENGTH + *length as usize).unwrap_or_default()
+            }
         }
     }
 }
@@ -454,117 +457,8 @@ impl Store {
         larger.as_ref().inspect(|map| map.publish(self.published())).cloned()
     }
 
-    /// Reads record `ordinal` from the frame at `position`. Fails if that frame belongs to another
-    /// record.
+    /// Returns the memory map, if there is one.
     #[inline]
-    pub(crate) fn read(
-        &self,
-        position: u64,
-        ordinal: u32,
-        verify: bool,
-        use_map: bool,
-    ) -> Result<(Payload, Header), ReadFailure> {
-        let published = self.published();
-        let verify = verify && !mutant::on(Mutant::ReadUnverified);
-        if use_map && let Some(map) = self.mapped(published) {
-            // If the earlier frames are large, load the payload together with the header.
-            if position >= u64::from(ordinal) * LARGE_FRAME {
-                map.prefetch(position, FIRST_PREFETCH);
-            }
-            let (start, header) = check_frame(
-                |range| map.bytes(range),
-                position,
-                ordinal,
-                published,
-                verify.then_some(self.seed),
-            )?;
-            let end = start + u64::from(header.record_length());
-            let slice = MapSlice::new(map, start..end);
-            debug_assert!(slice.is_some(), "`check_frame` accepted a frame that is not published");
-            let slice = slice.ok_or(ReadFailure::Defect(Defect::LengthBeyondEnd))?;
-            return Ok((Payload::Mapped(slice), header));
-        }
-        self.read_buffered(position, ordinal, verify, published)
-    }
-
-    fn read_buffered(
-        &self,
-        position: u64,
-        ordinal: u32,
-        verify: bool,
-        published: u64,
-    ) -> Result<(Payload, Header), ReadFailure> {
-        // Read more than the header, so that a small record needs only one read.
-        const FIRST_READ: usize = 1024;
-        if position.checked_add(HEADER_BYTES).is_none_or(|end| end > published) {
-            return Err(ReadFailure::Defect(Defect::LengthBeyondEnd));
-        }
-        let mut first = [0; FIRST_READ];
-        let mut there = usize::try_from(published - position).unwrap_or(FIRST_READ).min(FIRST_READ);
-        if self.read_exact(first.get_mut(..there).unwrap_or_default(), position).is_err() {
-            // The failed read may have hit a bad sector beyond this record. Retry, and read only
-            // the header.
-            there = HEADER_LENGTH;
-            self.read_exact(first.get_mut(..there).unwrap_or_default(), position).map_err(ReadFailure::Io)?;
-        }
-        let (head, rest) = first
-            .get(..there)
-            .and_then(|first| first.split_first_chunk::<HEADER_LENGTH>())
-            .ok_or(ReadFailure::Defect(Defect::NoHeader))?;
-        let header = check_header(head, position, ordinal, published)?;
-        let length = header.length as usize;
-        let mut whole = Vec::new();
-        let payload = match rest.get(..length) {
-            Some(payload) => payload,
-            None => {
-                // This allocation cannot exceed the file size, because `check_header` has checked
-                // the frame's length.
-                whole = vec![0; length];
-                let (held, missing) = whole.split_at_mut(rest.len().min(length));
-                held.copy_from_slice(rest);
-                let position = position + HEADER_BYTES + rest.len() as u64;
-                self.read_exact(missing, position).map_err(ReadFailure::Io)?;
-                &whole
-            }
-        };
-        if verify && !frame::verifies(head, PayloadChecksum::of(payload), self.seed) {
-            return Err(ReadFailure::Defect(Defect::Checksum));
-        }
-        let (record, _) = frame::split_time(&header, payload);
-        if length <= rest.len() {
-            return Ok((Payload::Owned(record.into()), header));
-        }
-        whole.truncate(record.len());
-        Ok((Payload::Buffer(Arc::new(whole)), header))
-    }
-
-    /// Returns the timestamp in the frame of record `ordinal`, in nanoseconds since the Unix epoch.
-    /// Returns `None` if the frame has no timestamp.
-    pub(crate) fn time_at(
-        &self,
-        position: u64,
-        ordinal: u32,
-        verify: bool,
-        use_map: bool,
-    ) -> Result<Option<u64>, ReadFailure> {
-        let published = self.published();
-        let mut head = [0; HEADER_LENGTH];
-        let map = if use_map { self.mapped(published) } else { None };
-        match map.as_ref().and_then(|map| map.bytes(position..position.saturating_add(HEADER_BYTES))) {
-            Some(bytes) => head.copy_from_slice(bytes),
-            None => self.read_exact(&mut head, position).map_err(ReadFailure::Io)?,
-        }
-        if !check_header(&head, position, ordinal, published)?.timed {
-            return Ok(None);
-        }
-        let (_, header) = self.read(position, ordinal, verify, use_map)?;
-        let mut time = [0; frame::TIME_BYTES as usize];
-        let place = position + HEADER_BYTES + u64::from(header.record_length());
-        self.read_exact(&mut time, place).map_err(ReadFailure::Io)?;
-        Ok(Some(u64::from_le_bytes(time)))
-    }
-
-    /// Returns the memory map, if there is one. Use this function for sequential reads.
     pub(crate) fn map_for_reading(&self) -> Option<Arc<Map>> {
         self.mapped(self.published())
     }
@@ -582,15 +476,15 @@ impl Store {
 
 /// Checks that `position` holds a valid frame for record `ordinal`. Verifies the checksum only if
 /// `seed` is given. The callback `bytes` must return the requested range of the file. Returns the
-/// payload's position and the frame's header.
-#[inline]
+/// frame's header and its payload.
+#[inline(always)]
 pub(crate) fn check_frame<'a>(
     bytes: impl Fn(Range<u64>) -> Option<&'a [u8]>,
     position: u64,
     ordinal: u32,
     published: u64,
     seed: Option<Seed>,
-) -> Result<(u64, Header), ReadFailure> {
+) -> Result<(Header, &'a [u8]), ReadFailure> {
     let start = position.saturating_add(HEADER_BYTES);
     let head = bytes(position..start)
         .and_then(frame::header_bytes)
@@ -601,7 +495,17 @@ pub(crate) fn check_frame<'a>(
     if seed.is_some_and(|seed| !frame::verifies(head, PayloadChecksum::of(payload), seed)) {
         return Err(ReadFailure::Defect(Defect::Checksum));
     }
-    Ok((start, header))
+    Ok((header, payload))
+}
+
+/// Like [`check_frame`], for the frame with which `bytes` begin.
+#[inline(always)]
+pub(super) fn frame_in(bytes: &[u8], ordinal: u32, seed: Option<Seed>) -> Option<(Header, &[u8])> {
+    let (head, rest) = bytes.split_first_chunk()?;
+    let header = check_header(head, 0, ordinal, bytes.len() as u64).ok()?;
+    let payload = rest.get(..header.length as usize)?;
+    let is_intact = seed.is_none_or(|seed| frame::verifies(head, PayloadChecksum::of(payload), seed));
+    is_intact.then_some((header, payload))
 }
 
 #[inline(always)]

@@ -9,21 +9,16 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::Segment;
+use super::window::Window;
 use crate::disk::{Map, MapSlice};
 use crate::error::Result;
-use crate::format::frame::{self, HEADER_BYTES, PayloadChecksum, Seed};
-use crate::segment::store::{self, Payload, Store};
+use crate::format::frame::{self, HEADER_BYTES, Seed};
+use crate::segment::store::{self, Found, Payload, Store};
 use crate::support::mutant::{self, Mutant};
 
-/// The size of the first read into a window, in bytes. This size is small, because a reader may
-/// stop after a few records.
-const FIRST_WINDOW: usize = 16 << 10;
-/// The window doubles in size with each read, up to this limit. The limit keeps the window small
-/// enough for the CPU cache.
-const LARGEST_WINDOW: usize = 256 << 10;
 /// The walk rejects a larger frame that is not in its window yet. The caller then reads it through
 /// the index, which copies its bytes only once.
-const LARGEST_FRAME: usize = 64 << 10;
+const LARGEST_FRAME: u64 = 64 << 10;
 /// The size of the first prefetch from a memory map, in bytes. The size doubles with each prefetch,
 /// up to `LARGEST_AHEAD`.
 const FIRST_AHEAD: u64 = 32 << 10;
@@ -41,9 +36,11 @@ pub(crate) struct Walk {
     ordinal: u32,
     /// The positions of the last record's bytes.
     record: Range<u64>,
-    /// The offset at which the segment ends. The walk must stop there, because the store may still
-    /// contain the frames of truncated records.
+    /// The walk must stop at this offset, because the store may still contain the frames of truncated
+    /// or lost records.
     end: u64,
+    /// When the last record was written, if the walk has seen that.
+    pub(crate) time: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -63,25 +60,30 @@ struct Ahead {
     length: u64,
 }
 
-/// A buffer that contains a copy of some bytes of the store.
-#[derive(Debug, Default)]
-struct Window {
-    start: u64,
-    /// Only `buffer[..filled]` contains valid data.
-    buffer: Vec<u8>,
-    filled: usize,
-}
-
 impl Walk {
-    /// Starts a walk at `position`, where the frame of the record `ordinal` should begin.
-    pub(crate) fn new(segment: Arc<Segment>, position: u64, ordinal: u32, verify: bool) -> Result<Walk> {
+    /// Starts a walk after the frame `last`. It ends with the segment, or at the offset `end`.
+    pub(crate) fn new(segment: Arc<Segment>, last: &Found, end: u64, verify: bool) -> Result<Walk> {
         let store = segment.store()?.clone();
-        let seed = (verify && !mutant::on(Mutant::ScanUnverified)).then(|| store.seed());
-        let end = segment.sealed.map_or(u64::MAX, |sealed| sealed.next_offset);
-        let source = Source::Window(Window::default());
-        let mut walk = Walk { segment, store, source, seed, position, ordinal, record: 0..0, end };
+        let mut walk = Walk {
+            seed: (verify && !mutant::on(Mutant::ScanUnverified)).then(|| store.seed()),
+            end: segment.sealed.map_or(end, |sealed| sealed.next_offset.min(end)),
+            segment,
+            store,
+            source: Source::Window(Window::default()),
+            position: last.end(),
+            ordinal: last.header.ordinal.wrapping_add(1),
+            record: 0..0,
+            time: last.time,
+        };
         walk.refresh();
         Ok(walk)
+    }
+
+    /// Takes over the time of the `previous` walk, if that has ended just before the frame `last`.
+    pub(crate) fn continue_time(&mut self, previous: &Walk, last: &Found) {
+        if Arc::ptr_eq(&self.store, &previous.store) && previous.position == last.position {
+            self.time = self.time.or(previous.time);
+        }
     }
 
     /// Switches to the store's current memory map, if there is one. The map covers all published
@@ -116,11 +118,9 @@ impl Walk {
             Source::Map(ahead) => ahead.bytes_from(position)?,
             Source::Window(window) => window.bytes_from(position)?,
         };
-        let (head, rest) = bytes.split_first_chunk()?;
-        let header = store::check_header(head, 0, self.ordinal, bytes.len() as u64).ok()?;
-        let payload = rest.get(..header.length as usize)?;
-        if self.seed.is_some_and(|seed| !frame::verifies(head, PayloadChecksum::of(payload), seed)) {
-            return None;
+        let (header, payload) = store::frame_in(bytes, self.ordinal, self.seed)?;
+        if let (_, Some(time)) = frame::split_time(&header, payload) {
+            self.time = Some(time);
         }
         if let Source::Map(ahead) = &self.source {
             ahead.prefetch(position, header.frame_bytes());
@@ -157,15 +157,16 @@ impl Walk {
     #[cold]
     fn step_beyond_window(&mut self) -> Option<()> {
         let Source::Window(window) = &mut self.source else { return None };
-        let published = self.store.published();
-        let wanted = (window.filled * 2).clamp(FIRST_WINDOW, LARGEST_WINDOW);
-        window.fill(&self.store, self.position, wanted, published)?;
-        let frame_bytes = window.frame_bytes(self.position, self.ordinal, published)?;
-        if frame_bytes > window.filled {
-            if frame_bytes > LARGEST_FRAME {
+        let position = self.position;
+        if window.frame_bytes(&self.store, position, self.ordinal).is_none() {
+            window.fill_forwards(&self.store, position..position)?;
+        }
+        let length = window.frame_bytes(&self.store, position, self.ordinal)?;
+        if window.bytes(position..position + length).is_none() {
+            if length > LARGEST_FRAME {
                 return None;
             }
-            window.fill(&self.store, self.position, frame_bytes, published)?;
+            window.fill_forwards(&self.store, position..position + length)?;
         }
         self.step_in_memory()
     }
@@ -205,43 +206,5 @@ impl Ahead {
         self.end = self.next.saturating_add(self.length);
         self.map.advise_will_need(self.next..self.end);
         self.length = LARGEST_AHEAD.min(self.length * 2);
-    }
-}
-
-impl Window {
-    #[inline]
-    fn bytes(&self, range: Range<u64>) -> Option<&[u8]> {
-        let start = usize::try_from(range.start.checked_sub(self.start)?).ok()?;
-        let end = usize::try_from(range.end.checked_sub(self.start)?).ok()?;
-        self.buffer.get(..self.filled)?.get(start..end)
-    }
-
-    /// Returns all its bytes from `position` on.
-    #[inline]
-    fn bytes_from(&self, position: u64) -> Option<&[u8]> {
-        let start = usize::try_from(position.checked_sub(self.start)?).ok()?;
-        self.buffer.get(start..self.filled)
-    }
-
-    /// Returns the length of the frame at `position`. Returns `None` if there is no frame, or if
-    /// the frame extends beyond the position `published`.
-    fn frame_bytes(&self, position: u64, ordinal: u32, published: u64) -> Option<usize> {
-        let head = self.bytes(position..position.checked_add(HEADER_BYTES)?)?;
-        let header = store::check_header(head.first_chunk()?, position, ordinal, published).ok()?;
-        usize::try_from(header.frame_bytes()).ok()
-    }
-
-    /// Reads `wanted` bytes that begin at `position`. Never reads beyond `published`.
-    fn fill(&mut self, store: &Store, position: u64, wanted: usize, published: u64) -> Option<()> {
-        let there = usize::try_from(published.checked_sub(position)?).unwrap_or(usize::MAX);
-        let length = wanted.min(there);
-        self.filled = 0;
-        if length > self.buffer.len() {
-            self.buffer = vec![0; length];
-        }
-        store.read_exact(self.buffer.get_mut(..length)?, position).ok()?;
-        self.start = position;
-        self.filled = length;
-        Some(())
     }
 }

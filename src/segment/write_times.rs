@@ -6,13 +6,15 @@
 
 use std::sync::atomic::Ordering;
 
-use super::Segment;
+use super::{Rewind, Segment};
 use crate::disk;
 use crate::error::{Error, Result};
-use crate::format::frame::TIMED_EVERY;
-use crate::segment::store::ReadFailure;
+use crate::format::frame::{self, TIMED_EVERY};
+use crate::segment::store::{self, ReadFailure};
 
 const NANOS_EACH_MILLI: u64 = 1_000_000;
+/// Reading such a frame costs little more than reading its header.
+const SMALL_FRAME: u64 = 2 << 10;
 
 /// Whether a frame contains a timestamp.
 enum InFrame {
@@ -68,34 +70,32 @@ impl Segment {
     /// backward search, uses the nearest timestamp after the record. Returns `None` if no nearby
     /// frame has a timestamp.
     pub(crate) fn written_at(&self, ordinal: u32, verify: bool) -> Result<Option<u64>> {
-        let mut is_damaged = false;
-        for before in (ordinal.saturating_sub(TIMED_EVERY)..=ordinal).rev() {
-            match self.time_in_frame(before, verify)? {
-                InFrame::Time(nanos) if !is_damaged => return Ok(Some(nanos)),
-                InFrame::Time(_) => break,
-                InFrame::None => {}
-                InFrame::Damaged => is_damaged = true,
-            }
-        }
-        if is_damaged {
-            for next in ordinal.saturating_add(1)..ordinal.saturating_add(TIMED_EVERY).min(self.held()) {
-                if let InFrame::Time(nanos) = self.time_in_frame(next, verify)? {
-                    return Ok(Some(nanos));
-                }
-            }
-        }
-        Ok(None)
+        self.time_search(verify).written_at(ordinal, None)
+    }
+
+    fn time_search(&self, verify: bool) -> TimeSearch<'_> {
+        TimeSearch { segment: self, verify, rewind: Rewind::default() }
     }
 
     fn time_in_frame(&self, ordinal: u32, verify: bool) -> Result<InFrame> {
         let store = self.store()?;
-        let at = |position| store.time_at(position, ordinal, verify, self.place.use_maps);
+        let at = |position| {
+            // A large record is read only if it has a time.
+            let is_small = self.frame_bound(ordinal, position).is_some_and(|length| length <= SMALL_FRAME);
+            if !is_small && !store.header_at(position, ordinal)?.timed {
+                return Ok(None);
+            }
+            match self.read_at(store, position, ordinal, verify) {
+                Err(_) if store.header_at(position, ordinal).is_ok_and(|header| !header.timed) => Ok(None),
+                read => read.map(|found| found.time),
+            }
+        };
         let mut found = self.position(ordinal)?.map(at);
         // The index entry may be wrong. If so, `read` rebuilds the index, and the lookup can be
         // repeated.
         if !matches!(found, Some(Ok(_))) {
             match self.read(self.base.saturating_add(u64::from(ordinal)), verify) {
-                Ok(_) => found = self.position(ordinal)?.map(at),
+                Ok(read) => found = Some(Ok(read.time)),
                 Err(error) if error.is_refusal() => return Err(error),
                 // The first lookup has the more exact result.
                 Err(_) => {}
@@ -115,18 +115,82 @@ impl Segment {
     /// later, or `count` if all records are older. Returns 0 if an unknown timestamp makes the
     /// result uncertain.
     pub(crate) fn first_written_at(&self, nanos: u64, count: u32, verify: bool) -> Result<u32> {
+        let mut search = self.time_search(verify);
         let (mut low, mut high) = (0, count);
-        let mut is_known = true;
+        let mut before_low = None;
         while low < high {
             let middle = low + (high - low) / 2;
-            match self.written_at(middle, verify)? {
+            // Such a record has a time of its own, so one read decides.
+            let timed = middle - middle % TIMED_EVERY;
+            let middle = if timed >= low { timed } else { middle };
+            let known = before_low.map(|nanos| Known { next: low, nanos });
+            match search.written_at(middle, known)? {
                 Some(time) if time >= nanos => high = middle,
-                time => (low, is_known) = (middle + 1, time.is_some()),
+                time => (low, before_low) = (middle + 1, time),
             }
         }
         // If the timestamp of record `low - 1` is unknown, that record may match the search too.
         // Return 0 in that case, so that the caller misses no record. Unknown timestamps occur only
         // in damaged records or at the start of a segment.
-        Ok(if is_known { low } else { 0 })
+        Ok(if before_low.is_some() { low } else { 0 })
+    }
+}
+
+/// The time of the record before the ordinal `next`.
+#[derive(Clone, Copy)]
+struct Known {
+    next: u32,
+    nanos: u64,
+}
+
+/// Looks for times in the frames of one segment.
+struct TimeSearch<'a> {
+    segment: &'a Segment,
+    verify: bool,
+    rewind: Rewind,
+}
+
+impl TimeSearch<'_> {
+    /// See [`Segment::written_at`]. The backward search ends at a `known` time.
+    fn written_at(&mut self, ordinal: u32, known: Option<Known>) -> Result<Option<u64>> {
+        let lowest = ordinal.saturating_sub(TIMED_EVERY);
+        let known = known.filter(|known| known.next > lowest);
+        let mut time = known.map(|known| known.nanos);
+        let mut is_damaged = false;
+        for before in (known.map_or(lowest, |known| known.next)..=ordinal).rev() {
+            match self.time_in_frame(before, before == ordinal)? {
+                InFrame::Time(nanos) => {
+                    time = Some(nanos);
+                    break;
+                }
+                InFrame::None => {}
+                InFrame::Damaged => is_damaged = true,
+            }
+        }
+        if !is_damaged {
+            return Ok(time);
+        }
+        for next in ordinal.saturating_add(1)..ordinal.saturating_add(TIMED_EVERY).min(self.segment.held()) {
+            if let InFrame::Time(nanos) = self.segment.time_in_frame(next, self.verify)? {
+                return Ok(Some(nanos));
+            }
+        }
+        Ok(None)
+    }
+
+    fn time_in_frame(&mut self, ordinal: u32, is_first: bool) -> Result<InFrame> {
+        // The first frame often ends the search, and its neighbours are then of no use.
+        let shortcut = if is_first { None } else { self.time_in_window(ordinal) };
+        shortcut.map_or_else(|| self.segment.time_in_frame(ordinal, self.verify), Ok)
+    }
+
+    #[inline]
+    fn time_in_window(&mut self, ordinal: u32) -> Option<InFrame> {
+        let bytes = self.rewind.bytes_from(self.segment, ordinal)?;
+        if !store::frame_in(bytes, ordinal, None)?.0.timed {
+            return Some(InFrame::None);
+        }
+        let (header, payload) = store::frame_in(bytes, ordinal, self.segment.seed_if(self.verify))?;
+        frame::split_time(&header, payload).1.map(InFrame::Time)
     }
 }

@@ -74,6 +74,7 @@ mod outside;
 mod queue;
 mod queue_steps;
 mod rare_syncs;
+mod read_counts;
 mod refusals;
 mod retention;
 mod saving_space;

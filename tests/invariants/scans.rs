@@ -35,6 +35,12 @@ fn scan(log: &Log) -> Vec<u64> {
         }
     }
     assert!(reader.next().unwrap().is_none());
+    for (found, offset) in log.records(..).rev().zip((0..RECORDS).rev()) {
+        match found {
+            Ok(found) => assert!(!damaged.contains(&offset) && *found == record(offset), "{offset}"),
+            Err(error) => assert!(damaged.contains(&offset), "{offset}, backwards: {error}"),
+        }
+    }
     damaged
 }
 
@@ -48,6 +54,17 @@ fn a_scan_returns_records_of_all_sizes() {
             assert_eq!(scan(&log), [0_u64; 0]);
         }
     }
+}
+
+#[test]
+fn by_default_another_program_can_neither_change_a_record_that_was_read_nor_end_the_process() {
+    let directory = tempfile::tempdir().unwrap();
+    fill(directory.path());
+    let log = Log::open(directory.path()).unwrap();
+    let held: Vec<_> = log.records(..100).map(Result::unwrap).chain(log.read(100)).collect();
+    std::fs::write(directory.path().join("0000000000000001.store"), [0xaa; 4096]).unwrap();
+    assert!(held.iter().map(|held| held.to_vec()).eq((0..=100).map(record)));
+    assert!(matches!(log.read(200), Err(Error::Damaged(_) | Error::Io { .. })));
 }
 
 #[test]

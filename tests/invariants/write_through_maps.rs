@@ -66,6 +66,10 @@ fn only_a_busy_writer_copies() {
     }
     assert_eq!(writes_among(&log, 200), 63);
     log.sync().unwrap();
+    assert_eq!(writes_among(&log, 200), 200, "after a commit that is smaller than a folio");
+    log.sync().unwrap();
+    assert!((1000..=1024).contains(&writes_among(&log, 2000)), "until the streak has 1 MiB");
+    log.sync().unwrap();
     assert_eq!(writes_among(&log, 200), 0, "after a large commit");
     disk.set_tick_millis(1000);
     assert_eq!(writes_among(&log, 200), 200, "with pauses");

@@ -12,7 +12,7 @@ use std::hint::black_box;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use stonelog::{Log, ReadMode};
+use stonelog::{Log, ReadMode, Record};
 use stonelog_benches::{Random, fill, home, options};
 
 const SIZE: usize = 128;
@@ -28,14 +28,15 @@ fn main() {
 
     type Open = fn(&Path) -> Log;
     let ways: [(&str, Open); 3] = [
-        ("mapped", |path| options().open(path).unwrap()),
-        ("Buffered", |path| options().read_mode(ReadMode::Buffered).open(path).unwrap()),
+        ("mapped", |path| options().read_mode(ReadMode::Mapped).open(path).unwrap()),
+        ("default", |path| options().open(path).unwrap()),
         ("open_read_only", |path| options().open_read_only(path).unwrap()),
     ];
     type Measure = fn(&Log, u64) -> u64;
-    let rows: [(&str, bool, Measure); 5] = [
+    let rows: [(&str, bool, Measure); 6] = [
         ("scan, warm", false, scan),
         ("records(), warm", false, records),
+        ("backwards, warm", false, backwards),
         ("random, warm", false, |log, count| random(log, count, 200_000)),
         ("scan, cold", true, scan),
         ("random, cold", true, |log, count| random(log, count, 500)),
@@ -84,7 +85,15 @@ fn scan(log: &Log, count: u64) -> u64 {
 }
 
 fn records(log: &Log, count: u64) -> u64 {
-    let seen = log.records(..).inspect(|record| assert!(black_box(record).is_ok())).count();
+    visit(log.records(..), count)
+}
+
+fn backwards(log: &Log, count: u64) -> u64 {
+    visit(log.records(..).rev(), count)
+}
+
+fn visit(records: impl Iterator<Item = stonelog::Result<Record>>, count: u64) -> u64 {
+    let seen = records.inspect(|record| assert!(black_box(record).is_ok())).count();
     assert_eq!(seen as u64, count);
     count
 }

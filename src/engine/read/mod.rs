@@ -19,6 +19,7 @@ use crate::engine::write::Writer;
 use crate::error::{Error, Result};
 use crate::manifest::Reading;
 use crate::options::Durability;
+use crate::segment::Rewind;
 use crate::segment::store::Payload;
 use crate::support::sync::atomic::AtomicBool;
 use crate::support::sync::{Mutex, MutexGuard, OnceLock, lock};
@@ -88,23 +89,28 @@ impl Reads {
         Some(lock(&self.live.as_ref()?.files))
     }
 
-    /// Whether the record can be read without disk I/O. Returns `true` only if the record is
-    /// memory-mapped and was recently written by this process. Recent records are still in the page
-    /// cache.
+    /// Whether the record can be read without waiting for the disk. That holds for a record that this
+    /// process has recently written, because it is still in the page cache.
     pub(crate) fn has_in_memory(&self, offset: u64) -> bool {
-        offset >= self.opened_end
-            && self.shared.view().segment_of(offset).is_some_and(|segment| segment.is_mapped_and_unsealed())
+        let is_own = self.shared.is_writer && offset >= self.opened_end;
+        is_own && self.shared.view().segment_of(offset).is_some_and(|segment| segment.sealed.is_none())
     }
 
     /// Reads one visible record.
     #[inline]
     pub(crate) fn read(&self, offset: u64) -> Result<Payload> {
+        self.read_with(offset, None)
+    }
+
+    /// Like [`Reads::read`]. With `rewind`, it also loads the records before this one.
+    #[inline]
+    pub(crate) fn read_with(&self, offset: u64, mut rewind: Option<&mut Rewind>) -> Result<Payload> {
         loop {
             // Load `visible_end` before the view, so that the view contains the segment of every
             // visible record.
             let end = self.shared.visible_end();
             let view = self.shared.view();
-            match self.read_from(&view, offset, end) {
+            match self.read_from(&view, offset, end, rewind.as_deref_mut()) {
                 Ok(payload) => return Ok(payload),
                 // The view changed during the read, so the outdated view may have caused the error.
                 // Try again with the new view.
@@ -115,7 +121,7 @@ impl Reads {
     }
 
     #[inline]
-    fn read_from(&self, view: &View, offset: u64, end: u64) -> Result<Payload> {
+    fn read_from(&self, view: &View, offset: u64, end: u64, rewind: Option<&mut Rewind>) -> Result<Payload> {
         if offset < view.front || offset >= end {
             return Err(self.unreadable(offset, view.front..end.max(view.front)));
         }
@@ -124,7 +130,11 @@ impl Reads {
             self.write_for_readers()?;
         }
         let segment = view.segment_of(offset).ok_or_else(|| view.held_by_none(&self.shared.place, offset))?;
-        Ok(segment.read(offset, self.shared.options.verify_reads)?.0)
+        let verify = self.shared.options.verify_reads;
+        match rewind.and_then(|rewind| rewind.read(segment, offset, verify)) {
+            Some(payload) => Ok(payload),
+            None => Ok(segment.read(offset, verify)?.payload),
+        }
     }
 
     /// See `Log::read_bulk`.

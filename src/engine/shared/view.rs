@@ -148,6 +148,12 @@ impl View {
         self.front
     }
 
+    /// Returns the first offset after the intact record `offset` that is known to be damaged or lost.
+    pub(crate) fn served_end(&self, offset: u64) -> u64 {
+        let starts = [&self.damaged, &self.lost].map(|ranges| ranges.next_start(offset));
+        starts.into_iter().flatten().min().unwrap_or(u64::MAX)
+    }
+
     /// Returns an error if the record at `offset` is known to be damaged or lost.
     #[inline]
     pub(crate) fn check_served(&self, place: &Place, offset: u64) -> Result<()> {

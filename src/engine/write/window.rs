@@ -24,7 +24,10 @@ pub(super) const LARGEST_COPY: u64 = 32 << 10;
 const WINDOW_BYTES: u64 = 32 << 20;
 /// A window opens when a streak has this many bytes. A smaller commit ends the streak.
 const BUSY_BYTES: u64 = 64 << 10;
-/// So does a longer pause between two writes.
+/// A window makes about this much dirty, however little it copies. So after a smaller commit, the next
+/// streak must be this long.
+const WORTHWHILE_BYTES: u64 = 1 << 20;
+/// A streak also ends with a longer pause between two writes.
 const PAUSE_NANOS: u64 = 10_000_000;
 
 /// A writable map of the end of a store.
@@ -53,7 +56,10 @@ pub(super) struct Closed {
 
 /// See the module's documentation.
 pub(super) struct Windows {
+    /// The length of the streak that opens the next window.
     busy_bytes: u64,
+    /// `None` in a simulation.
+    worthwhile_bytes: Option<u64>,
     pub(super) open: Option<Window>,
     /// One for each window since the last commit began.
     holds: Vec<Hold>,
@@ -70,8 +76,11 @@ impl Windows {
     pub(super) fn of(shared: &Shared, is_member: bool) -> Option<Windows> {
         // The few records of a simulation must meet the map too.
         let is_simulated = EXPLORED || shared.background == Background::Inline;
+        // A small store has small folios, and small commits.
+        let worthwhile_bytes = (shared.options.segment_bytes / 4).clamp(BUSY_BYTES, WORTHWHILE_BYTES);
         (shared.options.write_through && shared.place.use_maps && !is_member).then(|| Windows {
             busy_bytes: if is_simulated { 0 } else { BUSY_BYTES },
+            worthwhile_bytes: (!is_simulated).then_some(worthwhile_bytes),
             open: None,
             holds: Vec::new(),
             streak_bytes: 0,
@@ -140,6 +149,11 @@ impl Windows {
     pub(super) fn close(&mut self, bytes: u64) -> Closed {
         if bytes < BUSY_BYTES {
             self.streak_bytes = 0;
+        } else if let Some(worthwhile) = self.worthwhile_bytes.filter(|worthwhile| bytes < *worthwhile) {
+            self.streak_bytes = 0;
+            self.busy_bytes = worthwhile;
+        } else {
+            self.busy_bytes = self.busy_bytes.min(BUSY_BYTES);
         }
         let window = if mutant::on(Mutant::WindowOutlivesCommit) { None } else { self.open.take() };
         Closed { window, holds: std::mem::take(&mut self.holds) }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use crate::disk::{self, OpenMode};
 use crate::error::{Error, IoFailure, Oversized, Result};
-use crate::format::frame::{self, Kind, MAX_PAYLOAD_BYTES, PayloadChecksum, TIMED_EVERY};
+use crate::format::frame::{Kind, MAX_PAYLOAD_BYTES, PayloadChecksum, TIMED_EVERY};
 use crate::format::names;
 use crate::manifest::file::ManifestFile;
 use crate::manifest::{self, Close, Reading, Seal, State};
@@ -165,7 +165,7 @@ impl Mending {
                 Err(error) => return Err(error),
             };
             let copy = copies.get(&offset).copied();
-            let Some(record) = own.as_ref().map(|(payload, _)| payload.bytes()).or(copy) else {
+            let Some(record) = own.as_ref().map(|own| own.payload.bytes()).or(copy) else {
                 writer.skip(1)?;
                 continue;
             };
@@ -173,8 +173,7 @@ impl Mending {
             if copy.is_some() && (own.is_none() || is_marked) {
                 restored.push(offset);
             }
-            let untimed = frame::frame_bytes(u32::try_from(record.len()).unwrap_or(MAX_PAYLOAD_BYTES));
-            let was_timed = own.as_ref().is_none_or(|(_, frame)| frame.end - frame.start > untimed);
+            let was_timed = own.as_ref().is_none_or(|own| own.header.timed);
             let nanos =
                 (was_timed || first_nanos.is_none() || ordinal.is_multiple_of(TIMED_EVERY)).then(|| {
                     let known = source.written_at(ordinal, true).ok().flatten();

@@ -51,7 +51,7 @@ fn first_record_is(disk: &dyn Disk, directory: &Path, id: u64, test: fn(&[u8]) -
     disk::read_exact_at(file.as_ref(), &mut sector, 0).ok()?;
     let head = Head::parse(&sector)?;
     let store = Store::open(disk, directory, &head.uuid, id, OpenMode::Read, u64::MAX, 0).ok()?;
-    let (first, _) = store.read(FIRST_FRAME, 0, true, false).ok()?;
+    let first = store.read_buffered(FIRST_FRAME, 0, Some(store.seed()), None).ok()?.payload;
     Some(test(first.bytes()))
 }
 

@@ -17,7 +17,7 @@ mod chunks;
 
 use std::sync::atomic::{AtomicU16, AtomicU32, Ordering};
 
-use super::{NO_FRAME, UNIT_BYTES, unit_of};
+use super::{NO_FRAME, position_of, unit_of};
 use crate::support::sync;
 use chunks::Chunks;
 
@@ -191,7 +191,7 @@ impl MemoryIndex {
             }
             Kept::Wide(record) => self.wide.get(record)?.0.load(Ordering::Relaxed),
         };
-        (unit != 0).then_some(u64::from(unit) * UNIT_BYTES)
+        position_of(unit)
     }
 
     #[inline]

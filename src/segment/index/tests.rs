@@ -31,7 +31,8 @@ fn patched(file: &[u8], at: usize, bytes: &[u8]) -> Vec<u8> {
 
 fn lookup_by_reads(header: &IndexHeader, file: &[u8], ordinal: u32) -> Option<u64> {
     let mut reads = 0;
-    let found = header.lookup_with(ordinal, |buffer, at| {
+    let mut block = Vec::new();
+    let read = header.positions_with(ordinal - ordinal % 64, ordinal % 64 + 1, &mut block, |buffer, at| {
         reads += 1;
         let at = usize::try_from(at).map_err(drop)?;
         let bytes = file.get(at..).and_then(|rest| rest.get(..buffer.len())).ok_or(())?;
@@ -39,7 +40,8 @@ fn lookup_by_reads(header: &IndexHeader, file: &[u8], ordinal: u32) -> Option<u6
         Ok::<(), ()>(())
     });
     assert!(reads <= 2);
-    found.unwrap_or(None)
+    read.ok()?;
+    block.get(ordinal as usize % 64).copied().filter(|position| *position != NO_FRAME)
 }
 
 /// Encodes an index. Then reads every position with both lookup functions, and compares the

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use stonelog::{Durability, Error, Log, Options};
+use stonelog::{Durability, Error, Log, Options, ReadMode};
 
 use super::machine::{Place, place, run_in};
 use super::power::Switch;
@@ -83,7 +83,8 @@ fn inside() {
 }
 
 fn open(directory: &Path) -> Log {
-    Options::new().durability(Durability::Manual).write_through(true).open(directory).unwrap()
+    let options = Options::new().durability(Durability::Manual).write_through(true);
+    options.read_mode(ReadMode::Mapped).open(directory).unwrap()
 }
 
 fn record(offset: u64) -> [u8; 1000] {

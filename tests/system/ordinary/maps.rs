@@ -2,7 +2,7 @@
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use stonelog::disk::OsDisk;
-use stonelog::{Durability, Log, Options};
+use stonelog::{Durability, Log, Options, ReadMode};
 
 use testkit::alone::alone;
 use testkit::waits::until_other_threads_sleep;
@@ -10,7 +10,7 @@ use testkit::waits::until_other_threads_sleep;
 const RECORD: usize = 8 << 10;
 
 fn options() -> Options {
-    Options::new().segment_bytes(1 << 20).durability(Durability::Manual)
+    Options::new().segment_bytes(1 << 20).durability(Durability::Manual).read_mode(ReadMode::Mapped)
 }
 
 fn filled(place: &std::path::Path, segments: u64) -> Log {

@@ -37,7 +37,7 @@ const ROWS: [(&str, Row); 9] = [
 ];
 
 fn through() -> Options {
-    options().write_through(true)
+    options().write_through(true).read_mode(ReadMode::Mapped)
 }
 
 fn unmapped() -> Options {

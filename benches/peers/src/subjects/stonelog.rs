@@ -1,4 +1,5 @@
-//! Stonelog itself. Only the durability differs from the default options.
+//! Stonelog itself. Only the durability differs from the default options, and at the level of a kill
+//! the use of maps, which is its fastest setting there.
 //!
 //! The variant `stonelog+4g` raises the bound on unsynced data from 64 MiB to 4 GiB, with segments
 //! of 1 GiB. Like most peers, it then syncs nothing during a burst of appends.
@@ -7,7 +8,7 @@ use std::collections::VecDeque;
 use std::path::Path;
 
 use anyhow::Result;
-use stonelog::{Durability, Journal, Log, Options, Ticket};
+use stonelog::{Durability, Journal, Log, Options, ReadMode, Ticket};
 
 use crate::level::{Level, Offer};
 use crate::payload::Payloads;
@@ -35,7 +36,7 @@ impl Kind for Stonelog {
     fn offers(&self) -> &'static [Offer] {
         &[
             (Level::PowerCut, "Always"),
-            (Level::Kill, "Manual, with write_through"),
+            (Level::Kill, "Manual, with write_through and maps"),
             (Level::CleanEnd, "Manual"),
         ]
     }
@@ -49,7 +50,7 @@ impl Kind for Stonelog {
         let options = match level {
             // Readers see only durable records. At this level, every appended record is durable.
             Level::PowerCut => Options::new().durability(Durability::Always),
-            Level::Kill => unsynced.write_through(true),
+            Level::Kill => unsynced.write_through(true).read_mode(ReadMode::Mapped),
             Level::CleanEnd => unsynced,
         };
         let options = if self.raised_bound {

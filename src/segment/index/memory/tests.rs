@@ -6,6 +6,7 @@ use proptest::prelude::*;
 use super::chunks::{CHUNKS, place_of, records_of};
 use super::*;
 use crate::property;
+use crate::segment::index::UNIT_BYTES;
 
 /// Converts a position from 8-byte units to bytes.
 fn at(unit: u32) -> u64 {
