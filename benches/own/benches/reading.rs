@@ -9,23 +9,62 @@
 
 use std::fs::File;
 use std::hint::black_box;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use stonelog::{Log, ReadMode, Record};
 use stonelog_benches::{Random, fill, home, options};
 
-const SIZE: usize = 128;
-
 fn main() {
     // Without `--bench` (as in `cargo test --benches`), use small sizes, and only check that the
     // program works.
     let measured = std::env::args().any(|arg| arg == "--bench");
-    let (rounds, count) = if measured { (5, 600_000) } else { (1, 20_000) };
-    let home = home();
-    let directory = home.path().join("log");
-    fill(&directory, options().segment_bytes(16 << 20), SIZE, count);
+    let (rounds, bytes) = if measured { (5, 80 << 20) } else { (1, 2 << 20) };
+    for size in [128, 1024] {
+        let home = home();
+        let directory = home.path().join("log");
+        let count = bytes / size as u64;
+        fill(&directory, options().segment_bytes(16 << 20), size, count);
+        println!("records of {size} B, thousands a second (and beside mapped)");
+        compare(&directory, count, rounds);
+        bare(&home.path().join("plain"), size, count, rounds);
+    }
+}
 
+/// The least that a log without maps must do: `pread`, and a checksum of each record.
+fn bare(path: &Path, size: usize, count: u64, rounds: u32) {
+    let frame = size + 16;
+    std::fs::write(path, vec![1; frame * count as usize]).unwrap();
+    let file = File::open(path).unwrap();
+    let hasher = crc32fast::Hasher::new();
+    let read = |buffer: &mut [u8], record: u64| {
+        file.read_exact_at(buffer, record * frame as u64).unwrap();
+        for bytes in buffer.chunks(frame) {
+            let mut hasher = hasher.clone();
+            hasher.update(bytes);
+            black_box(hasher.finalize());
+        }
+    };
+    let best = |records: u64, work: &mut dyn FnMut()| {
+        let once = |_| {
+            let start = processor_time();
+            work();
+            processor_time() - start
+        };
+        records as f64 / (0..rounds).map(once).min().unwrap().as_secs_f64() / 1e3
+    };
+    let together = (256 << 10) / frame;
+    let mut buffer = vec![0; together * frame];
+    let chunks = count / together as u64;
+    let mut scan = || (0..chunks).for_each(|chunk| read(&mut buffer, chunk * together as u64));
+    let scanned = best(chunks * together as u64, &mut scan);
+    let mut random = Random::default();
+    let found = best(count, &mut || (0..count).for_each(|_| read(&mut buffer[..frame], random.below(count))));
+    println!("bare pread and CRC: scan {scanned:.1}, random {found:.1}");
+}
+
+fn compare(directory: &Path, count: u64, rounds: u32) {
     type Open = fn(&Path) -> Log;
     let ways: [(&str, Open); 3] = [
         ("mapped", |path| options().read_mode(ReadMode::Mapped).open(path).unwrap()),
@@ -41,15 +80,14 @@ fn main() {
         ("scan, cold", true, scan),
         ("random, cold", true, |log, count| random(log, count, 500)),
     ];
-    println!("records of {SIZE} B, thousands a second (and beside mapped)");
     for (name, cold, measure) in rows {
         let mut best = [0f64; 3];
         for _ in 0..rounds {
             for (best, (_, open)) in best.iter_mut().zip(ways) {
                 if cold {
-                    forget(&directory);
+                    forget(directory);
                 }
-                let log = open(&directory);
+                let log = open(directory);
                 if !cold {
                     measure(&log, count);
                 }
