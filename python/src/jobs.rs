@@ -1,23 +1,20 @@
-//! The jobs that one take has got, and the lists of jobs.
+//! The jobs that one take has got.
 //!
 //! Invariant: a job is removed from its place before the GIL is released, so only one thread can end it.
 
-use std::future::poll_fn;
-use std::pin::Pin;
 use std::sync::Arc;
 
-use futures_core::Stream;
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
+use stonelog::Job;
 use stonelog::internals::put_back;
-use stonelog::{Error, Job, JobInfo, JobState};
 
 use crate::calls::blocking;
 use crate::errors::Failure;
 use crate::pending::Pending;
 use crate::sleeping::sleep_on;
 use crate::slot::Slot;
-use crate::units::{Micros, Seconds, duration, micros};
+use crate::units::{Seconds, duration};
 use crate::waiting::waiting;
 
 const HAS_ENDED: &str = "this job was already acknowledged or given back";
@@ -166,91 +163,5 @@ impl Taken {
             jobs.into_iter().for_each(|job| drop(job.fail_async(&reason)));
             Ok::<(), Failure>(())
         })
-    }
-}
-
-const STATES: [(&str, JobState); 4] = [
-    ("waiting", JobState::Waiting),
-    ("delayed", JobState::Delayed),
-    ("running", JobState::Running),
-    ("failed", JobState::Failed),
-];
-
-pub fn state_named(name: &str) -> Result<JobState, Failure> {
-    let state = STATES.iter().find(|(known, _)| *known == name).map(|(_, state)| *state);
-    let why = format!(r#"it is {name:?}. Pass "waiting", "delayed", "running" or "failed""#);
-    state.ok_or(Error::InvalidOption { option: "state", why }.into())
-}
-
-/// The fields of `JobInfo`.
-#[derive(IntoPyObject)]
-pub struct Row {
-    id: u64,
-    state: &'static str,
-    attempts: u32,
-    data: Vec<u8>,
-    pushed_at: Micros,
-    due_at: Option<Micros>,
-    failed_at: Option<Micros>,
-    reason: Option<String>,
-    priority: i8,
-    key: Option<Vec<u8>>,
-    process_id: Option<u32>,
-    taken_at: Option<Micros>,
-}
-
-pub fn row(job: JobInfo) -> Row {
-    Row {
-        id: job.id,
-        state: STATES.iter().find(|(_, state)| *state == job.state).map_or("unknown", |(name, _)| name),
-        attempts: job.attempts,
-        data: job.bytes,
-        pushed_at: micros(job.pushed_at),
-        due_at: job.due_at.map(micros),
-        failed_at: job.failed_at.map(micros),
-        reason: job.reason,
-        priority: job.priority,
-        key: job.key,
-        process_id: job.process_id,
-        taken_at: job.taken_at.map(micros),
-    }
-}
-
-const IS_IN_USE: &str = "another thread is reading these jobs";
-type Items = Box<dyn Iterator<Item = stonelog::Result<JobInfo>> + Send>;
-type AsyncItems = Pin<Box<dyn Stream<Item = stonelog::Result<JobInfo>> + Send>>;
-
-/// Python uses only one of its two forms.
-#[pyclass(frozen, module = "stonelog._native")]
-pub struct Listing {
-    iterator: Arc<Slot<Items>>,
-    stream: Arc<Slot<AsyncItems>>,
-}
-
-impl Listing {
-    pub fn of(queue: &stonelog::Queue, state: Option<JobState>) -> Listing {
-        Listing {
-            iterator: Slot::new(Box::new(queue.jobs(state)), IS_IN_USE),
-            stream: Slot::new(Box::pin(queue.jobs_async(state)), IS_IN_USE),
-        }
-    }
-
-    pub fn of_failed(queue: &stonelog::Queue) -> Listing {
-        let iterator: Items = Box::new(queue.failed());
-        Listing { iterator: Slot::new(iterator, IS_IN_USE), ..Listing::of(queue, Some(JobState::Failed)) }
-    }
-}
-
-#[pymethods]
-impl Listing {
-    fn next(&self, py: Python<'_>) -> PyResult<Option<Row>> {
-        let mut jobs = self.iterator.lend()?;
-        Ok(waiting(py, move || jobs.value().next().transpose())?.map(row))
-    }
-
-    fn start_next(&self) -> PyResult<Pending> {
-        let mut jobs = self.stream.lend()?;
-        let next = poll_fn(move |context| jobs.value().as_mut().poll_next(context));
-        Ok(Pending::new(async { Ok(next.await.transpose()?.map(row)) }))
     }
 }

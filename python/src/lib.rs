@@ -12,6 +12,7 @@ mod calls;
 mod errors;
 mod greenlets;
 mod jobs;
+mod listing;
 mod log;
 mod pending;
 mod queue;
@@ -41,7 +42,8 @@ mod _native {
         adapters::Internals,
         appender::Appender,
         backups::Backups,
-        jobs::{Listing, Taken},
+        jobs::Taken,
+        listing::Listing,
         log::Log,
         pending::{Pending, Wakes},
         queue::Queue,
@@ -54,6 +56,7 @@ mod _native {
     #[pymodule_init]
     fn init(module: &Bound<'_, PyModule>) -> PyResult<()> {
         crate::warnings::collect();
+        module.add("MAX_BATCH_BYTES", stonelog::MAX_BATCH_BYTES)?;
         module.add("VERSION", env!("CARGO_PKG_VERSION"))
     }
 

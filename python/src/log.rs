@@ -8,7 +8,8 @@ use std::sync::Arc;
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
 use stonelog::internals::LogInternals;
-use stonelog::{AutoRepair, Change, Durability, Error, Options, ReadMode, Retention};
+use stonelog::internals::manifest::edit::{MAX_META_BYTES, MAX_META_VALUE_BYTES};
+use stonelog::{AutoRepair, Change, Durability, Error, Options, Oversized, ReadMode, Retention};
 
 use crate::calls::{Deadline, blocking};
 use crate::greenlets;
@@ -122,6 +123,7 @@ impl Log {
 
     fn change(&self, py: Python<'_>, mut change: Change, values: Values) -> PyResult<()> {
         self.log.call(py, move |log| {
+            check_size(&values)?;
             for (key, value) in &values {
                 change = match value {
                     Some(value) if log.is_own_value(key, value)? => return Err(reserved(key)),
@@ -132,6 +134,21 @@ impl Log {
             log.change(change)
         })
     }
+}
+
+/// Refuses what no log could take before it is copied, because that copy may not fit into memory.
+fn check_size(values: &Values) -> stonelog::Result<()> {
+    let sizes = values.iter().filter_map(|(key, value)| Some((key.len(), value.as_ref()?.len())));
+    let largest = sizes.clone().map(|(_, value)| value).max().unwrap_or(0);
+    let total = sizes.map(|(key, value)| key + value).sum();
+    let (what, bytes, limit) = if largest > MAX_META_VALUE_BYTES {
+        (Oversized::Value, largest, MAX_META_VALUE_BYTES)
+    } else if total > MAX_META_BYTES {
+        (Oversized::AllValues, total, MAX_META_BYTES)
+    } else {
+        return Ok(());
+    };
+    Err(Error::TooLarge { what, bytes: bytes as u64, limit: limit as u64 })
 }
 
 /// Such a value would not be listed, and could act as a consumer that holds records for ever.

@@ -8,13 +8,14 @@ use std::time::Duration;
 
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
-use stonelog::internals::{push_within, try_push_with};
+use stonelog::internals::{QueueInternals, push_within, try_push_with};
 use stonelog::{Durability, Error, Job, PushOptions, Pushed, QueueOptions, QueueStats, WhenFull};
 
 use crate::calls::{Deadline, SLICE, blocking};
 use crate::errors::Failure;
 use crate::greenlets;
-use crate::jobs::{Listing, Row, Taken, row, state_named};
+use crate::jobs::Taken;
+use crate::listing::{Info, Listing, state_named};
 use crate::log::{auto_repair, set};
 use crate::pending::Pending;
 use crate::sleeping::sleep_on;
@@ -161,10 +162,6 @@ pub struct Queue {
     queue: Arc<Slot<stonelog::Queue>>,
 }
 
-fn copies(jobs: &[impl AsRef<[u8]>]) -> Vec<Vec<u8>> {
-    jobs.iter().map(|job| job.as_ref().to_vec()).collect()
-}
-
 fn push(
     py: Python<'_>,
     queue: &stonelog::Queue,
@@ -182,7 +179,7 @@ fn push(
     {
         return Ok(pushed);
     }
-    sleep_on(py, push_within(queue, copies(jobs), options, timeout))
+    sleep_on(py, push_within(queue, jobs, options, timeout))
 }
 
 impl Queue {
@@ -242,10 +239,21 @@ impl Queue {
         Ok(push(py, &self.queue.get()?, &[job], &PushOptions::new(), Duration::MAX)?.id)
     }
 
+    /// Returns `None`, and stores nothing, if a task would have to wait.
+    fn push_at_once(
+        &self,
+        py: Python<'_>,
+        jobs: Vec<PyBackedBytes>,
+        how: HowToPush,
+    ) -> PyResult<Option<FirstJob>> {
+        let options = push_options(how);
+        Ok(self.queue.call(py, |queue| queue.push_at_once(&jobs, &options))?.map(first_job))
+    }
+
     fn start_push(&self, jobs: Vec<PyBackedBytes>, how: HowToPush, timeout: Seconds) -> PyResult<Pending> {
         let queue = self.queue.get()?;
         let push = async move {
-            push_within(&queue, copies(&jobs), &push_options(how), duration(timeout)).await.map(first_job)
+            push_within(&queue, &jobs, &push_options(how), duration(timeout)).await.map(first_job)
         };
         Ok(Pending::new(woken_by_warnings(push)))
     }
@@ -333,13 +341,13 @@ impl Queue {
         self.call(py, |queue| queue.discard_failed(ids))
     }
 
-    fn job(&self, py: Python<'_>, id: u64) -> PyResult<Option<Row>> {
-        Ok(self.call(py, move |queue| queue.job(id))?.map(row))
+    fn job(&self, py: Python<'_>, id: u64) -> PyResult<Option<Info>> {
+        Ok(self.call(py, move |queue| queue.job(id))?.map(Info))
     }
 
     fn start_job(&self, id: u64) -> PyResult<Pending> {
         let queue = self.queue.get()?;
-        Ok(Pending::new(async move { Ok(queue.job_async(id).await?.map(row)) }))
+        Ok(Pending::new(async move { Ok(queue.job_async(id).await?.map(Info)) }))
     }
 
     fn run_now(&self, py: Python<'_>, ids: Vec<u64>) -> PyResult<u64> {

@@ -4,7 +4,9 @@
 
 use std::convert::Infallible;
 use std::iter::Peekable;
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use pyo3::prelude::*;
@@ -102,6 +104,14 @@ fn wait_for(follower: &mut stonelog::Follower, slice: Duration) -> stonelog::Res
     if slice.is_zero() { follower.try_next() } else { follower.wait(slice) }
 }
 
+async fn next_record(follower: &mut stonelog::Follower) -> stonelog::Result<(u64, Bytes)> {
+    match follower.next().await {
+        Some(record) => record.map(with_offset),
+        // The stream has ended. This gives the reason.
+        None => follower.try_next()?.map(with_offset).ok_or(stonelog::Error::Closed),
+    }
+}
+
 #[pymethods]
 impl Follower {
     fn position(&self) -> PyResult<String> {
@@ -124,15 +134,20 @@ impl Follower {
         Ok(record.map(with_offset))
     }
 
+    /// Like `start_wait` and one poll, which spares a task that is behind all the work of waiting.
+    fn next_in_memory(&self, py: Python<'_>) -> PyResult<Option<(u64, Bytes)>> {
+        let mut follower = self.follower.lend()?;
+        blocking(py, || {
+            match pin!(next_record(follower.value())).poll(&mut Context::from_waker(Waker::noop())) {
+                Poll::Ready(record) => record.map(Some),
+                Poll::Pending => Ok(None),
+            }
+        })
+    }
+
     fn start_wait(&self) -> PyResult<Pending> {
         let mut follower = self.follower.lend()?;
-        Ok(Pending::new(async move {
-            match follower.value().next().await {
-                Some(record) => record.map(with_offset),
-                // The stream has ended. This gives the reason.
-                None => follower.value().try_next()?.map(with_offset).ok_or(stonelog::Error::Closed),
-            }
-        }))
+        Ok(Pending::new(async move { next_record(follower.value()).await }))
     }
 }
 

@@ -6,7 +6,6 @@ is just serving for others would get an error.
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterable
 
 from . import _arguments as check
@@ -43,7 +42,7 @@ class Appender:
             "max_age": check.as_optional_seconds("max_age", max_age),
             "file_mode": check.as_optional_number("file_mode", file_mode, 32),
         }
-        self._directory = os.fsdecode(directory)
+        self._directory = check.as_path(directory)
         self._appender = _native.Appender(self._directory, settings)
         _exiting.appenders.add(self)
 

@@ -47,7 +47,7 @@ class Backups:
     """
 
     def __init__(self, directory: Directory, *, keep: Duration | None = None) -> None:
-        path = os.path.abspath(os.fsdecode(directory))
+        path = os.path.abspath(check.as_path(directory))
         self._backups = _native.Backups(path, check.as_optional_seconds("keep", keep))
 
     def save(self, log: Log, *, force: bool = False) -> Backup:
@@ -83,7 +83,7 @@ class Backups:
         if offset is not None and time is not None:
             raise UsageError("a restore ends at an offset or at a time. Pass only one of them")
         copied = self._backups.restore(
-            os.path.abspath(os.fsdecode(directory)),
+            os.path.abspath(check.as_path(directory)),
             check.as_optional_number("number", number),
             check.as_optional_offset("offset", offset),
             None if time is None else check.as_micros(time),

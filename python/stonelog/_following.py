@@ -7,7 +7,7 @@ the same name gets an error, instead of moving the position back.
 from __future__ import annotations
 
 from . import _native
-from ._arguments import Duration, as_timeout
+from ._arguments import Duration, as_text, as_timeout
 from ._errors import ClosedError, Error
 from ._tasks import finish, finish_within
 
@@ -48,21 +48,24 @@ class Follower:
 
     async def __anext__(self) -> tuple[int, bytes]:
         try:
-            result = await finish_within(self._follower.start_wait(), self._timeout)
-            # A short timeout can end while a record that exists is being read.
-            record = result[0] if result else self._follower.wait(0)
+            record = self._follower.next_in_memory() or await self._wait_async()
         except ClosedError:
             record = None
         if record is None:
             raise StopAsyncIteration
         return record
 
+    async def _wait_async(self) -> tuple[int, bytes] | None:
+        result = await finish_within(self._follower.start_wait(), self._timeout)
+        # A short timeout can end while a record that exists is being read.
+        return result[0] if result else self._follower.wait(0)
+
 
 def _as_position(position: str) -> str:
     if not isinstance(position, str):
         kind = type(position).__name__
         raise TypeError(f"a position is a str, not {kind}. Pass follower.position")
-    return position
+    return as_text("the position", position)
 
 
 class Consumer:

@@ -26,6 +26,7 @@ Reason = str | BaseException
 class JobInfo:
     """The description of a job that `Queue.jobs`, `Queue.job` and `Queue.failed` return."""
 
+    # `src/listing.rs` fills these fields, and does not call `__init__`.
     id: int
     state: Literal["waiting", "delayed", "running", "failed"]
     attempts: int
@@ -58,14 +59,8 @@ class Pushed(int):
     """`False` if the push has stored nothing, because the job with this id already had the key."""
 
 
-def _time(micros: int | None) -> datetime | None:
-    return None if micros is None else check.time_of(micros)
-
-
-def job_info(row: _native._Row) -> JobInfo:
-    for name in ("pushed_at", "due_at", "failed_at", "taken_at"):
-        row[name] = _time(row[name])
-    return JobInfo(**row)
+def flatten(listing: _native.Listing) -> Iterator[JobInfo]:
+    return itertools.chain.from_iterable(iter(listing.next_batch, []))
 
 
 def _members(error: BaseException) -> Sequence[BaseException]:

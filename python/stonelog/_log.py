@@ -10,7 +10,6 @@ import contextlib
 import io
 import itertools
 import math
-import os
 from collections.abc import Iterable, Iterator, Mapping, MutableMapping
 from dataclasses import dataclass, field
 from datetime import datetime
@@ -139,7 +138,7 @@ class Log:
             "file_mode": check.as_optional_number("file_mode", file_mode, 32),
             **_repair_settings(auto_repair, read_only),
         }
-        self._directory = os.fsdecode(directory)
+        self._directory = check.as_path(directory)
         self._is_read_only = read_only
         self._log = _native.Log(self._directory, settings)
         if settings["sync_after"] and not read_only:
@@ -284,7 +283,7 @@ class Log:
         `start` is an offset, a time, or a `Follower.position`. The default is the first record.
         """
         if isinstance(start, str):
-            return Follower(self._log.resume(start), timeout)
+            return Follower(self._log.resume(check.as_text("start", start)), timeout)
         return Follower(self._log.follow(self._offset_of("start", start)), timeout)
 
     def consumer(self, name: str) -> Consumer:
@@ -292,7 +291,8 @@ class Log:
 
         A read-only log has consumers of its own, which need write access to the directory.
         """
-        return Consumer(self._log, self._log.consumer(name, self._is_read_only))
+        consumer = self._log.consumer(check.as_text("name", name), self._is_read_only)
+        return Consumer(self._log, consumer)
 
     def consumers(self) -> list[str]:
         """The names of all consumers."""
@@ -300,7 +300,10 @@ class Log:
 
     @property
     def values(self) -> MutableMapping[str, bytes]:
-        """Small named values of up to 64 KiB. Each assignment is durable."""
+        """Small named values of up to 64 KiB. Each assignment is durable.
+
+        `update` and `clear` change all their values in one atomic step.
+        """
         return Values(self._log)
 
     def put_values(self, values: Mapping[str, Buffer | None]) -> None:

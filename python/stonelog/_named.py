@@ -16,7 +16,7 @@ from contextlib import AbstractContextManager, nullcontext
 from typing import Any, NamedTuple
 from urllib.parse import unquote
 
-from ._arguments import Directory, as_interval
+from ._arguments import Directory, as_interval, as_path
 from ._errors import ClosedError, DiskError, Error, UsageError
 from ._ownership import create_for_owner
 from ._queue import Queue
@@ -140,7 +140,7 @@ class NamedQueues:
     """
 
     def __init__(self, directory: Directory, **options: Any) -> None:
-        path = os.fsdecode(directory)
+        path = as_path(directory)
         if not os.path.isabs(path):
             raise UsageError(
                 f"the directory {path!r} is relative. "

@@ -29,6 +29,7 @@ from ._tasks import finish
 _ONE_JOB = (1, sys.maxsize, False)
 # CPython has only one such object. So `is` finds the defaults, and leaves all else to the checks.
 _ZERO = 0
+_PLAIN = (0.0, 0, None)
 _IS_STOPPED = "the queue is stopped, so it hands out no more jobs"
 _USUAL_MAX_TRACKED_JOBS = 100_000
 _NO_SIZE = (1 << 64) - 1
@@ -224,7 +225,8 @@ class Queue(QueueInternals):
         elif not isinstance(max_bytes, _Omitted):
             settings["max_bytes"] = check.as_optional_number("max_bytes", max_bytes)
         if not isinstance(when_full, _Omitted):
-            settings["when_full"] = "wait" if when_full is None else str(when_full)
+            name = "wait" if when_full is None else str(when_full)
+            settings["when_full"] = check.as_text("when_full", name)
         if not isinstance(max_tracked_jobs, _Omitted):
             jobs = (
                 _USUAL_MAX_TRACKED_JOBS
@@ -232,7 +234,7 @@ class Queue(QueueInternals):
                 else max_tracked_jobs
             )
             settings["max_tracked_jobs"] = check.as_number("max_tracked_jobs", jobs)
-        self._directory = os.fsdecode(directory)
+        self._directory = check.as_path(directory)
         self._queue = _native.Queue(self._directory, settings)
         self._internals = _native.Internals(self._queue)
         self._creates = bool(create)
@@ -413,13 +415,15 @@ class Queue(QueueInternals):
     ) -> int:
         """Like `push`. Jobs are stored in the order in which their pushes start.
 
-        If the task is cancelled, the job may still be pushed.
+        If the task is cancelled, the job may still be pushed. With an interval, a small push to an
+        unshared queue usually needs no disk, and then returns without letting other tasks run.
         """
         seconds = check.as_timeout("timeout", timeout)
-        pending = self._queue.start_push(
-            [check.as_bytes(job)], _how(delay, priority, key), seconds
+        jobs = [check.as_bytes(job)]
+        how = _PLAIN if delay is priority is _ZERO and key is None else _how(delay, priority, key)
+        first, is_new = self._queue.push_at_once(jobs, how) or await finish(
+            self._queue.start_push(jobs, how, seconds)
         )
-        first, is_new = await finish(pending)
         return first if key is None else _pushed(first, is_new)
 
     async def push_batch_async(
@@ -433,8 +437,9 @@ class Queue(QueueInternals):
         """Like `push_batch`. If the task is cancelled, the jobs may still be pushed."""
         batch = check.as_batch(jobs)
         seconds = check.as_timeout("timeout", timeout)
-        first, _ = await finish(
-            self._queue.start_push(batch, _how(delay, priority), seconds)
+        how = _how(delay, priority)
+        first, _ = self._queue.push_at_once(batch, how) or await finish(
+            self._queue.start_push(batch, how, seconds)
         )
         return range(first, first + len(batch))
 
@@ -601,27 +606,29 @@ class Queue(QueueInternals):
 
         Returns `None` if the job has ended, or if no job ever had this id.
         """
-        row = self._queue.job(check.as_number("an id", job_id))
-        return None if row is None else _jobs.job_info(row)
+        return self._queue.job(check.as_number("an id", job_id))
 
     async def job_async(self, job_id: int, /) -> JobInfo | None:
         """Like `job`."""
-        row = await finish(self._queue.start_job(check.as_number("an id", job_id)))
-        return None if row is None else _jobs.job_info(row)
+        return await finish(self._queue.start_job(check.as_number("an id", job_id)))
 
     def jobs(
         self, state: Literal["waiting", "delayed", "running", "failed"] | None = None
     ) -> Iterator[JobInfo]:
         """Lists the jobs that are in `state`, or all jobs, oldest first, without taking them."""
-        return map(_jobs.job_info, iter(self._queue.jobs(state).next, None))
+        return _jobs.flatten(self._listing(state))
 
     async def jobs_async(
         self, state: Literal["waiting", "delayed", "running", "failed"] | None = None
     ) -> AsyncIterator[JobInfo]:
         """Like `jobs`, for `async for`."""
-        listing = self._queue.jobs(state)
-        while row := await finish(listing.start_next()):
-            yield _jobs.job_info(row)
+        listing = self._listing(state)
+        while batch := await finish(listing.start_next_batch()):
+            for job in batch:
+                yield job
+
+    def _listing(self, state: str | None) -> _native.Listing:
+        return self._queue.jobs(None if state is None else check.as_text("state", state))
 
     def run_now(self, ids: Iterable[int]) -> int:
         """Ends the delay or the backoff of these jobs. Returns how many of them were delayed."""
@@ -653,7 +660,7 @@ class Queue(QueueInternals):
 
     def failed(self) -> Iterator[JobInfo]:
         """Lists the failed jobs, which were set aside (dead letters), oldest first."""
-        return (_jobs.job_info(row) for row in iter(self._queue.failed().next, None))
+        return _jobs.flatten(self._queue.failed())
 
     def retry_failed(self, ids: Iterable[int]) -> int:
         """Puts these failed jobs back into the queue, each with its full number of attempts.

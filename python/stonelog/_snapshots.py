@@ -10,7 +10,7 @@ import io
 from collections.abc import Iterator
 
 from . import _native
-from ._arguments import Buffer, as_bytes
+from ._arguments import Buffer, as_pieces
 
 
 class _Writer(io.BufferedIOBase):
@@ -21,9 +21,11 @@ class _Writer(io.BufferedIOBase):
         return True
 
     def write(self, data: Buffer, /) -> int:
-        copy = as_bytes(data)
-        self._writer.write(copy)
-        return len(copy)
+        size = 0
+        for piece in as_pieces(data):
+            self._writer.write(piece)
+            size += len(piece)
+        return size
 
 
 @contextlib.contextmanager

@@ -1,5 +1,5 @@
-/* For LD_PRELOAD. Each sync adds a byte to the file `syncs`. If the file `failing-sync` exists, one
- * sync removes it, and fails. Both are in the current directory. */
+/* For LD_PRELOAD. Each sync adds a byte to the file `syncs`: "m" on the main thread, and else "s". If
+ * the file `failing-sync` exists, one sync removes it, and fails. Both are in the current directory. */
 #define _GNU_SOURCE
 #include <errno.h>
 #include <fcntl.h>
@@ -29,7 +29,7 @@ static void lose_last_writes(int file) {
 
 static int counted(long call, int file) {
     int syncs = open("syncs", O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
-    require(write(syncs, "s", 1) == 1 && close(syncs) == 0);
+    require(write(syncs, gettid() == getpid() ? "m" : "s", 1) == 1 && close(syncs) == 0);
     if (unlink("failing-sync") != 0)
         return (int)syscall(call, file);
     lose_last_writes(file);

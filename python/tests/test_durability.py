@@ -257,3 +257,55 @@ if __name__ == "__main__":
             logged(MAY_BE_LOST)
             worker.terminate()
             ends_well(worker)
+
+
+def test_clearing_all_values_syncs_as_often_as_one_change(watched):
+    output = run("""
+        import os
+        log = stonelog.Log("log")
+        log.consumer("billing").commit(log.follow().position)
+        log.put_values(dict.fromkeys(map(str, range(1000)), b""))
+        for change in (lambda: log.values.pop("0"), log.values.clear, log.values.clear):
+            before = os.path.getsize("syncs")
+            change()
+            print(os.path.getsize("syncs") - before)
+        assert (len(log.values), log.consumers()) == (0, ["billing"])
+    """)
+    one, all_others, none = map(int, output.split())
+    assert (all_others, none) == (one, 0)
+
+
+@pytest.mark.parametrize("durability", ["'always'", HOUR])
+def test_a_task_that_pushes_never_syncs_and_its_jobs_survive_a_kill(watched, durability):
+    count = 3000 if durability == HOUR else JOBS
+    output = run(f"""
+        import asyncio, os, pathlib
+        queue = stonelog.Queue("queue", durability={durability})
+
+        async def main():
+            pathlib.Path("syncs").write_text("")
+            turns = []
+            for number in range({count}):
+                turn = asyncio.get_running_loop().call_soon(turns.append, number)
+                assert await queue.push_async(b"%1000d" % number) == number
+                turn.cancel()
+            print(len(turns), pathlib.Path("syncs").read_text().count("m"))
+            os._exit(0)
+
+        asyncio.run(main())
+    """)
+    waits, own_syncs = map(int, output.split())
+    assert own_syncs == 0
+    assert 0 < waits <= (count // 2 if durability == HOUR else count)
+    with Queue("queue") as queue:
+        assert [int(job.data) for job in queue.jobs()] == list(range(count))
+
+
+def test_a_small_push_overtakes_no_large_one():
+    async def main(queue):
+        jobs = [bytes(100_000 if number % 7 == 3 else 1) for number in range(300)]
+        return await asyncio.gather(*map(queue.push_async, jobs))
+
+    with Queue("queue", durability=HOUR) as queue:
+        queue.push(b"first")
+        assert asyncio.run(main(queue)) == list(range(1, 301))

@@ -255,3 +255,30 @@ def test_the_identity_stays_until_the_queue_loses_its_files(shared):
     shutil.rmtree("queue")
     with stonelog.Queue("queue", shared=shared) as queue:
         assert queue.identity() != first
+
+
+def test_a_long_list_describes_each_job_as_a_lookup_does(queue):
+    queue.push_batch([b"%d" % (number // 2) for number in range(2300)])
+    queue.push(b"later", delay=TEN_YEARS, key="k", priority=-1)
+    queue.push(b"last")
+    taken = queue.take_batch(60)
+    for job in taken[10:50]:
+        job.set_aside(f"reason {job.id // 2}")
+
+    async def listed():
+        return [job async for job in queue.jobs_async()]
+
+    expected = [vars(stonelog.JobInfo(**vars(queue.job(each)))) for each in range(2302)]
+    assert [vars(job) for job in list(queue.jobs())] == expected
+    assert [vars(job) for job in asyncio.run(listed())] == expected
+    assert [job.reason for job in queue.failed()] == [f"reason {n // 2}" for n in range(10, 50)]
+
+
+def test_the_list_of_failed_jobs_has_none_that_was_just_discarded(queue):
+    queue.push_batch([b""] * 3)
+    for job in queue.take_batch(3):
+        job.set_aside("no route")
+    failed = queue.failed()
+    assert next(failed).id == 0
+    queue.discard_failed([1])
+    assert [job.id for job in failed] == [2]

@@ -29,6 +29,10 @@ pub trait QueueInternals {
     /// The job that a push with this key would find.
     fn id_of_key(&self, key: &[u8]) -> Result<Option<u64>>;
 
+    /// Pushes on this thread if that takes only a write to the kernel, which spares a task several thread
+    /// switches. Otherwise it stores nothing, and returns `None`. The id is that of the first job.
+    fn push_at_once(&self, jobs: &[impl AsRef<[u8]>], options: &PushOptions) -> Result<Option<Pushed>>;
+
     /// The options that the queue follows now.
     fn settings(&self) -> Result<QueueSettings>;
 
@@ -73,6 +77,10 @@ impl QueueInternals for Queue {
             Reply::Number(id) => Ok(Some(id)),
             other => self.handle.check_done(other).map(|()| None),
         }
+    }
+
+    fn push_at_once(&self, jobs: &[impl AsRef<[u8]>], options: &PushOptions) -> Result<Option<Pushed>> {
+        self.handle.push_at_once(Push::new(jobs.iter().map(AsRef::as_ref), options))
     }
 
     fn settings(&self) -> Result<QueueSettings> {
@@ -142,11 +150,11 @@ pub fn put_back(job: Job) {
 /// See [`Queue::push_with`].
 pub async fn push_within(
     queue: &Queue,
-    jobs: Vec<Vec<u8>>,
+    jobs: &[impl AsRef<[u8]>],
     options: &PushOptions,
     patience: Duration,
 ) -> Result<Pushed> {
-    queue.handle.push(Push::new(jobs, options), patience, Mode::Async).await
+    queue.handle.push(Push::copied(jobs, options)?, patience, Mode::Async).await
 }
 
 /// Like [`push_within`], but blocks, and returns `None` at once if the queue has reached its size.

@@ -2,7 +2,6 @@
 //!
 //! Invariant: arguments are checked here, so both kinds refuse the same input.
 
-use std::borrow::Cow;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -82,16 +81,11 @@ impl Handle {
         }
     }
 
-    pub(super) async fn push(
-        &self,
-        push: Push<Cow<'_, [u8]>>,
-        patience: Duration,
-        mode: Mode,
-    ) -> Result<Pushed> {
+    pub(super) async fn push(&self, push: Push<'_>, patience: Duration, mode: Mode) -> Result<Pushed> {
         self.try_push(push, patience, mode).await?.ok_or_else(|| full(self.directory(), QueueLimit::Bytes))
     }
 
-    pub(super) async fn push_batch(&self, push: Push<Cow<'_, [u8]>>, mode: Mode) -> Result<Range<u64>> {
+    pub(super) async fn push_batch(&self, push: Push<'_>, mode: Mode) -> Result<Range<u64>> {
         push.options.check_for_batch()?;
         let count = push.jobs.len() as u64;
         let first = self.push(push, self.patience, mode).await?;
@@ -101,12 +95,23 @@ impl Handle {
     /// Returns `None` if the queue's size had no room in time.
     pub(super) async fn try_push(
         &self,
-        push: Push<Cow<'_, [u8]>>,
+        push: Push<'_>,
         patience: Duration,
         mode: Mode,
     ) -> Result<Option<Pushed>> {
         push.options.check(push.jobs.len())?;
-        match self.call(Command::Push(push), patience, mode).await?.reply {
+        self.pushed(self.call(Command::Push(push), patience, mode).await?)
+    }
+
+    /// Returns `None`, and stores nothing, if the push might have to wait.
+    pub(super) fn push_at_once(&self, push: Push<'_>) -> Result<Option<Pushed>> {
+        let Kind::Unshared(queue) = &self.kind else { return Ok(None) };
+        push.options.check(push.jobs.len())?;
+        self.pushed(queue.push_at_once(push)?)
+    }
+
+    fn pushed(&self, answer: Answer) -> Result<Option<Pushed>> {
+        match answer.reply {
             Reply::Pushed(pushed) => Ok(Some(pushed)),
             Reply::Nothing => Ok(None),
             _ => Err(self.wrong_reply()),

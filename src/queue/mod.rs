@@ -55,7 +55,7 @@ use crate::error::Error;
 use crate::error::Result;
 use crate::sharing::{Mode, now};
 use handle::Handle;
-use pages::JobStream;
+use pages::{JobStream, Jobs};
 use request::{Change, Push, Take};
 use stored::list::{PAGE_JOBS, Query};
 
@@ -236,7 +236,7 @@ impl Queue {
     /// # Errors
     /// See [`Queue::push_with`].
     pub async fn push_with_async(&self, job: impl AsRef<[u8]>, options: &PushOptions) -> Result<Pushed> {
-        let push = Push::new([job.as_ref().to_vec()], options);
+        let push = Push::copied(&[job.as_ref()], options)?;
         self.handle.push(push, self.handle.patience, Mode::Async).await
     }
 
@@ -249,7 +249,7 @@ impl Queue {
         jobs: impl IntoIterator<Item = impl AsRef<[u8]>>,
         options: &PushOptions,
     ) -> Result<Range<u64>> {
-        let push = Push::new(jobs.into_iter().map(|job| job.as_ref().to_vec()), options);
+        let push = Push::copied(&Vec::from_iter(jobs), options)?;
         self.handle.push_batch(push, Mode::Async).await
     }
 
@@ -405,7 +405,7 @@ impl Queue {
     /// snapshot, so it may miss a job that changes meanwhile. The iterator ends after its first
     /// error.
     pub fn jobs(&self, state: Option<JobState>) -> impl Iterator<Item = Result<JobInfo>> + Send + use<> {
-        pages::iterator(self.handle.clone(), Query { state, from_id: 0, most_jobs: PAGE_JOBS })
+        Jobs::new(self.handle.clone(), Query { state, from_id: 0, most_jobs: PAGE_JOBS })
     }
 
     /// Like [`Queue::jobs`], without blocking the thread.
@@ -478,7 +478,7 @@ impl Queue {
     pub fn failed(&self) -> impl Iterator<Item = Result<JobInfo>> + Send + use<> {
         // One at a time, so that the list has no job that the caller has just discarded.
         let query = Query { state: Some(JobState::Failed), from_id: 0, most_jobs: 1 };
-        pages::iterator(self.handle.clone(), query)
+        Jobs::new(self.handle.clone(), query)
     }
 
     /// Puts failed jobs back into the queue, each with its full number of attempts. Returns how

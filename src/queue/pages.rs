@@ -1,6 +1,7 @@
 //! Reads the jobs of a queue page by page, as an iterator or as a stream.
 //!
-//! Invariant: ids rise, so no job comes twice, however the queue changes between two pages.
+//! Invariants: ids rise, so no job comes twice, however the queue changes between two pages. The jobs that a
+//! `size_hint` promises come at once, and without an error.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -32,6 +33,11 @@ impl Cursor {
         }
     }
 
+    /// The jobs that are already read.
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        (self.page.len(), None)
+    }
+
     /// Returns the first job of the next page.
     fn begin(&mut self, page: Result<Vec<JobInfo>>) -> Option<Result<JobInfo>> {
         let query = self.query.take()?;
@@ -44,9 +50,27 @@ impl Cursor {
     }
 }
 
-pub(super) fn iterator(handle: Arc<Handle>, query: Query) -> impl Iterator<Item = Result<JobInfo>> + Send {
-    let mut cursor = Cursor::new(query);
-    std::iter::from_fn(move || cursor.next(|query| now(handle.page(query, Mode::Blocking))))
+pub(super) struct Jobs {
+    handle: Arc<Handle>,
+    cursor: Cursor,
+}
+
+impl Jobs {
+    pub(super) fn new(handle: Arc<Handle>, query: Query) -> Jobs {
+        Jobs { handle, cursor: Cursor::new(query) }
+    }
+}
+
+impl Iterator for Jobs {
+    type Item = Result<JobInfo>;
+
+    fn next(&mut self) -> Option<Result<JobInfo>> {
+        self.cursor.next(|query| now(self.handle.page(query, Mode::Blocking)))
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        self.cursor.size_hint()
+    }
 }
 
 type Reading = Pin<Box<dyn Future<Output = Result<Vec<JobInfo>>> + Send>>;
@@ -78,5 +102,9 @@ impl futures_core::Stream for JobStream {
         let page = ready!(reading.as_mut().poll(context));
         self.reading = None;
         Poll::Ready(self.cursor.begin(page))
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        self.cursor.size_hint()
     }
 }

@@ -14,7 +14,7 @@ use super::stored::read::StoredJob;
 use super::stored::record;
 use super::stored::stats::QueueStats;
 use super::stored::status::Holder;
-use crate::error::{Error, QueueLimit};
+use crate::error::{Error, QueueLimit, Result};
 
 /// The records of one [`Change`] are atomic, so they must fit into one step of the smallest reserve.
 pub(super) const IDS_IN_A_CHANGE: usize = 64;
@@ -24,14 +24,14 @@ pub(super) fn full(directory: &Path, limit: QueueLimit) -> Error {
     Error::QueueFull { directory: directory.to_path_buf(), limit }
 }
 
-/// `Job` is a slice or a copy of the caller's bytes.
+/// Each job is a slice or a copy of the caller's bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Push<Job> {
-    pub(super) jobs: Vec<Job>,
+pub(super) struct Push<'a> {
+    pub(super) jobs: Vec<Cow<'a, [u8]>>,
     pub(super) options: PushOptions,
 }
 
-impl<'a> Push<Cow<'a, [u8]>> {
+impl<'a> Push<'a> {
     pub(super) fn new(
         jobs: impl IntoIterator<Item = impl Into<Cow<'a, [u8]>>>,
         options: &PushOptions,
@@ -39,8 +39,10 @@ impl<'a> Push<Cow<'a, [u8]>> {
         Push { jobs: jobs.into_iter().map(Into::into).collect(), options: options.clone() }
     }
 
-    pub(super) fn slices(&self) -> Push<&[u8]> {
-        Push { jobs: self.jobs.iter().map(AsRef::as_ref).collect(), options: self.options.clone() }
+    /// Refuses what no queue could take before it copies anything, because that copy may not fit into memory.
+    pub(super) fn copied(jobs: &[impl AsRef<[u8]>], options: &PushOptions) -> Result<Self> {
+        Settings::default().check_sizes(jobs)?;
+        Ok(Push::new(jobs.iter().map(|job| job.as_ref().to_vec()), options))
     }
 }
 
@@ -240,7 +242,7 @@ pub(super) enum Request {
 /// Any call to the writer. Only a push borrows from its caller.
 #[derive(Debug)]
 pub(super) enum Command<'a> {
-    Push(Push<Cow<'a, [u8]>>),
+    Push(Push<'a>),
     Request(Request),
 }
 

@@ -193,8 +193,8 @@ impl Settings {
     }
 
     /// Returns an error if no queue with these settings could take the jobs, however long it waited.
-    pub(super) fn check_sizes(&self, jobs: &[&[u8]]) -> Result<()> {
-        let largest = jobs.iter().map(|job| job.len() as u64).max().unwrap_or(0);
+    pub(super) fn check_sizes(&self, jobs: &[impl AsRef<[u8]>]) -> Result<()> {
+        let largest = jobs.iter().map(|job| job.as_ref().len() as u64).max().unwrap_or(0);
         if largest > self.most_job_bytes() {
             return Err(Error::TooLarge {
                 what: Oversized::Job,
@@ -202,7 +202,7 @@ impl Settings {
                 limit: self.most_job_bytes(),
             });
         }
-        let bytes = jobs.iter().map(|job| record::stored_bytes(job.len())).sum();
+        let bytes = jobs.iter().map(|job| record::stored_bytes(job.as_ref().len())).sum();
         let limit = (self.max_bytes() / 16).min(256 * MIB);
         if jobs.len() > 1 && bytes > limit {
             return Err(Error::TooLarge { what: Oversized::BatchOfJobs, bytes, limit });

@@ -109,7 +109,7 @@ impl<Id: Copy + Ord> Waiting<Id> {
                 let has_line = |lack| self.line(Line::Room(lack), 0).next().is_some();
                 let lack = [Lack::Tracking, Lack::Bytes].into_iter().find(|it| needs(*it) && has_line(*it));
                 if let Some(lack) = lack
-                    && writer.needs_room(&push.slices(), origin)?
+                    && writer.needs_room(push, origin)?
                 {
                     return Ok(Tried::NoRoom(lack));
                 }

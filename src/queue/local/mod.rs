@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use super::claim::Answer;
 use super::identity::Lineage;
-use super::request::{Command, Reply, Request};
+use super::request::{Command, Push, Reply, Request};
 use super::writer::Writer;
 use crate::engine::Waiter;
 use crate::error::{Error, Result};
@@ -70,6 +70,13 @@ impl Pending<'_> {
                 left => thread::park_timeout(left),
             }
         }
+    }
+
+    /// Returns `None` if the command has not begun.
+    fn run_if_quick(mut self, command: Command<'_>) -> Option<Result<Unsynced>> {
+        self.local.round_if_quick(self.begin(command, Duration::ZERO));
+        let slot = self.slot.take()?;
+        lock(&slot).outcome.take()
     }
 
     async fn run_in_background(mut self, command: Command<'_>, timeout: Duration) -> Result<Unsynced> {
@@ -130,13 +137,38 @@ impl Unshared {
 
     async fn run(&self, command: Command<'_>, timeout: Duration, mode: Mode) -> Result<Answer> {
         // This fails in a forked child, which must not touch any lock.
-        let engine = self.local.log.engine()?;
-        let outcome = self.run_and_sync(command, timeout, mode).await;
+        self.local.log.engine()?;
+        self.run_and_sync(command, timeout, mode).await.map_err(|error| self.note_failure(error))
+    }
+
+    /// Answers with nothing, and stores nothing, if the push might have to wait.
+    pub(super) fn push_at_once(&self, push: Push<'_>) -> Result<Answer> {
+        self.local.log.engine()?;
+        if self.local.interval.is_none() {
+            return Ok(Answer::NOTHING);
+        }
+        match self.new_pending().run_if_quick(Command::Push(push)) {
+            None | Some(Err(Error::WouldBlock)) => Ok(Answer::NOTHING),
+            Some(Err(error)) => Err(self.note_failure(error)),
+            Some(Ok(Unsynced { answer, needs, .. })) => {
+                assert!(needs != Needs::Sync, "the ids of a quick push are reserved");
+                Ok(answer)
+            }
+        }
+    }
+
+    /// Returns the error for the caller.
+    fn note_failure(&self, error: Error) -> Error {
         // If the log has failed, the waiting calls must learn that too.
-        if outcome.is_err() && self.local.log.engine().is_ok() && engine.check_writable().is_err() {
+        if self.local.log.engine().is_ok_and(|engine| engine.check_writable().is_err()) {
             self.local.post(Message::Look);
         }
-        outcome.map_err(|error| self.explain(error.of_directory(self.directory())))
+        self.explain(error.of_directory(self.directory()))
+    }
+
+    fn new_pending(&self) -> Pending<'_> {
+        let number = self.commands.fetch_add(1, Ordering::Relaxed);
+        Pending { local: &self.local, number, slot: Some(Arc::default()) }
     }
 
     /// With an interval, a failure of the log can also cost the calls that have returned.
@@ -152,8 +184,7 @@ impl Unshared {
     }
 
     async fn run_and_sync(&self, command: Command<'_>, timeout: Duration, mode: Mode) -> Result<Answer> {
-        let number = self.commands.fetch_add(1, Ordering::Relaxed);
-        let pending = Pending { local: &self.local, number, slot: Some(Arc::default()) };
+        let pending = self.new_pending();
         let Unsynced { answer, needs, ticket } = match mode {
             Mode::Blocking => pending.run_here(command, timeout)?,
             Mode::Async => pending.run_in_background(command, timeout).await?,

@@ -17,11 +17,11 @@ use crate::log::{Alarm, Log, Ticket};
 use crate::queue::claim::{Answer, Lender};
 use crate::queue::request::{Command, Held, Request, Return};
 use crate::queue::waiting::{Entry, Waiting};
-use crate::queue::writer::{Applied, Origin, Writer};
+use crate::queue::writer::{Applied, Origin, Patience, Writer};
 use crate::sharing::{Needs, TIME_BETWEEN_LOOKS, check_fate};
 use crate::support::sync::atomic::{AtomicBool, Ordering};
 use crate::support::sync::deadline::Deadline;
-use crate::support::sync::{EXPLORED, Mutex, lock};
+use crate::support::sync::{EXPLORED, Mutex, MutexGuard, lock};
 
 pub(super) enum Message<'a> {
     Begin {
@@ -229,13 +229,26 @@ impl Local {
     }
 
     pub(super) fn round(self: &Arc<Local>, own: Option<Message<'_>>) {
-        self.with_messages(own, |guarded, messages| {
-            guarded.look_if_due(&messages);
-            messages.into_iter().for_each(|message| guarded.handle(message, self.origin()));
-            if guarded.check_usable().is_ok() {
-                self.serve_waiting(guarded);
-            }
-        });
+        self.with_messages(own, |guarded, messages| self.serve(guarded, messages, self.origin()));
+    }
+
+    /// Runs a round for this push alone, if that need not wait, and overtakes nothing.
+    pub(super) fn round_if_quick(self: &Arc<Local>, own: Message<'_>) {
+        let Message::Begin { command: Command::Push(push), .. } = &own else { return };
+        let Ok(guarded) = self.guarded.try_lock() else { return };
+        let is_first = lock(&self.inbox).messages.is_empty() && guarded.waiting.pushes().next().is_none();
+        if is_first && guarded.check_usable().is_ok() && guarded.writer.is_quick(push) {
+            let origin = Origin { patience: Patience::None, ..self.origin() };
+            self.under_lock(guarded, vec![own], |guarded, messages| self.serve(guarded, messages, origin));
+        }
+    }
+
+    fn serve(self: &Arc<Local>, guarded: &mut Guarded, messages: Vec<Message<'_>>, origin: Origin) {
+        guarded.look_if_due(&messages);
+        messages.into_iter().for_each(|message| guarded.handle(message, origin));
+        if guarded.check_usable().is_ok() {
+            self.serve_waiting(guarded);
+        }
     }
 
     pub(super) fn close(self: &Arc<Local>) -> Result<()> {
@@ -252,15 +265,25 @@ impl Local {
         })
     }
 
-    /// Runs `work` under the lock, and then delivers the outcomes, also after a panic.
+    /// Waits for the lock, and runs `work` on the messages in the inbox and `own`.
     fn with_messages<'a, T>(
         self: &Arc<Local>,
         own: Option<Message<'a>>,
         work: impl FnOnce(&mut Guarded, Vec<Message<'a>>) -> T,
     ) -> T {
-        let mut guarded = lock(&self.guarded);
+        let guarded = lock(&self.guarded);
         let mut messages: Vec<Message<'a>> = std::mem::take(&mut lock(&self.inbox).messages);
         messages.extend(own);
+        self.under_lock(guarded, messages, work)
+    }
+
+    /// Runs `work`, releases the lock, and then delivers the outcomes, also after a panic.
+    fn under_lock<'a, T>(
+        self: &Arc<Local>,
+        mut guarded: MutexGuard<'_, Guarded>,
+        messages: Vec<Message<'a>>,
+        work: impl FnOnce(&mut Guarded, Vec<Message<'a>>) -> T,
+    ) -> T {
         let has_returns = messages.iter().any(|message| matches!(message, Message::GiveBack(..)));
         for message in &messages {
             if let Message::Begin { number, slot, .. } = message {

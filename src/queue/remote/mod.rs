@@ -69,7 +69,7 @@ impl Shared {
         let mut ending = Vec::new();
         match &mut command {
             // Only the owner knows the size. These limits keep the frame within its own.
-            Command::Push(push) => Settings::default().check_sizes(&push.slices().jobs)?,
+            Command::Push(push) => Settings::default().check_sizes(&push.jobs)?,
             Command::Request(request) => ending = link.role.prepare(request),
         }
         let decode = decoder_for(&command);

@@ -5,7 +5,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use super::read::{self, RunReader, StoredJob};
+use super::read::{self, RunReader, StoredJob, TrackedReader};
 use super::state::State;
 use super::status::{Cause, Stage, Status};
 use crate::error::Result;
@@ -122,6 +122,8 @@ pub(crate) fn page(log: &Log, state: &State, query: Query) -> Result<Page> {
     let is_wanted = |status: &Status| query.state.is_none_or(|wanted| wanted == JobState::of(status));
     let mut tracked = state.tracked_from(query.from_id).peekable();
     let mut runs = state.backlog.runs_from(query.from_id).take_while(|_| is_wanted(&Status::NEW)).peekable();
+    let mut jobs = TrackedReader::new(log);
+    let mut reasons = TrackedReader::new(log);
     let mut page = Page::default();
     while page.has_room(&query) {
         let next_tracked = tracked.peek().map_or(u64::MAX, |job| job.id);
@@ -143,8 +145,8 @@ pub(crate) fn page(log: &Log, state: &State, query: Query) -> Result<Page> {
         if page.damaged.contains(next.offset) {
             continue;
         }
-        let text = state.reasons.of(next.id).map(|at| read::reason(log, &at)).transpose()?;
-        match read::tracked_job(log, &next)? {
+        let text = state.reasons.of(next.id).map(|at| reasons.reason(&at)).transpose()?;
+        match jobs.read(&next)? {
             Some(job) => page.add(describe(&job, &next.status, text.flatten())),
             None => {
                 read::damage_at(log, next.offset)?.iter().for_each(|offsets| page.damaged.insert(offsets))

@@ -175,7 +175,7 @@ pub(crate) fn tracked_job(log: &Log, job: &Tracked) -> Result<Option<StoredJob>>
     Ok(StoredJob::of(log, record)?.filter(|found| found.header.id == job.id))
 }
 
-/// Like [`tracked_job`], for many. It reads ahead while their records are close together.
+/// Like [`tracked_job`], for many jobs or their reasons. It reads ahead while the records are close together.
 pub(crate) struct TrackedReader {
     scan: Scan,
 }
@@ -189,29 +189,31 @@ impl TrackedReader {
     }
 
     pub(crate) fn read(&mut self, job: &Tracked) -> Result<Option<StoredJob>> {
-        if !self.scan.offsets.contains(&job.offset) || job.offset - self.scan.offsets.start > Self::NEAR {
-            self.scan = Scan::new(&self.scan.log, job.offset..u64::MAX);
+        let Some(record) = self.record(job.offset)? else { return Ok(None) };
+        Ok(StoredJob::of(&self.scan.log, record)?.filter(|found| found.header.id == job.id))
+    }
+
+    /// Returns `None` if the text is lost.
+    pub(crate) fn reason(&mut self, at: &ReasonAt) -> Result<Option<String>> {
+        let Some(record) = self.record(at.offset)? else { return Ok(None) };
+        match decode(&self.scan.log, &record)? {
+            Some(Event::Reason { id, text, .. }) if id == at.id => Ok(Some(text.to_string())),
+            _ => Ok(None),
         }
-        while self.scan.offsets.contains(&job.offset) {
+    }
+
+    fn record(&mut self, offset: u64) -> Result<Option<Record>> {
+        if !self.scan.offsets.contains(&offset) || offset - self.scan.offsets.start > Self::NEAR {
+            self.scan = Scan::new(&self.scan.log, offset..u64::MAX);
+        }
+        while self.scan.offsets.contains(&offset) {
             if let Some(Scanned::Record(record)) = self.scan.next()?
-                && record.offset() == job.offset
+                && record.offset() == offset
             {
-                return Ok(StoredJob::of(&self.scan.log, record)?.filter(|found| found.header.id == job.id));
+                return Ok(Some(record));
             }
         }
         Ok(None)
-    }
-}
-
-/// Returns `None` if the text is lost.
-pub(crate) fn reason(log: &Log, at: &ReasonAt) -> Result<Option<String>> {
-    if !log.offsets().contains(&at.offset) {
-        return Ok(None);
-    }
-    let Some(record) = record_at(log, at.offset)? else { return Ok(None) };
-    match decode(log, &record)? {
-        Some(Event::Reason { id, text, .. }) if id == at.id => Ok(Some(text.to_string())),
-        _ => Ok(None),
     }
 }
 

@@ -3,6 +3,7 @@
 //! A running queue and a replay change the state in the same way, with [`State::apply`]. Invariant: a job
 //! is in either `backlog` or `table`, and its id is below the next one.
 
+use std::borrow::Borrow;
 use std::ops::Range;
 
 use super::backlog::Backlog;
@@ -91,36 +92,57 @@ impl State {
     }
 
     /// Applies the records of one append. The backlog changes once for a whole push or take.
-    pub(crate) fn apply_all(&mut self, events: &[Event<'_>], first_offset: u64) {
-        let applied = self.apply_plain_push(events, first_offset).or_else(|| self.apply_plain_take(events));
-        for (event, offset) in events.iter().zip(first_offset..).skip(applied.unwrap_or(0)) {
+    pub(crate) fn apply_all<'a>(
+        &mut self,
+        events: impl IntoIterator<Item: Borrow<Event<'a>>, IntoIter: Clone>,
+        first_offset: u64,
+    ) {
+        let events = events.into_iter();
+        let applied = self
+            .apply_plain_push(events.clone(), first_offset)
+            .or_else(|| self.apply_plain_take(events.clone()));
+        for (event, offset) in events.zip(first_offset..).skip(applied.unwrap_or(0)) {
             // A checkpoint only repeats the state.
-            if !matches!(event, Event::Checkpoint { .. }) {
-                self.apply(event, offset);
+            if !matches!(event.borrow(), Event::Checkpoint { .. }) {
+                self.apply(event.borrow(), offset);
             }
         }
     }
 
     /// If `events` begin with new jobs for the backlog, applies those, and returns their number.
-    fn apply_plain_push(&mut self, events: &[Event<'_>], offset: u64) -> Option<usize> {
+    fn apply_plain_push<'a>(
+        &mut self,
+        events: impl Iterator<Item: Borrow<Event<'a>>>,
+        offset: u64,
+    ) -> Option<usize> {
         let first = self.totals.next_id;
-        let is_plain = |(event, id): &(&Event<'_>, u64)| {
-            matches!(event, Event::Job { header, label, .. }
-                if header.id == *id && !header.is_copy && is_for_backlog(header, *label))
-        };
-        let jobs = Some(events.iter().zip(first..).take_while(is_plain).count()).filter(|jobs| *jobs > 0)?;
-        events.iter().take(jobs).for_each(|event| self.count_space(event));
+        let mut jobs = 0;
+        for (event, id) in events.zip(first..) {
+            match event.borrow() {
+                Event::Job { header, label, .. }
+                    if header.id == id && !header.is_copy && is_for_backlog(header, *label) =>
+                {
+                    self.count_space(event.borrow())
+                }
+                _ => break,
+            }
+            jobs += 1;
+        }
+        if jobs == 0 {
+            return None;
+        }
         self.totals.next_id += jobs as u64;
         self.backlog.insert(Run { ids: first..self.totals.next_id, offset, are_copies: false });
         Some(jobs)
     }
 
     /// The same for the statuses of consecutive jobs of one run.
-    fn apply_plain_take(&mut self, events: &[Event<'_>]) -> Option<usize> {
-        let Event::Status(first) = events.first()? else { return None };
+    fn apply_plain_take<'a>(&mut self, events: impl Iterator<Item: Borrow<Event<'a>>>) -> Option<usize> {
+        let mut events = events.peekable();
+        let &Event::Status(first) = events.peek()?.borrow() else { return None };
         let mut jobs = 0;
-        for (event, id) in events.iter().zip(first.id..self.backlog.run_with(first.id)?.ids.end) {
-            match event {
+        for (event, id) in events.zip(first.id..self.backlog.run_with(first.id)?.ids.end) {
+            match event.borrow() {
                 Event::Status(job) if job.id == id => {
                     self.table.insert(Entry { job: *job, label: Digest::default() })
                 }

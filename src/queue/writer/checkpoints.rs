@@ -82,6 +82,10 @@ impl Checkpoints {
         Ok(())
     }
 
+    pub(super) fn is_listing(&self) -> bool {
+        self.parts.is_some()
+    }
+
     /// A long listing only speeds up the next opening. So it is given up if there is no room for it.
     fn append_part(&mut self, ledger: &mut Ledger) -> Result<()> {
         self.abandon_listing_if_damaged(ledger);

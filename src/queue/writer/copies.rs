@@ -6,7 +6,7 @@ use super::ledger::Ledger;
 use super::lookup;
 use crate::error::Result;
 use crate::queue::stored::label::Label;
-use crate::queue::stored::read::{self, RunReader, StoredJob, TrackedReader};
+use crate::queue::stored::read::{RunReader, StoredJob, TrackedReader};
 use crate::queue::stored::record::{self, Event, JobHeader, ReasonAt, Run};
 use crate::queue::stored::status::Status;
 use crate::support::mutant::{self, Mutant};
@@ -104,7 +104,8 @@ fn copy_jobs(ledger: &mut Ledger, originals: &Originals, budget: Budget) -> Resu
 }
 
 fn copy_reason(ledger: &mut Ledger, at: ReasonAt, budget: Budget) -> Result<Copied> {
-    let text = read::reason(&ledger.log, &at)?.filter(|_| !mutant::on(Mutant::QueueReasonUnmoved));
+    let text =
+        TrackedReader::new(&ledger.log).reason(&at)?.filter(|_| !mutant::on(Mutant::QueueReasonUnmoved));
     let Some(text) = &text else {
         ledger.state_mut().reasons.remove(&(at.id..at.id + 1));
         return Ok(Copied::Some);

@@ -41,15 +41,20 @@ impl ReservedIds {
 
     /// Whether no crash can give any of the ids so far to another job.
     pub(super) fn cover_all(&self, ledger: &Ledger) -> bool {
-        self.end >= Some(ledger.state().totals.next_id)
+        self.cover_with(ledger, 0)
+    }
+
+    /// The same, after a push of `new_jobs`.
+    pub(super) fn cover_with(&self, ledger: &Ledger, new_jobs: u64) -> bool {
+        self.end >= Some(ledger.state().totals.next_id.saturating_add(new_jobs))
     }
 
     /// Covers the ids so far, and those of `new_jobs`. A full disk must still drain, so a failure is only logged.
     pub(super) fn reserve(&mut self, ledger: &mut Ledger, new_jobs: u64) {
-        let needed = ledger.state().totals.next_id.saturating_add(new_jobs);
-        if self.end >= Some(needed) {
+        if self.cover_with(ledger, new_jobs) {
             return;
         }
+        let needed = ledger.state().totals.next_id.saturating_add(new_jobs);
         let block = needed.saturating_sub(self.first_id).clamp(SMALLEST_BLOCK, LARGEST_BLOCK);
         if let Err(error) = self.store(ledger, needed.saturating_add(block)) {
             ledger.warnings.failed_upkeep("reserving the ids of new jobs", &error);

@@ -3,10 +3,12 @@
 //! Invariant: the state changes only when the log has accepted the record. After a failed append, both are
 //! as before.
 
+use std::borrow::Borrow;
 use std::io;
 use std::sync::Arc;
 
 use super::damage::Damage;
+use super::origin::Patience;
 use super::plan::{Load, Plan};
 use super::reserve::{Admission, Contents, Reserve};
 use super::tally::Tally;
@@ -135,17 +137,30 @@ impl Ledger {
 
     /// Appends records, all or none. It does not wait for a sync.
     pub(super) fn append(&mut self, events: &[Event<'_>]) -> Result<Ticket> {
-        let mut bytes = Vec::with_capacity(events.iter().map(Event::least_length).sum());
-        let mut records = Vec::with_capacity(events.len());
-        for event in events {
+        self.append_each(events.iter(), Patience::WaitsForDisk)
+    }
+
+    /// Like [`Ledger::append`]. It goes through `events` several times.
+    pub(super) fn append_each<'a>(
+        &mut self,
+        events: impl Iterator<Item: Borrow<Event<'a>>> + Clone,
+        patience: Patience,
+    ) -> Result<Ticket> {
+        let mut bytes = Vec::with_capacity(events.clone().map(|event| event.borrow().least_length()).sum());
+        let mut lengths = Vec::with_capacity(events.size_hint().0);
+        events.clone().for_each(|event| {
             let start = bytes.len();
-            event.encode_into(&mut bytes);
-            records.push(start..bytes.len());
-        }
-        let slices = records.iter().map(|record| bytes.get(record.clone()).unwrap_or_default());
-        let ticket = self.log.submit_batch(slices).wait()?;
-        for (event, record) in events.iter().zip(&records) {
-            self.note(event, record::stored_bytes(record.len() - HEADER_BYTES));
+            event.borrow().encode_into(&mut bytes);
+            lengths.push(bytes.len() - start);
+        });
+        let mut rest = bytes.as_slice();
+        let records = lengths.iter().map(|length| rest.split_off(..*length).unwrap_or_default());
+        let ticket = match patience {
+            Patience::WaitsForDisk => self.log.submit_batch(records).wait()?,
+            Patience::None => self.log.try_submit_batch(records)?,
+        };
+        for (event, length) in events.clone().zip(lengths) {
+            self.note(event.borrow(), record::stored_bytes(length - HEADER_BYTES));
         }
         self.state.apply_all(events, ticket.offsets().start);
         debug_assert!(self.state.accounted_ids() >= self.state.totals.next_id, "a job has vanished");

@@ -32,7 +32,7 @@ pub(super) fn room_of_client(ledger: &Ledger, client: u32) -> u64 {
 }
 
 /// Refuses a push that could wait for years, or for ever.
-pub(super) fn check_tracking(ledger: &Ledger, push: &Push<&[u8]>) -> Result<()> {
+pub(super) fn check_tracking(ledger: &Ledger, push: &Push<'_>) -> Result<()> {
     let jobs = push.jobs.len() as u64;
     let limit = ledger.settings().most_tracked();
     let for_delays = if mutant::on(Mutant::QueueDelaysFillLimit) {
@@ -54,19 +54,19 @@ pub(super) fn check_tracking(ledger: &Ledger, push: &Push<&[u8]>) -> Result<()> 
 }
 
 /// How many jobs of `push` the limit has no room for.
-fn excess_of(ledger: &Ledger, push: &Push<&[u8]>) -> u64 {
+fn excess_of(ledger: &Ledger, push: &Push<'_>) -> u64 {
     let tracked = if push.options.has_priority_or_key() { push.jobs.len() as u64 } else { 0 };
     tracked.saturating_sub(ledger.room_to_track())
 }
 
-pub(super) fn can_track(ledger: &Ledger, push: &Push<&[u8]>, may_drop: bool) -> bool {
+pub(super) fn can_track(ledger: &Ledger, push: &Push<'_>, may_drop: bool) -> bool {
     let droppable = if may_drop { ledger.state().tracked_jobs() - ledger.state().running_jobs() } else { 0 };
     excess_of(ledger, push) <= droppable
 }
 
 /// The ends of the oldest tracked jobs that must give way to `push`. Dropping others would free no room.
 /// They go into the batch of that push, so one that fails drops nothing.
-pub(super) fn drops_for(ledger: &mut Ledger, push: &Push<&[u8]>) -> Result<Vec<Event<'static>>> {
+pub(super) fn drops_for(ledger: &mut Ledger, push: &Push<'_>) -> Result<Vec<Event<'static>>> {
     let mut ends = Vec::new();
     let mut from_id = 0;
     for _ in 0..excess_of(ledger, push) {

@@ -64,7 +64,7 @@ use ids::ReservedIds;
 use ledger::{Ledger, Wakes};
 pub(super) use limit::check_limit;
 use order::Order;
-pub(super) use origin::Origin;
+pub(super) use origin::{Origin, Patience};
 use processes::Processes;
 pub(super) use requests::{Applied, Tried};
 use syncs::Syncs;

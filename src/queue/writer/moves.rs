@@ -51,6 +51,10 @@ impl Moves {
         self.postponed_millis.is_some_and(|since| since.abs_diff(ledger.steady_millis()) >= HOLD_CHECK_MILLIS)
     }
 
+    pub(super) fn is_under_way(&self) -> bool {
+        self.moving_before.is_some()
+    }
+
     pub(super) fn begin_in_steps(&mut self, ledger: &Ledger) -> Result<()> {
         self.moving_before = begin_move(ledger)?;
         Ok(())

@@ -19,6 +19,16 @@ pub(in crate::queue) struct Origin {
     pub(in crate::queue) is_operator: bool,
     /// `None` if the opening waits for the sync of each push and acknowledgement.
     pub(in crate::queue) interval: Option<Duration>,
+    pub(in crate::queue) patience: Patience,
+}
+
+/// What a push does if the log must make room for its records first.
+#[derive(Debug, Clone, Copy, Default)]
+pub(in crate::queue) enum Patience {
+    #[default]
+    WaitsForDisk,
+    /// It fails with [`Error::WouldBlock`](crate::Error::WouldBlock).
+    None,
 }
 
 impl Origin {

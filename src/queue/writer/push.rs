@@ -75,7 +75,7 @@ pub(super) struct Pushing<'a> {
 }
 
 impl Pushing<'_> {
-    pub(super) fn push(&mut self, push: &Push<&[u8]>, origin: Origin) -> Result<Result<Accepted, Lack>> {
+    pub(super) fn push(&mut self, push: &Push<'_>, origin: Origin) -> Result<Result<Accepted, Lack>> {
         if push.jobs.is_empty() {
             let next_id = self.ledger.state().totals.next_id;
             return Ok(Ok(Accepted { ids: next_id..next_id, is_new: true, ticket: None }));
@@ -116,7 +116,7 @@ impl Pushing<'_> {
     }
 
     /// The last resort of an empty queue on a full disk, which would otherwise refuse each push for ever.
-    fn push_into_smaller_segments(&mut self, push: &Push<&[u8]>, origin: Origin) -> Result<Option<Accepted>> {
+    fn push_into_smaller_segments(&mut self, push: &Push<'_>, origin: Origin) -> Result<Option<Accepted>> {
         let Some(smaller) = self.ledger.reserve.smaller_segments(self.ledger.contents())? else {
             return Ok(None);
         };
@@ -142,7 +142,7 @@ impl Pushing<'_> {
 
     fn try_push(
         &mut self,
-        push: &Push<&[u8]>,
+        push: &Push<'_>,
         origin: Origin,
         deferred_bytes: u64,
     ) -> Result<Result<Accepted, Shortage>> {
@@ -158,7 +158,7 @@ impl Pushing<'_> {
     /// Returns `None` if the jobs would leave too little of the queue's size.
     fn append_jobs(
         &mut self,
-        push: &Push<&[u8]>,
+        push: &Push<'_>,
         origin: Origin,
         deferred_bytes: u64,
     ) -> Result<Option<Accepted>> {
@@ -194,11 +194,11 @@ impl Pushing<'_> {
             let header = JobHeader { id, pushed_millis, status, is_copy: false };
             Event::Job { header, label, payload }
         };
-        let mut events: Vec<Event<'_>> = ids.clone().zip(jobs.iter().copied()).map(event).collect();
-        events.extend(origin.caller.map(|caller| Event::Receipt(Receipt { caller, result: first })));
-        events.extend_from_slice(&drops);
-        events.extend(replaced);
-        let ticket = self.ledger.append(&events)?;
+        let receipt = origin.caller.map(|caller| Event::Receipt(Receipt { caller, result: first }));
+        // A list of them would take far more memory than tiny jobs do.
+        let events = ids.clone().zip(jobs.iter().map(AsRef::as_ref)).map(event);
+        let events = events.chain(receipt).chain(drops.iter().cloned()).chain(replaced);
+        let ticket = self.ledger.append_each(events, origin.patience)?;
         if !drops.is_empty() {
             lookup::warn_of_drops(self.ledger);
         }

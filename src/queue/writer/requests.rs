@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::attempts::Attempts;
 use super::ledger::Ledger;
 use super::order::Next;
+use super::plan::Load;
 use super::push::{Accepted, Pushing};
 use super::syncs::{self, USUAL_INTERVAL};
 use super::take::{self, Taking};
@@ -15,11 +16,15 @@ use crate::error::Result;
 use crate::log::Ticket;
 use crate::queue::push_options::Pushed;
 use crate::queue::request::{Command, Held, Lack, Push, Reply, Request, Stamp, Take, Taken};
-use crate::queue::stored::list::{self, JobInfo, Query, time_of};
+use crate::queue::stored::list::{self, JobInfo, JobState, Query, time_of};
+use crate::queue::stored::record;
 use crate::queue::stored::stats::{self, QueueStats};
 use crate::queue::stored::status::Holder;
 use crate::sharing::Needs;
 use crate::support::mutant::{self, Mutant};
+
+/// An event loop can spare the time to copy this much.
+const MOST_QUICK_BYTES: u64 = 64 << 10;
 
 /// A command that has taken effect in memory.
 pub(in crate::queue) struct Applied {
@@ -63,7 +68,7 @@ impl Writer {
             self.ids.reserve(&mut self.ledger, new_jobs);
         }
         let mut tried = match command {
-            Command::Push(push) => self.run_push(&push.slices(), origin),
+            Command::Push(push) => self.run_push(push, origin),
             Command::Request(request) => self.apply(request, origin),
         };
         self.finish_call();
@@ -143,7 +148,7 @@ impl Writer {
     }
 
     /// Whether the push would store jobs. Any other need not wait behind earlier pushes.
-    pub(in crate::queue) fn needs_room(&mut self, push: &Push<&[u8]>, origin: Origin) -> Result<bool> {
+    pub(in crate::queue) fn needs_room(&mut self, push: &Push<'_>, origin: Origin) -> Result<bool> {
         if push.jobs.is_empty() || self.earlier_push(origin).is_some() {
             return Ok(false);
         }
@@ -158,7 +163,20 @@ impl Writer {
         limit::check_tracking(&self.ledger, push).map(|()| true)
     }
 
-    fn run_push(&mut self, push: &Push<&[u8]>, origin: Origin) -> Result<Tried> {
+    /// Whether this push, and the upkeep around it, would only add a few records to the log.
+    pub(in crate::queue) fn is_quick(&self, push: &Push<'_>) -> bool {
+        let sizes = push.jobs.iter().map(|job| record::stored_bytes(job.len()));
+        let load = sizes.fold(Load::default(), Load::with_job);
+        let Writer { ledger, upkeep, ids, .. } = self;
+        load.bytes <= MOST_QUICK_BYTES
+            && !push.options.has_priority_or_key()
+            && ids.cover_with(ledger, load.jobs)
+            && ledger.reserve.is_whole_for(ledger.contents(), load)
+            && upkeep.stays_idle_after(ledger, load.bytes)
+            && !self.time_to_next_expiry().is_zero()
+    }
+
+    fn run_push(&mut self, push: &Push<'_>, origin: Origin) -> Result<Tried> {
         if let Some(pushed) = self.earlier_push(origin) {
             return Ok(Tried::Done(Applied::new(Reply::Pushed(pushed), origin.needs())));
         }
@@ -241,7 +259,7 @@ impl Writer {
         self.attempts.follow_clock(&mut self.ledger, &mut self.upkeep);
         let mut page = list::page(&self.ledger.log, self.ledger.state(), query)?;
         lookup::note_damage(&mut self.ledger, page.damaged)?;
-        for job in &mut page.jobs {
+        for job in page.jobs.iter_mut().filter(|job| job.state == JobState::Running) {
             let Some(holder) = self.ledger.state().tracked(job.id).and_then(|job| job.status.holder()) else {
                 continue;
             };

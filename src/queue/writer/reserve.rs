@@ -202,6 +202,21 @@ impl Reserve {
         }
     }
 
+    /// What the queue's size lacks for `pushed` beside a reserve of `size`.
+    fn missing_bytes(&self, plan: &Plan, size: u64, pushed: Load) -> u64 {
+        let needed = size.saturating_add(pushed.bytes).saturating_add(plan.left_free());
+        needed.saturating_sub(self.quota.free_bytes().saturating_add(self.bytes))
+    }
+
+    /// Whether [`Reserve::admit`] would grant this, and change nothing.
+    pub(super) fn is_whole_for(&self, contents: Contents, pushed: Load) -> bool {
+        let plan = self.wanted_plan(contents).after_push(pushed);
+        !self.is_tight
+            && self.size_for(&plan) == self.bytes
+            && self.segment_bytes == plan.segment_bytes
+            && self.missing_bytes(&plan, self.bytes, pushed) == 0
+    }
+
     /// Makes the reserve whole for more records. Its part for tiny jobs may lack up to `deferred_bytes`.
     pub(super) fn admit(
         &mut self,
@@ -213,8 +228,7 @@ impl Reserve {
         // An empty queue has nothing more to free, so a refusal would be for ever.
         let is_last_chance = self.is_tight && contents.load.jobs == 0;
         let size = if is_last_chance { plan.enough() } else { self.size_for(&plan) };
-        let needed = size.saturating_add(pushed.bytes).saturating_add(plan.left_free());
-        let missing = needed.saturating_sub(self.quota.free_bytes().saturating_add(self.bytes));
+        let missing = self.missing_bytes(&plan, size, pushed);
         if missing > deferred_bytes.min(plan.reserved_for_tiny_jobs()) {
             return Ok(Admission::Refused);
         }

@@ -46,11 +46,23 @@ impl Upkeep {
         tidied
     }
 
+    /// Whether a push of `bytes` would have no share of any work.
+    pub(super) fn stays_idle_after(&self, ledger: &Ledger, bytes: u64) -> bool {
+        !self.is_look_due_after(ledger, bytes)
+            && !self.moves.is_under_way()
+            && !self.checkpoints.is_listing()
+            && !ledger.tally.is_checkpoint_overdue()
+    }
+
+    fn is_look_due_after(&self, ledger: &Ledger, bytes: u64) -> bool {
+        let every_bytes = ledger.reserve.segment_bytes() / 4;
+        ledger.tally.is_look_due(every_bytes.saturating_sub(bytes))
+            || self.moves.is_postponed_work_due(ledger)
+    }
+
     fn tidy_some(&mut self, ledger: &mut Ledger) -> Result<()> {
         let call_bytes = ledger.tally.call_bytes();
-        if ledger.tally.is_look_due(ledger.reserve.segment_bytes() / 4)
-            || self.moves.is_postponed_work_due(ledger)
-        {
+        if self.is_look_due_after(ledger, 0) {
             self.look_for_space(ledger)?;
         }
         self.moves.move_some(ledger, &mut self.checkpoints, call_bytes)?;
