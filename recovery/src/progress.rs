@@ -2,8 +2,11 @@
 //!
 //! The bar shows how many bytes the command has read, or how many records it has written. If stderr
 //! is not a terminal, there is no bar. A command removes the bar before it prints its result.
+//!
+//! Invariant: no bar runs past its total. Damage causes reads that nobody can predict, so the bar then
+//! becomes a spinner.
 
-use std::io;
+use std::io::{self, Read};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -66,23 +69,35 @@ impl Progress {
 
     fn new(bar: ProgressBar, template: &str) -> Progress {
         let progress = Progress { bar, reading: Arc::new(AtomicBool::new(true)) };
-        progress.style(template);
+        set_style(&progress.bar, template);
         progress
-    }
-
-    fn style(&self, template: &str) {
-        if let Ok(style) = ProgressStyle::with_template(template) {
-            self.bar.set_style(style);
-        }
     }
 
     fn on_read(&self) -> OnRead {
         let (bar, reading) = (self.bar.clone(), self.reading.clone());
         Arc::new(move |bytes| {
-            if reading.load(Ordering::Relaxed) {
-                bar.inc(bytes);
+            if !reading.load(Ordering::Relaxed) {
+                return;
             }
+            if bar.length().is_some_and(|total| bar.position().saturating_add(bytes) > total) {
+                spin(&bar);
+            }
+            bar.inc(bytes);
         })
+    }
+
+    /// Counts the bytes that are read from `input`. `length` is their number, if it is known.
+    pub(crate) fn reader<R: Read>(&self, input: R, length: Option<u64>) -> impl Read + use<R> {
+        if let Some(length) = length {
+            self.bar.set_length(length);
+            set_style(&self.bar, OF_BYTES);
+        }
+        CountedReader { input, on_read: self.on_read() }
+    }
+
+    /// Hides the bar while `print` writes to stderr.
+    pub(crate) fn suspend(&self, print: impl FnOnce()) {
+        self.bar.suspend(print);
     }
 
     /// A read-only disk for the log in `directory`. The bar counts the bytes that this disk reads.
@@ -104,7 +119,7 @@ impl Progress {
 
     /// Switches to a spinner, because a search reads an unknown number of bytes.
     pub(crate) fn search(&self) {
-        self.style(LOOKING);
+        spin(&self.bar);
     }
 
     /// Sets the bar back to zero.
@@ -116,7 +131,7 @@ impl Progress {
     /// Switches the bar's unit from bytes to records.
     pub(crate) fn count_records(&self, records: u64) {
         self.reading.store(false, Ordering::Relaxed);
-        self.style(OF_RECORDS);
+        set_style(&self.bar, OF_RECORDS);
         self.bar.set_position(0);
         self.bar.set_length(records);
     }
@@ -136,6 +151,30 @@ impl Progress {
 impl Drop for Progress {
     fn drop(&mut self) {
         self.end();
+    }
+}
+
+fn set_style(bar: &ProgressBar, template: &str) {
+    if let Ok(style) = ProgressStyle::with_template(template) {
+        bar.set_style(style);
+    }
+}
+
+fn spin(bar: &ProgressBar) {
+    set_style(bar, LOOKING);
+    bar.unset_length();
+}
+
+struct CountedReader<R> {
+    input: R,
+    on_read: OnRead,
+}
+
+impl<R: Read> Read for CountedReader<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.input.read(buffer)?;
+        (self.on_read)(count as u64);
+        Ok(count)
     }
 }
 
@@ -238,6 +277,16 @@ impl wrap::FileHooks for CountedFile {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_bar_becomes_a_spinner_instead_of_passing_its_total() {
+        let progress = Progress::open_ended(false);
+        let mut input = progress.reader(&[0; 30][..], Some(20));
+        for expected in [(10, Some(20)), (20, Some(20)), (30, None)] {
+            input.read_exact(&mut [0; 10]).unwrap();
+            assert_eq!((progress.bar.position(), progress.bar.length()), expected);
+        }
+    }
 
     #[test]
     fn progress_switches_from_bytes_to_records() {

@@ -26,7 +26,8 @@ use stonelog::{DamagePolicy, Error, Log, Options, ReadMode};
 
 use crate::arguments::Directory;
 use crate::exit::{Exit, Failure};
-use crate::output::{self, BAD, ODD, Output, SCHEMA_VERSION, STRONG, styled};
+use crate::output::{self, BAD, Hex, ODD, Output, SCHEMA_VERSION, STRONG, styled};
+use crate::progress::Progress;
 use crate::read_only::ReadOnlyDisk;
 use crate::time::{self, Moment};
 use bookmark::Bookmark;
@@ -120,16 +121,16 @@ fn records(arguments: &Arguments, output: &mut Output) -> Result<Exit, Failure> 
         selection.offsets.start = bookmark.start(&log, output)?;
     }
     remark_on_snapshot(&log, arguments, output)?;
-    let is_raw = matches!(arguments.format, Format::Raw | Format::Lines) && !output.is_terminal();
-    let raw = if is_raw { Some(output.raw()?) } else { None };
+    let progress = Progress::open_ended(shows_progress(arguments, output));
     let (format, times) = (arguments.format, Times::default());
-    let mut printer = Printer { output, raw, format, times, trouble: None, unreadable: 0 };
+    let mut printer = Printer { output, progress, format, times, trouble: None, unreadable: 0 };
     if let Some(bookmark) = &mut bookmark {
         printer.consume(&log, &selection, bookmark)?;
     } else if arguments.follow {
         printer.follow(&log, &selection, None)?;
     } else {
         printer.all(&log, &mut selection.offsets, selection.limit)?;
+        printer.progress.end();
         remark_on_what_is_in_flight(&log, arguments, printer.output);
     }
     printer.flush()?;
@@ -142,6 +143,11 @@ fn records(arguments: &Arguments, output: &mut Output) -> Result<Exit, Failure> 
         ));
     }
     Ok(Exit::of(unreadable > 0))
+}
+
+/// A bar would mingle with the records on a terminal, and also with what the reader of a pipe prints.
+fn shows_progress(arguments: &Arguments, output: &Output) -> bool {
+    output.wants_progress() && output.destination().is_file() && !arguments.follow
 }
 
 fn open(directory: &Path) -> Result<Log, Failure> {
@@ -213,7 +219,7 @@ struct Trouble {
 
 struct Printer<'a> {
     output: &'a mut Output,
-    raw: Option<output::Raw>,
+    progress: Progress,
     format: Format,
     times: Times,
     trouble: Option<Trouble>,
@@ -228,6 +234,7 @@ impl Printer<'_> {
         at.start = at.start.max(log.offsets().start);
         // A truncation makes the log show newer records too. Printing those might never end.
         at.end = at.end.min(log.offsets().end);
+        self.progress.count_records(at.end.saturating_sub(at.start).min(limit));
         let mut reader = log.reader(at.start);
         let mut shown = 0u64;
         while shown < limit && reader.offset() < at.end {
@@ -237,6 +244,7 @@ impl Printer<'_> {
                 Ok(Some(record)) => {
                     self.tell_trouble()?;
                     self.record(log, offset, record.bytes())?;
+                    self.progress.record();
                     shown += 1;
                     at.start = reader.offset();
                     continue;
@@ -247,10 +255,11 @@ impl Printer<'_> {
                 self.tell_trouble()?;
                 // After `truncate_back`, the offsets from `next` on belong to newer records.
                 if next <= offset || next >= at.end {
-                    self.output.remark(&what);
+                    self.progress.suspend(|| self.output.remark(&what));
                     break;
                 }
-                self.output.remark(&format!("{what}. Printing continues at offset {next}"));
+                let remark = format!("{what}. Printing continues at offset {next}");
+                self.progress.suspend(|| self.output.remark(&remark));
                 reader = log.reader(next);
                 at.start = next;
                 continue;
@@ -277,10 +286,7 @@ impl Printer<'_> {
     /// Flushes all buffered output.
     fn flush(&mut self) -> io::Result<()> {
         self.tell_trouble()?;
-        match &mut self.raw {
-            Some(raw) => raw.flush(),
-            None => self.output.flush(),
-        }
+        self.output.flush()
     }
 
     fn note(&mut self, offset: u64, error: &Error) -> io::Result<()> {
@@ -337,11 +343,9 @@ impl Printer<'_> {
                 // Flush the buffered records before printing the message. Otherwise, a terminal
                 // would show the message (stderr) before those records (stdout).
                 self.flush()?;
-                self.output.complain(&format!(
-                    "{}: {state}: {}{file}",
-                    output::records(&trouble.offsets),
-                    trouble.what
-                ));
+                let complaint =
+                    format!("{}: {state}: {}{file}", output::records(&trouble.offsets), trouble.what);
+                self.progress.suspend(|| self.output.complain(&complaint));
                 Ok(())
             }
         }
@@ -354,23 +358,26 @@ impl Printer<'_> {
                 "record {offset} contains a newline, so it does not fit on one line. Use --format json"
             )));
         }
-        let printed = match (self.format, &mut self.raw) {
-            (Format::Lines, Some(raw)) => raw.write_all(bytes).and_then(|()| raw.write_all(b"\n")),
-            (Format::Lines, None) => self.output.line(output::for_terminal(bytes)),
-            (Format::Raw, Some(raw)) => {
+        let printed = match self.format {
+            Format::Lines if self.output.is_terminal() => self.output.line(output::for_terminal(bytes)),
+            Format::Lines => {
+                self.output.raw().write_all(bytes)?;
+                self.output.raw().write_all(b"\n")
+            }
+            Format::Raw => {
                 let length =
                     u32::try_from(bytes.len()).map_err(|_| io::Error::from(io::ErrorKind::InvalidData))?;
-                raw.write_all(&length.to_le_bytes())?;
-                raw.write_all(bytes)
+                self.output.raw().write_all(&length.to_le_bytes())?;
+                self.output.raw().write_all(bytes)
             }
-            (Format::Hex, _) => {
-                let title = format!("# record {offset}, {}", output::count(bytes.len() as u64, "byte"));
-                self.output.line(styled(STRONG, title))?;
-                output::hexdump(bytes).into_iter().try_for_each(|line| self.output.line(line))
+            Format::Hex => {
+                let length = output::count(bytes.len() as u64, "byte");
+                self.output.styled_line(STRONG, format_args!("# record {offset}, {length}"))?;
+                output::write_hexdump(self.output.raw(), bytes)
             }
-            (Format::Json, _) => {
+            Format::Json => {
                 let text = std::str::from_utf8(bytes).ok();
-                let hex = text.is_none().then(|| hex::encode(bytes));
+                let hex = text.is_none().then_some(Hex(bytes));
                 self.output.json_line(&JsonRecord {
                     v: SCHEMA_VERSION,
                     offset,
@@ -380,8 +387,10 @@ impl Printer<'_> {
                     hex,
                 })
             }
-            (Format::Text | Format::Raw, _) => {
-                self.output.line(format_args!("{offset}\t{}", output::escaped(bytes)))
+            Format::Text => {
+                write!(self.output.raw(), "{offset}\t")?;
+                output::write_escaped(self.output.raw(), bytes)?;
+                self.output.raw().write_all(b"\n")
             }
         };
         Ok(printed?)
@@ -398,7 +407,7 @@ struct JsonRecord<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     text: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    hex: Option<String>,
+    hex: Option<Hex<'a>>,
 }
 
 #[derive(Serialize)]

@@ -36,9 +36,7 @@ pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
     if output.is_terminal() {
         output.line(output::for_terminal(&value))?;
     } else {
-        let mut raw = output.raw()?;
-        raw.write_all(&value)?;
-        raw.flush()?;
+        output.raw().write_all(&value)?;
     }
     Ok(Exit::Clean)
 }

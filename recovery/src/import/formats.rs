@@ -7,14 +7,11 @@ use std::io::{self, BufRead, BufReader, Read};
 use std::ops::Range;
 
 use serde::Deserialize;
-use stonelog::internals::frame::MAX_PAYLOAD_BYTES;
 
+use super::json::{BAD_HEX, Split};
+use super::record::{self, MOST_RECORD_BYTES};
 use crate::output::SCHEMA_VERSION;
 use crate::saved_text::SavedText;
-
-const MOST_RECORD_BYTES: u64 = MAX_PAYLOAD_BYTES as u64;
-/// JSON needs up to six bytes for one byte of text.
-const MOST_OBJECT_BYTES: u64 = 6 * MOST_RECORD_BYTES + 4096;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Format {
@@ -79,11 +76,8 @@ impl<'a> Items<'a> {
 
     fn line(&mut self) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
-        self.input.by_ref().take(MOST_RECORD_BYTES + 1).read_until(b'\n', &mut bytes)?;
-        bytes.pop_if(|last| *last == b'\n');
-        if bytes.len() as u64 > MOST_RECORD_BYTES {
-            return Err(io::Error::other(format!("a record has at most {MOST_RECORD_BYTES} bytes")));
-        }
+        // The last line may lack its end, so the end of the input counts as one.
+        record::read_until(&mut self.input, |byte| byte == b'\n', |part| record::append(&mut bytes, part))?;
         Ok(bytes)
     }
 
@@ -93,13 +87,15 @@ impl<'a> Items<'a> {
         let length = <[u8; 4]>::try_from(std::mem::take(&mut bytes))
             .map(|length| u64::from(u32::from_le_bytes(length)))
             .map_err(|_| io::Error::other("the input ends inside the record's length"))?;
-        if length > MOST_RECORD_BYTES {
+        if length > MOST_RECORD_BYTES as u64 {
             return Err(io::Error::other(format!(
                 "its length is {length}, but a record has at most {MOST_RECORD_BYTES} bytes. For text, use \
                  --format lines"
             )));
         }
-        let got = self.input.by_ref().take(length).read_to_end(&mut bytes)?;
+        let mut input = self.input.by_ref().take(length);
+        record::read_until(&mut input, |_| false, |part| record::append(&mut bytes, part))?;
+        let got = bytes.len();
         if (got as u64) < length {
             return Err(io::Error::other(format!("the input ends after {got} of its {length} bytes")));
         }
@@ -122,33 +118,21 @@ impl<'a> Items<'a> {
             Some(b'[') => return Err(io::Error::other("this is a JSON array. Split it with jq -c '.[]'")),
             _ => return Err(io::Error::other(format!("this is not a JSON object. {OWN_LINES}"))),
         }
-        let counting = Counting { input: self.input.by_ref().take(MOST_OBJECT_BYTES), lines: &mut self.done };
-        Object::deserialize(&mut serde_json::Deserializer::from_reader(counting)).map_err(|error| {
+        let Split { rest, content } = Split::read(&mut self.input)?;
+        self.done += rest.iter().filter(|byte| **byte == b'\n').count() as u64;
+        let object: Object = serde_json::from_slice(&rest).map_err(|error| {
             // The parser counts lines from the start of the object.
             let at = format!(" at line {} column {}", error.line(), error.column());
             let why = error.to_string().replace(&at, "");
             let why: String = why.chars().take(200).collect();
             io::Error::other(if error.is_data() { format!("{why}. {OWN_LINES}") } else { why })
-        })
+        })?;
+        Ok(Object { content, ..object })
     }
 }
 
 const OWN_LINES: &str =
     "--format json reads the output of dump. To store each line as it is, use --format lines";
-
-/// Counts the line ends that pass through.
-struct Counting<'a, R> {
-    input: R,
-    lines: &'a mut u64,
-}
-
-impl<R: Read> Read for Counting<'_, R> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let got = self.input.read(buffer)?;
-        *self.lines += buffer.iter().take(got).filter(|byte| **byte == b'\n').count() as u64;
-        Ok(got)
-    }
-}
 
 /// A `record` or a `trouble` of docs/schema/dump.json.
 #[derive(Deserialize)]
@@ -166,6 +150,9 @@ struct Object {
     _what: Option<String>,
     #[serde(rename = "file")]
     _file: Option<String>,
+    /// The bytes of `text` or `hex`, if they were [split](Split) off.
+    #[serde(skip)]
+    content: Option<Vec<u8>>,
 }
 
 impl Object {
@@ -174,10 +161,8 @@ impl Object {
             return Err(format!("`v` is {version}, but this log-repair reads only version {SCHEMA_VERSION}"));
         }
         let bytes = match (self.text, self.hex, self.state.as_deref(), self.offset.zip(self.end)) {
-            (Some(text), None, None, None) => text.into_bytes(),
-            (None, Some(hex), None, None) => {
-                hex::decode(hex).map_err(|_| "`hex` must have two hex digits for each byte")?
-            }
+            (Some(text), None, None, None) => self.content.unwrap_or(text.into_bytes()),
+            (None, Some(hex), None, None) => self.content.or_else(|| hex::decode(hex).ok()).ok_or(BAD_HEX)?,
             (None, None, Some("damaged" | "lost"), Some((start, end))) if start < end => {
                 return Ok(Item::Unreadable(start..end));
             }

@@ -4,8 +4,10 @@
 //! until the MANIFEST exists, so that no repair can make a log of a part. A failed import removes its files.
 
 mod formats;
+mod json;
+mod record;
 
-use std::io::{self, BufRead, BufReader};
+use std::io::{self, BufRead, BufReader, IsTerminal, Read};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -15,6 +17,7 @@ use stonelog::{Error, Options};
 
 use crate::exit::{Exit, Failure};
 use crate::output::{self, GOOD, Output};
+use crate::progress::Progress;
 use crate::time;
 use formats::{Format, Item, Items};
 
@@ -55,11 +58,15 @@ pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
         Some("-") => "standard input".to_string(),
         _ => names::shell(&arguments.file).to_string(),
     };
-    let items = open(&arguments.file).map(|input| Items::new(input, arguments.format)).map_err(|error| {
-        Failure::Said(format!(
-            "{name} cannot be read: {error}. The file comes first, and then a new directory"
-        ))
-    })?;
+    let is_typed = arguments.file == Path::new("-") && io::stdin().is_terminal();
+    let progress = Progress::open_ended(output.wants_progress() && !is_typed);
+    let items = open(&arguments.file, &progress).map(|input| Items::new(input, arguments.format)).map_err(
+        |error| {
+            Failure::Said(format!(
+                "{name} cannot be read: {error}. The file comes first, and then a new directory"
+            ))
+        },
+    )?;
     let existed = OsDisk.exists(&arguments.directory).unwrap_or(true);
     let mut import = Import { arguments, name, items, doubts: Doubts::default(), next: 0 };
     let first = import.next_item()?;
@@ -75,19 +82,25 @@ pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
             error => error.into(),
         })?;
     let imported = import.all(importer, first).inspect_err(|_| remove(&arguments.directory, existed))?;
+    progress.end();
     report(&imported, &import.doubts, &arguments.directory, output)?;
     Ok(Exit::Clean)
 }
 
 #[expect(clippy::disallowed_types, reason = "the input can be a pipe, and `Disk` reads only regular files")]
-fn open(file: &Path) -> io::Result<Box<dyn BufRead>> {
-    let mut input: Box<dyn BufRead> = match file.to_str() {
-        Some("-") => Box::new(io::stdin().lock()),
-        _ => Box::new(BufReader::with_capacity(64 << 10, std::fs::File::open(file)?)),
+fn open(file: &Path, progress: &Progress) -> io::Result<Box<dyn BufRead>> {
+    let (input, length): (Box<dyn Read>, _) = match file.to_str() {
+        Some("-") => (Box::new(io::stdin().lock()), None),
+        _ => {
+            let file = std::fs::File::open(file)?;
+            let metadata = file.metadata()?;
+            (Box::new(file), metadata.is_file().then_some(metadata.len()))
+        }
     };
+    let mut input = BufReader::with_capacity(64 << 10, progress.reader(input, length));
     // A directory can be opened, but not read.
     input.fill_buf()?;
-    Ok(input)
+    Ok(Box::new(input))
 }
 
 struct Import<'a> {

@@ -85,9 +85,7 @@ pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
     if let Some(file) = &arguments.html {
         let page = page::render(&map, &disk, &planned(&report, &disk, directory));
         if stdout {
-            let mut raw = output.raw()?;
-            raw.write_all(page.as_bytes())?;
-            raw.flush()?;
+            output.raw().write_all(page.as_bytes())?;
             return Ok(exit);
         }
         save(file, page.as_bytes())?;

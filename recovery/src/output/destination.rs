@@ -37,6 +37,17 @@ impl Destination {
         Destination::Other
     }
 
+    /// Whether stdout is known to be a regular file.
+    pub(crate) fn is_file(self) -> bool {
+        match self {
+            #[cfg(target_os = "linux")]
+            Destination::File => true,
+            #[cfg(target_os = "linux")]
+            Destination::Pipe => false,
+            Destination::Other => false,
+        }
+    }
+
     /// Syncs a file, and measures what is left in a pipe.
     pub(crate) fn deliver(self) -> io::Result<Backlog> {
         match self {

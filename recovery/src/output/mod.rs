@@ -5,13 +5,13 @@
 
 mod destination;
 mod layout;
+mod record;
 mod values;
 
 use std::fmt;
 use std::io::{self, IsTerminal, Write};
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
+use anstream::adapter::strip_str;
 use anstream::{AutoStream, ColorChoice};
 use anstyle::{AnsiColor, Style};
 use serde::Serialize;
@@ -21,11 +21,9 @@ pub(crate) use destination::Destination;
 use layout::{
     LABEL_COLUMNS, NAME, RUN, TEXT_COLUMNS, aligned, broken, command_lines, message_lines, wrapped,
 };
-use values::json;
-pub(crate) use values::{
-    Span, bytes, capital, count, durable, escaped, escaped_path, for_terminal, hexdump, records, time, uuid,
-    visible,
-};
+pub(crate) use record::{Hex, escaped, for_terminal, is_plain, write_escaped, write_hexdump};
+use record::{VisibleJson, write_json};
+pub(crate) use values::{Span, bytes, capital, count, durable, escaped_path, records, time, uuid, visible};
 
 /// The schema version of all JSON output. The version increases when a field changes its meaning.
 pub(crate) const SCHEMA_VERSION: u32 = 1;
@@ -117,30 +115,28 @@ impl fmt::Debug for Streams {
     }
 }
 
-/// A shared handle to stdout. Text goes through `AutoStream`, which may remove colour codes. Raw
-/// bytes go directly to this handle.
-#[derive(Clone)]
+/// Stdout, with the number of bytes that it has received.
 struct Sink {
-    stdout: Arc<Mutex<Box<dyn Write + Send>>>,
-    written_bytes: Arc<AtomicU64>,
+    stdout: Box<dyn Write + Send>,
+    written_bytes: u64,
 }
 
 impl Write for Sink {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let length = self.stdout.lock().unwrap_or_else(PoisonError::into_inner).write(bytes)?;
-        self.written_bytes.fetch_add(length as u64, Ordering::Relaxed);
+        let length = self.stdout.write(bytes)?;
+        self.written_bytes += length as u64;
         Ok(length)
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.stdout.lock().unwrap_or_else(PoisonError::into_inner).flush()
+        self.stdout.flush()
     }
 }
 
 /// Prints results and messages.
 pub(crate) struct Output {
-    sink: Sink,
-    writer: io::BufWriter<AutoStream<Box<dyn Write + Send>>>,
+    writer: io::BufWriter<Sink>,
+    has_colour: bool,
     complaints: AutoStream<Box<dyn Write + Send>>,
     terminal: bool,
     destination: Destination,
@@ -151,12 +147,10 @@ impl Output {
     /// `choice` overrides the default colour setting. If `quiet` is true, only results and errors
     /// are printed.
     pub(crate) fn new(streams: Streams, choice: Option<ColorChoice>, quiet: bool) -> Output {
-        let sink = Sink { stdout: Arc::new(Mutex::new(streams.stdout)), written_bytes: Arc::default() };
-        let stdout: Box<dyn Write + Send> = Box::new(sink.clone());
-        let stdout = AutoStream::new(stdout, choice.unwrap_or(streams.choices.0));
+        let sink = Sink { stdout: streams.stdout, written_bytes: 0 };
         Output {
-            sink,
-            writer: io::BufWriter::with_capacity(64 << 10, stdout),
+            writer: io::BufWriter::with_capacity(64 << 10, sink),
+            has_colour: choice.unwrap_or(streams.choices.0) != ColorChoice::Never,
             // `--color` affects only stdout, not stderr.
             complaints: AutoStream::new(streams.stderr, streams.choices.1),
             terminal: streams.terminal,
@@ -186,7 +180,7 @@ impl Output {
 
     /// The number of bytes that stdout has received. It is exact only after a successful flush.
     pub(crate) fn written_bytes(&self) -> u64 {
-        self.sink.written_bytes.load(Ordering::Relaxed)
+        self.writer.get_ref().written_bytes
     }
 
     /// The width of the terminal, if stdout is a terminal.
@@ -197,7 +191,7 @@ impl Output {
 
     /// Prints one line.
     pub(crate) fn line(&mut self, line: impl fmt::Display) -> io::Result<()> {
-        writeln!(self.writer, "{line}")
+        self.text(&format!("{line}\n"))
     }
 
     /// Prints a label, and then a text on the same line. Wraps long text.
@@ -255,26 +249,39 @@ impl Output {
         self.width().unwrap_or(TEXT_COLUMNS).clamp(4 * LABEL_COLUMNS, TEXT_COLUMNS)
     }
 
-    /// Prints text without changes. The text can have several lines.
+    /// Prints text, which can have several lines. Removes its colours, unless stdout gets colours.
     pub(crate) fn text(&mut self, text: &str) -> io::Result<()> {
-        self.writer.write_all(text.as_bytes())
+        let has_codes = text.bytes().any(|byte| byte.is_ascii_control() && byte != b'\n');
+        if self.has_colour || !has_codes {
+            return self.writer.write_all(text.as_bytes());
+        }
+        strip_str(text).try_for_each(|piece| self.writer.write_all(piece.as_bytes()))
+    }
+
+    /// Prints one line in a style. The line must have no control characters.
+    pub(crate) fn styled_line(&mut self, style: Style, line: impl fmt::Display) -> io::Result<()> {
+        match self.has_colour {
+            true => writeln!(self.writer, "{style}{line}{style:#}"),
+            false => writeln!(self.writer, "{line}"),
+        }
     }
 
     /// Pretty-prints a JSON document.
     pub(crate) fn document(&mut self, value: &impl Serialize) -> io::Result<()> {
-        self.line(json(&serde_json::to_string_pretty(value).map_err(io::Error::from)?))
+        let text = serde_json::to_string_pretty(value)?;
+        write_json(&mut self.writer, &text)?;
+        self.writer.write_all(b"\n")
     }
 
-    /// Prints a JSON value on one line.
+    /// Prints a JSON value on one line. It makes no copy of the value, which can have a large record.
     pub(crate) fn json_line(&mut self, value: &impl Serialize) -> io::Result<()> {
-        self.line(json(&serde_json::to_string(value).map_err(io::Error::from)?))
+        value.serialize(&mut serde_json::Serializer::with_formatter(&mut self.writer, VisibleJson))?;
+        self.writer.write_all(b"\n")
     }
 
-    /// Returns stdout for binary data. The bytes are written unchanged, even if they look like
-    /// colour codes.
-    pub(crate) fn raw(&mut self) -> io::Result<Raw> {
-        self.writer.flush()?;
-        Ok(Raw(io::BufWriter::with_capacity(64 << 10, self.sink.clone())))
+    /// Returns stdout for bytes that must stay unchanged, even if they look like colour codes.
+    pub(crate) fn raw(&mut self) -> &mut impl Write {
+        &mut self.writer
     }
 
     /// Flushes stdout.
@@ -304,18 +311,5 @@ impl Output {
         // stderr is closed, the message is lost.
         let text = message_lines(&visible(message)).join("\n").replacen(NAME, &styled(BAD, NAME), 1);
         let _ = writeln!(self.complaints, "{text}");
-    }
-}
-
-/// Writes binary data to stdout.
-pub(crate) struct Raw(io::BufWriter<Sink>);
-
-impl Write for Raw {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.write(bytes)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.0.flush()
     }
 }

@@ -3,7 +3,6 @@
 //! Bytes from a log can contain terminal control codes. Always escape them before printing.
 
 use std::borrow::Cow;
-use std::fmt::Write as _;
 use std::ops::Range;
 use std::path::{MAIN_SEPARATOR, MAIN_SEPARATOR_STR, Path};
 use std::time::Duration;
@@ -13,6 +12,8 @@ use jiff::tz::Offset;
 use serde::Serialize;
 use stonelog::internals::names;
 pub(crate) use stonelog::internals::{count, records, uuid};
+
+use super::escaped;
 
 /// `text` with a capital first letter.
 pub(crate) fn capital(text: &str) -> String {
@@ -75,83 +76,11 @@ pub(crate) fn visible(text: &str) -> Cow<'_, str> {
     Cow::Owned(text.chars().map(escape).collect())
 }
 
-/// Escapes the control characters above U+001F, because serde does not escape them. The result is
-/// still valid JSON, because these characters occur only inside strings.
-pub(super) fn json(text: &str) -> Cow<'_, str> {
-    let is_hidden = |character: char| character >= ' ' && names::is_hidden(character);
-    if !text.chars().any(is_hidden) {
-        return Cow::Borrowed(text);
-    }
-    let escape = |character: char| match is_hidden(character) {
-        true => format!("\\u{:04x}", u32::from(character)),
-        false => character.to_string(),
-    };
-    Cow::Owned(text.chars().map(escape).collect())
-}
-
-/// Whether the character can move the cursor, end the line, or reorder the text after it.
-fn harms_terminal(character: char) -> bool {
-    // Many scripts need these to join letters, or to part words.
-    let is_spelling = matches!(character, '\u{200b}'..='\u{200d}');
-    let is_arabic_letter_mark = character == '\u{61c}';
-    names::is_hidden(character) && !is_spelling || is_arabic_letter_mark
-}
-
-/// Converts bytes to one line of text. Escapes invalid UTF-8, and what can harm a terminal.
-pub(crate) fn escaped(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len());
-    for chunk in bytes.utf8_chunks() {
-        for character in chunk.valid().chars() {
-            // Escape backslashes, so that literal data never looks like an escape sequence.
-            if character == '\\' || harms_terminal(character) {
-                text.extend(character.escape_debug())
-            } else {
-                text.push(character)
-            }
-        }
-        for byte in chunk.invalid() {
-            let _ = write!(text, "\\x{byte:02x}");
-        }
-    }
-    text
-}
-
 /// Escapes each name in `path`. The separators stay as they are, though Windows uses a backslash.
 pub(crate) fn escaped_path(path: &Path) -> String {
     let bytes = path.as_os_str().as_encoded_bytes();
     let names = bytes.split(|byte| char::from(*byte) == MAIN_SEPARATOR);
     names.map(escaped).collect::<Vec<_>>().join(MAIN_SEPARATOR_STR)
-}
-
-/// Returns plain text as it is, and escapes anything that could disturb a terminal.
-pub(crate) fn for_terminal(bytes: &[u8]) -> Cow<'_, str> {
-    match std::str::from_utf8(bytes) {
-        Ok(text) if !text.chars().any(|it| it != '\t' && harms_terminal(it)) => Cow::Borrowed(text),
-        _ => Cow::Owned(escaped(bytes)),
-    }
-}
-
-/// Formats bytes in the same way as `hexdump -C`.
-pub(crate) fn hexdump(bytes: &[u8]) -> Vec<String> {
-    let lines = bytes.chunks(16).enumerate().map(|(number, row)| {
-        let mut line = format!("{:08x} ", number * 16);
-        for index in 0..16 {
-            if index % 8 == 0 {
-                line.push(' ');
-            }
-            let _ = match row.get(index) {
-                Some(byte) => write!(line, "{byte:02x} "),
-                None => write!(line, "   "),
-            };
-        }
-        let shown =
-            |byte: &u8| if byte.is_ascii_graphic() || *byte == b' ' { char::from(*byte) } else { '.' };
-        line.push_str(" |");
-        line.extend(row.iter().map(shown));
-        line.push('|');
-        line
-    });
-    lines.chain([format!("{:08x}", bytes.len())]).collect()
 }
 
 /// A range in JSON.
@@ -191,28 +120,9 @@ mod tests {
     }
 
     #[test]
-    fn nothing_reaches_a_terminal_unescaped() {
-        assert_eq!(escaped("grün \"5\" \\\n\u{1b}[2J".as_bytes()), "grün \"5\" \\\\\\n\\u{1b}[2J");
-        assert_eq!(escaped(b"ab\xffc\x80"), "ab\\xffc\\x80");
-    }
-
-    #[test]
     fn a_path_keeps_its_separators() {
         let path = Path::new("copy").join("new\nline");
         let expected = if cfg!(windows) { r"copy\new\nline" } else { r"copy/new\nline" };
         assert_eq!(escaped_path(&path), expected);
-    }
-
-    #[test]
-    fn hexdump_uses_the_canonical_format() {
-        let lines = hexdump(b"0123456789abcdef\x00!");
-        assert_eq!(
-            lines,
-            [
-                "00000000  30 31 32 33 34 35 36 37  38 39 61 62 63 64 65 66  |0123456789abcdef|",
-                "00000010  00 21                                             |.!|",
-                "00000012",
-            ]
-        );
     }
 }

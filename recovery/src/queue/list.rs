@@ -3,6 +3,7 @@
 //! Invariant: the bytes and the reason of a job are escaped, so they stay text on a terminal.
 #![expect(clippy::disallowed_types, reason = "this prints stored times, and reads no clock")]
 
+use std::io::{self, Write};
 use std::path::Path;
 use std::time::SystemTime;
 
@@ -14,10 +15,11 @@ use super::damage;
 use super::owner::Workers;
 use crate::arguments::Directory;
 use crate::exit::{Exit, Failure};
-use crate::output::{self, ODD, Output, SCHEMA_VERSION, STRONG, styled};
+use crate::output::{self, Hex, ODD, Output, SCHEMA_VERSION, STRONG, styled};
 use crate::system;
 
 const COLUMNS: usize = 100;
+const ID_COLUMNS: usize = 10;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct ListArguments {
@@ -121,7 +123,7 @@ struct JsonJob<'a> {
     reason: Option<&'a str>,
     length: usize,
     text: Option<&'a str>,
-    hex: Option<String>,
+    hex: Option<Hex<'a>>,
     priority: i8,
     key: Option<&'a str>,
     key_hex: Option<String>,
@@ -144,7 +146,7 @@ impl JsonJob<'_> {
             reason: job.reason.as_deref(),
             length: job.bytes.len(),
             text,
-            hex: text.is_none().then(|| hex::encode(&job.bytes)),
+            hex: text.is_none().then_some(Hex(&job.bytes)),
             priority: job.priority,
             key,
             key_hex: job.key.as_deref().filter(|_| key.is_none()).map(hex::encode),
@@ -166,6 +168,41 @@ fn line(start: String, bytes: &[u8]) -> String {
         return line;
     }
     line.chars().take(COLUMNS - 3).chain("...".chars()).collect()
+}
+
+/// Prints the first line of each job in a list.
+#[derive(Default)]
+struct Rows {
+    /// The columns between the id and the bytes. Most jobs share them with the one before.
+    middle: String,
+    middle_of: Option<(JobState, u32, u128)>,
+}
+
+impl Rows {
+    fn print(&mut self, job: &JobInfo, output: &mut Output) -> io::Result<()> {
+        let millis = job.pushed_at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_millis();
+        let middle_of = Some((job.state, job.attempts, millis));
+        if self.middle_of != middle_of {
+            self.middle =
+                format!("  {:<7}  {:>8}  {}  ", name_of(job.state), job.attempts, time(job.pushed_at));
+            self.middle_of = middle_of;
+        }
+        let digits = job.id.checked_ilog10().map_or(1, |log| log as usize + 1);
+        let room = COLUMNS.saturating_sub(digits.max(ID_COLUMNS) + self.middle.len());
+        let (shown, end) = match job.bytes.len() <= room {
+            true => (job.bytes.as_slice(), "\n"),
+            false => (job.bytes.get(..room.saturating_sub(3)).unwrap_or_default(), "...\n"),
+        };
+        // Only in plain text is each byte one column.
+        if !output::is_plain(job.bytes.get(..=room).unwrap_or(&job.bytes)) {
+            return output.line(line(format!("{:>ID_COLUMNS$}{}", job.id, self.middle), &job.bytes));
+        }
+        let to = output.raw();
+        to.write_all([b' '; ID_COLUMNS].get(digits..).unwrap_or_default())?;
+        write!(to, "{}{}", job.id, self.middle)?;
+        to.write_all(shown)?;
+        to.write_all(end.as_bytes())
+    }
 }
 
 /// The line below a job in a list. Scripts count lines, so a plain job gets one only if `is_long`.
@@ -211,6 +248,7 @@ fn print_jobs(
         )?,
     }
     let mut workers = Workers::of(&arguments.directory.path);
+    let mut rows = Rows::default();
     for job in jobs.take(arguments.limit.unwrap_or(usize::MAX)) {
         let mut job = job.map_err(failure)?;
         if json || arguments.long {
@@ -220,14 +258,7 @@ fn print_jobs(
             output.json_line(&JsonJob::of(&job))?;
             continue;
         }
-        let start = format!(
-            "{:>10}  {:<7}  {:>8}  {}  ",
-            job.id,
-            name_of(job.state),
-            job.attempts,
-            time(job.pushed_at)
-        );
-        output.line(line(start, &job.bytes))?;
+        rows.print(&job, output)?;
         if let Some(details) = details(&job, arguments.long) {
             output.line(details)?;
         }

@@ -30,6 +30,22 @@ fn no_command_makes_a_log_of_a_killed_import() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn a_record_that_never_ends_is_refused_when_the_memory_ends() {
+    for (format, start) in [("json", "{\"text\": \""), ("lines", "")] {
+        let bench = Bench::empty();
+        let script = r#"(printf %s "$3"; tr '\0' a < /dev/zero) |
+            (ulimit -v 131072; exec "$0" import - "$1" --format "$2")"#;
+        let arguments = [env!("CARGO_BIN_EXE_log-repair"), bench.directory.to_str().unwrap(), format, start];
+        let ran = std::process::Command::new("sh").args(["-c", script]).args(arguments).output().unwrap();
+        let said = String::from_utf8_lossy(&ran.stderr);
+        assert_eq!(ran.status.code(), Some(8), "{said}");
+        assert!(said.contains("line 1: there is not enough memory"), "{said}");
+        assert!(!bench.directory.exists());
+    }
+}
+
+#[test]
 fn an_import_warns_about_times_in_the_future() {
     for (time, warns) in [("2020-01-01T00:00:00Z", false), ("2200-01-01T00:00:00Z", true)] {
         let bench = Bench::empty();
