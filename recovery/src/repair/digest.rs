@@ -59,6 +59,8 @@ fn counts(name: &str) -> bool {
 fn add(hasher: &mut blake3::Hasher, file: &dyn DiskFile) -> io::Result<()> {
     let length = disk::retry_interrupted(|| file.length())?;
     hasher.update(&length.to_le_bytes());
+    // BLAKE3 is fast only for long, aligned input. So the pages have a hash of their own.
+    let mut pages = blake3::Hasher::new();
     let mut buffer = vec![0; PIECE_BYTES];
     let mut position = 0;
     while position < length {
@@ -70,11 +72,29 @@ fn add(hasher: &mut blake3::Hasher, file: &dyn DiskFile) -> io::Result<()> {
         for (page, at) in piece.chunks_mut(PAGE_BYTES).zip((position..).step_by(PAGE_BYTES)) {
             if !is_read && disk::read_exact_at(file, page, at).is_err() {
                 hasher.update(&at.to_le_bytes()).update(b"unreadable");
-            } else if page.iter().any(|byte| *byte != 0) {
-                hasher.update(&at.to_le_bytes()).update(page);
+                page.fill(0);
+            } else if has_data(page) {
+                hasher.update(&at.to_le_bytes());
             }
         }
+        add_pages(&mut pages, piece);
         position += take.max(1) as u64;
     }
+    hasher.update(pages.finalize().as_bytes());
     Ok(())
+}
+
+fn has_data(page: &[u8]) -> bool {
+    page.iter().any(|byte| *byte != 0)
+}
+
+/// Hashes the pages of `piece` that have data.
+fn add_pages(hasher: &mut blake3::Hasher, piece: &[u8]) {
+    if piece.chunks(PAGE_BYTES).all(has_data) {
+        hasher.update(piece);
+        return;
+    }
+    for page in piece.chunks(PAGE_BYTES).filter(|page| has_data(page)) {
+        hasher.update(page);
+    }
 }

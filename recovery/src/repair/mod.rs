@@ -135,6 +135,8 @@ struct Task<'a> {
     choices: &'a Choices,
     /// The offset ranges that the operator has accepted as lost.
     accepted: Vec<Range<u64>>,
+    /// The digest costs a pass over all files, and only a plan in JSON has one.
+    needs_digest: bool,
 }
 
 impl<'a> Task<'a> {
@@ -143,10 +145,11 @@ impl<'a> Task<'a> {
         if let Some(path) = &choices.accept_loss_from {
             accepted.extend(ranges::named_by(path)?);
         }
-        Ok(Task { verb, choices, accepted })
+        Ok(Task { verb, choices, accepted, needs_digest: choices.json })
     }
 
-    fn run(&self, apply: &Option<Option<PathBuf>>, output: &mut Output) -> Result<Exit, Failure> {
+    fn run(mut self, apply: &Option<Option<PathBuf>>, output: &mut Output) -> Result<Exit, Failure> {
+        self.needs_digest |= matches!(apply, Some(Some(_)));
         match apply {
             None => self.show(output),
             Some(plan) => self.apply(plan.as_deref(), output),
@@ -181,7 +184,7 @@ impl<'a> Task<'a> {
     fn progress(&self, output: &Output) -> Progress {
         // The plan needs one pass over all files (three passes with `--from-stores`). Hashing the
         // files for the digest needs one more pass.
-        let passes = if self.choices.from_stores { 4 } else { 2 };
+        let passes = if self.choices.from_stores { 3 } else { 1 } + u64::from(self.needs_digest);
         Progress::of_directory(self.directory(), passes, output.wants_progress())
     }
 
@@ -253,7 +256,7 @@ impl<'a> Task<'a> {
     }
 
     fn planned_as(&self, plan: Plan, disk: &dyn Disk, survey: &Survey) -> Result<Planned, Failure> {
-        let digest = digest::of(disk, self.directory())?;
+        let digest = self.needs_digest.then(|| digest::of(disk, self.directory())).transpose()?;
         let accepted = self.accepted.clone();
         let mut planned =
             Planned::new(self.verb, self.directory(), self.basis(), plan, survey, digest, accepted);
@@ -303,6 +306,7 @@ impl<'a> Task<'a> {
             text::summary(&planned, self.extent(), output)?;
             output.flush()?;
         }
+        progress.search();
         progress.begin();
         let done = session.apply(&planned.plan, &self.accepted)?;
         self.report(&session, &progress, Some(&planned), &done, output)

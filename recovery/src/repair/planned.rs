@@ -26,7 +26,8 @@ pub(crate) struct Planned {
     /// Files that may contain missing records.
     pub(super) unsearched: Vec<Unsearched>,
     pub(crate) plan: Plan,
-    digest: String,
+    /// `None` if the command neither writes nor reads a plan in JSON.
+    digest: Option<String>,
     /// The losses that the operator accepts.
     pub(super) accepted: Vec<Range<u64>>,
     /// The guesses that the operator accepts.
@@ -46,7 +47,7 @@ impl Planned {
         basis: Basis,
         plan: Plan,
         survey: &Survey,
-        digest: String,
+        digest: Option<String>,
         accepted: Vec<Range<u64>>,
     ) -> Planned {
         // The actions below need no repair, because `Log::open` performs them automatically.
@@ -126,7 +127,7 @@ impl Planned {
         if file.schema_version != SCHEMA_VERSION {
             return Err(format!("the file has version {} of the plan format", file.schema_version));
         }
-        if file.digest != self.digest {
+        if Some(&file.digest) != self.digest.as_ref() {
             return Err("the log has changed since the plan was made".to_string());
         }
         if file.from_stores != (self.basis == Basis::Stores) {
@@ -219,7 +220,7 @@ impl Planned {
             exit_code: exit.code(),
             advisory: in_use.is_some(),
             from_stores: self.basis == Basis::Stores,
-            digest: &self.digest,
+            digest: self.digest.as_deref(),
             actions: self.plan.actions.iter().map(ActionDocument::of).collect(),
             lost: self.plan.loss.offsets.iter().map(|range| Span::from(&range)).collect(),
             lost_from: self.plan.loss.open_from,
@@ -267,7 +268,7 @@ pub(crate) struct Document<'a> {
     exit_code: u8,
     advisory: bool,
     from_stores: bool,
-    digest: &'a str,
+    digest: Option<&'a str>,
     actions: Vec<ActionDocument>,
     lost: Vec<Span>,
     lost_from: Option<u64>,
