@@ -15,7 +15,9 @@ use crate::format::names;
 use crate::log::Log;
 use crate::options::Options;
 use crate::queue::is_queue;
-use crate::sharing::{Answers, Call, Client, Garbage, Incoming, Mode, Needs, Repeat, Role, Service, now};
+use crate::sharing::{
+    Answers, Call, Client, Garbage, Incoming, Mode, Needs, Repeat, Role, Service, now, put_records,
+};
 
 /// Appends to a log, together with other processes on this machine. Each append is durable when it returns.
 ///
@@ -104,7 +106,7 @@ impl Appender {
     fn send(&self, expected: Option<u64>, records: &[&[u8]]) -> Result<Range<u64>> {
         let link = self.client.link()?;
         batch_bytes(records.iter().copied(), link.role.options.max_record_bytes)?;
-        let body = Encoder::default().optional(expected).list(records, |out, it| out.bytes(it)).finish();
+        let body = put_records(Encoder::default().optional(expected), records).finish();
         let repeat = if records.is_empty() { Repeat::Freely } else { Repeat::Never };
         let offsets = |answer: &[u8]| {
             let mut fields = Decoder(answer);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::connection::Connection;
-use super::frames::{Frame, SLOTS, Slots};
+use super::frames::{CallFrame, Frame, SLOTS, Slots};
 use super::reading::{Reading, Watch};
 use crate::disk::host::{Interest, Socket};
 use crate::error::{Error, Result};
@@ -51,7 +51,7 @@ pub(crate) struct Wait {
 }
 
 pub(crate) struct Call {
-    pub(crate) body: Vec<u8>,
+    frame: CallFrame,
     pub(crate) repeat: Repeat,
     pub(crate) wait: Wait,
 }
@@ -59,7 +59,7 @@ pub(crate) struct Call {
 impl Call {
     /// A call that does not wait.
     pub(crate) fn new(body: Vec<u8>, repeat: Repeat) -> Call {
-        Call { body, repeat, wait: Wait::default() }
+        Call { frame: CallFrame::new(body), repeat, wait: Wait::default() }
     }
 }
 
@@ -214,14 +214,9 @@ impl Calls {
         if !self.is_welcome || lacks_slot || pending.sent_to.is_some() {
             return;
         }
-        let frame = Frame::Call {
-            number,
-            slot: pending.slot.unwrap_or(0),
-            is_repeat: pending.is_repeat,
-            may_wait: pending.wait_until.is_some(),
-            body: &pending.call.body,
-        };
-        connection.queue(&frame.encode());
+        let slot = pending.slot.unwrap_or(0);
+        let may_wait = pending.wait_until.is_some();
+        connection.queue_shared(pending.call.frame.encode(number, slot, pending.is_repeat, may_wait));
         pending.sent_to = Some(connection.queued);
     }
 

@@ -2,10 +2,11 @@
 //!
 //! Invariant: the input grows only with bytes that have arrived, whatever a frame's length says.
 
-use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read};
+use std::ops::Deref;
 use std::sync::Arc;
 
+use super::chunks::{Chunks, LARGE_BYTES, SharedFrame};
 use super::service::Garbage;
 use crate::disk::host::{Interest, Socket};
 use crate::disk::retry_interrupted;
@@ -17,8 +18,23 @@ const FIRST_READ_BYTES: usize = 1 << 10;
 const READ_BYTES: usize = 16 << 10;
 /// Then the other connections get their turn.
 const READS_AT_ONCE: usize = 64;
-/// An empty buffer keeps at most this much memory.
-const KEPT_BYTES: usize = 256 << 10;
+
+/// A frame that has arrived. It derefs to the bytes after its length.
+pub(super) enum Received {
+    Copied(Vec<u8>),
+    Large(SharedFrame),
+}
+
+impl Deref for Received {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        match self {
+            Received::Copied(bytes) => bytes,
+            Received::Large(frame) => frame.get(size_of::<u32>()..).unwrap_or_default(),
+        }
+    }
+}
 
 pub(super) struct Connection {
     socket: Arc<dyn Socket>,
@@ -28,7 +44,7 @@ pub(super) struct Connection {
     buffer: Vec<u8>,
     input: Vec<u8>,
     parsed: usize,
-    output: VecDeque<u8>,
+    output: Chunks,
     /// How many bytes were ever queued, and how many of those the socket has taken.
     pub(super) queued: u64,
     pub(super) written: u64,
@@ -45,7 +61,7 @@ impl Connection {
             buffer: vec![0; FIRST_READ_BYTES],
             input: Vec::new(),
             parsed: 0,
-            output: VecDeque::new(),
+            output: Chunks::default(),
             queued: 0,
             written: 0,
             can_write: true,
@@ -87,26 +103,41 @@ impl Connection {
     pub(super) fn queue(&mut self, frame: &[u8]) {
         self.queued += frame.len() as u64;
         if self.can_write {
-            self.output.extend(frame);
+            self.output.push_copy(frame);
+        }
+    }
+
+    /// Like [`Connection::queue`], but does not copy a large frame.
+    pub(super) fn queue_shared(&mut self, frame: &SharedFrame) {
+        self.queued += frame.len() as u64;
+        if self.can_write {
+            self.output.push_frame(frame);
         }
     }
 
     pub(super) fn flush(&mut self) {
         while !self.output.is_empty() {
-            match retry_interrupted(|| self.socket.write(self.output.as_slices().0)) {
+            if let Some(pipe) = &self.pipe
+                && let Some(frame) = self.output.pop_frame()
+            {
+                lock(&pipe.outgoing).push_frame(&frame);
+                self.written += frame.len() as u64;
+                continue;
+            }
+            match retry_interrupted(|| self.socket.write(self.output.first())) {
                 Ok(count @ 1..) => {
-                    self.output.drain(..count);
+                    self.output.remove(count);
                     self.written += count as u64;
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return,
                 // Only a read ends the connection, because the last answers may still be on their way.
                 _ => {
                     self.can_write = false;
-                    self.output.clear();
+                    self.output = Chunks::default();
                 }
             }
         }
-        self.output.shrink_to(KEPT_BYTES);
+        self.output.shrink();
     }
 
     pub(super) fn receive(&mut self) {
@@ -130,41 +161,55 @@ impl Connection {
         self.input.get(self.parsed..).unwrap_or_default()
     }
 
-    /// Returns the next whole frame, without its length.
-    pub(super) fn next_frame(&mut self, most_bytes: usize) -> Result<Option<Vec<u8>>, Garbage> {
+    /// Returns the next whole frame.
+    pub(super) fn next_frame(&mut self, most_bytes: usize) -> Result<Option<Received>, Garbage> {
+        if let Some(pipe) = self.pipe.as_ref().filter(|_| self.unparsed().is_empty()) {
+            return Ok(lock(&pipe.incoming).pop_frame().map(Received::Large));
+        }
         if Decoder(self.unparsed()).u32().is_some_and(|length| length as usize > most_bytes) {
             return Err(Garbage);
         }
-        let Some(frame) = Decoder(self.unparsed()).bytes().map(<[u8]>::to_vec) else { return Ok(None) };
-        self.parsed += size_of::<u32>() + frame.len();
+        let Some(frame) = Decoder(self.unparsed()).bytes() else { return Ok(None) };
+        let end = self.parsed + size_of::<u32>() + frame.len();
+        if frame.len() >= LARGE_BYTES && self.parsed == 0 {
+            let rest = self.input.split_off(end);
+            let mut frame = std::mem::replace(&mut self.input, rest);
+            frame.shrink_to_fit();
+            return Ok(Some(Received::Large(Arc::new(frame))));
+        }
+        let frame = frame.to_vec();
+        self.parsed = end;
         if self.parsed == self.input.len() {
             self.parsed = 0;
             self.input.clear();
-            self.input.shrink_to(KEPT_BYTES);
+            self.input.shrink_to(LARGE_BYTES);
         }
-        Ok(Some(frame))
+        Ok(Some(Received::Copied(frame)))
     }
 }
 
 #[derive(Debug, Default)]
 struct Pipe {
-    incoming: Arc<Mutex<VecDeque<u8>>>,
-    outgoing: Arc<Mutex<VecDeque<u8>>>,
+    incoming: Arc<Mutex<Chunks>>,
+    outgoing: Arc<Mutex<Chunks>>,
 }
 
 impl Socket for Pipe {
     fn read(&self, buffer: &mut [u8]) -> io::Result<usize> {
         let mut incoming = lock(&self.incoming);
         let is_open = Arc::strong_count(&self.incoming) > 1;
-        if incoming.is_empty() && is_open {
-            incoming.shrink_to(KEPT_BYTES);
+        // A large frame stays for `next_frame`.
+        if incoming.first_copies().is_empty() && (is_open || !incoming.is_empty()) {
+            incoming.shrink();
             return Err(ErrorKind::WouldBlock.into());
         }
-        incoming.read(buffer)
+        let count = incoming.first_copies().read(buffer)?;
+        incoming.remove(count);
+        Ok(count)
     }
 
     fn write(&self, bytes: &[u8]) -> io::Result<usize> {
-        lock(&self.outgoing).extend(bytes);
+        lock(&self.outgoing).push_copy(bytes);
         Ok(bytes.len())
     }
 }

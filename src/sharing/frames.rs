@@ -2,6 +2,9 @@
 //!
 //! Invariants: a frame keeps its form in all later versions. Nobody sends one that the agreed version lacks.
 
+use std::sync::Arc;
+
+use super::chunks::SharedFrame;
 use crate::format::fields::{Decoder, Encoder};
 
 /// The version of the protocol that this release speaks.
@@ -62,6 +65,42 @@ pub(super) enum Frame<'a> {
     Stopping(&'a str),
 }
 
+/// A [`Frame::Call`] that is built around its body, so that a large body is never copied.
+pub(super) struct CallFrame(SharedFrame);
+
+impl CallFrame {
+    const HEAD_BYTES: usize = 20;
+
+    pub(super) fn new(mut body: Vec<u8>) -> CallFrame {
+        body.reserve_exact(Self::HEAD_BYTES);
+        body.splice(..0, [0; Self::HEAD_BYTES]);
+        CallFrame(Arc::new(body))
+    }
+
+    /// The bytes of the frame with these fields.
+    pub(super) fn encode(&mut self, number: u64, slot: u8, is_repeat: bool, may_wait: bool) -> &SharedFrame {
+        let frame = Arc::make_mut(&mut self.0);
+        let mut head = Encoder(Vec::with_capacity(Self::HEAD_BYTES));
+        head.length(frame.len() - size_of::<u32>());
+        put_call(&mut head, number, slot, is_repeat, may_wait).length(frame.len() - Self::HEAD_BYTES);
+        debug_assert_eq!(head.0.len(), Self::HEAD_BYTES);
+        frame.splice(..Self::HEAD_BYTES, head.0);
+        &self.0
+    }
+}
+
+/// The fields of a call before its body.
+fn put_call(out: &mut Encoder, number: u64, slot: u8, is_repeat: bool, may_wait: bool) -> &mut Encoder {
+    out.u8(2).u64(number).u8(slot).flag(is_repeat).flag(may_wait)
+}
+
+/// Ends the body of a call with a list. The body then takes no more memory than its frame needs.
+pub(crate) fn put_records<'a>(out: &'a mut Encoder, records: &[impl AsRef<[u8]>]) -> &'a mut Encoder {
+    let bytes: usize = records.iter().map(|record| size_of::<u32>() + record.as_ref().len()).sum();
+    out.0.reserve_exact(CallFrame::HEAD_BYTES + size_of::<u32>() + bytes);
+    out.list(records, |out, record| out.bytes(record.as_ref()))
+}
+
 impl<'a> Frame<'a> {
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut out = Encoder(Vec::with_capacity(256));
@@ -71,7 +110,7 @@ impl<'a> Frame<'a> {
                 out.u8(1).raw(&MAGIC).u32(version).text(role).u32(client).bytes(greeting)
             }
             Frame::Call { number, slot, is_repeat, may_wait, body } => {
-                out.u8(2).u64(number).u8(slot).flag(is_repeat).flag(may_wait).bytes(body)
+                put_call(&mut out, number, slot, is_repeat, may_wait).bytes(body)
             }
             Frame::EndWait(number) => out.u8(3).u64(number),
             Frame::Refusal(why) => out.u8(5).text(why),

@@ -24,6 +24,7 @@
 
 mod alone;
 mod calls;
+mod chunks;
 mod connection;
 mod errors;
 mod frames;
@@ -41,7 +42,7 @@ mod sync_delay;
 mod visit;
 
 pub(crate) use calls::{Call, Lane, Repeat, Wait};
-pub(crate) use frames::Slots;
+pub(crate) use frames::{Slots, put_records};
 pub(crate) use inherited::Client;
 pub(crate) use link::{Link, Mode, now};
 pub(crate) use presence::{TIME_BETWEEN_LOOKS, check_fate};

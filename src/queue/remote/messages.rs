@@ -16,6 +16,7 @@ use crate::queue::settings::{Given, LONGEST_DELAY, LONGEST_PUSH_DELAY, Settings,
 use crate::queue::stored::list::{JobInfo, JobState, Query, millis_of, time_of};
 use crate::queue::stored::stats::QueueStats;
 use crate::queue::stored::status::Holder;
+use crate::sharing::put_records;
 
 /// Higher kinds of calls belong to later releases.
 pub(super) const LAST_KIND: u8 = 30;
@@ -36,7 +37,8 @@ impl<'a> Message<'a> {
             }
             Message::Command(Command::Push(Push { jobs, options })) => {
                 put_priority_and_key(out.u8(19), options.priority, options.key.as_deref());
-                out.u64(millis(options.delay)).list(jobs, |out, job| out.bytes(job))
+                out.u64(millis(options.delay));
+                put_records(out, jobs)
             }
             Message::Command(Command::Request(request)) => put_request(out, request),
         };

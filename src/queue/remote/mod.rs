@@ -87,7 +87,8 @@ impl Shared {
             Some(Answer::new(reply, lender))
         };
         let wait = Wait { timeout, is_stoppable: !matches!(command, Command::Push(_)) };
-        let call = Call { wait, ..prompt(&Message::Command(command)) };
+        let mut call = prompt(&Message::Command(command));
+        call.wait = wait;
         Ok(link.call(call, mode, receive).await?.unwrap_or(Answer::NOTHING))
     }
 
