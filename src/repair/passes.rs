@@ -7,7 +7,7 @@ use std::path::Path;
 use super::files::journal_place::JournalPlace;
 use super::files::places::Places;
 use super::guesses;
-use super::rebuild::guessing::Guessing;
+use super::rebuild::guessing::{Effort, Guessing};
 use super::survey::stages::{Request, survey_in};
 use super::survey::{Basis, Survey};
 use crate::disk::Disk;
@@ -33,11 +33,11 @@ pub fn survey(disk: &dyn Disk, directory: &Path, basis: Basis) -> Result<Survey>
 /// # Errors
 /// The same errors as [`survey()`].
 pub fn survey_with(disk: &dyn Disk, directory: &Path, basis: Basis, places: &Places) -> Result<Survey> {
-    survey_seen(disk, directory, basis, places, &[])
+    survey_accepting(disk, directory, basis, places, &OffsetRanges::default())
 }
 
-/// Like [`survey_with()`], but reuses the inspection results in `seen`. These results must be up to
-/// date. This function does not read intact stores again.
+/// Like [`survey_with()`], but for a check. It reuses the inspection results in `seen`, which must be up to
+/// date, so it does not read intact stores again. If hundreds of places are damaged, it may find fewer guesses.
 ///
 /// # Errors
 /// The same errors as [`survey()`].
@@ -50,7 +50,13 @@ pub fn survey_seen(
 ) -> Result<Survey> {
     let redo = Redo::find(disk, disk, directory, &JournalFiles)?;
     let accepted = &OffsetRanges::default();
-    Ok(*survey_inside(&redo, disk, directory, places, Request { basis, seen, accepted })?)
+    Ok(*survey_inside(
+        &redo,
+        disk,
+        directory,
+        places,
+        Request { basis, seen, accepted, effort: Effort::Brief },
+    )?)
 }
 
 /// Like [`survey_with()`], but uses the guesses for the offsets in `accepted`. A range of `accepted` may
@@ -66,7 +72,13 @@ pub fn survey_accepting(
     accepted: &OffsetRanges,
 ) -> Result<Survey> {
     let redo = Redo::find(disk, disk, directory, &JournalFiles)?;
-    Ok(*survey_inside(&redo, disk, directory, places, Request { basis, seen: &[], accepted })?)
+    Ok(*survey_inside(
+        &redo,
+        disk,
+        directory,
+        places,
+        Request { basis, seen: &[], accepted, effort: Effort::Full },
+    )?)
 }
 
 /// `inside` reaches the log's files, and `redo` is what its shared journal has.

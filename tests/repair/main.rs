@@ -19,6 +19,7 @@ mod importer;
 mod inspect;
 mod life;
 mod lost_truncation;
+mod many_places;
 mod mended;
 mod messages;
 mod misnamed;

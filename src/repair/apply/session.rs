@@ -27,6 +27,7 @@ use crate::repair::files::places::Places;
 use crate::repair::files::reserved_names::{refuse_occupied, refuse_unfinished_import};
 use crate::repair::passes::survey_inside;
 use crate::repair::plan::Plan;
+use crate::repair::rebuild::guessing::Effort;
 use crate::repair::search::misplaced::strays;
 use crate::repair::search::uuid::traces;
 use crate::repair::survey::stages::Request;
@@ -248,7 +249,7 @@ impl Session {
 
     pub(crate) fn boxed_survey(&self, basis: Basis) -> Result<Box<Survey>> {
         refuse_unfinished(self.disk.as_ref(), &self.directory)?;
-        let request = Request { basis, seen: &[], accepted: &self.accepted_guesses };
+        let request = Request { basis, seen: &[], accepted: &self.accepted_guesses, effort: Effort::Full };
         survey_inside(&self.redo()?, self.disk.as_ref(), &self.directory, &self.places, request)
     }
 

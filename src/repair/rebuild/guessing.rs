@@ -15,6 +15,15 @@ pub(crate) enum Guessing {
     Only(RecordIds),
 }
 
+/// How much time a survey may spend on its guesses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Effort {
+    /// For a plan, which must offer every guess that can be found.
+    Full,
+    /// For a check, which only counts the guesses. Among many damaged places, it may miss some.
+    Brief,
+}
+
 impl Guessing {
     pub(crate) fn allows(&self, id: u64, ordinal: u32) -> bool {
         match self {

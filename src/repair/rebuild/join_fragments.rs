@@ -5,9 +5,11 @@
 //! chance of passing this check. Invariant: every trial is counted, so that the repair plan can
 //! report the risk of a wrong result.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
+use super::guessing::Effort;
 use crate::format::frame::{self, HEADER_LENGTH, PayloadChecksum, Seed, flip};
 use crate::format::scan::correct::{LEAST_ODDS, length_of};
 use crate::format::scan::prefix::shifted;
@@ -32,6 +34,9 @@ const QUICK_STARTS: usize = 8;
 /// trials, so even a few small fragments need the lower bound.
 const LEAST_WORK: u64 = 128 << 20;
 const MOST_WORK: u64 = 8 << 30;
+/// The work for each frame grows with the number of fragments. Above this number, [`Effort::Brief`] gets the
+/// least budget.
+const MANY_FRAGMENTS: usize = 256;
 /// The maximum total size of the reassembled frames, in bytes.
 const MOST_BYTES: usize = 64 << 20;
 
@@ -59,15 +64,13 @@ pub(crate) struct Reassembler<'a> {
 }
 
 impl<'a> Reassembler<'a> {
-    pub(crate) fn new(fragments: &'a Fragments) -> Self {
+    pub(crate) fn new(fragments: &'a Fragments, effort: Effort) -> Self {
         let bytes: u64 = fragments.all.iter().map(|it| it.bytes.len() as u64).sum();
-        Reassembler {
-            fragments,
-            work: (bytes << 13).clamp(LEAST_WORK, MOST_WORK),
-            quick_work: bytes << 10,
-            failed: 0,
-            bytes: 0,
-        }
+        let (work, quick_work) = match effort {
+            Effort::Brief if fragments.all.len() > MANY_FRAGMENTS => (LEAST_WORK, bytes << 5),
+            Effort::Brief | Effort::Full => ((bytes << 13).clamp(LEAST_WORK, MOST_WORK), bytes << 10),
+        };
+        Reassembler { fragments, work, quick_work, failed: 0, bytes: 0 }
     }
 
     /// Whether too many trials have failed. If so, each remaining frame gets only `FEW_TRIALS`.
@@ -184,20 +187,27 @@ impl Attempt<'_> {
         }
         let next = self.ordinal.checked_add(1).and_then(|next| fragments.starts.get(&next));
         // Also try the end of each file, because the last frame of a sealed store ends there.
-        let files = fragments.cursors().zip(&fragments.all).filter(|(_, it)| it.gap.next.is_none());
-        let files = files.map(|(start, it)| start.plus(it.bytes.len()));
-        let ends = next.into_iter().flatten().copied().chain(files);
+        let ends = next.into_iter().flatten().chain(&fragments.open_ends);
         ends.map(|end| end.minus(size.next_multiple_of(8))).collect()
     }
 
     /// Handles a store that was split into several files, for example by the `split` command.
     fn consecutive_files(&mut self, start: Cursor) -> Option<Vec<u8>> {
         let fragments = self.fragments;
-        let later = || fragments.cursors().skip(start.fragment + 1);
-        let joined = || std::iter::once(start).chain(later()).flat_map(|at| fragments.rest(at)).copied();
-        let size = self.size(&joined().take(HEADER_LENGTH).collect::<Vec<_>>())?;
+        let later = || (start.fragment + 1..fragments.all.len()).map(|fragment| Cursor { fragment, at: 0 });
+        let joined = |length: usize| {
+            let mut bytes = Vec::with_capacity(length);
+            for rest in std::iter::once(start).chain(later()).map(|at| fragments.rest(at)) {
+                bytes.extend_from_slice(rest.get(..length - bytes.len()).unwrap_or(rest));
+                if bytes.len() == length {
+                    break;
+                }
+            }
+            bytes
+        };
+        let size = self.size(&joined(HEADER_LENGTH))?;
         self.spend(0, 8 * size)?;
-        self.verify(joined().take(size).collect())
+        self.verify(joined(size))
     }
 
     /// Handles a header that spans two sectors. One of the two sectors is at the wrong position.
@@ -325,7 +335,7 @@ impl Attempt<'_> {
         let cuts = (fragments.to_boundary(start, block)..first.len()).step_by(block);
         self.spend(0, 4 * first.len())?;
         let mut splice = Splice::new(first, fragments.copy(other, first.len()))?;
-        let (mut blocks, mut length) = (Vec::new(), 0);
+        let (mut blocks, mut length) = (BTreeMap::new(), 0);
         for cut in cuts.filter(|cut| (HEADER_LENGTH..=fragments.rest(start).len()).contains(cut)) {
             let range = cut..first.len().min(cut + block);
             if length != range.len() {
@@ -335,22 +345,32 @@ impl Attempt<'_> {
                 let all: Vec<&[u8]> =
                     aligned.flat_map(|bytes| bytes.chunks(block)).filter_map(|it| it.get(..length)).collect();
                 self.spend(0, all.len() * (length + 64) + 16 * fragments.all.len())?;
-                blocks = all.into_iter().map(|bytes| (crc32fast::hash(bytes), bytes)).collect();
-                sort::by_key(&mut blocks, |(checksum, _)| *checksum);
-                blocks.dedup_by_key(|(checksum, _)| *checksum);
+                blocks = self.by_checksum(all);
             }
             self.spend(blocks.len(), 0)?;
             splice.advance(cut)?;
             let old = crc32fast::hash(splice.bytes.get(range.clone())?);
             let after = u32::try_from(first.len() - range.end).ok()?;
             if let Some((_, bytes)) =
-                blocks.iter().find(|(new, _)| splice.matches(shifted(old ^ new, after), self.seed))
+                blocks.iter().find(|(new, _)| splice.matches(shifted(old ^ *new, after), self.seed))
             {
                 splice.bytes.get_mut(range)?.copy_from_slice(bytes);
                 return self.verify(splice.bytes);
             }
         }
         None
+    }
+
+    /// Returns the first block of each checksum. Stops when there are too many to try.
+    fn by_checksum<'b>(&self, blocks: Vec<&'b [u8]>) -> BTreeMap<u32, &'b [u8]> {
+        let mut distinct = BTreeMap::new();
+        for bytes in blocks {
+            distinct.entry(crc32fast::hash(bytes)).or_insert(bytes);
+            if self.trials + distinct.len() as u64 > self.limit {
+                break;
+            }
+        }
+        distinct
     }
 
     /// Combines sectors from several copies of the store. This works if the copies are damaged in
@@ -364,10 +384,9 @@ impl Attempt<'_> {
         let same_position = fragments.cursors().filter_map(|at| {
             Some(at.plus(usize::try_from(position.checked_sub(fragments.position(at))?).ok()?))
         });
-        let others =
-            sort::into_set(same_position.chain(fragments.starts.get(&self.ordinal)?.iter().copied()));
+        let others = same_position.chain(fragments.starts.get(&self.ordinal)?.iter().copied());
         let mut copies = vec![first];
-        for other in others.into_iter().filter(|other| !fragments.rest(*other).is_empty()) {
+        for other in sort::into_set(others.filter(|other| !fragments.rest(*other).is_empty())) {
             self.spend(0, size)?;
             let (copy, first) = (fragments.copy(other, size), copies.first()?);
             let is_related =

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use super::guessing::{Guessing, RecordIds};
+use super::guessing::{Effort, Guessing, RecordIds};
 use super::join_fragments::Reassembler;
 use super::store::{Assembled, Back, assemble};
 use crate::format::frame::Seed;
@@ -15,10 +15,11 @@ use crate::manifest::{OffsetRanges, State};
 use crate::recovery::Findings;
 use crate::repair::files::corrected_view::{Arrangement, Patched};
 use crate::repair::files::places::{FileAt, Reach, store_at};
+use crate::repair::search::block::Block;
 use crate::repair::search::carve::FoundBase;
 use crate::repair::search::forks;
 use crate::repair::search::fragments::Fragments;
-use crate::repair::search::frames::{Block, Found, Intact, Pieces, Scanned, search};
+use crate::repair::search::frames::{Found, Intact, Pieces, Scanned, search};
 use crate::repair::search::missing::{Lacking, lacking};
 use crate::repair::search::skipped::Skipped;
 use crate::repair::search::unlisted;
@@ -65,6 +66,7 @@ pub(crate) struct Restorer<'a> {
     /// The log's first offset, if a MANIFEST contains it. A rebuilt `state` can begin later.
     pub(crate) stated_start: Option<u64>,
     pub(crate) guessing: &'a Guessing,
+    pub(crate) effort: Effort,
 }
 
 impl Restorer<'_> {
@@ -293,7 +295,7 @@ impl Restorer<'_> {
     fn reassemble(&self, stores: &[Lacking], found: &mut Found, restored: &mut Restored) {
         found.gaps.retain(|gap| !found.forks.contains(&gap.file));
         let fragments = Fragments::read(self.reach, std::mem::take(&mut found.gaps));
-        let mut reassembler = Reassembler::new(&fragments);
+        let mut reassembler = Reassembler::new(&fragments, self.effort);
         for store in stores {
             let pieces = found.pieces.entry(store.id).or_default();
             if store.base.is_none() && pieces.bases.is_empty() && pieces.blocks.is_empty() {

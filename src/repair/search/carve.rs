@@ -24,6 +24,7 @@ use crate::format::frame::{self, HEADER_BYTES, Header, Kind, PayloadChecksum, Se
 use crate::format::scan::prefix::Prefixes;
 use crate::format::scan::window::{Ahead, Window};
 use crate::format::scan::{MOST_PREFIXES, PROBE_BYTES, Run, Source, WINDOW_BYTES, leading_zero_words, lone};
+use crate::manifest::OffsetRanges;
 use crate::segment::store::{self, FIRST_FRAME, Head};
 
 /// The search stops after this many results of one kind. The kinds are frame sequences, heads, base
@@ -111,7 +112,7 @@ pub struct Carved {
 /// only near other data of the same store. This restriction does not apply to the wanted records.
 #[derive(Debug, Clone, Default)]
 pub struct Wanted {
-    ordinals: BTreeMap<u32, Vec<Range<u32>>>,
+    ordinals: BTreeMap<u32, OffsetRanges>,
     /// The range from the lowest to the highest ordinal in `ordinals`.
     all: Range<u32>,
     /// The highest `start` of all ranges in `ordinals`.
@@ -129,7 +130,7 @@ impl Wanted {
             false => self.all.start.min(ordinals.start)..self.all.end.max(ordinals.end),
         };
         self.highest_start = self.highest_start.max(ordinals.start);
-        self.ordinals.entry(seed.value()).or_default().push(ordinals);
+        self.ordinals.entry(seed.value()).or_default().insert(ordinals.start.into()..ordinals.end.into());
     }
 
     /// Whether the list of wanted records is empty.
@@ -139,7 +140,7 @@ impl Wanted {
 
     fn has(&self, seed: Seed, ordinal: u32) -> bool {
         let ranges = self.ordinals.get(&seed.value());
-        ranges.is_some_and(|ranges| ranges.iter().any(|range| range.contains(&ordinal)))
+        ranges.is_some_and(|ranges| ranges.contains(ordinal.into()))
     }
 }
 

@@ -8,11 +8,12 @@
 
 use std::collections::BTreeSet;
 
-use super::frames::{Block, Pieces};
+use super::block::Block;
+use super::frames::Pieces;
 use super::missing::Lacking;
 use crate::format::frame::HEADER_BYTES;
 use crate::format::scan::window::{Ahead, Window};
-use crate::format::scan::{self, PROBE_BYTES, Run};
+use crate::format::scan::{PROBE_BYTES, Run};
 use crate::repair::files::places::{FileAt, Reach};
 use crate::segment::store::{FIRST_FRAME, FileSource};
 use crate::support::sort;
@@ -22,7 +23,7 @@ fn fingerprint(reach: Reach<'_>, block: &Block, ordinal: u32) -> Option<(u32, u3
     let file = reach.open(&block.file).ok().filter(|_| block.ordinals.contains(&ordinal))?;
     let source = FileSource { file: file.as_ref(), length: file.length().ok()? };
     let mut window = Window::new(&source, source.length, PROBE_BYTES, Ahead::No);
-    let mut position = scan::locate(&source, block.positions.start, block.ordinals.start..ordinal)?;
+    let mut position = block.locate(&source, ordinal)?;
     loop {
         let header = window.header(position).ok()?;
         position = position.checked_add(HEADER_BYTES)?;
@@ -47,10 +48,12 @@ fn differ(reach: Reach<'_>, one: &Block, other: &Block) -> bool {
 /// Returns the files whose records conflict with the store file `own`. `runs` lists the intact
 /// frames of `own`.
 pub(crate) fn find(reach: Reach<'_>, own: &FileAt, runs: &[Run], pieces: &Pieces) -> BTreeSet<FileAt> {
+    let with_records = runs.iter().filter(|run| !run.ordinals.is_empty());
+    let ours: Vec<Block> = with_records.map(|run| Block::of(own, run, None)).collect();
     let differs = |block: &&Block| {
-        let run =
-            runs.iter().rfind(|run| !run.ordinals.is_empty() && run.ordinals.start < block.ordinals.end);
-        run.is_some_and(|run| differ(reach, &Block::of(own, run, None), block))
+        let before_end = ours.partition_point(|ours| ours.ordinals.start < block.ordinals.end);
+        let last = before_end.checked_sub(1).and_then(|last| ours.get(last));
+        last.is_some_and(|last| differ(reach, last, block))
     };
     let others = pieces.blocks.iter().filter(|block| block.file.path() != own.path());
     sort::into_set(others.filter(differs).map(|block| block.file.clone()))
@@ -115,7 +118,7 @@ pub(crate) fn original(
     let size = |block: &Block, records: u32| {
         let file = reach.open(&block.file).ok()?;
         let source = FileSource { file: file.as_ref(), length: file.length().ok()? };
-        Some(FIRST_FRAME + scan::locate(&source, block.positions.start, 0..records)? - block.positions.start)
+        Some(FIRST_FRAME + block.locate(&source, records)? - block.positions.start)
     };
     let is_original = |block: &&Block| {
         others.contains(&block.file)

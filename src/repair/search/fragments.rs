@@ -92,6 +92,8 @@ pub(crate) struct Fragments {
     pub(crate) all: Vec<Fragment>,
     /// Maps each ordinal to the possible start positions of its frame.
     pub(crate) starts: BTreeMap<u32, Vec<Cursor>>,
+    /// The ends of the fragments that no intact frame follows, such as the last one of a file.
+    pub(crate) open_ends: Vec<Cursor>,
 }
 
 impl Fragments {
@@ -120,7 +122,7 @@ impl Fragments {
     }
 
     fn of(all: Vec<Fragment>) -> Fragments {
-        let fragments = Fragments { all, starts: BTreeMap::new() };
+        let fragments = Fragments { all, ..Fragments::default() };
         let edges = fragments.cursors().zip(&fragments.all).flat_map(|(start, it)| {
             [it.gap.first.zip(Some(start)), it.gap.next.zip(Some(start.plus(it.bytes.len())))]
         });
@@ -141,17 +143,21 @@ impl Fragments {
                 cursors.push(cursor);
             }
         }
-        Fragments { starts, ..fragments }
+        let open = fragments.cursors().zip(&fragments.all).filter(|(_, it)| it.gap.next.is_none());
+        let open_ends = open.map(|(start, it)| start.plus(it.bytes.len())).collect();
+        Fragments { starts, open_ends, ..fragments }
     }
 
     /// Searches one fragment for possible frame headers. A header at the end of the fragment may
     /// continue in the next fragment.
     fn headers(&self, start: Cursor) -> impl Iterator<Item = (u32, Cursor)> {
         let (bytes, next) = (self.rest(start), Cursor { fragment: start.fragment + 1, at: 0 });
+        let tail = bytes.get(bytes.len().saturating_sub(HEADER_LENGTH)..).unwrap_or_default();
+        let seam = [tail, &self.copy(next, HEADER_LENGTH)].concat();
         (0..bytes.len()).filter_map(move |at| {
             let header = match bytes.get(at..)? {
                 rest if rest.len() >= HEADER_LENGTH => plausible(rest),
-                rest => plausible(&[rest, &self.copy(next, HEADER_LENGTH)].concat()),
+                rest => plausible(seam.get(tail.len() - rest.len()..)?),
             };
             Some((header?.ordinal, start.plus(at)))
         })

@@ -8,9 +8,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::ops::Range;
 use std::path::Path;
 
+use super::block::Block;
 use super::carve::{self, Carved, FoundBase, Wanted};
 use super::fragments::{self, Gap};
 use super::missing::{Lacking, wanted};
@@ -37,34 +37,6 @@ pub(crate) const MOST_LOGS: usize = 16;
 /// The search ignores segment ids that are too high to be real. The limit is the log's last id plus
 /// this number.
 pub(crate) const MOST_NEW_IDS: u64 = 1 << 20;
-
-/// Consecutive frames in one file. All of them belong to the same segment.
-#[derive(Debug, Clone)]
-pub(crate) struct Block {
-    pub(crate) file: FileAt,
-    pub(crate) positions: Range<u64>,
-    pub(crate) ordinals: Range<u32>,
-    /// The position after the last record. A mark (a frame without a record) may follow.
-    pub(crate) end: u64,
-    /// The epoch from the base sector that precedes these frames in the file.
-    epoch: Option<u64>,
-    /// See [`CarvedRun::is_lone`](super::carve::CarvedRun::is_lone).
-    pub(crate) is_lone: bool,
-}
-
-impl Block {
-    pub(crate) fn of(file: &FileAt, run: &Run, epoch: Option<u64>) -> Block {
-        let end = if run.whole_ordinal == run.ordinals.end { run.whole_position } else { run.positions.end };
-        Block {
-            file: file.clone(),
-            positions: run.positions.clone(),
-            ordinals: run.ordinals.clone(),
-            end,
-            epoch,
-            is_lone: false,
-        }
-    }
-}
 
 /// The search results for one segment.
 #[derive(Debug, Clone, Default)]
@@ -276,9 +248,10 @@ impl Seeker<'_> {
                 epochs.insert(id, base.epoch);
             }
             let Some(id) = self.id(found.seed) else { continue };
-            let block = Block::of(&file, &found.run, epochs.get(&id).copied());
+            let mut block = Block::of(&file, &found.run, epochs.get(&id).copied());
             if !neighbours.claim(found.seed, &found.run) {
-                all.pieces.entry(id).or_default().blocks.push(Block { is_lone: found.is_lone, ..block });
+                block.is_lone = found.is_lone;
+                all.pieces.entry(id).or_default().blocks.push(block);
             } else if self.ids.contains_key(&found.seed.value()) {
                 all.pieces.entry(id).or_default().doubted.push(block);
             }

@@ -1,5 +1,6 @@
 //! Finds the files and records of a log by their content, because file names may be wrong.
 
+pub(super) mod block;
 mod candidates;
 pub mod carve;
 pub(super) mod forks;

@@ -20,7 +20,7 @@ use crate::repair::files::corrected_view::{Arrangement, View};
 use crate::repair::files::places::Reach;
 use crate::repair::files::reserved_names::refuse_unfinished_import;
 use crate::repair::mend::mend;
-use crate::repair::rebuild::guessing::{Guessing, RecordIds};
+use crate::repair::rebuild::guessing::{Effort, Guessing, RecordIds};
 use crate::repair::rebuild::manifest::{self as rebuild, Hints};
 use crate::repair::rebuild::records::{Restored, Restorer};
 use crate::repair::rebuild::snapshots;
@@ -35,6 +35,7 @@ pub(in crate::repair) struct Request<'a> {
     pub(in crate::repair) basis: Basis,
     pub(in crate::repair) seen: &'a [SegmentFindings],
     pub(in crate::repair) accepted: &'a OffsetRanges,
+    pub(in crate::repair) effort: Effort,
 }
 
 /// Looks at the files as they are, searches for the records that they lack, and then looks at the stores as
@@ -108,6 +109,7 @@ impl Surveyor<'_> {
             is_rebuilt: first.rebuilt.is_some(),
             stated_start: first.stated_start,
             guessing: self.guessing,
+            effort: self.request.effort,
         };
         restorer.restore()
     }

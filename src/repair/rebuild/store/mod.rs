@@ -18,10 +18,11 @@ use super::guessing::Guessing;
 use super::join_fragments::Reassembled;
 use crate::disk::DiskFile;
 use crate::format::frame::{ALIGNMENT, HEADER_BYTES};
-use crate::format::scan;
+use crate::manifest::OffsetRanges;
 use crate::repair::files::corrected_view::{From, Patch, Patched};
 use crate::repair::files::places::{FileAt, Reach};
-use crate::repair::search::frames::{Block, Pieces};
+use crate::repair::search::block::Block;
+use crate::repair::search::frames::Pieces;
 use crate::repair::search::missing::Lacking;
 use crate::segment::store::{BASE_POSITION, FIRST_FRAME, FileSource};
 use crate::support::sort;
@@ -219,6 +220,8 @@ struct Assembler<'a> {
     parts: Vec<Part>,
     /// The frames of [`Pieces::doubted`], and the lone ones that the search has found, by their ordinals.
     doubted: BTreeMap<u32, Vec<Part>>,
+    /// The positions in the store's own file at which a scan could accept a frame.
+    own_frames: OffsetRanges,
     /// The parts that contain record `ordinal`, as indexes into `parts`.
     active: Vec<usize>,
     /// How many elements of `parts` begin at or before `ordinal`.
@@ -286,8 +289,16 @@ impl<'a> Assembler<'a> {
                 !block.positions.start.is_multiple_of(ALIGNMENT)
                     || lacking.length.is_some_and(|end| block.end > end)
             });
+        let lone = doubted.values().flatten().filter(|part| part.block.is_lone);
+        let own_parts = parts.iter().chain(lone).filter(|part| has_own && part.file == 0);
+        let foreign = lacking.foreign.iter().map(|run| &run.positions);
+        let mut own_frames = OffsetRanges::default();
+        for positions in own_parts.map(|part| &part.block.positions).chain(foreign) {
+            own_frames.insert(positions.clone());
+        }
         Some(Assembler {
             is_shifted,
+            own_frames,
             frames,
             guessing,
             lacking,
@@ -338,14 +349,10 @@ impl<'a> Assembler<'a> {
     /// Returns the byte position of record `ordinal` in the file that contains `part`.
     fn locate(&self, part: &Part, ordinal: u32) -> Option<u64> {
         let block = &part.block;
-        if ordinal == block.ordinals.start {
-            return Some(block.positions.start);
-        }
         if ordinal == block.ordinals.end {
             return Some(block.end);
         }
-        let source = self.files.get(part.file)?.source();
-        scan::locate(&source, block.positions.start, block.ordinals.start..ordinal)
+        block.locate(&self.files.get(part.file)?.source(), ordinal)
     }
 
     /// Adds the next intact records to the restored store. Prefers records in the store's own file.
@@ -362,8 +369,9 @@ impl<'a> Assembler<'a> {
         let mut end = part.block.ordinals.end;
         if !self.is_own(stream) {
             // Switch back to the store's own file at its next intact frame.
-            let next = self.parts.iter().skip(self.seen).find(|part| part.file == 0 && self.has_own);
-            end = end.min(next.map_or(end, |next| next.block.ordinals.start));
+            let mut inside = self.parts.iter().skip(self.seen).take_while(|it| it.block.ordinals.start < end);
+            let next = inside.find(|part| part.file == 0 && self.has_own);
+            end = next.map_or(end, |next| next.block.ordinals.start);
         }
         let end = end.min(self.lacking.count.unwrap_or(end));
         let (Some(from), Some(until)) = (stream.at(self.position), self.locate(part, end)) else {
@@ -450,15 +458,7 @@ impl<'a> Assembler<'a> {
             position.filter(|at| !self.is_shifted && at.is_multiple_of(ALIGNMENT)).unwrap_or(least);
         // Fill the gap with zeros, to erase any misplaced frames. A scan could accept those frames,
         // and then miss the frames after the gap.
-        let own_parts = self.parts.iter().filter(|part| self.has_own && part.file == 0);
-        let foreign = self.lacking.foreign.iter().map(|run| &run.positions);
-        let doubted = self
-            .doubted
-            .values()
-            .flatten()
-            .filter(|part| self.has_own && part.file == 0 && part.block.is_lone);
-        let mut frames = own_parts.chain(doubted).map(|part| &part.block.positions).chain(foreign);
-        if self.is_shifted || frames.any(|at| at.start < position && self.position < at.end) {
+        if self.is_shifted || self.own_frames.count_in(&(self.position..position)) > 0 {
             self.patches.push(Patch { at: self.position..position, from: From::Zeros, flip: 0 });
         }
         (self.position, self.ordinal, self.has_gap) = (position, first, true);

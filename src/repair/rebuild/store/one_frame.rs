@@ -4,13 +4,16 @@
 //! ordinal makes a frame valid for another one. So its position or a neighbour must confirm the frame.
 //! Everything else here is a guess, and runs only for a record that may be guessed.
 
-use super::{Assembler, Back, Before, How, OWN, Part, Stream};
+use std::ops::Range;
+
+use super::{Assembler, Back, Before, How, MOST_FILES, OWN, Part, Stream};
 use crate::format::scan::correct::{self, Evidence};
 use crate::repair::files::corrected_view::{From, Patch};
 use crate::repair::rebuild::fix_frame::{self, Half};
 use crate::repair::rebuild::join_fragments::Reassembled;
+use crate::repair::search::block::Block;
 use crate::repair::search::fragments::SECTOR;
-use crate::repair::search::frames::Block;
+use crate::segment::store::FileSource;
 
 impl Assembler<'_> {
     /// Adds a guess for the current record, if that is allowed.
@@ -45,14 +48,39 @@ impl Assembler<'_> {
         Evidence::of_end(end.and_then(|end| stream.at(end)))
     }
 
+    /// The next intact records that lie after the current position in the file of `stream`.
+    fn next_part_in(&self, stream: Stream) -> Option<&Part> {
+        let at = stream.at(self.position)?;
+        let mut next = self.parts.iter().skip(self.seen).take(MOST_FILES);
+        next.find(|part| part.file == stream.file && part.block.positions.start > at)
+    }
+
+    /// The file of `stream`, as far as the current frame and the one that confirms it can reach. A wrong
+    /// length would otherwise have the intact records after them hashed again, for each damaged frame.
+    fn source_of_frame(&self, stream: Stream) -> Option<FileSource<'_>> {
+        let whole = self.files.get(stream.file)?.source();
+        let next = self.next_part_in(stream);
+        let end = next.and_then(|next| self.locate(next, next.block.ordinals.start + 1));
+        Some(FileSource { length: end.unwrap_or(whole.length), ..whole })
+    }
+
+    /// Whether `stream` has a part of an intact neighbour at these positions of the store.
+    fn has_neighbour(&self, stream: Stream, positions: Range<u64>) -> bool {
+        let follows_record = self.before == Before::RecordInStream && self.stream.file == stream.file;
+        let previous = self.stream.at(self.position - 1).filter(|_| follows_record);
+        let next = self.next_part_in(stream).map(|next| next.block.positions.start);
+        let [start, end] = [positions.start, positions.end].map(|at| at.saturating_add_signed(stream.shift));
+        previous.into_iter().chain(next).any(|at| (start..end).contains(&at))
+    }
+
     /// Corrects one flipped bit of the frame at the current position.
     fn correct(&mut self) -> bool {
         for stream in self.likely_streams() {
-            let (Some(file), Some(at)) = (self.files.get(stream.file), stream.at(self.position)) else {
+            let (Some(source), Some(at)) = (self.source_of_frame(stream), stream.at(self.position)) else {
                 continue;
             };
             let evidence = self.evidence(stream, at);
-            let found = correct::corrected(&file.source(), at, self.lacking.seed, self.ordinal, evidence);
+            let found = correct::corrected(&source, at, self.lacking.seed, self.ordinal, evidence);
             let Some(corrected) = found.filter(|found| self.is_plausible(found.lag)) else { continue };
             let byte = self.position + corrected.flip.byte;
             let next = self.position.saturating_add(corrected.bytes);
@@ -99,6 +127,12 @@ impl Assembler<'_> {
                 let Some(other) = self.half(second) else { continue };
                 let is_aligned = (first.shift.wrapping_sub(second.shift)) % 512 == 0;
                 trials += fix_frame::most_cuts(length, is_aligned);
+                // Wherever the cut is, one file has half of the frame. That rules out most damaged lengths.
+                let middle = self.position.saturating_add(length / 2);
+                if self.has_neighbour(first, self.position..middle) && self.has_neighbour(second, middle..end)
+                {
+                    continue;
+                }
                 let cut =
                     fix_frame::cut(&half, &other, self.position, is_aligned, self.lacking.seed, self.ordinal);
                 let Some(cut) = cut else { continue };
