@@ -10,15 +10,21 @@ use super::part::{Copy, Part, overlap, part_of, parts};
 use super::source::Origin;
 use super::vault::Vault;
 use crate::error::Result;
+use crate::format::frame::HEADER_LENGTH;
 use crate::format::scan::Source;
+use crate::format::scan::window::{Ahead, Window};
 use crate::manifest::State;
 use crate::manifest::catalog::{Catalog, Piece};
 use crate::segment::store::FIRST_FRAME;
 use crate::support::mutant::{self, Mutant};
 
-/// A quick comparison reads at most this many bytes at the end of a store. They contain a
-/// timestamp, or records of one batch.
+/// A comparison reads at least this many bytes at the end of a store, and a quick one reads no more.
+/// They contain a timestamp, or records of one batch.
 const SAMPLE_BYTES: u64 = 64 << 10;
+/// A store up to this size is cheap to compare completely, which also reveals damage in it.
+const SMALL_BYTES: u64 = 4 << 20;
+/// The search for a time gives up after this many records, because a store need not have any.
+const MOST_UNTIMED: usize = 1024;
 
 /// What a log has in common with the newest backup.
 #[derive(Debug, Default)]
@@ -29,7 +35,7 @@ pub(super) struct Common {
     pub(super) is_behind: bool,
     /// The backup's records below this offset still belong to the log.
     pub(super) agreed_end: u64,
-    /// The last segment whose bytes are equal on both sides. Its timestamps prove that the earlier
+    /// The last segment that ends in the same bytes on both sides. Its timestamps prove that the earlier
     /// segments have one origin too.
     pub(super) identical: Option<u64>,
     /// Whether the log lacks durable records of the backup, and no truncation of its own explains
@@ -128,7 +134,23 @@ fn first_difference(
     Ok(first)
 }
 
-/// Whether a stored segment and another copy of it have the same bytes, as far as both reach.
+/// Returns the position of the last record with a time that both copies of a segment reach. Returns `None`
+/// if only a scan could find it.
+fn last_time(vault: &dyn Vault, stored: &Part, (other, bytes): (&Part, &Bytes)) -> Result<Option<u64>> {
+    let Some(index) = vault.index(stored) else { return Ok(None) };
+    let mut window = Window::new(bytes, bytes.length(), HEADER_LENGTH, Ahead::No);
+    let shared = 0..stored.ordinal(stored.end.min(other.end));
+    let found = shared.rev().take(MOST_UNTIMED).find_map(|ordinal| {
+        let position = index.get(ordinal)?;
+        let header = window.header(position).ok()?;
+        (header.ordinal == ordinal && header.timed).then_some(position)
+    });
+    bytes.failure().map(|()| found)
+}
+
+/// Whether a stored segment and another copy of it have one origin, and the same bytes at the end of what
+/// both have. Two histories that have parted before the last time differ in that time, so the comparison
+/// may begin there.
 pub(super) fn is_identical(
     vault: &dyn Vault,
     (stored, pieces): (&Part, &[Piece]),
@@ -142,17 +164,20 @@ pub(super) fn is_identical(
     {
         return Ok(false);
     }
+    let sample_start = end.saturating_sub(SAMPLE_BYTES);
+    let start = match is_quick {
+        true => sample_start,
+        false if end <= SMALL_BYTES => 0,
+        false => last_time(vault, stored, (other, bytes))?.map_or(0, |position| position.min(sample_start)),
+    };
     let theirs = vault.open(stored.id, pieces)?;
     let mut next = 0u64;
     for piece in pieces {
         let whole = next..next.saturating_add(piece.length);
         next = whole.end;
-        let mut range = overlap(&whole, &(0..end));
+        let range = overlap(&whole, &(start..end));
         if range.is_empty() || is_quick && range.end < end {
             continue;
-        }
-        if is_quick {
-            range.start = range.start.max(end.saturating_sub(SAMPLE_BYTES));
         }
         let ours = bytes.slice(range.clone());
         let is_equal = match piece.checksum.filter(|_| vault.is_remote() && range == whole) {

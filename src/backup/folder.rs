@@ -11,12 +11,12 @@ use super::part::{Copy, Part};
 use crate::disk::{self, Disk, DiskFile, DiskLock, Entered, OpenMode};
 use crate::error::{Error, Result};
 use crate::format::names;
-use crate::format::scan::Source;
+use crate::format::scan::{self, Source};
 use crate::manifest::State;
 use crate::manifest::file::{ManifestFile, remove_if_present};
 use crate::manifest::log_directory::{durable_directory, enter, lock, lock_deferring_id};
 use crate::recovery::{self, Listing};
-use crate::segment::index::MemoryIndex;
+use crate::segment::index::{INDEX_HEADER_BYTES, IndexHeader, MemoryIndex};
 use crate::segment::{self, Place, SealedEnd};
 
 /// The marker of a restore has this text after the uuid.
@@ -187,6 +187,43 @@ impl Folder {
     pub(super) fn has_index(&self, part: &Part) -> bool {
         let sealed = SealedEnd { next_offset: part.end, length: part.length };
         segment::has_index(&self.place(part), part.id, part.base, sealed)
+    }
+
+    /// Returns the index of exactly `part`, if the directory has an intact one without gaps.
+    pub(super) fn read_index(&self, part: &Part) -> Option<MemoryIndex> {
+        let count = segment::record_count(part.base, part.end, part.length);
+        let file = Bytes::at(self.disk.as_ref(), self.path(&names::index(part.id)), u64::MAX).ok()?;
+        let mut head = [0; INDEX_HEADER_BYTES];
+        file.read(0, &mut head).ok()?;
+        let header = IndexHeader::parse(&head).ok()?;
+        header.matches(part.id, part.seed().value(), count, part.length).ok()?;
+        let mut body = Vec::new();
+        file.load(INDEX_HEADER_BYTES as u64, header.body_bytes(), &mut body)
+            .ok()
+            .filter(|is_read| *is_read)?;
+        let mut check = header.check_body();
+        check.update(&body);
+        check.finish().ok()?;
+        let index = MemoryIndex::new();
+        for ordinal in 0..count {
+            index.push(header.lookup_in(&body, ordinal)?)?;
+        }
+        Some(index)
+    }
+
+    /// Returns the index of `part`, whose store has grown from `before`. Reads only the new records.
+    pub(super) fn extended_index(&self, before: &Part, part: &Part) -> Result<Option<MemoryIndex>> {
+        let Some(index) = self.read_index(before) else { return Ok(None) };
+        let bytes = Bytes::at(self.disk.as_ref(), self.store(part.id), part.length)?;
+        scan::follow(&bytes, &part.extent(before.length), index.len(), |frame| {
+            if frame.header.kind.is_record() {
+                // A position that does not fit leaves the index too short.
+                let _ = index.push(frame.position);
+            }
+        });
+        bytes.failure()?;
+        let is_complete = part.base.checked_add(index.len().into()) == Some(part.end);
+        Ok(is_complete.then_some(index))
     }
 
     /// Returns the length of the new file.

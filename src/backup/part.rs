@@ -73,11 +73,11 @@ impl Part {
         (self.uuid, self.id, self.base) == (other.uuid, other.id, other.base)
     }
 
-    fn ordinal(&self, offset: u64) -> u32 {
+    pub(super) fn ordinal(&self, offset: u64) -> u32 {
         u32::try_from(offset.saturating_sub(self.base)).unwrap_or(u32::MAX)
     }
 
-    fn seed(&self) -> Seed {
+    pub(super) fn seed(&self) -> Seed {
         Seed::of_segment(&self.uuid, self.id)
     }
 

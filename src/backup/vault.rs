@@ -157,6 +157,11 @@ pub(crate) trait Vault: Send + Sync {
     /// damaged.
     fn open(&self, id: u64, pieces: &[Piece]) -> Result<Bytes>;
 
+    /// The index of a segment of the newest backup, if the vault keeps one.
+    fn index(&self, _part: &Part) -> Option<MemoryIndex> {
+        None
+    }
+
     /// Whether the newest backup's pieces of a segment exist. Reads none of their bytes.
     fn has(&self, part: &Part, pieces: &[Piece]) -> bool;
 

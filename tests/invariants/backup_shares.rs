@@ -5,10 +5,12 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use stonelog::disk::Disk;
-use stonelog::disk::sim::SimDisk;
+use stonelog::disk::sim::{Operation, SimDisk};
+use stonelog::internals::{SimInternals, names};
 use stonelog::{Backups, Log, RestorePoint};
-use testkit::common::{append, check, damage, manual, open, options};
+use testkit::common::{append, check, damage, files, manual, open, options};
 
+use crate::backup_rules::put_back;
 use crate::shelf::Shelf;
 
 const HOUR: u64 = 60 * 60 * 1000;
@@ -118,4 +120,56 @@ fn shipping_verifies_once_an_hour() {
     };
     backups.follow(&log, Duration::ZERO, on_round).unwrap();
     assert_eq!(healed, [0, 0, 0, 1]);
+}
+
+#[test]
+fn a_run_reads_the_old_bytes_of_the_active_segment_only_in_its_share() {
+    let disk = SimDisk::new(1);
+    let (backups, log) =
+        (Shelf::new().backups(&disk), manual(&disk).segment_bytes(16 << 20).open("/log").unwrap());
+    (0..10_000).for_each(|offset| _ = log.append(vec![7; 500 + offset % 100]).unwrap());
+    backups.save(&log).unwrap();
+    let length = disk.read_file(&stores(&disk)[0]).unwrap().len() as u64;
+    log.append(b"new").unwrap();
+    disk.record_trace(true);
+    assert_eq!(backups.save(&log).unwrap().offsets, 0..10_001);
+    let read_in = |directory: &str| -> u64 {
+        let reads = disk.trace().into_iter().filter(|step| step.operation == Operation::Read);
+        reads.filter(|read| read.path.starts_with(directory)).map(|read| read.length).sum()
+    };
+    let (in_log, in_backups) = (read_in("log"), read_in("backups"));
+    assert!((1..length / 8).contains(&in_log), "{in_log} of {length}");
+    assert!((length..length + length / 8).contains(&in_backups), "{in_backups} of {length}");
+
+    // The extended index is the one that a scan gives.
+    Backups::new("/whole").options(options(&disk)).save(&log).unwrap();
+    let index = |directory: &str| disk.read_file(format!("{directory}/{}", names::index(1))).unwrap();
+    assert_eq!(index("/backups/log"), index("/whole"));
+}
+
+#[test]
+fn another_history_is_refused_although_it_ends_in_the_same_records() {
+    // The second size of the batch puts the differing record before the last time.
+    for records in [100, 1000] {
+        let disk = SimDisk::new(1);
+        let open = || manual(&disk).segment_bytes(16 << 20).open("/log").unwrap();
+        let backups = Shelf::new().backups(&disk);
+        let log = open();
+        // A small segment would be compared completely.
+        log.append(vec![0; 5 << 20]).unwrap();
+        log.close().unwrap();
+        let old = files(&disk);
+        let save_after = |first: u8| {
+            disk.set_now_millis(disk.now_millis() + HOUR);
+            let log = open();
+            log.append_batch((0..records).map(|number| [if number == 0 { first } else { 7 }; 4000])).unwrap();
+            let saved = backups.save(&log);
+            log.close().unwrap();
+            saved
+        };
+        save_after(1).unwrap();
+        put_back(&disk, &old);
+        let refusal = save_after(2).unwrap_err().to_string();
+        assert!(refusal.contains("record 1 differs"), "{refusal}");
+    }
 }

@@ -26,6 +26,7 @@ use crate::manifest::catalog::{self, Catalog, MOST_BYTES, Piece};
 use crate::manifest::{self, ConsumerInfo, State};
 use crate::options::Options;
 use crate::recovery::Listing;
+use crate::segment::index::MemoryIndex;
 use crate::support::mutant::{self, Mutant};
 
 /// The path of a backup directory.
@@ -163,6 +164,10 @@ impl Vault for Directory {
             }
             file => Bytes::of_file(retired, file, piece.length),
         }
+    }
+
+    fn index(&self, part: &Part) -> Option<MemoryIndex> {
+        self.folder.read_index(part)
     }
 
     fn has(&self, part: &Part, _: &[Piece]) -> bool {

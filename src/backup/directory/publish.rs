@@ -10,7 +10,7 @@ use super::survey::is_same;
 use super::{Directory, Top, retired_name};
 use crate::backup::bytes::Bytes;
 use crate::backup::folder::Marker;
-use crate::backup::part::{parts, within, without};
+use crate::backup::part::{Part, part_of, parts, within, without};
 use crate::backup::report::Backup;
 use crate::backup::vault::Found;
 use crate::disk;
@@ -20,6 +20,7 @@ use crate::format::scan::Source;
 use crate::manifest::catalog::{self, Catalog};
 use crate::manifest::outside::Outside;
 use crate::manifest::{self, State};
+use crate::segment::index::MemoryIndex;
 use crate::support::mutant::{self, Mutant};
 use crate::support::sort;
 
@@ -136,14 +137,28 @@ impl Directory {
                 report.kept_files += 1;
                 continue;
             }
-            let copy = self.folder.read(&part, self.folder.store(part.id))?;
-            let missing = within(&copy.missing(), &(state.front..u64::MAX));
-            // An index with unexpected gaps would be wrong after the store is healed.
-            if without(without(missing, &state.lost), &state.damaged).is_empty() {
-                report.copied(self.folder.write_index(&part, &copy.index)?);
+            if let Some(index) = self.new_index(&part, state)? {
+                report.copied(self.folder.write_index(&part, &index)?);
             }
         }
         Ok(())
+    }
+
+    /// Returns the index for a store at the top level, unless that store is damaged.
+    fn new_index(&self, part: &Part, state: &State) -> Result<Option<MemoryIndex>> {
+        if let Top::Whole(top) = &self.top
+            && let Some(before) = part_of(top, part.id)
+            && before.is_like(part)
+            && before.length < part.length
+            && let Some(index) = self.folder.extended_index(&before, part)?
+        {
+            return Ok(Some(index));
+        }
+        let copy = self.folder.read(part, self.folder.store(part.id))?;
+        let missing = within(&copy.missing(), &(state.front..u64::MAX));
+        // An index with unexpected gaps would be wrong after the store is healed.
+        let is_expected = without(without(missing, &state.lost), &state.damaged).is_empty();
+        Ok(is_expected.then_some(copy.index))
     }
 
     fn write_catalog(&mut self, number: u64, catalog: &Catalog) -> Result<()> {
