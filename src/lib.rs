@@ -194,7 +194,7 @@ pub mod internals {
     pub use crate::format::{frame, names, scan};
     pub use crate::log::internals::{LogInternals, OptionsInternals};
     pub use crate::log::journal::JournalInternals;
-    pub use crate::log::times::ReaderInternals;
+    pub use crate::log::times::{FollowerInternals, ReaderInternals};
     #[cfg(feature = "object-store")]
     pub use crate::objects::in_object_store_on;
     pub use crate::queue::{

@@ -9,7 +9,7 @@ use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
 use stonelog::internals::LogInternals;
 use stonelog::internals::manifest::edit::{MAX_META_BYTES, MAX_META_VALUE_BYTES};
-use stonelog::{AutoRepair, Change, Durability, Error, Options, Oversized, ReadMode, Retention};
+use stonelog::{AutoRepair, Change, Durability, Error, Options, Oversized, Retention};
 
 use crate::calls::{Deadline, blocking};
 use crate::greenlets;
@@ -86,8 +86,7 @@ impl Settings {
             seconds => Durability::Interval(duration(seconds)),
         };
         let auto_repair = auto_repair(self.repairs, self.accepts_loss);
-        // Under a memory map, a bad sector would end the interpreter. Python gets a copy anyway.
-        let mut options = Options::new().read_mode(ReadMode::Buffered).auto_repair(auto_repair);
+        let mut options = Options::new().auto_repair(auto_repair);
         options = options.create_if_missing(self.create).durability(durability).retention(self.retention());
         options = options.write_through(self.write_through);
         options = set(options, self.segment_bytes, Options::segment_bytes);

@@ -6,10 +6,15 @@ the same name gets an error, instead of moving the position back.
 
 from __future__ import annotations
 
+import asyncio
+
 from . import _native
 from ._arguments import Duration, as_text, as_timeout
 from ._errors import ClosedError, Error
 from ._tasks import finish, finish_within
+
+# A follower that is behind never waits, so it must let other tasks and timeouts run.
+_STEPS_IN_A_TURN = 256
 
 
 class Follower:
@@ -22,6 +27,7 @@ class Follower:
     def __init__(self, follower: _native.Follower, timeout: Duration | None) -> None:
         self._follower = follower
         self._timeout = as_timeout("timeout", timeout)
+        self._steps = 0
 
     @property
     def position(self) -> str:
@@ -47,6 +53,9 @@ class Follower:
         return self
 
     async def __anext__(self) -> tuple[int, bytes]:
+        self._steps += 1
+        if self._steps % _STEPS_IN_A_TURN == 0:
+            await asyncio.sleep(0)
         try:
             record = self._follower.next_in_memory() or await self._wait_async()
         except ClosedError:

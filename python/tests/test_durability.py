@@ -301,6 +301,20 @@ def test_a_task_that_pushes_never_syncs_and_its_jobs_survive_a_kill(watched, dur
         assert [int(job.data) for job in queue.jobs()] == list(range(count))
 
 
+def test_a_follower_that_is_behind_lets_other_tasks_run():
+    async def main(log):
+        turns = []
+        async for offset, _ in log.follow():
+            asyncio.get_running_loop().call_soon(turns.append, offset)
+            assert offset - len(turns) < 256
+            if offset == 1999:
+                return
+
+    with Log("log") as log:
+        log.append_batch([b"record"] * 2000)
+        asyncio.run(main(log))
+
+
 def test_a_small_push_overtakes_no_large_one():
     async def main(queue):
         jobs = [bytes(100_000 if number % 7 == 3 else 1) for number in range(300)]

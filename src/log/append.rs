@@ -164,13 +164,14 @@ impl Log {
     /// call could return different bytes. Holds no lock, because `as_ref` is user code and could
     /// panic.
     fn hash<'a, R: AsRef<[u8]>>(&self, records: &'a [R]) -> Result<(Vec<Hashed<'a>>, u64)> {
-        let hashed = |record: &'a R| {
-            let payload = record.as_ref();
-            (payload, PayloadChecksum::of(payload))
-        };
-        let hashed: Vec<Hashed<'a>> = records.iter().map(hashed).collect();
+        let unhashed = |record: &'a R| (record.as_ref(), PayloadChecksum::from_value(0));
+        let mut hashed: Vec<Hashed<'a>> = records.iter().map(unhashed).collect();
+        // The sizes come first, so that a huge batch is refused quickly.
         let payloads = hashed.iter().map(|(payload, _)| *payload);
         let bytes = batch_bytes(payloads, self.core()?.shared.options.max_record_bytes)?;
+        for (payload, checksum) in &mut hashed {
+            *checksum = PayloadChecksum::of(payload);
+        }
         Ok((hashed, bytes))
     }
 }

@@ -159,11 +159,23 @@ impl Reader {
     #[inline]
     pub fn next(&mut self) -> Result<Option<RecordRef<'_>>> {
         let Some(found) = self.advance(u64::MAX)? else { return Ok(None) };
+        self.last_record(found).map(Some)
+    }
+
+    /// Like [`Reader::next`], with the record's time if that can be read.
+    pub(crate) fn next_with_nanos(&mut self) -> Result<Option<(RecordRef<'_>, Option<u64>)>> {
+        let Some(found) = self.advance(u64::MAX)? else { return Ok(None) };
+        let nanos = self.last_written_at();
+        Ok(Some((self.last_record(found)?, nanos)))
+    }
+
+    #[inline(always)]
+    fn last_record(&self, found: Found) -> Result<RecordRef<'_>> {
         let bytes = match (found, &self.walk) {
             (Found::ByWalk, Some(walk)) => walk.bytes(),
             _ => self.current.as_ref().map(Payload::bytes),
         };
-        Ok(Some(RecordRef { offset: self.next - 1, bytes: bytes.ok_or_else(|| self.missing_bytes())? }))
+        Ok(RecordRef { offset: self.next - 1, bytes: bytes.ok_or_else(|| self.missing_bytes())? })
     }
 
     /// Returns the next record if its offset is below `end`. The returned record can outlive the
@@ -256,15 +268,13 @@ impl Reader {
 
     /// When the record was written that the last call has returned. A scan passes the times, so only
     /// its first record may need a lookup.
-    pub(crate) fn last_written_at(&mut self) -> Result<Option<u64>> {
-        if let Some(time) = self.walk.as_ref().and_then(|walk| walk.time) {
-            return Ok(Some(time));
-        }
-        let time = self.core.check()?.reads.written_at(self.next.saturating_sub(1))?;
+    pub(crate) fn last_written_at(&mut self) -> Option<u64> {
+        let known = self.walk.as_ref().and_then(|walk| walk.time);
+        let time = known.or_else(|| self.core.reads.written_at(self.next.checked_sub(1)?).ok()?);
         if let Some(walk) = &mut self.walk {
             walk.time = time;
         }
-        Ok(time)
+        time
     }
 
     /// Updates `limit`. The records below `end` may still be in the write buffer. If the reader

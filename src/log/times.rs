@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use crate::error::Result;
 use crate::log::Log;
 use crate::log::follower::Follower;
-use crate::log::reader::{Reader, Records};
+use crate::log::reader::{Reader, RecordRef, Records};
 
 impl Log {
     /// Returns the offset of the first record that was written at `time` or later. If all records
@@ -87,22 +87,27 @@ impl Log {
     }
 }
 
-/// More methods of [`Reader`] and [`Follower`], which only Stonelog's own packages need.
+/// More methods of [`Reader`], which only Stonelog's own packages need.
 pub trait ReaderInternals {
-    /// Like [`Log::written_at`], for the record that the last call has returned. In a scan, this reads
-    /// nothing.
-    fn written_at(&mut self) -> Result<Option<SystemTime>>;
+    /// Like [`Reader::next`], with the result of [`Log::written_at`]. In a scan, that needs no read.
+    fn next_with_time(&mut self) -> Result<Option<(RecordRef<'_>, Option<SystemTime>)>>;
 }
 
 impl ReaderInternals for Reader {
-    fn written_at(&mut self) -> Result<Option<SystemTime>> {
-        Ok(self.last_written_at()?.and_then(time_of))
+    fn next_with_time(&mut self) -> Result<Option<(RecordRef<'_>, Option<SystemTime>)>> {
+        Ok(self.next_with_nanos()?.map(|(record, nanos)| (record, nanos.and_then(time_of))))
     }
 }
 
-impl ReaderInternals for Follower {
-    fn written_at(&mut self) -> Result<Option<SystemTime>> {
-        self.reader.written_at()
+/// More methods of [`Follower`], which only Stonelog's own packages need.
+pub trait FollowerInternals {
+    /// The time of the record that the last call has returned. See [`ReaderInternals::next_with_time`].
+    fn last_time(&mut self) -> Option<SystemTime>;
+}
+
+impl FollowerInternals for Follower {
+    fn last_time(&mut self) -> Option<SystemTime> {
+        self.reader.last_written_at().and_then(time_of)
     }
 }
 

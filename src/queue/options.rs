@@ -9,7 +9,7 @@ use super::settings::{Backoff, Given, LARGEST_JOB, Settings, WhenFull};
 use crate::disk::Disk;
 use crate::error::{Error, Result};
 use crate::format::queue::most_segment_bytes;
-use crate::options::{AutoRepair, DamagePolicy, Durability, Options, ReadMode};
+use crate::options::{AutoRepair, DamagePolicy, Durability, Options};
 
 /// The header and the label of a job, or the header of a checkpoint, fit into this.
 const HEADER_ROOM: u32 = 320;
@@ -341,7 +341,6 @@ impl QueueOptions {
             .durability(Durability::Manual)
             .readers_see_appended(true)
             // A bad sector must cost its jobs, not the process.
-            .read_mode(ReadMode::Buffered)
             .on_damage(DamagePolicy::Serve)
     }
 }

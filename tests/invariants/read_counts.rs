@@ -92,7 +92,7 @@ fn a_scan_knows_each_time_and_a_search_finds_it_in_few_reads() {
         let log = options(&disk).open(DIRECTORY).unwrap();
         let times_from = |start| {
             let mut reader = log.reader(start);
-            let next = || reader.next().unwrap().is_some().then(|| reader.written_at().unwrap().unwrap());
+            let next = || reader.next_with_time().unwrap().map(|(_, time)| time.unwrap());
             std::iter::from_fn(next).collect::<Vec<SystemTime>>()
         };
         let (times, reads, _) = counted(&disk, || times_from(0));

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use stonelog::disk::{Disk, retry_interrupted};
-use stonelog::{DamagePolicy, Log, Options, ReadMode};
+use stonelog::{DamagePolicy, Log, Options};
 
 use crate::files::ledger::{Ledger, Standing};
 use crate::files::unfinished;
@@ -29,7 +29,7 @@ pub(crate) fn open_entries(disk: &Arc<dyn Disk>, path: &Path) -> stonelog::Resul
 
 /// The options of [`open_entries`].
 pub(super) fn reading(disk: &Arc<dyn Disk>) -> Options {
-    Options::new().disk(disk.clone()).read_mode(ReadMode::Buffered).on_damage(DamagePolicy::Serve)
+    Options::new().disk(disk.clone()).on_damage(DamagePolicy::Serve)
 }
 
 /// A node's catalogue after all intact entries. The node may be running.

@@ -13,7 +13,7 @@ mod verify;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use stonelog::{Backups, DamagePolicy, Log, Options, ReadMode};
+use stonelog::{Backups, DamagePolicy, Log, Options};
 
 use crate::address;
 use crate::exit::Failure;
@@ -36,7 +36,7 @@ struct Place {
 
 /// Opens a log whose intact records are to be copied, even if it has damage.
 fn open_source(directory: &Path) -> Result<Log, Failure> {
-    let options = Options::new().on_damage(DamagePolicy::Serve).read_mode(ReadMode::Buffered);
+    let options = Options::new().on_damage(DamagePolicy::Serve);
     Ok(options.disk(system::disk()).open_read_only(directory)?)
 }
 

@@ -14,7 +14,7 @@ use stonelog::internals::names;
 use stonelog::internals::recovery::{Depth, inspect};
 use stonelog::internals::scan::{self, Extent, Frame};
 use stonelog::internals::store::FIRST_FRAME;
-use stonelog::{DamagePolicy, Log, MIN_SEGMENT_BYTES, Options, ReadMode};
+use stonelog::{DamagePolicy, Log, MIN_SEGMENT_BYTES, Options};
 
 use super::disk::DemoDisk;
 use crate::exit::Failure;
@@ -107,7 +107,6 @@ impl Builder {
         self.closed = false;
         let options = Options::new()
             .segment_bytes(MIN_SEGMENT_BYTES)
-            .read_mode(ReadMode::Buffered)
             .on_damage(policy)
             .disk(Arc::new(self.disk.clone()));
         Ok(options.open(&self.directory)?)

@@ -6,12 +6,12 @@
 use std::io::ErrorKind;
 use std::time::Duration;
 
+use stonelog::internals::FollowerInternals;
 use stonelog::internals::is_busy;
 use stonelog::{Error, Follower, Log, Position};
 
 use super::bookmark::{Bookmark, PIPE_PAUSE, closed_pipe};
 use super::selection::Selection;
-use super::times::Times;
 use super::{Printer, truncation};
 use crate::exit::Failure;
 use crate::time;
@@ -72,13 +72,13 @@ impl Printer<'_> {
             match next {
                 Ok(None) => {}
                 Ok(Some(record)) => {
-                    let time = since.or(until).and_then(|_| self.times.of(log, offset));
+                    let time = follower.last_time();
                     if time.zip(until).is_some_and(|(time, until)| time >= until) {
                         break;
                     }
                     if time.zip(since).is_none_or(|(time, since)| time >= since) {
                         self.tell_trouble()?;
-                        self.record(log, offset, &record)?;
+                        self.record(offset, &record, time)?;
                         shown += 1;
                     }
                     self.mark(bookmark.as_deref_mut(), follower.position())?;
@@ -112,7 +112,6 @@ impl Printer<'_> {
         end: u64,
     ) -> Result<Follower, Failure> {
         if let Some((what, next)) = truncation(&error, offset) {
-            self.times = Times::default();
             self.tell_trouble()?;
             self.output.remark(&format!("{what}. Printing continues at offset {next}"));
             return Ok(log.follow(next));

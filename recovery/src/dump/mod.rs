@@ -12,17 +12,18 @@ mod bookmark;
 mod follow;
 mod frames;
 mod selection;
-mod times;
 pub(crate) mod value;
 
 use std::io::{self, Write};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use serde::Serialize;
+use stonelog::internals::ReaderInternals;
 use stonelog::internals::{is_busy, names};
-use stonelog::{DamagePolicy, Error, Log, Options, ReadMode};
+use stonelog::{DamagePolicy, Error, Log, Options};
 
 use crate::arguments::Directory;
 use crate::exit::{Exit, Failure};
@@ -31,7 +32,6 @@ use crate::progress::Progress;
 use crate::read_only::ReadOnlyDisk;
 use crate::time::{self, Moment};
 use bookmark::Bookmark;
-use times::Times;
 
 /// Prints records.
 ///
@@ -122,8 +122,7 @@ fn records(arguments: &Arguments, output: &mut Output) -> Result<Exit, Failure> 
     }
     remark_on_snapshot(&log, arguments, output)?;
     let progress = Progress::open_ended(shows_progress(arguments, output));
-    let (format, times) = (arguments.format, Times::default());
-    let mut printer = Printer { output, progress, format, times, trouble: None, unreadable: 0 };
+    let mut printer = Printer { output, progress, format: arguments.format, trouble: None, unreadable: 0 };
     if let Some(bookmark) = &mut bookmark {
         printer.consume(&log, &selection, bookmark)?;
     } else if arguments.follow {
@@ -151,10 +150,7 @@ fn shows_progress(arguments: &Arguments, output: &Output) -> bool {
 }
 
 fn open(directory: &Path) -> Result<Log, Failure> {
-    let options = Options::new()
-        .on_damage(DamagePolicy::Serve)
-        .read_mode(ReadMode::Buffered)
-        .disk(Arc::new(ReadOnlyDisk::of(directory)));
+    let options = Options::new().on_damage(DamagePolicy::Serve).disk(Arc::new(ReadOnlyDisk::of(directory)));
     options.open_read_only(directory).map_err(|error| match error {
         Error::NoLog { .. } => Failure::Said(format!(
             "{0} contains no MANIFEST. If you expected a log here, run: log-repair check {0}",
@@ -221,7 +217,6 @@ struct Printer<'a> {
     output: &'a mut Output,
     progress: Progress,
     format: Format,
-    times: Times,
     trouble: Option<Trouble>,
     unreadable: u64,
 }
@@ -239,11 +234,15 @@ impl Printer<'_> {
         let mut shown = 0u64;
         while shown < limit && reader.offset() < at.end {
             let offset = reader.offset();
-            let error = match reader.next() {
+            let next = match self.format {
+                Format::Json => reader.next_with_time(),
+                _ => reader.next().map(|next| next.map(|record| (record, None))),
+            };
+            let error = match next {
                 Ok(None) => break,
-                Ok(Some(record)) => {
+                Ok(Some((record, time))) => {
                     self.tell_trouble()?;
-                    self.record(log, offset, record.bytes())?;
+                    self.record(offset, record.bytes(), time)?;
                     self.progress.record();
                     shown += 1;
                     at.start = reader.offset();
@@ -351,7 +350,7 @@ impl Printer<'_> {
         }
     }
 
-    fn record(&mut self, log: &Log, offset: u64, bytes: &[u8]) -> Result<(), Failure> {
+    fn record(&mut self, offset: u64, bytes: &[u8], time: Option<SystemTime>) -> Result<(), Failure> {
         if self.format == Format::Lines && bytes.contains(&b'\n') {
             self.flush()?;
             return Err(Failure::Said(format!(
@@ -381,7 +380,7 @@ impl Printer<'_> {
                 self.output.json_line(&JsonRecord {
                     v: SCHEMA_VERSION,
                     offset,
-                    time: self.times.of(log, offset).and_then(time::exact),
+                    time: time.and_then(time::exact),
                     length: bytes.len(),
                     text,
                     hex,

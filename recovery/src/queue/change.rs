@@ -190,16 +190,31 @@ impl Failed {
         ids_in_state(&self.directory.path, &self.ids, JobState::Failed)
     }
 
-    fn fresh_ids(&self) -> Result<BTreeSet<u64>, Failure> {
-        sync(&self.directory.path)?;
-        self.ids()
+    fn apply(
+        &self,
+        action: &'static str,
+        change: fn(&Queue, BTreeSet<u64>) -> stonelog::Result<u64>,
+    ) -> Result<Report, Failure> {
+        let directory = &self.directory.path;
+        let run = |queue: &Queue, ids: BTreeSet<u64>| {
+            let report = Report::planned(action, ids.len() as u64);
+            Ok(report.applied(change(queue, ids)?))
+        };
+        if !self.all {
+            sync(directory)?;
+            let ids = self.ids()?;
+            return with_queue(directory, |queue| run(queue, ids));
+        }
+        // Each opening replays the queue, so the one that makes the change also lists the jobs.
+        with_queue(directory, |queue| {
+            let ids = queue.jobs(Some(JobState::Failed)).map(|job| job.map(|job| job.id));
+            run(queue, ids.collect::<stonelog::Result<_>>()?)
+        })
     }
 }
 
 pub(super) fn retry(arguments: &Failed) -> Result<Report, Failure> {
-    let ids = arguments.fresh_ids()?;
-    let report = Report::planned("retry", ids.len() as u64);
-    Ok(report.applied(with_queue(&arguments.directory.path, |queue| queue.retry_failed(ids))?))
+    arguments.apply("retry", Queue::retry_failed)
 }
 
 pub(super) fn run_now(arguments: &RunNow) -> Result<Report, Failure> {
@@ -214,9 +229,7 @@ pub(super) fn discard(arguments: &Discard) -> Result<Report, Failure> {
     if !arguments.apply {
         return Ok(Report::planned("discard", arguments.failed.ids()?.len() as u64));
     }
-    let ids = arguments.failed.fresh_ids()?;
-    let report = Report::planned("discard", ids.len() as u64);
-    Ok(report.applied(with_queue(&arguments.failed.directory.path, |queue| queue.discard_failed(ids))?))
+    arguments.failed.apply("discard", Queue::discard_failed)
 }
 
 pub(super) fn cancel(arguments: &Cancel) -> Result<Report, Failure> {

@@ -11,7 +11,7 @@ use crate::disk::{self, Disk, OpenMode};
 use crate::error::{Error, Result};
 use crate::format::names;
 use crate::log::Log;
-use crate::options::{DamagePolicy, Options, ReadMode};
+use crate::options::{DamagePolicy, Options};
 use crate::segment::store::{FIRST_FRAME, Head, SECTOR, Store};
 
 /// Up to three of them are prepared, and have no record yet.
@@ -67,8 +67,7 @@ pub(crate) fn read_if_queue<T>(
     read: impl Fn(&Log) -> Result<T>,
 ) -> Result<Option<T>> {
     const TRIES: usize = 10;
-    let options =
-        Options::new().disk(disk.clone()).on_damage(DamagePolicy::Serve).read_mode(ReadMode::Buffered);
+    let options = Options::new().disk(disk.clone()).on_damage(DamagePolicy::Serve);
     for _ in 0..TRIES {
         let stores = store_ids(disk.as_ref(), directory);
         match content(&disk, directory) {
