@@ -41,7 +41,7 @@ impl Counted {
         self.node.host.logs.groups().iter().for_each(|group| group.store.free_memory());
         self.sim.record_trace(true);
         let (before, result) = (self.sim.steps(), work.await);
-        let calls = self.sim.trace().into_iter().filter(|call| call.step >= before);
+        let calls = self.sim.trace().into_iter().filter(|call| call.step > before);
         let bytes = calls.map(|call| match (call.operation, call.outcome) {
             (Operation::Read, Outcome::Done(bytes)) => bytes,
             _ => 0,
