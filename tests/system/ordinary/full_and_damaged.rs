@@ -3,8 +3,10 @@
 use std::fs::File;
 use std::io::{Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use stonelog::{AutoRepair, Error, Log, Options};
+use testkit::waits::until_other_threads_sleep;
 
 use super::filesystem::{self, Filesystem};
 
@@ -32,6 +34,9 @@ fn start_after_damage(place: &Path, block_of: fn(usize) -> usize) {
     let directory = place.join("log");
     let (end, mut files) = fill(&directory);
     std::fs::remove_dir_all(&directory).and_then(|()| std::fs::create_dir(&directory)).unwrap();
+    // The deleted files give their space back only when they are closed, and ext4 has committed that.
+    until_other_threads_sleep();
+    assert!(Command::new("sync").arg("--file-system").arg(place).status().unwrap().success());
     files.sort();
     files.iter().for_each(|(path, bytes)| std::fs::write(path, bytes).unwrap());
     let mut other = File::create(place.join("other")).unwrap();
