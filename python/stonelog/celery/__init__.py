@@ -28,14 +28,15 @@ Revoked and paused tasks:
 
 Messages that a worker keeps:
     While the disk or a queue is full, or a queue's owner is frozen, a worker logs a warning and
-    keeps the messages that it sends in memory. It drops events and commands on a full disk.
+    keeps the messages that it sends. It drops events and commands on a full disk.
 
-    - If the worker is killed or stops, the tasks that sent the messages run again, and `rpc`
-      results are lost.
-    - With `worker_deduplicate_successful_tasks`, Celery can skip those repeated tasks, so their
-      chains end early.
-    - Without `task_acks_late`, a kill loses the messages, and a warm shutdown waits until they are
-      stored.
+    - With `task_acks_late`, they stay in memory. If the worker is killed or stops, the tasks that
+      sent them run again.
+    - Without it, or with `worker_deduplicate_successful_tasks`, each task that is sent goes into a
+      file, and after a kill the next worker that starts pushes it. If the disk has no room for the
+      file, the sending task blocks, at most until its time limit.
+    - `rpc` results are lost if the worker ends first. On a full disk, a kill also loses the
+      broadcasts and the errbacks of a task that is already acknowledged.
     - If a task sends from a thread of its own, the worker cannot tell which task it was, so all
       tasks that run in that process count as senders. A warm shutdown then waits until the message
       is stored.
@@ -61,11 +62,8 @@ Mailboxes:
     only the newest 10,000 events or commands, and drops unread results after `result_expires`.
 
     One of your own queues is a mailbox if it is `exclusive`, or if it has `auto_delete` and a name
-    such as `UUID` or `PREFIX.UUID`. Do not send tasks to such a queue, because the sender would
-    declare it, and the tasks would disappear with the sender.
-
-    If an exchange has no queue at all, as for a broadcast while no worker runs, the task is
-    dropped, and the sender logs a warning.
+    such as `UUID` or `PREFIX.UUID`. Its tasks disappear with its reader, and sending one raises
+    `OperationalError` while it has none. So does a broadcast while no worker runs.
 
 Space:
     A queue takes less than 4 MiB, plus its tasks. docs/FORMAT.md describes the files.
@@ -76,7 +74,7 @@ from __future__ import annotations
 from celery import signals
 from kombu.transport import TRANSPORT_ALIASES
 
-from . import _worker
+from . import _transport, _worker
 from ._moving import move_tasks
 from ._transport import Transport
 
@@ -95,6 +93,7 @@ def _let_workers_talk(**_: object) -> None:
 TRANSPORT_ALIASES["stonelog"] = "stonelog.celery:Transport"
 signals.worker_init.connect(_let_workers_talk)
 signals.worker_init.connect(_worker.on_start)
+signals.worker_ready.connect(_transport.adopt_spool)
 signals.worker_process_init.connect(_worker.on_child_start)
 signals.beat_embedded_init.connect(_worker.on_child_start)
 signals.worker_shutdown.connect(_worker.on_shutdown)

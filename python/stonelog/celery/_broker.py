@@ -1,7 +1,7 @@
 """The broker's directory, and the way of a message into its queues and mailboxes.
 
 Invariant: a task for a durable queue is stored when `publish` returns, or the call fails. Only in
-a worker can it be in the outbox instead.
+a worker can it be in the outbox instead, and then also in the spool unless its sender runs again.
 """
 
 from __future__ import annotations
@@ -19,12 +19,13 @@ from kombu.exceptions import OperationalError
 from .._errors import DiskError, Error
 from .._named import NamedQueues, real_directory
 from .._queue import Queue
-from . import _deleting, _mailboxes, _messages, _revoking, _worker
+from . import _deleting, _mailboxes, _messages, _processes, _revoking, _running, _worker
 from ._bindings import Binding, Bindings
 from ._errors import is_disk_full, warn_rarely
 from ._files import Files
 from ._messages import Message
-from ._outbox import Causes
+from ._outbox import Causes, send_here
+from ._spool import Spool
 
 _QUEUE_OPTIONS = ("auto_repair", "durability", "file_mode", "lock_timeout", "max_tracked_jobs")
 # Attempts count the kills of a task, and never set it aside. Nothing takes it from a living worker.
@@ -86,6 +87,7 @@ class Broker:
         self.directory = directory
         self.files = Files(directory, options.get("file_mode"))
         self.bindings = Bindings(self.files)
+        self.spool = Spool(self.files)
         # The options of a former broker may stay in the settings.
         self._options = {name: options[name] for name in _QUEUE_OPTIONS if name in options}
         self.queues = NamedQueues(directory, **self._options, **_FIXED_OPTIONS)
@@ -134,14 +136,24 @@ class Broker:
                 title = f"a binding of {binding.queue!r}"
                 _worker.send_later(call, self.bindings.folder, title, Causes())
 
+    def _readers_of_task(self, name: str, processes: list[str], message: Message) -> list[str]:
+        living = [each for each in processes if _processes.is_alive(self.directory, each)]
+        own = _mailboxes.find(self.files, name)
+        # A sender declares its queue, and so has a mailbox too.
+        if own is not None and not own.readers and len(living) <= 1:
+            raise OperationalError(
+                f"no other process has the temporary queue {name!r}, so {_messages.title(message)} "
+                "is not stored. Start its worker first, or remove `auto_delete` and `exclusive`"
+            )
+        return living
+
     def _targets_named(self, name: str, message: Message) -> set[_Target]:
         if name in self._declared_queues:
             return {(name, None)}
-        if processes := _mailboxes.processes_with(self.files, name):
-            own = _mailboxes.find(self.files, name)
-            if own is not None and not own.readers and _messages.is_task(message):
-                what = "a queue with `auto_delete` or `exclusive` loses its tasks with this process"
-                warn_rarely(what, name)
+        processes = _mailboxes.processes_with(self.files, name)
+        if _messages.is_task(message):
+            processes = self._readers_of_task(name, processes, message)
+        if processes:
             return {(name, process) for process in processes}
         is_reply = _mailboxes.has_generated_name(name) and not _messages.is_task(message)
         if is_reply and self.queues.find(name) is None:
@@ -153,17 +165,17 @@ class Broker:
             return self._targets_named(routing_key, message)
         bindings = self.bindings.of(exchange) or self.bindings.restore(exchange)
         targets = {(each.queue, each.process) for each in bindings if each.matches(routing_key)}
-        if targets or not _messages.is_task(message):
-            return targets
-        if bindings:
+        if _messages.is_task(message) and not any(map(self._exists, targets)):
             raise OperationalError(
                 f"the exchange {exchange!r} has no queue for the routing key {routing_key!r}, so "
-                f"{_messages.title(message)} is not stored. Check task_routes and task_queues"
+                f"{_messages.title(message)} is not stored. Start a worker that declares such a "
+                "queue, or check task_routes and task_queues"
             )
-        # That is no error for a broadcast while no worker runs.
-        what = f"the exchange {exchange!r} has no queue, and drops its tasks"
-        warn_rarely(what, _messages.title(message))
         return targets
+
+    def _exists(self, target: _Target) -> bool:
+        _, process = target
+        return process is None or _processes.is_alive(self.directory, process)
 
     def _push(self, name: str, message: Message) -> None:
         queue = self.queues.open(name)
@@ -197,11 +209,40 @@ class Broker:
                 return
             if not _worker.outlasts(error):
                 raise
-            # A task that waited for its result could not free the disk.
-            is_result = not is_durable and not _messages.is_task(message)
-            causes = Causes() if is_result else _worker.causes_of(message["headers"])
-            call = partial(_store_later, self.directory, self._options, target, message)
-            _worker.send_later(call, f"{self.directory}/{name}", _messages.title(message), causes)
+            self._send_later(target, message)
+
+    def _send_later(self, target: _Target, message: Message) -> None:
+        name, process = target
+        if process is None:
+            # Later, nobody could tell the sender that it is too large.
+            _messages.encode_job(message)
+        call = partial(_store_later, self.directory, self._options, target, message)
+        if process is None and not _running.would_send_again():
+            try:
+                file = self.spool.add(name, message)
+                call = partial(_move_later, self.directory, self._options, file)
+            except OSError as error:
+                if not is_disk_full(error):
+                    raise
+                if not _worker.may_be_consumer():
+                    # The only copy would be in memory, so the task must not end.
+                    send_here(call)
+                    return
+        # A task that waited for its result could not free the disk.
+        is_result = process is not None and not _messages.is_task(message)
+        causes = Causes() if is_result else _worker.causes_of(message["headers"])
+        _worker.send_later(call, f"{self.directory}/{name}", _messages.title(message), causes)
+
+    def move_from_spool(self, file: str) -> None:
+        self.spool.move(file, lambda name, message: self._store((name, None), message))
+
+    def adopt_spool(self) -> None:
+        """Lets this worker push what a killed one has left."""
+        for file in self.spool.names():
+            if (name := self.spool.queue_of(file)) is not None:
+                call = partial(_move_later, self.directory, self._options, file)
+                title = f"the task in {self.spool.folder}/{file}"
+                _worker.send_later(call, f"{self.directory}/{name}", title, Causes())
 
     def publish(self, message: Message, exchange: str, routing_key: str) -> None:
         command = _revoking.command_in(message, exchange)
@@ -216,6 +257,10 @@ class Broker:
 
 def _store_later(directory: str, options: Options, target: _Target, message: Message) -> None:
     Broker(directory, options)._store(target, message)
+
+
+def _move_later(directory: str, options: Options, file: str) -> None:
+    Broker(directory, options).move_from_spool(file)
 
 
 def _bind_later(directory: str, options: Options, binding: Binding) -> None:

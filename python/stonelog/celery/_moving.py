@@ -14,7 +14,7 @@ from .._errors import UsageError
 from .._named import NamedQueues
 from .._queue import Queue
 from . import _messages
-from ._broker import directory_in
+from ._broker import Broker, directory_in
 from ._errors import logger
 from ._messages import Message, UnreadableError
 
@@ -75,6 +75,9 @@ def move_tasks(old_url: str, app: Any) -> int:
         if is_ours and directory_in(connection.hostname) == directory:
             raise UsageError(f"the app still has the broker {old_url}. Give it the new one first")
         producer = kombu.Producer(connection)
+        old_broker = Broker(directory, {})
+        for file in old_broker.spool.names():
+            old_broker.move_from_spool(file)
         moved = 0
         for name in queues.names():
             try:

@@ -23,6 +23,16 @@ from ._errors import UnavailableError, as_kombu_errors
 from ._waiting import Waiter
 
 
+def adopt_spool(sender: Any, **_: object) -> None:
+    """For a worker that is ready. `sender` is its consumer."""
+    if not _worker.is_main_process():
+        return
+    with sender.app.connection_for_write() as connection:
+        if isinstance(connection.transport, Transport):
+            connection.connect()
+            connection.transport.broker.adopt_spool()
+
+
 class Transport(virtual.Transport):  # type: ignore[misc, unused-ignore]
     """What kombu uses for `stonelog://`. Programs need only its name, and none of its members."""
 

@@ -125,8 +125,8 @@ def causes_of(headers: dict[str, Any]) -> Causes:
     return Causes(frozenset(named + running), is_guess=bool(running))
 
 
-def _may_be_consumer() -> bool:
-    """The consumer must not wait for room in the outbox: its acknowledgements free the disk."""
+def may_be_consumer() -> bool:
+    """The consumer must not wait for room: its acknowledgements free the disk."""
     is_main_thread = threading.current_thread() is threading.main_thread()
     return is_main_process() and is_main_thread and _running.in_this_thread() is None
 
@@ -136,7 +136,7 @@ def send_later(call: Callable[[], None], line: str, title: str, causes: Causes) 
         # The pool has spawned this child, or its parent has died.
         send_here(call)
         return
-    if not _may_be_consumer():
+    if not may_be_consumer():
         _outbox.wait_for_room()
     _outbox.add(Unsent(line, title, causes, pickle.dumps(call)))
 

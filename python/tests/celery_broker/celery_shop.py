@@ -73,6 +73,11 @@ def scatter(task, size):
     write_note("scattered")
 
 
+def forward(task):
+    task.app.send_task("note", ["forwarded"], queue="mails", countdown=3600)
+    write_note("sent")
+
+
 def make_app(settings):
     app = celery.Celery("shop", set_as_current=False, fixups=[])
     app.conf.update(settings)
@@ -81,7 +86,8 @@ def make_app(settings):
         app.conf.task_queues = [kombu.Queue("celery"), mails]
     if "outbox_bytes" in settings:
         stonelog.celery._outbox.MOST_BYTES = settings["outbox_bytes"]
-    for function in (note, add, total, hold, stubborn, poison, devour, step, swell, scatter):
+    tasks = note, add, total, hold, stubborn, poison, devour, step, swell, scatter, forward
+    for function in tasks:
         if function.__name__ != settings.get("missing_task"):
             app.task(function, name=function.__name__, bind=True, shared=False)
     return app

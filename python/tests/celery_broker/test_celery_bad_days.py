@@ -121,6 +121,42 @@ def test_a_chain_goes_on_when_its_queue_has_room_for_it_again(shop):
     until(lambda: (shop.counts(), shop.counts("later")) == ({}, {"waiting": 1}))
 
 
+NO_SECOND_RUN = [{"task_acks_late": False}, {"worker_deduplicate_successful_tasks": True}]
+
+
+def test_what_a_finished_task_has_sent_to_a_frozen_queue_outlasts_a_kill(shop):
+    shop.configure(task_acks_late=False, task_reject_on_worker_lost=None)
+    owner = shop.owner("mails")
+    freeze(owner)
+    shop.send("forward")
+    worker = shop.worker("-c1")
+    until(lambda: "succeeded" in worker.output() and shop.counts() == {})
+    kill(worker)
+    kill(owner)
+    shop.worker("-Psolo")
+    until(lambda: shop.counts("mails") == {"waiting": 1} and not unsent(shop))
+    assert notes() == ["sent"]
+
+
+@pytest.mark.parametrize("settings", [{}, *NO_SECOND_RUN], ids=str)
+def test_a_send_to_a_full_queue_gets_a_file_unless_its_task_would_run_again(shop, settings):
+    shop.configure(broker_transport_options={"max_tracked_jobs": 100}, **settings)
+    with pytest.raises(OperationalError, match="max_tracked_jobs"):
+        while True:
+            shop.send("note", "reminder", countdown=3600, queue="mails")
+    shop.send("forward")
+    worker = shop.worker("-Psolo")
+    until(lambda: "succeeded" in worker.output())
+    assert len(unsent(shop)) == len(settings)
+    shop.queues.open("mails").clear()
+    until(lambda: shop.counts() == {} and shop.counts("mails") and not unsent(shop))
+    assert (notes(), shop.counts("mails")) == (["sent"], {"waiting": 1})
+
+
+def unsent(shop):
+    return list(shop.directory.glob(".celery-1/unsent/[0-9]*"))
+
+
 @pytest.mark.parametrize("pool", ["solo", *(["prefork", "threads", "gevent"] if IS_FULL else [])])
 def test_a_task_that_kills_its_whole_worker_pauses_and_the_others_run(shop, pool):
     shop.send("devour")

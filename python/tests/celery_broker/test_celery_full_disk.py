@@ -185,14 +185,15 @@ def test_a_task_ends_only_when_the_messages_of_its_threads_are_stored(shop, disk
     assert shop.counts("mails") == {"waiting": 1}
 
 
-def test_a_worker_that_acknowledges_early_stops_only_after_its_sends(shop, disk):
+def test_a_task_that_is_acknowledged_early_succeeds_only_after_its_sends(shop, disk):
     shop.configure(result_backend="rpc://")
     chain(shop, 1).delay()
     disk.fill()
     worker = shop.worker(task_acks_late=False)
-    until(lambda: "succeeded" in worker.output())
+    until(lambda: KEPT in worker.output())
     worker.terminate()
-    until(lambda: "this worker cannot stop" in worker.output())
+    until(lambda: "Warm shutdown" in worker.output())
+    assert "succeeded" not in worker.output()
     disk.free()
     assert worker.wait(PATIENCE) == 0
     assert shop.counts() == {"waiting": 1}

@@ -20,6 +20,7 @@ from celery_rig import (  # noqa: F401
     until,
 )
 from conftest import PATIENCE
+from kombu.exceptions import OperationalError
 
 from stonelog import _named
 
@@ -83,9 +84,16 @@ def test_a_task_for_a_queue_that_expires_waits_for_its_consumer(shop):
     until(lambda: notes() == ["imported"])
 
 
-def test_a_task_for_the_senders_own_mailbox_gives_a_warning(shop, caplog):
-    shop.send("note", 1, queue=kombu.Queue(f"import.{uuid.uuid4()}", auto_delete=True))
-    assert "loses its tasks with this process" in caplog.text
+def test_a_task_for_a_mailbox_fails_until_another_process_has_it(shop):
+    name = f"import.{uuid.uuid4()}"
+    queue = kombu.Queue(name, auto_delete=True)
+    with pytest.raises(OperationalError, match="no other process has the temporary queue"):
+        shop.send("note", "refused", queue=queue)
+    shop.worker("-Psolo")
+    shop.app.control.add_consumer(name, options={"auto_delete": True})
+    until(lambda: name in str(shop.inspect().active_queues()))
+    shop.send("note", "imported", queue=queue)
+    until(lambda: notes() == ["imported"])
 
 
 @pytest.mark.parametrize(
@@ -159,6 +167,8 @@ def test_a_worker_restarts_after_sighup_and_a_cold_shutdown_marks_its_tasks(shop
     assert worker.poll() is None
     shop.send("hold", "never")
     until(lambda: notes() == ["before", "start never"])
+    # Celery would wait for a task that it does not know as active yet.
+    until(lambda: any(shop.app.control.inspect(timeout=PATIENCE, limit=1).active().values()))
 
     worker.send_signal(signal.SIGQUIT)
     worker.wait(PATIENCE)

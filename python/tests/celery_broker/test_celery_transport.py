@@ -17,7 +17,7 @@ from kombu.common import Broadcast
 from kombu.exceptions import OperationalError
 
 import stonelog.celery
-from stonelog.celery import _deliveries, _files, _mailboxes, _sources, _waiting
+from stonelog.celery import _deliveries, _files, _mailboxes, _messages, _sources, _waiting
 
 DAY = 24 * 3600
 
@@ -158,6 +158,20 @@ def test_a_task_that_matches_no_queue_fails_at_the_call(shop):
     assert shop.counts("mails") == {"waiting": 1}
 
 
+def test_a_task_for_an_exchange_without_queues_fails_at_the_call(shop):
+    shop.configure(has_topic_queue=True)
+    with pytest.raises(OperationalError, match="no queue for the routing key 'mail.welcome'"):
+        shop.send("note", 1, exchange="shop", routing_key="mail.welcome")
+
+
+def test_a_broadcast_fails_when_its_last_reader_has_died(shop):
+    declaring = f"Broadcast('all')(Connection({shop.url!r}).channel()).declare(); os._exit(0)"
+    run(f"import os; from kombu import Connection; from kombu.common import Broadcast; {declaring}")
+    shop.app.conf.task_queues = [Broadcast("all")]
+    with pytest.raises(OperationalError, match="the exchange 'all' has no queue"):
+        shop.send("note", "reload", queue="all")
+
+
 def test_an_unbound_or_deleted_queue_gets_nothing(connection):
     exchange = kombu.Exchange("shop", "fanout")
     queues = [declared(connection, kombu.Queue(name, exchange)) for name in "abc"]
@@ -184,6 +198,18 @@ def test_the_largest_arguments_are_those_of_the_manual(shop, serializer, letter,
     with pytest.raises(OperationalError, match="12 MiB"):
         shop.send("note", letter * most_bytes, serializer=serializer)
     assert shop.counts() == {"waiting": 1}
+
+
+def test_a_worker_does_not_keep_a_task_that_is_too_large(shop, monkeypatch):
+    def frozen(*_):
+        raise stonelog.UnansweredError("the owner is frozen")
+
+    monkeypatch.setattr("stonelog.celery._broker.Broker._store", frozen)
+    monkeypatch.setattr("stonelog.celery._worker.is_calling", lambda: True)
+    monkeypatch.setattr("stonelog.celery._worker.send_later", lambda *_: None)
+    monkeypatch.setattr("stonelog.celery._running.would_send_again", lambda: True)
+    with pytest.raises(OperationalError, match="the limit is 16 MiB"):
+        shop.send("note", "x" * (16 << 20))
 
 
 def test_a_full_pipe_of_a_mailbox_does_not_stop_a_sender_with_eventlet(shop, connection):
@@ -406,6 +432,16 @@ def test_waiting_and_delayed_tasks_move_to_another_broker(shop):
     assert (one.headers["id"], one.payload[0], one.properties["priority"]) == (first.id, ["ü"], 7)
     assert (two.headers["id"], two.payload[0]) == (second.id, ["later"])
     assert two.headers["eta"] is not None
+
+
+def test_a_task_that_a_killed_worker_has_kept_moves_too(shop, connection):
+    shop.send("note", "kept", queue="Mails ü")
+    with shop.queues.open("Mails ü").take() as job:
+        connection.default_channel.broker.spool.add("Mails ü", _messages.decode(job.data))
+    new = celery_shop.make_app({"broker_url": "memory://"})
+    assert [stonelog.celery.move_tasks(shop.url, new) for _ in range(2)] == [1, 0]
+    with new.connection() as other:
+        assert other.default_channel.basic_get("Mails ü", no_ack=True).payload[0] == ["kept"]
 
 
 def consume_commands(connection, on_message):
