@@ -4,9 +4,9 @@
     pip install ./python django django-tasks-db
     benches/django_requests.py DIRECTORY
 
-It compares the options `ON_COMMIT` and `OUTBOX` with django-tasks-db. Another process serves the
-queues, as a worker would, but no task runs. SQLite uses WAL, and syncs each commit. The contestants
-take turns, and each figure is a median. The processor time is only that of the request's process.
+It compares `stonelog.django` with django-tasks-db. Another process serves the queue, as a worker
+would, but no task runs. SQLite uses WAL, and syncs each commit. The contestants take turns, and
+each figure is a median. The processor time is only that of the request's process.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ SQLITE = {
 }
 OWNER = """
 import stonelog, sys
-queues = [stonelog.Queue(f"{name}/default", shared=True) for name in ("on_commit", "outbox")]
+queue = stonelog.Queue("queues/default", shared=True)
 print(flush=True)
 sys.stdin.read()
 """
@@ -60,15 +60,10 @@ def nothing() -> None:
 
 def set_up(database: dict[str, Any]) -> dict[str, Any]:
     """Returns the task of each contestant."""
-
-    def ours(directory: str, **options: object) -> dict[str, Any]:
-        return {"BACKEND": OURS, "OPTIONS": {"DIRECTORY": os.path.abspath(directory), **options}}
-
     backends = {
         "default": {"BACKEND": "django.tasks.backends.dummy.DummyBackend"},
         "django-tasks-db": {"BACKEND": "django_tasks_db.DatabaseBackend"},
-        "ON_COMMIT": ours("on_commit", ON_COMMIT=True),
-        "OUTBOX": ours("outbox", OUTBOX="default"),
+        "stonelog.django": {"BACKEND": OURS, "OPTIONS": {"DIRECTORY": os.path.abspath("queues")}},
     }
     apps = ["stonelog.django", "django_tasks_db"]
     settings.configure(INSTALLED_APPS=apps, DATABASES={"default": database}, TASKS=backends)
@@ -107,6 +102,8 @@ def compare(contestants: dict[str, Any], count: int, rounds: int) -> None:
 def measure(directory: str, arguments: argparse.Namespace) -> None:
     os.chdir(directory)
     contestants = set_up(arguments.database)
+    # Until a worker has served the queue, tasks would only wait in the database.
+    call_command("stonelog_worker", backend="stonelog.django", until_idle=True, verbosity=0)
     command = [sys.executable, "-c", OWNER]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as owner:
         assert owner.stdout is not None and owner.stdout.readline()

@@ -79,6 +79,7 @@ def of_huey(syncs: bool) -> Contestant:
 
 def set_up_django(app: str, backend: str, **options: object) -> Callable[[float], object]:
     tuning = {"init_command": "pragma journal_mode=wal; pragma synchronous=full", "timeout": 600}
+    tuning["transaction_mode"] = "IMMEDIATE"
     database = {"ENGINE": "django.db.backends.sqlite3", "NAME": "db", "CONN_MAX_AGE": None}
     settings.configure(
         INSTALLED_APPS=[app],
@@ -95,9 +96,13 @@ def set_up_django(app: str, backend: str, **options: object) -> Callable[[float]
 
 def of_our_backend(results: bool) -> Contestant:
     directory = os.path.abspath("queues")
+    enqueue = set_up_django(
+        "stonelog.django", "StonelogBackend", DIRECTORY=directory, RESULTS=results
+    )
+    # Until a worker has served the queue, tasks would wait in the database.
+    in_processes(1, lambda: call_command("stonelog_worker", until_idle=True, verbosity=0))
     return Contestant(
-        set_up_django("stonelog.django", "StonelogBackend", DIRECTORY=directory, RESULTS=results),
-        lambda count: call_command("stonelog_worker", processes=count, verbosity=0),
+        enqueue, lambda count: call_command("stonelog_worker", processes=count, verbosity=0)
     )
 
 

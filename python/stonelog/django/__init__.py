@@ -4,13 +4,13 @@
     TASKS = {
         "default": {
             "BACKEND": "stonelog.django.StonelogBackend",
-            "OPTIONS": {"DIRECTORY": "/var/lib/shop/tasks", "OUTBOX": "default"},
+            "OPTIONS": {"DIRECTORY": "/var/lib/shop/tasks"},
         }
     }
 
 `manage.py stonelog_worker` then runs the tasks. The manual is docs/library/TASKS.md.
 
-Transactions, with `OUTBOX` or `ON_COMMIT`:
+Transactions:
     Until the commit, a task is READY in the process that enqueued it, and unknown to all other
     processes. After a rollback, the task does not exist. At the commit, the tasks are pushed to
     their queues before your own `on_commit` hooks run.
@@ -20,9 +20,12 @@ The outbox:
     pushed after newer tasks. If the process that enqueued it dies after the commit, the signal
     `task_enqueued` may never be sent.
 
-    Between its tasks, each child of a worker checks the table every 2 s, for all queues. With
+    Between its tasks, each child of a worker checks the tables every 2 s, for its own queues. With
     `--until-idle`, the worker also pushes the newest rows before it exits, without waiting for
-    their senders. Before you remove the option, let a worker empty the table `stonelog_outbox`.
+    their senders. Before you turn the outbox off, let a worker empty the table `stonelog_outbox`.
+
+    If `AUTOCOMMIT` is off in the main database, which is `OUTBOX` or else `default`, each task
+    needs a commit there. That setting of another database does not count as an open transaction.
 
     A task can be pushed twice, for example if its sender dies before it deletes the row. The task's
     deduplication key prevents a second run while the task is in the queue, and its stored result
@@ -33,11 +36,11 @@ The outbox:
 
 Queues:
     A queue holds up to two million tasks that are delayed, have failed, have a priority or have
-    waited for a commit. With `OUTBOX`, every task counts towards this limit, and further tasks wait
-    in the outbox.
+    waited for a commit. With an alias as `OUTBOX`, every task counts towards this limit, and
+    further tasks wait in the outbox.
 
     With `QUEUES=[]`, any queue name is allowed. A worker then serves `default` and the queues that
-    exist when it starts, so restart it when you use a new name, or pass `--queue`.
+    it finds when it starts, so restart it when you use a new name, or pass `--queue`.
 
     If a queue's folder is deleted or replaced, a waiting worker exits with an error within 10 s, so
     have systemd restart it. `enqueue` opens the new queue, or creates it.
@@ -60,8 +63,8 @@ If the database cannot store a result:
 A sync interval as `DURABILITY`:
     `get_result` does not find a task that a power cut has lost. No other task gets the lost task's
     id, and a stored success still prevents a second run. After a failed sync, the next `enqueue` in
-    each process, even inside a task, raises `stonelog.DiskError` and stores nothing. With `OUTBOX`,
-    that `enqueue` logs the error and uses the outbox instead. Workers log the failure and continue.
+    each process, even inside a task, raises `stonelog.DiskError` and stores nothing. With an alias
+    as `OUTBOX`, it logs the error and uses the outbox instead. Workers log the failure and go on.
 
 Tests:
     Each test starts with empty queues, so run the tasks that `setUpTestData` enqueues in that same

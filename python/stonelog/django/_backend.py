@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from functools import cached_property, partial
 from typing import Any
 
@@ -18,7 +19,7 @@ from django.core import checks
 from .._errors import Error, UsageError
 from .._jobs import JobInfo
 from .._named import NamedQueues, folder_of
-from . import _commit, _project, _pushing, _sending, _table, _testing
+from . import _commit, _migrating, _project, _pushing, _sending, _served, _table, _testing
 from ._calls import Call, KeyedId, TaskId, hash_of_queue, parse_id
 from ._commit import KeyedTask
 from ._compat import (
@@ -32,6 +33,7 @@ from ._compat import (
     signals,
     task_backends,
 )
+from ._databases import Outboxes
 from ._finding import Place
 from ._history import History
 from ._options import Options, problems
@@ -48,12 +50,12 @@ class StonelogBackend(BaseTaskBackend):  # type: ignore[misc]
 
     Its `OPTIONS` are:
         DIRECTORY: An absolute path outside the code. Each queue gets a folder there.
-        OUTBOX: An alias in `DATABASES`. A task runs if and only if its transaction there commits.
-        ON_COMMIT: Whether `enqueue` in a transaction waits for the commit. `OUTBOX` turns it on.
+        OUTBOX: The alias in `DATABASES` whose outbox is preferred. `False` pushes tasks at once.
+        ON_COMMIT: `False` means the same as for `OUTBOX`.
         RETRIES: How often a task runs again after an exception, with a backoff. The default is 0.
         TIME_LIMIT: After this time, the worker kills a task. The default is `None`.
         RESULTS: Whether workers store results. The default is `True`.
-        EXPIRE_AFTER: How long results and failed tasks stay. The default is 14 days.
+        EXPIRE_AFTER: How long results stay, and tasks that have raised. By default, 14 days.
         DURABILITY: With a duration, the queues sync that much later. The default is "always".
         AUTO_REPAIR: Like `auto_repair` of `stonelog.Queue`. The default is "lossless".
     """
@@ -101,9 +103,10 @@ class StonelogBackend(BaseTaskBackend):  # type: ignore[misc]
         return self._stand_in() or self._real_syncing_queues
 
     @property
-    def _outbox(self) -> Outbox | None:
-        database = self._options.outbox_database
-        return None if database is None else Outbox(database, self.alias)
+    def _outboxes(self) -> Outboxes:
+        if not self._options.uses_outbox:
+            return Outboxes()
+        return Outboxes.of(self.alias, self._options.outbox_database)
 
     def validate_task(self, task: Task) -> None:
         super().validate_task(task)
@@ -113,7 +116,7 @@ class StonelogBackend(BaseTaskBackend):  # type: ignore[misc]
             raise InvalidTask(str(error)) from error
 
     def enqueue(self, task: Task, args: Any, kwargs: Any) -> TaskResult:
-        if self._options.waits_for_commit and (held := self._hold(task, args, kwargs)):
+        if self._options.uses_outbox and (held := self._hold(task, args, kwargs)):
             return held
         result, store = self._push_now(task, args, kwargs)
         if store is not None:
@@ -124,7 +127,7 @@ class StonelogBackend(BaseTaskBackend):  # type: ignore[misc]
     async def aenqueue(self, task: Task, args: Any, kwargs: Any) -> TaskResult:
         # Transactions belong to the thread of the synchronous code.
         hold = sync_to_async(self._hold, thread_sensitive=True)
-        if self._options.waits_for_commit and (held := await hold(task, args, kwargs)):
+        if self._options.uses_outbox and (held := await hold(task, args, kwargs)):
             return held
         # It needs no database, so any thread will do, and concurrent calls share their syncs.
         push = sync_to_async(self._push_now, thread_sensitive=False)
@@ -136,14 +139,15 @@ class StonelogBackend(BaseTaskBackend):  # type: ignore[misc]
 
     def _push_now(self, task: Task, args: Any, kwargs: Any) -> tuple[TaskResult, _Store | None]:
         """If the queue has not taken the task, it also returns a call that writes the outbox."""
+        self.validate_task(task)
         queues = self._named
-        if (outbox := self._outbox) is not None:
-            keyed = self._keyed(task, args, kwargs)
+        if (database := self._options.outbox_database) is not None:
+            outbox = Outbox(database, self.alias)
+            keyed = self._keyed(task, args, kwargs, database)
             error = _pushing.push_promptly(queues, [_sending.push_of(keyed)]).get(keyed.id)
             if error is None:
                 return keyed.result, None
             return keyed.result, partial(_sending.store_after_failure, outbox, keyed, error)
-        self.validate_task(task)
         call = Call.of(task, args, kwargs)
         data = call.encode()
         queue = queues.open(task.queue_name)
@@ -151,9 +155,8 @@ class StonelogBackend(BaseTaskBackend):  # type: ignore[misc]
         job_id = queue.push(data, delay=delay, priority=call.priority)
         return History().as_result(task, TaskId.of(task.queue_name, job_id, data), call), None
 
-    def _keyed(self, task: Task, args: Any, kwargs: Any, database: str | None = None) -> KeyedTask:
-        self.validate_task(task)
-        task_id = KeyedId.new(task.queue_name)
+    def _keyed(self, task: Task, args: Any, kwargs: Any, database: str | None) -> KeyedTask:
+        task_id = KeyedId.new(task.queue_name, database)
         call = Call.of(task, args, kwargs, task_id)
         data = call.encode()
         _pushing.check_limits(call, data)
@@ -161,31 +164,66 @@ class StonelogBackend(BaseTaskBackend):  # type: ignore[misc]
         return KeyedTask(task.queue_name, call, data, result, outbox_database=database)
 
     def _hold(self, task: Task, args: Any, kwargs: Any) -> TaskResult | None:
-        """Returns `None` outside a transaction."""
-        outbox = self._outbox
-        if outbox is not None and _commit.has_manual_transaction(outbox.connection):
-            # Django tells nobody of this commit, so a worker pushes the task.
-            keyed = self._keyed(task, args, kwargs, outbox.database)
-            _sending.store(outbox, keyed)
-            signals.task_enqueued.send(type(self), task_result=keyed.result)
-            return keyed.result
-        transactions = _commit.open_transactions()
-        if not transactions:
-            if _testing.is_testing():
-                # In production, the earlier tasks would be in their queues by now.
-                _commit.commit_within_test()
-            return None
-        if outbox is not None and outbox.connection in transactions:
-            keyed = self._keyed(task, args, kwargs, outbox.database)
-            _sending.store(outbox, keyed)
+        """Returns `None` if the task should be pushed now."""
+        self.validate_task(task)
+        outboxes = self._outboxes
+        outbox = outboxes.of_transaction()
+        is_left = self._must_leave(task.queue_name, outbox or outboxes.main)
+        if outbox is None and _commit.open_transactions():
+            return self._hold_in_memory(task, args, kwargs, is_left)
+        if outbox is None and is_left:
+            outbox = outboxes.main
+        if outbox is not None:
+            return self._hold_in(outbox, task, args, kwargs, is_left)
+        if _testing.is_testing():
+            # In production, the earlier tasks would be in their queues by now.
+            _commit.commit_within_test()
+        return self._push_in_migration(task, args, kwargs) if _migrating.is_running() else None
+
+    def _hold_in(
+        self, outbox: Outbox, task: Task, args: Any, kwargs: Any, is_left: bool
+    ) -> TaskResult:
+        keyed = replace(self._keyed(task, args, kwargs, outbox.database), is_left=is_left)
+        _sending.store(outbox, keyed)
+        if _commit.has_transaction(outbox.connection):
+            _commit.Held(self.alias, keyed, self._sender()).wait_for(_commit.open_transactions())
         else:
-            keyed = self._keyed(task, args, kwargs)
-        if outbox is None:
-            # A wrong directory or a missing right must fail while the transaction can roll back.
-            self._named.open(task.queue_name)
-        sender = _sending.Sender(type(self), self._named, self._syncing_queues, outbox)
-        _commit.Held(self.alias, keyed, sender).wait_for(transactions)
+            # No hook of Django will run for this row, so a worker pushes the task.
+            signals.task_enqueued.send(type(self), task_result=keyed.result)
         return keyed.result
+
+    def _hold_in_memory(self, task: Task, args: Any, kwargs: Any, is_left: bool) -> TaskResult:
+        """For transactions that have no outbox. A crash after their commit loses the task."""
+        keyed = replace(self._keyed(task, args, kwargs, database=None), is_left=is_left)
+        main = self._outboxes.main
+        # What would fail after the commit must fail while the transaction can roll back.
+        if main is None or main.awaits_migration():
+            self._named.open(task.queue_name)
+        else:
+            main.require_table()
+        _commit.Held(self.alias, keyed, self._sender()).wait_for(_commit.open_transactions())
+        return keyed.result
+
+    def _must_leave(self, queue_name: str, outbox: Outbox | None) -> bool:
+        """Whether the task should stay in `outbox`, because workers may lack this directory."""
+        if outbox is None or _served.is_served(self._named, queue_name):
+            return False
+        if outbox.awaits_migration():
+            return False
+        _sending.warn_of_no_worker(self._named.path_of(queue_name))
+        return True
+
+    def _push_in_migration(self, task: Task, args: Any, kwargs: Any) -> TaskResult:
+        """It needs a key, because it may get a row in the outbox too."""
+        keyed = self._keyed(task, args, kwargs, database=None)
+        if error := _pushing.push_all(self._named, [_sending.push_of(keyed)]).get(keyed.id):
+            raise error
+        self._sender().note_push(keyed)
+        signals.task_enqueued.send(type(self), task_result=keyed.result)
+        return keyed.result
+
+    def _sender(self) -> _sending.Sender:
+        return _sending.Sender(type(self), self._named, self._syncing_queues, self._outboxes)
 
     def get_result(self, result_id: str) -> TaskResult:
         if not self.supports_get_result:
@@ -213,10 +251,14 @@ class StonelogBackend(BaseTaskBackend):  # type: ignore[misc]
             return row or left
         if row is None or row.backend != self.alias:
             return None
+        if self._options.uses_outbox and not _served.is_marked(self._named, row.queue_name):
+            # The job may be in the directory of a worker elsewhere.
+            return row
         return row._replace(history=row.history.updated_by(None))
 
     def _left_in_outbox(self, task_id: TaskId | KeyedId) -> _table.Row | None:
-        if (outbox := self._outbox) is None or not isinstance(task_id, KeyedId):
+        outbox = self._outboxes.of_task(task_id) if isinstance(task_id, KeyedId) else None
+        if outbox is None or not outbox.is_migrated():
             return None
         for push in outbox.read([str(task_id)]):
             return _table.Row(self.alias, push.queue_name, Call.decode(push.data), History())
@@ -251,27 +293,19 @@ class StonelogBackend(BaseTaskBackend):  # type: ignore[misc]
         if not apps.is_installed("stonelog.django"):
             message = f"TASKS[{self.alias!r}] needs 'stonelog.django' in INSTALLED_APPS."
             found.append(checks.Error(message, id="stonelog.E002"))
-        elif not self._problems and self._options.outbox_database is not None:
-            found += _project.problems_of_outbox(self.alias, self._options.outbox_database)
+        elif not self._problems and self._options.uses_outbox:
+            found += _project.problems_of_outboxes(self.alias, self._outboxes)
         for other in all_backends():
             if other.alias < self.alias and self._shares_directory_with(other):
                 message = f"TASKS[{other.alias!r}] and TASKS[{self.alias!r}] have one DIRECTORY."
                 found.append(checks.Error(message, "Give each its own.", id="stonelog.E003"))
-        if self._lacks_on_commit() and _project.enqueues_in_transactions():
-            found.append(_project.advice_of_on_commit(self.alias))
         return found
 
     def _check_deployment(self) -> list[checks.CheckMessage]:
         """Adds to `check`."""
         if self._problems:
             return []
-        found = _project.warnings_of_directory(self.alias, self._options.directory)
-        if self._lacks_on_commit() and not _project.enqueues_in_transactions():
-            found.append(_project.advice_of_on_commit(self.alias))
-        return found
-
-    def _lacks_on_commit(self) -> bool:
-        return not (self._problems or "ON_COMMIT" in self.options or self._options.waits_for_commit)
+        return _project.warnings_of_directory(self.alias, self._options.directory)
 
     def _shares_directory_with(self, other: StonelogBackend) -> bool:
         if self._problems or other._problems:

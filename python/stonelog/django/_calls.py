@@ -120,6 +120,10 @@ def hash_of_queue(name: str) -> str:
     return hashlib.blake2b(name.encode(errors="surrogatepass"), digest_size=6).hexdigest()
 
 
+def _hash_of_database(alias: str) -> str:
+    return hashlib.blake2b(alias.encode(), digest_size=4).hexdigest()
+
+
 class TaskId(NamedTuple):
     """It leads to the job without an index. It has hashes, to stay below Django's 64 characters."""
 
@@ -148,8 +152,13 @@ class KeyedId(NamedTuple):
     random: str
 
     @classmethod
-    def new(cls, queue_name: str) -> KeyedId:
-        return cls(hash_of_queue(queue_name), secrets.token_hex(16))
+    def new(cls, queue_name: str, database: str | None) -> KeyedId:
+        """`database` is the one whose outbox gets the task, if that is known already."""
+        start = secrets.token_hex(4) if database is None else _hash_of_database(database)
+        return cls(hash_of_queue(queue_name), start + secrets.token_hex(12))
+
+    def names(self, database: str) -> bool:
+        return self.random.startswith(_hash_of_database(database))
 
     @classmethod
     def parse(cls, text: object) -> KeyedId | None:

@@ -31,6 +31,7 @@ from . import _expiry, _kills, _relay, _table
 from ._backend import StonelogBackend
 from ._calls import KeyedId, TaskId
 from ._compat import signals, task_backends
+from ._outbox import Outbox
 from ._running import Host, run_job, tasks_logger
 
 logger = logging.getLogger("stonelog")
@@ -38,6 +39,8 @@ logger = logging.getLogger("stonelog")
 _SECONDS_BETWEEN_EXPIRIES = 3600
 _SECONDS_BETWEEN_RELAYS = 2
 _SECONDS_BETWEEN_WARNINGS = 60
+# A further database may never be migrated, and a look at one that is down can take long.
+_SECONDS_WITHOUT_DATABASE = 60
 _DATABASE_PAUSE_SECONDS = 0.25
 _REFUSALS = (db.DataError, db.IntegrityError)
 # Once could be a connection that breaks at that moment.
@@ -55,6 +58,7 @@ class TaskHandler(Handler):
         self._note = _kills.Note(self._directory)
         self._expire_at = -math.inf
         self._warned_of_outbox_at = -math.inf
+        self._skipped_until: dict[Outbox, float] = {}
 
     def start_method(self, of_program: str) -> str:
         # The fork server is the default, but its children lack what `manage.py` has set up.
@@ -74,7 +78,7 @@ class TaskHandler(Handler):
             pause = self._expire(waits)
             self._expire_at = time.monotonic() + pause
         until_expiry = max(0, self._expire_at - time.monotonic())
-        if self._options.outbox_database is None:
+        if not self._set_up()._outboxes.all:
             return until_expiry
         has_moved = self._relay(waits, _relay.LEAST_AGE_SECONDS)
         return 0 if has_moved else min(until_expiry, _SECONDS_BETWEEN_RELAYS)
@@ -86,18 +90,34 @@ class TaskHandler(Handler):
         return has_moved is not False
 
     def _relay(self, waits: Waits, least_age: float) -> bool | None:
-        """Returns whether it has moved tasks from the outbox, or `None` if the database is away."""
-        backend = self._set_up()
-        if (outbox := backend._outbox) is None:
+        """Returns whether it has moved tasks, or `None` if the main database is away."""
+        outboxes = self._set_up()._outboxes
+        if outboxes.main is None:
             return False
+        has_moved = self._relay_from(outboxes.main, waits, least_age)
+        for outbox in outboxes.all[1:]:
+            if time.monotonic() < self._skipped_until.get(outbox, -math.inf):
+                continue
+            outcome = self._relay_from(outbox, waits, least_age)
+            if outcome is None:
+                self._skipped_until[outbox] = time.monotonic() + _SECONDS_WITHOUT_DATABASE
+            elif outcome:
+                has_moved = True
+        return has_moved
+
+    def _relay_from(self, outbox: Outbox, waits: Waits, least_age: float) -> bool | None:
+        """Returns `None` if the database is away, or lacks the table."""
+        backend = self._set_up()
         try:
             with waits.waiting_for("the database"), _like_a_request():
-                step = _relay.move_some(backend, outbox, least_age)
+                if outbox != backend._outboxes.main and not outbox.is_migrated():
+                    return None
+                step = _relay.move_some(backend, outbox, self._queue_names, least_age)
                 # Without autocommit, the next look would have the snapshot of this one.
                 _table.commit_if_manual(outbox.connection)
         except db.Error as error:
             db.connections.close_all()
-            self._warn_of_outbox("the worker cannot use the outbox", error)
+            self._warn_of_outbox(f"the worker cannot use the outbox in {outbox.database!r}", error)
             return None
         for name, failure in step.failures.items():
             self._warn_of_outbox(f"the worker cannot push from the outbox to {name!r}", failure)
@@ -112,13 +132,13 @@ class TaskHandler(Handler):
         """Returns the seconds until the next step."""
         backend = self._set_up()
         age = self._options.expire_after
-        if age is None:
+        if age is None or not self._options.stores_results:
             return math.inf
         try:
             with waits.waiting_for("the database"), _like_a_request():
-                if _expiry.expire_some(backend, self._queue_names, max(0, time.time() - age)):
+                if _expiry.expire_some(backend, max(0, time.time() - age)):
                     return 0
-        except (Error, db.Error) as error:
+        except (Error, OSError, db.Error) as error:
             logger.warning("old tasks could not expire, so the worker tries later: %s", error)
         return min(max(age, 1), _SECONDS_BETWEEN_EXPIRIES)
 

@@ -18,6 +18,8 @@ from ._calls import Call, KeyedId, TaskId, time_of
 from ._compat import Status, Task, TaskError, TaskResult
 
 _UNKNOWN_WORKER = "unknown"
+# The class of an error that no task has raised.
+_OUR_ERROR = "stonelog.Error"
 
 
 @dataclass(frozen=True)
@@ -89,15 +91,23 @@ class History:
             return replace(self, status=Status.RUNNING)
         return self.begun(job.attempts, job.process_id, taken_at)
 
-    def _set_aside(self, job: JobInfo) -> History:
+    def _knows_end_of(self, job: JobInfo) -> bool:
         # The queue may have cut the reason, or had no room for it.
         has_same_reason = self.reason is not None and self.reason.startswith(job.reason or "")
-        if has_same_reason and job.attempts == self.job_attempts:
+        return has_same_reason and job.attempts == self.job_attempts
+
+    def has_exception_of(self, job: JobInfo) -> bool:
+        """Whether the job is set aside because its task has run, and has raised an exception."""
+        has_raised = bool(self.errors) and self.errors[-1][0] != _OUR_ERROR
+        return has_raised and job.state == "failed" and self._knows_end_of(job)
+
+    def _set_aside(self, job: JobInfo) -> History:
+        if self._knows_end_of(job):
             return replace(self, status=Status.FAILED)
         return replace(
             self._counted_to(job.attempts),
             status=Status.FAILED,
-            errors=[*self.errors, ("stonelog.Error", job.reason or "the task was set aside")],
+            errors=[*self.errors, (_OUR_ERROR, job.reason or "the task was set aside")],
             ended_at=(job.failed_at or job.pushed_at).timestamp(),
             # With these, a row that stores this history does not get the error again.
             job_attempts=job.attempts,

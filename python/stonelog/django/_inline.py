@@ -16,6 +16,7 @@ from . import _commit, _relay, _table, _testing
 from ._backend import StonelogBackend
 from ._calls import Call, KeyedId, TaskId
 from ._compat import InvalidTask
+from ._outbox import Outbox
 from ._running import Host, run_job
 
 
@@ -23,21 +24,22 @@ def run_due_tasks(backend: StonelogBackend, queue_names: Callable[[], list[str]]
     """Also runs those that the tasks enqueue."""
     while True:
         _commit.commit_within_test()
-        _relay_entries_of_test(backend)
+        for outbox in backend._outboxes.all:
+            _relay_entries_of_test(backend, outbox)
         if not any([_run_one(backend, name) for name in queue_names()]):
             return
 
 
-def _relay_entries_of_test(backend: StonelogBackend) -> None:
-    outbox = backend._outbox
-    if outbox is None or not _testing.outbox_entries:
+def _relay_entries_of_test(backend: StonelogBackend, outbox: Outbox) -> None:
+    task_ids = list(_testing.outbox_entries.get(outbox.database, []))
+    if not task_ids:
         return
     connection = outbox.connection
     # A worker would not see the rows of an open transaction.
     if _commit.has_transaction(connection) or _commit.has_manual_transaction(connection):
         return
-    left = outbox.existing(_testing.outbox_entries)
-    for task_id in list(_testing.outbox_entries):
+    left = outbox.existing(task_ids)
+    for task_id in task_ids:
         if task_id in left and _commit.find(backend.alias, task_id) is None:
             _relay.move(backend, outbox, [task_id])
 

@@ -22,8 +22,9 @@ from .._named import folder_of
 @dataclass(frozen=True)
 class Options:
     directory: str
-    waits_for_commit: bool
+    uses_outbox: bool
     outbox_database: str | None
+    """The preferred one, if the settings name one."""
     retries: int
     time_limit: float | None
     stores_results: bool
@@ -37,8 +38,8 @@ class Options:
         expire_after = given.get("EXPIRE_AFTER", timedelta(days=14))
         return cls(
             directory=os.fsdecode(given["DIRECTORY"]),
-            waits_for_commit=given.get("ON_COMMIT", given.get("OUTBOX") is not None),
-            outbox_database=given.get("OUTBOX"),
+            uses_outbox=False not in (given.get("OUTBOX"), given.get("ON_COMMIT")),
+            outbox_database=given.get("OUTBOX") or None,
             retries=given.get("RETRIES", 0),
             time_limit=as_optional_seconds("TIME_LIMIT", given.get("TIME_LIMIT")),
             stores_results=given.get("RESULTS", True),
@@ -70,7 +71,9 @@ def _is_durability(value: Any) -> bool:
 
 
 def _is_database(value: object) -> bool:
-    return value is None or (isinstance(value, str) and value in settings.DATABASES)
+    if isinstance(value, str):
+        return value in settings.DATABASES
+    return value is None or value is False
 
 
 _EXAMPLE = "such as '/var/lib/shop/tasks'"
@@ -80,7 +83,7 @@ _DURATION = (_is_duration, "a timedelta or seconds above 0, or None")
 _RULES: dict[str, tuple[Callable[[Any], bool], str]] = {
     "DIRECTORY": (_is_directory, f"the absolute path of a directory, {_EXAMPLE}"),
     "ON_COMMIT": _SWITCH,
-    "OUTBOX": (_is_database, "an alias in DATABASES, such as 'default', or None"),
+    "OUTBOX": (_is_database, "an alias in DATABASES, such as 'default', or False"),
     "RETRIES": (lambda value: type(value) is int and value >= 0, "a whole number from 0 up"),
     "TIME_LIMIT": _DURATION,
     "RESULTS": _SWITCH,
@@ -105,8 +108,10 @@ def problems(entry: Mapping[str, Any]) -> Iterator[str]:
     for name, (is_valid, expected) in _RULES.items():
         if name in given and not is_valid(given[name]):
             yield f"{name} is {given[name]!r}. Set it to {expected}"
-    if given.get("OUTBOX") is not None and given.get("ON_COMMIT") is False:
+    if given.get("OUTBOX") and given.get("ON_COMMIT") is False:
         yield "ON_COMMIT is False, but tasks in an OUTBOX wait for the commit. Remove one of them"
+    if given.get("OUTBOX") is False and given.get("ON_COMMIT") is True:
+        yield "OUTBOX is False, but ON_COMMIT needs the outbox. Remove one of them"
 
 
 def _problems_of_queues(names: Any) -> Iterator[str]:

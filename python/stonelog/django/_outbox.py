@@ -1,32 +1,64 @@
 """Reads and writes the outbox, a table of the tasks that may not be in their queues yet.
 
 The statements that each request needs are plain SQL, which takes a third of the ORM's time.
-Invariant: it uses the database that the option names, whatever a router says.
+Invariant: it uses its own database, wherever a router would send the model's queries.
 """
 
 from __future__ import annotations
 
 import time
 from collections.abc import Collection, Iterator, Sequence
+from functools import partial
 from typing import Any, NamedTuple
 
 from django.apps import apps
-from django.db import connections
+from django.db import DEFAULT_DB_ALIAS, connections
 from django.db.models import Q
 from django.db.models.functions import Length
 
-from . import _table
+from .._errors import UsageError
+from . import _migrating, _table
 from ._calls import Call
 from ._compat import InvalidTask
 from ._pushing import MOST_JOB_BYTES, Push
 
 # SQLite may take only 999 parameters.
 _STEP = 500
+# After this, the worker that has claimed a row counts as dead, or as unable to push it.
+_CLAIM_SECONDS = 60
 
 
 def model() -> Any:
     # Django imports the back end before it can load models.
     return apps.get_model("stonelog", "OutboxEntry")
+
+
+def has_table(connection: Any) -> bool:
+    return model()._meta.db_table in connection.introspection.table_names()
+
+
+def _has_all_columns(connection: Any) -> bool:
+    if not has_table(connection):
+        return False
+    with connection.cursor() as cursor:
+        found = connection.introspection.get_table_description(cursor, model()._meta.db_table)
+    return {column.name for column in found} >= {field.column for field in model()._meta.fields}
+
+
+def is_migrated(connection: Any) -> bool:
+    """It asks first, because a failed statement would end a transaction of PostgreSQL."""
+    return _migrating.is_migrated(connection.alias, partial(_has_all_columns, connection))
+
+
+def advice_to_migrate(database: str) -> str:
+    flag = f" --database {database}" * (database != DEFAULT_DB_ALIAS)
+    return f"Run `manage.py migrate{flag}`"
+
+
+def _is_older(column: str, seconds: float) -> Any:
+    now = time.time()
+    # A time in the future shows that the clock has gone back.
+    return Q(**{f"{column}__lte": now - seconds}) | Q(**{f"{column}__gte": now + seconds})
 
 
 class Outbox(NamedTuple):
@@ -40,13 +72,29 @@ class Outbox(NamedTuple):
     def rows(self) -> Any:
         return model().objects.using(self.database).filter(backend=self.backend)
 
-    def insert(self, push: Push) -> None:
+    def is_migrated(self) -> bool:
+        return is_migrated(self.connection)
+
+    def awaits_migration(self) -> bool:
+        return _migrating.is_running() and not self.is_migrated()
+
+    def require_table(self) -> None:
+        if not self.is_migrated():
+            raise UsageError(
+                f"the table of the outbox is missing or outdated in the database "
+                f"{self.database!r}. {advice_to_migrate(self.database)}"
+            )
+
+    def insert(self, push: Push, *, is_left: bool) -> None:
+        """With `is_left`, the sender will not push the task, so no worker waits for that."""
+        self.require_table()
         values = {
             "task_id": push.task_id,
             "backend": self.backend,
             "queue_name": push.queue_name,
             "stored_at": time.time(),
             "call": push.data.decode(),
+            "is_left": is_left,
         }
         connection = self.connection
         table, *columns = map(connection.ops.quote_name, (model()._meta.db_table, *values))
@@ -81,12 +129,26 @@ class Outbox(NamedTuple):
         rows = self.rows().filter(task_id__in=task_ids).order_by("id")
         return [_push_of(*row) for row in rows.values_list("task_id", "queue_name", "call")]
 
-    def oldest(self, least_age: float, skipped_queues: Collection[str]) -> list[str]:
+    def left_among(self, task_ids: Sequence[str]) -> set[str]:
+        left = self.rows().filter(task_id__in=task_ids, is_left=True)
+        return set(left.values_list("task_id", flat=True))
+
+    def _open_to(self, claimant: str) -> Any:
+        has_expired = _is_older("claimed_at", _CLAIM_SECONDS)
+        return self.rows().filter(Q(claimed_by=None) | Q(claimed_by=claimant) | has_expired)
+
+    def claim(self, task_ids: Sequence[str], claimant: str) -> list[str]:
+        """Returns those that are the claimant's now. It renews no claim, so that each can end."""
+        wanted = self._open_to(claimant).filter(task_id__in=task_ids)
+        wanted.exclude(claimed_by=claimant).update(claimed_by=claimant, claimed_at=time.time())
+        _table.commit_if_manual(self.connection)
+        own = self.rows().filter(task_id__in=task_ids, claimed_by=claimant)
+        return list(own.values_list("task_id", flat=True))
+
+    def oldest(self, least_age: float, queue_names: Collection[str], claimant: str) -> list[str]:
         """Returns the ids of as many tasks as one step should read."""
-        now = time.time()
-        # A row from the future shows that the clock has gone back.
-        is_old = Q(stored_at__lte=now - least_age) | Q(stored_at__gte=now + least_age)
-        rows = self.rows().filter(is_old).exclude(queue_name__in=skipped_queues).order_by("id")
+        is_due = _is_older("stored_at", least_age) | Q(is_left=True)
+        rows = self._open_to(claimant).filter(is_due, queue_name__in=queue_names).order_by("id")
         task_ids: list[str] = []
         size = 0
         for task_id, length in rows.values_list("task_id", Length("call"))[:_STEP]:

@@ -6,16 +6,21 @@ Invariant: it creates nothing, because `check` often runs as another user.
 from __future__ import annotations
 
 import os
+import re
 import sys
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
-from django.apps import apps
 from django.conf import settings
 from django.core import checks
-from django.db import connections, router
 
-from . import _outbox
+from . import _databases
+from ._databases import Outboxes
+
+_DURABLE_SQLITE = "PRAGMA journal_mode=WAL; PRAGMA synchronous=FULL"
+_PRAGMA = re.compile(r"""pragma\s+(?:main\.)?(\w+)\s*[=(]\s*["']?(\w+)""")
+_UNSYNCED_COMMITS = re.compile(r"synchronous[_-]commit=(off|false|no|0)\b", re.IGNORECASE)
 
 
 def code_directories() -> set[Path]:
@@ -40,36 +45,49 @@ def warnings_of_directory(alias: str, directory: str) -> list[checks.CheckMessag
     return [checks.Warning(message, hint, id="stonelog.W002")]
 
 
-def enqueues_in_transactions() -> bool:
-    """Whether the settings alone show that."""
-    has_atomic_requests = any(each.get("ATOMIC_REQUESTS") for each in settings.DATABASES.values())
-    return has_atomic_requests or bool(apps.is_installed("wagtail"))
+def problems_of_outboxes(alias: str, outboxes: Outboxes) -> Iterator[checks.CheckMessage]:
+    used = {outbox.database: outbox.connection for outbox in outboxes.all}
+    hint = "Let allow_migrate accept the model 'outboxentry' of the app 'stonelog' there."
+    for database in _databases.configured():
+        subject = f"TASKS[{alias!r}] needs an outbox in the database {database!r}"
+        if _databases.may_have_table(database):
+            yield from _problems_of_database(subject, used[database])
+        elif database in used:
+            message = f"{subject}, but a router keeps the table out of it."
+            yield checks.Error(message, hint, id="stonelog.E004")
+        else:
+            message = (
+                f"{subject}, but a router keeps the table out of it. "
+                "A crash can lose a task that is enqueued in a transaction of only that database."
+            )
+            yield checks.Warning(message, hint, id="stonelog.W004")
 
 
-def advice_of_on_commit(alias: str) -> checks.CheckMessage:
-    message = (
-        f"TASKS[{alias!r}] has neither the option OUTBOX nor ON_COMMIT. "
-        "A task that is enqueued in a transaction can run before the commit, or after a rollback."
-    )
-    hint = (
-        "Add 'OUTBOX': 'default' to its OPTIONS. "
-        "'ON_COMMIT': False keeps this behaviour, without the warning."
-    )
-    return checks.Warning(message, hint, id="stonelog.W001")
-
-
-def problems_of_outbox(alias: str, database: str) -> Iterator[checks.CheckMessage]:
-    subject = f"TASKS[{alias!r}] has its OUTBOX in the database {database!r}"
-    if not router.allow_migrate_model(database, _outbox.model()):
-        message = f"{subject}, but a router keeps the table out of it."
-        hint = "Let allow_migrate accept the model 'outboxentry' of the app 'stonelog' there."
-        yield checks.Error(message, hint, id="stonelog.E004")
-    connection = connections[database]
-    mode = connection.settings_dict["OPTIONS"].get("transaction_mode") or "DEFERRED"
-    if connection.vendor == "sqlite" and str(mode).upper() == "DEFERRED":
+def _problems_of_database(subject: str, connection: Any) -> Iterator[checks.CheckMessage]:
+    options = connection.settings_dict["OPTIONS"]
+    place = f"the OPTIONS of DATABASES[{connection.alias!r}]"
+    is_file = connection.vendor == "sqlite" and not connection.is_in_memory_db()
+    if is_file and str(options.get("transaction_mode") or "DEFERRED").upper() == "DEFERRED":
         message = (
             f"{subject}, whose transactions are deferred. "
             "Beside another writer, an enqueue after a read fails with 'database is locked'."
         )
-        hint = f"Add 'transaction_mode': 'IMMEDIATE' to the OPTIONS of DATABASES[{database!r}]."
-        yield checks.Warning(message, hint, id="stonelog.W003")
+        hint = f"Add 'transaction_mode': 'IMMEDIATE' to {place}."
+        yield checks.Error(message, hint, id="stonelog.E005")
+    message = f"{subject}, where a power cut can undo a commit whose task still runs."
+    if is_file and not _is_durable_sqlite(options.get("init_command", "")):
+        hint = f"Set 'init_command' to {_DURABLE_SQLITE!r} in {place}."
+        yield checks.Warning(message, hint, id="stonelog.W005")
+    if connection.vendor == "postgresql" and _UNSYNCED_COMMITS.search(options.get("options", "")):
+        hint = f"Remove synchronous_commit from {place}."
+        yield checks.Warning(message, hint, id="stonelog.W005")
+
+
+def _is_durable_sqlite(init_command: str) -> bool:
+    pragmas = dict(_PRAGMA.findall(init_command.lower()))
+    journal = pragmas.get("journal_mode", "delete")
+    synchronous = pragmas.get("synchronous", "full")
+    if journal == "delete":
+        # The commit is the journal's deletion, and only EXTRA syncs that.
+        return synchronous in ("extra", "3")
+    return journal in ("wal", "truncate", "persist") and synchronous in ("full", "2", "extra", "3")

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import contextlib
 import secrets
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 from django.apps import apps
@@ -113,6 +113,14 @@ def write(task_id: TaskId | KeyedId, row: Row, is_new: bool) -> None:
     commit_if_manual(connection)
 
 
+def add_missing(new: Mapping[str, Row]) -> None:
+    """The keys are the ids of the tasks."""
+    if new:
+        objects = [_model()(id=task_id, **_values_of(row)) for task_id, row in new.items()]
+        rows().bulk_create(objects, ignore_conflicts=True)
+        commit_if_manual(_connection())
+
+
 def refuses(task_id: TaskId | KeyedId, row: Row) -> bool:
     """Whether one transaction can write a small row, but not this one. It stores neither."""
     connection = _connection()
@@ -158,13 +166,23 @@ def replace_history(task_id: str, old_text: str, history: History) -> None:
     unchanged.update(status=status, finished_at=finished_at, history=history.encode())
 
 
-def delete_older(backend: str, timestamp: float, most: int) -> int:
-    old = rows().filter(backend=backend, finished_at__lt=time_of(timestamp))
-    ids = list(old.values_list("id", flat=True)[:most])
-    if ids:
-        old.filter(id__in=ids).delete()
-        commit_if_manual(_connection())
-    return len(ids)
+def _older(backend: str, timestamp: float) -> Any:
+    return rows().filter(backend=backend, finished_at__lt=time_of(timestamp))
+
+
+def ids_older(backend: str, timestamp: float, most: int) -> list[str]:
+    return list(_older(backend, timestamp).values_list("id", flat=True)[:most])
+
+
+def failures_among(task_ids: Sequence[str]) -> dict[str, History]:
+    failed = rows().filter(id__in=task_ids, status=Status.FAILED)
+    return {task_id: History.decode(text) for task_id, text in failed.values_list("id", "history")}
+
+
+def delete_older(backend: str, timestamp: float, task_ids: Sequence[str]) -> None:
+    """Spares a row that a retry has renewed."""
+    _older(backend, timestamp).filter(id__in=task_ids).delete()
+    commit_if_manual(_connection())
 
 
 def commit_if_manual(connection: Any) -> None:

@@ -65,8 +65,8 @@ def _empty(queue: Queue) -> None:
 
 # By the id of the process, because parallel tests fork. Then by the directory of the settings.
 _stand_ins: dict[int, dict[str, StandIn]] = {}
-# Only those of the running test. Its transaction can also see the rows of `setUpTestData`.
-outbox_entries: list[str] = []
+# By the database, the ids of the running test. It can also see the rows of `setUpTestData`.
+outbox_entries: dict[str, list[str]] = {}
 
 
 def is_testing() -> bool:
@@ -75,9 +75,9 @@ def is_testing() -> bool:
     return hasattr(state, "saved_data")
 
 
-def note_outbox_entry(task_id: str) -> None:
+def note_outbox_entry(task_id: str, database: str) -> None:
     if is_testing():
-        outbox_entries.append(task_id)
+        outbox_entries.setdefault(database, []).append(task_id)
 
 
 def stand_in_for(directory: str, **options: Any) -> StandIn | None:

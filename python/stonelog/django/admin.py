@@ -90,10 +90,15 @@ def _local(time: datetime | None) -> datetime | None:
     return None if time is None else time_of(time.timestamp())
 
 
+def _attempted(rows: Any) -> Any:
+    """A task from another directory has a row before its first attempt."""
+    return rows.exclude(status="READY", history__contains='"worker_ids":[]')
+
+
 def _page_of(place: Place, state: State, number: int) -> dict[str, Any]:
     page = _operating.newest(place.queue, state, (number - 1) * _PAGE, _PAGE)
     tasks = [_listed_task(place.name, job) for job in page.jobs]
-    rows = Result.objects.filter(id__in=[task["id"] for task in tasks])
+    rows = _attempted(Result.objects).filter(id__in=[task["id"] for task in tasks])
     return {
         "tasks": tasks,
         "with_row": set(rows.values_list("id", flat=True)),
@@ -135,6 +140,9 @@ class ResultAdmin(admin.ModelAdmin):  # type: ignore[misc]
         *("status", "arguments", "tracebacks", "return_value"),
         *("attempts", "finished_at", "queue_name", "backend", "id"),
     )
+
+    def get_queryset(self, request: HttpRequest) -> Any:
+        return _attempted(super().get_queryset(request))
 
     def has_add_permission(self, request: HttpRequest) -> bool:
         return False

@@ -37,6 +37,9 @@ class OutboxEntry(models.Model):  # type: ignore[misc]
     queue_name = models.CharField(max_length=255)
     stored_at = models.FloatField()
     call = models.TextField()
+    is_left = models.BooleanField(db_default=False)
+    claimed_at = models.FloatField(null=True)
+    claimed_by = models.CharField(max_length=32, null=True)
 
     class Meta:
         db_table = "stonelog_outbox"

@@ -167,7 +167,7 @@ def staff(*permissions, **options):
 def test_reading_and_retrying_need_their_permissions():
     with project():
         assert staff("view_result").get(TASKS).status_code == 200
-        assert not os.path.exists("queues")
+        assert not os.path.exists("queues/default")
         result = tasks.fail.enqueue(**{"\udc80": "\udc80"})
         drain()
         for page in TASKS, FAILED, f"{TASKS}{result.id}/change/":

@@ -37,7 +37,7 @@ from trial import (
 )
 
 import stonelog
-from stonelog.django import _table
+from stonelog.django import _operating, _table
 from stonelog.django._calls import TaskId
 
 
@@ -182,6 +182,8 @@ def test_get_result_sees_past_an_older_snapshot(reader):
         default_queue().retry_failed([0])
         new, failed = tasks.echo.enqueue(), tasks.fail.enqueue()
         if reader == "transaction":
+            # An immediate one would keep the worker from writing.
+            connection.transaction_mode = None
             stack.enter_context(transaction.atomic())
         stack.enter_context(connection.cursor()).execute("select * from sqlite_master").fetchone()
         drain(retried, new, failed)
@@ -213,7 +215,7 @@ def test_a_job_id_that_is_used_again_is_another_task():
         first = tasks.say.enqueue("a")
         drain()
         close_queues()
-        shutil.rmtree("queues")
+        shutil.rmtree("queues/default")
         second = tasks.say.enqueue("a")
         assert (status(first), status(second)) == ("SUCCESSFUL", "READY")
         drain()
@@ -268,13 +270,38 @@ def test_by_default_results_stay_for_14_days():
         assert (rows.count(), default_queue().stats().failed) == (3, 1)
 
 
-def test_without_results_nothing_needs_a_database():
-    with project(RESULTS=False):
+def test_a_task_that_has_never_run_to_its_end_does_not_expire():
+    with project():
+        queue = default_queue()
+        with transaction.atomic():
+            tasks.fail.enqueue()
+        retried, recorded = tasks.fail.enqueue(), tasks.fail.enqueue()
+        tasks.fail.enqueue()
+        drain()
+        for job_id in 1, 2:
+            queue.retry_failed([job_id])
+            queue.take().set_aside("the task is unknown to this worker")
+        _table.rows().filter(id=recorded.id).update(status="READY")
+        _operating.record_failures(task_backends["default"])
+        call = json.loads(queue.job(1).data)
+        queue.push_batch([json.dumps({**call, "task": "deployed.new"}).encode(), b"no JSON"])
+        crashed = tasks.crash.enqueue()
+        finish_without_pauses(crashed)
+        assert (queue.stats().failed, _table.rows().count()) == (7, 4)
+
+        Path("tasks.json").write_text(json.dumps(setting_of(EXPIRE_AFTER=1e-6)))
+        drain(retried, recorded, crashed)
+        assert ([job.id for job in queue.failed()], _table.rows().count()) == ([1, 2, 4, 5, 6], 0)
+        assert retried.status == recorded.status == crashed.status == "FAILED"
+
+
+def test_without_results_and_outbox_nothing_needs_a_database():
+    with project(RESULTS=False, OUTBOX=False):
         os.remove("db.sqlite3")
         result = tasks.say.enqueue("a")
         tasks.fail.enqueue()
         drain()
-        assert (notes(), text_of("db.sqlite3")) == (["a"], "")
+        assert (notes(), connection.introspection.table_names()) == (["a"], [])
         assert "ValueError: attempt 1 (at " in default_queue().job(1).reason
         with pytest.raises(NotImplementedError):
             result.refresh()
@@ -287,7 +314,8 @@ def test_any_name_of_a_queue_stays_in_the_directory():
         drain(*results)
         assert {result.status for result in results} == {"SUCCESSFUL"}
         assert set(os.listdir()) == {"queues", "db.sqlite3", "tasks.json", "output"}
-        assert len({folder.lower() for folder in os.listdir("queues")}) == len(names) + 1
+        folders = [path.name.lower() for path in Path("queues").iterdir() if path.is_dir()]
+        assert len(set(folders)) == len(names) + 1
         for name in "", "x" * 256:
             with pytest.raises(InvalidTask):
                 tasks.echo.using(queue_name=name)
@@ -330,11 +358,12 @@ def test_times_are_local_without_time_zones():
         ({"OUTBOX": True}, "an alias in DATABASES"),
         ({"OUTBOX": "missing"}, "an alias in DATABASES"),
         ({"OUTBOX": "default", "ON_COMMIT": False}, "Remove one of them"),
+        ({"OUTBOX": False, "ON_COMMIT": True}, "Remove one of them"),
         ({"queues": ["default", ""]}, "not empty"),
     ],
 )
 def test_a_wrong_setting_fails_the_checks_and_enqueue(options, text):
-    with project(**options):
+    with project(is_served=False, **options):
         [error] = checks.run_checks()
         assert error.id == "stonelog.E001" and text in error.msg
         with pytest.raises(InvalidTaskBackend, match=text):
@@ -358,25 +387,13 @@ def warnings_of_ours(**options):
     return sorted(each.id for each in found if each.id.startswith("stonelog."))
 
 
-def test_a_check_advises_on_commit_until_the_project_has_decided(monkeypatch):
-    with project():
-        assert warnings_of_ours() == []
-        assert warnings_of_ours(include_deployment_checks=True) == ["stonelog.W001"]
-        monkeypatch.setitem(settings.DATABASES["default"], "ATOMIC_REQUESTS", True)
-        assert warnings_of_ours() == ["stonelog.W001"]
-        assert warnings_of_ours(include_deployment_checks=True) == ["stonelog.W001"]
-    for decision in True, False:
-        with project(ON_COMMIT=decision):
-            assert warnings_of_ours(include_deployment_checks=True) == []
-
-
 def test_the_check_of_a_deployment_warns_of_a_directory_in_the_code():
     os.makedirs("releases/1")
     os.symlink("releases/1", "current")
     os.symlink("../../shared", "releases/1/linked")
     inside = "current/queues", "releases/1/var/queues", HERE / "beside the settings"
     for directory in *inside, "releases/1/linked", "releases/10", "queues":
-        with project(DIRECTORY=os.path.abspath(directory), ON_COMMIT=True):
+        with project(DIRECTORY=os.path.abspath(directory)):
             with override_settings(BASE_DIR=Path("current").absolute(), SETTINGS_MODULE="trial"):
                 found = warnings_of_ours(include_deployment_checks=True)
                 assert found == ["stonelog.W002"] * (directory in inside)
@@ -384,7 +401,7 @@ def test_the_check_of_a_deployment_warns_of_a_directory_in_the_code():
 
 
 def test_other_commands_and_refused_workers_create_no_queue():
-    with project(), override_settings(STATIC_ROOT="static"):
+    with project(is_served=False), override_settings(STATIC_ROOT="static"):
         call_command("check")
         call_command("collectstatic", "--no-input", "--dry-run")
         call_command("makemigrations", "stonelog", "--check")

@@ -12,14 +12,12 @@ from pathlib import Path
 
 import pytest
 from asgiref.sync import async_to_sync
-from django.conf import settings
 from django.db import transaction
 from django.tasks import default_task_backend
 from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist, TaskResultMismatch
-from django.test import override_settings
 from django.utils import timezone
 from supervised import ends_well, go, is_dead, logged, noted, notes, running, text_of, until
-from trial import OURS, THEIRS, VARIABLES, drain, project, setting_of, status, tasks, worker
+from trial import OURS, THEIRS, VARIABLES, drain, project, status, tasks, worker
 
 import stonelog
 
@@ -113,18 +111,20 @@ def test_bad_calls():
         tasks.echo.using(queue_name="unknown")
 
 
-def test_with_on_commit_a_task_shares_the_fate_of_its_transaction(is_ours):
-    with override_settings(TASKS=setting_of(ON_COMMIT=True) if is_ours else settings.TASKS):
-        with transaction.atomic():
-            kept = tasks.say.enqueue("kept")
-            with contextlib.suppress(KeyError), transaction.atomic():
-                dropped = tasks.say.enqueue("dropped")
-                assert status(dropped) == "READY"
-                raise KeyError
-            pytest.raises(TaskResultDoesNotExist, dropped.refresh)
-            assert status(kept) == "READY"
-        drain(kept)
-        assert (kept.status, notes()) == ("SUCCESSFUL", ["kept"])
+def test_a_task_shares_the_fate_of_its_transaction():
+    with contextlib.suppress(KeyError), transaction.atomic():
+        tasks.say.enqueue("rolled back")
+        raise KeyError
+    with transaction.atomic():
+        kept = tasks.say.enqueue("kept")
+        with contextlib.suppress(KeyError), transaction.atomic():
+            dropped = tasks.say.enqueue("dropped")
+            assert status(dropped) == "READY"
+            raise KeyError
+        pytest.raises(TaskResultDoesNotExist, dropped.refresh)
+        assert status(kept) == "READY"
+    drain(kept)
+    assert (kept.status, notes()) == ("SUCCESSFUL", ["kept"])
 
 
 def target_of(link):
@@ -160,16 +160,6 @@ def test_differs_after_a_kill(is_ours):
     else:
         drain(result)
         assert result.status == "RUNNING"
-
-
-def test_differs_in_a_transaction(is_ours):
-    """A push is no part of the database's transaction. With `ON_COMMIT`, both are the same."""
-    with contextlib.suppress(KeyError), transaction.atomic():
-        tasks.say.enqueue("at once")
-        transaction.on_commit(lambda: tasks.say.enqueue("on commit"))
-        raise KeyError
-    drain()
-    assert notes() == (["at once"] if is_ours else [])
 
 
 def test_differs_in_the_order_across_queues(is_ours):

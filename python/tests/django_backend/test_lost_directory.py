@@ -21,7 +21,6 @@ def test_the_worker_ends_with_the_cause_and_the_sender_goes_on():
 
 
 def test_a_sender_finds_all_queues_when_its_link_is_deleted():
-    os.mkdir("queues")
     os.mkdir("release")
     os.symlink("../queues", "release/queues")
     with project(DIRECTORY=os.path.abspath("release/queues")):

@@ -1,4 +1,4 @@
-"""The option `ON_COMMIT`."""
+"""Transactions of databases that have no outbox. Their tasks are pushed after the commit."""
 
 import contextlib
 import gc
@@ -11,20 +11,21 @@ import pytest
 from asgiref.sync import async_to_sync
 from django.db import connection, transaction
 from django.tasks.exceptions import TaskResultDoesNotExist
+from django.test import override_settings
 from django.utils import timezone
 from supervised import notes
 from syncing import serving, syncs, watched_fixture  # noqa: F401
-from trial import default_queue, drain, project, status, tasks
+from trial import NoOutbox, default_queue, drain, project, status, tasks
 
 import stonelog
 from stonelog.django._calls import TaskId
 
 
 @pytest.fixture(autouse=True)
-def with_the_option(in_own_directory):
+def without_an_outbox(in_own_directory):
     # A rollback must take effect without the collector.
     gc.disable()
-    with project(ON_COMMIT=True):
+    with project(is_served=False), override_settings(DATABASE_ROUTERS=[NoOutbox()]):
         yield
     gc.enable()
 

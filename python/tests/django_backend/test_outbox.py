@@ -1,4 +1,4 @@
-"""The option `OUTBOX`, in a whole project. The cases are in `project/store/outbox_cases.py`.
+"""The outbox, in a whole project. The cases are in `project/store/outbox_cases.py`.
 
 They also run on PostgreSQL if POSTGRES_PROGRAMS is set, as by `STONELOG_FULL=1 .ci/python`.
 STONELOG_SEED and STONELOG_SEARCH_SECONDS give the random kills another seed, and more time.
@@ -70,9 +70,10 @@ def new_database(request, tmp_path_factory):
 
 @pytest.fixture
 def run_case(new_database, in_own_directory):
-    def run(name, timeout=2 * PATIENCE, database=None, **options):
-        options = json.dumps({"OUTBOX": "default", **options})
+    def run(name, timeout=2 * PATIENCE, database=None, more_databases=None, **options):
+        options = json.dumps(options)
         variables = environment(OPTIONS=options, DATABASE=json.dumps(database or new_database()))
+        variables["MORE_DATABASES"] = json.dumps(more_databases or {})
         code = f"from store import outbox_cases; outbox_cases.{name}()"
         with running([*MANAGE, "shell", "-v0", "-c", code], env=variables) as process:
             assert process.wait(timeout) == 0, text_of("output")[-6000:]
@@ -82,10 +83,25 @@ def run_case(new_database, in_own_directory):
 
 @pytest.mark.parametrize(
     "case",
-    ["rollbacks", "a_kill_at_each_step", "an_exit_right_after_a_large_commit", "a_frozen_owner"],
+    [
+        "rollbacks",
+        "a_kill_at_each_step",
+        "an_exit_right_after_a_large_commit",
+        "workers_in_other_directories",
+    ],
 )
 def test_a_task_runs_if_and_only_if_its_transaction_commits(run_case, case):
     run_case(case)
+
+
+def test_a_frozen_owner_only_delays_the_tasks(run_case):
+    run_case("a_frozen_owner", OUTBOX="default")
+
+
+@pytest.mark.parametrize("options", [{}, {"OUTBOX": "default"}], ids=["default", "named"])
+def test_each_database_has_its_own_outbox(run_case, options):
+    more = {name: {**SQLITE, "NAME": f"{name}.sqlite3"} for name in ("never migrated", "other")}
+    run_case("a_kill_after_the_commit_of_another_database", more_databases=more, **options)
 
 
 @pytest.fixture
@@ -100,7 +116,7 @@ def small_disk(in_own_directory):
 
 
 def test_a_full_disk_only_delays_the_tasks(run_case, small_disk):
-    run_case("a_full_disk", DIRECTORY=f"{small_disk}/queues")
+    run_case("a_full_disk", OUTBOX="default", DIRECTORY=f"{small_disk}/queues")
 
 
 @pytest.mark.parametrize("new_database", [on_sqlite], indirect=True)

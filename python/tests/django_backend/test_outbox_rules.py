@@ -1,23 +1,26 @@
-"""The details of the option `OUTBOX`. `test_outbox.py` has its promise."""
+"""The details of the outbox. `test_outbox.py` has its promise."""
 
 import os
+import re
 import time
 from datetime import timedelta
 from pathlib import Path
 
 import pytest
+from asgiref.sync import async_to_sync
 from django.conf import settings
 from django.core import checks
 from django.core.management import CommandError, call_command
-from django.db import OperationalError, connection, transaction
+from django.db import OperationalError, connection, connections, transaction
 from django.tasks import task_backends
 from django.test import override_settings
 from django.utils import timezone
 from supervised import PATIENCE, notes, until
 from syncing import HOUR, serving, syncs, watched_fixture  # noqa: F401
-from trial import default_queue, drain, project, status, tasks
+from trial import NoOutbox, close_queues, default_queue, drain, project, status, tasks
 
-from stonelog.django import _pushing, _relay
+import stonelog
+from stonelog.django import _outbox, _pushing, _relay
 from stonelog.django.models import OutboxEntry
 
 
@@ -49,7 +52,7 @@ def leave_in_outbox(task, *args):
 
 def relay(least_age=0):
     backend = task_backends["default"]
-    return _relay.move_some(backend, backend._outbox, least_age)
+    return _relay.move_some(backend, backend._outboxes.main, ["default", "mails"], least_age)
 
 
 def test_a_task_is_announced_once_at_its_commit_and_needs_no_row_outside_a_transaction():
@@ -109,7 +112,6 @@ def test_workers_leave_young_rows_alone_but_not_those_of_a_clock_that_went_back(
 def test_neither_a_broken_queue_nor_a_damaged_row_holds_up_other_tasks(monkeypatch):
     monkeypatch.setattr("stonelog.django._outbox._STEP", 2)
     with project(OUTBOX="default"):
-        os.mkdir("queues")
         Path("queues/mails").touch()
         with transaction.atomic():
             stuck = [tasks.echo.using(queue_name="mails").enqueue() for _ in range(3)]
@@ -163,9 +165,18 @@ def test_only_the_named_database_decides(order, rolled_back, caplog):
         assert ("is dropped" in caplog.text) == (rolled_back == "default")
 
 
-def test_after_the_commit_of_another_database_a_refused_task_goes_to_the_outbox():
-    with project(OUTBOX="default"):
-        os.mkdir("queues")
+class OnlyIn:
+    """A router."""
+
+    def __init__(self, database):
+        self.database = database
+
+    def allow_migrate(self, db, app_label, **hints):
+        return app_label != "stonelog" or db == self.database
+
+
+def test_after_the_commit_of_a_database_without_an_outbox_a_refused_task_goes_to_another():
+    with project(OUTBOX="default"), override_settings(DATABASE_ROUTERS=[OnlyIn("default")]):
         Path("queues/default").touch()
         with transaction.atomic("second"):
             result = tasks.echo.enqueue()
@@ -175,23 +186,109 @@ def test_after_the_commit_of_another_database_a_refused_task_goes_to_the_outbox(
             tasks.echo.enqueue()
 
 
-class KeepsItOut:
-    def allow_migrate(self, db, app_label, **hints):
-        return app_label != "stonelog" or db == "second"
+@pytest.mark.parametrize("option", ["OUTBOX", "ON_COMMIT"])
+def test_a_project_can_choose_to_push_at_once(option):
+    with project(is_served=False, **{option: False}), transaction.atomic():
+        tasks.echo.enqueue()
+        assert (len(default_queue()), OutboxEntry.objects.count()) == (1, 0)
 
 
-def test_the_checks(monkeypatch):
-    def found():
-        results = checks.run_checks(include_deployment_checks=True)
-        return [each.id for each in results if each.id.startswith("stonelog.")]
+def test_a_transaction_whose_database_was_never_migrated_names_the_command():
+    with project(), transaction.atomic("second"):
+        with pytest.raises(stonelog.UsageError, match="`manage.py migrate --database second`"):
+            tasks.echo.enqueue()
 
-    with project(OUTBOX="default"):
-        assert found() == ["stonelog.W003"]
-        options = settings.DATABASES["default"]["OPTIONS"]
-        monkeypatch.setitem(options, "transaction_mode", "immediate")
-        assert found() == []
-        with override_settings(DATABASE_ROUTERS=[KeepsItOut()]):
-            assert found() == ["stonelog.E004"]
-        call_command("migrate", "stonelog", "0002", verbosity=0)
-        with pytest.raises(CommandError, match="outbox is missing. Run `manage.py migrate`"):
+
+def test_a_database_that_never_commits_gets_no_task(monkeypatch):
+    connections["second"].ensure_connection()
+    monkeypatch.setitem(connections["second"].settings_dict, "AUTOCOMMIT", False)
+    monkeypatch.setattr(connections["second"], "autocommit", False)
+    with project():
+        tasks.echo.enqueue()
+        assert len(default_queue()) == 1
+
+
+def test_a_task_waits_in_the_outbox_until_a_worker_has_served_its_queue(caplog):
+    with project(is_served=False):
+        first = tasks.observed.enqueue("first")
+        mail = async_to_sync(tasks.echo.using(queue_name="mails").aenqueue)()
+        assert (notes(), status(first), os.path.exists("queues")) == (["READY -"], "READY", False)
+        assert "No worker has served" in caplog.text
+        drain(first, mail, queue="default")
+        assert (first.status, mail.status) == ("SUCCESSFUL", "READY")
+        tasks.echo.enqueue()
+        assert (len(default_queue()), OutboxEntry.objects.get().task_id) == (1, mail.id)
+
+
+def test_a_worker_that_leaves_no_mark_gets_its_tasks_in_the_queue():
+    with project(is_served=False):
+        default_queue()
+        tasks.echo.enqueue()
+        assert default_queue().take(0) is None
+        tasks.echo.enqueue()
+        close_queues()
+        tasks.echo.enqueue()
+        assert (len(default_queue()), OutboxEntry.objects.count()) == (2, 1)
+
+
+def test_a_row_that_another_directory_has_claimed_waits_until_the_claim_ends():
+    with project(is_served=False):
+        result = tasks.echo.enqueue()
+        outbox = task_backends["default"]._outboxes.main
+        assert outbox.claim([result.id], "elsewhere") == [result.id]
+        assert (outbox.claim([result.id], "here"), relay().moved) == ([], 0)
+        OutboxEntry.objects.update(claimed_at=time.time() - _outbox._CLAIM_SECONDS)
+        assert relay(least_age=HOUR).moved == 1
+
+
+def problems():
+    found = checks.run_checks(include_deployment_checks=True)
+    return sorted(each.id.removeprefix("stonelog.") for each in found if "stonelog." in each.id)
+
+
+def test_the_checks_of_routers():
+    with project():
+        assert problems() == []
+        with override_settings(DATABASE_ROUTERS=[OnlyIn("second")]):
+            assert problems() == ["W004"]
+    with project(OUTBOX="default"), override_settings(DATABASE_ROUTERS=[NoOutbox()]):
+        assert problems() == ["E004", "W004"]
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "wanted"),
+    [
+        ("transaction_mode", None, ["E005"]),
+        ("transaction_mode", "deferred", ["E005"]),
+        ("transaction_mode", "exclusive", []),
+        ("init_command", "", ["W005"]),
+        ("init_command", "PRAGMA synchronous=FULL", ["W005"]),
+        ("init_command", "PRAGMA journal_mode=WAL; PRAGMA synchronous = NORMAL;", ["W005"]),
+        ("init_command", "pragma journal_mode=memory; pragma synchronous=extra", ["W005"]),
+        ("init_command", "PRAGMA journal_mode=WAL; PRAGMA synchronous=FULL", []),
+        ("init_command", "pragma main.journal_mode='wal'", []),
+    ],
+)
+def test_the_checks_of_sqlite(monkeypatch, name, value, wanted):
+    with project():
+        monkeypatch.setitem(settings.DATABASES["default"]["OPTIONS"], name, value)
+        assert problems() == wanted
+    with project(OUTBOX=False):
+        assert problems() == []
+
+
+def test_the_manuals_settings_for_sqlite_pass_the_checks(monkeypatch):
+    page = (Path(__file__).parents[3] / "docs/library/TASKS.md").read_text(encoding="utf-8")
+    [code] = re.findall(r"^# Only for SQLite:\n(.*?)^```", page, re.MULTILINE | re.DOTALL)
+    with project():
+        monkeypatch.setitem(settings.DATABASES["default"], "OPTIONS", {})
+        exec(code, {"DATABASES": settings.DATABASES})
+        assert problems() == []
+
+
+@pytest.mark.parametrize("migration", ["0002", "0003"])
+def test_a_worker_refuses_a_table_that_is_missing_or_outdated(migration):
+    with project():
+        call_command("migrate", "stonelog", migration, verbosity=0)
+        with pytest.raises(CommandError, match="outbox is missing or .* Run `manage.py migrate`"):
             call_command("stonelog_worker")

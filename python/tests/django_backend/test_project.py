@@ -88,7 +88,7 @@ def mails():
     return [each.get_payload(decode=True).decode().splitlines()[0] for each in messages]
 
 
-@pytest.mark.parametrize("options", ["{}", '{"OUTBOX": "default"}'], ids=["on_commit", "outbox"])
+@pytest.mark.parametrize("options", ["{}", '{"OUTBOX": "default"}'], ids=["default", "named"])
 @pytest.mark.parametrize("runner", RUNNERS)
 def test_the_projects_tests_run_their_own_tasks_and_no_real_one(runner, options):
     enqueue("greet", "real")
@@ -98,6 +98,53 @@ def test_the_projects_tests_run_their_own_tasks_and_no_real_one(runner, options)
     assert list(Path("temporary").glob("stonelog*")) == []
     drain()
     assert notes() == ["hello real"]
+
+
+ENQUEUING_MIGRATION = """
+from django.db import migrations
+from store.tasks import greet
+
+def enqueue(apps, editor):
+    greet.enqueue("from a migration")
+
+class Migration(migrations.Migration):
+    atomic = {}
+    run_before = [("stonelog", {!r})]
+    operations = [migrations.RunPython(enqueue)]
+"""
+
+
+def add_migration(is_atomic=True, before="0001_initial"):
+    os.mkdir("code/store/migrations")
+    Path("code/store/migrations/__init__.py").touch()
+    code = ENQUEUING_MIGRATION.format(is_atomic, before)
+    Path("code/store/migrations/0001_greet.py").write_text(code)
+
+
+@pytest.mark.parametrize("directory", ["queues", "elsewhere"])
+@pytest.mark.parametrize("is_atomic", [True, False])
+def test_a_migration_before_ours_can_enqueue(is_atomic, directory):
+    os.remove("db.sqlite3")
+    add_migration(is_atomic)
+    run(*MANAGE, "migrate")
+    drain(DIRECTORY=os.path.abspath(directory), RESULTS=False)
+    assert notes() == ["hello from a migration"]
+
+
+def test_a_migration_before_ours_can_enqueue_in_an_upgrade_and_in_tests():
+    run(*MANAGE, "migrate", "stonelog", "0003")
+    add_migration(before="0004_workers_in_other_directories")
+    run(*MANAGE, "migrate")
+    assert "Ran 22 tests" in run(*RUNNERS["django"])
+    drain()
+    assert notes() == ["hello from a migration"]
+
+
+def test_a_project_without_a_database_pushes_at_once():
+    variables = {"MORE_DATABASES": '{"default": {}}', "OPTIONS": '{"RESULTS": false}'}
+    run(*MANAGE, "shell", "-c", "from store.tasks import greet; greet.enqueue('Ada')", **variables)
+    run(*MANAGE, "stonelog_worker", "--until-idle", **variables)
+    assert notes() == ["hello Ada"]
 
 
 def test_only_the_first_of_the_projects_tests_syncs(watched):
@@ -148,7 +195,7 @@ def test_admins_get_one_mail_for_each_task_that_fails_or_is_killed():
         assert f"path=store.tasks.{name} {reason}" in text_of("output")
     assert sum("was killed" in mail for mail in mails()) == 1 + 5
     assert sum("is not JSON" in mail for mail in mails()) == 1
-    assert (len(mails()), os.listdir("queues")) == (9, ["default"])
+    assert (len(mails()), list(Path("queues").glob(".running-*"))) == (9, [])
 
 
 def test_the_next_worker_reports_the_task_of_a_killed_one_but_not_of_a_living_one():

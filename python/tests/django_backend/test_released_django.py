@@ -56,6 +56,9 @@ print(json.dumps(found))
 def golden_project(request, monkeypatch):
     monkeypatch.setenv("DJANGO_SETTINGS_MODULE", "settings")
     unpack(request.param, "django")
+    # The changelog's steps. The first two releases did not need this setting.
+    with open("settings.py", "a") as settings:
+        print('DATABASES["default"]["OPTIONS"] = {"transaction_mode": "IMMEDIATE"}', file=settings)
     python("-m", "django", "migrate")
 
 

@@ -20,6 +20,7 @@ from django.test import override_settings
 from supervised import PATIENCE, ends_well, environment, running, until
 
 from stonelog import _named
+from stonelog.django import _served
 
 HERE = Path(__file__).parent
 EXAMPLE = HERE.parents[1] / "examples/django_shop"
@@ -48,16 +49,28 @@ def setting_of(backend=OURS, queues=("default", "mails"), **options):
 
 
 @contextlib.contextmanager
-def project(*arguments, **options):
+def project(*arguments, is_served=True, **options):
+    """With `is_served`, it is as if a worker had been there."""
     setting = setting_of(*arguments, **options)
     Path("db.sqlite3").write_bytes(migrated_database())
     Path("tasks.json").write_text(json.dumps(setting))
+    if is_served:
+        os.makedirs("queues", exist_ok=True)
+        for name in "default", "mails":
+            _served.mark(_named.NamedQueues(os.path.abspath("queues")), name)
     try:
         with override_settings(TASKS=setting, ALLOWED_HOSTS=["testserver"]):
             yield
     finally:
         connections.close_all()
         close_queues()
+
+
+class NoOutbox:
+    """A router."""
+
+    def allow_migrate(self, db, app_label, model_name=None, **hints):
+        return model_name != "outboxentry"
 
 
 def close_queues():

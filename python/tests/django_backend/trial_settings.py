@@ -12,7 +12,11 @@ DATABASES = {
     "default": {
         "ENGINE": "django.db.backends.sqlite3",
         "NAME": "db.sqlite3",
-        "OPTIONS": {"timeout": 0.1},
+        "OPTIONS": {
+            "timeout": 0.1,
+            "transaction_mode": "IMMEDIATE",
+            "init_command": "pragma synchronous=extra",
+        },
     },
     "second": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"},
 }

@@ -77,7 +77,7 @@ def new_site(tmp_path_factory):
         subprocess.run(start, check=True, stdout=subprocess.DEVNULL)
         Path("blog/settings/local.py").write_text(SETTINGS)
         server.run("postgres", "create database migrated")
-        configure(server, "migrated", ON_COMMIT=True)
+        configure(server, "migrated")
         manage("migrate")
         shell(CREATE_ADMIN)
         shutil.rmtree("queues", ignore_errors=True)
@@ -162,7 +162,7 @@ def publish_under_kills(anna, queue, words):
 
 @pytest.mark.parametrize("atomic_requests", [False, True])
 def test_the_search_finds_each_page_that_was_published_under_kills(server, atomic_requests):
-    configure(server, database={"ATOMIC_REQUESTS": atomic_requests}, ON_COMMIT=True)
+    configure(server, database={"ATOMIC_REQUESTS": atomic_requests})
     assert "stonelog" not in manage("check").stderr
     words = [f"zebra{number}x" for number in range(PAGES)]
     with editor() as anna, shared_queue() as queue:
@@ -181,17 +181,15 @@ def test_the_search_finds_each_page_that_was_published_under_kills(server, atomi
     print(f"{PAGES} pages, {count} tasks; kills of a child, and of the worker, have hit {kills}")
 
 
-def test_without_on_commit_tasks_fail_and_a_check_says_why(server):
-    configure(server)
-    assert "stonelog.W001" in manage("check").stderr
-    configure(server, database={"ATOMIC_REQUESTS": True})
+def test_without_the_outbox_tasks_run_before_their_commit(server):
+    configure(server, database={"ATOMIC_REQUESTS": True}, OUTBOX=False)
     with worker("--processes=2"), editor() as anna, shared_queue() as queue:
         logged("Running the tasks")
         for number in range(8):
             anna.publish(f"zebra{number}x")
         until(lambda: all(job.state == "failed" for job in queue.jobs()))
         assert any("DoesNotExist" in job.reason for job in queue.jobs())
-        print(f"without ON_COMMIT, {queue.stats().failed} tasks of 8 pages have failed")
+        print(f"without the outbox, {queue.stats().failed} tasks of 8 pages have failed")
 
 
 @pytest.mark.parametrize("level", ["read committed", "repeatable read", "serializable"])

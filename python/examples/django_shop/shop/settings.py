@@ -10,7 +10,7 @@ TASKS = {
     "default": {
         "BACKEND": "stonelog.django.StonelogBackend",
         "QUEUES": ["default", "mails"],
-        "OPTIONS": {"DIRECTORY": DATA_DIR / "shop-tasks", "OUTBOX": "default"},
+        "OPTIONS": {"DIRECTORY": DATA_DIR / "shop-tasks"},
     }
 }
 INSTALLED_APPS = [
@@ -32,9 +32,14 @@ DATABASES = {
     "default": {
         "ENGINE": "django.db.backends.sqlite3",
         "NAME": DATA_DIR / "shop.sqlite3",
-        # A request may have to wait while several workers store their results.
-        # The outbox writes in a transaction that may have only read so far.
-        "OPTIONS": {"timeout": 60, "transaction_mode": "IMMEDIATE"},
+        "OPTIONS": {
+            # A power cut must not undo a commit whose task is in its queue.
+            "init_command": "PRAGMA journal_mode=WAL; PRAGMA synchronous=FULL",
+            # The outbox writes in a transaction that may have only read so far.
+            "transaction_mode": "IMMEDIATE",
+            # A request may have to wait while several workers store their results.
+            "timeout": 60,
+        },
     }
 }
 MIDDLEWARE = [

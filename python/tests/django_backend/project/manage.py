@@ -16,8 +16,10 @@ CONTRIB = ["admin", "auth", "contenttypes", "messages", "sessions"]
 
 
 def configure():
-    options = {"DIRECTORY": os.path.abspath("queues"), "ON_COMMIT": True}
+    options = {"DIRECTORY": os.path.abspath("queues")}
     options.update(json.loads(os.environ.get("OPTIONS", "{}")))
+    databases = {"default": json.loads(os.environ.get("DATABASE", "null")) or SQLITE}
+    databases.update(json.loads(os.environ.get("MORE_DATABASES", "{}")))
     processors = ["django.contrib.auth.context_processors.auth"]
     processors.append("django.contrib.messages.context_processors.messages")
     processors.append("django.template.context_processors.request")
@@ -30,7 +32,7 @@ def configure():
             *["stonelog.django", "store"],
         ],
         TASKS={"default": {"BACKEND": "stonelog.django.StonelogBackend", "OPTIONS": options}},
-        DATABASES={"default": json.loads(os.environ.get("DATABASE", "null")) or SQLITE},
+        DATABASES=databases,
         MIDDLEWARE=[
             "django.contrib.sessions.middleware.SessionMiddleware",
             "django.contrib.auth.middleware.AuthenticationMiddleware",

@@ -8,6 +8,7 @@ from __future__ import annotations
 import argparse
 import contextlib
 import sys
+from collections.abc import Iterator
 from typing import Any
 
 from django import db
@@ -17,7 +18,7 @@ from ...._errors import Error
 from ...._queue import Queue
 from ...._worker.plan import Plan
 from ...._worker.supervisor import supervise
-from ... import _inline, _reload, _table, _testing
+from ... import _inline, _outbox, _reload, _served, _table, _testing
 from ..._backend import StonelogBackend, all_backends
 from ..._handler import TaskHandler, close_connections
 
@@ -56,12 +57,13 @@ class Command(BaseCommand):  # type: ignore[misc]
 
     def _supervise(self, backend: StonelogBackend, names: list[str], options: Any) -> None:
         if backend._options.stores_results:
-            _check_table(_table.rows(), "The table of results")
-        if (outbox := backend._outbox) is not None:
-            _check_table(outbox.rows(), "The table of the outbox")
-            if not options["queue"] and not backend.queues:
-                # A queue may be missing only because nobody could create it.
-                with contextlib.suppress(db.OperationalError):
+            _check_table_of_results()
+        any_name = not options["queue"] and not backend.queues
+        for outbox in _outboxes_with_table(backend):
+            with contextlib.suppress(db.OperationalError):
+                outbox.require_table()
+                if any_name:
+                    # Senders create no queue that no worker has served.
                     names = sorted({*names, *outbox.queue_names()})
         close_connections()
         plan = Plan(
@@ -112,15 +114,29 @@ def _open_for_worker(backend: StonelogBackend, name: str) -> Queue:
     ).close()
     # Another owner may be a shell, which stops all calls when someone suspends it.
     queue._internals.ask_to_serve()
+    _served.mark(backend._named, name)
     return queue
 
 
-def _check_table(rows: Any, subject: str) -> None:
+def _outboxes_with_table(backend: StonelogBackend) -> Iterator[_outbox.Outbox]:
+    """The main one must have it. In another, `enqueue` fails as long as the table is missing."""
+    outboxes = backend._outboxes
+    for outbox in outboxes.all:
+        try:
+            has_table = _outbox.has_table(outbox.connection)
+        except db.OperationalError:
+            # The children wait for a database that is locked or down, and say so.
+            continue
+        if has_table or outbox == outboxes.main:
+            yield outbox
+
+
+def _check_table_of_results() -> None:
+    rows = _table.rows()
     try:
         tables = db.connections[rows.db].introspection.table_names()
     except db.OperationalError:
-        # The children wait for a database that is locked or down, and say so.
-        return
+        return  # The children wait for it too.
     if rows.model._meta.db_table not in tables:
-        flag = f" --database {rows.db}" * (rows.db != db.DEFAULT_DB_ALIAS)
-        raise CommandError(f"{subject} is missing. Run `manage.py migrate{flag}`.")
+        advice = _outbox.advice_to_migrate(rows.db)
+        raise CommandError(f"The table of results is missing. {advice}.")

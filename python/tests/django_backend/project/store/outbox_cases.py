@@ -11,6 +11,7 @@ import os
 import random
 import signal
 import time
+from datetime import timedelta
 from pathlib import Path
 
 from asgiref.sync import async_to_sync
@@ -18,6 +19,8 @@ from django.conf import settings
 from django.contrib.auth.models import User
 from django.core.management import call_command
 from django.db import DatabaseError, connection, connections, transaction
+from django.test import override_settings
+from django.utils import timezone
 from supervised import PATIENCE, children_of, logged, notes, state_of, text_of, until
 
 from stonelog import _named
@@ -98,6 +101,7 @@ def assert_each_row_has_had_its_task(names=None):
 
 def rollbacks():
     _pushing._PATIENCE_SECONDS = PATIENCE
+    drain()
     with transaction.atomic():
         with contextlib.suppress(KeyError), transaction.atomic():
             request("in a released savepoint")
@@ -142,12 +146,15 @@ def request_until_killed(name, verb, is_after):
             execute(statement, *rest)
         signal.raise_signal(signal.SIGKILL)
 
+    # Otherwise, it would die at the SELECT with which PostgreSQL describes the table.
+    task_backends["default"]._outboxes.main.require_table()
     with connection.execute_wrapper(kill_at):
         request(name)
 
 
 def a_kill_at_each_step():
     _pushing._PATIENCE_SECONDS = PATIENCE
+    drain()
     steps = {"uncommitted": ("INSERT", True), "committed": ("SELECT", False)}
     steps |= {"pushed": ("DELETE", False), "deleted": ("DELETE", True)}
     for name, step in steps.items():
@@ -158,6 +165,54 @@ def a_kill_at_each_step():
         until(lambda: statuses() == ["SUCCESSFUL"] * 3 and left() == 0)
     assert_each_row_has_had_its_task(["committed", "pushed", "deleted"])
     assert len(notes()) == 3
+
+
+def a_kill_after_the_commit_of_another_database():
+    def commit_and_die():
+        with transaction.atomic("other"):
+            connections["other"].run_and_clear_commit_hooks = tasks.crash.call
+            Path("id").write_text(tasks.greet.enqueue("killed").id)
+
+    _pushing._PATIENCE_SECONDS = PATIENCE
+    call_command("migrate", database="other", verbosity=0)
+    drain()
+    with transaction.atomic("other"):
+        tasks.greet.enqueue("committed")
+    with transaction.atomic("other"):
+        tasks.greet.enqueue("rolled back")
+        transaction.set_rollback(True, "other")
+    assert run(commit_and_die) == -signal.SIGKILL
+    result = tasks.greet.get_result(text_of("id"))
+    assert (result.status, len(queue())) == ("READY", 1)
+    relay_soon()
+    with forked(work):
+        until(lambda: result.refresh() or result.status == "SUCCESSFUL")
+    assert notes() == ["hello committed", "hello killed"]
+
+
+def work_in(directory, *flags):
+    entry = settings.TASKS["default"]
+    options = {**entry["OPTIONS"], "DIRECTORY": os.path.abspath(directory), "RETRIES": 100}
+    with override_settings(TASKS={"default": {**entry, "OPTIONS": options}}):
+        work(*flags)
+
+
+def workers_in_other_directories():
+    relay_soon()
+    names = [f"user {number}" for number in range(40)]
+    request(*names[:20])
+    later = tasks.greet.using(run_after=timezone.now() + timedelta(days=30)).enqueue("later")
+    retried = tasks.greet.enqueue()
+    with forked(work_in, "first"), forked(work_in, "second"):
+        for name in names[20:]:
+            request(name)
+            assert set(statuses()) <= {"READY", "SUCCESSFUL"}
+        until(lambda: set(statuses()) == {"SUCCESSFUL"} and left() == 0)
+        until(lambda: retried.refresh() or retried.errors)
+    later.refresh()
+    assert (later.status, retried.status) == ("READY", "READY")
+    assert_each_row_has_had_its_task(names)
+    assert (len(notes()), os.path.exists("queues")) == (len(names), False)
 
 
 def an_exit_right_after_a_large_commit():
@@ -173,11 +228,12 @@ def an_exit_right_after_a_large_commit():
                 tasks.greet.enqueue(number)
 
     _pushing._PATIENCE_SECONDS = PATIENCE
+    drain()
     count = 10_000 if os.environ.get("STONELOG_FULL") else 1200
     assert run(commit_and_exit) == 0
     assert (len(queue()), left()) == (1000, count)
     backend = task_backends["default"]
-    while _relay.move_some(backend, backend._outbox, least_age=0).moved:
+    while _relay.move_some(backend, backend._outboxes.main, ["default"], least_age=0).moved:
         pass
     arguments = [json.loads(job.data)["args"][0] for job in queue().jobs()]
     assert (arguments, left()) == (list(range(count)), 0)
@@ -239,6 +295,7 @@ def a_full_disk():
     relay_soon()
     _pushing._PATIENCE_SECONDS = PATIENCE
     disk = Path(settings.TASKS["default"]["OPTIONS"]["DIRECTORY"]).parent
+    drain()
     request("before")
     fill(disk)
     names = [f"user {number}" for number in range(10)]
@@ -258,6 +315,7 @@ def a_full_disk():
 def a_full_disk_with_the_database():
     _pushing._PATIENCE_SECONDS = PATIENCE
     disk = Path(connection.settings_dict["NAME"]).parent
+    drain()
     request("before")
     fill(disk)
     committed = ["before"]
