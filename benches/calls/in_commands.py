@@ -4,7 +4,7 @@ import shlex
 import sys
 from pathlib import Path
 
-from steps import BATCH, BATCHES, FILLED, run, step, write_lines
+from steps import BATCH, BATCHES, FILLED, MANY, run, step, write_lines
 
 import stonelog
 
@@ -22,6 +22,11 @@ def damage(store: Path) -> None:
         for position in range(5000, store.stat().st_size // 2, 100_000):
             file.seek(position)
             file.write(b"damage" * 4)
+
+
+def set_aside(queue: stonelog.Queue) -> None:
+    for _ in range(MANY):
+        queue.take_batch(1)[0].set_aside("failed")
 
 
 write_lines("lines")
@@ -50,4 +55,8 @@ command("queue show", f"queue show queue {ids[-1].start}")
 command("queue health", "queue health queue --allow-no-worker --max-wait 1h")
 command("queue push", "queue push queue job")
 command("queue cancel", f"queue cancel queue {ids[-1].start} --apply")
+for verb, name in ("retry", "queue retry all"), ("discard", "queue discard all"):
+    with stonelog.Queue("queue", durability=1.0) as queue:
+        set_aside(queue)
+    command(name, f"queue {verb} queue --all --apply")
 command("queue clear", "queue clear queue --apply")

@@ -1,6 +1,6 @@
 """What a plain tool, or SQLite's shell, needs for the work of each command of log-repair."""
 
-from steps import FILLED, run, step, write_lines
+from steps import FILLED, MANY, run, step, write_lines
 
 write_lines("lines")
 with step("import", "salvage", "backup", "restore", "repair from a backup"):
@@ -19,5 +19,9 @@ with step("queue list"):
     run("sqlite3 database 'select rowid, substr(data, 1, 60) from jobs'")
 with step("queue push", "queue cancel"):
     run("sqlite3 database 'insert into jobs values (1)'")
+with step("queue retry all"):
+    run(f"sqlite3 database 'update jobs set data = data where rowid <= {MANY}'")
+with step("queue discard all"):
+    run(f"sqlite3 database 'delete from jobs where rowid <= {MANY}'")
 with step("queue clear"):
     run("sqlite3 database 'delete from jobs'")

@@ -90,6 +90,15 @@ def back_up_and_cut(log: stonelog.Log) -> None:
             log.truncate_front(cut * FILLED // CUTS)
 
 
+def share(appender: stonelog.Appender) -> None:
+    with step("append batches, shared"):
+        for _ in range(BATCHES):
+            appender.append_batch(BATCH)
+    with step("append, shared"):
+        for _ in range(WRITES):
+            appender.append(RECORD)
+
+
 async def push(queue: stonelog.Queue) -> None:
     with step("push batches"):
         for _ in range(BATCHES):
@@ -137,6 +146,8 @@ async def main() -> None:
         await read(log)
         keep_state(log)
         back_up_and_cut(log)
+    with stonelog.Appender("shared") as appender:
+        share(appender)
     with stonelog.Queue("queue") as queue:
         await push(queue)
     with step("open a queue"):

@@ -40,10 +40,10 @@ def append(records: list[bytes]) -> None:
 
 
 def write() -> None:
-    with step("append batches"):
+    with step("append batches", "append batches, shared"):
         for _ in range(BATCHES):
             append(BATCH)
-    with step("append", "append, async"):
+    with step("append", "append, async", "append, shared"):
         for _ in range(WRITES):
             append([RECORD])
     with step("open a log", "open a queue"), contextlib.closing(connect()) as other:

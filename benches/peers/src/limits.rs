@@ -318,4 +318,4 @@ fn copy_and_sync(path: &Path) -> Result<f64> {
 }
 
 /// The kind of log that `Limit::Frames` reads.
-pub const KIND: &dyn Kind = &Stonelog { raised_bound: false };
+pub const KIND: &dyn Kind = &Stonelog { variant: None };

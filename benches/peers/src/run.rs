@@ -130,7 +130,7 @@ fn taking_part(
 ) -> impl Iterator<Item = &'static dyn Kind> {
     let at_level =
         kinds.iter().copied().filter(|kind| workload.level().is_none_or(|level| kind.offers_level(level)));
-    at_level.filter(|kind| workload.has_variants() || !kind.is_variant())
+    at_level.filter(|kind| kind.variant().is_none() || kind.variant() == workload.variant())
 }
 
 impl Runner<'_> {

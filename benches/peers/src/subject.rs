@@ -24,6 +24,15 @@ impl std::fmt::Display for Unsupported {
 
 impl std::error::Error for Unsupported {}
 
+/// Other settings of a library, which matter only for some workloads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Variant {
+    /// The bound on unsynced data has its largest value.
+    RaisedBound,
+    /// Reads use memory maps.
+    Mapped,
+}
+
 /// One measured library.
 pub trait Kind: Sync {
     /// The name of the peer's crate.
@@ -39,9 +48,9 @@ pub trait Kind: Sync {
     /// Whether reads verify a checksum of the payload.
     fn verifies_reads(&self) -> bool;
 
-    /// Whether this is a library with other settings, which matter only for some workloads.
-    fn is_variant(&self) -> bool {
-        false
+    /// Its other settings, if this is a variant of a library.
+    fn variant(&self) -> Option<Variant> {
+        None
     }
 
     /// Opens or creates the log in this directory, at a level that the peer offers. Reads see all

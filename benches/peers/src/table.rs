@@ -192,11 +192,12 @@ pub const GROUPS: &[Group] = &[
         ],
     },
     Group {
-        title: "Random reads of 1 KiB (records/s)",
+        title: "Random reads (records/s)",
         beside: Beside::Verification,
         rows: &[
-            row("1 thread", "random-1", "rate", Unit::Rate),
-            row("2 threads", "random-2", "rate", Unit::Rate),
+            row("128 B", "random-128", "rate", Unit::Rate),
+            row("1 KiB", "random-1", "rate", Unit::Rate),
+            row("1 KiB, 2 threads", "random-2", "rate", Unit::Rate),
         ],
     },
     Group {

@@ -4,6 +4,7 @@ use anyhow::Result;
 
 use crate::level::Level;
 use crate::limits::Limit;
+use crate::subject::Variant;
 use crate::task::{Outcome, Task};
 
 /// How the bench prepares the logs before the measurement.
@@ -54,9 +55,9 @@ pub trait Workload: Sync {
         true
     }
 
-    /// Whether this workload also measures the variants of a library. See `Kind::is_variant`.
-    fn has_variants(&self) -> bool {
-        false
+    /// The variant that this workload measures too.
+    fn variant(&self) -> Option<Variant> {
+        None
     }
 
     fn limits(&self) -> Vec<Limit> {

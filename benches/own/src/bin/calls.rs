@@ -4,7 +4,7 @@ use std::hint::black_box;
 use std::io::{Read, Write};
 use std::time::Duration;
 
-use stonelog::{Backups, Change, Log, Queue, RestorePoint, Result};
+use stonelog::{Appender, Backups, Change, Log, Queue, RestorePoint, Result};
 use stonelog_benches::payload;
 
 const BATCH: usize = 50;
@@ -90,6 +90,11 @@ impl Steps {
         each("truncate the front", 1..=CUTS, |cut| log.truncate_front(cut * self.filled / CUTS));
     }
 
+    fn share(&self, appender: &Appender) {
+        each("append batches, shared", 0..self.batches, |_| appender.append_batch([&self.record; BATCH]));
+        each("append, shared", 0..WRITES, |_| appender.append(&self.record));
+    }
+
     fn push(&self, queue: &Queue) {
         each("push batches", 0..self.batches, |_| queue.push_batch([&self.record; BATCH]));
         each("push", 0..WRITES, |_| queue.push(&self.record));
@@ -126,6 +131,7 @@ fn main() -> Result<()> {
     steps.read(&log);
     steps.keep_state(&log)?;
     steps.back_up_and_cut(&log);
+    steps.share(&Appender::open("shared")?);
 
     steps.push(&Queue::open("queue")?);
     step("open a queue", || Queue::open("queue")?.close());

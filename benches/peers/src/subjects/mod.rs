@@ -21,13 +21,14 @@ use std::path::Path;
 
 use anyhow::Result;
 
-use crate::subject::Kind;
+use crate::subject::{Kind, Variant};
 
 /// All peers of this build. Stonelog is the first.
 pub fn all() -> Vec<&'static dyn Kind> {
     vec![
-        &stonelog::Stonelog { raised_bound: false },
-        &stonelog::Stonelog { raised_bound: true },
+        &stonelog::Stonelog { variant: None },
+        &stonelog::Stonelog { variant: Some(Variant::RaisedBound) },
+        &stonelog::Stonelog { variant: Some(Variant::Mapped) },
         &raft_engine::RaftEngine,
         &okaywal::OkayWal,
         &commitlog::Commitlog,

@@ -2,7 +2,8 @@
 //! the use of maps, which is its fastest setting there.
 //!
 //! The variant `stonelog+4g` raises the bound on unsynced data from 64 MiB to 4 GiB, with segments
-//! of 1 GiB. Like most peers, it then syncs nothing during a burst of appends.
+//! of 1 GiB. Like most peers, it then syncs nothing during a burst of appends. `stonelog+map` reads
+//! through memory maps.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -12,12 +13,11 @@ use stonelog::{Durability, Journal, Log, Options, ReadMode, Ticket};
 
 use crate::level::{Level, Offer};
 use crate::payload::Payloads;
-use crate::subject::{Kind, Logs, Subject};
+use crate::subject::{Kind, Logs, Subject, Variant};
 
 /// Stonelog as one of the measured libraries.
 pub struct Stonelog {
-    /// Whether the bound on unsynced data has its largest value.
-    pub raised_bound: bool,
+    pub variant: Option<Variant>,
 }
 
 struct Open {
@@ -26,11 +26,15 @@ struct Open {
 
 impl Kind for Stonelog {
     fn name(&self) -> &'static str {
-        if self.raised_bound { "stonelog+4g" } else { "stonelog" }
+        match self.variant {
+            None => "stonelog",
+            Some(Variant::RaisedBound) => "stonelog+4g",
+            Some(Variant::Mapped) => "stonelog+map",
+        }
     }
 
-    fn is_variant(&self) -> bool {
-        self.raised_bound
+    fn variant(&self) -> Option<Variant> {
+        self.variant
     }
 
     fn offers(&self) -> &'static [Offer] {
@@ -53,10 +57,10 @@ impl Kind for Stonelog {
             Level::Kill => unsynced.write_through(true).read_mode(ReadMode::Mapped),
             Level::CleanEnd => unsynced,
         };
-        let options = if self.raised_bound {
-            options.max_unsynced_bytes(4 << 30).segment_bytes(1 << 30)
-        } else {
-            options
+        let options = match self.variant {
+            None => options,
+            Some(Variant::RaisedBound) => options.max_unsynced_bytes(4 << 30).segment_bytes(1 << 30),
+            Some(Variant::Mapped) => options.read_mode(ReadMode::Mapped),
         };
         Ok(Box::new(Open { log: options.open(directory)? }))
     }

@@ -13,6 +13,7 @@ use crate::level::Level;
 use crate::limits::Limit;
 use crate::payload::{Expected, Payloads, number};
 use crate::subject::Subject;
+use crate::subject::Variant;
 use crate::task::{KIB, Outcome, Task, burst_bytes};
 use crate::workload::Workload;
 
@@ -68,8 +69,8 @@ impl Workload for Appends {
         }
     }
 
-    fn has_variants(&self) -> bool {
-        true
+    fn variant(&self) -> Option<Variant> {
+        Some(Variant::RaisedBound)
     }
 
     fn measure(&self, task: &Task<'_>) -> Result<Outcome> {

@@ -11,19 +11,22 @@ use anyhow::{Context, Result, anyhow, ensure};
 use crate::level::Level;
 use crate::limits::Limit;
 use crate::payload::{next_random, number_of};
-use crate::subject::Subject;
+use crate::subject::{Subject, Variant};
 use crate::task::{KIB, Outcome, Task, fill_and_close, read_bytes};
 use crate::workload::{Preparation, Workload};
 
 struct Random {
     name: &'static str,
     threads: usize,
+    size: usize,
 }
 
-const SIZE: usize = KIB as usize;
-
 pub fn all() -> Vec<Box<dyn Workload>> {
-    vec![Box::new(Random { name: "random-1", threads: 1 }), Box::new(Random { name: "random-2", threads: 2 })]
+    vec![
+        Box::new(Random { name: "random-128", threads: 1, size: 128 }),
+        Box::new(Random { name: "random-1", threads: 1, size: KIB as usize }),
+        Box::new(Random { name: "random-2", threads: 2, size: KIB as usize }),
+    ]
 }
 
 impl Workload for Random {
@@ -32,7 +35,7 @@ impl Workload for Random {
     }
 
     fn size(&self) -> usize {
-        SIZE
+        self.size
     }
 
     fn level(&self) -> Option<Level> {
@@ -43,12 +46,16 @@ impl Workload for Random {
         Preparation::Once
     }
 
+    fn variant(&self) -> Option<Variant> {
+        Some(Variant::Mapped)
+    }
+
     fn limits(&self) -> Vec<Limit> {
         if self.threads == 1 { vec![Limit::Mapped, Limit::Pread] } else { Vec::new() }
     }
 
     fn prepare(&self, task: &Task<'_>) -> Result<Outcome> {
-        Ok(Outcome::new(fill_and_close(task, SIZE, read_bytes(task.quick))?, []))
+        Ok(Outcome::new(fill_and_close(task, self.size, read_bytes(task.quick))?, []))
     }
 
     fn measure(&self, task: &Task<'_>) -> Result<Outcome> {

@@ -12,6 +12,7 @@ use crate::level::Level;
 use crate::limits::Limit;
 use crate::machine;
 use crate::payload::number_of;
+use crate::subject::Variant;
 use crate::task::{KIB, Outcome, Task, fill_and_close, read_bytes};
 use crate::workload::{Preparation, Workload};
 
@@ -42,6 +43,10 @@ impl Workload for Scan {
 
     fn preparation(&self) -> Preparation {
         Preparation::Once
+    }
+
+    fn variant(&self) -> Option<Variant> {
+        Some(Variant::Mapped)
     }
 
     fn limits(&self) -> Vec<Limit> {
