@@ -11,8 +11,8 @@ use super::source::Origin;
 use super::vault::Vault;
 use crate::error::Result;
 use crate::format::frame::HEADER_LENGTH;
-use crate::format::scan::Source;
 use crate::format::scan::window::{Ahead, Window};
+use crate::format::scan::{self, Source};
 use crate::manifest::State;
 use crate::manifest::catalog::{Catalog, Piece};
 use crate::segment::store::FIRST_FRAME;
@@ -148,6 +148,20 @@ fn last_time(vault: &dyn Vault, stored: &Part, (other, bytes): (&Part, &Bytes)) 
     bytes.failure().map(|()| found)
 }
 
+/// Returns the start of the last piece that begins with a time, at `latest` or before. From there on, the
+/// checksums of whole pieces suffice for a comparison, so it downloads nothing.
+fn last_timed_piece((stored, pieces): (&Part, &[Piece]), bytes: &Bytes, latest: u64) -> Result<Option<u64>> {
+    let ends = pieces.iter().scan(0u64, |end, piece| {
+        *end = end.saturating_add(piece.length);
+        Some(*end)
+    });
+    let starts: Vec<u64> = ends.take_while(|start| *start <= latest).collect();
+    let end = stored.length.min(bytes.length());
+    let is_timed = |start: &u64| scan::frame_at(bytes, stored.seed(), *start, end).is_ok_and(|it| it.timed);
+    let found = starts.into_iter().rev().take(MOST_UNTIMED).find(is_timed);
+    bytes.failure().map(|()| found)
+}
+
 /// Whether a stored segment and another copy of it have one origin, and the same bytes at the end of what
 /// both have. Two histories that have parted before the last time differ in that time, so the comparison
 /// may begin there.
@@ -168,6 +182,7 @@ pub(super) fn is_identical(
     let start = match is_quick {
         true => sample_start,
         false if end <= SMALL_BYTES => 0,
+        false if vault.is_remote() => last_timed_piece((stored, pieces), bytes, sample_start)?.unwrap_or(0),
         false => last_time(vault, stored, (other, bytes))?.map_or(0, |position| position.min(sample_start)),
     };
     let theirs = vault.open(stored.id, pieces)?;

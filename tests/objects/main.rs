@@ -12,10 +12,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use futures_core::Stream;
-use stonelog::disk::sim::SimDisk;
-use stonelog::internals::BackupsInternals;
+use stonelog::disk::sim::{Operation, SimDisk};
 use stonelog::internals::recovery::verdict::Verdict;
 use stonelog::internals::recovery::{Depth, inspect};
+use stonelog::internals::{BackupsInternals, SimInternals};
 use stonelog::object_store::memory::InMemory;
 use stonelog::object_store::path::Path;
 use stonelog::object_store::{
@@ -264,6 +264,34 @@ fn only_new_files_are_uploaded() {
     }
     let outcome = backups.restore("/far", RestorePoint::newest().offset(101));
     assert!(matches!(outcome, Err(Error::OutOfRange { offset: 101, .. })), "{outcome:?}");
+}
+
+#[test]
+fn a_run_reads_only_the_newest_pieces_of_a_large_active_segment() {
+    let (disk, store) = (SimDisk::new(1), Arc::new(InMemory::new()));
+    let (backups, _) = backups(&store, &disk);
+    let open = || common::manual(&disk).segment_bytes(16 << 20).open("/log").unwrap();
+    let save_after = |record: Vec<u8>| {
+        let log = open();
+        log.append(record).unwrap();
+        log.sync().unwrap();
+        let first = disk.steps();
+        disk.record_trace(true);
+        let saved = backups.save(&log);
+        let reads = disk.trace().into_iter().filter(|it| it.step >= first && it.operation == Operation::Read);
+        let bytes: u64 = reads.map(|read| read.length).sum();
+        log.close().unwrap();
+        saved.map(|_| bytes)
+    };
+    save_after(vec![0; 5 << 20]).unwrap();
+    save_after(vec![1; 100_000]).unwrap();
+    let old = common::files(&disk);
+    let bytes = save_after(vec![2; 100_000]).unwrap();
+    assert!((200_000..1 << 20).contains(&bytes), "{bytes}");
+
+    backup_rules::put_back(&disk, &old);
+    let refusal = save_after(vec![3; 100_000]).unwrap_err().to_string();
+    assert!(refusal.contains("record 2 differs"), "{refusal}");
 }
 
 /// Repeats a backup, and makes a different request fail each time. The test tries two kinds of
