@@ -175,12 +175,8 @@ impl Service for Serving {
         let mut fields = Decoder(call.body);
         let expected = fields.optional().ok_or(Garbage)?;
         let records = fields.list(Decoder::bytes).filter(|_| fields.0.is_empty()).ok_or(Garbage)?;
-        let submitted = match expected {
-            Some(expected) => self.log.submit_at(expected, records),
-            None => self.log.submit_batch(records),
-        };
         // The sync at the end of the round reports what a dropped ticket would have.
-        let offsets = submitted.wait().map(|ticket| ticket.offsets());
+        let offsets = self.log.submit_blocking(expected, records).map(|ticket| ticket.offsets());
         let body = offsets.map(|offsets| Encoder::default().u64(offsets.start).u64(offsets.end).finish());
         answers.answer(call.id, body.map(|body| (body, Needs::Sync)));
         Ok(())

@@ -123,6 +123,17 @@ impl Log {
         self.submit_where(Some(expected), records)
     }
 
+    /// Like [`Submit::wait`] after [`Log::submit_batch`] or [`Log::submit_at`], with one copy less.
+    #[cfg(feature = "queue")]
+    pub(crate) fn submit_blocking<'a>(
+        &self,
+        expected: Option<u64>,
+        records: impl IntoIterator<Item = &'a [u8]>,
+    ) -> Result<Ticket> {
+        let (hashed, bytes) = self.hash_each(records)?;
+        submit::waiting(&self.handle.core, &hashed, bytes, expected)
+    }
+
     fn submit_where<I, R>(&self, expected: Option<u64>, records: I) -> Submit
     where
         I: IntoIterator<Item = R>,
@@ -164,8 +175,12 @@ impl Log {
     /// call could return different bytes. Holds no lock, because `as_ref` is user code and could
     /// panic.
     fn hash<'a, R: AsRef<[u8]>>(&self, records: &'a [R]) -> Result<(Vec<Hashed<'a>>, u64)> {
-        let unhashed = |record: &'a R| (record.as_ref(), PayloadChecksum::from_value(0));
-        let mut hashed: Vec<Hashed<'a>> = records.iter().map(unhashed).collect();
+        self.hash_each(records.iter().map(AsRef::as_ref))
+    }
+
+    fn hash_each<'a>(&self, records: impl IntoIterator<Item = &'a [u8]>) -> Result<(Vec<Hashed<'a>>, u64)> {
+        let unhashed = |record| (record, PayloadChecksum::from_value(0));
+        let mut hashed: Vec<Hashed<'a>> = records.into_iter().map(unhashed).collect();
         // The sizes come first, so that a huge batch is refused quickly.
         let payloads = hashed.iter().map(|(payload, _)| *payload);
         let bytes = batch_bytes(payloads, self.core()?.shared.options.max_record_bytes)?;

@@ -1,7 +1,7 @@
 //! Submits records without waiting for the disk.
 //!
 //! [`Submit`] waits until the log has accepted the records. A [`Ticket`] shows when the records are
-//! durable. Invariants: only [`Submit::wait`] blocks the calling thread. A batch that must wait
+//! durable. Invariants: only the calls that say so block the calling thread. A batch that must wait
 //! keeps its place in the order of calls, whether or not anybody polls it.
 
 use std::ops::Range;
@@ -168,6 +168,25 @@ impl Future for Submit {
                 *state = State::Done(None);
                 Poll::Ready(ticket)
             }
+        }
+    }
+}
+
+/// Like [`Submit::wait`], but the caller keeps the records while it waits, so they need no copy.
+#[cfg(feature = "queue")]
+pub(crate) fn waiting(
+    core: &CoreRef,
+    batch: &[Hashed<'_>],
+    bytes: u64,
+    expected: Option<u64>,
+) -> Result<Ticket> {
+    core.await_turn_to_append();
+    loop {
+        match core.try_submit(batch, bytes, expected)? {
+            Accepted::Yes { offsets, group, .. } => {
+                return Ok(Ticket::new(core.clone(), group, Work::Commit, offsets));
+            }
+            Accepted::NotBefore(obstacle) => core.clear(obstacle)?,
         }
     }
 }

@@ -156,7 +156,7 @@ impl Ledger {
         let mut rest = bytes.as_slice();
         let records = lengths.iter().map(|length| rest.split_off(..*length).unwrap_or_default());
         let ticket = match patience {
-            Patience::WaitsForDisk => self.log.submit_batch(records).wait()?,
+            Patience::WaitsForDisk => self.log.submit_blocking(None, records)?,
             Patience::None => self.log.try_submit_batch(records)?,
         };
         for (event, length) in events.clone().zip(lengths) {
