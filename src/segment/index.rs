@@ -204,74 +204,30 @@ fn bases_bytes(count: u32) -> u64 {
     4 * u64::from(count.div_ceil(BLOCK_RECORDS))
 }
 
-/// Describes which encodings can store the positions of a segment's records. The encoder chooses
-/// the most compact of these encodings.
-struct Survey {
-    /// The first record's position and the distance between records, both in units of 8 bytes.
-    /// `None` if the records are not evenly spaced.
-    fixed: Option<(u32, u32)>,
-    /// Whether `Form::Blocked` is possible: within each block, the units must differ by at most
-    /// `u16::MAX`.
-    blocked: bool,
-}
-
-impl Survey {
-    fn of(units: impl Iterator<Item = u32>) -> Self {
-        let mut survey = Self { fixed: Some((0, 0)), blocked: true };
-        let mut previous = 0;
-        let (mut lowest, mut highest) = (0, 0);
-        for (ordinal, unit) in (0u32..).zip(units) {
-            if unit == 0 {
-                return Self { fixed: None, blocked: false };
-            }
-            survey.fixed = survey.fixed.and_then(|(first, stride)| match ordinal {
-                0 => Some((unit, 0)),
-                1 => unit.checked_sub(first).filter(|stride| *stride > 0).map(|stride| (first, stride)),
-                _ => (unit.checked_sub(previous) == Some(stride)).then_some((first, stride)),
-            });
-            if ordinal.is_multiple_of(BLOCK_RECORDS) {
-                (lowest, highest) = (unit, unit);
-            } else {
-                (lowest, highest) = (unit.min(lowest), unit.max(highest));
-            }
-            survey.blocked &= highest - lowest <= u32::from(u16::MAX);
-            previous = unit;
-        }
-        survey
-    }
-
-    fn form(&self, count: u32) -> Form {
-        // With very few records, the padding makes `Form::Blocked` larger than `Form::Wide`.
-        let smaller = Form::Blocked.body_bytes(count) <= Form::Wide.body_bytes(count);
-        match self.fixed {
-            Some(_) => Form::Fixed,
-            None if self.blocked && smaller => Form::Blocked,
-            None => Form::Wide,
-        }
-    }
-}
-
 /// Encodes an index file. Chooses the `Form` that gives the smallest file.
 ///
 /// `positions` should yield the positions of all `count` records, in order. Pass [`NO_FRAME`] for a
 /// damaged record. Missing or invalid positions are encoded as `NO_FRAME` too.
 ///
-/// To save memory, the function iterates over `positions` up to three times instead of collecting
-/// them.
+/// To save memory, the function does not collect `positions`. It begins again for each form that it
+/// tries.
 pub(crate) fn encode(
     identity: &IndexIdentity,
     store_length: u64,
     positions: impl Iterator<Item = u64> + Clone,
     count: u32,
 ) -> Vec<u8> {
-    let units = positions
-        .map(|position| unit_of(position).filter(|_| position < store_length).unwrap_or(0))
-        .chain(std::iter::repeat(0))
-        .take(count as usize);
-    let survey = Survey::of(units.clone());
-    let form = survey.form(count);
-    let (first, stride) = survey.fixed.unwrap_or((0, 0));
-    let mut header = IndexHeader {
+    let units = positions.map(|position| unit_of(position).filter(|_| position < store_length).unwrap_or(0));
+    let spacing = even_spacing(units.clone().chain(std::iter::repeat(0)).take(count as usize));
+    let (form, mut file) = match spacing {
+        Some(_) => (Form::Fixed, blank_file(Form::Fixed, count)),
+        None => match blocked_file(units.clone(), count) {
+            Some(file) => (Form::Blocked, file),
+            None => (Form::Wide, wide_file(units, count)),
+        },
+    };
+    let (first, stride) = spacing.unwrap_or((0, 0));
+    let header = IndexHeader {
         form,
         segment_id: identity.segment_id,
         seed: identity.seed,
@@ -279,50 +235,62 @@ pub(crate) fn encode(
         store_length,
         first,
         stride,
-        body_crc: 0,
+        body_crc: crc32fast::hash(file.get(INDEX_HEADER_BYTES..).unwrap_or(&[])),
     };
-
-    let total = usize::try_from(header.file_bytes()).unwrap_or(INDEX_HEADER_BYTES);
-    let mut file = Vec::with_capacity(total);
-    file.resize(INDEX_HEADER_BYTES, 0);
-    match form {
-        Form::Fixed => {}
-        Form::Wide => {
-            for unit in units {
-                file.extend_from_slice(&unit.to_le_bytes());
-            }
-        }
-        Form::Blocked => {
-            let bases = bases_of(units.clone());
-            for base in &bases {
-                file.extend_from_slice(&base.to_le_bytes());
-            }
-            let bases = bases.iter().flat_map(|base| std::iter::repeat_n(*base, BLOCK_RECORDS as usize));
-            for (unit, base) in units.zip(bases) {
-                // `Survey` has checked that the difference fits into a `u16`.
-                let above = u16::try_from(unit.saturating_sub(base)).unwrap_or(u16::MAX);
-                file.extend_from_slice(&above.to_le_bytes());
-            }
-            file.resize(file.len().next_multiple_of(8), 0);
-        }
-    }
-    header.body_crc = crc32fast::hash(file.get(INDEX_HEADER_BYTES..).unwrap_or(&[]));
     for (place, byte) in file.iter_mut().zip(header.to_bytes()) {
         *place = byte;
     }
     file
 }
 
-/// For each block of records, returns the lowest frame position, divided by 8.
-fn bases_of(units: impl Iterator<Item = u32>) -> Vec<u32> {
-    let mut bases: Vec<u32> = Vec::new();
-    for (ordinal, unit) in (0u32..).zip(units) {
-        match bases.last_mut() {
-            Some(base) if !ordinal.is_multiple_of(BLOCK_RECORDS) => *base = unit.min(*base),
-            _ => bases.push(unit),
+/// Returns the first unit and the stride, if all records have a frame and are evenly spaced.
+fn even_spacing(mut units: impl Iterator<Item = u32>) -> Option<(u32, u32)> {
+    let Some(first) = units.next() else { return Some((0, 0)) };
+    if first == 0 {
+        return None;
+    }
+    let Some(second) = units.next() else { return Some((first, 0)) };
+    let stride = second.checked_sub(first).filter(|stride| *stride > 0)?;
+    units.try_fold(second, |previous, unit| previous.checked_add(stride).filter(|next| *next == unit))?;
+    Some((first, stride))
+}
+
+fn blank_file(form: Form, count: u32) -> Vec<u8> {
+    vec![0; INDEX_HEADER_BYTES + usize::try_from(form.body_bytes(count)).unwrap_or(0)]
+}
+
+/// Returns the file without its header, or `None` if `Form::Blocked` is impossible or not the smallest.
+fn blocked_file(mut units: impl Iterator<Item = u32>, count: u32) -> Option<Vec<u8>> {
+    const BLOCK: usize = BLOCK_RECORDS as usize;
+    // With very few records, the padding makes this form the larger one.
+    if Form::Blocked.body_bytes(count) > Form::Wide.body_bytes(count) {
+        return None;
+    }
+    let mut file = blank_file(Form::Blocked, count);
+    let body = file.get_mut(INDEX_HEADER_BYTES..)?;
+    let (bases, entries) = body.split_at_mut_checked(usize::try_from(bases_bytes(count)).ok()?)?;
+    let entries = entries.as_chunks_mut::<2>().0.get_mut(..count as usize)?;
+    for (base, entries) in bases.as_chunks_mut::<4>().0.iter_mut().zip(entries.chunks_mut(BLOCK)) {
+        let mut block = [0; BLOCK];
+        let block = block.get_mut(..entries.len())?;
+        block.fill_with(|| units.next().unwrap_or(0));
+        let lowest = block.iter().copied().min().filter(|unit| *unit != 0)?;
+        *base = lowest.to_le_bytes();
+        for (entry, unit) in entries.iter_mut().zip(block) {
+            *entry = u16::try_from(*unit - lowest).ok()?.to_le_bytes();
         }
     }
-    bases
+    Some(file)
+}
+
+/// Returns the file without its header.
+fn wide_file(units: impl Iterator<Item = u32>, count: u32) -> Vec<u8> {
+    let mut file = blank_file(Form::Wide, count);
+    let body = file.get_mut(INDEX_HEADER_BYTES..).unwrap_or_default();
+    for (entry, unit) in body.as_chunks_mut::<4>().0.iter_mut().zip(units) {
+        *entry = unit.to_le_bytes();
+    }
+    file
 }
 
 /// Where to find a record's unit (its position divided by 8).

@@ -101,9 +101,7 @@ impl FileIndex {
         let mut positions = Vec::new();
         for start in (0..count).step_by(COPIED_RECORDS as usize) {
             self.positions(start, COPIED_RECORDS.min(count - start), &mut positions)?;
-            for position in &positions {
-                let _ = memory.push(*position); // It came from an index, so it fits.
-            }
+            memory.extend(&positions);
         }
         Ok(memory)
     }

@@ -19,6 +19,7 @@ mod walk;
 mod window;
 mod write_times;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -122,6 +123,8 @@ pub(crate) struct Segment {
     index_checked: AtomicBool,
     first_millis: AtomicU64,
     last_millis: AtomicU64,
+    /// The times that searches have read, by ordinal, of at most one record in 256.
+    searched_times: Mutex<BTreeMap<u32, u64>>,
 }
 
 enum SegmentIndex {
@@ -158,6 +161,7 @@ impl Segment {
             index_checked: AtomicBool::new(false),
             first_millis: AtomicU64::new(0),
             last_millis: AtomicU64::new(0),
+            searched_times: Mutex::new(BTreeMap::new()),
         }
     }
 
@@ -182,6 +186,7 @@ impl Segment {
             index_checked: AtomicBool::new(false),
             first_millis: AtomicU64::new(0),
             last_millis: AtomicU64::new(0),
+            searched_times: Mutex::new(BTreeMap::new()),
         }
     }
 

@@ -60,7 +60,8 @@ impl Window {
         self.fill(store, start.min(needed.start)..needed.end)
     }
 
-    fn fill(&mut self, store: &Store, positions: Range<u64>) -> Option<()> {
+    /// Reads exactly these bytes, as far as they are published.
+    pub(super) fn fill(&mut self, store: &Store, positions: Range<u64>) -> Option<()> {
         self.filled = 0;
         let end = positions.end.min(store.published());
         let length = usize::try_from(end.checked_sub(positions.start)?).ok()?;

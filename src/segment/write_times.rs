@@ -11,6 +11,7 @@ use crate::disk;
 use crate::error::{Error, Result};
 use crate::format::frame::{self, TIMED_EVERY};
 use crate::segment::store::{self, ReadFailure};
+use crate::support::sync::lock;
 
 const NANOS_EACH_MILLI: u64 = 1_000_000;
 /// Reading such a frame costs little more than reading its header.
@@ -70,7 +71,7 @@ impl Segment {
     /// backward search, uses the nearest timestamp after the record. Returns `None` if no nearby
     /// frame has a timestamp.
     pub(crate) fn written_at(&self, ordinal: u32, verify: bool) -> Result<Option<u64>> {
-        self.time_search(verify).written_at(ordinal, None)
+        Ok(self.time_search(verify).written_at(ordinal, None)?.map(|stamp| stamp.nanos))
     }
 
     fn time_search(&self, verify: bool) -> TimeSearch<'_> {
@@ -116,17 +117,29 @@ impl Segment {
     /// result uncertain.
     pub(crate) fn first_written_at(&self, nanos: u64, count: u32, verify: bool) -> Result<u32> {
         let mut search = self.time_search(verify);
-        let (mut low, mut high) = (0, count);
+        let mut low = 0;
+        let mut high = count;
         let mut before_low = None;
         while low < high {
             let middle = low + (high - low) / 2;
             // Such a record has a time of its own, so one read decides.
-            let timed = middle - middle % TIMED_EVERY;
-            let middle = if timed >= low { timed } else { middle };
+            let below = middle - middle % TIMED_EVERY;
+            let timed =
+                [below, below.saturating_add(TIMED_EVERY)].into_iter().find(|it| (low..high).contains(it));
             let known = before_low.map(|nanos| Known { next: low, nanos });
-            match search.written_at(middle, known)? {
-                Some(time) if time >= nanos => high = middle,
-                time => (low, before_low) = (middle + 1, time),
+            let stamp = match timed {
+                Some(timed) => search.remembering(timed, known)?,
+                None => {
+                    search.rewind.load(self, low..high);
+                    search.written_at(middle, known)?
+                }
+            };
+            match stamp {
+                Some(stamp) if stamp.nanos >= nanos => high = stamp.since.max(low),
+                _ => {
+                    low = timed.unwrap_or(middle) + 1;
+                    before_low = stamp.map(|stamp| stamp.nanos);
+                }
             }
         }
         // If the timestamp of record `low - 1` is unknown, that record may match the search too.
@@ -143,6 +156,13 @@ struct Known {
     nanos: u64,
 }
 
+/// The time of a record. The records before it have that time too, from the ordinal `since` on.
+#[derive(Clone, Copy)]
+struct Stamp {
+    nanos: u64,
+    since: u32,
+}
+
 /// Looks for times in the frames of one segment.
 struct TimeSearch<'a> {
     segment: &'a Segment,
@@ -151,16 +171,29 @@ struct TimeSearch<'a> {
 }
 
 impl TimeSearch<'_> {
+    /// Like `written_at`. If the record has a time of its own, only the segment's first search reads it.
+    fn remembering(&mut self, ordinal: u32, known: Option<Known>) -> Result<Option<Stamp>> {
+        let remembered = lock(&self.segment.searched_times).get(&ordinal).copied();
+        if let Some(nanos) = remembered {
+            return Ok(Some(Stamp { nanos, since: ordinal }));
+        }
+        let InFrame::Time(nanos) = self.segment.time_in_frame(ordinal, self.verify)? else {
+            return self.written_at(ordinal, known);
+        };
+        lock(&self.segment.searched_times).insert(ordinal, nanos);
+        Ok(Some(Stamp { nanos, since: ordinal }))
+    }
+
     /// See [`Segment::written_at`]. The backward search ends at a `known` time.
-    fn written_at(&mut self, ordinal: u32, known: Option<Known>) -> Result<Option<u64>> {
+    fn written_at(&mut self, ordinal: u32, known: Option<Known>) -> Result<Option<Stamp>> {
         let lowest = ordinal.saturating_sub(TIMED_EVERY);
         let known = known.filter(|known| known.next > lowest);
-        let mut time = known.map(|known| known.nanos);
+        let mut stamp = known.map(|known| Stamp { nanos: known.nanos, since: known.next });
         let mut is_damaged = false;
         for before in (known.map_or(lowest, |known| known.next)..=ordinal).rev() {
             match self.time_in_frame(before, before == ordinal)? {
                 InFrame::Time(nanos) => {
-                    time = Some(nanos);
+                    stamp = Some(Stamp { nanos, since: before });
                     break;
                 }
                 InFrame::None => {}
@@ -168,19 +201,20 @@ impl TimeSearch<'_> {
             }
         }
         if !is_damaged {
-            return Ok(time);
+            return Ok(stamp);
         }
         for next in ordinal.saturating_add(1)..ordinal.saturating_add(TIMED_EVERY).min(self.segment.held()) {
             if let InFrame::Time(nanos) = self.segment.time_in_frame(next, self.verify)? {
-                return Ok(Some(nanos));
+                return Ok(Some(Stamp { nanos, since: ordinal }));
             }
         }
         Ok(None)
     }
 
     fn time_in_frame(&mut self, ordinal: u32, is_first: bool) -> Result<InFrame> {
-        // The first frame often ends the search, and its neighbours are then of no use.
-        let shortcut = if is_first { None } else { self.time_in_window(ordinal) };
+        // The first frame often ends the search, so it is not worth a read of its neighbours.
+        let uses_window = !is_first || self.rewind.holds(self.segment, ordinal);
+        let shortcut = if uses_window { self.time_in_window(ordinal) } else { None };
         shortcut.map_or_else(|| self.segment.time_in_frame(ordinal, self.verify), Ok)
     }
 

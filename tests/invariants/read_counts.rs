@@ -104,7 +104,9 @@ fn a_scan_knows_each_time_and_a_search_finds_it_in_few_reads() {
             assert!(found == Some(time) && reads < 10, "{together}, {offset}: {reads} reads");
             let (first, reads, _) = counted(&disk, || log.offset_at(time).unwrap());
             assert_eq!(first, offset - offset % together);
-            assert!(reads < 36, "{together}, {offset}: {reads} reads");
+            assert!(reads < 20, "{together}, {offset}: {reads} reads");
+            let (again, reads, _) = counted(&disk, || log.offset_at(time).unwrap());
+            assert!(again == first && reads < 12, "{together}, {offset}: {reads} reads");
         }
     }
 }

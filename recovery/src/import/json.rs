@@ -117,7 +117,8 @@ fn text(input: &mut impl BufRead) -> io::Result<Vec<u8>> {
 }
 
 fn hex(input: &mut impl BufRead) -> io::Result<Vec<u8>> {
-    let (mut record, mut digits) = (Vec::new(), Vec::new());
+    let mut record = Vec::new();
+    let mut digits = Vec::new();
     decode(input, |part| {
         digits.extend_from_slice(part);
         // A part can end between the two digits of a byte.

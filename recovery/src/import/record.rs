@@ -42,7 +42,8 @@ pub(super) fn read_until(
         };
         let (part, rest) = buffer.split_at(length_before(buffer, &is_end));
         each(part)?;
-        let (length, end) = (part.len(), rest.first().copied());
+        let length = part.len();
+        let end = rest.first().copied();
         input.consume(length + usize::from(end.is_some()));
         if end.is_some() {
             return Ok(end);

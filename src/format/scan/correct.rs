@@ -10,12 +10,14 @@ use crate::format::frame::flip::{self, Flip};
 use crate::format::frame::{
     self, HEADER_BYTES, HEADER_LENGTH, Header, MAX_PAYLOAD_BYTES, PayloadChecksum, Seed,
 };
-use crate::format::scan::{self, PROBE_BYTES, SECTOR_BYTES, Source};
+use crate::format::scan::{self, SECTOR_BYTES, Source};
 
 /// The repair offers to correct a flipped bit only if the risk of a mistake is at most 1 in `LEAST_ODDS`.
 /// Mistakes are possible because damage to several bits can look like one flipped bit. The risk
 /// grows with the frame length.
 pub(crate) const LEAST_ODDS: u64 = 10_000;
+/// One read of this size has a short frame, and most of the places where it might end.
+const NEAR_BYTES: usize = 8 << 10;
 /// The byte range of the ordinal in a frame.
 const ORDINAL: Range<u64> = 8..12;
 
@@ -62,7 +64,7 @@ pub(crate) fn corrected(
     ordinal: u32,
     evidence: Evidence,
 ) -> Option<Corrected> {
-    let mut window = Window::new(source, source.length(), PROBE_BYTES, Ahead::No);
+    let mut window = Window::new(source, source.length(), NEAR_BYTES, Ahead::Yes);
     let bytes = window.header_bytes(at)?;
     let accept = |flip: Flip, header: Header| {
         let odds = flip::odds(header.length);

@@ -335,7 +335,8 @@ impl Attempt<'_> {
         let cuts = (fragments.to_boundary(start, block)..first.len()).step_by(block);
         self.spend(0, 4 * first.len())?;
         let mut splice = Splice::new(first, fragments.copy(other, first.len()))?;
-        let (mut blocks, mut length) = (BTreeMap::new(), 0);
+        let mut blocks = BTreeMap::new();
+        let mut length = 0;
         for cut in cuts.filter(|cut| (HEADER_LENGTH..=fragments.rest(start).len()).contains(cut)) {
             let range = cut..first.len().min(cut + block);
             if length != range.len() {

@@ -115,6 +115,36 @@ impl MemoryIndex {
         Some(ordinal)
     }
 
+    /// Appends positions that come from another index, so that they fit.
+    pub(crate) fn extend(&self, mut positions: &[u64]) {
+        while let Some((first, others)) = positions.split_first() {
+            if let Some((block, after)) = positions.split_first_chunk()
+                && self.push_block(block).is_some()
+            {
+                positions = after;
+            } else {
+                let _ = self.push(*first);
+                positions = others;
+            }
+        }
+    }
+
+    /// Appends a whole block. Appends nothing unless a block begins here, and can hold the positions.
+    fn push_block(&self, positions: &[u64; BLOCK]) -> Option<()> {
+        let ordinal = self.count.load(Ordering::Relaxed);
+        let Kept::Narrow(record) = self.kept(ordinal) else { return None };
+        let (block, 0) = self.blocks.get_or_grow(record)? else { return None };
+        let next = ordinal.checked_add(super::BLOCK_RECORDS)?;
+        let base = unit_of(*positions.first()?)?;
+        for (entry, position) in block.above.iter().zip(positions) {
+            let above = unit_of(*position)?.checked_sub(base)?;
+            entry.store(above.try_into().ok()?, Ordering::Relaxed);
+        }
+        block.base.store(base, Ordering::Relaxed);
+        self.count.store(next, Ordering::Release);
+        Some(())
+    }
+
     /// Handles a record whose position cannot be computed from `first` and `stride`. Record 0
     /// initializes `first`, and record 1 initializes `stride`. For any other record, the index
     /// switches to the narrow encoding.
@@ -220,7 +250,43 @@ impl MemoryIndex {
     /// Returns the positions of the first `count` records, for [`encode`](super::encode). The
     /// position of a damaged or missing record is [`NO_FRAME`].
     pub(crate) fn positions(&self, count: u32) -> impl Iterator<Item = u64> + Clone {
-        (0..count).map(|ordinal| self.get(ordinal).unwrap_or(NO_FRAME))
+        Positions { index: self, ordinals: 0..count, base: 0, rest_of_block: &[] }
+    }
+
+    /// Returns the base of the block with this record, and its visible entries after that record.
+    fn block_after(&self, ordinal: u32) -> Option<(u32, &[AtomicU16])> {
+        let visible = self.len().checked_sub(ordinal)?;
+        let Kept::Narrow(record) = self.kept(ordinal) else { return None };
+        let narrow = self.narrow.load(Ordering::Relaxed).checked_sub(record)?;
+        let (block, place) = self.blocks.get(record)?;
+        let end = BLOCK.min(place.saturating_add(visible.min(narrow) as usize));
+        Some((block.base.load(Ordering::Relaxed), block.above.get(place + 1..end)?))
+    }
+}
+
+/// See [`MemoryIndex::positions`]. It looks each block up only once.
+#[derive(Clone)]
+struct Positions<'a> {
+    index: &'a MemoryIndex,
+    ordinals: std::ops::Range<u32>,
+    base: u32,
+    rest_of_block: &'a [AtomicU16],
+}
+
+impl Iterator for Positions<'_> {
+    type Item = u64;
+
+    #[inline(always)]
+    fn next(&mut self) -> Option<u64> {
+        let ordinal = self.ordinals.next()?;
+        let position = match self.rest_of_block.split_off_first() {
+            Some(above) => position_of(self.base.wrapping_add(above.load(Ordering::Relaxed).into())),
+            None => {
+                (self.base, self.rest_of_block) = self.index.block_after(ordinal).unwrap_or_default();
+                self.index.get(ordinal)
+            }
+        };
+        Some(position.unwrap_or(NO_FRAME))
     }
 }
 

@@ -37,6 +37,10 @@ fn check(index: &MemoryIndex, positions: &[u64]) {
     assert_eq!((index.get(count), index.get(u32::MAX)), (None, None));
     let all: Vec<u64> = index.positions(count + 2).collect();
     assert_eq!(all, [positions, &[NO_FRAME, NO_FRAME]].concat());
+    let copy = MemoryIndex::new();
+    copy.extend(positions);
+    assert_eq!(copy.len(), count);
+    assert!((0..count).all(|ordinal| copy.get(ordinal) == index.get(ordinal)));
 }
 
 /// Returns the capacities of `blocks` and `wide`, in records.
@@ -122,6 +126,17 @@ fn blocks_end_at_the_first_record_that_does_not_fit() {
         append(&index, &positions[202..]);
         check(&index, &positions);
         assert_eq!(memory_of(&index), (256, 256));
+    }
+}
+
+#[test]
+fn an_odd_record_can_be_anywhere_in_a_block() {
+    for place in 0..200 {
+        for odd in [NO_FRAME, at(1), at(1 << 20)] {
+            let mut positions = [regular(128, 4, 3), regular(200, 3, 197)].concat();
+            positions[place] = odd;
+            check(&filled(&positions), &positions);
+        }
     }
 }
 
