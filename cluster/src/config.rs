@@ -128,8 +128,9 @@ impl Config {
     }
 
     /// Makes the node distrust its data directory at every start. It takes part in a log only after
-    /// all other voters have told it how far the log came. This catches an old copy of the
-    /// directory that no running node can recognise. The price: every restart needs every voter.
+    /// all other voters have told it how far the log came. By default, a node does that only on a
+    /// copied directory. This also catches a snapshot of its whole disk. The price: every restart needs
+    /// every voter.
     pub fn fence_at_start(mut self) -> Config {
         self.strict = true;
         self

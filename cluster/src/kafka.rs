@@ -41,6 +41,7 @@ pub use crate::format::parts::transactions::{
     Aborted, Decisions, End, Enlisted, Open, Participant, TRANSACTIONS_LEVEL, Transactions,
 };
 pub use crate::format::parts::values::{LARGE_STATES_LEVEL, Values};
+pub use crate::heal::comparison::dispute::is_dispute;
 pub use crate::net::tls::{ChainCheck, trim_pem};
 pub use crate::support::compaction::ActiveSegment;
 

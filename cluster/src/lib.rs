@@ -36,6 +36,7 @@
 //! | `stonelog.cluster.log_stopped`, `.disk_stalled` | a log stopped on this node, or makes no progress on its disk |
 //! | `stonelog.cluster.disk_full`, `.disk_has_space` | this node's disk is full, or has space again |
 //! | `stonelog.cluster.fenced` | this node has lost data of a log; `why` has the evidence |
+//! | `stonelog.cluster.copies_differ` | a log is stopped, because two nodes have committed different records |
 //! | `stonelog.cluster.damage`, `.healed` | this node found damage, or has repaired it; `what` describes the repair |
 //! | `stonelog.cluster.no_copy`, `.compaction_blocked` | damage cannot be healed, or a pass cannot go on; `why` says what to do |
 //!

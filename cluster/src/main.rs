@@ -9,8 +9,8 @@ use std::sync::{Arc, LazyLock};
 use clap::error::ErrorKind;
 use clap::{Args, Parser};
 use stonelog::disk::{Disk, OsDisk};
+use stonelog_cluster::offline::RepairOptions;
 use stonelog_cluster::offline::tool::{self, Done, Mode, Output, Plain, RestoreOptions};
-use stonelog_cluster::offline::{self, RepairOptions};
 
 static VERSION: LazyLock<String> = LazyLock::new(|| {
     let commit = stonelog_commit::commit!().map(|id| format!("commit {id}, ")).unwrap_or_default();
@@ -59,6 +59,8 @@ enum Command {
         #[command(flatten)]
         recovery: Recovery,
     },
+    /// Lets a stopped node trust a copied directory. Use this only if the node has not run since the copy
+    AcceptMove(Data),
     /// Checks all logs of a stopped node, and shows a plan for their repair
     Repair(Repair),
 }
@@ -126,9 +128,9 @@ struct Repair {
     /// Gives up what cannot be found
     #[arg(long)]
     accept_loss: bool,
-    /// Gives up compacted records that only an earlier pass has
+    /// Lets deleted keys and older values come back in a compacted log
     #[arg(long)]
-    drop_old_values: bool,
+    accept_old_values: bool,
     /// Uses the guesses that the plan lists, such as a corrected bit. A guess can be wrong
     #[arg(long)]
     accept_guess: bool,
@@ -153,7 +155,7 @@ impl Repair {
         let mut options = RepairOptions::new(self.data.directory);
         options.apply = self.apply;
         options.accept_loss = self.accept_loss;
-        options.drop_old_values = self.drop_old_values;
+        options.accept_old_values = self.accept_old_values;
         options.accept_guess = self.accept_guess;
         options.search = self.search;
         options.next_offset = self.next_offset;
@@ -194,6 +196,7 @@ fn run(command: Command) -> ExitCode {
         Command::StartAlone { data, recovery } => recover("start-alone", recovery.json, |output| {
             tool::start_alone(&disk, &data.directory, &recovery.lost, &Plain, output)
         }),
+        Command::AcceptMove(data) => tool::accept_move(&disk, &data.directory),
         Command::Repair(repair) => {
             let output = Output::new(repair.recovery.json);
             return tool::repair_command(&disk, &repair.options(), &Plain, output).into();
@@ -220,7 +223,7 @@ fn recover(verb: &str, is_json: bool, command: impl FnOnce(&mut Output) -> Done)
 fn dump(disk: Arc<dyn Disk>, directory: &Path, log: &str) -> Done {
     tool::check_local(directory)?;
     let mut output = BufWriter::new(io::stdout().lock());
-    for dumped in offline::dump(disk, directory, log)? {
+    for dumped in tool::dump_with_fates(disk, directory, log)? {
         let dumped = dumped?;
         let state = if dumped.committed { "committed" } else { "unproven" };
         let record = dumped.record;

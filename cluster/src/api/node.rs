@@ -319,6 +319,9 @@ fn prepare(config: &Config, run: u64) -> io::Result<Prepared> {
     if config.strict && !ledger.logs().is_empty() {
         ledger.fence_all(Fence::new("Config::fence_at_start is set".to_string()));
     }
+    if ledger.is_copy()? && Identity::knows_peers(&file)? {
+        ledger.fence_all(Fence::of_copy());
+    }
     // Another program may have filled the disk.
     let space = Space::new(disk.clone(), &config.directory, config.reserve_bytes);
     space.spend(|| ledger.save())?;

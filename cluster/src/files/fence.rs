@@ -8,6 +8,8 @@ pub(crate) const OF_JOURNAL: &str = "the journal ";
 /// One of these follows the journal's path if it has been away.
 pub(crate) const JOURNAL_IS_MISSING: &str = " is missing. If it was moved, put it back";
 pub(crate) const JOURNAL_IS_BACK: &str = " is back, but its copy may be unfinished";
+/// The whole reason, if nothing else is wrong.
+const OF_COPY: &str = "the data directory is a copy, which may be old";
 
 /// The state of a journal that has been away from its place.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,6 +38,8 @@ enum Cause {
     AbsentJournal,
     /// The journal is in its place, but cannot restore the end of the log.
     UnfitJournal,
+    /// Only this one is a mere suspicion, which an operator can dismiss.
+    Copy,
     Other,
 }
 
@@ -54,10 +58,16 @@ impl Fence {
             Cause::AbsentJournal
         } else if why.starts_with(OF_JOURNAL) {
             Cause::UnfitJournal
+        } else if why == OF_COPY {
+            Cause::Copy
         } else {
             Cause::Other
         };
         Fence { why, cause, blind: false }
+    }
+
+    pub(crate) fn of_copy() -> Fence {
+        Fence::new(OF_COPY.to_string())
     }
 
     pub(crate) fn blind_if(self, blind: bool) -> Fence {
@@ -69,16 +79,23 @@ impl Fence {
     }
 
     pub(crate) fn is_of_journal(&self) -> bool {
-        self.cause != Cause::Other
+        matches!(self.cause, Cause::AbsentJournal | Cause::UnfitJournal)
+    }
+
+    pub(crate) fn is_of_copy(&self) -> bool {
+        self.cause == Cause::Copy
     }
 
     pub(super) fn has_missed_journal(&self) -> bool {
         self.cause == Cause::AbsentJournal
     }
 
-    /// Keeps this reason, unless only the other one casts doubt on the witness.
+    /// Keeps this reason, unless it is a mere suspicion, or only the other one casts doubt on the witness.
     pub(super) fn merged_with(self, other: Option<Fence>) -> Fence {
         let Some(other) = other else { return self };
+        if self.is_of_copy() {
+            return other;
+        }
         let blind = self.blind || other.blind;
         if other.is_of_journal() && !self.is_of_journal() && !blind { other } else { self.blind_if(blind) }
     }
@@ -101,6 +118,7 @@ mod tests {
                 Cause::UnfitJournal,
                 None,
             ),
+            ("the data directory is a copy, which may be old", Cause::Copy, None),
             ("the store /n/logs/the journal /x is missing", Cause::Other, None),
         ] {
             assert_eq!(Fence::new(why.to_string()).cause, cause, "{why}");

@@ -43,6 +43,12 @@ impl Identity {
         Sidecar::new(disk, directory, "node".to_string()).with_copy()
     }
 
+    /// Whether the node in `file` belongs to a cluster with other nodes.
+    pub(crate) fn knows_peers(file: &Sidecar) -> io::Result<bool> {
+        let identity = file.load()?.map(Identity::decode).transpose().map_err(damaged)?;
+        Ok(identity.is_some_and(|identity| !identity.peers.is_empty()))
+    }
+
     /// Loads the identity from `file`, or creates a new identity. Increments the start counter.
     pub(crate) fn start(file: &Sidecar, member: u64, disk: &dyn Disk) -> io::Result<Identity> {
         let mut identity = match file.load()? {

@@ -3,6 +3,9 @@
 //!
 //! A fence takes effect in memory at once. Invariant: the caller saves the ledger before it changes
 //! a fenced log's files, and before it announces a generation. So no crash can lift a fence.
+//!
+//! Each save makes a new file, which holds its own [`Birth`]. So a copy of the ledger shows that it is one,
+//! even if it is written into the present file.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -13,18 +16,22 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use stonelog::disk::Disk;
 
+use crate::files::birth::Birth;
 use crate::files::fence::Fence;
 use crate::files::sidecar::Sidecar;
 use crate::files::unfinished;
 use crate::format::codec::{Malformed, Put, Reader, length};
 use crate::format::ids::{LogId, log_id, put_log_id};
+use crate::format::messages::comparison::Dispute;
 use crate::format::messages::health::Generation;
+use crate::format::messages::inquiry::Wire;
 use crate::format::state::CATALOGUE;
 use crate::support::io::{damaged, is_damage};
 use crate::support::rules::{Rule, broken};
 use crate::support::runtime::watch;
 
-const VERSION: u8 = 1;
+/// Version 2 has added the birth and the doubts.
+const VERSION: u8 = 2;
 /// The number of runs whose last generation the ledger keeps.
 const RUNS: usize = 256;
 
@@ -35,6 +42,34 @@ pub(crate) struct Standing {
     /// The node may have acknowledged the entries up to this one. Until it has them again, it does
     /// not campaign, and it votes only for a candidate that has them.
     pub(crate) floor: Option<LogId>,
+}
+
+/// Why the committed entries of a log may differ between its copies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Doubt {
+    /// This node has gone back in time, and has not compared its copy with all others since.
+    Uncompared,
+    /// They do differ, so the log must not run.
+    Disputed(Dispute),
+}
+
+impl Doubt {
+    fn dispute(self) -> Option<Dispute> {
+        match self {
+            Doubt::Uncompared => None,
+            Doubt::Disputed(dispute) => Some(dispute),
+        }
+    }
+}
+
+impl Wire for Doubt {
+    fn put(&self, bytes: &mut Vec<u8>) {
+        self.dispute().put(bytes);
+    }
+
+    fn take(reader: &mut Reader) -> Result<Doubt, Malformed> {
+        Ok(<Option<Dispute> as Wire>::take(reader)?.map_or(Doubt::Uncompared, Doubt::Disputed))
+    }
 }
 
 /// The content of the file.
@@ -48,6 +83,9 @@ pub(crate) struct Book {
     /// The fence of all logs that `logs` does not list. An older copy of a directory does not know
     /// all logs that the node has started. The healed catalogue does.
     others: Option<Fence>,
+    doubts: BTreeMap<String, Doubt>,
+    /// What the file that was loaded has said of itself.
+    birth: Option<Birth>,
     /// Counts the fences since the start. Not saved.
     fences: u64,
 }
@@ -74,11 +112,14 @@ impl Book {
         self.runs.drain(..self.runs.len().saturating_sub(RUNS));
     }
 
+    fn all_fences(&mut self) -> impl Iterator<Item = &mut Option<Fence>> {
+        self.logs.values_mut().map(|standing| &mut standing.fence).chain([&mut self.others])
+    }
+
     fn fence_all(&mut self, fence: Fence) {
         self.fences += 1;
         self.logs.entry(CATALOGUE.to_string()).or_default();
-        let fences = self.logs.values_mut().map(|standing| &mut standing.fence).chain([&mut self.others]);
-        for old in fences.filter(|old| !old.as_ref().is_some_and(|old| old.blind)) {
+        for old in self.all_fences().filter(|old| !old.as_ref().is_some_and(|old| old.blind)) {
             *old = Some(fence.clone().merged_with(old.take()));
         }
     }
@@ -92,7 +133,8 @@ impl Book {
         self.logs.insert(log.to_string(), standing);
     }
 
-    fn encode(&self) -> Vec<u8> {
+    /// `birth` is that of the file that gets these bytes.
+    fn encode(&self, birth: Option<Birth>) -> Vec<u8> {
         let put_fence = |bytes: &mut Vec<u8>, fence: &Option<Fence>| {
             bytes.put_u8(u8::from(fence.is_some()));
             if let Some(fence) = fence {
@@ -115,6 +157,8 @@ impl Book {
             put_log_id(&mut bytes, standing.floor.as_ref());
         }
         put_fence(&mut bytes, &self.others);
+        birth.put(&mut bytes);
+        self.doubts.put(&mut bytes);
         bytes
     }
 
@@ -124,7 +168,8 @@ impl Book {
             false => Ok(None),
         };
         let (mut reader, mut book) = (Reader::new(bytes), Book::default());
-        if reader.u8()? != VERSION {
+        let version = reader.u8()?;
+        if !(1..=VERSION).contains(&version) {
             return Err(Malformed("file `ledger`: a newer version of Stonelog wrote it. Upgrade this node"));
         }
         for _ in 0..reader.count(16)? {
@@ -138,6 +183,10 @@ impl Book {
             book.logs.insert(name, Standing { fence: fence(&mut reader)?, floor: log_id(&mut reader)? });
         }
         book.others = fence(&mut reader)?;
+        if version >= 2 {
+            book.birth = Wire::take(&mut reader)?;
+            book.doubts = Wire::take(&mut reader)?;
+        }
         reader.end()?;
         Ok(book)
     }
@@ -148,7 +197,7 @@ impl Book {
 pub(crate) struct Ledger {
     file: Sidecar,
     book: watch::Sender<Book>,
-    /// Signals a new fence. Every running log waits for it, and the book changes much more often.
+    /// Signals a new fence or dispute. Every running log waits for it, and the book changes much more often.
     fencing: watch::Sender<()>,
     /// Whether the node has written to a log since its last generation.
     has_written: AtomicBool,
@@ -231,7 +280,28 @@ impl Ledger {
             bytes => bytes?.and_then(|bytes| Book::decode(bytes).ok()),
         };
         // A removed member may still run. Without the generations, it would take this node for an old copy.
-        file.save(&Book { logs, runs: old.unwrap_or_default().runs, ..Book::default() }.encode())
+        let book = Book { logs, runs: old.unwrap_or_default().runs, ..Book::default() };
+        file.save_with_birth(|birth| book.encode(birth))
+    }
+
+    /// Makes the ledger of a stopped node count as the original. Lifts only the fences of a copy.
+    pub(crate) fn accept_move(disk: &Arc<dyn Disk>, directory: &Path) -> io::Result<()> {
+        let file = file(disk, directory);
+        let Some(bytes) = file.load()? else {
+            let why = format!("{} is missing. Copy the whole data directory", file.path().display());
+            return Err(io::Error::new(io::ErrorKind::NotFound, why));
+        };
+        let mut book = Book::decode(bytes).map_err(damaged)?;
+        for fence in book.all_fences() {
+            fence.take_if(|fence| fence.is_of_copy());
+        }
+        file.save_with_birth(|birth| book.encode(birth))
+    }
+
+    /// Whether the file is another one than that which was saved. Call this before the first save.
+    pub(crate) fn is_copy(&self) -> io::Result<bool> {
+        let Some(saved) = self.book.borrow().birth else { return Ok(false) };
+        Ok(self.file.birth()? != Some(saved) && !broken(Rule::CopiesFenced))
     }
 
     /// Saves the ledger. Returns the generation that is now durable.
@@ -248,11 +318,11 @@ impl Ledger {
 
     fn write(&self) -> io::Result<Generation> {
         let mut generation = Generation::default();
-        let saved = self.file.save_newest(|| {
+        let saved = self.file.save_with_birth(|birth| {
             self.unsaved.store(false, Ordering::Release);
             let book = self.book.borrow();
             generation = book.generation();
-            book.encode()
+            book.encode(birth)
         });
         saved.inspect_err(|_| self.unsaved.store(true, Ordering::Release))?;
         Ok(generation)
@@ -299,10 +369,10 @@ impl Ledger {
         self.standing(log).fence.is_some()
     }
 
-    /// Waits until the log is fenced.
-    pub(crate) async fn fenced(&self, log: &str) {
+    /// Waits until the log is fenced or disputed.
+    pub(crate) async fn barred(&self, log: &str) {
         let mut fencing = self.fencing.subscribe();
-        while !self.is_fenced(log) && fencing.changed().await.is_ok() {}
+        while !self.is_fenced(log) && self.dispute(log).is_none() && fencing.changed().await.is_ok() {}
     }
 
     /// The logs that this node has started.
@@ -321,7 +391,10 @@ impl Ledger {
 
     /// Forgets a log that is deleted, or has moved away.
     pub(crate) fn unlist(&self, log: &str) {
-        self.change(|book| drop(book.logs.remove(log)));
+        self.change(|book| {
+            book.logs.remove(log);
+            book.doubts.remove(log);
+        });
     }
 
     /// Fences one log, unless it is fenced already.
@@ -345,10 +418,41 @@ impl Ledger {
     /// Lifts the fence, unless all logs were fenced after [`Ledger::fences`] returned `fences`.
     pub(crate) fn lift(&self, log: &str, fences: u64) {
         self.change(|book| {
-            if let Some(standing) = book.logs.get_mut(log).filter(|_| book.fences == fences) {
-                standing.fence = None;
+            let Some(standing) = book.logs.get_mut(log).filter(|_| book.fences == fences) else { return };
+            // The node may have voted and committed before it knew that it had gone back.
+            if standing.fence.take().is_some_and(|fence| fence.blind) {
+                book.doubts.entry(log.to_string()).or_insert(Doubt::Uncompared);
             }
         });
+    }
+
+    pub(crate) fn is_uncompared(&self, log: &str) -> bool {
+        self.book.borrow().doubts.get(log) == Some(&Doubt::Uncompared)
+    }
+
+    /// Notes that all other copies agree with this one. A dispute that has arrived meanwhile stays.
+    pub(crate) fn compared(&self, log: &str) {
+        self.change(|book| {
+            if book.doubts.get(log) == Some(&Doubt::Uncompared) {
+                book.doubts.remove(log);
+            }
+        });
+    }
+
+    pub(crate) fn dispute(&self, log: &str) -> Option<Dispute> {
+        self.book.borrow().doubts.get(log)?.dispute()
+    }
+
+    /// Stops the log, unless another dispute has done that already.
+    pub(crate) fn begin_dispute(&self, log: &str, dispute: Dispute) {
+        if self.dispute(log).is_none() {
+            self.change_fences(|book| _ = book.doubts.insert(log.to_string(), Doubt::Disputed(dispute)));
+        }
+    }
+
+    /// Lets the log run again. The copies that are left can still differ.
+    pub(crate) fn end_dispute(&self, log: &str) {
+        self.change(|book| _ = book.doubts.insert(log.to_string(), Doubt::Uncompared));
     }
 
     /// Notes that the log has reached its floor. For the catalogue, `logs` names those of this node.
@@ -442,5 +546,24 @@ mod tests {
         book.fence("a", fence("a later cause"));
         book.fence_all(fence("a cause for all logs"));
         assert_eq!(book.standing("a").fence, Some(of_journal));
+    }
+
+    #[test]
+    fn accepting_a_move_lifts_no_other_fence() {
+        let disk: Arc<dyn Disk> = Arc::new(stonelog::disk::SimDisk::new(1));
+        let directory = Path::new("/node");
+        disk.create_dir(directory).unwrap();
+        let loss = Fence::new("a loss".to_string());
+        let ledger = Ledger::load(&disk, directory, 1, false).unwrap();
+        ledger.list("whole");
+        ledger.fence("lost before", loss.clone());
+        ledger.fence_all(Fence::of_copy());
+        ledger.fence("lost after", loss.clone());
+        ledger.save().unwrap();
+
+        Ledger::accept_move(&disk, directory).unwrap();
+        let ledger = Ledger::load(&disk, directory, 2, true).unwrap();
+        let fences = ["whole", "unknown", "lost before", "lost after"].map(|log| ledger.standing(log).fence);
+        assert_eq!(fences, [None, None, Some(loss.clone()), Some(loss)]);
     }
 }

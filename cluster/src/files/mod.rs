@@ -3,9 +3,10 @@
 //! `sidecar` replaces a small file atomically. `identity` stores the node's identity in a sidecar
 //! file. `space` keeps a reserve of disk space. `logs` lists the node's logs. `journal` lets them share
 //! their syncs. `witness` and `ledger` let a node notice that it has lost data, and `witnesses` saves the
-//! former. `fence` is the ledger's note of such a loss. `unfinished` and `recovered` are what the tools
-//! tell the next start. `tree` handles whole directories.
+//! former. `fence` is the ledger's note of such a loss, and `birth` tells the ledger from a copy of it.
+//! `unfinished` and `recovered` are what the tools tell the next start. `tree` handles whole directories.
 
+pub(crate) mod birth;
 pub(crate) mod fence;
 pub(crate) mod identity;
 pub(crate) mod journal;

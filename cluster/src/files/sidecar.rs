@@ -6,11 +6,14 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use stonelog::disk::{Disk, OpenMode, read_exact_at, retry_interrupted, sync_dir, sync_file, write_all_at};
+use stonelog::disk::{
+    Disk, DiskFile, OpenMode, read_exact_at, retry_interrupted, sync_dir, sync_file, write_all_at,
+};
 
+use crate::files::birth::Birth;
 use crate::support::io::{damage, is_damage, is_refusal, with_path_if_denied};
 
 const MAGIC: &[u8; 8] = b"STONSTAT";
@@ -83,23 +86,53 @@ impl Sidecar {
     /// new content is durable. This function locks `self.saving` before it calls `contents`. So a
     /// concurrent call cannot overwrite new data with stale data.
     pub(crate) fn save_newest<B: AsRef<[u8]>>(&self, contents: impl FnOnce() -> B) -> io::Result<()> {
-        let is_closed = self.saving.lock().unwrap_or_else(PoisonError::into_inner);
-        if *is_closed {
-            return Err(io::Error::other(format!("{} is closed", self.path().display())));
-        }
+        let _saving = self.lock_unless_closed()?;
         let contents = contents();
         self.replace(&self.name, contents.as_ref())?;
         if self.has_copy { self.replace(&self.copy(), contents.as_ref()) } else { Ok(()) }
     }
 
+    /// Like [`Sidecar::save_newest`], for contents that name the very file which holds them.
+    pub(crate) fn save_with_birth(&self, contents: impl FnOnce(Option<Birth>) -> Vec<u8>) -> io::Result<()> {
+        assert!(!self.has_copy, "a copy has another birth");
+        let _saving = self.lock_unless_closed()?;
+        let file = self.create_new(&self.name)?;
+        let birth = Birth::of(&*self.disk, &self.new_path(&self.name))?;
+        self.install(file, &self.name, &contents(birth))
+    }
+
+    pub(crate) fn birth(&self) -> io::Result<Option<Birth>> {
+        Birth::of(&*self.disk, &self.path())
+    }
+
+    fn lock_unless_closed(&self) -> io::Result<MutexGuard<'_, bool>> {
+        let is_closed = self.saving.lock().unwrap_or_else(PoisonError::into_inner);
+        if *is_closed {
+            return Err(io::Error::other(format!("{} is closed", self.path().display())));
+        }
+        Ok(is_closed)
+    }
+
+    fn new_path(&self, name: &str) -> PathBuf {
+        self.directory.join(format!("{name}.new"))
+    }
+
     fn replace(&self, name: &str, contents: &[u8]) -> io::Result<()> {
-        let new = self.directory.join(format!("{name}.new"));
+        self.install(self.create_new(name)?, name, contents)
+    }
+
+    fn create_new(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
+        let new = self.new_path(name);
         match retry_interrupted(|| self.disk.remove(&new)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
         let file = retry_interrupted(|| self.disk.open(&new, OpenMode::CreateNew));
-        let file = file.map_err(with_path_if_denied(&new))?;
+        file.map_err(with_path_if_denied(&new))
+    }
+
+    /// Fills the file from [`Sidecar::create_new`], and gives it its name.
+    fn install(&self, file: Arc<dyn DiskFile>, name: &str, contents: &[u8]) -> io::Result<()> {
         let mut bytes = MAGIC.to_vec();
         bytes.extend_from_slice(&crc32fast::hash(contents).to_le_bytes());
         // A small file takes one write, and a large one needs no copy.
@@ -111,7 +144,7 @@ impl Sidecar {
         }
         sync_file(&*self.disk, &*file)?;
         drop(file);
-        retry_interrupted(|| self.disk.rename(&new, &self.directory.join(name)))?;
+        retry_interrupted(|| self.disk.rename(&self.new_path(name), &self.directory.join(name)))?;
         sync_dir(&*self.disk, &self.directory)
     }
 

@@ -11,6 +11,8 @@
 //!    that were never committed. If no voter has the rest, `refill` copies it from a learner.
 //! 5. At the floor, the node has a say again, and deletes the old files.
 //!
+//! If the node had gone back in time without noticing, `comparison` then looks for entries that differ.
+//!
 //! A **hole**: an entry before the end is damaged. `holes` replaces it with a copy.
 //!
 //! `answers` serves the questions of other nodes, also from the `remains` of a log that was given
@@ -20,6 +22,7 @@
 mod align;
 pub(crate) mod answers;
 pub(crate) mod aside;
+pub(crate) mod comparison;
 pub(crate) mod health;
 pub(crate) mod holes;
 pub(crate) mod inspect;

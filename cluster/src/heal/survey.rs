@@ -62,19 +62,21 @@ pub(crate) async fn survey(
     found: &Arc<Found>,
     fallback: &BTreeSet<u64>,
 ) -> Result<Way, Held> {
+    let is_copy = shared.peers.ledger.standing(&found.name).fence.is_some_and(|fence| fence.is_of_copy());
     let own = Own {
         id: shared.peers.raft(),
         is_cut: found.loss.is_some(),
-        remembers: found.witness.seen().vote.is_some() && !shared.config.strict,
+        remembers: found.witness.seen().vote.is_some() && !shared.config.strict && !is_copy,
         end: found.store.as_ref().map_or(0, |store| store.indexes().end),
     };
+    let held_for = |why: String| Held::Waiting(if is_copy { or_accept_move(shared, &why) } else { why });
     let mut asked = shared.map.others(&found.name, &shared.peers);
     let mut earlier = None;
     loop {
         let round = ask(shared, found, &asked, fallback).await?;
         let is_confirmed = earlier.as_ref().is_some_and(|earlier| round.confirms(earlier));
         let held = match decide(own, &round.reports, &round.sets) {
-            Verdict::Wait(silent) => return Err(Held::Waiting(waiting(shared, &silent, &round))),
+            Verdict::Wait(silent) => return Err(held_for(waiting(shared, &silent, &round))),
             _ if !is_confirmed => {
                 // A learner may be the only node that knows the voters, or that has the entries.
                 asked = round.voters().chain(round.reports.keys().copied()).collect();
@@ -82,7 +84,7 @@ pub(crate) async fn survey(
                 continue;
             }
             Verdict::Rejoin { vote, floor } => return Ok(Way::Rejoin { vote, floor }),
-            Verdict::Stranded(removed) => Held::Waiting(stranded(shared, &removed)),
+            Verdict::Stranded(removed) => held_for(stranded(shared, &removed)),
             Verdict::Gone(held) => Held::Gone(gone(shared, found, held)),
         };
         return match donor(own, &round.reports, &round.sets) {
@@ -125,6 +127,13 @@ fn waiting(shared: &Shared, silent: &BTreeSet<u64>, round: &Round) -> String {
         "It waits for an answer from every other voter, and has none from {}. Start that node. If it is gone \
          for good, replace it, or use start-alone if no majority is left",
         silent.iter().map(name).collect::<Vec<_>>().join(" and ")
+    )
+}
+
+fn or_accept_move(shared: &Shared, advice: &str) -> String {
+    let command = commands("accept-move", &shared.config.directory, "");
+    format!(
+        "{advice}. If this node has not run since its directory was copied, you can stop it, and run {command}"
     )
 }
 

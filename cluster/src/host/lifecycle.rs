@@ -20,8 +20,11 @@ use crate::files::fence::Fence;
 use crate::files::witness::Seen;
 use crate::format::entry::Entry;
 use crate::format::ids::{LogId, Vote};
+use crate::format::messages::comparison::Dispute;
 use crate::format::state::CATALOGUE;
 use crate::heal::aside::discard_all;
+use crate::heal::comparison::checksums::compare;
+use crate::heal::comparison::dispute::{describe, is_settled, spread};
 use crate::heal::health::LogHealth;
 use crate::heal::holes::fetch::fetch_snapshot;
 use crate::heal::holes::mender::{self, Mended, Remedy};
@@ -47,6 +50,8 @@ const REPLACE: &str = "If the other members have all records of this log, empty 
                        node. Then start the node once with Config::replace_member";
 /// The pause before a node asks the other nodes again.
 const ASK_AGAIN: Duration = Duration::from_millis(200);
+/// The pause before a node tells the others of a dispute again.
+const TELL_AGAIN: Duration = Duration::from_secs(1);
 /// If entries are gone everywhere, the node looks at its files again after this pause. See
 /// `heal::missing` for the exception.
 const LOOK_AGAIN: Duration = Duration::from_secs(5);
@@ -77,6 +82,8 @@ pub(crate) struct Runner {
     parking: Arc<Parking>,
     /// One bad block of the journal can hit many logs, and each mend needs room for a segment.
     mending: tokio::sync::Mutex<()>,
+    /// All logs of a node go back together, and a comparison reads a whole log.
+    comparing: tokio::sync::Mutex<()>,
 }
 
 impl Runner {
@@ -88,7 +95,8 @@ impl Runner {
         voters: Arc<Voters>,
         parking: Arc<Parking>,
     ) -> Runner {
-        Runner { shared, tasks, logs, router, voters, parking, mending: tokio::sync::Mutex::default() }
+        let (mending, comparing) = Default::default();
+        Runner { shared, tasks, logs, router, voters, parking, mending, comparing }
     }
 
     /// Runs a log, and runs it again after each temporary failure.
@@ -153,6 +161,10 @@ fn failure(error: io::Error) -> Failure {
 impl Run<'_> {
     /// Runs the log once. `Ok` means that the next run can start at once.
     async fn once(&self, pending: &mut Pending) -> Result<(), Failure> {
+        if let Some(dispute) = self.node.shared.peers.ledger.dispute(self.name) {
+            Box::pin(self.stay_stopped(dispute)).await;
+            return Ok(());
+        }
         let Leave::Given(floor) = self.may_open().await.map_err(failure)? else { return Ok(()) };
         self.mend(pending).await;
         self.health.repairs().is_mending = false;
@@ -177,6 +189,25 @@ impl Run<'_> {
             Ok(())
         });
         closed.await.map_err(failure).and(ended)
+    }
+
+    /// Keeps a log whose copies differ stopped on all nodes, until the operator has chosen between them.
+    async fn stay_stopped(&self, dispute: Dispute) {
+        let peers = &self.node.shared.peers;
+        let why = describe(peers, self.name, dispute);
+        tracing::error!(name: "stonelog.cluster.copies_differ", log = self.name, why, "the log is stopped");
+        // After a failure, the next generation saves the ledger.
+        let _ = peers.identity.save_ledger().await;
+        self.node.logs.serve_log(self.name, Serving::Waiting(why));
+        while !is_settled(peers, dispute) {
+            if self.health.is_retired() {
+                return;
+            }
+            spread(peers, self.name, dispute, self.members()).await;
+            sleep(TELL_AGAIN).await;
+        }
+        peers.ledger.end_dispute(self.name);
+        self.node.logs.serve_log(self.name, Serving::Starting);
     }
 
     /// Whether this node has the log already, or may create it now. A catalogue that is copied again
@@ -354,7 +385,7 @@ impl Run<'_> {
         let (fences, way) = loop {
             let fences = peers.ledger.fences();
             match survey(shared, found, &self.members()).await {
-                _ if self.health.is_retired() => return Ok(()),
+                _ if self.health.is_retired() || peers.ledger.dispute(self.name).is_some() => return Ok(()),
                 Ok(verdict) => break (fences, verdict),
                 Err(Held::Waiting(more)) => self.node.logs.serve_log(self.name, fenced(&more)),
                 Err(Held::Gone(more)) => {
@@ -444,7 +475,7 @@ impl Run<'_> {
         let mut healing = std::pin::pin!(async {
             tokio::select! {
                 biased;
-                () = ledger.fenced(self.name) => Remedy::Reopen,
+                () = ledger.barred(self.name) => Remedy::Reopen,
                 () = self.health.retired() => Remedy::Reopen,
                 remedy = mender::mend(shared, self.health, found, store) => remedy,
                 remedy = scrub(shared, self.health, found, store) => remedy,
@@ -484,6 +515,7 @@ impl Run<'_> {
             watch_disk(group).boxed(),
             reach_floor(group, self.health).boxed(),
             follow_front(group).boxed(),
+            compare(group, &self.node.comparing).boxed(),
             self.node.parking.park(group).map(reopen).boxed(),
             group.transfer_on_request().map(reopen).boxed(),
             self.node.voters.reconcile(group).map(reopen).boxed(),

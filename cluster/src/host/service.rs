@@ -5,11 +5,16 @@
 use std::io;
 use std::sync::Arc;
 
+use bytes::Bytes;
+
+use crate::format::messages::comparison::Comparison;
 use crate::format::messages::health::{Question, Report, Told};
 use crate::format::messages::inquiry::{Inquiry, Wire};
 use crate::format::messages::wire::{Hello, Reply, Request};
 use crate::format::state::CATALOGUE;
 use crate::heal::answers::answer;
+use crate::heal::comparison::checksums::checksums;
+use crate::heal::comparison::dispute::stop_disputed;
 use crate::host::inbox::ArchiveInbox;
 use crate::host::logs::{Logs, Serving};
 use crate::host::members::in_sync::InSync;
@@ -67,7 +72,23 @@ impl Requests {
             Request::Ask { log, question } => {
                 Box::pin(self.tell(&peer, &log, question)).await.map_or_else(failed, Reply::Told)
             }
+            Request::Compare { log, comparison } => {
+                Box::pin(self.compare(&log, comparison)).await.map_or_else(failed, Reply::Found)
+            }
             request => self.pass_to_log(request).await,
+        }
+    }
+
+    async fn compare(&self, log: &str, comparison: Comparison) -> io::Result<Bytes> {
+        match comparison {
+            Comparison::Checksums(indexes) => {
+                let group = self.logs.running(log).map_err(io::Error::other)?;
+                Ok(checksums(&group, indexes).await?.encoded())
+            }
+            Comparison::Stop(dispute) => {
+                stop_disputed(&self.shared.peers, log, dispute).await?;
+                Ok(Bytes::new())
+            }
         }
     }
 

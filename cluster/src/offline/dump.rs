@@ -35,7 +35,7 @@ pub struct DumpedRecord {
     pub record: Record,
     /// Whether the node's own files prove that the record is committed. After a crash, this field
     /// is `false` for the records in the last Raft entry. Only the other nodes know whether those
-    /// records are committed.
+    /// records are committed. It is also `false` for a record that an open Kafka transaction holds back.
     pub committed: bool,
     #[doc(hidden)]
     pub fate: Fate,
@@ -46,12 +46,29 @@ fn failed(error: io::Error) -> Error {
 }
 
 /// Reads the records of a log from a node's data directory. The node may be running. Skips the
-/// records that compaction has removed.
+/// records that compaction has removed, and those that are [hidden](Error::Hidden).
 ///
 /// # Errors
 /// Returns [`Error::Io`] if the log cannot be read. If the node has not yet got all survivors of
 /// compaction, the first item is an error.
 pub fn dump(
+    disk: Arc<dyn Disk>,
+    directory: impl AsRef<Path>,
+    log: &str,
+) -> Result<impl Iterator<Item = Result<DumpedRecord>>> {
+    let shown = |dumped: DumpedRecord| match dumped.fate {
+        Fate::Valid => Some(dumped),
+        Fate::Unstable => Some(DumpedRecord { committed: false, ..dumped }),
+        Fate::Aborted | Fate::Marker(_) => None,
+    };
+    Ok(dump_with_fates(disk, directory, log)?.filter_map(move |item| item.map(shown).transpose()))
+}
+
+/// Like [`dump`], but hides nothing. It is for the command, which prints the fate of each record.
+///
+/// # Errors
+/// See there.
+pub fn dump_with_fates(
     disk: Arc<dyn Disk>,
     directory: impl AsRef<Path>,
     log: &str,

@@ -14,7 +14,7 @@ use stonelog::Log;
 use crate::format::entry::Entry;
 use crate::format::ids::LogId;
 use crate::format::operation::Operation;
-use crate::format::parts::kept::{Floor, Keep, Piece, end_of};
+use crate::format::parts::kept::{Floor, Keep, Piece, end_of, from_offset};
 use crate::format::state::State;
 use crate::replica::storage::store::saved_base;
 
@@ -127,6 +127,18 @@ pub(super) fn of_earlier_passes(pieces: &[Piece], intact: &[Keep]) -> Vec<Piece>
     outdated
 }
 
+/// Whether a record before the `lost` offsets stays, although no pass has compared it with all of them. One of
+/// them may have been its tombstone.
+pub(super) fn has_uncompared_before(state: &State, intact: &[Keep], lost: &Range<u64>) -> bool {
+    if lost.start > state.first_offset.max(state.kept.end()) {
+        return true;
+    }
+    let goals = BTreeMap::from_iter(intact.iter().map(|keep| (keep.piece.index, keep.goal)));
+    let earlier = from_offset(&state.kept.pieces, state.first_offset).iter();
+    let mut earlier = earlier.filter(|piece| piece.end <= lost.start && piece.records > 0);
+    earlier.any(|piece| goals.get(&piece.index).is_none_or(|goal| *goal < lost.end))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -145,5 +157,19 @@ mod tests {
             let outdated = of_earlier_passes(&pieces, &intact);
             assert_eq!(outdated.first().map(|piece| piece.end), expected, "without {lost:?}");
         }
+    }
+
+    #[test]
+    fn a_loss_can_hide_a_deletion_only_beyond_the_goal_of_an_earlier_piece() {
+        let piece = Piece { index: Some(1), end: 10, records: 1, ..Piece::default() };
+        let mut state = State::default();
+        state.kept.pieces = vec![piece, Piece { end: 20, ..Piece::default() }].into();
+        let of_pass_to = |goal| [Keep { goal, piece, ..Keep::default() }];
+        assert!(!has_uncompared_before(&state, &of_pass_to(20), &(10..20)));
+        assert!(has_uncompared_before(&state, &of_pass_to(10), &(10..20)));
+        assert!(has_uncompared_before(&state, &of_pass_to(20), &(10..21)));
+        state.first_offset = 20;
+        assert!(!has_uncompared_before(&state, &of_pass_to(20), &(20..21)));
+        assert!(has_uncompared_before(&state, &of_pass_to(20), &(21..22)));
     }
 }

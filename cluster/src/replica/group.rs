@@ -305,6 +305,7 @@ impl Group {
             | Request::Park { .. }
             | Request::InSync { .. }
             | Request::Survey
+            | Request::Compare { .. }
             | Request::Inquire { .. } => Err(io::Error::other("the node answers this request, not the log")),
         };
         answered.unwrap_or_else(|error| Reply::Failed(error.to_string()))
@@ -357,6 +358,8 @@ impl Group {
 
     async fn append(&self, request: AppendEntriesRequest<Types>) -> io::Result<Reply> {
         self.elections.trust.hear(request.vote);
+        let ids = request.entries.iter().map(|entry| entry.log_id);
+        self.refuse_other_history(request.vote, request.prev_log_id.into_iter().chain(ids))?;
         let _installing = if request.entries.is_empty() {
             None
         } else {
@@ -368,6 +371,20 @@ impl Group {
         }
         let response = self.raft.append_entries(request).await.map_err(other)?.into();
         Ok(Reply::Append { response, full: self.shared.space.is_full() })
+    }
+
+    /// openraft takes any entry at a committed index for its own, and would acknowledge it. But a leader that
+    /// a node on an old disk has elected can have others there. `heal::comparison` reports that.
+    fn refuse_other_history(&self, leader: Vote, mut ids: impl Iterator<Item = LogId>) -> io::Result<()> {
+        let Some(committed) = self.store.witness.committed() else { return Ok(()) };
+        let contradicts = |id: LogId| id.index() <= committed.index() && id > committed;
+        // A deposed leader can have such entries too, and must hear of its successor.
+        if ids.any(contradicts) && self.store.witness.seen().vote <= Some(leader) {
+            return Err(io::Error::other(format!(
+                "this node has committed other entries, up to {committed}"
+            )));
+        }
+        Ok(())
     }
 
     /// Whether to refuse entries while the disk is full. Records may use the reserve only if the
@@ -393,6 +410,7 @@ impl Group {
         let _installing = self.installing.write().await;
         // If the entry is there, this commits it, and waits until it is on disk.
         let last = state.applied;
+        self.refuse_other_history(vote, last.into_iter())?;
         let probe =
             AppendEntriesRequest { vote, prev_log_id: last, entries: Vec::new(), leader_commit: last };
         match self.raft.append_entries(probe).await.map_err(other)?.into() {

@@ -72,6 +72,12 @@ pub enum Error {
         offsets: Range<u64>,
     },
 
+    /// This record belongs to an aborted Kafka transaction, or is the marker that ends a transaction.
+    Hidden {
+        /// The requested offset.
+        offset: u64,
+    },
+
     /// Another worker moved the consumer's position.
     StalePosition {
         /// The current position.
@@ -189,6 +195,11 @@ impl fmt::Display for Error {
             Error::OutOfRange { offset, first, next } => write!(
                 f,
                 "there is no record at offset {offset}: this node has the committed records {first}..{next}"
+            ),
+            Error::Hidden { offset } => write!(
+                f,
+                "the record at offset {offset} belongs to an aborted transaction, or marks the end of a transaction. Go on \
+                 with the next offset. To see such records, use Follower::read_uncommitted"
             ),
             Error::Lost { offsets } => write!(
                 f,

@@ -26,6 +26,10 @@ pub enum Rule {
     WitnessLowered,
     /// A node whose peer remembers an unknown generation runs on an old copy of its directory.
     Generations,
+    /// A node whose ledger is a copy fences itself at its start.
+    CopiesFenced,
+    /// A node that has gone back in time compares its committed entries with those of the others.
+    EntriesCompared,
     /// A fenced node waits for the answers of all other voters.
     AskAllVoters,
     /// A fenced node that may have forgotten something waits even for a removed voter.

@@ -1,4 +1,4 @@
-//! The commands that work on a data directory: `repair`, `backup`, `verify`, `restore` and `start-alone`.
+//! The commands that work on a data directory, such as `repair`, `backup` and `restore`.
 //!
 //! `stonelog-cluster` does the work. This module gives it the words of a Kafka operator. Invariant: a
 //! restored directory never starts as a member of its old cluster.
@@ -55,9 +55,9 @@ pub struct Repair {
     /// Gives up what cannot be found
     #[arg(long)]
     accept_loss: bool,
-    /// Gives up compacted records that only an earlier pass has. They can have older values
+    /// Lets deleted keys and older values come back in a compacted topic
     #[arg(long)]
-    drop_old_values: bool,
+    accept_old_values: bool,
     /// Uses the guesses that the plan lists, such as a corrected bit. A guess can be wrong
     #[arg(long)]
     accept_guess: bool,
@@ -139,6 +139,8 @@ pub enum Command {
         #[command(flatten)]
         format: Format,
     },
+    /// Lets a stopped node trust a copied directory. Use this only if the node has not run since the copy
+    AcceptMove(Data),
 }
 
 impl Repair {
@@ -149,7 +151,7 @@ impl Repair {
         options.next_offset = self.next_offset;
         options.apply = self.apply;
         options.accept_loss = self.accept_loss;
-        options.drop_old_values = self.drop_old_values;
+        options.accept_old_values = self.accept_old_values;
         options.accept_guess = self.accept_guess;
         options.start_alone = self.start_alone;
         options.undo = self.undo;
@@ -226,6 +228,7 @@ impl Command {
                 let outcome = restore.run(&mut output).await;
                 return finish(output, "restore", outcome);
             }
+            Command::AcceptMove(data) => tool::accept_move(&disk(), &data.data),
             Command::StartAlone { data, lost, format } => {
                 let mut output = Output::new(format.json);
                 let done = tool::start_alone(&disk(), &data.data, &lost.lost, &Kafka, &mut output);

@@ -92,7 +92,7 @@ async fn past_damage(log: &ReplicatedLog, offsets: Range<u64>) -> u64 {
     let (mut bad, mut good, mut step) = (offsets.start, offsets.end, 1_u64);
     while good - bad > 1 {
         let tried = bad + step.min((good - bad) / 2);
-        match log.read_many(tried, 0).await {
+        match log.read_with_fates(tried, 0).await {
             Err(error) if is_damage(&error) => (bad, step) = (tried, step.saturating_mul(2)),
             _ => good = tried,
         }

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use serde::Serialize;
 use stonelog::internals::names::shell;
-use stonelog_cluster::kafka::{AbsentJournal, NodeReport};
+use stonelog_cluster::kafka::{AbsentJournal, NodeReport, is_dispute};
 
 use super::partitions::{Partition, State};
 use super::snapshot::{Member, Snapshot};
@@ -422,8 +422,12 @@ impl<'a> Examiner<'a> {
             let problem = put_journal_back(problem, member);
             Some(problem.because(|it| it.on(id)?.failure.as_deref().map(without_last_resort)))
         };
-        let wait =
-            |problem: Problem<'a>| problem.say("Wait while the node asks the others.").or_else(NO_GOOD_COPY);
+        let wait = |problem: Problem<'a>| match problem.cause.as_deref().is_some_and(is_dispute) {
+            true => {
+                problem.say("To replace a node, empty its directory, and start it with `stonelogd replace`.")
+            }
+            false => problem.say("Wait while the node asks the others.").or_else(NO_GOOD_COPY),
+        };
         let watch = |problem: Problem<'a>, words: &str| {
             problem.run(words, format!("stonelogd status --all {}", self.server))
         };

@@ -127,6 +127,8 @@ pub enum Step {
         hours: i64,
     },
     Fault(Fault),
+    /// Runs this node on an old copy of its directory, between two steps `Heal`.
+    OldCopy(usize),
     EndFaults,
     /// Ends the faults, leaves stopped nodes stopped, and judges the cluster.
     Rest,

@@ -165,7 +165,8 @@ class Compacted(AdminCase):
 
         # A repair turns the compaction of a partition off. The registry brings it back.
         self.node.rest(), self.node.stop(), self.spoil("table-0", b"<c 4>")
-        self.command("repair", "--apply", "--accept-loss", "--next-offset", "table-0=42", code=1)
+        accepted = ["--accept-loss", "--accept-old-values"]
+        self.command("repair", "--apply", *accepted, "--next-offset", "table-0=42", code=1)
         self.restart(), goes_on(42)
 
     @also_without_journal

@@ -9,6 +9,7 @@ mod limits;
 mod manual;
 mod members;
 mod monitoring;
+mod old_copies;
 mod operator;
 mod pipes;
 mod producing;

@@ -192,7 +192,7 @@ fn the_commands_for_a_stopped_node_have_their_fields_and_exit_codes() {
     run(server, "stonelogd backup copy --data data --share --force", 0);
     assert!(run(server, "stonelogd history copy", 0).contains("1: made "));
     run(server, "stonelogd restore copy 1 --data new --dry-run", 0);
-    for line in ["repair --drop-old-values", "restore copy --data new", "start-alone --data data"] {
+    for line in ["repair --accept-old-values", "restore copy --data new", "start-alone --data data"] {
         let answer = serde_json::from_str(&pipe(server, &format!("{line} --json"), "")).unwrap();
         assert_fields(&answer, "schema_version verb exit_code error is_changed text report");
     }

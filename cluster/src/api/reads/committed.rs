@@ -72,18 +72,20 @@ impl ReplicatedLog {
         Ok(group.applied.state().outcomes(offsets))
     }
 
-    /// Like [`ReplicatedLog::read_many`], with the same errors. Only `stonelogd` calls this.
+    /// The outcomes that decide about `records`. `None` if they must be read again.
+    pub(crate) async fn outcomes_of(&self, records: &[Record]) -> Result<Option<Outcomes>> {
+        let first = records.iter().find(|record| matches!(record.role(), Role::Transactional(_)));
+        let Some((first, last)) = first.zip(records.last()) else { return Ok(Some(Outcomes::default())) };
+        let outcomes = Box::pin(self.outcomes(first.offset..last.offset.saturating_add(1))).await?;
+        Ok(Some(outcomes).filter(|outcomes| outcomes.offsets.start <= first.offset))
+    }
+
+    /// Like [`ReplicatedLog::read_many`], but hides nothing. Only `stonelogd` calls this.
     #[doc(hidden)]
     pub async fn read_with_fates(&self, offset: u64, bytes: usize) -> Result<Vec<(Fate, Record)>> {
         loop {
-            let (records, mut outcomes) = (self.read_many(offset, bytes).await?, Outcomes::default());
-            let first = records.iter().find(|record| matches!(record.role(), Role::Transactional(_)));
-            if let Some((first, last)) = first.zip(records.last()) {
-                outcomes = self.outcomes(first.offset..last.offset.saturating_add(1)).await?;
-                if outcomes.offsets.start > first.offset {
-                    continue;
-                }
-            }
+            let records = self.read_uncommitted(offset, bytes).await?;
+            let Some(outcomes) = self.outcomes_of(&records).await? else { continue };
             return Ok(records.into_iter().map(|record| (Fate::of(&record, &outcomes), record)).collect());
         }
     }

@@ -1,7 +1,7 @@
 //! Reads the committed records of a log in order, and waits for new records.
 //!
 //! Invariant: the follower skips no record silently, except those that compaction has removed, and those
-//! that `read_committed` hides.
+//! of transactions that are not committed.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -61,17 +61,20 @@ impl std::fmt::Debug for Follower {
 impl ReplicatedLog {
     /// Reads the committed records in order, starting at the offset `from`. After the last record,
     /// waits for new records. Skips the records that compaction has removed.
+    ///
+    /// If Kafka producers use transactions in this log, the follower skips the aborted records and the
+    /// markers, and waits at an open transaction.
     pub fn follow(&self, from: u64) -> Follower {
         let position = Position { next: from, ..Position::default() };
-        Follower { log: self.clone(), position, is_read_committed: false, pending: None }
+        Follower { log: self.clone(), position, is_read_committed: true, pending: None }
     }
 }
 
 impl Follower {
-    /// Skips the markers and the aborted records of Kafka transactions, and waits at an open transaction.
-    /// Call this before the first read.
-    pub fn read_committed(self) -> Follower {
-        Follower { is_read_committed: true, ..self }
+    /// Also returns the records of open and aborted Kafka transactions, and the markers that end
+    /// transactions. Call this before the first read.
+    pub fn read_uncommitted(self) -> Follower {
+        Follower { is_read_committed: false, ..self }
     }
 
     /// Waits for the next record, and returns it. This method is cancel-safe: if you drop the
@@ -271,9 +274,10 @@ impl Stream for Follower {
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Record>>> {
         let this = &mut *self;
         let is_read_committed = this.is_read_committed;
+        let Position { ready, outcomes, .. } = &mut this.position;
+        let is_due = |record: &mut Record| !is_read_committed || Fate::of(record, outcomes) == Fate::Valid;
         if this.pending.is_none()
-            && !is_read_committed
-            && let Some(record) = this.position.ready.pop_front()
+            && let Some(record) = ready.pop_front_if(is_due)
         {
             this.position.next = record.offset.saturating_add(1);
             return Poll::Ready(Some(Ok(record)));

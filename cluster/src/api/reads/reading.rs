@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::api::log::ReplicatedLog;
+use crate::api::reads::committed::Fate;
 use crate::api::reads::record::{Record, each_kept, each_record, record};
 use crate::format::entry::Entry;
 use crate::format::messages::inquiry::Query;
@@ -26,10 +27,19 @@ impl ReplicatedLog {
     ///
     /// # Errors
     /// Returns [`Error::OutOfRange`] if there is no record at `offset`, [`Error::Compacted`] if
-    /// compaction has removed it, and [`Error::Lost`] if a repair has given it up. Returns
+    /// compaction has removed it, and [`Error::Lost`] if a repair has given it up. A record of a Kafka
+    /// transaction is out of range while that is open, and [`Error::Hidden`] if it is aborted. Returns
     /// [`Error::Io`] if the record cannot be read. For other errors, see [`ReplicatedLog::offsets`].
     pub async fn read(&self, offset: u64) -> Result<Record> {
-        self.anywhere(Query::Record(offset), || self.read_here(offset)).await
+        loop {
+            let record = self.anywhere(Query::Record(offset), || self.read_here(offset)).await?;
+            let Some(outcomes) = self.outcomes_of(std::slice::from_ref(&record)).await? else { continue };
+            return match Fate::of(&record, &outcomes) {
+                Fate::Valid => Ok(record),
+                Fate::Unstable => Err(self.not_yet_stable(offset).await),
+                Fate::Aborted | Fate::Marker(_) => Err(Error::Hidden { offset }),
+            };
+        }
     }
 
     pub(crate) async fn read_here(&self, offset: u64) -> Result<Record> {
@@ -58,11 +68,38 @@ impl ReplicatedLog {
 
     /// Reads the record at `offset`, and as many of the next ones as fit into about `bytes`. Each
     /// record counts with its attributes, and with 32 bytes more. Skips the records that compaction
-    /// has removed.
+    /// has removed, and those that are [hidden](Error::Hidden). Ends at an open Kafka transaction.
     ///
     /// # Errors
-    /// See [`ReplicatedLog::read`].
-    pub async fn read_many(&self, offset: u64, bytes: usize) -> Result<Vec<Record>> {
+    /// See [`ReplicatedLog::read`]. The result is never empty: without a record, it is [`Error::OutOfRange`].
+    pub async fn read_many(&self, mut offset: u64, bytes: usize) -> Result<Vec<Record>> {
+        let mut valid = Vec::new();
+        while valid.is_empty() {
+            for (fate, record) in self.read_with_fates(offset, bytes).await? {
+                offset = record.offset.saturating_add(1);
+                match fate {
+                    Fate::Valid => valid.push(record),
+                    Fate::Unstable if valid.is_empty() => {
+                        return Err(self.not_yet_stable(record.offset).await);
+                    }
+                    Fate::Unstable => break,
+                    Fate::Aborted | Fate::Marker(_) => {}
+                }
+            }
+        }
+        Ok(valid)
+    }
+
+    /// The error for a record that an open transaction holds back.
+    async fn not_yet_stable(&self, offset: u64) -> Error {
+        match self.offsets().await {
+            Ok(offsets) => Error::OutOfRange { offset, first: offsets.start, next: offset },
+            Err(error) => error,
+        }
+    }
+
+    /// Like [`ReplicatedLog::read_many`], whatever transactions make of the records.
+    pub(crate) async fn read_uncommitted(&self, offset: u64, bytes: usize) -> Result<Vec<Record>> {
         self.anywhere(Query::Records { offset, bytes: bytes as u64 }, || self.read_many_here(offset, bytes))
             .await
     }

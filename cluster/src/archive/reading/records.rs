@@ -116,7 +116,7 @@ impl Target {
     async fn compare(&mut self, record: &Record, batch_bytes: usize) -> io::Result<()> {
         if self.earlier.is_empty() && self.unread.contains(&self.picked) {
             self.earlier =
-                self.log.read_many(self.picked, batch_bytes).await.map_err(io::Error::other)?.into();
+                self.log.read_uncommitted(self.picked, batch_bytes).await.map_err(io::Error::other)?.into();
             self.unread.start = self.earlier.back().map_or(self.unread.end, |last| last.offset + 1);
         }
         // Compaction may have removed this one from the copy.

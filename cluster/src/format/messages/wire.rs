@@ -11,6 +11,7 @@ use crate::format::codec::{Malformed, Put, Reader, length};
 use crate::format::entry::Entry;
 use crate::format::ids::{LogId, Vote, decode_vote, encode_vote, log_id, put_log_id};
 use crate::format::messages::appended::Appended;
+use crate::format::messages::comparison::Comparison;
 use crate::format::messages::health::{Question, Remembered, Told};
 use crate::format::messages::inquiry::{Inquiry, Wire};
 use crate::format::messages::pulse::{Mark, Pulse};
@@ -163,6 +164,8 @@ pub(crate) enum Request {
     /// Asks for the state of the node and of each copy there. `survey` encodes the answer. A node that
     /// does not know a kind of request keeps the connection, but not for a new kind of [`Inquiry`].
     Survey,
+    /// Compares the copies of a log. A node before 0.1.10 refuses it, and is asked again until it is upgraded.
+    Compare { log: String, comparison: Comparison },
 }
 
 /// An operation for the leader.
@@ -224,7 +227,7 @@ pub(crate) enum Reply {
     Parked,
     /// The member ids for each log of the request. None at all for a log that the node does not lead.
     InSync(Vec<Vec<u64>>),
-    /// The answer to an [`Inquiry`] or a survey. The sender of that knows its type.
+    /// The answer to an [`Inquiry`], a survey or a [`Comparison`]. The sender of that knows its type.
     Found(Bytes),
 }
 
@@ -264,6 +267,7 @@ const PARK: u8 = 12;
 const IN_SYNC: u8 = 13;
 const INQUIRE: u8 = 14;
 const SURVEY: u8 = 15;
+const COMPARE: u8 = 16;
 
 impl Request {
     pub(crate) fn log(&self) -> &str {
@@ -276,6 +280,7 @@ impl Request {
             | Request::Ask { log, .. }
             | Request::Park { log, .. }
             | Request::Inquire { log, .. }
+            | Request::Compare { log, .. }
             | Request::ReadIndex { log } => log,
             Request::Ping { .. } | Request::InSync { .. } | Request::Survey => "",
         }
@@ -351,6 +356,10 @@ impl Request {
                 start(&mut bytes, INQUIRE);
                 inquiry.put(&mut bytes);
             }
+            Request::Compare { comparison, .. } => {
+                start(&mut bytes, COMPARE);
+                comparison.put(&mut bytes);
+            }
         }
         parts.push(bytes.into());
         parts
@@ -405,6 +414,7 @@ impl Request {
             IN_SYNC => Request::InSync { logs: list(&mut reader, 4, Reader::string)? },
             INQUIRE => Request::Inquire { log, inquiry: Inquiry::take(&mut reader)? },
             SURVEY => Request::Survey,
+            COMPARE => Request::Compare { log, comparison: Comparison::take(&mut reader)? },
             _ => return Err(UNKNOWN_REQUEST),
         };
         reader.end()?;

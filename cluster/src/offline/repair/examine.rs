@@ -26,7 +26,7 @@ use crate::format::recovery::LostEnd;
 use crate::format::state::State;
 use crate::heal::aside::set_aside_states;
 use crate::heal::inspect::{directory, options};
-use crate::offline::kept::{of_earlier_passes, refilled};
+use crate::offline::kept::{has_uncompared_before, of_earlier_passes, refilled};
 use crate::replica::storage::machine::{Files, load};
 use crate::replica::storage::store::{intact, read, saved_base, saved_vote};
 use crate::support::io::{damaged, is_damage};
@@ -46,8 +46,8 @@ pub(super) struct Hints {
     pub(super) next_offset: Option<u64>,
     /// `false` for a log that only ever has named values.
     pub(super) has_records: bool,
-    /// See [`Repair::drops_old_values`](super::Repair::drops_old_values).
-    pub(super) drops_old_values: bool,
+    /// See [`Repair::accepts_old_values`](super::Repair::accepts_old_values).
+    pub(super) accepts_old_values: bool,
 }
 
 /// A log whose intact entries were all read.
@@ -277,6 +277,7 @@ impl Examined {
             self.note_possible_compaction();
         }
         self.note_gaps(intact_end);
+        self.finding.may_lose_deletion = self.finding.is_compacted && self.may_lose_deletion();
         self.note_doubt();
         Ok(leader)
     }
@@ -352,10 +353,11 @@ impl Examined {
 
         let mut outdated = of_earlier_passes(&state.kept.pieces, intact);
         outdated.retain(|piece| piece.end > state.first_offset);
-        if hints.drops_old_values {
-            state.kept.give_up(|index| outdated.iter().any(|piece| piece.index == Some(index)));
-        } else {
+        if hints.accepts_old_values {
             self.finding.loss.old_values_below = outdated.iter().map(|piece| piece.end).max();
+        } else {
+            self.finding.has_unused_pass = !outdated.is_empty();
+            state.kept.give_up(|index| outdated.iter().any(|piece| piece.index == Some(index)));
         }
         if broken(Rule::OldValuesNamed) {
             self.finding.loss.old_values_below = None;
@@ -386,6 +388,17 @@ impl Examined {
         if lacks_entries && self.finding.damage.is_empty() {
             self.finding.damage.push("Some of its entries are missing.".to_string());
         }
+    }
+
+    /// Whether a lost record may have deleted or replaced one that stays.
+    fn may_lose_deletion(&self) -> bool {
+        let loss = &self.finding.loss;
+        let lost_end = loss.lost_end.as_ref().map(|end| match end {
+            LostEnd::Skipped(offsets) | LostEnd::Named(offsets) => offsets.clone(),
+            LostEnd::Unknown(start) => *start..u64::MAX,
+        });
+        let mut lost = loss.lost.iter().chain(&lost_end).filter(|offsets| !offsets.is_empty());
+        lost.any(|offsets| has_uncompared_before(&self.replay.state, &self.replay.pieces, offsets))
     }
 
     fn note_doubt(&mut self) {

@@ -25,6 +25,7 @@ use stonelog::internals::recovery::JournalCache;
 use stonelog::internals::repair::Places;
 
 use crate::config::Config;
+use crate::files::fence::Fence;
 use crate::files::identity::Identity;
 use crate::files::ledger::{Ledger, Standing};
 use crate::files::logs::logs;
@@ -51,8 +52,8 @@ pub(super) struct Repair<'a> {
     pub(super) search: &'a [PathBuf],
     /// The next offsets that the operator has named, by the name of the log.
     pub(super) next_offsets: &'a BTreeMap<String, u64>,
-    /// Whether a lost piece of compaction stays lost, if only an earlier pass could stand in for it.
-    pub(super) drops_old_values: bool,
+    /// Whether an earlier pass may stand in for a lost piece of compaction.
+    pub(super) accepts_old_values: bool,
     pub(super) guesses: Guesses,
     /// Whether the log with this name can have records.
     pub(super) has_records: &'a dyn Fn(&str) -> bool,
@@ -149,7 +150,7 @@ impl Repair<'_> {
         Hints {
             next_offset: self.next_offsets.get(name).copied(),
             has_records: key != CATALOGUE && (self.has_records)(name),
-            drops_old_values: self.drops_old_values,
+            accepts_old_values: self.accepts_old_values,
         }
     }
 }
@@ -320,6 +321,10 @@ impl Round<'_> {
         if self.stays_in_cluster {
             // The peers remember the ledger's generations, and the other logs keep their fences.
             let ledger = Ledger::load(&disk, directory, disk.random(), false)?;
+            // The new file no longer shows that.
+            if self.ledger.as_ref().map_or(Ok(false), Ledger::is_copy)? {
+                ledger.fence_all(Fence::of_copy());
+            }
             for key in &self.sole {
                 ledger.set_floor(key, None);
                 ledger.lift(key, ledger.fences());

@@ -41,6 +41,10 @@ pub(crate) struct Finding {
     /// witness back.
     pub(crate) lacks_journal: bool,
     pub(crate) is_compacted: bool,
+    /// Whether an earlier pass of compaction has some of the lost offsets, and the repair does not use it.
+    pub(crate) has_unused_pass: bool,
+    /// Whether a lost record of a compacted log may have deleted or replaced one that stays.
+    pub(crate) may_lose_deletion: bool,
     /// Whether the log can have records, and so limits.
     pub(crate) has_records: bool,
     pub(crate) loss: LogReport,
@@ -64,6 +68,10 @@ impl Diagnosis {
 
     pub(crate) fn loses(&self) -> bool {
         self.findings.iter().any(Finding::loses)
+    }
+
+    pub(crate) fn may_lose_deletion(&self) -> bool {
+        self.findings.iter().any(|finding| finding.may_lose_deletion)
     }
 
     /// Keeps only the findings in `sole`, which no peer has a copy of.

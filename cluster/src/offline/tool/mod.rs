@@ -22,6 +22,7 @@ pub use crate::format::recovery::{LogReport, LostEnd, RecoveryReport, StateInDou
 use crate::offline::alone::StartAlone;
 pub use crate::offline::backup::{Mode, RestoreOptions};
 use crate::offline::backup::{backups, copy_back, outdated, save};
+pub use crate::offline::dump::dump_with_fates;
 use crate::offline::positions::{self, Position};
 use crate::offline::progress::Progress;
 use crate::offline::share::unnamed;
@@ -194,6 +195,16 @@ pub fn start_alone(
     output.say(&text::conclusion(&report, terms));
     output.add(report, true);
     Ok(())
+}
+
+/// Like [`offline::accept_move`](crate::offline::accept_move), and says so.
+///
+/// # Errors
+/// See there.
+pub fn accept_move(disk: &Arc<dyn Disk>, directory: &Path) -> Done {
+    check_local(directory)?;
+    super::accept_move(disk, directory)?;
+    Ok(print("The node now trusts this directory. Delete the original, so that nobody starts it again.\n")?)
 }
 
 /// The report of all recoveries since the program has last [dealt with one](forget_recovered).

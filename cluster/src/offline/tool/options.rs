@@ -21,9 +21,9 @@ pub struct RepairOptions {
     pub accept_loss: bool,
     /// Lets the repair use the guesses that its plan lists, such as a corrected bit. A guess can be wrong.
     pub accept_guess: bool,
-    /// Gives up a lost piece of compaction, even if an earlier pass has its offsets. That pass can have
-    /// older values, even of deleted keys.
-    pub drop_old_values: bool,
+    /// Lets deleted keys and older values come back in a compacted log. The repair needs this if a lost
+    /// record may have been a deletion. It then also fills gaps from an earlier pass of compaction.
+    pub accept_old_values: bool,
     /// Also makes the node the only member of a new cluster. A log with other copies needs this.
     pub start_alone: bool,
     /// With `start_alone`: the names of the placed logs that the node may lack. They keep what the node

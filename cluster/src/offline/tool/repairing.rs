@@ -248,7 +248,7 @@ impl<'a> Command<'a> {
             directory: &options.directory,
             search: &options.search,
             next_offsets: &options.next_offset.iter().cloned().collect(),
-            drops_old_values: options.drop_old_values,
+            accepts_old_values: options.accept_old_values,
             guesses: if options.accept_guess { Guesses::Accepted } else { Guesses::Refused },
             has_records: &|log| terms.has_records(log),
             leaves_cluster: options.start_alone,
@@ -288,6 +288,7 @@ impl<'a> Command<'a> {
 
     fn allows(&self, diagnosis: &Diagnosis) -> bool {
         (self.options.accept_loss || !diagnosis.loses())
+            && (self.options.accept_old_values || !diagnosis.may_lose_deletion())
             && (self.options.start_alone || !diagnosis.has_peers)
             && diagnosis.with_unknown_end().is_empty()
     }
@@ -325,27 +326,19 @@ impl<'a> Command<'a> {
                  others join it with empty directories.",
             );
         }
-        if diagnosis.loses() && self.options.search.is_empty() {
-            self.say("If you have a backup, add --search BACKUP. It may have what is lost.");
-        }
-        if !self.options.accept_guess && diagnosis.findings.iter().any(|finding| !finding.guesses.is_empty())
-        {
-            let guessing = RepairOptions {
-                accept_guess: true,
-                accept_loss: false,
-                apply: false,
-                ..self.options.clone()
-            };
-            self.advise("To see the plan that uses the guesses, run:", &guessing);
-        }
+        self.propose_other_plans(diagnosis);
         let next = RepairOptions {
             apply: true,
             accept_loss: diagnosis.loses(),
+            accept_old_values: self.options.accept_old_values || diagnosis.may_lose_deletion(),
             start_alone: self.options.start_alone || diagnosis.has_peers,
             ..self.options.clone()
         };
-        let words =
-            if diagnosis.loses() { "To repair, and accept the loss, run:" } else { "To repair, run:" };
+        let words = match (next.accept_loss, next.accept_old_values) {
+            (true, true) => "To repair, and accept the loss, and that deleted keys can come back, run:",
+            (true, false) => "To repair, and accept the loss, run:",
+            (false, _) => "To repair, run:",
+        };
         self.advise(words, &next);
         let flags: Vec<_> =
             diagnosis.with_unknown_end().iter().map(|log| format!("--next-offset {log}=N")).collect();
@@ -356,6 +349,22 @@ impl<'a> Command<'a> {
             ));
         }
         DAMAGE
+    }
+
+    /// Names the options with which the repair would give up less.
+    fn propose_other_plans(&mut self, diagnosis: &Diagnosis) {
+        if diagnosis.loses() && self.options.search.is_empty() {
+            self.say("If you have a backup, add --search BACKUP. It may have what is lost.");
+        }
+        let plan = RepairOptions { accept_loss: false, apply: false, ..self.options.clone() };
+        if !plan.accept_guess && diagnosis.findings.iter().any(|finding| !finding.guesses.is_empty()) {
+            let guessing = RepairOptions { accept_guess: true, ..plan.clone() };
+            self.advise("To see the plan that uses the guesses, run:", &guessing);
+        }
+        if diagnosis.findings.iter().any(|finding| finding.has_unused_pass) {
+            let older = RepairOptions { accept_old_values: true, ..plan };
+            self.advise("To see the plan that uses the earlier pass of compaction, run:", &older);
+        }
     }
 
     fn repaired(&mut self, exchange: &Exchange) -> u8 {

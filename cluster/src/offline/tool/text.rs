@@ -42,7 +42,7 @@ pub(super) fn command(options: &RepairOptions, terms: &dyn Terms) -> String {
     line.extend(options.next_offset.iter().map(|(log, offset)| format!(" --next-offset {log}={offset}")));
     line.extend(options.lost.iter().map(|log| format!(" --lost {log}")));
     let flags = [
-        (options.drop_old_values, " --drop-old-values"),
+        (options.accept_old_values, " --accept-old-values"),
         (options.accept_guess, " --accept-guess"),
         (options.undo, " --undo"),
         (options.start_alone, " --start-alone"),
@@ -129,8 +129,7 @@ fn lost_records(finding: &Finding) -> Vec<String> {
     if let Some(end) = loss.old_values_below {
         lines.push(format!(
             "Some records below offset {end} come from an earlier pass of compaction. So older values can be \
-             back, even of deleted keys. Each stays until its key is written again. To give those records up \
-             instead, add --drop-old-values."
+             back, even of deleted keys. Each stays until its key is written again."
         ));
     }
     if !loss.lost.is_empty() {
@@ -140,11 +139,18 @@ fn lost_records(finding: &Finding) -> Vec<String> {
         lines.push(format!("Lost, if the log was compacted: the records at the offsets {offsets:?}."));
     }
     if finding.is_compacted && (!loss.lost.is_empty() || loss.lost_end.is_some()) {
-        lines.push(
-            "The log is compacted, so fewer records may be lost. But their keys can now be missing, or \
-             have an older value, even after a deletion."
-                .to_string(),
-        );
+        let keys = match finding.may_lose_deletion {
+            true => "missing, or have an older value, even after a deletion",
+            false => "missing",
+        };
+        lines.push(format!(
+            "The log is compacted, so fewer records may be lost. But their keys can now be {keys}."
+        ));
+    }
+    if finding.has_unused_pass {
+        let words =
+            "An earlier pass of compaction has some of them, but also older values, even of deleted keys.";
+        lines.push(words.to_string());
     }
     if let Some(end) = &loss.lost_end {
         lines.push(lost_end(end, finding.name()));

@@ -183,16 +183,40 @@ async fn the_operator_chooses_between_old_values_and_a_gap() {
     let noted =
         |sim| recovered::load(&disk(sim), Path::new("/node")).unwrap().unwrap().logs["orders"].clone();
 
-    let text = repair(&kept, &accept()).to_string();
-    assert!(text.contains("--drop-old-values"), "{text}");
+    let text = repair(&kept, &plan()).to_string();
+    assert!(
+        text.contains("--accept-old-values\n") && text.ends_with("/node --apply --accept-loss\n"),
+        "{text}"
+    );
+    let text = repair(&kept, &RepairOptions { accept_old_values: true, ..accept() }).to_string();
     assert!(noted(&kept).old_values_below.is_some() && noted(&kept).lost.is_empty(), "{text}");
     assert_eq!(dumped(&kept, "/node"), Vec::from_iter(0..41));
 
-    let text = repair(&dropped, &RepairOptions { drop_old_values: true, ..accept() }).to_string();
+    let text = repair(&dropped, &accept()).to_string();
     assert_eq!(noted(&dropped).old_values_below, None, "{text}");
     let gap = noted(&dropped).lost[0].clone();
     assert_eq!(gap.start, 0, "{text}");
     assert_eq!(dumped(&dropped, "/node"), Vec::from_iter(gap.end..41));
+}
+
+#[tokio::test]
+async fn a_deleted_key_comes_back_only_if_the_operator_accepts_that() {
+    let [_, sim] = compacted().await.0;
+    let node = Node::start(config(&sim)).await.unwrap();
+    let log = orders(&node).await;
+    log.set_compaction(Some(Compaction::new().min_lag(Duration::from_secs(1 << 30)))).await.unwrap();
+    let mut deletion = Messages::default();
+    deletion.push(None, Some(&[1]), None, &[(b"the tombstone of the key 1", None)]);
+    assert_eq!(log.send(deletion).await.unwrap().start, SURVIVORS.end);
+    log.consumer("billing").commit(Some(0), 1).await.unwrap();
+    node.shutdown().await.unwrap();
+    spoil(&sim, b"the tombstone of the key 1");
+
+    let refused = repair(&sim, &accept());
+    assert!(refused.is_damaged && !refused.is_changed, "{refused}");
+    assert!(refused.to_string().ends_with("--accept-old-values --apply --accept-loss\n"), "{refused}");
+    assert!(repair(&sim, &RepairOptions { accept_old_values: true, ..accept() }).is_changed);
+    assert!(dumped(&sim, "/node").contains(&SURVIVORS.start));
 }
 
 also_with_journal! {

@@ -216,7 +216,7 @@ impl World {
     }
 
     /// Ends all faults, and waits a while for the nodes to heal. Returns whether they did.
-    async fn calm(&mut self) -> bool {
+    pub(super) async fn calm(&mut self) -> bool {
         self.repair(true);
         let calm = async {
             while !self.all_vote() {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use stonelog::disk::sim::Fault as DiskFault;
 use tokio::time::{sleep, timeout};
 
+use super::old_copies::Way;
 use super::world::World;
 use super::{between, chance};
 use crate::support::runtime::random;
@@ -66,6 +67,8 @@ pub(super) enum Fault {
     OlderLog,
     /// The whole disk is replaced by an older copy.
     OlderCopy,
+    /// The files of a node are replaced by older ones, and all nodes that know better are down.
+    CopiedDirectory,
     /// Each node has another damaged entry.
     Rot,
     /// A node loses its vote, and then meets only a deposed leader.
@@ -86,6 +89,7 @@ pub(super) const DAMAGE: &[Fault] = &[
     LostDirectory,
     OlderLog,
     OlderCopy,
+    CopiedDirectory,
     Rot,
     ForgottenVote,
     WrongCopy,
@@ -192,6 +196,7 @@ impl World {
             FlippedBit | CutFile | CutTail | DeletedFile | LostDirectory | OlderLog | OlderCopy => {
                 self.damage(fault, id).await;
             }
+            CopiedDirectory => self.go_back(id, if chance(2) { Way::NewFiles } else { Way::InPlace }).await,
             Rot => self.rot(id).await,
             ForgottenVote => self.forget_vote().await,
             WrongCopy => self.offer_wrong_copy().await,

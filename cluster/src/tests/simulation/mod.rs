@@ -9,6 +9,7 @@
 //! | `world` | starts, crashes, and repairs the nodes |
 //! | `faults` | the faults |
 //! | `damage` | the faults that destroy data, and the check that a node is whole |
+//! | `old_copies` | a node on an old state of its data, which no running peer can recognise |
 //! | `scene` | a cluster without clients, for single faults |
 //! | `cases` | chosen faults with their own checks, and broken rules |
 //! | `model` | the clients of a compacted log, and what judges them |
@@ -23,6 +24,7 @@ mod damage;
 mod faults;
 mod history;
 mod model;
+mod old_copies;
 mod placed;
 mod scene;
 mod stage;

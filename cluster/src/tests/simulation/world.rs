@@ -122,7 +122,7 @@ fn forbid_fences(node: &Node, id: usize, history: &Arc<History>, was_damaged: &A
         let (ledger, history) = (node.host.shared.peers.ledger.clone(), history.clone());
         let was_damaged = was_damaged.clone();
         crate::support::runtime::spawn(async move {
-            ledger.fenced(name).await;
+            ledger.barred(name).await;
             if !was_damaged.load(Ordering::Relaxed) {
                 history.fail(format!("node {id} is fenced without damage: {:?}", ledger.standing(name)));
             }

@@ -142,7 +142,7 @@ pub struct Planner {
 
 impl Planner {
     /// The odd seeds have an archive, and each third seed has the members of a consumer group. Each tenth
-    /// has a wrong clock without an archive.
+    /// has a wrong clock without an archive, and each fifth an old copy of a node.
     pub fn new(seed: u64) -> (Setup, Planner) {
         let numbers = Arc::new(Stream::new(seed, "plan"));
         dice::with(numbers.clone(), || {
@@ -151,6 +151,11 @@ impl Planner {
             let archive = (seed % 2 == 1).then(|| add_archive(&mut actions));
             if seed % 10 == 4 {
                 actions.insert(below(actions.len() + 1), Action::Clock);
+            }
+            if seed % 5 == 2 && nodes > 1 {
+                // Only a restore judges a backup, so this comes before them.
+                let first_backup = actions.iter().take_while(|action| **action != Action::BackUp).count();
+                actions.insert(below(first_backup + 1), Action::OldCopy);
             }
             let setup = Setup {
                 nodes,
@@ -262,6 +267,7 @@ impl Planner {
                 Condition::Unreliable,
                 Condition::Narrow(2000),
             ])?),
+            Action::OldCopy => Step::OldCopy(machine(world, running)?),
             Action::EndFaults => Step::EndFaults,
             Action::Rest => Step::Rest,
             Action::Heal => Step::Heal,

@@ -25,6 +25,7 @@ macro_rules! stories {
 
 stories! {
     all_partitions_commit: AllPartitionsCommit breaks 1,
+    copies_fenced: CopiesFenced breaks 1,
     deposed_ends_named: DeposedEndsNamed breaks 1,
     lost_ends_named: LostEndsNamed breaks 1,
     retention_keeps_size: RetentionKeepsSize breaks 1,

@@ -6,6 +6,7 @@
 pub mod faults;
 pub mod floods;
 pub mod members;
+mod old_copies;
 pub mod overlaps;
 mod requests;
 
@@ -85,6 +86,7 @@ async fn act(world: &mut World, step: Step) -> Verdict<bool> {
         | Step::Clock { .. } => return archive::steps::take(world, step).await,
         Step::Member(name, step) => return Ok(members::take(world, name, step)),
         Step::Flood(excess) => return floods::flood(world, excess).await,
+        Step::OldCopy(machine) => return old_copies::put_back(world, machine).await,
         Step::Fault(fault) => return Ok(faults::cause(world, fault).await),
         Step::EndFaults => {
             world.history.note("the faults end");

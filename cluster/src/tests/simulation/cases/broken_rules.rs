@@ -62,9 +62,10 @@ fn each_broken_rule_of_consensus_is_caught() {
 
 #[test]
 fn each_broken_rule_of_healing_is_caught() {
-    let rules: [(Rule, &[Fault]); 7] = [
+    let rules: [(Rule, &[Fault]); 8] = [
         (Rule::WitnessCompared, &[CutTail]),
         (Rule::Generations, &[OlderCopy]),
+        (Rule::CopiesFenced, &[CopiedDirectory]),
         (Rule::AskAllVoters, &[LostDirectory]),
         (Rule::Floor, &[CutTail]),
         (Rule::VoteAdopted, &[ForgottenVote]),

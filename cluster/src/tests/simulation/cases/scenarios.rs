@@ -1,6 +1,8 @@
 //! Single faults, each with its own checks. The clock is simulated, so a test can say how long
 //! something may take.
 
+mod old_copies;
+
 use std::sync::Arc;
 use std::time::Duration;
 

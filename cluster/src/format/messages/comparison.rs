@@ -1,0 +1,109 @@
+//! What the copies of a log tell each other after one has gone back in time, and the encoding of that.
+//!
+//! Invariant: a change of the encoding needs a new kind of request.
+
+use std::ops::Range;
+
+use crate::format::codec::{Malformed, Put, Reader};
+use crate::format::messages::inquiry::Wire;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Comparison {
+    /// Asks for the [`Checksums`] of the first committed entries among those with these indexes.
+    Checksums(Range<u64>),
+    /// Tells the receiver to stop the log. The answer is empty.
+    Stop(Dispute),
+}
+
+/// The checksums of consecutive committed entries.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Checksums {
+    /// The index of the first one. It is above the wanted one if the node has deleted that entry.
+    pub(crate) start: u64,
+    pub(crate) sums: Vec<u32>,
+}
+
+/// Two nodes have committed different entries at one index.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Dispute {
+    /// Their raft ids.
+    pub(crate) nodes: [u64; 2],
+    /// The offset at which those entries begin.
+    pub(crate) offset: u64,
+}
+
+impl Checksums {
+    pub(crate) fn end(&self) -> u64 {
+        self.start.saturating_add(self.sums.len() as u64)
+    }
+
+    fn at(&self, index: u64) -> Option<u32> {
+        self.sums.get(usize::try_from(index.checked_sub(self.start)?).ok()?).copied()
+    }
+
+    /// The first index for which both have a checksum, but not the same.
+    pub(crate) fn first_difference(&self, other: &Checksums) -> Option<u64> {
+        let mut common = self.start.max(other.start)..self.end().min(other.end());
+        common.find(|index| self.at(*index) != other.at(*index))
+    }
+}
+
+impl Wire for Checksums {
+    fn put(&self, bytes: &mut Vec<u8>) {
+        self.start.put(bytes);
+        self.sums.put(bytes);
+    }
+
+    fn take(reader: &mut Reader) -> Result<Checksums, Malformed> {
+        Ok(Checksums { start: reader.u64()?, sums: Wire::take(reader)? })
+    }
+}
+
+impl Wire for Dispute {
+    fn put(&self, bytes: &mut Vec<u8>) {
+        self.nodes.iter().for_each(|node| node.put(bytes));
+        self.offset.put(bytes);
+    }
+
+    fn take(reader: &mut Reader) -> Result<Dispute, Malformed> {
+        Ok(Dispute { nodes: [reader.u64()?, reader.u64()?], offset: reader.u64()? })
+    }
+}
+
+impl Wire for Comparison {
+    fn put(&self, bytes: &mut Vec<u8>) {
+        match self {
+            Comparison::Checksums(indexes) => {
+                bytes.put_u8(1);
+                (indexes.start, indexes.end).put(bytes);
+            }
+            Comparison::Stop(dispute) => {
+                bytes.put_u8(2);
+                dispute.put(bytes);
+            }
+        }
+    }
+
+    fn take(reader: &mut Reader) -> Result<Comparison, Malformed> {
+        Ok(match reader.u8()? {
+            1 => Comparison::Checksums(reader.u64()?..reader.u64()?),
+            2 => Comparison::Stop(Dispute::take(reader)?),
+            _ => return Err(Malformed("comparison: its kind is unknown")),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_entries_that_both_have_can_differ() {
+        let from = |start, sums: &[u32]| Checksums { start, sums: sums.to_vec() };
+        let ours = from(5, &[50, 60, 70]);
+        assert_eq!(ours.first_difference(&from(6, &[60, 70, 80])), None);
+        assert_eq!(ours.first_difference(&from(4, &[40, 50, 61, 71])), Some(6));
+        assert_eq!(ours.first_difference(&from(8, &[80])), None);
+        assert_eq!(ours.first_difference(&from(u64::MAX, &[1, 2])), None);
+    }
+}

@@ -1,0 +1,127 @@
+//! Compares the committed entries of a log with those of its other copies.
+//!
+//! Invariant: only entries that both nodes know to be committed can count as a difference.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+use std::time::Duration;
+
+use openraft::LogIdOptionExt;
+use tokio::sync::Mutex;
+use tokio::time::sleep;
+
+use crate::format::ids::LogId;
+use crate::format::messages::comparison::{Checksums, Comparison, Dispute};
+use crate::format::messages::inquiry::Wire;
+use crate::heal::comparison::sending::send;
+use crate::heal::holes::mender::Remedy;
+use crate::replica::group::Group;
+use crate::replica::storage::raft::PIECE_BYTES;
+use crate::replica::storage::store::Store;
+use crate::support::io::damaged;
+use crate::support::rules::{Rule, broken};
+
+/// The pause before a node asks the others again.
+const AGAIN: Duration = Duration::from_secs(1);
+/// Each initial member writes its own entry 0.
+const FIRST_SHARED: u64 = 1;
+
+/// Compares a log that needs it with all its other copies. One log at a time has the `turn`. Never returns.
+pub(crate) async fn compare(group: &Group, turn: &Mutex<()>) -> Remedy {
+    let ledger = &group.shared.peers.ledger;
+    if ledger.is_uncompared(&group.name) && !broken(Rule::EntriesCompared) {
+        // At its floor, the log reaches beyond every entry that either history has.
+        while ledger.is_healing(&group.name) || !knows_members(group) {
+            sleep(AGAIN / 4).await;
+        }
+        match find_dispute(group, turn).await {
+            Some(dispute) => ledger.begin_dispute(&group.name, dispute),
+            None => ledger.compared(&group.name),
+        }
+    }
+    std::future::pending().await
+}
+
+/// Waits for nodes that are down, behind or not upgraded yet.
+async fn find_dispute(group: &Group, turn: &Mutex<()>) -> Option<Dispute> {
+    let peers = &group.shared.peers;
+    let mut end = u64::MAX;
+    let mut agreed = BTreeMap::new();
+    loop {
+        // Later entries need no comparison, and a leader may remove the last ones.
+        end = end.min(group.store.indexes().end);
+        let mut is_done = true;
+        for raft in other_copies(group) {
+            let next = agreed.entry(raft).or_insert(FIRST_SHARED);
+            if peers.pulses.is_up(raft) {
+                let _turn = turn.lock().await;
+                match compare_with(group, raft, next, end).await {
+                    Ok(Some(offset)) => return Some(Dispute { nodes: [peers.raft(), raft], offset }),
+                    Ok(None) => {}
+                    Err(error) => tracing::debug!(log = %group.name, %error, "a comparison has to wait"),
+                }
+            }
+            is_done &= *next >= end;
+        }
+        if is_done {
+            return None;
+        }
+        sleep(AGAIN).await;
+    }
+}
+
+/// openraft publishes them a moment after its start. Until then, the log would seem to have no other copy.
+fn knows_members(group: &Group) -> bool {
+    group.metrics().membership_config.nodes().next().is_some()
+}
+
+fn other_copies(group: &Group) -> Vec<u64> {
+    let peers = &group.shared.peers;
+    let removed = peers.admission.removed();
+    let members = group.metrics().membership_config;
+    members
+        .nodes()
+        .map(|(raft, _)| *raft)
+        .filter(|raft| *raft != peers.raft() && !removed.contains(raft))
+        .collect()
+}
+
+/// Raises the index `next` while both copies agree. Returns the offset at which they differ, if they do.
+async fn compare_with(group: &Group, raft: u64, next: &mut u64, end: u64) -> io::Result<Option<u64>> {
+    while *next < end {
+        let answer = send(&group.shared.peers, raft, &group.name, Comparison::Checksums(*next..end)).await?;
+        let theirs = Checksums::decoded(answer).map_err(damaged)?;
+        let ours = checksums(group, theirs.start..theirs.end()).await?;
+        if let Some(index) = ours.first_difference(&theirs) {
+            let store = group.store.clone();
+            return group.io.run(move || Ok(Some(store.peek(index)?.first_offset))).await;
+        }
+        if ours.end() <= *next {
+            break;
+        }
+        *next = ours.end();
+    }
+    Ok(None)
+}
+
+/// The checksums of the first applied entries in `indexes`.
+pub(crate) async fn checksums(group: &Group, indexes: Range<u64>) -> io::Result<Checksums> {
+    let (store, applied) = (group.store.clone(), group.applied.state().applied);
+    group.io.run(move || read_checksums(&store, applied, indexes)).await
+}
+
+fn read_checksums(store: &Store, applied: Option<LogId>, indexes: Range<u64>) -> io::Result<Checksums> {
+    // Beside a snapshot that has just arrived, the store can still have entries that were never committed.
+    if let Some(last) = applied.filter(|last| Some(*last) > store.purged())
+        && store.entry(last.index())?.log_id != last
+    {
+        return Err(io::Error::other("the log is installing a snapshot"));
+    }
+    let start = indexes.start.max(store.indexes().start);
+    let entries = store.entries(start..indexes.end.min(applied.next_index()), PIECE_BYTES)?;
+    Ok(Checksums {
+        start: entries.first().map_or(start, |first| first.log_id.index()),
+        sums: entries.iter().map(|entry| crc32fast::hash(&entry.encoded())).collect(),
+    })
+}
