@@ -47,7 +47,8 @@ pub trait Encoding: Send + Sync + 'static {
     /// If the encoding cannot represent the value. The store then refuses it.
     fn encode<T: Serialize>(&self, value: &T) -> Result<Vec<u8>, Box<dyn Error + Send + Sync>>;
 
-    /// Reads what `encode` has returned. The store also calls this before it stores a value.
+    /// Reads what `encode` has returned. The store also calls this before it stores a value, and
+    /// refuses one that comes back as another.
     ///
     /// # Errors
     /// If the bytes are no `T`.
@@ -55,7 +56,7 @@ pub trait Encoding: Send + Sync + 'static {
 }
 
 /// The default [`Encoding`]: MessagePack with the names of fields. The [crate's
-/// documentation](crate#the-default-encoding) lists the values that it refuses or changes.
+/// documentation](crate#the-default-encoding) lists the values that it refuses.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct MessagePack;
 

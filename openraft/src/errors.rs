@@ -9,6 +9,8 @@ use std::path::Path;
 
 const REPLACE: &str = "remove this node from the membership, and add an empty node with a new id. Do not wipe \
                        and restart it: that can lose committed entries";
+pub(crate) const CHANGED: &str = "it would come back as another value, as `Some(None)` does, or an untagged \
+                                  variant whose form an earlier variant can read";
 const CHECK: &str = "`LogStore::check_request` finds such a request before it can stop a node";
 
 fn error(kind: ErrorKind, directory: &Path, what: impl Display) -> io::Error {

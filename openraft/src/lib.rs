@@ -15,6 +15,7 @@ compile_error!("stonelog-openraft needs the feature `v0_10` or `v0_9`, for your 
 
 mod encoding;
 mod errors;
+mod fingerprint;
 mod format;
 mod open;
 mod read;

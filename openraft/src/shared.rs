@@ -16,7 +16,7 @@ use stonelog::{Change, Log, Options, Ticket};
 use crate::encoding::Encoding;
 use crate::format::{COMMITTED, MARKER, Marker, PROOF, PURGED, VOTE};
 use crate::tail::{Encoded, Tail};
-use crate::{errors, open};
+use crate::{errors, fingerprint, open};
 
 pub(crate) struct Shared<E> {
     pub(crate) log: Log,
@@ -208,12 +208,12 @@ impl<E: Encoding> Shared<E> {
 
     fn encode<T: Serialize + DeserializeOwned>(&self, what: &str, value: &T) -> io::Result<Vec<u8>> {
         let bytes = self.bytes_of(what, value)?;
-        self.check_readable::<T>(what, &bytes)?;
+        self.check_comes_back::<T>(what, value, &bytes)?;
         Ok(bytes)
     }
 
-    /// Returns bytes that can be read as a `T`, and that leave `spare_bytes` in a record.
-    pub(crate) fn encode_record<T: DeserializeOwned>(
+    /// Returns bytes that read as a `T` like `value`, and that leave `spare_bytes` in a record.
+    pub(crate) fn encode_record<T: Serialize + DeserializeOwned>(
         &self,
         what: impl fmt::Display,
         value: &impl Serialize,
@@ -225,7 +225,7 @@ impl<E: Encoding> Shared<E> {
         if needed > limit {
             return Err(errors::too_large(&self.directory, what, needed, limit));
         }
-        self.check_readable::<T>(what, &bytes)?;
+        self.check_comes_back::<T>(what, value, &bytes)?;
         Ok(bytes)
     }
 
@@ -233,10 +233,21 @@ impl<E: Encoding> Shared<E> {
         self.encoding.encode(value).map_err(|cause| errors::unencodable(&self.directory, what, cause))
     }
 
-    /// A stored value that cannot be read would keep the node from starting again.
-    fn check_readable<T: DeserializeOwned>(&self, what: impl fmt::Display, bytes: &[u8]) -> io::Result<()> {
-        let decoded = self.encoding.decode::<T>(bytes);
-        decoded.map(drop).map_err(|cause| errors::unreadable(&self.directory, what, E::NAME, cause))
+    /// A stored value that cannot be read would keep the node from starting again. One that reads as
+    /// another value would give the node another state than its peers.
+    fn check_comes_back<T: Serialize + DeserializeOwned>(
+        &self,
+        what: impl fmt::Display,
+        value: &impl Serialize,
+        bytes: &[u8],
+    ) -> io::Result<()> {
+        let unreadable =
+            |cause: &dyn fmt::Display| errors::unreadable(&self.directory, &what, E::NAME, cause);
+        let unencodable = |cause| errors::unencodable(&self.directory, &what, cause);
+        let decoded = self.encoding.decode::<T>(bytes).map_err(|cause| unreadable(&cause))?;
+        let written = fingerprint::of(value).map_err(unencodable)?;
+        let read = fingerprint::of(&decoded).map_err(unencodable)?;
+        if read == written { Ok(()) } else { Err(unreadable(&errors::CHANGED)) }
     }
 
     pub(crate) fn decode<T: DeserializeOwned>(&self, what: impl fmt::Display, bytes: &[u8]) -> io::Result<T> {

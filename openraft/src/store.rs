@@ -84,8 +84,8 @@ impl<C, E: Encoding> LogStore<C, E> {
     /// have your own type of entry, pass a whole entry.
     ///
     /// # Errors
-    /// `InvalidInput` if the request cannot be encoded, cannot be decoded again, or does not fit into
-    /// `max_record_bytes`.
+    /// `InvalidInput` if the request cannot be encoded, cannot be decoded again, would come back as
+    /// another value, or does not fit into `max_record_bytes`.
     pub fn check_request<T: Serialize + DeserializeOwned>(&self, request: &T) -> io::Result<()> {
         // An encoding can limit the depth of a value, so nest the request as an entry does.
         type Nested<T> = BTreeMap<String, BTreeMap<String, T>>;

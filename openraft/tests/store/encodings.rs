@@ -1,6 +1,6 @@
-//! What the default encoding keeps, refuses and changes; other encodings; and the check of a request.
+//! What the default encoding keeps and refuses; other encodings; and the check of a request.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::error::Error;
 use std::fmt::{self, Debug};
 use std::io::{self, ErrorKind};
@@ -186,15 +186,49 @@ fn the_default_encoding_refuses_what_it_could_not_read() {
 
 /// The README has this list.
 #[test]
-fn the_default_encoding_changes_a_few_values() {
-    assert_eq!(read_back(Some(None::<u8>)).unwrap(), None);
-    assert_eq!(read_back(Some(())).unwrap(), None);
-    assert_eq!(read_back(Some(Value::Null)).unwrap(), None);
-    let bytes = Either::<String, ByteBuf>::Second(ByteBuf::from(*b"paid"));
-    assert_eq!(read_back(bytes).unwrap(), Either::First("paid".into()));
-    let address = Either::<String, IpAddr>::Second([10, 0, 0, 7].into());
-    assert_eq!(read_back(address).unwrap(), Either::First("10.0.0.7".into()));
-    assert_eq!(read_back(Flat { peer: Some(Peer { address: 7_u128 }) }).unwrap().peer, None);
+fn a_value_that_would_come_back_as_another_is_refused() {
+    let refusals = [
+        read_back(Some(None::<u8>)).map(drop),
+        read_back(Some(())).map(drop),
+        read_back(Some(Value::Null)).map(drop),
+        read_back(vec![None, Some(Some(7)), Some(None)]).map(drop),
+        read_back(HashMap::from([(1, Some(())), (2, None)])).map(drop),
+        read_back(Either::<String, ByteBuf>::Second(ByteBuf::from(*b"paid"))).map(drop),
+        read_back(Either::<String, IpAddr>::Second([10, 0, 0, 7].into())).map(drop),
+        read_back(Either::<f64, u64>::Second(u64::MAX)).map(drop),
+        read_back(Either::<u64, u8>::Second(7)).map(drop),
+        read_back(Flat { peer: Some(Peer { address: 7_u128 }) }).map(drop),
+        round_trip(Json, &[Some(f64::NAN)]).remove(0).map(drop),
+    ];
+    for (row, refusal) in refusals.into_iter().enumerate() {
+        let phrases = [DIRECTORY, "entry 0", "come back as another value", "check_request"];
+        assert_says(&refusal.expect_err(&format!("row {row}")), ErrorKind::InvalidInput, &phrases);
+    }
+}
+
+#[test]
+fn the_neighbours_of_those_values_and_sets_in_any_order_are_kept() {
+    assert_kept(vec![None, Some(Some(7))]);
+    assert_kept(Either::<String, ByteBuf>::Second(ByteBuf::from([0xff])));
+    assert_kept(Either::<String, IpAddr>::First("10.0.0.7".into()));
+    assert_kept(HashSet::<u32>::from_iter(0..100));
+    assert_kept(json!({ "paid": [42, -1, 0.5, null, "x"] }));
+    assert!(read_back(f64::NAN).unwrap().is_nan());
+}
+
+#[test]
+fn an_entry_that_an_earlier_release_has_changed_reads_as_before() {
+    type Config = Carrying<Option<Option<u8>>>;
+    let disk = SimDisk::new(1);
+    let open = || LogStore::<Config>::open_with(DIRECTORY, options(&disk)).unwrap();
+    let entry = |value| EntryOf::<Config>::new_normal(id(1, 0), Request(value));
+    drop(open());
+    let log = options(&disk).open(DIRECTORY).unwrap();
+    log.append(MessagePack.encode(&entry(Some(None))).unwrap()).unwrap();
+    drop(log);
+
+    let read = wait(open().try_get_log_entries(..)).unwrap();
+    assert_eq!(format!("{read:?}"), format!("{:?}", [entry(None)]));
 }
 
 #[test]
@@ -213,7 +247,7 @@ fn a_batch_with_one_unreadable_entry_is_refused_whole_and_its_callback_says_so()
 }
 
 #[test]
-fn another_encoding_keeps_what_the_default_refuses_or_changes() {
+fn another_encoding_keeps_what_the_default_refuses() {
     let values = [(Raw::new("[1,  2]"), Either::<String, ByteBuf>::Second(ByteBuf::from(*b"paid")))];
     assert_eq!(round_trip(Json, &values).remove(0).unwrap(), values[0]);
 }

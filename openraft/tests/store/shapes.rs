@@ -1,7 +1,6 @@
 //! A search over the shapes that serde gives to values. Each value comes back unchanged, or is refused.
 //!
 //! The shapes nest at random, because serde buffers what is inside a tagged, untagged or flattened type.
-//! `encodings.rs` has the few values that the default encoding changes.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io::ErrorKind;
@@ -42,7 +41,8 @@ enum Shape {
     Adjacent(Box<Adjacent>),
     Untagged(Box<Untagged>),
     Flattened(Box<Flattened>),
-    // The store may refuse these three.
+    // The store may refuse the rest.
+    Twice(Option<Option<()>>),
     Wide(u128, i128),
     UnitStruct(UnitStruct),
     Raw(Raw),
@@ -140,7 +140,7 @@ impl Generator {
     }
 
     fn leaf(&mut self) -> Shape {
-        match self.random.u8(..if self.takes_risks { 11 } else { 8 }) {
+        match self.random.u8(..if self.takes_risks { 12 } else { 8 }) {
             0 => Shape::Empty,
             1 => Shape::Unit(()),
             2 => {
@@ -166,6 +166,7 @@ impl Generator {
             7 => Shape::Time(Duration::from_nanos(self.number())),
             8 => Shape::Wide(self.random.u128(..), self.random.i128(..)),
             9 => Shape::UnitStruct(UnitStruct),
+            10 => Shape::Twice([None, Some(None), Some(Some(()))][self.random.usize(..3)]),
             _ => Shape::Raw(Raw::new("[1, 2]")),
         }
     }
@@ -215,11 +216,7 @@ impl Generator {
         let own = self.socket();
         match self.random.u8(..4) {
             0 => Flattened::Struct(Flat { own, rest: self.peer(depth) }),
-            1 => {
-                // serde turns each error inside a flattened `Option` into `None`, as the README says.
-                let mut safe = Generator { random: self.random.fork(), takes_risks: false };
-                Flattened::Optional(Flat { own, rest: self.random.bool().then(|| safe.peer(depth)) })
-            }
+            1 => Flattened::Optional(Flat { own, rest: self.random.bool().then(|| self.peer(depth)) }),
             2 => Flattened::Map(Flat {
                 own,
                 rest: self.several(|it| (it.number().to_string(), it.shape(depth))),
