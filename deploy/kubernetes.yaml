@@ -123,7 +123,8 @@ spec:
             - { name: secrets, mountPath: /etc/stonelogd-secrets, readOnly: true }
       volumes:
         - { name: settings, configMap: { name: stonelogd } }
-        - { name: secrets, secret: { secretName: stonelogd } }
+        # Root owns these files, so the node reads them through its fsGroup.
+        - { name: secrets, secret: { secretName: stonelogd, defaultMode: 0440 } }
   volumeClaimTemplates:
     - metadata: { name: data }
       spec:

@@ -99,13 +99,13 @@ flags! {
     tls_cert: PathBuf = "STONELOGD_TLS_CERT", "FILE";
     /// The private key of that certificate
     tls_key: PathBuf = "STONELOGD_TLS_KEY", "FILE";
-    /// Clients need a certificate from this authority
+    /// Clients need a certificate from this authority. New nodes then need --peer-ca or --users
     client_ca: PathBuf = "STONELOGD_CLIENT_CA", "FILE";
     /// Peers need a certificate from this authority. It must not sign those of clients
     peer_ca: PathBuf = "STONELOGD_PEER_CA", "FILE";
     /// Clients need a password from this file, and new nodes a copy of it. See add-user
     users: PathBuf = "STONELOGD_USERS", "FILE";
-    /// The users who may do everything, with semicolons. It turns ACLs on for all others
+    /// The users who may do everything, with semicolons. All others need an ACL
     #[arg(value_parser = whole)]
     admins: Addresses = "STONELOGD_ADMINS", "LIST";
     /// Allows other addresses than loopback without TLS or without authentication
@@ -228,14 +228,19 @@ fn check_directory(data: &Path) -> Result<(), String> {
     }
 }
 
-/// Says who may join without a certificate for peers. Where not all may do everything, not all may join.
-fn with_secrets(node: Config, users: Option<Arc<UsersFile>>, admins: Option<Arc<Admins>>) -> Config {
-    match (users, admins) {
-        (None, None) => node,
-        (None, Some(_)) => node.peer_secrets(Vec::new),
-        (Some(users), admins) => node.peer_secrets(move || {
+/// Says who may join without a certificate for peers. Where clients need a credential, so do new nodes.
+fn with_secrets(
+    node: Config,
+    flags: &Flags,
+    users: Option<Arc<UsersFile>>,
+    admins: Option<Arc<Admins>>,
+) -> Config {
+    match users {
+        Some(users) => node.peer_secrets(move || {
             users.current().secrets(|user| admins.as_ref().is_none_or(|admins| admins.has(user)))
         }),
+        None if flags.client_ca.is_some() => node.peer_secrets(Vec::new),
+        None => node,
     }
 }
 
@@ -292,7 +297,7 @@ impl Flags {
         let node = tls.iter().try_fold(node, |node, tls| tls.secure_peers(node))?;
         let (admins, archive) = (flags.admins()?, flags.archived()?);
         Ok(Settings {
-            node: with_secrets(node, users.clone(), admins.clone()).archived(archive.is_some()),
+            node: with_secrets(node, &flags, users.clone(), admins.clone()).archived(archive.is_some()),
             admins,
             archive,
             data: flags.data().to_path_buf(),

@@ -353,8 +353,13 @@ fn advice(error: &io::Error) -> &'static str {
     const ENFILE: i32 = 23;
     const EMFILE: i32 = 24;
     #[cfg(feature = "object-store")]
-    if error.get_ref().is_some_and(|inner| inner.is::<object_store::Error>()) {
-        return "Check the address of the object storage, the credentials, and the network. Then try again";
+    if let Some(inner) = error.get_ref().and_then(|inner| inner.downcast_ref::<object_store::Error>()) {
+        return match inner {
+            object_store::Error::PermissionDenied { .. } | object_store::Error::Unauthenticated { .. } => {
+                "The object storage refuses this request. Check the credentials, and their permissions"
+            }
+            _ => "Check the address of the object storage, the credentials, and the network. Then try again",
+        };
     }
     #[cfg(unix)]
     if error.raw_os_error() == Some(libc::EAFNOSUPPORT) {

@@ -20,7 +20,7 @@ use crate::error::{Error, Result};
 use crate::format::scan::Source;
 use crate::support::inbox::Inbox;
 use crate::support::mutant::{self, Mutant};
-use crate::support::sync::scoped;
+use crate::support::sync::{scoped, thread};
 
 /// A request may take this long, plus one second for each `SLOWEST_BYTES` that it carries.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -29,6 +29,8 @@ const SLOWEST_BYTES: u64 = 8 << 10;
 const LISTING_BYTES: u64 = 16 << 20;
 /// The number of deletions that are under way at once.
 const MOST_DELETIONS: usize = 32;
+/// The pauses before the repetitions of a deletion, in milliseconds.
+const DELETION_PAUSES: [u64; 5] = [50, 200, 500, 1000, 3000];
 
 /// See the module's documentation.
 pub(super) struct Remote {
@@ -117,6 +119,39 @@ impl Remote {
             on_bytes(position);
         }
         Ok(Some(hasher.finalize()))
+    }
+
+    /// The clouds delete in batches, whose parts can fail alone, for example with 503. The client
+    /// repeats only a batch that has failed as a whole, so this repeats the parts.
+    fn delete_all(&self, mut objects: Vec<Path>) -> Answer<()> {
+        let mut pauses = DELETION_PAUSES.into_iter();
+        loop {
+            let (left, errors): (Vec<_>, Vec<_>) = self.try_to_delete(objects)?.into_iter().unzip();
+            let Some(error) = errors.into_iter().next() else { return Ok(()) };
+            let Some(pause) = pauses.next() else { return Err(error) };
+            thread::sleep(Duration::from_millis(pause));
+            objects = left;
+        }
+    }
+
+    /// Returns the objects for which another attempt may succeed, each with its error.
+    fn try_to_delete(&self, objects: Vec<Path>) -> Answer<Vec<(Path, object_store::Error)>> {
+        let delete = |object: Path| {
+            let store = self.store.clone();
+            self.runtime.spawn(async move { (store.delete(&object).await, object) })
+        };
+        let tasks: Vec<_> = objects.into_iter().map(delete).collect();
+        self.wait(0, async move {
+            let mut left = Vec::new();
+            for task in tasks {
+                match task.await? {
+                    (Ok(()) | Err(object_store::Error::NotFound { .. }), _) => {}
+                    (Err(error @ object_store::Error::Generic { .. }), object) => left.push((object, error)),
+                    (Err(error), _) => return Err(error),
+                }
+            }
+            Ok(left)
+        })
     }
 }
 
@@ -223,20 +258,7 @@ impl Storage for Remote {
 
     fn delete(&self, folder: &str, names: &[String]) -> Result<()> {
         for names in names.chunks(MOST_DELETIONS) {
-            let delete = |name: &String| {
-                let (store, object) = (self.store.clone(), self.object(folder, name));
-                self.runtime.spawn(async move { store.delete(&object).await })
-            };
-            let tasks: Vec<_> = names.iter().map(delete).collect();
-            let deleted = self.wait(0, async move {
-                for task in tasks {
-                    match task.await? {
-                        Ok(()) | Err(object_store::Error::NotFound { .. }) => {}
-                        Err(error) => return Err(error),
-                    }
-                }
-                Ok(())
-            });
+            let deleted = self.delete_all(names.iter().map(|name| self.object(folder, name)).collect());
             deleted.map_err(|error| failed("deleting in", &self.prefix.clone().join(folder), error))?;
         }
         Ok(())

@@ -10,6 +10,7 @@ use std::path::Path as FilePath;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::task::{Context, Poll};
 
 use futures_core::Stream;
 use stonelog::disk::sim::{Operation, SimDisk};
@@ -56,6 +57,10 @@ struct Faults {
     is_done: AtomicBool,
     /// Whether the storage refuses all uploads.
     is_full: AtomicBool,
+    /// This many of the next deletions fail, as a part of a batch does that gets a 503.
+    busy_deletions: AtomicU64,
+    /// Whether each deletion gets a 403.
+    forbids_deletions: AtomicBool,
 }
 
 impl Faults {
@@ -142,6 +147,18 @@ impl ObjectStore for Faulty {
     }
 
     fn delete_stream(&self, paths: Answers<Path>) -> Answers<Path> {
+        let source = || "Bulk delete failed".into();
+        if self.faults.forbids_deletions.load(Ordering::Relaxed) {
+            let error = object_store::Error::PermissionDenied { path: String::new(), source: source() };
+            return Box::pin(Refusal(Some(error)));
+        }
+        let one_less = |left: u64| left.checked_sub(1);
+        if self.faults.busy_deletions.try_update(Ordering::Relaxed, Ordering::Relaxed, one_less).is_ok() {
+            return Box::pin(Refusal(Some(object_store::Error::Generic {
+                store: "faulty",
+                source: source(),
+            })));
+        }
         self.inner.delete_stream(paths)
     }
 
@@ -171,6 +188,17 @@ impl ObjectStore for Faulty {
         Self: 'd,
     {
         self.inner.copy_opts(from, to, options)
+    }
+}
+
+/// A stream with one error.
+struct Refusal(Option<object_store::Error>);
+
+impl Stream for Refusal {
+    type Item = Answer<Path>;
+
+    fn poll_next(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Answer<Path>>> {
+        Poll::Ready(self.0.take().map(Err))
     }
 }
 
@@ -471,6 +499,25 @@ fn a_forged_length_in_a_catalog_is_damage() {
     let text = format!("{text}end {:08x}\n", crc32fast::hash(text.as_bytes()));
     shelf.write(&disk, &name, Some([text.as_bytes(), &bytes[end + 13..]].concat()));
     assert!(common::damage(backups.restore("/new", RestorePoint::newest())).what.contains("too large"));
+}
+
+#[test]
+fn a_prune_repeats_a_deletion_that_finds_the_storage_busy_and_names_a_missing_permission() {
+    let (disk, store) = (SimDisk::new(1), Arc::new(InMemory::new()));
+    let log = open(&disk);
+    let (backups, faults) = backups(&store, &disk);
+    for _ in 0..3 {
+        append(&log, 40);
+        backups.save(&log).unwrap();
+    }
+    faults.busy_deletions.store(3, Ordering::Relaxed);
+    backups.prune(&[1]).unwrap();
+    assert_eq!(faults.busy_deletions.load(Ordering::Relaxed), 0);
+    assert_eq!(backups.list().unwrap().len(), 2);
+
+    faults.forbids_deletions.store(true, Ordering::Relaxed);
+    let message = backups.prune(&[2]).unwrap_err().to_string().replace('\n', " ");
+    assert!(message.contains("their permissions") && !message.contains("network"), "{message}");
 }
 
 /// The prune sees the run's new objects, which no catalog names yet.

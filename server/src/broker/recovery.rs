@@ -52,7 +52,7 @@ pub async fn before_serving(broker: &Broker) {
     let why = loop {
         let reconciled = reconcile(broker, &report).await;
         // The rules show only after the registry has caught up.
-        if must_warn && (broker.permissions.are_on() || broker.permissions.has_rules()) {
+        if must_warn && broker.permissions.are_on() {
             tracing::warn!("after the recovery, the {OLDER_ACLS}");
             must_warn = false;
         }

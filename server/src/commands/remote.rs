@@ -18,6 +18,7 @@ use crate::archive::topic::RUNNING;
 use crate::broker::removal::{STILL_LEAVING, progress, removed};
 use crate::net::frames::Socket;
 use crate::security::tls;
+use crate::status::NO_RESTART;
 use crate::support::system::{self, TcpStream};
 use crate::topics::topic::check_name;
 
@@ -62,8 +63,8 @@ pub(super) struct Login {
 pub struct Remote {
     #[command(flatten)]
     target: Target,
-    /// Also fails if a node is unhealthy, ignores the ACLs, or has a partition in trouble, or if the archive
-    /// is far behind or has lost objects
+    /// Also fails while it is not safe to restart the next node, for example while one joins, heals or is
+    /// behind
     #[arg(long)]
     strict: bool,
     /// Lists every log and every group, each on one line
@@ -153,7 +154,7 @@ impl Remote {
         serde_json::from_str(&text).map_err(|error| format!("{server} does not answer in JSON: {error}"))
     }
 
-    /// Shows each node. Fails if one of them does not answer.
+    /// Shows each node. Fails if one of them does not answer, or a problem is a failure.
     async fn examine(&self, print: fn(&str) -> Result<(), String>) -> Result<(), String> {
         let (target, query) = (&self.target, if self.all { "" } else { "?brief" });
         let server = target.contact().await;
@@ -168,7 +169,9 @@ impl Remote {
                 return Err(error.message);
             }
         };
-        let problems = target.call(server, &format!("GET /problems{query}"), 5).await;
+        let options = [(!self.all).then_some("brief"), self.strict.then_some("strict")];
+        let options = Vec::from_iter(options.into_iter().flatten()).join("&");
+        let problems = target.call(server, format!("GET /problems?{options}").trim_end_matches('?'), 5).await;
         let page = match &problems {
             Ok(_) => format!("GET /status?own{}", query.replace('?', "&")),
             Err(error) if error.is(StatusCode::NOT_FOUND) => {
@@ -199,19 +202,21 @@ impl Remote {
         if let Ok(placement) = target.call(server, &format!("GET /placement{query}"), 5).await {
             print(&placement)?;
         }
-        print(problems.as_deref().unwrap_or_default())?;
+        let lines = problems.as_deref().unwrap_or_default().split_inclusive('\n');
+        print(&String::from_iter(lines.filter(|line| !line.starts_with(NO_RESTART))))?;
         match (silent, unhealthy, members.lines().count()) {
-            (0, 0, _) if self.strict => {
-                match problems?.lines().find_map(|line| line.strip_prefix("FAILURE: ")) {
-                    Some(failure) => Err(failure.escape_debug().to_string()),
-                    None => Ok(()),
-                }
-            }
-            (0, 0, _) => Ok(()),
+            (0, 0, _) => verdict_on(&problems?),
             (0, _, all) => Err(format!("{unhealthy} of {all} nodes are unhealthy")),
             (_, _, all) => Err(format!("{silent} of {all} nodes did not answer")),
         }
     }
+}
+
+/// Only a strict request gets the line about restarts.
+fn verdict_on(problems: &str) -> Result<(), String> {
+    let reason =
+        |line| str::strip_prefix(line, "FAILURE: ").or_else(|| line.starts_with(NO_RESTART).then_some(line));
+    problems.lines().find_map(reason).map_or(Ok(()), |why| Err(why.escape_debug().to_string()))
 }
 
 impl Target {

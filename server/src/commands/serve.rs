@@ -131,25 +131,24 @@ pub async fn serve(
 async fn finish_start(broker: &Broker) {
     let report = async {
         super::readiness::wait(&broker.node).await;
-        let mut has_warned = broker.permissions.warn_if_ignored();
         tracing::info!(
             id = broker.settings.id,
             clients = broker.settings.listeners.iter().map(Listener::address).collect::<Vec<_>>().join(","),
             peers = broker.node.address(),
             "stonelogd is ready"
         );
-        // Another node can store the first rule at any time.
-        while !has_warned && !broker.permissions.are_on() {
-            sleep(RELOAD).await;
-            has_warned = broker.permissions.warn_if_ignored();
-        }
     };
     let share_secret = async {
         if broker.settings.users.is_some() {
             broker.salt_secret.stored().await;
         }
     };
-    tokio::join!(report, share_secret, std::future::pending::<()>());
+    tokio::join!(
+        report,
+        share_secret,
+        broker.permissions.watch_without_admins(),
+        std::future::pending::<()>()
+    );
 }
 
 fn page_address(settings: &Settings) -> String {

@@ -143,7 +143,7 @@ async fn secure(port: &Port, stream: TcpStream, from: SocketAddr) -> Result<(Soc
     let stream = certificates.acceptor().accept(stream).await.map_err(failed)?;
     let access = match stream.get_ref().1.peer_certificates().and_then(<[_]>::first) {
         None if certificates.has_client_ca() => Access::NoCertificate,
-        Some(certificate) if port.admins.is_some() && port.users.is_none() => {
+        Some(certificate) if port.users.is_none() => {
             let unreadable = || refuse("the subject of the certificate cannot be read".to_string());
             Access::As(Client::new(Some(&subject::of(certificate).ok_or_else(unreadable)?), from.ip()))
         }

@@ -13,9 +13,9 @@ use crate::broker::Broker;
 use crate::registry::Address;
 use crate::security::rights::Rights;
 use crate::status::positions::has_groups;
-use crate::status::problems::{Viewer, find};
+use crate::status::problems::{Viewer, find, restart_risk};
 use crate::status::snapshot::{Snapshot, Stores, unfinished};
-use crate::status::{self, Length, Shown};
+use crate::status::{self, Length, NO_RESTART, Shown};
 
 /// After this time, a scrape goes on without the lag of groups.
 const LAG_TIME: Duration = Duration::from_secs(4);
@@ -76,6 +76,16 @@ async fn view<T>(
 
 pub async fn problems(port: &Port, rights: &Rights, length: Length) -> Result<String, String> {
     view(port, rights, length, |now, viewer| status::of_problems(&find(now, viewer), length)).await
+}
+
+/// Like [`problems`], with a last line if no node should be restarted now.
+pub async fn strict_problems(port: &Port, rights: &Rights, length: Length) -> Result<String, String> {
+    view(port, rights, length, |now, viewer| {
+        let problems = find(now, viewer);
+        let last = restart_risk(now, &problems).map(|why| format!("{NO_RESTART}{why}\n"));
+        status::of_problems(&problems, length) + &last.unwrap_or_default()
+    })
+    .await
 }
 
 pub async fn json(port: &Port, rights: &Rights) -> Result<serde_json::Value, String> {

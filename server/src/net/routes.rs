@@ -19,7 +19,7 @@ use crate::page::query::Query;
 use crate::page::{self, Response, Visit};
 use crate::protocol::codes::{self, Refusal};
 use crate::registry::permissions;
-use crate::security::acl::Client;
+use crate::security::acl::{Client, Rules};
 use crate::security::rights::{Operation, Resource, Rights};
 use crate::status::{self, Length, Shown};
 use crate::support::system::spawn_blocking;
@@ -114,18 +114,29 @@ fn not_found() -> Response {
     text(NOT_FOUND, "try /health, /metrics, /members, /status or /placement, or / in a browser")
 }
 
-/// An administrator must be able to look at a node that cannot read its rules.
-async fn rights(port: &Port, client: &Arc<Client>) -> Result<Rights, String> {
-    match permissions::unlimited(port.admins.as_deref(), client) {
-        Some(rights) => Ok(rights),
-        None => port.ready().await?.permissions.admit(client).await.map_err(|refusal| refusal.message),
+/// An operator must be able to look at a node that cannot learn its rules, also without `--admins`.
+async fn rights(port: &Port, client: &Arc<Client>, needed: Option<Operation>) -> Result<Rights, String> {
+    if let Some(rights) = permissions::of_admin(port.admins.as_deref(), client) {
+        return Ok(rights);
     }
+    if port.admins.is_some() || needed == Some(Operation::Alter) {
+        return port.ready().await?.permissions.admit(client).await.map_err(|refusal| refusal.message);
+    }
+    let broker = port.stage.borrow().broker.clone();
+    if let Some(broker) = broker
+        && let Some(rights) = broker.permissions.admit_unless_cut_off(client).await
+    {
+        return Ok(rights);
+    }
+    // Rules are about users, so a node that tells none apart is not meant to have any.
+    let rules = port.has_logins().then(|| Arc::new(Rules::for_onlookers()));
+    Ok(Rights { client: client.clone(), rules })
 }
 
 /// Answers a client that has logged in.
 pub async fn answer(port: &Port, call: &Call, client: &Arc<Client>) -> Response {
     let Some((_, route, needed)) = ROUTES.iter().find(|(name, ..)| call.is(name)) else { return not_found() };
-    let rights = match rights(port, client).await {
+    let rights = match rights(port, client, *needed).await {
         Ok(rights) => rights,
         Err(why) => return reply(Err(why)),
     };
@@ -150,6 +161,9 @@ pub async fn answer(port: &Port, call: &Call, client: &Arc<Client>) -> Response 
                     reports::problems(port, &rights, length)
                 );
                 reply(Ok(own? + &all?))
+            }
+            Route::Problems if call.has("strict") => {
+                reply(reports::strict_problems(port, &rights, length).await)
             }
             Route::Problems => reply(reports::problems(port, &rights, length).await),
             Route::Placement => {

@@ -75,6 +75,10 @@ impl Port {
         }
     }
 
+    pub fn has_logins(&self) -> bool {
+        self.users.is_some() || self.tls.as_ref().is_some_and(|tls| tls.has_client_ca())
+    }
+
     /// The flags that this client needs for a command with `--server`. Each begins with a blank.
     pub fn login_flags(&self, client: &Client) -> String {
         let tls = match &self.tls {

@@ -30,7 +30,9 @@ const LISTENERS: &str = "listeners/";
 const CHECKS: &str = "checks/";
 const FEATURES: &str = "features/";
 /// The features of this release that change no format. 1 stands for the configs of groups.
-const FEATURE_LEVEL: u8 = 1;
+const FEATURE_LEVEL: u8 = APPLIES_RULES;
+/// From this level on, a node applies the stored ACLs also without `--admins`.
+const APPLIES_RULES: u8 = 2;
 
 /// A client is better off with another node than with a long wait for this one.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -74,7 +76,7 @@ pub struct Registry {
     /// The id of this node.
     pub own: u64,
     pub listeners: Arc<Listeners>,
-    /// Whether this node checks permissions.
+    /// Whether this node checks permissions even while there are no rules.
     pub checks: bool,
     pub refusals: Arc<Refusals>,
     pub measurements: Arc<Measurements>,
@@ -128,9 +130,12 @@ impl Registry {
 
     /// The nodes that check no permissions, although others do or the cluster `has_rules`.
     pub fn unchecked(&self, has_rules: bool) -> Answer<Vec<u64>> {
-        let checking = self.log.values(CHECKS)?;
+        let checking: HashMap<String, Vec<u8>> = self.log.values(CHECKS)?.into_iter().collect();
+        let levels: HashMap<String, Vec<u8>> = self.log.values(FEATURES)?.into_iter().collect();
         let lacks = |id: &u64| {
-            (has_rules || !checking.is_empty()) && checking.iter().all(|it| it.0 != format!("{CHECKS}{id}"))
+            let level = levels.get(&format!("{FEATURES}{id}")).and_then(|value| value.first().copied());
+            let needs_admins = if has_rules { level < Some(APPLIES_RULES) } else { !checking.is_empty() };
+            needs_admins && !checking.contains_key(&format!("{CHECKS}{id}"))
         };
         Ok(self.brokers()?.iter().filter_map(|it| it.id.try_into().ok()).filter(lacks).collect())
     }

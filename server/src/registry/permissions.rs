@@ -1,13 +1,15 @@
 //! Keeps the ACLs in the registry, and gives each request its rights.
 //!
 //! All rules are one value. So a fault can make them older, but cannot remove just a rule that denies.
-//! Invariant: only administrators get in before this node has once seen the current rules.
+//! Invariant: only administrators are admitted before this node has once seen the current rules. Stored
+//! rules apply also without `--admins`, so a forgotten flag opens nothing.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use stonelog_cluster::Change;
+use tokio::time::{sleep, timeout};
 
 use crate::protocol::codes::{self, Answer, Refusal};
 use crate::registry::{Registry, random_id, unreadable};
@@ -29,21 +31,23 @@ const ATTEMPTS: usize = 100;
 struct Edition {
     number: Option<Vec<u8>>,
     rules: Arc<Rules>,
+    /// Whether the cluster has rules, even ones that cannot be read.
+    is_stored: bool,
 }
 
 pub struct Permissions {
     registry: Registry,
-    /// `None` turns the checks off.
+    /// Without them, the checks are off while the cluster has no rules.
     admins: Option<Arc<Admins>>,
     last: Mutex<Edition>,
     has_caught_up: AtomicBool,
     turn: tokio::sync::Mutex<()>,
 }
 
-/// The rights of a client that needs no rule. They are known before the node has started.
-pub fn unlimited(admins: Option<&Admins>, client: &Arc<Client>) -> Option<Rights> {
+/// The rights of an administrator. They are known before the node has started.
+pub fn of_admin(admins: Option<&Admins>, client: &Arc<Client>) -> Option<Rights> {
     admins
-        .is_none_or(|admins| admins.has(client.user()))
+        .is_some_and(|admins| admins.has(client.user()))
         .then(|| Rights { client: client.clone(), rules: None })
 }
 
@@ -54,41 +58,50 @@ impl Permissions {
     }
 
     pub fn are_on(&self) -> bool {
-        self.admins.is_some()
+        self.admins.is_some() || self.known_or_last().is_stored
     }
 
-    /// Whether the cluster has rules, as far as this node knows.
-    pub fn has_rules(&self) -> bool {
-        self.registry.log.value(RULES_KEY).is_ok_and(|rules| rules.is_some())
-    }
-
-    /// Returns whether it has warned.
-    pub fn warn_if_ignored(&self) -> bool {
-        let are_ignored = !self.are_on() && self.has_rules();
-        if are_ignored {
-            tracing::warn!(
-                "the cluster has ACLs, but this node ignores them. Set --admins, or each client may do everything"
-            );
+    /// Warns once if the cluster has rules, or gets some, while this node has no administrators. It also
+    /// learns the rules early, so that clients still get in after a loss of the majority.
+    pub async fn watch_without_admins(&self) {
+        if self.admins.is_some() {
+            return;
         }
-        are_ignored
+        while self.current().await.is_err() {
+            sleep(PATIENCE).await;
+        }
+        while !self.are_on() {
+            sleep(PATIENCE).await;
+        }
+        tracing::warn!("the cluster has ACLs, and on this node they limit every user. Set --admins");
     }
 
     /// Lets a new connection see each change of the rules that any node has acknowledged.
     pub async fn admit(&self, client: &Arc<Client>) -> Answer<Rights> {
-        if unlimited(self.admins.as_deref(), client).is_none() {
+        if of_admin(self.admins.as_deref(), client).is_none() {
             match self.has_caught_up.load(Ordering::Acquire) {
-                true => drop(tokio::time::timeout(PATIENCE, self.current()).await),
                 false => drop(self.current().await?),
+                true if self.are_on() => drop(timeout(PATIENCE, self.current()).await),
+                true => {}
             }
         }
         Ok(self.rights(client))
     }
 
-    /// While this node's copy of the registry heals, the last rules that it has seen apply.
+    /// Does not wait for a leader. `None` if this node cannot tell whether the cluster has rules.
+    pub async fn admit_unless_cut_off(&self, client: &Arc<Client>) -> Option<Rights> {
+        if self.registry.log.leader().is_some()
+            && let Ok(Ok(rights)) = timeout(PATIENCE, self.admit(client)).await
+        {
+            return Some(rights);
+        }
+        (self.has_caught_up.load(Ordering::Acquire) || self.are_on()).then(|| self.rights(client))
+    }
+
     pub fn rights(&self, client: &Arc<Client>) -> Rights {
-        unlimited(self.admins.as_deref(), client).unwrap_or_else(|| {
-            let known = self.known().unwrap_or_else(|_| self.last().clone());
-            Rights { client: client.clone(), rules: Some(known.rules) }
+        of_admin(self.admins.as_deref(), client).unwrap_or_else(|| {
+            let Edition { rules, is_stored, .. } = self.known_or_last();
+            Rights { client: client.clone(), rules: (is_stored || self.admins.is_some()).then_some(rules) }
         })
     }
 
@@ -129,7 +142,7 @@ impl Permissions {
                 let _ = self.current().await;
                 return Ok(old.rules);
             }
-            sent = Some(Edition { number, rules: old.rules });
+            sent = Some(Edition { number, rules: old.rules, is_stored: old.is_stored });
         }
         Err(Refusal::new(codes::REQUEST_TIMED_OUT, "other clients keep changing the ACLs. Try again"))
     }
@@ -143,17 +156,25 @@ impl Permissions {
         self.known().inspect(|_| self.has_caught_up.store(true, Ordering::Release))
     }
 
+    /// While this node's copy of the registry heals, the last rules that it has seen apply.
+    fn known_or_last(&self) -> Edition {
+        self.known().unwrap_or_else(|_| self.last().clone())
+    }
+
     fn known(&self) -> Answer<Edition> {
         let mut last = self.last();
         // The rules can be newer than this number. Then the next call reads them again.
         let number = self.registry.log.value(EDITION_KEY)?;
         if number != last.number {
-            let rules = self.registry.log.value(RULES_KEY)?.as_deref().map(Rules::decode).transpose();
+            let stored = self.registry.log.value(RULES_KEY)?;
+            last.is_stored = stored.is_some();
+            let rules = stored.as_deref().map(Rules::decode).transpose();
             // Rules that cannot be read may deny anything.
             let rules = rules
                 .map_err(|why| unreadable(RULES_KEY, why))
                 .inspect_err(|_| last.rules = Arc::default())?;
-            *last = Edition { number, rules: Arc::new(rules.unwrap_or_default()) };
+            last.number = number;
+            last.rules = Arc::new(rules.unwrap_or_default());
         }
         Ok(last.clone())
     }

@@ -209,6 +209,19 @@ impl FromIterator<Rule> for Rules {
 }
 
 impl Rules {
+    /// Each user may see the state of the nodes, but no topic and no group.
+    pub fn for_onlookers() -> Rules {
+        Rules(vec![Rule {
+            principal: "User:*".to_string(),
+            kind: CLUSTER,
+            name: CLUSTER_NAME.to_string(),
+            pattern: LITERAL,
+            host: "*".to_string(),
+            operation: Operation::Describe as i8,
+            permission: ALLOW,
+        }])
+    }
+
     pub fn all(&self) -> &[Rule] {
         &self.0
     }

@@ -18,7 +18,7 @@ pub struct Rights {
 }
 
 impl Rights {
-    /// Without `--admins`, each client is one.
+    /// With neither `--admins` nor rules, each client is one.
     pub fn is_admin(&self) -> bool {
         self.rules.is_none()
     }

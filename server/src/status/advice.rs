@@ -5,6 +5,9 @@
 use super::Length;
 use super::problems::{Problem, Severity, Step};
 
+/// Begins the line that fails `status --strict`, although no problem is a failure.
+pub const NO_RESTART: &str = "restart no node yet: ";
+
 pub fn of_problems(problems: &[Problem<'_>], length: Length) -> String {
     problems.iter().map(|problem| of_problem(problem, length)).collect()
 }

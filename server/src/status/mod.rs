@@ -31,7 +31,7 @@ use crate::broker::Broker;
 use crate::registry;
 use crate::support::system::spawn_blocking;
 use crate::support::version::version;
-pub use advice::of_problems;
+pub use advice::{NO_RESTART, of_problems};
 pub use groups::{lag_metrics, of_groups};
 pub use json::as_json;
 pub use length::Length;

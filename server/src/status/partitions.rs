@@ -129,6 +129,10 @@ impl<'a> Evidence<'a> {
         }
     }
 
+    pub fn is_placed(&self, log: &str) -> bool {
+        self.placements.contains_key(log)
+    }
+
     fn lacks_majority(&self, log: &str) -> bool {
         self.placements.get(log).map_or(!self.has_majority, |it| lacks_majority(it, self.down))
     }

@@ -62,6 +62,8 @@ pub struct Problem<'a> {
     pub steps: Vec<Step>,
     #[serde(skip)]
     last_resort: Option<NewCluster>,
+    #[serde(skip)]
+    forbids_restart: bool,
 }
 
 /// The advice to begin a new cluster.
@@ -98,6 +100,7 @@ impl<'a> Problem<'a> {
             more: 0,
             steps: Vec::new(),
             last_resort: None,
+            forbids_restart: false,
         }
     }
 
@@ -124,6 +127,10 @@ impl<'a> Problem<'a> {
 
     fn or_else(self, last_resort: NewCluster) -> Self {
         Problem { last_resort: Some(last_resort), ..self }
+    }
+
+    fn forbidding_restart(self) -> Self {
+        Problem { forbids_restart: true, ..self }
     }
 
     fn because(self, cause: impl Fn(&Partition) -> Option<String>) -> Self {
@@ -188,6 +195,12 @@ pub fn find<'a>(now: &'a Snapshot, viewer: &Viewer<'_>) -> Vec<Problem<'a>> {
         worst.steps.extend(worst.last_resort.into_iter().flat_map(|advice| examiner.steps_of(advice)));
     }
     all
+}
+
+/// Why a restart of the next node could stop a log. Those logs have a copy less to spare than it seems.
+pub fn restart_risk(now: &Snapshot, problems: &[Problem<'_>]) -> Option<String> {
+    let risky = problems.iter().find(|problem| problem.forbids_restart).map(|problem| problem.title.clone());
+    risky.or_else(|| now.joining.map(|id| format!("Node {id} does not vote in all logs yet")))
 }
 
 /// A node words its failure for a program that has no other advice. The problem's steps replace that part.
@@ -365,22 +378,21 @@ impl<'a> Examiner<'a> {
     fn of_member(&self, member: &Member) -> Option<Problem<'a>> {
         let (id, status, server) = (member.id, &self.now.status, &self.server);
         let problem = |severity, what: &str| Problem::new(severity, format!("Node {id} {what}"));
+        let absent = |what: &str| problem(Severity::Warning, what).forbidding_restart();
         let cut_off = member.report.iter().flat_map(|report| &report.down);
         let cut_off: Vec<u64> = cut_off.filter(|it| !status.down.contains(it)).copied().collect();
         Some(match &member.report {
             _ if status.down.contains(&id) && !status.has_majority => return None,
-            _ if status.down.contains(&id) => problem(Severity::Warning, "is down")
+            _ if status.down.contains(&id) => absent("is down")
                 .say(format!(
                     "Start node {id}. If it has lost its disk, start it once with `stonelogd replace`."
                 ))
                 .run("If it is gone for good, remove it:", format!("stonelogd remove {id} {server}")),
-            None => problem(Severity::Warning, "does not report its state")
+            None => absent("does not report its state")
                 .run("It is busy, or runs an older version. Ask it:", format!("stonelogd status {server}")),
             Some(report) if report.is_disk_full => self.of_full_disk(id, report),
-            Some(_) if !cut_off.is_empty() => {
-                problem(Severity::Warning, &format!("cannot reach {}", nodes(&cut_off)))
-                    .run("Check the network between them:", format!("stonelogd status {server}"))
-            }
+            Some(_) if !cut_off.is_empty() => absent(&format!("cannot reach {}", nodes(&cut_off)))
+                .run("Check the network between them:", format!("stonelogd status {server}")),
             Some(_) if member.share.as_ref().is_some_and(|share| share.is_leaving) => {
                 problem(Severity::Note, "is leaving").run(
                     "Its partitions move to the other nodes. To keep it:",
@@ -419,7 +431,7 @@ impl<'a> Examiner<'a> {
             let places = self
                 .all(|it| is_so(it) && (state != State::Damaged || is_sole == (it.sole_node == Some(id))));
             let problem = Problem::at(severity, places, IS, &format!("{what} on node {id}"))?;
-            let problem = put_journal_back(problem, member);
+            let problem = put_journal_back(problem, member).forbidding_restart();
             Some(problem.because(|it| it.on(id)?.failure.as_deref().map(without_last_resort)))
         };
         let wait = |problem: Problem<'a>| match problem.cause.as_deref().is_some_and(is_dispute) {
@@ -509,7 +521,7 @@ impl<'a> Examiner<'a> {
         };
         let open = || {
             Problem::new(Severity::Warning, "The port for peers is open to strangers".to_string())
-                .say(format!("Upgrade {}, with `--users`.", nodes(&status.without_key)))
+                .say(format!("Upgrade {}, with `--users` or `--client-ca`.", nodes(&status.without_key)))
         };
         let lax = || {
             let severity = if self.now.has_rules { Severity::Failure } else { Severity::Warning };

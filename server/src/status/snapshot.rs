@@ -94,6 +94,8 @@ pub struct Snapshot {
     /// The nodes that check no permissions, although others do or ACLs are stored.
     pub unchecked: Vec<u64>,
     pub has_rules: bool,
+    /// A member that does not vote yet in some log that is on every node.
+    pub joining: Option<u64>,
     /// Those that are not complete, each with its age in seconds. The oldest comes first.
     pub transactions: Vec<(u64, Transaction)>,
     pub archive: Option<Standing>,
@@ -146,6 +148,8 @@ impl Snapshot {
         let evidence = Evidence::new(&status, &ids, &placements, &reports);
         let internal = [("the catalogue", status.catalogue.name.as_str()), ("the registry", registry::NAME)];
         let internal = internal.map(|(name, log)| (name.to_string(), evidence.judge(log))).into();
+        let on_every_node = status.logs.iter().filter(|log| !evidence.is_placed(&log.name));
+        let joining = on_every_node.chain([&status.catalogue]).flat_map(|log| &log.joining).min().copied();
         let has_rules =
             stores.iter().any(|it| it.registry.log.value(RULES_KEY).is_ok_and(|rules| rules.is_some()));
         let unchecked =
@@ -196,6 +200,7 @@ impl Snapshot {
             unread,
             unchecked,
             has_rules,
+            joining,
             transactions,
             archive,
         }

@@ -196,19 +196,16 @@ class Transactions(Commanding):
 
 
 class Records(Commanding):
-    def test_lines_that_are_sent_back_can_keep_their_partitions(self):
+    def test_lines_that_are_sent_back_keep_their_partitions(self):
         self.cluster.start(1)
-        for topic in "t", "other":
-            self.cluster.create(topic, 4)
+        self.cluster.create("t", 4)
         for key in range(20):
             self.cluster.produce("t", ["v"], key=f"k{key}")
         lines = self.ok("consume t --json").replace(b'"v"', b"null")
-        self.assertEqual(self.attempt("produce other --json-input", input=lines).stderr.count(b"--keep-partitions"), 1)
-        self.assertEqual(self.attempt("produce t --json-input --keep-partitions", input=lines).stderr, b"")
+        self.assertEqual(self.attempt("produce t --json-input", input=lines).stderr, b"")
         last = {(number, it.key()): it.value() for number in range(4) for it in self.cluster.read("t", number)}
         self.assertEqual(list(last.values()), [None] * 20)
-        self.refused("produce t --json-input --keep-partitions", "no partition 4", input=b'{"value":"","partition":4}')
-        self.refused("produce t --json-input --keep-partitions", "names no partition", input=b'{"value":""}')
+        self.refused("produce t --json-input", "no partition 4", input=b'{"value":"","partition":4}')
 
     def test_a_refused_line_is_named_with_all_that_is_stored(self):
         self.cluster.start(1)

@@ -56,6 +56,11 @@ class Files(unittest.TestCase):
         self.assertTrue(service["spec"]["publishNotReadyAddresses"])
         self.assertLess(budget["maxUnavailable"] * 2, SET["replicas"])
 
+    def test_no_secret_is_readable_by_others_or_in_the_arguments_of_a_program(self):
+        modes = [it["secret"].get("defaultMode", 0o644) for it in POD["volumes"] if "secret" in it]
+        self.assertEqual(modes, [0o440])
+        self.assertEqual(re.findall(r"--from-literal=(\w+)", MANUAL), ["STONELOGD_USER"])
+
     def test_each_alert_fires_only_when_it_should(self):
         tested = run("promtool", "test", "rules", DEPLOY / "alerts.test.yaml")
         self.assertEqual(tested.returncode, 0, tested.stdout + tested.stderr)

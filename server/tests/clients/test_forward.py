@@ -62,8 +62,8 @@ class Forward(Guarded):
         with self.log.open("a") as log:
             return self.spawn(*words, stderr=log, **options)
 
-    def drain(self, *flags):
-        self.assertEqual(self.forwarder("--until-empty", *flags).wait(PATIENCE), 0, self.logged())
+    def drain(self, *flags, code=0):
+        self.assertEqual(self.forwarder("--until-empty", *flags).wait(PATIENCE), code, self.logged())
 
     def logged(self):
         return " ".join(self.log.read_text().split())
@@ -78,7 +78,7 @@ class Forward(Guarded):
         whole = {"key": "k", "value": None, "timestamp": int(before) - 5000}
         large = {"value": "x" * 3000}
         queue.push_batch([json.dumps(whole).encode(), b"{", json.dumps(large).encode(), b'{"value":"last"}'])
-        self.drain("--json-input")
+        self.drain("--json-input", code=1)
 
         read = self.cluster.read("t")
         pairs = [(it.key(), it.value()) for it in read]
@@ -128,6 +128,21 @@ class Forward(Guarded):
     def test_it_works_with_apache_kafka(self):
         self.start_kafka()
         self.check_records_and_refusals()
+
+    def test_apache_kafka_gets_old_jobs_and_those_that_it_will_not_decompress(self):
+        self.start_kafka()
+        self.cluster.create("t", **{"max.decompressed.message.bytes": "1000"})
+        old = json.dumps({"value": "x" * 2000, "timestamp": 5})
+        refused = run(STONELOGD, "produce", "t", "--json-input", "--server", self.cluster.servers, input=old)
+        self.assertEqual(refused.returncode, 1)
+        self.assertIn("would delete it early", " ".join(refused.stderr.split()))
+
+        before = time.time() * 1000 - 1
+        self.open().push(old.encode())
+        self.drain("--json-input", "--compression", "zstd")
+        (record,) = self.cluster.read("t")
+        self.assertEqual(record.value(), b"x" * 2000)
+        self.assertGreater(record.timestamp()[1], before)
 
     def test_it_outlasts_outages_and_logs_each_once(self):
         node, queue = self.cluster.add(), self.open()

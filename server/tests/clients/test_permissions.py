@@ -27,7 +27,7 @@ from harness import PATIENCE, STONELOGD, address, run, spoil, until
 from journals import also_without_journal
 
 REFUSED = "a request is not allowed"
-OLDER, IGNORED = "the ACLs may be older", "the cluster has ACLs, but this node ignores them"
+OLDER, NO_ADMINS = "the ACLs may be older", "the cluster has ACLs, and on this node they limit every user"
 
 
 class Clients(Guarded):
@@ -221,18 +221,10 @@ class Nodes(Guarded):
 
         lax.start(), lax.wait(), until("status warns", warns)
         until("all is well without rules", lambda: command(self.node, ADMIN, "status", "--strict").returncode == 0)
-        self.grant(rule("bob", READ, TOPIC, "t"))
-        until("strict fails", lambda: "ACLs DO NOT" in command(self.node, ADMIN, "status", "--strict").stderr)
-        until("the node is healthy", lambda: lax.get("/health?strict")), lax.stop()
-        lax.flags += ["--admins", ADMIN]
-        lax.start(), lax.wait(), until("the warning ends", lambda: not warns())
-
-    def test_status_and_the_page_name_a_single_node_that_ignores_its_rules(self):
-        self.start(), self.grant(rule("bob", READ, TOPIC, "t")), self.node.stop()
-        self.node.flags = []
-        self.node.start(), self.node.wait()
-        for path in "/status", "/page/overview":
-            until(f"{path} warns", lambda: "ACLs DO NOT APPLY on node 1" in (self.node.get(path) or ""))
+        self.cluster.create("t"), self.cluster.create("secret")
+        self.grant(rule("bob", READ, TOPIC, "t"), rule(ADMIN, DESCRIBE, CLUSTER))
+        until("the rules apply there", lambda: topics_of(lax, "bob") == {"t"})
+        until("the warning ends", lambda: not warns())
 
     def test_too_many_rules_are_refused_and_the_others_stay(self):
         self.start(), self.cluster.create("t0")
@@ -275,18 +267,20 @@ class Nodes(Guarded):
         self.assertEqual(topics_of(behind, "bob"), {"t"})
         self.assertNotIn(OLDER, self.restart(behind))
 
-    def test_the_log_of_a_single_node_says_that_it_ignores_its_rules(self):
-        self.start(), self.grant(rule("bob", READ, TOPIC, "t"))
-        self.assertNotIn(IGNORED, self.node.messages())
+    def test_a_node_without_admins_applies_its_rules_and_says_so(self):
+        self.start(), self.cluster.create("t"), self.cluster.create("secret")
+        self.grant(rule("bob", READ, TOPIC, "t"))
+        self.assertNotIn(NO_ADMINS, self.node.messages())
         self.node.flags = ["--users", self.users]
-        self.assertEqual(self.restart(self.node).count(IGNORED), 1)
+        self.restart(self.node), until("the node warns", lambda: NO_ADMINS in self.node.messages())
+        self.assertEqual([topics_of(self.node, user) for user in ("bob", ADMIN)], [{"t"}, set()])
 
-    def test_the_log_of_a_running_node_says_that_it_ignores_a_new_rule(self):
+    def test_the_log_of_a_running_node_says_that_a_new_rule_limits_every_user(self):
         self.start()
         lax = self.cluster.add("--peers", self.node.peer, "--users", self.users)
         lax.start(), until("the node is ready", lambda: "is ready" in lax.messages())
-        self.assertNotIn(IGNORED, lax.messages())
-        self.grant(rule("bob", READ, TOPIC, "t")), until("the node warns", lambda: IGNORED in lax.messages())
+        self.assertNotIn(NO_ADMINS, lax.messages())
+        self.grant(rule("bob", READ, TOPIC, "t")), until("the node warns", lambda: NO_ADMINS in lax.messages())
 
     def repair_a_lost_denial(self, *later):
         """Returns what the repair prints."""
@@ -384,6 +378,16 @@ class Certificates(Guarded):
         for path, code in (ops, 0), (self.holder("other", "/O=Other/CN=ops")[0], 1):
             flags = ["--ca", f"{self.authority}.pem", "--cert", f"{path}.pem", "--key", f"{path}.key"]
             self.assertEqual(run(STONELOGD, "status", "--server", self.node.address, *flags).returncode, code)
+
+    def test_a_certificate_keeps_its_name_without_admins(self):
+        self.start_with_tls("--admins", "CN=ops")
+        ops, shop = (self.holder(name, f"/CN={name}")[1] for name in ("ops", "shop"))
+        created = self.connect(ops).ask("CreateAcls", 3, Creations=[rule("CN=shop", DESCRIBE, CLUSTER)])
+        self.assertEqual(codes(created), {0})
+        self.node.stop(), Path(self.node.output).write_text("")
+        del self.node.flags[:2]
+        self.node.start(), until("the node warns", lambda: NO_ADMINS in self.node.messages())
+        self.assertEqual([self.outcomes(shop), self.outcomes(ops)], [(0, 200), (31, 403)])
 
     def test_with_a_password_the_certificate_gives_no_name(self):
         self.start_with_tls("--users", write_users(f"{self.cluster.home}/users"), "--admins", ADMIN)

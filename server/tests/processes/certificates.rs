@@ -3,6 +3,7 @@
 use rustix::process::Signal;
 
 use crate::server::{Server, until};
+use crate::strangers::assert_refused;
 
 const TLS: [&str; 6] = ["--tls-cert", "node.pem", "--tls-key", "key.pem", "--peer-ca", "authority.pem"];
 
@@ -64,4 +65,23 @@ fn one_line_names_the_fault_of_a_certificate() {
     let warnings = second.warnings();
     let is_right = |line: &String| line.contains(&servers[0].peer) && line.contains("certificate expired");
     assert!(matches!(&warnings[..], [line] if is_right(line)), "{warnings:?}");
+}
+
+fn with_client_ca(mut server: Server) -> Server {
+    server
+        .flags
+        .extend([&TLS[..4], &["--client-ca", "authority.pem"]].concat().into_iter().map(String::from));
+    install(&server, "first", "first-authority");
+    server.start();
+    server
+}
+
+#[test]
+fn no_stranger_joins_nodes_that_have_only_a_client_ca() {
+    for count in [1, 2] {
+        let servers = Vec::from_iter(Server::planned(count, &[]).into_iter().map(with_client_ca));
+        servers.iter().for_each(|server| drop(server.says("is ready")));
+        servers.iter().for_each(|server| drop(server.says("closed to strangers")));
+        assert_refused(Server::new(3, &[]), &servers[0]);
+    }
 }

@@ -51,8 +51,12 @@ fn ok(server: &Server, line: &str) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
+fn until_empty(server: &Server, flags: &[&str]) -> Forwarder {
+    Forwarder::start(server, &server.path("queue"), &[flags, &["--until-empty"]].concat())
+}
+
 fn drain(server: &Server, flags: &[&str]) -> String {
-    Forwarder::start(server, &server.path("queue"), &[flags, &["--until-empty"]].concat()).ends_with(0)
+    until_empty(server, flags).ends_with(0)
 }
 
 fn push_and_wait(queue: &Queue, job: &str) {
@@ -72,12 +76,13 @@ fn a_queue_without_its_manifest_is_repaired_only_with_consent() {
 }
 
 #[test]
-fn jobs_without_keys_for_a_compacted_topic_get_a_short_warning_with_advice() {
+fn jobs_without_keys_for_a_compacted_topic_fail_the_run_with_short_advice() {
     let server = Server::alone(&[]);
     ok(&server, "topic create t cleanup.policy=compact");
     let queue = open(&server.path("queue"));
     queue.push_batch(vec![b"job"; 600]).unwrap();
-    let messages = drain(&server, &[]);
+    let messages = until_empty(&server, &[]).ends_with(1);
+    assert!(messages.contains("it has set 600 jobs aside"), "{messages}");
     assert!(
         messages.contains("each needs a key") && messages.contains("log-repair queue retry"),
         "{messages}"
@@ -87,24 +92,58 @@ fn jobs_without_keys_for_a_compacted_topic_get_a_short_warning_with_advice() {
 }
 
 #[test]
-fn old_records_get_a_warning_if_kafka_would_delete_them() {
+fn a_run_that_finds_a_damaged_job_fails() {
+    let server = Server::alone(&[]);
+    let directory = server.path("queue");
+    let queue = open(&directory);
+    for job in ["first", "the job that rots", "last"] {
+        queue.push(job).unwrap();
+    }
+    queue.close().unwrap();
+    for path in fs::read_dir(&directory).unwrap().map(|entry| entry.unwrap().path()).filter(|it| it.is_file())
+    {
+        let mut bytes = fs::read(&path).unwrap();
+        if let Some(place) = bytes.windows(9).position(|it| it == b"that rots") {
+            bytes[place..place + 9].fill(b'x');
+            fs::write(&path, bytes).unwrap();
+        }
+    }
+    let messages = until_empty(&server, &[]).ends_with(1);
+    assert!(messages.contains("damage has destroyed jobs"), "{messages}");
+    assert_eq!(ok(&server, "consume t"), "first\nlast\n");
+}
+
+#[test]
+fn a_job_that_kafka_would_delete_gets_the_time_of_sending_and_a_header_keeps_its_own() {
     let server = Server::alone(&[]);
     let queue = open(&server.path("queue"));
     let cases = [
-        ("retention.ms=3600000", 1),
-        ("retention.ms=-1", 0),
-        ("retention.ms=3600000 cleanup.policy=compact", 0),
-        ("retention.ms=3600000 message.timestamp.type=LogAppendTime", 0),
+        ("retention.ms=3600000", false),
+        ("retention.ms=-1", true),
+        ("retention.ms=3600000 cleanup.policy=compact", true),
     ];
-    for (configs, warnings) in cases {
+    for (configs, keeps_time) in cases {
         ok(&server, &format!("topic create t {configs}"));
-        queue
-            .push_batch(vec![br#"{"key": "k", "value": "v", "timestamp": 5, "partition": 7}"#; 100])
-            .unwrap();
+        queue.push(br#"{"key": "k", "value": "v", "timestamp": 5}"#).unwrap();
         let messages = drain(&server, &["--json-input"]);
-        assert_eq!(messages.matches("retention.ms is 1h").count(), warnings, "{configs}: {messages}");
-        assert_eq!(messages.matches("names partition 7").count(), 1, "{messages}");
+        assert_eq!(messages.contains("retention.ms, which is 1h"), !keeps_time, "{configs}: {messages}");
+        let record: serde_json::Value = serde_json::from_str(&ok(&server, "consume t --json")).unwrap();
+        assert_eq!(record["timestamp"] == 5, keeps_time, "{configs}: {record}");
+        assert_eq!(record["headers"][0], serde_json::json!(["stonelog-timestamp", "5"]));
         ok(&server, "topic delete t --yes");
+    }
+}
+
+#[test]
+fn a_job_goes_to_the_partition_that_it_names_or_is_set_aside() {
+    let server = Server::alone(&[]);
+    ok(&server, "topic create t --partitions 2");
+    let jobs = [0, 1, 2].map(|it| format!(r#"{{"key": "k", "value": "to {it}", "partition": {it}}}"#));
+    open(&server.path("queue")).push_batch(&jobs).unwrap();
+    let messages = until_empty(&server, &["--json-input"]).ends_with(1);
+    assert!(messages.contains("the topic has no partition 2"), "{messages}");
+    for partition in 0..2 {
+        assert_eq!(ok(&server, &format!("consume t --partition {partition}")), format!("to {partition}\n"));
     }
 }
 
@@ -141,7 +180,7 @@ fn each_codec_brings_jobs_and_lines_below_the_limit_of_the_topic() {
     assert!(ok(&server, "consume t") == expected);
 
     queue.push("off by default ".repeat(500).as_bytes()).unwrap();
-    assert!(drain(&server, &[]).contains("max.message.bytes"));
+    assert!(until_empty(&server, &[]).ends_with(1).contains("max.message.bytes"));
 }
 
 const AN_HOUR: &str = "--sync-interval-ms=3600000";

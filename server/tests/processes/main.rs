@@ -11,6 +11,7 @@ mod members;
 mod monitoring;
 mod old_copies;
 mod operator;
+mod permissions;
 mod pipes;
 mod producing;
 mod raw;

@@ -63,6 +63,8 @@ fn one_line_names_a_dead_node_and_a_healthy_cluster_has_no_warning() {
     servers[..2].iter().for_each(|server| server.answers("/health?strict", 200));
     let text = status_with(&servers[0], "Start node 3.");
     assert!(text.contains("node 3 down") && !text.contains("node 3 0"), "{text}");
+    let strict = servers[0].http("GET /problems?strict", "").unwrap();
+    assert!(strict.ends_with("\nrestart no node yet: Node 3 is down\n"), "{strict}");
     let warnings = servers[0].warnings();
     assert!(warnings.iter().all(|line| line.contains("does not answer")), "{warnings:?}");
     assert_eq!(servers[0].lines_with("leader changed"), [""; 0]);
@@ -88,7 +90,7 @@ fn health_fails_on_a_follower_whose_leader_lives_without_a_majority() {
 }
 
 #[test]
-fn a_damaged_log_fails_the_strict_checks_and_status_names_the_repair() {
+fn a_damaged_log_fails_status_and_the_strict_probe_and_status_names_the_repair() {
     let mut servers = Server::cluster(1, &["--partitions", "2"]);
     first_record(&servers);
     until_whole(&servers);
@@ -108,7 +110,8 @@ fn a_damaged_log_fails_the_strict_checks_and_status_names_the_repair() {
     counts(server, 1);
     let strict = server.http("GET /health?strict", "").unwrap();
     assert!(strict.starts_with("HTTP/1.1 503") && !strict.contains("orders"), "{strict}");
-    assert_eq!([status(server, &[]).0, status(server, &["--strict"]).0], [true, false]);
+    assert_eq!([status(server, &[]).0, status(server, &["--strict"]).0], [false, false]);
+    assert!(!status(server, &["--json"]).0);
 
     server.terminate();
     std::fs::remove_dir_all(server.path("data/logs/stonelogd")).unwrap();
@@ -172,7 +175,7 @@ fn status_lists_the_logs_without_a_topic_and_a_command_deletes_only_those() {
 }
 
 /// Runs `status` against a node that gives each page the answer of `answer`. Returns the error.
-fn error_of_status(answer: fn(&str) -> (u16, &'static str)) -> String {
+fn error_of_status(flags: &[&str], answer: fn(&str) -> (u16, &'static str)) -> String {
     use std::io::{BufRead, BufReader, Write};
     let node = Server::new(1, &[]);
     let (listener, address) = (std::net::TcpListener::bind(&node.address).unwrap(), node.address.clone());
@@ -188,17 +191,32 @@ fn error_of_status(answer: fn(&str) -> (u16, &'static str)) -> String {
             write!(socket, "HTTP/1.1 {code} -\r\n\r\n{body}").unwrap();
         }
     });
-    let output = node.command(&["status"]);
+    let output = node.command(&[&["status"], flags].concat());
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     String::from_utf8(output.stderr).unwrap()
 }
 
 #[test]
+fn status_fails_if_it_cannot_learn_the_problems() {
+    let error =
+        error_of_status(&[], |path| if path == "/problems" { (503, "it is stopping") } else { (200, "") });
+    assert!(error.contains("it is stopping"), "{error}");
+}
+
+#[test]
+fn strict_status_fails_while_no_node_should_restart() {
+    const RISK: &str =
+        "WARNING: Node 1 cannot reach node 2\nrestart no node yet: Node 1 cannot reach node 2\n";
+    let error = error_of_status(&["--strict"], |path| (200, if path == "/problems" { RISK } else { "" }));
+    assert!(error.contains("restart no node yet: Node 1 cannot reach"), "{error}");
+}
+
+#[test]
 fn status_tells_refusals_apart_by_their_code_and_not_by_their_words() {
-    let forbidden = error_of_status(|_| (403, "other words"));
+    let forbidden = error_of_status(&[], |_| (403, "other words"));
     assert!(forbidden.contains("other words"), "{forbidden}");
-    let unavailable = error_of_status(|_| (503, "lacks the permission"));
+    let unavailable = error_of_status(&[], |_| (503, "lacks the permission"));
     assert!(unavailable.contains("1 of 1 nodes did not answer"), "{unavailable}");
-    let old = error_of_status(|path| if path == "/problems" { (404, "") } else { (200, "") });
+    let old = error_of_status(&[], |path| if path == "/problems" { (404, "") } else { (200, "") });
     assert!(old.contains("too old for this command. Upgrade it"), "{old}");
 }

@@ -48,10 +48,23 @@ fn produce_keeps_the_bytes_of_odd_lines_and_warns_once() {
     }
     assert_warning(&ok(&server, "produce t", b"a\r\nb\r\n"), "");
     ok(&server, "topic create brief retention.ms=60000", b"");
-    assert_warning(
-        &ok(&server, "produce brief --json-input", br#"{"value":"","timestamp":5}"#),
-        "retention.ms",
-    );
+    // Only Apache Kafka would delete this record early.
+    assert_warning(&ok(&server, "produce brief --json-input", br#"{"value":"","timestamp":5}"#), "");
+}
+
+#[test]
+fn a_line_of_json_goes_to_the_partition_that_it_names() {
+    let server = Server::alone(&[]);
+    ok(&server, "topic create t --partitions 2", b"");
+    let deletion = |partition| format!("{{\"key\":\"k\",\"value\":null,\"partition\":{partition}}}\n");
+    let counts = || [0, 1].map(|it| ok(&server, &format!("consume t --partition {it}"), b"").stdout.len());
+    assert_warning(&ok(&server, "produce t --json-input", (deletion(0) + &deletion(1)).as_bytes()), "");
+    assert_eq!(counts(), [1, 1]);
+
+    let refused = command(&server, "produce t --json-input", deletion(2).as_bytes()).output().unwrap();
+    assert!(!refused.status.success() && messages(&refused).contains("no partition 2"), "{refused:?}");
+    ok(&server, "produce t --json-input --partition 1", deletion(2).as_bytes());
+    assert_eq!(counts(), [1, 2]);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! With `--users`, the port for peers needs a credential too.
+//! With `--users` or `--client-ca`, the port for peers needs a credential too.
 
 use std::io::Write;
 use std::process::Stdio;
@@ -10,7 +10,7 @@ const USERS: [&str; 2] = ["--users", "users"];
 const CLOSED: &str = "closed to strangers";
 
 /// Each call makes a new salt. So two files never have a line in common, unless one is a copy.
-fn set_password(server: &Server, password: &str) {
+pub fn set_password(server: &Server, password: &str) {
     let mut command = stonelogd();
     command.args(["add-user", "anna"]).args(USERS).current_dir(&server.home).stdin(Stdio::piped());
     let mut adding = command.spawn().unwrap();
@@ -36,7 +36,7 @@ fn produce(servers: &[Server], password: &str, sequence: i32) {
 }
 
 /// Starts a node that has no line of the cluster's users, and expects it to get nothing.
-fn assert_refused(mut stranger: Server, member: &Server) {
+pub fn assert_refused(mut stranger: Server, member: &Server) {
     stranger.flags.extend(["--peers".to_string(), member.peer.clone()]);
     stranger.start();
     let has_joined = |it: &Server| !it.lines_with("cluster joined").is_empty();

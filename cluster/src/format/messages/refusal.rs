@@ -38,7 +38,8 @@ impl Refusal {
     /// The node has neither a secret nor a known key.
     pub(crate) fn no_credential() -> Refusal {
         let why = "the cluster admits only nodes with a credential. The node needs a secret in common with the \
-            members. For stonelogd, that is a copy of their --users file";
+            members. For stonelogd, that is a copy of their --users file. If they have only --client-ca, all \
+            nodes need --peer-ca";
         Refusal::Other(why.to_string())
     }
 

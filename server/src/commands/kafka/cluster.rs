@@ -60,6 +60,8 @@ pub struct Cluster<'a> {
     addresses: BTreeMap<i32, String>,
     /// FindCoordinator would need a right on some group. The coordinator is the controller too.
     pub coordinator: i32,
+    /// Its id has 32 hexadecimal digits, and that of Apache Kafka has 22 letters.
+    pub is_stonelogd: bool,
     /// The leader of each partition, by topic.
     leaders: BTreeMap<String, BTreeMap<i32, i32>>,
 }
@@ -76,6 +78,7 @@ impl<'a> Cluster<'a> {
             contact: String::new(),
             addresses: BTreeMap::new(),
             coordinator: -1,
+            is_stonelogd: false,
             leaders: BTreeMap::new(),
         };
         let addresses = target.addresses();
@@ -166,6 +169,8 @@ impl<'a> Cluster<'a> {
         let answer: MetadataResponse =
             self.send_to_any(("Metadata", METADATA_VERSION, &request), silence).await?;
         self.coordinator = answer.controller_id;
+        self.is_stonelogd =
+            answer.cluster_id.is_some_and(|id| hex::decode(id).is_ok_and(|it| it.len() == 16));
         for MetadataResponseBroker { node_id: id, host, port, .. } in answer.brokers {
             let address = Address { id, host, port: port.try_into().unwrap_or(0) };
             self.addresses.insert(id, address.to_string());

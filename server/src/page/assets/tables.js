@@ -161,7 +161,7 @@ function showAcls({ areOn, rows, count: total }) {
   document.title = "ACLs \u00b7 stonelogd";
   show("acls-note", withCode(areOn
     ? "The users of `--admins` may do everything. All others need a rule that allows, and none that denies."
-    : "This node runs without `--admins`, so every client may do everything."));
+    : "This node runs without `--admins`, and there are no rules. So every client may do everything."));
   const cells = rows.map((it) => [
     el("code", it.principal), el(`span.word.${it.permission === "Deny" ? "state.failure" : ""}`, it.permission),
     it.operation, it.kind, [it.pattern === "Prefixed" && el("span.faint", "begins with "), el("code", it.name)], it.host,

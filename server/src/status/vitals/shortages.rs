@@ -1,7 +1,7 @@
 //! Words what runs out on a node, for `status`, the page and the log. All is pure.
 //!
 //! Invariant: only the cause and the prefix have names from clients, so the rest can go to any viewer. A failure
-//! means that running programs are refused, because `status --strict` gates upgrades.
+//! means that running programs are refused, because it fails `status`, which gates upgrades.
 
 use super::{Usage, Vitals};
 use crate::budgets::{Claimant, Limit, Portion};

@@ -22,6 +22,21 @@ pub(super) fn redacted(text: &str, secrets: &[String]) -> String {
 
 /// The status and the code of a server's answer.
 fn status_and_code(text: &str) -> Option<(&str, &str)> {
+    of_request(text).or_else(|| of_deleted_part(text))
+}
+
+/// A batch of deletions has an answer for each object, and each cloud has its own words for that.
+fn of_deleted_part(text: &str) -> Option<(&str, &str)> {
+    if let Some((_, google)) = text.split_once("Bulk delete failed for ") {
+        let status = google.split_once(": ")?.1;
+        return Some((status.get(..3)?, ""));
+    }
+    let (_, azure_or_s3) = text.split_once(" request failed for key ")?;
+    let code = azure_or_s3.rsplit_once("(code: ")?.1.strip_suffix(')')?;
+    Some(if code == "AccessDenied" { ("403", code) } else { (code, "") })
+}
+
+fn of_request(text: &str) -> Option<(&str, &str)> {
     let status = text.split_once("status code: ")?.1.split(':').next()?;
     let code = text.split_once("<Code>").and_then(|(_, rest)| rest.split('<').next());
     Some((status, code.unwrap_or_default()))
@@ -93,6 +108,21 @@ mod tests {
         for code in ["BadDigest", "XAmzContentChecksumMismatch", "Md5Mismatch"] {
             let said = answer(&format!("status code: 400 Bad Request: <Code>{code}</Code>")).unwrap();
             assert!(said.ends_with("The bytes have changed on their way there"), "{said}");
+        }
+    }
+
+    #[test]
+    fn a_refused_part_of_a_deletion_is_not_blamed_on_the_network() {
+        let keys = ". Check the keys, and their permissions";
+        let cases = [
+            ("Bulk delete failed for a/b: 503 Service Unavailable busy", "503", ""),
+            ("Bulk delete request failed for key a/b: Forbidden (code: 403)", "403", keys),
+            ("DeleteObjects request failed for key a/b: no (code: AccessDenied)", "403, AccessDenied", keys),
+            ("DeleteObjects request failed for key a/b: later (code: SlowDown)", "SlowDown", ""),
+        ];
+        for (text, status, advice) in cases {
+            let said = failed(object_store::Error::Generic { store: "cloud", source: text.into() });
+            assert_eq!(said.to_string(), format!("the storage answers {status}{advice}"));
         }
     }
 }

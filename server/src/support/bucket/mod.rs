@@ -3,6 +3,8 @@
 //! Invariant: a request ends if the storage is silent, but never because the link is slow.
 
 mod checksums;
+mod deletions;
+mod directory;
 mod errors;
 mod uploads;
 
@@ -18,10 +20,9 @@ use futures_util::{StreamExt, TryStreamExt};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt};
-use stonelog::disk::sync_dir;
 use stonelog_cluster::archive::{Bucket, Listed, WHOLE};
 
-use super::system::{disk, spawn_blocking};
+use super::system::spawn_blocking;
 use errors::{failed, redacted, secrets};
 use uploads::Uploads;
 
@@ -96,15 +97,6 @@ pub fn absolute(path: &std::path::Path) -> PathBuf {
     path.ancestors().find_map(resolved).unwrap_or(path)
 }
 
-/// Creates only the last part. A missing parent is more likely a disk that is not mounted.
-fn create_directory(directory: &std::path::Path) -> io::Result<()> {
-    match disk().create_dir(directory) {
-        Err(_) if disk().exists(directory)? => Ok(()),
-        Err(error) => Err(io::Error::other(format!("cannot create {}: {error}", directory.display()))),
-        Ok(()) => sync_dir(&*disk(), directory.parent().unwrap_or(directory)),
-    }
-}
-
 impl Storage {
     fn path(&self, path: &str) -> Path {
         path.split('/').fold(self.prefix.clone(), Path::join)
@@ -141,11 +133,12 @@ impl Storage {
 
 impl Bucket for Storage {
     fn create(&self, path: String, content: Bytes) -> BoxFuture<'static, io::Result<bool>> {
+        let folder = path.split_once('/').map(|(folder, _)| folder.to_string());
         let path = self.path(&path);
         let Storage { client, uploads, directory, .. } = self.clone();
         Box::pin(async move {
             if let Some(directory) = directory {
-                spawn_blocking(move || create_directory(&directory)).await??;
+                spawn_blocking(move || directory::prepare(&directory, folder.as_deref())).await??;
                 // A put first writes a temporary file, which a kill would leave behind. Each start of a node
                 // repeats the put of an existing object.
                 if client.head(&path).await.is_ok() {
@@ -188,12 +181,9 @@ impl Bucket for Storage {
     }
 
     fn delete(&self, paths: Vec<String>) -> BoxFuture<'static, io::Result<()>> {
-        let paths: Vec<_> = paths.iter().map(|path| Ok(self.path(path))).collect();
-        let all = self.client.delete_stream(stream::iter(paths).boxed()).map(|deleted| match deleted {
-            Err(object_store::Error::NotFound { .. }) => Ok(()),
-            deleted => deleted.map(drop).map_err(failed),
-        });
-        Box::pin(all.try_collect())
+        let paths = paths.iter().map(|path| self.path(path)).collect();
+        let client = self.client.clone();
+        Box::pin(async move { deletions::delete(&*client, paths).await.map_err(failed) })
     }
 }
 
@@ -206,6 +196,24 @@ mod tests {
         for place in ["s3://key:hunter22@bucket", "az://container?sig=hunter22"] {
             assert!(open(place).is_err_and(|why| !why.contains("hunter22")));
         }
+    }
+
+    #[tokio::test]
+    #[cfg(unix)]
+    async fn only_the_owner_reaches_the_objects_in_a_directory_that_all_may_read() {
+        use std::os::unix::fs::PermissionsExt;
+        let home = tempfile::tempdir().unwrap();
+        let earlier = home.path().join("earlier");
+        std::fs::create_dir(&earlier).unwrap();
+        for folder in [home.path(), &earlier] {
+            std::fs::set_permissions(folder, PermissionsExt::from_mode(0o755)).unwrap();
+        }
+        let bucket = open(home.path().to_str().unwrap()).unwrap();
+        for path in ["earlier/bundles/1", "new/bundles/1"] {
+            assert!(bucket.create(path.to_string(), Bytes::from_static(b"paid")).await.unwrap());
+        }
+        let mode = |name| home.path().join(name).metadata().unwrap().permissions().mode() & 0o777;
+        assert_eq!(["", "earlier", "new"].map(mode), [0o755, 0o700, 0o700]);
     }
 
     #[tokio::test]

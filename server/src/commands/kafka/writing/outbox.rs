@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use stonelog_cluster::kafka::OwnedRecord;
 
-use super::packing::{Batch, Packer, size_of};
+use super::packing::{Batch, Compression, Packer, is_before, size_of};
 use crate::support::limits::REQUEST_BYTES;
 
 pub const RECORD_BYTES: usize = REQUEST_BYTES - (1 << 20);
@@ -23,6 +23,8 @@ pub struct Outbox {
     pub refused: Vec<(u64, String)>,
     /// The lowest timestamp that was added.
     pub oldest_millis: Option<i64>,
+    /// A record with an earlier timestamp gets the time of sending.
+    pub cutoff_millis: Option<i64>,
 }
 
 #[derive(Default)]
@@ -36,6 +38,8 @@ struct Waiting {
     unanswered: Option<usize>,
     /// This many of the first records may be stored under the partition's next sequence number.
     in_doubt: usize,
+    /// Whether the first record goes alone and uncompressed, because the topic has refused it compressed.
+    is_first_plain: bool,
 }
 
 impl Outbox {
@@ -79,6 +83,7 @@ impl Outbox {
         let waiting = self.partitions.entry(partition).or_default();
         waiting.unanswered = None;
         waiting.in_doubt = 0;
+        waiting.is_first_plain = false;
         waiting.most = waiting.most.map(|most| most + count);
         waiting.records.drain(..count);
         for number in waiting.numbers.drain(..count) {
@@ -100,10 +105,21 @@ impl Outbox {
         waiting.most = Some(count / 2);
     }
 
+    /// Kafka's `max.decompressed.message.bytes` limits a record only if its batch is compressed.
+    pub fn send_first_plain(&mut self, partition: i32) {
+        let waiting = self.partitions.entry(partition).or_default();
+        waiting.unanswered = None;
+        waiting.is_first_plain = true;
+    }
+
     /// Removes the first records, because the topic refuses each of them.
     pub fn refuse(&mut self, partition: i32, count: usize, why: &str) {
         self.abandon_doubt(partition);
         let waiting = self.partitions.entry(partition).or_default();
+        let why = match std::mem::take(&mut waiting.is_first_plain) {
+            true => &format!("{why}. It was refused compressed too, so check max.decompressed.message.bytes"),
+            false => why,
+        };
         waiting.most = Some(2 * count);
         waiting.records.drain(..count);
         for number in waiting.numbers.drain(..count) {
@@ -136,6 +152,12 @@ impl Outbox {
         self.partitions.values().filter_map(|waiting| waiting.numbers.front().copied()).min()
     }
 
+    /// The first record whose timestamp is before `millis`.
+    pub fn first_before(&self, millis: i64) -> Option<u64> {
+        let all = self.partitions.values().flat_map(|waiting| waiting.numbers.iter().zip(&waiting.records));
+        all.filter(|(_, record)| is_before(record, millis)).map(|(number, _)| *number).min()
+    }
+
     pub fn has_doubt_in(&self, partition: i32) -> bool {
         self.partitions.get(&partition).is_some_and(|waiting| waiting.in_doubt > 0)
     }
@@ -156,6 +178,7 @@ impl Waiting {
         let records = &*self.records.make_contiguous();
         let first = |count: usize| records.get(..count).unwrap_or(records);
         match self.unanswered {
+            _ if self.is_first_plain => Packer { compression: Compression::None, ..*packer }.pack(first(1)),
             Some(count) => packer.pack(first(count)),
             None => packer.fill(first(self.most.unwrap_or(usize::MAX).max(1)), most_bytes),
         }

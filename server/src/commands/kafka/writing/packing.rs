@@ -46,15 +46,19 @@ pub struct Batch {
     pub records: usize,
     /// An upper bound of its bytes on the wire.
     pub size: usize,
+    pub is_compressed: bool,
 }
 
 /// All that the next batch of a partition has besides its records.
+#[derive(Clone, Copy)]
 pub struct Packer {
     pub compression: Compression,
     pub producer: Producer,
     pub sequence: i32,
     /// A record without a timestamp gets the time of each attempt, so it does not age during an outage.
     pub now_millis: i64,
+    /// So does a record whose timestamp is before this one.
+    pub cutoff_millis: Option<i64>,
 }
 
 impl Packer {
@@ -63,11 +67,12 @@ impl Packer {
         let plain = encode_batch(&self.with_timestamps(records), self.producer, self.sequence);
         let Some(codec) = self.compression.codec() else {
             let size = BATCH_OVERHEAD + records.iter().map(size_of).sum::<usize>();
-            return Batch { encoded: plain, records: records.len(), size };
+            return Batch { encoded: plain, records: records.len(), size, is_compressed: false };
         };
         let compressed = compress_batch(&plain, codec).filter(|it| it.len() < plain.len());
+        let is_compressed = compressed.is_some();
         let encoded = compressed.unwrap_or(plain);
-        Batch { size: PARTITION_OVERHEAD + encoded.len(), encoded, records: records.len() }
+        Batch { size: PARTITION_OVERHEAD + encoded.len(), encoded, records: records.len(), is_compressed }
     }
 
     /// Packs about as many of the first records as fit into `most_bytes`, and at least one.
@@ -98,15 +103,23 @@ impl Packer {
     }
 
     fn with_timestamps<'a>(&self, records: &'a [OwnedRecord]) -> Cow<'a, [OwnedRecord]> {
-        if records.iter().all(|record| record.timestamp.is_some()) {
+        let keeps_time = |record: &OwnedRecord| {
+            record.timestamp.is_some() && !self.cutoff_millis.is_some_and(|cutoff| is_before(record, cutoff))
+        };
+        if records.iter().all(keeps_time) {
             return records.into();
         }
-        let now = Some(self.now_millis);
-        records
-            .iter()
-            .map(|record| OwnedRecord { timestamp: record.timestamp.or(now), ..record.clone() })
-            .collect()
+        let with_time = |record: &OwnedRecord| {
+            let timestamp = if keeps_time(record) { record.timestamp } else { Some(self.now_millis) };
+            OwnedRecord { timestamp, ..record.clone() }
+        };
+        records.iter().map(with_time).collect()
     }
+}
+
+/// A negative timestamp means that the record has none.
+pub fn is_before(record: &OwnedRecord, millis: i64) -> bool {
+    record.timestamp.is_some_and(|timestamp| (0..millis).contains(&timestamp))
 }
 
 /// The most bytes that a record adds to an uncompressed batch.

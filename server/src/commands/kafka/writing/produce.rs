@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 
 use clap::builder::NonEmptyStringValueParser;
-use stonelog_cluster::kafka::OwnedRecord;
 
 use super::input::{Input, Oddity, lines_of, without_byte_order_mark};
 use super::outbox::Outbox;
@@ -22,13 +21,12 @@ use crate::support::system::{now_millis, random};
 
 /// A message names this many ranges of lines.
 const EXAMPLES: usize = 8;
-const OLD_LINES: &str = "For Kafka, raise retention.ms, or remove the field `timestamp` from the lines";
 
 #[derive(clap::Args)]
 pub struct Produce {
     /// The topic's name. Its first use creates it, unless the node forbids that
     topic: String,
-    /// The partition [default: by the key, as Kafka's Java client chooses it]
+    /// The partition [default: the one in the JSON, or else by the key, as Kafka's Java client chooses it]
     #[arg(long, value_name = "NUMBER")]
     partition: Option<u16>,
     /// The key of all records
@@ -43,9 +41,6 @@ pub struct Produce {
     /// Each line is a record in JSON, as `consume --json` prints it
     #[arg(long, conflicts_with = "key_separator")]
     json_input: bool,
-    /// Each record goes to the partition that its line names
-    #[arg(long, requires = "json_input", conflicts_with = "partition")]
-    keep_partitions: bool,
     /// Compresses each batch of records
     #[arg(long, value_name = "CODEC", value_enum, default_value_t)]
     compression: Compression,
@@ -64,7 +59,6 @@ struct Run<'a> {
     sender: Sender<'a>,
     /// The number of the last line that was read.
     line: u64,
-    other_partition: Warning,
     oddities: BTreeMap<Oddity, Warning>,
 }
 
@@ -76,27 +70,22 @@ impl Action for Produce {
         let sender =
             Sender::start(cluster, &self.topic, self.partition, random() as u16, pace, self.compression)
                 .await?;
-        let mut run = Run {
-            flags: self,
-            sender,
-            line: 0,
-            other_partition: Warning::default(),
-            oddities: BTreeMap::new(),
-        };
-        let mut retention = Retention::new(&self.topic, OLD_LINES);
+        let mut run = Run { flags: self, sender, line: 0, oddities: BTreeMap::new() };
+        let mut retention = Retention::new(&self.topic);
         let mut input = Input::start()?;
         let mut stored = 0;
         loop {
             let mut outbox = Outbox::default();
-            let fault = match input.next_part().await {
+            let mut fault = match input.next_part().await {
                 Ok(part) if part.is_empty() => {
                     return output.say(&format!("Stored {}.\n", counted(stored, "record")));
                 }
                 Ok(part) => run.parse(&part, &mut outbox).err(),
                 Err(why) => Some((run.line + 1, why)),
             };
-            if self.json_input {
-                retention.check(&mut run.sender.cluster, outbox.oldest_millis).await;
+            // stonelogd counts the age of a record from its arrival.
+            if self.json_input && !run.sender.cluster.is_stonelogd {
+                fault = cut_at_old_line(&mut retention, &mut run.sender.cluster, &mut outbox).await.or(fault);
             }
             let fault = send(&mut run.sender, &mut outbox).await.or(fault);
             stored += outbox.stored.len();
@@ -143,26 +132,25 @@ impl Run<'_> {
         record.key = record.key.or_else(|| flags.record_key.clone().map(String::into_bytes));
         let headers = flags.header.iter().cloned();
         record.headers.extend(headers.map(|(name, value)| (name.into_bytes(), Some(value.into_bytes()))));
-        outbox.add(self.partition_of(&record, named)?, self.line, record)
+        let named = named.filter(|_| flags.partition.is_none());
+        outbox.add(self.sender.partition_of(&record, named)?, self.line, record)
     }
+}
 
-    fn partition_of(&mut self, record: &OwnedRecord, named: Option<i32>) -> Result<i32, String> {
-        if self.flags.keep_partitions {
-            let named = named.ok_or("it names no partition, which --keep-partitions needs")?;
-            let missing =
-                |_| format!("the topic has no partition {named}. See `stonelogd topic add-partitions`");
-            return self.sender.partitions.binary_search(&named).map(|_| named).map_err(missing);
-        }
-        let chosen = self.sender.partition_of(record);
-        if let Some(named) = named.filter(|named| *named != chosen && self.flags.partition.is_none()) {
-            self.other_partition.once(|| format!(
-                "line {} names partition {named}, but goes to {chosen}. A record replaces or deletes its key only \
-                 within one partition. To keep the partitions of the lines, use --keep-partitions",
-                self.line
-            ));
-        }
-        Ok(chosen)
-    }
+/// Removes the first line that Apache Kafka would delete early, and those after it.
+pub(super) async fn cut_at_old_line(
+    retention: &mut Retention<'_>,
+    cluster: &mut Cluster<'_>,
+    outbox: &mut Outbox,
+) -> Option<Fault> {
+    let cutoff = retention.cutoff(cluster, outbox.oldest_millis).await?;
+    let line = outbox.first_before(cutoff)?;
+    outbox.cut_from(line);
+    let why = format!(
+        "its timestamp is {retention}. Apache Kafka would delete it early. Raise retention.ms, or remove the field \
+         `timestamp` from the lines"
+    );
+    Some((line, why))
 }
 
 /// After a refused line, it still sends those before it. It never sends a line that could then be stored twice.

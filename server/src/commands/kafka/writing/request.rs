@@ -12,15 +12,18 @@ use crate::protocol::codes::{self, Code};
 use crate::protocol::messages::*;
 
 pub const WRONG_TIME: &str = "the topic's message.timestamp configs refuse the time of the record";
+const NO_KEY: &str = "the record is refused. In a compacted topic, each needs a key";
 
 pub enum Outcome {
     Stored,
     TooLarge(&'static str),
     /// The topic refuses some of the records. The answer names the `first` few, or none.
     Invalid {
-        why: &'static str,
+        why: String,
         first: usize,
     },
+    /// The topic refuses the batch, and names no record. It may take the same records uncompressed.
+    Unreadable(String),
     /// The partition does not take this producer or sequence number.
     Forgotten(Failed),
     NotStored(Failed),
@@ -37,12 +40,17 @@ impl Outcome {
             codes::RECORD_LIST_TOO_LARGE => {
                 Outcome::TooLarge("the record is larger than the topic's segment.bytes")
             }
-            codes::INVALID_RECORD => Outcome::Invalid {
-                why: "the record is refused. In a compacted topic, each needs a key",
-                first: first_named(answer, "key"),
-            },
+            codes::INVALID_RECORD => {
+                let message = answer.error_message.as_deref().unwrap_or("Kafka's error INVALID_RECORD");
+                let refusal = format!("the record is refused: {}", message.trim_end_matches('.'));
+                match first_named(answer, "key") {
+                    _ if answer.record_errors.is_empty() => Outcome::Unreadable(refusal),
+                    0 => Outcome::Invalid { why: refusal, first: 0 },
+                    first => Outcome::Invalid { why: NO_KEY.to_string(), first },
+                }
+            }
             codes::INVALID_TIMESTAMP => {
-                Outcome::Invalid { why: WRONG_TIME, first: first_named(answer, "timestamp") }
+                Outcome::Invalid { why: WRONG_TIME.to_string(), first: first_named(answer, "timestamp") }
             }
             code @ (codes::OUT_OF_ORDER_SEQUENCE_NUMBER
             | codes::UNKNOWN_PRODUCER_ID

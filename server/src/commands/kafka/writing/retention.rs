@@ -1,79 +1,91 @@
-//! Warns of records that Apache Kafka deletes soon after they arrive, because their timestamps are old.
+//! Finds out which timestamps are too old for a topic. Apache Kafka counts `retention.ms` from a record's
+//! timestamp, so it would confirm such a record, and delete it soon afterwards.
 //!
-//! Invariant: it only warns. A topic whose configs it cannot read still gets its records.
+//! Invariant: a limit that cannot be read counts as a short one.
 
+use std::fmt;
 use std::time::Duration;
 
 use jiff::SignedDuration;
 use tokio::time::Instant;
 
-use crate::commands::kafka::cluster::{Cluster, PATIENCE};
-use crate::commands::kafka::output::note;
+use crate::commands::kafka::cluster::Cluster;
 use crate::commands::kafka::topic::configs::{Config, describe};
 use crate::support::system::now_millis;
 
 const CONFIGS: [&str; 3] = ["retention.ms", "cleanup.policy", "message.timestamp.type"];
-const KAFKA_DEFAULT_MILLIS: i64 = 7 * 24 * 3600 * 1000;
+/// Stands for a limit that cannot be read. By default, Kafka looks for old records only every five minutes.
+const SHORT_MILLIS: i64 = 2 * 60 * 1000;
 /// Younger records are not worth a request.
 const FRESH_MILLIS: i64 = 1000;
-/// It reads the configs, and warns, at most this often.
-const INTERVAL: Duration = Duration::from_secs(600);
+/// It reads the configs at most this often.
+const INTERVAL: Duration = Duration::from_secs(60);
 
 pub struct Retention<'a> {
     topic: &'a str,
-    advice: &'static str,
-    asked: Option<Instant>,
-    /// `None` if the timestamps do not matter, or after a warning.
-    limit: Option<Limit>,
+    answered: Option<Instant>,
+    limit: Limit,
 }
 
-struct Limit {
-    millis: i64,
-    source: &'static str,
+#[derive(Clone, Copy)]
+enum Limit {
+    /// The timestamps do not matter.
+    None,
+    Millis(i64),
+    Unknown,
 }
 
 impl<'a> Retention<'a> {
-    pub fn new(topic: &'a str, advice: &'static str) -> Retention<'a> {
-        Retention { topic, advice, asked: None, limit: None }
+    pub fn new(topic: &'a str) -> Retention<'a> {
+        Retention { topic, answered: None, limit: Limit::Unknown }
     }
 
-    pub async fn check(&mut self, cluster: &mut Cluster<'_>, oldest_millis: Option<i64>) {
-        let age = oldest_millis.map_or(0, |oldest| now_millis().saturating_sub(oldest));
-        if age < FRESH_MILLIS {
-            return;
+    /// The timestamp before which a record would get less than half of the topic's retention. `None` if
+    /// `oldest_millis` is not that old.
+    pub async fn cutoff(&mut self, cluster: &mut Cluster<'_>, oldest_millis: Option<i64>) -> Option<i64> {
+        let oldest_millis =
+            oldest_millis.filter(|oldest| now_millis().saturating_sub(*oldest) >= FRESH_MILLIS)?;
+        // During an outage, the last answer holds.
+        if self.answered.is_none_or(|answered| answered.elapsed() >= INTERVAL)
+            && let Ok(configs) = describe(cluster, self.topic, Some(&CONFIGS)).await
+        {
+            self.answered = Some(Instant::now());
+            self.limit = configs.as_deref().map_or(Limit::Unknown, limit_of);
         }
-        if self.asked.is_none_or(|asked| asked.elapsed() >= INTERVAL) {
-            self.asked = Some(Instant::now());
-            // The forwarder has little patience, but the next chance to warn would come too late.
-            let patience = std::mem::replace(&mut cluster.patience, PATIENCE);
-            let configs = describe(cluster, self.topic, Some(&CONFIGS)).await;
-            cluster.patience = patience;
-            self.limit = match configs {
-                Ok(Some(configs)) => limit_of(&configs),
-                Ok(None) | Err(_) => Some(Limit {
-                    millis: KAFKA_DEFAULT_MILLIS,
-                    source: "the topic's retention.ms cannot be read. Kafka's default",
-                }),
-            };
-        }
-        // A record that arrives just before its end is as good as deleted.
-        if let Some(Limit { millis, source }) = self.limit.take_if(|limit| age > limit.millis / 10 * 9) {
-            note(&format!(
-                "a record for {:?} is {:#} old, and {source} is {:#}. Apache Kafka deletes such records soon \
-                 after they arrive, while stonelogd counts from their arrival. {}",
-                self.topic,
-                SignedDuration::from_secs(age / 1000),
-                SignedDuration::from_millis(millis),
-                self.advice
-            ));
+        let millis = match self.limit {
+            Limit::None => return None,
+            Limit::Millis(millis) => millis,
+            Limit::Unknown => SHORT_MILLIS,
+        };
+        Some(now_millis().saturating_sub(millis / 2)).filter(|cutoff| oldest_millis < *cutoff)
+    }
+}
+
+/// Says how old the records before the cutoff are.
+impl fmt::Display for Retention<'_> {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.limit {
+            Limit::Millis(millis) => {
+                let limit = SignedDuration::from_millis(millis);
+                write!(out, "older than half of the topic's retention.ms, which is {limit:#}")
+            }
+            Limit::None | Limit::Unknown => out.write_str(
+                "older than a minute, while the topic's retention.ms cannot be read, as without the right \
+                 DescribeConfigs",
+            ),
         }
     }
 }
 
-fn limit_of(configs: &[Config]) -> Option<Limit> {
+fn limit_of(configs: &[Config]) -> Limit {
     let value = |name| configs.iter().find(|it| it.name == name).and_then(|it| it.value.as_deref());
     let [retention, policy, timestamps] = CONFIGS.map(value);
-    let millis = retention?.parse().ok().filter(|millis| *millis >= 0)?;
-    let applies = policy != Some("compact") && timestamps != Some("LogAppendTime");
-    applies.then_some(Limit { millis, source: "the topic's retention.ms" })
+    if policy == Some("compact") || timestamps == Some("LogAppendTime") {
+        return Limit::None;
+    }
+    match retention.and_then(|millis| millis.parse().ok()) {
+        Some(..0) => Limit::None,
+        Some(millis) => Limit::Millis(millis),
+        None => Limit::Unknown,
+    }
 }

@@ -105,9 +105,19 @@ impl<'a> Sender<'a> {
         (topic.partitions.len() > self.partitions.len()).then_some(TopicChange::Grown)
     }
 
-    pub fn partition_of(&self, record: &OwnedRecord) -> i32 {
+    /// A record goes to the partition that its JSON has `named`. Other clients place a key elsewhere, and a
+    /// record replaces or deletes its key only within one partition.
+    pub fn partition_of(&self, record: &OwnedRecord, named: Option<i32>) -> Result<i32, String> {
+        if let Some(named) = named {
+            return self.partitions.binary_search(&named).map(|_| named).map_err(|_| {
+                format!(
+                    "the topic has no partition {named}. Add it with `stonelogd topic add-partitions`, or remove \
+                     the field `partition`"
+                )
+            });
+        }
         let number = record.key.as_deref().map_or(self.keyless.into(), |key| murmur2(key) & 0x7fff_ffff);
-        self.partitions.get(number as usize % self.partitions.len()).copied().unwrap_or(0)
+        Ok(self.partitions.get(number as usize % self.partitions.len()).copied().unwrap_or(0))
     }
 
     pub fn is_failing(&self) -> bool {
@@ -152,6 +162,7 @@ impl<'a> Sender<'a> {
         }
         let producer = self.producer().await?;
         let new = Stream { producer, next_sequence: 0, is_in_doubt: false };
+        let cutoff_millis = outbox.cutoff_millis;
         let packer_of = |partition| {
             let stream = self.streams.get(&partition).unwrap_or(&new);
             Packer {
@@ -159,6 +170,7 @@ impl<'a> Sender<'a> {
                 producer: stream.producer,
                 sequence: stream.next_sequence,
                 now_millis: now_millis(),
+                cutoff_millis,
             }
         };
         let batches = outbox.next_batches(self.pace.round_bytes, self.pace.batch_bytes, packer_of);
@@ -218,15 +230,17 @@ impl<'a> Sender<'a> {
                 stream.advance(count);
                 outbox.note_stored(partition, count);
             }
-            Outcome::TooLarge(why) | Outcome::Invalid { why, .. } if count == 1 => {
-                outbox.refuse(partition, 1, why)
+            Outcome::Unreadable(_) if count == 1 && batch.is_compressed => outbox.send_first_plain(partition),
+            Outcome::TooLarge(why) if count == 1 => outbox.refuse(partition, 1, why),
+            Outcome::Unreadable(why) | Outcome::Invalid { why, .. } if count == 1 => {
+                outbox.refuse(partition, 1, &why);
             }
             Outcome::TooLarge(_) => {
                 self.pace.note_too_large(batch.size);
                 outbox.split(partition, count);
             }
-            Outcome::Invalid { first: 0, .. } => outbox.split(partition, count),
-            Outcome::Invalid { why, first } => outbox.refuse(partition, first.min(count), why),
+            Outcome::Unreadable(_) | Outcome::Invalid { first: 0, .. } => outbox.split(partition, count),
+            Outcome::Invalid { why, first } => outbox.refuse(partition, first.min(count), &why),
             Outcome::Forgotten(failed) => {
                 // A new stream would fare no better than one that has stored nothing.
                 let may_go_on = stream.next_sequence > 0 && !stream.is_in_doubt;

@@ -24,7 +24,7 @@ use super::packing::Compression;
 use super::request::WRONG_TIME;
 use crate::commands::archive::readable;
 use crate::commands::kafka::lines;
-use crate::commands::kafka::output::{Warning, counted, note, shown};
+use crate::commands::kafka::output::{counted, note, shown};
 use crate::commands::remote::Target;
 use crate::support::system::{disk, print_error, spawn};
 use crate::topics::topic::check_name;
@@ -33,6 +33,8 @@ use stop::{QueuePath, Stop};
 use uplink::Uplink;
 
 const HEADER: &str = "stonelog-job";
+/// Keeps the timestamp that a job names, because an old record gets the time of sending.
+const TIME_HEADER: &str = "stonelog-timestamp";
 /// A batch without an answer must be sent again whole, also if the link has just turned slow. At 16 kbit/s,
 /// this size takes 20 of the 30 s that a node allows.
 pub(super) const BATCH_BYTES: u32 = 40_000;
@@ -53,10 +55,10 @@ pub struct Forward {
     /// Each job is a record in JSON, as for `produce`. Otherwise it is a record's value
     #[arg(long)]
     json_input: bool,
-    /// Ends when no job is ready, instead of waiting for more
+    /// Ends when no job is ready, instead of waiting for more. Fails if a job was set aside or lost
     #[arg(long)]
     until_empty: bool,
-    /// Gives a record the time of sending, instead of the time of its push
+    /// Gives a record the time of sending, also if the time of its push is recent enough for the topic
     #[arg(long)]
     send_time: bool,
     /// Compresses each batch of records. For a slow link, choose zstd or gzip
@@ -121,7 +123,8 @@ impl Forward {
                  queue. If the old one was moved, it may still have jobs"
             )));
         }
-        outcome.map_err(explain)
+        outcome.map_err(explain)?;
+        if self.until_empty { forwarder.verdict() } else { Ok(()) }
     }
 
     fn interval(&self) -> Option<Duration> {
@@ -144,6 +147,8 @@ impl Forward {
             true => lines::from_json(without_byte_order_mark(job)?)?,
             false => (lines::from_text(job, None)?, None),
         };
+        let named_time = record.timestamp.map(|millis| millis.to_string().into_bytes());
+        record.headers.extend(named_time.map(|millis| (TIME_HEADER.into(), Some(millis))));
         let pushed_millis = pushed_millis(job);
         if !self.send_time {
             record.timestamp = record.timestamp.or(pushed_millis.try_into().ok());
@@ -185,6 +190,11 @@ async fn stop_queue(queue: Queue, path: Arc<QueuePath>, stop: Stop) -> bool {
     was_lost
 }
 
+async fn losses(queue: &Queue) -> stonelog::Result<u64> {
+    let stats = queue.stats_async().await?;
+    Ok(stats.lost.saturating_add(stats.uncounted_losses))
+}
+
 fn explain(error: Error) -> String {
     readable(&match error {
         Error::NoLog { directory } => {
@@ -210,7 +220,9 @@ struct Forwarder<'a> {
     /// The cluster has these jobs, but the queue has not confirmed their end.
     unacknowledged: BTreeSet<u64>,
     forwarded: usize,
-    other_partition: Warning,
+    set_aside: usize,
+    /// Whether the queue has found damaged jobs on the way to its end.
+    has_lost_jobs: bool,
 }
 
 impl<'a> Forwarder<'a> {
@@ -236,15 +248,37 @@ impl<'a> Forwarder<'a> {
             caught_up: None,
             unacknowledged: BTreeSet::new(),
             forwarded: 0,
-            other_partition: Warning::default(),
+            set_aside: 0,
+            has_lost_jobs: false,
+        }
+    }
+
+    /// A script sees only the exit code, so that must show each job that has not arrived.
+    fn verdict(&self) -> Result<(), String> {
+        let directory = names::shell(&self.flags.directory);
+        match (self.has_lost_jobs, self.set_aside) {
+            (false, 0) => Ok(()),
+            (true, _) => Err(format!("damage has destroyed jobs. Run `log-repair queue health {directory}`")),
+            (false, count) => Err(format!(
+                "it has set {} aside. `log-repair queue list {directory}` shows why",
+                counted(count, "job")
+            )),
         }
     }
 
     async fn run(&mut self) -> stonelog::Result<()> {
-        // A wrong address must show before the first job comes.
         if !self.flags.until_empty {
+            // A wrong address must show before the first job comes.
             self.uplink.connect().await;
+            return self.forward_all().await;
         }
+        let earlier_losses = losses(self.queue).await?;
+        self.forward_all().await?;
+        self.has_lost_jobs = losses(self.queue).await? > earlier_losses;
+        Ok(())
+    }
+
+    async fn forward_all(&mut self) -> stonelog::Result<()> {
         let mut outage = Outage::default();
         while !self.queue.is_stopped() {
             // The end of an outage must show before the next job comes.
@@ -306,15 +340,10 @@ impl<'a> Forwarder<'a> {
         let mut outbox = Outbox::default();
         for job in jobs.iter().filter(|job| !self.unacknowledged.contains(&job.id())) {
             let id = job.id();
-            let added = self.flags.record_of(job, &self.identity).and_then(|(record, named)| {
-                let chosen = sender.partition_of(&record);
-                if let Some(named) = named.filter(|named| *named != chosen) {
-                    self.other_partition.once(|| {
-                        format!("job {id} names partition {named}, but goes to {chosen}. Only its key counts")
-                    });
-                }
-                outbox.add(chosen, id, record)
-            });
+            let added = self
+                .flags
+                .record_of(job, &self.identity)
+                .and_then(|(record, named)| outbox.add(sender.partition_of(&record, named)?, id, record));
             outbox.refused.extend(added.err().map(|why| (id, why)));
         }
         Some(outbox)
@@ -335,6 +364,7 @@ impl<'a> Forwarder<'a> {
         if refused.is_empty() {
             return Ok(());
         }
+        self.set_aside += refused.len();
         self.flags.warn_of_refusals(&refused);
         let reasons = BTreeMap::from_iter(refused);
         let mut calls = Vec::new();

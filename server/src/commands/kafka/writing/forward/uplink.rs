@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::outage::Outage;
 use super::stop::Stop;
 use crate::commands::kafka::cluster::{Cluster, PATIENCE};
-use crate::commands::kafka::output::note;
+use crate::commands::kafka::output::{Warning, note};
 use crate::commands::kafka::writing::outbox::Outbox;
 use crate::commands::kafka::writing::pace::Pace;
 use crate::commands::kafka::writing::packing::Compression;
@@ -24,7 +24,6 @@ const SHORTEST_OUTAGE: Duration = Duration::from_secs(3);
 const REFRESH: Duration = Duration::from_secs(60);
 /// The queue learns this often which jobs are done.
 const STEP: Duration = Duration::from_secs(1);
-const OLD_JOBS: &str = "For Kafka, raise retention.ms, or use --send-time";
 
 pub struct Uplink<'a> {
     target: &'a Target,
@@ -37,6 +36,7 @@ pub struct Uplink<'a> {
     refreshed: Instant,
     outage: Outage,
     retention: Retention<'a>,
+    old_jobs: Warning,
 }
 
 impl<'a> Uplink<'a> {
@@ -58,7 +58,8 @@ impl<'a> Uplink<'a> {
             sender: None,
             refreshed: Instant::now(),
             outage: Outage::default(),
-            retention: Retention::new(topic, OLD_JOBS),
+            retention: Retention::new(topic),
+            old_jobs: Warning::default(),
         }
     }
 
@@ -119,6 +120,8 @@ impl<'a> Uplink<'a> {
     /// Returns the sender, unless its topic is gone. If the round is cancelled, its sequence numbers go too.
     async fn round(&mut self, mut sender: Sender<'a>, outbox: &mut Outbox) -> Option<Sender<'a>> {
         sender.cluster.allow_for(self.outage.duration());
+        // Each round asks, because the jobs age during an outage.
+        outbox.cutoff_millis = self.retention.cutoff(&mut sender.cluster, outbox.oldest_millis).await;
         if let Err(why) = sender.round(outbox).await {
             self.outage.pause(&why).await;
             let change = sender.topic_change().await;
@@ -126,7 +129,10 @@ impl<'a> Uplink<'a> {
         }
         if !sender.is_failing() {
             self.outage.end();
-            self.retention.check(&mut sender.cluster, outbox.oldest_millis).await;
+            if outbox.cutoff_millis.is_some() {
+                self.old_jobs
+                    .once(|| format!("records get the time of sending if they are {}", self.retention));
+            }
         }
         Some(sender)
     }

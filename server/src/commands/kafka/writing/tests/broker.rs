@@ -23,6 +23,8 @@ use crate::protocol::wire::Uuid;
 use crate::support::system::{TcpListener, TcpStream};
 
 const PORTS: [u16; 2] = [9092, 9093];
+/// The lower byte of a batch's attributes.
+const CODEC_BYTE: usize = 22;
 
 /// What happens to one batch.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -53,6 +55,8 @@ struct Batch {
     numbers: Vec<u64>,
     /// The bytes of its records, without their framing.
     unpacked: usize,
+    largest_record: usize,
+    timestamps: Vec<i64>,
 }
 
 #[derive(Default)]
@@ -66,6 +70,12 @@ pub struct Broker {
     pub max_message_bytes: Option<usize>,
     /// As with `compression.type=uncompressed`, that limit applies after decompression too.
     pub stores_uncompressed: bool,
+    /// Kafka's `max.decompressed.message.bytes`. It applies to each record of a compressed batch.
+    pub max_decompressed_bytes: Option<usize>,
+    /// `None` if the user may not read the configs.
+    pub retention_millis: Option<i64>,
+    /// The timestamp of each record in the last batch that had it.
+    pub timestamps: BTreeMap<u64, i64>,
     /// Among the batches of several records: the most bytes on the wire, and the most after decompression.
     pub largest_batch: usize,
     pub largest_unpacked: usize,
@@ -131,6 +141,18 @@ impl Broker {
         MetadataResponse { brokers, topics: vec![topic], ..Default::default() }
     }
 
+    fn configs(&self) -> DescribeConfigsResponse {
+        let config = |millis: i64| DescribeConfigsResourceResult {
+            name: "retention.ms".into(),
+            value: Some(millis.to_string()),
+            ..Default::default()
+        };
+        let configs = Vec::from_iter(self.retention_millis.map(config));
+        let error_code = if configs.is_empty() { codes::TOPIC_AUTHORIZATION_FAILED } else { codes::NONE };
+        let results = vec![DescribeConfigsResult { error_code, configs, ..Default::default() }];
+        DescribeConfigsResponse { results, ..Default::default() }
+    }
+
     /// An error is the event that prevents the answer.
     fn answer(&mut self, frame: &Bytes) -> Result<Vec<Bytes>, Event> {
         self.requests += 1;
@@ -149,6 +171,7 @@ impl Broker {
                 let responses = vec![TopicProduceResponse { partition_responses, ..Default::default() }];
                 header.frame(&ProduceResponse { responses, ..Default::default() })
             }
+            Request::DescribeConfigs(_) => header.frame(&self.configs()),
             _ => panic!("the model lacks {}", header.name()),
         })
     }
@@ -164,6 +187,15 @@ impl Broker {
         if self.max_message_bytes.is_some_and(|most| stored_bytes > most) {
             event = Event::Before(codes::MESSAGE_TOO_LARGE);
         }
+        let is_compressed = data.records[CODEC_BYTE] & 7 != 0;
+        if is_compressed && self.max_decompressed_bytes.is_some_and(|most| batch.largest_record > most) {
+            return Ok(PartitionProduceResponse {
+                index: data.index,
+                error_code: codes::INVALID_RECORD,
+                ..Default::default()
+            });
+        }
+        self.timestamps.extend(batch.numbers.iter().zip(&batch.timestamps));
         let late = self.late.take();
         let outcome = self.apply(event, &batch);
         if let Some(late) = late {
@@ -242,9 +274,19 @@ impl Batch {
         let (producer, _, sequence) = Claims::of(&data.records).unwrap().numbers.unwrap();
         let records = Vec::from_iter(decode_batches(data.records.clone()).flat_map(|it| it.unwrap().records));
         let unpacked = records.iter().map(|(_, it)| it.bytes()).sum();
+        let largest_record = records.iter().map(|(_, it)| it.bytes()).max().unwrap();
+        let timestamps = records.iter().map(|(_, it)| it.timestamp.unwrap()).collect();
         let numbers =
             records.into_iter().map(|(_, it)| u64::from_le_bytes(*it.value.unwrap().first_chunk().unwrap()));
-        Batch { partition: data.index, producer, sequence, numbers: numbers.collect(), unpacked }
+        Batch {
+            partition: data.index,
+            producer,
+            sequence,
+            numbers: numbers.collect(),
+            unpacked,
+            largest_record,
+            timestamps,
+        }
     }
 }
 

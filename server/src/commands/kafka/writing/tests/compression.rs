@@ -82,3 +82,13 @@ fn a_refused_codec_is_named_and_sets_no_job_aside() {
     assert_eq!(run.told.stored.len(), 10);
     assert!(run.messages.contains("--compression"), "{}", run.messages);
 }
+
+#[test]
+fn a_record_that_is_too_large_to_decompress_goes_uncompressed() {
+    for command in [Command::Forward, Command::Produce] {
+        let mut broker = Broker::new(1);
+        broker.max_decompressed_bytes = Some(100);
+        let run = run(command, jobs(20, Content::Zeros), broker);
+        assert_eq!(run.broker.logs, [Vec::from_iter(0..20)]);
+    }
+}

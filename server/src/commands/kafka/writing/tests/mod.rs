@@ -1,8 +1,10 @@
 //! Runs the senders of `produce` and `forward` against a model of a `broker`, in simulated time. `orders`
-//! tries each order of faults, and `links` and `compression` check the speed and the traffic.
+//! tries each order of faults, and `links` and `compression` check the speed and the traffic. `ages` has
+//! old records.
 //!
 //! Invariant: each run is judged by what the broker has really stored.
 
+mod ages;
 mod broker;
 mod compression;
 mod links;
@@ -25,10 +27,11 @@ use super::outbox::Outbox;
 use super::pace::Pace;
 use super::packing::Compression;
 use super::produce;
+use super::retention::Retention;
 use super::sender::Sender;
 use crate::commands::kafka::cluster::Cluster;
 use crate::commands::remote::Target;
-use crate::support::system::{disk, spawn};
+use crate::support::system::{disk, now_millis, spawn};
 use broker::Broker;
 
 /// The sockets are simulated too.
@@ -53,6 +56,8 @@ struct Load {
     record_bytes: usize,
     content: Content,
     compression: Compression,
+    /// The ages of the first records when their outbox is filled. The others have no timestamp.
+    ages: &'static [Duration],
 }
 
 /// What follows the number in a record's value.
@@ -84,7 +89,14 @@ struct Run {
 
 impl Load {
     fn plain(outboxes: u64, records_each: u64, record_bytes: usize) -> Load {
-        Load { outboxes, records_each, record_bytes, content: Content::Zeros, compression: Compression::None }
+        Load {
+            outboxes,
+            records_each,
+            record_bytes,
+            content: Content::Zeros,
+            compression: Compression::None,
+            ages: &[],
+        }
     }
 
     fn record(self, number: u64) -> OwnedRecord {
@@ -98,7 +110,8 @@ impl Load {
             Content::Changing | Content::Zeros => vec![0; self.record_bytes],
         };
         value[..8].copy_from_slice(&number.to_le_bytes());
-        OwnedRecord { value: Some(value), ..OwnedRecord::default() }
+        let timestamp = self.ages.get(number as usize).map(|age| now_millis() - age.as_millis() as i64);
+        OwnedRecord { value: Some(value), timestamp, ..OwnedRecord::default() }
     }
 
     fn outbox(self, index: u64, partitions: usize) -> Outbox {
@@ -134,7 +147,8 @@ async fn produce(load: Load) -> Told {
     let mut told = Told::default();
     for index in 0..load.outboxes {
         let mut outbox = load.outbox(index, sender.partitions.len());
-        let fault = produce::send(&mut sender, &mut outbox).await;
+        let old = produce::cut_at_old_line(&mut Retention::new("t"), &mut sender.cluster, &mut outbox).await;
+        let fault = produce::send(&mut sender, &mut outbox).await.or(old);
         told.stored.extend(&outbox.stored);
         if let Some((line, _)) = fault {
             return Told { failed_line: Some(line), uncertain: outbox.uncertain(), ..told };
