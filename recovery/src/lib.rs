@@ -170,6 +170,11 @@ pub fn interpret_recording(trace: &[u8]) -> Result<stonelog::internals::recorded
     crash_test::try_on_any_text(trace)
 }
 
+/// It is only for tests and for fuzzing, and no stable API.
+#[doc(hidden)]
+#[cfg(target_os = "linux")]
+pub use crash_test::passes_each_state;
+
 fn run_as(version: &'static str, arguments: Vec<OsString>, streams: Streams) -> u8 {
     let cli = match parse(arguments, version) {
         Ok(cli) => cli,

@@ -54,11 +54,14 @@ impl Progress {
         self.bar.set_position(done);
     }
 
-    /// Creates the progress bar for a search that ends after `budget` at the latest.
+    /// Creates the progress bar for a search that ends after `budget` at the latest, if it has one.
     #[cfg(target_os = "linux")]
-    pub(crate) fn of_states(wanted: bool, budget: Duration) -> Progress {
-        let bar = if wanted { ProgressBar::new(budget.as_secs()) } else { ProgressBar::hidden() };
-        Progress::new(bar, "{bar:32} {pos}/{len} s, {msg} states")
+    pub(crate) fn of_states(wanted: bool, budget: Option<Duration>) -> Progress {
+        let seconds = budget.unwrap_or_default().as_secs();
+        let bar = if wanted { ProgressBar::new(seconds) } else { ProgressBar::hidden() };
+        let template =
+            if budget.is_some() { "{bar:32} {pos}/{len} s, {msg} states" } else { "{pos} s, {msg} states" };
+        Progress::new(bar, template)
     }
 
     #[cfg(target_os = "linux")]

@@ -26,6 +26,12 @@ pub struct Capabilities {
     /// A power failure can lose appended bytes. This setting decides what the file contains
     /// instead. Default: zeros.
     pub unwritten_bytes: UnwrittenBytes,
+    /// Whether a power failure keeps or undoes a truncation as a whole. If not, it can also leave the old
+    /// length with zeros, as on ext4 and xfs: see [`Loss::TearOne`](super::Loss::TearOne). Default: no.
+    pub atomic_truncation: bool,
+    /// Whether a new file's bytes reach the disk before a rename by which it replaces another file. That is
+    /// the option `auto_da_alloc` of ext4.
+    pub(super) replacement_persists_data: bool,
 }
 
 impl Default for Capabilities {
@@ -37,6 +43,8 @@ impl Default for Capabilities {
             fallocate: true,
             hard_links: true,
             unwritten_bytes: UnwrittenBytes::Zeros,
+            atomic_truncation: false,
+            replacement_persists_data: false,
         }
     }
 }

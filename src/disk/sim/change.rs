@@ -3,8 +3,10 @@
 //! Invariant: each directory change is self-contained. For example, a pending rename includes the
 //! file's id, so the disk does not have to look up the old name.
 
+use std::ops::Range;
 use std::sync::Arc;
 
+use super::content::PAGE;
 use super::random::Digest;
 
 /// The id of a directory, and the name of one of its entries.
@@ -101,6 +103,13 @@ impl Change {
             Self::Reserve { length, .. } => durable.max(*length),
             Self::Create { .. } | Self::Rename { .. } | Self::Remove { .. } => durable,
         }
+    }
+
+    /// The bytes that a truncation zeroes before it changes the length: the rest of the new last block.
+    pub(super) fn zeroed_tail(&self) -> Option<Range<u64>> {
+        let Self::SetLength { length, before, .. } = self else { return None };
+        let tail = *length..length.next_multiple_of(PAGE).min(*before);
+        (!tail.is_empty()).then_some(tail)
     }
 
     /// The file whose bytes are changed.

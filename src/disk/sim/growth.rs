@@ -1,9 +1,9 @@
 //! Decides what the unsynced end of a file contains after a power loss. If only some appends
 //! reached the disk, the gaps between them can contain stale bytes.
 //!
-//! [`UnwrittenBytes`] selects which stale bytes can appear. Invariant: synced data never changes.
-//! Stale bytes appear only in the part of a file that was added since the last sync. They never
-//! overwrite a sector that was written successfully.
+//! [`UnwrittenBytes`] selects which stale bytes can appear. Invariant: they appear only in the
+//! part of a file that was added since the last sync, and never overwrite a sector that was written
+//! successfully.
 //!
 //! Stale bytes can come from deleted files on the same disk. These files contain frames with valid
 //! checksums, so they test recovery better than random bytes do.
@@ -27,6 +27,15 @@ pub(super) fn apply(durable: &mut Content, change: &Change) {
         Change::SetLength { length, .. } => durable.set_length(*length),
         Change::Reserve { length, .. } => durable.reserve(*length),
         Change::Create { .. } | Change::Rename { .. } | Change::Remove { .. } => {}
+    }
+}
+
+/// Applies the first half of a truncation.
+fn zero_tail(durable: &mut Content, change: &Change) {
+    let Some(tail) = change.zeroed_tail() else { return };
+    let count = tail.end.min(durable.length()).saturating_sub(tail.start);
+    if count > 0 {
+        durable.write(tail.start, &vec![0; usize::try_from(count).unwrap_or(0)]);
     }
 }
 
@@ -110,6 +119,7 @@ impl Growth {
         let together = self.unwritten == UnwrittenBytes::Never;
         match (change, keep) {
             (_, Keep::No) => {}
+            (_, Keep::ZeroedTail) => zero_tail(durable, change),
             (
                 Change::Write { position, image, length, before, .. },
                 Keep::Sectors { .. } | Keep::Gap { .. },
@@ -219,7 +229,7 @@ struct Tear {
 impl Tear {
     fn new(keep: Keep, sectors: usize, tears_keep_length: bool) -> Tear {
         match keep {
-            Keep::No => Tear { kept_sectors: vec![false; sectors], keeps_length: false },
+            Keep::No | Keep::ZeroedTail => Tear { kept_sectors: vec![false; sectors], keeps_length: false },
             Keep::Whole => Tear { kept_sectors: vec![true; sectors], keeps_length: true },
             Keep::Gap { first, end } => {
                 let kept_sectors = (0..sectors).map(|index| !(first..end).contains(&index)).collect();

@@ -25,8 +25,9 @@ pub enum Loss {
     /// Loses the change at index n, and any directory change that depends on it. All other changes
     /// survive the power loss.
     DropOne(usize),
-    /// Keeps only some sectors of change n. Keeps all other changes. If change n is not a write,
-    /// acts like `DropOne`.
+    /// Keeps only a part of change n, and all other changes. A write keeps some of its sectors. A
+    /// truncation that shortens a file leaves the old length, with zeros from the new length to the end
+    /// of that block of 4096 bytes. For any other change, acts like `DropOne`.
     TearOne(usize),
     /// Keeps or loses each change at random. The `u64` is the random seed. A write may be torn:
     /// some sectors survive, and others are lost. A directory change never survives without its
@@ -62,6 +63,8 @@ pub(super) enum Keep {
         first: usize,
         end: usize,
     },
+    /// A truncation has zeroed the rest of its last block, but the file keeps its old length.
+    ZeroedTail,
 }
 
 /// All that decides which changes can survive together.
@@ -82,7 +85,44 @@ impl Unsynced<'_> {
 }
 
 pub(super) fn decide(loss: Loss, unsynced: &Unsynced<'_>) -> Vec<Keep> {
-    let Unsynced { pending, salt, .. } = unsynced;
+    let mut fates = choose(loss, unsynced);
+    if unsynced.capabilities.replacement_persists_data {
+        let kept: Vec<bool> = fates.iter().map(|fate| *fate == Keep::Whole).collect();
+        let forced = data_of_replacements(unsynced.pending, &kept);
+        for (fate, _) in fates.iter_mut().zip(forced).filter(|(_, is_forced)| *is_forced) {
+            *fate = Keep::Whole;
+        }
+    }
+    fates
+}
+
+/// Marks the writes that reach the disk before a `kept` rename by which their file replaces another. ext4
+/// promises that only for blocks that it has not allocated yet. So the file must be new, and not preallocated.
+pub(super) fn data_of_replacements(pending: &[Change], kept: &[bool]) -> Vec<bool> {
+    let mut is_new = BTreeMap::new();
+    let mut last_replacement = BTreeMap::new();
+    for (index, (change, keep)) in pending.iter().zip(kept).enumerate() {
+        match change {
+            Change::Write { file, before, .. } => {
+                is_new.entry(*file).or_insert(*before == 0);
+            }
+            Change::SetLength { file, .. } | Change::Reserve { file, .. } => {
+                is_new.insert(*file, false);
+            }
+            Change::Rename { entry: Entry::File(file), replaced: Some(_), .. }
+                if *keep && is_new.get(file) == Some(&true) =>
+            {
+                last_replacement.insert(*file, index);
+            }
+            _ => {}
+        }
+    }
+    let rename_of = |change: &Change| last_replacement.get(&change.writes_to()?).copied();
+    pending.iter().enumerate().map(|(index, change)| Some(index) < rename_of(change)).collect()
+}
+
+fn choose(loss: Loss, unsynced: &Unsynced<'_>) -> Vec<Keep> {
+    let Unsynced { pending, salt, capabilities, .. } = unsynced;
     let whole = |keep: bool| if keep { Keep::Whole } else { Keep::No };
     let all_but = |one: usize| {
         let mut kept: Vec<bool> = (0..pending.len()).map(|index| index != one).collect();
@@ -95,12 +135,16 @@ pub(super) fn decide(loss: Loss, unsynced: &Unsynced<'_>) -> Vec<Keep> {
         Loss::Prefix(count) => (0..pending.len()).map(|index| whole(index < count)).collect(),
         Loss::DropOne(one) => all_but(one),
         Loss::TearOne(one) => {
-            if !matches!(pending.get(one), Some(Change::Write { .. })) {
-                return all_but(one);
-            }
-            let seed = scramble(salt ^ scramble(one as u64));
-            let torn = |index| if index == one { Keep::Sectors { seed, spoilt: true } } else { Keep::Whole };
-            (0..pending.len()).map(torn).collect()
+            let torn = match pending.get(one) {
+                Some(Change::Write { .. }) => {
+                    Keep::Sectors { seed: scramble(salt ^ scramble(one as u64)), spoilt: true }
+                }
+                Some(change) if change.zeroed_tail().is_some() && !capabilities.atomic_truncation => {
+                    Keep::ZeroedTail
+                }
+                _ => return all_but(one),
+            };
+            (0..pending.len()).map(|index| if index == one { torn } else { Keep::Whole }).collect()
         }
         Loss::Seeded(seed) => seeded(seed, unsynced),
     }

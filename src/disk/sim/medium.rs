@@ -26,7 +26,7 @@ use super::capabilities::{Capabilities, UnwrittenBytes};
 use super::change::{Change, Entry, Name};
 use super::content::{Content, PAGE};
 use super::growth::{self, Growth, Recycled};
-use super::loss::{Keep, Loss, Unsynced, decide, keep_foundations};
+use super::loss::{Keep, Loss, Unsynced, data_of_replacements, decide, keep_foundations};
 
 pub(super) const ROOT: u64 = 0;
 
@@ -44,11 +44,11 @@ pub(super) struct File {
     /// The file's link count in the cache.
     pub(super) names: u32,
     /// The file's durable link count.
-    durable_names: u32,
+    pub(super) durable_names: u32,
     handles: u64,
     /// The ranges of bytes that the device cannot read.
     bad: Vec<Range<u64>>,
-    /// The permission bits. Only the recording of a real program sets them.
+    /// The permission bits, or the mark of a symbolic link. Only the recording of a real program sets it.
     pub(super) mode: u32,
 }
 
@@ -317,6 +317,10 @@ impl Medium {
     /// For example, a file's rename depends on the file's creation.
     pub(super) fn persist_marked(&mut self, mut kept: Vec<bool>) {
         keep_foundations(&self.unsynced(), &mut kept);
+        if self.capabilities.replacement_persists_data {
+            let forced = data_of_replacements(&self.pending, &kept);
+            kept.iter_mut().zip(forced).for_each(|(keep, is_forced)| *keep |= is_forced);
+        }
         let mut rest = Vec::new();
         for (change, keep) in std::mem::take(&mut self.pending).into_iter().zip(kept) {
             if keep {

@@ -217,6 +217,20 @@ fn loss_modes_select_pending_writes_by_index() {
 }
 
 #[test]
+fn a_torn_truncation_leaves_the_old_length_with_zeros_to_the_end_of_the_block() {
+    for (length, zeros) in [(100, 100..4096), (4096, 0..0), (0, 0..0), (8200, 8200..9000), (9100, 0..0)] {
+        let disk = SimDisk::new(1);
+        let file = durable(&disk, "a", &[b'.'; 9000]);
+        file.set_length(length).unwrap();
+        let mut expected = vec![b'.'; 9000];
+        expected[zeros].fill(0);
+        assert_eq!(after(&disk, Loss::TearOne(0)).read_file("a").unwrap(), expected, "{length}");
+        file.sync().unwrap();
+        assert_eq!(after(&disk, Loss::TearOne(0)).read_file("a").unwrap().len() as u64, length);
+    }
+}
+
+#[test]
 fn sector_writes_are_atomic_and_independent() {
     let disk = SimDisk::new(1);
     let file = durable(&disk, "a", &[b'.'; 2048]);

@@ -1,4 +1,4 @@
-//! Follows the descriptors, the working directory and the umask of each thread.
+//! Follows the descriptors, the maps, the working directory and the umask of each thread.
 //!
 //! Invariant: a table has only descriptors of files in the test, and shares what the kernel shares. So a
 //! position that one process moves also moves in its children.
@@ -10,7 +10,7 @@ use std::rc::Rc;
 
 use stonelog::internals::recorded::Node;
 
-use super::places::normalised;
+use super::maps::Maps;
 use super::strace::{self, Call};
 
 /// What Linux calls an open file description.
@@ -42,11 +42,12 @@ pub(super) struct Context {
 pub(super) struct Thread {
     table: Rc<RefCell<BTreeMap<u32, Descriptor>>>,
     pub(super) context: Rc<RefCell<Context>>,
+    pub(super) maps: Rc<RefCell<Maps>>,
 }
 
 impl Thread {
     pub(super) fn first(context: Context) -> Thread {
-        Thread { table: Rc::default(), context: Rc::new(RefCell::new(context)) }
+        Thread { table: Rc::default(), context: Rc::new(RefCell::new(context)), maps: Rc::default() }
     }
 
     /// The thread or process that `call` has started.
@@ -57,6 +58,9 @@ impl Thread {
         }
         if !call.has("CLONE_FS") {
             unshare(&mut child.context);
+        }
+        if !call.has("CLONE_VM") && call.name != "vfork" {
+            unshare(&mut child.maps);
         }
         child
     }
@@ -83,7 +87,9 @@ impl Thread {
             "fcntl" if call.has("F_SETFD") => self.set_closes_on_exec(call, call.has("FD_CLOEXEC"))?,
             "ioctl" if call.has("FIOCLEX") => self.set_closes_on_exec(call, true)?,
             "ioctl" if call.has("FIONCLEX") => self.set_closes_on_exec(call, false)?,
+            "munmap" | "mremap" | "mprotect" | "pkey_mprotect" => self.maps.borrow_mut().change(call)?,
             "execve" | "execveat" => {
+                self.maps = Rc::default();
                 unshare(&mut self.table);
                 self.table.borrow_mut().retain(|_, descriptor| !descriptor.closes_on_exec);
             }
@@ -96,10 +102,6 @@ impl Thread {
                 }
             }
             "umask" => self.context.borrow_mut().umask = call.number(0)?,
-            "chdir" => {
-                let mut context = self.context.borrow_mut();
-                context.directory = normalised(&context.directory.join(strace::path(call.argument(0))));
-            }
             "fchdir" => {
                 let directory = strace::annotation(call.argument(0)).ok_or("its directory is unknown")?;
                 self.context.borrow_mut().directory = directory;

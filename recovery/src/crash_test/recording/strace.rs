@@ -10,10 +10,15 @@ use std::path::PathBuf;
 
 use hex::FromHex;
 
+/// It follows the result of a call that strace has delayed.
+pub(in crate::crash_test) const DELAYED: &str = " (DELAYED)";
+
 /// A system call.
 #[derive(Debug)]
 pub(super) struct Call<'a> {
     pub(super) thread: u32,
+    /// It differs after `exec`, by which a thread takes the id of its process.
+    pub(super) thread_at_end: u32,
     pub(super) name: &'a str,
     /// If another thread has interrupted the line, only those that strace prints when the call begins.
     arguments: &'a str,
@@ -52,6 +57,12 @@ impl<'a> Trace<'a> {
         let (thread, text) = line.split_once(' ')?;
         let thread = thread.parse().ok()?;
         let text = text.trim_start();
+        if let Some(rest) = text.strip_prefix("+++ superseded by execve in pid ") {
+            let index = unfinished.remove(&number(rest).ok()?)?;
+            self.calls.get_mut(index)?.thread_at_end = thread;
+            unfinished.insert(thread, index);
+            return Some(());
+        }
         // The end of a thread, or a signal.
         if text.starts_with("+++ ") || text.starts_with("--- ") {
             return Some(());
@@ -60,19 +71,23 @@ impl<'a> Trace<'a> {
             let index = unfinished.remove(&thread)?;
             let call = self.calls.get_mut(index)?;
             call.result = split_result(resumed.strip_prefix(call.name)?.strip_prefix(" resumed>")?)?.1;
+            // Such an `exec` has succeeded, but strace shows a random result.
+            if call.thread_at_end != call.thread {
+                call.result = Some("0");
+            }
             self.edges.push((Edge::End, index));
             return Some(());
         }
         let (name, rest) = text.split_once('(')?;
         let index = self.calls.len();
         self.edges.push((Edge::Begin, index));
-        if let Some(arguments) = rest.strip_suffix("<unfinished ...>").or(rest.strip_suffix("<detached ...>"))
-        {
+        // A note in angle brackets says why the line ends: "unfinished", "detached" or "pid changed to 7".
+        if let Some((arguments, _)) = rest.strip_suffix(" ...>").and_then(|rest| rest.rsplit_once('<')) {
             unfinished.insert(thread, index);
-            self.calls.push(Call { thread, name, arguments, result: None });
+            self.calls.push(Call { thread, thread_at_end: thread, name, arguments, result: None });
         } else {
             let (arguments, result) = split_result(rest)?;
-            self.calls.push(Call { thread, name, arguments, result });
+            self.calls.push(Call { thread, thread_at_end: thread, name, arguments, result });
             self.edges.push((Edge::End, index));
         }
         Some(())

@@ -1,52 +1,44 @@
-//! Runs the check on the states of a search, on all cores.
+//! Runs the check on states, on all cores if it can share the machine.
 //!
-//! Each worker walks through the same states in the same order, and checks those that no other worker has
-//! claimed. Invariant: a claimed state is checked to its end before the search returns, or the search fails.
+//! Invariant: when a call returns, no process of a check is left. So a check that runs alone is really alone.
 
-use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::fs::{self, File};
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::fs;
 use std::path::PathBuf;
-use std::process::Command;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use stonelog::internals::recorded::{Check, Counterexample, Coverage, Recording, TreeEntry};
+use stonelog::internals::recorded::TreeEntry;
 
-use super::child::{self, Ending, Limits};
-use super::files::{LargeFiles, lock_programs, remove_tree, write_promises, write_tree_reusing};
-use super::{Scratch, failed};
+use super::files::{LargeFiles, remove_tree, write_promises, write_tree_reusing};
+use super::shell::{self, Ran};
+use super::{Scratch, failed, orphans};
 use crate::cancel::Delay;
-use crate::crash_test::Arguments;
-use crate::crash_test::report::Refusal;
-use crate::progress::Progress;
+use crate::crash_test::report::{Refusal, Solitude};
 
-const MOST_OUTPUT_BYTES: u64 = 64 << 20;
-/// For how long the search looks for a simpler crash after a failure.
-const SIMPLIFYING: Duration = Duration::from_secs(10);
+/// `None` if the check has passed.
+pub(in crate::crash_test) type Verdict = Option<Refusal>;
+
+/// The files that a crash has left, and the number of promises before it.
+pub(in crate::crash_test) struct State {
+    pub(in crate::crash_test) tree: Vec<TreeEntry>,
+    pub(in crate::crash_test) promises: usize,
+}
 
 pub(in crate::crash_test) struct Checks<'a> {
-    arguments: &'a Arguments,
+    runner: Runner<'a>,
+    /// One for each core.
+    workers: Vec<Leftovers>,
+}
+
+struct Runner<'a> {
+    command: shell::Command<'a>,
     scratch: &'a Scratch,
     promises: &'a [Vec<u8>],
-    signal: &'a Delay,
+    solitude: Option<Solitude>,
     /// It numbers the directories.
     runs: AtomicU64,
-}
-
-pub(in crate::crash_test) struct Searched {
-    pub(in crate::crash_test) states: u64,
-    pub(in crate::crash_test) time: Duration,
-    pub(in crate::crash_test) result: Result<Coverage, FailedState>,
-}
-
-pub(in crate::crash_test) struct FailedState {
-    pub(super) counterexample: Counterexample,
-    pub(super) refusal: Refusal,
-    pub(super) promises: usize,
 }
 
 /// The directory of a worker's last check.
@@ -58,160 +50,104 @@ struct Leftovers {
 
 impl<'a> Checks<'a> {
     pub(in crate::crash_test) fn new(
-        arguments: &'a Arguments,
+        text: &'a str,
+        timeout: Duration,
         scratch: &'a Scratch,
         promises: &'a [Vec<u8>],
         signal: &'a Delay,
     ) -> Checks<'a> {
-        Checks { arguments, scratch, promises, signal, runs: AtomicU64::new(0) }
+        let command = shell::Command { text, timeout, signal };
+        let cores = thread::available_parallelism().map_or(1, usize::from);
+        Checks {
+            runner: Runner { command, scratch, promises, solitude: None, runs: AtomicU64::new(0) },
+            workers: (0..cores).map(|_| Leftovers::default()).collect(),
+        }
     }
 
-    /// Checks `tree` with all promises. Returns `None` if it passes.
-    pub(in crate::crash_test) fn run_once(&self, tree: &[TreeEntry]) -> Result<Option<Refusal>, String> {
-        self.run(tree, self.promises.len(), &mut Leftovers::default())
+    pub(in crate::crash_test) const fn solitude(&self) -> Option<Solitude> {
+        self.runner.solitude
     }
 
-    fn run(
-        &self,
-        tree: &[TreeEntry],
-        promises: usize,
-        last: &mut Leftovers,
-    ) -> Result<Option<Refusal>, String> {
+    /// From now on, one check runs at a time.
+    pub(in crate::crash_test) fn isolate(&mut self, reason: Solitude) {
+        self.runner.solitude.get_or_insert(reason);
+        self.workers.truncate(1);
+    }
+
+    /// From now on, each check runs where the program has run, which is a directory in `scratch`.
+    pub(in crate::crash_test) fn pin(&mut self, scratch: &'a Scratch) {
+        self.runner.scratch = scratch;
+        self.runner.solitude = Some(Solitude::AbsolutePath);
+        self.workers = vec![Leftovers::default()];
+    }
+
+    /// How many checks run at once.
+    pub(in crate::crash_test) const fn width(&self) -> usize {
+        self.workers.len()
+    }
+
+    pub(in crate::crash_test) fn run_alone(&mut self, state: &State) -> Result<Verdict, String> {
+        let leftovers = self.workers.first_mut().ok_or("there is no core for the check")?;
+        let ran = self.runner.run(state, leftovers);
+        let survivors = orphans::kill_all();
+        let Ran { refusal, group } = ran?;
+        // The next check could ask that daemon, and so pass on another state than its own.
+        if refusal.is_none() && !survivors.is_subset(&BTreeSet::from([group])) {
+            self.isolate(Solitude::Daemon);
+        }
+        Ok(refusal)
+    }
+
+    /// Returns the verdicts of the first states. No check begins after one has failed.
+    pub(in crate::crash_test) fn run_some(&mut self, states: &[&State]) -> Result<Vec<Verdict>, String> {
+        if let (1, Some(first)) = (self.width(), states.first()) {
+            return Ok(vec![self.run_alone(first)?]);
+        }
+        let (runner, next, has_failed) = (&self.runner, AtomicUsize::new(0), AtomicBool::new(false));
+        let work = |leftovers: &mut Leftovers| {
+            let mut results = Vec::new();
+            while !has_failed.load(Ordering::SeqCst) {
+                let index = next.fetch_add(1, Ordering::SeqCst);
+                let Some(state) = states.get(index) else { break };
+                let result = runner.run(state, leftovers).map(|ran| ran.refusal);
+                has_failed.fetch_or(!matches!(result, Ok(None)), Ordering::SeqCst);
+                results.push((index, result));
+            }
+            results
+        };
+        let results: Option<Vec<_>> = thread::scope(|scope| {
+            let threads: Vec<_> = self.workers.iter_mut().map(|it| scope.spawn(|| work(it))).collect();
+            threads.into_iter().map(|thread| thread.join().ok()).collect()
+        });
+        orphans::kill_all();
+        let mut results: Vec<_> = results.ok_or("the search has panicked")?.into_iter().flatten().collect();
+        results.sort_by_key(|(index, _)| *index);
+        results.into_iter().map(|(_, result)| result).collect()
+    }
+}
+
+impl Runner<'_> {
+    fn run(&self, state: &State, last: &mut Leftovers) -> Result<Ran, String> {
         let home = self.scratch.0.join(format!("check-{}", self.runs.fetch_add(1, Ordering::Relaxed)));
         let [directory, input, output] = ["state", "promises", "output"].map(|name| home.join(name));
         fs::create_dir(&home).map_err(|error| failed("create", &home, &error))?;
-        last.large_files = write_tree_reusing(tree, &directory, std::mem::take(&mut last.large_files))?;
+        last.large_files =
+            write_tree_reusing(&state.tree, &directory, std::mem::take(&mut last.large_files))?;
         if let Some(earlier) = last.directory.replace(home) {
             // A process that is dying can still add a file. The end of the command tries again.
             let _ = remove_tree(&earlier);
         }
-        write_promises(self.promises.iter().take(promises), &input)?;
-
-        let Checks { arguments, signal, .. } = self;
-        let limits =
-            Limits { timeout: arguments.timeout, files: &[&output], most_bytes: MOST_OUTPUT_BYTES, signal };
-        let start = || {
-            let output = File::create_new(&output)?;
-            let mut command = Command::new("sh");
-            command.arg("-c").arg(&arguments.check);
-            command.stdin(File::open(&input)?).stdout(output.try_clone()?).stderr(output);
-            let _no_program_is_written = lock_programs();
-            child::spawn(&mut command, &directory)
-        };
-        match start().and_then(|check| child::wait(check, &limits)) {
-            Ok(Ending::Exited(0)) => Ok(None),
-            Ok(Ending::Cancelled) => Err("cancelled".to_string()),
-            Ok(ending) => Ok(Some(Refusal { how: ending.describe(), output: child::tail(&output) })),
-            Err(error) => Err(format!("cannot run the check with sh: {error}")),
+        write_promises(self.promises.iter().take(state.promises), &input)?;
+        if self.solitude != Some(Solitude::AbsolutePath) {
+            return self.command.run(&directory, &input, &output);
         }
-    }
-
-    pub(in crate::crash_test) fn search(
-        &self,
-        recording: &Recording,
-        progress: &Progress,
-    ) -> Result<Searched, String> {
-        let shared = Shared {
-            checks: self,
-            progress,
-            started: Instant::now(),
-            claimed: Mutex::default(),
-            first_failure: OnceLock::new(),
-            error: OnceLock::new(),
-        };
-        let results: Vec<_> = thread::scope(|scope| {
-            let cores = thread::available_parallelism().map_or(1, usize::from);
-            let workers: Vec<_> = (0..cores).map(|_| scope.spawn(|| shared.work(recording))).collect();
-            let join = |worker: thread::ScopedJoinHandle<'_, _>| worker.join().ok();
-            workers.into_iter().map(join).collect::<Option<_>>().ok_or("the search has panicked")
-        })?;
-        if let Some(error) = shared.error.get() {
-            return Err(error.clone());
-        }
-        let coverages: Result<Vec<Coverage>, FailedState> = results.into_iter().flatten().collect();
-        let result = coverages.map(|all| all.into_iter().max().unwrap_or_default());
-        assert_eq!(result.is_err(), shared.first_failure.get().is_some(), "a failed check fails the search");
-        Ok(Searched { states: shared.states(), time: shared.started.elapsed(), result })
-    }
-}
-
-/// What the workers of a search share.
-struct Shared<'a> {
-    checks: &'a Checks<'a>,
-    progress: &'a Progress,
-    started: Instant,
-    /// The hash of each state that a worker has begun to check.
-    claimed: Mutex<BTreeSet<u64>>,
-    first_failure: OnceLock<Instant>,
-    /// Why a check could not run.
-    error: OnceLock<String>,
-}
-
-impl Shared<'_> {
-    fn work(&self, recording: &Recording) -> Option<Result<Coverage, FailedState>> {
-        let worker = Worker { shared: self, leftovers: RefCell::default(), last_failure: RefCell::default() };
-        let counterexample = match recording.search(self.checks.arguments.seed, &worker) {
-            Ok(coverage) => return Some(Ok(coverage)),
-            Err(counterexample) => counterexample,
-        };
-        let (refusal, promises) = worker.last_failure.into_inner()?;
-        Some(Err(FailedState { counterexample, refusal, promises }))
-    }
-
-    fn states(&self) -> u64 {
-        self.claimed.lock().unwrap_or_else(PoisonError::into_inner).len() as u64
-    }
-
-    /// Whether nobody has claimed this state before.
-    fn claim(&self, tree: &[TreeEntry], promises: usize) -> bool {
-        let mut hasher = DefaultHasher::new();
-        promises.hash(&mut hasher);
-        for entry in tree {
-            (&entry.path, entry.mode, entry.bytes.as_ref().map(|bytes| bytes.hash)).hash(&mut hasher);
-        }
-        let mut claimed = self.claimed.lock().unwrap_or_else(PoisonError::into_inner);
-        self.progress.searched(claimed.len(), self.started.elapsed());
-        claimed.insert(hasher.finish())
-    }
-}
-
-struct Worker<'a> {
-    shared: &'a Shared<'a>,
-    leftovers: RefCell<Leftovers>,
-    /// With its number of promises.
-    last_failure: RefCell<Option<(Refusal, usize)>>,
-}
-
-impl Check for Worker<'_> {
-    fn passes(&self, tree: &[TreeEntry], promises: usize) -> bool {
-        let shared = self.shared;
-        // After its own failure, a worker looks for a simpler crash, and needs each answer itself.
-        let is_simplifying = self.last_failure.borrow().is_some();
-        let is_wanted = match shared.first_failure.get() {
-            Some(time) => is_simplifying && time.elapsed() < SIMPLIFYING,
-            None => shared.claim(tree, promises),
-        };
-        if !is_wanted || shared.error.get().is_some() {
-            return true;
-        }
-        match shared.checks.run(tree, promises, &mut self.leftovers.borrow_mut()) {
-            Ok(Some(refusal)) if is_simplifying || shared.first_failure.set(Instant::now()).is_ok() => {
-                self.last_failure.replace(Some((refusal, promises)));
-                false
-            }
-            Ok(_) => true,
-            Err(error) => {
-                shared.error.get_or_init(|| error);
-                true
-            }
-        }
-    }
-
-    fn is_out_of_time(&self) -> bool {
-        let Shared { checks, started, first_failure, error, .. } = self.shared;
-        let has_ended =
-            first_failure.get().is_some() || error.get().is_some() || checks.signal.is_cancelled();
-        // Even the smallest budget checks a state.
-        has_ended || (started.elapsed() >= checks.arguments.budget && self.shared.states() > 0)
+        let pinned = self.scratch.directory();
+        fs::rename(&directory, &pinned).map_err(|error| failed("create", &pinned, &error))?;
+        let ran = self.command.run(&pinned, &input, &output);
+        // A daemon of this check must not create that path again.
+        orphans::kill_all();
+        // The check may have removed its directory. If anything else is wrong, the next rename fails.
+        let _ = fs::rename(&pinned, &directory);
+        ran
     }
 }

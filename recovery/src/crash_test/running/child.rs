@@ -1,6 +1,7 @@
 //! Runs one process within limits, and reads the end of its output.
 //!
-//! Invariant: when [`wait`] returns, the process and all others of its group have been killed.
+//! Invariant: when [`wait`] returns, the process and all others of its group have been killed. `orphans` ends
+//! those that have left the group.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
@@ -14,6 +15,7 @@ use std::time::{Duration, Instant};
 use rustix::io::retry_on_intr;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
 
+use super::orphans;
 use crate::cancel::Delay;
 
 /// How often the limits are checked.
@@ -22,6 +24,8 @@ const TAIL_BYTES: u64 = 2000;
 
 pub(super) struct Limits<'a> {
     pub(super) timeout: Duration,
+    /// The time so far that does not count.
+    pub(super) excused: &'a dyn Fn() -> Duration,
     /// None of these files may grow beyond `most_bytes`.
     pub(super) files: &'a [&'a Path],
     pub(super) most_bytes: u64,
@@ -51,7 +55,7 @@ impl Ending {
 }
 
 pub(super) fn spawn(command: &mut Command, directory: &Path) -> io::Result<Child> {
-    command.current_dir(directory).env("PWD", directory).process_group(0).spawn()
+    orphans::spawn(command.current_dir(directory).env("PWD", directory).process_group(0))
 }
 
 pub(super) fn wait(mut child: Child, limits: &Limits<'_>) -> io::Result<Ending> {
@@ -65,8 +69,13 @@ pub(super) fn wait(mut child: Child, limits: &Limits<'_>) -> io::Result<Ending> 
             drop(sender);
         });
         let mut stopped = None;
+        let mut allowed = limits.timeout;
         while stopped.is_none() && receiver.recv_timeout(TICK) == Err(RecvTimeoutError::Timeout) {
-            stopped = limits.exceeded(started);
+            orphans::reap();
+            if started.elapsed() > allowed {
+                allowed = limits.timeout.saturating_add((limits.excused)());
+            }
+            stopped = limits.exceeded().or((started.elapsed() > allowed).then_some(Ending::TimedOut));
         }
         // It fails if the group is empty.
         let _ = kill_process_group(id, Signal::KILL);
@@ -75,18 +84,17 @@ pub(super) fn wait(mut child: Child, limits: &Limits<'_>) -> io::Result<Ending> 
         stopped
     });
     let status = child.wait()?;
+    orphans::forget(id);
     let ending = status.code().map_or(Ending::Killed(status.signal().unwrap_or(0)), Ending::Exited);
     Ok(stopped.unwrap_or(if limits.is_too_large() { Ending::TooLarge } else { ending }))
 }
 
 impl Limits<'_> {
-    fn exceeded(&self, started: Instant) -> Option<Ending> {
+    fn exceeded(&self) -> Option<Ending> {
         if self.signal.is_cancelled() {
             Some(Ending::Cancelled)
-        } else if self.is_too_large() {
-            Some(Ending::TooLarge)
         } else {
-            (started.elapsed() > self.timeout).then_some(Ending::TimedOut)
+            self.is_too_large().then_some(Ending::TooLarge)
         }
     }
 

@@ -4,9 +4,11 @@
 //! over only those large files that the check has left alone.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsStr;
 use std::fs::{self, File, Permissions};
 use std::io::{self, BufWriter, Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
@@ -14,6 +16,7 @@ use std::time::{Duration, SystemTime};
 use stonelog::internals::recorded::{Bytes, TreeEntry};
 
 use super::failed;
+use crate::crash_test::names::to_path;
 use crate::crash_test::recording::Exclusions;
 
 /// A smaller file is written faster than it is taken over.
@@ -29,7 +32,7 @@ pub(super) fn lock_programs() -> MutexGuard<'static, ()> {
 
 /// The large files of a directory that was written, such as the program itself.
 #[derive(Default)]
-pub(in crate::crash_test) struct LargeFiles(BTreeMap<u64, (PathBuf, Stamp)>);
+pub(super) struct LargeFiles(BTreeMap<u64, (PathBuf, Stamp)>);
 
 /// Any change to a file changes this, because we set its time into the past.
 #[derive(PartialEq, Eq)]
@@ -64,7 +67,7 @@ impl LargeFiles {
     }
 }
 
-pub(in crate::crash_test) fn write_tree(tree: &[TreeEntry], directory: &Path) -> Result<(), String> {
+pub(super) fn write_tree(tree: &[TreeEntry], directory: &Path) -> Result<(), String> {
     write_tree_reusing(tree, directory, LargeFiles::default()).map(drop)
 }
 
@@ -79,7 +82,11 @@ pub(super) fn write_tree_reusing(
         let mut first_names = BTreeMap::new();
         fs::create_dir(directory)?;
         for entry in tree {
-            let path = directory.join(&entry.path);
+            let path = directory.join(to_path(&entry.path));
+            if let Some(target) = entry.link_target() {
+                symlink(OsStr::from_bytes(&target), &path)?;
+                continue;
+            }
             match (&entry.bytes, first_names.get(&entry.node)) {
                 (None, _) => fs::create_dir(&path)?,
                 (Some(_), Some(first)) => fs::hard_link(first, &path)?,
@@ -93,9 +100,9 @@ pub(super) fn write_tree_reusing(
                 }
             }
         }
-        // A mode can forbid all further changes in a directory.
-        for entry in tree.iter().rev() {
-            fs::set_permissions(directory.join(&entry.path), Permissions::from_mode(entry.mode))?;
+        // A mode can forbid all further changes in a directory. On a link, it would change the target.
+        for entry in tree.iter().rev().filter(|entry| entry.link_target().is_none()) {
+            fs::set_permissions(directory.join(to_path(&entry.path)), Permissions::from_mode(entry.mode))?;
         }
         Ok(large_files)
     };
@@ -145,28 +152,30 @@ pub(super) fn remove_tree(directory: &Path) -> io::Result<()> {
 }
 
 /// Fails unless `directory` has exactly the names and bytes of `tree`.
-pub(in crate::crash_test) fn compare(
-    tree: &[TreeEntry],
-    directory: &Path,
-    exclusions: &Exclusions,
-) -> Result<(), String> {
+pub(super) fn compare(tree: &[TreeEntry], directory: &Path, exclusions: &Exclusions) -> Result<(), String> {
     let unreadable = |error| format!("cannot read what the program has left in its directory: {error}");
     let mut real = names(directory, exclusions).map_err(unreadable)?;
     let mut different = None;
     for entry in tree {
-        let is_there = real.remove(Path::new(&entry.path));
-        if !is_there || !is_equal(entry, &directory.join(&entry.path)).map_err(unreadable)? {
-            different = Some(PathBuf::from(&entry.path));
+        let path = to_path(&entry.path);
+        if !real.remove(&path) || !is_equal(entry, &directory.join(&path)).map_err(unreadable)? {
+            different = Some(path);
             break;
         }
     }
     let Some(path) = different.or(real.pop_first()) else { return Ok(()) };
     Err(format!(
         "the recording does not explain {}, so it cannot be tested. Something has changed that file without a \
-         recorded call, or two threads have written to it at once. If it need not survive a crash, leave it out \
+         recorded call, or two threads have overwritten it at once. If it need not survive a crash, leave it out \
          with --exclude",
         path.display()
     ))
+}
+
+/// Whether the file at `path` has `bytes` at `position`.
+pub(super) fn has_bytes(path: &Path, position: u64, bytes: &[u8]) -> bool {
+    let mut found = vec![0; bytes.len()];
+    File::open(path).and_then(|file| file.read_exact_at(&mut found, position)).is_ok() && found == bytes
 }
 
 /// The relative path of all below `directory`, except sockets, FIFOs and devices.
@@ -193,6 +202,9 @@ fn names(directory: &Path, exclusions: &Exclusions) -> io::Result<BTreeSet<PathB
 fn is_equal(entry: &TreeEntry, path: &Path) -> io::Result<bool> {
     let metadata = fs::symlink_metadata(path)?;
     let Some(bytes) = &entry.bytes else { return Ok(metadata.is_dir()) };
+    if let Some(target) = entry.link_target() {
+        return Ok(metadata.is_symlink() && fs::read_link(path)?.as_os_str().as_bytes() == target);
+    }
     if !metadata.is_file() || metadata.len() != bytes.length() {
         return Ok(false);
     }

@@ -1,7 +1,7 @@
 //! Runs the program and the check as real processes, in real directories.
 //!
 //! Invariant: all those directories are below one that this command has created. It deletes nothing else, and
-//! follows no link out of it.
+//! follows no link out of it. No process outlives the call that has started it.
 #![expect(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -11,21 +11,40 @@
 mod checks;
 mod child;
 mod files;
-pub(super) mod inputs;
+mod inputs;
+mod orphans;
+mod recorder;
+mod saved;
+mod shell;
 mod tracer;
 
 use std::collections::BTreeSet;
-use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt;
+use std::fs::{self, DirBuilder, Permissions};
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 use std::{env, io};
 
-pub(super) use checks::Checks;
-pub(super) use files::{compare, write_tree};
-pub(super) use tracer::record;
+pub(super) use checks::{Checks, State, Verdict};
+pub(super) use orphans::adopt as adopt_orphans;
+pub(super) use recorder::{Subject, record};
+pub(super) use saved::load;
 
-use super::report::KeptFailure;
-use checks::FailedState;
+const PREFIX: &str = "crash-test-";
+const PROGRAM: &str = "program";
+
+/// Measures real time, in which the checks run.
+pub(super) struct Stopwatch(Instant);
+
+impl Stopwatch {
+    pub(super) fn start() -> Stopwatch {
+        Stopwatch(Instant::now())
+    }
+
+    pub(super) fn elapsed(&self) -> Duration {
+        self.0.elapsed()
+    }
+}
 
 /// The directory of one run of the command. Dropping it deletes it.
 pub(super) struct Scratch(PathBuf);
@@ -33,25 +52,41 @@ pub(super) struct Scratch(PathBuf);
 impl Scratch {
     pub(super) fn create() -> Result<Scratch, String> {
         let mut builder = tempfile::Builder::new();
-        let created = builder.prefix("crash-test-").permissions(Permissions::from_mode(0o700)).tempdir();
+        let created = builder.prefix(PREFIX).permissions(Permissions::from_mode(0o700)).tempdir();
         // strace prints paths without links.
         let path = created.and_then(|directory| directory.keep().canonicalize());
         path.map(Scratch).map_err(|error| failed("create a directory in", &env::temp_dir(), &error))
     }
 
+    /// Creates the one of an earlier run again, in which the program had this `directory`.
+    pub(super) fn recreate(directory: &Path) -> Result<Scratch, String> {
+        let is_ours =
+            |path: &&Path| path.file_name().is_some_and(|it| it.to_string_lossy().starts_with(PREFIX));
+        let path = directory.parent().filter(is_ours).filter(|_| directory.is_absolute());
+        let path = path.filter(|_| directory.ends_with(PROGRAM)).ok_or("the recording has no valid path")?;
+        DirBuilder::new().mode(0o700).create(path).map_err(|error| {
+            format!(
+                "the data has the absolute path of the recorded directory, so the check must run there, but {} \
+                 cannot be created: {error}. Make that possible, or record the program again",
+                path.display()
+            )
+        })?;
+        Ok(Scratch(path.into()))
+    }
+
     /// Where the program runs.
     pub(super) fn directory(&self) -> PathBuf {
-        self.0.join("program")
+        self.0.join(PROGRAM)
     }
 
     /// The length of the program's standard output.
-    pub(super) fn printed_bytes(&self) -> u64 {
+    fn printed_bytes(&self) -> u64 {
         let [stdout, _] = tracer::OUTPUTS;
         fs::metadata(self.0.join(stdout)).map_or(0, |file| file.len())
     }
 
     /// Leaves out the pipes, the devices and our own files among `paths`. A file that is gone stays.
-    pub(super) fn regular_files_outside(&self, paths: &BTreeSet<PathBuf>) -> Vec<String> {
+    fn regular_files_outside(&self, paths: &BTreeSet<PathBuf>) -> Vec<String> {
         let is_stored = |path: &Path| {
             let is_virtual = ["/proc", "/sys"].iter().any(|folder| path.starts_with(folder));
             path.is_absolute() && !is_virtual && !path.to_string_lossy().starts_with("/memfd:")
@@ -70,14 +105,14 @@ impl Drop for Scratch {
     }
 }
 
-/// Saves a failed state as the crash has left it, in a directory that stays.
-pub(super) fn keep(failed: FailedState, promises: &[Vec<u8>]) -> Result<KeptFailure, String> {
+/// Saves a failed state as the crash has left it, in a directory that stays. Returns that directory.
+pub(super) fn keep(state: &State, promises: &[Vec<u8>]) -> Result<PathBuf, String> {
     let scratch = Scratch::create()?;
-    write_tree(&failed.counterexample.tree, &scratch.0.join("state"))?;
-    files::write_promises(promises.iter().take(failed.promises), &scratch.0.join("promises"))?;
-    let directory = scratch.0.to_string_lossy().into_owned();
+    files::write_tree(&state.tree, &scratch.0.join("state"))?;
+    files::write_promises(promises.iter().take(state.promises), &scratch.0.join("promises"))?;
+    let directory = scratch.0.clone();
     std::mem::forget(scratch);
-    Ok(KeptFailure { refusal: failed.refusal, story: failed.counterexample.story, directory })
+    Ok(directory)
 }
 
 fn failed(action: &str, path: &Path, error: &io::Error) -> String {

@@ -1,79 +1,148 @@
-//! Runs the program once under strace.
+//! Runs the program under strace.
 //!
-//! Invariant: the calls that would copy bytes without showing them fail, so programs fall back on `write`.
+//! Invariant: the calls that would copy bytes without showing them fail, so programs fall back on `write`. A
+//! promise is as early as we can make it: the output is not buffered, and each sync begins late.
 
 use std::fs::{self, File};
-use std::io::ErrorKind;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use super::child::{self, Ending, Limits};
-use super::{Scratch, failed};
+use super::{Scratch, failed, orphans};
 use crate::cancel::Delay;
 use crate::crash_test::Arguments;
-use crate::crash_test::recording::{Exclusions, Surroundings, TRACED_CALLS};
+use crate::crash_test::recording::{DELAYED, Exclusions, Mounts, Surroundings, TRACED_CALLS};
 use crate::crash_test::report::Untestable;
 
 /// The files that get the output of the program.
 pub(super) const OUTPUTS: [&str; 2] = ["stdout", "stderr"];
 /// strace needs four bytes for each byte that the program writes.
-const MOST_TRACE_BYTES: u64 = 256 << 20;
-/// Each call with the error after which programs try another way.
-const DISABLED_CALLS: [(&str, &str); 4] = [
-    ("copy_file_range", "ENOSYS"),
-    ("io_uring_setup", "ENOSYS"),
-    ("sendfile", "EINVAL"),
-    ("splice", "EINVAL"),
-];
+pub(super) const MOST_TRACE_BYTES: u64 = 256 << 20;
+/// If a server answers before it syncs, its client has this long to print the answer.
+const SYNC_DELAY: Duration = Duration::from_millis(100);
+/// strace counts them for each thread and each kind of sync.
+const DELAYED_SYNCS: u32 = 200;
+/// A program that starts new processes for ever must still meet its time limit.
+const MOST_EXCUSED: Duration = Duration::from_secs(600);
+/// How a program says that it has not got io_uring.
+const URING_WORDS: [&str; 4] = ["io_uring", "IoUring", "Function not implemented", "ENOSYS"];
 
-/// Returns the output of strace.
-pub(in crate::crash_test) fn record(
+/// The error with which `sendfile` fails. No error makes all programs try another way.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum SendfileError {
+    Usual,
+    /// The only one that Python's `Path.copy` accepts.
+    NoSocket,
+}
+
+/// A run of the program, which may have failed.
+pub(super) struct Traced {
+    ending: Ending,
+    text: Vec<u8>,
+    stderr: String,
+}
+
+impl Traced {
+    pub(super) fn may_have_failed_at_sendfile(&self) -> bool {
+        matches!(self.ending, Ending::Exited(1..))
+            && String::from_utf8_lossy(&self.text).contains(" sendfile(")
+    }
+
+    /// Returns the output of strace, if the program has succeeded.
+    pub(super) fn into_text(self) -> Result<Vec<u8>, Untestable> {
+        match self.ending {
+            Ending::Exited(0) => Ok(self.text),
+            ending => Err(Untestable {
+                why: explain_failure(ending, &self.text, &self.stderr),
+                output: self.stderr,
+            }),
+        }
+    }
+}
+
+pub(super) fn surroundings(scratch: &Scratch, exclusions: Exclusions) -> Surroundings {
+    let directory = scratch.directory();
+    let mounts = Mounts::parse(&fs::read("/proc/self/mountinfo").unwrap_or_default(), &directory);
+    let [stdout, _] = OUTPUTS.map(|name| scratch.0.join(name));
+    Surroundings { directory, stdout, exclusions, umask: umask(), mounts }
+}
+
+pub(super) fn trace(
     arguments: &Arguments,
     scratch: &Scratch,
-    exclusions: Exclusions,
+    sendfile: SendfileError,
     signal: &Delay,
-) -> Result<(Vec<u8>, Surroundings), Untestable> {
+) -> Result<Traced, String> {
+    require("strace", "strace")?;
+    require("stdbuf", "coreutils")?;
     let trace = scratch.0.join("trace");
     let [stdout, stderr] = OUTPUTS.map(|name| scratch.0.join(name));
     let create = |path: &Path| File::create(path).map_err(|error| failed("create", path, &error));
-    let mut command = strace(&trace);
+    let mut command = strace(&trace, sendfile);
     command.args(&arguments.program).stdin(Stdio::null()).stdout(create(&stdout)?).stderr(create(&stderr)?);
     // A log of Stonelog then writes with system calls, instead of through a map.
-    command.env("STONELOG_RECORDED", "1");
-    let strace = child::spawn(&mut command, &scratch.directory()).map_err(|error| match error.kind() {
-        ErrorKind::NotFound => "strace is not installed. Install the package strace".to_string(),
-        _ => format!("cannot start strace: {error}"),
-    })?;
-    let limits =
-        Limits { timeout: arguments.timeout, files: &[&trace], most_bytes: MOST_TRACE_BYTES, signal };
-    let ending = child::wait(strace, &limits).map_err(|error| format!("cannot wait for strace: {error}"))?;
+    command.env("STONELOG_RECORDED", "1").env("PYTHONUNBUFFERED", "1");
+    let limits = Limits {
+        timeout: arguments.timeout,
+        excused: &|| delays_in(&trace),
+        files: &[&trace],
+        most_bytes: MOST_TRACE_BYTES,
+        signal,
+    };
+    let ending = child::spawn(&mut command, &scratch.directory()).and_then(|it| child::wait(it, &limits));
+    orphans::kill_all();
+    let ending = ending.map_err(|error| format!("cannot run strace: {error}"))?;
     if ending == Ending::TooLarge {
-        return Err("the recording is larger than 256 MiB. Give the program less work".to_string().into());
+        return Err("the recording is larger than 256 MiB. Give the program less work".to_string());
     }
     // On a full disk, strace drops lines, and the program cannot even say why it has failed.
     fs::write(scratch.0.join("room"), [0; 4096]).map_err(|error| failed("write to", &scratch.0, &error))?;
-    let text = fs::read(&trace).unwrap_or_default();
-    if ending != Ending::Exited(0) {
-        let output = child::tail(&stderr);
-        return Err(Untestable { why: explain_failure(ending, &text, &output), output });
-    }
-    Ok((text, Surroundings { directory: scratch.directory(), stdout, exclusions, umask: umask() }))
+    Ok(Traced { ending, text: fs::read(&trace).unwrap_or_default(), stderr: child::tail(&stderr) })
 }
 
-fn strace(trace: &Path) -> Command {
-    let calls = TRACED_CALLS.split_whitespace().chain(DISABLED_CALLS.map(|(call, _)| call));
+fn require(program: &str, package: &str) -> Result<(), String> {
+    let folders = std::env::var_os("PATH").unwrap_or_else(|| "/usr/bin:/bin".into());
+    let mut files =
+        std::env::split_paths(&folders).filter_map(|folder| fs::metadata(folder.join(program)).ok());
+    if files.any(|file| file.is_file() && file.permissions().mode() & 0o111 != 0) {
+        return Ok(());
+    }
+    Err(format!("{program} is not installed. Install the package {package}"))
+}
+
+fn strace(trace: &Path, sendfile: SendfileError) -> Command {
+    // Each call with the error after which programs try another way.
+    let disabled = [
+        ("copy_file_range", "EXDEV"),
+        ("io_uring_setup", "ENOSYS"),
+        ("sendfile", if sendfile == SendfileError::Usual { "EINVAL" } else { "ENOTSOCK" }),
+        ("splice", "EINVAL"),
+    ];
+    let calls = TRACED_CALLS.split_whitespace().chain(disabled.map(|(call, _)| call));
     let calls: Vec<String> = calls.map(|call| format!("?{call}")).collect();
-    let mut command = Command::new("strace");
-    command.args(["-f", "--seccomp-bpf", "-qq", "-y", "-xx", "-e", "signal=none"]);
+    // stdbuf works through the environment, so it reaches the program and all its children.
+    let mut command = Command::new("stdbuf");
+    command.args(["-oL", "strace", "-f", "--seccomp-bpf", "-qq", "-y", "-xx", "-e", "signal=none"]);
     // A read only moves the position, so its bytes stay out.
     command.args(["-e", "raw=read,readv,?preadv2"]);
     command.args(["-e", &format!("trace={}", calls.join(","))]);
-    for (call, error) in DISABLED_CALLS {
+    for (call, error) in disabled {
         command.args(["-e", &format!("inject=?{call}:error={error}")]);
     }
+    let delay = format!("delay_enter={}:when=1..{DELAYED_SYNCS}", SYNC_DELAY.as_micros());
+    command.args(["-e", &format!("inject=fsync,fdatasync,sync,syncfs:{delay}")]);
     command.args(["-s", &(MOST_TRACE_BYTES / 4).to_string()]);
     command.arg("-o").arg(trace).arg("--");
     command
+}
+
+/// The time that the program has spent in our delays.
+fn delays_in(trace: &Path) -> Duration {
+    let count = fs::read_to_string(trace).unwrap_or_default().matches(DELAYED).count();
+    // One more may be running.
+    SYNC_DELAY.saturating_mul(u32::try_from(count + 1).unwrap_or(u32::MAX)).min(MOST_EXCUSED)
 }
 
 fn explain_failure(ending: Ending, trace: &[u8], stderr: &str) -> String {
@@ -93,7 +162,8 @@ fn explain_failure(ending: Ending, trace: &[u8], stderr: &str) -> String {
         Ending::TimedOut => {
             "Raise the limit, or let the program end, with all that it starts in the background"
         }
-        _ if trace.contains("io_uring_setup(") => {
+        // Node asks for io_uring at each start, and does well without it.
+        _ if trace.contains("io_uring_setup(") && URING_WORDS.iter().any(|it| stderr.contains(it)) => {
             "It has asked for io_uring, which strace cannot record. Let it use ordinary calls"
         }
         Ending::Exited(_) => {

@@ -1,5 +1,8 @@
 //! Tests `log-repair crash-test`. c/tests/test_crashes.py runs it on our log and our queue.
 
+mod automation;
+mod false_blame;
+mod false_passes;
 mod own_commands;
 mod programs;
 mod refusals;
@@ -19,6 +22,8 @@ use crate::support::{Ran, command, ran};
 
 /// A search that must find a bug ends at that bug, so it needs no limit that a slow machine could reach.
 const AMPLE_BUDGET: &str = "600";
+/// The check for a program that promises to have put "new" into `data`.
+const SAVED: &str = r#"! read promise || [ "$(cat data)" = new ]"#;
 
 /// The user's directory, and a TMPDIR beside it.
 struct Desk {
@@ -52,8 +57,10 @@ impl Desk {
         fs::write(self.path(name), text).unwrap();
     }
 
+    /// An empty `check` means none.
     fn command(&self, options: &[&str], check: &str, program: &[&str]) -> Command {
-        let mut command = command(&[&["crash-test", "--check", check], options, &["--"], program].concat());
+        let check: &[&str] = if check.is_empty() { &[] } else { &["--check", check] };
+        let mut command = command(&[&["crash-test"], check, options, &["--"], program].concat());
         let tool = Path::new(env!("CARGO_BIN_EXE_log-repair"));
         let folders =
             [tool, python().unwrap()].map(|program| program.parent().unwrap().display().to_string());
@@ -71,13 +78,15 @@ impl Desk {
         let ran = self.run(&[options, &["--json"]].concat(), check, program);
         let report: Value = serde_json::from_str(&ran.stdout).unwrap_or_else(|_| panic!("{ran:?}"));
         assert_follows("crash-test", &report);
-        assert_eq!(ran.code, if report["passed"] == true { 0 } else { 4 });
+        let failed = if report["error"].is_null() { 4 } else { 8 };
+        assert_eq!(ran.code, if report["passed"] == true { 0 } else { failed });
         report
     }
 
     /// Returns the report of a search that has tried each crash point.
     fn passes(&self, options: &[&str], check: &str, program: &[&str]) -> Value {
         let report = self.report(&[options, &["--budget", AMPLE_BUDGET]].concat(), check, program);
+        assert_eq!(report["passed"], true, "{program:?}: {report:#}");
         assert_eq!(report["coverage"]["complete"], true, "{program:?}: {report:#}");
         report
     }
@@ -85,7 +94,7 @@ impl Desk {
     /// Returns the output of the check, and the story of the crash.
     fn fails(&self, options: &[&str], check: &str, program: &[&str]) -> String {
         let report = self.report(&[options, &["--budget", AMPLE_BUDGET]].concat(), check, program);
-        assert_eq!(report["passed"], false, "{program:?}: {report:#}");
+        assert!(report["failure"].is_object(), "{program:?}: {report:#}");
         let story = report["failure"]["crash"].as_array().unwrap().iter().map(|line| line.as_str().unwrap());
         [report["failure"]["output"].as_str().unwrap()]
             .into_iter()

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use testkit::search;
 
-use super::{Desk, assert_says};
+use super::{Desk, SAVED, assert_says};
 
 /// The code blocks of the manual's page that have this language.
 fn blocks_of_the_manual(language: &str) -> Vec<&'static str> {
@@ -105,13 +105,12 @@ fn sed_and_cp_can_destroy_a_file() {
 fn each_way_to_sync_keeps_a_promise() {
     let Some(desk) = Desk::new() else { return };
     desk.write("data", "old");
-    let check = r#"! read promise || [ "$(cat data)" = new ]"#;
     let write = "printf new | dd of=data conv=notrunc status=none";
     for sync in ["oflag=sync", "oflag=dsync", "conv=fsync", "conv=fdatasync", "&& sync -f ."] {
-        desk.passes(&[], check, &["sh", "-c", &format!("{write} {sync} && echo saved")]);
+        desk.passes(&[], SAVED, &["sh", "-c", &format!("{write} {sync} && echo saved")]);
     }
     for no_sync in ["&& echo saved", "&& sync . && echo saved", "&& printf saved && sync data"] {
-        desk.fails(&[], check, &["sh", "-c", &format!("{write} {no_sync}")]);
+        desk.fails(&[], SAVED, &["sh", "-c", &format!("{write} {no_sync}")]);
     }
 }
 
@@ -152,19 +151,15 @@ fn the_report_has_warnings_and_the_files_outside() {
          for path in '{written}', '{replaced}.new', '/dev/null': open(path, 'w').write('x')\n\
          os.rename('{replaced}.new', '{replaced}')"
     );
-    let report = desk.passes(&[], "true", &["python3", "-c", &script]);
-    let codes: Vec<_> = report["warnings"].as_array().unwrap().iter().map(|it| &it["code"]).collect();
-    assert_eq!(codes, ["late-promises", "weak-check"]);
+    let (options, program) = (["--allow-untested-promises"], ["python3", "-c", &script]);
+    let report = desk.passes(&options, "true", &program);
     assert_eq!(report["changed_outside"], serde_json::json!([replaced, written]));
 
-    let ran = desk.run(&[], "true", &["python3", "-u", "-c", &script]);
+    let ran = desk.run(&options, "true", &program);
     for words in ["Passed: ", "tried all 5 crash points", "also passes on the starting state", &written] {
         assert_says(&ran.stdout, words);
     }
     assert!(!ran.stdout.contains("Flush the output"), "{ran:?}");
-
-    let ran = desk.run(&[], "true", &["sh", "-c", r"touch a lock; printf 'a\nb\n'; rm lock"]);
-    assert_says(&ran.stdout, "Flush the output");
 }
 
 #[test]

@@ -17,7 +17,7 @@ files = [os.open("first", os.O_RDWR | os.O_CREAT)]
 
 
 def name():
-    return "/".join(dice.choices(["a", "b", 'c ,"<é>'], k=dice.choice([1, 1, 2])))
+    return "/".join(dice.choices(["a", "b", 'c ,"<é>\udcff'], k=dice.choice([1, 1, 2])))
 
 
 def path():
@@ -117,6 +117,7 @@ CALLS = [
     lambda: os.rename(path(), path()),
     lambda: os.rename(name(), name(), src_dir_fd=root),
     lambda: os.link(path(), path()),
+    lambda: os.symlink(dice.choice(["", f"{home}/"]) + name(), path()),
     lambda: os.remove(path()),
     lambda: shutil.copy(path(), path()),
     lambda: os.chdir(path()),

@@ -7,6 +7,11 @@ use std::process::Command;
 use super::{Desk, assert_says};
 use crate::support::{Ran, ran};
 
+/// It writes nothing, so the real file cannot give it away.
+const MPROTECT: &str = "import ctypes as c; f = open('odd', 'w+b'); f.truncate(9); libc = c.CDLL(None); \
+    libc.mmap.restype = c.c_void_p; start = libc.mmap(None, 9, 1, 1, f.fileno(), c.c_long(0)); \
+    assert libc.mprotect(c.c_void_p(start), 9, 3) == 0";
+
 #[track_caller]
 fn assert_refused(desk: &Desk, ran: &Ran, words: &str) {
     assert_eq!((ran.code, ran.stdout.as_str()), (8, ""), "{ran:?}");
@@ -52,7 +57,7 @@ fn a_recording_that_misses_a_change_is_refused_unless_the_file_is_excluded() {
     );
     for (statements, words) in [
         ("f = open('odd', 'w+b'); f.truncate(9); mmap.mmap(f.fileno(), 9)[0] = 1", "the shared map of odd"),
-        ("os.symlink('data', 'odd')", "odd is a symbolic link"),
+        (MPROTECT, "mprotect cannot be tested: strace cannot see writes to the shared map of odd"),
         (&format!("open('{outside}', 'w').close(); os.rename('{outside}', 'odd')"), "odd comes from outside"),
         (&through_link, "does not explain odd"),
         (&second_name, "does not explain odd"),
@@ -93,7 +98,14 @@ fn no_link_leads_the_command_to_the_files_of_the_user() {
     std::os::unix::fs::symlink("precious", desk.path("link")).unwrap();
     let check =
         format!("ln -s {} escape && mkdir -p locked/inner && chmod 0 locked", desk.path("").display());
-    desk.passes(&[], &check, &["sh", "-c", "echo theirs > link"]);
+    let outside = desk.temporary().with_file_name("outside");
+    fs::write(&outside, "mine").unwrap();
+    std::os::unix::fs::symlink("../outside", desk.path("up")).unwrap();
+    std::os::unix::fs::symlink(&outside, desk.path("far")).unwrap();
+    let report =
+        desk.passes(&[], &check, &["sh", "-c", "echo theirs | tee link up far >&2 && [ up -ef far ]"]);
+    assert_eq!(report["changed_outside"], serde_json::json!([]));
+    assert_eq!(fs::read_to_string(outside).unwrap(), "mine");
     assert_eq!(fs::read_to_string(desk.path("precious")).unwrap(), "mine");
     assert_eq!(desk.leftovers(), 0);
 }

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use log_repair::interpret_recording;
-use stonelog::internals::recorded::{Check, TreeEntry};
+use log_repair::{interpret_recording, passes_each_state};
+use stonelog::internals::recorded::Model;
 
 /// It begins with an empty file `f`, whose name is durable, in a process with the threads 1 and 2.
 const START: &str = r#"1 openat(AT_FDCWD</d>, "f", O_RDWR|O_CREAT|O_CLOEXEC, 0666) = 3</d/f>
@@ -14,24 +14,14 @@ const WRITE: &str = r#"1 write(3</d/f>, "\x61\x62", 2) = 2"#;
 const SYNC: &str = "2 fsync(3</d/f>) = 0";
 const PROMISE: &str = r#"1 write(1</out>, "ok\x0a", 3) = 3"#;
 
-/// After a promise, `f` must begin with these bytes.
-struct Holds(&'static [u8]);
-
-impl Check for Holds {
-    fn passes(&self, tree: &[TreeEntry], promises: usize) -> bool {
-        let mut found = vec![0; self.0.len()];
-        let file = tree.iter().find(|entry| entry.path == "f").and_then(|entry| entry.bytes.as_ref());
-        promises == 0 || (file.unwrap().read_at(&mut found, 0) == found.len() && found == self.0)
-    }
-
-    fn is_out_of_time(&self) -> bool {
-        false
-    }
-}
-
-fn keeps(bytes: &'static [u8], lines: &[&str]) -> bool {
+/// Whether `f` begins with `bytes` after a promise, in each state.
+fn keeps(bytes: &[u8], lines: &[&str]) -> bool {
     let recording = interpret_recording(format!("{START}{}", lines.join("\n")).as_bytes()).unwrap();
-    recording.search(0, &Holds(bytes)).is_ok_and(|coverage| coverage.is_complete)
+    passes_each_state(&recording, Model::Strict, &mut |tree, promises| {
+        let mut found = vec![0; bytes.len()];
+        let file = tree.iter().find(|entry| entry.path == "f").and_then(|entry| entry.bytes.as_ref());
+        promises == 0 || (file.unwrap().read_at(&mut found, 0) == found.len() && found == bytes)
+    })
 }
 
 /// The two halves of a call that another thread interrupts.
@@ -81,6 +71,36 @@ fn exec_closes_a_descriptor_so_a_read_of_its_number_moves_no_position() {
 }
 
 #[test]
+fn a_thread_takes_its_descriptors_through_exec() {
+    let superseded = ["1 +++ superseded by execve in pid 2 +++", "1 <... execve resumed>) = -1 (errno 512)"];
+    for note in ["unfinished", "pid changed to 1"] {
+        let exec = format!(r#"2 execve("/bin/cat", ["cat"], 0x1 /* 2 vars */ <{note} ...>"#);
+        let [write, sync] = [WRITE, "1 fsync(3</d/f>) = 0"].map(|line| line.replace("(3<", "(4<"));
+        let (dup, read) = ("2 dup(3</d/f>) = 4</d/f>", "1 read(0x3, 0x7000, 0x10) = 0x10");
+        assert!(keeps(b"ab", &[dup, &exec, superseded[0], superseded[1], read, &write, &sync, PROMISE]));
+    }
+}
+
+#[test]
+fn only_a_shared_map_that_still_exists_must_stay_read_only() {
+    let map = "1 mmap(NULL, 12288, PROT_READ, MAP_SHARED, 3</d/f>, 0) = 0x10000";
+    for (change, thread, address, is_refused) in [
+        ("1 munmap(0x11000, 4096) = 0", 2, "0x11000", false),
+        ("1 munmap(0x11000, 4096) = 0", 2, "0x12000", true),
+        ("1 munmap(0x11000, 4096) = 0", 2, "0x13000", false),
+        ("1 mmap(0x10000, 9, PROT_READ, MAP_PRIVATE|MAP_FIXED, 3</d/f>, 0) = 0x10000", 1, "0x10000", false),
+        ("1 mremap(0x10000, 12288, 16384, MREMAP_MAYMOVE) = 0x50000", 1, "0x10000", false),
+        ("1 mremap(0x10000, 12288, 16384, MREMAP_MAYMOVE) = 0x50000", 1, "0x53000", true),
+        ("1 fork() = 7\n1 munmap(0x10000, 12288) = 0", 7, "0x10000", true),
+        ("1 execve(\"cat\", [], 0x1) = 0", 1, "0x10000", false),
+    ] {
+        let trace =
+            format!("{START}{map}\n{change}\n{thread} mprotect({address}, 4096, PROT_READ|PROT_WRITE) = 0");
+        assert_eq!(interpret_recording(trace.as_bytes()).is_err(), is_refused, "{trace}");
+    }
+}
+
+#[test]
 fn what_is_not_understood_is_an_error() {
     for (line, words) in [
         ("1 write(3</d/f>, \"ab", "line 4 of the output of strace is not understood"),
@@ -90,7 +110,7 @@ fn what_is_not_understood_is_an_error() {
         ("1 fsync(8</d/f>) = 0", "not known how the program has opened f"),
         (r#"9 write(3</d/f>, "ab", 2) = 2"#, "start of its process"),
         (r#"1 unlink("absent") = 0"#, "does not fit the calls before it"),
-        (r#"1 mkdir("\xff", 0777) = 0"#, "is not UTF-8"),
+        ("1 symlink(\"l\", \"l\") = 0\n1 mkdir(\"l/a\", 0777) = 0", "loop of symbolic links"),
         ("1 io_submit(0x1, 1, [{aio_data=0}]) = 1", "asynchronous I/O"),
         ("1 io_uring_enter(4<anon_inode:[io_uring]>, 1, 0, 0, NULL, 8) = 1", "asynchronous I/O"),
         ("1 ioctl(3</d/f>, BTRFS_IOC_CLONE or FICLONE, 4) = 0", "f gets as a reflink"),

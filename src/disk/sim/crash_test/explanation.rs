@@ -13,8 +13,6 @@ use crate::disk::sim::loss::Keep;
 use crate::disk::sim::{FaultError, Loss, Operation, Outcome, SimDisk, TraceEntry};
 
 const COLUMNS: usize = 100;
-/// A story begins with the message of the failure, and an empty line.
-const HEADING_LINES: usize = 2;
 const SHOWN_STEPS: usize = 6;
 const SHOWN_PROMISES: usize = 3;
 const SHOWN_FILES: usize = 8;
@@ -31,7 +29,7 @@ pub(super) fn weight(point: &Point, crash: Crash) -> usize {
     let of_change = |keep| match keep {
         Keep::Whole => 0,
         Keep::No => 4,
-        Keep::Sectors { .. } | Keep::Gap { .. } => 6,
+        Keep::Sectors { .. } | Keep::Gap { .. } | Keep::ZeroedTail => 6,
     };
     base + fates(&point.stop(crash), crash.ending).into_iter().map(of_change).sum::<usize>()
 }
@@ -100,7 +98,6 @@ impl Story {
 
     /// `disk` is what the last crash has left.
     fn finish(mut self, history: History, disk: Option<SimDisk>) -> CrashFailure {
-        let story = self.0.iter().skip(HEADING_LINES).cloned().collect();
         if self.0.last().is_some_and(|line| !line.is_empty()) {
             self.line("");
         }
@@ -110,7 +107,7 @@ impl Story {
         self.0.push(format!("{advice}{separator}{call}"));
         let Some(disk) = disk else { return CrashFailure::saying(self.0.join("\n")) };
         self.line("To get its files, call `try_run`, and `save(DIRECTORY)` on the error.");
-        CrashFailure::of_restart(self.0.join("\n"), disk, story)
+        CrashFailure::of_restart(self.0.join("\n"), disk)
     }
 
     fn line(&mut self, text: &str) {

@@ -16,9 +16,7 @@ use crate::disk::{Disk, OpenMode, OsDisk, write_all_at};
 pub struct CrashFailure {
     text: String,
     /// The disk as the failed restart found it.
-    pub(super) disk: Option<SimDisk>,
-    /// The lines of `text` that describe the crash.
-    pub(super) story: Vec<String>,
+    disk: Option<SimDisk>,
 }
 
 impl CrashFailure {
@@ -50,8 +48,8 @@ impl CrashFailure {
         Ok(())
     }
 
-    pub(super) const fn of_restart(text: String, disk: SimDisk, story: Vec<String>) -> CrashFailure {
-        CrashFailure { text, disk: Some(disk), story }
+    pub(super) const fn of_restart(text: String, disk: SimDisk) -> CrashFailure {
+        CrashFailure { text, disk: Some(disk) }
     }
 
     pub(super) fn of_program(message: &str) -> CrashFailure {
@@ -84,7 +82,7 @@ impl CrashFailure {
     }
 
     pub(super) const fn saying(text: String) -> CrashFailure {
-        CrashFailure { text, disk: None, story: Vec::new() }
+        CrashFailure { text, disk: None }
     }
 }
 

@@ -32,23 +32,30 @@ pub(super) fn entries(disk: &SimDisk) -> Vec<(String, Entry)> {
 
 /// The changes that `ending` takes, by the path of their file.
 pub(super) fn lost_changes(disk: &SimDisk, ending: Ending) -> BTreeMap<String, Vec<String>> {
-    let paths = Paths(entries(disk).into_iter().map(|(path, entry)| (entry, path)).collect());
+    let paths = Paths::of(disk);
     let pending = disk.state().medium.pending.clone();
     let mut lost: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (change, keep) in pending.iter().zip(fates(disk, ending)) {
-        let part = match keep {
+        let whole = paths.describe(change);
+        let what = match keep {
             Keep::Whole => continue,
-            Keep::No => "",
-            Keep::Sectors { .. } | Keep::Gap { .. } => "sectors of ",
+            Keep::No => whole,
+            Keep::Sectors { .. } | Keep::Gap { .. } => format!("sectors of {whole}"),
+            Keep::ZeroedTail => format!("{whole}, which has left zeros after the new length"),
         };
-        lost.entry(paths.of_change(change)).or_default().push(format!("{part}{}", paths.describe(change)));
+        let path = paths.of_change(change).unwrap_or_else(|| "(a deleted file)".to_string());
+        lost.entry(path).or_default().push(what);
     }
     lost
 }
 
-struct Paths(BTreeMap<Entry, String>);
+pub(super) struct Paths(BTreeMap<Entry, String>);
 
 impl Paths {
+    pub(super) fn of(disk: &SimDisk) -> Paths {
+        Paths(entries(disk).into_iter().map(|(path, entry)| (entry, path)).collect())
+    }
+
     fn of_name(&self, (directory, name): &Name) -> String {
         // Only the root has no path.
         self.0
@@ -56,13 +63,14 @@ impl Paths {
             .map_or_else(|| name.to_string(), |path| format!("{path}/{name}"))
     }
 
-    fn of_change(&self, change: &Change) -> String {
+    /// The bytes of a deleted file have no path.
+    pub(super) fn of_change(&self, change: &Change) -> Option<String> {
         match change {
             Change::Create { parent: name, .. }
             | Change::Rename { to: name, .. }
-            | Change::Remove { from: name, .. } => self.of_name(name),
+            | Change::Remove { from: name, .. } => Some(self.of_name(name)),
             Change::Write { file, .. } | Change::SetLength { file, .. } | Change::Reserve { file, .. } => {
-                self.0.get(&Entry::File(*file)).cloned().unwrap_or_else(|| "(a deleted file)".to_string())
+                self.0.get(&Entry::File(*file)).cloned()
             }
         }
     }

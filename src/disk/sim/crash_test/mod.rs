@@ -3,7 +3,7 @@
 //! `watch` copies the disk at the crash points of one run. `point`, `cuts` and `troubles` say which crashes
 //! and faults are possible there. `search` decides which of them to try, and `runner` runs a `Subject` on each.
 //! Only this file knows that the subject is two closures. A `history` names one state, and `explanation`
-//! describes it. `recorded` gives the same search the recording of a real program.
+//! describes it. `recorded` has the same crash points for the recording of a real program.
 //!
 //! Invariant: a test that passes has checked at least one state, with a program that changed the simulated
 //! disk and a restart that looked at it.
@@ -74,7 +74,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 /// - A *step* is a call that changes the disk. The program crashes before each step, inside each write, before
 ///   each promise, and after its end.
 /// - Each crash is a kill, and a power cut with each kind of [`Loss`](super::Loss). A kill stops a write only
-///   at the end of a page of 4096 bytes. A power cut keeps each sector whole.
+///   at the end of a page of 4096 bytes. A power cut keeps each sector whole, but can tear a truncation.
 /// - The program runs again for each of its calls, and that call fails. A write that extends a file can stop
 ///   at any byte before it fails, and an overwrite at the end of a sector.
 /// - It also runs with a disk that is full from each step that needs space. The space returns after the first

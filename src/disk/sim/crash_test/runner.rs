@@ -16,11 +16,6 @@ use crate::disk::sim::SimDisk;
 pub(super) trait Subject {
     /// Runs a closure with the first `promises` of the list. The program first drops the others.
     fn run(&self, closure: Closure, disk: &SimDisk, promises: usize) -> Verdict;
-
-    /// Whether the search must end now, as if it had used up its budget.
-    fn is_out_of_time(&self) -> bool {
-        false
-    }
 }
 
 /// One run of a closure.
@@ -52,7 +47,7 @@ impl Runs {
 pub(super) struct Runner<'a> {
     start: SimDisk,
     seed: u64,
-    pub(super) subject: &'a dyn Subject,
+    subject: &'a dyn Subject,
     watchdog: Watchdog,
     /// The most calls of the disk that a first run of the program has made.
     calls_of_program: u64,

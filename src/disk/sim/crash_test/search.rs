@@ -133,9 +133,6 @@ impl<'a> Search<'a> {
     }
 
     fn runs_left(&self) -> u64 {
-        if self.runner.subject.is_out_of_time() {
-            return 0;
-        }
         self.limits.max_runs.saturating_sub(self.runner.runs + self.repeats / REPEATS_PER_RUN)
     }
 

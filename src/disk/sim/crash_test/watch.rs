@@ -300,13 +300,16 @@ impl State {
 
     fn keep_point(&mut self, number: u64, place: Place) {
         let Some(mut watch) = self.watch.take() else { return };
-        let seed = watch.plan.seed ^ scramble(number + 1);
-        let disk = self.fork(|copy| {
-            // Otherwise, each point of a loop would tear its write in the same way.
-            copy.medium.salt = scramble(copy.medium.salt ^ seed);
-            copy.chance = Chance::new(copy.medium.salt);
-        });
+        let disk = self.fork_for_point(watch.plan.seed, number);
         watch.keep(Point { number, place, steps: watch.steps.len(), promised: watch.promised, disk });
         self.watch = Some(watch);
+    }
+
+    pub(super) fn fork_for_point(&mut self, seed: u64, number: u64) -> SimDisk {
+        self.fork(|copy| {
+            // Otherwise, each point of a loop would tear its write in the same way.
+            copy.medium.salt = scramble(copy.medium.salt ^ seed ^ scramble(number + 1));
+            copy.chance = Chance::new(copy.medium.salt);
+        })
     }
 }

@@ -3,12 +3,12 @@
 //! Invariant: no event makes a file longer than [`MOST_FILE_BYTES`], or holds many bytes that the recording
 //! itself does not.
 
-use stonelog::internals::recorded::{Event, Node, SyncScope};
+use stonelog::internals::recorded::{Event, Node, Recording, SyncScope};
 
 use super::{Interpreter, MOST_FILE_BYTES};
 use crate::crash_test::recording::places::Place;
 use crate::crash_test::recording::processes::{OpenFile, SharedFile};
-use crate::crash_test::recording::strace::{self, Call};
+use crate::crash_test::recording::strace::{self, Call, DELAYED};
 
 /// A hole that `fallocate` punches becomes a write of zeros.
 const MOST_ZEROED_BYTES: u64 = 64 << 20;
@@ -20,7 +20,6 @@ impl Interpreter<'_> {
 
     pub(super) fn end_call_on_file(&mut self, call: &Call<'_>, file: &mut OpenFile) -> Result<(), String> {
         match call.name {
-            "write" | "writev" | "pwrite64" | "pwritev" | "pwritev2" => return self.write(call, file),
             "ftruncate" => return self.set_length(file.node, self.name(call, file), call.number(1)?),
             "fallocate" => return self.allocate(call, file),
             "lseek" => file.position = call.returned()?,
@@ -32,29 +31,30 @@ impl Interpreter<'_> {
         Ok(())
     }
 
-    fn write(&mut self, call: &Call<'_>, file: &mut OpenFile) -> Result<(), String> {
+    pub(super) fn write(&mut self, call: &Call<'_>, file: &mut OpenFile) -> Result<(), String> {
         let bytes = written(call)?;
         if bytes.is_empty() {
             return Ok(());
         }
-        let has_position = call.name.starts_with("pwrite") && call.argument(3) != "-1";
-        let position = if file.appends || call.has("RWF_APPEND") {
-            self.recording.length(file.node)
-        } else if has_position {
-            call.number(3)?
-        } else {
-            file.position
-        };
+        let position = position_of(call, file, &self.recording)?;
         let path = self.name(call, file);
         let end = checked_length(&path, position.saturating_add(bytes.len() as u64))?;
-        if !has_position {
+        if !has_position(call) {
             file.position = end;
         }
-        self.push(Event::Write { file: file.node, path: path.clone(), position, bytes })?;
-        if file.syncs_each_write || call.has("RWF_DSYNC") || call.has("RWF_SYNC") {
-            self.push(Event::EndSync { thread: call.thread, scope: SyncScope::LastWrite(file.node), path })?;
+        self.push(Event::Write { file: file.node, path, position, bytes }).map(drop)
+    }
+
+    /// Adds the sync that is a part of a synchronous write.
+    pub(super) fn sync_write(&mut self, call: &Call<'_>, file: &OpenFile) -> Result<(), String> {
+        let is_synchronous = file.syncs_each_write || call.has("RWF_DSYNC") || call.has("RWF_SYNC");
+        if !is_synchronous || call.returned::<u64>()? == 0 {
+            return Ok(());
         }
-        Ok(())
+        self.undelayed_syncs += 1;
+        let path = self.name(call, file);
+        self.push(Event::EndSync { thread: call.thread, scope: SyncScope::LastWrite(file.node), path })
+            .map(drop)
     }
 
     pub(super) fn set_length(&mut self, file: Node, path: String, length: u64) -> Result<(), String> {
@@ -92,21 +92,38 @@ impl Interpreter<'_> {
     }
 
     pub(super) fn begin_sync(&mut self, call: &Call<'_>) -> Result<(), String> {
-        if call.name == "sync" || self.files_in_use.contains_key(&call.thread) {
+        if self.files_in_use.contains_key(&call.thread) || self.syncs_all(call)? {
             self.push(Event::BeginSync { thread: call.thread })?;
         }
         Ok(())
     }
 
+    /// Whether `call` syncs the whole filesystem of the program's directory.
+    fn syncs_all(&self, call: &Call<'_>) -> Result<bool, String> {
+        if call.name != "syncfs" {
+            return Ok(call.name == "sync");
+        }
+        Ok(match self.place_of_descriptor(call)? {
+            Place::Inside(_) | Place::Excluded => true,
+            Place::Outside(path) => self.surroundings.mounts.is_same_filesystem(&path),
+            // Only this command puts the output beside the data.
+            Place::Stdout => false,
+        })
+    }
+
     pub(super) fn end_sync(&mut self, call: &Call<'_>, file: Option<SharedFile>) -> Result<(), String> {
-        let (scope, path) = match (call.name, file) {
-            ("sync", _) | ("syncfs", Some(_)) => (SyncScope::All, "all files".to_string()),
-            (_, Some(file)) => (SyncScope::Node(file.borrow().node), self.name(call, &file.borrow())),
-            (_, None) => {
+        let (scope, path) = match file {
+            _ if self.syncs_all(call)? => (SyncScope::All, "all files".to_string()),
+            Some(file) => {
+                let scope = if call.name == "fdatasync" { SyncScope::Data } else { SyncScope::Node };
+                (scope(file.borrow().node), self.name(call, &file.borrow()))
+            }
+            None => {
                 let Place::Inside(path) = self.place_of_descriptor(call)? else { return Ok(()) };
                 return Err(format!("it is not known how the program has opened {path}"));
             }
         };
+        self.undelayed_syncs += u64::from(!call.result.is_some_and(|result| result.ends_with(DELAYED)));
         self.push(Event::EndSync { thread: call.thread, scope, path }).map(drop)
     }
 
@@ -128,7 +145,22 @@ impl Interpreter<'_> {
     }
 }
 
-fn written(call: &Call<'_>) -> Result<Vec<u8>, String> {
+pub(super) fn has_position(call: &Call<'_>) -> bool {
+    call.name.starts_with("pwrite") && call.argument(3) != "-1"
+}
+
+/// Where a write lands if it comes next.
+pub(super) fn position_of(call: &Call<'_>, file: &OpenFile, recording: &Recording) -> Result<u64, String> {
+    if file.appends || call.has("RWF_APPEND") {
+        Ok(recording.length(file.node))
+    } else if has_position(call) {
+        call.number(3)
+    } else {
+        Ok(file.position)
+    }
+}
+
+pub(super) fn written(call: &Call<'_>) -> Result<Vec<u8>, String> {
     let count = call.returned()?;
     let mut bytes = strace::bytes(call.argument(1));
     if bytes.len() < count {

@@ -1,11 +1,12 @@
 //! Walks through the system calls in the order of time, and turns each into events.
 //!
 //! A name changes when its call begins, because another thread can see it before strace shows the end. A write
-//! counts when it returns, and a line of output when its write begins. Invariant: a call that may have changed a
+//! counts when it returns, and a line of output with its first byte. Invariant: a call that may have changed a
 //! file of the test becomes an event or an error.
 
 mod contents;
 mod names;
+mod races;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -23,16 +24,21 @@ pub(in crate::crash_test) const TRACED_CALLS: &str = "\
     write writev pwrite64 pwritev pwritev2 truncate ftruncate fallocate fsync fdatasync sync syncfs \
     rename renameat renameat2 link linkat unlink unlinkat mkdir mkdirat rmdir symlink symlinkat mknod mknodat \
     bind chmod fchmod fchmodat fchmodat2 setxattr lsetxattr fsetxattr umask chdir fchdir \
-    clone clone3 fork vfork execve execveat unshare mmap io_submit io_uring_enter";
+    clone clone3 fork vfork execve execveat unshare mmap munmap mremap mprotect pkey_mprotect \
+    io_submit io_uring_enter";
 
 /// Each file is read once more to verify the recording, also its holes.
 pub(in crate::crash_test) const MOST_FILE_BYTES: u64 = 1 << 30;
 
-/// `recording` has the files that the program has found.
+/// Whether a file has these bytes at this position after the program's end.
+type EndsWithBytes<'a> = &'a dyn Fn(Node, u64, &[u8]) -> bool;
+
+/// `recording` has the files that the program has found. Only overlapping appends need `ends_with_bytes`.
 pub(in crate::crash_test) fn interpret(
     text: &[u8],
     surroundings: &Surroundings,
     recording: Recording,
+    ends_with_bytes: EndsWithBytes<'_>,
 ) -> Result<Recorded, String> {
     let trace = strace::parse(str::from_utf8(text).map_err(|_| "the output of strace is not text")?)?;
     let first = trace.calls.first().ok_or("strace has recorded nothing")?;
@@ -43,6 +49,11 @@ pub(in crate::crash_test) fn interpret(
         recording,
         files_in_use: BTreeMap::new(),
         special_files: BTreeSet::new(),
+        ends_with_bytes,
+        appends: BTreeMap::new(),
+        overtakers: BTreeSet::new(),
+        has_races: false,
+        undelayed_syncs: 0,
         zeroed_bytes: 0,
         output: Lines::default(),
         changed_outside: BTreeSet::new(),
@@ -62,29 +73,40 @@ struct Interpreter<'a> {
     files_in_use: BTreeMap<u32, SharedFile>,
     /// Sockets and FIFOs, which hold no data.
     special_files: BTreeSet<String>,
+    ends_with_bytes: EndsWithBytes<'a>,
+    /// The writes without a position of their own that have begun, but have no event yet.
+    appends: BTreeMap<u32, (&'a Call<'a>, SharedFile)>,
+    /// The threads whose write has its event, but has not ended.
+    overtakers: BTreeSet<u32>,
+    has_races: bool,
+    undelayed_syncs: u64,
     zeroed_bytes: u64,
     output: Lines,
     changed_outside: BTreeSet<PathBuf>,
 }
 
-/// The standard output. Positions are those of the recording.
+/// The standard output.
 #[derive(Default)]
 struct Lines {
-    complete: Vec<Vec<u8>>,
-    partial: Vec<u8>,
+    /// The last one can still grow.
+    lines: Vec<Vec<u8>>,
+    is_inside_line: bool,
     bytes: u64,
-    first_write: Option<usize>,
-    last_write: usize,
 }
 
-impl Interpreter<'_> {
+impl<'a> Interpreter<'a> {
     fn step(
         &mut self,
         edge: Edge,
-        call: &Call<'_>,
+        call: &'a Call<'a>,
         threads: &mut BTreeMap<u32, Thread>,
     ) -> Result<(), String> {
         let thread = threads.get_mut(&call.thread).ok_or("the start of its process was not recorded")?;
+        if edge == Edge::End && call.thread_at_end != call.thread {
+            let thread = thread.clone();
+            threads.insert(call.thread_at_end, thread);
+            return Ok(());
+        }
         if edge == Edge::End {
             let file = self.files_in_use.remove(&call.thread);
             return self.end(call, thread, file);
@@ -106,20 +128,23 @@ impl Interpreter<'_> {
         self.begin(call, thread)
     }
 
-    fn begin(&mut self, call: &Call<'_>, thread: &mut Thread) -> Result<(), String> {
+    fn begin(&mut self, call: &'a Call<'a>, thread: &mut Thread) -> Result<(), String> {
         match call.name {
             "open" | "creat" | "openat" | "openat2" => self.begin_open(call, thread),
             "link" | "linkat" => self.link(call, thread),
             "unlink" | "unlinkat" | "rmdir" => self.remove(call, thread),
             "mkdir" | "mkdirat" => self.create_dir(call, thread),
-            "symlink" | "symlinkat" => self.refuse_symlink(call, thread),
+            "symlink" | "symlinkat" => self.create_symlink(call, thread),
+            "chdir" => self.change_directory(call, thread),
             "mknod" | "mknodat" | "bind" => self.create_special_file(call, thread),
             "chmod" | "fchmod" | "fchmodat" | "fchmodat2" => self.change_mode(call, thread),
             "setxattr" | "lsetxattr" | "fsetxattr" => self.set_access_list(call, thread),
             "truncate" => self.truncate_by_name(call, thread),
-            "write" | "writev" | "pwrite64" | "pwritev" | "pwritev2" => self.begin_write(call),
+            "write" | "writev" | "pwrite64" | "pwritev" | "pwritev2" => {
+                self.begin_append(call);
+                self.begin_write(call)
+            }
             "fsync" | "fdatasync" | "sync" | "syncfs" => self.begin_sync(call),
-            "mmap" => refuse_writable_map(call, thread),
             "ioctl" if call.has("FICLONE") || call.has("FICLONERANGE") => self.refuse_clone(call),
             "io_submit" | "io_uring_enter" => {
                 Err("strace cannot see asynchronous I/O. Let the program use ordinary calls".to_string())
@@ -139,6 +164,13 @@ impl Interpreter<'_> {
             ("fsync" | "fdatasync" | "sync" | "syncfs", file) => self.end_sync(call, file),
             ("write" | "writev" | "pwrite64" | "pwritev" | "pwritev2" | "ftruncate" | "fallocate", None) => {
                 self.note_change_elsewhere(call)
+            }
+            ("write" | "writev" | "pwrite64" | "pwritev" | "pwritev2", Some(file)) => {
+                self.end_write(call, &file)
+            }
+            ("mmap", _) => {
+                let file = call.number(4).ok().and_then(|descriptor| thread.file(descriptor));
+                thread.maps.borrow_mut().map(call, file.map(|file| file.borrow().path.clone()))
             }
             (_, Some(file)) => self.end_call_on_file(call, &mut file.borrow_mut()),
             (_, None) => Ok(()),
@@ -184,49 +216,24 @@ impl Interpreter<'_> {
     }
 
     fn print(&mut self, bytes: &[u8]) -> Result<(), String> {
-        self.output.first_write.get_or_insert(self.recording.position());
         self.output.bytes += bytes.len() as u64;
         for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
-            self.output.partial.extend(piece.strip_suffix(b"\n").unwrap_or(piece));
-            if piece.ends_with(b"\n") {
-                let line = std::mem::take(&mut self.output.partial);
-                self.push(Event::Promise(String::from_utf8_lossy(&line).into_owned()))?;
-                self.output.complete.push(line);
+            let text = piece.strip_suffix(b"\n").unwrap_or(piece);
+            match self.output.lines.last_mut().filter(|_| self.output.is_inside_line) {
+                Some(line) => line.extend(text),
+                None => {
+                    self.push(Event::Promise)?;
+                    self.output.lines.push(text.to_vec());
+                }
             }
+            self.output.is_inside_line = !piece.ends_with(b"\n");
         }
-        self.output.last_write = self.recording.position();
         Ok(())
     }
 
     fn finish(self) -> Recorded {
-        let Interpreter { mut recording, output, changed_outside, .. } = self;
-        // Each complete line is one event.
-        let is_at_once = output.first_write == output.last_write.checked_sub(output.complete.len());
-        let is_output_late = is_at_once || output.first_write >= recording.end_of_changes();
-        let mut promises = output.complete;
-        if !output.partial.is_empty() {
-            recording.promise_at(output.last_write, String::from_utf8_lossy(&output.partial).into_owned());
-            promises.push(output.partial);
-        }
-        Recorded {
-            are_promises_late: is_output_late && promises.len() > 1,
-            recording,
-            promises,
-            printed_bytes: output.bytes,
-            changed_outside,
-        }
-    }
-}
-
-fn refuse_writable_map(call: &Call<'_>, thread: &Thread) -> Result<(), String> {
-    let is_shared = call.has("MAP_SHARED") || call.has("MAP_SHARED_VALIDATE");
-    let file = call.number(4).ok().and_then(|descriptor| thread.file(descriptor));
-    match file.filter(|_| is_shared && call.has("PROT_WRITE")) {
-        None => Ok(()),
-        Some(file) => Err(format!(
-            "strace cannot see writes to the shared map of {}. If that file need not survive a crash, leave it \
-             out with --exclude",
-            file.borrow().path
-        )),
+        let Interpreter { recording, output, changed_outside, undelayed_syncs, has_races, .. } = self;
+        let Lines { lines: promises, bytes: printed_bytes, .. } = output;
+        Recorded { recording, promises, printed_bytes, changed_outside, undelayed_syncs, has_races }
     }
 }

@@ -3,18 +3,44 @@
 //! Invariant: no file enters the test from outside, because its bytes would be unknown.
 
 use std::cell::RefCell;
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use stonelog::internals::recorded::{Event, Node};
 
 use super::Interpreter;
-use crate::crash_test::recording::places::{Place, through_descriptor};
+use crate::crash_test::names::to_path;
+use crate::crash_test::recording::places::{MOST_PATH_BYTES, Place, through_descriptor};
 use crate::crash_test::recording::processes::{OpenFile, SharedFile, Thread};
 use crate::crash_test::recording::strace::{self, Call};
 
 /// Only these bits of a mode are kept. The test never creates a setuid file.
 const PERMISSIONS: u32 = 0o777;
+
+/// Linux follows no more symbolic links in one path.
+const MOST_LINKS: usize = 40;
+
+/// What a call does if the last name of its path is a symbolic link.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum LastLink {
+    Followed,
+    Kept,
+}
+
+impl LastLink {
+    /// For the path that begins at argument `index`.
+    fn of(call: &Call<'_>, index: usize) -> LastLink {
+        let follows = match call.name {
+            "open" | "creat" | "openat" | "openat2" => !call.has("O_NOFOLLOW"),
+            "truncate" | "setxattr" | "chmod" | "fchmodat" | "fchmodat2" => !call.has("AT_SYMLINK_NOFOLLOW"),
+            "linkat" => index == 0 && call.has("AT_SYMLINK_FOLLOW"),
+            _ => false,
+        };
+        if follows { LastLink::Followed } else { LastLink::Kept }
+    }
+}
 
 /// What a path refers to.
 struct Named {
@@ -32,20 +58,22 @@ impl Interpreter<'_> {
     fn named(&self, call: &Call<'_>, thread: &Thread, index: usize) -> Result<Named, String> {
         let path = strace::path(call.argument(index + width(call) - 1));
         let directory = if width(call) == 2 { call.argument(index) } else { "AT_FDCWD" };
+        let last = LastLink::of(call, index);
         if path.as_os_str().is_empty() {
-            return self.resolve(thread, Path::new(&format!("/proc/self/fd/{}", call.number::<u32>(index)?)));
+            let descriptor = format!("/proc/self/fd/{}", call.number::<u32>(index)?);
+            return self.resolve(thread, descriptor.as_ref(), last);
         }
         let base = strace::annotation(directory);
         if directory.starts_with("AT_FDCWD") {
             let mut context = thread.context.borrow_mut();
             // The kernel knows better, for example after a `chdir` through a symbolic link.
             context.directory = base.unwrap_or_else(|| context.directory.clone());
-            return self.resolve(thread, &context.directory.join(path));
+            return self.resolve(thread, &context.directory.join(path), last);
         }
-        self.resolve(thread, &base.unwrap_or_default().join(path))
+        self.resolve(thread, &base.unwrap_or_default().join(path), last)
     }
 
-    fn resolve(&self, thread: &Thread, path: &Path) -> Result<Named, String> {
+    fn resolve(&self, thread: &Thread, path: &Path, last: LastLink) -> Result<Named, String> {
         let mut path = PathBuf::from(path);
         if let Some((descriptor, rest)) = through_descriptor(&path)
             && let Some(file) = thread.file(descriptor)
@@ -54,18 +82,55 @@ impl Interpreter<'_> {
             if rest.as_os_str().is_empty() {
                 return Ok(Named { place: Place::Inside(file.path.clone()), node: Some(file.node) });
             }
-            path = self.surroundings.directory.join(&file.path).join(rest);
+            path = self.surroundings.directory.join(to_path(&file.path)).join(rest);
         }
-        let place = self.place(&path)?;
+        self.look_up(&self.without_links(&path, last)?)
+    }
+
+    fn look_up(&self, path: &Path) -> Result<Named, String> {
+        let place = self.place(path)?;
         let node = if let Place::Inside(path) = &place { self.recording.find(path) } else { None };
         Ok(Named { place, node })
     }
 
-    /// What `open` has opened. A path outside can lead anywhere through a symbolic link.
+    /// Replaces the symbolic links of the test in `path`, as the kernel does.
+    fn without_links(&self, path: &Path, last: LastLink) -> Result<PathBuf, String> {
+        let mut resolved = PathBuf::new();
+        let mut left: Vec<OsString> = path.iter().rev().map(OsString::from).collect();
+        let mut links = 0;
+        while let Some(name) = left.pop() {
+            if name == ".." {
+                resolved.pop();
+            } else if name != "." {
+                resolved.push(name);
+            }
+            if left.is_empty() && last == LastLink::Kept {
+                break;
+            }
+            let node = self.look_up(&resolved)?.node;
+            let Some(target) = node.and_then(|node| self.recording.link_target(node)) else { continue };
+            links += 1;
+            if links > MOST_LINKS {
+                return Err("its path has a loop of symbolic links".to_string());
+            }
+            resolved.pop();
+            left.extend(PathBuf::from(OsString::from_vec(target)).iter().rev().map(OsString::from));
+        }
+        Ok(resolved)
+    }
+
+    pub(super) fn change_directory(&self, call: &Call<'_>, thread: &Thread) -> Result<(), String> {
+        let mut context = thread.context.borrow_mut();
+        let path = context.directory.join(strace::path(call.argument(0)));
+        context.directory = self.without_links(&path, LastLink::Followed)?;
+        Ok(())
+    }
+
+    /// What `open` has opened. A path that is not in the test can lead anywhere through a symbolic link.
     fn opened(&self, call: &Call<'_>, thread: &Thread) -> Result<Named, String> {
         let named = self.named(call, thread, 0)?;
         match (&named.place, call.result.and_then(strace::annotation)) {
-            (Place::Outside(_), Some(path)) => self.resolve(thread, &path),
+            (Place::Outside(_) | Place::Excluded, Some(path)) => self.look_up(&path),
             _ => Ok(named),
         }
     }
@@ -136,7 +201,8 @@ impl Interpreter<'_> {
         let named = match call.field("sun_path") {
             // An abstract socket begins with `@`, and has no file.
             Some(path) if path.starts_with('"') => {
-                self.resolve(thread, &thread.context.borrow().directory.join(strace::path(path)))?
+                let path = thread.context.borrow().directory.join(strace::path(path));
+                self.resolve(thread, &path, LastLink::Kept)?
             }
             _ if call.name == "bind" => return Ok(()),
             _ => self.named(call, thread, 0)?,
@@ -147,12 +213,13 @@ impl Interpreter<'_> {
         Ok(())
     }
 
-    pub(super) fn refuse_symlink(&self, call: &Call<'_>, thread: &Thread) -> Result<(), String> {
+    pub(super) fn create_symlink(&mut self, call: &Call<'_>, thread: &Thread) -> Result<(), String> {
         let Place::Inside(path) = self.named(call, thread, 1)?.place else { return Ok(()) };
-        Err(format!(
-            "{path} is a symbolic link. If it need not survive a crash, leave it out with --exclude and a pattern \
-             for its name"
-        ))
+        let target = strace::bytes(call.argument(0));
+        if target.len() > MOST_PATH_BYTES {
+            return Err(format!("the target of {path} has more than {MOST_PATH_BYTES} bytes"));
+        }
+        self.push(Event::CreateSymlink { path, target }).map(drop)
     }
 
     /// Returns the old and the new path if a directory of the test has moved.
@@ -169,7 +236,9 @@ impl Interpreter<'_> {
             }
             (Place::Inside(from), Place::Inside(to)) => {
                 let root = &self.surroundings.directory;
-                let moved = node.is_some_and(Node::is_directory).then(|| (root.join(&from), root.join(&to)));
+                let moved = node
+                    .is_some_and(Node::is_directory)
+                    .then(|| (root.join(to_path(&from)), root.join(to_path(&to))));
                 self.push(Event::Rename { from, to })?;
                 return Ok(moved);
             }

@@ -5,13 +5,14 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::Path;
 use std::sync::Arc;
 
-use crate::disk::Disk;
+use crate::disk::sim::SimDisk;
 use crate::disk::sim::change::{Change, Entry};
 use crate::disk::sim::medium::Medium;
-use crate::disk::sim::{Call, Done, Operation, SimDisk, State};
+
+/// A symbolic link is a file with this mode, whose bytes are its target.
+pub(super) const SYMLINK: u32 = 0o120_777;
 
 /// A file or a directory. Like an inode, it stays the same when its name changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,6 +38,8 @@ impl Node {
 pub enum SyncScope {
     /// The bytes of a file, or the names in a directory.
     Node(Node),
+    /// The bytes of a file, as with `fdatasync`.
+    Data(Node),
     /// The newest write to a file, as with `O_SYNC`.
     LastWrite(Node),
     /// All files and directories.
@@ -51,6 +54,11 @@ pub enum Event {
     /// As with `O_TMPFILE`.
     CreateUnnamedFile,
     CreateDir(String),
+    /// Its target is durable with its name.
+    CreateSymlink {
+        path: String,
+        target: Vec<u8>,
+    },
     Rename {
         from: String,
         to: String,
@@ -86,18 +94,20 @@ pub enum Event {
         scope: SyncScope,
         path: String,
     },
-    Promise(String),
+    /// The first byte of a line of output.
+    Promise,
 }
 
 impl Event {
-    pub(super) const fn is_change(&self) -> bool {
+    /// Whether it changes a name or a byte.
+    pub const fn is_change(&self) -> bool {
         !matches!(
             self,
             Self::CreateUnnamedFile
                 | Self::SetMode { .. }
                 | Self::BeginSync { .. }
                 | Self::EndSync { .. }
-                | Self::Promise(_)
+                | Self::Promise
         )
     }
 }
@@ -116,77 +126,58 @@ impl Player {
 
     /// Returns what the event has created.
     pub(super) fn play(&mut self, event: &Event) -> io::Result<Option<Node>> {
-        let pending = self.disk.pending();
-        let new_id = self.disk.state().medium.next_id;
-        self.perform(event)?;
-        let medium = &self.disk.state().medium;
+        let medium = &mut self.disk.state().medium;
+        let pending = medium.pending();
+        let new_id = medium.next_id;
+        match event {
+            Event::BeginSync { thread } => {
+                self.late_changes.insert(*thread, Vec::new());
+            }
+            Event::EndSync { thread, scope, .. } => {
+                let late = self.late_changes.remove(thread).unwrap_or_default();
+                medium.persist_marked(covered(medium, *scope, late));
+            }
+            _ => perform(medium, event)?,
+        }
         for changes in self.late_changes.values_mut() {
             changes.extend_from_slice(medium.pending.get(pending..).unwrap_or_default());
         }
         Ok(match event {
-            Event::CreateFile(_) | Event::CreateUnnamedFile => Some(Node(Entry::File(new_id))),
+            Event::CreateFile(_) | Event::CreateUnnamedFile | Event::CreateSymlink { .. } => {
+                Some(Node(Entry::File(new_id)))
+            }
             Event::CreateDir(_) => Some(Node(Entry::Directory(new_id))),
             _ => None,
         })
     }
+}
 
-    fn perform(&mut self, event: &Event) -> io::Result<()> {
-        let on = |operation, path| Call::on(operation, Path::new(path));
-        match event {
-            Event::CreateFile(path) => self.step(&on(Operation::Create, path), |state| {
-                state.medium.create_file(path.as_ref()).map(drop)
-            }),
-            Event::CreateUnnamedFile => create_unnamed(&mut self.disk.state().medium),
-            Event::CreateDir(path) => self.disk.create_dir(path.as_ref()),
-            Event::Rename { from, to } => self.disk.rename(from.as_ref(), to.as_ref()),
-            Event::Link { file, from, to } => {
-                self.step(&Call { to: Some(to.as_ref()), ..on(Operation::Link, from) }, |state| {
-                    let file = file.file_in(&state.medium).ok_or(io::ErrorKind::NotFound)?;
-                    state.medium.link_file(file, to.as_ref())
-                })
-            }
-            Event::Remove(path) => self.disk.remove(path.as_ref()),
-            Event::RemoveDir(path) => self.disk.remove_dir(path.as_ref()),
-            Event::Write { file, path, position, bytes } => {
-                let call =
-                    Call { position: *position, length: bytes.len() as u64, ..on(Operation::Write, path) };
-                self.step(&call, |state| write(state, *file, bytes, *position))
-            }
-            Event::SetLength { file, path, length } => {
-                self.step(&Call { length: *length, ..on(Operation::SetLength, path) }, |state| {
-                    let Some(file) = file.file_in(&state.medium) else { return Ok(()) };
-                    state.medium.set_length(file, *length)
-                })
-            }
-            Event::SetMode { node, mode } => {
-                set_mode(&mut self.disk.state().medium, *node, *mode);
-                Ok(())
-            }
-            Event::BeginSync { thread } => {
-                self.late_changes.insert(*thread, Vec::new());
-                Ok(())
-            }
-            Event::EndSync { thread, scope, path } => self.end_sync(*thread, *scope, path),
-            Event::Promise(text) => {
-                self.disk.state().watch_promise(text.clone());
-                Ok(())
-            }
+fn perform(medium: &mut Medium, event: &Event) -> io::Result<()> {
+    match event {
+        Event::CreateFile(path) => medium.create_file(path.as_ref()).map(drop),
+        Event::CreateUnnamedFile => create_unnamed(medium),
+        Event::CreateDir(path) => medium.create_dir(path.as_ref()),
+        Event::CreateSymlink { path, target } => {
+            let file = medium.create_file(path.as_ref())?;
+            medium.file_mut(file)?.mode = SYMLINK;
+            medium.change_at_rest(file, |content| content.write(0, target))
         }
-    }
-
-    fn end_sync(&mut self, thread: u32, scope: SyncScope, path: &str) -> io::Result<()> {
-        let late = self.late_changes.remove(&thread).unwrap_or_default();
-        let is_directory = matches!(scope, SyncScope::Node(Node(Entry::Directory(_))));
-        let operation = if is_directory { Operation::SyncDir } else { Operation::Sync };
-        self.step(&Call::on(operation, Path::new(path)), |state| {
-            let covered = covered(&state.medium.pending, scope, late);
-            state.medium.persist_marked(covered);
+        Event::Rename { from, to } => medium.rename(from.as_ref(), to.as_ref()),
+        Event::Link { file, to, .. } => {
+            medium.link_file(file.file_in(medium).ok_or(io::ErrorKind::NotFound)?, to.as_ref())
+        }
+        Event::Remove(path) => medium.remove(path.as_ref()),
+        Event::RemoveDir(path) => medium.remove_dir(path.as_ref()),
+        Event::Write { file, position, bytes, .. } => write(medium, *file, bytes, *position),
+        Event::SetLength { file, length, .. } => match file.file_in(medium) {
+            Some(file) => medium.set_length(file, *length),
+            None => Ok(()),
+        },
+        Event::SetMode { node, mode } => {
+            set_mode(medium, *node, *mode);
             Ok(())
-        })
-    }
-
-    fn step(&self, call: &Call<'_>, body: impl FnOnce(&mut State) -> io::Result<()>) -> io::Result<()> {
-        self.disk.step(None, call, |state, _| body(state).map(|()| Done::counting((), call.length)))
+        }
+        Event::BeginSync { .. } | Event::EndSync { .. } | Event::Promise => Ok(()),
     }
 }
 
@@ -198,38 +189,45 @@ fn create_unnamed(medium: &mut Medium) -> io::Result<()> {
     medium.opened(id)
 }
 
-fn write(state: &mut State, file: Node, bytes: &[u8], position: u64) -> io::Result<()> {
-    let Some(file) = file.file_in(&state.medium) else { return Ok(()) };
-    state.watch_write(file, bytes, position)?;
-    let count = state.medium.write(file, bytes, position)?;
+fn write(medium: &mut Medium, file: Node, bytes: &[u8], position: u64) -> io::Result<()> {
+    let Some(file) = file.file_in(medium) else { return Ok(()) };
+    let count = medium.write(file, bytes, position)?;
     if count == bytes.len() { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
 }
 
-/// It does nothing to a node that the disk has forgotten.
+/// It does nothing to a symbolic link, or to a node that the disk has forgotten.
 fn set_mode(medium: &mut Medium, node: Node, mode: u32) {
     let stored = match node.0 {
         Entry::File(id) => medium.file_mut(id).map(|file| &mut file.mode),
         Entry::Directory(id) => medium.directory_mut(id).map(|directory| &mut directory.mode),
     };
-    if let Ok(stored) = stored {
+    if let Ok(stored) = stored
+        && *stored != SYMLINK
+    {
         *stored = mode;
     }
 }
 
-/// Marks the `pending` changes that a sync makes durable. The `late` ones were made while it ran.
-fn covered(pending: &[Change], scope: SyncScope, mut late: Vec<Change>) -> Vec<bool> {
+/// Marks the pending changes that a sync makes durable. The `late` ones were made while it ran.
+fn covered(medium: &Medium, scope: SyncScope, mut late: Vec<Change>) -> Vec<bool> {
+    let pending = &medium.pending;
+    let own_name = own_name(medium, scope);
     let mut marks = vec![false; pending.len()];
     // The sectors of the writes that are marked so far.
     let mut sectors: Option<(u64, u64)> = None;
-    for (change, mark) in pending.iter().zip(&mut marks).rev() {
-        if let Some(index) = late.iter().rposition(|other| other == change) {
-            late.truncate(index);
+    for (index, (change, mark)) in pending.iter().zip(&mut marks).enumerate().rev() {
+        if let Some(earlier) = late.iter().rposition(|other| other == change) {
+            late.truncate(earlier);
             continue;
         }
         *mark = match (scope, change) {
             (SyncScope::All, _) => true,
-            (SyncScope::Node(Node(Entry::Directory(id))), _) => change.home() == Some(id),
-            (SyncScope::Node(node) | SyncScope::LastWrite(node), _)
+            _ if own_name.contains(&index) => true,
+            (
+                SyncScope::Node(Node(Entry::Directory(id))) | SyncScope::Data(Node(Entry::Directory(id))),
+                _,
+            ) => change.home() == Some(id),
+            (SyncScope::Node(node) | SyncScope::Data(node) | SyncScope::LastWrite(node), _)
                 if change.writes_to().map(Entry::File) != Some(node.0) =>
             {
                 false
@@ -253,4 +251,23 @@ fn covered(pending: &[Change], scope: SyncScope, mut late: Vec<Change>) -> Vec<b
         };
     }
     marks
+}
+
+/// The pending changes of the synced node's own name that this filesystem makes durable with it. A sync of
+/// only the data needs the file to exist, but no later name of it.
+fn own_name(medium: &Medium, scope: SyncScope) -> Vec<usize> {
+    let (node, most) = match scope {
+        _ if !medium.capabilities.file_sync_persists_entry => return Vec::new(),
+        SyncScope::All => return Vec::new(),
+        SyncScope::Node(node) => (node, usize::MAX),
+        SyncScope::Data(node) | SyncScope::LastWrite(node) => {
+            let file = node.file_in(medium).and_then(|file| medium.file(file).ok());
+            (node, usize::from(file.is_some_and(|file| file.durable_names == 0)))
+        }
+    };
+    let gives_name = |(index, change): (usize, &Change)| match change {
+        Change::Create { entry, .. } | Change::Rename { entry, .. } if *entry == node.0 => Some(index),
+        _ => None,
+    };
+    medium.pending.iter().enumerate().filter_map(gives_name).take(most).collect()
 }

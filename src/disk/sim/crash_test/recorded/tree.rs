@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use super::Node;
+use super::player::{Node, SYMLINK};
 use crate::disk::sim::SimDisk;
 use crate::disk::sim::change::Entry;
 use crate::disk::sim::content::Content;
@@ -18,10 +18,17 @@ pub struct TreeEntry {
     pub path: String,
     /// Hard links have the same one.
     pub node: Node,
-    /// The permission bits.
+    /// The permission bits, unless it is a symbolic link.
     pub mode: u32,
     /// A directory has none.
     pub bytes: Option<Bytes>,
+}
+
+impl TreeEntry {
+    /// Where it leads, if it is a symbolic link.
+    pub fn link_target(&self) -> Option<Vec<u8>> {
+        self.bytes.as_ref().filter(|_| self.mode == SYMLINK)?.content.to_vec()
+    }
 }
 
 /// The content of a file. Most of a large one can be a hole.
