@@ -35,7 +35,7 @@ CHECKS = {"true": "true", "Python": f"{shlex.quote(sys.executable)} orders.py"}
 
 def measure(tool: Path, commits: int, check: str) -> None:
     command = [str(tool), "crash-test", "--json", "--budget", str(SECONDS), "--check", CHECKS[check]]
-    command += ["--", sys.executable, "orders.py", str(commits)]
+    command += ["--allow-untested-promises", "--", sys.executable, "orders.py", str(commits)]
     with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
         assert process.stdout
         report = json.load(process.stdout)

@@ -243,3 +243,24 @@ fn a_stored_replay_names_the_same_state_as_in_its_release() {
         assert_eq!(found.get(), digest, "{text}");
     }
 }
+
+#[test]
+fn a_torn_truncation_is_found_and_explained() {
+    let failure = CrashTest::new().faults(false).try_run(
+        |disk, promises| {
+            let mut file = File::create(disk, "/state")?;
+            file.write_all(b"new, and more")?;
+            file.sync()?;
+            disk.sync_dir("/".as_ref())?;
+            promises.push(());
+            Ok(file.set_length(3)?)
+        },
+        |disk, promised| {
+            let state = disk.read_file("/state").unwrap_or_default();
+            assert!(promised.is_empty() || state == b"new" || state == b"new, and more");
+            Ok(())
+        },
+    );
+    let text = failure.unwrap_err().to_string();
+    assert!(text.contains("from 13 to 3, which has left zeros after the new length"), "{text}");
+}

@@ -24,6 +24,8 @@ pub(super) struct Call<'a> {
     arguments: &'a str,
     /// `None` if the call has failed, or has never returned.
     pub(super) result: Option<&'a str>,
+    /// Whether the next call of its thread has the same name and the same descriptor.
+    pub(super) is_continued: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,10 +50,21 @@ pub(super) fn parse(text: &str) -> Result<Trace<'_>, String> {
             return Err(format!("line {number} of the output of strace is not understood: {start}"));
         }
     }
+    trace.mark_continued_calls();
     Ok(trace)
 }
 
 impl<'a> Trace<'a> {
+    fn mark_continued_calls(&mut self) {
+        let mut next_calls = BTreeMap::new();
+        // An allocator can make these calls anywhere.
+        let is_own = |call: &&mut Call<'_>| !matches!(call.name, "mmap" | "munmap" | "mremap" | "mprotect");
+        for call in self.calls.iter_mut().rev().filter(is_own) {
+            let kind = (call.name, call.argument(0));
+            call.is_continued = next_calls.insert(call.thread, kind) == Some(kind);
+        }
+    }
+
     /// `unfinished` has the index of each call that has begun in an earlier line, by its thread.
     fn add(&mut self, line: &'a str, unfinished: &mut BTreeMap<u32, usize>) -> Option<()> {
         let (thread, text) = line.split_once(' ')?;
@@ -84,10 +97,24 @@ impl<'a> Trace<'a> {
         // A note in angle brackets says why the line ends: "unfinished", "detached" or "pid changed to 7".
         if let Some((arguments, _)) = rest.strip_suffix(" ...>").and_then(|rest| rest.rsplit_once('<')) {
             unfinished.insert(thread, index);
-            self.calls.push(Call { thread, thread_at_end: thread, name, arguments, result: None });
+            self.calls.push(Call {
+                thread,
+                thread_at_end: thread,
+                name,
+                arguments,
+                result: None,
+                is_continued: false,
+            });
         } else {
             let (arguments, result) = split_result(rest)?;
-            self.calls.push(Call { thread, thread_at_end: thread, name, arguments, result });
+            self.calls.push(Call {
+                thread,
+                thread_at_end: thread,
+                name,
+                arguments,
+                result,
+                is_continued: false,
+            });
             self.edges.push((Edge::End, index));
         }
         Some(())

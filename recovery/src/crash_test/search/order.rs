@@ -52,7 +52,7 @@ pub(super) const fn is_step(event: &Event) -> bool {
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
-    /// Right after a promise, or at the end.
+    /// Right after a promise, at the start, or at the end.
     Promised,
     BeforeSync,
     Other,
@@ -89,7 +89,11 @@ impl<'a> Order<'a> {
     pub(super) fn new(recording: &'a Recording, model: Model, seed: u64) -> Order<'a> {
         let mut moments = moments(recording.events());
         let first_promised = moments.iter().find(|(_, kind)| *kind == Kind::Promised).copied();
-        let edges = [first_promised, moments.last().copied()];
+        // A check that fails on the starting state must never pass, however small the budget is.
+        if let Some((_, kind)) = moments.first_mut() {
+            *kind = Kind::Promised;
+        }
+        let edges = [moments.first().copied(), first_promised, moments.last().copied()];
         moments.sort_by_cached_key(|item| {
             let mut hasher = DefaultHasher::new();
             (seed, item.0).hash(&mut hasher);

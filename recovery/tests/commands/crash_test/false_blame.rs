@@ -55,6 +55,19 @@ fn processes_can_append_to_one_file() {
 }
 
 #[test]
+fn the_lines_of_processes_do_not_mix_unless_one_continues_the_other() {
+    let Some(desk) = Desk::new() else { return };
+    let options = ["--states", "5", "--allow-untested-promises"];
+    let script =
+        "import os\nos.mkdir('a'); os.fork(); os.fork()\nfor _ in range(100): print('a', 'b', flush=True)";
+    let pieces = "mkdir a; printf a; /bin/echo ' b'; /bin/echo -n a; /bin/echo -n ' b'; echo";
+    for (program, lines) in [(["python3", "-c", script], 400), (["sh", "-c", pieces], 2)] {
+        let report = desk.report(&options, "! grep -vx 'a b'", &program);
+        assert_eq!((&report["passed"], &report["promises"]), (&true.into(), &lines.into()), "{report:#}");
+    }
+}
+
+#[test]
 fn a_symbolic_link_is_a_name_that_needs_a_sync() {
     let Some(desk) = Desk::new() else { return };
     let program =

@@ -48,12 +48,12 @@ fn delays_do_not_count_against_the_timeout_and_the_syncs_without_one_are_counted
 }
 
 #[test]
-fn a_promise_before_the_sync_of_a_large_file_fails_in_the_first_state() {
+fn a_promise_before_the_sync_of_a_large_file_fails_at_once() {
     let Some(desk) = Desk::new() else { return };
     desk.write("data", "");
     let program = "yes | dd of=data bs=4k count=1024 iflag=fullblock status=none && echo saved && sync data";
     let report = desk.report(&[], "! read promise || [ $(wc -l < data) = 2097152 ]", &["sh", "-c", program]);
-    assert_eq!((&report["passed"], &report["states"]), (&false.into(), &1.into()), "{report:#}");
+    assert_eq!((&report["passed"], &report["states"]), (&false.into(), &2.into()), "{report:#}");
 }
 
 #[test]
@@ -148,6 +148,8 @@ fn promises_that_were_not_tested_are_no_pass() {
         assert_eq!(waived["warnings"][0]["code"], code);
     }
     desk.passes(&[], "true", &["touch", "a"]);
+    // This check ignores the promise too, and must not count as one that notices a loss.
+    desk.fails(&["--states", "1"], "[ -e a ]", &["sh", "-c", "touch a && sync . && echo 1"]);
     // With both promises, the starting state is right. The check still looks at them.
     let check = r#"[ "$(tail -1)" != added ] || [ -e a ]"#;
     desk.passes(

@@ -18,7 +18,9 @@ has() { log-repair dump --format raw "$2" > dumped && cmp "$1" dumped; }
 fn assert_survives(desk: &Desk, seed: u64, program: &str, check: &str) {
     desk.write("check.sh", &format!("{PRELUDE}{check}"));
     let budget = if search::has_fixed_seeds() { "2" } else { "10" };
-    let options = ["--copy", ".", "--budget", budget, "--seed", &seed.to_string()];
+    // Some damage, such as that of an index, changes no record. The check then also passes on the starting state.
+    let options =
+        ["--copy", ".", "--budget", budget, "--seed", &seed.to_string(), "--allow-untested-promises"];
     let report = desk.report(&options, "sh -x check.sh", &["sh", "-c", &format!("{program} && echo done")]);
     assert_eq!(report["passed"], true, "{program}: {report:#}");
 }

@@ -15,7 +15,12 @@ const MOST_ZEROED_BYTES: u64 = 64 << 20;
 
 impl Interpreter<'_> {
     pub(super) fn begin_write(&mut self, call: &Call<'_>) -> Result<(), String> {
-        if self.place_of_descriptor(call)? == Place::Stdout { self.print(&written(call)?) } else { Ok(()) }
+        if self.place_of_descriptor(call)? == Place::Stdout {
+            for _ in 0..self.output.add(call, &written(call)?) {
+                self.push(Event::Promise)?;
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn end_call_on_file(&mut self, call: &Call<'_>, file: &mut OpenFile) -> Result<(), String> {

@@ -5,6 +5,7 @@
 //! file of the test becomes an event or an error.
 
 mod contents;
+mod lines;
 mod names;
 mod races;
 
@@ -17,6 +18,8 @@ use super::Recorded;
 use super::places::{Place, Surroundings};
 use super::processes::{Context, SharedFile, Thread};
 use super::strace::{self, Call, Edge};
+use crate::crash_test::names::shown;
+use lines::Lines;
 
 /// All that can change a file or a descriptor. strace skips those that the processor does not have.
 pub(in crate::crash_test) const TRACED_CALLS: &str = "\
@@ -61,7 +64,9 @@ pub(in crate::crash_test) fn interpret(
     for (edge, index) in trace.edges {
         let Some(call) = trace.calls.get(index).filter(|call| call.result.is_some()) else { continue };
         let interpreted = interpreter.step(edge, call, &mut threads);
-        interpreted.map_err(|why| format!("the program's call of {} cannot be tested: {why}", call.name))?;
+        interpreted.map_err(|why| {
+            format!("the program's call of {} cannot be tested: {}", call.name, shown(&why))
+        })?;
     }
     Ok(interpreter.finish())
 }
@@ -83,15 +88,6 @@ struct Interpreter<'a> {
     zeroed_bytes: u64,
     output: Lines,
     changed_outside: BTreeSet<PathBuf>,
-}
-
-/// The standard output.
-#[derive(Default)]
-struct Lines {
-    /// The last one can still grow.
-    lines: Vec<Vec<u8>>,
-    is_inside_line: bool,
-    bytes: u64,
 }
 
 impl<'a> Interpreter<'a> {
@@ -213,22 +209,6 @@ impl<'a> Interpreter<'a> {
         if let Place::Outside(path) = place {
             self.changed_outside.insert(path);
         }
-    }
-
-    fn print(&mut self, bytes: &[u8]) -> Result<(), String> {
-        self.output.bytes += bytes.len() as u64;
-        for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
-            let text = piece.strip_suffix(b"\n").unwrap_or(piece);
-            match self.output.lines.last_mut().filter(|_| self.output.is_inside_line) {
-                Some(line) => line.extend(text),
-                None => {
-                    self.push(Event::Promise)?;
-                    self.output.lines.push(text.to_vec());
-                }
-            }
-            self.output.is_inside_line = !piece.ends_with(b"\n");
-        }
-        Ok(())
     }
 
     fn finish(self) -> Recorded {
