@@ -38,7 +38,8 @@ far on its standard input, and fails with any exit code but 0. Without a check, 
 unsynced at each promise.
 
 The exit code is 0 if each state passed, 4 if one failed, and 8 if the program or its promises could not be \
-tested. The command needs Linux and strace. A recording can have up to 256 MiB, which holds about 60 MiB of written data.
+tested. The command needs Linux and strace. A recording can have up to 256 MiB, which holds about 60 MiB of \
+written data.
 
 Example:
   log-repair crash-test --check 'python3 check.py' -- python3 orders.py";

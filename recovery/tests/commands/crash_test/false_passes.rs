@@ -85,7 +85,8 @@ fn a_promise_counts_from_its_first_byte_also_without_a_flush() {
          return write(file, \"new\", 3) != 3 || printf(\"saved\\n\") < 0 || fsync(file); }",
     );
     desk.fails(&["--copy", "data", "--setup", "cc -o save save.c"], SAVED, &["./save"]);
-    let script = "import os; file = os.open('data', os.O_WRONLY); os.write(file, b'new'); print('saved'); os.fsync(file)";
+    let script = "import os; file = os.open('data', os.O_WRONLY); os.write(file, b'new'); \
+                  print('saved'); os.fsync(file)";
     desk.fails(&["--copy", "data"], SAVED, &["python3", "-c", script]);
     let story = desk.fails(&[], SAVED, &["sh", "-c", "printf new 1<> data; printf sav; sync data; echo ed"]);
     assert_says(&story, "It had promised: saved");
