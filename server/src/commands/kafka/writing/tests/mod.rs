@@ -11,10 +11,12 @@ mod links;
 mod orders;
 
 use std::collections::BTreeSet;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use clap::{Args, FromArgMatches};
+use stonelog::disk::Disk;
+use stonelog::disk::sim::SimDisk;
 use stonelog_cluster::kafka::OwnedRecord;
 use stonelog_cluster::sim::{Stream, Tasks, try_seeded};
 use tokio::task::LocalSet;
@@ -31,7 +33,7 @@ use super::retention::Retention;
 use super::sender::Sender;
 use crate::commands::kafka::cluster::Cluster;
 use crate::commands::remote::Target;
-use crate::support::system::{disk, now_millis, spawn};
+use crate::support::system::{now_millis, spawn};
 use broker::Broker;
 
 /// The sockets are simulated too.
@@ -187,11 +189,25 @@ async fn execute(command: Command, load: Load) -> Told {
     }
 }
 
+/// Its wall clock follows the simulated time, so that records age during an outage.
+fn disk_with_running_clock() -> Arc<dyn Disk> {
+    const STEP_MILLIS: u64 = 10_000;
+    let disk = Arc::new(SimDisk::new(0));
+    let clock = disk.clone();
+    tokio::task::spawn_local(async move {
+        loop {
+            sleep(Duration::from_millis(STEP_MILLIS)).await;
+            clock.set_now_millis(clock.now_millis() + STEP_MILLIS);
+        }
+    });
+    disk
+}
+
 fn run(command: Command, load: Load, broker: Broker) -> Run {
     let case = format!("{command:?}, {load:?}, {} partitions, {:?}", broker.logs.len(), broker.events);
     let whole = async {
         let broker = broker.start().await;
-        let process = Tasks::on(disk(), None, Stream::new(0, "command"));
+        let process = Tasks::on(disk_with_running_clock(), None, Stream::new(0, "command"));
         let begun = Instant::now();
         let told = timeout(Duration::from_secs(7200), process.run(execute(command, load))).await;
         let messages = process.take_output().replace('\n', " ");
