@@ -311,6 +311,8 @@ fn a_run_reads_only_the_newest_pieces_of_a_large_active_segment() {
         log.close().unwrap();
         saved.map(|_| bytes)
     };
+    // Each run reads the first record, for its time.
+    save_after(vec![0; 10]).unwrap();
     save_after(vec![0; 5 << 20]).unwrap();
     save_after(vec![1; 100_000]).unwrap();
     let old = common::files(&disk);
@@ -319,7 +321,7 @@ fn a_run_reads_only_the_newest_pieces_of_a_large_active_segment() {
 
     backup_rules::put_back(&disk, &old);
     let refusal = save_after(vec![3; 100_000]).unwrap_err().to_string();
-    assert!(refusal.contains("record 2 differs"), "{refusal}");
+    assert!(refusal.contains("record 3 differs"), "{refusal}");
 }
 
 /// Repeats a backup, and makes a different request fail each time. The test tries two kinds of

@@ -11,7 +11,7 @@ use crate::api::reads::stored::Stored;
 use crate::api::reads::wanted::Wanted;
 use crate::format::messages::inquiry::Query;
 use crate::format::parts::transactions::{Aborted, Outcomes};
-use crate::support::error::Result;
+use crate::support::error::{Error, Result};
 
 /// What transactions make of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,6 +63,58 @@ pub struct Stable {
 }
 
 impl ReplicatedLog {
+    /// Reads the committed record at `offset` from this node's disk. If the record is damaged
+    /// there, fetches it from another node.
+    ///
+    /// # Errors
+    /// Returns [`Error::OutOfRange`] if there is no record at `offset`, [`Error::Compacted`] if
+    /// compaction has removed it, and [`Error::Lost`] if a repair has given it up. A record of a Kafka
+    /// transaction is out of range while that is open, and [`Error::Hidden`] if it is aborted. Returns
+    /// [`Error::Io`] if the record cannot be read. For other errors, see [`ReplicatedLog::offsets`].
+    pub async fn read(&self, offset: u64) -> Result<Record> {
+        loop {
+            let record = self.anywhere(Query::Record(offset), || self.read_here(offset)).await?;
+            let Some(outcomes) = self.outcomes_of(std::slice::from_ref(&record)).await? else { continue };
+            return match Fate::of(&record, &outcomes) {
+                Fate::Valid => Ok(record),
+                Fate::Unstable => Err(self.not_yet_stable(offset).await),
+                Fate::Aborted | Fate::Marker(_) => Err(Error::Hidden { offset }),
+            };
+        }
+    }
+
+    /// Reads the record at `offset`, and as many of the next ones as fit into about `bytes`. Each
+    /// record counts with its attributes, and with 32 bytes more. Skips the records that compaction
+    /// has removed, and those that are [hidden](Error::Hidden). Ends at an open Kafka transaction.
+    ///
+    /// # Errors
+    /// See [`ReplicatedLog::read`]. The result is never empty: without a record, it is [`Error::OutOfRange`].
+    pub async fn read_many(&self, mut offset: u64, bytes: usize) -> Result<Vec<Record>> {
+        let mut valid = Vec::new();
+        while valid.is_empty() {
+            for (fate, record) in self.read_with_fates(offset, bytes).await? {
+                offset = record.offset.saturating_add(1);
+                match fate {
+                    Fate::Valid => valid.push(record),
+                    Fate::Unstable if valid.is_empty() => {
+                        return Err(self.not_yet_stable(record.offset).await);
+                    }
+                    Fate::Unstable => break,
+                    Fate::Aborted | Fate::Marker(_) => {}
+                }
+            }
+        }
+        Ok(valid)
+    }
+
+    /// The error for a record that an open transaction holds back.
+    async fn not_yet_stable(&self, offset: u64) -> Error {
+        match self.offsets().await {
+            Ok(offsets) => Error::OutOfRange { offset, first: offsets.start, next: offset },
+            Err(error) => error,
+        }
+    }
+
     pub(crate) async fn outcomes(&self, offsets: Range<u64>) -> Result<Outcomes> {
         self.anywhere(Query::Outcomes(offsets.clone()), || self.outcomes_here(offsets.clone())).await
     }

@@ -1,4 +1,4 @@
-//! Reads committed records from this node: one, or many.
+//! Reads committed records from this node, also those that a transaction hides.
 //!
 //! Invariant: a read skips only what compaction has removed. If the log restarts meanwhile, for example
 //! to mend its files, the read goes on afterwards.
@@ -10,7 +10,6 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::api::log::ReplicatedLog;
-use crate::api::reads::committed::Fate;
 use crate::api::reads::record::{Record, each_kept, each_record, record};
 use crate::format::entry::Entry;
 use crate::format::messages::inquiry::Query;
@@ -22,26 +21,6 @@ use crate::support::error::{Error, Result};
 use crate::support::io::damaged;
 
 impl ReplicatedLog {
-    /// Reads the committed record at `offset` from this node's disk. If the record is damaged
-    /// there, fetches it from another node.
-    ///
-    /// # Errors
-    /// Returns [`Error::OutOfRange`] if there is no record at `offset`, [`Error::Compacted`] if
-    /// compaction has removed it, and [`Error::Lost`] if a repair has given it up. A record of a Kafka
-    /// transaction is out of range while that is open, and [`Error::Hidden`] if it is aborted. Returns
-    /// [`Error::Io`] if the record cannot be read. For other errors, see [`ReplicatedLog::offsets`].
-    pub async fn read(&self, offset: u64) -> Result<Record> {
-        loop {
-            let record = self.anywhere(Query::Record(offset), || self.read_here(offset)).await?;
-            let Some(outcomes) = self.outcomes_of(std::slice::from_ref(&record)).await? else { continue };
-            return match Fate::of(&record, &outcomes) {
-                Fate::Valid => Ok(record),
-                Fate::Unstable => Err(self.not_yet_stable(offset).await),
-                Fate::Aborted | Fate::Marker(_) => Err(Error::Hidden { offset }),
-            };
-        }
-    }
-
     pub(crate) async fn read_here(&self, offset: u64) -> Result<Record> {
         self.read_with(Some(offset), move |store, now| {
             if offset < now.compacted {
@@ -64,38 +43,6 @@ impl ReplicatedLog {
     pub async fn read_latest(&self, offset: u64) -> Result<Record> {
         self.latest().await?;
         self.read(offset).await
-    }
-
-    /// Reads the record at `offset`, and as many of the next ones as fit into about `bytes`. Each
-    /// record counts with its attributes, and with 32 bytes more. Skips the records that compaction
-    /// has removed, and those that are [hidden](Error::Hidden). Ends at an open Kafka transaction.
-    ///
-    /// # Errors
-    /// See [`ReplicatedLog::read`]. The result is never empty: without a record, it is [`Error::OutOfRange`].
-    pub async fn read_many(&self, mut offset: u64, bytes: usize) -> Result<Vec<Record>> {
-        let mut valid = Vec::new();
-        while valid.is_empty() {
-            for (fate, record) in self.read_with_fates(offset, bytes).await? {
-                offset = record.offset.saturating_add(1);
-                match fate {
-                    Fate::Valid => valid.push(record),
-                    Fate::Unstable if valid.is_empty() => {
-                        return Err(self.not_yet_stable(record.offset).await);
-                    }
-                    Fate::Unstable => break,
-                    Fate::Aborted | Fate::Marker(_) => {}
-                }
-            }
-        }
-        Ok(valid)
-    }
-
-    /// The error for a record that an open transaction holds back.
-    async fn not_yet_stable(&self, offset: u64) -> Error {
-        match self.offsets().await {
-            Ok(offsets) => Error::OutOfRange { offset, first: offsets.start, next: offset },
-            Err(error) => error,
-        }
     }
 
     /// Like [`ReplicatedLog::read_many`], whatever transactions make of the records.

@@ -23,6 +23,7 @@ use crate::offline::alone::StartAlone;
 pub use crate::offline::backup::{Mode, RestoreOptions};
 use crate::offline::backup::{backups, copy_back, outdated, save};
 pub use crate::offline::dump::dump_with_fates;
+use crate::offline::moved;
 use crate::offline::positions::{self, Position};
 use crate::offline::progress::Progress;
 use crate::offline::share::unnamed;
@@ -203,7 +204,7 @@ pub fn start_alone(
 /// See there.
 pub fn accept_move(disk: &Arc<dyn Disk>, directory: &Path) -> Done {
     check_local(directory)?;
-    super::accept_move(disk, directory)?;
+    moved::accept_move(disk, directory)?;
     Ok(print("The node now trusts this directory. Delete the original, so that nobody starts it again.\n")?)
 }
 
