@@ -188,15 +188,17 @@ def test_a_task_ends_only_when_the_messages_of_its_threads_are_stored(shop, disk
 def test_a_task_that_is_acknowledged_early_succeeds_only_after_its_sends(shop, disk):
     shop.configure(result_backend="rpc://")
     chain(shop, 1).delay()
+    # An empty queue would free its store, and the message would then fit into a file.
+    shop.send("note", "behind")
     disk.fill()
-    worker = shop.worker(task_acks_late=False)
+    worker = shop.worker("-c1", task_acks_late=False)
     until(lambda: KEPT in worker.output())
     worker.terminate()
     until(lambda: "Warm shutdown" in worker.output())
     assert "succeeded" not in worker.output()
     disk.free()
     assert worker.wait(PATIENCE) == 0
-    assert shop.counts() == {"waiting": 1}
+    assert shop.counts() == {"waiting": 2}
     assert "Traceback" not in worker.output()
 
 
