@@ -55,8 +55,8 @@ command("queue show", f"queue show queue {ids[-1].start}")
 command("queue health", "queue health queue --allow-no-worker --max-wait 1h")
 command("queue push", "queue push queue job")
 command("queue cancel", f"queue cancel queue {ids[-1].start} --apply")
-for verb, name in ("retry", "queue retry all"), ("discard", "queue discard all"):
+for verb, flags in ("retry", "--all"), ("discard", "--all --apply"):
     with stonelog.Queue("queue", durability=1.0) as queue:
         set_aside(queue)
-    command(name, f"queue {verb} queue --all --apply")
+    command(f"queue {verb} all", f"queue {verb} queue {flags}")
 command("queue clear", "queue clear queue --apply")
