@@ -189,7 +189,8 @@ impl<'a> Report<'a> {
                  not tried each loss at them. For more, raise {option}, or change --seed"
             )
         };
-        let (seconds, seed) = (searched.time.as_secs_f64(), self.arguments.seed);
+        let seconds = searched.time.as_secs_f64();
+        let seed = self.arguments.seed;
         format!("{states} in {seconds:.1} s, with {promises} and the seed {seed}. {extent}.")
     }
 

@@ -107,7 +107,8 @@ async fn compare_with(group: &Group, raft: u64, next: &mut u64, end: u64) -> io:
 
 /// The checksums of the first applied entries in `indexes`.
 pub(crate) async fn checksums(group: &Group, indexes: Range<u64>) -> io::Result<Checksums> {
-    let (store, applied) = (group.store.clone(), group.applied.state().applied);
+    let store = group.store.clone();
+    let applied = group.applied.state().applied;
     group.io.run(move || read_checksums(&store, applied, indexes)).await
 }
 

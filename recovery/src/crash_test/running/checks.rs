@@ -103,7 +103,9 @@ impl<'a> Checks<'a> {
         if let (1, Some(first)) = (self.width(), states.first()) {
             return Ok(vec![self.run_alone(first)?]);
         }
-        let (runner, next, has_failed) = (&self.runner, AtomicUsize::new(0), AtomicBool::new(false));
+        let runner = &self.runner;
+        let next = AtomicUsize::new(0);
+        let has_failed = AtomicBool::new(false);
         let work = |leftovers: &mut Leftovers| {
             let mut results = Vec::new();
             while !has_failed.load(Ordering::SeqCst) {

@@ -184,7 +184,8 @@ fn effects(expected: Option<&TreeEntry>, found: Option<&TreeEntry>) -> Vec<Strin
         (Some(expected), Some(found)) => (&expected.bytes, &found.bytes),
     };
     let (Some(expected), Some(found)) = (expected, found) else { return Vec::new() };
-    let (wanted, length) = (expected.length(), found.length());
+    let wanted = expected.length();
+    let length = found.length();
     let mut effects = Vec::new();
     if length < wanted {
         effects.push(format!("is short: it has {length} of {wanted} bytes"));
