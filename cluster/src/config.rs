@@ -169,8 +169,9 @@ impl Config {
         self
     }
 
-    /// Allows connections to other machines without [`Config::tls`]. Anyone who can reach the port
-    /// can then read and write everything, unless [`Config::peer_secrets`] is set.
+    /// Allows connections to other machines, and to other users of this one, without [`Config::tls`].
+    /// Anyone who can reach the port can then read and write everything, unless
+    /// [`Config::peer_secrets`] is set.
     pub fn insecure(mut self) -> Config {
         self.insecure = true;
         self
@@ -301,9 +302,10 @@ impl Config {
     }
 
     pub(crate) fn transport(&self) -> Arc<dyn Transport> {
+        let is_private = self.tls.is_none() && self.secrets.is_none() && !self.insecure;
         match &self.transport {
             Some(transport) => transport.clone(),
-            None => Arc::new(Tcp { tls: self.tls.clone(), insecure: self.insecure }),
+            None => Arc::new(Tcp { tls: self.tls.clone(), insecure: self.insecure, is_private }),
         }
     }
 

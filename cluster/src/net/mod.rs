@@ -4,6 +4,7 @@
 //! `server` answers the requests of other nodes. `peers` knows the address of each node. Messages
 //! are sent in frames of a limited length. `pulses` knows which nodes answer, and `clocks` their time.
 //! `gate` keeps strangers out where there are no certificates, and `keys` is its handshake.
+//! Where there is no credential at all, `users` keeps the other users of the machine out.
 
 pub(crate) mod clocks;
 pub(crate) mod frame;
@@ -17,3 +18,4 @@ pub(crate) mod server;
 pub(crate) mod socket;
 pub(crate) mod tls;
 pub(crate) mod transport;
+mod users;

@@ -10,6 +10,10 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket, lookup_host};
 
 use crate::net::socket::Socket;
 use crate::net::tls::Tls;
+use crate::net::users::{OtherEnd, check_other_end};
+
+/// The pauses while a dialled node has not accepted the connection, in milliseconds.
+const PAUSES: [u64; 8] = [1, 2, 5, 20, 50, 200, 500, 2000];
 
 /// Opens connections to other nodes, and accepts connections from them.
 pub(crate) trait Transport: Debug + Send + Sync {
@@ -32,6 +36,8 @@ pub(crate) struct Tcp {
     pub(crate) tls: Option<Tls>,
     /// Whether plain TCP to other machines is allowed.
     pub(crate) insecure: bool,
+    /// Whether the other end must belong to this process's user.
+    pub(crate) is_private: bool,
 }
 
 impl Tcp {
@@ -61,6 +67,9 @@ impl Transport for Tcp {
                     Err(error) => outcome = Err(error),
                     Ok(stream) => {
                         stream.set_nodelay(true)?;
+                        if self.is_private {
+                            await_own_user(&stream).await?;
+                        }
                         return match &self.tls {
                             Some(tls) => tls.connect(address, stream).await,
                             None => Ok(Box::new(stream) as Socket),
@@ -78,9 +87,21 @@ impl Transport for Tcp {
                 self.check(&candidate)?;
             }
             let listener = bind(address).await?;
-            Ok(Box::new(Accepting { listener, tls: self.tls.clone() }) as Box<dyn Listener>)
+            let accepting = Accepting { listener, tls: self.tls.clone(), is_private: self.is_private };
+            Ok(Box::new(accepting) as Box<dyn Listener>)
         })
     }
+}
+
+/// A connection has a user at its other end only once that user has accepted it.
+async fn await_own_user(stream: &TcpStream) -> io::Result<()> {
+    for millis in PAUSES {
+        if check_other_end(stream).await? == OtherEnd::OwnUser {
+            return Ok(());
+        }
+        tokio::time::sleep(Duration::from_millis(millis)).await;
+    }
+    Err(io::ErrorKind::TimedOut.into())
 }
 
 /// Whether the address names all interfaces, like `0.0.0.0:7000`. No other machine can dial it.
@@ -128,6 +149,7 @@ async fn bind(address: &str) -> io::Result<TcpListener> {
 struct Accepting {
     listener: TcpListener,
     tls: Option<Tls>,
+    is_private: bool,
 }
 
 impl Listener for Accepting {
@@ -140,7 +162,11 @@ impl Listener for Accepting {
             let (stream, _) = self.listener.accept().await?;
             stream.set_nodelay(true)?;
             let tls = self.tls.clone();
+            let is_private = self.is_private;
             let ready: BoxFuture<'static, io::Result<Socket>> = Box::pin(async move {
+                if is_private && check_other_end(&stream).await? == OtherEnd::Unheld {
+                    return Err(io::ErrorKind::ConnectionAborted.into());
+                }
                 match tls {
                     Some(tls) => tls.accept(stream).await,
                     None => Ok(Box::new(stream) as Socket),

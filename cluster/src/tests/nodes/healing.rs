@@ -223,7 +223,8 @@ async fn the_directories_of_the_first_release_open_whole() {
     }
     let start = |id| {
         let config = cluster.config(id);
-        let transport = Arc::new(Only(Tcp { tls: None, insecure: false }, config.peers.clone()));
+        let transport =
+            Arc::new(Only(Tcp { tls: None, insecure: false, is_private: false }, config.peers.clone()));
         Node::start(Config { transport: Some(transport), ..config })
     };
     for node in &futures_util::future::try_join_all((1..=3).map(start)).await.unwrap() {

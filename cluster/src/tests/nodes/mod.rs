@@ -11,4 +11,6 @@ mod reading;
 mod refusals;
 mod space;
 mod transactions;
+#[cfg(target_os = "linux")]
+mod users;
 mod watching;
