@@ -13,6 +13,7 @@ use crate::api::log::ReplicatedLog;
 use crate::api::reports::status::Status;
 use crate::api::serving::Reads;
 use crate::config::Config;
+use crate::files::clock::WallClock;
 use crate::files::fence::Fence;
 use crate::files::identity::Identity;
 use crate::files::ledger::Ledger;
@@ -86,7 +87,7 @@ impl Node {
             let config = config.clone();
             io.run(move || prepare(&config, run)).await.map_err(Error::io(Error::OPENING_DIRECTORY))?
         };
-        let Prepared { lock, identity, ledger, space, gate } = prepared;
+        let Prepared { lock, identity, ledger, space, gate, clock } = prepared;
         let file = Identity::file(config.disk.clone(), &config.directory);
         let ledger = Arc::new(ledger);
         let identity = OwnIdentity::new(address, run, identity, file, ledger.clone(), io);
@@ -98,6 +99,7 @@ impl Node {
             peers: Arc::new(Peers::new(transport, identity, ledger, gate)),
             holds: Arc::new(Holds::new(config.is_archived, space.clone())),
             space,
+            clock: Arc::new(clock),
             scrubbing: Arc::default(),
             scrub_queue: Arc::default(),
             budget: Arc::new(Budget::new(config.cache_bytes)),
@@ -285,6 +287,7 @@ struct Prepared {
     ledger: Ledger,
     space: Space,
     gate: Option<Gate>,
+    clock: WallClock,
 }
 
 /// Creates the directories, locks the data directory, and increments the start counter.
@@ -328,7 +331,8 @@ fn prepare(config: &Config, run: u64) -> io::Result<Prepared> {
     let identity = space.spend(|| Identity::start(&file, config.id, &**disk))?;
     let gate = space.spend(|| open_gate(config))?;
     open_journal(config, &ledger)?;
-    Ok(Prepared { lock, identity, ledger, space, gate })
+    let clock = WallClock::open(disk, &config.directory)?;
+    Ok(Prepared { lock, identity, ledger, space, gate, clock })
 }
 
 fn open_journal(config: &Config, ledger: &Ledger) -> io::Result<()> {

@@ -81,6 +81,16 @@ impl ReplicatedLog {
         let shared = &self.host().shared;
         shared.peers.clocks.agreed_millis(shared.config.disk.now_millis())
     }
+
+    /// What [`Self::agreed_millis`] was `age` milliseconds ago, or earlier. A jump of the clock is no time.
+    pub fn agreed_millis_before(&self, age: u64) -> Option<u64> {
+        let shared = &self.host().shared;
+        let moment = shared.clock.read();
+        match shared.peers.clocks.agreed_millis(moment.millis) {
+            agreed if agreed == moment.millis => moment.before(age),
+            agreed => agreed.checked_sub(age),
+        }
+    }
 }
 
 /// The name of each log that this node leads, with the producer of each transaction that is open there.

@@ -5,8 +5,10 @@
 //! their syncs. `witness` and `ledger` let a node notice that it has lost data, and `witnesses` saves the
 //! former. `fence` is the ledger's note of such a loss, and `birth` tells the ledger from a copy of it.
 //! `unfinished` and `recovered` are what the tools tell the next start. `tree` handles whole directories.
+//! `clock` remembers the jumps of the wall clock.
 
 pub(crate) mod birth;
+pub(crate) mod clock;
 pub(crate) mod fence;
 pub(crate) mod identity;
 pub(crate) mod journal;

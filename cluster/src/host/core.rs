@@ -152,7 +152,11 @@ impl Host {
             self.tasks.finish().await;
             let (open, ledger) = (self.logs.take_files(), self.shared.peers.ledger.clone());
             let config = self.shared.config.clone();
+            let clock = self.shared.clock.clone();
             let closed = Io::of(&*self.shared.config.disk).run(move || {
+                // The next run could not tell a jump of the last seconds from time that has passed.
+                clock.read();
+                clock.save();
                 open.iter().for_each(|found| found.close());
                 config.journal.get().into_iter().for_each(journal::close);
                 if ledger.is_unsaved() { ledger.save().map(drop) } else { Ok(()) }
@@ -171,6 +175,7 @@ impl Host {
         self.logs.clear();
         self.shared.peers.links.close();
         self.shared.peers.ledger.close();
+        self.shared.clock.close();
         self.close_journal_soon();
         lock(&self.lock).take();
     }

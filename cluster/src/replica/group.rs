@@ -19,6 +19,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::config::Config;
+use crate::files::clock::WallClock;
 use crate::files::space::Space;
 use crate::files::witness::Witness;
 use crate::format::ids::{LogId, Vote};
@@ -93,6 +94,7 @@ pub(crate) struct Shared {
     pub(crate) witnesses: mpsc::UnboundedSender<Arc<Witness>>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) space: Arc<Space>,
+    pub(crate) clock: Arc<WallClock>,
     pub(crate) holds: Arc<Holds>,
     /// Only one log of a node is scrubbed at a time.
     pub(crate) scrubbing: Arc<tokio::sync::Mutex<()>>,
@@ -521,6 +523,7 @@ fn start_tasks(
         applied,
         store,
         space,
+        clock: shared.clock.clone(),
         peers: shared.peers.clone(),
         rest: rest.clone(),
         proposer: keeping,

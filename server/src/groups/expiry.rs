@@ -94,12 +94,11 @@ impl Coordinator {
     }
 
     async fn expire_all(self: &Arc<Self>, retention: Duration) -> Result<(), Code> {
-        let retention_millis = retention.as_millis().try_into().unwrap_or(i64::MAX);
         let mut read = 0;
         for name in self.each(|name, _| name.to_string()).await? {
             self.enter().await?;
             let now = self.registry.now_millis();
-            let times = Times { now, expired_at: now.saturating_sub(retention_millis) };
+            let times = Times { now, expired_at: self.registry.millis_before(retention) };
             let offsets = self.stored_offsets(&name).map_err(|_| codes::NOT_COORDINATOR)?;
             self.expire_group(&name, &offsets, times).await?;
             // The group itself costs about as much as ten offsets.

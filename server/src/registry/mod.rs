@@ -88,6 +88,12 @@ impl Registry {
         self.log.agreed_millis().try_into().unwrap_or(i64::MAX)
     }
 
+    /// Whatever has this time, or an earlier one, is really `age` old.
+    pub fn millis_before(&self, age: Duration) -> i64 {
+        let time = self.log.agreed_millis_before(age.as_millis().try_into().unwrap_or(u64::MAX));
+        time.and_then(|time| time.try_into().ok()).unwrap_or(i64::MIN)
+    }
+
     /// Waits until this node has every change that any node has acknowledged.
     pub async fn catch_up(&self) -> Answer<()> {
         with_timeout(self.log.latest()).await.map(drop)

@@ -323,6 +323,13 @@ impl World {
         self.model.borrow_mut().set_clocks(errors);
     }
 
+    /// Like [`World::set_clock`], but the machine's boot clock shows that no time has passed.
+    pub fn jump_clock(&self, machine: usize, error: i64) {
+        let millis = self.clock()().saturating_add_signed(error);
+        self.disks.borrow().all[machine].jump_to_millis(millis);
+        self.set_clock(machine, error);
+    }
+
     pub fn stop_clocks(&self, are_stopped: bool) {
         self.disks.borrow_mut().are_stopped = are_stopped;
     }

@@ -106,6 +106,23 @@ fn a_coordinator_with_a_wrong_clock_expires_no_offset() {
 }
 
 #[test]
+fn a_jump_of_the_only_clock_expires_no_offset() {
+    async fn story(world: &mut World) -> Verdict {
+        found(world, 1, None).await?;
+        let (_, partition) = create(world, &[1], false).await;
+        let mut group = program(world, "quiet").await;
+        group.commit(&partition, "kept".into()).await.unwrap();
+        world.jump_clock(1, 40 * DAY.as_millis() as i64);
+        for (days, is_kept) in [(0, true), (29, true), (2, false)] {
+            pass_days(world, days).await;
+            assert_eq!(group.committed(&partition).await.unwrap().is_some(), is_kept, "{days} more days");
+        }
+        Ok(())
+    }
+    check("the end", |world| Box::pin(story(world)));
+}
+
+#[test]
 fn a_sole_node_warns_when_its_clock_jumps() {
     async fn story(world: &mut World) -> Verdict {
         found(world, 1, None).await?;

@@ -15,6 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::config::Config;
+use crate::files::clock::WallClock;
 use crate::files::space::Space;
 use crate::format::messages::wire::{Answer, Proposed};
 use crate::format::operation::Operation;
@@ -66,6 +67,7 @@ pub(crate) struct Compactor {
     pub(crate) applied: Arc<Applied>,
     pub(crate) store: Arc<Store>,
     pub(crate) space: Arc<Space>,
+    pub(crate) clock: Arc<WallClock>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) rest: Arc<Rest>,
     pub(crate) proposer: mpsc::Sender<Box<Proposal>>,
@@ -136,6 +138,19 @@ impl Compactor {
         lock(&self.arrivals).note(end, Instant::now(), self.config.disk.now_millis());
     }
 
+    /// Each log does this, also without limits, because it may get some after a restart.
+    pub(crate) async fn save_jumps(&self) {
+        self.clock.read();
+        if self.clock.is_unsaved() {
+            let clock = self.clock.clone();
+            let saving = self.store.io.run(move || {
+                clock.save();
+                Ok(())
+            });
+            let _ = saving.await;
+        }
+    }
+
     fn progress(&self) -> Progress {
         *self.applied.progress().borrow()
     }
@@ -158,9 +173,12 @@ impl Compactor {
         let policy = kept.policy.filter(|_| !now.is_partial).ok_or(Activity::Unknown)?;
         let (store, config, space) = (self.store.clone(), self.config.clone(), self.space.clone());
         let (tally, start) = (self.tally().clone(), self.store.indexes().start);
+        let moment = self.clock.read();
         let looked = self.store.io.run(move || {
             let (store, config, space, tally) = (&*store, &*config, &*space, &tally);
-            let due = Schedule { store, config, space, tally, arrivals, kept: &kept, policy, now }.due()?;
+            let schedule =
+                Schedule { store, config, space, tally, arrivals, moment, kept: &kept, policy, now };
+            let due = schedule.due()?;
             Ok((due, kept, now))
         });
         match looked.await {
@@ -192,8 +210,10 @@ impl Compactor {
         match due {
             Due::Pass(goal) => {
                 let transactions = self.applied.state().transactions.clone();
-                let begin =
-                    move || Ok(Pass::new(kept, now, goal, transactions.outcomes(0..now.stable), &*disk));
+                let moment = self.clock.read();
+                let begin = move || {
+                    Ok(Pass::new(kept, now, goal, transactions.outcomes(0..now.stable), moment, &*disk))
+                };
                 Ok(self.store.io.run(begin).await?)
             }
             Due::Count { .. } => Err(Activity::Waits(IN_ACTIVE_SEGMENT)),

@@ -9,6 +9,7 @@ use std::ops::Range;
 
 use stonelog::disk::Disk;
 
+use crate::files::clock::Moment;
 use crate::format::codec::Malformed;
 use crate::format::compacted::runs::{Item, Run};
 use crate::format::compacted::survivors::Survivors;
@@ -35,6 +36,8 @@ pub(super) struct Pass {
     kept: Kept,
     /// The next piece, without its content.
     keep: Keep,
+    /// When this leader took up the pass.
+    moment: Moment,
     /// The offset of the last record of the log. A gap at the end would make some readers hang.
     last: Option<u64>,
     keys: Keys,
@@ -53,8 +56,15 @@ pub(super) struct Pass {
 
 impl Pass {
     /// Begins a pass up to the offset `goal`, or resumes the pending one.
-    pub(super) fn new(kept: Kept, now: Progress, goal: u64, outcomes: Outcomes, disk: &dyn Disk) -> Pass {
-        let (from, millis) = (end_of(&kept.pending), disk.now_millis());
+    pub(super) fn new(
+        kept: Kept,
+        now: Progress,
+        goal: u64,
+        outcomes: Outcomes,
+        moment: Moment,
+        disk: &dyn Disk,
+    ) -> Pass {
+        let (from, millis) = (end_of(&kept.pending), moment.millis);
         let goal = if kept.pending.is_empty() || broken(Rule::GoalOnlyFalls) {
             goal.max(kept.goal)
         } else {
@@ -64,6 +74,7 @@ impl Pass {
         Pass {
             keep: Keep { pass: kept.pass, from, goal, millis, ..Keep::default() },
             kept,
+            moment,
             last: now.next_offset.checked_sub(1).filter(|_| !broken(Rule::LastRecordStays)),
             keys: Keys::new([disk.random(), disk.random()], goal.saturating_sub(begun.0)),
             outcomes,
@@ -202,7 +213,8 @@ impl Pass {
             if run.first_kept == THIS_PASS {
                 run.first_kept = self.kept.millis.max(1);
             }
-            let has_expired = run.first_kept.saturating_add(life) <= millis || broken(Rule::TombstonesStay);
+            let has_expired = self.moment.before(life).is_some_and(|time| run.first_kept <= time)
+                || broken(Rule::TombstonesStay);
             let survives = |item: &Item<'_>| {
                 item.offset >= from
                     && !(item.is_tombstone && has_expired && Some(item.offset) != self.last)

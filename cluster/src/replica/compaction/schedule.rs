@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use crate::config::Config;
+use crate::files::clock::Moment;
 use crate::files::space::Space;
 use crate::format::parts::kept::{Kept, THIS_PASS, bytes_of, from_offset, share};
 use crate::replica::compaction::tally::Tally;
@@ -43,6 +44,7 @@ pub(super) struct Schedule<'a> {
     pub(super) space: &'a Space,
     pub(super) tally: &'a Tally,
     pub(super) arrivals: Arrivals,
+    pub(super) moment: Moment,
     pub(super) kept: &'a Kept,
     pub(super) policy: Compaction,
     pub(super) now: Progress,
@@ -83,7 +85,7 @@ impl Schedule<'_> {
         goal < self.now.next_offset
             && !self.kept.has_more
             && self.dirty(goal) < self.survivors().min(limit / 2)
-            && self.config.disk.now_millis().abs_diff(self.kept.millis) < wait / 2
+            && self.moment.millis.abs_diff(self.kept.millis) < wait / 2
     }
 
     /// Asks for a count only if the files are large enough for it to matter.
@@ -106,7 +108,7 @@ impl Schedule<'_> {
             from_offset(&self.kept.pieces, self.now.first_offset).iter().find_map(|piece| piece.tombstone);
         first.filter(|(offset, _)| offset + 1 < self.now.next_offset).is_some_and(|(_, first_kept)| {
             let first_kept = if first_kept == THIS_PASS { self.kept.millis } else { first_kept };
-            first_kept.max(1).saturating_add(self.policy.tombstone_millis) <= self.config.disk.now_millis()
+            self.moment.before(self.policy.tombstone_millis).is_some_and(|time| first_kept.max(1) <= time)
         })
     }
 
@@ -143,7 +145,7 @@ impl Schedule<'_> {
         if age == 0 {
             return Ok(self.now.end);
         }
-        let by_timestamp = match self.config.disk.now_millis().checked_sub(age) {
+        let by_timestamp = match self.moment.before(age) {
             Some(time) => self.store.written_since(Duration::from_millis(time))?,
             None => 0,
         };

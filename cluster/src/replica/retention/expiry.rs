@@ -18,6 +18,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use crate::config::Config;
+use crate::files::clock::Moment;
 use crate::format::compacted::runs::Run;
 use crate::format::parts::kept::{Kept, Piece, bytes_of, from_offset};
 use crate::format::state::State;
@@ -137,7 +138,7 @@ struct Check {
     kept: Kept,
     now: Progress,
     /// Without a clock, no record is too old.
-    clock: Option<Duration>,
+    clock: Option<Moment>,
     arrivals: Arrivals,
     copies: Copies,
 }
@@ -160,11 +161,11 @@ impl Check {
                 index = self.first_entry(most, &segments, has_copies)?;
             }
         }
-        if let (Some(mut age), Some(clock)) = (limits.age, self.clock) {
+        if let (Some(mut age), Some(clock)) = (limits.age, &self.clock) {
             age = if broken(Rule::RetentionWaitsForAge) { age / 10 } else { age };
-            let time = clock.saturating_sub(age);
-            index = index.max(self.store.written_since(time)?);
-            offset = offset.max(first_written_since(&self.store, self.pieces(), millis(time))?);
+            let time = clock.before(millis(age)).unwrap_or(0);
+            index = index.max(self.store.written_since(Duration::from_millis(time))?);
+            offset = offset.max(first_written_since(&self.store, self.pieces(), time)?);
             offset = offset.max(self.arrivals.older_than(age).offset);
         }
         // The records of a damaged entry stay, until the next intact entry expires too.
@@ -287,6 +288,7 @@ pub(crate) async fn watch(compactor: Compactor, proposer: mpsc::Sender<Expired>)
     loop {
         pause(config, applied, store).await;
         compactor.note_arrivals();
+        compactor.save_jumps().await;
         if !config.may_clean.load(Ordering::Acquire) {
             continue;
         }
@@ -306,8 +308,8 @@ pub(crate) async fn watch(compactor: Compactor, proposer: mpsc::Sender<Expired>)
             (Progress::of(&state), state.kept.clone())
         };
         // The time is read first, so that a jump before the comparison cannot count.
-        let time = Duration::from_nanos(config.disk.now_nanos());
-        let clock = compactor.is_clock_agreed().then_some(time);
+        let moment = compactor.clock.read();
+        let clock = compactor.is_clock_agreed().then_some(moment);
         let copies = counted.take().filter(|(term, _)| *term == leader.term).unwrap_or_default().1;
         let arrivals = lock(&compactor.arrivals).clone();
         let mut check = Box::new(Check {

@@ -124,7 +124,8 @@ fn of_clock(node: u64, ahead: i64) -> Shortage {
 
 fn of_jump(node: u64, ahead: i64) -> Shortage {
     let side = if ahead > 0 { "ahead" } else { "back" };
-    let advice = "Check that it is right now. A sole node cannot tell, and its retention goes by this clock.";
+    let advice =
+        "Check that it is right now. A sole node cannot tell, and new records get their time from it.";
     let title = format!("The clock of node {node} has jumped {} {side}", span(ahead));
     Shortage::new(&format!("jump {ahead}"), title, advice)
 }

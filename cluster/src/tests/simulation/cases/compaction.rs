@@ -310,6 +310,34 @@ fn a_tombstone_stays_for_its_time_and_the_last_record_for_ever() {
 }
 
 #[test]
+fn a_jump_of_all_clocks_ends_neither_the_least_lag_nor_the_time_of_a_tombstone() {
+    seeded(1, async {
+        let jump = async |keyed: &Keyed| {
+            for disk in keyed.scene.world.machines.iter().map(|machine| &machine.disk) {
+                disk.jump_to_millis(disk.now_millis() + 9 * HOUR.as_millis() as u64);
+            }
+            // The nodes must hear of each other's new time.
+            keyed.log().latest().await.unwrap();
+            sleep(15 * SECOND).await;
+        };
+        let mut keyed = Keyed::new(3).await;
+        keyed.write([0], false).await;
+        keyed.write([1], true).await;
+        keyed.set(eager().min_lag(HOUR / 4).max_lag(HOUR / 4)).await;
+        jump(&keyed).await;
+        assert_eq!(keyed.status().passes, 0);
+        keyed.advance(HOUR / 3);
+        keyed.until_compacted(keyed.leader()).await;
+        jump(&keyed).await;
+        assert_eq!(keyed.status().passes, 1);
+        keyed.write([1], true).await;
+        keyed.advance(HOUR / 3);
+        keyed.until_compacted(keyed.leader()).await;
+        keyed.finish(vec![5, 6, 8]).await;
+    });
+}
+
+#[test]
 fn a_pass_waits_for_the_least_lag_and_for_the_ratio_or_the_most_lag() {
     needs(Rule::YoungRecordsStay, 1, async || {
         let mut keyed = Keyed::new(10).await;
