@@ -242,7 +242,9 @@ class Records(Commanding):
         parts = [[(it.key(), it.value(), it.headers(), it.timestamp()) for it in self.cluster.read(name)] for name in ("t", "copy")]
         self.assertEqual(*parts)
         self.assertEqual(len(parts[0]), 20)
-        self.assertEqual(self.ok("consume t --count 2"), HOSTILE.encode() + b"\n\xff\0\n")
+        self.assertEqual(self.ok("consume t --offset 1 --count 2"), b"\xff\0\n\n")
+        self.refused("consume t", "--json")
+        self.assertEqual(self.on_terminal("consume t --offset 3 --count 1"), "(null)\r\n")
         self.assertEqual(self.on_terminal("consume t --count 2"), "a\\u{1b}[2J\\u{9b}\\n\r\n\\xff\\u{0}\r\n")
         details = self.ok("consume t --offset 3 --count 1 --details").decode()
         self.assertRegex(details, r"^0:3  \S+Z  key=none\w+  header:h=\(null\)  header:h=x  value=\(null\)\n$")

@@ -1,7 +1,10 @@
 //! The commands within a pipeline: odd input, output that loses something, and a reader that has left.
 
 use std::fs;
+use std::io::BufRead;
 use std::process::{Command, Output};
+
+use base64::prelude::{BASE64_STANDARD, Engine};
 
 use crate::server::{Server, stonelogd};
 
@@ -30,6 +33,17 @@ fn assert_warning(output: &Output, words: &str) {
     assert!(messages.contains(words), "{messages}");
 }
 
+/// The values in the topic `t`.
+fn values(server: &Server) -> Vec<Vec<u8>> {
+    let value = |line| {
+        let record: serde_json::Value = serde_json::from_str(line).unwrap();
+        let text = record["value"].as_str().unwrap();
+        if record["encoding"] == "base64" { BASE64_STANDARD.decode(text).unwrap() } else { text.into() }
+    };
+    let lines = String::from_utf8(ok(server, "consume t --json", b"").stdout).unwrap();
+    lines.lines().map(value).collect()
+}
+
 #[test]
 fn produce_keeps_the_bytes_of_odd_lines_and_warns_once() {
     let server = Server::alone(&[]);
@@ -44,7 +58,8 @@ fn produce_keeps_the_bytes_of_odd_lines_and_warns_once() {
     ];
     for (input, warning) in cases {
         assert_warning(&ok(&server, "produce t", input), warning);
-        assert!(ok(&server, "consume t", b"").stdout.ends_with(&[input, b"\n"].concat()));
+        let lines = input.split(|byte| *byte == b'\n');
+        assert!(values(&server).ends_with(&Vec::from_iter(lines.map(<[u8]>::to_vec))));
     }
     assert_warning(&ok(&server, "produce t", b"a\r\nb\r\n"), "");
     ok(&server, "topic create brief retention.ms=60000", b"");
@@ -57,7 +72,10 @@ fn a_line_of_json_goes_to_the_partition_that_it_names() {
     let server = Server::alone(&[]);
     ok(&server, "topic create t --partitions 2", b"");
     let deletion = |partition| format!("{{\"key\":\"k\",\"value\":null,\"partition\":{partition}}}\n");
-    let counts = || [0, 1].map(|it| ok(&server, &format!("consume t --partition {it}"), b"").stdout.len());
+    let counts = || {
+        [0, 1]
+            .map(|it| ok(&server, &format!("consume t --partition {it} --json"), b"").stdout.lines().count())
+    };
     assert_warning(&ok(&server, "produce t --json-input", (deletion(0) + &deletion(1)).as_bytes()), "");
     assert_eq!(counts(), [1, 1]);
 
@@ -83,7 +101,7 @@ fn an_error_of_produce_names_the_likely_cause() {
 }
 
 #[test]
-fn consume_warns_once_if_a_copy_of_its_lines_would_differ() {
+fn consume_fails_at_a_record_that_a_line_cannot_keep() {
     let server = Server::alone(&[]);
     let cases = [
         (r#"{"key": "k", "value": null}"#, "a null value"),
@@ -91,13 +109,16 @@ fn consume_warns_once_if_a_copy_of_its_lines_would_differ() {
         (r#"{"key": "k", "value": "a\nb"}"#, "a line break"),
         (r#"{"key": "k", "value": "a\r"}"#, "a line break"),
         (r#"{"key": "k:", "value": "v"}"#, "the separator in its key"),
-        (r#"{"key": "", "value": "a::b"}"#, ""),
     ];
-    for (line, warning) in cases {
-        ok(&server, "produce t --json-input", format!("{line}\n{line}").as_bytes());
-        assert_warning(&ok(&server, "consume t --last 2 --key-separator ::", b""), warning);
+    let exact = r#"{"key": "", "value": "a::b"}"#;
+    for (line, cause) in cases {
+        ok(&server, "produce t --json-input", format!("{exact}\n{line}\n{exact}").as_bytes());
+        let output = command(&server, "consume t --last 3 --key-separator ::", b"").output().unwrap();
+        assert_eq!((output.status.code(), &*output.stdout), (Some(1), &b"::a::b\n"[..]), "{output:?}");
+        assert!(messages(&output).contains(cause) && messages(&output).contains("--json"), "{output:?}");
     }
-    assert_warning(&ok(&server, "consume t", b""), "use --json");
+    assert_warning(&ok(&server, "consume t --count 1", b""), "");
+    assert_warning(&ok(&server, "consume t --details", b""), "");
     assert_warning(&ok(&server, "consume t --json", b""), "");
 }
 

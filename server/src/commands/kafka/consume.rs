@@ -1,6 +1,7 @@
 //! `stonelogd consume`: prints records. It joins no group, and stores no position.
 //!
-//! Invariant: it prints only committed records, and skips none in silence.
+//! Invariant: it prints only committed records, and skips none in silence. A pipe or a file gets no line that
+//! would be read as another record.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{ErrorKind, IsTerminal, Write};
@@ -13,7 +14,7 @@ use tokio::time::Instant;
 use super::answers::{Failed, all_of, in_partition};
 use super::cluster::{Cluster, ForLeaders};
 use super::lines;
-use super::output::{Warning, counted, note, shown};
+use super::output::{counted, note, shown};
 use super::position::{Position, PositionFlags, committed_ends, first_offsets, known, next_offsets};
 use crate::archive::text::time;
 use crate::commands::archive::readable;
@@ -27,6 +28,8 @@ const WAIT_MILLIS: i32 = 200;
 const PARTITION_BYTES: i32 = 1 << 20;
 /// `--follow` looks this often for new partitions.
 const REFRESH: Duration = Duration::from_secs(5);
+/// How a person sees a null.
+const NULL: &str = "(null)";
 
 #[derive(clap::Args)]
 pub struct Consume {
@@ -76,8 +79,7 @@ impl Consume {
         }
         self.note_open_transactions(&mut cluster, &Vec::from_iter(unread.keys().copied())).await;
 
-        let mut printer =
-            Printer { flags: self, left: self.count.unwrap_or(u64::MAX), inexact: Warning::default() };
+        let mut printer = Printer { flags: self, left: self.count.unwrap_or(u64::MAX) };
         let mut refreshed = Instant::now();
         let mut wait_millis = 0;
         loop {
@@ -247,7 +249,6 @@ struct Printer<'a> {
     flags: &'a Consume,
     /// The number of records that it may still print.
     left: u64,
-    inexact: Warning,
 }
 
 impl Printer<'_> {
@@ -263,8 +264,9 @@ impl Printer<'_> {
             let mut text = Vec::new();
             for (offset, record) in wanted.take(usize::try_from(self.left).unwrap_or(usize::MAX)) {
                 let line = self.line(partition, *offset, record);
-                if !is_terminal && !self.flags.json && !self.flags.details {
-                    self.warn_if_inexact(partition, *offset, record, &line);
+                if !is_terminal && let Some(what) = self.lost_in(record, &line) {
+                    self.write(&text)?;
+                    return self.refuse(partition, *offset, what);
                 }
                 text.extend(if is_terminal { shown(line).into_bytes() } else { line });
                 text.push(b'\n');
@@ -276,21 +278,27 @@ impl Printer<'_> {
         Ok(())
     }
 
-    fn warn_if_inexact(&mut self, partition: i32, offset: i64, record: &OwnedRecord, line: &[u8]) {
-        let Some(what) = lines::lost_in_text(record, line, self.flags.key_separator.as_deref()) else {
-            return;
-        };
-        self.inexact.once(|| {
-            format!(
-                "partition {partition}, offset {offset}: the record has {what}, which a line of text cannot \
-                 keep. For an exact copy, use --json"
-            )
-        });
+    fn lost_in(&self, record: &OwnedRecord, line: &[u8]) -> Option<&'static str> {
+        if self.flags.json || self.flags.details {
+            return None;
+        }
+        lines::lost_in_text(record, line, self.flags.key_separator.as_deref())
+    }
+
+    /// Fails, unless the reader has left before this record.
+    fn refuse(&self, partition: i32, offset: i64, what: &str) -> Result<(), String> {
+        if self.left == 0 {
+            return Ok(());
+        }
+        Err(format!(
+            "partition {partition}, offset {offset}: the record has {what}, which a line of text cannot keep. \
+             Use --json"
+        ))
     }
 
     fn line(&self, partition: i32, offset: i64, record: &OwnedRecord) -> Vec<u8> {
-        let key = record.key.as_deref().unwrap_or_default();
-        let value = record.value.as_deref().unwrap_or_default();
+        let key = record.key.as_deref().unwrap_or(NULL.as_bytes());
+        let value = record.value.as_deref().unwrap_or(NULL.as_bytes());
         match &self.flags.key_separator {
             Some(separator) => [key, separator.as_bytes(), value].concat(),
             None if self.flags.json => {
@@ -314,7 +322,7 @@ impl Printer<'_> {
 }
 
 fn details(partition: i32, offset: i64, record: &OwnedRecord) -> String {
-    let part = |bytes: &Option<Vec<u8>>| bytes.as_ref().map_or("(null)".to_string(), shown);
+    let part = |bytes: &Option<Vec<u8>>| bytes.as_ref().map_or(NULL.to_string(), shown);
     let written = record.timestamp.and_then(|millis| millis.try_into().ok()).map_or("-".to_string(), time);
     let mut line = format!("{partition}:{offset}  {written}  key={}", part(&record.key));
     for (name, value) in &record.headers {
