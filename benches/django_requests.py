@@ -41,10 +41,14 @@ SQLITE = {
     },
 }
 OWNER = """
-import stonelog, sys
+import os, stonelog, sys
+from stonelog._named import NamedQueues
+from stonelog.django._served import serving
 queue = stonelog.Queue("queues/default", shared=True)
-print(flush=True)
-sys.stdin.read()
+# Without a worker's mark, tasks would only wait in the database.
+with serving(NamedQueues(os.path.abspath("queues")), ["default"]):
+    print(flush=True)
+    sys.stdin.read()
 """
 
 
@@ -102,7 +106,7 @@ def compare(contestants: dict[str, Any], count: int, rounds: int) -> None:
 def measure(directory: str, arguments: argparse.Namespace) -> None:
     os.chdir(directory)
     contestants = set_up(arguments.database)
-    # Until a worker has served the queue, tasks would only wait in the database.
+    # It creates the queue with the options of the back end.
     call_command("stonelog_worker", backend="stonelog.django", until_idle=True, verbosity=0)
     command = [sys.executable, "-c", OWNER]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as owner:

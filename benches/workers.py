@@ -41,8 +41,11 @@ from django.core.management import call_command
 from django.db import connections
 
 import stonelog
+from stonelog._named import NamedQueues
+from stonelog.django._served import serving
 
 FORK = multiprocessing.get_context("fork")
+UNTIL_EXIT = contextlib.ExitStack()
 POLL_SECONDS = 0.01
 WAITS = 30
 NOTE = struct.Struct("dd")
@@ -99,8 +102,9 @@ def of_our_backend(results: bool) -> Contestant:
     enqueue = set_up_django(
         "stonelog.django", "StonelogBackend", DIRECTORY=directory, RESULTS=results
     )
-    # Until a worker has served the queue, tasks would wait in the database.
     in_processes(1, lambda: call_command("stonelog_worker", until_idle=True, verbosity=0))
+    # Without a worker's mark, tasks would wait in the database.
+    UNTIL_EXIT.enter_context(serving(NamedQueues(directory), ["default"]))
     return Contestant(
         enqueue, lambda count: call_command("stonelog_worker", processes=count, verbosity=0)
     )

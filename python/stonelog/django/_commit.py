@@ -55,7 +55,7 @@ class KeyedTask:
     outbox_database: str | None = None
     """The database whose transaction has written it to the outbox."""
     is_left: bool = False
-    """Whether only a worker may push it, because none has served this process's queue."""
+    """Whether only a worker may push it, because none is serving this process's queue."""
 
     @property
     def id(self) -> str:

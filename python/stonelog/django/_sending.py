@@ -34,7 +34,7 @@ def store(outbox: Outbox, task: KeyedTask) -> None:
 
 @functools.cache
 def warn_of_no_worker(queue_path: str) -> None:
-    message = "No worker has served the queue %s, so its tasks wait for one in the database"
+    message = "No worker is serving the queue %s, so its tasks wait for one in the database"
     logger.warning(message, queue_path)
 
 

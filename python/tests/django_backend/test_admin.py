@@ -42,13 +42,15 @@ import datetime
 from django.core.management import call_command
 from django.utils import timezone
 from shop.tasks import send_welcome
+from stonelog.django import _served
 User.objects.create_superuser("admin", password="secret")
 for address in {MARKUP!r}, "anna@example.org", "ben.example.org", "carla@example.org":
     send_welcome.enqueue(address)
 send_welcome.using(run_after=timezone.now() + datetime.timedelta(90)).enqueue("dora@example.org")
 call_command("stonelog_worker", "--until-idle")
-for address in "emma@example.org", "felix@example.org":
-    send_welcome.enqueue(address)
+with _served.serving(send_welcome.get_backend()._named, ["mails"]):
+    for address in "emma@example.org", "felix@example.org":
+        send_welcome.enqueue(address)
 """
 
 

@@ -1,5 +1,6 @@
 """The details of the outbox. `test_outbox.py` has its promise."""
 
+import json
 import os
 import re
 import time
@@ -15,12 +16,12 @@ from django.db import OperationalError, connection, connections, transaction
 from django.tasks import task_backends
 from django.test import override_settings
 from django.utils import timezone
-from supervised import PATIENCE, notes, until
+from supervised import PATIENCE, ends_well, notes, until
 from syncing import HOUR, serving, syncs, watched_fixture  # noqa: F401
-from trial import NoOutbox, close_queues, default_queue, drain, project, status, tasks
+from trial import NoOutbox, default_queue, drain, project, setting_of, status, tasks, worker
 
 import stonelog
-from stonelog.django import _outbox, _pushing, _relay
+from stonelog.django import _outbox, _pushing, _relay, _served
 from stonelog.django.models import OutboxEntry
 
 
@@ -208,16 +209,29 @@ def test_a_database_that_never_commits_gets_no_task(monkeypatch):
         assert len(default_queue()) == 1
 
 
-def test_a_task_waits_in_the_outbox_until_a_worker_has_served_its_queue(caplog):
+def test_a_task_waits_in_the_outbox_until_a_worker_serves_its_queue(caplog):
     with project(is_served=False):
         first = tasks.observed.enqueue("first")
         mail = async_to_sync(tasks.echo.using(queue_name="mails").aenqueue)()
         assert (notes(), status(first), os.path.exists("queues")) == (["READY -"], "READY", False)
-        assert "No worker has served" in caplog.text
+        assert "No worker is serving" in caplog.text
         drain(first, mail, queue="default")
         assert (first.status, mail.status) == ("SUCCESSFUL", "READY")
-        tasks.echo.enqueue()
-        assert (len(default_queue()), OutboxEntry.objects.get().task_id) == (1, mail.id)
+
+
+def test_tasks_follow_workers_that_have_moved_to_another_directory():
+    with project(is_served=False):
+        with worker() as process:
+            first = tasks.echo.enqueue()
+            until(lambda: status(first) == "SUCCESSFUL")
+            assert _served.is_marked(task_backends["default"]._named, "default")
+            process.terminate()
+            ends_well(process)
+        second = tasks.echo.enqueue()
+        elsewhere = setting_of(DIRECTORY=os.path.abspath("elsewhere"))
+        Path("tasks.json").write_text(json.dumps(elsewhere))
+        drain(second)
+        assert second.status == "SUCCESSFUL"
 
 
 def test_a_worker_that_leaves_no_mark_gets_its_tasks_in_the_queue():
@@ -226,9 +240,7 @@ def test_a_worker_that_leaves_no_mark_gets_its_tasks_in_the_queue():
         tasks.echo.enqueue()
         assert default_queue().take(0) is None
         tasks.echo.enqueue()
-        close_queues()
-        tasks.echo.enqueue()
-        assert (len(default_queue()), OutboxEntry.objects.count()) == (2, 1)
+        assert (len(default_queue()), OutboxEntry.objects.count()) == (1, 1)
 
 
 def test_a_row_that_another_directory_has_claimed_waits_until_the_claim_ends():

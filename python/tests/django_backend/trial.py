@@ -50,16 +50,16 @@ def setting_of(backend=OURS, queues=("default", "mails"), **options):
 
 @contextlib.contextmanager
 def project(*arguments, is_served=True, **options):
-    """With `is_served`, it is as if a worker had been there."""
+    """With `is_served`, it is as if a worker were running."""
     setting = setting_of(*arguments, **options)
     Path("db.sqlite3").write_bytes(migrated_database())
     Path("tasks.json").write_text(json.dumps(setting))
     if is_served:
         os.makedirs("queues", exist_ok=True)
-        for name in "default", "mails":
-            _served.mark(_named.NamedQueues(os.path.abspath("queues")), name)
+    names = ("default", "mails") if is_served else ()
+    serving = _served.serving(_named.NamedQueues(os.path.abspath("queues")), names)
     try:
-        with override_settings(TASKS=setting, ALLOWED_HOSTS=["testserver"]):
+        with serving, override_settings(TASKS=setting, ALLOWED_HOSTS=["testserver"]):
             yield
     finally:
         connections.close_all()

@@ -29,6 +29,8 @@ from supervised import (
 )
 
 import stonelog
+from stonelog._named import NamedQueues
+from stonelog.django._served import serving
 
 PAGES = 25
 MANAGE = [sys.executable, "manage.py"]
@@ -165,7 +167,9 @@ def test_the_search_finds_each_page_that_was_published_under_kills(server, atomi
     configure(server, database={"ATOMIC_REQUESTS": atomic_requests})
     assert "stonelog" not in manage("check").stderr
     words = [f"zebra{number}x" for number in range(PAGES)]
-    with editor() as anna, shared_queue() as queue:
+    # The test watches the queue, so the tasks must go there also between two workers.
+    marked = serving(NamedQueues(os.path.abspath("queues")), ["default"])
+    with editor() as anna, shared_queue() as queue, marked:
         anna.publish(words[0])
         assert anna.search(words[0]) == []
         for start in range(1, PAGES, 6):

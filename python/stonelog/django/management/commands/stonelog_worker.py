@@ -63,7 +63,7 @@ class Command(BaseCommand):  # type: ignore[misc]
             with contextlib.suppress(db.OperationalError):
                 outbox.require_table()
                 if any_name:
-                    # Senders create no queue that no worker has served.
+                    # Senders create no queue that no worker serves.
                     names = sorted({*names, *outbox.queue_names()})
         close_connections()
         plan = Plan(
@@ -76,7 +76,8 @@ class Command(BaseCommand):  # type: ignore[misc]
         if options["verbosity"]:
             listed = ", ".join(map(repr, names))
             self._say(f"Running the tasks of {listed} in {backend._named.directory}")
-        supervise(plan)
+        with _served.serving(backend._named, names):
+            supervise(plan)
 
 
 def _count(text: str) -> int:
@@ -114,7 +115,6 @@ def _open_for_worker(backend: StonelogBackend, name: str) -> Queue:
     ).close()
     # Another owner may be a shell, which stops all calls when someone suspends it.
     queue._internals.ask_to_serve()
-    _served.mark(backend._named, name)
     return queue
 
 

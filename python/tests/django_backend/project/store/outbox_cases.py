@@ -24,13 +24,14 @@ from django.utils import timezone
 from supervised import PATIENCE, children_of, logged, notes, state_of, text_of, until
 
 from stonelog import _named
-from stonelog.django import _handler, _pushing, _relay
+from stonelog.django import _handler, _pushing, _relay, _served
 from stonelog.django._compat import task_backends
 from stonelog.django.models import OutboxEntry
 
 from . import tasks
 
 FORK = multiprocessing.get_context("fork")
+UNTIL_EXIT = contextlib.ExitStack()
 
 
 @contextlib.contextmanager
@@ -57,6 +58,12 @@ def work(*flags):
 
 def drain():
     assert run(work, "--until-idle") == 0
+
+
+def act_as_busy_worker():
+    """From now on, senders push their tasks, but nobody takes them."""
+    drain()
+    UNTIL_EXIT.enter_context(_served.serving(task_backends["default"]._named, ["default"]))
 
 
 def queue():
@@ -101,7 +108,7 @@ def assert_each_row_has_had_its_task(names=None):
 
 def rollbacks():
     _pushing._PATIENCE_SECONDS = PATIENCE
-    drain()
+    act_as_busy_worker()
     with transaction.atomic():
         with contextlib.suppress(KeyError), transaction.atomic():
             request("in a released savepoint")
@@ -154,7 +161,7 @@ def request_until_killed(name, verb, is_after):
 
 def a_kill_at_each_step():
     _pushing._PATIENCE_SECONDS = PATIENCE
-    drain()
+    act_as_busy_worker()
     steps = {"uncommitted": ("INSERT", True), "committed": ("SELECT", False)}
     steps |= {"pushed": ("DELETE", False), "deleted": ("DELETE", True)}
     for name, step in steps.items():
@@ -175,7 +182,7 @@ def a_kill_after_the_commit_of_another_database():
 
     _pushing._PATIENCE_SECONDS = PATIENCE
     call_command("migrate", database="other", verbosity=0)
-    drain()
+    act_as_busy_worker()
     with transaction.atomic("other"):
         tasks.greet.enqueue("committed")
     with transaction.atomic("other"):
@@ -228,7 +235,7 @@ def an_exit_right_after_a_large_commit():
                 tasks.greet.enqueue(number)
 
     _pushing._PATIENCE_SECONDS = PATIENCE
-    drain()
+    act_as_busy_worker()
     count = 10_000 if os.environ.get("STONELOG_FULL") else 1200
     assert run(commit_and_exit) == 0
     assert (len(queue()), left()) == (1000, count)
@@ -277,6 +284,7 @@ def a_frozen_owner():
         os.kill(worker.pid, signal.SIGCONT)
         until(lambda: set(statuses()) == {"SUCCESSFUL"} and left() == 0)
     until(lambda: not any(thread.is_alive() for thread in _pushing._overdue.values()))
+    act_as_busy_worker()
     request("afterwards")
     assert left() == 0
     drain()
@@ -295,7 +303,7 @@ def a_full_disk():
     relay_soon()
     _pushing._PATIENCE_SECONDS = PATIENCE
     disk = Path(settings.TASKS["default"]["OPTIONS"]["DIRECTORY"]).parent
-    drain()
+    act_as_busy_worker()
     request("before")
     fill(disk)
     names = [f"user {number}" for number in range(10)]
@@ -315,7 +323,7 @@ def a_full_disk():
 def a_full_disk_with_the_database():
     _pushing._PATIENCE_SECONDS = PATIENCE
     disk = Path(connection.settings_dict["NAME"]).parent
-    drain()
+    act_as_busy_worker()
     request("before")
     fill(disk)
     committed = ["before"]
