@@ -59,7 +59,7 @@ impl Options {
         }
         let client = Client::new(self.clone(), directory, Appending { options: self })?;
         let appender = Appender { client: Arc::new(client) };
-        appender.send(None, &[]).map(|_| appender)
+        appender.append_batch([b""; 0]).map(|_| appender)
     }
 }
 
@@ -78,7 +78,7 @@ impl Appender {
     /// [`Error::Unanswered`] if the serving process is frozen, or was killed during this call. The record may
     /// then be stored or not. Also the errors of [`Log::append`].
     pub fn append(&self, record: impl AsRef<[u8]>) -> Result<u64> {
-        Ok(self.send(None, &[record.as_ref()])?.start)
+        Ok(self.append_batch([record])?.start)
     }
 
     /// Appends several records. A crash keeps all of them or none.
@@ -86,8 +86,7 @@ impl Appender {
     /// # Errors
     /// See [`Appender::append`].
     pub fn append_batch(&self, records: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Result<Range<u64>> {
-        let records: Vec<_> = records.into_iter().collect();
-        self.send(None, &records.iter().map(AsRef::as_ref).collect::<Vec<_>>())
+        now(self.send(self.call(None, records)?, Mode::Blocking))
     }
 
     /// Like [`Appender::append_batch`], but only if the first record gets the offset `expected`.
@@ -99,20 +98,62 @@ impl Appender {
         expected: u64,
         records: impl IntoIterator<Item = impl AsRef<[u8]>>,
     ) -> Result<Range<u64>> {
-        let records: Vec<_> = records.into_iter().collect();
-        self.send(Some(expected), &records.iter().map(AsRef::as_ref).collect::<Vec<_>>())
+        now(self.send(self.call(Some(expected), records)?, Mode::Blocking))
     }
 
-    fn send(&self, expected: Option<u64>, records: &[&[u8]]) -> Result<Range<u64>> {
-        let link = self.client.link()?;
-        batch_bytes(records.iter().copied(), link.role.options.max_record_bytes)?;
-        let body = put_records(Encoder::default().optional(expected), records).finish();
+    /// Like [`Appender::append`], without blocking the thread. It works on any runtime. If you drop the
+    /// future after its first poll, the record may still be appended.
+    ///
+    /// # Errors
+    /// See [`Appender::append`].
+    pub async fn append_async(&self, record: impl AsRef<[u8]>) -> Result<u64> {
+        Ok(self.append_batch_async([record]).await?.start)
+    }
+
+    /// Like [`Appender::append_batch`], without blocking the thread. See [`Appender::append_async`].
+    ///
+    /// # Errors
+    /// See [`Appender::append`].
+    pub async fn append_batch_async(
+        &self,
+        records: impl IntoIterator<Item = impl AsRef<[u8]>>,
+    ) -> Result<Range<u64>> {
+        let call = self.call(None, records)?;
+        self.send(call, Mode::Async).await
+    }
+
+    /// Like [`Appender::append_at`], without blocking the thread. See [`Appender::append_async`].
+    ///
+    /// # Errors
+    /// See [`Appender::append_at`].
+    pub async fn append_at_async(
+        &self,
+        expected: u64,
+        records: impl IntoIterator<Item = impl AsRef<[u8]>>,
+    ) -> Result<Range<u64>> {
+        let call = self.call(Some(expected), records)?;
+        self.send(call, Mode::Async).await
+    }
+
+    fn call(
+        &self,
+        expected: Option<u64>,
+        records: impl IntoIterator<Item = impl AsRef<[u8]>>,
+    ) -> Result<Call> {
+        let records: Vec<_> = records.into_iter().collect();
+        let records: Vec<&[u8]> = records.iter().map(AsRef::as_ref).collect();
+        batch_bytes(records.iter().copied(), self.client.link()?.role.options.max_record_bytes)?;
+        let body = put_records(Encoder::default().optional(expected), &records).finish();
         let repeat = if records.is_empty() { Repeat::Freely } else { Repeat::Never };
+        Ok(Call::new(body, repeat))
+    }
+
+    async fn send(&self, call: Call, mode: Mode) -> Result<Range<u64>> {
         let offsets = |answer: &[u8]| {
             let mut fields = Decoder(answer);
             Some(fields.u64()?..fields.u64()?)
         };
-        now(link.ask(Call::new(body, repeat), Mode::Blocking, offsets))
+        self.client.link()?.ask(call, mode, offsets).await
     }
 
     /// Closes the appender for all clones. The other processes see no error. Dropping the last clone does the

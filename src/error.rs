@@ -83,6 +83,20 @@ pub enum Error {
         offset: u64,
     },
 
+    /// A reader of batches has passed these records, because they do not certainly form a whole batch.
+    ///
+    /// Nobody knows whether an unreadable record has ended its batch. So the records after it belong
+    /// to `offsets` too, up to the next end of a batch. [`Log::records`](crate::Log::records) still
+    /// returns the intact ones.
+    #[non_exhaustive]
+    IncompleteBatch {
+        /// The records that the reader has passed.
+        offsets: Range<u64>,
+        /// The error of a record that cannot be read. `None` if the reader has begun inside the batch,
+        /// or if its range ends there.
+        cause: Option<Box<Error>>,
+    },
+
     /// The log lacks its first records, and has no snapshot that replaces them.
     NoSnapshot {
         /// The offsets that can be read.
@@ -368,6 +382,7 @@ impl std::error::Error for Error {
         match self {
             Error::Io { source, .. } => Some(&**source),
             Error::Poisoned { cause } => cause.source(),
+            Error::IncompleteBatch { cause, .. } => cause.as_ref()?.source(),
             _ => None,
         }
     }
@@ -466,6 +481,11 @@ impl Error {
         matches!(self, Error::Io { source, .. } if disk::is_refusal(source))
     }
 
+    /// Whether a read has failed for its record alone, so that a reader can go on with the next one.
+    pub(crate) fn is_about_one_record(&self) -> bool {
+        matches!(self, Error::Damaged(_) | Error::Lost { .. } | Error::Io { .. }) && !self.is_refusal()
+    }
+
     /// Whether another program had the file. See [`disk::is_busy`].
     pub(crate) fn is_busy_file(&self) -> bool {
         matches!(self, Error::Io { source, .. } if disk::is_busy(source))
@@ -510,7 +530,9 @@ impl Error {
             Error::JobExpired { .. } | Error::Unanswered { .. } => io::ErrorKind::TimedOut,
             Error::NoLog { .. } => io::ErrorKind::NotFound,
             Error::Locked { .. } | Error::Busy { .. } => io::ErrorKind::ResourceBusy,
-            Error::Damaged(_) | Error::Lost { .. } => io::ErrorKind::InvalidData,
+            Error::Damaged(_) | Error::Lost { .. } | Error::IncompleteBatch { .. } => {
+                io::ErrorKind::InvalidData
+            }
             Error::OutOfRange { .. }
             | Error::NoSnapshot { .. }
             | Error::NotAQueue { .. }

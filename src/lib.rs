@@ -85,6 +85,7 @@
 //! - [`Log::submit`] appends without waiting for the disk. A [`Ticket`] shows when the records are
 //!   durable.
 //! - [`Log::offset_at`] and [`Log::records_between`] find records by time.
+//! - [`Records::batches`] and [`Follower::next_batch`] return whole batches.
 //! - [`Log::follow`] waits for new records. A follower works with blocking calls, with `.await`,
 //!   and as a `Stream`.
 //! - [`Retention`] decides which old records are deleted. [`Log::scrub`] finds damaged records
@@ -194,7 +195,6 @@ pub mod internals {
     pub use crate::format::{frame, names, scan};
     pub use crate::log::internals::{LogInternals, OptionsInternals};
     pub use crate::log::journal::JournalInternals;
-    pub use crate::log::times::{FollowerInternals, ReaderInternals};
     #[cfg(feature = "object-store")]
     pub use crate::objects::in_object_store_on;
     pub use crate::queue::{
@@ -251,8 +251,8 @@ pub use error::{Damage, Error, IoFailure, Oversized, QueueLimit, Result};
 #[cfg(feature = "repair")]
 pub use log::journal::Journal;
 pub use log::{
-    Consumer, Follower, Log, Reader, Record, RecordRef, Records, Scrub, SegmentInfo, Snapshot, SnapshotInfo,
-    SnapshotWriter, Stats, Submit, Ticket,
+    Batches, Consumer, Follower, Log, Reader, Record, RecordRef, Records, Scrub, SegmentInfo, Snapshot,
+    SnapshotInfo, SnapshotWriter, Stats, Submit, Ticket,
 };
 pub use manifest::ConsumerInfo;
 #[cfg(feature = "object-store")]

@@ -4,14 +4,17 @@
 //! Invariant: a restore to a point gives the program's state at that point, or is refused before
 //! anything is written. [`points`](super::points) has the rules.
 
+mod refusal;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::rc::Rc;
 
+use super::batches::batch_across;
 use super::join::{Joined, join};
 use super::kind::{Kind, Kinds};
 use super::part::{Part, parts};
-use super::points::{self, Chain, Link, Outline, Point};
+use super::points::{self, Chain, Link, Outline};
 use super::report::{Backup, BackupInfo};
 use super::vault::{Found, Newest, Vault};
 use crate::error::{Damage, Error, Result};
@@ -55,7 +58,7 @@ impl RestorePoint {
         RestorePoint { number: Some(number), ..RestorePoint::default() }
     }
 
-    /// Restores only the records below `end`. Replaces a time.
+    /// Restores only the records below `end`, which must not lie inside a batch. Replaces a time.
     ///
     /// ```
     /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -67,7 +70,8 @@ impl RestorePoint {
     /// log.append_batch(["+5", "+7"])?;
     /// log.change(Change::truncate_front(1).put("balance", "5"))?;
     /// backups.save(&log)?;
-    /// log.append_batch(["-2", "+900"])?; // the last record is a mistake
+    /// log.append("-2")?;
+    /// log.append("+900")?; // a mistake
     /// log.change(Change::truncate_front(2).put("balance", "12"))?;
     /// backups.save(&log)?;
     ///
@@ -91,12 +95,20 @@ impl RestorePoint {
         RestorePoint { end: Some(End::Nanos(nanos_of(time))), ..self }
     }
 
-    /// Restores the records that exist, even if the backups lack the program's state at this point.
+    /// Restores the records that exist, even if that cuts a batch, or if the backups lack the program's
+    /// state at this point.
     /// [`Backup::lacks_snapshot`], [`Backup::may_lack_jobs`] and [`Backup::missed`] then say what
     /// is missing.
     #[must_use]
     pub fn records_only(self) -> RestorePoint {
         RestorePoint { is_records_only: true, ..self }
+    }
+
+    fn nanos(&self) -> Option<u64> {
+        match self.end? {
+            End::Nanos(nanos) => Some(nanos),
+            End::Offset(_) => None,
+        }
     }
 }
 
@@ -178,6 +190,10 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
+    fn new(vault: &dyn Vault, uuid: [u8; 16]) -> Walk<'_> {
+        Walk { vault, uuid, damaged: BTreeMap::new(), seen: BTreeMap::new(), kinds: Kinds::default() }
+    }
+
     fn outline(&mut self, (number, catalog): &Numbered) -> Result<Outline> {
         Ok(Outline::of(*number, catalog, self.kinds.of_backup(self.vault, catalog)?))
     }
@@ -231,9 +247,27 @@ impl Walk<'_> {
         }
     }
 
+    /// Finds the end at the time `nanos`, in the backup `number` or in any up to `start`. Returns `None`
+    /// if no record is that old.
+    fn at_time(&mut self, start: &Numbered, number: Option<u64>, nanos: u64) -> Result<Option<Target>> {
+        let target = match number {
+            Some(_) => self.with_time_in(start.clone(), nanos)?,
+            None => self.with_time(start.clone(), nanos)?,
+        };
+        let Some(target) = target else { return Ok(None) };
+        // The records of an imported batch can have different times.
+        let end = self.cut_batch(&target)?.map_or(target.end, |batch| batch.start);
+        Ok(Some(Target { end, ..target }))
+    }
+
+    /// The batch inside which `target` lies.
+    fn cut_batch(&self, target: &Target) -> Result<Option<Range<u64>>> {
+        target.tops.first().map_or(Ok(None), |(_, top)| batch_across(self.vault, top, target.end))
+    }
+
     /// Finds the backup that knows most about the log at the time `nanos`, and the end then.
-    fn with_time(&mut self, newest: Numbered, nanos: u64) -> Result<Target> {
-        let (millis, newest_number) = (nanos / NANOS_EACH_MILLI, newest.0);
+    fn with_time(&mut self, newest: Numbered, nanos: u64) -> Result<Option<Target>> {
+        let millis = nanos / NANOS_EACH_MILLI;
         let (mut later, mut earlier) = (None, Some(newest));
         while let Some(backup) = earlier.take_if(|(_, it)| it.made_millis > millis) {
             // This backup is later than the point already, so newer ones do not matter.
@@ -244,37 +278,32 @@ impl Walk<'_> {
         let with_end = |backup: Numbered| end_at(self.vault, &backup.1, nanos).map(|end| (backup, end));
         let (later, earlier) = (later.map(with_end).transpose()?, earlier.map(with_end).transpose()?);
         let Some((earlier, earlier_end)) = earlier else {
-            return match later {
-                Some((later, end)) if is_known(&later.1, end) => Ok(Target::at(later, end)),
-                _ => Err(self.refuse(newest_number, 0, "no backup has a record that is that old")?),
-            };
+            let later = later.filter(|(later, end)| is_known(&later.1, *end));
+            return Ok(later.map(|(later, end)| Target::at(later, end)));
         };
         let earlier_end = earlier_end.max(earlier.1.state.front);
-        let Some((later, end)) = later else { return Ok(Target::at(earlier, earlier_end)) };
+        let Some((later, end)) = later else { return Ok(Some(Target::at(earlier, earlier_end))) };
         let valid_end = later.1.state.history.holds_to(earlier.1.state.history.current().id);
         // The later backup counts if it has a record of that time which the earlier one lacks.
         let front = later.1.state.front;
         let shared_end = valid_end.unwrap_or(0).min(earlier_end);
         if end > shared_end && is_known(&later.1, end) {
-            return Ok(Target::at(later, end));
+            return Ok(Some(Target::at(later, end)));
         }
         let start = valid_end.unwrap_or(u64::MAX).min(earlier.1.offsets().end);
         let is_in_gap = start < front.min(end) && millis > earlier.1.made_millis;
         let is_refused = is_in_gap && !mutant::on(Mutant::RestoreIntoGap);
         let gap = is_refused.then_some(Gap { offsets: start..front, next: later.0 });
-        Ok(Target { gap, ..Target::at(earlier, earlier_end) })
+        Ok(Some(Target { gap, ..Target::at(earlier, earlier_end) }))
     }
 
     /// Finds the end of one backup at the time `nanos`.
-    fn with_time_in(&mut self, backup: Numbered, nanos: u64) -> Result<Target> {
+    fn with_time_in(&self, backup: Numbered, nanos: u64) -> Result<Option<Target>> {
         let (end, state) = (end_at(self.vault, &backup.1, nanos)?, &backup.1.state);
         let front = state.front;
         let is_after = backup.1.made_millis <= nanos / NANOS_EACH_MILLI;
-        if is_after || front <= state.first_offset || is_known(&backup.1, end) {
-            return Ok(Target::at(backup, end.max(front)));
-        }
-        let why = format!("backup {} has no record that is that old", backup.0);
-        Err(self.refuse(backup.0, front.saturating_sub(1), &why)?)
+        let has_time = is_after || front <= state.first_offset || is_known(&backup.1, end);
+        Ok(has_time.then(|| Target::at(backup, end.max(front))))
     }
 
     /// Takes the moment of the newest backup that ends, and was made, at or before the point.
@@ -302,25 +331,6 @@ impl Walk<'_> {
             next = self.before(backup.0)?;
         }
         Ok(found)
-    }
-
-    /// Returns the error for a point near the offset `near` that does not work. It names points in
-    /// the backups up to `number` that do.
-    fn refuse(&mut self, number: u64, near: u64, why: &str) -> Result<Error> {
-        let (mut outlines, mut next) = (Vec::new(), number.saturating_add(1));
-        while let Some(backup) = self.before(next)? {
-            outlines.push(self.outline(&backup)?);
-            next = backup.0;
-        }
-        outlines.reverse();
-        let flags = |Point { number, end }| format!("--backup {number} --offset {end}");
-        let points: Vec<String> = points::nearest(&outlines, near).into_iter().map(flags).collect();
-        let advice = match &points[..] {
-            [] => format!("No point has the program's state. --backup {number} restores that whole backup"),
-            [point] => format!("The nearest point that works is {point}"),
-            _ => format!("The nearest points that work are {}", points.join(", and ")),
-        };
-        Ok(refused(self.vault.path(), "from", &format!("{why}. Nothing was written. {advice}")))
     }
 
     /// Returns the plan for `target`, or the reason why no plan gives the program's state.
@@ -367,7 +377,7 @@ pub(super) fn choose(
     };
     let damaged = newest.skipped.into_iter().collect();
     let seen = [(number, catalog.made_millis)].into();
-    let mut walk = Walk { vault, uuid: catalog.state.uuid, damaged, seen, kinds: Kinds::default() };
+    let mut walk = Walk { damaged, seen, ..Walk::new(vault, catalog.state.uuid) };
     let offsets = catalog.offsets();
     let choice = choose_from(&mut walk, (number, Rc::new(catalog)), point);
     if point.number.is_some() || is_forced {
@@ -398,20 +408,46 @@ fn with_alternative(damage: Damage, number: u64, offsets: &Range<u64>, point: Re
     damage.advise(&advice).into()
 }
 
-/// `start` is the newest backup that may give records.
-fn choose_from(walk: &mut Walk<'_>, start: Numbered, point: RestorePoint) -> Result<Choice> {
+/// Finds where a restore to `point` ends. `start` is the newest backup that may give records.
+fn target_of(walk: &mut Walk<'_>, start: &Numbered, point: RestorePoint) -> Result<Target> {
     let (number, offsets) = (start.0, start.1.offsets());
     let target = match (point.number, point.end) {
-        (_, None) => Target::at(start.clone(), offsets.end),
+        (_, None) => return Ok(Target::at(start.clone(), offsets.end)),
+        (_, Some(End::Nanos(nanos))) => return target_at_time(walk, start, point, nanos),
         (None, Some(End::Offset(end))) => walk.with_offset(start.clone(), end)?,
-        (None, Some(End::Nanos(nanos))) => walk.with_time(start.clone(), nanos)?,
         (Some(_), Some(End::Offset(end))) if (offsets.start..=offsets.end).contains(&end) => {
             Target::at(start.clone(), end)
         }
         (Some(_), Some(End::Offset(offset))) => return Err(Error::out_of_range(offset, offsets)),
-        (Some(_), Some(End::Nanos(nanos))) => walk.with_time_in(start.clone(), nanos)?,
     };
-    let millis = if let Some(End::Nanos(nanos)) = point.end { nanos / NANOS_EACH_MILLI } else { u64::MAX };
+    let batch = if point.is_records_only { None } else { walk.cut_batch(&target)? };
+    let Some(batch) = batch else { return Ok(target) };
+    let why = format!(
+        "offset {} is inside the batch {batch:?}, whose records belong together. To cut that batch, add --records-only",
+        target.end
+    );
+    Err(walk.refuse(number, target.end, &why)?)
+}
+
+fn target_at_time(walk: &mut Walk<'_>, start: &Numbered, point: RestorePoint, nanos: u64) -> Result<Target> {
+    if let Some(target) = walk.at_time(start, point.number, nanos)? {
+        return Ok(target);
+    }
+    let (why, near) = match point.number {
+        Some(number) => {
+            (format!("backup {number} has no record that is that old"), start.1.state.front.saturating_sub(1))
+        }
+        None => ("no backup has a record that is that old".to_string(), 0),
+    };
+    let why = walk.with_earliest_time(&why, start, point)?;
+    Err(walk.refuse(start.0, near, &why)?)
+}
+
+/// `start` is the newest backup that may give records.
+fn choose_from(walk: &mut Walk<'_>, start: Numbered, point: RestorePoint) -> Result<Choice> {
+    let number = start.0;
+    let target = target_of(walk, &start, point)?;
+    let millis = point.nanos().map_or(u64::MAX, |nanos| nanos / NANOS_EACH_MILLI);
     let (top, end) = (target.tops.first().unwrap_or(&start), target.end);
     let alone = || {
         let why = || format!("the catalog of backup {} describes no valid log", top.0);
@@ -427,6 +463,7 @@ fn choose_from(walk: &mut Walk<'_>, start: Numbered, point: RestorePoint) -> Res
                 (gap, _) => gap.as_ref().map_or(top.0, |gap| gap.next),
             };
             let why = format!("{why}. To get only the records, add --records-only");
+            let why = walk.with_earliest_time(&why, &start, point)?;
             return Err(walk.refuse(last, end, &why)?);
         }
     };

@@ -7,6 +7,7 @@
 //! end is from one moment.
 
 mod admit;
+mod batches;
 pub(crate) mod bytes;
 mod choose;
 mod directory;
@@ -318,8 +319,9 @@ impl Backups {
     /// # Errors
     /// [`Error::NoLog`] if there is no backup. [`Error::OutOfRange`] if the offset is below or
     /// above all backups. [`Error::BackupRefused`] if the directory is not empty, if the number
-    /// matches no backup, or if the backups lack the program's state at `point`. That error names
-    /// the nearest points that work. [`Error::Damaged`] if a backup that `point` may need is
+    /// matches no backup, if the offset is inside a batch, or if the backups lack the program's state
+    /// at `point`. That error names the nearest points that work, and for a time that is too early,
+    /// the earliest one. [`Error::Damaged`] if a backup that `point` may need is
     /// damaged. If an older one can take its place, the error names it, and
     /// [`RestorePoint::backup`] restores it. Other errors are [`Error::NoSpace`] and [`Error::Io`].
     pub fn restore(&self, directory: impl AsRef<Path>, point: RestorePoint) -> Result<Backup> {

@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use super::bytes::{Bytes, Hashed, joined};
 use crate::error::Result;
-use crate::format::frame::{HEADER_BYTES, Seed};
+use crate::format::frame::{HEADER_BYTES, Kind, Seed, TIMED_EVERY};
 use crate::format::scan::window::{Ahead, Window};
 use crate::format::scan::{self, Extent, PROBE_BYTES, Run, Source};
 use crate::manifest::catalog::Piece;
@@ -198,17 +198,48 @@ impl Copy {
         self.bytes.failure().and(other.bytes.failure()).map(|()| found)
     }
 
+    /// Returns the batch of the record at `offset`. A record that is not intact counts as the end of one.
+    pub(crate) fn batch_of(&self, offset: u64) -> Result<Range<u64>> {
+        let mut window = Window::new(&self.bytes, self.bytes.length(), PROBE_BYTES, Ahead::Yes);
+        let mut batch = self.part.offsets();
+        for ordinal in 0..self.index.len() {
+            let header = self.index.get(ordinal).and_then(|position| window.header(position).ok());
+            if header.is_some_and(|header| header.kind == Kind::RecordMore) {
+                continue;
+            }
+            let next = self.part.base.saturating_add(u64::from(ordinal) + 1);
+            if next > offset {
+                batch.end = next;
+                break;
+            }
+            batch.start = next;
+        }
+        let is_cut_off = self.part.ordinal(offset) > self.index.len();
+        self.bytes.failure().map(|()| if is_cut_off { offset..batch.end } else { batch })
+    }
+
     /// Returns the offset of the first record that was written after the time `nanos`.
     pub(crate) fn first_after(&self, nanos: u64) -> Result<Option<u64>> {
+        let found = self.times(0..self.index.len()).find(|(_, time)| *time > nanos);
+        self.bytes.failure().map(|()| found.map(|(ordinal, _)| self.part.base.saturating_add(ordinal.into())))
+    }
+
+    /// Returns when the record at `offset` was written, if the intact frames tell.
+    pub(crate) fn written_at(&self, offset: u64) -> Result<Option<u64>> {
+        let ordinal = self.part.ordinal(offset);
+        let found = self.times(ordinal.saturating_sub(TIMED_EVERY)..ordinal.saturating_add(1)).last();
+        self.bytes.failure().map(|()| found.map(|(_, time)| time))
+    }
+
+    /// Returns those of the `ordinals` whose frames have a time, each with that time.
+    fn times(&self, ordinals: Range<u32>) -> impl Iterator<Item = (u32, u64)> {
         let mut window = Window::new(&self.bytes, self.bytes.length(), PROBE_BYTES, Ahead::Yes);
-        let mut time_of = |ordinal: u32| {
+        ordinals.filter_map(move |ordinal| {
             let position = self.index.get(ordinal)?;
             let header = window.header(position).ok().filter(|header| header.timed)?;
             let time = window.bytes(position + HEADER_BYTES + u64::from(header.record_length()), 8)?;
-            Some(u64::from_le_bytes(*time.first_chunk()?))
-        };
-        let found = (0..self.index.len()).find(|ordinal| time_of(*ordinal).is_some_and(|time| time > nanos));
-        self.bytes.failure().map(|()| found.map(|ordinal| self.part.base.saturating_add(ordinal.into())))
+            Some((ordinal, u64::from_le_bytes(*time.first_chunk()?)))
+        })
     }
 
     /// Returns the length and the checksum of an intact record, without its time.

@@ -134,7 +134,8 @@ impl Chain {
     }
 }
 
-/// Returns the ends to which the last of `backups` can be restored. They are sorted by number.
+/// Returns the ends to which the last of `backups` can be restored, unless that cuts a batch. They are sorted
+/// by number.
 pub(super) fn restorable(backups: &[Outline]) -> OffsetRanges {
     let mut found = OffsetRanges::default();
     let Some(top) = backups.last() else { return found };
@@ -159,9 +160,15 @@ pub(super) struct Point {
     pub(super) end: u64,
 }
 
+/// The points on both sides of an offset.
+pub(super) struct Nearest {
+    pub(super) below: Option<Point>,
+    pub(super) above: Option<Point>,
+}
+
 /// Returns the last point at or below `end`, and the first one above it. Where several backups have
 /// a record, only the newest counts.
-pub(super) fn nearest(mut backups: &[Outline], end: u64) -> Vec<Point> {
+pub(super) fn nearest(mut backups: &[Outline], end: u64) -> Nearest {
     let (mut below, mut above): (Option<Point>, Option<Point>) = (None, None);
     let mut taken = OffsetRanges::default();
     while let Some((Outline { number, offsets, .. }, older)) = backups.split_last() {
@@ -177,5 +184,5 @@ pub(super) fn nearest(mut backups: &[Outline], end: u64) -> Vec<Point> {
         taken.insert(offsets.start.saturating_add(1)..offsets.end.saturating_add(1));
         backups = older;
     }
-    below.into_iter().chain(above).collect()
+    Nearest { below, above }
 }

@@ -66,8 +66,8 @@ pub struct BackupInfo {
     pub is_pinned: bool,
     /// Set if the backup's catalog is damaged. Its offsets and its time are then unknown.
     pub damage: Option<Damage>,
-    /// The offsets to which this backup can be restored with the program's state. Only
-    /// [`Backups::list`](crate::Backups::list) sets this.
+    /// This backup can be restored, with the program's state, to each offset in these ranges that is
+    /// not inside a batch. Only [`Backups::list`](crate::Backups::list) sets this.
     pub restorable: Vec<RangeInclusive<u64>>,
 }
 

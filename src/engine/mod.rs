@@ -46,10 +46,11 @@ mod write;
 
 pub(crate) use self::core::rounds::Rounds;
 pub(crate) use self::core::turns::Delays;
-pub(crate) use self::core::{Core, CoreRef};
+pub(crate) use self::core::{Core, CoreRef, WeakCore};
 pub(crate) use capture::Capture;
 pub(crate) use pool::busy_threads::Users;
 pub(crate) use pool::threads::{Task, of_process as pool_of_process};
+pub(crate) use read::Stored;
 pub(crate) use shared::view::View;
 pub(crate) use tail::{Hashed, batch_bytes};
 pub(crate) use upkeep::Replaces;

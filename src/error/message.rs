@@ -4,6 +4,7 @@
 
 use std::fmt;
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 
 use super::{Damage, Error, IoFailure, Oversized, QueueLimit};
@@ -108,6 +109,7 @@ impl fmt::Display for Error {
                 write!(f, "reading cannot continue at position {position}: {why}")
             }
             Error::InvalidPosition(inner) => fmt::Display::fmt(inner, f),
+            Error::IncompleteBatch { offsets, cause } => incomplete_batch(f, offsets, cause.as_deref()),
             Error::Truncated { offset, end } => write!(
                 f,
                 "truncate_back removed all records from offset {end} on, but this reader was at offset {offset}. Start a \
@@ -275,6 +277,22 @@ impl fmt::Display for Oversized {
             Oversized::Catalog => "catalog",
             Oversized::RepairJournal => "repair journal",
         })
+    }
+}
+
+fn incomplete_batch(f: &mut fmt::Formatter<'_>, offsets: &Range<u64>, cause: Option<&Error>) -> fmt::Result {
+    let Range { start, end } = offsets;
+    match cause {
+        Some(cause) => write!(
+            f,
+            "the records {start}..{end} may belong to a batch that has an unreadable record, so the reader has \
+             passed them, and goes on at offset {end}. Read them one by one to get the intact ones. The cause: {cause}"
+        ),
+        None => write!(
+            f,
+            "the records {start}..{end} are only a part of their batch, so the reader has passed them. Let a \
+             reader of batches begin and end between two batches"
+        ),
     }
 }
 

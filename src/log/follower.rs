@@ -14,7 +14,8 @@ use crate::disk::Background;
 use crate::engine::{Place, Waiter};
 use crate::error::{Error, Result};
 use crate::log::prefetch::Fetcher;
-use crate::log::reader::{Reader, Record};
+use crate::log::reader::Reader;
+use crate::log::record::Record;
 use crate::position::Position;
 use crate::support::mutant::{self, Mutant};
 use crate::support::sync::deadline::Deadline;
@@ -26,11 +27,45 @@ const CHECK_EVERY: Duration = Duration::from_micros(50);
 /// The pause after a failed check.
 const CHECK_AGAIN: Duration = Duration::from_millis(100);
 
+/// A follower that is behind never waits. So a task yields after this many records, or as many pages.
+const WORK_IN_A_TURN: usize = 256;
+const PAGE_BYTES: usize = 4096;
+
+/// What one call of a follower returns: a record, or a batch.
+trait Unit: Sized {
+    /// Reads the next one, if it lies below `end`.
+    fn read(reader: &mut Reader, end: u64) -> Result<Option<Self>>;
+
+    /// Its share of [`WORK_IN_A_TURN`].
+    fn work(&self) -> usize;
+}
+
+impl Unit for Record {
+    fn read(reader: &mut Reader, end: u64) -> Result<Option<Record>> {
+        reader.next_record(end)
+    }
+
+    fn work(&self) -> usize {
+        1 + self.len() / PAGE_BYTES
+    }
+}
+
+impl Unit for Vec<Record> {
+    fn read(reader: &mut Reader, end: u64) -> Result<Option<Vec<Record>>> {
+        reader.next_batch_below(end)
+    }
+
+    fn work(&self) -> usize {
+        self.iter().map(Record::work).sum()
+    }
+}
+
 /// Reads the records of a log in order. At the end of the log, the follower waits for new records.
 /// See [`Log::follow`](crate::Log::follow).
 ///
 /// A follower returns only durable records. You can use it as a `Stream`, with `.await`, or with
-/// blocking calls. With the async API, one thread can serve thousands of waiting followers.
+/// blocking calls. With the async API, one thread can serve thousands of waiting followers. A
+/// follower that is behind yields regularly, so that other tasks and timeouts run.
 ///
 /// ```
 /// # fn main() -> stonelog::Result<()> {
@@ -51,7 +86,7 @@ const CHECK_AGAIN: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 #[must_use = "a follower reads nothing until it is asked for records"]
 pub struct Follower {
-    pub(super) reader: Reader,
+    reader: Reader,
     /// The follower's key in the list of waiting followers.
     place: Option<Place>,
     /// Whether the follower has checked its start offset.
@@ -63,6 +98,8 @@ pub struct Follower {
     /// Whether the stream has ended. A permanent error ends the stream, because every later call
     /// would return the same error.
     ended: bool,
+    /// What the task has read since it last yielded. See [`WORK_IN_A_TURN`].
+    work: usize,
 }
 
 impl Reader {
@@ -77,6 +114,7 @@ impl Reader {
             next_check: None,
             fetch: Fetcher::default(),
             ended: false,
+            work: 0,
         }
     }
 }
@@ -101,8 +139,20 @@ impl Follower {
     /// either error, start a new follower. [`Error::Closed`] and [`Error::Poisoned`] mean that
     /// there will be no more records. After [`Error::Replaced`], open the log again.
     pub fn try_next(&mut self) -> Result<Option<Record>> {
+        self.try_read()
+    }
+
+    /// Like [`Follower::try_next`], for a whole batch.
+    ///
+    /// # Errors
+    /// See [`Reader::next_batch`] and [`Follower::try_next`].
+    pub fn try_next_batch(&mut self) -> Result<Option<Vec<Record>>> {
+        self.try_read()
+    }
+
+    fn try_read<T: Unit>(&mut self) -> Result<Option<T>> {
         match self.step()? {
-            Some(record) => Ok(Some(record)),
+            Some(next) => Ok(Some(next)),
             None => {
                 self.reader.core()?.reads.refresh_following()?;
                 self.step()
@@ -110,7 +160,7 @@ impl Follower {
         }
     }
 
-    fn step(&mut self) -> Result<Option<Record>> {
+    fn step<T: Unit>(&mut self) -> Result<Option<T>> {
         if !self.begun {
             self.begin()?;
         }
@@ -118,7 +168,7 @@ impl Follower {
             self.check_for_truncation()?;
         }
         let end = self.reader.core()?.shared.durable_end();
-        self.reader.next_record(end)
+        T::read(&mut self.reader, end)
     }
 
     /// Learns of the truncations of another process. The files of removed records stay readable, so
@@ -162,6 +212,18 @@ impl Follower {
     /// # Errors
     /// See [`Follower::try_next`].
     pub fn wait(&mut self, timeout: Duration) -> Result<Option<Record>> {
+        self.wait_for(timeout)
+    }
+
+    /// Like [`Follower::wait`], for a whole batch.
+    ///
+    /// # Errors
+    /// See [`Follower::try_next_batch`].
+    pub fn wait_batch(&mut self, timeout: Duration) -> Result<Option<Vec<Record>>> {
+        self.wait_for(timeout)
+    }
+
+    fn wait_for<T: Unit>(&mut self, timeout: Duration) -> Result<Option<T>> {
         let deadline = Deadline::after(timeout);
         loop {
             if let Poll::Ready(next) = self.poll(|| Waiter::Thread(thread::current())) {
@@ -181,18 +243,30 @@ impl Follower {
         poll_fn(|context| self.poll_stream(context)).await
     }
 
-    fn poll_stream(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Record>>> {
+    /// Like [`Follower::next`], for a whole batch. Dropping the future loses no record, and leaves the
+    /// position between two batches. For the errors, see [`Reader::next_batch`].
+    pub async fn next_batch(&mut self) -> Option<Result<Vec<Record>>> {
+        poll_fn(|context| self.poll_stream(context)).await
+    }
+
+    fn poll_stream<T: Unit>(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<T>>> {
         if self.ended {
             return Poll::Ready(None);
+        }
+        if self.work >= WORK_IN_A_TURN {
+            self.work = 0;
+            context.waker().wake_by_ref();
+            return Poll::Pending;
         }
         if self.fetch.poll(&self.reader, context).is_pending() {
             return Poll::Pending;
         }
         let before = self.offset();
-        let next = match self.poll(|| Waiter::Task(context.waker().clone())) {
-            Poll::Ready(next) => next,
-            Poll::Pending => return Poll::Pending,
+        let Poll::Ready(next) = self.poll(|| Waiter::Task(context.waker().clone())) else {
+            self.work = 0;
+            return Poll::Pending;
         };
+        self.work += next.as_ref().map_or(1, T::work);
         // The stream continues after a bad record, which `poll` has skipped, and after a busy file.
         // Any other error ends it.
         self.ended = next.as_ref().is_err_and(|error| !error.is_busy_file()) && self.offset() == before;
@@ -204,7 +278,7 @@ impl Follower {
 
     /// Returns the next record. If no record is ready, adds `waiter` to the list of waiting
     /// followers.
-    fn poll(&mut self, waiter: impl FnOnce() -> Waiter) -> Poll<Result<Record>> {
+    fn poll<T: Unit>(&mut self, waiter: impl FnOnce() -> Waiter) -> Poll<Result<T>> {
         if let Some(next) = self.step().transpose() {
             return Poll::Ready(next);
         }

@@ -6,6 +6,7 @@
 mod append;
 #[cfg(feature = "repair")]
 mod auto_repair;
+mod batches;
 mod consumer;
 mod consumer_file;
 mod damage;
@@ -19,6 +20,7 @@ mod journal_setting;
 mod open;
 mod prefetch;
 mod reader;
+mod record;
 mod scrub;
 mod snapshot;
 mod stats;
@@ -26,12 +28,14 @@ mod submit;
 mod ticket;
 pub(crate) mod times;
 
+pub use batches::Batches;
 pub use consumer::Consumer;
 pub use follower::Follower;
 #[cfg(feature = "queue")]
 pub(crate) use for_queue::{Alarm, BackupHold};
 use journal_setting::OpenJournal;
-pub use reader::{Reader, Record, RecordRef, Records};
+pub use reader::{Reader, Records};
+pub use record::{Record, RecordRef};
 pub use scrub::Scrub;
 pub use snapshot::{Snapshot, SnapshotInfo, SnapshotWriter};
 pub use stats::{SegmentInfo, Stats};
@@ -240,15 +244,15 @@ impl Log {
     /// [`Error::Io`].
     #[inline]
     pub fn read(&self, offset: u64) -> Result<Record> {
-        let payload = self.core()?.reads.read(offset)?;
-        Ok(Record::new(offset, payload))
+        Record::read(&self.handle.core, offset)
     }
 
     /// Iterates over the records in a range of offsets. If the range has no start, the iteration
     /// begins at the first record. If the start is before the first record, the iterator returns
     /// [`Error::OutOfRange`]. For a range of times, see [`Log::records_between`].
     ///
-    /// `rev` reads backwards, and `last` does not scan the log.
+    /// `rev` reads backwards, and `last` does not scan the log. [`Records::batches`] returns whole
+    /// batches.
     pub fn records(&self, range: impl RangeBounds<u64>) -> Records {
         let start = match range.start_bound() {
             Bound::Included(start) => *start,

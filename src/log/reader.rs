@@ -4,84 +4,15 @@
 //! Invariants: a reader returns only visible records (by default, the durable ones). If a record is
 //! unreadable, the reader always returns an error instead of silently skipping the record.
 
-use std::ops::Deref;
 use std::sync::Arc;
 
-use crate::engine::{Core, CoreRef};
+use crate::engine::{Core, CoreRef, Stored, View};
 use crate::error::{Error, Result};
+use crate::log::record::{Record, RecordRef};
 use crate::position::Position;
 use crate::segment::store::Payload;
 use crate::segment::{Rewind, Walk};
 use crate::support::mutant::{self, Mutant};
-
-/// One record: its offset and its bytes. If the log uses memory maps, the bytes are not copied.
-#[derive(Clone)]
-pub struct Record {
-    offset: u64,
-    payload: Payload,
-}
-
-impl Record {
-    pub(crate) fn new(offset: u64, payload: Payload) -> Record {
-        Record { offset, payload }
-    }
-
-    /// The record's offset.
-    pub fn offset(&self) -> u64 {
-        self.offset
-    }
-}
-
-impl Deref for Record {
-    type Target = [u8];
-
-    #[inline]
-    fn deref(&self) -> &[u8] {
-        self.payload.bytes()
-    }
-}
-
-impl AsRef<[u8]> for Record {
-    fn as_ref(&self) -> &[u8] {
-        self
-    }
-}
-
-impl std::fmt::Debug for Record {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Record {{ offset: {}, bytes: {} }}", self.offset, self.len())
-    }
-}
-
-/// A record from a [`Reader`]. The record is valid until the next call of [`Reader::next`].
-#[derive(Debug, Clone, Copy)]
-pub struct RecordRef<'a> {
-    offset: u64,
-    bytes: &'a [u8],
-}
-
-impl<'a> RecordRef<'a> {
-    /// The record's offset.
-    #[inline]
-    pub fn offset(&self) -> u64 {
-        self.offset
-    }
-
-    /// The record's bytes.
-    #[inline]
-    pub fn bytes(&self) -> &'a [u8] {
-        self.bytes
-    }
-}
-
-impl Deref for RecordRef<'_> {
-    type Target = [u8];
-
-    #[inline]
-    fn deref(&self) -> &[u8] {
-        self.bytes
-    }
-}
 
 /// Reads records in order, without copying them. See [`Log::reader`](crate::Log::reader).
 #[derive(Debug)]
@@ -96,6 +27,8 @@ pub struct Reader {
     epoch: u64,
     walk: Option<Walk>,
     current: Option<Payload>,
+    /// The end of the last whole batch that this reader has returned.
+    pub(super) batch_start: Option<u64>,
 }
 
 /// How a reader has found its last record.
@@ -114,7 +47,16 @@ impl Reader {
         // position. With the opposite order, `Log::resume` could accept an invalid position.
         let epoch = core.shared.view().history.current().id;
         let truncations = core.shared.truncations.epoch();
-        Reader { next: from, limit: 0, truncations, epoch, walk: None, current: None, core }
+        Reader {
+            next: from,
+            limit: 0,
+            truncations,
+            epoch,
+            walk: None,
+            current: None,
+            batch_start: None,
+            core,
+        }
     }
 
     /// The current position. To resume reading later, pass the position to
@@ -159,43 +101,51 @@ impl Reader {
     #[inline]
     pub fn next(&mut self) -> Result<Option<RecordRef<'_>>> {
         let Some(found) = self.advance(u64::MAX)? else { return Ok(None) };
-        self.last_record(found).map(Some)
-    }
-
-    /// Like [`Reader::next`], with the record's time if that can be read.
-    pub(crate) fn next_with_nanos(&mut self) -> Result<Option<(RecordRef<'_>, Option<u64>)>> {
-        let Some(found) = self.advance(u64::MAX)? else { return Ok(None) };
-        let nanos = self.last_written_at();
-        Ok(Some((self.last_record(found)?, nanos)))
-    }
-
-    #[inline(always)]
-    fn last_record(&self, found: Found) -> Result<RecordRef<'_>> {
-        let bytes = match (found, &self.walk) {
-            (Found::ByWalk, Some(walk)) => walk.bytes(),
-            _ => self.current.as_ref().map(Payload::bytes),
+        let Some(walk) = &self.walk else { return Err(self.missing_bytes()) };
+        let bytes = match found {
+            Found::ByWalk => walk.bytes(),
+            Found::ByIndex => self.current.as_ref().map(Payload::bytes),
         };
-        Ok(RecordRef { offset: self.next - 1, bytes: bytes.ok_or_else(|| self.missing_bytes())? })
+        let bytes = bytes.ok_or_else(|| self.missing_bytes())?;
+        Ok(Some(RecordRef { offset: self.next - 1, bytes, ends_batch: walk.ends_batch(), nanos: walk.time }))
     }
 
     /// Returns the next record if its offset is below `end`. The returned record can outlive the
     /// reader.
     pub(crate) fn next_record(&mut self, end: u64) -> Result<Option<Record>> {
         let Some(found) = self.advance(end)? else { return Ok(None) };
-        let payload = match (found, &self.walk) {
-            (Found::ByWalk, Some(walk)) => walk.payload(),
-            _ => self.current.take(),
+        let Some(walk) = &self.walk else { return Err(self.missing_bytes()) };
+        let payload = match found {
+            Found::ByWalk => walk.payload(),
+            Found::ByIndex => self.current.take(),
         };
-        Ok(Some(Record::new(self.next - 1, payload.ok_or_else(|| self.missing_bytes())?)))
+        let payload = payload.ok_or_else(|| self.missing_bytes())?;
+        let stored = Stored { payload, ends_batch: walk.ends_batch(), nanos: walk.time };
+        Ok(Some(Record::scanned(self.next - 1, stored)))
+    }
+
+    /// Makes `offset` the next record, in the same history.
+    pub(super) fn move_to(&mut self, offset: u64) {
+        if offset != self.next {
+            self.next = offset;
+            self.walk = None;
+        }
+    }
+
+    /// Fails if a truncation has removed the reader's position. Returns the sequence number of the last one.
+    #[inline(always)]
+    pub(super) fn catch_up_with_truncations(&mut self) -> Result<u64> {
+        self.core.check()?;
+        if self.is_behind_a_truncation() {
+            self.look_for_truncation()?;
+        }
+        Ok(self.truncations)
     }
 
     /// Moves past the next record if its offset is below `end`.
     #[inline(always)]
     fn advance(&mut self, end: u64) -> Result<Option<Found>> {
-        self.core.check()?;
-        if self.is_behind_a_truncation() {
-            self.look_for_truncation()?;
-        }
+        self.catch_up_with_truncations()?;
         if self.next >= self.limit {
             self.refresh(end)?;
         }
@@ -223,8 +173,7 @@ impl Reader {
     #[cold]
     fn advance_by_index(&mut self, offset: u64, end: u64) -> Result<Option<Found>> {
         let previous = self.walk.take();
-        let verify = self.core.shared.options.verify_reads;
-        let (view, segment, found) = loop {
+        let (walk, payload) = loop {
             let view = self.core.shared.view_to_keep();
             if offset < view.front && mutant::on(Mutant::StartMoved) {
                 self.next = view.front;
@@ -233,14 +182,8 @@ impl Reader {
             if offset < view.front {
                 return Err(Error::out_of_range(offset, view.front..self.limit));
             }
-            let found = view.check_served(&self.core.shared.place, offset).and_then(|()| {
-                let segment = view
-                    .segment_of(offset)
-                    .ok_or_else(|| view.held_by_none(&self.core.shared.place, offset))?;
-                Ok((segment.clone(), segment.read(offset, verify)?))
-            });
-            match found {
-                Ok((segment, found)) => break (view, segment, found),
+            match self.start_walk(&view, offset, previous.as_ref()) {
+                Ok(started) => break started,
                 Err(error) => {
                     let is_outdated = self.core.reads.is_outdated(&view, &error)?;
                     // Check for a truncation, because it may have caused the error.
@@ -258,23 +201,29 @@ impl Reader {
                 }
             }
         };
-        let mut walk = Walk::new(segment, &found, view.served_end(offset), verify)?;
-        previous.inspect(|previous| walk.continue_time(previous, &found));
         self.walk = Some(walk);
-        self.current = Some(found.payload);
+        self.current = Some(payload);
         self.next += 1;
         Ok(Some(Found::ByIndex))
     }
 
-    /// When the record was written that the last call has returned. A scan passes the times, so only
-    /// its first record may need a lookup.
-    pub(crate) fn last_written_at(&mut self) -> Option<u64> {
-        let known = self.walk.as_ref().and_then(|walk| walk.time);
-        let time = known.or_else(|| self.core.reads.written_at(self.next.checked_sub(1)?).ok()?);
-        if let Some(walk) = &mut self.walk {
-            walk.time = time;
+    /// Reads the record at `offset`, and returns it with a walk that has just passed it.
+    fn start_walk(&self, view: &View, offset: u64, previous: Option<&Walk>) -> Result<(Walk, Payload)> {
+        let place = &self.core.shared.place;
+        let verify = self.core.shared.options.verify_reads;
+        view.check_served(place, offset)?;
+        let segment = view.segment_of(offset).ok_or_else(|| view.held_by_none(place, offset))?;
+        let found = segment.read(offset, verify)?;
+        let mut walk = Walk::new(segment.clone(), &found, view.served_end(offset), verify)?;
+        walk.sealing_record = view.sealing_record(segment);
+        // A scan passes the times, so only its first record may need a search.
+        if walk.time.is_none() {
+            walk.time = match previous.filter(|previous| previous.is_before(&walk, &found)) {
+                Some(previous) => previous.time,
+                None => view.written_at(offset, verify)?,
+            };
         }
-        time
+        Ok((walk, found.payload))
     }
 
     /// Updates `limit`. The records below `end` may still be in the write buffer. If the reader
@@ -310,6 +259,7 @@ impl Reader {
         (self.truncations, self.epoch) = (truncations, epoch);
         self.limit = 0;
         self.walk = None;
+        self.batch_start = None;
         Ok(())
     }
 }
@@ -331,11 +281,25 @@ impl Records {
         Records { reader, end, failed: false, back_since: None, rewind: Rewind::default() }
     }
 
-    fn read_last(&mut self) -> Result<Option<Record>> {
-        self.reader.core.check()?;
-        if self.reader.is_behind_a_truncation() {
-            self.reader.look_for_truncation()?;
+    /// Takes one step from the front. `read` gets the end of the range.
+    #[inline]
+    pub(super) fn step<T>(
+        &mut self,
+        read: impl FnOnce(&mut Reader, u64) -> Result<Option<T>>,
+    ) -> Option<Result<T>> {
+        if self.failed {
+            return None;
         }
+        let before = self.reader.next;
+        let next = read(&mut self.reader, self.end).transpose();
+        // After an error, continue if the reader has skipped the bad record. Otherwise, end the
+        // iteration.
+        self.failed = matches!(next, Some(Err(_))) && self.reader.next == before;
+        next
+    }
+
+    fn read_last(&mut self) -> Result<Option<Record>> {
+        self.reader.catch_up_with_truncations()?;
         let core = &self.reader.core;
         let (since, end) = match self.back_since {
             Some(since) => (since, self.end),
@@ -345,13 +309,13 @@ impl Records {
             return Ok(None);
         };
         (self.back_since, self.end) = (Some(since), offset);
-        let read = core.reads.read_with(offset, Some(&mut self.rewind));
+        let read = core.reads.read_backwards(offset, &mut self.rewind);
         // Check after the read, because a new record may have got this offset meanwhile.
         match core.shared.truncations.lowest_since(since) {
             Some(end) if end <= offset && !mutant::on(Mutant::BackwardsAcrossCut) => {
                 Err(Error::Truncated { offset, end: end.max(core.shared.view().front) })
             }
-            _ => Ok(Some(Record::new(offset, read?))),
+            _ => Ok(Some(Record::scanned(offset, read?))),
         }
     }
 }
@@ -360,15 +324,7 @@ impl Iterator for Records {
     type Item = Result<Record>;
 
     fn next(&mut self) -> Option<Result<Record>> {
-        if self.failed {
-            return None;
-        }
-        let before = self.reader.next;
-        let next = self.reader.next_record(self.end).transpose();
-        // After an error, continue if the reader has skipped the bad record. Otherwise, end the
-        // iteration.
-        self.failed = matches!(next, Some(Err(_))) && self.reader.next == before;
-        next
+        self.step(Reader::next_record)
     }
 
     fn last(mut self) -> Option<Result<Record>> {
@@ -388,11 +344,7 @@ impl DoubleEndedIterator for Records {
         }
         let last = self.read_last();
         // As from the front, the iteration goes on only after an error about one record.
-        self.failed = match &last {
-            Ok(_) | Err(Error::Damaged(_) | Error::Lost { .. }) => false,
-            Err(error @ Error::Io { .. }) => error.is_refusal(),
-            Err(_) => true,
-        };
+        self.failed = last.as_ref().is_err_and(|error| !error.is_about_one_record());
         last.transpose()
     }
 }

@@ -5,12 +5,12 @@
 #![expect(clippy::disallowed_types, reason = "only converts times. `Disk::now_nanos` reads the clock")]
 
 use std::ops::{Bound, RangeBounds};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::error::Result;
 use crate::log::Log;
-use crate::log::follower::Follower;
-use crate::log::reader::{Reader, RecordRef, Records};
+use crate::log::reader::Records;
+use crate::log::record::time_of;
 
 impl Log {
     /// Returns the offset of the first record that was written at `time` or later. If all records
@@ -78,41 +78,14 @@ impl Log {
 
     /// Returns the time when the record at `offset` was written. See [`Log::offset_at`]. Returns
     /// `None` if the log has not yet written the record to a file. Also returns `None` if
-    /// `log-repair salvage` recovered the record without its timestamp.
+    /// `log-repair salvage` recovered the record without its timestamp. In a scan, use
+    /// [`Record::time`](crate::Record::time), which needs no search.
     ///
     /// # Errors
     /// [`Error::OutOfRange`](crate::Error::OutOfRange), [`Error::Io`](crate::Error::Io).
     pub fn written_at(&self, offset: u64) -> Result<Option<SystemTime>> {
         Ok(self.core()?.reads.written_at(offset)?.and_then(time_of))
     }
-}
-
-/// More methods of [`Reader`], which only Stonelog's own packages need.
-pub trait ReaderInternals {
-    /// Like [`Reader::next`], with the result of [`Log::written_at`]. In a scan, that needs no read.
-    fn next_with_time(&mut self) -> Result<Option<(RecordRef<'_>, Option<SystemTime>)>>;
-}
-
-impl ReaderInternals for Reader {
-    fn next_with_time(&mut self) -> Result<Option<(RecordRef<'_>, Option<SystemTime>)>> {
-        Ok(self.next_with_nanos()?.map(|(record, nanos)| (record, nanos.and_then(time_of))))
-    }
-}
-
-/// More methods of [`Follower`], which only Stonelog's own packages need.
-pub trait FollowerInternals {
-    /// The time of the record that the last call has returned. See [`ReaderInternals::next_with_time`].
-    fn last_time(&mut self) -> Option<SystemTime>;
-}
-
-impl FollowerInternals for Follower {
-    fn last_time(&mut self) -> Option<SystemTime> {
-        self.reader.last_written_at().and_then(time_of)
-    }
-}
-
-fn time_of(nanos: u64) -> Option<SystemTime> {
-    UNIX_EPOCH.checked_add(Duration::from_nanos(nanos))
 }
 
 /// Converts a time to nanoseconds since 1970. Returns 0 for a time before 1970.

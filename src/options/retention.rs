@@ -24,7 +24,8 @@ pub(crate) fn most_uncommitted(share: u64) -> u64 {
 }
 
 /// Limits how many records a log keeps, and for how long. When the log exceeds a limit, it deletes
-/// its oldest records. Without a limit, the log keeps all records.
+/// its oldest records. It deletes only whole batches, so it can exceed a limit by one batch. Without a
+/// limit, the log keeps all records.
 ///
 /// The log applies the limits when it opens, when it seals a segment, and when the disk is full. With
 /// [`max_age`](Retention::max_age), a timer applies them too. To apply them at another time, call
@@ -48,7 +49,8 @@ pub(crate) fn most_uncommitted(share: u64) -> u64 {
 ///
 /// // This log keeps its last two records.
 /// let log = Options::new().retention(Retention::new().max_records(2)).open(directory.path())?;
-/// log.append_batch(["one", "two", "three"])?;
+/// log.append("one")?;
+/// log.append_batch(["two", "three"])?;
 /// log.retain()?;
 /// assert_eq!(log.offsets(), 1..3);
 /// # log.close()
@@ -164,7 +166,8 @@ impl Retention {
     ///
     /// let retention = Retention::new().max_age(7 * DAY).max_records(2).max_held_age(30 * DAY);
     /// let log = Options::new().retention(retention).open(directory.path())?;
-    /// log.append_batch(["one", "two", "three"])?;
+    /// log.append("one")?;
+    /// log.append_batch(["two", "three"])?;
     /// log.retain()?;
     /// assert_eq!(log.offsets(), 1..3);
     /// # Ok(log.close()?)

@@ -15,6 +15,7 @@ use crate::sharing::{Mode, now};
 
 /// What a supervisor learns of a worker. See [`QueueInternals::seize_late`].
 #[derive(Debug)]
+#[allow(clippy::large_enum_variant, reason = "the caller takes it apart at once")]
 pub enum Lateness {
     /// No job of it can be late before this time.
     AskAgainIn(Duration),

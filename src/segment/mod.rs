@@ -334,6 +334,12 @@ impl Segment {
         position.checked_sub(FIRST_FRAME).filter(|_| position <= self.bytes())
     }
 
+    /// The ordinal of the record at `offset`, which must belong to this segment.
+    #[inline]
+    pub(crate) fn ordinal(&self, offset: u64) -> u32 {
+        u32::try_from(offset.saturating_sub(self.base)).unwrap_or(u32::MAX)
+    }
+
     /// Reads the record at `offset`, which must belong to this segment.
     #[inline]
     pub(crate) fn read(&self, offset: u64, verify: bool) -> Result<Found> {

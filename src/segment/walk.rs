@@ -12,7 +12,7 @@ use super::Segment;
 use super::window::Window;
 use crate::disk::{Map, MapSlice};
 use crate::error::Result;
-use crate::format::frame::{self, HEADER_BYTES, Seed};
+use crate::format::frame::{self, HEADER_BYTES, Kind, Seed};
 use crate::segment::store::{self, Found, Payload, Store};
 use crate::support::mutant::{self, Mutant};
 
@@ -39,8 +39,12 @@ pub(crate) struct Walk {
     /// The walk must stop at this offset, because the store may still contain the frames of truncated
     /// or lost records.
     end: u64,
-    /// When the last record was written, if the walk has seen that.
+    /// The kind of the last record's frame.
+    kind: Kind,
+    /// When the last record was written, if that is known.
     pub(crate) time: Option<u64>,
+    /// The offset of a record that ends its batch, whatever its frame says.
+    pub(crate) sealing_record: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -73,17 +77,24 @@ impl Walk {
             position: last.end(),
             ordinal: last.header.ordinal.wrapping_add(1),
             record: 0..0,
+            kind: last.header.kind,
             time: last.time,
+            sealing_record: None,
         };
         walk.refresh();
         Ok(walk)
     }
 
-    /// Takes over the time of the `previous` walk, if that has ended just before the frame `last`.
-    pub(crate) fn continue_time(&mut self, previous: &Walk, last: &Found) {
-        if Arc::ptr_eq(&self.store, &previous.store) && previous.position == last.position {
-            self.time = self.time.or(previous.time);
-        }
+    /// Whether this walk has ended just before the frame `first`, with which the walk `next` has begun.
+    pub(crate) fn is_before(&self, next: &Walk, first: &Found) -> bool {
+        Arc::ptr_eq(&self.store, &next.store) && self.position == first.position
+    }
+
+    /// Whether the last record ends its batch.
+    #[inline]
+    pub(crate) fn ends_batch(&self) -> bool {
+        let offset = || self.segment.base.saturating_add(self.ordinal.wrapping_sub(1).into());
+        self.kind == Kind::Record || self.sealing_record == Some(offset())
     }
 
     /// Switches to the store's current memory map, if there is one. The map covers all published
@@ -125,6 +136,7 @@ impl Walk {
         if let Source::Map(ahead) = &self.source {
             ahead.prefetch(position, header.frame_bytes());
         }
+        self.kind = header.kind;
         self.position += header.frame_bytes();
         self.ordinal = self.ordinal.wrapping_add(1);
         let start = position + HEADER_BYTES;

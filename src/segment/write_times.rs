@@ -6,7 +6,8 @@
 
 use std::sync::atomic::Ordering;
 
-use super::{Rewind, Segment};
+use super::Segment;
+use super::rewind::{Rewind, Stamp};
 use crate::disk;
 use crate::error::{Error, Result};
 use crate::format::frame::{self, TIMED_EVERY};
@@ -71,11 +72,21 @@ impl Segment {
     /// backward search, uses the nearest timestamp after the record. Returns `None` if no nearby
     /// frame has a timestamp.
     pub(crate) fn written_at(&self, ordinal: u32, verify: bool) -> Result<Option<u64>> {
-        Ok(self.time_search(verify).written_at(ordinal, None)?.map(|stamp| stamp.nanos))
+        Ok(self.time_search(verify).written_at(ordinal, None)?.nanos)
+    }
+
+    /// Like [`Segment::written_at`]. It does not try to read the offsets for which `is_gap` holds.
+    pub(crate) fn stamp(&self, ordinal: u32, verify: bool, is_gap: &dyn Fn(u64) -> bool) -> Result<Stamp> {
+        TimeSearch { is_gap, ..self.time_search(verify) }.written_at(ordinal, None)
+    }
+
+    /// The time that stands in for an unknown one: that of the last record, if the segment is sealed.
+    pub(crate) fn latest_time(&self) -> Option<u64> {
+        self.last_written().map(|(nanos, _)| nanos)
     }
 
     fn time_search(&self, verify: bool) -> TimeSearch<'_> {
-        TimeSearch { segment: self, verify, rewind: Rewind::default() }
+        TimeSearch { segment: self, verify, rewind: Rewind::default(), is_gap: &|_| false }
     }
 
     fn time_in_frame(&self, ordinal: u32, verify: bool) -> Result<InFrame> {
@@ -134,12 +145,11 @@ impl Segment {
                     search.written_at(middle, known)?
                 }
             };
-            match stamp {
-                Some(stamp) if stamp.nanos >= nanos => high = stamp.since.max(low),
-                _ => {
-                    low = timed.unwrap_or(middle) + 1;
-                    before_low = stamp.map(|stamp| stamp.nanos);
-                }
+            if stamp.nanos >= Some(nanos) {
+                high = stamp.since.max(low);
+            } else {
+                low = timed.unwrap_or(middle) + 1;
+                before_low = stamp.nanos;
             }
         }
         // If the timestamp of record `low - 1` is unknown, that record may match the search too.
@@ -156,44 +166,39 @@ struct Known {
     nanos: u64,
 }
 
-/// The time of a record. The records before it have that time too, from the ordinal `since` on.
-#[derive(Clone, Copy)]
-struct Stamp {
-    nanos: u64,
-    since: u32,
-}
-
 /// Looks for times in the frames of one segment.
 struct TimeSearch<'a> {
     segment: &'a Segment,
     verify: bool,
     rewind: Rewind,
+    is_gap: &'a dyn Fn(u64) -> bool,
 }
 
 impl TimeSearch<'_> {
     /// Like `written_at`. If the record has a time of its own, only the segment's first search reads it.
-    fn remembering(&mut self, ordinal: u32, known: Option<Known>) -> Result<Option<Stamp>> {
+    fn remembering(&mut self, ordinal: u32, known: Option<Known>) -> Result<Stamp> {
         let remembered = lock(&self.segment.searched_times).get(&ordinal).copied();
         if let Some(nanos) = remembered {
-            return Ok(Some(Stamp { nanos, since: ordinal }));
+            return Ok(Stamp { nanos: Some(nanos), since: ordinal });
         }
         let InFrame::Time(nanos) = self.segment.time_in_frame(ordinal, self.verify)? else {
             return self.written_at(ordinal, known);
         };
         lock(&self.segment.searched_times).insert(ordinal, nanos);
-        Ok(Some(Stamp { nanos, since: ordinal }))
+        Ok(Stamp { nanos: Some(nanos), since: ordinal })
     }
 
     /// See [`Segment::written_at`]. The backward search ends at a `known` time.
-    fn written_at(&mut self, ordinal: u32, known: Option<Known>) -> Result<Option<Stamp>> {
+    fn written_at(&mut self, ordinal: u32, known: Option<Known>) -> Result<Stamp> {
         let lowest = ordinal.saturating_sub(TIMED_EVERY);
         let known = known.filter(|known| known.next > lowest);
-        let mut stamp = known.map(|known| Stamp { nanos: known.nanos, since: known.next });
+        let since = known.map_or(lowest, |known| known.next);
+        let mut stamp = Stamp { nanos: known.map(|known| known.nanos), since };
         let mut is_damaged = false;
-        for before in (known.map_or(lowest, |known| known.next)..=ordinal).rev() {
+        for before in (since..=ordinal).rev() {
             match self.time_in_frame(before, before == ordinal)? {
                 InFrame::Time(nanos) => {
-                    stamp = Some(Stamp { nanos, since: before });
+                    stamp = Stamp { nanos: Some(nanos), since: before };
                     break;
                 }
                 InFrame::None => {}
@@ -205,13 +210,16 @@ impl TimeSearch<'_> {
         }
         for next in ordinal.saturating_add(1)..ordinal.saturating_add(TIMED_EVERY).min(self.segment.held()) {
             if let InFrame::Time(nanos) = self.segment.time_in_frame(next, self.verify)? {
-                return Ok(Some(Stamp { nanos, since: ordinal }));
+                return Ok(Stamp { nanos: Some(nanos), since: ordinal });
             }
         }
-        Ok(None)
+        Ok(Stamp { nanos: None, since: ordinal })
     }
 
     fn time_in_frame(&mut self, ordinal: u32, is_first: bool) -> Result<InFrame> {
+        if (self.is_gap)(self.segment.base.saturating_add(ordinal.into())) {
+            return Ok(InFrame::Damaged);
+        }
         // The first frame often ends the search, so it is not worth a read of its neighbours.
         let uses_window = !is_first || self.rewind.holds(self.segment, ordinal);
         let shortcut = if uses_window { self.time_in_window(ordinal) } else { None };

@@ -16,6 +16,7 @@ use stonelog::disk::Disk;
 use stonelog::disk::sim::{Loss, SimDisk};
 use stonelog::internals::SimInternals;
 use stonelog::{Backup, BackupInfo, Backups, Change, Error, Log, RestorePoint};
+use testkit::batches;
 use testkit::common::{after, killed, manual, options};
 
 use crate::backup_moments::named_points;
@@ -29,6 +30,7 @@ const ACTION_MILLIS: u64 = 1000;
 #[derive(Debug, Clone)]
 enum Action {
     Append(u64),
+    Batch(u64),
     /// Stores the state at an offset, and removes the records below it.
     Fold(u64),
     /// Saves a snapshot, and keeps the records.
@@ -59,7 +61,8 @@ fn step() -> impl Strategy<Value = Step> {
     let pick = || 0..10_000u64;
     let forward = move || {
         prop_oneof![
-            8 => (1..8u64).prop_map(Action::Append),
+            6 => (1..8u64).prop_map(Action::Append),
+            2 => (2..5u64).prop_map(Action::Batch),
             4 => pick().prop_map(Action::Fold),
             2 => pick().prop_map(Action::Snapshot),
             3 => pick().prop_map(Action::Trim),
@@ -108,6 +111,13 @@ struct Moment {
     offsets: Range<u64>,
     totals: BTreeMap<u64, u64>,
     consumers: BTreeMap<String, u64>,
+    batches: Vec<Range<u64>>,
+}
+
+impl Moment {
+    fn is_inside_batch(&self, end: u64) -> bool {
+        self.batches.iter().any(|batch| batch.start.max(self.offsets.start) < end && end < batch.end)
+    }
 }
 
 #[derive(Debug, Default)]
@@ -116,6 +126,8 @@ struct Program {
     serial: u64,
     /// The total before each offset, in the current history.
     totals: BTreeMap<u64, u64>,
+    /// The batches with several records, in the current history.
+    batches: Vec<Range<u64>>,
     moments: Vec<Moment>,
     has_cut: bool,
 }
@@ -133,11 +145,23 @@ impl Program {
         records.try_fold(total, |total, record| Ok(add(total, number(&record?))))
     }
 
-    fn append(&mut self, log: &Log, bytes: usize) -> stonelog::Result<()> {
-        let end = log.offsets().end;
-        self.serial += 1;
-        self.totals.insert(end + 1, add(self.totals[&end], self.serial));
-        log.append(self.serial.to_le_bytes().repeat(bytes / 8)).map(drop)
+    fn append(&mut self, log: &Log, count: u64, bytes: usize) -> stonelog::Result<()> {
+        let offsets = log.offsets().end..log.offsets().end + count;
+        let mut records = Vec::new();
+        for offset in offsets.clone() {
+            self.serial += 1;
+            self.totals.insert(offset + 1, add(self.totals[&offset], self.serial));
+            records.push(self.serial.to_le_bytes().repeat(bytes / 8));
+        }
+        self.batches.extend((count > 1).then_some(offsets));
+        log.append_batch(records).map(drop)
+    }
+
+    /// Forgets the records from `end` on.
+    fn end_at(&mut self, end: u64) {
+        self.totals.split_off(&(end + 1));
+        self.batches.retain(|batch| batch.start < end);
+        self.batches.iter_mut().for_each(|batch| batch.end = batch.end.min(end));
     }
 
     fn snapshot(&self, log: &Log, offset: u64, truncates: bool) -> stonelog::Result<()> {
@@ -158,7 +182,8 @@ impl Program {
             (low + pick % (high - low + 3)).saturating_sub(1).clamp(low, high)
         };
         match *action {
-            Action::Append(count) => (0..count).try_for_each(|_| self.append(log, 600))?,
+            Action::Append(count) => (0..count).try_for_each(|_| self.append(log, 1, 600))?,
+            Action::Batch(count) => self.append(log, count, 600)?,
             Action::Fold(at) | Action::Snapshot(at) if self.uses_snapshots => {
                 self.snapshot(log, within(newest, end, at), matches!(action, Action::Fold(_)))?
             }
@@ -179,7 +204,7 @@ impl Program {
             Action::Cut(at) => {
                 self.has_cut = true;
                 log.truncate_back(within(start, end, at))?;
-                self.totals.split_off(&(log.offsets().end + 1));
+                self.end_at(log.offsets().end);
                 if self.load(log).is_err() {
                     self.snapshot(log, log.offsets().end, false)?;
                 }
@@ -188,6 +213,7 @@ impl Program {
                 let at = within(end.saturating_sub(8).max(1), end + 2, at);
                 (self.has_cut, self.serial) = (true, self.serial + 1);
                 self.totals = [(at, self.serial)].into();
+                self.batches.clear();
                 log.change(Change::reset_to(at).put("balance", self.serial.to_le_bytes()))?;
                 if self.uses_snapshots {
                     self.snapshot(log, at, false)?;
@@ -201,7 +227,7 @@ impl Program {
         log.put_meta("moment", (self.moments.len() as u64).to_le_bytes())?;
         let (millis, offsets, totals) = (disk.now_millis(), log.offsets(), self.totals.clone());
         let consumers = if disk.has_crashed() { BTreeMap::new() } else { consumers(log) };
-        self.moments.push(Moment { millis, offsets, totals, consumers });
+        self.moments.push(Moment { millis, offsets, totals, consumers, batches: self.batches.clone() });
         Ok(())
     }
 }
@@ -228,7 +254,7 @@ impl World {
         self.disk.set_now_millis(millis);
         self.log = manual(&self.disk).open("/log").unwrap();
         let mut program = self.program.lock().unwrap();
-        program.totals.split_off(&(self.log.offsets().end + 1));
+        program.end_at(self.log.offsets().end);
         assert_eq!(program.load(&self.log).unwrap(), program.totals[&self.log.offsets().end]);
         program.note(&self.disk, &self.log).unwrap();
     }
@@ -279,7 +305,7 @@ impl World {
                 let mut program = self.program.lock().unwrap();
                 program.note(&self.disk, &self.log)?;
                 // A write that is larger than the log's buffer goes to the file at once.
-                program.append(&self.log, 300_000)?;
+                program.append(&self.log, 1, 300_000)?;
                 program.moments.last_mut().unwrap().totals = program.totals.clone();
                 program.has_cut = true;
                 drop(program);
@@ -330,6 +356,14 @@ impl Judge<'_> {
         assert_eq!(value(&log, "moment"), Some(self.shown[&values.number] as u64), "{what}");
         assert_eq!((log.offsets(), made.lacks_snapshot), (moment.offsets.start..end, false), "{what}");
         assert!(made.has_newer_values || moment.offsets.end <= end, "{what}");
+        assert!(!top.is_inside_batch(end), "{what}");
+        // A truncation at the front can have cut a batch, and the next backup's store can begin there.
+        let mut expected = batches::expected(&top.batches, log.offsets());
+        for front in self.all.iter().map(|backup| backup.offsets.start) {
+            let cut = expected.iter().filter(|batch| batch.start < front && front < batch.end);
+            expected.extend(Vec::from_iter(cut.flat_map(|batch| [batch.start..front, front..batch.end])));
+        }
+        assert_eq!(batches::check_with_gaps(&log, &expected), Ok(Vec::new()), "{what}");
         assert!(consumers(&log).keys().eq(moment.consumers.keys()), "{what}");
         for consumer in log.consumers().unwrap() {
             let (position, saved) = (consumer.position.unwrap(), moment.consumers[&consumer.name]);
@@ -341,6 +375,11 @@ impl Judge<'_> {
             }
         }
         Some(made)
+    }
+
+    fn is_offered(&self, backup: &BackupInfo, end: u64) -> bool {
+        let moment = &self.program.moments[self.shown[&backup.number]];
+        backup.restorable.iter().any(|ends| ends.contains(&end)) && !moment.is_inside_batch(end)
     }
 
     fn every_offset(&self) {
@@ -355,7 +394,7 @@ impl Judge<'_> {
             }
             let made = self.judge(RestorePoint::newest().offset(end));
             assert!(made.as_ref().is_none_or(|made| made.offsets.end == end));
-            let is_listed = top.is_some_and(|top| top.restorable.iter().any(|ends| ends.contains(&end)));
+            let is_listed = top.is_some_and(|top| self.is_offered(top, end));
             assert!(made.is_some() || !is_listed, "offset {end} of {top:?}");
         }
         // The history is exact at the borders of its ranges.
@@ -366,11 +405,7 @@ impl Judge<'_> {
                 .flat_map(|it| [it.start().saturating_sub(1), *it.start(), *it.end() + 1]);
             for end in borders.filter(|end| (backup.offsets.start..=backup.offsets.end).contains(end)) {
                 let made = self.judge(RestorePoint::backup(backup.number).offset(end));
-                assert_eq!(
-                    made.is_some(),
-                    backup.restorable.iter().any(|it| it.contains(&end)),
-                    "{end}: {backup:?}"
-                );
+                assert_eq!(made.is_some(), self.is_offered(backup, end), "{end}: {backup:?}");
             }
         }
     }

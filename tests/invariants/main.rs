@@ -6,6 +6,7 @@
 //! | test modules | promises |
 //! |---|---|
 //! | `worlds` | G1 to G8, G10, times, retention, backups |
+//! | `batches` | readers of batches, and the times of records |
 //! | `watermark` | G5, for the newest records and edits |
 //! | `kill` | G1 to G4, G7, G10 |
 //! | `concurrency` | G1, G6, G8, the order of calls |
@@ -37,6 +38,7 @@ mod backup_snapshots;
 mod backup_stories;
 mod backups;
 mod backwards;
+mod batches;
 mod busy_files;
 mod consumers;
 mod damaged;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use stonelog::disk::sim::{Operation, SimDisk};
-use stonelog::internals::{ReaderInternals, SimInternals};
+use stonelog::internals::SimInternals;
 use stonelog::{Durability, Log, Options};
 use testkit::common::{DIRECTORY, content};
 
@@ -82,7 +82,7 @@ fn reading_backwards_loads_many_records_at_once() {
     let ((), reads, bytes) = counted(&disk, scan);
     assert!(reads < 80 && bytes < RECORDS * 140, "{reads} reads of {bytes} bytes");
     let (_, reads, bytes) = counted(&disk, || log.records(..).next_back().unwrap().unwrap());
-    assert!(reads == 1 && bytes < 256, "{reads} reads of {bytes} bytes");
+    assert!(reads < 5 && bytes < 16 << 10, "with its time: {reads} reads of {bytes} bytes");
 }
 
 #[test]
@@ -92,12 +92,15 @@ fn a_scan_knows_each_time_and_a_search_finds_it_in_few_reads() {
         let log = options(&disk).open(DIRECTORY).unwrap();
         let times_from = |start| {
             let mut reader = log.reader(start);
-            let next = || reader.next_with_time().unwrap().map(|(_, time)| time.unwrap());
+            let next = || reader.next().unwrap().map(|record| record.time().unwrap());
             std::iter::from_fn(next).collect::<Vec<SystemTime>>()
         };
         let (times, reads, _) = counted(&disk, || times_from(0));
         assert!(reads < 30, "{together}: {reads} reads");
         assert_eq!(times_from(303), times[303..]);
+        let backwards = || log.records(..).rev().map(|record| record.unwrap().time().unwrap()).collect();
+        let (backwards, reads, _): (Vec<SystemTime>, _, _) = counted(&disk, backwards);
+        assert!(backwards.iter().rev().eq(&times) && reads < 40, "{together}: {reads} reads");
         for offset in (0..RECORDS).step_by(61) {
             let time = times[offset as usize];
             let (found, reads, _) = counted(&disk, || log.written_at(offset).unwrap());

@@ -13,13 +13,15 @@ use testkit::common::{
     AtRest, FrameAt, after, append, append_batch, content, manual, open, options, path, take_apart,
 };
 use testkit::dice::Dice;
-use testkit::search;
+use testkit::{batches, search};
 
 struct World {
     name: &'static str,
     disk: SimDisk,
     rest: AtRest,
     end: u64,
+    /// The batches that were appended, including the single records.
+    batches: Vec<Range<u64>>,
 }
 
 fn worlds() -> &'static Vec<World> {
@@ -32,11 +34,12 @@ fn worlds() -> &'static Vec<World> {
             log.close().unwrap();
             disk
         };
+        let mut written = Vec::new();
         let batches = {
             let disk = SimDisk::new(4);
             let log = manual(&disk).segment_bytes(8192).open("/log").unwrap();
             for count in [5, 1, 9, 30, 2, 14, 40, 3, 3] {
-                append_batch(&log, count).unwrap();
+                written.push(append_batch(&log, count).unwrap());
             }
             log.close().unwrap();
             disk
@@ -49,13 +52,17 @@ fn worlds() -> &'static Vec<World> {
             drop(log);
             world
         };
-        let world = |name, disk: SimDisk| {
+        let world = |name, disk: SimDisk, written: &[Range<u64>]| {
             let rest = take_apart(&disk);
             let records = rest.stores.iter().flat_map(|store| store.frames.iter().filter_map(|f| f.offset));
             let end = records.max().unwrap() + 1;
-            World { name, disk, rest, end }
+            World { name, disk, rest, end, batches: batches::expected(written, 0..end) }
         };
-        vec![world("closed", closed), world("batches", batches), world("unclean", unclean)]
+        vec![
+            world("closed", closed, &[]),
+            world("batches", batches, &written),
+            world("unclean", unclean, &[]),
+        ]
     })
 }
 
@@ -313,6 +320,18 @@ fn exchange_and_flip(seed: u64, most_flips: u64) {
     judge(world, disk, &[Blow::Swap, Blow::Flip]);
 }
 
+/// A reader of the repaired log returns only batches that were appended. Only a gap makes it skip any.
+fn judge_batches(world: &World, disk: &SimDisk, name: &str) {
+    let log = open(&disk.fork());
+    let skipped =
+        batches::check_with_gaps(&log, &world.batches).unwrap_or_else(|why| panic!("{name}: {why}"));
+    for offsets in skipped {
+        let has_gap =
+            log.lost_offsets().iter().any(|lost| lost.start < offsets.end && offsets.start < lost.end);
+        assert!(has_gap, "{name}: {offsets:?} is skipped, but has no lost record");
+    }
+}
+
 /// Without consent, a repair uses no guess, and returns no wrong record. Returns the offsets that it keeps or
 /// offers to guess, or `None` if it is refused.
 fn judge_without_consent(world: &World, disk: &SimDisk, name: &str) -> Option<BTreeSet<u64>> {
@@ -323,6 +342,7 @@ fn judge_without_consent(world: &World, disk: &SimDisk, name: &str) -> Option<BT
     for (offset, bytes) in &records {
         assert_eq!(*bytes, content(*offset), "{name}: record {offset} is wrong, without any consent");
     }
+    judge_batches(world, &disk, name);
     let is_offered = |offset: &u64| {
         plan.with_guesses.as_ref().is_some_and(|it| !it.to_accept().iter().any(|lost| lost.contains(offset)))
     };
@@ -362,6 +382,7 @@ fn judge(world: &World, disk: SimDisk, blows: &[Blow]) -> &'static str {
     for (offset, bytes) in &records {
         assert_eq!(*bytes, content(*offset), "{name}: record {offset} is not what was written");
     }
+    judge_batches(world, &disk, &name);
     if let Some(kept_or_offered) = kept_or_offered {
         let hidden: Vec<_> = records.keys().filter(|offset| !kept_or_offered.contains(offset)).collect();
         assert!(hidden.is_empty(), "{name}: without consent, the plan does not offer {hidden:?}");

@@ -2,6 +2,7 @@
 //! checks of a log that was opened again, and the ways to run a test in another process.
 
 pub mod alone;
+pub mod batches;
 pub mod common;
 pub mod craft;
 pub mod cuts;

@@ -12,6 +12,7 @@ use std::time::SystemTime;
 
 use stonelog::{Error, Log, Position};
 
+use super::batches;
 use super::snapshots::Snapshots;
 
 /// The expected state of a log.
@@ -117,7 +118,13 @@ impl Model {
         self.records.truncate((end - self.start) as usize);
         self.acknowledged = end;
         self.flushed = end;
-        self.batches.retain(|batch| batch.end <= end);
+        self.end_batches_at(end);
+    }
+
+    /// What a truncation leaves of a batch stays together.
+    pub fn end_batches_at(&mut self, end: u64) {
+        self.batches.retain(|batch| batch.start < end);
+        self.batches.iter_mut().for_each(|batch| batch.end = batch.end.min(end));
     }
 
     /// Removes all records from the model. The next record will be at `offset`.
@@ -137,7 +144,7 @@ impl Model {
             self.restart(offsets.start);
         } else {
             self.records.truncate((offsets.end - self.start) as usize);
-            self.batches.retain(|batch| batch.end <= offsets.end);
+            self.end_batches_at(offsets.end);
         }
         // A truncation may have been in progress. The end of the log shows whether the truncation
         // happened. If the end did not change, it does not matter whether the truncation happened.
@@ -311,6 +318,7 @@ impl Model {
             return Err(format!("G2: reading {offsets:?} backwards gives other records"));
         }
         check_times(log)?;
+        batches::check(log, &batches::expected(&self.batches, offsets.clone()))?;
         self.snapshots.check(log, reset || cut)?;
         self.check_positions(log, reset || cut)?;
         let all = self.values_under_way.len();

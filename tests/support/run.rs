@@ -596,6 +596,11 @@ impl Running<'_> {
                     if Some(&*record) != model.record(next) {
                         return Err(format!("G8: a follower was given another record at {next}"));
                     }
+                    let goes_on =
+                        model.batches.iter().any(|batch| batch.start <= next && next + 1 < batch.end);
+                    if record.ends_batch() == goes_on {
+                        return Err(format!("G3: a follower is wrong about the end of the batch at {next}"));
+                    }
                 }
                 Ok(None) if next == durable => return Ok(()),
                 Err(Error::Truncated { end, .. }) if end <= next => self.follower = self.log.follow(end),

@@ -6,7 +6,6 @@
 use std::io::ErrorKind;
 use std::time::Duration;
 
-use stonelog::internals::FollowerInternals;
 use stonelog::internals::is_busy;
 use stonelog::{Error, Follower, Log, Position};
 
@@ -72,7 +71,7 @@ impl Printer<'_> {
             match next {
                 Ok(None) => {}
                 Ok(Some(record)) => {
-                    let time = follower.last_time();
+                    let time = record.time();
                     if time.zip(until).is_some_and(|(time, until)| time >= until) {
                         break;
                     }

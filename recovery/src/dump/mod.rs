@@ -21,7 +21,6 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use serde::Serialize;
-use stonelog::internals::ReaderInternals;
 use stonelog::internals::{is_busy, names};
 use stonelog::{DamagePolicy, Error, Log, Options};
 
@@ -234,15 +233,11 @@ impl Printer<'_> {
         let mut shown = 0u64;
         while shown < limit && reader.offset() < at.end {
             let offset = reader.offset();
-            let next = match self.format {
-                Format::Json => reader.next_with_time(),
-                _ => reader.next().map(|next| next.map(|record| (record, None))),
-            };
-            let error = match next {
+            let error = match reader.next() {
                 Ok(None) => break,
-                Ok(Some((record, time))) => {
+                Ok(Some(record)) => {
                     self.tell_trouble()?;
-                    self.record(offset, record.bytes(), time)?;
+                    self.record(offset, record.bytes(), record.time())?;
                     self.progress.record();
                     shown += 1;
                     at.start = reader.offset();

@@ -115,6 +115,24 @@ impl CoreRef {
     fn forked(&self) -> Error {
         Error::Forked { directory: self.core.shared.place.directory.clone() }
     }
+
+    #[inline]
+    pub(crate) fn downgrade(&self) -> WeakCore {
+        WeakCore { core: Arc::downgrade(&self.core), origin: self.origin }
+    }
+}
+
+/// A [`CoreRef`] that keeps no file open.
+#[derive(Clone)]
+pub(crate) struct WeakCore {
+    core: std::sync::Weak<Core>,
+    origin: Origin,
+}
+
+impl WeakCore {
+    pub(crate) fn upgrade(&self) -> Option<CoreRef> {
+        Some(CoreRef { core: self.core.upgrade()?, origin: self.origin })
+    }
 }
 
 impl Deref for CoreRef {

@@ -19,8 +19,8 @@ use crate::engine::write::Writer;
 use crate::error::{Error, Result};
 use crate::manifest::Reading;
 use crate::options::Durability;
-use crate::segment::Rewind;
-use crate::segment::store::Payload;
+use crate::segment::store::{Found, Payload};
+use crate::segment::{Rewind, Segment};
 use crate::support::sync::atomic::AtomicBool;
 use crate::support::sync::{Mutex, MutexGuard, OnceLock, lock};
 
@@ -38,6 +38,22 @@ pub(crate) struct Reads {
     /// Lets a read-only log see what another process writes. `None` if no other process can write
     /// to the log.
     live: Option<Live>,
+}
+
+/// A record, and what its store says about it.
+pub(crate) struct Stored {
+    pub(crate) payload: Payload,
+    pub(crate) ends_batch: bool,
+    /// When it was written, in nanoseconds since the Unix epoch.
+    pub(crate) nanos: Option<u64>,
+}
+
+impl Stored {
+    #[inline]
+    fn of(view: &View, segment: &Segment, offset: u64, found: Found) -> Stored {
+        let ends_batch = view.ends_batch(segment, offset, found.header.kind);
+        Stored { payload: found.payload, ends_batch, nanos: found.time }
+    }
 }
 
 /// The state that a read-only log uses to track the writes of another process.
@@ -96,22 +112,42 @@ impl Reads {
         is_own && self.shared.view().segment_of(offset).is_some_and(|segment| segment.sealed.is_none())
     }
 
-    /// Reads one visible record.
+    /// Reads one visible record. It has a time only if its own frame has one.
     #[inline]
-    pub(crate) fn read(&self, offset: u64) -> Result<Payload> {
-        self.read_with(offset, None)
+    pub(crate) fn read(&self, offset: u64) -> Result<Stored> {
+        let verify = self.shared.options.verify_reads;
+        self.read_with(offset, |view, segment| {
+            Ok(Stored::of(view, segment, offset, segment.read(offset, verify)?))
+        })
     }
 
-    /// Like [`Reads::read`]. With `rewind`, it also loads the records before this one.
+    /// Reads one visible record with its time, and loads the records before it into `rewind`.
     #[inline]
-    pub(crate) fn read_with(&self, offset: u64, mut rewind: Option<&mut Rewind>) -> Result<Payload> {
+    pub(crate) fn read_backwards(&self, offset: u64, rewind: &mut Rewind) -> Result<Stored> {
+        let verify = self.shared.options.verify_reads;
+        self.read_with(offset, |view, segment| {
+            let mut found = rewind.read_or_ask(segment, offset, verify)?;
+            if found.time.is_none() {
+                found.time = view.time_backwards(segment, offset, rewind, verify)?;
+            }
+            Ok(Stored::of(view, segment, offset, found))
+        })
+    }
+
+    /// Calls `read` with the segment of a visible record.
+    #[inline]
+    fn read_with(
+        &self,
+        offset: u64,
+        mut read: impl FnMut(&View, &Segment) -> Result<Stored>,
+    ) -> Result<Stored> {
         loop {
             // Load `visible_end` before the view, so that the view contains the segment of every
             // visible record.
             let end = self.shared.visible_end();
             let view = self.shared.view();
-            match self.read_from(&view, offset, end, rewind.as_deref_mut()) {
-                Ok(payload) => return Ok(payload),
+            match self.segment_to_read(&view, offset, end).and_then(|segment| read(&view, segment)) {
+                Ok(stored) => return Ok(stored),
                 // The view changed during the read, so the outdated view may have caused the error.
                 // Try again with the new view.
                 Err(error) if self.is_outdated(&view, &error)? => {}
@@ -121,7 +157,7 @@ impl Reads {
     }
 
     #[inline]
-    fn read_from(&self, view: &View, offset: u64, end: u64, rewind: Option<&mut Rewind>) -> Result<Payload> {
+    fn segment_to_read<'a>(&self, view: &'a View, offset: u64, end: u64) -> Result<&'a Segment> {
         if offset < view.front || offset >= end {
             return Err(self.unreadable(offset, view.front..end.max(view.front)));
         }
@@ -130,11 +166,7 @@ impl Reads {
             self.write_for_readers()?;
         }
         let segment = view.segment_of(offset).ok_or_else(|| view.held_by_none(&self.shared.place, offset))?;
-        let verify = self.shared.options.verify_reads;
-        match rewind.and_then(|rewind| rewind.read(segment, offset, verify)) {
-            Some(payload) => Ok(payload),
-            None => Ok(segment.read(offset, verify)?.payload),
-        }
+        Ok(segment)
     }
 
     /// See `Log::read_bulk`.

@@ -7,10 +7,11 @@
 use std::sync::Arc;
 
 use crate::error::{Damage, Error, Result};
+use crate::format::frame::Kind;
 use crate::format::names;
 use crate::manifest::{History, OffsetRanges};
 use crate::position::Position;
-use crate::segment::{Place, Segment};
+use crate::segment::{Place, Rewind, Segment};
 use crate::support::mutant::{self, Mutant};
 use crate::support::sync::atomic::{AtomicU64, Ordering};
 use crate::support::sync::{Mutex, PoisonError};
@@ -96,9 +97,68 @@ impl View {
     /// Returns the time when the record at `offset` was written, or `None` if the time is unknown.
     pub(crate) fn written_at(&self, offset: u64, verify: bool) -> Result<Option<u64>> {
         let Some(segment) = self.segment_of(offset) else { return Ok(None) };
-        let ordinal = u32::try_from(offset.saturating_sub(segment.base)).unwrap_or(u32::MAX);
-        let time = segment.written_at(ordinal, verify)?;
-        Ok(time.or(segment.last_written().map(|(last, _)| last)))
+        let stamp = segment.stamp(segment.ordinal(offset), verify, &|offset| self.is_gap(offset))?;
+        Ok(stamp.nanos.or_else(|| segment.latest_time()))
+    }
+
+    /// Like [`View::written_at`], for a reader that goes backwards.
+    #[inline]
+    pub(crate) fn time_backwards(
+        &self,
+        segment: &Segment,
+        offset: u64,
+        rewind: &mut Rewind,
+        verify: bool,
+    ) -> Result<Option<u64>> {
+        let ordinal = segment.ordinal(offset);
+        let search = || segment.stamp(ordinal, verify, &|offset| self.is_gap(offset));
+        Ok(rewind.time(segment, ordinal, verify, search)?.or_else(|| segment.latest_time()))
+    }
+
+    /// Whether the record at `offset` is known to be damaged or lost.
+    fn is_gap(&self, offset: u64) -> bool {
+        self.damaged.contains(offset) || self.lost.contains(offset)
+    }
+
+    /// Returns the offset of a record that ends its batch, whatever its frame says. That is the last
+    /// one of a sealed segment, because a truncation seals. But a repair seals too, before a gap.
+    pub(crate) fn sealing_record(&self, segment: &Segment) -> Option<u64> {
+        let end = segment.sealed.filter(|_| !mutant::on(Mutant::CutBatchJoined))?.next_offset;
+        end.checked_sub(1).filter(|_| !self.is_gap(end))
+    }
+
+    /// Whether the record at `offset`, whose frame has this `kind`, ends its batch.
+    #[inline]
+    pub(crate) fn ends_batch(&self, segment: &Segment, offset: u64, kind: Kind) -> bool {
+        let is_last =
+            || segment.sealed.is_some_and(|sealed| sealed.next_offset.checked_sub(1) == Some(offset));
+        kind == Kind::Record || (is_last() && self.sealing_record(segment).is_some())
+    }
+
+    /// Whether a batch begins at `offset`, as far as that shows without a read.
+    pub(crate) fn surely_begins_batch(&self, offset: u64) -> bool {
+        offset == self.front || self.segment_of(offset).is_some_and(|segment| segment.base == offset)
+    }
+
+    /// Returns where the batch of the record at `offset` begins. `None` if a record is unreadable.
+    pub(crate) fn batch_start(&self, offset: u64, verify: bool) -> Result<Option<u64>> {
+        let Some(segment) = self.segment_of(offset) else { return Ok(None) };
+        let lowest = segment.base.max(self.front);
+        let mut rewind = Rewind::default();
+        for before in (lowest..offset).rev() {
+            if self.is_gap(before) {
+                return Ok(None);
+            }
+            match rewind.read_or_ask(segment, before, verify) {
+                Ok(found) if self.ends_batch(segment, before, found.header.kind) => {
+                    return Ok(Some(before + 1));
+                }
+                Ok(_) => {}
+                Err(error) if error.is_about_one_record() => return Ok(None),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(Some(lowest))
     }
 
     /// Returns the error for a record that should exist, but is in no segment.

@@ -3,7 +3,8 @@
 //! Invariants: the log deletes all expired records in one atomic truncation, so a crash cannot
 //! cause a partial deletion. Consumers and the newest snapshot can hold expired records. But if the
 //! held records exceed the limits in `Retention::held`, the log deletes them too. If one limit
-//! cannot be checked, the other limits still apply.
+//! cannot be checked, the other limits still apply. The log deletes only whole batches, unless damage
+//! hides where one begins.
 
 use std::ops::Range;
 
@@ -21,15 +22,50 @@ pub(crate) enum Space {
     Exhausted,
 }
 
+/// An offset at which the log may cut, because a search has found no earlier record of its batch.
+#[derive(Debug, Clone, Copy)]
+struct Boundary {
+    offset: u64,
+    /// The sequence number of the last truncation before the search.
+    truncations: u64,
+}
+
+/// What retention has done while it held the manifest's lock.
+enum Pass {
+    Removed(Range<u64>),
+    /// Nothing, because a cut at this offset may split a batch.
+    NeedsBoundary(u64),
+}
+
+/// What one pass goes by.
+struct Review<'a> {
+    clock: ClockReading,
+    boundary: Option<u64>,
+    errors: &'a mut Vec<Error>,
+}
+
 impl Upkeep {
     /// See [`Log::retain`](crate::Log::retain).
     /// `store_values` must start the write of the queued named values.
     pub(crate) fn retain(&self, space: Space, store_values: impl FnOnce()) -> Result<Range<u64>> {
         let mut errors = Vec::new();
-        let (removed, has_ages) = {
+        let mut boundary = None;
+        let (removed, has_ages) = loop {
             // Other truncations wait for this lock, so the offsets stay valid.
             let mut manifest = self.changing()?;
-            (self.retain_now(&mut manifest, space, &mut errors), self.writer.queue_ages())
+            let truncations = self.shared.truncations.epoch();
+            let valid = boundary.filter(|found: &Boundary| found.truncations == truncations);
+            errors.clear();
+            let end =
+                match self.retain_now(&mut manifest, space, valid.map(|found| found.offset), &mut errors) {
+                    Ok(Pass::NeedsBoundary(end)) => end,
+                    Ok(Pass::Removed(removed)) => break (Ok(removed), self.writer.queue_ages()),
+                    Err(error) => break (Err(error), self.writer.queue_ages()),
+                };
+            // A batch can have millions of records, and appends need the lock for their next segment.
+            drop(manifest);
+            let start = self.shared.view_to_keep().batch_start(end, self.shared.options.verify_reads)?;
+            boundary = Some(Boundary { offset: start.unwrap_or(end), truncations });
         };
         if has_ages {
             store_values();
@@ -56,12 +92,14 @@ impl Upkeep {
         &self,
         manifest: &mut Guard<'_>,
         space: Space,
+        boundary: Option<u64>,
         errors: &mut Vec<Error>,
-    ) -> Result<Range<u64>> {
+    ) -> Result<Pass> {
         let front = self.shared.view().front;
         let retention = &self.shared.options.retention;
         if !retention.usual.any() {
-            return self.outside().all().map(|outside| self.note_outside(outside)).and(Ok(front..front));
+            self.note_outside(self.outside().all()?);
+            return Ok(Pass::Removed(front..front));
         }
         let clock = self.writer.review_clock();
         if space == Space::Available {
@@ -78,23 +116,23 @@ impl Upkeep {
             expired = expired.min(kept.unwrap_or(front));
         }
         self.expired_end.store(expired, Ordering::Relaxed);
+        let mut review = Review { clock, boundary, errors };
         let mut expire = |outside| {
             self.note_outside(outside);
-            self.expire(manifest, front, expired, &clock, errors)
+            self.expire(manifest, front..expired, &mut review)
         };
         if expired > front { self.outside().while_deleting(expire) } else { expire(self.outside().all()?) }
     }
 
-    /// Deletes the records `front..expired`, as far as nothing holds them.
-    fn expire(
-        &self,
-        manifest: &mut Guard<'_>,
-        front: u64,
-        expired: u64,
-        clock: &ClockReading,
-        errors: &mut Vec<Error>,
-    ) -> Result<Range<u64>> {
-        let end = self.held_back(expired, clock, errors).max(front);
+    /// Deletes the `expired` records, as far as nothing holds them.
+    fn expire(&self, manifest: &mut Guard<'_>, expired: Range<u64>, review: &mut Review<'_>) -> Result<Pass> {
+        let front = expired.start;
+        let unheld = self.held_back(expired.end, review);
+        let end = unheld.min(review.boundary.unwrap_or(u64::MAX)).max(front);
+        if review.boundary != Some(end) && self.may_split_batch(end) {
+            return Ok(Pass::NeedsBoundary(end));
+        }
+        self.warn_of_holds(end, expired.end);
         // The log must seal the active segment before deleting it.
         let retired = end == self.shared.durable_end() && self.writer.tail().retire(end);
         let first_end = self.shared.view().segments.first().and_then(|it| it.sealed).map(|it| it.next_offset);
@@ -105,7 +143,12 @@ impl Upkeep {
         if retired {
             self.release_spare_space(manifest);
         }
-        Ok(front..end)
+        Ok(Pass::Removed(front..end))
+    }
+
+    fn may_split_batch(&self, end: u64) -> bool {
+        let is_boundary = end >= self.shared.durable_end() || self.shared.view().surely_begins_batch(end);
+        !is_boundary && !mutant::on(Mutant::RetainSplitsBatch)
     }
 
     /// Returns the offset of the oldest record that is still within `limits`.
@@ -149,24 +192,28 @@ impl Upkeep {
     /// Returns the first offset to keep. The result is normally `expired`. If a consumer or the newest
     /// snapshot holds records below `expired`, the result is an earlier offset. `Retention::held` limits
     /// how many records they can keep.
-    fn held_back(&self, expired: u64, clock: &ClockReading, errors: &mut Vec<Error>) -> u64 {
+    fn held_back(&self, expired: u64, review: &mut Review<'_>) -> u64 {
         let consumer = self.holds().into_iter().min().filter(|_| !mutant::on(Mutant::RetainPastHold));
-        let snapshot = self.snapshot_hold();
-        let holds = consumer.iter().map(|(position, _)| *position).chain(snapshot);
+        let holds = consumer.iter().map(|(position, _)| *position).chain(self.snapshot_hold());
         let Some(lowest) = holds.min().filter(|lowest| *lowest < expired) else { return expired };
         let limits = &self.shared.options.retention.held;
-        let most = if limits.any() && !mutant::on(Mutant::HoldForEver) {
-            self.first_to_keep(limits, Space::Available, clock, errors).min(expired)
-        } else {
-            0
-        };
+        if !limits.any() || mutant::on(Mutant::HoldForEver) {
+            return lowest;
+        }
+        self.first_to_keep(limits, Space::Available, &review.clock, review.errors).clamp(lowest, expired)
+    }
+
+    /// Warns if a cut at `end` removes held records, or if a snapshot keeps records below `expired`.
+    fn warn_of_holds(&self, end: u64, expired: u64) {
         let directory = self.shared.place.directory.display();
-        if let Some((position, consumer)) = consumer.filter(|(position, _)| *position < most) {
-            tracing::warn!(%directory, consumer, position, removed_below = most,
+        if let Some((position, consumer)) =
+            self.holds().into_iter().min().filter(|(position, _)| *position < end)
+        {
+            tracing::warn!(%directory, consumer, position, removed_below = end,
                 "the log deletes records that a consumer still needs, because they exceed the limits for held records");
         }
-        match snapshot {
-            Some(snapshot) if snapshot < most => tracing::warn!(%directory, snapshot, removed_below = most,
+        match self.snapshot_hold() {
+            Some(snapshot) if snapshot < end => tracing::warn!(%directory, snapshot, removed_below = end,
                 "the log deletes records that its newest snapshot needs, because they exceed the limits for held \
                  records. No state can be loaded until the program saves another snapshot"),
             Some(snapshot) if snapshot < expired && self.shared.may_warn_of("the snapshot's hold") => {
@@ -176,7 +223,6 @@ impl Upkeep {
             }
             _ => {}
         }
-        lowest.max(most)
     }
 
     /// How many records the last retention has found expired after the newest snapshot.

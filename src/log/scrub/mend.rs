@@ -181,7 +181,9 @@ impl Mending {
                     first_nanos.get_or_insert(last_nanos);
                     last_nanos
                 });
-            writer.push(Kind::Record, record, PayloadChecksum::of(record), nanos)?;
+            // A copy does not say where its batch ends.
+            let kind = own.as_ref().map_or(Kind::Record, |own| own.header.kind);
+            writer.push(kind, record, PayloadChecksum::of(record), nanos)?;
         }
         writer.flush()?;
         writer.trim()?;

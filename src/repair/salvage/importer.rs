@@ -260,7 +260,8 @@ impl Importer {
         }
         let mut current = match self.current.take() {
             Some(current) => current,
-            None => self.begin_segment(offset)?,
+            // Readers take the start of a segment for that of a batch. After a gap, that is not known.
+            None => self.begin_segment(offset - gap.min(1))?,
         };
         let skipped = offset - current.base - current.writer.count();
         current.writer.skip(u32::try_from(skipped).unwrap_or(u32::MAX))?;

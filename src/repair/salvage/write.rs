@@ -5,6 +5,7 @@
 //! differ, the copy from the newest segment wins, and the report lists a conflict. This module
 //! never keeps a whole log in memory.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::Path;
 
@@ -19,6 +20,7 @@ use crate::manifest::snapshots::is_list;
 use crate::options::Options;
 use crate::repair::files::watched::{Needed, Refusal};
 use crate::repair::words;
+use crate::support::mutant::{self, Mutant};
 
 /// The maximum number of conflicts that the report lists. The report still counts all conflicts.
 const MOST_LISTED: usize = 1000;
@@ -115,6 +117,9 @@ impl Salvage {
         let mut merge =
             Merge { disk: source, salvage: self, failed, conflicts, conflict_count: 0, nanos: None };
         let mut not_proven = 0;
+        // A truncation can have cut the batch before a store, without changing its frames.
+        let bases: BTreeSet<u64> = placement.placed.iter().map(|placed| placed.base).collect();
+        let is_cut = |offset: u64| bases.contains(&(offset + 1)) && !mutant::on(Mutant::SalvageJoinsBatches);
         let mut waiting = placement.placed.iter().peekable();
         let mut active: Vec<Cursor<'_>> = Vec::new();
         loop {
@@ -131,7 +136,7 @@ impl Salvage {
             if let Some((ends_batch, payload)) = merge.take(&mut active, offset) {
                 on_record();
                 merge.nanos.into_iter().for_each(|nanos| builder.written_at(nanos));
-                builder.push(offset, ends_batch, &payload)?;
+                builder.push(offset, ends_batch || is_cut(offset), &payload)?;
                 not_proven += u64::from(offset >= placement.proven_end);
             }
             active.retain(|cursor| cursor.offset().is_some());

@@ -165,3 +165,53 @@ fn a_follower_reading_from_disk_does_not_block_the_runtime() {
         }
     }
 }
+
+#[test]
+fn another_task_runs_while_a_follower_catches_up() {
+    let directory = tempfile::tempdir().unwrap();
+    let log = Log::open(directory.path()).unwrap();
+    for _ in 0..20 {
+        log.append_batch([b"record"; 500]).unwrap();
+    }
+    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    runtime.block_on(async {
+        let mut follower = log.follow(0);
+        let other = tokio::spawn(async {});
+        while !other.is_finished() {
+            assert!(follower.offset() < 1000, "the follower has not yielded");
+            follower.next().await.unwrap().unwrap();
+        }
+        let mut follower = log.follow(0);
+        let other = tokio::spawn(async {});
+        while !other.is_finished() {
+            assert!(follower.offset() < 1500, "the follower of batches has not yielded");
+            assert_eq!(follower.next_batch().await.unwrap().unwrap().len(), 500);
+        }
+    });
+}
+
+#[test]
+fn tasks_append_through_an_appender_on_one_thread() {
+    let directory = tempfile::tempdir().unwrap();
+    let appender = stonelog::Appender::open(directory.path()).unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    let appended = runtime.block_on(async {
+        let transfer = |tag: u8| {
+            let appender = appender.clone();
+            tokio::spawn(async move { appender.append_batch_async([[tag, 0], [tag, 1]]).await })
+        };
+        let mut appended = Vec::new();
+        for task in Vec::from_iter((0..50).map(transfer)) {
+            appended.push(task.await.unwrap().unwrap());
+        }
+        assert_eq!(appender.append_async("single").await.unwrap(), 100);
+        let late = appender.append_at_async(100, ["late"]).await;
+        assert!(matches!(late, Err(Error::UnexpectedOffset { expected: 100, next: 101 })));
+        appended
+    });
+    let log = Log::open_read_only(directory.path()).unwrap();
+    for (tag, offsets) in (0..).zip(appended) {
+        let batch = log.reader(offsets.start).next_batch().unwrap().unwrap();
+        assert!(batch.iter().map(|record| &**record).eq([[tag, 0], [tag, 1]]));
+    }
+}

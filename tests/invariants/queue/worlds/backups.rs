@@ -187,12 +187,16 @@ impl Search<'_> {
         let numbered = RestorePoint::backup(backup.number);
         self.must_work(numbered, backup.offsets.end);
         assert!(backup.restorable.iter().any(|ends| ends.contains(&backup.offsets.end)), "{backup:?}");
+        let is_between_batches = self.batch_boundaries(numbered);
         for ends in &backup.restorable {
             let inside = ends.start() + self.roll((ends.end() - ends.start()) as usize + 1) as u64;
-            [*ends.start(), inside].into_iter().for_each(|end| self.must_work(numbered.offset(end), end));
+            for end in [*ends.start(), inside] {
+                let works = self.works_or_is_refused(numbered.offset(end), Goal::End(end));
+                assert_eq!(works, is_between_batches(end), "{end} of {backup:?}");
+            }
         }
         let end = backup.offsets.start + self.roll(backup.offsets.clone().count() + 1) as u64;
-        let is_listed = backup.restorable.iter().any(|ends| ends.contains(&end));
+        let is_listed = backup.restorable.iter().any(|ends| ends.contains(&end)) && is_between_batches(end);
         assert_eq!(
             self.works_or_is_refused(numbered.offset(end), Goal::End(end)),
             is_listed,
@@ -210,6 +214,14 @@ impl Search<'_> {
             };
             self.works_or_is_refused(point, goal);
         }
+    }
+
+    /// Returns a function that says whether an offset of this backup lies between two batches.
+    fn batch_boundaries(&self, backup: RestorePoint) -> impl Fn(u64) -> bool + use<> {
+        let shelf = self.shelf.fork();
+        backups_on(&shelf).restore(DIRECTORY, backup).unwrap();
+        let log = options(&shelf).open_read_only(DIRECTORY).unwrap();
+        move |end| end == log.offsets().start || log.read(end - 1).unwrap().ends_batch()
     }
 
     fn must_work(&mut self, point: RestorePoint, end: u64) {
