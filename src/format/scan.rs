@@ -117,6 +117,8 @@ pub struct Run {
     pub ordinals: Range<u32>,
     /// The range from the start of the first frame to the end of the last frame.
     pub positions: Range<u64>,
+    /// The ordinal of the first record that ends a batch.
+    pub first_batch_end: Option<u32>,
     /// The first ordinal after the last complete batch.
     pub whole_ordinal: u32,
     /// The position after the last complete batch.
@@ -356,6 +358,7 @@ impl<'a, S: Source + ?Sized> Scanner<'a, S> {
         let mut run = Run {
             ordinals: ordinal..ordinal,
             positions: start..start,
+            first_batch_end: None,
             whole_ordinal: ordinal,
             whole_position: start,
             broken: None,
@@ -385,6 +388,7 @@ impl<'a, S: Source + ?Sized> Scanner<'a, S> {
             }
             let ends_batch = header.kind == frame::Kind::Record;
             if ends_batch || (header.kind.is_record() && mutant::on(Mutant::BatchEndUnchecked)) {
+                run.first_batch_end.get_or_insert(header.ordinal);
                 run.whole_ordinal = run.ordinals.end;
                 run.whole_position = run.positions.end;
             }

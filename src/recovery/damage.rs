@@ -133,6 +133,7 @@ mod tests {
     #[test]
     fn gaps_are_the_offsets_not_covered_by_any_run() {
         let run = |ordinals: Range<u32>, positions: Range<u64>| Run {
+            first_batch_end: None,
             whole_ordinal: ordinals.end,
             whole_position: positions.end,
             ordinals,

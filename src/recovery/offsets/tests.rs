@@ -39,6 +39,7 @@ fn scan(ordinals: &[Range<u32>]) -> Option<Outcome> {
     let run = |ordinals: &Range<u32>| Run {
         ordinals: ordinals.clone(),
         positions: 1024..2048,
+        first_batch_end: None,
         whole_ordinal: ordinals.end,
         whole_position: 2048,
         broken: None,

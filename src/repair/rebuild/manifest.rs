@@ -485,6 +485,7 @@ mod tests {
         let run = Run {
             ordinals: 0..records,
             positions: 1024..2048,
+            first_batch_end: None,
             whole_ordinal: records,
             whole_position: 2048,
             broken: None,

@@ -475,6 +475,7 @@ impl<S: Source + ?Sized> Carver<'_, S> {
         let mut run = Run {
             ordinals: ordinal..ordinal,
             positions: start..start,
+            first_batch_end: None,
             whole_ordinal: ordinal,
             whole_position: start,
             broken: None,
@@ -493,6 +494,7 @@ impl<S: Source + ?Sized> Carver<'_, S> {
                 run.ordinals.end = next;
             }
             if header.kind == Kind::Record {
+                run.first_batch_end.get_or_insert(header.ordinal);
                 (run.whole_ordinal, run.whole_position) = (run.ordinals.end, after);
             }
         }

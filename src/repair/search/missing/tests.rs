@@ -7,7 +7,8 @@ use super::*;
 const MORE: u32 = u32::MAX;
 
 const fn run(ordinals: Range<u32>) -> Run {
-    Run { whole_ordinal: ordinals.end, ordinals, positions: 0..0, whole_position: 0, broken: None }
+    let whole_ordinal = ordinals.end;
+    Run { first_batch_end: None, whole_ordinal, ordinals, positions: 0..0, whole_position: 0, broken: None }
 }
 
 const TEN: &[Run] = &[run(0..10)];
