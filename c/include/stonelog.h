@@ -83,6 +83,7 @@ const char *stonelog_version(void);
 #define STONELOG_ERR_QUEUE_FULL (-27)        /* the queue is at a limit; the call did nothing */
 #define STONELOG_ERR_JOB_EXPIRED (-28)       /* the time limit has passed: stop the work */
 #define STONELOG_ERR_UNANSWERED (-29)        /* no answer from the process that serves the queue */
+#define STONELOG_ERR_INCOMPLETE_BATCH (-30)  /* the reader has passed a batch that is not whole */
 
 /* A short text for any result, also for an unknown one. The string is never freed. The message of
  * an error says more. */
@@ -98,8 +99,8 @@ const char *stonelog_error_message(const stonelog_error *error);
 /* The errno that caused STONELOG_ERR_IO or STONELOG_ERR_POISONED. It is 0 if there is none. */
 int stonelog_error_errno(const stonelog_error *error);
 
-/* Where to go on reading after STONELOG_ERR_TRUNCATED, STONELOG_ERR_POSITION_MISMATCH or
- * STONELOG_ERR_REMOVED. It is -1 if the error does not say that. */
+/* Where to go on reading after STONELOG_ERR_TRUNCATED, STONELOG_ERR_POSITION_MISMATCH,
+ * STONELOG_ERR_REMOVED or STONELOG_ERR_INCOMPLETE_BATCH. It is -1 if the error does not say that. */
 int64_t stonelog_error_next_offset(const stonelog_error *error);
 
 /* Whether a failed write or sync may have taken back earlier calls of a queue with an interval:
@@ -151,7 +152,8 @@ typedef struct stonelog_options stonelog_options;
 /* A switch: use no memory maps. With 0, reads are faster, but a failing disk raises SIGBUS; 1 */
 #define STONELOG_OPT_BUFFERED_READS 107
 /* Retention deletes the oldest records beyond these limits. By default, there are none. Records
- * that a consumer or the newest snapshot holds stay, up to the last two limits. */
+ * that a consumer or the newest snapshot holds stay, up to the last two limits. It deletes only
+ * whole batches, so the log can exceed a limit by one batch. */
 #define STONELOG_OPT_RETAIN_BYTES 108
 #define STONELOG_OPT_RETAIN_MS 109
 #define STONELOG_OPT_RETAIN_RECORDS 110
@@ -303,7 +305,7 @@ int stonelog_reader_open(stonelog_log *log, uint64_t offset, stonelog_reader **r
                          stonelog_error **error);
 
 /* Scans: gives the next record, or STONELOG_NONE at the end. Later calls give newer records. `data`
- * is valid until the next call with this reader.
+ * is valid until you read again with this reader, or free it.
  *
  * No record is skipped without an error. After STONELOG_ERR_REMOVED and STONELOG_ERR_LOST, the next
  * call goes on behind the gap. It also passes a record that gave STONELOG_ERR_DAMAGED, or that the
@@ -315,12 +317,36 @@ int stonelog_reader_next(stonelog_reader *reader, uint64_t *offset, const void *
 int stonelog_reader_wait(stonelog_reader *reader, int64_t timeout_ms, uint64_t *offset,
                          const void **data, size_t *length, stonelog_error **error);
 
+/* Gives the next whole batch, in the form that stonelog_log_append_batch takes. A single append is
+ * a batch of one. Both arrays and their bytes are valid until you read again or free the reader.
+ * Only a truncation shortens a batch, and what it leaves counts as whole.
+ *
+ * The result is STONELOG_ERR_INCOMPLETE_BATCH if the reader stands inside the batch, or if one of
+ * its records is damaged or lost. Nobody knows whether such a record has ended its batch, so the
+ * records up to the next end count too. The next call goes on after them. Other results are those
+ * of stonelog_reader_next. */
+int stonelog_reader_next_batch(stonelog_reader *reader, uint64_t *first_offset,
+                               const void *const **data, const size_t **lengths, size_t *count,
+                               stonelog_error **error);
+
+/* The same, but at the end it waits for a batch, also for one of another process. */
+int stonelog_reader_wait_batch(stonelog_reader *reader, int64_t timeout_ms, uint64_t *first_offset,
+                               const void *const **data, const size_t **lengths, size_t *count,
+                               stonelog_error **error);
+
+/* Describes the last record that the reader has given, also as the end of a batch. Before the first
+ * one, the result is STONELOG_NONE. `time_ms` says when it was written, counted from 1970 in UTC,
+ * and is -1 if that is not known. The call reads no file, and leaves the record's bytes valid. */
+int stonelog_reader_last_record(const stonelog_reader *reader, bool *ends_batch, int64_t *time_ms,
+                                stonelog_error **error);
+
 void stonelog_reader_free(stonelog_reader *reader);
 
 /* ---- Consumers ------------------------------------------------------------------------------- */
 
-/* A reader whose position the log stores under a name. Only one thread at a time may wait or seek.
- * Other threads may make the other calls meanwhile, such as a commit after a delivery. */
+/* A reader whose position the log stores under a name. Only one thread at a time may wait, seek or
+ * ask for the last record. Other threads may make the other calls meanwhile, such as a commit after
+ * a delivery. */
 typedef struct stonelog_consumer stonelog_consumer;
 
 /* It begins at the last commit, or else at the first record. The name has 1 to 200 bytes of UTF-8.
@@ -333,6 +359,15 @@ int stonelog_consumer_open(stonelog_log *log, const char *name, stonelog_consume
  * STONELOG_ERR_TRUNCATED or STONELOG_ERR_POSITION_MISMATCH, seek. */
 int stonelog_consumer_wait(stonelog_consumer *consumer, int64_t timeout_ms, uint64_t *offset,
                            const void **data, size_t *length, stonelog_error **error);
+
+/* Like stonelog_reader_wait_batch. Afterwards, commit `first_offset` plus `count`. */
+int stonelog_consumer_wait_batch(stonelog_consumer *consumer, int64_t timeout_ms,
+                                 uint64_t *first_offset, const void *const **data,
+                                 const size_t **lengths, size_t *count, stonelog_error **error);
+
+/* Like stonelog_reader_last_record. After a seek, the result is STONELOG_NONE again. */
+int stonelog_consumer_last_record(stonelog_consumer *consumer, bool *ends_batch, int64_t *time_ms,
+                                  stonelog_error **error);
 
 /* Goes on reading at `offset`. It commits nothing. */
 int stonelog_consumer_seek(stonelog_consumer *consumer, uint64_t offset, stonelog_error **error);

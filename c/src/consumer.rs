@@ -5,15 +5,15 @@
 
 use std::ffi::{c_int, c_void};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use stonelog::Position;
 
 use crate::call::{call, free, timeout};
 use crate::failure::{Error, Failure, Result};
+use crate::lending::{BatchOutputs, RecordOutputs};
 use crate::log::{Log, check_process};
 use crate::pointers::{Out, Text, required};
-use crate::reader::{Reader, RecordOutputs, with_offset};
+use crate::reader::{Reader, with_offset};
 
 pub struct Consumer {
     inner: stonelog::Consumer,
@@ -51,13 +51,13 @@ impl Consumer {
         })
     }
 
-    fn wait(&self, timeout: Duration, outputs: RecordOutputs) -> Result<()> {
+    fn read(&self, read: impl FnOnce(&mut Reader) -> Result<()>) -> Result<()> {
         let mut reader = lock(&self.reader);
         let reader = match &mut *reader {
             Some(reader) => reader,
             none => none.insert(Reader::resume(&self.log, *lock(&self.reading_at))?),
         };
-        let outcome = reader.wait(timeout, outputs);
+        let outcome = read(reader);
         *lock(&self.reading_at) = reader.position();
         outcome
     }
@@ -130,7 +130,42 @@ extern "C" fn stonelog_consumer_wait(
     length: Out<usize>,
     error: Out<Box<Error>>,
 ) -> c_int {
-    call(error, || usable(consumer)?.wait(timeout(timeout_ms)?, RecordOutputs { offset, data, length }))
+    call(error, || {
+        let consumer = usable(consumer)?;
+        let timeout = timeout(timeout_ms)?;
+        consumer.read(|reader| reader.wait(timeout, RecordOutputs { offset, data, length }))
+    })
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn stonelog_consumer_wait_batch(
+    consumer: Option<&Consumer>,
+    timeout_ms: i64,
+    first_offset: Out<u64>,
+    data: Out<*const *const c_void>,
+    lengths: Out<*const usize>,
+    count: Out<usize>,
+    error: Out<Box<Error>>,
+) -> c_int {
+    let outputs = BatchOutputs { first_offset, data, lengths, count };
+    call(error, || {
+        let consumer = usable(consumer)?;
+        let timeout = timeout(timeout_ms)?;
+        consumer.read(|reader| reader.wait_batch(timeout, outputs))
+    })
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn stonelog_consumer_last_record(
+    consumer: Option<&Consumer>,
+    ends_batch: Out<bool>,
+    time_ms: Out<i64>,
+    error: Out<Box<Error>>,
+) -> c_int {
+    call(error, || {
+        let reader = lock(&usable(consumer)?.reader);
+        reader.as_ref().ok_or(Failure::NothingThere)?.last_record(ends_batch, time_ms)
+    })
 }
 
 #[unsafe(no_mangle)]

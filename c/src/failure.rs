@@ -92,6 +92,7 @@ pub fn code_of(error: &stonelog::Error) -> c_int {
         Error::QueueFull { .. } => ERR_QUEUE_FULL,
         Error::JobExpired { .. } => ERR_JOB_EXPIRED,
         Error::Unanswered { .. } => ERR_UNANSWERED,
+        Error::IncompleteBatch { .. } => ERR_INCOMPLETE_BATCH,
         _ => ERR_OTHER,
     }
 }
@@ -102,6 +103,7 @@ fn next_offset(error: &stonelog::Error) -> Option<u64> {
         Error::Truncated { end, .. } => Some(*end),
         Error::PositionMismatch { why: Misfit::CutBack { next, .. }, .. } => Some(*next),
         Error::OutOfRange { offset, offsets, .. } if *offset < offsets.start => Some(offsets.start),
+        Error::IncompleteBatch { offsets, .. } => Some(offsets.end),
         _ => None,
     }
 }

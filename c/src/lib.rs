@@ -11,6 +11,7 @@ mod call;
 mod consumer;
 mod failure;
 mod job;
+mod lending;
 mod listing;
 mod log;
 mod numbers;

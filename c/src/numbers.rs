@@ -37,6 +37,7 @@ pub const ERR_NOT_A_QUEUE: c_int = -26;
 pub const ERR_QUEUE_FULL: c_int = -27;
 pub const ERR_JOB_EXPIRED: c_int = -28;
 pub const ERR_UNANSWERED: c_int = -29;
+pub const ERR_INCOMPLETE_BATCH: c_int = -30;
 
 pub const LEVEL_ERROR: c_int = 3;
 pub const LEVEL_WARNING: c_int = 4;

@@ -63,9 +63,14 @@ impl<T> Out<'_, Box<T>> {
 /// Lends bytes to C. Their owner must keep them in place for as long as the header says.
 #[inline]
 pub fn lend(bytes: &[u8], data: &Out<*const c_void>, length: &Out<usize>) {
-    // An empty slice can have the address 1, at which Go's runtime aborts.
-    data.set(if bytes.is_empty() { c"".as_ptr().cast() } else { bytes.as_ptr().cast() });
+    data.set(address_of(bytes));
     length.set(bytes.len());
+}
+
+#[inline]
+pub fn address_of(bytes: &[u8]) -> *const c_void {
+    // An empty slice can have the address 1, at which Go's runtime aborts.
+    if bytes.is_empty() { c"".as_ptr().cast() } else { bytes.as_ptr().cast() }
 }
 
 /// A string that ends with a NUL.

@@ -101,6 +101,7 @@ fn text_of(result: c_int) -> &'static CStr {
         ERR_QUEUE_FULL => c"the queue is full",
         ERR_JOB_EXPIRED => c"the job has exceeded its time limit",
         ERR_UNANSWERED => c"the process that serves the queue has not answered",
+        ERR_INCOMPLETE_BATCH => c"the records do not certainly form a whole batch",
         _ => c"an unknown result",
     }
 }

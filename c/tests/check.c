@@ -1,7 +1,7 @@
 /* Runs the test that the argument names. Without an argument, it lists the tests. */
 #include "check.h"
 
-enum { MOST_TESTS = 100 };
+enum { MOST_TESTS = 100, LONGEST_BATCH = 8 };
 
 static struct {
     const char *name;
@@ -82,6 +82,16 @@ bool record_is(struct record record, uint64_t offset, const char *text) {
            memcmp(record.data, text, record.length) == 0;
 }
 
+bool batch_is(struct batch batch, uint64_t first, const char *letters) {
+    if (batch.first != first || batch.count != strlen(letters))
+        return false;
+    for (size_t i = 0; i < batch.count; i++) {
+        if (batch.lengths[i] != 1 || *(const char *)batch.data[i] != letters[i])
+            return false;
+    }
+    return true;
+}
+
 stonelog_log *open_log(const stonelog_options *options) {
     stonelog_log *log = NULL;
     OK(stonelog_log_open("log", options, &log, &error));
@@ -97,6 +107,18 @@ uint64_t append(stonelog_log *log, const char *text) {
 void append_letters(stonelog_log *log, const char *letters) {
     for (; *letters; letters++)
         OK(stonelog_log_append(log, letters, 1, NULL, &error));
+}
+
+void append_batch(stonelog_log *log, const char *letters) {
+    const void *data[LONGEST_BATCH];
+    size_t lengths[LONGEST_BATCH];
+    size_t count = strlen(letters);
+    CHECK(count <= LONGEST_BATCH);
+    for (size_t i = 0; i < count; i++) {
+        data[i] = &letters[i];
+        lengths[i] = 1;
+    }
+    OK(stonelog_log_append_batch(log, data, lengths, count, NULL, &error));
 }
 
 bool has_offsets(stonelog_log *log, uint64_t first, uint64_t durable_end, uint64_t end) {

@@ -52,10 +52,22 @@ struct record {
 #define INTO(record) &(record).offset, &(record).data, &(record).length, &error
 bool record_is(struct record record, uint64_t offset, const char *text);
 
+struct batch {
+    uint64_t first;
+    const void *const *data;
+    const size_t *lengths;
+    size_t count;
+};
+#define INTO_BATCH(batch) &(batch).first, &(batch).data, &(batch).lengths, &(batch).count, &error
+/* Whether it has one record for each letter. */
+bool batch_is(struct batch batch, uint64_t first, const char *letters);
+
 stonelog_log *open_log(const stonelog_options *options);
 uint64_t append(stonelog_log *log, const char *text);
 /* One record for each letter. */
 void append_letters(stonelog_log *log, const char *letters);
+/* The same, as one batch. */
+void append_batch(stonelog_log *log, const char *letters);
 bool has_offsets(stonelog_log *log, uint64_t first, uint64_t durable_end, uint64_t end);
 
 stonelog_queue *open_queue(const stonelog_options *options);

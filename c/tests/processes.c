@@ -96,6 +96,39 @@ TEST(kills_lose_no_acknowledged_record) {
         kill_a_writer(OPTIONS(STONELOG_OPT_SEGMENT_BYTES, 16384), round * 613 % 9000);
 }
 
+TEST(a_reader_waits_for_the_batches_of_another_process) {
+    int reports[2];
+    uint64_t end = 0;
+    CHECK(pipe(reports) == 0);
+    pid_t writer = checked_fork();
+    if (writer == 0) {
+        /* So the writer ends with its parent, also after a failed check. */
+        close(reports[0]);
+        write_for_ever(OPTIONS(STONELOG_OPT_SEGMENT_BYTES, 16384), reports[1]);
+    }
+    CHECK(read(reports[0], &end, sizeof end) == sizeof end);
+    stonelog_log *log = open_log(OPTIONS(STONELOG_OPT_READ_ONLY, 1));
+    stonelog_reader *reader = NULL;
+    OK(stonelog_reader_open(log, 0, &reader, &error));
+    OK(stonelog_log_offsets(log, NULL, &end, NULL, &error));
+    for (uint64_t first = 0; first < end + 90; first += BATCH) {
+        char text[LONGEST_TEXT];
+        struct batch batch;
+        OK(stonelog_reader_wait_batch(reader, STONELOG_FOREVER, INTO_BATCH(batch)));
+        CHECK(batch.first == first && batch.count == BATCH);
+        for (size_t i = 0; i < BATCH; i++) {
+            struct record record = {first + i, batch.data[i], batch.lengths[i]};
+            CHECK(record_is(record, first + i, text_of(first + i, text)));
+        }
+        /* A full pipe would stop the writer. */
+        uint64_t reported = 0;
+        CHECK(first == 0 || read(reports[0], &reported, sizeof reported) == sizeof reported);
+    }
+    kill_child(writer);
+    stonelog_reader_free(reader);
+    stonelog_log_free(log);
+}
+
 static int unsynced_kills(void) { return getenv("STONELOG_FULL") ? 1000 : 24; }
 
 /* With buffered reads, the log writes with system calls. Otherwise, it can copy into a map. */
@@ -292,6 +325,9 @@ QUEUE_TEST(a_child_cannot_harm_its_parents_handles) {
         FAILS(FORKED, "parent", stonelog_log_append(log, "x", 1, NULL, &error));
         FAILS(FORKED, "parent", stonelog_log_offsets(log, NULL, NULL, NULL, &error));
         FAILS(FORKED, "parent", stonelog_reader_wait(reader, 0, NULL, NULL, NULL, &error));
+        FAILS(FORKED, "parent", stonelog_reader_next_batch(reader, NULL, NULL, NULL, NULL, &error));
+        FAILS(FORKED, "parent", stonelog_reader_last_record(reader, NULL, NULL, &error));
+        FAILS(FORKED, "parent", stonelog_consumer_last_record(consumer, NULL, NULL, &error));
         FAILS(FORKED, "parent", stonelog_consumer_wait(consumer, 0, NULL, NULL, NULL, &error));
         FAILS(FORKED, "parent", stonelog_job_ack(job, &error));
         int pushed = stonelog_queue_push(queue, "x", 1, NULL, NULL, NULL, NULL);

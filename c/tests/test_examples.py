@@ -131,20 +131,27 @@ class Go(Case):
 
 
 class Manual(Case):
-    def program(self, language):
+    def programs(self, language):
         page = (CRATE / "../docs/library/C.md").read_text()
-        (source,) = re.findall(f"```{language}\n(.*?)```", page, flags=re.S)
-        Path(f"main.{language}").write_text(source)
-        return f"main.{language}"
+        for number, source in enumerate(re.findall(f"```{language}\n(.*?)```", page, flags=re.S)):
+            file = Path(f"main{number}.{language}")
+            file.write_text(source)
+            yield file
 
     def test_the_log_in_c_also_without_any_shared_library(self):
-        source = self.program("c")
+        source, _ = self.programs("c")
         self.assertEqual(run(build("first", source, *SANITIZERS)), "0 paid 42\n")
         static = build("second", source, "-static", package="--static stonelog")
         self.assertEqual(run(static), "0 paid 42\n1 paid 42\n")
 
+    def test_the_batches_in_c(self):
+        _, source = self.programs("c")
+        printed = run(build("transfers", source, *SANITIZERS))
+        self.assertRegex(printed, r"^batch at 0, written at \d{13}\n  anna -3\n  bert \+3\n$")
+
     def test_the_queue_in_cpp(self):
-        program = build("mails", self.program("cpp"), *SANITIZERS, compiler=("c++", "-std=c++23"))
+        (source,) = self.programs("cpp")
+        program = build("mails", source, *SANITIZERS, compiler=("c++", "-std=c++23"))
         self.assertEqual(run(program), "reset password\nnewsletter\n")
 
     def test_the_event_loop_of_the_header(self):

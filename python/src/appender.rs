@@ -9,6 +9,7 @@ use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
 
 use crate::log::Settings;
+use crate::pending::Pending;
 use crate::slot::Slot;
 use crate::units::{self, Offsets, duration};
 use crate::waiting::{on_own_thread, waiting};
@@ -44,5 +45,16 @@ impl Appender {
             None => appender.append_batch(&records),
         });
         offsets.map(units::offsets)
+    }
+
+    fn submit(&self, records: Vec<PyBackedBytes>, expected: Option<u64>) -> PyResult<Pending> {
+        let appender = self.appender.get()?;
+        Ok(Pending::new(async move {
+            let offsets = match expected {
+                Some(expected) => appender.append_at_async(expected, records).await,
+                None => appender.append_batch_async(records).await,
+            };
+            offsets.map(units::offsets)
+        }))
     }
 }

@@ -6,6 +6,7 @@ use std::any::Any;
 use std::io;
 
 use pyo3::prelude::*;
+use pyo3::types::PyRange;
 use stonelog::Error;
 
 /// Why a call has failed. It can be made without the GIL.
@@ -148,6 +149,14 @@ fn of_library<'py>(py: Python<'py>, error: &Error) -> Exception<'py> {
             with_offset(py, "DamagedError", message, offset)
         }
         Error::Lost { offset } => with_offset(py, "DamagedError", message, Some(*offset)),
+        Error::IncompleteBatch { offsets, cause, .. } => {
+            let exception = plain(py, "IncompleteBatchError", message)?;
+            exception.setattr("offsets", py.get_type::<PyRange>().call1((offsets.start, offsets.end))?)?;
+            if let Some(cause) = cause {
+                exception.setattr("__cause__", of_library(py, cause)?)?;
+            }
+            Ok(exception)
+        }
         Error::OutOfRange { offset, .. } | Error::Truncated { offset, .. } => {
             with_offset(py, "OffsetError", message, Some(*offset))
         }

@@ -17,6 +17,7 @@ mod log;
 mod pending;
 mod queue;
 mod reading;
+mod records;
 mod sleeping;
 mod slot;
 mod snapshots;
@@ -47,7 +48,7 @@ mod _native {
         log::Log,
         pending::{Pending, Wakes},
         queue::Queue,
-        reading::{Consumer, Follower, Records},
+        reading::{Batches, Consumer, Follower, Records},
         snapshots::{Snapshot, SnapshotWriter},
         waiting::pause,
         warnings::{deliver_warnings, wait_for_warning},

@@ -14,7 +14,8 @@ use stonelog::{AutoRepair, Change, Durability, Error, Options, Oversized, Retent
 use crate::calls::{Deadline, blocking};
 use crate::greenlets;
 use crate::pending::Pending;
-use crate::reading::{Bytes, Consumer, Follower, Records};
+use crate::reading::{Consumer, Follower, Records};
+use crate::records::Bytes;
 use crate::slot::Slot;
 use crate::snapshots::{Snapshot, SnapshotWriter};
 use crate::units::{self, Micros, Offsets, Seconds, duration};

@@ -18,6 +18,7 @@ from ._errors import (
     DiskError,
     Error,
     ForkedError,
+    IncompleteBatchError,
     InternalError,
     JobExpiredError,
     LockedError,
@@ -30,6 +31,7 @@ from ._following import Consumer, Follower
 from ._jobs import Batch, Job, JobInfo, Pushed
 from ._log import Log, Repaired
 from ._queue import Queue, QueueStats
+from ._records import Record, Records
 from ._snapshots import Snapshot
 from ._worker import work
 
@@ -49,6 +51,7 @@ __all__ = [
     "Error",
     "Follower",
     "ForkedError",
+    "IncompleteBatchError",
     "InternalError",
     "Job",
     "JobExpiredError",
@@ -60,6 +63,8 @@ __all__ = [
     "Queue",
     "QueueFullError",
     "QueueStats",
+    "Record",
+    "Records",
     "Repaired",
     "Snapshot",
     "UnansweredError",
@@ -67,7 +72,7 @@ __all__ = [
     "work",
 ]
 
-# Tracebacks then name no private module.
-for _error in (Error, *Error.__subclasses__()):
-    _error.__module__ = __name__
-del _error
+# Tracebacks and pickles then name no private module.
+for _class in (Record, Error, *Error.__subclasses__()):
+    _class.__module__ = __name__
+del _class

@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from . import _arguments as check
 from . import _exiting, _native
 from ._arguments import Buffer, Directory, Duration
+from ._tasks import finish
 
 
 class Appender:
@@ -67,3 +68,15 @@ class Appender:
         """Like `Log.append_batch`."""
         expected = check.as_optional_offset("at", at)
         return range(*self._appender.append_batch(check.as_batch(records), expected))
+
+    async def append_async(self, record: Buffer) -> int:
+        """Like `append_batch_async`, for one record."""
+        offsets = await self.append_batch_async([record])
+        return offsets.start
+
+    async def append_batch_async(
+        self, records: Iterable[Buffer], *, at: int | None = None
+    ) -> range:
+        """Like `append_batch`. If the task is cancelled, the records may still be appended."""
+        expected = check.as_optional_offset("at", at)
+        return range(*await finish(self._appender.submit(check.as_batch(records), expected)))

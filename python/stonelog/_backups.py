@@ -78,6 +78,7 @@ class Backups:
         """Makes a log in a new directory from the backup `number`, or else from the newest one.
 
         It gets only the records below `offset`, or those that the log had at `time`.
+        An `offset` inside a batch raises `ConflictError`, which names the nearest that work.
         If the newest backup is damaged, `DamagedError` names an older one to pass as `number`.
         """
         if offset is not None and time is not None:

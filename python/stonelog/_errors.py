@@ -24,6 +24,17 @@ class DamagedError(Error):
     """The first record that cannot be read, if it is known."""
 
 
+class IncompleteBatchError(Error):
+    """A reader of batches has passed records that do not certainly form a whole batch.
+
+    The reader goes on after them. `__cause__` is the error of a record that cannot be read. It is
+    `None` if the reader has begun inside the batch, or if its range ends there.
+    """
+
+    offsets: range = range(0)
+    """The records that the reader has passed. `Log.read` still gives the intact ones."""
+
+
 class OffsetError(Error, IndexError):
     """The log does not have this offset or position, or no longer has it."""
 

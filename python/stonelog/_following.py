@@ -7,27 +7,37 @@ the same name gets an error, instead of moving the position back.
 from __future__ import annotations
 
 import asyncio
+from typing import Self
 
 from . import _native
 from ._arguments import Duration, as_text, as_timeout
 from ._errors import ClosedError, Error
+from ._records import Record
 from ._tasks import finish, finish_within
 
-# A follower that is behind never waits, so it must let other tasks and timeouts run.
-_STEPS_IN_A_TURN = 256
+# A follower that is behind never waits. So it lets other tasks and timeouts run after this many
+# records, or as many pages. The library's own yields do not reach the event loop.
+_WORK_IN_A_TURN = 256
+_PAGE_BYTES = 4096
 
 
-class Follower:
-    """Gives `(offset, data)` of each durable record, with `for` or `async for`.
+def _work_of(item: Record | list[Record]) -> int:
+    if isinstance(item, list):
+        return sum(map(_work_of, item))
+    return 1 + len(item[1]) // _PAGE_BYTES
+
+
+class Follower[T: Record | list[Record] = Record]:
+    """Gives each durable record as a `Record`, with `for` or `async for`.
 
     The loop ends when the log is closed, or when no record comes within the timeout. A later loop
     goes on from there. A cancelled task loses no record.
     """
 
-    def __init__(self, follower: _native.Follower, timeout: Duration | None) -> None:
+    def __init__(self, follower: _native.Follower[T], timeout: Duration | None) -> None:
         self._follower = follower
         self._timeout = as_timeout("timeout", timeout)
-        self._steps = 0
+        self._work = 0
 
     @property
     def position(self) -> str:
@@ -37,34 +47,49 @@ class Follower:
         """
         return self._follower.position()
 
-    def __iter__(self) -> Follower:
+    def batches(self) -> Follower[list[Record]]:
+        """Returns a follower that gives whole batches. The two share their position.
+
+        A batch moves the position to its end in one step. One that has an unreadable record, or
+        inside which the follower stands, raises `IncompleteBatchError`. A later loop goes on
+        after it.
+        """
+        return Follower(self._follower.batches(), self._timeout)
+
+    def __iter__(self) -> Self:
         return self
 
-    def __next__(self) -> tuple[int, bytes]:
+    def __next__(self) -> T:
         try:
-            record = self._follower.wait(self._timeout)
+            item = self._follower.wait(self._timeout)
         except ClosedError:
-            record = None
-        if record is None:
+            item = None
+        if item is None:
             raise StopIteration
-        return record
+        return item
 
-    def __aiter__(self) -> Follower:
+    def __aiter__(self) -> Self:
         return self
 
-    async def __anext__(self) -> tuple[int, bytes]:
-        self._steps += 1
-        if self._steps % _STEPS_IN_A_TURN == 0:
+    async def __anext__(self) -> T:
+        # This comes before the read, so that a cancellation loses nothing.
+        if self._work >= _WORK_IN_A_TURN:
+            self._work = 0
             await asyncio.sleep(0)
         try:
-            record = self._follower.next_in_memory() or await self._wait_async()
+            item = self._follower.next_in_memory() or await self._wait_async()
         except ClosedError:
-            record = None
-        if record is None:
+            item = None
+        except Error:
+            # Each offset of a long gap gives an error.
+            self._work += 1
+            raise
+        if item is None:
             raise StopAsyncIteration
-        return record
+        self._work += _work_of(item)
+        return item
 
-    async def _wait_async(self) -> tuple[int, bytes] | None:
+    async def _wait_async(self) -> T | None:
         result = await finish_within(self._follower.start_wait(), self._timeout)
         # A short timeout can end while a record that exists is being read.
         return result[0] if result else self._follower.wait(0)

@@ -8,9 +8,8 @@ from __future__ import annotations
 
 import contextlib
 import io
-import itertools
 import math
-from collections.abc import Iterable, Iterator, Mapping, MutableMapping
+from collections.abc import Iterable, Mapping, MutableMapping
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Literal
@@ -20,6 +19,7 @@ from . import _exiting, _native, _snapshots
 from ._arguments import Buffer, Directory, Duration
 from ._errors import UsageError
 from ._following import Consumer, Follower
+from ._records import Records, records_of
 from ._snapshots import Snapshot
 from ._tasks import finish
 from ._values import Values, as_changes
@@ -73,10 +73,6 @@ class Repaired:
         return self._text or repr(self)
 
 
-def _flatten(records: _native.Records) -> Iterator[tuple[int, bytes]]:
-    return itertools.chain.from_iterable(iter(records.next_batch, []))
-
-
 class Log:
     """An append-only log in a directory. Any number of threads and tasks can use it.
 
@@ -90,7 +86,8 @@ class Log:
         write_through: Whether a record survives the end of the process, even a kill, as soon as
             `append` has returned. A power cut still loses what is not synced. "always" needs none.
         lock_timeout: How long to wait while another process writes. `None` waits for ever.
-        max_bytes, max_records, max_age: Beyond these limits, the oldest records are deleted.
+        max_bytes, max_records, max_age: Beyond these limits, the oldest records are deleted. Only
+            whole batches are, so the log can exceed a limit by one batch.
         max_held_bytes, max_held_age: Beyond these, the holds of consumers and snapshots give way.
         keep_after_snapshot: Whether all limits spare the records after the older snapshot.
         segment_bytes: The size of the log's files. The default is 64 MiB.
@@ -242,24 +239,25 @@ class Log:
         stop: int | datetime | None = None,
         *,
         reverse: bool = False,
-    ) -> Iterator[tuple[int, bytes]]:
-        """Gives `(offset, data)` of the records from `start` up to, but not including, `stop`.
+    ) -> Records:
+        """Gives the records from `start` up to, but not including, `stop`: offsets or times.
 
-        Each is an offset or a time. After an error, go on at `readable_from(error.offset)`.
+        Each is a `Record`, which unpacks to `(offset, data)`. After an error, go on at
+        `readable_from(error.offset)`. For whole batches, call `batches` on the result.
         """
         first = self._offset_of("start", start)
         end = self._offset_of("stop", stop)
-        return _flatten(self._log.records(first, end, reverse))
+        return records_of(self._log.records(first, end, reverse))
 
     def _offset_of(self, name: str, place: int | datetime | None) -> int | None:
         if isinstance(place, datetime):
             return self.offset_at(place)
         return check.as_optional_offset(name, place)
 
-    def __iter__(self) -> Iterator[tuple[int, bytes]]:
+    def __iter__(self) -> Records:
         return self.records()
 
-    def __reversed__(self) -> Iterator[tuple[int, bytes]]:
+    def __reversed__(self) -> Records:
         return self.records(reverse=True)
 
     def readable_from(self, offset: int) -> int:
@@ -271,7 +269,10 @@ class Log:
         return self._log.offset_at(check.as_micros(time))
 
     def written_at(self, offset: int) -> datetime | None:
-        """When the record was written, in UTC. `None` if that is not known."""
+        """When the record was written, in UTC. `None` if that is not known.
+
+        In a loop over records, use `Record.time`, which needs no search.
+        """
         micros = self._log.written_at(check.as_offset("offset", offset))
         return None if micros is None else check.time_of(micros)
 
@@ -340,7 +341,7 @@ class Log:
         """Deletes all snapshots, so that none holds records against retention any more."""
         self._log.remove_snapshots()
 
-    def load_snapshot(self) -> tuple[Snapshot | None, Iterator[tuple[int, bytes]]]:
+    def load_snapshot(self) -> tuple[Snapshot | None, Records]:
         """Returns the newest intact snapshot, if there is one, and the records after it."""
         snapshot, records = self._log.load_snapshot()
-        return None if snapshot is None else Snapshot(snapshot), _flatten(records)
+        return None if snapshot is None else Snapshot(snapshot), records_of(records)

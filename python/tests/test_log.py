@@ -126,7 +126,8 @@ def test_retention_spares_what_a_consumer_holds():
     with Log("log", max_records=1, max_age=timedelta(days=7)) as log:
         consumer = log.consumer("billing")
         consumer.hold()
-        log.append_batch([b"a", b"b", b"c"])
+        log.append_batch([b"a", b"b"])
+        log.append(b"c")
         assert not log.retain()
         consumer.remove()
         deleted = log.retain()
@@ -216,7 +217,8 @@ def test_a_snapshot_can_be_text(log):
 
 def test_a_backup_is_restored_up_to_an_offset(log):
     backups = Backups(Path("backups"), keep=timedelta(days=1))
-    log.append_batch([b"kept record", b"mistake"])
+    log.append(b"kept record")
+    log.append(b"mistake")
     log.values["a"] = b"1"
     saved = backups.save(log)
     assert [(each.number, each.offsets) for each in backups.list()] == [(saved.number, range(2))]
