@@ -100,7 +100,8 @@ const char *stonelog_error_message(const stonelog_error *error);
 int stonelog_error_errno(const stonelog_error *error);
 
 /* Where to go on reading after STONELOG_ERR_TRUNCATED, STONELOG_ERR_POSITION_MISMATCH,
- * STONELOG_ERR_REMOVED or STONELOG_ERR_INCOMPLETE_BATCH. It is -1 if the error does not say that. */
+ * STONELOG_ERR_REMOVED or STONELOG_ERR_INCOMPLETE_BATCH. It is -1 if the error does not say
+ * that. */
 int64_t stonelog_error_next_offset(const stonelog_error *error);
 
 /* Whether a failed write or sync may have taken back earlier calls of a queue with an interval:

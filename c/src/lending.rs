@@ -1,6 +1,6 @@
 //! Gives records and batches to C, and owns what C then points to.
 //!
-//! Invariant: a pointer is taken only when its target lies where it stays, in the reader's [`Lent`].
+//! Invariant: what a pointer names stays in place until the reader drops its [`Lent`].
 #![expect(clippy::disallowed_types, reason = "it only passes on stored times, and reads no clock")]
 
 use std::ffi::c_void;
