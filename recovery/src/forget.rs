@@ -1,17 +1,23 @@
-//! `forget` removes a consumer that runs in another process than the writer.
+//! `forget` removes a consumer.
 //!
-//! Invariant: the command changes only that consumer's file, so it needs no lock.
+//! An outside consumer has a file of its own, so removing it needs no lock. Any other consumer is a named
+//! value, which only the log's writer can change.
 
+use std::path::Path;
+
+use stonelog::disk::{Disk, OsDisk};
 use stonelog::internals::names;
-use stonelog::{DamagePolicy, Options};
+use stonelog::{DamagePolicy, Error, Options};
 
 use crate::arguments::Directory;
 use crate::exit::{Exit, Failure};
 use crate::output::{self, GOOD, Output};
 
-/// Removes an outside consumer, so that retention can delete the records that it holds.
+/// Removes a consumer, so that retention can delete the records that it holds.
 ///
-/// `stat` lists the consumers. The writer can keep running.
+/// `stat` lists the consumers. For one that it marks as outside, the writer can keep running. For
+/// any other, stop the program first. This command then opens the log for writing, so an earlier
+/// repair can no longer be undone.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
@@ -28,11 +34,12 @@ pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
         let list = format!("To list them, run: log-repair stat {}", names::shell(directory));
         return Err(Failure::Said(format!("the log has no consumer {name:?}. {list}")));
     };
-    if !consumer.is_outside {
-        let why = "belongs to the program that writes the log. Let that program call Consumer::remove";
-        return Err(Failure::Said(format!("the consumer {name:?} {why}")));
+    if consumer.is_outside {
+        log.outside_consumer(name)?.remove()?;
+    } else {
+        drop(log);
+        remove_as_writer(directory, name)?;
     }
-    log.outside_consumer(name)?.remove()?;
     if !output.is_quiet() {
         let at = consumer
             .position
@@ -43,4 +50,26 @@ pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
         )?;
     }
     Ok(Exit::Clean)
+}
+
+fn remove_as_writer(directory: &Path, name: &str) -> Result<(), Failure> {
+    // A backup that was opened for writing takes no further runs.
+    if OsDisk.list(&directory.join(names::HISTORY)).is_ok_and(|entries| !entries.is_empty()) {
+        return Err(Failure::Said(format!(
+            "{} has the folder {}, as a backup does, and a backup must not change. Remove the consumer {name:?} \
+             from the log itself",
+            names::shell(directory),
+            names::HISTORY
+        )));
+    }
+    let log = Options::new().create_if_missing(false).open(directory).map_err(|error| match error {
+        Error::Locked { pid, .. } => Failure::Said(format!(
+            "the consumer {name:?} belongs to {}, which has the log open. Stop that program first, or let it \
+             call Consumer::remove",
+            pid.map_or("a program".to_string(), |pid| format!("process {pid}"))
+        )),
+        error => error.into(),
+    })?;
+    log.consumer(name)?.remove()?;
+    Ok(log.close()?)
 }

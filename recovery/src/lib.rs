@@ -1,7 +1,7 @@
 //! Parses the command line of `log-repair`, and runs the command.
 //!
 //! Each command has a module of its own. A command gets its arguments and an `Output`, and returns
-//! an exit code or an error message. Only `repair` and `undo` change a log, and only with
+//! an exit code or an error message. Only `repair` and `undo` change a log's records, and only with
 //! `--apply`. The commands that inspect a log use `ReadOnlyDisk`, which rejects every write.
 //!
 //! This crate's library target is only for tests, which run the commands in-process. Applications

@@ -4,6 +4,8 @@
 //! takes the sizes of sealed segments from the MANIFEST. For the payload size, it prints only an
 //! upper bound. To get the exact size, it would have to read every frame.
 
+mod written;
+
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -18,7 +20,7 @@ use stonelog::internals::names;
 use stonelog::internals::recovery::verdict::{Assessment, Verdict};
 use stonelog::internals::recovery::{Findings, SegmentFindings, StoreFindings, inspect_beside_writer};
 use stonelog::internals::store::{FIRST_FRAME, Origin};
-use stonelog::{ConsumerInfo, DamagePolicy, Options};
+use stonelog::{ConsumerInfo, DamagePolicy, Log, Options};
 
 use crate::arguments::Directory;
 use crate::exit::{Exit, Failure};
@@ -27,8 +29,9 @@ use crate::output::{self, Alignment, BAD, GOOD, ODD, Output, SCHEMA_VERSION, STR
 use crate::queue::counts::Queue;
 use crate::read_only::{ReadOnlyDisk, StoreSource};
 use crate::repair;
+use written::Written;
 
-/// Shows a summary of a log, without reading its records.
+/// Shows a summary of a log, without scanning its records.
 ///
 /// The exit code is 4 if the summary shows damage. To find all damage, use `check`.
 #[derive(Debug, clap::Args)]
@@ -54,12 +57,13 @@ pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
     }
     let (state, assessment, manifest) = whole(&findings, &shown)?;
     let in_use = lock::holder(directory);
-    let segments: Vec<Segment> =
+    let mut segments: Vec<Segment> =
         findings.segments.iter().map(|segment| describe(segment, state, assessment)).collect();
+    written::read_unsealed_times(&disk, directory, &mut segments);
     let damaged = assessment.verdict == Verdict::Damage || !state.damaged.is_empty();
     // A writer that has disturbed the inspection can have hidden records from it.
     let is_short = inspected.is_disturbed && state.closed.is_none();
-    let later_end = if is_short { durable_end(&disk, directory)? } else { 0 };
+    let later_end = if is_short { open(&disk, directory)?.durable_end() } else { 0 };
     let proven_end = assessment.proven_end.max(later_end);
     let next = match state.closed {
         Some(close) if assessment.damage.is_empty() => close.next_offset.max(state.front),
@@ -113,9 +117,8 @@ pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
 }
 
 /// Opening a log copes with any writer.
-fn durable_end(disk: &ReadOnlyDisk, directory: &Path) -> Result<u64, Failure> {
-    let options = Options::new().on_damage(DamagePolicy::Serve).disk(Arc::new(disk.clone()));
-    Ok(options.open_read_only(directory)?.durable_end())
+fn open(disk: &ReadOnlyDisk, directory: &Path) -> stonelog::Result<Log> {
+    Options::new().on_damage(DamagePolicy::Serve).disk(Arc::new(disk.clone())).open_read_only(directory)
 }
 
 /// Returns the state of the log. Fails if the MANIFEST is damaged or missing.
@@ -168,6 +171,7 @@ fn describe(segment: &SegmentFindings, state: &State, assessment: &Assessment) -
         id: segment.id,
         file: names::store(segment.id),
         state: condition,
+        is_sealed: segment.state.seal.is_some(),
         origin: if copied { "copy" } else { "roll" },
         offsets: offsets.as_ref().map(Span::from),
         records: offsets.map(|offsets| state.lost.count_others_in(&offsets)),
@@ -208,19 +212,6 @@ fn sizes(disk: &ReadOnlyDisk, findings: &Findings, segments: &[Segment]) -> Byte
             .saturating_mul(1000)
             .checked_div(used)
             .unwrap_or(0),
-    }
-}
-
-impl Written {
-    fn of(segments: &[Segment]) -> Written {
-        Written {
-            first_millis: segments.iter().find_map(|segment| segment.first_millis),
-            last_sealed_millis: segments.iter().rev().find_map(|segment| segment.last_millis),
-            unsealed_since_millis: segments
-                .iter()
-                .find(|segment| segment.state == "active")
-                .and_then(|segment| segment.created_millis),
-        }
     }
 }
 
@@ -369,14 +360,8 @@ fn show_sizes(json: &Json, output: &mut Output) -> io::Result<()> {
         "overhead",
         &format!("at least {}.{} % of the used space", overhead.0, overhead.1),
     )?;
-    let (first, last) =
-        (written.first_millis.map(output::time), written.last_sealed_millis.map(output::time));
-    let complete = first.zip(last).map(|(first, last)| format!("{first} to {last}"));
-    let active = written.unsealed_since_millis.map(output::time);
-    let active = active.map(|since| format!("the active segment was created at {since}"));
-    let times: Vec<String> = complete.into_iter().chain(active).collect();
-    if !times.is_empty() {
-        output.field(plain, "written", &times.join("; "))?;
+    if let Some(times) = written.describe() {
+        output.field(plain, "written", &times)?;
     }
     Ok(())
 }
@@ -476,14 +461,6 @@ struct Bytes {
     overhead_permille: u64,
 }
 
-/// The timestamps of the records, if the MANIFEST contains them.
-#[derive(Serialize)]
-struct Written {
-    first_millis: Option<u64>,
-    last_sealed_millis: Option<u64>,
-    unsealed_since_millis: Option<u64>,
-}
-
 #[derive(Serialize)]
 struct LastRecovery {
     millis: u64,
@@ -550,6 +527,8 @@ struct Segment {
     id: u64,
     file: String,
     state: &'static str,
+    #[serde(skip)]
+    is_sealed: bool,
     origin: &'static str,
     offsets: Option<Span>,
     #[serde(skip)]

@@ -23,7 +23,8 @@ Examples:
   log-repair history /mnt/backup/orders
   log-repair restore /mnt/backup/orders /var/lib/orders --backup 17
 
-The last column lists the offsets to which `restore --offset` gives the program's state.
+The last column says to which offsets `restore --offset` gives the program's state. In a range, only the \
+offsets between two batches work. For any other, `restore` names the nearest ones that do.
 
 This command reads the catalogs, and two records. To read all, use `log-repair verify`.";
 
@@ -142,7 +143,7 @@ fn row(backup: &BackupInfo) -> [String; 5] {
 fn restorable(backup: &BackupInfo) -> String {
     let text = |ends: &RangeInclusive<u64>| match (ends.start(), ends.end()) {
         (first, last) if first == last => first.to_string(),
-        (first, last) => format!("{first} to {last}"),
+        (first, last) => format!("batch boundaries from {first} to {last}"),
     };
     let all: Vec<String> = backup.restorable.iter().map(text).collect();
     if all.is_empty() { "none: no snapshot".to_string() } else { all.join(", ") }

@@ -25,11 +25,13 @@ Examples:
   log-repair restore /mnt/backup/orders /var/lib/orders --offset 5000
   log-repair restore /mnt/backup/orders /var/lib/orders --time '2h ago'
   log-repair restore s3://bucket/orders /var/lib/orders --backup 17
+  log-repair restore /var/lib/orders.old /var/lib/orders --offset 5000
 
-With --offset 5000, the log ends with record 4999. The first offset, the named values, the consumers and the \
-snapshots come from the newest backup at or before that point. `log-repair history` lists the offsets that work.
+With --offset 5000, the log ends with record 4999, which must end its batch. The first offset, the named values, \
+the consumers and the snapshots come from the newest backup at or before that point. If a point does not work, \
+the command names the nearest ones that do.
 
-The backup is not changed. DIR must be new or empty. Before you restore, stop the program and move the old log away.";
+FROM is not changed. DIR must be new or empty. Before you restore, stop the program and move the old log away.";
 
 /// Restores a log from a backup.
 ///
@@ -38,7 +40,7 @@ The backup is not changed. DIR must be new or empty. Before you restore, stop th
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {
-    /// The backup: a directory or an object storage URL.
+    /// The backup: a directory or an object storage URL. It can also be a log whose program has stopped.
     #[arg(value_name = "FROM")]
     from: PathBuf,
     /// A new directory for the log.
@@ -54,7 +56,8 @@ pub(crate) struct Arguments {
     /// ago'.
     #[arg(long, value_name = "TIME", value_parser = time::parse, conflicts_with = "offset")]
     time: Option<time::Moment>,
-    /// Restores the records that exist, even if the backups lack the program's state at that point.
+    /// Restores the records that exist, even if the backups lack the program's state at that point,
+    /// or if that point is inside a batch.
     #[arg(long)]
     records_only: bool,
     /// Goes on after damage in the backup, and restores all intact records.

@@ -1,4 +1,4 @@
-//! `dump --follow`: prints each record as soon as the record is durable.
+//! `dump --follow`: prints each record as soon as the record is durable. A consumer reads in the same way.
 //!
 //! The library's `Follower` waits for new records. The log may delete a record before the command
 //! can print it. In that case, the command skips the record and tells the user.
@@ -11,7 +11,7 @@ use stonelog::{Error, Follower, Log, Position};
 
 use super::bookmark::{Bookmark, PIPE_PAUSE, closed_pipe};
 use super::selection::Selection;
-use super::{Printer, truncation};
+use super::{Printer, Shown, truncation};
 use crate::exit::Failure;
 use crate::time;
 
@@ -43,20 +43,21 @@ impl Printer<'_> {
         }
     }
 
-    /// Prints the selected records. Waits for records that do not exist yet.
+    /// Prints the selected records. If the selection says so, waits for those that do not exist yet.
     pub(super) fn follow(
         &mut self,
         log: &Log,
         selection: &Selection,
         mut bookmark: Option<&mut Bookmark>,
     ) -> Result<(), Failure> {
-        let Selection { offsets: ref at, since, until, limit } = *selection;
+        let Selection { offsets: ref at, since, until, limit, waits } = *selection;
         let mut follower = log.follow(at.start.max(log.offsets().start));
         let mut shown = 0;
         self.mark(bookmark.as_deref_mut(), follower.position())?;
         while shown < limit && follower.offset() < at.end {
             let offset = follower.offset();
             let next = match follower.try_next() {
+                Ok(None) if !waits => break,
                 Ok(None) => {
                     self.flush()?;
                     bookmark.as_deref_mut().map(Bookmark::save).transpose()?;
@@ -73,11 +74,16 @@ impl Printer<'_> {
                 Ok(Some(record)) => {
                     let time = record.time();
                     if time.zip(until).is_some_and(|(time, until)| time >= until) {
-                        break;
+                        return Ok(());
                     }
                     if time.zip(since).is_none_or(|(time, since)| time >= since) {
                         self.tell_trouble()?;
-                        self.record(offset, &record, time)?;
+                        self.record(&Shown {
+                            offset,
+                            bytes: &record,
+                            time,
+                            ends_batch: record.ends_batch(),
+                        })?;
                         shown += 1;
                     }
                     self.mark(bookmark.as_deref_mut(), follower.position())?;
@@ -89,7 +95,8 @@ impl Printer<'_> {
                 Err(error) => follower = self.after(error, log, follower, offset, at.end)?,
             }
         }
-        Ok(())
+        // The next run must not report the unreadable records at the end again.
+        self.mark(bookmark, follower.position())
     }
 
     /// Tells the bookmark, if there is one, where the records before `next` end in the output.

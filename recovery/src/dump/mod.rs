@@ -10,15 +10,15 @@
 
 mod bookmark;
 mod follow;
+mod format;
 mod frames;
 mod selection;
 pub(crate) mod value;
 
-use std::io::{self, Write};
+use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use serde::Serialize;
 use stonelog::internals::{is_busy, names};
@@ -26,11 +26,12 @@ use stonelog::{DamagePolicy, Error, Log, Options};
 
 use crate::arguments::Directory;
 use crate::exit::{Exit, Failure};
-use crate::output::{self, BAD, Hex, ODD, Output, SCHEMA_VERSION, STRONG, styled};
+use crate::output::{self, BAD, ODD, Output, SCHEMA_VERSION, styled};
 use crate::progress::Progress;
 use crate::read_only::ReadOnlyDisk;
 use crate::time::{self, Moment};
 use bookmark::Bookmark;
+use format::{Format, Shown};
 
 /// Prints records.
 ///
@@ -58,6 +59,9 @@ pub(crate) struct Arguments {
     /// The maximum number of records to print.
     #[arg(long, default_value_t = u64::MAX, hide_default_value = true, value_name = "COUNT")]
     limit: u64,
+    /// Prints only the last COUNT records. With --follow, it then waits for new ones.
+    #[arg(long, value_name = "COUNT", conflicts_with_all = ["frames", "consumer"])]
+    last: Option<u64>,
     /// The format of the records.
     #[arg(long, value_enum, default_value_t = Format::Text)]
     format: Format,
@@ -70,8 +74,9 @@ pub(crate) struct Arguments {
     #[arg(long)]
     follow: bool,
     /// Continues where the consumer NAME stopped, and saves its position in the log. Retention keeps
-    /// the records until they are printed. `forget` removes the consumer.
-    #[arg(long, value_name = "NAME", requires = "follow", conflicts_with_all = ["from", "since"])]
+    /// the records until they are printed. Without --follow, it prints what is new, and exits.
+    /// `forget` removes the consumer.
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["from", "since", "frames"])]
     consumer: Option<String>,
 }
 
@@ -79,20 +84,6 @@ impl Arguments {
     fn offsets(&self) -> Range<u64> {
         self.from.unwrap_or(0)..self.to.unwrap_or(u64::MAX)
     }
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-enum Format {
-    /// The offset, a tab, and the record as text. Special characters are escaped.
-    Text,
-    /// Each record unchanged on one line, for `jq` and `grep`. A terminal gets control bytes escaped.
-    Lines,
-    /// A title line, then the record in the format of `hexdump -C`.
-    Hex,
-    /// One JSON object on each line.
-    Json,
-    /// The length of the record (4 bytes, little-endian), then its bytes.
-    Raw,
 }
 
 pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Failure> {
@@ -118,6 +109,10 @@ fn records(arguments: &Arguments, output: &mut Output) -> Result<Exit, Failure> 
     let mut bookmark = arguments.consumer.as_ref().map(open_bookmark).transpose()?;
     if let Some(bookmark) = &bookmark {
         selection.offsets.start = bookmark.start(&log, output)?;
+        // Otherwise, a fast writer could keep the command from ever ending.
+        if !arguments.follow {
+            selection.offsets.end = selection.offsets.end.min(log.offsets().end);
+        }
     }
     remark_on_snapshot(&log, arguments, output)?;
     let progress = Progress::open_ended(shows_progress(arguments, output));
@@ -128,6 +123,8 @@ fn records(arguments: &Arguments, output: &mut Output) -> Result<Exit, Failure> 
         printer.follow(&log, &selection, None)?;
     } else {
         printer.all(&log, &mut selection.offsets, selection.limit)?;
+    }
+    if !arguments.follow {
         printer.progress.end();
         remark_on_what_is_in_flight(&log, arguments, printer.output);
     }
@@ -145,7 +142,10 @@ fn records(arguments: &Arguments, output: &mut Output) -> Result<Exit, Failure> 
 
 /// A bar would mingle with the records on a terminal, and also with what the reader of a pipe prints.
 fn shows_progress(arguments: &Arguments, output: &Output) -> bool {
-    output.wants_progress() && output.destination().is_file() && !arguments.follow
+    output.wants_progress()
+        && output.destination().is_file()
+        && !arguments.follow
+        && arguments.consumer.is_none()
 }
 
 fn open(directory: &Path) -> Result<Log, Failure> {
@@ -168,6 +168,7 @@ fn open(directory: &Path) -> Result<Log, Failure> {
 fn remark_on_snapshot(log: &Log, arguments: &Arguments, output: &mut Output) -> Result<(), Failure> {
     let is_part = arguments.from.is_some_and(|from| from > log.offsets().start)
         || arguments.since.is_some()
+        || arguments.last.is_some()
         || arguments.consumer.is_some();
     if let Some(newest) = log.snapshots()?.pop().filter(|_| !is_part) {
         output.remark(&format!(
@@ -237,7 +238,8 @@ impl Printer<'_> {
                 Ok(None) => break,
                 Ok(Some(record)) => {
                     self.tell_trouble()?;
-                    self.record(offset, record.bytes(), record.time())?;
+                    let (time, ends_batch) = (record.time(), record.ends_batch());
+                    self.record(&Shown { offset, bytes: record.bytes(), time, ends_batch })?;
                     self.progress.record();
                     shown += 1;
                     at.start = reader.offset();
@@ -345,63 +347,16 @@ impl Printer<'_> {
         }
     }
 
-    fn record(&mut self, offset: u64, bytes: &[u8], time: Option<SystemTime>) -> Result<(), Failure> {
-        if self.format == Format::Lines && bytes.contains(&b'\n') {
+    fn record(&mut self, record: &Shown<'_>) -> Result<(), Failure> {
+        if self.format == Format::Lines && record.bytes.contains(&b'\n') {
             self.flush()?;
             return Err(Failure::Said(format!(
-                "record {offset} contains a newline, so it does not fit on one line. Use --format json"
+                "record {} contains a newline, so it does not fit on one line. Use --format json",
+                record.offset
             )));
         }
-        let printed = match self.format {
-            Format::Lines if self.output.is_terminal() => self.output.line(output::for_terminal(bytes)),
-            Format::Lines => {
-                self.output.raw().write_all(bytes)?;
-                self.output.raw().write_all(b"\n")
-            }
-            Format::Raw => {
-                let length =
-                    u32::try_from(bytes.len()).map_err(|_| io::Error::from(io::ErrorKind::InvalidData))?;
-                self.output.raw().write_all(&length.to_le_bytes())?;
-                self.output.raw().write_all(bytes)
-            }
-            Format::Hex => {
-                let length = output::count(bytes.len() as u64, "byte");
-                self.output.styled_line(STRONG, format_args!("# record {offset}, {length}"))?;
-                output::write_hexdump(self.output.raw(), bytes)
-            }
-            Format::Json => {
-                let text = std::str::from_utf8(bytes).ok();
-                let hex = text.is_none().then_some(Hex(bytes));
-                self.output.json_line(&JsonRecord {
-                    v: SCHEMA_VERSION,
-                    offset,
-                    time: time.and_then(time::exact),
-                    length: bytes.len(),
-                    text,
-                    hex,
-                })
-            }
-            Format::Text => {
-                write!(self.output.raw(), "{offset}\t")?;
-                output::write_escaped(self.output.raw(), bytes)?;
-                self.output.raw().write_all(b"\n")
-            }
-        };
-        Ok(printed?)
+        Ok(record.print(self.format, self.output)?)
     }
-}
-
-#[derive(Serialize)]
-struct JsonRecord<'a> {
-    v: u32,
-    offset: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    time: Option<String>,
-    length: usize,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    text: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    hex: Option<Hex<'a>>,
 }
 
 #[derive(Serialize)]

@@ -17,6 +17,8 @@ pub(super) struct Selection {
     pub(super) since: Option<SystemTime>,
     pub(super) until: Option<SystemTime>,
     pub(super) limit: u64,
+    /// Whether records that do not exist yet count too.
+    pub(super) waits: bool,
 }
 
 /// Refuses a range that ends before it begins.
@@ -46,6 +48,11 @@ pub(super) fn select(log: &Log, arguments: &Arguments, output: &mut Output) -> R
         offsets.end = offsets.end.min(log.offset_at(until)?);
     }
     let (start, end) = (held.start, held.end);
+    if let Some(count) = arguments.last {
+        let before_until = until.map(|until| log.offset_at(until)).transpose()?;
+        let existing = offsets.start.max(start)..offsets.end.min(before_until.unwrap_or(end));
+        offsets.start = start_of_last(log, &existing, count).unwrap_or(offsets.start);
+    }
     if let Some(from) = arguments.from.filter(|_| offsets.start < start) {
         output.remark(&format!(
             "the log begins at offset {start}, so the output lacks offsets {from}..{start}"
@@ -62,5 +69,32 @@ pub(super) fn select(log: &Log, arguments: &Arguments, output: &mut Output) -> R
         }
         _ => {}
     }
-    Ok(Selection { offsets, since, until, limit: arguments.limit })
+    Ok(Selection { offsets, since, until, limit: arguments.limit, waits: arguments.follow })
+}
+
+/// Returns where the last `count` records in `offsets` begin, or `None` if there are fewer. Lost offsets
+/// are no records.
+fn start_of_last(log: &Log, offsets: &Range<u64>, count: u64) -> Option<u64> {
+    let mut start = offsets.end;
+    for _ in 0..count {
+        start = readable_before(log, offsets.start..start)?;
+    }
+    Some(start.max(offsets.start))
+}
+
+/// Returns the last readable offset in `offsets`.
+fn readable_before(log: &Log, offsets: Range<u64>) -> Option<u64> {
+    let has_record_from = |offset: u64| log.readable_from(offset) < offsets.end;
+    let last = offsets.clone().next_back()?;
+    if has_record_from(last) {
+        return Some(last);
+    }
+    // A gap can have billions of offsets.
+    let mut low = Some(offsets.start).filter(|start| has_record_from(*start))?;
+    let mut high = last;
+    while high - low > 1 {
+        let middle = low.midpoint(high);
+        if has_record_from(middle) { low = middle } else { high = middle }
+    }
+    Some(low)
 }

@@ -7,7 +7,7 @@
 use std::ops::Range;
 use std::path::Path;
 
-use stonelog::internals::frame::{Kind, Seed};
+use stonelog::internals::frame::Seed;
 use stonelog::internals::manifest::{Reading, SegmentState, State};
 use stonelog::internals::names;
 use stonelog::internals::recovery::verdict::{self, Assessment};
@@ -15,6 +15,7 @@ use stonelog::internals::recovery::{Findings, StoreFindings, inspect_beside_writ
 use stonelog::internals::scan::{self, Extent, Frame, Outcome, Source};
 use stonelog::internals::store::FIRST_FRAME;
 
+use super::batch::Batch;
 use crate::exit::Failure;
 use crate::findings::{self, Finding, OrphanStore, Seen};
 use crate::lock::{self, Holder};
@@ -180,15 +181,12 @@ impl Store {
             ordinal_end: None,
         };
         let mut walked = Walked::default();
-        let mut batch: Option<u32> = None;
+        let mut batch: Option<Batch> = None;
         let outcome = scan::scan(&self.source, &extent, |frame| {
             let end = frame.position.saturating_add(frame.header.frame_bytes());
             let ordinal = frame.header.ordinal;
-            if frame.gap.is_some() {
-                batch = None;
-            }
             if frame.header.kind.is_record() {
-                batch = batch.or(Some(ordinal));
+                batch = Some(Batch::up_to(&frame.header, batch.as_ref()));
             }
             let hit = match wanted {
                 Wanted::Position(position) => (frame.position..end).contains(&position),
@@ -200,21 +198,15 @@ impl Store {
             };
             if hit && walked.frame.is_none() {
                 walked.frame = Some(frame);
-                walked.batch = batch.filter(|_| frame.header.kind.is_record()).map(|first| first..ordinal);
-                walked.batch_ends = frame.header.kind != Kind::RecordMore;
+                walked.batch = batch.clone().filter(|_| frame.header.kind.is_record());
             } else if walked.frame.is_some() || past {
-                let follows =
-                    walked.batch.as_ref().is_some_and(|batch| batch.end.checked_add(1) == Some(ordinal));
-                if follows && !walked.batch_ends && frame.gap.is_none() && frame.header.kind.is_record() {
-                    walked.batch = walked.batch.take().map(|batch| batch.start..ordinal);
-                    walked.batch_ends = frame.header.kind == Kind::Record;
+                if walked.batch.as_ref().zip(batch.as_ref()).is_some_and(|(found, now)| found.is_same_as(now))
+                {
+                    walked.batch.clone_from(&batch);
                 }
                 walked.next = walked.next.or(Some(frame));
             } else {
                 walked.before = Some(frame);
-            }
-            if frame.header.kind == Kind::Record {
-                batch = None;
             }
         });
         walked.outcome = outcome;
@@ -240,10 +232,8 @@ pub(super) struct Walked {
     pub(super) frame: Option<Frame>,
     /// The first valid frame after the wanted frame.
     pub(super) next: Option<Frame>,
-    /// The first and the last ordinal of the frame's batch. `end` is inclusive.
-    pub(super) batch: Option<Range<u32>>,
-    /// Whether the batch is complete.
-    pub(super) batch_ends: bool,
+    /// The batch of the wanted frame, if that is a record.
+    pub(super) batch: Option<Batch>,
     pub(super) outcome: Outcome,
 }
 

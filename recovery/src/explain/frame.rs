@@ -189,25 +189,9 @@ pub(super) fn valid(around: &Around<'_>, position: u64, header: &Header) -> Expl
     told.offset = offset.filter(|_| header.kind.is_record());
     told.bytes = Some(bytes.clone());
     take_apart(around, &mut told, position, header.ordinal, bytes);
-    if let (Some(batch), true) = (&around.walked.batch, header.kind.is_record()) {
-        let number = header.ordinal.saturating_sub(batch.start).saturating_add(1);
-        let of = batch.end.saturating_sub(batch.start).saturating_add(1);
-        let records = |first, last: u32| match (store.offset(first), store.offset(last)) {
-            (Some(first), Some(last)) => output::records(&(first..last.saturating_add(1))),
-            _ => format!("ordinals {first}..{}", last.saturating_add(1)),
-        };
-        told.fact(
-            "batch",
-            match (of, around.walked.batch_ends) {
-                (1, true) => "a single record".to_string(),
-                (_, true) => format!("number {number} of {of}: {}", records(batch.start, batch.end)),
-                (_, false) => format!(
-                    "number {number} in an unfinished batch (found: {}). The batch is part of the log \
-                     only if it was acknowledged",
-                    records(batch.start, batch.end)
-                ),
-            },
-        );
+    if let Some(batch) = &around.walked.batch {
+        let log_end = around.context.assessment().map_or(0, |it| it.valid_end.max(it.proven_end));
+        told.fact("batch", batch.describe(header.ordinal, store, around.context.state(), log_end));
     }
     standing(around, &mut told, offset);
     if let Some(fate) = told.offset.and_then(|offset| removal(around, offset, position)) {

@@ -5,6 +5,7 @@
 //! The command also shows any findings that `check` would report for the selected bytes. If the
 //! selected bytes are damaged, the exit code is 4.
 
+mod batch;
 mod context;
 mod explained;
 mod frame;

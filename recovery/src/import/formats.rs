@@ -8,8 +8,10 @@ use std::ops::Range;
 
 use serde::Deserialize;
 
+use super::compressed::Compression;
 use super::json::{BAD_HEX, Split};
 use super::record::{self, MOST_RECORD_BYTES};
+use super::time_field::TimeField;
 use crate::output::SCHEMA_VERSION;
 use crate::saved_text::SavedText;
 
@@ -17,7 +19,7 @@ use crate::saved_text::SavedText;
 pub(super) enum Format {
     /// Each line is a record, byte for byte. An empty line is an empty record.
     Lines,
-    /// The objects of `dump --format json`. Keeps offsets, times and binary records.
+    /// The objects of `dump --format json`. Keeps offsets, times, batches and binary records.
     Json,
     /// The length of the record (4 bytes, little-endian), then its bytes.
     Raw,
@@ -28,6 +30,7 @@ pub(super) enum Item {
     Record {
         offset: Option<u64>,
         nanos: Option<u64>,
+        ends_batch: bool,
         bytes: Vec<u8>,
     },
     /// Records that `dump` could not read.
@@ -38,6 +41,8 @@ pub(super) enum Item {
 pub(super) struct Items<'a> {
     format: Format,
     input: Box<dyn BufRead + 'a>,
+    compression: Option<Compression>,
+    time_field: Option<TimeField>,
     /// The number of lines, or of raw records, that have been read to their end.
     done: u64,
     /// The number of the line or raw record at which the last item began.
@@ -45,10 +50,34 @@ pub(super) struct Items<'a> {
 }
 
 impl<'a> Items<'a> {
-    pub(super) fn new(input: Box<dyn BufRead + 'a>, format: Format) -> Items<'a> {
-        let input =
-            if format == Format::Json { Box::new(BufReader::new(SavedText::new(input))) } else { input };
-        Items { format, input, done: 0, begun: 1 }
+    pub(super) fn new(
+        input: impl BufRead + 'a,
+        format: Format,
+        time_field: Option<&str>,
+    ) -> io::Result<Items<'a>> {
+        let (compression, input) = Compression::peek(input)?;
+        let input: Box<dyn BufRead> = if format == Format::Json || time_field.is_some() {
+            Box::new(BufReader::new(SavedText::new(input)))
+        } else {
+            Box::new(input)
+        };
+        Ok(Items {
+            format,
+            input,
+            compression,
+            time_field: time_field.map(TimeField::new),
+            done: 0,
+            begun: 1,
+        })
+    }
+
+    /// The number of the line or raw record at which the last item began.
+    pub(super) fn number(&self) -> u64 {
+        self.begun
+    }
+
+    pub(super) fn remark_on_times(&self) -> Option<String> {
+        self.time_field.as_ref()?.remark.clone()
     }
 
     /// Where the last item or error is, such as "line 7".
@@ -58,27 +87,59 @@ impl<'a> Items<'a> {
 
     /// Returns the next item, or `None` at the end of the input.
     pub(super) fn next(&mut self) -> io::Result<Option<Item>> {
-        self.begun = self.done + 1;
-        if self.format == Format::Json {
-            self.skip_space()?;
+        match self.compression {
+            None => self.read(),
+            // The length of a raw record can look like a signature.
+            Some(compression) if self.format == Format::Raw => self.read().map_err(|error| {
+                io::Error::other(format!("{error}. It seems that {}", compression.advice()))
+            }),
+            Some(compression) => Err(io::Error::other(compression.advice())),
         }
-        if self.input.fill_buf()?.is_empty() {
-            return Ok(None);
+    }
+
+    fn read(&mut self) -> io::Result<Option<Item>> {
+        loop {
+            self.begun = self.done + 1;
+            if self.format == Format::Json {
+                self.skip_space()?;
+            }
+            if self.input.fill_buf()?.is_empty() {
+                return Ok(None);
+            }
+            let mut bytes = match self.format {
+                Format::Json => return self.object()?.item().map(Some).map_err(io::Error::other),
+                Format::Lines => self.line()?,
+                Format::Raw => self.raw()?,
+            };
+            self.done += 1;
+            let nanos = match &mut self.time_field {
+                None => None,
+                Some(_) if bytes.trim_ascii().is_empty() => continue,
+                Some(field) => {
+                    while bytes.pop_if(|byte| *byte == b'\r').is_some() {}
+                    Some(field.nanos_in(&bytes, self.begun).map_err(io::Error::other)?)
+                }
+            };
+            return Ok(Some(Item::Record { offset: None, nanos, ends_batch: true, bytes }));
         }
-        let bytes = match self.format {
-            Format::Json => return self.object()?.item().map(Some).map_err(io::Error::other),
-            Format::Lines => self.line()?,
-            Format::Raw => self.raw()?,
-        };
-        self.done += 1;
-        Ok(Some(Item::Record { offset: None, nanos: None, bytes }))
     }
 
     fn line(&mut self) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
+        let is_end = |byte| (byte == b'\n') | (byte == b'\r');
         // The last line may lack its end, so the end of the input counts as one.
-        record::read_until(&mut self.input, |byte| byte == b'\n', |part| record::append(&mut bytes, part))?;
-        Ok(bytes)
+        if record::read_until(&mut self.input, is_end, |part| record::append(&mut bytes, part))?
+            != Some(b'\r')
+        {
+            return Ok(bytes);
+        }
+        record::append(&mut bytes, b"\r")?;
+        let is_other = |byte| byte != b'\r';
+        match record::read_until(&mut self.input, is_other, |part| record::append(&mut bytes, part))? {
+            Some(b'\n') => Ok(bytes),
+            _ if matches!(bytes[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) => Err(io::Error::other(UTF_16)),
+            _ => Err(io::Error::other(LONE_RETURN)),
+        }
     }
 
     fn raw(&mut self) -> io::Result<Vec<u8>> {
@@ -131,6 +192,9 @@ impl<'a> Items<'a> {
     }
 }
 
+const LONE_RETURN: &str = "a carriage return has no line feed after it. If it ends a line, convert the file with \
+                           tr '\\r' '\\n'. If it is part of a record, use --format json";
+const UTF_16: &str = "the text is UTF-16. Save the file as UTF-8";
 const OWN_LINES: &str =
     "--format json reads the output of dump. To store each line as it is, use --format lines";
 
@@ -141,6 +205,7 @@ struct Object {
     v: Option<u32>,
     offset: Option<u64>,
     time: Option<String>,
+    ends_batch: Option<bool>,
     length: Option<u64>,
     text: Option<String>,
     hex: Option<String>,
@@ -180,6 +245,7 @@ impl Object {
             let nanos = nanos.and_then(|nanos| u64::try_from(nanos).ok());
             nanos.ok_or("`time` must look like 2026-01-31T12:00:00Z, and lie between 1970 and 2553")
         });
-        Ok(Item::Record { offset: self.offset, nanos: nanos.transpose()?, bytes })
+        let ends_batch = self.ends_batch.unwrap_or(true);
+        Ok(Item::Record { offset: self.offset, nanos: nanos.transpose()?, ends_batch, bytes })
     }
 }

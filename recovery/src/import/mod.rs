@@ -3,9 +3,12 @@
 //! Invariant: the log is whole, or it does not exist. The library's `Importer` marks the directory
 //! until the MANIFEST exists, so that no repair can make a log of a part. A failed import removes its files.
 
+mod batches;
+mod compressed;
 mod formats;
 mod json;
 mod record;
+mod time_field;
 
 use std::io::{self, BufRead, BufReader, IsTerminal, Read};
 use std::path::{Path, PathBuf};
@@ -19,6 +22,7 @@ use crate::exit::{Exit, Failure};
 use crate::output::{self, GOOD, Output};
 use crate::progress::Progress;
 use crate::time;
+use batches::Batches;
 use formats::{Format, Item, Items};
 
 /// The clocks of two machines may differ by this much without a warning.
@@ -27,6 +31,7 @@ const CLOCK_ERROR: Duration = Duration::from_secs(60);
 const EXAMPLES: &str = "\
 Examples:
   log-repair import events.txt new --format lines
+  log-repair import audit.jsonl new --format lines --time-field time
   log-repair dump old --format json | grep -v secret | log-repair import - new --format json
 
 If the input is invalid, the command names the line, and creates no log. Named values and consumers are not \
@@ -51,24 +56,41 @@ pub(crate) struct Arguments {
     /// marks the offsets that the input skips as lost.
     #[arg(long)]
     renumber: bool,
+    /// With --format lines: each line is a JSON object, and its field NAME says when it was written.
+    /// A nested field is named like `event.time`. The times must not decrease, and one without a
+    /// zone is in UTC.
+    #[arg(long, value_name = "NAME")]
+    time_field: Option<String>,
 }
 
 pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Failure> {
+    let time_field = arguments.time_field.as_deref();
+    if time_field.is_some() && arguments.format != Format::Lines {
+        return Err(Failure::Usage("--time-field works only with --format lines".to_string()));
+    }
     let name = match arguments.file.to_str() {
         Some("-") => "standard input".to_string(),
         _ => names::shell(&arguments.file).to_string(),
     };
     let is_typed = arguments.file == Path::new("-") && io::stdin().is_terminal();
     let progress = Progress::open_ended(output.wants_progress() && !is_typed);
-    let items = open(&arguments.file, &progress).map(|input| Items::new(input, arguments.format)).map_err(
-        |error| {
-            Failure::Said(format!(
-                "{name} cannot be read: {error}. The file comes first, and then a new directory"
-            ))
-        },
-    )?;
+    let items =
+        open(&arguments.file, &progress).and_then(|input| Items::new(input, arguments.format, time_field));
+    let items = items.map_err(|error| {
+        Failure::Said(format!(
+            "{name} cannot be read: {error}. The file comes first, and then a new directory"
+        ))
+    })?;
     let existed = OsDisk.exists(&arguments.directory).unwrap_or(true);
-    let mut import = Import { arguments, name, items, doubts: Doubts::default(), next: 0 };
+    let mut import = Import {
+        arguments,
+        name,
+        items,
+        batches: Batches::default(),
+        doubts: Doubts::default(),
+        next: 0,
+        next_named: None,
+    };
     let first = import.next_item()?;
     import.next = match &first {
         Some(Item::Record { offset: Some(offset), .. }) if !arguments.renumber => *offset,
@@ -84,6 +106,9 @@ pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
     let imported = import.all(importer, first).inspect_err(|_| remove(&arguments.directory, existed))?;
     progress.end();
     report(&imported, &import.doubts, &arguments.directory, output)?;
+    for remark in [import.batches.remark(), import.items.remark_on_times()].into_iter().flatten() {
+        output.remark(&remark);
+    }
     Ok(Exit::Clean)
 }
 
@@ -97,10 +122,7 @@ fn open(file: &Path, progress: &Progress) -> io::Result<Box<dyn BufRead>> {
             (Box::new(file), metadata.is_file().then_some(metadata.len()))
         }
     };
-    let mut input = BufReader::with_capacity(64 << 10, progress.reader(input, length));
-    // A directory can be opened, but not read.
-    input.fill_buf()?;
-    Ok(Box::new(input))
+    Ok(Box::new(BufReader::with_capacity(64 << 10, progress.reader(input, length))))
 }
 
 struct Import<'a> {
@@ -108,9 +130,12 @@ struct Import<'a> {
     /// The input's name in messages.
     name: String,
     items: Items<'a>,
+    batches: Batches,
     doubts: Doubts,
     /// The offset after the last item.
     next: u64,
+    /// The same offset as the input counts, if it names its offsets.
+    next_named: Option<u64>,
 }
 
 /// What the operator may not have intended.
@@ -133,20 +158,25 @@ impl Import<'_> {
     }
 
     fn all(&mut self, mut importer: Importer, mut item: Option<Item>) -> Result<Imported, Failure> {
-        if self.arguments.format != Format::Json {
+        if self.arguments.format != Format::Json && self.arguments.time_field.is_none() {
             importer.written_at(OsDisk.now_nanos());
         }
         while let Some(next) = item {
             match next {
-                Item::Unreadable(_) if self.arguments.renumber => {}
                 Item::Unreadable(offsets) => {
-                    self.next = self.offset(Some(offsets.start)).and(Ok(offsets.end))?
+                    self.offset(Some(offsets.start))?;
+                    self.gap()?;
+                    self.next_named = Some(offsets.end);
+                    if !self.arguments.renumber {
+                        self.next = offsets.end;
+                    }
                 }
-                Item::Record { offset, nanos, bytes } => {
-                    let offset = self.offset(offset)?;
+                Item::Record { offset: named, nanos, ends_batch, bytes } => {
+                    let offset = self.offset(named)?;
+                    self.note_batch(named, bytes.len(), ends_batch)?;
                     self.doubt(offset, nanos, &bytes);
                     nanos.into_iter().for_each(|nanos| importer.written_at(nanos));
-                    importer.push(offset, true, &bytes).map_err(|error| match error {
+                    importer.push(offset, ends_batch, &bytes).map_err(|error| match error {
                         Error::InvalidOption { why, .. } => self.invalid(why),
                         Error::TooLarge { .. } => self.invalid(error),
                         error => error.into(),
@@ -156,7 +186,28 @@ impl Import<'_> {
             }
             item = self.next_item()?;
         }
+        self.batches
+            .finish()
+            .map_err(|why| Failure::Said(format!("{}: {why}. No log was created", self.name)))?;
         Ok(importer.finish(self.next)?)
+    }
+
+    /// Notes a record whose offset in the input is `named`.
+    fn note_batch(&mut self, named: Option<u64>, length: usize, ends_batch: bool) -> Result<(), Failure> {
+        if named.zip(self.next_named).is_some_and(|(named, expected)| named != expected) {
+            self.gap()?;
+        }
+        self.next_named = named.or(self.next_named).map(|offset| offset.saturating_add(1));
+        self.batches.record(self.items.number(), length, ends_batch).map_err(|why| self.invalid(why))
+    }
+
+    /// Notes that the input lacks records here.
+    fn gap(&mut self) -> Result<(), Failure> {
+        if self.arguments.renumber {
+            return self.batches.close_gap().map_err(|why| self.invalid(why));
+        }
+        self.batches.keep_gap();
+        Ok(())
     }
 
     /// The offset of the next item. `named` is its offset in the input.

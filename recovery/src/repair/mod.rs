@@ -8,6 +8,7 @@
 //! operator explicitly lists its offset. This rule forces the operator to read the plan. There is no
 //! `--force` flag, because people would type it out of habit.
 
+mod batches;
 mod digest;
 mod input;
 mod outlook;

@@ -9,6 +9,7 @@ use stonelog::internals::manifest::OffsetRanges;
 use stonelog::internals::repair::{Action, Basis, Done, FileAt, How, LossRefused, Plan, Recovered, Survey};
 use stonelog::internals::{manifest, names};
 
+use super::batches::{self, Neighbours};
 use super::unsearched::{self, Unsearched};
 use super::words;
 use crate::exit::Exit;
@@ -26,6 +27,8 @@ pub(crate) struct Planned {
     /// Files that may contain missing records.
     pub(super) unsearched: Vec<Unsearched>,
     pub(crate) plan: Plan,
+    /// The intact records that may belong to the batches of the lost ones.
+    pub(super) neighbours: Vec<Neighbours>,
     /// `None` if the command neither writes nor reads a plan in JSON.
     digest: Option<String>,
     /// The losses that the operator accepts.
@@ -73,6 +76,7 @@ impl Planned {
         Planned {
             verb,
             unsearched: unsearched::list(directory, &plan, survey),
+            neighbours: batches::neighbours(&plan, survey),
             directory: directory.to_path_buf(),
             basis,
             searched: String::new(),
@@ -224,6 +228,7 @@ impl Planned {
             actions: self.plan.actions.iter().map(ActionDocument::of).collect(),
             lost: self.plan.loss.offsets.iter().map(|range| Span::from(&range)).collect(),
             lost_from: self.plan.loss.open_from,
+            incomplete_batches: &self.neighbours,
             recovered: self.plan.recovered.iter().map(RecoveredDocument::of).collect(),
             guesses: self.plan.guesses.iter().map(RecoveredDocument::of).collect(),
             to_accept: self.to_accept().iter().map(Span::from).collect(),
@@ -272,6 +277,7 @@ pub(crate) struct Document<'a> {
     actions: Vec<ActionDocument>,
     lost: Vec<Span>,
     lost_from: Option<u64>,
+    incomplete_batches: &'a [Neighbours],
     recovered: Vec<RecoveredDocument>,
     guesses: Vec<RecoveredDocument>,
     to_accept: Vec<Span>,

@@ -1,7 +1,7 @@
 //! Prints repair plans, and the results of repairs, as text for an operator.
 //!
-//! A plan's sections always appear in this order: cause, lost records, guesses, kept records, questions for
-//! the operator, and the command to run.
+//! A plan's sections always appear in this order: cause, lost records, their batches, guesses, kept records,
+//! questions for the operator, and the command to run.
 
 use std::io;
 use std::ops::Range;
@@ -13,7 +13,7 @@ use stonelog::internals::names;
 use stonelog::internals::repair::{Basis, Done, Plan};
 
 use super::planned::Planned;
-use super::{unsearched, words};
+use super::{batches, unsearched, words};
 use crate::lock::Holder;
 use crate::output::{self, BAD, FAINT, GOOD, ODD, Output, STRONG, styled};
 
@@ -83,6 +83,9 @@ pub(super) fn summary(planned: &Planned, extent: Extent, output: &mut Output) ->
     fields(output, BAD, "lost", lost, most)?;
     if let Some(from) = plan.loss.open_from {
         output.field(BAD, "lost", &open_loss(planned, from))?;
+    }
+    if let Some(sentence) = batches::sentence(&planned.neighbours, most) {
+        output.field(ODD, "batches", &sentence)?;
     }
     fields(output, ODD, "guess", plan.guesses.iter().map(words::comes_back), most)?;
     fields(output, GOOD, "repair", plan.recovered.iter().map(words::comes_back), most)?;

@@ -54,7 +54,7 @@ fn broken(told: &Value) -> Vec<&str> {
     reasons.filter(|reason| reason["holds"] == false).map(|reason| reason["what"].as_str().unwrap()).collect()
 }
 
-fn fact<'a>(told: &'a Value, name: &str) -> &'a str {
+pub fn fact<'a>(told: &'a Value, name: &str) -> &'a str {
     let facts = told["facts"].as_array().unwrap();
     facts.iter().find(|fact| fact["name"] == name).map_or("", |fact| fact["what"].as_str().unwrap())
 }

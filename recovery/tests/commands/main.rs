@@ -1,6 +1,8 @@
 //! Tests the commands of `log-repair`, as an operator runs them.
 
+mod audit_files;
 mod backup;
+mod batches;
 mod beside_a_writer;
 mod browser;
 mod check;

@@ -1,8 +1,8 @@
-//! `dump --follow --consumer` keeps its position in the log, and `forget` removes it.
+//! `dump --consumer` keeps its position in the log, and `forget` removes it.
 
 use stonelog::Retention;
 
-use crate::support::{Bench, codes, options, payload};
+use crate::support::{Bench, codes, options, payload, run, says};
 
 fn ship(bench: &Bench, limit: &str) -> Vec<u64> {
     let ran = bench.run("dump", &["--follow", "--consumer", "ship", "--limit", limit]);
@@ -15,7 +15,9 @@ fn a_consumer_goes_on_where_it_stopped_and_holds_the_rest() {
     let bench = Bench::closed(5);
     let log = options().retention(Retention::new().max_records(10)).open(&bench.directory).unwrap();
     assert_eq!(ship(&bench, "3"), [0, 1, 2]);
-    log.append_batch((5..200).map(payload)).unwrap();
+    for offset in 5..200 {
+        log.append(payload(offset)).unwrap();
+    }
     log.retain().unwrap();
     assert_eq!((log.offsets(), ship(&bench, "2")), (3..200, vec![3, 4]));
 
@@ -23,9 +25,8 @@ fn a_consumer_goes_on_where_it_stopped_and_holds_the_rest() {
     assert!(stat.contains("ship (outside)") && stat.contains("at offset 5"), "{stat}");
 
     log.consumer("inside").unwrap().commit(None, log.position(200)).unwrap();
-    for (name, why) in [("nobody", "has no consumer"), ("inside", "Consumer::remove")] {
-        let ran = bench.run("forget", &[name]);
-        assert!(ran.code == 8 && ran.stderr.contains(why), "{ran:?}");
+    for (name, why) in [("nobody", "has no consumer"), ("inside", "has the log open")] {
+        says(&bench.run("forget", &[name]), 8, why);
     }
     assert_eq!(bench.run("forget", &["ship"]).stdout, "Removed the consumer ship. It was at offset 5.\n");
     log.retain().unwrap();
@@ -76,4 +77,46 @@ fn a_consumer_succeeds_if_its_reader_closes_after_the_last_record() {
     let status = crate::support::command(&arguments).stdout(std::fs::File::create(&file).unwrap()).status();
     assert!(status.unwrap().success());
     assert_eq!((std::fs::read_to_string(file).unwrap().lines().count(), ship(&bench, "1")), (2, vec![3]));
+}
+
+#[test]
+fn a_consumer_that_does_not_follow_prints_what_is_new() {
+    let bench = Bench::closed(3);
+    let new = |code| {
+        let ran = bench.run("dump", &["--consumer", "cron"]);
+        assert_eq!(ran.code, code, "{ran:?}");
+        ran.stdout.lines().map(|line| line.split('\t').next().unwrap().parse().unwrap()).collect::<Vec<u64>>()
+    };
+    assert_eq!(new(0), [0, 1, 2]);
+    assert_eq!(new(0), [0; 0]);
+    let log = bench.open();
+    log.append_batch((3..5).map(payload)).unwrap();
+    assert_eq!(new(0), [3, 4]);
+    log.append_batch((5..7).map(payload)).unwrap();
+    log.close().unwrap();
+    bench.damage_record(6);
+    assert_eq!(new(4), [5]);
+    assert_eq!(new(0), [0; 0]);
+}
+
+#[test]
+fn forget_removes_the_consumer_of_a_stopped_program() {
+    for bench in [Bench::closed(100), Bench::killed(100)] {
+        let log = bench.open();
+        for name in ["billing", "mail"] {
+            log.consumer(name).unwrap().commit(None, log.position(7)).unwrap();
+            log.consumer(name).unwrap().hold(true).unwrap();
+        }
+        log.close().unwrap();
+        let backup = bench.directory.with_file_name("backup");
+        says(&bench.run("backup", &[backup.to_str().unwrap()]), 0, "0..100");
+        says(&run(&["forget", backup.to_str().unwrap(), "billing"]), 8, "a backup must not change");
+
+        says(&bench.run("forget", &["billing"]), 0, "Removed the consumer billing. It was at offset 7.");
+        assert_eq!(codes(&bench.check_json().1), [""; 0]);
+        let log = bench.open();
+        assert_eq!(log.meta_keys("").unwrap().iter().filter(|key| key.contains("billing")).count(), 0);
+        assert_eq!(log.consumers().unwrap().iter().map(|it| &it.name).collect::<Vec<_>>(), ["mail"]);
+        assert_eq!(log.offsets(), 0..100);
+    }
 }

@@ -7,10 +7,12 @@ use std::path::Path;
 use serde_json::{Value, json};
 use stonelog::Log;
 
-use crate::support::{Bench, Ran, flip, payload, run};
+use crate::support::{Bench, flip, payload, run, says};
 
 fn grow(log: &Log, end: u64) {
-    log.append_batch((log.offsets().end..end).map(payload)).unwrap();
+    for offset in log.offsets().end..end {
+        log.append(payload(offset)).unwrap();
+    }
 }
 
 fn snapshot(log: &Log, offset: u64) -> stonelog::SnapshotWriter {
@@ -24,13 +26,6 @@ fn beside(bench: &Bench, name: &str) -> String {
     bench.directory.with_file_name(name).display().to_string()
 }
 
-/// Checks the exit code, and that the output has `text`, wherever its lines break.
-#[track_caller]
-fn says(ran: &Ran, code: i32, text: &str) {
-    let said = format!("{} {}", ran.stdout, ran.stderr).split_whitespace().collect::<Vec<_>>().join(" ");
-    assert!(ran.code == code && said.contains(text), "{ran:?}");
-}
-
 #[test]
 fn a_point_without_the_programs_state_is_refused() {
     let bench = Bench::closed(10);
@@ -40,7 +35,7 @@ fn a_point_without_the_programs_state_is_refused() {
     snapshot(&log, 25).commit().unwrap();
     log.truncate_front(20).unwrap();
     says(&bench.run("backup", &[&backup]), 0, "add --hold");
-    says(&run(&["history", &backup]), 0, "20..30 25 to 30");
+    says(&run(&["history", &backup]), 0, "20..30 batch boundaries from 25 to 30");
     let told: Value = serde_json::from_str(&run(&["history", &backup, "--json"]).stdout).unwrap();
     assert_eq!(told["backups"][1]["restorable"], json!([{"first": 25, "last": 30}]));
     says(&run(&["restore", &backup, &new, "--offset", "31"]), 8, "log-repair history");
@@ -161,7 +156,10 @@ fn a_queue_is_restored_with_all_its_reminders_or_refused() {
     work();
     says(&run(&["backup", &source, &held, "--hold", "1MiB"]), 0, "number 2");
     let between = beside(&bench, "between");
-    says(&run(&["restore", &held, &between, "--offset", &(end + 9).to_string()]), 0, "from backup 1");
+    let restore = |offset: u64| run(&["restore", &held, &between, "--offset", &offset.to_string()]);
+    let mut attempts = (end + 1..end + 10).rev().map(restore);
+    let between_batches = attempts.find(|ran| !ran.stderr.contains("is inside the batch"));
+    says(&between_batches.unwrap(), 0, "from backup 1");
     let restored = open(&between);
     restored.run_now(0..100).unwrap();
     let jobs = restored.take_batch(200, usize::MAX, Duration::ZERO).unwrap();

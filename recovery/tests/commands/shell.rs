@@ -8,21 +8,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use stonelog::{Error, Log};
 
-use crate::support::{Bench, Ran, command, payload, picture, run};
+use crate::support::{Bench, Ran, command, import, payload, picture, run};
 
 fn dumped(bench: &Bench, format: &str) -> Vec<u8> {
     let output = command(&["dump", bench.directory.to_str().unwrap(), "--format", format]).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     output.stdout
-}
-
-fn import(input: &[u8], arguments: &[&str]) -> (Bench, Ran) {
-    let bench = Bench::empty();
-    let file = bench.directory.with_file_name("input");
-    fs::write(&file, input).unwrap();
-    let paths = ["import", file.to_str().unwrap(), bench.directory.to_str().unwrap(), "--format"];
-    let ran = run(&[&paths, arguments].concat());
-    (bench, ran)
 }
 
 fn records(bench: &Bench) -> Vec<(u64, Vec<u8>)> {
@@ -355,4 +346,24 @@ fn explain_does_not_call_a_truncated_record_intact() {
         assert!(!ran.stdout.contains("log-repair dump"), "{ran:?}");
     }
     assert!(bench.run("explain", &["40"]).first_line().contains("intact"));
+}
+
+#[test]
+fn dump_prints_the_last_records() {
+    let bench = trimmed();
+    for (arguments, expected) in [
+        ("--last 3", 69..72),
+        ("--last 0", 0..0),
+        ("--last 18446744073709551615", 40..72),
+        ("--last 2 --to 50", 48..50),
+        ("--last 5 --from 70", 70..72),
+        ("--last 3 --limit 1", 69..70),
+        ("--last 2 --follow --limit 2", 70..72),
+    ] {
+        let ran = bench.run("dump", &arguments.split(' ').collect::<Vec<_>>());
+        assert_eq!((ran.code, offsets(&ran)), (0, expected.collect()), "{arguments}: {ran:?}");
+    }
+    let line = |offset: u64| format!("{{\"offset\":{offset},\"text\":\"a\"}}");
+    let (gappy, _) = import([1, 2, 3, 9, 5_000_000_000].map(line).concat().as_bytes(), &["json"]);
+    assert_eq!(offsets(&gappy.run("dump", &["--last", "3"])), [3, 9, 5_000_000_000]);
 }

@@ -167,7 +167,7 @@ fn dump_writes_records_in_every_format() {
     assert_eq!(
         lines[3],
         serde_json::json!({ "v": 1, "offset": 293, "time": lines[3]["time"].as_str().unwrap(), "length": payload(293).len(),
-            "text": String::from_utf8(payload(293)).unwrap() })
+            "ends_batch": true, "text": String::from_utf8(payload(293)).unwrap() })
     );
     let ran = bench.run("dump", &["--from", "7", "--limit", "1", "--format", "hex"]);
     assert!(
@@ -318,4 +318,21 @@ fn dump_exits_quietly_on_a_closed_pipe() {
         assert!(ended.stderr.is_empty(), "{ended:?}");
     }
     let _ = options();
+}
+
+#[test]
+fn stat_counts_the_active_segment_in_the_times() {
+    for bench in [Bench::closed(3), Bench::closed(100), Bench::killed(100)] {
+        let log = stonelog::Log::open_read_only(&bench.directory).unwrap();
+        let millis = |offset| {
+            let time = log.written_at(offset).unwrap().unwrap();
+            u64::try_from(time.duration_since(std::time::UNIX_EPOCH).unwrap().as_millis()).unwrap()
+        };
+        let told: serde_json::Value = serde_json::from_str(&bench.run("stat", &["--json"]).stdout).unwrap();
+        let last = millis(log.offsets().end - 1);
+        assert_eq!(told["written"]["first_millis"], millis(0), "{told:#}");
+        assert_eq!(told["written"]["last_millis"], last, "{told:#}");
+        let active = told["segments"].as_array().unwrap().iter().rfind(|it| it["state"] == "active");
+        assert_eq!(active.unwrap()["last_millis"], last, "{told:#}");
+    }
 }

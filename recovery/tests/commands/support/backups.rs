@@ -55,7 +55,7 @@ pub fn released_backups_still_work(place: impl Fn(&Path) -> String) {
         records(&to)
     };
     assert_eq!((restored("whole", &[]), original.len()), (original.clone(), 72));
-    assert_eq!(restored("part", &["--offset", "30"]), original[..30]);
+    assert_eq!(restored("part", &["--offset", "31"]), original[..31]);
     exits(0, run(&["verify", &place]));
 
     let stores = if place.contains("://") {

@@ -190,6 +190,23 @@ pub fn ran(mut command: Command) -> Ran {
     }
 }
 
+/// Checks the exit code, and that the output has `text`, wherever its lines break.
+#[track_caller]
+pub fn says(ran: &Ran, code: i32, text: &str) {
+    let said = format!("{} {}", ran.stdout, ran.stderr).split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(ran.code == code && said.contains(text), "{ran:?}");
+}
+
+/// Imports `input` into a new log. `arguments` begin with the format.
+pub fn import(input: &[u8], arguments: &[&str]) -> (Bench, Ran) {
+    let bench = Bench::empty();
+    let file = bench.directory.with_file_name("input");
+    fs::write(&file, input).unwrap();
+    let paths = ["import", file.to_str().unwrap(), bench.directory.to_str().unwrap(), "--format"];
+    let ran = run(&[&paths, arguments].concat());
+    (bench, ran)
+}
+
 /// Returns the codes of all problems that `check` has reported.
 pub fn codes(check: &serde_json::Value) -> Vec<String> {
     let findings = check["findings"].as_array().unwrap();

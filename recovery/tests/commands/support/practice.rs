@@ -111,8 +111,8 @@ pub fn payload(offset: u64) -> &'static [u8] {
         assert_eq!(repaired.code, 1, "{repaired:?}");
         let dump = run_here(&["dump".as_ref(), whole.as_os_str()]);
         let record = |line: &str| {
-            let (offset, bytes) = line.split_once('\t').unwrap();
-            (offset.parse().unwrap(), bytes.as_bytes().to_vec())
+            let columns: Vec<&str> = line.split('\t').collect();
+            (columns[0].parse().unwrap(), columns[1].as_bytes().to_vec())
         };
         dump.stdout.lines().filter(|line| line.contains("order")).map(record).collect()
     });
