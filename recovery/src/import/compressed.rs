@@ -5,6 +5,8 @@
 use std::io::{self, BufRead, Read};
 
 const SIGNATURE_BYTES: u64 = 10;
+/// What follows the header of bzip2: a block of data, or the end of the stream.
+const BZIP2_BLOCKS: [&[u8]; 2] = [b"1AY&SY", b"\x17rE8P\x90"];
 
 /// How a file was compressed.
 #[derive(Debug, Clone, Copy)]
@@ -29,7 +31,7 @@ impl Compression {
             // `pzstd` begins with a frame that has no data.
             [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => ("zstd", "zstd -dc"),
             [0xfd, b'7', b'z', b'X', b'Z', 0, ..] => ("xz", "xz -dc"),
-            [b'B', b'Z', b'h', b'1'..=b'9', rest @ ..] if matches!(rest, b"1AY&SY" | b"\x17rE8P\x90") => {
+            [b'B', b'Z', b'h', b'1'..=b'9', rest @ ..] if BZIP2_BLOCKS.contains(&rest) => {
                 ("bzip2", "bzip2 -dc")
             }
             [b'P', b'K', 3, 4, ..] | [b'P', b'K', 5, 6, ..] => ("zip", "unzip -p"),
