@@ -1,13 +1,14 @@
 //! The web page that shows the cluster. It only reads.
 //!
 //! `status` gathers and judges the state of all nodes. Here, `history` keeps the last minutes, and `views`
-//! picks what one viewer may see. `reading` answers the requests for records, with `records`, `search` and
-//! `content`. The browser's part is in `assets`, and is served as it is.
+//! picks what one viewer may see, with `counting`. `reading` answers the requests for records, with
+//! `records`, `search` and `content`. The browser's part is in `assets`, and is served as it is.
 //!
 //! Invariant: viewers share one snapshot and a few turns, so more viewers cost no more memory or
 //! messages. A forbidden name gets the same answer as a missing one.
 
 mod content;
+mod counting;
 mod history;
 mod needle;
 pub mod query;
@@ -35,6 +36,7 @@ use crate::security::rights::Rights;
 use crate::status::positions::has_groups;
 use crate::status::snapshot::{Snapshot, Stores};
 use crate::support::system::spawn_blocking;
+use counting::Doubts;
 use history::History;
 use query::Query;
 use views::{Filter, View};
@@ -55,6 +57,7 @@ const SCRIPT: &str = concat!(
     include_str!("assets/tables.js"),
     include_str!("assets/overview.js"),
     include_str!("assets/records.js"),
+    include_str!("assets/live.js"),
     include_str!("assets/copying.js"),
     include_str!("assets/search.js"),
     include_str!("assets/main.js"),
@@ -220,7 +223,8 @@ async fn describe(visit: &Visit<'_>) -> Result<Value, Failure> {
     let now = latest(visit).await?;
     let (broker, history) = (visit.broker.as_deref().ok(), &visit.page.history());
     let Visit { rights, listener, login, .. } = *visit;
-    let view = View { now: &now, history, rights, broker, listener, login, query: &query };
+    let doubts = Doubts::new(&now, broker);
+    let view = View { now: &now, history, doubts, rights, broker, listener, login, query: &query };
     let filter = Filter {
         text: query.get("find")?.unwrap_or_default(),
         only_troubled: query.get("troubled")?.unwrap_or_default(),

@@ -1,11 +1,14 @@
-//! Decides whether a key, a value or a header has what the user has typed. All is pure.
+//! Finds what the user has typed in a key, a value or a header. All is pure.
 //!
 //! Invariant: a field matches as it is stored, and as the page shows it. `records.js` adds blanks to JSON, spells
 //! out its `\u` escapes, shows control characters as pictures such as ␛, and shows binary data in hex.
 
 use std::borrow::Cow;
+use std::ops::Range;
 
 use memchr::memmem::Finder;
+
+use super::content::is_json;
 
 /// Unicode has a picture for each control character of ASCII, from here on.
 const PICTURES: u32 = 0x2400;
@@ -33,16 +36,32 @@ impl Needle {
         self.spellings.iter().any(|it| it.needle() == field)
     }
 
-    pub fn is_in(&self, field: &[u8]) -> bool {
-        let is_json = matches!(field.trim_ascii_start().first(), Some(b'{' | b'['));
-        self.spellings.iter().any(|it| it.find(field).is_some())
-            || is_json && self.in_json.as_ref().is_some_and(|it| it.find(&plain_json(field)).is_some())
+    /// The stored bytes of a match.
+    pub fn find(&self, field: &[u8]) -> Option<Range<usize>> {
+        self.spellings.iter().find_map(|it| first_match(it, field)).or_else(|| self.find_in_json(field))
     }
 
-    pub fn is_in_header(&self, name: &[u8], value: Option<&[u8]>) -> bool {
-        let value = value.unwrap_or_default();
-        self.is_in(value) || self.is_in(&[name, b": ", value].concat())
+    fn find_in_json(&self, field: &[u8]) -> Option<Range<usize>> {
+        let may_be_json = matches!(field.trim_ascii_start().first(), Some(b'{' | b'['));
+        let finder = self.in_json.as_ref().filter(|_| may_be_json)?;
+        // Few fields match, so the whole check comes last.
+        let plain = first_match(finder, &plain_json(field)).filter(|_| is_json(field))?;
+        Some(source(field, plain.start)?.start..source(field, plain.end - 1)?.end)
     }
+
+    /// The header as the page shows it, and the match in that.
+    pub fn find_in_header(&self, name: &[u8], value: Option<&[u8]>) -> Option<(Vec<u8>, Range<usize>)> {
+        let value = value.unwrap_or_default();
+        let line = [name, b": ", value].concat();
+        let shift = line.len() - value.len();
+        let in_value = self.find(value).map(|found| found.start + shift..found.end + shift);
+        let found = in_value.or_else(|| self.find(&line))?;
+        Some((line, found))
+    }
+}
+
+fn first_match(finder: &Finder<'_>, bytes: &[u8]) -> Option<Range<usize>> {
+    finder.find(bytes).map(|start| start..start + finder.needle().len())
 }
 
 fn without_picture(letter: char) -> char {
@@ -65,22 +84,46 @@ fn spelled_bytes(text: &str) -> Option<Vec<u8>> {
 /// Removes the blanks beside JSON's punctuation, and spells out its `\u` and `\/` escapes. It treats strings like all
 /// else, because a needle can begin within one.
 fn plain_json(json: &[u8]) -> Vec<u8> {
-    let is_punctuation = |byte: Option<&u8>| byte.is_some_and(|byte| b"{}[],:".contains(byte));
     let mut plain = Vec::with_capacity(json.len());
+    for (piece, _) in plain_pieces(json) {
+        plain.extend_from_slice(&piece);
+    }
+    plain
+}
+
+/// The bytes of `json` that have become one byte of its [`plain_json`].
+fn source(json: &[u8], mut place: usize) -> Option<Range<usize>> {
+    let mut start = 0;
+    for (piece, length) in plain_pieces(json) {
+        if place < piece.len() {
+            let is_escape = piece.len() != length;
+            return Some(if is_escape { start..start + length } else { start + place..start + place + 1 });
+        }
+        start += length;
+        place -= piece.len();
+    }
+    None
+}
+
+/// The pieces of [`plain_json`], each with its length in `json`.
+fn plain_pieces(json: &[u8]) -> impl Iterator<Item = (Cow<'_, [u8]>, usize)> {
+    let is_punctuation = |byte: Option<&u8>| byte.is_some_and(|byte| b"{}[],:".contains(byte));
     let mut rest = json;
-    while !rest.is_empty() {
+    let mut follows_punctuation = false;
+    std::iter::from_fn(move || {
+        if rest.is_empty() {
+            return None;
+        }
         let after_blanks = rest.trim_ascii_start();
         let (piece, length) = match rest.len() - after_blanks.len() {
             0 => unescaped(rest),
-            blanks if is_punctuation(plain.last()) || is_punctuation(after_blanks.first()) => {
-                (Cow::default(), blanks)
-            }
+            blanks if follows_punctuation || is_punctuation(after_blanks.first()) => (Cow::default(), blanks),
             blanks => (rest.get(..blanks).unwrap_or_default().into(), blanks),
         };
-        plain.extend_from_slice(&piece);
+        follows_punctuation = is_punctuation(piece.last());
         rest = rest.get(length..).unwrap_or_default();
-    }
-    plain
+        Some((piece, length))
+    })
 }
 
 /// What the start of `json` stands for, and its length there.
@@ -109,7 +152,7 @@ mod tests {
     use super::*;
 
     fn finds(text: &str, field: &[u8]) -> bool {
-        Needle::new(text).is_in(field)
+        Needle::new(text).find(field).is_some()
     }
 
     #[test]
@@ -133,6 +176,17 @@ mod tests {
         assert!(finds("00 ff", b"\x01\x00\xff") && finds("0xff", b"\x01\x00\xff"));
         assert!(!finds("41", b"A") && !finds("0x", b"A") && !finds("0x4", b"A"));
         assert!(Needle::new("00 07").is_all_of(b"\0\x07") && !Needle::new("00 07").is_all_of(b"\0\x07\0"));
-        assert!(Needle::new("trace: ab").is_in_header(b"trace", Some(b"abc")));
+        let in_header = |text| Needle::new(text).find_in_header(b"trace", Some(b"abc"));
+        assert_eq!(in_header("trace: ab"), Some((b"trace: abc".to_vec(), 0..9)));
+        assert_eq!(in_header("bc"), Some((b"trace: abc".to_vec(), 8..10)));
+    }
+
+    #[test]
+    fn a_match_in_json_names_the_stored_bytes() {
+        let json = r#"{ "a" : [1,  2], "name":"M\u00fcller \ud83d\ude00" }"#;
+        for (text, stored) in [("1, 2]", "1,  2]"), ("üll", r"\u00fcll"), ("r 😀", r"r \ud83d\ude00")] {
+            assert_eq!(json.get(Needle::new(text).find(json.as_bytes()).unwrap()), Some(stored));
+        }
+        assert!(!finds("]ERROR", b"[12:00:00] ERROR"));
     }
 }

@@ -3,6 +3,7 @@
 //! Invariant: an answer has every match from `reached` up. So the next request goes on there, and the node
 //! remembers nothing about a search.
 
+use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::ops::{Range, RangeInclusive};
 
@@ -19,6 +20,26 @@ use super::records::{Read, read_some};
 const READ_BYTES: usize = 1 << 20;
 /// What a record costs beside its bytes.
 const OVERHEAD: usize = 64;
+
+/// Where a record has the wanted text.
+struct Hit<'a> {
+    part: &'static str,
+    field: Cow<'a, [u8]>,
+    found: Range<usize>,
+}
+
+impl<'a> Hit<'a> {
+    fn first(text: &Needle, record: &'a Record) -> Option<Hit<'a>> {
+        let in_field =
+            |part, field: &'a [u8]| Some(Hit { part, found: text.find(field)?, field: field.into() });
+        let in_header = |(name, value): (&[u8], Option<&[u8]>)| {
+            let (line, found) = text.find_in_header(name, value)?;
+            Some(Hit { part: "header", field: line.into(), found })
+        };
+        let in_value = record.value().and_then(|value| in_field("value", value));
+        in_value.or_else(|| in_field("key", record.key()?)).or_else(|| record.headers().find_map(in_header))
+    }
+}
 
 /// A record must meet all conditions.
 pub struct Wanted {
@@ -40,15 +61,21 @@ impl Wanted {
 
     fn matches(&self, record: &Record) -> bool {
         let has_key = |wanted: &Needle| record.key().is_some_and(|key| wanted.is_all_of(key));
-        let has_text = |wanted: &Needle| {
-            let is_in_header = |(name, value): (&[u8], Option<&[u8]>)| wanted.is_in_header(name, value);
-            [record.value(), record.key()].into_iter().flatten().any(|field| wanted.is_in(field))
-                || record.headers().any(is_in_header)
-        };
         !record.is_marker()
             && self.times.contains(&record.timestamp().unwrap_or(i64::MIN))
             && self.key.as_ref().is_none_or(has_key)
-            && self.text.as_ref().is_none_or(has_text)
+            && self.text.as_ref().is_none_or(|text| Hit::first(text, record).is_some())
+    }
+
+    /// A matching record as JSON. The page may cut or fold the wanted text, so that comes as an `excerpt` too.
+    fn show(&self, record: &Record, fate: Fate) -> Value {
+        let mut shown = content::of(record, fate);
+        if let Some(hit) = self.text.as_ref().and_then(|text| Hit::first(text, record))
+            && let Some(fields) = shown.as_object_mut()
+        {
+            fields.insert("excerpt".to_string(), content::excerpt(hit.part, &hit.field, hit.found));
+        }
+        shown
     }
 
     /// Three offsets: the first record that is late enough, the first that is too late, and the end. Producers
@@ -156,7 +183,7 @@ pub async fn search(
             break;
         };
         (reached, time) = (window.reached, window.time.or(time));
-        matches.extend(window.matches.iter().map(|(fate, record)| content::of(record, *fate)));
+        matches.extend(window.matches.iter().map(|(fate, record)| wanted.show(record, *fate)));
         unreadable +=
             window.unreadable.iter().map(|gap| gap.end.saturating_sub(gap.start.max(reached))).sum::<u64>();
         if search.read_bytes - before < budget.bytes / 16 {

@@ -9,6 +9,7 @@ use std::collections::HashSet;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
+use super::counting::{self, Doubts};
 use super::history::History;
 use super::query::Query;
 use super::table::{ROWS, first_rows};
@@ -20,7 +21,7 @@ use crate::protocol::codes::Answer;
 use crate::security::rights::{Operation, Resource, Rights};
 use crate::status::Length;
 use crate::status::partitions::{Partition, State};
-use crate::status::positions::{self, Group};
+use crate::status::positions::{self, Group, Position};
 use crate::status::problems::{self, Viewer};
 use crate::status::snapshot::{Member, Snapshot, Topic, locator};
 use crate::topics::configs::Defaults;
@@ -33,6 +34,7 @@ const NAME_CHARS: usize = 300;
 pub struct View<'a> {
     pub now: &'a Snapshot,
     pub history: &'a History,
+    pub doubts: Doubts<'a>,
     pub rights: &'a Rights,
     pub broker: Option<&'a Broker>,
     pub listener: &'a str,
@@ -103,6 +105,7 @@ impl<'a> View<'a> {
         let all: Vec<&Topic> = visible.iter().flatten().copied().collect();
         let mut topics: Vec<&Topic> = all.iter().copied().filter(|it| filter.matches(&it.name)).collect();
         let cluster = self.sees_cluster().then(|| self.cluster(&all, &topics, filter));
+        topics.retain(|topic| !filter.only_troubled || self.troubled(topic) > 0);
         topics.sort_by_cached_key(|topic| self.troubled(topic) == 0);
         let groups = self.groups().filter(|(name, _)| filter.matches(name));
         let rates = all.iter().filter_map(|topic| self.history.rate(topic, self.now.taken));
@@ -189,6 +192,9 @@ impl<'a> View<'a> {
         let staying = |it: &Partition| it.copies.iter().filter(|copy| copy.state != State::Leaving).count();
         json!({
             "name": topic.name,
+            "id": topic.id.to_string(),
+            "records": sum(topic.partitions.iter().map(counting::records)),
+            "doubt": self.doubts.about(topic),
             "partitions": topic.partitions.len(),
             "copies": topic.partitions.iter().map(staying).min(),
             "bytes": bytes(topic),
@@ -210,13 +216,14 @@ impl<'a> View<'a> {
     }
 
     fn group_row(&self, name: &str, group: &Group, topics: &[Option<&Topic>]) -> Value {
-        let read: Vec<&Topic> = group.positions.keys().filter_map(|place| *topics.get(*place)?).collect();
+        let read: Vec<&Topic> = read_by(group, topics).map(|(topic, _)| topic).collect();
         json!({
             "name": name,
             "state": group.state,
             "members": group.members,
             "lag": sum(lags(group, topics)),
             "silent": lags(group, topics).filter(Option::is_none).count(),
+            "uncounted": uncounted(group, topics),
             "plot": self.history.lags(name, &read, self.now.taken),
         })
     }
@@ -309,10 +316,22 @@ impl<'a> View<'a> {
     }
 }
 
+/// Those of the `topics` that the group reads, each with its positions there.
+fn read_by<'a>(
+    group: &'a Group,
+    topics: &'a [Option<&'a Topic>],
+) -> impl Iterator<Item = (&'a Topic, &'a [Position])> {
+    group.positions.iter().filter_map(|(place, all)| Some(((*topics.get(*place)?)?, all.as_slice())))
+}
+
 /// The lag in each partition of the `topics` that the group reads.
-fn lags(group: &Group, topics: &[Option<&Topic>]) -> impl Iterator<Item = Option<u64>> {
-    let read = group.positions.iter().filter_map(|(place, all)| Some(((*topics.get(*place)?)?, all)));
-    read.flat_map(|(topic, all)| all.iter().map(|position| topic.lag(position)))
+fn lags<'a>(group: &'a Group, topics: &'a [Option<&'a Topic>]) -> impl Iterator<Item = Option<u64>> {
+    read_by(group, topics).flat_map(|(topic, all)| all.iter().map(|position| topic.lag(position)))
+}
+
+/// The records in the other partitions of those topics. The group may never want them, so they are no lag.
+fn uncounted(group: &Group, topics: &[Option<&Topic>]) -> u64 {
+    read_by(group, topics).flat_map(|(topic, all)| counting::beside(topic, all)).fold(0, u64::saturating_add)
 }
 
 fn configs_of(broker: &Broker, name: &str) -> Answer<Vec<Value>> {

@@ -210,6 +210,12 @@ pub(super) fn without_last_resort(failure: &str) -> String {
     sentences.join(". ")
 }
 
+/// A node ends its failure with the repair, for both tools. The problem's step has that command already.
+fn without_repair(cause: &str) -> Option<String> {
+    let Some((before, _)) = cause.split_once("`stonelogd repair") else { return Some(cause.to_string()) };
+    before.rsplit_once(". ").map(|(facts, _)| format!("{facts}."))
+}
+
 fn of_archive_loss<'a>(archive: &Standing) -> Option<Problem<'a>> {
     let loss = archive.loss.as_ref()?;
     let title = format!("The archive has lost objects, found at {}", text::time(loss.millis));
@@ -445,7 +451,8 @@ impl<'a> Examiner<'a> {
         };
         [
             find(Severity::Failure, State::Damaged, true, "damaged").map(|it| {
-                it.run(
+                let cause = it.cause.as_deref().and_then(without_repair);
+                Problem { cause, ..it }.run(
                     format!("There is no other copy. Stop node {id}. Then run there:"),
                     format!("stonelogd repair {data}"),
                 )

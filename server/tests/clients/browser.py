@@ -127,6 +127,17 @@ class Tab:
             ["input", "change"].forEach((name) => it.dispatchEvent(new Event(name)));
         }})(document.querySelector({json.dumps(selector)}))""")
 
+    def press_tab(self):
+        for kind in ("keyDown", "keyUp"):
+            self.call("Input.dispatchKeyEvent", type=kind, key="Tab", windowsVirtualKeyCode=9)
+
+    def is_on_screen(self, selector):
+        """Whether the middle of the element is in the window, with nothing above it."""
+        return self.run(f"""((it) => {{
+            const box = it.getClientRects()[0];
+            return it.contains(document.elementFromPoint(box.x + box.width / 2, box.y + box.height / 2));
+        }})(document.querySelector({json.dumps(selector)}))""")
+
     def errors(self):
         """What scripts have thrown, and what the content security policy has refused."""
         refused = [

@@ -88,6 +88,72 @@ class Browsing(Viewing):
         self.assertEqual([self.search(text=coloured), self.search(key="00 00 00 07")], [[coloured], [shown]])
         self.assertEqual(self.search(text="Muller"), [])
 
+    def test_a_match_is_marked_wherever_the_page_cuts(self):
+        self.start(1)
+        filler = "é" * 10_000
+        self.cluster.produce("orders", [filler + MARKUP + filler, json.dumps([filler, "Müller"])])
+        self.cluster.produce("orders", [b"\xff" * 2000 + b"\1\2\3"], key=filler + "in-key")
+        headers = [(f"h{it}", None) for it in range(40)] + [("trace", "ab-12")]
+        self.cluster.produce("orders", ["value"], headers=headers)
+        for text, marked, place in [
+            (MARKUP, MARKUP, "value, at byte 20,000"),
+            ("Müller", r"M\u00fcller", "value, at byte 60,006"),
+            ("01 02", "01 02", "value, at byte 2,000, in hex"),
+            ("in-key", "in-key", "key, at byte 20,000"),
+            ("ab-1", "ab-1", "header, at byte 7"),
+        ]:
+            self.search(text=text)
+            self.assertEqual(self.tab.texts(".excerpt mark"), [marked])
+            self.assertIn(f"in the {place}", self.tab.texts(".excerpt")[0])
+            self.assert_sound()
+
+    def test_a_search_of_one_partition_says_so_and_offers_the_topic(self):
+        self.start(3)
+        self.send([(0, 1, "a", "first"), (1, 2, "b", "second")])
+        self.search(key="a")
+        self.tab.click(".record .top a", "partition 0")
+        self.tab.until("#records-note", "The partition has the offsets")
+        self.tab.fill("#search-key", "b")
+        self.tab.click("#search button")
+        self.tab.until(NOTE, "That is all in partition 0.")
+        self.tab.click(f"{NOTE} a", "Search all 3 partitions")
+        self.tab.until(VALUES, ["second"])
+
+    def test_a_phone_shows_the_match_and_the_focus(self):
+        self.start(8)
+        self.send((it % 8, it + 1, None, f"order {it}") for it in range(20))
+        self.tab.resize(390, 700)
+        self.tab.call("Emulation.setFocusEmulationEnabled", enabled=True)
+        self.visit(self.node, topic="orders")
+        self.tab.until(NOTE, "That is all")
+        self.tab.fill("#search-text", "order")
+        self.tab.click("#search button")
+        self.tab.until(NOTE, "20 matches. Searched 20 of 20")
+        self.until_complete()
+        self.assertTrue(self.tab.is_on_screen(VALUES))
+        self.tab.run("document.querySelector('#search button').focus()")
+        for presses in range(40):
+            self.tab.press_tab()
+            self.assertTrue(self.tab.is_on_screen("#records :focus"), presses)
+
+    def test_a_topic_has_a_count_and_a_lag_says_what_it_leaves_out(self):
+        self.start(3)
+        self.send((it % 3, 1, None, "value") for it in range(1234))
+        commit(self.cluster, "billing", "orders", [200])
+        consumer = self.cluster.consumer("billing", {"enable.auto.commit": False})
+        consumer.subscribe(["orders"])
+        consumer.poll(PATIENCE)
+        self.visit(self.node)
+        self.tab.until("#groups td:nth-child(4)", ["1,034"])
+        consumer.close()
+        self.tab.until("#groups td:nth-child(4)", ["212\n822 not counted"])
+        self.tab.until("#topics td:nth-child(4)", ["1,234"])
+        self.assert_sound()
+        self.tab.click("#groups a")
+        self.tab.until("#group-note", "does not count 822 records")
+        self.visit(self.node, topic="orders")
+        self.tab.until("#topic-totals div", "records\n1,234")
+
     def test_a_search_has_a_budget_and_stops_and_goes_on(self):
         self.start(1)
         self.send((0, it + 1, None, "x" * 100_000 + ("" if it % 200 else "needle")) for it in range(400))
@@ -131,6 +197,8 @@ class Browsing(Viewing):
         self.tab.until(NOTE, "Partition 1 is left out")
         self.assertNotIn("That is all", self.tab.texts(NOTE)[0])
         self.tab.until("#partitions", "node 3 down")
+        self.tab.until("#topic-totals div", "records\n≈\u00a01")
+        self.tab.until("#topic-note", "partitions that do not answer")
         three.start()
         self.assertEqual(self.until_complete(), ["other", "later", "spoilt", "old"])
         three.stop(signal.SIGTERM)

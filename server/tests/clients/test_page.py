@@ -87,7 +87,8 @@ class OneNode(Viewing):
         self.assertEqual(
             self.tab.texts(".headers div"), [f"{MARKUP}: {MARKUP}", "none: null", "raw: hex ff 00"]
         )
-        self.assertEqual(self.tab.texts(".record .top span")[0], "2023-11-15 03:43:20.123")
+        self.assertEqual(self.tab.texts(".record .top span")[0], "2023-11-15 03:43:20.123 UTC+05:30")
+        self.assertRegex(self.tab.texts("#search-zone")[0], "^Asia/(Kolkata|Calcutta) time$")
         self.assert_sound()
 
         self.cluster.produce("orders", ['"' * 20_000] * 60)
@@ -99,6 +100,50 @@ class OneNode(Viewing):
         commit(self.cluster, "far", "orders", [2**63 - 1])
         self.visit(self.node, group="far")
         self.tab.until("#offsets td", ["orders 0", str(2**63 - 1), "67", "0"])
+
+    def test_only_json_is_indented_however_long_it_is(self):
+        texts = ["[2027-01-08 12:00:00] ERROR" + " a  b," * 3000, '{"a": 1}\n' * 3000, "[1,  2" + ", 3" * 6000]
+        self.cluster.produce("orders", [*texts, json.dumps([True] * 4000)])
+        self.visit(self.node, topic="orders", offset=0)
+        self.tab.until(OFFSETS, numbers(4))
+        *shown, indented = self.tab.run("[...document.querySelectorAll('.value pre')].map((it) => it.textContent)")
+        self.assertEqual([it == text[:16384] for it, text in zip(shown, texts)], [True] * 3)
+        self.assertEqual(indented[:17], "[\n  true,\n  true,")
+
+    def test_the_page_of_a_frozen_node_says_that_it_is_old(self):
+        self.visit(self.node)
+        # The page must not wait for its request to time out.
+        self.tab.run("AbortSignal.timeout = () => new AbortController().signal; route()")
+        self.tab.until("#verdict", ["HEALTHY"])
+        self.node.freeze()
+        self.tab.until("#failure", "This node has not answered yet")
+        self.assertRegex(self.tab.texts("#failure")[0], r"are old: they are from [-\d]+ [:\d]+ UTC\+05:30")
+        self.tab.until("#verdict", ["OUT OF DATE"])
+        self.node.process.send_signal(signal.SIGCONT)
+        self.tab.until("#verdict, #failure", ["HEALTHY"])
+        self.assert_sound()
+
+    def test_live_records_pause_and_go_with_their_topic(self):
+        self.cluster.produce("orders", ["old"])
+        self.visit(self.node, topic="orders", live=1)
+        self.tab.until(VALUES, ["old"])
+        self.tab.click("#live-button", "Pause")
+        self.cluster.produce("orders", numbers(60))
+        # The figures are fetched less often than the records would be.
+        self.tab.until("#topic-totals div", "records\n61")
+        self.cluster.produce("orders", ["60"])
+        self.tab.until("#topic-totals div", "records\n62")
+        self.assertEqual(self.tab.texts(VALUES), ["old"])
+        self.tab.until("#records-note", "Paused")
+        self.tab.click("#live-button", "Resume")
+        self.tab.until(VALUES, [*numbers(60, 10, -1), "old"])
+        self.tab.until(".gap", ["Offsets 1 to 11: not shown, because they came during the pause."])
+        self.assert_sound()
+        self.assertIsNone(refusal((admin := self.cluster.admin()).delete_topics(["orders"])["orders"]))
+        until("the topic is gone", lambda: "orders" not in admin.list_topics().topics)
+        self.cluster.create("orders")
+        self.cluster.produce("orders", ["new"])
+        self.tab.until(VALUES, ["new"])
 
     def test_aborted_and_open_records_are_marked(self):
         producer = Producer(self.cluster.config({"transactional.id": "x", "transaction.timeout.ms": 600_000}))
@@ -113,6 +158,7 @@ class OneNode(Viewing):
         self.tab.until(".gap", ["Offset 1: a transaction commits.", "Offset 3: a transaction aborts."])
         self.visit(self.node, topic="orders", **{"from": 0})
         self.tab.until(OFFSETS, ["4", "waits for an open transaction", "2", "aborted", "0"])
+        self.tab.until("#topic-totals div", "records\n≈\u00a05")
         self.assert_sound()
 
     def test_the_newest_records_an_offset_a_time_and_live(self):
@@ -163,6 +209,8 @@ class OneNode(Viewing):
         self.tab.until(VALUES, ["3000", "kept"])
         self.assertEqual(self.tab.texts(".gap"), ["Offsets 1 to 2999: removed by compaction."])
         self.assertEqual(self.tab.texts("#configs td")[:2], ["cleanup.policy", "compact"])
+        self.tab.until("#topic-totals div", "records\n≈\u00a03,001")
+        self.tab.until("#topic-note", "not each of them has a record")
 
     def test_damage_shows_with_the_command_that_helps(self):
         # A producer that knows the partition sends nothing before the flush, and then one batch.
@@ -182,7 +230,14 @@ class OneNode(Viewing):
         self.tab.until("#headline", ["1 partition is damaged on node 1"])
         command = f"stonelogd repair --data {self.node.data}"
         self.tab.until("#problems pre", [command])
+        (card,) = self.tab.texts("#problems li")
+        self.assertEqual([card.count(" repair "), card.count("`")], [1, 0], card)
+        self.assertIn("Its records cannot be read", card)
         self.tab.until("#legend li", "damaged")
+        self.cluster.create("intact")
+        self.tab.until("#topics a", ["orders", "intact"])
+        self.tab.click("#troubled")
+        self.tab.until("#topics a", ["orders"])
         self.assert_sound()
         self.node.stop(signal.SIGTERM)
         run(STONELOGD, *command.split()[1:], "--apply", "--accept-loss")
@@ -297,6 +352,7 @@ class ThreeNodes(Viewing):
         self.tab.until("#problems pre", f"stonelogd remove 3 --server {one.address}")
         self.tab.until("#nodes .state", ["up", "up", "down"])
         self.assertEqual(self.tab.texts("#groups td")[3], "\u2013")
+        self.assertEqual(self.tab.texts("#problems p code"), ["stonelogd replace"])
         self.assert_sound()
 
         spoil(three, "alone-0", b"spoilt")

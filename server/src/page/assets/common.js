@@ -75,6 +75,27 @@ async function ask(what, query, signal) {
 
 const sentence = (text) => `${text[0]?.toUpperCase() ?? ""}${text.slice(1)}.`;
 
+// The server marks commands and flags with backticks. Any other backtick may belong to a name.
+const COMMAND = /`((?:stonelog|log-repair|ulimit|--)[^`]*)`/g;
+const withCode = (words) => words.split(COMMAND).map((part, place) => (place % 2 ? el("code", part) : part));
+
+// The time in the zone of the browser, as an input of the type `datetime-local` has it.
+function localTime(millis) {
+  const date = new Date(millis);
+  const shifted = new Date(millis - date.getTimezoneOffset() * 60000);
+  return isNaN(shifted) ? null : shifted.toISOString().slice(0, -1);
+}
+
+const OFFSET_FORMAT = new Intl.DateTimeFormat("en", { timeZoneName: "longOffset" });
+
+// The same for people. Its zone is an offset, because that can change with the season.
+function shownTime(millis) {
+  const time = localTime(millis);
+  if (!time) return null;
+  const zone = OFFSET_FORMAT.formatToParts(millis).find(({ type }) => type === "timeZoneName").value;
+  return `${time.replace("T", " ")} ${zone.replace("GMT", "UTC")}`;
+}
+
 // Runs `work` again and again until the signal. A hidden tab asks for nothing.
 async function repeat(millis, signal, work) {
   while (!signal.aborted) {

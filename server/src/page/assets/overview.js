@@ -5,16 +5,13 @@
 const VERDICTS = { failure: "Failing", warning: "Needs a look", note: "Healthy" };
 const NODE_TONES = { down: "failure", "disk full": "failure", unknown: "warning", leaving: "note" };
 
-// The server marks commands and flags in a sentence with backticks.
-const withCode = (words) => words.split("`").map((part, place) => (place % 2 ? el("code", part) : part));
-
 function problemCard({ severity, title, cause, places, more, steps }) {
   const names = places.map(({ name, partition }) =>
     (partition == null ? name : link({ topic: name, partition }, `${name}\u00a0${partition}`)));
   return el(`li.card.${severity}`,
     el("p", el("b", title)),
     names.length > 0 && el("p.mono", joined([...names, more > 0 && `and ${count(more)} more`], ", ")),
-    cause && el("p.faint", cause),
+    cause && el("p.faint", withCode(cause)),
     steps.map(({ words, command }) => [el("p", withCode(words)), command && el("pre", command)]));
 }
 
@@ -31,6 +28,11 @@ function headlineOf({ cluster, isReady }) {
   const problems = cluster.problems.filter((it) => it.severity !== "note");
   if (!problems.length) return "Nothing is wrong";
   return problems[0].title + (problems.length > 1 ? `, and ${plural(problems.length - 1, "more problem")}` : "");
+}
+
+function withdrawVerdict() {
+  $("verdict").className = "warning";
+  show("verdict", "Out of date");
 }
 
 function showOverview(answer) {
@@ -53,7 +55,8 @@ function showOverview(answer) {
   for (const id of ["verdict", "nodes-section", "map-title", "map-section", "troubled-label"]) $(id).hidden = !cluster;
   show("problems", cluster?.problems.map(problemCard));
   show("nodes", cluster?.nodes.map(nodeCard));
-  show("topics", topicsTable(answer.topics, totals.topics ? "No topic matches." : "There are no topics."));
+  const noMatch = $("troubled").checked && !$("find").value.trim() ? "No topic has problems." : "No topic matches.";
+  show("topics", topicsTable(answer.topics, totals.topics ? noMatch : "There are no topics."));
   show("groups", groupsTable(answer.groups, totals.groups ? "No group matches." : "There are no groups."));
   drawMap(cluster);
 }

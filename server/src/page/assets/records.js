@@ -1,10 +1,8 @@
-// Shows the records of one partition.
+// Shows records, and opens the list of them that the address names.
 //
 // Invariant: a record is shown as it is stored, but for what `needle.rs` undoes in a search. JSON is never
 // parsed for that, and offsets stay strings or BigInts, so that no number loses a digit.
 
-// The live view keeps this many records.
-const LIVE_RECORDS = 100;
 // Deeper levels of JSON get no more indentation, or a small record could become a huge text.
 const DEEPEST = 16;
 const GAPS = {
@@ -13,17 +11,8 @@ const GAPS = {
   lost: ["warning", "given up by a repair"],
   damaged: ["failure", "damaged. The page of the cluster says what helps"],
   skipped: ["", "not shown, because they came too fast"],
+  paused: ["", "not shown, because they came during the pause"],
 };
-
-// A text that was cut cannot be checked, so its start decides.
-function isJson(text, isCut) {
-  if (isCut) return /^\s*(\[\s*)*(\{\s*"|\[\s*["\d])/.test(text);
-  try {
-    return typeof JSON.parse(text) === "object";
-  } catch {
-    return false;
-  }
-}
 
 // Shows the escapes of letters as letters. Those of quotes and of invisible characters stay.
 function spelledOut(string) {
@@ -61,12 +50,12 @@ function hexDump(hex) {
 }
 
 // A key, a value or a part of a header. Only a value gets a block of its own.
-function fieldOf(field, isBlock) {
+function fieldOf(field, { isBlock, isJson } = {}) {
   if (!field || !field.bytes) return el("i", field ? "empty" : "null");
   const { text, hex, bytes, shown } = field;
   const cut = shown < bytes && el("i", ` cut after ${size(shown)} of ${size(bytes)}`);
   if (!isBlock) return [hex && el("i", "hex "), el("code", hex ? hex.match(/../g).join(" ") : withPictures(text)), cut];
-  return [folded(hex ? el("pre.hex", hexDump(hex)) : el("pre", withPictures(isJson(text, shown < bytes) ? indented(text) : text))), cut];
+  return [folded(hex ? el("pre.hex", hexDump(hex)) : el("pre", withPictures(isJson ? indented(text) : text))), cut];
 }
 
 function folded(block) {
@@ -80,11 +69,12 @@ function folded(block) {
   return [block, button];
 }
 
-// The time in the zone of the browser, as an input of the type `datetime-local` has it.
-function localTime(millis) {
-  const date = new Date(millis);
-  const shifted = new Date(millis - date.getTimezoneOffset() * 60000);
-  return isNaN(shifted) ? null : shifted.toISOString().slice(0, -1);
+// The part of a record that a search has found.
+function excerptOf({ part, at, text, hex, hasEarlier, hasLater }) {
+  const pairs = (piece) => piece.match(/../g)?.join(" ");
+  const [before, found, after] = hex ? hex.map(pairs) : text.map(withPictures);
+  const pieces = [hasEarlier && "\u2026", before, el("mark", found), after, hasLater && "\u2026"];
+  return [el("code", joined(pieces, hex ? " " : "")), el("i", ` in the ${part}, at byte ${count(at)}`, hex && ", in hex")];
 }
 
 // `source` is its topic and its partition. A record from a search links to its neighbours.
@@ -97,7 +87,7 @@ function itemOf(item, source, isFound) {
     return el("li.card.gap", `Offset ${item.offset}: a transaction ${item.transaction === "commit-marker" ? "commits" : "aborts"}.`);
   }
   const fate = { aborted: "aborted", unstable: "waits for an open transaction" }[item.transaction];
-  const time = item.time && (localTime(Number(item.time))?.replace("T", " ") ?? `${item.time} ms`);
+  const time = item.time && (shownTime(Number(item.time)) ?? `${item.time} ms`);
   const headers = item.headers.map(([name, value]) => el("div", fieldOf(name), el("code", ": "), fieldOf(value)));
   return el("li.card.record",
     el("div.top",
@@ -105,10 +95,11 @@ function itemOf(item, source, isFound) {
       el("b.mono", item.offset), fate && el("b.fate", fate), el("span.faint", time),
       recordButtons({ ...source, offset: item.offset }, Boolean(item.value))),
     el("dl",
+      item.excerpt && [el("dt", "match"), el("dd.excerpt", excerptOf(item.excerpt))],
       el("dt", "key"), el("dd.key", fieldOf(item.key)),
       headers.length > 0 && [el("dt", "headers"),
         el("dd.headers", headers, item.moreHeaders > 0 && el("i", `and ${count(item.moreHeaders)} more`))],
-      el("dt", "value"), el("dd.value", fieldOf(item.value, true))));
+      el("dt", "value"), el("dd.value", fieldOf(item.value, { isBlock: true, isJson: item.isJson }))));
 }
 
 function describeOffsets([first, next]) {
@@ -128,21 +119,9 @@ async function showRecords(source, place, signal) {
   ], " \u00b7 "));
 }
 
-function followRecords(source, signal, fail) {
-  let since = null;
-  const poll = async () => {
-    const { offsets, covered, items } = await ask("records", { ...source, since: since ?? 0 }, signal);
-    if (since != null && BigInt(covered[0]) > BigInt(since)) items.unshift({ gap: [since, covered[0]], why: "skipped" });
-    since = covered[1];
-    show("records-note", el("b", "Live. "), describeOffsets(offsets), " The newest record is first.");
-    $("records").prepend(...items.reverse().map((item) => itemOf(item, source)));
-    [...$("records").children].slice(LIVE_RECORDS).forEach((old) => old.remove());
-  };
-  repeat(1000, signal, () => poll().catch(fail));
-}
-
 function showInputs() {
   for (const id of ["offset", "time"]) $(id).hidden = $(id).disabled = $("start").value !== id;
+  $("time-zone").hidden = $("time").hidden;
   if ($("start").value !== "newest") $("partition").value ||= 0;
 }
 
@@ -152,7 +131,7 @@ function openRecords(place, { mayRead, topic }, signal) {
   const isOne = topic.partitions === 1 || ["partition", "offset", "time", "live", "before"].some((name) => place.has(name));
   $("seek").hidden = $("search").hidden = !mayRead;
   $("partition").value = isOne ? source.partition : "";
-  $("search-state").hidden = true;
+  $("search-state").hidden = $("live-state").hidden = true;
   fillSearch(place);
   $("start").value = ["offset", "time", "live"].find((name) => place.has(name)) ?? "newest";
   $("offset").value = place.get("offset") ?? 0;
@@ -160,15 +139,18 @@ function openRecords(place, { mayRead, topic }, signal) {
   showInputs();
   ["records", "records-more"].forEach((id) => show(id));
   show("records-note", mayRead ? "Reading\u2026" : "The records need the permission Read on the topic.");
-  const fail = (error) => signal.aborted || show("records-note", el("span.state.failure", sentence(error.message)));
+  const fail = (error) => signal.aborted || show("records-note", el("span.state.failure", withCode(sentence(error.message))));
   if (!mayRead) return;
+  // On a narrow screen, the tables come first, and would hide the records that the address asks for.
+  if (place.size > 1) $("records-section").scrollIntoView({ block: "nearest" });
   const partitions = isOne ? [Number(source.partition)] : [...Array(topic.partitions).keys()];
-  if (!isOne || CONDITIONS.some((name) => place.has(name))) new Search(place, partitions, signal).run();
-  else if (place.has("live")) followRecords(source, signal, fail);
+  if (!isOne || CONDITIONS.some((name) => place.has(name))) new Search(place, partitions, topic.partitions, signal).run();
+  else if (place.has("live")) new LiveView(source, signal).run(fail);
   else showRecords(source, place, signal).catch(fail);
 }
 
 function watchRecords(reload) {
+  for (const id of ["time-zone", "search-zone"]) show(id, `${OFFSET_FORMAT.resolvedOptions().timeZone} time`);
   $("start").addEventListener("change", () => {
     showInputs();
     if (["newest", "live"].includes($("start").value)) $("seek").requestSubmit();

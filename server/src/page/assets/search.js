@@ -52,11 +52,18 @@ class Search {
   failures = new Map();
   totals = { shown: 0, bytes: 0, unreadable: 0, offsets: 0n };
 
-  /** @param {URLSearchParams} place @param {number[]} partitions @param {AbortSignal} signal Ends with the view. */
-  constructor(place, partitions, signal) {
+  /**
+   * @param {URLSearchParams} place
+   * @param {number[]} partitions One, or all.
+   * @param {number} total The partitions of the topic.
+   * @param {AbortSignal} signal Ends with the view.
+   */
+  constructor(place, partitions, total, signal) {
     this.query = Object.fromEntries([...place].filter(([name]) => name === "topic" || CONDITIONS.includes(name)));
     this.hasConditions = CONDITIONS.some((name) => place.has(name));
     this.scope = partitions.length > 1 ? `All ${count(partitions.length)} partitions` : `Partition ${partitions[0]}`;
+    this.total = total;
+    this.onlyPartition = partitions.length < total ? partitions[0] : null;
     this.unopened = new Set(partitions);
     this.signal = signal;
   }
@@ -134,12 +141,19 @@ class Search {
 
   /** @param {Cursor | undefined} next @param {bigint} done */
   progress(next, done) {
-    const [{ shown, bytes, offsets }, time] = [this.totals, next && localTime(next.time)?.replace("T", " ")];
+    const [{ shown, bytes, offsets }, time] = [this.totals, next && shownTime(next.time)];
     if (!this.hasConditions) return `${plural(shown, "record")} shown.`;
     const found = this.cursors.reduce((sum, { matches }) => sum + matches.length, shown);
     const matches = plural(found, "match", "matches") + (found > shown ? `, ${count(shown)} shown` : "");
     const reach = next?.isLate ? ". The rest is newer, unless its timestamps are out of order" : time && `, back to ${time}`;
     return `${matches}. Searched ${count(done)} of ${count(offsets)} offsets (${size(bytes)})${reach ?? ""}.`;
+  }
+
+  /** A search of one partition must not pass for one of the topic. @param {boolean} isComplete */
+  ending(isComplete) {
+    if (this.onlyPartition === null) return isComplete && " That is all.";
+    const words = isComplete ? "That is all in" : "This covers only";
+    return [` ${words} partition ${this.onlyPartition}. `, link(this.query, `Search all ${count(this.total)} partitions`)];
   }
 
   /** @param {string} label @param {() => void} onclick */
@@ -155,8 +169,8 @@ class Search {
       unreadable > 0 && `${plural(unreadable, "offset is", "offsets are")} damaged or lost.`,
     ];
     show("records-note", `${this.scope}. The newest record is first.`);
-    show("search-note", this.progress(next, done), isComplete && " That is all.",
-      troubles.filter(Boolean).map((words) => el("div.state.failure", words)));
+    show("search-note", this.progress(next, done), this.ending(isComplete),
+      troubles.filter(Boolean).map((words) => el("div.state.failure", withCode(words))));
     Object.assign(searchInput("bar"), { value: Number(done) / Number(offsets || 1n), hidden: !this.hasConditions || isComplete });
     Object.assign(searchInput("button"), { textContent: label, onclick, hidden: isComplete });
     searchInput("state").hidden = false;

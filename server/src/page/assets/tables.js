@@ -58,13 +58,19 @@ function plot(group) {
 // The lag is too low while a partition does not answer.
 const lagOf = (group) => (group.silent && group.lag != null ? "\u2265 " : "") + count(group.lag);
 
+const DOUBTS = {
+  silence: "The count leaves out the partitions that do not answer.",
+  gaps: "The count is that of the offsets. With compaction or transactions, not each of them has a record.",
+};
+const recordsOf = (topic) => (topic.doubt && topic.records != null ? "\u2248\u00a0" : "") + count(topic.records);
+
 const toneOf = (group) => (["Empty", "Stable"].includes(group.state) ? "" : "warning");
 const phaseOf = (group) => (toneOf(group) ? "rebalancing" : group.state.toLowerCase());
 
 function groupsTable({ rows, count: total }, empty) {
   const cells = rows.map((it) => [
     link({ group: it.name }, it.name || '""'), el(`span.state.word.${toneOf(it)}`, phaseOf(it)),
-    count(it.members), lagOf(it), plot(it).svg,
+    count(it.members), [lagOf(it), it.uncounted > 0 && el("div.faint.uncounted", `${count(it.uncounted)} not counted`)], plot(it).svg,
   ]);
   const titles = ["group:name", "state:state", ">members:members", ">lag:lag", ">trend"];
   return table("groups", titles, cells, { empty, total, rest: "They have less lag." });
@@ -73,9 +79,12 @@ function groupsTable({ rows, count: total }, empty) {
 function topicsTable({ rows, count: total }, empty) {
   const cells = rows.map((it) => [
     [link({ topic: it.name }, it.name), it.troubled > 0 && el("div.state.warning", `${count(it.troubled)} with problems`)],
-    count(it.partitions), count(it.copies), size(it.bytes), rate(it.rate),
+    count(it.partitions), count(it.copies), Object.assign(el("span", recordsOf(it)), { title: DOUBTS[it.doubt] ?? "" }),
+    size(it.bytes), rate(it.rate),
   ]);
-  const titles = ["topic:name", ">partitions:partitions", ">copies:copies", ">size:bytes", ">records/s:rate"];
+  const titles = [
+    "topic:name", ">partitions:partitions", ">copies:copies", ">records:records", ">size:bytes", ">records/s:rate",
+  ];
   return table("topics", titles, cells, { empty, total, rest: "Search for them." });
 }
 
@@ -84,7 +93,8 @@ function copiesOf({ leader, copies }) {
   const lines = (copies ?? []).filter((copy) => copy.state !== "good").map((copy) => {
     const { tone } = Object.values(STATES).find((it) => it.name === copy.state);
     const entries = copy.entries > 0 && `, lacks ${plural(copy.entries, "entry", "entries")}`;
-    return Object.assign(el(`div.state.${tone}`, `node ${copy.node} ${copy.state}`, entries), { title: copy.failure ?? "" });
+    const title = copy.failure?.replace(COMMAND, "$1") ?? "";
+    return Object.assign(el(`div.state.${tone}`, `node ${copy.node} ${copy.state}`, entries), { title });
   });
   const followers = (copies ?? []).filter((copy) => copy.state === "good" && copy.node !== leader);
   const first = leader == null ? el("b.state.failure", "no leader") : el("b", leader);
@@ -113,9 +123,10 @@ function showTopic(answer, chosen) {
   show("topic-name", topic.name);
   figures("topic-totals", [
     counted(topic.partitions, "partition"), counted(topic.copies, "copy", "copies"),
-    ["in one copy", size(topic.bytes)], ["records/s", rate(topic.rate)],
+    [topic.records === 1 ? "record" : "records", recordsOf(topic)], ["in one copy", size(topic.bytes)], ["records/s", rate(topic.rate)],
     topic.troubled > 0 && ["with problems", count(topic.troubled), "warning"],
   ]);
+  show("topic-note", DOUBTS[topic.doubt]);
   $("partition").max = topic.partitions - 1;
   show("partitions", partitionsTable(answer, chosen));
   show("readers", groupsTable(groups, "No group reads this topic."));
@@ -141,6 +152,8 @@ function showGroup({ group, members, offsets }) {
     counted(group.members, "member"), ["records behind", lagOf(group)], counted(offsets.count, "partition"),
     group.silent > 0 && ["without an answer", count(group.silent), "warning"],
   ]);
+  show("group-note", group.uncounted > 0 && [`The lag does not count ${plural(group.uncounted, "record")} in other `,
+    "partitions of these topics. The group has committed nothing there, and no member has them."]);
   const { svg, seconds, most } = plot(group);
   const age = seconds < 120 ? `${seconds} s ago` : `${Math.round(seconds / 60)} min ago`;
   show("group-plot", svg
