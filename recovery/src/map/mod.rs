@@ -107,9 +107,13 @@ pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
     Ok(exit)
 }
 
-/// The steps of a repair. If no repair is possible, the list is empty and the findings say why.
+/// The steps of a repair. If no repair is needed or possible, the list is empty and the findings say why.
 fn planned(report: &Report, disk: &ReadOnlyDisk, directory: &Path) -> Vec<PlannedAction> {
     use stonelog::internals::repair::{self, Action, Basis};
+    // The next opening cleans up after a crash by itself.
+    if report.worst() != Some(Severity::Damage) {
+        return Vec::new();
+    }
     let actions = match &report.outlook {
         Some(outlook) => outlook.plan.actions.clone(),
         None => {

@@ -30,6 +30,7 @@
   const hex = (n) => n.toString(16);
   const span = (o) => (o ? number(o.start) + "\u2009..\u2009" + number(o.end) : "\u2013");
   const records = (o) => (o.end - o.start === 1 ? "record " + o.start : "records " + o.start + ".." + o.end);
+  const command = (words) => element("code", "command", words);
   const base = (path) => path.slice(path.lastIndexOf("/") + 1);
 
   // ---- colours and patterns: each state has both, for people who cannot tell the colours apart ----
@@ -39,9 +40,9 @@
     const names = [...states, "ink", "soft", "line", "paper", "card", "stripe", "stripe-dark", "focus"];
     colours = Object.fromEntries(names.map((name) => [name, style.getPropertyValue("--" + name).trim()]));
   };
-  const fitted = (canvas) => {
+  /** This changes the canvas, so the next measurement costs a layout. Measure many canvases before that. */
+  const fitted = (canvas, box = canvas.getBoundingClientRect()) => {
     const ratio = window.devicePixelRatio || 1;
-    const box = canvas.getBoundingClientRect();
     const [width, height] = [Math.max(1, Math.round(box.width * ratio)), Math.max(1, Math.round(box.height * ratio))];
     if (canvas.width !== width || canvas.height !== height) { canvas.width = width; canvas.height = height; }
     const context = canvas.getContext("2d");
@@ -314,11 +315,10 @@
     if (frame) {
       const proof = frame.lag === null || frame.offset === null ? "" : ": all records below offset " + (frame.offset - frame.lag) + " were durable when this record was written";
       const name = frame.kind === "mark" ? "mark" : "record " + (frame.offset === null ? "?" : frame.offset);
-      out.append(name + ", bytes " + frame.start + ".." + frame.end + proof + "   ");
+      out.append(name + ", bytes " + frame.start + ".." + frame.end + proof);
     }
-    const command = "log-repair explain " + data.directory + " " + chosen.file + ":" + (frame ? frame.start : Math.floor(at));
-    const code = element("code", "faint", command);
-    out.append(code);
+    if (chosen.file_bytes === null || at >= chosen.file_bytes) return;
+    out.append(command("log-repair explain " + data.quoted_directory + " " + chosen.file + ":" + (frame ? frame.start : Math.floor(at))));
   };
   const show = () => {
     $("zoom").hidden = !chosen;
@@ -366,14 +366,15 @@
     if (top < list.scrollTop || node.offsetTop + node.offsetHeight > list.scrollTop + list.clientHeight) list.scrollTop = top - list.clientHeight / 3;
   };
   const mark = (finding) => {
-    const cards = $("findings").children;
-    if (cards[current] && current >= 0) cards[current].firstChild.removeAttribute("aria-current");
+    const cards = $("findings").querySelectorAll(".finding");
+    cards[current]?.removeAttribute("aria-current");
     current = finding;
-    if (!cards[current] || !cards[current].firstChild.setAttribute) return;
-    cards[current].firstChild.setAttribute("aria-current", "true");
-    const pane = cards[current].closest("aside");
     const card = cards[current];
-    if (getComputedStyle(pane).overflowY === "auto" && (card.offsetTop < pane.scrollTop || card.offsetTop + card.offsetHeight > pane.scrollTop + pane.clientHeight)) pane.scrollTop = card.offsetTop - 40;
+    if (!card) return;
+    card.setAttribute("aria-current", "true");
+    // Which of the two scrolls depends on the width of the window.
+    const pane = [$("findings"), card.closest("aside")].find((box) => getComputedStyle(box).overflowY === "auto");
+    if (pane && (card.offsetTop < pane.scrollTop || card.offsetTop + card.offsetHeight > pane.scrollTop + pane.clientHeight)) pane.scrollTop = card.offsetTop - 40;
   };
   const zoomBy = (factor, at) => {
     if (!chosen) return;
@@ -436,19 +437,24 @@
 
   // ---- the list of segments ----
   const longest = Math.max(1, ...segments.map((row) => row.length));
-  const drawRow = (row) => {
-    const node = nodes.get(row);
-    const canvas = node && node.querySelector("canvas");
-    if (!canvas || !canvas.getClientRects().length) return;
-    const { context, width, height } = fitted(canvas);
-    drawSpans(context, row.spans, 0, row.length, 0, Math.max(6, (width * row.length) / longest), 0, height);
-  };
-  const watcher = "IntersectionObserver" in window
-    ? new IntersectionObserver((entries) => {
-      for (const entry of entries) if (entry.isIntersecting) drawRow(entry.target.row);
-    }, { rootMargin: "400px" })
-    : null;
   const list = $("segments");
+  /** All bars have the same size, so one measurement serves them all. */
+  const drawRows = (lines) => {
+    const box = lines.find((line) => !line.hidden)?.querySelector("canvas").getBoundingClientRect();
+    if (!box) return;
+    for (const line of lines) {
+      const { context, width, height } = fitted(line.querySelector("canvas"), box);
+      drawSpans(context, line.row.spans, 0, line.row.length, 0, Math.max(6, (width * line.row.length) / longest), 0, height);
+    }
+  };
+  const nearby = new Set();   // the lines in or near the visible part of the list; only they are drawn
+  const watcher = new IntersectionObserver((entries) => {
+    for (const { target, isIntersecting } of entries) {
+      if (isIntersecting) nearby.add(target);
+      else nearby.delete(target);
+    }
+    drawRows(entries.map((entry) => entry.target).filter((line) => nearby.has(line)));
+  }, { root: list, rootMargin: "400px" });
   const headRow = element("div", "row head");
   for (const [text, className] of [["id", "num id"], ["state", "kind"], ["offsets", "num offsets"], ["size", "num size"], ["bytes, to scale", ""]]) headRow.append(element("span", className, text));
   headRow.setAttribute("role", "presentation");
@@ -482,7 +488,7 @@
     });
     nodes.set(row, line);
     list.append(line);
-    if (watcher) watcher.observe(line);
+    watcher.observe(line);
   });
   $("only").addEventListener("change", () => {
     for (const line of list.children) {
@@ -491,12 +497,11 @@
       line.hidden = !keep;
       line.style.display = keep ? "" : "none";
     }
-    segments.forEach(drawRow);
   });
   if (!segments.some((row) => row.findings.length)) $("only").closest(".tools").hidden = true;
   if (data.rows_left_out > 0) {
     $("rows-left-out").hidden = false;
-    $("rows-left-out").textContent = number(data.rows_left_out) + " more segments are not on this page. To see them, run: log-repair map " + data.directory + " --all";
+    $("rows-left-out").append(number(data.rows_left_out) + " more segments are not on this page. To see them, run: ", command("log-repair map " + data.quoted_directory + " --all"));
   }
 
   // ---- findings and plan ----
@@ -507,34 +512,49 @@
     if (f.position !== null) words.push(f.position_end === null ? "byte " + f.position : "bytes " + f.position + ".." + f.position_end);
     return words;
   };
-  const go = (f, index) => {
+  /** Returns whether it has a place on the map. */
+  const select = (f, index) => {
     const row = f.segment === null ? null : bySegment.get(f.segment);
-    if (!row) { mark(current === index ? -1 : index); return; }
+    if (!row) { mark(current === index ? -1 : index); return false; }
     let part = null;
     if (f.file && base(f.file) === row.file && f.position !== null) {
       part = row.spans.find((s) => isWrong(s) && s.end > f.position && s.start >= f.position - 8) || row.spans.find((s) => s.start <= f.position && f.position < s.end);
       part = { start: f.position, end: f.position_end === null ? (part ? Math.max(part.end, f.position + 16) : f.position + 16) : f.position_end };
     }
     choose(row, part, index);
-    if (window.innerWidth <= 1080) $("zoom").scrollIntoView({ block: "start", behavior: "smooth" });
+    return true;
   };
-  const more = (name, text) => { const box = element("p"); box.append(element("b", "", name), text); return box; };
-  data.findings.forEach((f, index) => {
-    const item = element("li");
-    const card = element("button", "finding " + f.severity);
-    card.type = "button";
+  const go = (f, index) => {
+    if (select(f, index) && window.innerWidth <= 1080) $("zoom").scrollIntoView({ block: "start", behavior: "smooth" });
+  };
+  /** Only the head of a card is a button, because a browser lets nobody select the text of one. */
+  const card = (kind, [title, remark], what, where, onClick) => {
     const top = element("div", "top");
-    top.append(element("span", "code", f.code), element("span", "sev", f.severity));
+    top.append(element("span", "code", title), element("span", "sev", remark));
+    const head = element("button");
+    head.type = "button";
+    head.append(top, element("p", "what", what), where);
+    head.addEventListener("click", onClick);
+    const item = element("li", "finding " + kind);
+    item.append(head);
+    return item;
+  };
+  /** A command in a piece of advice follows a colon, or is in backticks. */
+  const advice = (text) => {
+    const match = /^(.*?(?:run|would do):) (.*)$/s.exec(text) ?? /^(.*?) `(log-repair .*)`,?(.*)$/s.exec(text);
+    return match ? [match[1] + " ", command(match[2]), match[3] ?? ""] : [text];
+  };
+  const more = (name, ...content) => { const box = element("p"); box.append(element("b", "", name), ...content); return box; };
+  data.findings.forEach((f, index) => {
     const rest = element("div", "more");
     rest.append(more("Effect", f.effect));
     if (f.proof) rest.append(more("Evidence", f.proof));
     if (f.because) rest.append(more("Certainty", (f.sure ? f.sure + ": " : "") + f.because));
-    rest.append(more("What to do", f.next));
+    rest.append(more("What to do", ...advice(f.next)));
     const where = element("p", "place");
     for (const word of place(f)) where.append(element("span", "", word), " ");
-    card.append(top, element("p", "what", f.what), where, rest);
-    card.addEventListener("click", () => go(f, index));
-    item.append(card);
+    const item = card(f.severity, [f.code, f.severity], f.what, where, () => go(f, index));
+    item.append(rest);
     $("findings").append(item);
   });
   const total = data.findings.length + data.findings_left_out;
@@ -542,38 +562,24 @@
   else $("findings-title").append(" ", element("span", "", number(total)));
   if (data.findings_left_out > 0) {
     $("findings-left-out").hidden = false;
-    $("findings-left-out").textContent = number(data.findings_left_out) + " more findings are not on this page. To see them, run: log-repair check " + data.directory;
+    $("findings-left-out").append(number(data.findings_left_out) + " more findings are not on this page. To see them, run: ", command("log-repair check " + data.quoted_directory));
   }
-  data.plan.forEach((step) => {
-    const item = element("li");
-    const card = element("button", "finding" + (step.loses ? " damage" : ""));
-    card.type = "button";
-    const top = element("div", "top");
-    top.append(element("span", "code", step.what), element("span", "sev", step.loses ? records(step.loses) + " lost" : ""));
-    card.append(top, element("p", "what", step.why), element("p", "place", step.file || ""));
-    card.addEventListener("click", () => go({ ...step, offsets: null }, -1));
-    item.append(card);
-    $("plan").append(item);
-  });
+  for (const step of data.plan) {
+    const top = [step.what, step.loses ? records(step.loses) + " lost" : ""];
+    $("plan").append(card(step.loses ? "damage" : "", top, step.why, element("p", "place", step.file), () => go({ ...step, offsets: null }, -1)));
+  }
   if (data.repair) {
     $("found-section").hidden = false;
     $("cause").textContent = data.repair.cause;
     $("found-headline").textContent = data.repair.headline;
     for (const f of [...recovered, ...data.repair.guesses]) {
-      const item = element("li");
-      const card = element("button", "finding found");
-      card.type = "button";
       const row = bySegment.get(f.segment);
-      const top = element("div", "top");
-      top.append(element("span", "code", records(f.offsets)), element("span", "sev", recovered.includes(f) ? f.how : "guess"));
-      card.append(top, element("p", "what", f.what), element("p", "place", f.file || (row ? row.file : "")));
-      card.addEventListener("click", () => {
+      const top = [records(f.offsets), recovered.includes(f) ? f.how : "guess"];
+      $("found").append(card("found", top, f.what, element("p", "place", f.file || row?.file), () => {
         if (!row) return;
         const part = row.spans.find((s) => s.offsets && s.offsets.start < f.offsets.end && f.offsets.start < s.offsets.end && isWrong(s));
         choose(row, part || null);
-      });
-      item.append(card);
-      $("found").append(item);
+      }));
     }
   }
   if (data.plan.length === 0) $("plan-title").textContent = "What happens next";
@@ -603,21 +609,24 @@
   // ---- draw ----
   const drawAll = () => {
     readColours();
+    const box = legend[0]?.[0].getBoundingClientRect();
     for (const [swatch, state] of legend) {
-      const { context, width, height } = fitted(swatch);
+      const { context, width, height } = fitted(swatch, box);
       paint(context, state, 0, 0, width, height);
     }
     drawStrip();
-    segments.forEach(drawRow);
+    drawRows([...nearby]);
     drawLens();
   };
   stripEnds();
   drawAll();
   window.addEventListener("resize", drawAll);
-  window.addEventListener("load", drawAll);
+  window.addEventListener("beforeprint", () => drawRows([...nodes.values()].filter((line) => !line.hidden)));
   matchMedia("(prefers-color-scheme: dark)").addEventListener("change", drawAll);
   const first = places.find(([, part]) => part.state === "damaged") || places[0];
   if (first) choose(first[0], first[1], findingAt(first[0], first[1]));
   else if (segments.length) choose(segments[0], null);
-  if (!first && data.findings.length && data.findings[0].severity === "damage") mark(0);
+  // The worst finding comes first. It may have no place on the map, while a lesser one has.
+  const [worst] = data.findings;
+  if (worst && worst.severity !== "note" && data.findings[current]?.severity !== worst.severity) select(worst, 0);
 })();

@@ -6,7 +6,6 @@
 
 use serde::Serialize;
 use stonelog::disk::{Disk, OsDisk};
-#[cfg(test)]
 use stonelog::internals::names;
 
 use super::bars::{Bar, State};
@@ -45,6 +44,8 @@ pub(crate) struct PlannedAction {
 #[derive(Serialize)]
 struct Page<'a> {
     directory: String,
+    /// The directory as a word of a shell command.
+    quoted_directory: String,
     verdict: &'static str,
     headline: String,
     advisory: bool,
@@ -102,6 +103,7 @@ pub(super) fn render(map: &Map<'_>, disk: &dyn Disk, plan: &[PlannedAction]) -> 
     let opening = report.next_opening();
     let page = Page {
         directory: report.findings.directory.display().to_string(),
+        quoted_directory: names::shell(&report.findings.directory),
         verdict: report.verdict(),
         headline: report.headline(),
         advisory: report.is_advisory(),

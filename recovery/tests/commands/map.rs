@@ -218,6 +218,7 @@ fn the_html_page_is_self_contained() {
         assert_eq!(data["headline"], check["headline"], "{path}");
         assert_eq!(data["findings"], check["findings"], "{path}, which ends with {code}");
         let (_, plan) = json(&["plan", path, "--json"]);
+        let plan = plan.filter(|_| check["verdict"] == "damaged");
         let planned = plan.map_or(Vec::new(), |plan| plan["actions"].as_array().unwrap().clone());
         let shown: Vec<&Value> =
             data["plan"].as_array().unwrap().iter().map(|action| &action["what"]).collect();

@@ -1,6 +1,8 @@
 //! Creates logs that a test can damage. Runs `log-repair` on these logs.
 
 pub mod backups;
+#[cfg(target_os = "linux")]
+pub mod chromium;
 #[cfg(unix)]
 pub mod practice;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
