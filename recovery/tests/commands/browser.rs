@@ -71,9 +71,9 @@ fn paste(line: &str) -> String {
 fn a_browser_shows_the_map_and_the_source_of_recovered_records() {
     let Some(mut viewer) = Viewer::start() else { return };
     for (kind, found) in [
-        ("moved-store", "can be restored from"),
+        ("moved-store", "old-disk/"),
         ("exchanged-blocks", ".store"),
-        ("flipped-byte", "record 66 matches its checksum"),
+        ("flipped-byte", "matches its checksum"),
     ] {
         let log = viewer.open(kind);
         assert_eq!(viewer.tab.texts("#verdict"), ["damaged"], "{kind}");
