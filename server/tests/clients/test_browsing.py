@@ -197,7 +197,7 @@ class Browsing(Viewing):
         self.tab.until(NOTE, "Partition 1 is left out")
         self.assertNotIn("That is all", self.tab.texts(NOTE)[0])
         self.tab.until("#partitions", "node 3 down")
-        self.tab.until("#topic-totals div", "records\n≈\u00a01")
+        self.tab.until("#topic-totals div", "record\n≈\u00a01")
         self.tab.until("#topic-note", "partitions that do not answer")
         three.start()
         self.assertEqual(self.until_complete(), ["other", "later", "spoilt", "old"])
