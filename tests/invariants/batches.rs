@@ -21,7 +21,7 @@ use crate::backup_moments::named_points;
 
 /// Appends a debit and its credit, `count` times.
 fn transfers(log: &Log, count: u64) {
-    (0..count).for_each(|_| drop(append_batch(log, 2).unwrap()));
+    (0..count).for_each(|_| _ = append_batch(log, 2).unwrap());
 }
 
 fn offsets_of(batch: &[Record]) -> Range<u64> {
@@ -252,7 +252,7 @@ fn a_follower_that_is_behind_yields_regularly() {
     for (size, count, most_in_a_turn) in [(10, 2000, 256), (1 << 20, 4, 1)] {
         let disk = SimDisk::new(1);
         let log = manual(&disk).segment_bytes(8 << 20).open(DIRECTORY).unwrap();
-        (0..count).for_each(|_| drop(log.append(vec![7; size]).unwrap()));
+        (0..count).for_each(|_| _ = log.append(vec![7; size]).unwrap());
         log.sync().unwrap();
         let mut follower = log.follow(0);
         let wakes = Arc::new(Wakes(AtomicU64::new(0)));

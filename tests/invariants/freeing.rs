@@ -122,7 +122,10 @@ fn a_size_limit_keeps_the_newest_records_of_a_large_segment() {
         log.close().unwrap();
         let log = roomy(&disk).retention(Retention::new().max_bytes(20_000)).open(DIRECTORY).unwrap();
         let front = log.retain().unwrap().end;
-        assert!((18_000..=20_100).contains(&bytes(&log)), "{}", bytes(&log));
+        // The limit falls inside a batch, which stays whole.
+        let one_batch = (0..100).map(|offset| content(front + offset).len() as u64).sum::<u64>();
+        assert_eq!(front, 1800);
+        assert!((20_000..=20_100 + one_batch).contains(&bytes(&log)), "{}", bytes(&log));
         check(&log, front..2001);
     }
 }

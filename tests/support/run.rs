@@ -326,7 +326,10 @@ impl Running<'_> {
                 self.step(Op::Sync, model, observer)?;
                 // The newest snapshot holds the records after it.
                 let held_from = self.log.snapshots()?.pop().map(|newest| newest.offset);
-                let offsets = self.log.offsets().start..held_from.unwrap_or(self.log.offsets().end);
+                let limit = held_from.unwrap_or(self.log.offsets().end);
+                let cut = model.batches.iter().find(|batch| batch.contains(&limit));
+                let front = self.log.offsets().start;
+                let offsets = front..cut.map_or(limit, |batch| batch.start.max(front));
                 model.front_under_way = Some(offsets.end);
                 // Move the clock forward, so that all records expire.
                 self.expiries += 1;

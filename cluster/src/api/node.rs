@@ -18,7 +18,7 @@ use crate::files::fence::Fence;
 use crate::files::identity::Identity;
 use crate::files::ledger::Ledger;
 use crate::files::space::Space;
-use crate::files::{journal, witnesses};
+use crate::files::{journal, witness};
 use crate::host::core::Host;
 use crate::host::placement::layout::admit;
 use crate::net::gate::{Gate, KEYS};
@@ -114,7 +114,7 @@ impl Node {
         let node = Node { host: host.clone() };
         host.tasks.spawn(serve(listener, host.shared.peers.clone(), Arc::new(Reads(Arc::downgrade(&host)))));
         host.tasks.spawn(crate::files::space::watch(host.shared.space.clone(), io));
-        host.tasks.spawn(witnesses::keep(changed_witnesses, host.shared.peers.ledger.clone(), io));
+        host.tasks.spawn(witness::saving::keep(changed_witnesses, host.shared.peers.ledger.clone(), io));
         host.start().await?;
         if let Some(journal) = host.shared.config.journal.get() {
             let peers = host.shared.peers.clone();

@@ -2,8 +2,8 @@
 //!
 //! `sidecar` replaces a small file atomically. `identity` stores the node's identity in a sidecar
 //! file. `space` keeps a reserve of disk space. `logs` lists the node's logs. `journal` lets them share
-//! their syncs. `witness` and `ledger` let a node notice that it has lost data, and `witnesses` saves the
-//! former. `fence` is the ledger's note of such a loss, and `birth` tells the ledger from a copy of it.
+//! their syncs. `witness` and `ledger` let a node notice that it has lost data.
+//! `fence` is the ledger's note of such a loss, and `birth` tells the ledger from a copy of it.
 //! `unfinished` and `recovered` are what the tools tell the next start. `tree` handles whole directories.
 //! `clock` remembers the jumps of the wall clock.
 
@@ -20,4 +20,3 @@ pub(crate) mod space;
 pub(crate) mod tree;
 pub(crate) mod unfinished;
 pub(crate) mod witness;
-pub(crate) mod witnesses;

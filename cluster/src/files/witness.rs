@@ -5,6 +5,8 @@
 //! after the log is synced, and lowered and synced before the log is shortened. A torn, missing or
 //! lagging witness proves nothing, and does no harm.
 
+pub(crate) mod saving;
+
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};

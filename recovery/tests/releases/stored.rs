@@ -188,9 +188,12 @@ fn every_log_can_be_truncated_searched_by_time_and_given_a_snapshot() {
 fn the_stores_alone_give_the_offsets_of_their_records() {
     for release in RELEASES {
         let home = unpack(release, "logs");
-        let (home, lines) =
-            (home.path(), (1000..1020).map(|offset| format!("{offset}\t{}\n", record(offset))));
-        let lines: String = lines.collect();
+        let home = home.path();
+        // Each release has written these records in batches of three.
+        let mark =
+            |offset: u64| if (offset - 1000) % 3 == 2 || offset == 1019 { "" } else { "\t(batch continues)" };
+        let line = |offset| format!("{offset}\t{}{}\n", record(offset), mark(offset));
+        let lines: String = (1000..1020).map(line).collect();
         assert!(run(home, "explain late 1:512", 0).contains("is intact"), "{release}");
         let store = fs::read(home.join("late/0000000000000001.store")).unwrap();
         fs::write(home.join("image"), [&[7; 4096], &store[..]].concat()).unwrap();

@@ -116,6 +116,10 @@ impl Upkeep {
             expired = expired.min(kept.unwrap_or(front));
         }
         self.expired_end.store(expired, Ordering::Relaxed);
+        // Ask this first, because a deletion must announce itself to other processes.
+        if expired > front && boundary.is_none() && self.may_split_batch(expired) {
+            return Ok(Pass::NeedsBoundary(expired));
+        }
         let mut review = Review { clock, boundary, errors };
         let mut expire = |outside| {
             self.note_outside(outside);

@@ -43,7 +43,7 @@ fn a_queue_that_is_restored_to_its_first_record_has_lost_nothing() {
     open(&disk).close().unwrap();
     let backups = Backups::new("/backup").options(common::options(&disk));
     backups.save(&common::options(&disk).open_read_only(DIRECTORY).unwrap()).unwrap();
-    backups.restore("/restored", RestorePoint::newest().offset(1)).unwrap();
+    backups.restore("/restored", RestorePoint::newest().offset(1).records_only()).unwrap();
     for id in 0..2 {
         let queue = options(&disk).open("/restored").unwrap();
         assert_eq!(queue.stats().unwrap().uncounted_losses, 0);

@@ -2,7 +2,6 @@
 
 mod broken_rules;
 mod catching_up;
-mod clocks;
 mod compaction;
 mod in_sync;
 mod joining;

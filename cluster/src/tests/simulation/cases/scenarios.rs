@@ -1,6 +1,7 @@
 //! Single faults, each with its own checks. The clock is simulated, so a test can say how long
 //! something may take.
 
+mod clocks;
 mod old_copies;
 
 use std::sync::Arc;
