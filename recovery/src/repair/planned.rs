@@ -10,6 +10,7 @@ use stonelog::internals::repair::{Action, Basis, Done, FileAt, How, LossRefused,
 use stonelog::internals::{manifest, names};
 
 use super::batches::{self, Neighbours};
+use super::ranges::known_losses;
 use super::unsearched::{self, Unsearched};
 use super::words;
 use crate::exit::Exit;
@@ -198,17 +199,6 @@ impl Planned {
         }
     }
 
-    /// The ranges that the operator must pass to `--accept-loss`. The last range can have an
-    /// unknown end. Such a range is omitted until the operator specifies its end with
-    /// `--accept-loss`.
-    fn to_accept(&self) -> Vec<Range<u64>> {
-        let mut ranges = self.plan.to_accept();
-        if self.plan.asks_from().is_some() {
-            ranges.pop();
-        }
-        ranges
-    }
-
     pub(crate) fn document(
         &self,
         in_use: Option<Holder>,
@@ -231,7 +221,7 @@ impl Planned {
             incomplete_batches: &self.neighbours,
             recovered: self.plan.recovered.iter().map(RecoveredDocument::of).collect(),
             guesses: self.plan.guesses.iter().map(RecoveredDocument::of).collect(),
-            to_accept: self.to_accept().iter().map(Span::from).collect(),
+            to_accept: known_losses(&self.plan).iter().map(Span::from).collect(),
             left_out: self.plan.beyond.iter().map(Span::from).collect(),
             not_searched: &self.unsearched,
             not_known: &self.plan.unknown,

@@ -1,4 +1,4 @@
-//! Reads ranges of offsets from the command line (`A..B`) and from files.
+//! Reads ranges of offsets from the command line (`A..B`) and from files, and says which a plan needs.
 //!
 //! If any line of a file is invalid, the whole file is rejected.
 
@@ -7,7 +7,7 @@ use std::path::Path;
 use std::str::FromStr;
 
 use serde::Deserialize;
-use stonelog::internals::names;
+use stonelog::internals::{names, repair};
 
 use super::input::read_whole;
 use crate::exit::Failure;
@@ -54,6 +54,14 @@ impl FromStr for Offsets {
         }
         Ok(Offsets(range))
     }
+}
+
+/// The ranges that the operator must pass to `--accept-loss`, without the one whose end they must still
+/// choose. The plan joins that one with a loss that ends where it begins.
+pub(super) fn known_losses(plan: &repair::Plan) -> Vec<Range<u64>> {
+    let Some(from) = plan.asks_from() else { return plan.to_accept() };
+    let below = plan.to_accept().into_iter().filter(|range| range.start < from);
+    below.map(|range| range.start..range.end.min(from)).collect()
 }
 
 /// Reads the ranges from the file at `path`. If the file is a JSON plan, the ranges come from its

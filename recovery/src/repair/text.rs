@@ -13,6 +13,7 @@ use stonelog::internals::names;
 use stonelog::internals::repair::{Basis, Done, Plan};
 
 use super::planned::Planned;
+use super::ranges::known_losses;
 use super::{batches, unsearched, words};
 use crate::lock::Holder;
 use crate::output::{self, BAD, FAINT, GOOD, ODD, Output, STRONG, styled};
@@ -190,14 +191,9 @@ fn command(
     output: &mut Output,
 ) -> io::Result<()> {
     let open_from = plan.asks_from();
-    let accept = |range: &Range<u64>| match open_from {
-        Some(from) if from == range.start => format!(" --accept-loss {from}..B"),
-        _ => format!(" --accept-loss {}..{}", range.start, range.end),
-    };
-    let to_accept = plan.to_accept();
-    if to_accept.len() > MOST_NAMED {
-        let open = to_accept.last().filter(|range| open_from == Some(range.start)).map(accept);
-        let open = open.unwrap_or_default();
+    let open = open_from.map(|from| format!(" --accept-loss {from}..B")).unwrap_or_default();
+    let known = known_losses(plan);
+    if known.len() + usize::from(open_from.is_some()) > MOST_NAMED {
         output.line(format!("{purpose}, write the plan to a file:"))?;
         output.command(&format!("log-repair plan {directory}{options}{open} --json > plan.json"))?;
         output.line(
@@ -207,8 +203,8 @@ fn command(
             "log-repair repair {directory}{options} --apply plan.json --accept-loss-from plan.json"
         ));
     }
-    let accepted: String = to_accept.iter().map(accept).collect();
-    let repair = format!("log-repair repair {directory}{options} --apply{accepted}");
+    let accepted: String = known.iter().map(|range| format!(" --accept-loss {range:?}")).collect();
+    let repair = format!("log-repair repair {directory}{options} --apply{accepted}{open}");
     output.line(format!("{purpose}, run:"))?;
     output.command(&repair)?;
     if let Some(least) = open_from.map(|_| plan.offsets.end).filter(|least| *least > 0) {

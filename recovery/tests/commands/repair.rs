@@ -578,3 +578,19 @@ fn without_a_manifest_the_plan_asks_about_the_records_before_the_oldest_store() 
     let ran = bench.run("repair", &["--apply", "--accept-loss", &accept]);
     assert_eq!((ran.code, bench.open().offsets()), (1, start..300), "{ran:?}");
 }
+
+#[test]
+fn a_loss_just_before_an_unknown_end_is_named_apart_from_that_end() {
+    let log = Practice::new("killed");
+    for id in [2, 3] {
+        fs::remove_file(log.directory.join(format!("{id:016x}.store"))).unwrap();
+    }
+    let (_, plan) = log.json("plan", &[]);
+    assert_eq!(plan["to_accept"], serde_json::json!([{"start": 28, "end": 56}]));
+    assert_eq!(plan["lost_from"], 56);
+    let text = log.run("plan", &[]).stdout;
+    assert!(text.contains("--accept-loss 28..56 --accept-loss 56..B"), "{text}");
+    let ran = log.run("repair", &["--apply", "--accept-loss", "28..56", "--accept-loss", "56..80"]);
+    assert_eq!(ran.code, 1, "{ran:?}");
+    assert_eq!(log.served(DamagePolicy::Refuse).unwrap().1, Vec::from_iter(28..80));
+}
