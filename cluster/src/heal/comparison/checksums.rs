@@ -31,10 +31,6 @@ const FIRST_SHARED: u64 = 1;
 pub(crate) async fn compare(group: &Group, turn: &Mutex<()>) -> Remedy {
     let ledger = &group.shared.peers.ledger;
     if ledger.is_uncompared(&group.name) && !broken(Rule::EntriesCompared) {
-        // At its floor, the log reaches beyond every entry that either history has.
-        while ledger.is_healing(&group.name) || !knows_members(group) {
-            sleep(AGAIN / 4).await;
-        }
         match find_dispute(group, turn).await {
             Some(dispute) => ledger.begin_dispute(&group.name, dispute),
             None => ledger.compared(&group.name),
@@ -43,15 +39,21 @@ pub(crate) async fn compare(group: &Group, turn: &Mutex<()>) -> Remedy {
     std::future::pending().await
 }
 
-/// Waits for nodes that are down, behind or not upgraded yet.
+/// Waits for nodes that are down, behind or not upgraded yet. It begins while the log still heals, because a
+/// difference can keep the log from reaching its floor.
 async fn find_dispute(group: &Group, turn: &Mutex<()>) -> Option<Dispute> {
     let peers = &group.shared.peers;
-    let mut end = u64::MAX;
+    let mut last_end = u64::MAX;
     let mut agreed = BTreeMap::new();
     loop {
+        // At its floor, the log reaches beyond every entry that either history has.
+        let has_all = !peers.ledger.is_healing(&group.name) && knows_members(group);
         // Later entries need no comparison, and a leader may remove the last ones.
-        end = end.min(group.store.indexes().end);
-        let mut is_done = true;
+        let end = last_end.min(group.store.indexes().end);
+        if has_all {
+            last_end = end;
+        }
+        let mut is_done = has_all;
         for raft in other_copies(group) {
             let next = agreed.entry(raft).or_insert(FIRST_SHARED);
             if peers.pulses.is_up(raft) {

@@ -122,3 +122,12 @@ fn after_an_old_disk_the_copies_are_equal_or_stopped() {
     }
     println!("{stops} runs have stopped a log, {disputes} of them after a comparison");
 }
+
+/// Two nodes lead one term of the catalogue. The old node has committed the entry of one, so it can never
+/// take the entries of the next leader, who has that of the other.
+#[test]
+fn a_difference_that_keeps_the_old_node_from_healing_is_reported() {
+    let plan = Plan { nodes: 3, truncate: false, has_journal: false, ..PLAN };
+    let failures = try_seeded(241_315_120_359_922, run_on_old_disk(plan)).unwrap().unwrap();
+    assert!(failures.iter().any(|why| is_dispute(why)), "{failures:?}");
+}
