@@ -13,7 +13,7 @@ use crate::format::messages::inquiry::{Inquiry, Wire};
 use crate::format::messages::wire::{Hello, Reply, Request};
 use crate::format::state::CATALOGUE;
 use crate::heal::answers::answer;
-use crate::heal::comparison::checksums::checksums;
+use crate::heal::comparison::checksums::{checksums, extent};
 use crate::heal::comparison::dispute::stop_disputed;
 use crate::host::inbox::ArchiveInbox;
 use crate::host::logs::{Logs, Serving};
@@ -84,6 +84,10 @@ impl Requests {
             Comparison::Checksums(indexes) => {
                 let group = self.logs.running(log).map_err(io::Error::other)?;
                 Ok(checksums(&group, indexes).await?.encoded())
+            }
+            Comparison::Extent => {
+                let group = self.logs.running(log).map_err(io::Error::other)?;
+                Ok(extent(&group).encoded())
             }
             Comparison::Stop(dispute) => {
                 stop_disputed(&self.shared.peers, log, dispute).await?;

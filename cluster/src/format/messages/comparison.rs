@@ -2,9 +2,11 @@
 //!
 //! Invariant: a change of the encoding needs a new kind of request.
 
+use std::cmp::Ordering;
 use std::ops::Range;
 
 use crate::format::codec::{Malformed, Put, Reader};
+use crate::format::ids::{LogId, log_id, put_log_id};
 use crate::format::messages::inquiry::Wire;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -13,6 +15,29 @@ pub(crate) enum Comparison {
     Checksums(Range<u64>),
     /// Tells the receiver to stop the log. The answer is empty.
     Stop(Dispute),
+    /// Asks for the [`Extent`] of the copy.
+    Extent,
+}
+
+/// Where the committed entries of a copy begin and end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Extent {
+    pub(crate) first_offset: u64,
+    pub(crate) last: Option<LogId>,
+}
+
+impl Extent {
+    /// Whether no log can have the last entries of both, because the leaders in a log never go back. That shows a
+    /// difference even if the copies have deleted all entries that they could compare.
+    pub(crate) fn contradicts(&self, other: &Extent) -> bool {
+        let Some((one, other)) = self.last.zip(other.last) else { return false };
+        // Each initial member writes its own entry 0.
+        if one.index().min(other.index()) == 0 {
+            return false;
+        }
+        let by_leader = one.committed_leader_id().cmp(other.committed_leader_id());
+        by_leader != Ordering::Equal && by_leader != one.index().cmp(&other.index())
+    }
 }
 
 /// The checksums of consecutive committed entries.
@@ -28,7 +53,7 @@ pub(crate) struct Checksums {
 pub(crate) struct Dispute {
     /// Their raft ids.
     pub(crate) nodes: [u64; 2],
-    /// The offset at which those entries begin.
+    /// The offset at which those entries begin. If they are deleted, the first offset that either node has.
     pub(crate) offset: u64,
 }
 
@@ -59,6 +84,17 @@ impl Wire for Checksums {
     }
 }
 
+impl Wire for Extent {
+    fn put(&self, bytes: &mut Vec<u8>) {
+        self.first_offset.put(bytes);
+        put_log_id(bytes, self.last.as_ref());
+    }
+
+    fn take(reader: &mut Reader) -> Result<Extent, Malformed> {
+        Ok(Extent { first_offset: reader.u64()?, last: log_id(reader)? })
+    }
+}
+
 impl Wire for Dispute {
     fn put(&self, bytes: &mut Vec<u8>) {
         self.nodes.iter().for_each(|node| node.put(bytes));
@@ -81,6 +117,7 @@ impl Wire for Comparison {
                 bytes.put_u8(2);
                 dispute.put(bytes);
             }
+            Comparison::Extent => bytes.put_u8(3),
         }
     }
 
@@ -88,6 +125,7 @@ impl Wire for Comparison {
         Ok(match reader.u8()? {
             1 => Comparison::Checksums(reader.u64()?..reader.u64()?),
             2 => Comparison::Stop(Dispute::take(reader)?),
+            3 => Comparison::Extent,
             _ => return Err(Malformed("comparison: its kind is unknown")),
         })
     }

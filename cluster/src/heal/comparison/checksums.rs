@@ -2,7 +2,7 @@
 //!
 //! Invariant: only entries that both nodes know to be committed can count as a difference.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use tokio::sync::Mutex;
 use tokio::time::sleep;
 
 use crate::format::ids::LogId;
-use crate::format::messages::comparison::{Checksums, Comparison, Dispute};
+use crate::format::messages::comparison::{Checksums, Comparison, Dispute, Extent};
 use crate::format::messages::inquiry::Wire;
 use crate::heal::comparison::sending::send;
 use crate::heal::holes::mender::Remedy;
@@ -45,6 +45,7 @@ async fn find_dispute(group: &Group, turn: &Mutex<()>) -> Option<Dispute> {
     let peers = &group.shared.peers;
     let mut last_end = u64::MAX;
     let mut agreed = BTreeMap::new();
+    let mut finished = BTreeSet::new();
     loop {
         // At its floor, the log reaches beyond every entry that either history has.
         let has_all = !peers.ledger.is_healing(&group.name) && knows_members(group);
@@ -53,20 +54,19 @@ async fn find_dispute(group: &Group, turn: &Mutex<()>) -> Option<Dispute> {
         if has_all {
             last_end = end;
         }
-        let mut is_done = has_all;
         for raft in other_copies(group) {
-            let next = agreed.entry(raft).or_insert(FIRST_SHARED);
-            if peers.pulses.is_up(raft) {
-                let _turn = turn.lock().await;
-                match compare_with(group, raft, next, end).await {
-                    Ok(Some(offset)) => return Some(Dispute { nodes: [peers.raft(), raft], offset }),
-                    Ok(None) => {}
-                    Err(error) => tracing::debug!(log = %group.name, %error, "a comparison has to wait"),
-                }
+            if finished.contains(&raft) || !peers.pulses.is_up(raft) {
+                continue;
             }
-            is_done &= *next >= end;
+            let next = agreed.entry(raft).or_insert(FIRST_SHARED);
+            let _turn = turn.lock().await;
+            match compare_with(group, raft, next, end).await {
+                Ok(Some(offset)) => return Some(Dispute { nodes: [peers.raft(), raft], offset }),
+                Ok(None) => finished.extend((has_all && *next >= end).then_some(raft)),
+                Err(error) => tracing::debug!(log = %group.name, %error, "a comparison has to wait"),
+            }
         }
-        if is_done {
+        if has_all && other_copies(group).iter().all(|raft| finished.contains(raft)) {
             return None;
         }
         sleep(AGAIN).await;
@@ -104,7 +104,15 @@ async fn compare_with(group: &Group, raft: u64, next: &mut u64, end: u64) -> io:
         }
         *next = ours.end();
     }
-    Ok(None)
+    let answer = send(&group.shared.peers, raft, &group.name, Comparison::Extent).await?;
+    let theirs = Extent::decoded(answer).map_err(damaged)?;
+    let ours = extent(group);
+    Ok(ours.contradicts(&theirs).then_some(ours.first_offset.min(theirs.first_offset)))
+}
+
+pub(crate) fn extent(group: &Group) -> Extent {
+    let state = group.applied.state();
+    Extent { first_offset: state.first_offset, last: state.applied }
 }
 
 /// The checksums of the first applied entries in `indexes`.

@@ -109,25 +109,30 @@ async fn run_on_old_disk(plan: Plan) -> Result<Vec<String>, String> {
     Ok(failures)
 }
 
+fn run(number: u64) -> Vec<String> {
+    let nodes = if number % 4 == 3 { 5 } else { 3 };
+    let plan = Plan { nodes, truncate: number % 2 == 1, has_journal: number % 3 != 1, ..PLAN };
+    let outcome = try_seeded(number, run_on_old_disk(plan)).and_then(|outcome| outcome);
+    outcome.unwrap_or_else(|why| panic!("seed {number} of {plan:?}: {why}"))
+}
+
 #[test]
 fn after_an_old_disk_the_copies_are_equal_or_stopped() {
     let (mut disputes, mut stops) = (0, 0);
     for number in seeds(1, 40) {
-        let nodes = if number % 4 == 3 { 5 } else { 3 };
-        let plan = Plan { nodes, truncate: number % 2 == 1, has_journal: number % 3 != 1, ..PLAN };
-        let outcome = try_seeded(number, run_on_old_disk(plan)).and_then(|outcome| outcome);
-        let failures = outcome.unwrap_or_else(|why| panic!("seed {number} of {plan:?}: {why}"));
+        let failures = run(number);
         disputes += usize::from(failures.iter().any(|why| is_dispute(why)));
         stops += usize::from(!failures.is_empty());
     }
     println!("{stops} runs have stopped a log, {disputes} of them after a comparison");
 }
 
-/// Two nodes lead one term of the catalogue. The old node has committed the entry of one, so it can never
-/// take the entries of the next leader, who has that of the other.
+/// Two nodes lead one term. The old node has committed the entries of one, so it can never take those of the
+/// next leader, who has the entries of the other. In the last two runs, the entries that differ are deleted.
 #[test]
 fn a_difference_that_keeps_the_old_node_from_healing_is_reported() {
-    let plan = Plan { nodes: 3, truncate: false, has_journal: false, ..PLAN };
-    let failures = try_seeded(241_315_120_359_922, run_on_old_disk(plan)).unwrap().unwrap();
-    assert!(failures.iter().any(|why| is_dispute(why)), "{failures:?}");
+    for number in [241_315_120_359_922, 700_075, 700_083] {
+        let failures = run(number);
+        assert!(failures.iter().any(|why| is_dispute(why)), "{number}: {failures:?}");
+    }
 }
