@@ -27,8 +27,8 @@ pub(crate) struct Extent {
 }
 
 impl Extent {
-    /// Whether no log can have the last entries of both, because the leaders in a log never go back. That shows a
-    /// difference even if the copies have deleted all entries that they could compare.
+    /// Whether the two copies must differ. Along one log, the id of the leader never decreases. So if the last
+    /// entries have different leaders, the later leader must have the higher index.
     pub(crate) fn contradicts(&self, other: &Extent) -> bool {
         let Some((one, other)) = self.last.zip(other.last) else { return false };
         // Each initial member writes its own entry 0.
@@ -134,6 +134,7 @@ impl Wire for Comparison {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::format::ids::LeaderId;
 
     #[test]
     fn only_the_entries_that_both_have_can_differ() {
@@ -143,5 +144,21 @@ mod tests {
         assert_eq!(ours.first_difference(&from(4, &[40, 50, 61, 71])), Some(6));
         assert_eq!(ours.first_difference(&from(8, &[80])), None);
         assert_eq!(ours.first_difference(&from(u64::MAX, &[1, 2])), None);
+    }
+
+    #[test]
+    fn a_copy_that_is_only_behind_contradicts_none() {
+        let ending = |term, node_id, index| Extent {
+            first_offset: 0,
+            last: Some(LogId::new(LeaderId { term, node_id }, index)),
+        };
+        let ours = ending(2, 5, 70);
+        let empty = Extent { first_offset: 0, last: None };
+        for fits in [ours, ending(2, 5, 9), ending(1, 9, 69), ending(3, 1, 71), ending(9, 9, 0), empty] {
+            assert!(!ours.contradicts(&fits) && !fits.contradicts(&ours), "{fits:?}");
+        }
+        for differs in [ending(2, 4, 70), ending(2, 4, 89), ending(3, 1, 69)] {
+            assert!(ours.contradicts(&differs) && differs.contradicts(&ours), "{differs:?}");
+        }
     }
 }

@@ -43,16 +43,16 @@ pub(crate) async fn compare(group: &Group, turn: &Mutex<()>) -> Remedy {
 /// difference can keep the log from reaching its floor.
 async fn find_dispute(group: &Group, turn: &Mutex<()>) -> Option<Dispute> {
     let peers = &group.shared.peers;
-    let mut last_end = u64::MAX;
+    let mut healed_end = u64::MAX;
     let mut agreed = BTreeMap::new();
     let mut finished = BTreeSet::new();
     loop {
         // At its floor, the log reaches beyond every entry that either history has.
-        let has_all = !peers.ledger.is_healing(&group.name) && knows_members(group);
+        let is_healed = !peers.ledger.is_healing(&group.name) && knows_members(group);
         // Later entries need no comparison, and a leader may remove the last ones.
-        let end = last_end.min(group.store.indexes().end);
-        if has_all {
-            last_end = end;
+        let end = healed_end.min(group.store.indexes().end);
+        if is_healed {
+            healed_end = end;
         }
         for raft in other_copies(group) {
             if finished.contains(&raft) || !peers.pulses.is_up(raft) {
@@ -62,11 +62,12 @@ async fn find_dispute(group: &Group, turn: &Mutex<()>) -> Option<Dispute> {
             let _turn = turn.lock().await;
             match compare_with(group, raft, next, end).await {
                 Ok(Some(offset)) => return Some(Dispute { nodes: [peers.raft(), raft], offset }),
-                Ok(None) => finished.extend((has_all && *next >= end).then_some(raft)),
+                Ok(None) if is_healed && *next >= end => _ = finished.insert(raft),
+                Ok(None) => {}
                 Err(error) => tracing::debug!(log = %group.name, %error, "a comparison has to wait"),
             }
         }
-        if has_all && other_copies(group).iter().all(|raft| finished.contains(raft)) {
+        if is_healed && other_copies(group).iter().all(|raft| finished.contains(raft)) {
             return None;
         }
         sleep(AGAIN).await;
@@ -104,12 +105,19 @@ async fn compare_with(group: &Group, raft: u64, next: &mut u64, end: u64) -> io:
         }
         *next = ours.end();
     }
+    compare_extents(group, raft).await
+}
+
+/// Finds a difference that lies in deleted entries. Returns the first offset that either copy still has.
+async fn compare_extents(group: &Group, raft: u64) -> io::Result<Option<u64>> {
     let answer = send(&group.shared.peers, raft, &group.name, Comparison::Extent).await?;
     let theirs = Extent::decoded(answer).map_err(damaged)?;
     let ours = extent(group);
-    Ok(ours.contradicts(&theirs).then_some(ours.first_offset.min(theirs.first_offset)))
+    let first_offset = ours.first_offset.min(theirs.first_offset);
+    Ok(ours.contradicts(&theirs).then_some(first_offset))
 }
 
+/// The first offset and the last applied entry of this node's copy.
 pub(crate) fn extent(group: &Group) -> Extent {
     let state = group.applied.state();
     Extent { first_offset: state.first_offset, last: state.applied }
