@@ -20,6 +20,7 @@ use super::vault::{Found, Newest, Vault};
 use crate::error::{Damage, Error, Result};
 use crate::format::names;
 use crate::log::nanos_of;
+use crate::manifest::Seal;
 use crate::manifest::catalog::Catalog;
 use crate::support::mutant::{self, Mutant};
 
@@ -510,10 +511,9 @@ fn is_known(catalog: &Catalog, end: u64) -> bool {
 /// Returns the offset of the first stored record that was written after the time `nanos`. It can
 /// lie below the backup's front.
 fn end_at(vault: &dyn Vault, catalog: &Catalog, nanos: u64) -> Result<u64> {
-    let is_older = |part: &Part| {
-        let seal = catalog.state.segments.get(&part.id).and_then(|segment| segment.seal);
-        seal.is_some_and(|seal| (1..nanos / NANOS_EACH_MILLI).contains(&seal.last_millis))
-    };
+    let millis = nanos / NANOS_EACH_MILLI;
+    let is_older =
+        |part: &Part| seal_of(catalog, part).is_some_and(|seal| (1..millis).contains(&seal.last_millis));
     // Times never decrease, so nothing before an older segment needs to be read.
     let start = parts(&catalog.state).rev().find(is_older).map_or(0, |part| part.end);
     for part in parts(&catalog.state).filter(|part| part.end > start) {
@@ -521,6 +521,15 @@ fn end_at(vault: &dyn Vault, catalog: &Catalog, nanos: u64) -> Result<u64> {
         if let Some(offset) = copy.first_after(nanos)? {
             return Ok(offset);
         }
+        // Imported records can lack times. The seal then says when they came into the log.
+        let is_newer = seal_of(catalog, &part).is_some_and(|seal| seal.first_millis > millis);
+        if is_newer && copy.first_after(0)?.is_none() {
+            return Ok(part.base);
+        }
     }
     Ok(catalog.offsets().end)
+}
+
+fn seal_of(catalog: &Catalog, part: &Part) -> Option<Seal> {
+    catalog.state.segments.get(&part.id)?.seal
 }

@@ -10,9 +10,9 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, UNIX_EPOCH};
 
 use stonelog::disk::sim::{Fault, FaultError, Operation, SimDisk};
-use stonelog::internals::SimInternals;
 use stonelog::internals::repair::{Basis, Session, plan};
 use stonelog::internals::salvage::{Salvage, Wishes};
+use stonelog::internals::{Importer, SimInternals};
 use stonelog::{Backups, Error, Log, ReadMode, Record, RestorePoint, Retention};
 use testkit::batches;
 use testkit::common::{DIRECTORY, append, append_batch, manual, open, options, path, take_apart};
@@ -225,6 +225,25 @@ fn a_restore_to_a_time_before_the_backups_names_the_earliest_time() {
         assert!(refusal.contains("The earliest time that works is 1970-01-01T02:00:00.000Z"), "{refusal}");
     }
     assert_eq!(backups.restore("/restored", at(7_200_000)).unwrap().offsets, 15..20);
+}
+
+#[test]
+fn records_without_times_count_from_their_import_in_a_restore() {
+    let disk = SimDisk::new(1);
+    disk.set_tick_millis(0);
+    disk.set_now_millis(3_600_000);
+    let mut importer = Importer::begin(&options(&disk), DIRECTORY, 0).unwrap();
+    (0..4).for_each(|offset| importer.push(offset, true, b"imported").unwrap());
+    importer.finish(0).unwrap();
+    disk.set_now_millis(7_200_000);
+    let log = open(&disk);
+    append(&log, 2);
+    let backups = Backups::new("/backups").options(options(&disk));
+    backups.save(&log).unwrap();
+    let at = |millis| RestorePoint::newest().time(UNIX_EPOCH + Duration::from_millis(millis));
+    let refusal = backups.restore("/restored", at(3_599_999)).unwrap_err().to_string();
+    assert!(refusal.contains("The earliest time that works is 1970-01-01T01:00:00.000Z"), "{refusal}");
+    assert_eq!(backups.restore("/restored", at(3_600_000)).unwrap().offsets, 0..4);
 }
 
 #[test]

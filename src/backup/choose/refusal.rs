@@ -2,7 +2,7 @@
 //!
 //! Invariant: a restore to each point or time that a refusal names is not refused.
 
-use super::{NANOS_EACH_MILLI, Numbered, RestorePoint, Walk, refused};
+use super::{NANOS_EACH_MILLI, Numbered, RestorePoint, Walk, refused, seal_of};
 use crate::backup::batches::batch_across;
 use crate::backup::part::parts;
 use crate::backup::points::{self, Outline, Point};
@@ -108,7 +108,8 @@ impl Walk<'_> {
         let Some(part) = parts(&catalog.state).find(|part| part.end >= end) else { return Ok(None) };
         let copy = part.read(self.vault.open(part.id, catalog.pieces(part.id))?.slice(0..part.length))?;
         let nanos = copy.written_at(end.saturating_sub(1).max(part.base))?;
-        Ok(nanos.map(|nanos| nanos.div_ceil(NANOS_EACH_MILLI)))
+        let of_record = nanos.map(|nanos| nanos.div_ceil(NANOS_EACH_MILLI));
+        Ok(of_record.or(seal_of(catalog, &part).map(|seal| seal.first_millis)))
     }
 }
 
