@@ -90,8 +90,10 @@ fn lose_block_with(bytes: &[u8]) -> Records {
     let mut server = POWER_CUT.server();
     let (store, position) = POWER_CUT.place_of(bytes);
     let start = (position - position % BLOCK).max(1024);
-    change(&server, store, |bytes| bytes[start..start + BLOCK].fill(0));
-    let hit = POWER_CUT.records_in(store, start..start + BLOCK);
+    // A sealed store can end inside its last block.
+    let block = start..POWER_CUT.length_of(store).min(start + BLOCK);
+    change(&server, store, |bytes| bytes[block.clone()].fill(0));
+    let hit = POWER_CUT.records_in(store, block);
     let lost = planned_loss(&server, if hit.is_empty() { 0 } else { 4 });
     assert!(lost.is_subset(&hit), "{lost:?} is more than {hit:?}");
 

@@ -151,6 +151,10 @@ impl PowerCut {
         journal.find_map(|(path, all)| Some((path.as_path(), position(all, bytes)?))).unwrap()
     }
 
+    pub fn length_of(&self, file: &Path) -> usize {
+        self.files[file].len()
+    }
+
     /// The records whose only copy reaches into this block of the journal.
     pub fn records_in(&self, store: &Path, block: Range<usize>) -> Records {
         /// Before a commit come the headers of a frame and of a write. A time may follow it.
