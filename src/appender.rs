@@ -149,11 +149,7 @@ impl Appender {
     }
 
     async fn send(&self, call: Call, mode: Mode) -> Result<Range<u64>> {
-        let offsets = |answer: &[u8]| {
-            let mut fields = Decoder(answer);
-            Some(fields.u64()?..fields.u64()?)
-        };
-        self.client.link()?.ask(call, mode, offsets).await
+        self.client.link()?.ask(call, mode, |answer| Decoder(answer).range()).await
     }
 
     /// Closes the appender for all clones. The other processes see no error. Dropping the last clone does the
@@ -218,7 +214,7 @@ impl Service for Serving {
         let records = fields.list(Decoder::bytes).filter(|_| fields.0.is_empty()).ok_or(Garbage)?;
         // The sync at the end of the round reports what a dropped ticket would have.
         let offsets = self.log.submit_blocking(expected, records).map(|ticket| ticket.offsets());
-        let body = offsets.map(|offsets| Encoder::default().u64(offsets.start).u64(offsets.end).finish());
+        let body = offsets.map(|offsets| Encoder::default().range(&offsets).finish());
         answers.answer(call.id, body.map(|body| (body, Needs::Sync)));
         Ok(())
     }

@@ -154,6 +154,26 @@ pub enum Error {
         next: u64,
     },
 
+    /// A stream does not have the version that an append has expected. Nothing was appended.
+    #[non_exhaustive]
+    UnexpectedVersion {
+        /// The name of the stream.
+        stream: String,
+        /// The expected version.
+        expected: u64,
+        /// The version that it has.
+        version: u64,
+    },
+
+    /// A stream lacks these events, because a repair or a salvage has given them up.
+    #[non_exhaustive]
+    LostEvents {
+        /// The name of the stream.
+        stream: String,
+        /// The versions of the events.
+        versions: Range<u64>,
+    },
+
     /// A named value differs from the value that a [`Change`](crate::Change) expected. The log
     /// rejected the change.
     UnexpectedValue {
@@ -314,7 +334,7 @@ pub enum Error {
         id: u64,
     },
 
-    /// The process that serves a shared queue or log has given no answer. The call may have taken effect.
+    /// The process that serves a shared queue, a log or streams has given no answer. The call may have taken effect.
     #[non_exhaustive]
     Unanswered {
         /// The directory.
@@ -530,14 +550,16 @@ impl Error {
             Error::JobExpired { .. } | Error::Unanswered { .. } => io::ErrorKind::TimedOut,
             Error::NoLog { .. } => io::ErrorKind::NotFound,
             Error::Locked { .. } | Error::Busy { .. } => io::ErrorKind::ResourceBusy,
-            Error::Damaged(_) | Error::Lost { .. } | Error::IncompleteBatch { .. } => {
-                io::ErrorKind::InvalidData
-            }
+            Error::Damaged(_)
+            | Error::Lost { .. }
+            | Error::LostEvents { .. }
+            | Error::IncompleteBatch { .. } => io::ErrorKind::InvalidData,
             Error::OutOfRange { .. }
             | Error::NoSnapshot { .. }
             | Error::NotAQueue { .. }
             | Error::TooLarge { .. }
             | Error::UnexpectedOffset { .. }
+            | Error::UnexpectedVersion { .. }
             | Error::InvalidOption { .. } => io::ErrorKind::InvalidInput,
             Error::UnsupportedVersion { .. } => io::ErrorKind::Unsupported,
             Error::ReadOnly { .. } => io::ErrorKind::PermissionDenied,

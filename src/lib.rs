@@ -46,7 +46,7 @@
 //!   so a full disk can poison the log there.
 //!
 //! `docs/library/GUARANTEES.md` in the repository lists every guarantee with its exceptions, including
-//! those of queues, repairs and backups.
+//! those of repairs and backups. It leads to the pages for queues and streams.
 //!
 //! # How recovery works
 //!
@@ -80,6 +80,7 @@
 //!
 //! - [`Log`] appends, reads, truncates, and syncs. [`Options`] decides how a log is opened.
 //! - [`Queue`] hands out jobs to workers, until each one is acknowledged.
+//! - [`Streams`] reads the events of one key, and appends only if they have not changed.
 //! - [`QueueOptions::shared`] and [`Appender`] are for several processes.
 //! - [`Durability`] decides when an append returns, and which records a crash can lose.
 //! - [`Log::submit`] appends without waiting for the disk. A [`Ticket`] shows when the records are
@@ -100,9 +101,10 @@
 //!
 //! # Features
 //!
-//! Three features are on by default. A program that needs only the log builds faster without them.
+//! Four features are on by default. A program that needs only the log builds faster without them.
 //!
 //! - `queue`: [`Queue`] and [`Appender`]. It turns on `repair`.
+//! - `streams`: [`Streams`].
 //! - `backup`: [`Backups`].
 //! - `repair`: [`Options::auto_repair`], and [`Journal`], which repairs itself. Recovery after a crash
 //!   needs no feature.
@@ -164,8 +166,10 @@ mod repair;
 #[allow(unreachable_pub, clippy::disallowed_types, clippy::disallowed_methods, reason = "test code")]
 mod search;
 mod segment;
-#[cfg(feature = "queue")]
+#[cfg(any(feature = "queue", feature = "streams"))]
 mod sharing;
+#[cfg(feature = "streams")]
+mod streams;
 mod support;
 
 #[cfg(feature = "_bench")]
@@ -192,6 +196,7 @@ pub mod internals {
         trace::{Outcome, TraceEntry},
     };
     pub use crate::error::read_error;
+    pub use crate::format::event::{StoredEvent, has_streams};
     pub use crate::format::{frame, names, scan};
     pub use crate::log::internals::{LogInternals, OptionsInternals};
     pub use crate::log::journal::JournalInternals;
@@ -271,6 +276,11 @@ pub use recovery::verdict::Verdict;
 pub use recovery::{CutTail, Recovery};
 #[cfg(feature = "repair")]
 pub use repair::automatic::Repaired;
+#[cfg(feature = "streams")]
+pub use {
+    format::event::MAX_STREAM_NAME_BYTES,
+    streams::{Event, EventFollower, Events, Expected, StreamNames, Streams},
+};
 
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
@@ -283,6 +293,10 @@ struct Guide;
 #[cfg(doctest)]
 #[doc = include_str!("../docs/library/QUEUE.md")]
 struct QueueGuide;
+
+#[cfg(doctest)]
+#[doc = include_str!("../docs/library/STREAMS.md")]
+struct StreamsGuide;
 
 #[cfg(all(doctest, feature = "sim"))]
 #[doc = include_str!("../docs/library/CRASH-TESTS.md")]

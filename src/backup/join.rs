@@ -6,6 +6,7 @@
 use super::part::{Part, parts, within};
 use super::points::stored_snapshots;
 use crate::engine::Capture;
+use crate::format::event::{has_streams, mark_streams};
 use crate::format::queue::{VALUE_KEY, VALUE_MAGIC, VERSION_5_KEY};
 use crate::manifest::catalog::{Catalog, Piece};
 use crate::manifest::consumers::position_key;
@@ -67,7 +68,7 @@ pub(super) fn join(sources: &[&Catalog], moment: &Catalog, end: u64) -> Option<J
     state.lost.remove(0..front);
     state.copied = Some(top.durable_end().max(moment.durable_end()).min(end));
     state.meta = moment.state.meta.clone();
-    keep_version_of_queue(&mut state, &top.state);
+    keep_version(&mut state, &top.state);
     let mut entries = stored_snapshots(moment);
     entries.retain(|entry| (front..=end).contains(&entry.offset) && entry.fits(&state.history));
     snapshots::set(&mut state.meta, &entries);
@@ -82,8 +83,11 @@ pub(super) fn join(sources: &[&Catalog], moment: &Catalog, end: u64) -> Option<J
     Some(Joined { state, stores, snapshots, outside })
 }
 
-/// A queue can have raised its version after the moment. An older release must refuse the added records.
-fn keep_version_of_queue(state: &mut State, top: &State) {
+/// The log can have raised its version after the moment. An older release must refuse the added records.
+fn keep_version(state: &mut State, top: &State) {
+    if has_streams(&top.meta) {
+        mark_streams(&mut state.meta);
+    }
     for key in [VALUE_KEY, VERSION_5_KEY] {
         if top.meta.get(key).is_some_and(|value| value.starts_with(&VALUE_MAGIC))
             && !state.meta.contains_key(key)

@@ -47,6 +47,12 @@ pub enum Oversized {
     Catalog,
     /// The list of the files that a repair moves.
     RepairJournal,
+    /// The name of a stream.
+    StreamName,
+    /// One event.
+    Event,
+    /// The events of one append together.
+    Append,
 }
 
 /// The limit that a queue has reached in an [`Error::QueueFull`](super::Error::QueueFull).

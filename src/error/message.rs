@@ -125,6 +125,16 @@ impl fmt::Display for Error {
                 "append_at expected offset {expected}, but the next record gets {next}. Nothing was appended. \
                  Read the new records, then try again at {next}"
             ),
+            Error::UnexpectedVersion { stream, expected, version } => write!(
+                f,
+                "the stream {stream:?} has version {version}, but the append expected {expected}. Nothing was \
+                 appended. Read the stream again, and then decide anew"
+            ),
+            Error::LostEvents { stream, versions: Range { start, end } } => write!(
+                f,
+                "the stream {stream:?} lacks its versions {start}..{end}, because a repair has given them up. Its \
+                 other events can be read. Only a backup can have the lost ones"
+            ),
             Error::UnexpectedValue { key } => write!(
                 f,
                 "the value of {key:?} is not the expected value. Nothing was changed. Read the current value before you try again"
@@ -273,6 +283,9 @@ impl fmt::Display for Oversized {
             Oversized::Value => "named value",
             Oversized::AllValues => "set of named values",
             Oversized::ConsumerName => "name of a consumer",
+            Oversized::StreamName => "name of the stream",
+            Oversized::Event => "event",
+            Oversized::Append => "append",
             Oversized::Manifest => "manifest",
             Oversized::Catalog => "catalog",
             Oversized::RepairJournal => "repair journal",
@@ -321,7 +334,9 @@ fn size_advice(what: Oversized, limit: u64) -> &'static str {
         }
         Oversized::BatchOfJobs => "Push the jobs in several batches, or raise the queue's max_bytes",
         Oversized::Batch => "Append the records in several batches",
-        Oversized::Key | Oversized::ConsumerName => "Choose a shorter name",
+        Oversized::Event => "Split the event, or store its data elsewhere",
+        Oversized::Append => "Divide the events among several appends",
+        Oversized::Key | Oversized::ConsumerName | Oversized::StreamName => "Choose a shorter name",
         Oversized::Value => "Append large data as a record, and store the record's offset as the value",
         Oversized::AllValues => "Remove named values or consumers that you no longer need",
         Oversized::Manifest => "Remove old records with truncate_front, and raise Options::segment_bytes",

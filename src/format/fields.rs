@@ -2,6 +2,9 @@
 //!
 //! Invariant: a reader allocates only for bytes that are there, whatever a length says.
 
+use std::hash::Hasher;
+use std::ops::Range;
+
 /// Numbers are little-endian. Bytes and lists begin with their length, as a u32.
 #[derive(Debug, Default)]
 pub(crate) struct Encoder(pub(crate) Vec<u8>);
@@ -36,6 +39,10 @@ impl Encoder {
         self.flag(value.is_some()).u64(value.unwrap_or(0))
     }
 
+    pub(crate) fn range(&mut self, range: &Range<u64>) -> &mut Encoder {
+        self.u64(range.start).u64(range.end)
+    }
+
     pub(crate) fn raw(&mut self, bytes: &[u8]) -> &mut Encoder {
         self.0.extend_from_slice(bytes);
         self
@@ -47,6 +54,12 @@ impl Encoder {
 
     pub(crate) fn bytes(&mut self, bytes: &[u8]) -> &mut Encoder {
         self.length(bytes.len()).raw(bytes)
+    }
+
+    /// At most 255 bytes, after a length of one byte.
+    pub(crate) fn short_bytes(&mut self, bytes: &[u8]) -> &mut Encoder {
+        assert!(bytes.len() <= u8::MAX.into(), "nobody has checked this length");
+        self.u8(bytes.len().try_into().unwrap_or(u8::MAX)).raw(bytes)
     }
 
     pub(crate) fn text(&mut self, text: &str) -> &mut Encoder {
@@ -110,8 +123,17 @@ impl<'a> Decoder<'a> {
         self.u64().map(|value| is_there.then_some(value))
     }
 
+    pub(crate) fn range(&mut self) -> Option<Range<u64>> {
+        Some(self.u64()?..self.u64()?)
+    }
+
     pub(crate) fn bytes(&mut self) -> Option<&'a [u8]> {
         let length = self.u32()? as usize;
+        self.0.split_off(..length)
+    }
+
+    pub(crate) fn short_bytes(&mut self) -> Option<&'a [u8]> {
+        let length = usize::from(self.u8()?);
         self.0.split_off(..length)
     }
 
@@ -127,4 +149,12 @@ impl<'a> Decoder<'a> {
         }
         Some(items)
     }
+}
+
+/// SipHash-2-4 with a key of zeros. Strangers can choose keys, but cannot give many of them one hash.
+#[expect(deprecated, reason = "files store the hash, and the newer hasher may change its algorithm")]
+pub(crate) fn stable_hash(key: &[u8]) -> u64 {
+    let mut hasher = std::hash::SipHasher::new();
+    hasher.write(key);
+    hasher.finish()
 }

@@ -3,6 +3,7 @@
 //!
 //! This module does no I/O. For the byte layout, see docs/FORMAT.md.
 
+pub(crate) mod event;
 pub(crate) mod fields;
 pub mod frame;
 pub mod names;

@@ -33,6 +33,8 @@ pub const UNFINISHED_IMPORT: &str = "IMPORT.unfinished";
 pub const CONSUMERS: &str = "consumers";
 /// The processes that share a log have their socket and their locks in this directory.
 pub const SHARING: &str = "sharing";
+/// The index of streams has its runs in this directory.
+pub const STREAMS: &str = "streams";
 /// This empty file exists while the writer decides which records to delete.
 pub(crate) const DELETING: &str = "DELETING";
 const SNAPSHOT_SUFFIX: &str = ".snapshot";
@@ -83,6 +85,17 @@ pub(crate) fn temporary(id: u64) -> String {
 pub fn id_of_snapshot(name: &str) -> Option<u64> {
     let id = u64::from_str_radix(name.strip_suffix(SNAPSHOT_SUFFIX)?, 16).ok()?;
     (file(id) == name).then_some(id)
+}
+
+/// The name of a file in [`STREAMS`].
+pub(crate) fn run(id: u64) -> String {
+    format!("{id:016x}.run")
+}
+
+/// The id in a run's file name.
+pub(crate) fn id_of_run(name: &str) -> Option<u64> {
+    let id = u64::from_str_radix(name.strip_suffix(".run")?, 16).ok()?;
+    (run(id) == name).then_some(id)
 }
 
 /// Whether the name belongs to an unfinished store, index, snapshot, backup or deletion.

@@ -124,7 +124,7 @@ impl Log {
     }
 
     /// Like [`Submit::wait`] after [`Log::submit_batch`] or [`Log::submit_at`], with one copy less.
-    #[cfg(feature = "queue")]
+    #[cfg(any(feature = "queue", feature = "streams"))]
     pub(crate) fn submit_blocking<'a>(
         &self,
         expected: Option<u64>,

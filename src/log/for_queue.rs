@@ -1,4 +1,4 @@
-//! What a queue, and the owner of a shared log, need of the engine beyond the public calls.
+//! What a queue, streams, and the owner of a shared log, need of the engine beyond the public calls.
 //!
 //! Invariant: this is their only way to `Core`. So a change of the engine need look no further than here.
 
@@ -77,6 +77,11 @@ impl<'a> Engine<'a> {
     /// It reaches only the log's own directory, also after that is renamed.
     pub(crate) fn disk(self) -> &'a dyn Disk {
         self.core.shared.place.disk.as_ref()
+    }
+
+    /// The same, for a job that may outlive the log.
+    pub(crate) fn shared_disk(self) -> Arc<dyn Disk> {
+        self.core.shared.place.disk.clone()
     }
 
     /// The holds of the backups whose next record the log still has.

@@ -42,6 +42,10 @@ impl HasJournal for Options {
 }
 
 impl JournalSetting {
+    pub(crate) fn is_shared(&self) -> bool {
+        matches!(self, JournalSetting::Shared(_))
+    }
+
     /// The journal with which the log shares its syncs.
     ///
     /// # Errors

@@ -11,7 +11,7 @@ mod consumer;
 mod consumer_file;
 mod damage;
 mod follower;
-#[cfg(feature = "queue")]
+#[cfg(any(feature = "queue", feature = "streams"))]
 mod for_queue;
 pub(crate) mod internals;
 #[cfg(feature = "repair")]
@@ -31,7 +31,7 @@ pub(crate) mod times;
 pub use batches::Batches;
 pub use consumer::Consumer;
 pub use follower::Follower;
-#[cfg(feature = "queue")]
+#[cfg(any(feature = "queue", feature = "streams"))]
 pub(crate) use for_queue::{Alarm, BackupHold};
 use journal_setting::OpenJournal;
 pub use reader::{Reader, Records};

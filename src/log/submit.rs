@@ -173,7 +173,7 @@ impl Future for Submit {
 }
 
 /// Like [`Submit::wait`], but the caller keeps the records while it waits, so they need no copy.
-#[cfg(feature = "queue")]
+#[cfg(any(feature = "queue", feature = "streams"))]
 pub(crate) fn waiting(
     core: &CoreRef,
     batch: &[Hashed<'_>],

@@ -14,7 +14,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::edit::Edit;
-use super::head::{FORMAT_VERSION, Head, LABELLED_QUEUE_VERSION, LINKED_VERSION, QUEUE_VERSION};
+use super::head::{
+    FORMAT_VERSION, Head, LABELLED_QUEUE_VERSION, LINKED_VERSION, QUEUE_VERSION, STREAMS_VERSION,
+};
 use super::link;
 use super::reading::{FILE_NAME, MAX_FILE_BYTES, NEXT_NAME, damage, ending_in};
 use super::state::State;
@@ -23,6 +25,7 @@ use super::watermark_file::WatermarkFile;
 use crate::disk::quota::BLOCK_BYTES;
 use crate::disk::{self, Disk, DiskFile, Hold, OpenMode, SECTOR_BYTES};
 use crate::error::{Error, Oversized, Result};
+use crate::format::event::{MARK_KEY, has_streams};
 use crate::format::frame::{self, Header, Kind, Lag, Seed};
 use crate::format::queue::{VALUE_KEY, VALUE_MAGIC, VERSION_5_KEY};
 use crate::format::redo::Link;
@@ -74,7 +77,7 @@ pub(crate) struct Encoded {
 
 /// Whether a queue has marked this log as its own.
 pub(crate) fn is_of_queue(state: &State) -> bool {
-    version_of(state) != FORMAT_VERSION
+    matches!(version_of(state), QUEUE_VERSION | LABELLED_QUEUE_VERSION)
 }
 
 fn version_of(state: &State) -> u32 {
@@ -82,6 +85,7 @@ fn version_of(state: &State) -> u32 {
     match (has(VERSION_5_KEY), has(VALUE_KEY)) {
         (true, _) => LABELLED_QUEUE_VERSION,
         (false, true) => QUEUE_VERSION,
+        (false, false) if has_streams(&state.meta) => STREAMS_VERSION,
         (false, false) => FORMAT_VERSION,
     }
 }
@@ -374,7 +378,7 @@ impl ManifestFile {
         // Named values change often, so `Meta` edits have a fast path. Other edits are slower,
         // because they are first validated on a clone of the state. `Meta` edits need no
         // validation, because they are always valid while the log is open.
-        let keeps_version = |key: &str| key != VALUE_KEY && key != VERSION_5_KEY;
+        let keeps_version = |key: &str| ![VALUE_KEY, VERSION_5_KEY, MARK_KEY].contains(&key);
         let values_only =
             edits.iter().all(|edit| matches!(edit, Edit::Meta { key, .. } if keeps_version(key)));
         if has_room && values_only && self.state.closed.is_none() {

@@ -13,6 +13,8 @@ pub(super) const LINKED_VERSION: u32 = 3;
 pub(super) const QUEUE_VERSION: u32 = 4;
 /// The same for release 0.1.6.
 pub(super) const LABELLED_QUEUE_VERSION: u32 = 5;
+/// The version of a log of streams. The MANIFEST is as in version 1.
+pub(super) const STREAMS_VERSION: u32 = 6;
 pub(super) const MAGIC: [u8; 8] = *b"STONEMAN";
 pub(super) const HEAD_BYTES: usize = 52;
 pub(super) const SECTOR: usize = 512;
@@ -30,7 +32,7 @@ pub(super) struct Head {
 impl Head {
     /// Whether this release knows the version, and the log needs no journal.
     pub(super) fn is_unlinked(&self) -> bool {
-        [FORMAT_VERSION, QUEUE_VERSION, LABELLED_QUEUE_VERSION].contains(&self.version)
+        [FORMAT_VERSION, QUEUE_VERSION, LABELLED_QUEUE_VERSION, STREAMS_VERSION].contains(&self.version)
     }
 
     /// Returns the whole sector.

@@ -138,6 +138,8 @@ pub struct Options {
     pub(crate) saves_space: bool,
     /// Whether the log is that of a shared journal. This only changes how its threads wait.
     pub(crate) is_journal: bool,
+    /// Whether the owner of `Streams` opens the log. Nothing else may write to theirs.
+    pub(crate) serves_streams: bool,
     pub(crate) creates: bool,
     pub(crate) durability: Durability,
     pub(crate) write_through: bool,
@@ -182,6 +184,7 @@ impl Options {
             segment_bytes: 64 << 20,
             saves_space: false,
             is_journal: false,
+            serves_streams: false,
             creates: true,
             durability: Durability::Always,
             write_through: false,

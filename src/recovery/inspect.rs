@@ -170,6 +170,9 @@ pub(crate) fn list(disk: &dyn Disk, directory: &Path) -> Result<Listing> {
         if entry.is_directory && name == names::SHARING && is_of_clients(disk, directory) {
             continue;
         }
+        if entry.is_directory && name == names::STREAMS && has_only_runs(disk, directory) {
+            continue;
+        }
         if entry.is_directory && name != names::QUARANTINE && name != names::REPAIR {
             listing.strange.push(entry.name);
             continue;
@@ -213,6 +216,12 @@ pub(crate) fn list(disk: &dyn Disk, directory: &Path) -> Result<Listing> {
 fn is_of_clients(disk: &dyn Disk, directory: &Path) -> bool {
     let inside = disk::retry_interrupted(|| disk.list(&directory.join(names::SHARING)));
     inside.unwrap_or_default().iter().all(|entry| !entry.is_directory && entry.length == 0)
+}
+
+/// Whether the directory `streams` holds only the index, which checks itself.
+fn has_only_runs(disk: &dyn Disk, directory: &Path) -> bool {
+    let inside = disk::retry_interrupted(|| disk.list(&directory.join(names::STREAMS)));
+    inside.unwrap_or_default().iter().all(|entry| names::id_of_run(&entry.name).is_some())
 }
 
 /// Whether the directory `history` belongs to backups, and not to the user.

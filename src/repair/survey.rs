@@ -269,6 +269,9 @@ impl Survey {
             self.before_start = self.before_start.take().and_then(|offsets| saved.unremoved(state, offsets));
             values::restore(state, segments, saved, &mut rebuilt.unknown);
         }
+        if !is_complete {
+            values::restore_mark_of_streams(reach, state);
+        }
         rebuilt.unknown.extend(values::consumer_notes(&before, state));
         rebuilt.unknown.extend(snapshots::list_again(reach, &mut self.findings, end)?);
         Ok(())

@@ -8,6 +8,7 @@
 pub mod bench;
 mod bulk_reader;
 pub(crate) mod bulk_writer;
+mod first_record;
 pub(crate) mod index;
 mod index_check;
 mod index_file;
@@ -35,6 +36,7 @@ use crate::segment::store::{FIRST_FRAME, Found, ReadFailure, Store};
 use crate::support::mutant::{self, Mutant};
 use crate::support::sync::{Mutex, PoisonError};
 
+pub(crate) use first_record::first_record;
 pub(crate) use index_check::{IndexCheck, Indexed, index_matches, indexed};
 use index_file::{FileIndex, Unusable, open_index, scan_index, write_index_bytes};
 pub(crate) use index_file::{

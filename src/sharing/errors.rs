@@ -1,20 +1,23 @@
 //! Carries an error from the owner to its client. All functions are pure.
 //!
-//! Invariant: each error after which a program knows that nothing was stored keeps its variant. Any other
-//! becomes [`Error::Io`], with its message.
+//! Invariant: each error after which a program knows that nothing was stored keeps its variant, and so do those
+//! of a read. Any other becomes [`Error::Io`], with its message.
 
 use std::io;
 use std::path::Path;
 
-use crate::error::{Error, IoFailure, Oversized, QueueLimit};
+use crate::error::{Damage, Error, IoFailure, Oversized, QueueLimit};
 use crate::format::fields::{Decoder, Encoder};
+use crate::position::{Misfit, Position};
 
 // The protocol names each case by a text, which the other process compares. So never reword these.
-const OVERSIZED: [(Oversized, &str); 4] = [
+const OVERSIZED: [(Oversized, &str); 6] = [
     (Oversized::Record, "record"),
     (Oversized::Batch, "batch"),
     (Oversized::Job, "job"),
     (Oversized::BatchOfJobs, "batch of jobs"),
+    (Oversized::Event, "event"),
+    (Oversized::Append, "append"),
 ];
 const LIMITS: [(QueueLimit, &str); 4] = [
     (
@@ -47,7 +50,7 @@ fn case_of<T: Copy>(table: &[(T, &str)], text: &str) -> Option<T> {
     table.iter().find(|(_, listed)| *listed == text).map(|(case, _)| *case)
 }
 
-pub(super) fn encode(error: &Error) -> Vec<u8> {
+pub(crate) fn encode(error: &Error) -> Vec<u8> {
     let mut out = Encoder::default();
     out.text(&error.to_string());
     match error {
@@ -58,12 +61,21 @@ pub(super) fn encode(error: &Error) -> Vec<u8> {
         }
         Error::InvalidOption { option, why } => out.u8(4).text(option).text(why),
         Error::UnexpectedOffset { expected, next } => out.u8(5).u64(*expected).u64(*next),
+        Error::UnexpectedVersion { stream, expected, version } => {
+            out.u8(6).text(stream).u64(*expected).u64(*version)
+        }
+        Error::LostEvents { stream, versions } => out.u8(7).text(stream).range(versions),
+        Error::Lost { offset } => out.u8(8).u64(*offset),
+        Error::Damaged(damage) => put_damage(out.u8(9), damage),
+        Error::OutOfRange { offset, offsets, .. } => out.u8(10).u64(*offset).range(offsets),
+        Error::PositionMismatch { position, why } => put_misfit(out.u8(11).raw(&position.to_bytes()), *why),
+        Error::Unanswered { why, .. } => out.u8(12).text(why),
         _ => out.u8(0),
     };
     out.finish()
 }
 
-pub(super) fn decode(bytes: &[u8], directory: &Path) -> Error {
+pub(crate) fn decode(bytes: &[u8], directory: &Path) -> Error {
     let mut fields = Decoder(bytes);
     let Some(message) = fields.text() else { return unreadable_answer(directory) };
     decode_variant(&mut fields, directory).unwrap_or_else(|| of_owner(directory, message))
@@ -77,8 +89,55 @@ fn decode_variant(it: &mut Decoder<'_>, directory: &Path) -> Option<Error> {
         3 => Error::TooLarge { what: case_of(&OVERSIZED, it.text()?)?, bytes: it.u64()?, limit: it.u64()? },
         4 => Error::InvalidOption { option: option_of(it.text()?)?, why: it.text()?.to_string() },
         5 => Error::UnexpectedOffset { expected: it.u64()?, next: it.u64()? },
+        6 => Error::UnexpectedVersion { stream: it.text()?.into(), expected: it.u64()?, version: it.u64()? },
+        7 => Error::LostEvents { stream: it.text()?.into(), versions: it.range()? },
+        8 => Error::Lost { offset: it.u64()? },
+        9 => damage(it, directory)?.into(),
+        10 => Error::out_of_range(it.u64()?, it.range()?),
+        11 => Error::PositionMismatch {
+            position: Position::from_bytes(&it.array::<32>()?).ok()?,
+            why: misfit(it)?,
+        },
+        12 => unanswered(directory, None, it.text()?),
         _ => return None,
     })
+}
+
+fn put_damage<'a>(out: &'a mut Encoder, damage: &Damage) -> &'a mut Encoder {
+    let file = damage.file.strip_prefix(&damage.directory).unwrap_or(&damage.file);
+    out.text(&file.to_string_lossy())
+        .optional(damage.position)
+        .list(damage.offsets.as_slice(), Encoder::range);
+    out.text(&damage.what).list(damage.proof.as_slice(), |out, proof| out.text(proof)).flag(damage.has_advice)
+}
+
+fn damage(it: &mut Decoder<'_>, directory: &Path) -> Option<Damage> {
+    Some(Damage {
+        directory: directory.to_path_buf(),
+        file: directory.join(it.text()?).components().collect(),
+        position: it.optional()?,
+        offsets: it.list(Decoder::range)?.pop(),
+        what: it.text()?.to_string(),
+        proof: it.list(Decoder::text)?.pop().map(str::to_string),
+        has_advice: it.flag()?,
+    })
+}
+
+fn put_misfit(out: &mut Encoder, misfit: Misfit) -> &mut Encoder {
+    match misfit {
+        Misfit::OtherLog => out.u8(0),
+        Misfit::CutBack { end, next } => out.u8(1).u64(end).u64(next),
+        Misfit::UnknownEpoch => out.u8(2),
+    }
+}
+
+fn misfit(it: &mut Decoder<'_>) -> Option<Misfit> {
+    match it.u8()? {
+        0 => Some(Misfit::OtherLog),
+        1 => Some(Misfit::CutBack { end: it.u64()?, next: it.u64()? }),
+        2 => Some(Misfit::UnknownEpoch),
+        _ => None,
+    }
 }
 
 pub(super) fn unreadable_answer(directory: &Path) -> Error {
@@ -91,7 +150,7 @@ pub(super) fn unknown_call() -> Error {
     Error::InvalidOption { option: "shared", why: why.to_string() }
 }
 
-pub(super) fn unanswered(directory: &Path, pid: Option<u32>, why: &str) -> Error {
+pub(crate) fn unanswered(directory: &Path, pid: Option<u32>, why: &str) -> Error {
     Error::Unanswered { directory: directory.to_path_buf(), pid, why: why.to_string() }
 }
 
@@ -139,7 +198,7 @@ mod tests {
         assert!(matches!(jobs, Error::TooLarge { what: Oversized::BatchOfJobs, bytes: 9, limit: 8 }));
         assert!(matches!(received(3, "unknown"), Error::Io { failure: IoFailure::Owner, .. }));
 
-        let texts = LIMITS.map(|(_, text)| text).into_iter().chain(OVERSIZED.map(|(_, text)| text));
+        let texts = LIMITS.map(|(_, text)| text).into_iter().chain(OVERSIZED.map(|(_, text)| text)).take(8);
         let checksum = crc32fast::hash(Vec::from_iter(texts).join("\n").as_bytes());
         assert_eq!(checksum, 0xdb25d6ea, "a text of the protocol has changed");
     }
@@ -149,7 +208,20 @@ mod tests {
         let directory = Path::new("queue");
         let full = LIMITS.map(|(limit, _)| Error::QueueFull { directory: directory.into(), limit });
         let large = OVERSIZED.map(|(what, _)| Error::TooLarge { what, bytes: 9, limit: 8 });
-        for error in full.iter().chain(&large) {
+        let position = Position { uuid: [1; 16], epoch: 2, offset: 3 };
+        let misfits = [Misfit::OtherLog, Misfit::CutBack { end: 1, next: 2 }, Misfit::UnknownEpoch];
+        let mismatches = misfits.map(|why| Error::PositionMismatch { position, why });
+        let damage = Damage::of(directory, &directory.join("store"), "a wrong checksum");
+        let others = [
+            Error::UnexpectedVersion { stream: "a".into(), expected: 1, version: 2 },
+            Error::LostEvents { stream: "a".into(), versions: 1..2 },
+            Error::Lost { offset: 1 },
+            Damage::of(directory, directory, "no event").advise("See it").into(),
+            Damage { position: Some(1), offsets: Some(2..3), proof: Some("a mark".into()), ..damage }.into(),
+            Error::out_of_range(1, 2..3),
+            unanswered(directory, None, "has changed"),
+        ];
+        for error in full.iter().chain(&large).chain(&mismatches).chain(&others) {
             assert_eq!(format!("{:?}", decode(&encode(error), directory)), format!("{error:?}"));
         }
     }

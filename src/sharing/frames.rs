@@ -16,6 +16,8 @@ pub(super) const TOO_OLD: Frame<'_> =
 pub(super) const WANTS_TO_SERVE: Frame<'_> = Frame::EndWait(u64::MAX - 1);
 /// The owner hands over on request, so only a client that wants to serve should try.
 pub(super) const GIVE_WAY: Frame<'_> = Frame::Nothing(u64::MAX - 1);
+/// The owner has calls of this client that take long. Like any answer, it shows that the owner is not frozen.
+pub(super) const STILL_WORKING: Frame<'_> = Frame::Nothing(u64::MAX - 2);
 const MAGIC: [u8; 8] = *b"STONESHR";
 /// Enough to name 100,000 running jobs.
 pub(super) const MOST_HELLO_BYTES: usize = 4 << 20;

@@ -26,7 +26,7 @@ mod alone;
 mod calls;
 mod chunks;
 mod connection;
-mod errors;
+pub(crate) mod errors;
 mod frames;
 mod health;
 mod inherited;

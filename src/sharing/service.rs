@@ -1,4 +1,4 @@
-//! What a queue or a log must provide to be shared.
+//! What a queue, a log or streams must provide to be shared.
 //!
 //! Invariant: a service answers each call once, unless its connection ends first.
 
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::errors;
-use super::frames::{Frame, Slots};
+use super::frames::{Frame, STILL_WORKING, Slots};
 use crate::disk::{Disk, is_passing};
 use crate::error::{Error, Result};
 use crate::log::Log;
@@ -177,6 +177,12 @@ impl Answers {
     /// The answer comes later, and the silence until then is no sign of a frozen owner.
     pub(crate) fn waiting(&mut self, call: CallId) {
         self.add(call, &Frame::Waiting(call.number), Needs::Nothing);
+    }
+
+    /// Renews the patience of a client whose calls have no answer yet. Unlike those that wait, they still end if
+    /// the owner freezes.
+    pub(crate) fn still_working(&mut self, connection: u64) {
+        self.add(CallId { connection, number: 0 }, &STILL_WORKING, Needs::Nothing);
     }
 
     fn add(&mut self, call: CallId, frame: &Frame<'_>, needs: Needs) {

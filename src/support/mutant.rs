@@ -286,6 +286,18 @@ mutants! {
     SharingSyncUndelayed "sharing-sync-undelayed" "the fastest client starts a sync that the other busy ones miss",
     SharingLateAwaited "sharing-late-awaited" "an owner delays its syncs for a client that is always late",
     SharingAnswersUnwatched "sharing-answers-unwatched" "no thread reads the answers after a caller has read its own",
+    StreamsAnswersEarly "streams-answers-early" "an append to a stream returns before its sync",
+    StreamsVersionUnchecked "streams-version-unchecked" "an append ignores the version that it expects",
+    StreamsRepeatUnfound "streams-repeat-unfound" "a new owner does not look whether a repeated append is stored",
+    StreamsIdUnchecked "streams-id-unchecked" "a repeated append takes another writer's event for its own",
+    StreamsAnyRepeated "streams-any-repeated" "an append at any version is sent again after a takeover",
+    StreamsAnswersBehind "streams-answers-behind" "the index of streams answers before it has caught up with the log",
+    StreamsRunUnverified "streams-run-unverified" "the checksums of a run are ignored",
+    StreamsHistoryUnchecked "streams-history-unchecked" "a run of another history of the log is trusted",
+    StreamsLossesUnchecked "streams-losses-unchecked" "a run from before a repair is trusted",
+    StreamsDamageIgnored "streams-damage-ignored" "a damaged record counts as belonging to no stream",
+    StreamsMemoryUnbounded "streams-memory-unbounded" "the index grows in memory for ever if no run can be written",
+    StreamsUnmarked "streams-unmarked" "a log of streams gets no mark, so a Log can write to it",
 }
 
 #[cfg(feature = "_mutants")]

@@ -7,7 +7,7 @@
 /// row do not know each other.
 pub(super) const LAYERS: &[&[&str]] = &[
     &["objects", "appender"],
-    &["backup", "queue"],
+    &["backup", "queue", "streams"],
     &["sharing"],
     &["log"],
     &["engine", "repair"],
@@ -102,8 +102,8 @@ pub(super) const RESERVED: &[(&str, &[&str])] = &[
     ("getrandom", &["disk/os/"]),
     // `mutant.rs` reads an environment variable, but only in test builds.
     ("std::env", &["disk/os/", "support/mutant.rs"]),
-    // The last four convert the times that a caller passes or gets. They do not read the clock.
-    ("SystemTime", &["disk/os/", "log/times.rs", "log/record.rs", "backup/choose.rs", "queue/list.rs"]),
+    // All but the first convert the times that a caller passes or gets. They do not read the clock.
+    ("SystemTime", &["disk/os/", "log/times.rs", "log/record.rs", "backup/choose.rs", "queue/list.rs", "streams/event.rs"]),
     // Only background work, metrics, time-outs and the wait before a commit depend on elapsed time.
     ("Instant", &["support/", "engine/threads.rs", "engine/commit_delay.rs"]),
     ("std::thread", &["support/sync.rs", "support/parking.rs"]),
@@ -142,6 +142,9 @@ pub(super) const PURE: &[&str] = &[
     "queue/writer/isolation.rs",
     "queue/writer/tally.rs",
     "queue/writer/timers.rs",
+    "streams/encoding.rs",
+    "streams/messages.rs",
+    "streams/table.rs",
     "sharing/frames.rs",
     "sharing/health.rs",
     "recovery/plan.rs",

@@ -268,7 +268,7 @@ impl Disk for OsDisk {
         crate::support::sync::deadline::steady_millis()
     }
 
-    #[cfg(all(feature = "queue", any(target_os = "linux", target_os = "macos")))]
+    #[cfg(all(any(feature = "queue", feature = "streams"), any(target_os = "linux", target_os = "macos")))]
     fn sharing_host(&self, directory: &Path) -> io::Result<Option<Arc<dyn super::host::Host>>> {
         let disk = Arc::new(OsDisk { serves_clients: true, ..*self });
         Ok(Some(Arc::new(sharing::OsHost::new(disk, self.permissions, directory)?)))

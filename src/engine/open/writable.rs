@@ -14,6 +14,7 @@ use crate::engine::core::Parts;
 use crate::engine::shared::view::View;
 use crate::engine::tail::{Active, Gate, Sizes, Tail};
 use crate::error::{Error, Result};
+use crate::format::event::has_streams;
 use crate::format::names;
 use crate::manifest::file::{ManifestFile, is_of_queue, lend_reserve};
 use crate::manifest::log_directory::{self, durable_directory};
@@ -50,6 +51,9 @@ pub(crate) fn open(options: &Options, directory: &Path, source: &dyn PartSource)
     let redo = Redo::find(outside, disk, directory, source)?;
     let view = Arc::new(redo.view(options.disk.clone(), directory));
     let findings = recovery::inspect(view.as_ref(), directory, Depth::Opening)?;
+    if let Some(state) = findings.manifest.state() {
+        check_writer(options, directory, state)?;
+    }
     let mut replayed = None;
     let planned = recovery::plan(&findings, options.on_damage).map_err(|error| redo.explain(error))?;
     let (parts, recovery) = match planned {
@@ -78,6 +82,18 @@ pub(crate) fn open(options: &Options, directory: &Path, source: &dyn PartSource)
     parts.manifest.iter().for_each(|manifest| manifest.watermark().create());
     tracing::info!(directory = %directory.display(), %recovery, "opened");
     Ok(Opened { parts, recovery, lock: Some(held), needs_refresh: false, replayed })
+}
+
+/// Any other writer would break the versions of streams. And streams would make a queue lose its jobs.
+fn check_writer(options: &Options, directory: &Path, state: &State) -> Result<()> {
+    let why = match options.serves_streams {
+        false if has_streams(&state.meta) => "has streams. Open it as Streams, or read-only",
+        true if is_of_queue(state) => {
+            "has a queue, not streams. Open it as that, or choose another directory"
+        }
+        _ => return Ok(()),
+    };
+    Err(Error::InvalidOption { option: "directory", why: format!("{} {why}", names::shell(directory)) })
 }
 
 /// After a kill, the end of a repair may not be durable. A power cut would then resume that repair on a log

@@ -3,9 +3,7 @@
 //! Only the job's own record has the key. The memory and the listings have its hash. Invariant: equal hashes
 //! prove nothing, so whoever looks for a key reads that record.
 
-use std::hash::Hasher;
-
-use crate::format::fields::Decoder;
+use crate::format::fields::{Decoder, stable_hash};
 
 /// The priority, and the length of the key.
 const FIXED_BYTES: usize = 2;
@@ -39,7 +37,7 @@ impl<'a> Label<'a> {
     }
 
     pub(super) fn digest(self) -> Digest {
-        let key_hash = if self.key.is_empty() { 0 } else { hash(self.key) };
+        let key_hash = if self.key.is_empty() { 0 } else { stable_hash(self.key) };
         Digest { priority: self.priority, key_length: self.key_length(), key_hash }
     }
 
@@ -84,14 +82,6 @@ fn length(priority: i8, key_length: usize) -> usize {
     if priority == 0 && key_length == 0 { 0 } else { (FIXED_BYTES + key_length).next_multiple_of(ALIGNMENT) }
 }
 
-/// SipHash-2-4 with a key of zeros. Strangers can choose keys, but cannot give many of them one hash.
-#[expect(deprecated, reason = "listings store the hash, and the newer hasher may change its algorithm")]
-pub(super) fn hash(key: &[u8]) -> u64 {
-    let mut hasher = std::hash::SipHasher::new();
-    hasher.write(key);
-    hasher.finish()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -121,6 +111,6 @@ mod tests {
     /// The value is from `openssl mac SIPHASH`.
     #[test]
     fn the_hash_is_the_documented_one() {
-        assert_eq!(hash(b"nightly report").swap_bytes(), 0xF823_44A1_98C3_AB6F);
+        assert_eq!(stable_hash(b"nightly report").swap_bytes(), 0xF823_44A1_98C3_AB6F);
     }
 }

@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::label;
 use super::read::{self, Scan, Scanned};
 use super::record::{Event, Run};
 use super::state::State;
 use crate::error::Result;
+use crate::format::fields::stable_hash;
 use crate::log::{Log, Record};
 use crate::manifest::OffsetRanges;
 
@@ -63,7 +63,7 @@ impl MissingJobs {
     }
 
     pub(crate) fn id_of_key(&self, key: &[u8]) -> Option<u64> {
-        self.ids_of_keys.get(&label::hash(key)).copied().filter(|id| self.ids.contains(*id))
+        self.ids_of_keys.get(&stable_hash(key)).copied().filter(|id| self.ids.contains(*id))
     }
 
     /// Moves these jobs here from `state`. Counting them is up to the caller.

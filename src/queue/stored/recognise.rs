@@ -7,12 +7,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::record::{self, Event};
-use crate::disk::{self, Disk, OpenMode};
+use crate::disk::{self, Disk};
 use crate::error::{Error, Result};
 use crate::format::names;
 use crate::log::Log;
 use crate::options::{DamagePolicy, Options};
-use crate::segment::store::{FIRST_FRAME, Head, SECTOR, Store};
+use crate::segment::first_record;
 
 /// Up to three of them are prepared, and have no record yet.
 const NEWEST_STORES: usize = 6;
@@ -30,7 +30,8 @@ pub(crate) fn content(disk: &Arc<dyn Disk>, directory: &Path) -> Option<Content>
     let disk = entered.disk.as_ref();
     let entries = disk::retry_interrupted(|| disk.list(&entered.directory)).ok()?;
     let mut ids = entries.iter().filter_map(|entry| names::id_of_store(&entry.name));
-    let begins_with = |id, test: fn(&[u8]) -> bool| first_record_is(disk, &entered.directory, id, test);
+    let begins_with =
+        |id, test: fn(&[u8]) -> bool| Some(test(first_record(disk, &entered.directory, id)?.bytes()));
     if ids.find_map(|id| begins_with(id, record::is_of_queue))? {
         return Some(Content::Queue);
     }
@@ -42,17 +43,6 @@ pub(crate) fn content(disk: &Arc<dyn Disk>, directory: &Path) -> Option<Content>
 
 pub(crate) fn is_queue(disk: &Arc<dyn Disk>, directory: &Path) -> bool {
     content(disk, directory) == Some(Content::Queue)
-}
-
-fn first_record_is(disk: &dyn Disk, directory: &Path, id: u64, test: fn(&[u8]) -> bool) -> Option<bool> {
-    let path = directory.join(names::store(id));
-    let file = disk::retry_interrupted(|| disk.open(&path, OpenMode::Read)).ok()?;
-    let mut sector = [0; SECTOR];
-    disk::read_exact_at(file.as_ref(), &mut sector, 0).ok()?;
-    let head = Head::parse(&sector)?;
-    let store = Store::open(disk, directory, &head.uuid, id, OpenMode::Read, u64::MAX, 0).ok()?;
-    let first = store.read_buffered(FIRST_FRAME, 0, Some(store.seed()), None).ok()?.payload;
-    Some(test(first.bytes()))
 }
 
 pub(crate) fn store_ids(disk: &dyn Disk, directory: &Path) -> Vec<u64> {

@@ -7,7 +7,7 @@ use std::borrow::Borrow;
 use std::ops::Range;
 
 use super::backlog::Backlog;
-use super::label::{self, Digest, Label};
+use super::label::{Digest, Label};
 use super::part::{self, Item};
 use super::ready::Ready;
 use super::reasons::Reasons;
@@ -17,6 +17,7 @@ use super::restarts::Restarts;
 use super::sorted::merge;
 use super::status::{Delay, Stage, Status};
 use super::table::{Entry, Table};
+use crate::format::fields::stable_hash;
 use crate::support::mutant::{self, Mutant};
 
 /// One call makes at most this many delayed jobs ready.
@@ -396,7 +397,7 @@ impl State {
 
     /// The jobs that may hold `key`.
     pub(crate) fn ids_with_hash_of(&self, key: &[u8]) -> Vec<u64> {
-        let hash = label::hash(key);
+        let hash = stable_hash(key);
         let pairs = self.table.indexes.keys.iter_from((hash, 0));
         pairs.take_while(|(other, _)| *other == hash).map(|(_, id)| *id).collect()
     }

@@ -10,11 +10,13 @@ use std::ops::Range;
 
 use super::manifest::VALUES_LOST;
 use crate::disk;
+use crate::format::event::{StoredEvent, mark_streams};
 use crate::format::names;
 use crate::manifest::catalog::{self, Catalog};
 use crate::manifest::{self, Epoch, Reading, State, consumers_in};
 use crate::recovery::SegmentFindings;
 use crate::repair::files::places::{FileAt, Reach};
+use crate::segment::first_record;
 
 /// The MANIFEST of a backup.
 pub(crate) struct Saved {
@@ -104,6 +106,14 @@ pub(crate) fn restore(
         saved.end,
         state.meta.len() - known
     ));
+}
+
+/// Without its mark, a `Log` or an older release could write to a log of streams.
+pub(crate) fn restore_mark_of_streams(reach: Reach<'_>, state: &mut State) {
+    let first = state.segments.keys().find_map(|id| first_record(reach.disk, reach.directory, *id));
+    if first.is_some_and(|first| StoredEvent::decode(first.bytes()).is_some()) {
+        mark_streams(&mut state.meta);
+    }
 }
 
 /// Names each consumer that the repair loses or may move back. `before` has the values that the

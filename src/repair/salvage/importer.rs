@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 use crate::disk::{self, Disk, DiskLock, Entered, OpenMode};
 use crate::error::{Error, Oversized, Result};
+use crate::format::event::{StoredEvent, mark_streams};
 use crate::format::frame::{
     HEADER_BYTES, Kind, MAX_PAYLOAD_BYTES, PayloadChecksum, TIMED_EVERY, frame_bytes,
 };
@@ -250,6 +251,9 @@ impl Importer {
         let may_be_queue = self.records == 0 || self.queue_segment_bytes.is_some();
         if may_be_queue && !mutant::on(Mutant::QueueCopiedWhole) {
             self.queue_segment_bytes = queue::segment_bytes_from(payload, self.queue_segment_bytes);
+        }
+        if self.records == 0 && StoredEvent::decode(payload).is_some() {
+            mark_streams(&mut self.state.meta);
         }
         let gap = offset - self.next;
         if self.is_full(gap, frame_bytes(length)) {
