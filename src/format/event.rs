@@ -54,6 +54,13 @@ impl<'a> StoredEvent<'a> {
         Some(StoredEvent { append_id, nanos, version, stream, data: fields.0 })
     }
 
+    /// Returns the record, or `None` if the version or the name is not valid.
+    pub fn encode(&self) -> Option<Vec<u8>> {
+        let mut out = Encoder::default();
+        (self.stream.len() <= MAX_STREAM_NAME_BYTES).then(|| self.encode_into(&mut out))?;
+        StoredEvent::decode(&out.0).is_some().then_some(out.0)
+    }
+
     pub(crate) fn encode_into(&self, out: &mut Encoder) {
         out.raw(&MAGIC).u64(self.append_id).u64(self.nanos).u64(self.version);
         out.short_bytes(self.stream.as_bytes()).raw(self.data);

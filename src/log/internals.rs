@@ -12,6 +12,7 @@ use super::journal_setting::JournalSetting;
 use super::scrub::mend;
 use crate::disk;
 use crate::error::{Error, Result};
+use crate::format::event::{MARK, MARK_KEY};
 use crate::options::Options;
 use crate::recovery::redo::JournalCache;
 
@@ -40,6 +41,9 @@ pub trait LogInternals {
     /// See [`Log::put_meta`].
     fn seal(&self) -> Result<()>;
 
+    /// Whether the log belongs to `Streams`.
+    fn has_streams(&self) -> Result<bool>;
+
     /// Whether the log takes this named value for a consumer, its snapshots or the age of records.
     fn is_own_value(&self, key: &str, value: &[u8]) -> Result<bool>;
 }
@@ -52,6 +56,10 @@ impl LogInternals for Log {
     fn newest_within(&self, bytes: u64) -> Result<u64> {
         let end = self.durable_end();
         Ok(self.core()?.shared.view_to_keep().newest_within(bytes, end))
+    }
+
+    fn has_streams(&self) -> Result<bool> {
+        Ok(self.meta(MARK_KEY)?.is_some_and(|mark| mark == MARK))
     }
 
     fn max_record_bytes(&self) -> u32 {

@@ -11,6 +11,7 @@ use crate::format::event::{FIXED_BYTES, MARK, MARK_KEY, MAX_STREAM_NAME_BYTES, S
 use crate::format::frame::MAX_PAYLOAD_BYTES;
 use crate::format::names;
 use crate::log::Log;
+use crate::log::internals::LogInternals;
 use crate::options::{Durability, Options};
 use crate::segment::first_record;
 use crate::support::mutant::{self, Mutant};
@@ -67,7 +68,7 @@ pub(super) fn open_log(options: Options, directory: &Path) -> Result<Log> {
     let log = options.open(directory)?;
     // Damage can make the log read-only.
     log.engine()?.check_writable()?;
-    if log.meta(MARK_KEY)?.is_none_or(|mark| mark != MARK) && !mutant::on(Mutant::StreamsUnmarked) {
+    if !log.has_streams()? && !mutant::on(Mutant::StreamsUnmarked) {
         check_first_record(&log)?;
         log.put_meta(MARK_KEY, MARK)?;
     }

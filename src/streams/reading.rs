@@ -230,6 +230,19 @@ impl EventFollower {
         now(self.step(timeout, Mode::Blocking))
     }
 
+    /// Like [`EventFollower::wait`], without blocking the thread. Dropping the future loses no event.
+    ///
+    /// # Errors
+    /// See [`EventFollower::wait`].
+    pub async fn wait_async(&mut self, timeout: Duration) -> Result<Option<Event>> {
+        self.step(timeout, Mode::Async).await
+    }
+
+    /// How many events it can return without asking the serving process.
+    pub fn fetched(&self) -> usize {
+        self.fetched.len()
+    }
+
     /// Waits for the next event without blocking the thread. Returns `None` once the streams are closed. For the
     /// errors, see [`EventFollower::wait`]. Dropping the future loses no event.
     pub async fn next(&mut self) -> Option<Result<Event>> {

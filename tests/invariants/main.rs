@@ -87,6 +87,7 @@ mod shelf;
 mod size_limit;
 mod snapshots;
 mod space_ahead_and_behind;
+mod streams;
 mod times;
 mod unsynced_bound;
 mod values;

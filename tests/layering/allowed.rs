@@ -103,7 +103,17 @@ pub(super) const RESERVED: &[(&str, &[&str])] = &[
     // `mutant.rs` reads an environment variable, but only in test builds.
     ("std::env", &["disk/os/", "support/mutant.rs"]),
     // All but the first convert the times that a caller passes or gets. They do not read the clock.
-    ("SystemTime", &["disk/os/", "log/times.rs", "log/record.rs", "backup/choose.rs", "queue/list.rs", "streams/event.rs"]),
+    (
+        "SystemTime",
+        &[
+            "disk/os/",
+            "log/times.rs",
+            "log/record.rs",
+            "backup/choose.rs",
+            "queue/list.rs",
+            "streams/event.rs",
+        ],
+    ),
     // Only background work, metrics, time-outs and the wait before a commit depend on elapsed time.
     ("Instant", &["support/", "engine/threads.rs", "engine/commit_delay.rs"]),
     ("std::thread", &["support/sync.rs", "support/parking.rs"]),

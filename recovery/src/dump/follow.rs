@@ -53,6 +53,7 @@ impl Printer<'_> {
         let Selection { offsets: ref at, since, until, limit, waits } = *selection;
         let mut follower = log.follow(at.start.max(log.offsets().start));
         let mut shown = 0;
+        let mut passed = 0;
         self.mark(bookmark.as_deref_mut(), follower.position())?;
         while shown < limit && follower.offset() < at.end {
             let offset = follower.offset();
@@ -76,18 +77,22 @@ impl Printer<'_> {
                     if time.zip(until).is_some_and(|(time, until)| time >= until) {
                         return Ok(());
                     }
-                    if time.zip(since).is_none_or(|(time, since)| time >= since) {
-                        self.tell_trouble()?;
+                    self.tell_trouble()?;
+                    if time.zip(since).is_none_or(|(time, since)| time >= since)
+                        && self.reading.wants(&record)
+                    {
                         self.record(&Shown {
                             offset,
                             bytes: &record,
                             time,
                             ends_batch: record.ends_batch(),
+                            event: self.reading.event(&record),
                         })?;
                         shown += 1;
                     }
                     self.mark(bookmark.as_deref_mut(), follower.position())?;
-                    if shown > 0 && shown % SAVE_EVERY == 0 {
+                    passed += 1;
+                    if passed % SAVE_EVERY == 0 {
                         self.flush()?;
                         bookmark.as_deref_mut().map(Bookmark::save).transpose()?;
                     }

@@ -9,6 +9,7 @@
 #![expect(clippy::disallowed_types, reason = "the time comes from the command line, not from a clock")]
 
 mod bookmark;
+mod events;
 mod follow;
 mod format;
 mod frames;
@@ -31,6 +32,7 @@ use crate::progress::Progress;
 use crate::read_only::ReadOnlyDisk;
 use crate::time::{self, Moment};
 use bookmark::Bookmark;
+use events::Reading;
 use format::{Format, Shown};
 
 /// Prints records.
@@ -62,6 +64,9 @@ pub(crate) struct Arguments {
     /// Prints only the last COUNT records. With --follow, it then waits for new ones.
     #[arg(long, value_name = "COUNT", conflicts_with_all = ["frames", "consumer"])]
     last: Option<u64>,
+    /// Prints only the events of this stream.
+    #[arg(long, value_name = "NAME", conflicts_with = "frames")]
+    stream: Option<String>,
     /// The format of the records.
     #[arg(long, value_enum, default_value_t = Format::Text)]
     format: Format,
@@ -104,7 +109,8 @@ pub(crate) fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Fa
 fn records(arguments: &Arguments, output: &mut Output) -> Result<Exit, Failure> {
     let directory = &arguments.directory.path;
     let log = open(directory)?;
-    let mut selection = selection::select(&log, arguments, output)?;
+    let reading = Reading::of(&log, arguments)?;
+    let mut selection = selection::select(&log, arguments, reading, output)?;
     let open_bookmark = |name: &String| Bookmark::open(directory, name, output.destination());
     let mut bookmark = arguments.consumer.as_ref().map(open_bookmark).transpose()?;
     if let Some(bookmark) = &bookmark {
@@ -116,7 +122,8 @@ fn records(arguments: &Arguments, output: &mut Output) -> Result<Exit, Failure> 
     }
     remark_on_snapshot(&log, arguments, output)?;
     let progress = Progress::open_ended(shows_progress(arguments, output));
-    let mut printer = Printer { output, progress, format: arguments.format, trouble: None, unreadable: 0 };
+    let mut printer =
+        Printer { output, progress, format: arguments.format, reading, trouble: None, unreadable: 0 };
     if let Some(bookmark) = &mut bookmark {
         printer.consume(&log, &selection, bookmark)?;
     } else if arguments.follow {
@@ -217,6 +224,7 @@ struct Printer<'a> {
     output: &'a mut Output,
     progress: Progress,
     format: Format,
+    reading: Reading<'a>,
     trouble: Option<Trouble>,
     unreadable: u64,
 }
@@ -238,10 +246,13 @@ impl Printer<'_> {
                 Ok(None) => break,
                 Ok(Some(record)) => {
                     self.tell_trouble()?;
-                    let (time, ends_batch) = (record.time(), record.ends_batch());
-                    self.record(&Shown { offset, bytes: record.bytes(), time, ends_batch })?;
+                    if self.reading.wants(&record) {
+                        let (time, ends_batch) = (record.time(), record.ends_batch());
+                        let event = self.reading.event(&record);
+                        self.record(&Shown { offset, bytes: record.bytes(), time, ends_batch, event })?;
+                        shown += 1;
+                    }
                     self.progress.record();
-                    shown += 1;
                     at.start = reader.offset();
                     continue;
                 }
@@ -348,7 +359,7 @@ impl Printer<'_> {
     }
 
     fn record(&mut self, record: &Shown<'_>) -> Result<(), Failure> {
-        if self.format == Format::Lines && record.bytes.contains(&b'\n') {
+        if self.format == Format::Lines && record.data().contains(&b'\n') {
             self.flush()?;
             return Err(Failure::Said(format!(
                 "record {} contains a newline, so it does not fit on one line. Use --format json",

@@ -8,6 +8,7 @@ use std::time::SystemTime;
 use stonelog::Log;
 
 use super::Arguments;
+use super::events::Reading;
 use crate::exit::Failure;
 use crate::output::Output;
 
@@ -37,7 +38,12 @@ pub(super) fn check(arguments: &Arguments) -> Result<(), Failure> {
     Ok(())
 }
 
-pub(super) fn select(log: &Log, arguments: &Arguments, output: &mut Output) -> Result<Selection, Failure> {
+pub(super) fn select(
+    log: &Log,
+    arguments: &Arguments,
+    reading: Reading<'_>,
+    output: &mut Output,
+) -> Result<Selection, Failure> {
     let since = arguments.since.as_ref().map(|since| since.take("--since", output));
     let until = arguments.until.as_ref().map(|until| until.take("--until", output));
     let (mut offsets, held) = (arguments.offsets(), log.offsets());
@@ -51,7 +57,11 @@ pub(super) fn select(log: &Log, arguments: &Arguments, output: &mut Output) -> R
     if let Some(count) = arguments.last {
         let before_until = until.map(|until| log.offset_at(until)).transpose()?;
         let existing = offsets.start.max(start)..offsets.end.min(before_until.unwrap_or(end));
-        offsets.start = start_of_last(log, &existing, count).unwrap_or(offsets.start);
+        let first = match reading {
+            Reading::Records | Reading::Events => start_of_last(log, &existing, count),
+            Reading::Stream(_) => reading.start_of_last(log, &existing, count),
+        };
+        offsets.start = first.unwrap_or(offsets.start);
     }
     if let Some(from) = arguments.from.filter(|_| offsets.start < start) {
         output.remark(&format!(

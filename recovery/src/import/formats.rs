@@ -7,6 +7,8 @@ use std::io::{self, BufRead, BufReader, Read};
 use std::ops::Range;
 
 use serde::Deserialize;
+use stonelog::MAX_STREAM_NAME_BYTES;
+use stonelog::internals::StoredEvent;
 
 use super::compressed::Compression;
 use super::json::{BAD_HEX, Split};
@@ -206,6 +208,10 @@ struct Object {
     offset: Option<u64>,
     time: Option<String>,
     ends_batch: Option<bool>,
+    stream: Option<String>,
+    version: Option<u64>,
+    event_time: Option<String>,
+    append_id: Option<String>,
     length: Option<u64>,
     text: Option<String>,
     hex: Option<String>,
@@ -240,12 +246,31 @@ impl Object {
                 bytes.len()
             ));
         }
-        let nanos = self.time.map(|time| {
-            let nanos = time.parse::<jiff::Timestamp>().ok().map(|time| time.as_nanosecond());
-            let nanos = nanos.and_then(|nanos| u64::try_from(nanos).ok());
-            nanos.ok_or("`time` must look like 2026-01-31T12:00:00Z, and lie between 1970 and 2553")
-        });
+        let nanos = self.time.map(|time| nanos_of("time", &time)).transpose()?;
+        let bytes = match (&self.stream, self.version, &self.event_time, &self.append_id) {
+            (None, None, None, None) => bytes,
+            (Some(stream), Some(version), Some(time), Some(id)) => {
+                record_of_event(stream, version, time, id, &bytes)?
+            }
+            _ => return Err("an event needs `stream`, `version`, `event_time` and `append_id`".to_string()),
+        };
         let ends_batch = self.ends_batch.unwrap_or(true);
-        Ok(Item::Record { offset: self.offset, nanos: nanos.transpose()?, ends_batch, bytes })
+        Ok(Item::Record { offset: self.offset, nanos, ends_batch, bytes })
     }
+}
+
+fn nanos_of(field: &str, time: &str) -> Result<u64, String> {
+    let nanos = time.parse::<jiff::Timestamp>().ok().map(|time| time.as_nanosecond());
+    let nanos = nanos.and_then(|nanos| u64::try_from(nanos).ok());
+    nanos.ok_or_else(|| {
+        format!("`{field}` must look like 2026-01-31T12:00:00Z, and lie between 1970 and 2553")
+    })
+}
+
+fn record_of_event(stream: &str, version: u64, time: &str, id: &str, data: &[u8]) -> Result<Vec<u8>, String> {
+    let append_id = u64::from_str_radix(id, 16).map_err(|_| "`append_id` must have up to 16 hex digits")?;
+    let event = StoredEvent { append_id, nanos: nanos_of("event_time", time)?, version, stream, data };
+    event.encode().ok_or_else(|| {
+        format!("`stream` must have from 1 to {MAX_STREAM_NAME_BYTES} bytes, and `version` must lie from 1 to 2^62")
+    })
 }

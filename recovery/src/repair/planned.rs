@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use stonelog::internals::has_streams;
 use stonelog::internals::manifest::OffsetRanges;
 use stonelog::internals::repair::{Action, Basis, Done, FileAt, How, LossRefused, Plan, Recovered, Survey};
 use stonelog::internals::{manifest, names};
@@ -30,6 +31,7 @@ pub(crate) struct Planned {
     pub(crate) plan: Plan,
     /// The intact records that may belong to the batches of the lost ones.
     pub(super) neighbours: Vec<Neighbours>,
+    pub(super) has_streams: bool,
     /// `None` if the command neither writes nor reads a plan in JSON.
     digest: Option<String>,
     /// The losses that the operator accepts.
@@ -78,6 +80,7 @@ impl Planned {
             verb,
             unsearched: unsearched::list(directory, &plan, survey),
             neighbours: batches::neighbours(&plan, survey),
+            has_streams: survey.state().is_some_and(|state| has_streams(&state.meta)),
             directory: directory.to_path_buf(),
             basis,
             searched: String::new(),

@@ -18,6 +18,9 @@ use super::{batches, unsearched, words};
 use crate::lock::Holder;
 use crate::output::{self, BAD, FAINT, GOOD, ODD, Output, STRONG, styled};
 
+const VERSIONS_CAN_FALL: &str = "the lost records are events. A stream that loses its last events gets a lower \
+                                 version, so new events take those versions again. Other lost events read as errors";
+
 /// The maximum number of list items to print without `--all`.
 pub(super) const MOST_SHOWN: usize = 50;
 
@@ -87,6 +90,9 @@ pub(super) fn summary(planned: &Planned, extent: Extent, output: &mut Output) ->
     }
     if let Some(sentence) = batches::sentence(&planned.neighbours, most) {
         output.field(ODD, "batches", &sentence)?;
+    }
+    if planned.has_streams && !plan.loss.is_nothing() {
+        output.field(ODD, "streams", VERSIONS_CAN_FALL)?;
     }
     fields(output, ODD, "guess", plan.guesses.iter().map(words::comes_back), most)?;
     fields(output, GOOD, "repair", plan.recovered.iter().map(words::comes_back), most)?;

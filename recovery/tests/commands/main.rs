@@ -37,6 +37,7 @@ mod schema;
 mod shell;
 mod snapshots;
 mod stat_and_dump;
+mod streams;
 mod support;
 mod untouched;
 mod walkthroughs;

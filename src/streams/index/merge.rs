@@ -168,6 +168,7 @@ impl Output<'_> {
         self.written = self.end();
         self.buffer.clear();
         if self.written - self.synced > most_unsynced {
+            // No crash needs this sync, because a lost run is built again. It spares that time.
             disk::sync_file(self.folder.disk.as_ref(), self.file.file.as_ref())?;
             self.synced = self.written;
         }
@@ -176,6 +177,7 @@ impl Output<'_> {
 
     fn finish(mut self) -> io::Result<RunFile> {
         self.write(0)?;
+        // No crash needs this sync either.
         disk::sync_dir(self.folder.disk.as_ref(), &self.folder.path)?;
         Ok(self.file)
     }

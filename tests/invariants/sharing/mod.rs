@@ -1,4 +1,4 @@
-//! Several processes share a queue or a log: see "Several processes" in docs/library/GUARANTEES.md.
+//! Several processes share a queue or a log: see "Several processes" in docs/library/QUEUE-GUARANTEES.md.
 //!
 //! `machine` simulates the processes, their sockets and their clock. `handover` kills one at each step, and
 //! runs random worlds. `mishaps` disturbs each step of a takeover. `losses` lets failed syncs take back calls.
