@@ -35,7 +35,7 @@ jobs:
       - name: Formatting
         run: |
           cargo fmt --all -- --check
-          for package in benches/kafka benches/peers openraft python server/fuzz; do
+          for package in benches/kafka benches/peers benches/streams openraft python server/fuzz; do
             cargo fmt --manifest-path "$package/Cargo.toml" -- --check
           done
       - run: cargo clippy --workspace --all-targets -- -D warnings

@@ -149,6 +149,13 @@ fn of_library<'py>(py: Python<'py>, error: &Error) -> Exception<'py> {
             with_offset(py, "DamagedError", message, offset)
         }
         Error::Lost { offset } => with_offset(py, "DamagedError", message, Some(*offset)),
+        Error::UnexpectedVersion { stream, expected, version, .. } => {
+            let exception = plain(py, "UnexpectedVersionError", message)?;
+            exception.setattr("stream", stream)?;
+            exception.setattr("expected", expected)?;
+            exception.setattr("version", version)?;
+            Ok(exception)
+        }
         Error::IncompleteBatch { offsets, cause, .. } => {
             let exception = plain(py, "IncompleteBatchError", message)?;
             exception.setattr("offsets", py.get_type::<PyRange>().call1((offsets.start, offsets.end))?)?;
@@ -166,7 +173,9 @@ fn of_library<'py>(py: Python<'py>, error: &Error) -> Exception<'py> {
 
 fn class_of(error: &Error) -> &'static str {
     match error {
-        Error::RepairUnfinished { .. } | Error::BackupUnfinished { .. } => "DamagedError",
+        Error::RepairUnfinished { .. } | Error::BackupUnfinished { .. } | Error::LostEvents { .. } => {
+            "DamagedError"
+        }
         Error::NoSnapshot { .. } | Error::PositionMismatch { .. } => "OffsetError",
         Error::Locked { .. } | Error::Busy { .. } => "LockedError",
         Error::UnexpectedOffset { .. }

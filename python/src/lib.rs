@@ -23,6 +23,7 @@ mod slot;
 mod snapshots;
 #[cfg(unix)]
 mod socket;
+mod streams;
 mod units;
 mod waiting;
 mod warnings;
@@ -50,6 +51,7 @@ mod _native {
         queue::Queue,
         reading::{Batches, Consumer, Follower, Records},
         snapshots::{Snapshot, SnapshotWriter},
+        streams::{Pages, Streams},
         waiting::pause,
         warnings::{deliver_warnings, wait_for_warning},
     };

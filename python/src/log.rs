@@ -21,7 +21,7 @@ use crate::snapshots::{Snapshot, SnapshotWriter};
 use crate::units::{self, Micros, Offsets, Seconds, duration};
 use crate::waiting::{on_own_thread, open_when_free, waiting};
 
-/// The keyword arguments of `Log`, in a dictionary. `Appender` omits some.
+/// The keyword arguments of `Log`, in a dictionary. `Appender` and `Streams` omit some.
 #[derive(FromPyObject)]
 #[pyo3(from_item_all)]
 pub struct Settings {
@@ -39,8 +39,11 @@ pub struct Settings {
     #[pyo3(default)]
     max_record_bytes: Option<u32>,
     file_mode: Option<u32>,
+    #[pyo3(default)]
     max_bytes: Option<u64>,
+    #[pyo3(default)]
     max_records: Option<u64>,
+    #[pyo3(default)]
     max_age: Option<Seconds>,
     #[pyo3(default)]
     max_held_bytes: Option<u64>,

@@ -25,6 +25,7 @@ from ._errors import (
     OffsetError,
     QueueFullError,
     UnansweredError,
+    UnexpectedVersionError,
     UsageError,
 )
 from ._following import Consumer, Follower
@@ -33,6 +34,7 @@ from ._log import Log, Repaired
 from ._queue import Queue, QueueStats
 from ._records import Record, Records
 from ._snapshots import Snapshot
+from ._streams import Event, EventFollower, StreamIterator, Streams
 from ._worker import work
 
 __version__: str = _native.VERSION
@@ -49,6 +51,8 @@ __all__ = [
     "DamagedError",
     "DiskError",
     "Error",
+    "Event",
+    "EventFollower",
     "Follower",
     "ForkedError",
     "IncompleteBatchError",
@@ -67,12 +71,15 @@ __all__ = [
     "Records",
     "Repaired",
     "Snapshot",
+    "StreamIterator",
+    "Streams",
     "UnansweredError",
+    "UnexpectedVersionError",
     "UsageError",
     "work",
 ]
 
 # Tracebacks and pickles then name no private module.
-for _class in (Record, Error, *Error.__subclasses__()):
+for _class in (Record, Event, Error, UnexpectedVersionError, *Error.__subclasses__()):
     _class.__module__ = __name__
 del _class

@@ -50,6 +50,15 @@ class ConflictError(Error):
     """The call does not fit the stored state, and has changed nothing."""
 
 
+class UnexpectedVersionError(ConflictError):
+    """A stream does not have the version that an append has expected. Nothing was appended."""
+
+    stream: str = ""
+    expected: int = 0
+    version: int = 0
+    """The version that the stream has."""
+
+
 class QueueFullError(Error, queue.Full):
     """The queue has no room, so nothing was pushed."""
 

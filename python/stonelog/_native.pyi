@@ -4,8 +4,10 @@ import sys
 from collections.abc import Mapping, Sequence
 from typing import Any, final
 
+from ._errors import Error
 from ._jobs import JobInfo
 from ._records import Record
+from ._streams import Event
 
 __all__ = [
     "MAX_BATCH_BYTES",
@@ -18,11 +20,13 @@ __all__ = [
     "Internals",
     "Listing",
     "Log",
+    "Pages",
     "Pending",
     "Queue",
     "Records",
     "Snapshot",
     "SnapshotWriter",
+    "Streams",
     "Taken",
     "Wakes",
     "deliver_warnings",
@@ -38,6 +42,7 @@ type _Copied = tuple[int, _Offsets, _Offsets]
 type _HowToPush = tuple[float, int, bytes | None]
 type _FirstJob = tuple[int, bool]
 type _Places = list[tuple[Taken, int | None]]
+type _Parts = list[tuple[str, int | None, list[bytes]]]
 type _Wanted = tuple[int, int, bool]
 
 MAX_BATCH_BYTES: int
@@ -228,6 +233,26 @@ class Taken:
     def start_extend(self, place: int) -> Pending[object]: ...
     def put_back(self, place: int) -> None: ...
     def release(self, place: int | None, reason: str) -> None: ...
+
+@final
+class Pages[T]:
+    def next(self) -> tuple[list[T], bool]: ...
+    def start_next(self) -> Pending[tuple[list[T], bool]]: ...
+
+@final
+class Streams:
+    def __new__(cls, directory: str, settings: Mapping[str, object]) -> Streams: ...
+    def close(self) -> None: ...
+    def append(self, parts: _Parts) -> _Offsets: ...
+    def start_append(self, parts: _Parts) -> Pending[_Offsets]: ...
+    def version(self, stream: str) -> int: ...
+    def start_version(self, stream: str) -> Pending[int]: ...
+    def read(
+        self, stream: str | None, range: _Offsets, is_backwards: bool
+    ) -> Pages[Event | Error]: ...
+    def names(self, prefix: str) -> Pages[str | Error]: ...
+    def position(self, offset: int) -> str: ...
+    def resume(self, position: str, timeout: float) -> Pages[tuple[Event | Error, str]]: ...
 
 @final
 class Appender:

@@ -19,6 +19,7 @@ PAGES = [
     "docs/library/GUIDE.md",
     "docs/library/PYTHON.md",
     "docs/library/QUEUE.md",
+    "docs/library/STREAMS.md",
 ]
 
 

@@ -122,7 +122,8 @@ fn run_child(task: &str, store: &str, directory: &Path, number: u64) -> Result<(
         }
         "write" => {
             for batch in 0.. {
-                store.append(&Vec::from_iter((0..BATCH).map(|it| (name_of(hash((number, batch, it))), 0))))?;
+                store
+                    .append(&Vec::from_iter((0..BATCH).map(|it| (name_of(hash((number, batch, it))), 0))))?;
             }
         }
         _ => {
@@ -175,18 +176,19 @@ fn compare(titles: &[&str], mut measure: impl FnMut(usize) -> Result<Vec<f64>>) 
 fn load_both(shape: Shape, directory: &Path) -> Result<()> {
     let untimed = 0..shape.events / 10 * 9;
     let timed = untimed.end..shape.events;
+    let streams = stores::open("stonelog", directory)?;
+    let early = shape.load(streams.as_ref(), untimed.clone(), BATCH)?;
+    let ours = shape.load(streams.as_ref(), timed.clone(), BATCH)?;
+    drop(streams);
     // In batches of 500, this part would take SQLite many minutes.
     let bulk = stores::connect(&directory.join("sqlite"))?;
     bulk.execute_batch("PRAGMA cache_size = -2000000")?;
-    shape.load(&Mutex::new(bulk), untimed.clone(), 1_000_000)?;
-    let theirs = shape.load(stores::open("sqlite", directory)?.as_ref(), timed.clone(), BATCH)?;
-    let streams = stores::open("stonelog", directory)?;
-    let early = shape.load(streams.as_ref(), untimed, BATCH)?;
-    let ours = shape.load(streams.as_ref(), timed, BATCH)?;
-    drop(streams);
+    shape.load(&Mutex::new(bulk), untimed, 1_000_000)?;
+    let theirs = shape.load(stores::open("sqlite", directory)?.as_ref(), timed, BATCH)?;
     print_row("batches of 500, events/s", [ours.0, theirs.0]);
     print_row("the longest batch, ms (Stonelog's of all)", [ours.1.max(early.1), theirs.1]);
-    let per_event = |name: &str| Ok::<_, anyhow::Error>(bytes_in(&directory.join(name))? / shape.events as f64);
+    let per_event =
+        |name: &str| Ok::<_, anyhow::Error>(bytes_in(&directory.join(name))? / shape.events as f64);
     print_row("all files, bytes for an event", [per_event("stonelog")?, per_event("sqlite")?]);
     println!("| the index, bytes for an event | {:.1} | | |", per_event("stonelog/streams")?);
     Ok(())
@@ -196,7 +198,10 @@ fn run(parent: &Path, shape: Shape) -> Result<()> {
     ensure!(shape.streams > 0 && shape.events / shape.streams >= READ_EVENTS, "each stream needs 20 events");
     let temporary = tempfile::tempdir_in(parent)?;
     let directory = temporary.path();
-    println!("| {} events in {} streams | Stonelog | SQLite | ratio |\n|---|---|---|---|", shape.events, shape.streams);
+    println!(
+        "| {} events in {} streams | Stonelog | SQLite | ratio |\n|---|---|---|---|",
+        shape.events, shape.streams
+    );
     load_both(shape, directory)?;
     let open = [stores::open(NAMES[0], directory)?, stores::open(NAMES[1], directory)?];
     compare(&["reads of 20 events, /s"], |store| {
@@ -207,13 +212,17 @@ fn run(parent: &Path, shape: Shape) -> Result<()> {
     compare(&["appends from 16 threads, /s"], |store| Ok(vec![in_threads(open[store].as_ref())?]))?;
     compare(&["appends from 16 processes, /s"], |store| Ok(vec![in_processes(NAMES[store], directory)?]))?;
     drop(open);
-    compare(&["open and read after a kill, ms", "its memory, MiB"], |store| after_a_kill(NAMES[store], directory))
+    compare(&["open and read after a kill, ms", "its memory, MiB"], |store| {
+        after_a_kill(NAMES[store], directory)
+    })
 }
 
 fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     match Vec::from_iter(arguments.iter().map(String::as_str))[..] {
-        ["child", task, store, directory, number] => run_child(task, store, directory.as_ref(), number.parse()?),
+        ["child", task, store, directory, number] => {
+            run_child(task, store, directory.as_ref(), number.parse()?)
+        }
         [directory, events, streams] => {
             run(directory.as_ref(), Shape { events: events.parse()?, streams: streams.parse()? })
         }

@@ -27,7 +27,11 @@ pub trait Store: Sync {
 
 pub fn open(name: &str, directory: &Path) -> Result<Box<dyn Store>> {
     let place = directory.join(name);
-    Ok(if name == "sqlite" { Box::new(Mutex::new(connect(&place)?)) } else { Box::new(Streams::open(place)?) })
+    Ok(if name == "sqlite" {
+        Box::new(Mutex::new(connect(&place)?))
+    } else {
+        Box::new(Streams::open(place)?)
+    })
 }
 
 impl Store for Streams {
@@ -69,7 +73,8 @@ impl Store for Mutex<Connection> {
 
     fn read(&self, stream: &str, versions: Range<u64>) -> Result<Vec<Vec<u8>>> {
         let connection = self.lock().unwrap();
-        let query = "SELECT data FROM events WHERE stream = ? AND version >= ? AND version < ? ORDER BY version";
+        let query =
+            "SELECT data FROM events WHERE stream = ? AND version >= ? AND version < ? ORDER BY version";
         let mut select = connection.prepare_cached(query)?;
         let rows = select.query_map((stream, versions.start, versions.end), |row| row.get(0))?;
         Ok(rows.collect::<rusqlite::Result<_>>()?)

@@ -69,9 +69,7 @@ pub(super) trait Layer: Send + Sync {
     fn span(&self) -> Span;
 
     /// With `false`, it has no event of the name with this hash.
-    fn may_have(&self, _hash: u64) -> bool {
-        true
-    }
+    fn may_have(&self, hash: u64) -> bool;
 
     /// Finds the last group of `name` that begins at or below `version`, or else the next group.
     fn seek(&self, name: &[u8], version: u64) -> Attempt<Box<dyn Cursor + '_>>;

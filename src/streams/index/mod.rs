@@ -27,7 +27,7 @@ use layer::Layer;
 pub(super) use layer::{Attempt, Entry, Obstacle};
 pub(super) use layers::Layers;
 use run::Run;
-use table::Table;
+use table::{Table, TableSize};
 
 /// With this many, appends wait for a run, and fail if it cannot be written.
 const MOST_FROZEN: usize = 16;
@@ -35,20 +35,6 @@ const MOST_FROZEN: usize = 16;
 pub(super) const MOST_REBUILDS: u32 = 32;
 /// How often the owner looks whether a job has ended.
 pub(super) const JOB_PAUSE: Duration = Duration::from_millis(5);
-
-/// When a table is full. An opening has to read about that much of the log.
-#[derive(Debug, Clone, Copy)]
-struct TableSize {
-    events: u64,
-    record_bytes: u64,
-}
-
-impl TableSize {
-    fn for_segments_of(bytes: u64) -> TableSize {
-        let bytes = bytes.min(64 << 20);
-        TableSize { events: bytes / 2048, record_bytes: bytes / 4 }
-    }
-}
 
 pub(super) struct Index {
     layers: Layers,
@@ -70,12 +56,13 @@ impl Index {
         let folder = Folder::of(log)?;
         let start = log.offsets().start;
         let runs = folder.load(log, start)?;
-        let active = Table::empty_at(runs.last().map_or(start, |run| run.span().end));
+        let table_size = TableSize::for_segments_of(segment_bytes);
+        let active = Table::empty_at(runs.last().map_or(start, |run| run.span().end), table_size);
         Ok(Index {
             layers: Layers { runs, frozen: Vec::new(), active },
             log: log.clone(),
             folder: Arc::new(folder),
-            table_size: TableSize::for_segments_of(segment_bytes),
+            table_size,
             flush: None,
             merge: None,
             is_stalled: false,
@@ -107,10 +94,8 @@ impl Index {
     pub(super) fn push(&mut self, event: &StoredEvent<'_>) {
         let active = &mut self.layers.active;
         active.push(event);
-        if active.span().events >= self.table_size.events
-            || active.record_bytes() >= self.table_size.record_bytes
-        {
-            let next = Table::empty_at(active.span().end);
+        if active.has_reached(self.table_size) {
+            let next = Table::empty_at(active.span().end, self.table_size);
             self.layers.frozen.push(Arc::new(std::mem::replace(active, next)));
             self.is_stalled = false;
         }
@@ -126,7 +111,7 @@ impl Index {
         let start = frozen.first().map_or(active.span(), |table| table.span()).start;
         let wrong = runs.split_off(runs.partition_point(|run| run.span().end <= offset));
         frozen.clear();
-        *active = Table::empty_at(wrong.first().map_or(start, |run| run.span().start));
+        *active = Table::empty_at(wrong.first().map_or(start, |run| run.span().start), self.table_size);
         self.discard(wrong);
     }
 

@@ -5,11 +5,29 @@
 use std::collections::{BTreeMap, btree_map};
 use std::ops::Bound;
 
+use super::encoding::Filter;
 use super::layer::{Attempt, Cursor, Entry, Layer, Span, below};
 use crate::format::event::StoredEvent;
+use crate::format::fields::stable_hash;
+
+/// When a table is full. An opening has to read about that much of the log.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct TableSize {
+    pub(super) events: u64,
+    record_bytes: u64,
+}
+
+impl TableSize {
+    pub(super) fn for_segments_of(bytes: u64) -> TableSize {
+        let bytes = bytes.min(64 << 20);
+        TableSize { events: bytes / 2048, record_bytes: bytes / 4 }
+    }
+}
 
 pub(super) struct Table {
     streams: BTreeMap<Box<[u8]>, Vec<Entry>>,
+    /// It is much smaller than `streams`, so it stays in the processor's cache.
+    filter: Filter,
     span: Span,
     /// The size of its records, which an opening has to read.
     record_bytes: u64,
@@ -21,25 +39,30 @@ pub(super) fn stamp_of(event: &StoredEvent<'_>) -> u64 {
 }
 
 impl Table {
-    pub(super) fn empty_at(offset: u64) -> Table {
-        Table { streams: BTreeMap::new(), span: Span::empty_at(offset), record_bytes: 0 }
+    pub(super) fn empty_at(offset: u64, size: TableSize) -> Table {
+        let filter = Filter::for_names(usize::try_from(size.events).unwrap_or(0));
+        Table { streams: BTreeMap::new(), filter, span: Span::empty_at(offset), record_bytes: 0 }
     }
 
-    pub(super) fn record_bytes(&self) -> u64 {
-        self.record_bytes
+    pub(super) fn has_reached(&self, size: TableSize) -> bool {
+        self.span.events >= size.events || self.record_bytes >= size.record_bytes
     }
 
     /// Adds the log's next record.
     pub(super) fn push(&mut self, event: &StoredEvent<'_>) {
         let entry = Entry { version: event.version, offset: self.span.end };
         let name = event.stream.as_bytes();
-        if let Some(entries) = self.streams.get_mut(name) {
+        let hash = stable_hash(name);
+        if self.filter.may_have(hash)
+            && let Some(entries) = self.streams.get_mut(name)
+        {
             if entries.last().is_some_and(|last| last.version >= entry.version) {
                 entries.truncate(below(entries, entry.version).len());
             }
             entries.push(entry);
         } else {
             self.streams.insert(name.into(), vec![entry]);
+            self.filter.insert(hash);
             self.span.names += 1;
         }
         self.span.end += 1;
@@ -63,6 +86,10 @@ impl Table {
 impl Layer for Table {
     fn span(&self) -> Span {
         self.span
+    }
+
+    fn may_have(&self, hash: u64) -> bool {
+        self.filter.may_have(hash)
     }
 
     fn seek(&self, name: &[u8], _version: u64) -> Attempt<Box<dyn Cursor + '_>> {
