@@ -134,7 +134,7 @@ class Queue(QueueInternals):
 
     The queue hands out each job until a worker acknowledges it, across any crash. Delivery is at
     least once, so a job must be safe to run twice. In the repository, docs/library/QUEUE.md is the
-    introduction, and docs/library/GUARANTEES.md lists every promise with its exceptions.
+    introduction, and docs/library/QUEUE-GUARANTEES.md lists every promise with its exceptions.
 
     `for job in queue` and `async for job in queue` wait for jobs until you call `stop` or `close`.
     Use `with job:` in the body of the loop, because a job that the body does not finish stays

@@ -91,7 +91,7 @@ use stored::list::{PAGE_JOBS, Query};
 /// all calls return [`Error::Io`] with the kind `NotFound` within 10 seconds, and you must open the
 /// queue again.
 ///
-/// In the repository, `docs/library/QUEUE.md` is the introduction, and `docs/library/GUARANTEES.md`
+/// In the repository, `docs/library/QUEUE.md` is the introduction, and `docs/library/QUEUE-GUARANTEES.md`
 /// lists every promise with its exceptions.
 ///
 /// # A full queue or disk
@@ -271,7 +271,7 @@ impl Queue {
     /// suspect alone among the jobs of its handle, so that another crash shows which job is the
     /// cause. Other takes on the same handle can therefore get nothing for up to 10 seconds before
     /// the suspect starts, and for up to 10 seconds while it runs. So `None` does not prove that no
-    /// job is waiting. `docs/library/GUARANTEES.md` gives the limits of this isolation.
+    /// job is waiting. `docs/library/QUEUE-GUARANTEES.md` gives the limits of this isolation.
     ///
     /// # Errors
     /// - [`Error::Closed`] if another thread [closes](Queue::close) the queue.

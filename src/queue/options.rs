@@ -282,7 +282,7 @@ impl QueueOptions {
     /// Sharing does not work on Windows or with your own [`Disk`]. There, a second attempt to open
     /// the queue still returns [`Error::Locked`].
     ///
-    /// `docs/library/GUARANTEES.md` lists the promises of a shared queue with their exceptions.
+    /// `docs/library/QUEUE-GUARANTEES.md` lists the promises of a shared queue with their exceptions.
     pub fn shared(mut self, shared: bool) -> QueueOptions {
         self.is_shared = shared;
         self

@@ -41,7 +41,7 @@ impl PushOptions {
 
     /// Delays the job, so that no worker gets it until this time has passed. The delay can be up to
     /// ten years. It is stored with the job, so it survives a crash, and it follows the system
-    /// clock. `docs/library/GUARANTEES.md` says what happens if that clock is set wrongly.
+    /// clock. `docs/library/QUEUE-GUARANTEES.md` says what happens if that clock is set wrongly.
     pub fn delay(mut self, delay: Duration) -> PushOptions {
         self.delay = delay;
         self

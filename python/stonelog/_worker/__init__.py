@@ -38,7 +38,7 @@ def work(
     `if __name__ == "__main__":`.
 
     In the repository, docs/library/PYTHON.md shows how to deploy the worker, and
-    docs/library/GUARANTEES.md lists its promises with their exceptions.
+    docs/library/QUEUE-GUARANTEES.md lists its promises with their exceptions.
 
     Args:
         queues: One queue, or several. The worker takes jobs from several queues in turn.

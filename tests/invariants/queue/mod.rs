@@ -1,4 +1,4 @@
-//! The promises of a queue: see "A queue" in docs/library/GUARANTEES.md.
+//! The promises of a queue: see docs/library/QUEUE-GUARANTEES.md.
 //!
 //! `worlds` runs random calls against `model`, with crashes at every write. `progress` searches for a queue that
 //! cannot drain, and `fairness` for a job that bad ones hold up. The other modules tell one story each.

@@ -93,7 +93,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 ///
 /// Both closures run many times, and should make the same calls each time. With threads, the real clock or
 /// the order of a `HashMap`, each failure is still real, but the search can miss states, and a replay can
-/// differ. Shared queues and an [`Appender`](crate::Appender) start a thread, and are refused.
+/// differ. Shared queues, streams and an [`Appender`](crate::Appender) start a thread, and are refused.
 ///
 /// The first test installs a panic hook, which keeps the panics of the two closures off the terminal. Other
 /// panics go to the earlier hook.
