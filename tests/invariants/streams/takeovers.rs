@@ -98,7 +98,7 @@ impl Judge {
 
 impl Sent {
     fn check(&self, stored: &[(&u64, &Stored)]) {
-        let found = stored.first().map(|(first, _)| **first..**stored.last().unwrap().0 + 1);
+        let found = stored.first().map(|(first, _)| **first..stored.last().unwrap().0 + 1);
         assert!(self.offsets.as_ref().is_none_or(|told| *told == found), "{:?}: {stored:?}", self.offsets);
         let Some(offsets) = found else { return };
         let events = self.parts.iter().flat_map(|(stream, expected, count)| {
