@@ -16,9 +16,9 @@ from eventsourcing.persistence import (
     StoredEvent,
     Tracking,
 )
+from eventsourcing.system import ProcessApplication, SingleThreadedRunner, System
 from eventsourcing.tests import application as of_applications
 from eventsourcing.tests import persistence as of_recorders
-from eventsourcing.tests import projection as of_projections
 from eventsourcing.utils import Environment
 
 import stonelog
@@ -116,10 +116,6 @@ class TestExampleApplication(of_applications.ExampleApplicationTestCase):
     expected_factory_topic = "stonelog.eventsourcing:Factory"
 
 
-class TestProjection(of_projections.EventSourcedProjectionTestCase):
-    env = SETTINGS
-
-
 class Dog(Aggregate):
     def __init__(self):
         self.tricks = 0
@@ -144,6 +140,28 @@ def test_snapshots_come_in_any_order_and_survive_a_restart():
     assert [it.originator_version for it in school.snapshots.get(dog.id)] == [2, 9, 10]
     assert [school.repository.get(dog.id, version=it).tricks for it in (1, 5, None)] == [0, 4, 12]
     school.close()
+
+
+class School(Application):
+    pass
+
+
+class Register(ProcessApplication):
+    def policy(self, domain_event, processing_event):
+        if isinstance(domain_event, Dog.Learned):
+            processing_event.collect_events(Dog())
+
+
+def test_a_system_processes_each_event_once_across_restarts():
+    for rounds in (1, 2):
+        with SingleThreadedRunner(System([[School, Register]])) as runner:
+            dog = Dog()
+            dog.learn()
+            runner.get(School).save(dog)
+            recorder = runner.get(Register).recorder
+            assert recorder.max_tracking_id("School") == 2 * rounds
+            assert len(recorder.select_notifications(None, 9)) == rounds
+    assert sorted(os.listdir("store")) == ["Register", "School"]
 
 
 def test_notifications_skip_the_tracking():

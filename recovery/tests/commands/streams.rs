@@ -81,7 +81,7 @@ fn each_kind_of_copy_has_the_same_streams() {
     let [backup, restored, salvaged] = [(); 3].map(|()| Bench::empty());
     says(&bench.run("backup", &[text(&backup)]), 0, "");
     says(&run(&["restore", text(&backup), text(&restored)]), 0, "");
-    says(&bench.run("salvage", &[text(&salvaged)]), 0, "");
+    says(&bench.run("salvage", &["--out", text(&salvaged)]), 0, "");
     assert!(bench.path("streams").exists() && !backup.path("streams").exists());
     for copy in [imported, restored, salvaged] {
         assert_eq!(all_events(&copy), events);
@@ -91,11 +91,11 @@ fn each_kind_of_copy_has_the_same_streams() {
 #[test]
 fn an_incomplete_event_is_not_imported() {
     let (_, ran) = import(br#"{"stream":"a","version":1,"text":"x"}"#, &["json"]);
-    assert!(ran.code != 0 && ran.stderr.contains("an event needs"), "{}", ran.stderr);
+    says(&ran, 8, "an event needs");
     let line =
         br#"{"stream":"a","version":0,"event_time":"2026-01-31T12:00:00Z","append_id":"1","text":"x"}"#;
     let (_, ran) = import(line, &["json"]);
-    assert!(ran.code != 0 && ran.stderr.contains("`version` must"), "{}", ran.stderr);
+    says(&ran, 8, "`version` must");
 }
 
 #[test]

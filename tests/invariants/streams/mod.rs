@@ -8,15 +8,46 @@ mod model;
 mod stories;
 mod takeovers;
 
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use stonelog::disk::Disk;
 use stonelog::disk::sim::SimDisk;
+use stonelog::internals::host::Host;
+use stonelog::internals::wrap::DiskHooks;
 use stonelog::{Options, Streams};
 use testkit::DIRECTORY;
 use testkit::common::path;
 
 use crate::sharing::machine::Machine;
 
+/// A kill copies the simulated disk with its source of random numbers. Without this wrapper, an old process and
+/// a new one would give their appends the same ids.
+#[derive(Debug)]
+struct OwnRandom {
+    disk: Arc<dyn Disk>,
+    process: u64,
+}
+
+impl DiskHooks for OwnRandom {
+    fn inner(&self) -> &dyn Disk {
+        self.disk.as_ref()
+    }
+
+    fn sharing_host(&self, directory: &Path) -> io::Result<Option<Arc<dyn Host>>> {
+        self.disk.sharing_host(directory)
+    }
+
+    fn random(&self) -> u64 {
+        self.disk.random() ^ self.process
+    }
+}
+
 fn open_with(machine: &Machine, segment_bytes: u64) -> stonelog::Result<Streams> {
-    Options::new().segment_bytes(segment_bytes).disk(machine.spawn()).open_streams(DIRECTORY)
+    let process = machine.state().processes.len() as u64;
+    let disk = Arc::new(OwnRandom { disk: machine.spawn(), process });
+    Options::new().segment_bytes(segment_bytes).disk(disk).open_streams(DIRECTORY)
 }
 
 /// Opens them in a new process.

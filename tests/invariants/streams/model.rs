@@ -75,7 +75,7 @@ impl Model {
             for versions in [0..u64::MAX, start..start + dice.roll(50)] {
                 self.check_read(streams, stream, versions, dice.one_in(2));
             }
-            self.check_names(streams, &stream[..dice.roll(3) as usize]);
+            self.check_names(streams, &stream[..stream.len().min(dice.roll(3) as usize)]);
         }
         let start = dice.roll(self.end + 2);
         for offsets in [0..u64::MAX, start..start + dice.roll(50)] {

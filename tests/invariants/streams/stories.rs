@@ -195,7 +195,7 @@ fn input_beyond_a_limit_is_refused() {
     assert_eq!(what_of(streams.read(&name, ..).next_back().unwrap().err()), Oversized::StreamName);
     assert_eq!(what_of(streams.names(&name).next().unwrap().err()), Oversized::StreamName);
     assert_eq!(what_of(streams.append("a", 0, [&data]).err()), Oversized::Event);
-    assert_eq!(what_of(streams.append("a", 0, [&data[1..]; 10_000]).err()), Oversized::Append);
+    assert_eq!(what_of(streams.append("a", 0, vec![&data[1..]; 10_000]).err()), Oversized::Append);
     assert!(streams.append("", 0, ["x"]).unwrap_err().to_string().contains("its name is empty"));
     assert_eq!(streams.append(&"n".repeat(255), 0, [&data[1..]]).unwrap(), 0..1);
 

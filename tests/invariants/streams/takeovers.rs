@@ -220,11 +220,11 @@ fn run_with_death_at(step: u64) -> Option<u64> {
             1 => vec![("b".to_string(), Expected::Any, 2)],
             _ => vec![("b".to_string(), Expected::Any, 1), ("a".to_string(), known.into(), 2)],
         };
-        if !machine.is_dead(program.process) {
-            machine.finish(async {
-                program.append(parts).await.map(|()| judge.borrow().finish(&machine, Loss::LoseAll))
-            });
+        let mut append = std::pin::pin!(program.append(parts));
+        while !machine.is_dead(program.process) && poll(append.as_mut()).is_pending() {
+            machine.turn();
         }
+        judge.borrow().finish(&machine, Loss::LoseAll);
     }
     let steps = machine.state().steps;
     machine.state().fatal_steps.clear();
