@@ -88,7 +88,7 @@ impl Options {
     ///
     /// # Errors
     /// Those of [`Options::open`]. [`Error::InvalidOption`] if the directory has a plain log or a queue, if its
-    /// filesystem has no sockets, or with a retention, a journal, or an option that weakens durability.
+    /// filesystem has no sockets, or with a retention, a journal, or an option that weakens durability or reads.
     pub fn open_streams(self, directory: impl AsRef<Path>) -> Result<Streams> {
         let directory = directory.as_ref();
         open::check_options(&self)?;

@@ -22,6 +22,7 @@ pub(super) fn check_options(options: &Options) -> Result<()> {
     let conflicts = [
         (options.durability != Durability::Always, "durability", is_synced),
         (options.write_through, "write_through", is_synced),
+        (!options.verify_reads, "verify_reads", "a damaged event would spoil the index of the streams"),
         (options.readers_see_appended, "readers_see_appended", "streams show only durable events"),
         (
             options.retention.usual.any() || options.retention.held.any(),

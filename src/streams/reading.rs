@@ -259,7 +259,7 @@ impl EventFollower {
             self.position.epoch = page.epoch;
             self.fetched = page.items.into();
         }
-        self.position.offset += 1;
+        self.position.offset = self.position.offset.saturating_add(1);
         self.fetched.pop_front().transpose()
     }
 }

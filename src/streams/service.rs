@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::index::{Attempt, JOB_PAUSE, MOST_REBUILDS, Obstacle};
+use super::index::{Attempt, JOB_PAUSE, MOST_SETBACKS, Obstacle};
 use super::keeper::Keeper;
 use super::messages::{Append, PageWriter, Request, Window};
 use super::{open, scan};
@@ -52,7 +52,8 @@ struct Ticket {
     id: CallId,
     /// Whether it is an append that an earlier owner may have stored.
     may_be_stored: bool,
-    rebuilds: u32,
+    /// How often the index was found wrong, or could not be written.
+    setbacks: u32,
 }
 
 struct Serving {
@@ -112,9 +113,9 @@ impl Serving {
         match self.run(&mut ticket, request) {
             Ok(answer) => answers.answer(ticket.id, Ok(answer)),
             Err(Obstacle::Behind) => return Some(ticket),
-            Err(Obstacle::Wrong { offset, cause }) if ticket.rebuilds < MOST_REBUILDS => {
+            Err(Obstacle::Wrong { offset, cause }) if ticket.setbacks < MOST_SETBACKS => {
                 self.keeper.index.forget_from(offset, &cause);
-                return Some(Ticket { rebuilds: ticket.rebuilds + 1, ..ticket });
+                return Some(Ticket { setbacks: ticket.setbacks + 1, ..ticket });
             }
             Err(Obstacle::Failed(error) | Obstacle::Wrong { cause: error, .. }) => {
                 self.fail(&ticket, error, answers)
@@ -159,13 +160,22 @@ impl Serving {
         }
     }
 
+    /// The index could not go on. The calls that still need it get more tries, unless the disk is full.
+    fn note_setback(&mut self, error: &Error, answers: &mut Answers) {
+        for (ticket, body) in std::mem::take(&mut self.deferred) {
+            let request = Request::decode(&body).unwrap_or(Request::Open);
+            let Some(ticket) = self.try_call(ticket, &request, answers) else { continue };
+            if error.is_no_space() || ticket.setbacks >= MOST_SETBACKS {
+                self.fail(&ticket, error.clone(), answers);
+            } else {
+                self.deferred.push_back((Ticket { setbacks: ticket.setbacks + 1, ..ticket }, body));
+            }
+        }
+    }
+
     fn run_deferred(&mut self, answers: &mut Answers) {
         if let Err(error) = self.keeper.index.tend(!self.deferred.is_empty()) {
-            for (ticket, body) in std::mem::take(&mut self.deferred) {
-                let request = Request::decode(&body).unwrap_or(Request::Open);
-                let waiting = self.try_call(ticket, &request, answers);
-                waiting.inspect(|ticket| self.fail(ticket, error.clone(), answers));
-            }
+            self.note_setback(&error, answers);
         }
         while let Some((ticket, body)) = self.deferred.pop_front() {
             let request = Request::decode(&body).unwrap_or(Request::Open);
@@ -192,7 +202,7 @@ impl Service for Serving {
         }
         let request = Request::decode(call.body).ok_or(Garbage)?;
         let is_append = matches!(request, Request::Append(_));
-        let ticket = Ticket { id: call.id, may_be_stored: is_append && call.is_repeat, rebuilds: 0 };
+        let ticket = Ticket { id: call.id, may_be_stored: is_append && call.is_repeat, setbacks: 0 };
         let is_settled = match request {
             Request::Follow { from, .. } => self.make_wait(call, from, answers),
             _ => Ok(false),

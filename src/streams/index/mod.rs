@@ -31,8 +31,8 @@ use table::{Table, TableSize};
 
 /// With this many, appends wait for a run, and fail if it cannot be written.
 const MOST_FROZEN: usize = 16;
-/// A call fails, and merging ends, if runs are damaged more often than this. The disk may damage each new one.
-pub(super) const MOST_REBUILDS: u32 = 32;
+/// A call fails, and merging ends, after this many runs that were damaged or could not be written.
+pub(super) const MOST_SETBACKS: u32 = 32;
 /// How often the owner looks whether a job has ended.
 pub(super) const JOB_PAUSE: Duration = Duration::from_millis(5);
 
@@ -123,7 +123,7 @@ impl Index {
         }
     }
 
-    /// Does a short piece of work. `is_needed` says that a call waits. An error means that it would wait in vain.
+    /// Does a short piece of work. `is_needed` says that a call waits.
     pub(super) fn tend(&mut self, is_needed: bool) -> Result<()> {
         if self.is_stalled && !is_needed {
             self.finish_merge();
@@ -190,7 +190,7 @@ impl Index {
         if self.flush.is_none() && durable > 0 {
             self.flush = Some(Job::start(&self.log, &self.folder, frozen, 0..durable)?);
         }
-        if self.merge.is_none() && self.wrong_merges < MOST_REBUILDS && std::mem::take(&mut self.may_merge) {
+        if self.merge.is_none() && self.wrong_merges < MOST_SETBACKS && std::mem::take(&mut self.may_merge) {
             let events: Vec<u64> = runs.iter().map(|run| run.span().events).collect();
             if let Some(first) = first_to_merge(&events) {
                 self.merge = Some(Job::start(&self.log, &self.folder, runs, first..runs.len())?);

@@ -203,6 +203,7 @@ fn input_beyond_a_limit_is_refused() {
         Options::new().durability(Durability::Manual),
         Options::new().retention(Retention::new().max_records(5)),
         Options::new().write_through(true),
+        Options::new().verify_reads(false),
     ];
     for options in weaker {
         assert!(matches!(

@@ -306,7 +306,8 @@ fn disturb(machine: &Machine, process: usize, has_failing_disk: bool) {
 fn random_deaths_freezes_and_failed_syncs_break_no_promise() {
     let mut conflicts = 0;
     let mut elections = 0;
-    search::seeds(0..30, |seed| {
+    // With the last seed, the write of a run fails during a rebuild.
+    search::seeds((0..30).chain([9_310_447_092_123]), |seed| {
         let machine = Machine::new(seed);
         let judge = Rc::default();
         let mut tasks = Vec::new();
