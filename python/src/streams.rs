@@ -1,7 +1,7 @@
 //! Streams, and their iterators. `stonelog/_streams.py` is the other half.
 //!
-//! Invariant: an iterator hands over all that it has fetched in the step that fetches it. So a cancelled task
-//! loses no item.
+//! Invariant: an iterator keeps its last page until Python asks for the one after it. So an exception from a
+//! signal handler, or a cancellation, loses no item.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -115,8 +115,9 @@ enum Item {
 }
 
 /// It becomes a list, and a flag that says whether more can follow.
+#[derive(Clone, Default)]
 struct Page {
-    items: Vec<Item>,
+    items: Arc<[Item]>,
     has_more: bool,
 }
 
@@ -156,41 +157,61 @@ impl Source {
     }
 }
 
+struct Paging {
+    source: Source,
+    last: Page,
+    /// The first page has the number 1.
+    last_number: u64,
+}
+
+impl Paging {
+    fn page(&mut self, number: u64) -> Page {
+        if number > self.last_number {
+            let first = self.source.next();
+            self.turn(first);
+        }
+        self.last.clone()
+    }
+
+    async fn page_async(&mut self, number: u64) -> Page {
+        if number > self.last_number {
+            let first = self.source.next_async().await;
+            self.turn(first);
+        }
+        self.last.clone()
+    }
+
+    fn turn(&mut self, first: Option<Item>) {
+        self.last = self.source.page(first);
+        self.last_number += 1;
+    }
+}
+
 #[pyclass(frozen, module = "stonelog._native")]
 pub struct Pages {
-    source: Arc<Slot<Source>>,
+    paging: Arc<Slot<Paging>>,
 }
 
 impl Pages {
     fn of(source: Source) -> Pages {
-        Pages { source: Slot::new(source, IN_USE) }
-    }
-
-    fn next_async(&self) -> PyResult<impl Future<Output = stonelog::Result<Page>> + use<>> {
-        let mut source = self.source.lend()?;
-        Ok(async move {
-            let first = source.value().next_async().await;
-            Ok(source.value().page(first))
-        })
+        Pages { paging: Slot::new(Paging { source, last: Page::default(), last_number: 0 }, IN_USE) }
     }
 }
 
 #[pymethods]
 impl Pages {
-    fn next(&self, py: Python<'_>) -> PyResult<Page> {
+    fn page(&self, py: Python<'_>, number: u64) -> PyResult<Page> {
+        let mut paging = self.paging.lend()?;
         // A follower can wait for long, so Ctrl-C must reach it.
-        if self.source.change(|source| matches!(source, Source::Follower(..)))? {
-            return sleep_on(py, self.next_async()?);
+        if matches!(paging.value().source, Source::Follower(..)) {
+            return sleep_on(py, async move { Ok(paging.value().page_async(number).await) });
         }
-        let mut source = self.source.lend()?;
-        waiting(py, move || {
-            let first = source.value().next();
-            Ok(source.value().page(first))
-        })
+        waiting(py, move || Ok(paging.value().page(number)))
     }
 
-    fn start_next(&self) -> PyResult<Pending> {
-        Ok(Pending::new(self.next_async()?))
+    fn start_page(&self, number: u64) -> PyResult<Pending> {
+        let mut paging = self.paging.lend()?;
+        Ok(Pending::new(async move { Ok(paging.value().page_async(number).await) }))
     }
 }
 
@@ -200,14 +221,18 @@ impl<'py> IntoPyObject<'py> for Page {
     type Error = PyErr;
 
     fn into_pyobject(self, py: Python<'py>) -> PyResult<Self::Output> {
-        let exception = |error| Failure::Library(error).into_exception(py).into_bound_py_any(py);
+        let exception = |error: &stonelog::Error| {
+            Failure::Library(error.clone()).into_exception(py).into_bound_py_any(py)
+        };
         let event =
-            |event: stonelog::Result<Event>| event.map_or_else(exception, |event| make_event(py, &event));
+            |read: &stonelog::Result<Event>| read.as_ref().map_or_else(exception, |it| make_event(py, it));
         let list = PyList::empty(py);
-        for item in self.items {
+        for item in &*self.items {
             list.append(match item {
                 Item::Event(read) => event(read)?,
-                Item::Name(name) => name.map_or_else(exception, |name| name.into_bound_py_any(py))?,
+                Item::Name(name) => {
+                    name.as_ref().map_or_else(exception, |name| name.into_bound_py_any(py))?
+                }
                 Item::Followed(read, position) => {
                     (event(read)?, position.to_string()).into_bound_py_any(py)?
                 }

@@ -52,18 +52,24 @@ class _Fetching[T]:
         self._pages = pages
         self._ready: collections.deque[T] = collections.deque()
         self._has_more = True
+        self._next_page = 1
+
+    def _keep(self, items: list[T], has_more: bool) -> None:
+        ready = collections.deque(items)
+        # No call lies between these assignments, so no signal handler runs there.
+        self._ready = ready
+        self._has_more = has_more
+        self._next_page += 1
 
     def _fetch(self) -> None:
         if self._has_more:
-            items, self._has_more = self._pages.next()
-            self._ready.extend(items)
+            self._keep(*self._pages.page(self._next_page))
 
     async def _fetch_async(self) -> None:
         if self._has_more:
             # The answer can be there at once, and other tasks must run all the same.
             await asyncio.sleep(0)
-            items, self._has_more = await finish(self._pages.start_next())
-            self._ready.extend(items)
+            self._keep(*await finish(self._pages.start_page(self._next_page)))
 
     def __iter__(self) -> Self:
         return self

@@ -109,6 +109,18 @@ def test_a_follower_resumes_and_ends_with_the_streams(streams):
         assert waiting.result(PATIENCE) == []
 
 
+def test_an_interrupted_step_loses_no_page(streams, monkeypatch):
+    def interrupt(*arguments):
+        raise KeyboardInterrupt
+
+    streams.append("a", 0, [b"x"] * 100)
+    for events in [streams.read("a"), streams.follow(timeout=0)]:
+        with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
+            patch.setattr(events, "_keep", interrupt)
+            next(events)
+        assert [event.version for event in events] == list(range(1, 101))
+
+
 def test_tasks_append_read_and_follow(streams):
     async def main():
         follower = streams.follow()

@@ -124,6 +124,12 @@ impl Serving {
         None
     }
 
+    fn try_again(&mut self, ticket: Ticket, body: &[u8], answers: &mut Answers) -> Option<Ticket> {
+        let request = Request::decode(body);
+        assert!(request.is_some(), "only a valid call is deferred");
+        self.try_call(ticket, &request?, answers)
+    }
+
     fn fail(&self, ticket: &Ticket, error: Error, answers: &mut Answers) {
         let directory = self.keeper.log.directory();
         let error = if ticket.may_be_stored {
@@ -163,8 +169,7 @@ impl Serving {
     /// The index could not go on. The calls that still need it get more tries, unless the disk is full.
     fn note_setback(&mut self, error: &Error, answers: &mut Answers) {
         for (ticket, body) in std::mem::take(&mut self.deferred) {
-            let request = Request::decode(&body).unwrap_or(Request::Open);
-            let Some(ticket) = self.try_call(ticket, &request, answers) else { continue };
+            let Some(ticket) = self.try_again(ticket, &body, answers) else { continue };
             if error.is_no_space() || ticket.setbacks >= MOST_SETBACKS {
                 self.fail(&ticket, error.clone(), answers);
             } else {
@@ -178,8 +183,7 @@ impl Serving {
             self.note_setback(&error, answers);
         }
         while let Some((ticket, body)) = self.deferred.pop_front() {
-            let request = Request::decode(&body).unwrap_or(Request::Open);
-            if let Some(ticket) = self.try_call(ticket, &request, answers) {
+            if let Some(ticket) = self.try_again(ticket, &body, answers) {
                 self.deferred.push_front((ticket, body));
                 break;
             }

@@ -13,6 +13,7 @@ mod panicked_write;
 mod queue_calls;
 mod sim_devices;
 mod sim_disk;
+mod streams;
 mod waiting;
 #[cfg(windows)]
 mod windows;

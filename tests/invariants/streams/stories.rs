@@ -102,13 +102,17 @@ fn a_call_outlasts_a_long_rebuild_but_not_a_frozen_owner() {
 fn appends_fail_while_no_run_can_be_written() {
     let machine = Machine::new(1);
     let streams = open_with(&machine, 16_384).unwrap();
-    (0..5).for_each(|version| drop(streams.append("a", version, ["x"]).unwrap()));
+    for version in 0..5 {
+        streams.append("a", version, ["x"]).unwrap();
+    }
     let disk = disk_of(&machine);
     for nth in 1..500 {
         disk.inject(Fault::Error { operation: Operation::CreateDir, nth, error: FaultError::StorageFull });
     }
     // That fills 16 tables of 8 events.
-    (5..128).for_each(|version| drop(streams.append("a", version, ["x"]).unwrap()));
+    for version in 5..128 {
+        streams.append("a", version, ["x"]).unwrap();
+    }
     common::no_space(streams.append("a", 128, ["x"]));
     assert_eq!(streams.read("a", ..).flatten().count(), 128);
     disk.clear_faults();
