@@ -15,6 +15,7 @@ import multiprocessing
 import random
 import sqlite3
 import statistics
+import subprocess
 import tempfile
 import threading
 import time
@@ -135,6 +136,11 @@ def compare_stores(directory: Path, events: int, streams: int) -> None:
     bulk.connection.close()
     pair: tuple[Store, Store] = ours, Sqlite(directory)
     print_row("batches of 500, events/s", our_rate, load(pair[1], timed, streams, BATCH))
+    # The reads begin with all files in the page cache.
+    for path in filter(Path.is_file, directory.glob("stonelog/**/*")):
+        path.read_bytes()
+    # Closing that file in this process would release SQLite's locks.
+    subprocess.run(["cat", directory / "events.db"], stdout=subprocess.DEVNULL, check=True)
 
     def read_one(store: Store) -> None:
         start = random.randint(1, events // streams - READ_EVENTS + 1)

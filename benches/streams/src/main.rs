@@ -8,7 +8,9 @@
 
 mod stores;
 
+use std::fs::File;
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::io::{copy, sink};
 use std::ops::Range;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -146,11 +148,13 @@ fn after_a_kill(store: &str, directory: &Path) -> Result<Vec<f64>> {
     figures_of(spawn("read", store, directory, 0)?)
 }
 
+/// It reads all files, which also brings them into the page cache.
 fn bytes_in(directory: &Path) -> Result<f64> {
     let mut bytes = 0.0;
     for entry in std::fs::read_dir(directory)? {
         let path = entry?.path();
-        bytes += if path.is_dir() { bytes_in(&path)? } else { path.metadata()?.len() as f64 };
+        bytes +=
+            if path.is_dir() { bytes_in(&path)? } else { copy(&mut File::open(path)?, &mut sink())? as f64 };
     }
     Ok(bytes)
 }
