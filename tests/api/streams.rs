@@ -38,7 +38,8 @@ fn tasks_compete_for_streams_while_another_follows_them() {
     let streams = Streams::open(&directory).unwrap();
     assert!(directory.path().join("streams").read_dir().unwrap().count() > 0);
     for name in ["s0", "s1", "s2", "s3"] {
-        let stored = streams.read(name, ..).map(|event| u64::from_le_bytes(event.unwrap()[..].try_into().unwrap()));
+        let stored =
+            streams.read(name, ..).map(|event| u64::from_le_bytes(event.unwrap()[..].try_into().unwrap()));
         assert!(stored.eq(1..=TASKS * APPENDS / 4));
     }
 }

@@ -36,6 +36,7 @@ struct Judge {
     seen: BTreeMap<u64, Stored>,
     /// The highest version of each stream that some process knows of.
     known: BTreeMap<String, u64>,
+    has_failing_disk: bool,
     conflicts: u64,
     unanswered: u64,
 }
@@ -73,6 +74,12 @@ impl Judge {
             }
             Err(Error::Unanswered { .. }) if parts.iter().all(|part| part.1 == Expected::Any) => {
                 self.unanswered += 1
+            }
+            // The log could not prepare a segment, so it has refused the records.
+            Err(error @ Error::Io { .. })
+                if self.has_failing_disk && error.to_string().contains(".store failed") =>
+            {
+                self.sent[tag].offsets = Some(None);
             }
             Err(error) => panic!("{error}"),
         }
@@ -306,10 +313,11 @@ fn disturb(machine: &Machine, process: usize, has_failing_disk: bool) {
 fn random_deaths_freezes_and_failed_syncs_break_no_promise() {
     let mut conflicts = 0;
     let mut elections = 0;
-    // With the last seed, the write of a run fails during a rebuild.
-    search::seeds((0..30).chain([9_310_447_092_123]), |seed| {
+    // With the last two seeds, a write fails during a rebuild, and for a new segment.
+    search::seeds((0..30).chain([9_310_447_092_123, 23_631_270_789]), |seed| {
         let machine = Machine::new(seed);
-        let judge = Rc::default();
+        let has_failing_disk = seed % 3 == 0;
+        let judge = Rc::new(RefCell::new(Judge { has_failing_disk, ..Judge::default() }));
         let mut tasks = Vec::new();
         (0..3).for_each(|_| start_tasks(&machine, &judge, &mut tasks));
         let mut disturbances = 10;
@@ -321,7 +329,7 @@ fn random_deaths_freezes_and_failed_syncs_break_no_promise() {
             };
             if disturbances > 0 && machine.roll(15) == 0 {
                 disturbances -= 1;
-                disturb(&machine, *process, seed % 3 == 0);
+                disturb(&machine, *process, has_failing_disk);
                 start_tasks(&machine, &judge, &mut tasks);
             } else if !machine.turn_before(machine.clock() + 1) {
                 // Closing a handle lets the machine run, so a task may have its answer already.
