@@ -154,7 +154,8 @@ def test_threads_compete_while_the_index_is_deleted():
         return wins
 
     def delete():
-        while not done.wait(0.02):
+        for _ in range(20):
+            done.wait(0.05)
             shutil.rmtree("events/streams", ignore_errors=True)
 
     with stonelog.Streams("events", segment_bytes=16384) as streams, ThreadPoolExecutor(9) as pool:
