@@ -49,7 +49,9 @@ class Stonelog:
 class Sqlite:
     def __init__(self, directory: Path) -> None:
         path = directory / "events.db"
-        self.connection = sqlite3.connect(path, 60, isolation_level=None, check_same_thread=False)
+        self.connection = sqlite3.connect(
+            path, timeout=60, isolation_level=None, check_same_thread=False
+        )
         self.connection.executescript("""
             PRAGMA journal_mode = WAL;
             PRAGMA synchronous = FULL;

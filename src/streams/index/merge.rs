@@ -14,6 +14,8 @@ use crate::error::Error;
 use crate::format::fields::{Encoder, stable_hash};
 use crate::support::sync::atomic::{AtomicBool, Ordering};
 
+/// A lookup decodes a whole group, but only skips the others in its block.
+const GROUP_BYTES: usize = 128;
 const WRITE_BYTES: usize = 256 << 10;
 /// A sync of the log can have to wait for all that is unsynced on its filesystem.
 const SYNC_BYTES: u64 = 4 << 20;
@@ -92,7 +94,8 @@ impl<'a> Writer<'a> {
         }
         for entry in entries {
             let is_next = entry.version.checked_sub(1) == Some(self.last.version);
-            if !is_next || self.block.0.len() + self.distances.0.len() >= BLOCK_BYTES {
+            let room = GROUP_BYTES.min(BLOCK_BYTES - self.block.0.len());
+            if !is_next || self.distances.0.len() >= room {
                 self.end_group()?;
             }
             if self.distances.0.is_empty() {
