@@ -9,7 +9,15 @@ from support import CRATE, PREFIX, SANITIZERS, TESTS, Case, build, build_tests, 
 HEADER = declarations.of_header((PREFIX / "include/stonelog.h").read_text())
 FUNCTIONS = {found[1]: line for line in HEADER if (found := re.search(r"(stonelog_\w+)\(", line))}
 # Only calls that C does not have can give these.
-ERRORS_WITHOUT_A_CODE = {"BackupRefused", "NoSnapshot", "UnexpectedOffset", "UnexpectedValue", "WouldBlock"}
+ERRORS_WITHOUT_A_CODE = {
+    "BackupRefused",
+    "LostEvents",
+    "NoSnapshot",
+    "UnexpectedOffset",
+    "UnexpectedValue",
+    "UnexpectedVersion",
+    "WouldBlock",
+}
 
 
 def text_of(folder, pattern):
