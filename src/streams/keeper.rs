@@ -189,10 +189,14 @@ fn with_holes(entries: &[Entry], versions: Range<u64>) -> Vec<(Range<u64>, Optio
     let mut pieces = Vec::with_capacity(entries.len());
     let mut next = versions.start;
     for entry in entries {
-        pieces.extend((next < entry.version).then_some((next..entry.version, None)));
+        if next < entry.version {
+            pieces.push((next..entry.version, None));
+        }
         next = entry.version.saturating_add(1);
         pieces.push((entry.version..next, Some(*entry)));
     }
-    pieces.extend((next < versions.end).then_some((next..versions.end, None)));
+    if next < versions.end {
+        pieces.push((next..versions.end, None));
+    }
     pieces
 }

@@ -247,7 +247,8 @@ impl Printer<'_> {
                 Ok(Some(record)) => {
                     self.tell_trouble()?;
                     if self.reading.wants(&record) {
-                        let (time, ends_batch) = (record.time(), record.ends_batch());
+                        let time = record.time();
+                        let ends_batch = record.ends_batch();
                         let event = self.reading.event(&record);
                         self.record(&Shown { offset, bytes: record.bytes(), time, ends_batch, event })?;
                         shown += 1;
